@@ -177,7 +177,7 @@ fn a_damaged_object_is_named_and_complete_ones_are_stored() {
     let bad = [
         (cut, "not zstd"),
         (packed(&flipped), "ledger 10053"),
-        (packed(&lies), "holds 2"),
+        (packed(&lies), "contains 2"),
         (packed(&unpacked[..second_at + 100]), "ledger 10053"),
         (swapped, "ledger 10053"),
         (good[&layout.key(layout.batch(10_050))].clone(), "10050 to 10051"),
