@@ -8,6 +8,8 @@
 // Only benchmarks may read the clock directly; the product uses `sys::clock`.
 #![allow(clippy::disallowed_methods)]
 
+mod feeder;
+
 use std::net::Ipv4Addr;
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
@@ -22,19 +24,19 @@ use sluice::capture::queue_worker::FrameQueue;
 use sluice::capture::source::file::FileSource;
 use sluice::capture::stats::ArbiterCounter;
 use sluice::config::{self, Config, Idle};
-use sluice::feed::arbiter::output::{MessageSpan, StoreItem};
 use sluice::runtime::launch::{CorePlan, Launched, launch};
-use sluice::runtime::link::{Doorbell, LinkReceiver, LinkSender, link};
-use sluice::runtime::worker::{Turn, Worker};
+use sluice::runtime::link::{Doorbell, link};
+use sluice::runtime::worker::Worker;
 use sluice::store::StampSource;
 use sluice::store::plan::{StoreParts, StoreView, store_worker};
 use sluice::sys::process::cpu;
 use sluice::sys::xdp::frame::{Areas, FrameArea, FramePool, FrameToken};
-use sluice::units::{AreaId, Side, StreamId};
+use sluice::units::AreaId;
 use sluice::wire::framing::iextp;
-use sluice::wire::framing::segment::{Framing, Protocol, SessionId, SessionKey};
 use sluice::wire::packet::{UdpHeader, VLAN_NONE, fast};
 use sluice::wire::tri::RECORD_HEADER_BYTES;
+
+use self::feeder::{Feeder, Kind};
 
 /// Frames of the source in memory: the default ring of a UMEM, and enough that no stage waits for a frame.
 const FRAMES: u32 = 4_096;
@@ -52,6 +54,8 @@ const GROUPS: [Ipv4Addr; 2] = [Ipv4Addr::new(233, 215, 21, 4), Ipv4Addr::new(233
 const PORT: u16 = 10_378;
 /// First byte of the send time in an IEX-TP header.
 const SEND_AT: usize = 32;
+/// First byte of the channel there.
+const CHANNEL_AT: usize = 4;
 /// Bytes of a day's average record: its header, and 37 of a message.
 const MESSAGE_RECORD_BYTES: u64 = RECORD_HEADER_BYTES as u64 + 37;
 /// Time limit for a batch, which needs milliseconds. A longer wait is a failure.
@@ -229,9 +233,20 @@ impl Source {
 struct MemoryQueue {
     source: Source,
     templates: Arc<[Template]>,
-    sides: u64,
-    first: u64,
-    offset: u64,
+    sides: usize,
+    /// Next sequence and offset of each stream. The streams take turns, and each has its own port.
+    streams: Vec<(u64, u64)>,
+    /// Side, stream and template of the next frame.
+    next: (usize, usize, usize),
+    send_ns: i64,
+    messages: u64,
+}
+
+impl MemoryQueue {
+    fn new(source: Source, templates: &Arc<[Template]>, sides: usize, streams: u16) -> MemoryQueue {
+        let (templates, streams) = (templates.clone(), vec![(1, 0); streams.into()]);
+        MemoryQueue { source, templates, sides, streams, next: (0, 0, 0), send_ns: 1_700_000_000_000_000_000, messages: 0 }
+    }
 }
 
 impl FrameQueue for MemoryQueue {
@@ -246,28 +261,31 @@ impl FrameQueue for MemoryQueue {
 
     fn receive(&mut self, out: &mut Vec<FrameToken>, max: usize) -> usize {
         let batch = self.source.wanted().min(max as u64);
-        if !self.source.may_go_on(self.first - 1, MESSAGE_RECORD_BYTES) {
+        if !self.source.may_go_on(self.messages, MESSAGE_RECORD_BYTES) {
             return 0;
         }
         for received in 0..batch {
-            let packet = self.source.sent / self.sides;
-            let side = (self.source.sent % self.sides) as usize;
-            let template = &self.templates[packet as usize % self.templates.len()];
-            let (first, offset) = (self.first, self.offset);
+            let (side, stream, place) = self.next;
+            let (template, (first, offset), send_ns) = (&self.templates[place], self.streams[stream], self.send_ns);
             let token = self.source.mint(|bytes| {
                 let bytes = &mut bytes[..template.frame.len()];
                 bytes.copy_from_slice(&template.frame);
                 bytes[30..34].copy_from_slice(&GROUPS[side].octets());
-                let send_ns = 1_700_000_000_000_000_000 + packet as i64 * SEND_STEP_NS;
+                bytes[36..38].copy_from_slice(&(PORT + stream as u16).to_be_bytes());
+                bytes[42 + CHANNEL_AT..][..4].copy_from_slice(&(stream as u32).to_le_bytes());
                 iextp::rewrite(&mut bytes[42..], first, offset);
                 bytes[42 + SEND_AT..][..8].copy_from_slice(&send_ns.to_le_bytes());
                 (bytes.len(), send_ns + 500)
             });
             let Some(token) = token else { return received as usize };
             out.push(token);
-            if side as u64 == self.sides - 1 {
-                self.first += template.count;
-                self.offset += template.block_bytes;
+            self.next.0 += 1;
+            if self.next.0 == self.sides {
+                let after = |at: usize, count: usize| if at + 1 == count { 0 } else { at + 1 };
+                self.next = (0, after(stream, self.streams.len()), after(place, self.templates.len()));
+                self.streams[stream] = (first + template.count, offset + template.block_bytes);
+                self.messages += template.count;
+                self.send_ns += SEND_STEP_NS;
             }
         }
         batch as usize
@@ -288,7 +306,7 @@ impl FrameQueue for MemoryQueue {
     }
 }
 
-fn configuration(sides: usize, store: Option<&Path>) -> Config {
+fn configuration(sides: usize, streams: u16, store: Option<&Path>) -> Config {
     let names = ["A", "B"];
     let mut text = format!(
         "[[core]]\nname = \"core\"\ncpu = {}\n[[interface]]\nname = \"memory\"\ncores = [\"core\"]\n\
@@ -299,9 +317,10 @@ fn configuration(sides: usize, store: Option<&Path>) -> Config {
         text += "store = \"bench\"\n";
     }
     for side in 0..sides {
+        let groups: Vec<String> = (PORT..PORT + streams).map(|port| format!("{}:{port}", GROUPS[side])).collect();
         text += &format!(
-            "[[feed.side]]\nname = \"{}\"\ninterface = \"memory\"\ngroups = [\"{}:{PORT}\"]\n",
-            names[side], GROUPS[side]
+            "[[feed.side]]\nname = \"{}\"\ninterface = \"memory\"\ngroups = {groups:?}\n",
+            names[side]
         );
     }
     if let Some(path) = store {
@@ -330,13 +349,13 @@ struct Rig {
 
 impl Rig {
     /// The complete pipeline, or the pipeline without its store.
-    fn pipeline(templates: &Arc<[Template]>, sides: usize, with_store: bool) -> Rig {
+    fn pipeline(templates: &Arc<[Template]>, sides: usize, streams: u16, with_store: bool) -> Rig {
         let folder = memory();
-        let config = configuration(sides, with_store.then(|| folder.path().join("store")).as_deref());
+        let config = configuration(sides, streams, with_store.then(|| folder.path().join("store")).as_deref());
         let (orders, source) = Orders::new();
         let behind = source.store.clone();
         let mut queue =
-            Some(MemoryQueue { source, templates: templates.clone(), sides: sides as u64, first: 1, offset: 0 });
+            Some(MemoryQueue::new(source, templates, sides, streams));
         let doorbells = [("core".to_string(), orders.doorbell.clone())].into();
         let counts: QueueCounts = [("memory".to_string(), 1)].into();
         let open = |_: &PlannedQueue| Ok(Box::new(queue.take().expect("one queue")) as Box<dyn FrameQueue>);
@@ -348,7 +367,7 @@ impl Rig {
                 stamp_source: StampSource::Software,
                 inputs: end.inputs,
                 feeds: end.feeds,
-                streams_max: config.feeds[0].streams_max,
+                streams_max: config.feeds[0].streams_max(),
                 returns: end.returns,
                 areas: planned.areas.clone(),
                 doorbell: orders.doorbell.clone(),
@@ -425,105 +444,6 @@ impl Rig {
     }
 }
 
-/// The kind of records for the store.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    /// One message in a frame.
-    Message,
-    /// The frame's own bytes.
-    Raw,
-}
-
-/// Takes the arbiter's place and sends frames that were written once.
-struct Feeder {
-    source: Source,
-    areas: Areas,
-    to_store: LinkSender<StoreItem<FrameToken>>,
-    returns: LinkReceiver<FrameToken>,
-    kind: Kind,
-    body: usize,
-    begun: bool,
-}
-
-impl Feeder {
-    fn begin(&mut self) {
-        let session = SessionId::from_u32(7);
-        let key = SessionKey { protocol: Protocol::IexTp, protocol_id: iextp::TOPS_1_6, channel: 1, session };
-        let begin = StoreItem::StreamBegin { stream: StreamId(0), key, run: 0, base: 1, capture_ns: 0 };
-        assert!(self.to_store.push(begin).is_ok(), "the link is empty");
-        self.begun = true;
-    }
-
-    fn item(&self, token: FrameToken) -> StoreItem<FrameToken> {
-        let span = MessageSpan {
-            stream: StreamId(0),
-            first: self.source.sent,
-            count: 1,
-            offset: 0,
-            bytes: token.bytes,
-            framing: Framing::U16Le,
-            late_fill: false,
-            send_ns: Some(token.capture_ns - 500),
-        };
-        let messages = (self.kind == Kind::Message).then_some(span);
-        StoreItem::Frame { token, side: Side::A, messages, raw: self.kind == Kind::Raw }
-    }
-}
-
-impl Worker for Feeder {
-    fn name(&self) -> &str {
-        "feeder"
-    }
-
-    fn stage(&self) -> u8 {
-        1
-    }
-
-    fn start(&mut self, _turn: &mut Turn<'_>) -> Result<Vec<RawFd>, String> {
-        let mut pool = FramePool::new(AreaId(0), FRAMES, FRAME_BYTES);
-        let mut written = Vec::new();
-        while let Some(mut filling) = pool.take() {
-            filling.bytes().fill(7);
-            filling.bytes()[..2].copy_from_slice(&(self.body as u16).to_le_bytes());
-            written.push(filling.into_token(0, 0));
-        }
-        written.into_iter().for_each(|token| pool.give_back(token));
-        self.areas.set(AreaId(0), pool.area());
-        self.source.pool = Some(pool);
-        Ok(Vec::new())
-    }
-
-    fn turn(&mut self, _turn: &mut Turn<'_>) -> usize {
-        let mut work = 0;
-        while let Some(token) = self.returns.pop() {
-            self.source.home(token);
-            work += 1;
-        }
-        if !self.begun {
-            self.begin();
-        }
-        let bytes = if self.kind == Kind::Message { self.body + 2 } else { self.body };
-        if !self.source.may_go_on(self.source.sent, (RECORD_HEADER_BYTES + self.body) as u64) {
-            return work;
-        }
-        for _ in 0..self.source.wanted().min(128) {
-            let capture_ns = 1_700_000_000_000_000_000 + self.source.sent as i64 * SEND_STEP_NS;
-            let Some(token) = self.source.mint(|_| (bytes, capture_ns)) else { break };
-            let item = self.item(token);
-            assert!(self.to_store.push(item).is_ok(), "the link is as large as the pool");
-            work += 1;
-        }
-        self.to_store.flush();
-        work
-    }
-
-    fn stop(&mut self, _turn: &mut Turn<'_>) {}
-
-    fn drained(&self) -> bool {
-        true
-    }
-}
-
 fn pipeline(criterion: &mut Criterion) {
     let templates: Arc<[Template]> = templates().into();
     let packets = packets_per_iteration();
@@ -534,7 +454,7 @@ fn pipeline(criterion: &mut Criterion) {
     group.throughput(Throughput::Elements(packets)).sample_size(20).measurement_time(Duration::from_secs(6));
     // The cost of the code that replaces the kernel. The other figures include it.
     let (orders, source) = Orders::new();
-    let mut queue = MemoryQueue { source, templates: templates.clone(), sides: 2, first: 1, offset: 0 };
+    let mut queue = MemoryQueue::new(source, &templates, 2, 1);
     queue.open().expect("memory");
     let mut batch = Vec::with_capacity(64);
     group.bench_function("source_alone", |bencher| {
@@ -547,14 +467,15 @@ fn pipeline(criterion: &mut Criterion) {
             process_cpu() - before
         });
     });
-    for (name, sides, store) in [
-        ("rx_arbiter/two_sides", 2, false),
-        ("rx_arbiter_store/one_side", 1, true),
-        ("rx_arbiter_store/two_sides", 2, true),
+    for (name, sides, streams, store) in [
+        ("rx_arbiter/two_sides", 2, 1, false),
+        ("rx_arbiter_store/one_side", 1, 1, true),
+        ("rx_arbiter_store/two_sides", 2, 1, true),
+        ("rx_arbiter_store/500_streams", 2, 500, true),
     ] {
         let mut rig = None;
         group.bench_function(name, |bencher| {
-            let rig = rig.get_or_insert_with(|| Rig::pipeline(&templates, sides, store));
+            let rig = rig.get_or_insert_with(|| Rig::pipeline(&templates, sides, streams, store));
             bencher.iter_custom(|iterations| {
                 let before = process_cpu();
                 rig.orders.run(packets * iterations);
