@@ -154,8 +154,8 @@ pub const LIMITS: &[Limit] = &[
     count("core", "cpu", 0, 1_023, "one `[[core]]` for each CPU"),
     // A shorter nap costs as much CPU time as polling. During a longer one a burst fills the largest ring.
     time("core", "nap", Duration::from_micros(10), ms(10), "only for cores that capture and store"),
-    // The kernel takes powers of two. 32,768 descriptors of 2 KiB frames are 64 MiB a queue.
-    count("interface", "ring", 0, 32_768, "0, or a power of two, at least 64"),
+    // The kernel takes powers of two. 131,072 descriptors of 2 KiB frames are 256 MiB a queue.
+    count("interface", "ring", 0, 131_072, "0, or a power of two, at least 64"),
     // Frames of 2 KiB in the largest UMEM. With larger frames it holds fewer, which only the MTU of the interface shows.
     at_most(
         "interface",
@@ -342,7 +342,10 @@ mod tests {
             let same = |other: &&Limit| (other.section, other.key) == (limit.section, limit.key);
             assert_eq!(LIMITS.iter().position(|other| same(&other)), Some(index), "{limit:?}");
         }
-        assert_eq!(limit("interface", "ring").expect("there").words(), "0 to 32768; 0, or a power of two, at least 64");
+        assert_eq!(
+            limit("interface", "ring").expect("there").words(),
+            "0 to 131072; 0, or a power of two, at least 64"
+        );
         assert_eq!(limit("ring.serve", "linger").expect("there").words(), "at most 100ms");
     }
 }

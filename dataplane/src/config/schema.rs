@@ -189,7 +189,7 @@ mod tests {
         }
         assert!(keys > 120, "{keys}");
         assert!(schema["definitions"]["LedgerServe"]["properties"].get("trial").is_none());
-        assert_eq!(schema["definitions"]["Interface"]["properties"]["ring"]["maximum"], 32_768);
+        assert_eq!(schema["definitions"]["Interface"]["properties"]["ring"]["maximum"], 131_072);
     }
 
     #[test]

@@ -1,22 +1,30 @@
 //! The number of frames and the length of the rings for each receive queue.
 
-use super::capture::Interface;
+use super::capture::{Idle, Interface};
 use super::root::Config;
 
 /// Total entries of an interface's receive rings, if `ring` is not given. At 400,000 frames a second this is enough for 82 ms
 /// in which the core does not run, for example because another program uses its CPU.
 const RING_TOGETHER: u32 = 32_768;
+/// The same if a core of the interface naps: 164 ms. Such a core often shares its CPU. Other cores keep the smaller rings, because
+/// more memory makes a restart longer.
+const RING_TOGETHER_NAP: u32 = 65_536;
 /// The least entries of each ring, if `ring` is not given: 1 ms at 4,000,000 frames a second.
 const RING_LEAST: u32 = 4_096;
 /// Entries of a NIC's own receive ring. With zero-copy it holds frames too; 4,096 is the most that ice, i40e, ixgbe and igc take
 /// (`*_MAX_NUM_DESC`, `*_MAX_RXD` in their headers), and mlx5's default is 1,024.
 const NIC_RING: u64 = 4_096;
 
+fn ring_together(config: &Config, interface: &Interface) -> u32 {
+    let mut cores = config.cores.iter().filter(|core| interface.cores.contains(&core.name));
+    if cores.any(|core| matches!(core.idle, Idle::Nap(_))) { RING_TOGETHER_NAP } else { RING_TOGETHER }
+}
+
 /// The interface with the values of `ring` and `frames` for `queues` receive queues.
 pub fn sized(config: &Config, interface: &Interface, queues: u32) -> Interface {
     let mut sized = interface.clone();
     if sized.ring == 0 {
-        let share = RING_TOGETHER / queues.clamp(1, RING_TOGETHER);
+        let share = ring_together(config, interface) / queues.clamp(1, RING_TOGETHER);
         sized.ring = (1 << share.ilog2()).max(RING_LEAST);
     }
     if sized.frames == 0 {
@@ -33,7 +41,7 @@ pub fn frames_needed(config: &Config, interface: &Interface) -> u64 {
         .iter()
         .filter(|feed| feed.sides.iter().any(|side| side.interface.as_deref() == Some(interface.name.as_str())));
     let links: u64 = feeds.map(|feed| u64::from(feed.link) * (1 + u64::from(feed.store.is_some()))).sum();
-    let ring = if interface.ring == 0 { RING_TOGETHER } else { interface.ring };
+    let ring = if interface.ring == 0 { ring_together(config, interface) } else { interface.ring };
     u64::from(ring) + NIC_RING.min(u64::from(ring)) + links
 }
 
@@ -61,6 +69,14 @@ mod tests {
         assert_eq!(of(1), (32_768, 32_768 + 4_096 + 4_096));
         assert_eq!(of(3), (8_192, 8_192 + 4_096 + 4_096));
         assert_eq!((of(8), of(64)), ((4_096, 12_288), (4_096, 12_288)));
+    }
+
+    #[test]
+    fn the_ring_of_a_core_that_naps_holds_100_ms_at_400_000_frames_a_second() {
+        let config = parse(&FEED.replace("cpu = 0", "cpu = 0\nidle = \"nap\"")).expect("parses");
+        let sized = sized(&config, &config.interfaces[0], 1);
+        assert_eq!((sized.ring, sized.frames), (65_536, 65_536 + 4_096 + 4_096));
+        assert_eq!(frames_needed(&config, &config.interfaces[0]), u64::from(sized.frames));
     }
 
     #[test]

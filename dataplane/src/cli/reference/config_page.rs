@@ -149,7 +149,7 @@ mod tests {
             }
         }
         assert!(keys > 120, "{keys}");
-        assert!(page.contains("| `ring` | number | `0` | 0 to 32768; 0, or a power of two, at least 64 |"), "{page}");
+        assert!(page.contains("| `ring` | number | `0` | 0 to 131072; 0, or a power of two, at least 64 |"), "{page}");
         assert!(page.contains("| `cpu` | number | required |"), "{page}");
         assert!(page.contains("`\"park\"`: Polls briefly"), "{page}");
     }

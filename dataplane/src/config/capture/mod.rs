@@ -200,6 +200,7 @@ pub struct Interface {
     #[serde(default)]
     pub frames: u32,
     /// Descriptors of each receive and fill ring; a power of two. 0: 32,768 for all queues together, at least 4,096 each.
+    /// With `idle = "nap"` they have 65,536 together.
     #[serde(default)]
     pub ring: u32,
     /// The cores fetch frames from the driver, without interrupts. Only for cores with `idle = "spin"`.

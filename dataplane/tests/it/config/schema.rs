@@ -58,7 +58,7 @@ fn the_schema_refuses_what_the_parser_refuses() {
         assert!(sluice::config::parse(&text).is_err(), "{to}");
     }
     // Beyond a limit that `check` finds.
-    assert!(judge.wrong(&GOOD.replacen("ring = 0 ", "ring = 65536 ", 1)).is_some());
+    assert!(judge.wrong(&GOOD.replacen("ring = 0 ", "ring = 262144 ", 1)).is_some());
     // What both take.
     for (from, to) in [
         ("block = \"256KiB\"", "block = 262144"),
