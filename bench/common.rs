@@ -7,6 +7,13 @@ pub fn is_test() -> bool {
     !std::env::args().any(|arg| arg == "--bench") || std::env::args().any(|arg| arg == "--test")
 }
 
+/// The measured program: `SLUICE_PROGRAM`, or else the one that cargo has built with this benchmark.
+#[allow(dead_code, reason = "each file of this folder is a program of its own and uses a part of this one")]
+pub fn program() -> String {
+    let built = option_env!("CARGO_BIN_EXE_sluice").map(String::from);
+    std::env::var("SLUICE_PROGRAM").ok().or(built).expect("SLUICE_PROGRAM, or a build with the feature \"appliance\"")
+}
+
 /// A folder for large files on the disk that the build lies on, removed when dropped.
 #[allow(dead_code, reason = "each file of this folder is a program of its own and uses a part of this one")]
 pub fn disk_folder() -> tempfile::TempDir {

@@ -20,8 +20,6 @@ use sluice::sys::process::cpu;
 
 mod common;
 
-/// The measured program.
-const SLUICE: &str = env!("CARGO_BIN_EXE_sluice");
 /// A large ledger of a real ledger node (58 chunks of 256 KiB).
 const LEDGER_BYTES: usize = 15_196_160;
 /// Runs of each cell.
@@ -271,7 +269,7 @@ fn run(name: &str, args: &[String], count: u32, folder: &Path) -> Option<Value> 
         eprintln!("ledger: {name}: not measured: a simulated link needs root");
         return None;
     }
-    let mut command = Command::new(SLUICE);
+    let mut command = Command::new(common::program());
     command.args(["ledger", "bench", "--json", "--count", &count.to_string()]).args(args).env("TMPDIR", folder);
     let output = command.output().expect("the program runs");
     let told = String::from_utf8_lossy(&output.stderr);

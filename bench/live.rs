@@ -38,7 +38,6 @@ const PORT: u16 = 10_378;
 const SETTLE: Duration = Duration::from_millis(500);
 const PATIENCE: Duration = Duration::from_secs(60);
 
-const SLUICE: &str = env!("CARGO_BIN_EXE_sluice");
 const MAKE: &str = "set -e
 ip link set lo up
 ip link add tx0 type veth peer name rx0
@@ -84,7 +83,7 @@ impl Namespace {
         if let Some(cpu) = cpu {
             command.args(["taskset", "-c", &cpu.to_string()]);
         }
-        command.arg(SLUICE).args(args).current_dir(folder).env("SLUICE_LOG", "info");
+        command.arg(common::program()).args(args).current_dir(folder).env("SLUICE_LOG", "info");
         command
     }
 }
@@ -219,7 +218,11 @@ fn measure(space: &Namespace, folder: &Path, rate: u64, seconds: u64, sides: u64
     run.end();
     let played: Value = serde_json::from_slice(&played.stdout).expect("a report");
     let report = json(&folder.join("report.json"));
-    let info = Command::new(SLUICE).args(["store", "info", "--json"]).arg(&store).output().expect("sluice store info");
+    let info = Command::new(common::program())
+        .args(["store", "info", "--json"])
+        .arg(&store)
+        .output()
+        .expect("sluice store info");
     let info: Value = serde_json::from_slice(&info.stdout).expect("a report");
     std::fs::remove_dir_all(&store).expect("removed");
     let queues = report["capture"]["queues"].as_array().expect("queues");

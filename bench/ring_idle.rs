@@ -20,7 +20,7 @@ const MIRRORS: usize = 200;
 const ROUNDS: usize = 7;
 const PATIENCE: Duration = Duration::from_secs(10);
 fn serve(ring: &Path, address: &str) -> Running {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
+    let mut command = Command::new(common::program());
     command.args(["ring", "serve"]).arg(ring).args(["--bind", address]).stdin(Stdio::null()).stderr(Stdio::null());
     Running(command.spawn().expect("starts"))
 }

@@ -23,8 +23,6 @@ use crate::ring_paths::{
     Transport, connect, datagram, free_port,
 };
 
-/// The sluice program, for its commands `serve` and `mirror`.
-const SLUICE: &str = env!("CARGO_BIN_EXE_sluice");
 /// Time limit for files and first records.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Pause between two loads, so that a reader has all records of the first.
@@ -125,7 +123,7 @@ fn pinned_command(program: &str, cpu: usize) -> Command {
 }
 
 fn serve_command(source: &Path, transport: Transport, cpu: usize, [port, udp, group]: [&str; 3]) -> Command {
-    let mut command = pinned_command(SLUICE, cpu);
+    let mut command = pinned_command(&crate::common::program(), cpu);
     command.args(["ring", "serve"]).arg(source).args(["--bind", &format!("{LOCAL}:{port}")]);
     match transport {
         Transport::Tcp => {}
@@ -139,7 +137,7 @@ fn serve_command(source: &Path, transport: Transport, cpu: usize, [port, udp, gr
 }
 
 fn mirror_command(copy: &Path, transport: Transport, cpu: usize, port: &str) -> Command {
-    let mut command = pinned_command(SLUICE, cpu);
+    let mut command = pinned_command(&crate::common::program(), cpu);
     command.args(["ring", "mirror", &format!("{LOCAL}:{port}")]).arg(copy).args(["--iface", &LOCAL.to_string()]);
     if transport == Transport::Udp {
         command.arg("--unicast");

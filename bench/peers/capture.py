@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares raw capture of sluice and Debian's tools on a veth pair, in random order; and measures the stages of sluice alone.
+"""Compares the capture of sluice and Debian's tools on a veth pair, in random order; and measures the stages of sluice alone.
 
 Each frame has a sequence number, so loss is counted in the file that the tool writes. sluice takes part twice, to show the noise.
 Every trial prints a line `trial {...}`; `cargo xtask bench peers` makes tables of them.
@@ -80,19 +80,22 @@ class Foreign:
 class Ours:
     """`sluice run`, with the configuration of a stage."""
 
-    def __init__(self, name, record="raw", feed="", store="", merged=False, idle="park"):
-        self.name, self.record, self.feed, self.store, self.merged, self.idle = name, record, feed, store, merged, idle
+    def __init__(self, name, record="merged", feed="", idle="nap"):
+        self.name, self.record, self.feed, self.idle = name, record, feed, idle
 
     def start(self, setting):
         """Starts it."""
         asked = setting.bench.asked
-        kept, asked.cpus = asked.cpus, [setting.cpu]
-        scale = setting.scale
-        asked.ring, asked.frames, asked.idle = 16384 * scale, 65536 * scale, self.idle
-        text = trial.configuration(setting.bench, setting.folder, setting.plan, self.record, STORE + self.store)
-        text = text.replace('[[feed.side]]', self.feed.format(folder=setting.memory) + '[[feed.side]]', 1)
+        text = CONFIGURATION.format(
+            cpu=setting.cpu, idle=self.idle, nap='nap = "1ms"' if self.idle == "nap" else "", record=self.record,
+            ring=0 if setting.scale == 1 else RING_DEFAULT * setting.scale, feed=self.feed.format(folder=setting.memory),
+            group=f"{frames.group(0)}:{frames.PORT}", folder=setting.folder,
+            segment_mib=max(8, 1 + (setting.plan.frames * STORED_BYTES[self.record] >> 20)),
+        )
         self.capture = trial.Capture(setting.bench, text, setting.folder)
-        self.command, asked.cpus, self.folder = self.capture.command, kept, setting.folder
+        self.command, self.folder = self.capture.command, setting.folder
+        # The store reserves its first segment after the start.
+        time.sleep(0.1)
         self.sluice, self.process = asked.sluice, self.capture.process
 
     def stop(self):
@@ -107,7 +110,40 @@ class Ours:
         self.capture.kill()
 
 
-STORE = 'segment = "128MiB"\nfsync = "seal"\n'
+RING_DEFAULT = 65536
+# Bytes in the store for one frame. A segment holds one trial, so sluice reserves as much memory during the trial as it writes.
+STORED_BYTES = {"merged": 96, "raw": 160, "both": 256}
+# All other sizes are the defaults. Like the other tools, sluice syncs only at the end.
+CONFIGURATION = """
+[[core]]
+name = "work"
+cpu = {cpu}
+idle = "{idle}"
+{nap}
+[[interface]]
+name = "rx0"
+cores = ["work"]
+ring = {ring}
+[[feed]]
+name = "flow0"
+protocol = "moldudp64"
+core = "work"
+store = "store0"
+record = "{record}"
+{feed}
+[[feed.side]]
+name = "A"
+interface = "rx0"
+groups = ["{group}"]
+[[store]]
+name = "store0"
+path = "{folder}/store0"
+core = "work"
+segment = "{segment_mib}MiB"
+fsync = "seal"
+[control]
+listen = "127.0.0.1:0"
+"""
 
 
 def packet_sockets():
@@ -156,7 +192,8 @@ def foreigners():
 class Setting:
     """Settings of one trial: CPUs, directory, file system, and a factor for the ring sizes."""
 
-    def __init__(self, bench, plan, folder, memory, swapped=False, scale=1):
+    def __init__(self, bench, plan, folder, memory, swapped=False, scale=1, busy=False, calls=False):
+        self.busy, self.calls = busy, calls
         self.bench, self.plan, self.folder, self.memory, self.scale = bench, plan, folder, memory, scale
         cpus = sorted(os.sched_getaffinity(0))
         self.sender, self.cpu = (cpus[-1], cpus[0]) if swapped else (cpus[0], cpus[-1])
@@ -206,6 +243,36 @@ def cpu_ns(process):
     return total
 
 
+class Compilers:
+    """Two C compilers that may use all CPUs."""
+
+    SOURCE = "".join(f"int f{n}(int *a, int n) {{ int s = 0; while (n--) s += a[n] * {n}; return s; }}\n" for n in range(1000))
+
+    def __init__(self, folder: str) -> None:
+        with open(os.path.join(folder, "load.c"), "w", encoding="utf-8") as file:
+            file.write(self.SOURCE)
+        loop = "while cc -O3 -S -o /dev/null load.c; do :; done"
+        self.process = subprocess.Popen(["timeout", "120", "sh", "-c", f"{loop} & {loop}"], cwd=folder, preexec_fn=box.with_parent)
+
+    def stop(self) -> None:
+        """Ends them: `timeout` passes the signal to its process group."""
+        ran = self.process.poll() is None
+        self.process.terminate()
+        self.process.wait()
+        if not ran:
+            raise RuntimeError("the compilers ended before the trial")
+
+
+def calls_per_second(pid: int, seconds: float) -> float:
+    """System calls of all threads of a process, counted by perf."""
+    command = ["perf", "stat", "-x,", "-e", "raw_syscalls:sys_enter", "-p", str(pid), "--", "sleep", str(seconds)]
+    text = subprocess.run(command, capture_output=True, text=True, check=False).stderr
+    calls = text.split(",")[0]
+    if not calls.isdigit():
+        raise RuntimeError(f"perf cannot count system calls: {text[:200]}")
+    return int(calls) / seconds
+
+
 def measure(tool, setting, rate):
     """One trial of one tool: its loss and its CPU time."""
     bench, plan = setting.bench, setting.plan
@@ -217,7 +284,17 @@ def measure(tool, setting, rate):
     try:
         ready, busy, began = cpu_ns(tool.process), host.cpu_ticks(), time.monotonic()
         started = resource.getrusage(resource.RUSAGE_CHILDREN)
-        sent = sender.start(rate).end(60)
+        sending, calls = sender.start(rate), None
+        try:
+            if setting.busy:
+                # The sender stands for the exchange, so the compilers must not slow it.
+                os.setpriority(os.PRIO_PROCESS, sending.process.pid, -20)
+            if setting.calls:
+                # In the middle of the trial.
+                time.sleep(0.3 * plan.frames / rate)
+                calls = calls_per_second(tool.process.pid, 0.5 * plan.frames / rate) / rate
+        finally:
+            sent = sending.end(60)
         time.sleep(DRAIN_SECONDS.get(tool.name, DRAIN_SECONDS_ELSE))
         drained, play = cpu_ns(tool.process), resource.getrusage(resource.RUSAGE_CHILDREN)
         drained_ticks, at = host.cpu_ticks(), time.monotonic()
@@ -239,13 +316,13 @@ def measure(tool, setting, rate):
     reasons = [sent["why"]] if not sent["valid"] else []
     if steal > box.STEAL_PERCENT_MAX:
         reasons.append(f"steal {steal:.2f} %")
-    if elsewhere_percent > ELSEWHERE_PERCENT_MAX:
+    if elsewhere_percent > ELSEWHERE_PERCENT_MAX and not setting.busy:
         reasons.append(f"other programs took {elsewhere_percent:.0f} % of a CPU")
     return {
         "tool": tool.name, "rate": rate, "sent": sent["sent"], "reached": sent.get("frames_per_second", 0), "found": found,
         "lost_ppm": 1e6 * (plan.frames - found) / plan.frames, "cpu_us_per_frame": (drained - ready) / 1e3 / plan.frames,
         "cpu_with_stop_us_per_frame": whole_ns / 1e3 / plan.frames, "busy_seconds": (after[1] - busy[1]) / tick,
-        "stop_seconds": stop_seconds, "elsewhere_percent": elsewhere_percent,
+        "calls_per_1000_frames": calls and 1000 * calls, "stop_seconds": stop_seconds, "elsewhere_percent": elsewhere_percent,
         "steal_percent": steal, "veth_dropped": sent.get("dropped"),
         "valid": not reasons, "why": "; ".join(reasons), "command": tool.command,
     }
@@ -258,7 +335,12 @@ def one(bench, tool, plan, capture, rate, labels, place=None, **how):
     try:
         setting = Setting(bench, plan, folder, bench.memory, **how)
         setting.capture = capture
-        out = measure(tool, setting, rate)
+        compilers = Compilers(folder) if setting.busy else None
+        try:
+            out = measure(tool, setting, rate)
+        finally:
+            if compilers:
+                compilers.stop()
     except (RuntimeError, OSError) as error:
         out = {"tool": tool.name, "rate": rate, "valid": False, "why": str(error)}
     finally:
@@ -266,35 +348,36 @@ def one(bench, tool, plan, capture, rate, labels, place=None, **how):
     say("trial", {**labels, **out, "command": " ".join(out.get("command", []))})
 
 
-def captures(bench, rates, seconds, bare):
+def captures(bench, rates, seconds):
     """Writes one capture file for each rate."""
     out = {}
     for rate in rates:
-        plan = frames.Plan([SIZE], 1, bench.seed, frames=int(rate * seconds), bare=bare)
-        path = os.path.join(bench.memory, f"{'bare' if bare else 'feed'}-{rate}.pcap")
+        plan = frames.Plan([SIZE], 1, bench.seed, frames=int(rate * seconds))
+        path = os.path.join(bench.memory, f"feed-{rate}.pcap")
         plan.write(path)
         out[rate] = (plan, path)
     return out
 
 
 def raw(bench, asked, shuffled):
-    """Table (a): only raw capture. sluice takes part twice, to show the noise."""
+    """Table (a): all tools. sluice takes part twice, to show the noise."""
     tools, lacking = foreigners()
     tools += [Ours("sluice"), Ours("sluice again"), Ours("sluice, spin", idle="spin")]
-    tools += [Ours(f"sluice, nap {nap}", idle=f'nap"\nnap = "{nap}') for nap in ("1ms", "100us")]
     say("about", {"lacking": lacking, "versions": {tool.name: version(bench, tool.name) for tool in tools}})
-    played = captures(bench, asked.rates, asked.seconds, True)
+    played = captures(bench, asked.rates, asked.seconds)
     jobs = [(tool, rate, number) for number in range(asked.rounds) for rate in asked.rates for tool in tools]
     # Random order within each round, so that slow changes of the host affect all tools.
     jobs.sort(key=lambda job: (job[2], shuffled.random()))
     for tool, rate, number in jobs:
         one(bench, tool, *played[rate], rate, {"table": "raw", "case": "base", "round": number})
-    middle = asked.rates[len(asked.rates) // 2]
+    highest = asked.rates[-1]
+    few = [tool for tool in tools if tool.name in ("sluice", "tcpdump", "dumpcap")]
     cases = [("swapped CPUs", {"swapped": True}), ("doubled buffers", {"scale": 2}), ("disk", {"place": bench.scratch})]
-    again = [(case, tool, number) for number in range(asked.refutations) for case in cases for tool in tools]
+    again = [(case, tool, number) for number in range(asked.refutations) for case in cases for tool in few]
+    again += [(("two compilers", {"busy": True}), tool, number) for number in range(asked.rounds) for tool in few]
     again.sort(key=lambda job: (job[2], shuffled.random()))
     for (case, how), tool, number in again:
-        one(bench, tool, *played[middle], middle, {"table": "raw", "case": case, "round": number}, **how)
+        one(bench, tool, *played[highest], highest, {"table": "raw", "case": case, "round": number}, **how)
 
 
 def version(bench, name):
@@ -308,22 +391,23 @@ STAGES = [
     Ours("arbiter and index", "merged"),
     Ours("arbiter, index, published ring", "merged", feed='publish = "{folder}/ring"\n'),
     Ours("raw frames and merged", "both"),
+    Ours("arbiter and index, park", idle="park"),
 ]
 
 
 def stages(bench, asked, shuffled):
     """Table (b): only sluice, and the cost of each stage."""
-    rate = asked.rates[len(asked.rates) // 2]
-    plan, capture = captures(bench, [rate], asked.seconds, False)[rate]
+    rate = asked.rates[-1] // 2
+    plan, capture = captures(bench, [rate], asked.seconds)[rate]
     for number in range(asked.rounds):
         for stage in shuffled.sample(STAGES, len(STAGES)):
-            one(bench, stage, plan, capture, rate, {"table": "stages", "case": "base", "round": number})
+            one(bench, stage, plan, capture, rate, {"table": "stages", "case": "base", "round": number}, calls=bool(host.tool("perf")))
 
 
 def main():
     parser = box.arguments(__doc__.split("\n", maxsplit=1)[0])
-    parser.add_argument("--rates", type=box.numbers, default=[100000, 200000, 400000], help="frames/s")
-    parser.add_argument("--seconds", type=float, default=0.5, help="sending time of each trial")
+    parser.add_argument("--rates", type=box.numbers, default=[100000, 400000], help="frames/s")
+    parser.add_argument("--seconds", type=float, default=1.0, help="sending time of each trial")
     parser.add_argument("--rounds", type=int, default=10, help="repeats of each measurement")
     parser.add_argument("--refutations", type=int, default=2, help="repeats of each cross-check")
     parser.add_argument("--tables", default="raw,stages", help="the tables: raw, stages")

@@ -20,8 +20,8 @@ pub struct Args {
     /// (`ring-even-rates`, `ring-parked`, `ring-hub`, `ring-ladder`), or a part of a criterion file. "figures" measures all
     /// figures with a target, and writes a record to bench/results if the host is idle.
     name: Option<String>,
-    /// With "figures", run only this part: packet, arbiter, pipeline, replay, xdp, disk, query, live, ring, ring-mirror,
-    /// ledger-targets, ledger-windows, ledger-crowd, ledger-replay, ledger-stretch.
+    /// With "figures", run only these parts, with commas between them: packet, arbiter, pipeline, replay, xdp, disk, query, live,
+    /// ring, ring-mirror, ledger-targets, ledger-windows, ledger-crowd, ledger-replay, ledger-stretch.
     part: Option<String>,
     /// Run each benchmark once with little data, to test it. This measures nothing.
     #[arg(long)]

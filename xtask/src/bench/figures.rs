@@ -22,30 +22,32 @@ const QUERY_REPEATS: usize = 3;
 /// Passes over the day's file in one replay, which takes about a second.
 const REPLAY_LOOPS: &str = "100";
 
-/// Name of a part, and the function that measures it.
-type Part = (&'static str, fn(&mut Run) -> Result<(), String>);
+/// Name of a part, its benchmark file, and the function that measures it.
+type Part = (&'static str, Option<&'static str>, fn(&mut Run) -> Result<(), String>);
 
 /// The part that needs the Python package.
 const READERS: &str = "ring-readers";
 
 const PARTS: &[Part] = &[
-    ("packet", |run| run.criterion("packet", &["wire/udp_fast", "wire/udp_general"])),
-    ("arbiter", |run| run.criterion("arbiter", &["arbiter/"])),
-    ("pipeline", |run| run.criterion("pipeline", &["pipeline/", "store_worker/"])),
-    ("replay", Run::replay),
-    ("xdp", Run::xdp),
-    ("disk", |run| run.program("disk", &[], 1)),
-    ("query", |run| run.program("query", &[], QUERY_REPEATS)),
-    ("live", |run| run.program("live", &[], 1)),
-    ("ring", |run| run.program("ring", &[], 1)),
-    ("ring-idle", |run| run.program("ring-idle", &[], 1)),
-    (READERS, Run::readers),
-    ("ring-mirror", |run| run.program("ring-mirror", &["mirror", "even-rates", "parked", "hub", "ladder"], 1)),
-    ("ledger-targets", |run| run.program("ledger", &["targets"], 1)),
-    ("ledger-windows", |run| run.program("ledger", &["windows"], 1)),
-    ("ledger-crowd", |run| run.program("ledger", &["crowd"], 1)),
-    ("ledger-replay", |run| run.program("ledger", &["replay"], 1)),
-    ("ledger-stretch", |run| run.program("ledger", &["stretch"], 1)),
+    ("packet", Some("packet"), |run| run.criterion("packet", &["wire/udp_fast", "wire/udp_general"])),
+    ("arbiter", Some("arbiter"), |run| run.criterion("arbiter", &["arbiter/"])),
+    ("pipeline", Some("pipeline"), |run| run.criterion("pipeline", &["pipeline/", "store_worker/"])),
+    ("replay", None, Run::replay),
+    ("xdp", None, Run::xdp),
+    ("disk", Some("disk"), |run| run.program("disk", &[], 1)),
+    ("query", Some("query"), |run| run.program("query", &[], QUERY_REPEATS)),
+    ("live", Some("live"), |run| run.program("live", &[], 1)),
+    ("ring", Some("ring"), |run| run.program("ring", &[], 1)),
+    ("ring-idle", Some("ring-idle"), |run| run.program("ring-idle", &[], 1)),
+    (READERS, Some(READERS), Run::readers),
+    ("ring-mirror", Some("ring-mirror"), |run| {
+        run.program("ring-mirror", &["mirror", "even-rates", "parked", "hub", "ladder"], 1)
+    }),
+    ("ledger-targets", Some("ledger"), |run| run.program("ledger", &["targets"], 1)),
+    ("ledger-windows", Some("ledger"), |run| run.program("ledger", &["windows"], 1)),
+    ("ledger-crowd", Some("ledger"), |run| run.program("ledger", &["crowd"], 1)),
+    ("ledger-replay", Some("ledger"), |run| run.program("ledger", &["replay"], 1)),
+    ("ledger-stretch", Some("ledger"), |run| run.program("ledger", &["stretch"], 1)),
 ];
 
 #[derive(Default)]
@@ -58,20 +60,43 @@ struct Run {
     python: Option<PathBuf>,
 }
 
-/// Measures all parts, or those whose name contains `only`.
-pub fn run(only: Option<&str>) -> Result<(), String> {
-    let parts: Vec<&Part> = PARTS.iter().filter(|(name, _)| only.is_none_or(|only| name.contains(only))).collect();
-    if parts.is_empty() {
-        let names: Vec<&str> = PARTS.iter().map(|(name, _)| *name).collect();
-        return Err(format!("no part is named \"{}\": {}", only.unwrap_or_default(), names.join(", ")));
+/// `cargo bench` for these files. Cargo builds all dependencies of a benchmark again, so it gets only the three jobs. Benchmarks of the
+/// complete program start the release build.
+fn bench(files: &[&str]) -> Command {
+    let mut cargo =
+        shell::cargo(&["bench", "-p", "sluice", "--no-default-features", "--features", "capture,ledger,mirror"]);
+    cargo.args(files.iter().flat_map(|file| ["--bench", file]));
+    cargo.env("SLUICE_PROGRAM", shell::target_folder().join("release/sluice"));
+    cargo
+}
+
+/// The parts in a list with commas. A word is the name of a part, or else a piece of several names.
+fn parts(list: &str) -> Result<Vec<&'static Part>, String> {
+    let mut parts = Vec::new();
+    for word in list.split(',') {
+        let (exact, before) = (PARTS.iter().any(|part| part.0 == word), parts.len());
+        parts.extend(PARTS.iter().filter(|part| if exact { part.0 == word } else { part.0.contains(word) }));
+        if parts.len() == before {
+            let names: Vec<&str> = PARTS.iter().map(|part| part.0).collect();
+            return Err(format!("no part is named \"{word}\": {}", names.join(", ")));
+        }
     }
-    shell::run(&mut shell::cargo(&["bench", "-p", "sluice", "--no-run"]))?;
+    Ok(parts)
+}
+
+/// Measures all parts, or those in the list `only`.
+pub fn run(only: Option<&str>) -> Result<(), String> {
+    let parts = parts(only.unwrap_or_default())?;
+    let files: Vec<&str> = parts.iter().filter_map(|part| part.1).collect();
+    if !files.is_empty() {
+        shell::run(bench(&files).arg("--no-run"))?;
+    }
     shell::run(&mut shell::cargo(&["build", "--release", "-p", "sluice"]))?;
-    let needs_python = parts.iter().any(|(name, _)| *name == READERS);
+    let needs_python = parts.iter().any(|part| part.0 == READERS);
     let python = needs_python.then(python::release).transpose()?;
     let (run, idleness) = host::measured(true, || {
         let mut run = Run { python: python.clone(), ..Run::default() };
-        for (name, part) in &parts {
+        for (name, _, part) in &parts {
             eprintln!("figures: {name}");
             if let Err(error) = part(&mut run) {
                 eprintln!("figures: {name}: {error}");
@@ -84,7 +109,7 @@ pub fn run(only: Option<&str>) -> Result<(), String> {
     run.not_measured.iter().for_each(|part| println!("not measured: {part}"));
     idleness.print();
     if idleness.is_enough() {
-        let part = only.map(|only| format!("-{only}")).unwrap_or_default();
+        let part = only.map(|only| format!("-{}", only.replace(',', "-"))).unwrap_or_default();
         let path = host::write_record(&run.record(&idleness), "figures", &part)?;
         println!("recorded in {}", path.display());
     }
@@ -107,7 +132,7 @@ impl Run {
     /// Runs a criterion file, and takes the measurements whose names begin with one of `wanted`.
     fn criterion(&mut self, file: &str, wanted: &[&str]) -> Result<(), String> {
         let filter: Vec<String> = wanted.iter().map(|name| format!("^{name}")).collect();
-        self.command(&mut shell::cargo(&["bench", "-p", "sluice", "--bench", file, "--", &filter.join("|")]))?;
+        self.command(bench(&[file]).args(["--", &filter.join("|")]))?;
         for found in criterion::measurements(&shell::target_folder().join("criterion")) {
             if wanted.iter().any(|name| found.name.starts_with(name)) {
                 self.add(&found.name, found.by_throughput());
@@ -119,14 +144,13 @@ impl Run {
     /// Runs a program in `bench/` that prints its figures.
     fn program(&mut self, name: &str, args: &[&str], repeats: usize) -> Result<(), String> {
         for _ in 0..repeats {
-            let mut cargo = shell::cargo(&["bench", "-p", "sluice", "--bench", name, "--"]);
-            self.figures_of(cargo.args(args))?;
+            self.figures_of(bench(&[name]).arg("--").args(args))?;
         }
         Ok(())
     }
 
     fn readers(&mut self) -> Result<(), String> {
-        let mut cargo = shell::cargo(&["bench", "-p", "sluice", "--bench", READERS]);
+        let mut cargo = bench(&[READERS]);
         cargo.envs(self.python.iter().map(|python| ("SLUICE_PYTHON", python)));
         self.figures_of(&mut cargo)
     }
@@ -274,6 +298,14 @@ mod tests {
                               "met": true, "median": 50.5, "p10": 10.0, "p90": 90.0, "count": 100});
         assert_eq!(*figure, expected);
         assert!(run.table().contains("50.50  10.00 … 90.00"), "{}", run.table());
+    }
+
+    #[test]
+    fn parts_are_chosen_by_name_or_by_a_piece_of_it() {
+        let names = |list| parts(list).map(|parts| parts.iter().map(|part| part.0).collect::<Vec<_>>());
+        assert_eq!(names("replay,ring-").unwrap(), ["replay", "ring-idle", "ring-readers", "ring-mirror"]);
+        assert_eq!(names("").unwrap().len(), PARTS.len());
+        assert!(names("query,qery").unwrap_err().contains("\"qery\""));
     }
 
     #[test]

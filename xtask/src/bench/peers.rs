@@ -1,7 +1,8 @@
 //! `cargo xtask bench peers`: compares sluice with programs of Debian and crates of the registry, in one session, in shuffled order.
 //!
-//! Captures use a veth pair (`bench/peers/capture.py`), and rings two processes (`bench/peers`, a workspace of its own). Both programs
-//! print a line for each trial. This command makes a record and a page of them.
+//! Captures use a veth pair (`bench/peers/capture.py`), and rings two processes (`bench/peers`, a workspace of its own). Ledgers use
+//! two namespaces (`bench/peers/ledger.py`). These programs print a line for each trial. This command makes a record
+//! and a page of them.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ mod page;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Run only this part: raw (captures of all programs), stages (sluice with more and more work) or rings.
+    /// Run only this part: raw (captures of all programs), stages (sluice with more and more work), rings or ledgers.
     #[arg(long, value_parser = PARTS)]
     only: Option<String>,
     /// Number of trials for each cell of the tables. Publish no result with fewer than 10.
@@ -30,12 +31,15 @@ pub struct Args {
     /// Do not build Aeron. Its C source needs cmake and libclang.
     #[arg(long)]
     without_aeron: bool,
+    /// The folder with `corestreamd` and `benchrunner` of remote-core-poc. Without it only sluice streams ledgers.
+    #[arg(long, value_name = "DIR")]
+    ledger_peer: Option<PathBuf>,
     /// Write the page from this record again, and measure nothing.
     #[arg(long, value_name = "RECORD")]
     render: Option<PathBuf>,
 }
 
-const PARTS: [&str; 3] = ["raw", "stages", "rings"];
+const PARTS: [&str; 4] = ["raw", "stages", "rings", "ledgers"];
 /// Time limit for the build of Aeron.
 const AERON_PATIENCE: Duration = Duration::from_secs(600);
 /// Time limit for all trials of one program.
@@ -51,8 +55,8 @@ pub fn run(args: Args) -> Result<(), String> {
     let mut record = host::facts();
     let (mut trials, mut about) = (Vec::new(), Vec::new());
     let captures = wanted("raw") || wanted("stages");
-    if captures && !shell::is_root() {
-        return Err("captures need root (namespaces, XDP): run as root, or use --only rings".into());
+    if (captures || wanted("ledgers")) && !shell::is_root() {
+        return Err("captures and ledgers need root (namespaces, XDP): run as root, or use --only rings".into());
     }
     shell::run(&mut shell::cargo(&["build", "--quiet", "--release", "-p", "sluice"]))?;
     let rings = if wanted("rings") { Some(build_rings(!args.without_aeron, &mut about)?) } else { None };
@@ -60,6 +64,9 @@ pub fn run(args: Args) -> Result<(), String> {
         if captures {
             let tables = PARTS[..2].iter().filter(|part| wanted(part)).copied().collect::<Vec<_>>().join(",");
             read_trials(&mut capture_command(&args, &tables), &mut trials, &mut about)?;
+        }
+        if wanted("ledgers") {
+            read_trials(&mut ledger_command(&args), &mut trials, &mut about)?;
         }
         rings.map_or(Ok(()), |program| read_trials(&mut rings_command(&args, &program), &mut trials, &mut about))
     };
@@ -86,6 +93,18 @@ fn capture_command(args: &Args, tables: &str) -> Command {
         true => python.args(["--rates", "10k,20k", "--seconds", "0.2", "--rounds", "2", "--refutations", "1"]),
         false => python.args(["--rounds", &args.rounds.to_string()]),
     };
+    python
+}
+
+fn ledger_command(args: &Args) -> Command {
+    let mut python = shell::command("python3");
+    python.args(["bench/peers/ledger.py", "--sluice"]).arg(shell::target_folder().join("release/sluice"));
+    if let Some(folder) = &args.ledger_peer {
+        python.arg("--peer").arg(folder);
+    }
+    // A trial takes long, and has many ledgers.
+    let (rounds, ledgers) = if args.short { (1, "3") } else { (args.rounds.div_ceil(2), "20") };
+    python.args(["--rounds", &rounds.to_string(), "--ledgers", ledgers]);
     python
 }
 
@@ -177,10 +196,11 @@ fn read_trials(command: &mut Command, trials: &mut Vec<Value>, about: &mut Vec<V
 fn brief(trial: &Value) -> String {
     let word = |name: &str| trial[name].as_str().unwrap_or_default().to_string();
     let figure = |name: &str| trial[name].as_f64().map(|value| format!(" {name} {}", figures::number(value)));
-    let found: String = ["rate", "lost_ppm", "cpu_us_per_frame", "p50_ns", "p99_ns", "records_per_second"]
-        .iter()
-        .filter_map(|name| figure(name))
-        .collect();
+    let found: String =
+        ["rate", "lost_ppm", "cpu_us_per_frame", "p50_ns", "p99_ns", "records_per_second", "delay_p50_ms"]
+            .iter()
+            .filter_map(|name| figure(name))
+            .collect();
     let invalid = if trial["valid"] == true { String::new() } else { format!("; INVALID: {}", word("why")) };
     format!("{} {} {}:{found}{invalid}", word("table"), word("case"), word("tool"))
 }

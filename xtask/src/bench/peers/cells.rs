@@ -8,7 +8,12 @@ use serde_json::Value;
 use crate::bench::stats::{self, Verdict};
 
 /// The figures of a trial that a record keeps.
-const FIGURES: [&str; 10] = [
+const FIGURES: [&str; 15] = [
+    "calls_per_1000_frames",
+    "delay_p50_ms",
+    "delay_p99_ms",
+    "cpu_ms_per_ledger",
+    "wire_percent",
     "lost_ppm",
     "cpu_us_per_frame",
     "cpu_with_stop_us_per_frame",

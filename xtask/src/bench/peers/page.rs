@@ -21,6 +21,7 @@ pub fn page(record: &Value, source: &str) -> Result<String, String> {
         captures(&table("raw"), &controls("raw")),
         stages(&table("stages")),
         rings(&table("ring"), &controls("ring")),
+        ledgers(&table("ledger")),
         commands(record, &cells),
     ];
     Ok(parts.iter().filter(|part| !part.is_empty()).map(|part| part.trim_end()).collect::<Vec<_>>().join("\n\n") + "\n")
@@ -59,17 +60,16 @@ fn captures(cells: &[&Cell], controls: &[&Control]) -> String {
     let figures = ["lost_ppm", "cpu_us_per_frame", "cpu_with_stop_us_per_frame", "busy_seconds"];
     let rate = |cell: &Cell| cell.rate.unwrap_or_default().to_string();
     wrapped(
-        "## Raw capture\n\nFrames of 128 bytes through a veth pair. They belong to no feed, so sluice only stores them, as the others \
-         do. One CPU sends. The other one captures, writes to memory and syncs. Loss is counted in the output file.",
+        "## Capture\n\nFrames of 128 bytes through a veth pair, with one MoldUDP64 message each. sluice finds gaps, and stores the messages \
+         with an index and checksums. The other programs store the frames. \"sluice\" has `idle = \"nap\"`. One CPU sends. The other one \
+         captures, writes to memory and syncs. Loss is counted in the output file.",
     ) + "\n\n"
         + &rows(
             &["frames/s", "tool", "lost, ppm", "CPU time, µs a frame", "… with its stop", "all CPUs busy, s", "valid"],
             base.iter().map(|cell| [vec![rate(cell), cell.tool.clone()], values(cell, &figures)].concat()),
         )
         + &control_lines(controls, |control| format!("CPU time at {}/s", control.rate.unwrap_or_default()))
-        + &wrapped(
-            "The same at 200,000 frames/s with other conditions: CPUs swapped, buffers doubled, and a disk in place of memory.",
-        )
+        + &wrapped("The same at the highest rate with other conditions. \"Two compilers\" run on the same two CPUs.")
         + "\n\n"
         + &rows(
             &["what", "tool", "lost, ppm", "CPU time, µs a frame", "valid"],
@@ -82,11 +82,13 @@ fn captures(cells: &[&Cell], controls: &[&Control]) -> String {
 fn stages(cells: &[&Cell]) -> String {
     let Some(rate) = cells.first().and_then(|cell| cell.rate) else { return String::new() };
     format!(
-        "## Capture with merging and index\n\nFrames with one message each, {}/s. No other program does this work.\n\n",
+        "## Settings of sluice\n\nThe same frames at {}/s. `perf` counts the system calls of all threads.\n\n",
         grouped(rate)
     ) + &rows(
-        &["what is done", "lost, ppm", "CPU, µs a frame", "valid"],
-        cells.iter().map(|cell| [vec![cell.tool.clone()], values(cell, &["lost_ppm", "cpu_us_per_frame"])].concat()),
+        &["what is done", "lost, ppm", "CPU, µs a frame", "system calls for 1,000 frames", "valid"],
+        cells.iter().map(|cell| {
+            [vec![cell.tool.clone()], values(cell, &["lost_ppm", "cpu_us_per_frame", "calls_per_1000_frames"])].concat()
+        }),
     )
 }
 
@@ -108,6 +110,30 @@ fn rings(cells: &[&Cell], controls: &[&Control]) -> String {
         + &control_lines(controls, |control| format!("{}, {}", control.case, what(&control.figure)))
 }
 
+fn ledgers(cells: &[&Cell]) -> String {
+    if cells.is_empty() {
+        return String::new();
+    }
+    let figures = ["delay_p50_ms", "delay_p99_ms", "cpu_ms_per_ledger", "wire_percent"];
+    wrapped(
+        "## Ledgers\n\nA ledger of 14.5 MiB is written in 7.5 ms, every 600 ms. The link has 5 Gbit/s. Server, client and writer share the \
+         CPUs, with default settings. \"Delay\" is the time from the first byte to the verified ledger, minus 7.5 ms. \"Pipe\": another \
+         process writes ledgers that are made of real ones. CPU time is that of server and client.",
+    ) + "\n\n"
+        + &rows(
+            &[
+                "source",
+                "tool",
+                "delay p50, ms",
+                "slowest of a trial, ms",
+                "CPU time, ms a ledger",
+                "bytes sent, %",
+                "valid",
+            ],
+            cells.iter().map(|cell| [vec![cell.case.clone(), cell.tool.clone()], values(cell, &figures)].concat()),
+        )
+}
+
 /// What was left out, the versions of the tools, and how they were started.
 fn commands(record: &Value, cells: &[Cell]) -> String {
     let mut text = String::from("## Versions and commands\n\n");
@@ -127,7 +153,7 @@ fn commands(record: &Value, cells: &[Cell]) -> String {
     }
     let commands: BTreeSet<&str> = cells
         .iter()
-        .filter(|cell| cell.case == "base")
+        .filter(|cell| cell.case == "base" || cell.table == "ledger")
         .map(|cell| &*cell.command)
         .filter(|line| !line.is_empty())
         .collect();
