@@ -6,11 +6,10 @@ use std::hint::black_box;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::feed::arbiter::reorder_window::Stored;
 use sluice::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
 use sluice::feed::gap::{GapDetector, GapScanner, GapSettings};
 use sluice::feed::session_runs::PacketRange;
-use sluice::units::{CaptureClock, Side, StreamId};
+use sluice::units::{Side, StreamId};
 use sluice::wire::framing::segment::{Framing, Protocol, Segment, SegmentKind, SessionId, SessionKey};
 
 /// Packets per measured pass and side.
@@ -33,10 +32,10 @@ impl Sink for Count {
     fn emit_arrival(&mut self, _: StreamId, _: &Arrival<'_>, from: u64, to: u64, _: bool, _: bool) {
         self.messages += to - from;
     }
-    fn emit_held(&mut self, _: StreamId, _: u64, message: &Stored<'_>) {
-        self.messages += 1 + (message.body.is_empty() as u64);
+    fn emit_held(&mut self, _: StreamId, _: u64, _: Side, _: i64, _: i64, body: &[u8]) {
+        self.messages += 1 + (body.is_empty() as u64);
     }
-    fn emit_late_copy(&mut self, _: StreamId, _: u64, _: &Stored<'_>) {
+    fn emit_late_copy(&mut self, _: StreamId, _: u64, _: Side, _: i64, _: i64, _: &[u8]) {
         self.messages += 1;
     }
     fn gap(&mut self, _: StreamId, first: u64, last: u64) {
@@ -128,11 +127,7 @@ fn arbiter(c: &mut Criterion) {
                 for &(at, side, after_ns) in &order {
                     let segment = feed.segment(pass, at);
                     let now = segment.send_ns.unwrap_or(0) + after_ns;
-                    arbiter.on_segment(
-                        &Arrival { side, capture_ns: now, clock: CaptureClock::Recorder, segment },
-                        now,
-                        &mut sink,
-                    );
+                    arbiter.on_segment(&Arrival { side, capture_ns: now, segment }, now, &mut sink);
                 }
                 pass += 1;
                 black_box(sink.messages)

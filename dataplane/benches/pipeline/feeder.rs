@@ -111,4 +111,3 @@ impl Worker for Feeder {
         true
     }
 }
-

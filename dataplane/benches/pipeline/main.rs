@@ -245,7 +245,15 @@ struct MemoryQueue {
 impl MemoryQueue {
     fn new(source: Source, templates: &Arc<[Template]>, sides: usize, streams: u16) -> MemoryQueue {
         let (templates, streams) = (templates.clone(), vec![(1, 0); streams.into()]);
-        MemoryQueue { source, templates, sides, streams, next: (0, 0, 0), send_ns: 1_700_000_000_000_000_000, messages: 0 }
+        MemoryQueue {
+            source,
+            templates,
+            sides,
+            streams,
+            next: (0, 0, 0),
+            send_ns: 1_700_000_000_000_000_000,
+            messages: 0,
+        }
     }
 }
 
@@ -318,10 +326,7 @@ fn configuration(sides: usize, streams: u16, store: Option<&Path>) -> Config {
     }
     for side in 0..sides {
         let groups: Vec<String> = (PORT..PORT + streams).map(|port| format!("{}:{port}", GROUPS[side])).collect();
-        text += &format!(
-            "[[feed.side]]\nname = \"{}\"\ninterface = \"memory\"\ngroups = {groups:?}\n",
-            names[side]
-        );
+        text += &format!("[[feed.side]]\nname = \"{}\"\ninterface = \"memory\"\ngroups = {groups:?}\n", names[side]);
     }
     if let Some(path) = store {
         text += &store_section(path);
@@ -354,8 +359,7 @@ impl Rig {
         let config = configuration(sides, streams, with_store.then(|| folder.path().join("store")).as_deref());
         let (orders, source) = Orders::new();
         let behind = source.store.clone();
-        let mut queue =
-            Some(MemoryQueue::new(source, templates, sides, streams));
+        let mut queue = Some(MemoryQueue::new(source, templates, sides, streams));
         let doorbells = [("core".to_string(), orders.doorbell.clone())].into();
         let counts: QueueCounts = [("memory".to_string(), 1)].into();
         let open = |_: &PlannedQueue| Ok(Box::new(queue.take().expect("one queue")) as Box<dyn FrameQueue>);

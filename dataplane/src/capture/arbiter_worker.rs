@@ -2,6 +2,7 @@
 
 mod report_request;
 mod sink;
+mod store_link;
 
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
@@ -16,16 +17,16 @@ use self::sink::{Packing, Staged, staged_max};
 pub use self::report_request::ReportRequest as ReportDesk;
 use super::received::{MissingMessages, RxItem};
 use super::stats::ArbiterCounter;
-use crate::feed::arbiter::output::{Copied, CopiedRecords, MessageSpan, StoreItem};
-use crate::feed::arbiter::publish::Publisher;
-use crate::feed::arbiter::{Arbiter, ArbiterReport, Arrival, SideBursts};
+use crate::feed::arbiter::output::{MessageSpan, StoreItem};
+use crate::feed::arbiter::publish::{PublishedMessage, Publisher};
+use crate::feed::arbiter::{Arbiter, ArbiterReport, Arrival, InOrder, SideBursts};
 use crate::feed::bursts::Bursts;
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::link::{LinkReceiver, LinkSender};
 use crate::runtime::worker::{Turn, Worker};
 use crate::sys::xdp::frame::{Areas, FramePool, FrameToken};
-use crate::units::{AreaId, Side, StreamId};
-use crate::wire::framing::segment::{Protocol, SegmentKind};
+use crate::units::{AreaId, CaptureClock, Side, StreamId};
+use crate::wire::framing::segment::{Protocol, Segment, SegmentKind};
 
 /// Items taken from each link in a turn: as many as a queue worker sends in a turn.
 const BATCH_ITEMS: usize = 64;
@@ -98,8 +99,7 @@ pub struct ArbiterWorker {
     bursts: Vec<Bursts>,
     report_at: i64,
     sides_at: i64,
-    /// Capture times of the first and the last packet with messages; 0: none yet.
-    stamps_ns: (i64, i64),
+    stamps: CaptureTimes,
     stopped: bool,
     /// The input of every side has ended, and the arbiter has passed on all messages.
     ended: bool,
@@ -128,6 +128,8 @@ struct Outlet {
     losing: bool,
     /// The time of the current packet, where packets are the clock (files). Gaps get this time.
     packet_time: Option<i64>,
+    /// The clock of the current messages' capture time.
+    clock: CaptureClock,
     /// The position of the current messages in their frame.
     block_offset: u32,
     /// Another packet of the feed follows in the same frame. The frame can be sent only once, so the messages of this one are copied.
@@ -139,6 +141,38 @@ struct Outlet {
     /// Gets each message before the store does, so a slow disk never delays it.
     publisher: Option<Box<dyn Publisher>>,
     recover: Option<LinkSender<MissingMessages>>,
+}
+
+/// The place of a UDP payload in its frame, and where it came from.
+#[derive(Clone, Copy)]
+struct Datagram {
+    offset: u32,
+    bytes: u32,
+    side: Side,
+    group: u16,
+}
+
+/// Capture times of the first and the last packet with messages; 0: none yet.
+#[derive(Default)]
+struct CaptureTimes {
+    first_ns: i64,
+    last_ns: i64,
+}
+
+impl CaptureTimes {
+    #[inline]
+    fn add(&mut self, capture_ns: i64) {
+        if self.first_ns == 0 {
+            self.first_ns = capture_ns;
+        }
+        self.last_ns = capture_ns;
+    }
+}
+
+/// The position of a packet's messages in its frame. Headers of one protocol can have different lengths.
+#[inline]
+fn offset_in(frame: &[u8], block: &[u8]) -> u32 {
+    block.as_ptr().addr().wrapping_sub(frame.as_ptr().addr()) as u32
 }
 
 impl ArbiterWorker {
@@ -160,6 +194,7 @@ impl ArbiterWorker {
             open_losses: vec![None; parts.arbiter.settings().streams_max],
             losing: false,
             packet_time: None,
+            clock: CaptureClock::Recorder,
             block_offset: 0,
             more: false,
             staged: Vec::with_capacity(staged_max(parts.copy_frames)),
@@ -180,7 +215,7 @@ impl ArbiterWorker {
             bursts,
             report_at: 0,
             sides_at: 0,
-            stamps_ns: (0, 0),
+            stamps: CaptureTimes::default(),
             stopped: false,
             ended: false,
             finished: false,
@@ -195,10 +230,8 @@ impl ArbiterWorker {
         self
     }
 
-    /// Not inlined, because this is faster: the item then stays in one place in memory. Inlined into the loop, it is moved three times in
-    /// overlapping pieces, and each move waits for the one before.
-    #[inline(never)]
-    fn on_item(&mut self, item: RxItem, now: i64) {
+    #[inline(always)]
+    fn on_item(&mut self, protocol: Protocol, item: RxItem, now: i64) {
         match item {
             RxItem::Frame { token, payload_offset, payload_bytes, side, group, segment } => {
                 if !segment {
@@ -213,7 +246,12 @@ impl ArbiterWorker {
                         self.packet_time
                     }
                 };
-                self.on_datagram(token, payload_offset, payload_bytes, (side, group), now);
+                let datagram = Datagram { offset: payload_offset, bytes: payload_bytes, side, group };
+                match self.in_order(protocol, &token, datagram, now) {
+                    Some(Some(span)) => self.outlet.hand_over(token, side, span),
+                    Some(None) => self.outlet.pass_raw(token, side),
+                    None => self.on_datagram(token, datagram, now),
+                }
             }
             RxItem::Recovered { stream, payload_bytes, token } => self.on_recovered(stream, payload_bytes, token, now),
             RxItem::End { side } => {
@@ -224,7 +262,44 @@ impl ArbiterWorker {
         }
     }
 
-    fn on_datagram(&mut self, token: FrameToken, offset: u32, bytes: u32, (side, group): (Side, u16), now: i64) {
+    /// The short path, for a datagram with one packet that is [in order](Arbiter::in_order). Nothing else can come out of the arbiter, so
+    /// nothing is staged. Returns the messages to store; a duplicate has none.
+    #[inline(always)]
+    fn in_order(
+        &mut self,
+        protocol: Protocol,
+        token: &FrameToken,
+        datagram: Datagram,
+        now: i64,
+    ) -> Option<Option<MessageSpan>> {
+        let Datagram { offset, bytes, side, group } = datagram;
+        let packet = self.areas.packet(token);
+        let payload = &packet[offset as usize..][..bytes as usize];
+        if protocol.next(payload).is_some() {
+            return None;
+        }
+        let mut segment = protocol.parse_again(payload).ok()?;
+        segment.session = segment.session.in_group(group);
+        let found = self.arbiter.in_order(&Arrival { side, capture_ns: token.capture_ns, segment }, now)?;
+        let Segment { first, count, send_ns, framing, block, .. } = segment;
+        self.outlet.counters.add(ArbiterCounter::Segments, 1);
+        self.outlet.counters.add(ArbiterCounter::Messages, u64::from(count));
+        self.stamps.add(token.capture_ns);
+        self.bursts[side.index()].packet(token.capture_ns, count, token.bytes);
+        let InOrder::Next(stream) = found else { return Some(None) };
+        if let Some(publisher) = &mut self.outlet.publisher {
+            let FrameToken { capture_ns, clock, .. } = *token;
+            for (sequence, body) in (first..).zip(segment.messages()) {
+                publisher.message(&PublishedMessage { stream, side, sequence, capture_ns, clock, send_ns, body });
+            }
+        }
+        let (offset, bytes) = (offset_in(packet, block), block.len() as u32);
+        Some(Some(MessageSpan { stream, first, count, offset, bytes, framing, late_fill: false, send_ns }))
+    }
+
+    /// The general path, for any datagram.
+    #[inline(never)]
+    fn on_datagram(&mut self, token: FrameToken, Datagram { offset, bytes, side, group }: Datagram, now: i64) {
         let packet = self.areas.packet(&token);
         let mut payload = &packet[offset as usize..(offset + bytes) as usize];
         let mut messages = 0;
@@ -237,13 +312,12 @@ impl ArbiterWorker {
                 if segment.kind == SegmentKind::Data {
                     self.outlet.counters.add(ArbiterCounter::Messages, u64::from(segment.count));
                     messages += segment.count;
-                    let first_ns = if self.stamps_ns.0 == 0 { token.capture_ns } else { self.stamps_ns.0 };
-                    self.stamps_ns = (first_ns, token.capture_ns);
+                    self.stamps.add(token.capture_ns);
                 }
-                // Headers of one protocol can have different lengths.
-                self.outlet.block_offset = segment.block.as_ptr().addr().wrapping_sub(packet.as_ptr().addr()) as u32;
+                self.outlet.block_offset = offset_in(packet, segment.block);
                 self.outlet.more = next.is_some();
-                let arrival = Arrival { side, capture_ns: token.capture_ns, clock: token.clock, segment };
+                self.arbiter.set_clock(token.clock);
+                let arrival = Arrival { side, capture_ns: token.capture_ns, segment };
                 self.arbiter.on_segment(&arrival, now, &mut self.outlet);
                 self.outlet.flush_packing();
             }
@@ -263,8 +337,9 @@ impl ArbiterWorker {
         let Ok(segment) = self.protocol.parse(&packet[..bytes as usize]) else { return self.outlet.release(token) };
         self.outlet.counters.add(ArbiterCounter::Segments, 1);
         self.outlet.counters.add(ArbiterCounter::Messages, u64::from(segment.count));
-        self.outlet.block_offset = segment.block.as_ptr().addr().wrapping_sub(packet.as_ptr().addr()) as u32;
-        let arrival = Arrival { side, capture_ns: token.capture_ns, clock: token.clock, segment };
+        self.outlet.block_offset = offset_in(packet, segment.block);
+        self.arbiter.set_clock(token.clock);
+        let arrival = Arrival { side, capture_ns: token.capture_ns, segment };
         self.arbiter.on_recovered(stream, &arrival, now, &mut self.outlet);
         self.outlet.flush_packing();
         let raw = std::mem::replace(&mut self.outlet.raw, false);
@@ -273,7 +348,8 @@ impl ArbiterWorker {
     }
 
     /// Takes a batch from one link. A file can wait, so its arbiter takes an item only if there is space for its messages.
-    fn take(&mut self, input: usize, now: i64) -> usize {
+    #[inline(always)]
+    fn take(&mut self, protocol: Protocol, input: usize, now: i64) -> usize {
         for taken in 0..BATCH_ITEMS {
             if self.time == TimeSource::Packets && !self.outlet.has_room() {
                 if !self.inputs[input].is_empty() {
@@ -282,7 +358,7 @@ impl ArbiterWorker {
                 return taken;
             }
             let Some(item) = self.inputs[input].pop() else { return taken };
-            self.on_item(item, now);
+            self.on_item(protocol, item, now);
         }
         BATCH_ITEMS
     }
@@ -317,8 +393,8 @@ impl ArbiterWorker {
     }
 
     fn show_stamps(&mut self) {
-        self.outlet.counters.set(ArbiterCounter::FirstStamp, self.stamps_ns.0 as u64);
-        self.outlet.counters.set(ArbiterCounter::LastStamp, self.stamps_ns.1 as u64);
+        self.outlet.counters.set(ArbiterCounter::FirstStamp, self.stamps.first_ns as u64);
+        self.outlet.counters.set(ArbiterCounter::LastStamp, self.stamps.last_ns as u64);
     }
 
     fn report_if_wanted(&mut self, now: i64) {
@@ -329,195 +405,6 @@ impl ArbiterWorker {
         self.desk.wanted.store(false, Ordering::Relaxed);
         if !self.desk.put(self.report()) {
             self.desk.wanted.store(true, Ordering::Relaxed);
-        }
-    }
-}
-
-impl Outlet {
-    /// Sends output that belongs to no packet (after a timeout, or at the end).
-    fn pass_on(&mut self, areas: &Areas) {
-        self.flush_packing();
-        self.pass_staged(None, Side::A, areas);
-    }
-
-    /// Sends the output of the arbiter in its order. `token` is the frame of the current packet.
-    fn pass_staged(&mut self, token: Option<FrameToken>, side: Side, areas: &Areas) {
-        let mut token = token;
-        let mut staged = std::mem::take(&mut self.staged);
-        for emission in staged.drain(..) {
-            match emission {
-                Staged::Current(span) => {
-                    let token = token.take().expect("the machine emits an arrival's last part once");
-                    self.hand_over(token, side, span, self.raw);
-                }
-                Staged::Copies(token, messages) => self.hand_over_copies(token, messages, areas),
-                Staged::Event(event) => self.event(event),
-            }
-        }
-        self.staged = staged;
-        if let Some(token) = token {
-            self.pass_raw(token, side);
-        }
-    }
-
-    /// Keeps a part of the output. The vector has memory for the output of any packet; the allocation test would find a growing one.
-    fn stage(&mut self, emission: Staged) {
-        self.staged.push(emission);
-    }
-
-    fn take_home(&mut self) -> usize {
-        let mut home = 0;
-        let pool = self.pool.as_mut().expect("started");
-        while let Some(token) = self.copy_returns.pop() {
-            pool.give_back(token);
-            home += 1;
-        }
-        self.counters.set(ArbiterCounter::CopyFramesHome, pool.free() as u64);
-        home
-    }
-
-    /// Returns a frame to its area. The link has a place for each frame of the area, so it is never full.
-    fn release(&mut self, token: FrameToken) {
-        let area = usize::from(token.area.0);
-        if token.area == self.copy_area {
-            return self.pool.as_mut().expect("started").give_back(token);
-        }
-        let link = self.returns[area].as_mut().expect("a frame of a source that feeds this arbiter");
-        assert!(link.push(token).is_ok(), "a return link as large as its area was full");
-    }
-
-    /// Sends a frame to the store if it stores raw frames. Otherwise returns the frame.
-    fn pass_raw(&mut self, token: FrameToken, side: Side) {
-        if !self.raw {
-            return self.release(token);
-        }
-        if self.store.is_none() {
-            return self.release(token);
-        }
-        match self.push(StoreItem::Frame { token, side, messages: None, raw: true }) {
-            Ok(()) => self.counters.add(ArbiterCounter::HandedRaw, 1),
-            Err(StoreItem::Frame { token, .. }) => {
-                self.counters.add(ArbiterCounter::LostRaw, 1);
-                self.release(token);
-            }
-            Err(_) => unreachable!("a frame was pushed"),
-        }
-    }
-
-    fn hand_over(&mut self, token: FrameToken, side: Side, span: MessageSpan, raw: bool) {
-        if self.store.is_none() {
-            self.counters.add(ArbiterCounter::NotStored, u64::from(span.count));
-            return self.release(token);
-        }
-        if !self.merged {
-            self.counters.add(ArbiterCounter::NotStored, u64::from(span.count));
-            return if raw { self.pass_raw(token, side) } else { self.release(token) };
-        }
-        match self.push(StoreItem::Frame { token, side, messages: Some(span), raw }) {
-            Ok(()) => {
-                self.counters.add(ArbiterCounter::Handed, u64::from(span.count));
-                self.counters.add(ArbiterCounter::HandedRaw, u64::from(raw));
-            }
-            Err(StoreItem::Frame { token, .. }) => {
-                self.counters.add(ArbiterCounter::LostLinkFull, u64::from(span.count));
-                self.counters.add(ArbiterCounter::LostRaw, u64::from(raw));
-                self.lose(span.stream, "link_full", span.first, span.first + u64::from(span.count) - 1);
-                self.release(token);
-            }
-            Err(_) => unreachable!("a frame was pushed"),
-        }
-    }
-
-    /// Sends an event to the store. An event is never lost, because the store needs it to read the messages that follow. If the link is
-    /// full, the event waits, and messages after it count as lost.
-    fn event(&mut self, event: StoreItem<FrameToken>) {
-        if self.store.is_some() {
-            self.unsent.push_back(event);
-            self.send_events();
-        }
-    }
-
-    /// Sends the waiting events. Returns false if the link is full before.
-    fn send_events(&mut self) -> bool {
-        let Some(store) = &mut self.store else { return true };
-        while let Some(event) = self.unsent.pop_front() {
-            if let Err(event) = store.push(event) {
-                self.unsent.push_front(event);
-                return false;
-            }
-        }
-        true
-    }
-
-    /// Whether there is space for the usual output of one packet: half of the link to the store, and half of the copy pool.
-    fn has_room(&self) -> bool {
-        let Some(store) = &self.store else { return true };
-        let free = self.pool.as_ref().map_or(0, FramePool::free);
-        2 * store.free() >= store.capacity() && 2 * free >= self.copy_frames as usize
-    }
-
-    /// Sends an item after the waiting events. Returns the item if the link is full.
-    #[inline]
-    fn push(&mut self, item: StoreItem<FrameToken>) -> Result<(), StoreItem<FrameToken>> {
-        if !self.unsent.is_empty() && !self.send_events() {
-            return Err(item);
-        }
-        match &mut self.store {
-            Some(store) => store.push(item),
-            None => Err(item),
-        }
-    }
-
-    fn lose(&mut self, stream: StreamId, cause: &'static str, first: u64, last: u64) {
-        let open = &mut self.open_losses[stream.0 as usize];
-        match open {
-            Some(open) if open.cause == cause && open.last + 1 == first => open.last = last,
-            open => {
-                if let Some(closed) = open.replace(Loss { stream, cause, first, last }) {
-                    // If the link is full, the range is missing from the list. The counters stay exact.
-                    let _ = self.losses.push(closed);
-                }
-            }
-        }
-        self.losing = true;
-    }
-
-    /// Counts the records of a copy frame as lost.
-    fn lose_records(&mut self, records: &[u8], cause: &'static str) {
-        for record in CopiedRecords(records) {
-            match record.kind {
-                Copied::Message { .. } => self.lose(record.stream, cause, record.sequence, record.sequence),
-                Copied::Gap { .. } => self.counters.add(ArbiterCounter::LostMarks, 1),
-            }
-        }
-    }
-
-    /// Reports the ranges that streams are losing now.
-    fn close_loss(&mut self) {
-        if !std::mem::take(&mut self.losing) {
-            return;
-        }
-        for loss in self.open_losses.iter_mut().filter_map(Option::take) {
-            let _ = self.losses.push(loss);
-        }
-        self.losses.flush();
-    }
-
-    /// Sends copied records to the store. They are read again only if they count as lost.
-    fn hand_over_copies(&mut self, token: FrameToken, messages: u32, areas: &Areas) {
-        let wanted = self.store.is_some() && self.merged;
-        if !wanted {
-            self.counters.add(ArbiterCounter::NotStored, u64::from(messages));
-            return self.release(token);
-        }
-        match self.push(StoreItem::Copies { token, messages }) {
-            Ok(()) => self.counters.add(ArbiterCounter::Handed, u64::from(messages)),
-            Err(StoreItem::Copies { token, .. }) => {
-                self.counters.add(ArbiterCounter::LostLinkFull, u64::from(messages));
-                self.lose_records(areas.packet(&token), "link_full");
-                self.release(token);
-            }
-            Err(_) => unreachable!("copies were pushed"),
         }
     }
 }
@@ -545,7 +432,10 @@ impl Worker for ArbiterWorker {
         let mut work = self.outlet.take_home();
         self.room_at = None;
         for input in 0..self.inputs.len() {
-            work += self.take(input, turn.now);
+            work += self.protocol.specialise(
+                #[inline(always)]
+                |protocol| self.take(protocol, input, turn.now),
+            );
         }
         if self.time == TimeSource::Live && self.arbiter.deadline().is_some_and(|deadline| deadline <= turn.now) {
             self.arbiter.on_tick(turn.now, &mut self.outlet);

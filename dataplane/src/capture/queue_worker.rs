@@ -1,18 +1,19 @@
 //! The queue worker of one receive queue: takes frames, finds their feed and side, and passes them to the arbiter.
 
-use std::net::{IpAddr, SocketAddr};
+mod destinations;
+
 use std::os::fd::RawFd;
 
+pub use self::destinations::Destination;
+use self::destinations::Destinations;
 use super::received::RxItem;
 use super::stats::{QueueCounter, RejectReason, SideCounter};
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::link::{LinkReceiver, LinkSender};
 use crate::runtime::worker::{Turn, Worker};
 use crate::sys::xdp::frame::{Areas, FrameArea, FrameToken};
-use crate::units::{AreaId, CaptureClock, Side};
+use crate::units::{AreaId, CaptureClock};
 use crate::wire::framing::segment::{Protocol, SegmentError, SegmentKind};
-use crate::wire::packet::destination;
-use crate::wire::packet::destination::Destination as Sent;
 use crate::wire::packet::trailer::{TrailerFaults, TrailerFormat};
 use crate::wire::packet::{self, LinkType, UdpView};
 
@@ -58,35 +59,6 @@ pub trait FrameQueue: Send {
     fn close(&mut self) {}
 }
 
-/// The feed and side of an address, port and VLAN.
-pub struct Destination {
-    /// Address and UDP port.
-    pub to: SocketAddr,
-    /// The VLAN, 0 for no tag; `None`: any VLAN.
-    pub vlan: Option<u16>,
-    /// The number of the feed in the worker's list.
-    pub feed: usize,
-    /// The side of the feed.
-    pub side: Side,
-    /// Its position in the side's list of groups, from 0.
-    pub group: u16,
-    /// Its counters.
-    pub counters: CounterWriter<SideCounter>,
-}
-
-impl Destination {
-    /// Whether a datagram belongs to it.
-    #[inline]
-    fn takes(&self, view: &UdpView<'_>) -> bool {
-        let there = match (self.to, view.dst) {
-            (SocketAddr::V4(to), IpAddr::V4(address)) => to.port() == view.dst_port && *to.ip() == address,
-            (SocketAddr::V6(to), IpAddr::V6(address)) => to.port() == view.dst_port && *to.ip() == address,
-            _ => false,
-        };
-        there && self.vlan.is_none_or(|vlan| vlan == view.vlan_id())
-    }
-}
-
 /// A feed of the queue.
 pub struct FeedPort {
     /// Its protocol.
@@ -104,7 +76,7 @@ pub struct QueueWorker {
     queue: Box<dyn FrameQueue>,
     area: Option<FrameArea>,
     areas: Areas,
-    destinations: Vec<Destination>,
+    destinations: Destinations,
     feeds: Vec<FeedPort>,
     returns: Vec<LinkReceiver<FrameToken>>,
     counters: CounterWriter<QueueCounter>,
@@ -155,7 +127,7 @@ impl QueueWorker {
             queue,
             area: None,
             areas,
-            destinations,
+            destinations: Destinations::new(destinations),
             feeds,
             returns,
             counters,
@@ -239,50 +211,64 @@ impl QueueWorker {
     }
 
     /// Passes a frame to its arbiter. Returns the frame if it must wait.
-    #[inline]
+    #[inline(always)]
     fn pass(&mut self, token: FrameToken, link_type: LinkType) -> Option<FrameToken> {
         let packet = self.area.as_ref().expect("started").packet(&token);
-        match classify(packet, link_type, &self.destinations, &self.feeds) {
-            FrameDecision::Segment(segment) => self.pass_segment(token, &segment),
-            FrameDecision::Raw { reason, destination } => self.pass_raw(token, reason, destination),
+        let found = packet::udp_with(
+            packet,
+            link_type,
+            #[inline(always)]
+            |view| self.classify(&view),
+        );
+        match found.unwrap_or_else(|reason| Err((RejectReason::Packet(reason), None))) {
+            Ok(found) => self.pass_segment(token, &found),
+            Err((reason, known)) => {
+                let destination = known.or_else(|| self.destinations.guess(packet, link_type));
+                self.pass_raw(token, reason, destination)
+            }
         }
+    }
+
+    /// Finds the feed's packet in a datagram. An error has the datagram's destination, if there is one.
+    #[inline(always)]
+    fn classify(&self, view: &UdpView<'_>) -> Result<Found, (RejectReason, Option<usize>)> {
+        let destination = self.destinations.find(view).ok_or((RejectReason::Unmatched, None))?;
+        let protocol = self.feeds[self.destinations.list[destination].feed].protocol;
+        let messages = protocol.specialise(
+            #[inline(always)]
+            |protocol| count_messages(protocol, view.payload),
+        );
+        let messages = messages.map_err(|reason| (RejectReason::Segment(reason), Some(destination)))?;
+        Ok(Found { destination, offset: view.payload_offset, bytes: view.payload.len() as u32, messages })
     }
 
     /// Passes a packet of a feed to its arbiter. If the link is full, the frame waits while the queue has space. Otherwise it is dropped,
     /// and counted with its messages.
-    #[inline]
+    #[inline(always)]
     fn pass_segment(&mut self, token: FrameToken, found: &Found) -> Option<FrameToken> {
-        let to = &mut self.destinations[found.destination];
-        let item = RxItem::Frame {
-            token,
-            payload_offset: found.offset,
-            payload_bytes: found.bytes,
-            side: to.side,
-            group: to.group,
-            segment: true,
-        };
-        match self.feeds[to.feed].link.push(item) {
-            Ok(()) => {
-                let kind = if found.messages > 0 { QueueCounter::DataSegments } else { QueueCounter::Heartbeats };
-                self.counters.add(kind, 1);
-                to.counters.add(SideCounter::Segments, 1);
-                to.counters.add(SideCounter::Messages, u64::from(found.messages));
-            }
-            Err(RxItem::Frame { token, .. }) if self.queue.has_room() => return Some(token),
-            Err(RxItem::Frame { token, .. }) => {
-                self.counters.add(QueueCounter::LinkFull, 1);
-                to.counters.add(SideCounter::LinkFull, 1);
-                to.counters.add(SideCounter::LinkFullMessages, u64::from(found.messages));
-                self.keep(token);
-            }
-            Err(_) => unreachable!("a frame was pushed"),
+        let to = &mut self.destinations.list[found.destination];
+        let link = &mut self.feeds[to.feed].link;
+        if !link.is_full() {
+            let (payload_offset, payload_bytes, side, group) = (found.offset, found.bytes, to.side, to.group);
+            link.put(RxItem::Frame { token, payload_offset, payload_bytes, side, group, segment: true });
+            let kind = if found.messages > 0 { QueueCounter::DataSegments } else { QueueCounter::Heartbeats };
+            self.counters.add(kind, 1);
+            to.counters.add(SideCounter::Segments, 1);
+            to.counters.add(SideCounter::Messages, u64::from(found.messages));
+        } else if self.queue.has_room() {
+            return Some(token);
+        } else {
+            self.counters.add(QueueCounter::LinkFull, 1);
+            to.counters.add(SideCounter::LinkFull, 1);
+            to.counters.add(SideCounter::LinkFullMessages, u64::from(found.messages));
+            self.keep(token);
         }
         None
     }
 
     /// A frame without a packet of the feed goes to the arbiter if the feed stores raw frames. Otherwise it returns to the pool.
     fn pass_raw(&mut self, token: FrameToken, reason: RejectReason, destination: Option<usize>) -> Option<FrameToken> {
-        let to = destination.map(|at| (self.destinations[at].feed, self.destinations[at].side));
+        let to = destination.map(|at| (self.destinations.list[at].feed, self.destinations.list[at].side));
         if let Some((feed, side)) = to.filter(|(feed, _)| self.feeds[*feed].raw) {
             let item = RxItem::Frame { token, payload_offset: 0, payload_bytes: 0, side, group: 0, segment: false };
             if let Err(RxItem::Frame { token, .. }) = self.feeds[feed].link.push(item) {
@@ -318,7 +304,7 @@ impl QueueWorker {
 ///
 /// # Errors
 /// The reason why it has none.
-#[inline]
+#[inline(always)]
 pub fn count_messages(protocol: Protocol, payload: &[u8]) -> Result<u32, SegmentError> {
     let messages = |kind, count| if kind == SegmentKind::Data { count } else { 0 };
     let first = protocol.parse(payload).map(|segment| messages(segment.kind, segment.count));
@@ -345,56 +331,12 @@ pub(super) fn tell_trailers(faults: &TrailerFaults, counters: &mut CounterWriter
     }
 }
 
-/// The content of a frame.
-enum FrameDecision {
-    Segment(Found),
-    Raw { reason: RejectReason, destination: Option<usize> },
-}
-
 /// A packet of a feed: its destination, the place of its payload, and its number of messages.
 struct Found {
     destination: usize,
     offset: u32,
     bytes: u32,
     messages: u32,
-}
-
-/// The destination of a frame that cannot be read as a packet of the feed. The XDP program has chosen it by its first IP header, and the
-/// store may want it as a raw frame.
-#[cold]
-fn side_of(frame: &[u8], link: LinkType, destinations: &[Destination]) -> Option<usize> {
-    let on_its_vlan = |to: &Destination| to.vlan.is_none_or(|vlan| destination::may_be_on(vlan, frame, link));
-    let is = |sent: Sent| {
-        let readable = sent != Sent::Unreadable;
-        destinations.iter().position(|to| readable && sent.may_be(to.to) && on_its_vlan(to))
-    };
-    is(destination::destination(frame, link)).or_else(|| is(destination::outer(frame, link)))
-}
-
-#[inline]
-fn classify(frame: &[u8], link: LinkType, destinations: &[Destination], feeds: &[FeedPort]) -> FrameDecision {
-    let view = match packet::udp(frame, link) {
-        Ok(view) => view,
-        Err(reason) => {
-            let found = side_of(frame, link, destinations);
-            return FrameDecision::Raw { reason: RejectReason::Packet(reason), destination: found };
-        }
-    };
-    // A queue has few groups. Below about 16, a search in order is faster than a hash table.
-    let found = destinations.iter().position(|to| to.takes(&view));
-    let Some(destination) = found else {
-        let destination = side_of(frame, link, destinations);
-        return FrameDecision::Raw { reason: RejectReason::Unmatched, destination };
-    };
-    match count_messages(feeds[destinations[destination].feed].protocol, view.payload) {
-        Ok(messages) => FrameDecision::Segment(Found {
-            destination,
-            offset: view.payload_offset,
-            bytes: view.payload.len() as u32,
-            messages,
-        }),
-        Err(reason) => FrameDecision::Raw { reason: RejectReason::Segment(reason), destination: Some(destination) },
-    }
 }
 
 impl Worker for QueueWorker {

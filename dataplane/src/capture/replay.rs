@@ -3,7 +3,6 @@
 use hdrhistogram::Histogram;
 
 use super::source::file::{FileSource, SourceError};
-use crate::feed::arbiter::reorder_window::Stored;
 use crate::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
 use crate::feed::gap::{GapScanner, GapSettings};
 use crate::feed::messages::{Message, Value};
@@ -11,7 +10,7 @@ use crate::measure::percentiles::time_histogram;
 use crate::measure::schedule::Schedule;
 use crate::sys::clock;
 use crate::sys::process::{cpu, stop};
-use crate::units::{CaptureClock, Side, StreamId};
+use crate::units::{Side, StreamId};
 use crate::wire::framing::segment::{Protocol, Segment, SessionKey};
 use crate::wire::framing::{emdi, iextp, moldudp64, sola};
 use crate::wire::packet::{self, LinkType};
@@ -20,12 +19,18 @@ use crate::wire::packet::{self, LinkType};
 const BATCH_PACKETS: usize = 128;
 /// Packets that are sent together under `--rate`, as in a turn of a busy queue.
 const PACED_BATCH_PACKETS: usize = 32;
+/// Time between the last packet of a pass and the first one of the next.
+const PAUSE_NS: i64 = 1_000_000;
+/// Longest time of a pass: a day.
+const PASS_NS_MAX: i64 = 86_400_000_000_000;
 
 /// A capture in memory: one allocation, packets in order.
 #[derive(Clone)]
 pub struct Image {
     bytes: Vec<u8>,
     packets: Vec<Packet>,
+    /// For each packet. A pass does not read them, so they are apart.
+    numbers: Vec<Numbers>,
     protocol: Protocol,
     /// Frames without a packet of the protocol. They are left out.
     pub skipped: u64,
@@ -39,12 +44,17 @@ pub struct Image {
 struct Packet {
     start: usize,
     bytes: u32,
-    payload_offset: u32,
-    payload_bytes: u32,
     /// Where the packet begins in the payload: 0, unless a datagram has several.
     begins: u32,
     capture_ns: i64,
     link: LinkType,
+}
+
+/// The numbers of a packet, and the place of its UDP payload in the frame.
+#[derive(Clone, Copy)]
+struct Numbers {
+    payload_offset: u32,
+    payload_bytes: u32,
     session: u32,
     /// Sequence and offset in the first pass. The runs of the file follow each other without a restart.
     first: u64,
@@ -61,6 +71,7 @@ impl Image {
         let mut image = Image {
             bytes: Vec::new(),
             packets: Vec::new(),
+            numbers: Vec::new(),
             protocol,
             skipped: 0,
             damage: 0,
@@ -83,11 +94,13 @@ impl Image {
                 image.packets.push(Packet {
                     start,
                     bytes: packet.data.len() as u32,
-                    payload_offset: view.payload_offset,
-                    payload_bytes: view.payload.len() as u32,
                     begins: (view.payload.len() - payload.len()) as u32,
                     capture_ns: packet.capture_ns,
                     link: packet.link,
+                });
+                image.numbers.push(Numbers {
+                    payload_offset: view.payload_offset,
+                    payload_bytes: view.payload.len() as u32,
                     session: session as u32,
                     first,
                     offset,
@@ -123,14 +136,25 @@ impl Image {
     }
 
     /// Gives each packet its sequence and offset for pass `pass`, so that the passes follow each other without a gap or a restart.
+    /// Capture times and the send times of IEX-TP continue too.
     fn rewrite(&mut self, pass: u64) {
-        for packet in &self.packets {
-            let (sequences, offsets) = self.spans[packet.session as usize];
-            let start = packet.start + packet.payload_offset as usize;
-            let payload = &mut self.bytes[start + packet.begins as usize..start + packet.payload_bytes as usize];
-            let first = packet.first + pass * sequences;
+        let later_ns = match &self.packets[..] {
+            [first, .., last] if pass > 0 => {
+                last.capture_ns.saturating_sub(first.capture_ns).clamp(0, PASS_NS_MAX) + PAUSE_NS
+            }
+            _ => 0,
+        };
+        for (packet, numbers) in self.packets.iter_mut().zip(&self.numbers) {
+            packet.capture_ns = packet.capture_ns.saturating_add(later_ns);
+            let (sequences, offsets) = self.spans[numbers.session as usize];
+            let start = packet.start + numbers.payload_offset as usize;
+            let payload = &mut self.bytes[start + packet.begins as usize..start + numbers.payload_bytes as usize];
+            let first = numbers.first + pass * sequences;
             match self.protocol {
-                Protocol::IexTp => iextp::rewrite(payload, first, packet.offset + pass * offsets),
+                Protocol::IexTp => {
+                    iextp::delay(payload, later_ns);
+                    iextp::rewrite(payload, first, numbers.offset + pass * offsets)
+                }
                 Protocol::MoldUdp64 => moldudp64::rewrite(payload, first),
                 Protocol::Described(plan) => plan.get().rewrite(payload, first),
                 Protocol::T7Fast => emdi::rewrite(payload, first),
@@ -139,11 +163,14 @@ impl Image {
         }
     }
 
-    fn parse(&self, packet: &Packet) -> Segment<'_> {
+    #[inline(always)]
+    fn parse(&self, protocol: Protocol, packet: &Packet) -> Segment<'_> {
         let frame = &self.bytes[packet.start..packet.start + packet.bytes as usize];
-        let Ok(view) = packet::udp(frame, packet.link) else { unreachable!("parsed at the load") };
-        let payload = &view.payload[packet.begins as usize..];
-        let Ok(segment) = self.protocol.parse(payload) else { unreachable!("parsed at the load") };
+        let Ok(payload) = packet::udp_with(frame, packet.link, |view| view.payload) else {
+            unreachable!("parsed at the load")
+        };
+        let payload = &payload[packet.begins as usize..];
+        let Ok(segment) = protocol.parse(payload) else { unreachable!("parsed at the load") };
         segment
     }
 }
@@ -241,10 +268,10 @@ impl Sink for Counting {
     fn emit_arrival(&mut self, _: StreamId, _: &Arrival<'_>, from: u64, to: u64, _: bool, _: bool) {
         self.emitted += to - from;
     }
-    fn emit_held(&mut self, _: StreamId, _: u64, _: &Stored<'_>) {
+    fn emit_held(&mut self, _: StreamId, _: u64, _: Side, _: i64, _: i64, _: &[u8]) {
         self.emitted += 1;
     }
-    fn emit_late_copy(&mut self, _: StreamId, _: u64, _: &Stored<'_>) {
+    fn emit_late_copy(&mut self, _: StreamId, _: u64, _: Side, _: i64, _: i64, _: &[u8]) {
         self.emitted += 1;
     }
     fn gap(&mut self, _: StreamId, _: u64, _: u64) {}
@@ -317,9 +344,14 @@ impl Run {
     fn batch<'a>(&mut self, image: &'a Image, packets: &[Packet], segments: &mut Vec<Segment<'a>>) {
         segments.clear();
         let start = clock::monotonic_ns();
-        for packet in packets {
-            segments.push(image.parse(packet));
-        }
+        image.protocol.specialise(
+            #[inline(always)]
+            |protocol| {
+                for packet in packets {
+                    segments.push(image.parse(protocol, packet));
+                }
+            },
+        );
         let parsed = clock::monotonic_ns();
         for (segment, packet) in segments.iter().zip(packets) {
             self.scanner.on_segment(segment, packet.capture_ns);
@@ -345,12 +377,7 @@ impl Run {
         if let Some(arbiter) = &mut self.arbiter {
             for (segment, packet) in segments.iter().zip(packets) {
                 for side in [Side::A, Side::B] {
-                    let arrival = Arrival {
-                        side,
-                        capture_ns: packet.capture_ns,
-                        clock: CaptureClock::Recorder,
-                        segment: *segment,
-                    };
+                    let arrival = Arrival { side, capture_ns: packet.capture_ns, segment: *segment };
                     arbiter.on_segment(&arrival, packet.capture_ns, &mut self.sink);
                 }
             }

@@ -69,7 +69,7 @@ impl Bursts {
         for window in &mut self.windows {
             while window.first < self.count {
                 let oldest = packets[(window.first & mask) as usize];
-                let over = self.now_ns.saturating_sub(oldest.at_ns) >= window.peak.window_ns;
+                let over = self.now_ns.wrapping_sub(oldest.at_ns) as u64 >= window.peak.window_ns as u64;
                 if !over && self.count - window.first < PACKETS_MAX as u64 {
                     break;
                 }

@@ -3,11 +3,11 @@
 //! [`GapDetector`] is one (side, stream); the arbiter holds one for each. [`GapScanner`] is a complete input: sessions,
 //! runs, unconfirmed packets and a detector for each run, as `feed gaps` prints them.
 
-use std::collections::HashMap;
-
 use super::intervals::{Intervals, Known, RANGES_MAX, Range};
 use super::lane::Lane;
-use super::session_runs::{JumpLimits, PacketRange, RunDecision, RunMatch, Session, SteadyRun, UnconfirmedPacket};
+use super::session_runs::{
+    JumpLimits, PacketRange, RunDecision, RunMatch, Session, SessionIndex, SteadyRun, UnconfirmedPacket,
+};
 use crate::units::Side;
 use crate::wire::framing::segment::{Messages, Segment, SegmentKind, SessionKey};
 
@@ -97,9 +97,22 @@ impl GapDetector {
         }
     }
 
+    /// Counts a packet with messages if it is the next one.
+    #[inline(always)]
+    pub(super) fn take_next(&mut self, claim: &PacketRange) -> bool {
+        let next = self.started && claim.first == self.expected;
+        if next {
+            self.counts.segments += 1;
+            self.counts.messages += claim.end - claim.first;
+            (self.expected, self.expected_offset) = (claim.end, claim.offset_end);
+        }
+        next
+    }
+
     /// Counts segments that came in order.
     pub(super) fn advance(&mut self, lane: &Lane, run: &SteadyRun) {
         self.counts.segments += lane.segments;
+        self.counts.heartbeats += lane.heartbeats;
         self.counts.messages += lane.messages;
         (self.expected, self.expected_offset) = (run.end, run.end_offset);
     }
@@ -234,11 +247,9 @@ pub struct GapScanner {
     sessions: Vec<Session>,
     /// Of each session.
     lanes: Vec<Lane>,
-    /// Where each session stands.
-    by_key: HashMap<SessionKey, usize>,
+    index: SessionIndex,
     detectors: Vec<Scanned>,
     believed: Vec<UnconfirmedPacket>,
-    recent: usize,
     /// Segments so far.
     arrivals: u64,
     rejected_wild: u64,
@@ -321,10 +332,9 @@ impl GapScanner {
             settings,
             sessions: Vec::new(),
             lanes: Vec::new(),
-            by_key: HashMap::new(),
+            index: SessionIndex::default(),
             detectors: Vec::new(),
             believed: Vec::new(),
-            recent: 0,
             arrivals: 0,
             rejected_wild: 0,
             rejected_overflow: 0,
@@ -348,11 +358,11 @@ impl GapScanner {
     }
 
     /// Counts one segment.
-    #[inline]
+    #[inline(always)]
     pub fn on_segment(&mut self, segment: &Segment<'_>, capture_ns: i64) {
         self.arrivals += 1;
         let skew_max_ns = self.settings.doubt.send_skew_max_ns.unwrap_or(i64::MAX);
-        let at = self.known(&segment.session);
+        let at = self.index.find(&segment.session);
         if at.is_some_and(|at| self.lanes[at].take(segment, capture_ns, skew_max_ns, self.arrivals)) {
             return;
         }
@@ -393,7 +403,7 @@ impl GapScanner {
     /// The next segment in order needs no judgement if this one was in order and nothing is in doubt.
     fn open_lane(&mut self, at: usize, segment: &Segment<'_>, claim: &PacketRange) {
         let session = &self.sessions[at];
-        if segment.kind != SegmentKind::Data || !session.suspects().is_empty() {
+        if segment.kind == SegmentKind::EndOfSession || !session.suspects().is_empty() {
             return;
         }
         let Some(run) = session.runs.steady(Side::A, claim) else { return };
@@ -466,26 +476,14 @@ impl GapScanner {
         runs.map(|(key, rank, scanned)| stream_gaps(&key, rank, scanned)).collect()
     }
 
-    #[inline]
-    fn known(&mut self, key: &SessionKey) -> Option<usize> {
-        if self.sessions.get(self.recent).is_none_or(|session| session.key != *key) {
-            self.recent = *self.by_key.get(key)?;
-        }
-        Some(self.recent)
-    }
-
     fn session(&mut self, key: &SessionKey) -> Option<usize> {
-        self.recent = match self.known(key) {
-            Some(at) => at,
-            None if self.sessions.len() < self.settings.streams_max => {
-                self.by_key.insert(*key, self.sessions.len());
-                self.sessions.push(Session::new(*key, 1, 1));
-                self.lanes.push(Lane::default());
-                self.sessions.len() - 1
-            }
-            None => return None,
-        };
-        Some(self.recent)
+        let known = self.index.find(key);
+        if known.is_some() || self.sessions.len() >= self.settings.streams_max {
+            return known;
+        }
+        self.sessions.push(Session::new(*key, 1, 1));
+        self.lanes.push(Lane::default());
+        Some(self.index.add(key))
     }
 
     /// Judges an unconfirmed packet again when its turn comes.

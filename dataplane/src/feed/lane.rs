@@ -3,7 +3,7 @@
 //! Most packets continue exactly where the last one ended. Such a packet changes only a few numbers, which are together here. They
 //! are written to the session's run and detector before other code reads those.
 
-use super::session_runs::{RESTART_NS_MIN, SteadyRun};
+use super::session_runs::SteadyRun;
 use crate::wire::framing::segment::{Segment, SegmentKind};
 
 /// The expected numbers of the next packet in order. If it is closed, it accepts none.
@@ -13,6 +13,8 @@ pub(super) struct Lane {
     pub run: Option<SteadyRun>,
     /// Segments taken since the lane opened.
     pub segments: u64,
+    /// Heartbeats among them.
+    pub heartbeats: u64,
     /// Messages in them.
     pub messages: u64,
     /// Number of the last arrival.
@@ -25,7 +27,7 @@ impl Lane {
     }
 
     /// Takes `segment` if it is the next in order and plausible.
-    #[inline]
+    #[inline(always)]
     pub fn take(&mut self, segment: &Segment<'_>, capture_ns: i64, skew_max_ns: i64, arrival: u64) -> bool {
         let Some(run) = &mut self.run else { return false };
         let (offset, bytes) = match segment.offset {
@@ -35,14 +37,16 @@ impl Lane {
         // Of a protocol without times the last time stays, and the difference is 0.
         let time_ns = segment.send_ns.unwrap_or(if run.by_capture { capture_ns } else { run.last_ns });
         let (end, end_offset) = (run.end + u64::from(segment.count), run.end_offset + bytes);
-        let next = (segment.first == run.end) & (offset == run.end_offset) & (segment.kind == SegmentKind::Data);
-        let soon = (0..=RESTART_NS_MIN).contains(&time_ns.wrapping_sub(run.last_ns));
+        let next =
+            (segment.first == run.end) & (offset == run.end_offset) & (segment.kind != SegmentKind::EndOfSession);
+        let later = time_ns >= run.last_ns;
         let sane = (time_ns.saturating_sub(capture_ns) <= skew_max_ns) | segment.send_ns.is_none();
-        if !(next & soon & sane & (segment.send_ns.is_some() == run.sent) & (end | end_offset <= i64::MAX as u64)) {
+        if !(next & later & sane & (segment.send_ns.is_some() == run.sent) & (end | end_offset <= i64::MAX as u64)) {
             return false;
         }
         (run.end, run.end_offset, run.last_ns) = (end, end_offset, time_ns);
         self.segments += 1;
+        self.heartbeats += u64::from(segment.kind == SegmentKind::Heartbeat);
         self.messages += u64::from(segment.count);
         self.last_arrival = arrival;
         true
@@ -50,7 +54,7 @@ impl Lane {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use rand::{RngExt, SeedableRng};
     use rand_pcg::Pcg64Mcg;
 
@@ -88,7 +92,7 @@ mod tests {
     }
 
     /// Loss, copies, packets out of order, silences, restarts and wild numbers, of three sessions at once.
-    fn packets<'a>(random: &mut Pcg64Mcg, protocol: Protocol, block: &'a [u8]) -> Vec<(Segment<'a>, i64)> {
+    pub fn packets<'a>(random: &mut Pcg64Mcg, protocol: Protocol, block: &'a [u8]) -> Vec<(Segment<'a>, i64)> {
         let source = |session| Source { protocol, session, next: 1, offset: 0, now_ns: 1_000_000_000 };
         let (mut sources, mut packets) = ([source(1), source(2), source(3)], Vec::new());
         for _ in 0..400 {

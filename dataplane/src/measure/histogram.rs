@@ -63,7 +63,7 @@ impl Histogram {
     }
 
     /// Counts one sample.
-    #[inline]
+    #[inline(always)]
     pub fn record(&mut self, value_ns: i64) {
         let place = bucket(value_ns.unsigned_abs()) + if value_ns < 0 { 0 } else { SIGN_BUCKETS };
         self.counts[place] += 1;

@@ -51,7 +51,7 @@ pub fn link<T>(capacity: usize, doorbell: &Arc<Doorbell>) -> (LinkSender<T>, Lin
 impl<T> LinkSender<T> {
     /// Appends an item; returns it if the link is full. An awake reader sees it at once; [`LinkSender::flush`] wakes a
     /// sleeping one.
-    #[inline]
+    #[inline(always)]
     pub fn push(&mut self, item: T) -> Result<(), T> {
         match self.producer.push(item) {
             Ok(()) => {
@@ -60,6 +60,18 @@ impl<T> LinkSender<T> {
             }
             Err(rtrb::PushError::Full(item)) => Err(item),
         }
+    }
+
+    /// Whether [`LinkSender::push`] would return the item.
+    #[inline(always)]
+    pub fn is_full(&self) -> bool {
+        self.producer.is_full()
+    }
+
+    /// Appends an item to a link that [is not full](LinkSender::is_full). The item cannot come back, so it is built in its place.
+    #[inline(always)]
+    pub fn put(&mut self, item: T) {
+        assert!(self.push(item).is_ok(), "the link is full");
     }
 
     /// Free places, at least this many.
@@ -84,9 +96,15 @@ impl<T> LinkSender<T> {
 
 impl<T> LinkReceiver<T> {
     /// The oldest item.
-    #[inline]
+    #[inline(always)]
     pub fn pop(&mut self) -> Option<T> {
         self.consumer.pop().ok()
+    }
+
+    /// The oldest item, which stays in the link. Reading a large item in its place saves a copy.
+    #[inline(always)]
+    pub fn peek(&self) -> Option<&T> {
+        self.consumer.peek().ok()
     }
 
     /// Items waiting.

@@ -169,16 +169,30 @@ impl StoreWorker {
         StoreWorker { handover, ..self }
     }
 
-    fn take(&mut self, feed: usize, item: StoreItem<FrameToken>, now: i64) {
-        match item {
-            StoreItem::Frame { token, side, messages, raw } => {
+    /// Stores a batch from a feed's link, and returns its frames.
+    fn take(&mut self, feed: usize, link: &mut LinkReceiver<StoreItem<FrameToken>>, now: i64) -> usize {
+        for taken in 0..BATCH_ITEMS {
+            let waits = self.file_waits(now);
+            let Some(item) = link.peek().filter(|_| !waits) else { return taken };
+            self.store(feed, item, now);
+            match link.pop() {
+                Some(StoreItem::Frame { token, .. } | StoreItem::Copies { token, .. }) => self.release(token),
+                Some(StoreItem::StreamBegin { .. } | StoreItem::StreamEnd { .. }) | None => {}
+            }
+        }
+        BATCH_ITEMS
+    }
+
+    #[inline(always)]
+    fn store(&mut self, feed: usize, item: &StoreItem<FrameToken>, now: i64) {
+        match *item {
+            StoreItem::Frame { ref token, side, ref messages, raw } => {
                 if let Some(span) = messages {
-                    self.messages(feed, &token, side, &span, now);
+                    self.messages(feed, token, side, span, now);
                 }
                 if raw {
-                    self.raw(feed, &token, side, now);
+                    self.raw(feed, token, side, now);
                 }
-                self.release(token);
             }
             StoreItem::StreamBegin { stream, key, run, base, capture_ns } => {
                 let stream = store_stream(feed, self.parts.streams_max, stream);
@@ -192,10 +206,7 @@ impl StoreWorker {
                 let stream = store_stream(feed, self.parts.streams_max, stream);
                 self.mark(RecordKind::StreamEnd, stream, 0, capture_ns, now);
             }
-            StoreItem::Copies { token, .. } => {
-                self.copies(feed, &token, now);
-                self.release(token);
-            }
+            StoreItem::Copies { ref token, .. } => self.copies(feed, token, now),
         }
     }
 
@@ -216,6 +227,7 @@ impl StoreWorker {
         let _ = self.writer.append(&meta, &[], now);
     }
 
+    #[inline(always)]
     fn messages(&mut self, feed: usize, token: &FrameToken, side: Side, span: &MessageSpan, now: i64) {
         let stream = store_stream(feed, self.parts.streams_max, span.stream);
         let packet = self.parts.areas.packet(token);
@@ -282,9 +294,10 @@ impl StoreWorker {
     }
 
     /// Returns a frame to its area. The link has a place for each frame of the area, so it is never full.
+    #[inline(always)]
     fn release(&mut self, token: FrameToken) {
         let link = self.parts.returns[usize::from(token.area.0)].as_mut().expect("a frame of a feed of this store");
-        assert!(link.push(token).is_ok(), "a return link as large as its area was full");
+        link.put(token);
     }
 
     fn reports(&mut self, now: i64) -> usize {
@@ -468,16 +481,11 @@ impl Worker for StoreWorker {
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
         self.look_at_clock(turn.now);
         let mut work = self.reports(turn.now);
-        for feed in 0..self.parts.inputs.len() {
-            for _ in 0..BATCH_ITEMS {
-                if self.file_waits(turn.now) {
-                    break;
-                }
-                let Some(item) = self.parts.inputs[feed].pop() else { break };
-                self.take(feed, item, turn.now);
-                work += 1;
-            }
+        let mut inputs = std::mem::take(&mut self.parts.inputs);
+        for (feed, link) in inputs.iter_mut().enumerate() {
+            work += self.take(feed, link, turn.now);
         }
+        self.parts.inputs = inputs;
         if self.writer.deadline().is_some_and(|deadline| deadline <= turn.now) {
             self.writer.on_tick(turn.now);
         }

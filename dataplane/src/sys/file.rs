@@ -30,7 +30,7 @@ unsafe impl Sync for Arena {}
 
 impl Arena {
     fn new(bytes: usize) -> io::Result<Arena> {
-        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_POPULATE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         // SAFETY: a fresh anonymous mapping; no existing memory is touched.
         let base = unsafe { libc::mmap(std::ptr::null_mut(), bytes, libc::PROT_READ | libc::PROT_WRITE, flags, -1, 0) };
         if base == libc::MAP_FAILED {
@@ -38,6 +38,9 @@ impl Arena {
         }
         // SAFETY: the range was just mapped; advice changes no contents. Large pages spare the TLB where they exist.
         unsafe { libc::madvise(base, bytes, libc::MADV_HUGEPAGE) };
+        // Only now: MAP_POPULATE would take small pages before the advice (madvise(2), MADV_POPULATE_WRITE, Linux 5.14).
+        // SAFETY: as above.
+        unsafe { libc::madvise(base, bytes, libc::MADV_POPULATE_WRITE) };
         Ok(Arena { base: NonNull::new(base.cast()).expect("a mapping is not at 0"), bytes })
     }
 }

@@ -6,13 +6,12 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use sluice::feed::arbiter::reorder_window::Stored;
 use sluice::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
 use sluice::feed::generate::{Generator, Product, Settings};
 use sluice::feed::split::{SideSplit, Splitter};
 use sluice::feed::truth::compare;
 use sluice::sys::clock;
-use sluice::units::{CaptureClock, Side, StreamId};
+use sluice::units::{Side, StreamId};
 use sluice::wire::framing::iextp;
 use sluice::wire::framing::segment::{Segment, SessionKey};
 use sluice::wire::packet::{self, LinkType};
@@ -65,11 +64,11 @@ impl Sink for Sum {
         }
     }
 
-    fn emit_held(&mut self, stream: StreamId, sequence: u64, message: &Stored<'_>) {
-        self.message(stream, sequence, message.body);
+    fn emit_held(&mut self, stream: StreamId, sequence: u64, _: Side, _: i64, _: i64, body: &[u8]) {
+        self.message(stream, sequence, body);
     }
 
-    fn emit_late_copy(&mut self, _: StreamId, _: u64, _: &Stored<'_>) {
+    fn emit_late_copy(&mut self, _: StreamId, _: u64, _: Side, _: i64, _: i64, _: &[u8]) {
         self.late += 1;
     }
 
@@ -138,12 +137,7 @@ impl Day {
     fn deliver(&mut self, until_ns: i64) {
         while self.on_the_way.peek().is_some_and(|Reverse((stamp, ..))| *stamp < until_ns) {
             let Some(Reverse((stamp, side, _, frame))) = self.on_the_way.pop() else { return };
-            let arrival = Arrival {
-                side: Side(side),
-                capture_ns: stamp,
-                clock: CaptureClock::Recorder,
-                segment: segment(&frame),
-            };
+            let arrival = Arrival { side: Side(side), capture_ns: stamp, segment: segment(&frame) };
             self.arbiter.on_segment(&arrival, stamp, &mut self.out);
             self.packets_in += 1;
             self.spare.push(frame);

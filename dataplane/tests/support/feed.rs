@@ -3,9 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use sluice::feed::arbiter::reorder_window::Stored;
 use sluice::feed::arbiter::{Arbiter, Arrival, Sink};
-use sluice::units::{CaptureClock, Side, StreamId};
+use sluice::units::{Side, StreamId};
 use sluice::wire::framing::segment::{Framing, Protocol, Segment, SegmentKind, SessionId, SessionKey};
 
 /// 2026-01-02 10:00:00 UTC: where synthetic time begins.
@@ -168,13 +167,13 @@ impl Sink for Recorder {
         }
     }
 
-    fn emit_held(&mut self, stream: StreamId, sequence: u64, message: &Stored<'_>) {
-        let (stream, side, body) = (stream.0, message.side, message.body.to_vec());
+    fn emit_held(&mut self, stream: StreamId, sequence: u64, side: Side, _: i64, _: i64, body: &[u8]) {
+        let (stream, body) = (stream.0, body.to_vec());
         self.events.push(Event::Message { stream, sequence, side, body, late_fill: false });
     }
 
-    fn emit_late_copy(&mut self, stream: StreamId, sequence: u64, message: &Stored<'_>) {
-        let (stream, side, body) = (stream.0, message.side, message.body.to_vec());
+    fn emit_late_copy(&mut self, stream: StreamId, sequence: u64, side: Side, _: i64, _: i64, body: &[u8]) {
+        let (stream, body) = (stream.0, body.to_vec());
         self.events.push(Event::Message { stream, sequence, side, body, late_fill: true });
     }
 
@@ -213,7 +212,7 @@ impl Recorder {
     /// Gives one segment to an arbiter.
     pub fn give(&mut self, arbiter: &mut Arbiter, side: Side, packet: &Packet, now: i64) {
         self.last_told = false;
-        let arrival = Arrival { side, capture_ns: now, clock: CaptureClock::Recorder, segment: packet.segment() };
+        let arrival = Arrival { side, capture_ns: now, segment: packet.segment() };
         arbiter.on_segment(&arrival, now, self);
     }
 

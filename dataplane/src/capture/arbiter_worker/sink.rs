@@ -5,11 +5,10 @@ use crate::capture::received::MissingMessages;
 use crate::capture::stats::ArbiterCounter;
 use crate::feed::arbiter::output::{Copied, CopiedRecord, MessageSpan, StoreItem};
 use crate::feed::arbiter::publish::PublishedMessage;
-use crate::feed::arbiter::reorder_window::Stored;
 use crate::feed::arbiter::{Arrival, Sink};
 use crate::sys::clock;
 use crate::sys::xdp::frame::FrameToken;
-use crate::units::{Side, StreamId};
+use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::segment::{Messages, SessionKey};
 
 /// Size of a copy frame. The longest message fits with its header, and many short messages share a frame.
@@ -93,7 +92,7 @@ impl Outlet {
                 side: arrival.side,
                 sequence: from + index as u64,
                 capture_ns: arrival.capture_ns,
-                clock: arrival.clock,
+                clock: self.clock,
                 send_ns: segment.send_ns,
                 body,
             });
@@ -116,13 +115,11 @@ impl Outlet {
     }
 }
 
-/// A held message as a record for the store.
-fn copied<'a>(message: &Stored<'a>, late_fill: bool) -> Copied<'a> {
-    let Stored { side, capture_ns, clock, body, .. } = *message;
-    Copied::Message { side, capture_ns, clock, send_ns: message.send_ns(), late_fill, body }
-}
-
 impl Sink for Outlet {
+    fn set_clock(&mut self, clock: CaptureClock) {
+        self.clock = clock;
+    }
+
     fn stream_begin(&mut self, stream: StreamId, key: &SessionKey, run: u32, base: u64) {
         let capture_ns = self.event_ns();
         if let Some(publisher) = &mut self.publisher {
@@ -161,23 +158,33 @@ impl Sink for Outlet {
             return self.stage(Staged::Current(span));
         }
         for (index, body) in run.enumerate() {
-            let Arrival { side, capture_ns, clock, .. } = *arrival;
+            let (Arrival { side, capture_ns, .. }, clock) = (*arrival, self.clock);
             let kind = Copied::Message { side, capture_ns, clock, send_ns: segment.send_ns, late_fill, body };
             self.pack(CopiedRecord { stream, sequence: from + index as u64, kind });
         }
     }
 
-    fn emit_held(&mut self, stream: StreamId, sequence: u64, message: &Stored<'_>) {
-        let Stored { side, capture_ns, clock, body, .. } = *message;
+    fn emit_held(&mut self, stream: StreamId, sequence: u64, side: Side, capture_ns: i64, send_ns: i64, body: &[u8]) {
+        let (clock, send_ns) = (self.clock, (send_ns != i64::MIN).then_some(send_ns));
         if let Some(publisher) = &mut self.publisher {
-            let send_ns = message.send_ns();
             publisher.message(&PublishedMessage { stream, side, sequence, capture_ns, clock, send_ns, body });
         }
-        self.pack(CopiedRecord { stream, sequence, kind: copied(message, false) });
+        let kind = Copied::Message { side, capture_ns, clock, send_ns, late_fill: false, body };
+        self.pack(CopiedRecord { stream, sequence, kind });
     }
 
-    fn emit_late_copy(&mut self, stream: StreamId, sequence: u64, message: &Stored<'_>) {
-        self.pack(CopiedRecord { stream, sequence, kind: copied(message, true) });
+    fn emit_late_copy(
+        &mut self,
+        stream: StreamId,
+        sequence: u64,
+        side: Side,
+        capture_ns: i64,
+        send_ns: i64,
+        body: &[u8],
+    ) {
+        let (clock, send_ns) = (self.clock, (send_ns != i64::MIN).then_some(send_ns));
+        let kind = Copied::Message { side, capture_ns, clock, send_ns, late_fill: true, body };
+        self.pack(CopiedRecord { stream, sequence, kind });
     }
 
     fn missing(&mut self, stream: StreamId, key: &SessionKey, first: u64, last: u64) {

@@ -9,8 +9,6 @@
 //! - A missing message is a gap when no live side can still deliver it, when the window is full, or when `hold` is over.
 //! - A message that comes after its gap was declared is a late fill. It never changes the order of the others.
 
-use std::collections::HashMap;
-
 mod memory;
 pub mod output;
 pub mod publish;
@@ -19,6 +17,8 @@ mod report;
 mod settings;
 mod stream;
 mod suspects;
+#[cfg(test)]
+mod tests;
 
 pub use self::memory::ArbiterMemory;
 pub use self::report::{ArbiterReport, Residue, SideBursts, SideReport, StreamReport, Unattributed};
@@ -28,13 +28,15 @@ pub use self::settings::{
     ArbiterSettings, HOLD_NS_LIVE, InjectedBug, RUNS_MAX_DEFAULT, SIDE_TIMEOUT_NS_LIVE, STREAMS_MAX_DEFAULT,
     WINDOW_MESSAGES_DEFAULT, WINDOW_MESSAGES_MAX,
 };
+pub(crate) use self::stream::InOrder;
 pub use self::stream::{Stream, StreamCounts};
 pub use super::gap::STREAMS_MAX_FILES;
 
-use self::reorder_window::{BODY_BYTES_MAX, SlotPool, Stored};
+use self::reorder_window::{BODY_BYTES_MAX, SlotPool};
 use self::stream::{Context, Delivery, SideSet};
 use super::session_runs::{
-    JumpLimits, PacketRange, Run, RunDecision, RunMatch, SUSPECTS_PER_SIDE_MAX, Session, UnconfirmedPacket,
+    JumpLimits, PacketRange, Run, RunDecision, RunMatch, SUSPECTS_PER_SIDE_MAX, Session, SessionIndex,
+    UnconfirmedPacket,
 };
 use crate::units::{CaptureClock, SIDES_MAX, Side, StreamId};
 use crate::wire::framing::segment::{Segment, SegmentKind, SessionKey};
@@ -50,8 +52,6 @@ pub struct Arrival<'a> {
     pub side: Side,
     /// Capture time, UTC ns.
     pub capture_ns: i64,
-    /// The clock of this time.
-    pub clock: CaptureClock,
     /// The segment.
     pub segment: Segment<'a>,
 }
@@ -61,6 +61,8 @@ pub trait Sink {
     /// A stream begins: run `run` (creation id inside the session) of session `key`. No message below `base` will follow.
     /// This call comes before all others for the stream.
     fn stream_begin(&mut self, stream: StreamId, key: &SessionKey, run: u32, base: u64);
+    /// The clock of the capture times of the messages that follow.
+    fn set_clock(&mut self, _clock: CaptureClock) {}
     /// Messages [from, to) of the arrival being processed, in order, now. `last`: nothing more of this arrival will
     /// follow. `late_fill`: they lie in a gap already declared.
     fn emit_arrival(
@@ -73,10 +75,18 @@ pub trait Sink {
         late_fill: bool,
     );
     /// One message, in order, of which the arbiter held a copy (window, or confirmed suspect). It is valid during the
-    /// call only.
-    fn emit_held(&mut self, stream: StreamId, sequence: u64, message: &Stored<'_>);
+    /// call only. `send_ns` is `i64::MIN` if the protocol has no send time.
+    fn emit_held(&mut self, stream: StreamId, sequence: u64, side: Side, capture_ns: i64, send_ns: i64, body: &[u8]);
     /// As [`Sink::emit_held`], for a late fill (a message of a confirmed suspect that lies in a declared gap).
-    fn emit_late_copy(&mut self, stream: StreamId, sequence: u64, message: &Stored<'_>);
+    fn emit_late_copy(
+        &mut self,
+        stream: StreamId,
+        sequence: u64,
+        side: Side,
+        capture_ns: i64,
+        send_ns: i64,
+        body: &[u8],
+    );
     /// All live sides have lost `first..=last`. Called once, only by an arbiter that [recovers](ArbiterSettings::recovers), and before
     /// the messages count as lost.
     fn missing(&mut self, _stream: StreamId, _key: &SessionKey, _first: u64, _last: u64) {}
@@ -110,9 +120,8 @@ pub struct Arbiter {
     settings: ArbiterSettings,
     doubt: JumpLimits,
     sessions: Vec<Live>,
-    /// The position of each session. The keys come from the network, so the hash function must resist chosen keys.
-    by_key: HashMap<SessionKey, usize>,
-    recent: usize,
+    index: SessionIndex,
+    clock: CaptureClock,
     streams: Vec<Stream>,
     pool: SlotPool,
     suspects: SlotPool,
@@ -137,8 +146,8 @@ impl Arbiter {
         assert!(settings.streams_max > 0 && settings.runs_max > 0, "streams_max and runs_max are at least 1");
         Arbiter {
             sessions: Vec::new(),
-            by_key: HashMap::new(),
-            recent: 0,
+            index: SessionIndex::default(),
+            clock: CaptureClock::Recorder,
             streams: Vec::new(),
             pool: SlotPool::new(settings.slots()),
             suspects: SlotPool::new(settings.suspect_slots()),
@@ -183,10 +192,52 @@ impl Arbiter {
         self.sessions.iter().any(|session| session.live.has(side))
     }
 
+    /// Names the clock of the capture times of the next arrivals, for [`Sink::set_clock`].
+    #[inline]
+    pub fn set_clock(&mut self, clock: CaptureClock) {
+        self.clock = clock;
+    }
+
     /// Processes one segment. `now` never decreases.
     #[inline]
     pub fn on_segment<S: Sink>(&mut self, arrival: &Arrival<'_>, now: i64, sink: &mut S) {
         assert!(arrival.side.index() < self.settings.sides, "side {} is not configured", arrival.side);
+        match self.in_order(arrival, now) {
+            Some(InOrder::Next(stream)) => {
+                let Segment { first, count, .. } = arrival.segment;
+                sink.set_clock(self.clock);
+                sink.emit_arrival(stream, arrival, first, first + u64::from(count), true, false);
+            }
+            Some(InOrder::Duplicate) => {}
+            None => self.on_any(arrival, now, sink),
+        }
+    }
+
+    /// The short path. Nearly every packet continues its side exactly, and is the stream's next one or a duplicate. Such a packet only
+    /// moves counters. For all others this returns `None`, and changes nothing.
+    ///
+    /// All parts are inlined, so that the packet's numbers stay in registers.
+    #[inline(always)]
+    pub(crate) fn in_order(&mut self, arrival: &Arrival<'_>, now: i64) -> Option<InOrder> {
+        let (side, segment) = (arrival.side, &arrival.segment);
+        if now >= self.deadline || segment.kind != SegmentKind::Data || segment.count == 0 {
+            return None;
+        }
+        let live = &mut self.sessions[self.index.find(&segment.session)?];
+        if !(live.live.has(side) && live.returned.is_empty() && live.session.suspects().is_empty()) {
+            return None;
+        }
+        let claim = PacketRange::of(segment, arrival.capture_ns)?;
+        let run = live.session.runs.in_order(side, &claim, &self.doubt)?;
+        let found = self.streams[run.handle as usize].in_order(arrival, &claim)?;
+        live.session.runs.accept_in_order(side, &claim);
+        live.heard_ns[side.index()] = now;
+        Some(found)
+    }
+
+    /// The general path, for any packet.
+    #[inline(never)]
+    fn on_any<S: Sink>(&mut self, arrival: &Arrival<'_>, now: i64, sink: &mut S) {
         if now >= self.deadline {
             self.on_tick(now, sink);
         }
@@ -273,27 +324,15 @@ impl Arbiter {
     }
 
     /// The index of a session. Adds a new one if the limit allows it.
-    #[inline]
     fn session(&mut self, key: &SessionKey, now: i64) -> Option<usize> {
-        if self.sessions.get(self.recent).is_some_and(|live| live.session.key == *key) {
-            return Some(self.recent);
+        let known = self.index.find(key);
+        if known.is_some() || self.streams.len().max(self.sessions.len()) >= self.settings.streams_max {
+            return known;
         }
-        self.find_session(key, now)
-    }
-
-    fn find_session(&mut self, key: &SessionKey, now: i64) -> Option<usize> {
-        let known = self.by_key.get(key).copied();
-        if known.is_none() {
-            if self.streams.len() >= self.settings.streams_max || self.sessions.len() >= self.settings.streams_max {
-                return None;
-            }
-            let live = SideSet::first(self.settings.speaking_sides()).without(self.ended);
-            self.by_key.insert(*key, self.sessions.len());
-            self.sessions.push(Live::new(*key, self.settings.sides, live, now));
-            self.due_in(self.settings.side_timeout_ns, now);
-        }
-        self.recent = known.unwrap_or(self.sessions.len() - 1);
-        Some(self.recent)
+        let live = SideSet::first(self.settings.speaking_sides()).without(self.ended);
+        self.sessions.push(Live::new(*key, self.settings.sides, live, now));
+        self.due_in(self.settings.side_timeout_ns, now);
+        Some(self.index.add(key))
     }
 
     fn due_in(&mut self, after_ns: Option<i64>, now: i64) {
@@ -318,6 +357,7 @@ impl Arbiter {
             sink,
             settings: &self.settings,
             now,
+            clock: self.clock,
             live: session.live,
             deadline: &mut self.deadline,
         };

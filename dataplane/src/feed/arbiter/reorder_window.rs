@@ -21,7 +21,8 @@ struct Slot {
     /// The next slot of the same body, or of the free list.
     next: u32,
     side: Side,
-    clock: CaptureClock,
+    /// The number of a [`CaptureClock`].
+    clock: u8,
     body: [u8; SLOT_BYTES],
 }
 
@@ -64,7 +65,7 @@ impl SlotPool {
     /// A pool of `slots` slots (at least 1), written once here so that its pages are present.
     pub fn new(slots: u32) -> SlotPool {
         let slots = slots.clamp(1, NONE - 1);
-        let (side, clock) = (Side::A, CaptureClock::Recorder);
+        let (side, clock) = (Side::A, 0);
         let empty = Slot { capture_ns: 0, send_ns: 0, body_bytes: 0, next: NONE, side, clock, body: [0; SLOT_BYTES] };
         let mut pool = SlotPool {
             slots: vec![empty; slots as usize],
@@ -118,7 +119,7 @@ impl SlotPool {
         slot.capture_ns = stored.capture_ns;
         slot.send_ns = stored.send_ns;
         slot.side = stored.side;
-        slot.clock = stored.clock;
+        slot.clock = stored.clock as u8;
         slot.body_bytes = stored.body.len() as u32;
         Some(head)
     }
@@ -139,7 +140,7 @@ impl SlotPool {
             &self.scratch[..bytes]
         };
         let Slot { side, clock, capture_ns, send_ns, .. } = *slot;
-        Stored { side, clock, capture_ns, send_ns, body }
+        Stored { side, clock: CaptureClock::of(clock), capture_ns, send_ns, body }
     }
 
     /// Copies the body whose first slot is `head` to `out` and gives its slots back. Returns its length in bytes.

@@ -9,7 +9,7 @@ impl Arbiter {
     /// Keeps a copy of an unconfirmed packet. The counters of the run that its sequence number fits best include it.
     #[cold]
     pub(super) fn keep(&mut self, at: usize, arrival: &Arrival<'_>, claim: &PacketRange) {
-        let Arrival { side, clock, segment, .. } = arrival;
+        let Arrival { side, segment, .. } = arrival;
         let side = *side;
         let session = &mut self.sessions[at].session;
         let runs = session.runs.as_slice();
@@ -17,7 +17,7 @@ impl Arbiter {
         let stream = runs[rank].handle;
         let counts = &mut self.streams[stream as usize].counts;
         counts.offered += u64::from(segment.count);
-        let stored = Stored { side, clock: *clock, capture_ns: claim.capture_ns, send_ns: 0, body: segment.block };
+        let stored = Stored { side, clock: self.clock, capture_ns: claim.capture_ns, send_ns: 0, body: segment.block };
         let Some(copy) = self.suspects.store(stored) else {
             counts.rejected_wild += u64::from(segment.count);
             counts.rejected_segments += 1;
@@ -70,7 +70,7 @@ impl Arbiter {
     /// Processes a packet that was unconfirmed. If it is still in doubt, it is judged again.
     fn again<S: Sink>(&mut self, at: usize, suspect: &UnconfirmedPacket, now: i64, sink: &mut S) {
         let mut block = std::mem::take(&mut self.block);
-        let clock = self.suspects.view(suspect.copy).clock;
+        let clock = std::mem::replace(&mut self.clock, self.suspects.view(suspect.copy).clock);
         let bytes = self.suspects.take(suspect.copy, &mut block);
         let counts = &mut self.streams[suspect.stream as usize].counts;
         counts.pending -= u64::from(suspect.count);
@@ -89,12 +89,12 @@ impl Arbiter {
             block: &block[..bytes],
         };
         let place = session.runs.place_on(suspect.side, claim);
-        let arrival = Arrival { side: suspect.side, capture_ns: claim.capture_ns, clock, segment };
+        let arrival = Arrival { side: suspect.side, capture_ns: claim.capture_ns, segment };
         if suspect.believed || !session.runs.doubted(place, claim, &self.doubt) {
             self.book(at, place, &arrival, claim, true, now, sink);
         } else {
             self.keep(at, &arrival, claim);
         }
-        self.block = block;
+        (self.block, self.clock) = (block, clock);
     }
 }

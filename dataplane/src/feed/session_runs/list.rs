@@ -45,6 +45,26 @@ pub struct Run {
     pub last_ns: i64,
 }
 
+impl Run {
+    /// Notes an accepted packet of any side.
+    #[inline(always)]
+    fn note(&mut self, claim: &PacketRange) {
+        let Some((send_ns, _)) = claim.stamp() else {
+            self.end = self.end.max(claim.end);
+            return;
+        };
+        // A packet below the end has nothing new. Its other numbers are not checked, so they must not move the run.
+        if claim.first >= self.end || claim.end > self.end {
+            self.end = self.end.max(claim.end);
+            self.end_offset = self.end_offset.max(claim.offset_end);
+            self.last_ns = self.last_ns.max(send_ns);
+        }
+        if claim.end > claim.first {
+            self.messages_ns = self.messages_ns.min(send_ns);
+        }
+    }
+}
+
 /// The run of a packet. Indexes are ranks by opening send time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RunMatch {
@@ -203,7 +223,7 @@ impl RunList {
             return if self.runs.is_empty() { RunMatch::Open(0) } else { RunMatch::In(self.runs.len() - 1) };
         };
         let own = &self.sides[side.index()];
-        // By far the commonest: the side's next segment. After a silence the same numbers may be another run's.
+        // The side's next packet. After a silence the same numbers may be another run's.
         let next = claim.first == own.end && offset == own.end_offset;
         if next && (0..=RESTART_NS_MIN).contains(&send_ns.wrapping_sub(own.last_ns)) && own.spoke() {
             return RunMatch::In(own.rank);
@@ -287,7 +307,7 @@ impl RunList {
     }
 
     /// Whether a packet that belongs at `place` needs a confirmation. The session's first segment never is, nor a duplicate.
-    #[inline]
+    #[inline(always)]
     pub fn doubted(&self, place: RunMatch, claim: &PacketRange, doubt: &JumpLimits) -> bool {
         let (RunMatch::In(rank) | RunMatch::Back(rank)) = place else { return !self.runs.is_empty() };
         let run = &self.runs[rank];
@@ -308,14 +328,36 @@ impl RunList {
         }
     }
 
-    /// The run that `claim` of `side` has just continued, if both agree about its end.
+    /// The newest run, if `side` is in it, and `claim` is the side's next packet and needs no confirmation.
+    #[inline(always)]
+    pub(in crate::feed) fn in_order(&self, side: Side, claim: &PacketRange, doubt: &JumpLimits) -> Option<&Run> {
+        let (run, own) = (self.runs.last()?, &self.sides[side.index()]);
+        let rank = self.runs.len() - 1;
+        let next = claim.stamp().is_none_or(|(send_ns, offset)| {
+            (own.rank, own.end, own.end_offset) == (rank, claim.first, offset) && send_ns >= own.last_ns && own.spoke()
+        });
+        (next && claim.first <= run.end && !self.doubted(RunMatch::In(rank), claim, doubt)).then_some(run)
+    }
+
+    /// Counts a packet that is [in order](RunList::in_order).
+    #[inline(always)]
+    pub(in crate::feed) fn accept_in_order(&mut self, side: Side, claim: &PacketRange) {
+        self.runs.last_mut().expect("the packet's run").note(claim);
+        if let Some((send_ns, _)) = claim.stamp() {
+            let own = &mut self.sides[side.index()];
+            (own.end, own.end_offset, own.last_ns, own.below) = (claim.end, claim.offset_end, send_ns, 0);
+        }
+    }
+
+    /// The newest run, if `claim` of `side` has just continued it, and both agree about its end.
     pub fn steady(&self, side: Side, claim: &PacketRange) -> Option<SteadyRun> {
         let own = &self.sides[side.index()];
         let (sent, by_capture) = (claim.send_ns.is_some(), claim.by_capture);
         let timed = sent || by_capture;
-        let rank = if timed { own.rank } else { self.runs.len().checked_sub(1)? };
+        let rank = self.runs.len().checked_sub(1)?;
         let run = self.runs.get(rank)?;
         let agreed = (run.end, run.end_offset, run.last_ns) == (own.end, own.end_offset, own.last_ns)
+            && own.rank == rank
             && run.end_offset == claim.offset_end
             && run.messages_ns != i64::MAX;
         let (end_offset, last_ns) = if timed { (run.end_offset, run.last_ns) } else { (claim.offset_end, 0) };
@@ -345,21 +387,10 @@ impl RunList {
     pub fn accept_on(&mut self, side: Side, place: RunMatch, claim: &PacketRange) {
         let rank = place.rank();
         let run = &mut self.runs[rank];
-        let Some((send_ns, offset)) = claim.stamp() else {
-            run.end = run.end.max(claim.end);
-            return;
-        };
+        run.note(claim);
+        let Some((send_ns, offset)) = claim.stamp() else { return };
         if let RunMatch::Back(_) = place {
             (run.opening_ns, run.opening_first, run.opening_offset) = (send_ns, claim.first, offset);
-        }
-        // A packet below the end has nothing new. Its other numbers are not checked, so they must not move the run.
-        if claim.first >= run.end || claim.end > run.end {
-            run.end = run.end.max(claim.end);
-            run.end_offset = run.end_offset.max(claim.offset_end);
-            run.last_ns = run.last_ns.max(send_ns);
-        }
-        if claim.end > claim.first {
-            run.messages_ns = run.messages_ns.min(send_ns);
         }
         let id = run.id;
         let own = &mut self.sides[side.index()];

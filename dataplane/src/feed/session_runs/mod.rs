@@ -5,8 +5,10 @@
 //! side is late at the restart, and when a side sends old data again. A packet that would open a run, jump far or lie in the
 //! future is *unconfirmed*: it changes nothing until a second packet agrees with it.
 
+mod index;
 mod list;
 
+pub(super) use index::SessionIndex;
 pub use list::{RESTART_NS_MIN, Run, RunList, RunMatch, SteadyRun};
 
 #[doc(hidden)]
@@ -69,7 +71,7 @@ pub struct PacketRange {
 
 impl PacketRange {
     /// The range of `segment`. `None` when its end (sequence or offset) does not fit an i64: rejected as `overflow`.
-    #[inline]
+    #[inline(always)]
     pub fn of(segment: &Segment<'_>, capture_ns: i64) -> Option<PacketRange> {
         let end = segment.end()?;
         let offset_end = match segment.offset {
@@ -82,7 +84,7 @@ impl PacketRange {
     }
 
     /// Send time and offset, as far as the protocol has them; without both the session id alone decides.
-    #[inline]
+    #[inline(always)]
     fn stamp(&self) -> Option<(i64, u64)> {
         match self.send_ns {
             Some(send_ns) => Some((send_ns, self.offset.unwrap_or(0))),

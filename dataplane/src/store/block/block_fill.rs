@@ -138,6 +138,32 @@ impl Fill {
         }
     }
 
+    /// Whether `count` messages in a packet's `bytes` fit into the block, and do not complete the open chunk.
+    #[inline(always)]
+    pub(crate) fn fits_chunk(&self, count: u32, bytes: usize) -> bool {
+        self.at + count as usize * RECORD_HEADER_BYTES + bytes < self.records_end().min(self.chunk_begin + CHUNK_BYTES)
+    }
+
+    /// Appends all messages of a packet that [`Fill::fits_chunk`].
+    #[inline(always)]
+    pub(crate) fn push_packet(
+        &mut self,
+        buffer: &mut [u8],
+        local: u16,
+        meta: &RecordMeta,
+        count: u32,
+        messages: Messages<'_>,
+    ) {
+        let end = meta.sequence + u64::from(count);
+        self.note(local, meta, meta.sequence, end - 1, count);
+        let (mut at, mut messages) = (self.at, messages);
+        for sequence in meta.sequence..end {
+            let body = messages.next().expect("the parser has counted the messages");
+            at = put_record(buffer, at, &RecordHeader { sequence, ..record_header(local, meta, body.len()) }, body);
+        }
+        self.at = at;
+    }
+
     /// Appends messages of `run` until it is done (true) or the block is full (false).
     pub(crate) fn push_run(&mut self, buffer: &mut [u8], local: u16, run: &mut Run<'_>) -> bool {
         loop {
@@ -174,7 +200,7 @@ impl Fill {
     }
 
     /// Counts `count` records of one stream, kind and time in the open chunk.
-    #[inline]
+    #[inline(always)]
     fn note(&mut self, local: u16, meta: &RecordMeta, first: u64, last: u64, count: u32) {
         self.records += count;
         self.data_records += if meta.kind.is_data() { count } else { 0 };
@@ -248,7 +274,7 @@ fn record_header(local: u16, meta: &RecordMeta, body_bytes: usize) -> RecordHead
 }
 
 /// Copies header and body to byte `at`; returns the byte after.
-#[inline]
+#[inline(always)]
 fn put_record(buffer: &mut [u8], at: usize, header: &RecordHeader, body: &[u8]) -> usize {
     let end = at + RECORD_HEADER_BYTES + body.len();
     let (head, place) = buffer[at..end].split_at_mut(RECORD_HEADER_BYTES);

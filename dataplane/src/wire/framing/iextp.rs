@@ -49,7 +49,7 @@ pub struct Header {
 
 impl Header {
     /// Reads the header at the start of `payload`.
-    #[inline]
+    #[inline(always)]
     pub fn read(payload: &[u8]) -> Option<Header> {
         let bytes: &[u8; HEADER_BYTES] = payload.first_chunk()?;
         Some(Header {
@@ -123,21 +123,25 @@ fn new_messages(payload: &[u8]) -> bool {
 ///
 /// Errors: [`SegmentError::Short`] below 40 bytes; [`SegmentError::Version`]; [`SegmentError::Length`] if the
 /// payload length exceeds the datagram; [`SegmentError::Spans`] if the messages do not fill it exactly.
-#[inline]
+#[inline(always)]
 pub fn parse(payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
+    let segment = parse_header(payload)?;
+    let mut messages = Messages::new(segment.block, Framing::U16Le);
+    for _ in 0..segment.count {
+        messages.next().ok_or(SegmentError::Spans)?;
+    }
+    if messages.rest().is_empty() { Ok(segment) } else { Err(SegmentError::Spans) }
+}
+
+/// As [`parse`], without a check of the messages.
+#[inline(always)]
+pub(super) fn parse_header(payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
     let header = Header::read(payload).ok_or(SegmentError::Short)?;
     if header.version != VERSION {
         return Err(SegmentError::Version);
     }
     let end = HEADER_BYTES + usize::from(header.payload_length);
     let block = payload.get(HEADER_BYTES..end).ok_or(SegmentError::Length)?;
-    let mut messages = Messages::new(block, Framing::U16Le);
-    for _ in 0..header.count {
-        messages.next().ok_or(SegmentError::Spans)?;
-    }
-    if !messages.rest().is_empty() {
-        return Err(SegmentError::Spans);
-    }
     Ok(Segment {
         session: SessionKey {
             protocol: Protocol::IexTp,
@@ -171,4 +175,11 @@ pub fn rewrite(payload: &mut [u8], first: u64, offset: u64) -> bool {
     bytes[OFFSET_AT..][..8].copy_from_slice(&offset.to_le_bytes());
     bytes[FIRST_AT..][..8].copy_from_slice(&first.to_le_bytes());
     true
+}
+
+/// Makes the send time of a packet later.
+pub fn delay(payload: &mut [u8], by_ns: i64) {
+    if let Some(header) = Header::read(payload) {
+        payload[SEND_AT..][..8].copy_from_slice(&header.send_ns.saturating_add(by_ns).to_le_bytes());
+    }
 }

@@ -24,7 +24,7 @@ pub struct Header {
 
 impl Header {
     /// Reads the header at the start of `payload`.
-    #[inline]
+    #[inline(always)]
     pub fn read(payload: &[u8]) -> Option<Header> {
         let bytes: &[u8; HEADER_BYTES] = payload.first_chunk()?;
         Some(Header {
@@ -64,7 +64,7 @@ pub fn recognise_header(payload: &[u8]) -> bool {
 /// the header has no length.
 ///
 /// Errors: [`SegmentError::Short`] below 20 bytes; [`SegmentError::Spans`] if the messages do not fit.
-#[inline]
+#[inline(always)]
 pub fn parse(payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
     let header = Header::read(payload).ok_or(SegmentError::Short)?;
     let (kind, count) = match header.count {

@@ -20,7 +20,7 @@ impl Protocol {
     /// Reads the first segment of a UDP payload ([`Protocol::next`] gives the others).
     ///
     /// Errors: those of the protocol's own codec.
-    #[inline]
+    #[inline(always)]
     pub fn parse(self, payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
         match self {
             Protocol::IexTp => iextp::parse(payload),
@@ -36,6 +36,23 @@ impl Protocol {
                 let block = if packet.heartbeat { &payload[..0] } else { payload };
                 Ok(Segment::numbered(self, &packet, Framing::Marked, block))
             }
+        }
+    }
+
+    /// As [`Protocol::parse`], for a payload that it has accepted before. May leave out checks.
+    #[inline(always)]
+    pub fn parse_again(self, payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
+        if self == Protocol::IexTp { iextp::parse_header(payload) } else { self.parse(payload) }
+    }
+
+    /// Calls `work` with this protocol. The compiler makes a copy of an inlined `work` for IEX-TP and for MoldUDP64, without the
+    /// branches of other protocols.
+    #[inline(always)]
+    pub fn specialise<R>(self, work: impl FnOnce(Protocol) -> R) -> R {
+        match self {
+            Protocol::IexTp => work(Protocol::IexTp),
+            Protocol::MoldUdp64 => work(Protocol::MoldUdp64),
+            other => work(other),
         }
     }
 

@@ -298,7 +298,7 @@ impl<'a> Messages<'a> {
 impl<'a> Iterator for Messages<'a> {
     type Item = &'a [u8];
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<&'a [u8]> {
         let (prefix, rest) = match self.framing {
             Framing::U16Le | Framing::U16Be => self.block.split_first_chunk::<2>()?,
@@ -320,7 +320,7 @@ impl<'a> Messages<'a> {
         self.framing
     }
 
-    #[inline]
+    #[inline(always)]
     fn next_described(&mut self) -> Option<&'a [u8]> {
         if let Framing::Length(length) = self.framing {
             let (message, rest) = length.cut(self.block)?;

@@ -190,7 +190,7 @@ impl UdpView<'_> {
 
 /// Reads the usual shape of a feed's frame: Ethernet II without a tag, IPv4 without options,
 /// not a fragment, UDP, with consistent lengths. `None` for all others, which [`general`] reads.
-#[inline]
+#[inline(always)]
 pub fn fast(frame: &[u8]) -> Option<UdpView<'_>> {
     shaped::<0>(frame, [VLAN_NONE; VLAN_TAGS_MAX])
 }
@@ -268,13 +268,23 @@ fn shaped_v6<const TAGS: usize>(frame: &[u8], vlan: [u16; VLAN_TAGS_MAX]) -> Opt
 /// Uses the fast path if possible, else the general path.
 #[inline]
 pub fn udp(frame: &[u8], link: LinkType) -> Result<UdpView<'_>, PacketReason> {
+    udp_with(frame, link, |view| view)
+}
+
+/// As [`udp`], and gives the datagram to `read`. Each path has its own call, so on the fast path the view stays in registers.
+#[inline(always)]
+pub fn udp_with<'a, R>(
+    frame: &'a [u8],
+    link: LinkType,
+    read: impl FnOnce(UdpView<'a>) -> R,
+) -> Result<R, PacketReason> {
     if link == LinkType::Ethernet
         && let Some(view) = fast(frame)
         && !tunnel::is_tunnel_port(view.dst_port)
     {
-        return Ok(view);
+        return Ok(read(view));
     }
-    less_common(frame, link)
+    less_common(frame, link).map(read)
 }
 
 fn less_common(frame: &[u8], link: LinkType) -> Result<UdpView<'_>, PacketReason> {

@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use sluice::capture::plan::{CapturePlan, QueueCounts, plan};
 use sluice::capture::queue_worker::FrameQueue;
 use sluice::config::Config;
-use sluice::feed::arbiter::reorder_window::Stored;
 use sluice::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
 use sluice::feed::gap::{GapDetector, GapScanner, GapSettings};
 use sluice::feed::generate::{Product, Settings};
@@ -214,10 +213,10 @@ impl Sink for Nowhere {
     fn emit_arrival(&mut self, _: StreamId, _: &Arrival<'_>, from: u64, to: u64, _: bool, _: bool) {
         self.0 += to - from;
     }
-    fn emit_held(&mut self, _: StreamId, _: u64, _: &Stored<'_>) {
+    fn emit_held(&mut self, _: StreamId, _: u64, _: Side, _: i64, _: i64, _: &[u8]) {
         self.0 += 1;
     }
-    fn emit_late_copy(&mut self, _: StreamId, _: u64, _: &Stored<'_>) {
+    fn emit_late_copy(&mut self, _: StreamId, _: u64, _: Side, _: i64, _: i64, _: &[u8]) {
         self.0 += 1;
     }
     fn gap(&mut self, _: StreamId, _: u64, _: u64) {}
@@ -247,12 +246,7 @@ fn the_arbiter_allocates_nothing_for_a_message() {
     let mut sink = Nowhere(0);
     let (start, rest) = arrivals.split_at(arrivals.len() / 4);
     let mut give = |(side, packet): &(Side, Scripted)| {
-        let arrival = Arrival {
-            side: *side,
-            capture_ns: packet.capture_ns,
-            clock: CaptureClock::Recorder,
-            segment: segment(&packet.frame),
-        };
+        let arrival = Arrival { side: *side, capture_ns: packet.capture_ns, segment: segment(&packet.frame) };
         arbiter.on_segment(&arrival, packet.capture_ns, &mut sink);
     };
     start.iter().for_each(&mut give);
@@ -284,8 +278,7 @@ fn streams_take_memory_as_they_come_and_stay_below_the_stated_bound() {
     let mut sink = Nowhere(0);
     let mut give = |arbiter: &mut Arbiter, packet: &Packet| {
         for side in [Side::A, Side::B] {
-            let arrival =
-                Arrival { side, capture_ns: packet.send(), clock: CaptureClock::Recorder, segment: packet.segment() };
+            let arrival = Arrival { side, capture_ns: packet.send(), segment: packet.segment() };
             arbiter.on_segment(&arrival, packet.send(), &mut sink);
         }
     };

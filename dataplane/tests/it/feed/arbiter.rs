@@ -6,7 +6,7 @@ use sluice::feed::arbiter::{Arbiter, ArbiterReport, ArbiterSettings, Arrival};
 use sluice::feed::intervals;
 use sluice::feed::split::{ExpectedLoss, SideSplit, SideTimestamps, Splitter};
 use sluice::feed::truth::compare;
-use sluice::units::{CaptureClock, Side};
+use sluice::units::Side;
 
 use crate::feed::gap_truth::{Captured, segments};
 use crate::support;
@@ -83,11 +83,7 @@ fn split_and_arbitrate(source: &[Captured], config: &Config, settings: ArbiterSe
         now = now.max(stamp_ns);
         out.last_told = false;
         let segment = source[at].packet.segment();
-        arbiter.on_segment(
-            &Arrival { side, capture_ns: stamp_ns, clock: CaptureClock::Recorder, segment },
-            now,
-            &mut out,
-        );
+        arbiter.on_segment(&Arrival { side, capture_ns: stamp_ns, segment }, now, &mut out);
     }
     arbiter.finish(now, &mut out);
     assert_eq!(arbiter.check_conservation(), [], "{config:?}");

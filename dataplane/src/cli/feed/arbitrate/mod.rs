@@ -209,7 +209,8 @@ fn merge(
         now = now.max(head.capture_ns);
         let side = input.side;
         input.segments(&head, transport, cut, |segment| {
-            let arrival = Arrival { side, capture_ns: head.capture_ns, clock: head.clock, segment };
+            arbiter.set_clock(head.clock);
+            let arrival = Arrival { side, capture_ns: head.capture_ns, segment };
             arbiter.on_segment(&arrival, now, output);
         });
         input.file.advance();

@@ -4,12 +4,11 @@ use std::fs::Metadata;
 use std::path::Path;
 
 use crate::cli::Failure;
-use crate::feed::arbiter::reorder_window::Stored;
 use crate::feed::arbiter::{Arrival, Sink};
 use crate::store::{
     FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, StoreError, SyncSettings, SyncStore, clock_flag, session_key,
 };
-use crate::units::{Side, StreamId};
+use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::segment::SessionKey;
 
 /// Smallest segment of a stored result.
@@ -24,6 +23,8 @@ pub struct Output {
     appended: u64,
     /// Capture time of the latest message, for records without a time of their own.
     latest_ns: i64,
+    /// The record flag for the clock of the current messages.
+    clock_flag: u16,
 }
 
 /// Opens the store at `path`, with segments that fit the size of the inputs.
@@ -36,7 +37,7 @@ pub fn open_output(path: Option<&Path>, inputs: [Option<&String>; 2]) -> Result<
     }
     let open = |path| SyncStore::create(path, settings);
     let store = path.map(open).transpose().map_err(store_failure)?;
-    Ok(Output { store, error: None, appended: 0, latest_ns: 0 })
+    Ok(Output { store, error: None, appended: 0, latest_ns: 0, clock_flag: 0 })
 }
 
 fn store_failure(error: StoreError) -> Failure {
@@ -68,13 +69,11 @@ impl Output {
     }
 }
 
-/// The record of a message that has waited in the arbiter.
-fn held(stream: StreamId, sequence: u64, message: &Stored<'_>) -> RecordMeta {
-    let meta = RecordMeta::message(stream, message.side, sequence, message.capture_ns);
-    RecordMeta { send_ns: message.send_ns, flags: clock_flag(message.clock), ..meta }
-}
-
 impl Sink for Output {
+    fn set_clock(&mut self, clock: CaptureClock) {
+        self.clock_flag = clock_flag(clock);
+    }
+
     fn stream_begin(&mut self, stream: StreamId, key: &SessionKey, run: u32, _base: u64) {
         if let Some(store) = &mut self.store {
             let known = store.known_runs().next_run(key);
@@ -95,19 +94,28 @@ impl Sink for Output {
         }
         let send_ns = a.segment.send_ns.unwrap_or(NO_TIME);
         for (sequence, body) in (from..to).zip(a.segment.part(from, to).1) {
-            let flags = clock_flag(a.clock) | if late_fill { FLAG_LATE_FILL } else { 0 };
+            let flags = self.clock_flag | if late_fill { FLAG_LATE_FILL } else { 0 };
             let meta = RecordMeta { flags, send_ns, ..RecordMeta::message(stream, a.side, sequence, a.capture_ns) };
             self.append(meta, body);
         }
     }
 
-    fn emit_held(&mut self, stream: StreamId, sequence: u64, message: &Stored<'_>) {
-        self.append(held(stream, sequence, message), message.body);
+    fn emit_held(&mut self, stream: StreamId, sequence: u64, side: Side, capture_ns: i64, send_ns: i64, body: &[u8]) {
+        let meta = RecordMeta::message(stream, side, sequence, capture_ns);
+        self.append(RecordMeta { send_ns, flags: self.clock_flag, ..meta }, body);
     }
 
-    fn emit_late_copy(&mut self, stream: StreamId, sequence: u64, message: &Stored<'_>) {
-        let meta = held(stream, sequence, message);
-        self.append(RecordMeta { flags: meta.flags | FLAG_LATE_FILL, ..meta }, message.body);
+    fn emit_late_copy(
+        &mut self,
+        stream: StreamId,
+        sequence: u64,
+        side: Side,
+        capture_ns: i64,
+        send_ns: i64,
+        body: &[u8],
+    ) {
+        let meta = RecordMeta::message(stream, side, sequence, capture_ns);
+        self.append(RecordMeta { send_ns, flags: self.clock_flag | FLAG_LATE_FILL, ..meta }, body);
     }
 
     fn gap(&mut self, stream: StreamId, first: u64, last: u64) {

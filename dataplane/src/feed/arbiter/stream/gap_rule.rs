@@ -23,7 +23,7 @@ impl Stream {
             }
             let stored = Stored {
                 side: arrival.side,
-                clock: arrival.clock,
+                clock: cx.clock,
                 capture_ns: arrival.capture_ns,
                 send_ns: arrival.segment.send_ns.unwrap_or(i64::MIN),
                 body,
@@ -134,7 +134,8 @@ impl Stream {
         let slot = self.index.take(self.next).expect("the caller saw it held");
         let neighbour = cx.settings.fault == InjectedBug::WrongSlot && slot > 0;
         let stored = cx.pool.view(slot - u32::from(neighbour));
-        cx.sink.emit_held(self.id, self.next, &stored);
+        cx.sink.set_clock(stored.clock);
+        cx.sink.emit_held(self.id, self.next, stored.side, stored.capture_ns, stored.send_ns, stored.body);
         if cx.settings.fault != InjectedBug::SlotsLeak {
             cx.pool.release(slot);
         }

@@ -1,27 +1,26 @@
 //! One stream of an arbiter: its next message, its held messages, and its gaps.
 
 mod gap_rule;
+mod in_order;
+mod latency;
 mod recovery;
 mod side_set;
 
 use std::collections::VecDeque;
 
+pub(crate) use self::in_order::InOrder;
+use self::latency::{RECENT, RECENT_IDLE};
 pub(super) use self::side_set::SideSet;
-use super::reorder_window::{Index, SlotPool, Stored};
+use super::reorder_window::{Index, SlotPool};
 use super::settings::{ArbiterSettings, InjectedBug};
 use super::{Arrival, Sink};
 use crate::feed::gap::{GapDetector, messages_from};
 use crate::feed::intervals::{Intervals, Known};
 use crate::feed::session_runs::PacketRange;
 use crate::measure::histogram::Histogram;
-use crate::units::{SIDES_MAX, Side, StreamId};
+use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::segment::{Protocol, SegmentKind, SessionId, SessionKey};
 
-/// Recent first arrivals remembered per stream for the lead histogram, by end sequence: at 1.7 messages a packet some
-/// 2,400 packets, which is more than two sides of one exchange ever lie apart outside an outage. 64 KiB.
-const RECENT: usize = 4096;
-/// The same while a stream has had fewer first arrivals than this: many streams are nearly idle.
-const RECENT_IDLE: usize = 256;
 /// The window's index of a stream that holds little, in messages.
 const INDEX_IDLE: u32 = 1024;
 
@@ -30,9 +29,6 @@ pub(super) fn busy_bytes(window_messages: u32) -> usize {
     let accepted = (window_messages.max(1) as usize).next_power_of_two();
     (RECENT + accepted) * size_of::<(u64, i64)>()
 }
-
-/// Where the message time lies in an IEX message body: type u8, flags u8, then i64.
-const MESSAGE_TIME_OFFSET: usize = 2;
 
 /// The key of what is not in use yet.
 pub(super) const UNUSED: SessionKey =
@@ -93,6 +89,16 @@ pub(super) struct SideState {
     pub(super) capture_minus_send: Histogram,
 }
 
+impl SideState {
+    #[inline(always)]
+    fn note(&mut self, arrival: &Arrival<'_>, claim: &PacketRange) {
+        self.frontier = self.frontier.max(claim.end);
+        if let Some(send_ns) = arrival.segment.send_ns {
+            self.capture_minus_send.record(arrival.capture_ns.wrapping_sub(send_ns));
+        }
+    }
+}
+
 /// One run under arbitration. Made once, reset when a run takes it.
 pub struct Stream {
     pub(super) id: StreamId,
@@ -137,6 +143,8 @@ pub(super) struct Context<'a, S: Sink> {
     pub(super) sink: &'a mut S,
     pub(super) settings: &'a ArbiterSettings,
     pub(super) now: i64,
+    /// The clock of the arrival's capture time.
+    pub(super) clock: CaptureClock,
     /// The live sides of the session.
     pub(super) live: SideSet,
     /// Lower bound of the next time anything is due.
@@ -290,10 +298,7 @@ impl Stream {
         }
         let side = &mut self.sides[arrival.side.index()];
         side.detector.observe(segment, claim);
-        side.frontier = side.frontier.max(claim.end);
-        if let Some(send_ns) = segment.send_ns {
-            side.capture_minus_send.record(arrival.capture_ns.wrapping_sub(send_ns));
-        }
+        side.note(arrival, claim);
         self.counts.frontier = self.counts.frontier.max(claim.end);
         if self.starting && claim.first < self.next {
             self.lower_base(cx, claim.first);
@@ -381,7 +386,7 @@ impl Stream {
         // Nearly all packets are the next one, or a duplicate from the slower side.
         if at == self.next && self.index.held() == 0 && !self.starting {
             self.through(cx, delivery, at);
-            return self.stamps(delivery, true);
+            return self.stamps(delivery.arrival, claim.end, true);
         }
         let wins = self.sides[delivery.arrival.side.index()].wins;
         if at <= self.next {
@@ -411,48 +416,7 @@ impl Stream {
             }
         }
         let won = self.sides[delivery.arrival.side.index()].wins > wins;
-        self.stamps(delivery, won);
-    }
-
-    /// Leads and message latency, once per segment.
-    #[inline]
-    fn stamps(&mut self, delivery: Delivery<'_>, won: bool) {
-        let (arrival, end) = (delivery.arrival, delivery.claim.end);
-        let side = arrival.side;
-        if won && self.first_arrivals < RECENT_IDLE {
-            self.first_arrivals += 1;
-            if self.first_arrivals == RECENT_IDLE {
-                self.remember_more();
-            }
-        }
-        let place = end as usize & (self.recent.len() - 1);
-        let recent = &mut self.recent[place];
-        // An end fits 63 bits: the top one is lost to the side, which no real feed will see.
-        let tag = end << 2 | u64::from(side.0);
-        if won {
-            *recent = (tag, arrival.capture_ns);
-            if let (Protocol::IexTp, Some(send_ns)) = (self.key.protocol, arrival.segment.send_ns)
-                && let Some(message_ns) = arrival.segment.messages().next().and_then(message_time)
-            {
-                self.send_minus_message.record(send_ns.wrapping_sub(message_ns));
-            }
-        } else if recent.0 >> 2 == tag >> 2 {
-            match (recent.0 as u8 & 3, side) {
-                (0, Side::B) => self.lead.record(arrival.capture_ns.wrapping_sub(recent.1)),
-                (1, Side::A) => self.lead.record(recent.1.wrapping_sub(arrival.capture_ns)),
-                _ => return,
-            }
-            recent.0 = u64::MAX;
-        }
-    }
-
-    /// A busy stream remembers as many first arrivals as two sides ever lie apart.
-    #[cold]
-    fn remember_more(&mut self) {
-        let few = std::mem::replace(&mut self.recent, vec![(0, 0); RECENT]);
-        for (tag, capture_ns) in few.into_iter().filter(|&(tag, _)| tag != 0 && tag != u64::MAX) {
-            self.recent[(tag >> 2) as usize % RECENT] = (tag, capture_ns);
-        }
+        self.stamps(delivery.arrival, claim.end, won);
     }
 
     /// Messages [from, to) below `next`: duplicates, late fills, late ones.
@@ -566,25 +530,18 @@ fn emit_part<S: Sink>(
     late_fill: bool,
 ) {
     let arrival = delivery.arrival;
+    cx.sink.set_clock(cx.clock);
     if !delivery.copied {
         cx.sink.emit_arrival(id, arrival, from, to, last, late_fill);
         return;
     }
-    let Arrival { side, clock, capture_ns, segment } = *arrival;
+    let Arrival { side, capture_ns, segment } = *arrival;
     let send_ns = segment.send_ns.unwrap_or(i64::MIN);
     for (sequence, body) in (from..to).zip(messages_from(&segment, from)) {
-        let copy = Stored { side, clock, capture_ns, send_ns, body };
         if late_fill {
-            cx.sink.emit_late_copy(id, sequence, &copy);
+            cx.sink.emit_late_copy(id, sequence, side, capture_ns, send_ns, body);
         } else {
-            cx.sink.emit_held(id, sequence, &copy);
+            cx.sink.emit_held(id, sequence, side, capture_ns, send_ns, body);
         }
     }
 }
-
-#[inline]
-fn message_time(body: &[u8]) -> Option<i64> {
-    Some(i64::from_le_bytes(*body.get(MESSAGE_TIME_OFFSET..)?.first_chunk()?))
-}
-
-const _: () = assert!(SIDES_MAX <= 4, "two bits of a recent entry name the side");

@@ -235,6 +235,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
 
     /// Copies all messages of a packet: `count` × { u16 length, body } in `block`, the first with `meta.sequence`. Counts the messages
     /// that were lost because no block was free, and returns the last cause.
+    #[inline(always)]
     pub fn append_run(
         &mut self,
         meta: &RecordMeta,
@@ -244,7 +245,21 @@ impl<B: BlockBuffer> StoreWriter<B> {
         now: i64,
     ) -> Result<(), LostCause> {
         self.count_appended(meta, count);
-        let mut run = Run { meta: *meta, messages: Messages::new(block, framing), left: count };
+        // The short path: nearly every packet is of a stream that the open block knows, and fits into its open chunk.
+        if let (Some(slot), Some(Some(stream))) = (self.filling, self.streams.get(meta.stream.0 as usize))
+            && let Slot { fill, buffer, .. } = &mut self.slots[slot]
+            && (stream.block == self.block_serial && count > 0 && fill.fits_chunk(count, block.len()))
+        {
+            fill.push_packet(buffer, stream.local, meta, count, Messages::new(block, framing));
+            self.arrival_next += u64::from(count);
+            return Ok(());
+        }
+        self.append_in_parts(Run { meta: *meta, messages: Messages::new(block, framing), left: count }, now)
+    }
+
+    /// Copies messages across the borders of chunks and blocks.
+    #[inline(never)]
+    fn append_in_parts(&mut self, mut run: Run<'_>, now: i64) -> Result<(), LostCause> {
         let mut outcome = Ok(());
         while run.left > 0 {
             let Some(length) = run.messages.clone().next().map(<[u8]>::len) else {
@@ -258,7 +273,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
                 run.left -= 1;
                 continue;
             }
-            let placed = self.room(length, now).and_then(|slot| self.local(slot, meta.stream, now, length));
+            let placed = self.room(length, now).and_then(|slot| self.local(slot, run.meta.stream, now, length));
             match placed {
                 Ok((slot, local)) => {
                     let slot = &mut self.slots[slot];

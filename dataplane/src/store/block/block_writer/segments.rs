@@ -427,7 +427,10 @@ impl<B: BlockBuffer> StoreWriter<B> {
         let retry = self.full_until.filter(|_| !self.sealed.is_empty());
         let seal =
             self.closing.iter().filter(|segment| !segment.sealing).filter_map(|segment| segment.seal_again).min();
-        [flush, rotate, sync, retry, seal].into_iter().flatten().min()
+        // A core asks in each loop iteration. Plain numbers stay in registers; a flattened iterator does not.
+        let due = |time: Option<i64>| time.unwrap_or(i64::MAX);
+        let first = due(flush).min(due(rotate)).min(due(sync)).min(due(retry)).min(due(seal));
+        (first < i64::MAX).then_some(first)
     }
 
     /// Accepts no more records and seals the open block. Continue with operations, their results and [`StoreWriter::compress_step`] until

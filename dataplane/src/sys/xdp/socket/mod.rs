@@ -249,7 +249,18 @@ impl XskQueue {
                 self.memory.prefetch(later);
             }
             self.staged_from += 1;
-            if let Some(token) = self.token(descriptor, tai_offset_ns, &mut now) {
+            let (offset, bytes) = (descriptor.addr() as u32, descriptor.lengths().data() as u32);
+            let frame = offset >> self.frame_shift;
+            assert!(
+                frame < self.settings.frame_count,
+                "the receive ring named frame {frame}, which is not the kernel's"
+            );
+            if self.assembly.is_none() && !descriptor.has_more_frames() {
+                let Packet { offset, bytes, capture_ns, clock } = self.packet(offset, bytes, tai_offset_ns, &mut now);
+                self.counters.received += 1;
+                take(FrameToken { area: self.settings.area, cut: 0, frame, offset, bytes, capture_ns, clock });
+                taken += 1;
+            } else if let Some(token) = self.assemble(descriptor, frame, offset, bytes, tai_offset_ns, &mut now) {
                 take(token);
                 taken += 1;
             }
@@ -264,7 +275,8 @@ impl XskQueue {
         if token.frame < self.settings.frame_count {
             self.free.push(token.frame);
             assert!(self.free.len() <= self.settings.frame_count as usize, "a frame returned twice");
-            if self.free.len() >= BATCH {
+            // The fill ring is usually full, so do not try it for each frame.
+            if self.free.len().is_multiple_of(BATCH) {
                 self.refill();
             }
         } else {
@@ -373,20 +385,7 @@ impl XskQueue {
         self.assembly.is_none() && self.staged[self.staged_from].has_more_frames()
     }
 
-    /// The token that the descriptor completes, if it does.
-    #[inline]
-    fn token(&mut self, descriptor: FrameDesc, tai_offset_ns: i64, now: &mut Option<i64>) -> Option<FrameToken> {
-        let (offset, bytes) = (descriptor.addr() as u32, descriptor.lengths().data() as u32);
-        let frame = offset >> self.frame_shift;
-        assert!(frame < self.settings.frame_count, "the receive ring named frame {frame}, which is not the kernel's");
-        if self.assembly.is_some() || descriptor.has_more_frames() {
-            return self.assemble(descriptor, frame, offset, bytes, tai_offset_ns, now);
-        }
-        let Packet { offset, bytes, capture_ns, clock } = self.packet(offset, bytes, tai_offset_ns, now);
-        self.counters.received += 1;
-        Some(FrameToken { area: self.settings.area, cut: 0, frame, offset, bytes, capture_ns, clock })
-    }
-
+    /// Adds a buffer to a packet of several. Returns the token after the last one.
     fn assemble(
         &mut self,
         descriptor: FrameDesc,
@@ -442,7 +441,7 @@ impl XskQueue {
 
     /// The packet in the frame at `offset`: the bytes after the timestamp, and the capture time. Without a timestamp the time comes
     /// from the clock, which is read at most once in a call of `receive`.
-    #[inline]
+    #[inline(always)]
     fn packet(&mut self, offset: u32, bytes: u32, tai_offset_ns: i64, now: &mut Option<i64>) -> Packet {
         let Some((time_ns, clock)) = self.memory.take_stamp(offset, bytes) else {
             self.counters.unstamped += u64::from(self.settings.stamped);

@@ -162,8 +162,7 @@ fn recovering() -> Bench {
 /// Gives a packet as the answer of a request server.
 fn answer(bench: &mut Bench, packet: &Packet) {
     bench.out.last_told = false;
-    let arrival =
-        Arrival { side: Side(2), capture_ns: bench.now, clock: Default::default(), segment: packet.segment() };
+    let arrival = Arrival { side: Side(2), capture_ns: bench.now, segment: packet.segment() };
     bench.arbiter.on_recovered(StreamId(0), &arrival, bench.now, &mut bench.out);
     bench.check();
 }
