@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::server::Running;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::config::{self, Config, Control, Core, KeyNames, Ledger, LedgerServe};
+use crate::config::{self, Compress, Config, Control, Core, KeyNames, Ledger, LedgerServe, LedgerSource, LedgerSpin};
 use crate::ledger::metrics::FanoutCounter;
 use crate::ledger::preflight;
 use crate::sys::process::cpu;
@@ -12,6 +12,8 @@ use crate::sys::process::signal::{Signal, Signals};
 
 /// How often the control thread checks for an end.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
+/// With so few CPUs, a thread that spins takes its CPU from the node or from an encoder.
+const FEW_CPUS: usize = 2;
 /// Problems name the flags of this command.
 const NAMES: KeyNames = KeyNames::Flags(&[("cpu", "--core, --source-core or --encoder-cores")]);
 
@@ -27,7 +29,7 @@ pub struct Args {
     /// The level of the log: error, warn, info, debug or trace. Another word is info.
     #[arg(long, value_name = "LEVEL")]
     pub log_level: Option<String>,
-    /// The CPU of the fan-out. Without it no worker is pinned.
+    /// The CPU of the fan-out. Without it no worker is pinned, and with one or two CPUs no thread spins.
     #[arg(long, value_name = "CPU", help_heading = "Cores")]
     pub core: Option<usize>,
     /// The CPU of the source [default: the fan-out's].
@@ -66,7 +68,7 @@ impl Args {
         })
     }
 
-    /// The server and its cores. Without `--core` nothing is pinned, and with two CPUs the source has its own thread.
+    /// The server and its cores. Without `--core` nothing is pinned, and the threads depend on the number of CPUs.
     fn server(&self, cpus: usize) -> (Vec<Core>, LedgerServe) {
         let mut cores: Vec<Core> = Vec::new();
         let mut add = |worker: &str, cpu: usize| match cores.iter().find(|core| core.cpu == cpu) {
@@ -78,11 +80,25 @@ impl Args {
         };
         let mut serve = self.serve.clone();
         serve.core = add("fan-out", self.core.unwrap_or(0));
-        serve.source_core = match self.core {
-            Some(_) => self.source_core.map(|cpu| add("source", cpu)),
-            None => (cpus > 1).then(|| add("source", 1)),
+        let (source, encoders) = match (self.core, cpus) {
+            (Some(_), _) => (self.source_core, &self.encoder_cores[..]),
+            // A relay has no encoders.
+            (None, 2..) if serve.source == LedgerSource::Follow => (Some(1), &[][..]),
+            (None, ..=1) => (None, &[][..]),
+            // Compression takes most of the time, so both threads do it.
+            (None, FEW_CPUS) => (None, &[0, 1][..]),
+            (None, _) => (Some(1), &[1, 2][..]),
         };
-        let encoders = self.encoder_cores.iter().enumerate();
+        if self.core.is_none() && cpus <= FEW_CPUS {
+            serve.spin = LedgerSpin::Never;
+        }
+        serve.source_core = source.map(|cpu| add("source", cpu));
+        // Threads that sluice has chosen need a worker.
+        let encoders = match (self.core, serve.compress, serve.compress_workers) {
+            (None, Compress::Never, _) | (None, _, 1) => &[],
+            _ => encoders,
+        };
+        let encoders = encoders.iter().enumerate();
         serve.encoder_cores = encoders.map(|(index, cpu)| add(&format!("encoder-{index}"), *cpu)).collect();
         leave_out_empty(&mut serve);
         (cores, serve)
@@ -181,7 +197,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::config::{Bytes, Compress, LedgerSource, LedgerSpin, LedgerSync, Listen, Span};
+    use crate::config::{Bytes, LedgerSync, Listen, Span};
 
     #[derive(Parser, Debug)]
     struct Line {
@@ -195,7 +211,7 @@ mod tests {
     }
 
     fn serve(line: &[&str]) -> LedgerServe {
-        args(line).expect("parses").server(1).1
+        args(&[line, &["--core", "0"]].concat()).expect("parses").server(1).1
     }
 
     /// The error for a command line.
@@ -335,7 +351,14 @@ mod tests {
             format!("{} | {} {} {:?}", cores.join(" "), serve.core, serve.source_core(), serve.encoder_cores())
         };
         assert_eq!(cores(&[], 1), "fan-out=0 | fan-out fan-out [\"fan-out\"]");
-        assert_eq!(cores(&[], 2), "fan-out=0 source=1 | fan-out source [\"source\"]");
+        assert_eq!(cores(&[], 2), "fan-out=0 encoder-1=1 | fan-out fan-out [\"fan-out\", \"encoder-1\"]");
+        assert_eq!(cores(&["--compress=never"], 2), "fan-out=0 | fan-out fan-out []");
+        assert_eq!(cores(&[], 8), "fan-out=0 source=1 encoder-1=2 | fan-out source [\"source\", \"encoder-1\"]");
+        let spin = |line: &[&str], cpus| args(line).expect("parses").server(cpus).1.spin;
+        assert_eq!(
+            [spin(&[], 2), spin(&[], 8), spin(&["--core", "0"], 2)],
+            [LedgerSpin::Never, LedgerSpin::Open, LedgerSpin::Open]
+        );
         assert_eq!(cores(&["--core", "3"], 8), "fan-out=3 | fan-out fan-out [\"fan-out\"]");
         assert_eq!(
             cores(&["--core", "3", "--source-core", "2", "--encoder-cores", "2,3,5"], 8),
