@@ -4,6 +4,7 @@ use std::fmt;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::index::RangeEntry;
 use super::index::{BlockIndex, encode_stream, stream_entry};
 use super::record::RangeClass;
 use super::{
@@ -189,17 +190,25 @@ impl SegmentIndex {
         for (id, key) in &index.streams {
             self.name_stream(*id, key)?;
         }
-        let block = self.blocks.len() as u32;
-        self.blocks.push(BlockEntry::of(header, offset));
-        let from = self.ranges.len();
-        for range in &index.ranges {
-            let stream = index.streams[usize::from(range.local)].0;
-            self.add_range(
-                from,
-                SegmentRange { stream, block, class: range.class, count: range.count, min: range.min, max: range.max },
-            );
+        if index.streams.len() > BLOCK_STREAMS_MAX {
+            return Err(BlockError::Index("stream table"));
         }
+        self.add_block(BlockEntry::of(header, offset), &index.ranges, |local| index.streams[local].0);
         Ok(())
+    }
+
+    /// Adds a block, with one range for each stream and class. `id_of` gives the id of a stream in the block's table.
+    pub fn add_block(&mut self, entry: BlockEntry, ranges: &[RangeEntry], id_of: impl Fn(usize) -> u32) {
+        let (block, from) = (self.blocks.len() as u32, self.ranges.len());
+        self.blocks.push(entry);
+        let mut places = [[u16::MAX; 3]; BLOCK_STREAMS_MAX];
+        for &RangeEntry { local, class, count, min, max, .. } in ranges {
+            let place = &mut places[usize::from(local)][class as usize];
+            // A new range goes to the end. So the search of `add_range` ends at its first step.
+            *place = (*place).min((self.ranges.len() - from) as u16);
+            let range = SegmentRange { stream: id_of(local.into()), block, class, count, min, max };
+            self.add_range(from + usize::from(*place), range);
+        }
     }
 
     /// Gives a segment-local id its key.

@@ -7,7 +7,7 @@ use crate::store::block::block_loss::{LossLog, LostCause};
 use crate::units::StreamId;
 use crate::wire::tri::{
     BLOCK_STREAMS_MAX, BlockEntry, BlockHeader, BlockKind, CHUNK_ENTRY_BYTES, Codec, HEADER_BYTES, RANGE_ENTRY_BYTES,
-    RangeClass, Records, SECTOR_BYTES, STREAM_ENTRY_BYTES, SegmentIndex, SegmentInfo, SegmentRange, encode_stream, pad,
+    RangeClass, Records, SECTOR_BYTES, STREAM_ENTRY_BYTES, SegmentIndex, SegmentInfo, encode_stream, pad,
 };
 
 /// A write without progress fails after this many tries in a row. The kernel can sometimes write 0 bytes.
@@ -121,21 +121,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         let header = slot_header(slot, &segment.info, segment.next_index, end);
         header.seal(&mut slot.buffer[..end]);
         let ordinal = segment.index.blocks.len() as u32;
-        segment.index.blocks.push(BlockEntry::of(&header, segment.next_offset));
-        let from = segment.index.ranges.len();
-        for range in &slot.fill.ranges {
-            segment.index.add_range(
-                from,
-                SegmentRange {
-                    stream: ids[usize::from(range.local)],
-                    block: ordinal,
-                    class: range.class,
-                    count: range.count,
-                    min: range.min,
-                    max: range.max,
-                },
-            );
-        }
+        segment.index.add_block(BlockEntry::of(&header, segment.next_offset), &slot.fill.ranges, |local| ids[local]);
         slot.place = BlockPosition {
             segment: segment.info.number,
             offset: segment.next_offset,
