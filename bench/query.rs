@@ -18,7 +18,8 @@ use sluice::units::{Side, StreamId};
 use sluice::wire::framing::segment::Framing;
 use sluice::wire::tri::RECORD_HEADER_BYTES;
 
-const STORE_BYTES: u64 = 10 << 30;
+/// The last segment is nearly full. This is the slowest case for opening, because it has no footer yet.
+const STORE_BYTES: u64 = (10 << 30) - (64 << 20);
 const STREAMS: u64 = 4;
 const BODY_BYTES: usize = 149;
 const RUN_MESSAGES: u32 = 8;
@@ -137,6 +138,9 @@ fn queries(path: &Path, known: u64, warm: usize, cold: usize) {
     let opened = Instant::now();
     let mut reader = Reader::open(path).expect("a store");
     common::figure("query/open", "us", &[opened.elapsed().as_secs_f64() * 1e6]);
+    let opened = Instant::now();
+    Reader::open(path).expect("a store");
+    common::figure("query/open_cached", "us", &[opened.elapsed().as_secs_f64() * 1e6]);
     assert!(reader.is_live(), "the writer holds the store");
 
     let mut micros = Vec::with_capacity(cold);
@@ -148,6 +152,9 @@ fn queries(path: &Path, known: u64, warm: usize, cold: usize) {
     report("cold", micros);
 
     println!("{} records read into the page cache", read_all(&mut reader, known));
+    let paused = Instant::now();
+    reader.refresh().expect("readable");
+    common::figure("query/refresh_after_pause", "us", &[paused.elapsed().as_secs_f64() * 1e6]);
     let (mut micros, mut refreshes) = (Vec::with_capacity(warm), Vec::new());
     for number in 0..warm {
         if number % QUERIES_PER_REFRESH == QUERIES_PER_REFRESH - 1 {

@@ -2,6 +2,7 @@
 //! worker together, and the speed of a store worker alone with preallocated tmpfs files.
 //!
 //! `pipeline/*` report the CPU time of the complete process: the core's thread, its io workers in the kernel, and the file thread.
+//! `pipeline/*_core` report that of the core's thread alone.
 //! `store_worker/*` report wall time, or (`core_cpu`) the CPU time of the core's thread. The packets are from a real day, each with its
 //! own number of messages. Without this data the benchmark generates packets of the same size.
 
@@ -486,6 +487,12 @@ fn pipeline(criterion: &mut Criterion) {
                 process_cpu() - before
             });
         });
+        if store {
+            group.bench_function(format!("{name}_core"), |bencher| {
+                let rig = rig.get_or_insert_with(|| Rig::pipeline(&templates, sides, streams, store));
+                bencher.iter_custom(|iterations| rig.orders.run(packets * iterations));
+            });
+        }
         rig.into_iter().for_each(Rig::finish);
     }
     group.finish();
