@@ -45,7 +45,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("disk", &["values", "sys", "units"]),
     ("feed", &["wire", "measure", "units"]),
     ("metrics", &["config", "measure", "values", "sync", "sys", "units"]),
-    ("runtime", &["metrics", "config", "sync", "sys", "units"]),
+    ("runtime", &["metrics", "feed", "config", "sync", "sys", "units"]),
     ("capture", JOB),
     ("store", JOB),
     ("ring", JOB),
@@ -223,7 +223,7 @@ fn module_of(inside: &str) -> &str {
 
 /// Files that hold machines over bytes and `now`.
 fn is_pure(inside: &str) -> bool {
-    let worker = inside.ends_with("_worker.rs");
+    let worker = inside.ends_with("_worker.rs") || inside.contains("_worker/");
     let pure_ledger = [
         "ledger/archive/format",
         "ledger/archive/operation",

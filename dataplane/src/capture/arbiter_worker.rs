@@ -1,9 +1,11 @@
 //! The arbiter worker of one feed: takes frames from the queue workers, merges the sides, and passes the messages to the store.
 
+pub(super) mod direct;
 mod report_request;
 mod sink;
 mod store_link;
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
 use std::sync::Arc;
@@ -95,11 +97,8 @@ pub struct ArbiterWorker {
     inputs: Vec<LinkReceiver<RxItem>>,
     outlet: Outlet,
     desk: Arc<ReportRequest>,
-    /// The highest load of each side.
-    bursts: Vec<Bursts>,
     report_at: i64,
     sides_at: i64,
-    stamps: CaptureTimes,
     stopped: bool,
     /// The input of every side has ended, and the arbiter has passed on all messages.
     ended: bool,
@@ -120,6 +119,9 @@ struct Outlet {
     copy_frames: u32,
     copy_returns: LinkReceiver<FrameToken>,
     counters: CounterWriter<ArbiterCounter>,
+    /// The highest load of each side.
+    bursts: Vec<Bursts>,
+    stamps: CaptureTimes,
     losses: LinkSender<Loss>,
     /// Events that found the link to the store full. No message may pass them, because the store must know a stream before its messages.
     unsent: VecDeque<StoreItem<FrameToken>>,
@@ -188,6 +190,8 @@ impl ArbiterWorker {
             copy_frames: parts.copy_frames,
             copy_returns: parts.copy_returns,
             counters: parts.counters,
+            bursts: (0..parts.arbiter.settings().speaking_sides()).map(|_| Bursts::default()).collect(),
+            stamps: CaptureTimes::default(),
             losses: parts.losses,
             // Each stream begins once and ends once.
             unsent: VecDeque::with_capacity(2 * parts.arbiter.settings().streams_max),
@@ -202,7 +206,6 @@ impl ArbiterWorker {
             publisher: parts.publisher,
             recover: None,
         };
-        let bursts = (0..parts.arbiter.settings().speaking_sides()).map(|_| Bursts::default()).collect();
         ArbiterWorker {
             name: parts.name,
             protocol: parts.protocol,
@@ -212,10 +215,8 @@ impl ArbiterWorker {
             inputs: parts.inputs,
             outlet,
             desk: parts.desk,
-            bursts,
             report_at: 0,
             sides_at: 0,
-            stamps: CaptureTimes::default(),
             stopped: false,
             ended: false,
             finished: false,
@@ -262,8 +263,7 @@ impl ArbiterWorker {
         }
     }
 
-    /// The short path, for a datagram with one packet that is [in order](Arbiter::in_order). Nothing else can come out of the arbiter, so
-    /// nothing is staged. Returns the messages to store; a duplicate has none.
+    /// Tries [the short path](Outlet::in_order) for a datagram with one packet.
     #[inline(always)]
     fn in_order(
         &mut self,
@@ -280,21 +280,7 @@ impl ArbiterWorker {
         }
         let mut segment = protocol.parse_again(payload).ok()?;
         segment.session = segment.session.in_group(group);
-        let found = self.arbiter.in_order(&Arrival { side, capture_ns: token.capture_ns, segment }, now)?;
-        let Segment { first, count, send_ns, framing, block, .. } = segment;
-        self.outlet.counters.add(ArbiterCounter::Segments, 1);
-        self.outlet.counters.add(ArbiterCounter::Messages, u64::from(count));
-        self.stamps.add(token.capture_ns);
-        self.bursts[side.index()].packet(token.capture_ns, count, token.bytes);
-        let InOrder::Next(stream) = found else { return Some(None) };
-        if let Some(publisher) = &mut self.outlet.publisher {
-            let FrameToken { capture_ns, clock, .. } = *token;
-            for (sequence, body) in (first..).zip(segment.messages()) {
-                publisher.message(&PublishedMessage { stream, side, sequence, capture_ns, clock, send_ns, body });
-            }
-        }
-        let (offset, bytes) = (offset_in(packet, block), block.len() as u32);
-        Some(Some(MessageSpan { stream, first, count, offset, bytes, framing, late_fill: false, send_ns }))
+        self.outlet.in_order(&mut self.arbiter, (token, packet), side, segment, now)
     }
 
     /// The general path, for any datagram.
@@ -312,7 +298,7 @@ impl ArbiterWorker {
                 if segment.kind == SegmentKind::Data {
                     self.outlet.counters.add(ArbiterCounter::Messages, u64::from(segment.count));
                     messages += segment.count;
-                    self.stamps.add(token.capture_ns);
+                    self.outlet.stamps.add(token.capture_ns);
                 }
                 self.outlet.block_offset = offset_in(packet, segment.block);
                 self.outlet.more = next.is_some();
@@ -325,7 +311,7 @@ impl ArbiterWorker {
             payload = behind;
         }
         self.outlet.more = false;
-        self.bursts[side.index()].packet(token.capture_ns, messages, token.bytes);
+        self.outlet.bursts[side.index()].packet(token.capture_ns, messages, token.bytes);
         self.outlet.pass_staged(Some(token), side, &self.areas);
     }
 
@@ -389,12 +375,12 @@ impl ArbiterWorker {
 
     fn report(&self) -> ArbiterReport {
         let side = |(at, bursts): (usize, &Bursts)| SideBursts { side: Side(at as u8).letter(), peaks: bursts.peaks() };
-        ArbiterReport { bursts: self.bursts.iter().enumerate().map(side).collect(), ..self.arbiter.report() }
+        ArbiterReport { bursts: self.outlet.bursts.iter().enumerate().map(side).collect(), ..self.arbiter.report() }
     }
 
     fn show_stamps(&mut self) {
-        self.outlet.counters.set(ArbiterCounter::FirstStamp, self.stamps.first_ns as u64);
-        self.outlet.counters.set(ArbiterCounter::LastStamp, self.stamps.last_ns as u64);
+        self.outlet.counters.set(ArbiterCounter::FirstStamp, self.outlet.stamps.first_ns as u64);
+        self.outlet.counters.set(ArbiterCounter::LastStamp, self.outlet.stamps.last_ns as u64);
     }
 
     fn report_if_wanted(&mut self, now: i64) {
@@ -406,6 +392,38 @@ impl ArbiterWorker {
         if !self.desk.put(self.report()) {
             self.desk.wanted.store(true, Ordering::Relaxed);
         }
+    }
+}
+
+impl Outlet {
+    /// The short path: counts and publishes a packet that is [in order](Arbiter::in_order). Nothing else can come out of the arbiter, so
+    /// nothing is staged. Returns the messages to store; a duplicate has none. `None`: the packet needs the general path.
+    #[inline(always)]
+    fn in_order(
+        &mut self,
+        arbiter: &mut Arbiter,
+        (token, frame): (&FrameToken, &[u8]),
+        side: Side,
+        segment: Segment<'_>,
+        now: i64,
+    ) -> Option<Option<MessageSpan>> {
+        let found = arbiter.in_order(&Arrival { side, capture_ns: token.capture_ns, segment }, now)?;
+        let Segment { first, count, send_ns, framing, block, .. } = segment;
+        self.counters.add(ArbiterCounter::Segments, 1);
+        self.counters.add(ArbiterCounter::Messages, u64::from(count));
+        if count > 0 {
+            self.stamps.add(token.capture_ns);
+        }
+        self.bursts[side.index()].packet(token.capture_ns, count, token.bytes);
+        let InOrder::Next(stream) = found else { return Some(None) };
+        if let Some(publisher) = &mut self.publisher {
+            let FrameToken { capture_ns, clock, .. } = *token;
+            for (sequence, body) in (first..).zip(segment.messages()) {
+                publisher.message(&PublishedMessage { stream, side, sequence, capture_ns, clock, send_ns, body });
+            }
+        }
+        let (offset, bytes) = (offset_in(frame, block), block.len() as u32);
+        Some(Some(MessageSpan { stream, first, count, offset, bytes, framing, late_fill: false, send_ns }))
     }
 }
 
@@ -470,6 +488,10 @@ impl Worker for ArbiterWorker {
 
     fn deadline(&self) -> Option<i64> {
         if self.time == TimeSource::Live { self.arbiter.deadline() } else { self.room_at }
+    }
+
+    fn as_any(&mut self) -> Option<&mut dyn Any> {
+        Some(self)
     }
 
     fn stop(&mut self, _turn: &mut Turn<'_>) {

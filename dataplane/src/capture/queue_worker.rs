@@ -6,6 +6,7 @@ use std::os::fd::RawFd;
 
 pub use self::destinations::Destination;
 use self::destinations::Destinations;
+use super::arbiter_worker::direct::{Direct, Route};
 use super::received::RxItem;
 use super::stats::{QueueCounter, RejectReason, SideCounter};
 use crate::metrics::counter::CounterWriter;
@@ -35,6 +36,10 @@ pub trait FrameQueue: Send {
     fn receive(&mut self, out: &mut Vec<FrameToken>, max: usize) -> usize;
     /// Takes a frame back.
     fn recycle(&mut self, token: FrameToken);
+    /// Takes several frames back, in one call.
+    fn recycle_all(&mut self, tokens: std::vec::Drain<'_, FrameToken>) {
+        tokens.for_each(|token| self.recycle(token));
+    }
     /// Gives the returned frames to the driver, and wakes it if necessary.
     fn refill(&mut self);
     /// (rx_dropped, rx_ring_full, fill_ring_empty, unstamped) since the start.
@@ -78,6 +83,8 @@ pub struct QueueWorker {
     areas: Areas,
     destinations: Destinations,
     feeds: Vec<FeedPort>,
+    /// For each feed, its arbiter and store if they are on this core. Found in the first turn.
+    routes: Vec<Option<Route>>,
     returns: Vec<LinkReceiver<FrameToken>>,
     counters: CounterWriter<QueueCounter>,
     /// The format of the time that a tap or a switch writes into the frames.
@@ -128,6 +135,7 @@ impl QueueWorker {
             area: None,
             areas,
             destinations: Destinations::new(destinations),
+            routes: Vec::with_capacity(feeds.len()),
             feeds,
             returns,
             counters,
@@ -188,6 +196,52 @@ impl QueueWorker {
             }
         }
         tell_trailers(&self.trailer_faults, &mut self.counters);
+    }
+
+    /// Where arbiter and store are on this core, calls them for the first frames of the batch, and frees these frames. The first frame
+    /// that needs more, and all after it, stay for the links. Returns the number of frames, and their bytes.
+    fn call_all(&mut self, batch: &mut Vec<FrameToken>, turn: &mut Turn<'_>) -> (usize, u64) {
+        let (link_type, mut done) = (self.queue.link_type(), 0);
+        while let Some(token) = batch.get(done)
+            && let frame = self.area.as_ref().expect("started").packet(token)
+            && let Some((place, _)) = self.destinations.of_frame(frame, link_type)
+            && let feed = self.destinations.list[place].feed
+            && let Some(route) = self.routes[feed].filter(|_| self.feeds[feed].link.is_empty())
+            && let Some(mut direct) = route.open(turn.later)
+            && let called @ 1.. = self.call_feed(feed, &mut direct, &batch[done..], turn.now)
+        {
+            done += called;
+        }
+        let bytes = batch[..done].iter().map(|token| u64::from(token.bytes)).sum();
+        self.queue.recycle_all(batch.drain(..done));
+        self.tokens_out -= done as u32;
+        (done, bytes)
+    }
+
+    /// The hot path on one core: each frame is parsed once, merged and stored while it is in the cache, and no token moves. Stops at a
+    /// frame that is of another feed, or not in order. Returns the number of frames before it.
+    fn call_feed(&mut self, feed: usize, direct: &mut Direct<'_>, frames: &[FrameToken], now: i64) -> usize {
+        let (area, link_type) = (self.area.as_ref().expect("started"), self.queue.link_type());
+        self.feeds[feed].protocol.specialise(
+            #[inline(always)]
+            |protocol| {
+                for (done, token) in frames.iter().enumerate() {
+                    let frame = area.packet(token);
+                    let Some((place, payload)) = self.destinations.of_frame(frame, link_type) else { return done };
+                    let to = &mut self.destinations.list[place];
+                    if to.feed != feed || protocol.next(payload).is_some() {
+                        return done;
+                    }
+                    let Ok(mut segment) = protocol.parse(payload) else { return done };
+                    segment.session = segment.session.in_group(to.group);
+                    if !direct.take(token, frame, to.side, segment, now) {
+                        return done;
+                    }
+                    count_packet(&mut self.counters, to, segment.count);
+                }
+                frames.len()
+            },
+        )
     }
 
     /// Passes frames on until one must wait. This one and all later ones go to `waiting`. Returns the number of frames that it passed on,
@@ -251,10 +305,7 @@ impl QueueWorker {
         if !link.is_full() {
             let (payload_offset, payload_bytes, side, group) = (found.offset, found.bytes, to.side, to.group);
             link.put(RxItem::Frame { token, payload_offset, payload_bytes, side, group, segment: true });
-            let kind = if found.messages > 0 { QueueCounter::DataSegments } else { QueueCounter::Heartbeats };
-            self.counters.add(kind, 1);
-            to.counters.add(SideCounter::Segments, 1);
-            to.counters.add(SideCounter::Messages, u64::from(found.messages));
+            count_packet(&mut self.counters, to, found.messages);
         } else if self.queue.has_room() {
             return Some(token);
         } else {
@@ -298,6 +349,15 @@ impl QueueWorker {
         self.counters.set(QueueCounter::FillRingEmpty, fill_empty);
         self.counters.set(QueueCounter::Unstamped, unstamped);
     }
+}
+
+/// Counts a packet that its arbiter gets.
+#[inline(always)]
+fn count_packet(counters: &mut CounterWriter<QueueCounter>, to: &mut Destination, messages: u32) {
+    let kind = if messages > 0 { QueueCounter::DataSegments } else { QueueCounter::Heartbeats };
+    counters.add(kind, 1);
+    to.counters.add(SideCounter::Segments, 1);
+    to.counters.add(SideCounter::Messages, u64::from(messages));
 }
 
 /// The number of messages in a datagram. It usually has one packet of the feed. If it has several, the readable ones count.
@@ -357,6 +417,9 @@ impl Worker for QueueWorker {
     }
 
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
+        if self.routes.is_empty() {
+            self.routes.extend(self.feeds.iter().map(|feed| Route::find(&feed.link, turn.later)));
+        }
         let home = self.take_home();
         let mut batch = std::mem::take(&mut self.batch);
         if batch.is_empty() {
@@ -364,7 +427,9 @@ impl Worker for QueueWorker {
             self.take_times(&mut batch);
         }
         let taken = batch.len();
-        let (passed, bytes) = self.pass_all(&mut batch);
+        let (called, linked) =
+            if taken > 0 { (self.call_all(&mut batch, turn), self.pass_all(&mut batch)) } else { Default::default() };
+        let (passed, bytes) = (called.0 + linked.0, called.1 + linked.1);
         self.batch = std::mem::replace(&mut self.waiting, batch);
         if passed > 0 {
             self.counters.add(QueueCounter::Received, passed as u64);

@@ -97,12 +97,13 @@ impl GapDetector {
         }
     }
 
-    /// Counts a packet with messages if it is the next one.
+    /// Counts a data packet or a heartbeat if it is the next one.
     #[inline(always)]
     pub(super) fn take_next(&mut self, claim: &PacketRange) -> bool {
         let next = self.started && claim.first == self.expected;
         if next {
             self.counts.segments += 1;
+            self.counts.heartbeats += u64::from(claim.end == claim.first);
             self.counts.messages += claim.end - claim.first;
             (self.expected, self.expected_offset) = (claim.end, claim.offset_end);
         }

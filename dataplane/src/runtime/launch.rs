@@ -262,13 +262,13 @@ fn core_main(
     if opened.recv().is_ok() {
         core.run(shared, report, rounds);
     }
-    for seat in &mut core.seats {
-        seat.worker.finish();
+    for worker in &mut core.workers {
+        worker.finish();
     }
 }
 
+/// How far a worker has stopped.
 struct Seat {
-    worker: Box<dyn Worker>,
     stage: u8,
     stopped: bool,
     drained: bool,
@@ -278,6 +278,8 @@ struct Core {
     idle: Idle,
     doorbell: Arc<Doorbell>,
     ring: CoreRing,
+    workers: Vec<Box<dyn Worker>>,
+    /// One for each worker.
     seats: Vec<Seat>,
     watched: Vec<Watched>,
     fault: Option<(u16, String)>,
@@ -310,6 +312,7 @@ impl Core {
             idle: plan.idle,
             doorbell: plan.doorbell,
             ring,
+            workers: Vec::new(),
             seats: Vec::new(),
             watched: Vec::new(),
             fault: None,
@@ -317,11 +320,11 @@ impl Core {
         };
         core.watched.push(Watched::new(core.doorbell.event.as_raw_fd()));
         for (index, mut worker) in plan.workers.into_iter().enumerate() {
-            let mut turn =
-                Turn { now: clock::monotonic_ns(), ring: &mut core.ring, worker: index as u16, fault: &mut core.fault };
+            let mut turn = Turn::new(clock::monotonic_ns(), &mut core.ring, index as u16, &mut core.fault);
             let fds = worker.start(&mut turn).map_err(|what| format!("worker \"{}\": {what}", worker.name()))?;
             core.watched.extend(fds.into_iter().map(Watched::new));
-            core.seats.push(Seat { stage: worker.stage(), worker, stopped: false, drained: false });
+            core.seats.push(Seat { stage: worker.stage(), stopped: false, drained: false });
+            core.workers.push(worker);
         }
         if matches!(core.idle, Idle::Nap(_)) {
             clock::sleep_exactly().map_err(|error| format!("setting the thread's timer slack: {error}"))?;
@@ -377,7 +380,7 @@ impl Core {
     }
 
     fn stays_awake(&self) -> bool {
-        self.seats.iter().any(|seat| seat.worker.stays_awake())
+        self.workers.iter().any(|worker| worker.stays_awake())
     }
 
     /// One turn of every worker, then the core's submissions and completions.
@@ -395,8 +398,9 @@ impl Core {
     }
 
     fn with<R>(&mut self, index: usize, now: i64, call: impl FnOnce(&mut dyn Worker, &mut Turn<'_>) -> R) -> R {
-        let mut turn = Turn { now, ring: &mut self.ring, worker: index as u16, fault: &mut self.fault };
-        call(&mut *self.seats[index].worker, &mut turn)
+        let (worker, later) = self.workers[index..].split_first_mut().expect("a worker of this core");
+        let mut turn = Turn { now, ring: &mut self.ring, later, worker: index as u16, fault: &mut self.fault };
+        call(&mut **worker, &mut turn)
     }
 
     fn completions(&mut self, now: i64) -> usize {
@@ -434,13 +438,13 @@ impl Core {
             self.sleep();
         }
         self.doorbell.parked.clear();
-        self.seats.iter_mut().for_each(|seat| seat.worker.after_sleep());
+        self.workers.iter_mut().for_each(|worker| worker.after_sleep());
         self.completions(clock::monotonic_ns()) > 0 || found
     }
 
     /// Submits the queue and waits in the kernel; returns at once if there is a completion.
     fn sleep(&mut self) {
-        let next = self.seats.iter().filter_map(|seat| seat.worker.deadline()).min().unwrap_or(i64::MAX);
+        let next = self.workers.iter().filter_map(|worker| worker.deadline()).min().unwrap_or(i64::MAX);
         let wait = next.saturating_sub(clock::monotonic_ns()).min(self.sleep_max_ns);
         if wait > 0
             && let Err(error) = self.ring.submit_and_wait(Some(Duration::from_nanos(wait as u64)))
@@ -452,8 +456,8 @@ impl Core {
     /// Forwards stop requests, reports drained workers and errors.
     fn attend(&mut self, shared: &Shared, report: &Sender<Report>) {
         if let Some((worker, reason)) = self.fault.take() {
-            let seat = self.seats.get(usize::from(worker));
-            let worker = seat.map_or_else(|| "the core itself".to_string(), |seat| seat.worker.name().to_string());
+            let worker =
+                self.workers.get(usize::from(worker)).map_or("the core itself", |worker| worker.name()).to_string();
             let _ = report.send(Report::Fault { worker, reason });
         }
         let stop_stage = shared.stop_stage.load(Ordering::Acquire);
@@ -472,9 +476,10 @@ impl Core {
                 self.with(index, now, |worker, turn| worker.stop(turn));
             }
             let seat = &mut self.seats[index];
-            if seat.worker.drained() {
+            if self.workers[index].drained() {
                 seat.drained = true;
-                let _ = report.send(Report::Drained { worker: seat.worker.name().to_string(), stage: seat.stage });
+                let _ =
+                    report.send(Report::Drained { worker: self.workers[index].name().to_string(), stage: seat.stage });
             }
         }
     }

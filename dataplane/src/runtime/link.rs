@@ -79,6 +79,16 @@ impl<T> LinkSender<T> {
         self.producer.slots()
     }
 
+    /// Whether the reader has taken all items.
+    pub fn is_empty(&self) -> bool {
+        self.free() == self.capacity()
+    }
+
+    /// Whether `reader` is the other end of this link.
+    pub fn leads_to(&self, reader: &LinkReceiver<T>) -> bool {
+        std::ptr::eq(self.producer.buffer(), reader.consumer.buffer())
+    }
+
     /// The link's length.
     pub fn capacity(&self) -> usize {
         self.producer.buffer().capacity()

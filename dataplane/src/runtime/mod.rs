@@ -1,8 +1,10 @@
 //! Workers on pinned cores, the links between them, and the launch in phases.
 //!
-//! May use: `config`, `sync`, `sys`, `units`.
+//! May use: `config`, `sync`, `sys`, `units`; `direct` also uses `feed`.
 //! Never does: know what a worker does.
 
+#[cfg(feature = "capture")]
+pub mod direct;
 pub mod launch;
 pub mod link;
 #[cfg(feature = "mirror")]

@@ -1,5 +1,6 @@
 //! The interface of a worker: one limited batch in each turn, no waiting, its own memory and sockets.
 
+use std::any::Any;
 use std::os::fd::RawFd;
 
 use crate::sys::io_uring::CoreRing;
@@ -16,6 +17,8 @@ pub struct Turn<'a> {
     pub now: i64,
     /// The core's io_uring.
     pub ring: &'a mut CoreRing,
+    /// The workers that follow this one on its core.
+    pub later: &'a mut [Box<dyn Worker>],
     pub(super) worker: u16,
     pub(super) fault: &'a mut Option<(u16, String)>,
 }
@@ -24,7 +27,7 @@ impl<'a> Turn<'a> {
     /// A turn of worker number `worker`, for tests and benchmarks that call a worker themselves. A core of
     /// [`super::launch`] makes its own.
     pub fn new(now: i64, ring: &'a mut CoreRing, worker: u16, fault: &'a mut Option<(u16, String)>) -> Turn<'a> {
-        Turn { now, ring, worker, fault }
+        Turn { now, ring, later: &mut [], worker, fault }
     }
 
     /// The `user_data` of a request whose completion returns to this worker with `tag` (below 2^48).
@@ -73,6 +76,17 @@ pub trait Worker: Send {
 
     /// When it needs its next turn even if nothing arrives (monotonic ns).
     fn deadline(&self) -> Option<i64> {
+        None
+    }
+
+    /// The worker itself, if earlier workers of its job and core may call it directly.
+    fn as_any(&mut self) -> Option<&mut dyn Any> {
+        None
+    }
+
+    /// The same for a store.
+    #[cfg(feature = "capture")]
+    fn as_store(&mut self) -> Option<&mut dyn super::direct::DirectStore> {
         None
     }
 

@@ -21,6 +21,7 @@ use super::{clock_flag, raw_key, stream_key};
 use crate::config::Store;
 use crate::feed::arbiter::output::{Copied, CopiedRecords, MessageSpan, StoreItem};
 use crate::metrics::counter::CounterWriter;
+use crate::runtime::direct::DirectStore;
 use crate::runtime::link::{Doorbell, LinkReceiver, LinkSender};
 use crate::runtime::worker::{Turn, Worker};
 use crate::sys::clock;
@@ -227,24 +228,6 @@ impl StoreWorker {
         let _ = self.writer.append(&meta, &[], now);
     }
 
-    #[inline(always)]
-    fn messages(&mut self, feed: usize, token: &FrameToken, side: Side, span: &MessageSpan, now: i64) {
-        let stream = store_stream(feed, self.parts.streams_max, span.stream);
-        let packet = self.parts.areas.packet(token);
-        let block = &packet[span.offset as usize..(span.offset + span.bytes) as usize];
-        let meta = RecordMeta {
-            kind: RecordKind::Message,
-            side,
-            flags: clock_flag(token.clock) | if span.late_fill { FLAG_LATE_FILL } else { 0 },
-            stream,
-            sequence: span.first,
-            capture_ns: token.capture_ns,
-            send_ns: span.send_ns.unwrap_or(NO_TIME),
-        };
-        self.taken[stream.0 as usize] += u64::from(span.count);
-        let _ = self.writer.append_run(&meta, span.count, span.framing, block, now);
-    }
-
     /// Stores records that the arbiter has copied, in the arbiter's order.
     fn copies(&mut self, feed: usize, token: &FrameToken, now: i64) {
         let streams_max = self.parts.streams_max;
@@ -272,25 +255,6 @@ impl StoreWorker {
                 }
             };
         }
-    }
-
-    fn raw(&mut self, feed: usize, token: &FrameToken, side: Side, now: i64) {
-        let stream = raw_stream(feed, self.parts.streams_max, side);
-        let next = &mut self.raw_next[feed][side.index()];
-        if *next == 0 {
-            let key = raw_key(&self.parts.feeds[feed], side);
-            *next = self.files.known_runs().next_raw(&key);
-            self.writer.stream_begin(stream, &key);
-            self.own_names.push((stream, key));
-        }
-        let wire_bytes = i64::from(token.bytes) + i64::from(token.cut);
-        let (cut, send_ns) = if token.cut > 0 { (FLAG_CUT, wire_bytes) } else { (0, NO_TIME) };
-        let flags = cut | clock_flag(token.clock);
-        let (kind, capture_ns) = (RecordKind::Raw, token.capture_ns);
-        let meta = RecordMeta { kind, side, flags, stream, sequence: *next, capture_ns, send_ns };
-        *next += 1;
-        self.taken[stream.0 as usize] += 1;
-        let _ = self.writer.append(&meta, self.parts.areas.packet(token), now);
     }
 
     /// Returns a frame to its area. The link has a place for each frame of the area, so it is never full.
@@ -451,6 +415,48 @@ impl StoreWorker {
     }
 }
 
+impl DirectStore for StoreWorker {
+    fn feed_of(&self, link: &LinkSender<StoreItem<FrameToken>>) -> Option<usize> {
+        self.parts.inputs.iter().position(|input| link.leads_to(input))
+    }
+
+    fn messages(&mut self, feed: usize, token: &FrameToken, side: Side, span: &MessageSpan, now: i64) {
+        let stream = store_stream(feed, self.parts.streams_max, span.stream);
+        let packet = self.parts.areas.packet(token);
+        let block = &packet[span.offset as usize..(span.offset + span.bytes) as usize];
+        let meta = RecordMeta {
+            kind: RecordKind::Message,
+            side,
+            flags: clock_flag(token.clock) | if span.late_fill { FLAG_LATE_FILL } else { 0 },
+            stream,
+            sequence: span.first,
+            capture_ns: token.capture_ns,
+            send_ns: span.send_ns.unwrap_or(NO_TIME),
+        };
+        self.taken[stream.0 as usize] += u64::from(span.count);
+        let _ = self.writer.append_run(&meta, span.count, span.framing, block, now);
+    }
+
+    fn raw(&mut self, feed: usize, token: &FrameToken, side: Side, now: i64) {
+        let stream = raw_stream(feed, self.parts.streams_max, side);
+        let next = &mut self.raw_next[feed][side.index()];
+        if *next == 0 {
+            let key = raw_key(&self.parts.feeds[feed], side);
+            *next = self.files.known_runs().next_raw(&key);
+            self.writer.stream_begin(stream, &key);
+            self.own_names.push((stream, key));
+        }
+        let wire_bytes = i64::from(token.bytes) + i64::from(token.cut);
+        let (cut, send_ns) = if token.cut > 0 { (FLAG_CUT, wire_bytes) } else { (0, NO_TIME) };
+        let flags = cut | clock_flag(token.clock);
+        let (kind, capture_ns) = (RecordKind::Raw, token.capture_ns);
+        let meta = RecordMeta { kind, side, flags, stream, sequence: *next, capture_ns, send_ns };
+        *next += 1;
+        self.taken[stream.0 as usize] += 1;
+        let _ = self.writer.append(&meta, self.parts.areas.packet(token), now);
+    }
+}
+
 impl Worker for StoreWorker {
     fn name(&self) -> &str {
         &self.name
@@ -521,6 +527,11 @@ impl Worker for StoreWorker {
     fn deadline(&self) -> Option<i64> {
         let give_up = (self.closing && !self.closed).then_some(self.give_up_at);
         self.writer.deadline().into_iter().chain(give_up).min()
+    }
+
+    /// A store of files makes its feeds wait for the disk, and this needs the links.
+    fn as_store(&mut self) -> Option<&mut dyn DirectStore> {
+        (self.parts.stamp_source != StampSource::File).then_some(self)
     }
 
     fn stop(&mut self, _turn: &mut Turn<'_>) {

@@ -208,7 +208,7 @@ impl Arbiter {
                 sink.set_clock(self.clock);
                 sink.emit_arrival(stream, arrival, first, first + u64::from(count), true, false);
             }
-            Some(InOrder::Duplicate) => {}
+            Some(InOrder::NothingNew) => {}
             None => self.on_any(arrival, now, sink),
         }
     }
@@ -220,7 +220,8 @@ impl Arbiter {
     #[inline(always)]
     pub(crate) fn in_order(&mut self, arrival: &Arrival<'_>, now: i64) -> Option<InOrder> {
         let (side, segment) = (arrival.side, &arrival.segment);
-        if now >= self.deadline || segment.kind != SegmentKind::Data || segment.count == 0 {
+        let usual_kind = if segment.count == 0 { SegmentKind::Heartbeat } else { SegmentKind::Data };
+        if now >= self.deadline || segment.kind != usual_kind {
             return None;
         }
         let live = &mut self.sessions[self.index.find(&segment.session)?];

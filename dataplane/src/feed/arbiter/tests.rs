@@ -58,7 +58,7 @@ fn the_short_path_passes_on_and_counts_the_same_as_the_general_path() {
                         short.1.emit_arrival(stream, &arrival, segment.first, segment.end().unwrap(), true, false);
                         shortened[0] += 1;
                     }
-                    Some(InOrder::Duplicate) => shortened[1] += 1,
+                    Some(InOrder::NothingNew) => shortened[1] += 1,
                     None => short.0.on_any(&arrival, now, &mut short.1),
                 }
                 assert_eq!(short.1.0.len(), general.1.0.len(), "seed {seed}, at {now}");

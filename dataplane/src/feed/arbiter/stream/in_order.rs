@@ -11,12 +11,12 @@ use crate::units::StreamId;
 pub(crate) enum InOrder {
     /// Its messages are the next ones of this stream. The caller passes them on.
     Next(StreamId),
-    /// Another side has delivered all its messages.
-    Duplicate,
+    /// It is a heartbeat, or another side has delivered all its messages.
+    NothingNew,
 }
 
 impl Stream {
-    /// Counts a packet with messages as [`Stream::deliver`] does. `None`, and no change, if it needs more than counting.
+    /// Counts a data packet or a heartbeat as [`Stream::deliver`] does. `None`, and no change, if it needs more than counting.
     #[inline(always)]
     pub(in crate::feed::arbiter) fn in_order(&mut self, arrival: &Arrival<'_>, claim: &PacketRange) -> Option<InOrder> {
         let settled = !self.closed && !self.starting && self.behind.is_empty() && self.counts.frontier == self.next;
@@ -34,11 +34,14 @@ impl Stream {
         }
         side.note(arrival, claim);
         let messages = claim.end - claim.first;
+        if messages == 0 {
+            return Some(InOrder::NothingNew);
+        }
         self.counts.offered += messages;
         if !is_next {
             self.counts.duplicate += messages;
             self.stamps(arrival, claim.end, false);
-            return Some(InOrder::Duplicate);
+            return Some(InOrder::NothingNew);
         }
         side.wins += messages;
         self.counts.unique += messages;
