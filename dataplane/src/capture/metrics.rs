@@ -1,8 +1,9 @@
-//! The capture job's metrics that do not come from counters: the XDP programs, the arbiters' reports, states.
+//! The capture job's metrics and their samples: counters, the XDP programs, the arbiters' reports, states.
 
 use super::conservation::{COUNTS, FRONTIER, PUBLISHED, RECEIVED, REDIRECTED, STORED, TAKEN};
+use super::plan::{FeedView, QueueView, SideView};
 use super::recover_worker::RecoverCounter;
-use super::stats::{ArbiterCounter, QueueCounter, SideCounter};
+use super::stats::{ArbiterCounter, QueueCounter, RejectReason, SideCounter, XdpQueue};
 use crate::feed::arbiter::{ArbiterReport, SideReport, StreamReport};
 use crate::feed::bursts::Peak;
 use crate::metrics::counter_table::{self, Field, samples};
@@ -180,17 +181,53 @@ pub fn metrics() -> Vec<Metric> {
 
 /// The samples of an arbiter's report.
 pub fn report(feed: &str, report: &ArbiterReport, out: &mut Vec<Sample>) {
-    for stream in &report.streams {
-        samples(&STREAMS, stream, &[feed, &stream.stream], out);
-        for side in &stream.sides {
-            samples(&STREAM_SIDES, side, &[feed, &stream.stream, &side.side.to_string()], out);
-        }
-    }
-    samples(&FEEDS, report, &[feed], out);
+    report.streams.iter().for_each(|each| stream(feed, each, out));
+    unattributed(feed, report, out);
     for side in &report.bursts {
         for peak in &side.peaks {
             let window = format!("{}us", peak.window_ns / 1_000);
             samples(&BURSTS, peak, &[feed, &side.side.to_string(), &window], out);
         }
+    }
+}
+
+/// The samples of a stream and its sides.
+pub fn stream(feed: &str, stream: &StreamReport, out: &mut Vec<Sample>) {
+    samples(&STREAMS, stream, &[feed, &stream.stream], out);
+    for side in &stream.sides {
+        samples(&STREAM_SIDES, side, &[feed, &stream.stream, &side.side.to_string()], out);
+    }
+}
+
+/// The samples of a report that belong to no stream.
+pub fn unattributed(feed: &str, report: &ArbiterReport, out: &mut Vec<Sample>) {
+    samples(&FEEDS, report, &[feed], out);
+}
+
+/// The samples of an arbiter worker.
+pub fn feed(feed: &FeedView, out: &mut Vec<Sample>) {
+    samples(ArbiterCounter::FIELDS, &feed.counters, &[&feed.name], out);
+}
+
+/// The samples of a queue worker.
+pub fn queue(queue: &QueueView, out: &mut Vec<Sample>) {
+    let number = queue.queue.to_string();
+    samples(QueueCounter::FIELDS, &queue.counters, &[&queue.source, &number], out);
+    for reason in RejectReason::all() {
+        let count = queue.counters.get(QueueCounter::RawOnly(reason));
+        out.push(RAW_ONLY.sample(&[&queue.source, &number, reason.label()], count as f64));
+    }
+}
+
+/// The samples of a side on one queue.
+pub fn side(side: &SideView, queue: &QueueView, out: &mut Vec<Sample>) {
+    let labels = [&side.feed, &*side.side.to_string(), &format!("{}:{}", queue.source, queue.queue)];
+    samples(SideCounter::FIELDS, &side.counters, &labels, out);
+}
+
+/// The samples of an XDP program on one queue.
+pub fn program(program: &XdpQueue, out: &mut Vec<Sample>) {
+    for (reason, count) in &program.counts {
+        out.push(XDP_FRAMES.sample(&[&program.interface, &program.queue.to_string(), reason], *count as f64));
     }
 }

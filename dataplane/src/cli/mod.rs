@@ -34,13 +34,9 @@ pub use crate::appliance::directories as places;
 #[doc(hidden)]
 pub use crate::appliance::explain;
 #[doc(hidden)]
-pub use crate::appliance::host_check as here;
-#[doc(hidden)]
 pub use crate::appliance::log;
 #[doc(hidden)]
 pub use crate::appliance::panic as panics;
-#[doc(hidden)]
-pub use crate::appliance::preflight as findings;
 #[doc(hidden)]
 pub use crate::appliance::privileges;
 #[doc(hidden)]
@@ -63,6 +59,24 @@ pub use reference::metrics_page as metrics;
 pub use reference::pages;
 #[doc(hidden)]
 pub use top::view as top_view;
+
+#[doc(hidden)]
+pub mod here {
+    pub use crate::appliance::host_check::*;
+
+    pub fn look(config: &crate::config::Config, cpus: &[usize]) -> HostProblems {
+        crate::appliance::host_check::look(config, cpus, Before::Answer)
+    }
+}
+
+#[doc(hidden)]
+pub mod findings {
+    pub use crate::appliance::preflight::*;
+
+    pub fn look(config: &crate::config::Config) -> Checked {
+        crate::appliance::preflight::look(config, super::here::Before::Answer)
+    }
+}
 
 /// sluice: capture, ring and ledger dataplane on pinned cores.
 #[derive(Parser, Debug)]

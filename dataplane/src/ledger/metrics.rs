@@ -146,6 +146,9 @@ impl LedgerStatus {
     }
 }
 
+#[doc(hidden)] // For programs of earlier releases.
+pub use crate::metrics::counter_table::Shown;
+
 #[cfg(test)]
 mod tests {
     use super::*;

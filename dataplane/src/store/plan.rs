@@ -100,3 +100,11 @@ fn writer_settings(store: &Store, arrival_first: u64) -> WriterSettings {
         ..WriterSettings::default()
     }
 }
+
+#[doc(hidden)] // For programs of earlier releases.
+#[derive(Default)]
+pub struct StoreDesk {
+    pub losses: Vec<(String, &'static str, u64, u64)>,
+    pub losses_truncated: bool,
+    pub told: Vec<String>,
+}

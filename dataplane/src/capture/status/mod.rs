@@ -16,7 +16,7 @@ use super::stats::{ArbiterCounter, QueueCounter, RejectReason, SideCounter};
 #[doc(hidden)] // Paths of earlier releases.
 pub use super::stats::{InterfaceMode, StoreBooks, XdpQueue, XdpReader};
 use crate::feed::arbiter::ArbiterReport;
-use crate::metrics::counter_table::{add_json, samples};
+use crate::metrics::counter_table::add_json;
 use crate::metrics::health_sign::Sign;
 #[doc(hidden)]
 pub use crate::metrics::table::StoredCounts as StoreBook;
@@ -179,20 +179,8 @@ impl CaptureStatus {
 
 impl Source for CaptureStatus {
     fn samples(&self, out: &mut Vec<Sample>) {
-        for queue in &self.queues {
-            let number = queue.queue.to_string();
-            samples(QueueCounter::FIELDS, &queue.counters, &[&queue.source, &number], out);
-            for reason in RejectReason::all() {
-                let count = queue.counters.get(QueueCounter::RawOnly(reason));
-                out.push(metrics::RAW_ONLY.sample(&[&queue.source, &number, reason.label()], count as f64));
-            }
-        }
-        for program in (self.xdp)() {
-            for (reason, count) in &program.counts {
-                let labels = [&program.interface, &*program.queue.to_string(), reason];
-                out.push(metrics::XDP_FRAMES.sample(&labels, *count as f64));
-            }
-        }
+        self.queues.iter().for_each(|queue| metrics::queue(queue, out));
+        (self.xdp)().iter().for_each(|program| metrics::program(program, out));
         for mode in &self.modes {
             let zero_copy = f64::from(u8::from(mode.zero_copy));
             out.push(metrics::ZERO_COPY.sample(&[&mode.interface, &mode.xdp], zero_copy));
@@ -203,17 +191,11 @@ impl Source for CaptureStatus {
                 metrics::report(feed, report, out);
             }
         }
-        for feed in &self.feeds {
-            samples(ArbiterCounter::FIELDS, &feed.counters, &[&feed.name], out);
-        }
+        self.feeds.iter().for_each(|feed| metrics::feed(feed, out));
         for (feed, side, live) in self.sides_live() {
             out.push(metrics::SIDE_LIVE.sample(&[feed, side], f64::from(u8::from(live))));
         }
-        for side in &self.sides {
-            let queue = &self.queues[side.queue];
-            let labels = [&side.feed, &*side.side.to_string(), &format!("{}:{}", queue.source, queue.queue)];
-            samples(SideCounter::FIELDS, &side.counters, &labels, out);
-        }
+        self.sides.iter().for_each(|side| metrics::side(side, &self.queues[side.queue], out));
         out.push(metrics::RESIDUE.sample(&[], residue(&self.conservation_of(&reports)) as f64));
     }
 

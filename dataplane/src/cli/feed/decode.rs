@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::capture_file::{CaptureFile, print_damage};
 use super::interface as live;
-use super::interface::{Frame, LiveArgs, LiveReport};
+use super::interface::{LiveArgs, LiveEvent, LiveReport};
 use super::nothing::Nothing;
 use super::protocol::{self, Transport};
 use crate::capture::source::file::SourceError;
@@ -169,14 +169,14 @@ fn decode_file(path: &str, mut file: CaptureFile, rows: &mut Rows) -> Result<Exi
 /// Rows of a live capture are written as soon as no more packets wait.
 fn decode_live(args: &LiveArgs, rows: &mut Rows) -> Result<Exit, Stop> {
     let (mut index, mut stopped) = (0, None);
-    let mut take = |frame: Frame<'_>| {
+    let mut take = |frame: LiveEvent<'_>| {
         let done = match frame {
-            Frame::Captured { data, link, capture_ns } => {
+            LiveEvent::Frame { data, link, capture_ns } => {
                 index += 1;
                 rows.decoder.captured(capture_ns);
                 rows.frame(index - 1, data, link)
             }
-            Frame::None => rows.flush(),
+            LiveEvent::Quiet => rows.flush(),
         };
         match done {
             Ok(()) => ControlFlow::Continue(()),

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::capture_file::FileDamage;
 use super::inputs::{self, Inputs, Unread};
 use super::interface as live;
-use super::interface::{Frame, LiveArgs, LiveReport};
+use super::interface::{LiveArgs, LiveEvent, LiveReport};
 use super::nothing::Nothing;
 use super::protocol::{self, Transport};
 use super::segments::{self, Frames, TrailerArg};
@@ -192,7 +192,7 @@ pub fn run(args: Args) -> Outcome {
         names = vec![format!("interface {interface}")];
         let (trailer, mut faults) = (args.trailer.trailer.map(Trailer::format), TrailerFaults::default());
         live = Some(live::look(&args.live, &mut |seen| {
-            if let Frame::Captured { data, link, capture_ns } = seen {
+            if let LiveEvent::Frame { data, link, capture_ns } = seen {
                 match trailer.map(|trailer| trailer.time(data, link, capture_ns)) {
                     Some(Ok(time_ns)) => scan.live(data, link, time_ns, CaptureClock::Device),
                     fault => {

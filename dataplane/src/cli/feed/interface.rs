@@ -78,9 +78,9 @@ fn group(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// A result of the capture.
-pub enum Frame<'a> {
+pub enum LiveEvent<'a> {
     /// A frame.
-    Captured {
+    Frame {
         /// Its bytes.
         data: &'a [u8],
         /// Its link type.
@@ -89,7 +89,7 @@ pub enum Frame<'a> {
         capture_ns: i64,
     },
     /// No frame waits: a good moment to print the results so far.
-    None,
+    Quiet,
 }
 
 /// Counters of the frames before they reached this program. In the JSON reports, this is `live`.
@@ -136,7 +136,7 @@ impl LiveReport {
 ///
 /// # Errors
 /// Wrong arguments, or an error of the host.
-pub fn look(args: &LiveArgs, take: &mut dyn FnMut(Frame<'_>) -> ControlFlow<()>) -> Result<LiveReport, Failure> {
+pub fn look(args: &LiveArgs, take: &mut dyn FnMut(LiveEvent<'_>) -> ControlFlow<()>) -> Result<LiveReport, Failure> {
     let name = args.interface.as_deref().expect("the caller looks at it");
     let signals = Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
     let interface = Interface::find(name).map_err(|error| Failure::host(error.to_string()))?;
@@ -193,7 +193,7 @@ fn look_af_xdp(
     args: &LiveArgs,
     interface: &Interface,
     watch: &mut Watch,
-    take: &mut dyn FnMut(Frame<'_>) -> ControlFlow<()>,
+    take: &mut dyn FnMut(LiveEvent<'_>) -> ControlFlow<()>,
 ) -> Result<LiveReport, Failure> {
     if args.groups.is_empty() {
         return Err(Failure::usage(format!(
@@ -226,7 +226,7 @@ fn look_af_xdp(
         }
         match rig.round(take) {
             ControlFlow::Break(()) => break,
-            ControlFlow::Continue(0) if take(Frame::None).is_break() || watch.over(IDLE) => break,
+            ControlFlow::Continue(0) if take(LiveEvent::Quiet).is_break() || watch.over(IDLE) => break,
             ControlFlow::Continue(_) => {}
         }
     }
@@ -284,7 +284,7 @@ impl Rig {
     }
 
     /// Reads one batch of every queue, in the order of the timestamps. Returns the number of frames.
-    fn round(&mut self, take: &mut dyn FnMut(Frame<'_>) -> ControlFlow<()>) -> ControlFlow<(), usize> {
+    fn round(&mut self, take: &mut dyn FnMut(LiveEvent<'_>) -> ControlFlow<()>) -> ControlFlow<(), usize> {
         let mut tokens = Vec::with_capacity(BATCH_FRAMES * self.queues.len());
         for queue in &mut self.queues {
             queue.receive(BATCH_FRAMES, self.tai_offset_ns, |token| tokens.push(token));
@@ -297,7 +297,7 @@ impl Rig {
             let queue = &mut self.queues[usize::from(token.area.0)];
             if flow.is_continue() {
                 let area = queue.area();
-                let seen = Frame::Captured {
+                let seen = LiveEvent::Frame {
                     data: area.packet(&token),
                     link: LinkType::Ethernet,
                     capture_ns: token.capture_ns,
@@ -348,7 +348,7 @@ fn look_libpcap(
     args: &LiveArgs,
     name: &str,
     watch: &mut Watch,
-    take: &mut dyn FnMut(Frame<'_>) -> ControlFlow<()>,
+    take: &mut dyn FnMut(LiveEvent<'_>) -> ControlFlow<()>,
 ) -> Result<LiveReport, Failure> {
     use crate::capture::source::live::{LiveSettings, LiveSource};
 
@@ -366,10 +366,10 @@ fn look_libpcap(
             }
         }
         let seen = match source.next()? {
-            None => Frame::None,
+            None => LiveEvent::Quiet,
             Some(packet) => {
                 report.received += 1;
-                Frame::Captured { data: packet.data, link: packet.link, capture_ns: packet.capture_ns }
+                LiveEvent::Frame { data: packet.data, link: packet.link, capture_ns: packet.capture_ns }
             }
         };
         if take(seen).is_break() {
@@ -399,13 +399,16 @@ fn look_libpcap(
     _: &LiveArgs,
     name: &str,
     _: &Watch,
-    _: &mut dyn FnMut(Frame<'_>) -> ControlFlow<()>,
+    _: &mut dyn FnMut(LiveEvent<'_>) -> ControlFlow<()>,
 ) -> Result<LiveReport, Failure> {
     Err(Failure::usage(format!(
         "--interface {name}: --source libpcap: this build has no libpcap: build it with --features libpcap, or use --source \
          af_xdp"
     )))
 }
+
+#[doc(hidden)] // For programs of earlier releases.
+pub use self::LiveEvent as Seen;
 
 #[cfg(all(test, feature = "libpcap"))]
 mod tests {

@@ -449,6 +449,9 @@ impl View<'_> {
     }
 }
 
+#[doc(hidden)] // For programs of earlier releases.
+pub use self::StyledLine as Line;
+
 #[cfg(test)]
 mod tests {
     use super::*;

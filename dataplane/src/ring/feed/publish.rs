@@ -43,7 +43,7 @@ pub struct PublishSettings {
 
 /// The number of a session's first run. A store that is continued returns the next free number, so that the ring's streams have the
 /// names of the store.
-pub type FirstRun = Box<dyn Fn(&SessionKey) -> u32 + Send>;
+pub type FirstRun = Box<dyn Fn(&SessionKey) -> u32 + Send + Sync>;
 
 /// The publisher of a feed, if the configuration has one.
 pub fn publisher(feed: &Feed) -> Option<Box<dyn Publisher>> {

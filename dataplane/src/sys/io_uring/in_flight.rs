@@ -3,10 +3,12 @@
 //! The kernel gets the request's index in this table as `user_data`. The completion gets the caller's `user_data` back, and the
 //! caller can take the memory.
 
+use std::ffi::CString;
 use std::os::fd::{FromRawFd, OwnedFd};
 
 use io_uring::cqueue;
 
+use super::released::Gather;
 use super::send_batch::Batch;
 
 /// The upper 16 bits of `user_data` that mark an index of this table. Other requests have the worker's number there, or 65,535 for
@@ -22,6 +24,10 @@ pub(super) enum InFlightBuffer {
     Receive(Vec<u8>),
     Send(Vec<u8>),
     Batch(Box<Batch>),
+    Open(CString),
+    Name(CString),
+    Names(CString, CString),
+    Gather(Gather),
 }
 
 struct Request {
@@ -87,8 +93,8 @@ impl InFlightTable {
         let at = (key & !MARK) as usize;
         let Some(Some(request)) = self.requests.get(at) else { return key };
         let user_data = request.user_data;
-        if matches!(request.buffer, InFlightBuffer::Accept) && result >= 0 {
-            // SAFETY: the kernel made this descriptor for this accept, and nothing else uses it.
+        if matches!(request.buffer, InFlightBuffer::Accept | InFlightBuffer::Open(_)) && result >= 0 {
+            // SAFETY: the kernel made this descriptor for this request, and nothing else uses it.
             self.descriptor = Some(unsafe { OwnedFd::from_raw_fd(result) });
         }
         if self.more {
@@ -107,7 +113,7 @@ impl InFlightTable {
                 self.batch = Some(batch);
                 None
             }
-            Some(InFlightBuffer::Accept | InFlightBuffer::Address(_)) | None => None,
+            _ => None,
         };
         user_data
     }

@@ -14,6 +14,7 @@ use io_uring::{IoUring, cqueue, opcode, squeue};
 use super::file::{AlignedBuffer, Arena};
 
 mod in_flight;
+mod released;
 pub mod send_batch;
 #[cfg(test)]
 mod socket_tests;

@@ -1,8 +1,9 @@
-//! Sockets and futexes on the ring, over the loopback.
+//! Sockets on the loopback, futexes and files on the ring.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
@@ -156,4 +157,28 @@ fn no_completion_is_lost_when_the_queue_is_full() {
         crate::sys::clock::sleep(Duration::from_millis(1));
     }
     panic!("{} of {} came", seen.len(), pairs.len());
+}
+
+#[test]
+fn a_file_is_written_read_renamed_and_deleted() {
+    let Some(mut ring) = ring() else { return };
+    let folder = tempfile::tempdir().expect("a folder");
+    let directory = std::fs::File::open(folder.path()).expect("opens");
+    ring.create_at(directory.as_fd(), c"a".into(), 1).expect("queues");
+    wait(&mut ring, 1);
+    let file = ring.take_descriptor().expect("a file");
+    ring.write_gathered(file.as_fd(), &[Arc::new(b"one".to_vec()), Arc::new(b"two".to_vec())], 1, 0, 2)
+        .expect("queues");
+    assert_eq!(wait(&mut ring, 2).outcome(), Ok(5));
+    ring.sync(file.as_fd(), true, 3).expect("queues");
+    assert_eq!(wait(&mut ring, 3).outcome(), Ok(0));
+    ring.read_at(file.as_fd(), Vec::with_capacity(8), 8, 1, 4).expect("queues");
+    wait(&mut ring, 4);
+    assert_eq!(ring.take_bytes().expect("bytes"), b"etwo");
+    ring.close(file, 5).expect("queues");
+    assert_eq!(wait(&mut ring, 5).outcome(), Ok(0));
+    ring.rename_at(directory.as_fd(), c"a".into(), c"b".into(), 6).expect("queues");
+    assert_eq!(wait(&mut ring, 6).outcome(), Ok(0));
+    ring.unlink_at(directory.as_fd(), c"b".into(), 7).expect("queues");
+    assert_eq!(wait(&mut ring, 7).outcome(), Ok(0));
 }

@@ -117,7 +117,7 @@ impl CoreRing {
         self.in_flight.take_batch()
     }
 
-    fn push_with(
+    pub(super) fn push_with(
         &mut self,
         buffer: InFlightBuffer,
         user_data: u64,
@@ -180,7 +180,7 @@ impl CoreRing {
     }
 }
 
-fn with_bytes((error, buffer): (io::Error, Option<InFlightBuffer>)) -> (io::Error, Vec<u8>) {
+pub(super) fn with_bytes((error, buffer): (io::Error, Option<InFlightBuffer>)) -> (io::Error, Vec<u8>) {
     match buffer {
         Some(InFlightBuffer::Receive(bytes) | InFlightBuffer::Send(bytes)) => (error, bytes),
         _ => (error, Vec::new()),

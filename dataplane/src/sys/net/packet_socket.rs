@@ -73,6 +73,7 @@ pub enum Sent {
 pub struct PacketSender {
     fd: OwnedFd,
     interface: String,
+    bypass: bool,
     sent: u64,
 }
 
@@ -101,12 +102,17 @@ impl PacketSender {
         if unsafe { libc::bind(fd.as_raw_fd(), (&raw const address).cast(), bytes) } != 0 {
             return Err(kernel("binding a packet socket"));
         }
-        set(&fd, libc::SOL_PACKET, libc::PACKET_QDISC_BYPASS, 1);
+        let bypass = set(&fd, libc::SOL_PACKET, libc::PACKET_QDISC_BYPASS, 1);
         // Both are wishes: without CAP_NET_ADMIN the second is bounded by net.core.wmem_max.
         if !set(&fd, libc::SOL_SOCKET, libc::SO_SNDBUFFORCE, BUFFER_BYTES) {
             set(&fd, libc::SOL_SOCKET, libc::SO_SNDBUF, BUFFER_BYTES);
         }
-        Ok(PacketSender { fd, interface: interface.to_owned(), sent: 0 })
+        Ok(PacketSender { fd, interface: interface.to_owned(), bypass, sent: 0 })
+    }
+
+    #[doc(hidden)] // For programs of earlier releases.
+    pub fn bypasses_queueing(&self) -> bool {
+        self.bypass
     }
 
     /// Frames that the kernel took so far.

@@ -1,12 +1,13 @@
 //! Runs a command that writes into a pipe. The command has its own process group, which always ends with this process.
 
-use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The descriptor on which the command finds the pipe's writing end.
 pub const PIPE_FD: RawFd = 3;
@@ -69,7 +70,7 @@ pub struct PipeReader {
     /// Reading and writing end of our own pipe.
     own: (OwnedFd, OwnedFd),
     /// Bytes in it.
-    moved: Cell<usize>,
+    moved: AtomicUsize,
     /// Size of the command's pipe in bytes.
     pub bytes: usize,
     /// Why the pipe is smaller than wanted.
@@ -100,7 +101,7 @@ pub fn start(command: &PipedCommand) -> io::Result<(Group, PipeReader)> {
     drop(writer);
     let mut group = Group { watch: watch(leader.id()).ok(), leader, exit: None, empty: false, guard: Some(guard) };
     group.tell_guard()?;
-    Ok((group, PipeReader { fd: reader, own, moved: Cell::new(0), bytes, refused }))
+    Ok((group, PipeReader { fd: reader, own, moved: AtomicUsize::new(0), bytes, refused }))
 }
 
 fn start_guard() -> io::Result<Child> {
@@ -263,15 +264,15 @@ impl PipeReader {
     pub fn read(&self, room: &mut [u8]) -> io::Result<Option<usize>> {
         // Also while there is something to read: the command can then continue sooner.
         match self.move_over()? {
-            Some(0) | None if self.moved.get() > 0 => {}
+            Some(0) | None if self.moved.load(Relaxed) > 0 => {}
             Some(0) => return Ok(Some(0)),
             None => return Ok(None),
-            Some(bytes) => self.moved.update(|moved| moved + bytes),
+            Some(bytes) => _ = self.moved.fetch_add(bytes, Relaxed),
         }
         // SAFETY: `room` is writable for its length.
         let read =
             without_waiting(|| unsafe { libc::read(self.own.0.as_raw_fd(), room.as_mut_ptr().cast(), room.len()) })?;
-        self.moved.update(|moved| moved - read.unwrap_or(0));
+        self.moved.fetch_sub(read.unwrap_or(0), Relaxed);
         Ok(read)
     }
 
@@ -289,7 +290,7 @@ impl PipeReader {
     pub fn is_readable(&self) -> bool {
         let mut poll = libc::pollfd { fd: self.fd.as_raw_fd(), events: libc::POLLIN, revents: 0 };
         // SAFETY: one valid pollfd; a timeout of 0 does not wait.
-        self.moved.get() > 0 || unsafe { libc::poll(&mut poll, 1, 0) > 0 }
+        self.moved.load(Relaxed) > 0 || unsafe { libc::poll(&mut poll, 1, 0) > 0 }
     }
 }
 

@@ -86,6 +86,14 @@ pub fn busy_ns() -> Option<i64> {
     Some(busy.saturating_mul(10_000_000))
 }
 
+/// Clock ticks that the hypervisor has taken from all CPUs.
+#[doc(hidden)] // For programs of earlier releases.
+pub fn steal_ticks() -> u64 {
+    let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+    let first = stat.lines().next().unwrap_or_default();
+    first.split_whitespace().nth(8).and_then(|field| field.parse().ok()).unwrap_or(0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

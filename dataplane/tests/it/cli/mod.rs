@@ -10,4 +10,5 @@ pub mod output;
 pub mod output_files;
 pub mod outside;
 pub mod released_data;
+pub mod released_library;
 pub mod values;

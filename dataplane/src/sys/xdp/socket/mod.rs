@@ -519,3 +519,19 @@ fn base_of(umem: &Umem, descriptors: &[FrameDesc]) -> *mut u8 {
     let at = data.contents_mut().as_mut_ptr();
     std::ptr::with_exposed_provenance_mut(at.expose_provenance() - offset)
 }
+
+#[doc(hidden)] // For programs of earlier releases.
+impl XskQueue {
+    pub fn recycle_batch(&mut self, tokens: impl IntoIterator<Item = FrameToken>) {
+        tokens.into_iter().for_each(|token| self.recycle(token));
+        self.refill();
+    }
+
+    pub fn area_id(&self) -> crate::units::AreaId {
+        self.settings.area
+    }
+
+    pub fn frames_at_home(&self) -> u32 {
+        self.free.len() as u32
+    }
+}
