@@ -23,6 +23,7 @@ use crate::ledger::pool::Pool;
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::link::LinkSender;
 use crate::runtime::worker::{Turn, Worker};
+use crate::sys::io_uring::tcp::{CANCEL, CONNECT, KIND, RECEIVE, SEND, Stream, end_reason};
 use crate::sys::net::dns::Resolver;
 use crate::sys::net::tcp;
 use crate::sys::random;
@@ -43,12 +44,6 @@ const CHECK_NS_MAX: i64 = 20 * NANOS_PER_MILLI;
 const GOODBYE_NS_MAX: i64 = NANOS_PER_SECOND;
 /// How long an open ledger may still take when the relay stops.
 const FINISH_NS_MAX: i64 = 5 * NANOS_PER_SECOND;
-
-const CONNECT: u64 = 1 << 40;
-const RECEIVE: u64 = 2 << 40;
-const SEND: u64 = 3 << 40;
-const CANCEL: u64 = 4 << 40;
-const KIND: u64 = 0xFF << 40;
 
 /// The parts of a relay.
 pub struct RelayParts {
@@ -133,9 +128,9 @@ impl RelayWorker {
             },
             Phase::Closing(until) => {
                 if turn.now >= until {
-                    self.connections.iter_mut().for_each(Connection::cut);
+                    self.connections.iter().for_each(|connection| connection.socket.cut());
                 }
-                if self.connections.iter().all(Connection::is_idle) {
+                if self.connections.iter().all(|connection| connection.socket.is_idle()) {
                     self.closed(turn.now);
                 }
             }
@@ -155,30 +150,22 @@ impl RelayWorker {
 
     fn connect(&mut self, turn: &mut Turn<'_>, flow: usize) -> Result<(), String> {
         let address = self.address.ok_or("no address")?;
-        let socket = tcp::stream(&address).map_err(|error| format!("socket: {error}"))?;
-        let failed = |error: std::io::Error| format!("{address}: {error}");
-        turn.ring.connect(socket.as_fd(), &address, turn.user_data(CONNECT | flow as u64)).map_err(failed)?;
+        let socket = Stream::connect(turn.ring, address, turn.user_data(flow as u64))?;
         let tls = match &self.parts.tls {
             Some(tls) if self.parts.url.tls => {
                 Some(tls.session(&self.parts.url.host).map_err(|error| error.to_string())?)
             }
             _ => None,
         };
-        let since = turn.now;
-        self.connections.push(Connection {
-            socket: Some(socket),
-            tls,
-            since,
-            connecting: true,
-            ..Connection::default()
-        });
+        let (since, send_spare, cipher) = (turn.now, Vec::new(), Vec::new());
+        let (connected, leaving) = (false, false);
+        self.connections.push(Connection { socket, tls, since, connected, end: None, leaving, send_spare, cipher });
         Ok(())
     }
 
     fn connected(&mut self, turn: &mut Turn<'_>, flow: usize, result: i32) {
         let Some(connection) = self.connections.get_mut(flow) else { return };
-        connection.connecting = false;
-        let Some(socket) = &connection.socket else { return };
+        connection.socket.connecting = false;
         if self.phase != Phase::Up {
             return;
         }
@@ -187,7 +174,7 @@ impl RelayWorker {
             let address = self.address.map_or(String::new(), |address| address.to_string());
             return self.lost(turn, &format!("{address}: {error}"));
         }
-        let _ = tcp::tune(socket.as_fd(), self.parts.dead_after);
+        let _ = tcp::tune(connection.socket.as_fd(), self.parts.dead_after);
         connection.connected = true;
         let nonce = match random::bytes() {
             Ok(nonce) => nonce,
@@ -335,10 +322,10 @@ impl RelayWorker {
             self.connections[flow].leaving = true;
             self.send(turn, flow);
             let connection = &mut self.connections[flow];
-            if connection.connecting {
+            if connection.socket.connecting {
                 let _ = turn.ring.cancel(turn.user_data(CONNECT | flow as u64), turn.user_data(CANCEL));
-            } else if !connection.sending {
-                connection.cut();
+            } else if !connection.socket.sending {
+                connection.socket.cut();
             }
         }
     }
@@ -404,9 +391,9 @@ impl RelayWorker {
 
     fn send(&mut self, turn: &mut Turn<'_>, flow: usize) {
         let connection = &mut self.connections[flow];
-        let Some(socket) = connection.socket.as_ref().filter(|_| connection.connected && !connection.sending) else {
+        if !connection.connected || connection.socket.sending {
             return;
-        };
+        }
         let line = self.client.line(flow);
         let mut bytes = std::mem::take(&mut connection.send_spare);
         bytes.clear();
@@ -428,20 +415,18 @@ impl RelayWorker {
             return;
         }
         let length = bytes.len();
-        match turn.ring.send(socket.as_fd(), bytes, 0..length, turn.user_data(SEND | flow as u64)) {
-            Ok(()) => connection.sending = true,
-            Err((error, _)) => turn.fail(format!("io_uring send: {error}")),
+        if let Err((error, _)) = connection.socket.send(turn.ring, bytes, 0..length, turn.user_data(flow as u64)) {
+            turn.fail(format!("io_uring send: {error}"));
         }
     }
 
     fn sent(&mut self, turn: &mut Turn<'_>, flow: usize, result: i32) {
         let Some(connection) = self.connections.get_mut(flow) else { return };
-        connection.sending = false;
-        let Some(bytes) = turn.ring.take_bytes() else { return };
+        let Some(bytes) = connection.socket.sent(turn.ring) else { return };
         let whole = usize::try_from(result) == Ok(bytes.len());
         connection.send_spare = bytes;
         if connection.leaving {
-            connection.cut();
+            connection.socket.cut();
         } else if !whole {
             connection.end.get_or_insert_with(|| "the connection broke".to_string());
         }
@@ -449,8 +434,9 @@ impl RelayWorker {
 
     fn receive(&mut self, turn: &mut Turn<'_>, flow: usize) {
         let connection = &mut self.connections[flow];
-        let idle = connection.connected && !connection.receiving && connection.end.is_none();
-        let Some(socket) = connection.socket.as_ref().filter(|_| idle) else { return };
+        if !connection.connected || connection.socket.receiving || connection.end.is_some() {
+            return;
+        }
         let bytes = match &connection.tls {
             None => self.client.line(flow).lend(),
             Some(_) => {
@@ -461,28 +447,21 @@ impl RelayWorker {
             }
         };
         let room = bytes.capacity() - bytes.len();
-        match turn.ring.receive(socket.as_fd(), bytes, room, turn.user_data(RECEIVE | flow as u64)) {
-            Ok(()) => connection.receiving = true,
-            Err((error, bytes)) => {
-                if connection.tls.is_none() {
-                    self.client.line(flow).give_back(bytes);
-                }
-                turn.fail(format!("io_uring receive: {error}"));
+        if let Err((error, bytes)) = connection.socket.receive(turn.ring, bytes, room, turn.user_data(flow as u64)) {
+            if connection.tls.is_none() {
+                self.client.line(flow).give_back(bytes);
             }
+            turn.fail(format!("io_uring receive: {error}"));
         }
     }
 
     fn received(&mut self, turn: &mut Turn<'_>, flow: usize, result: i32) {
         let Some(connection) = self.connections.get_mut(flow) else { return };
-        connection.receiving = false;
-        let Some(bytes) = turn.ring.take_bytes() else { return };
+        let Some(bytes) = connection.socket.received(turn.ring) else { return };
         if result > 0 {
             self.heard_ns = turn.now;
         } else {
-            connection.end.get_or_insert_with(|| match result {
-                0 => "the upstream closed the connection".to_string(),
-                error => std::io::Error::from_raw_os_error(-error).to_string(),
-            });
+            connection.end.get_or_insert_with(|| end_reason(result, "upstream"));
         }
         // A client that was replaced does not need its buffer.
         if self.phase != Phase::Up {

@@ -3,8 +3,8 @@
 //! The state machine (`mirror::receiver`) decides what is written. This worker connects, receives and sends. A turn
 //! handles at most 32 datagrams, then at most one frame of the stream.
 
-use std::net::{Ipv4Addr, Shutdown, SocketAddr};
-use std::os::fd::{AsFd, OwnedFd, RawFd};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::{AsFd, RawFd};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use crate::ring::mirror::receiver::{DEAD_NS, MirrorSettings, Receiver, StreamSte
 use crate::ring::mirror::{CloseReason, StreamPoll};
 use crate::runtime::log_once::ErrorLogLimiter;
 use crate::runtime::worker::{Turn, Worker};
+use crate::sys::io_uring::tcp::{CANCEL, CONNECT, KIND, RECEIVE, SEND, Stream, end_reason};
 use crate::sys::net::dns::Resolver;
 use crate::sys::net::udp::{ReceiveBatch, UdpSocket};
 use crate::sys::net::{tcp, udp};
@@ -42,11 +43,7 @@ const STEADY_NS: i64 = NANOS_PER_SECOND;
 /// After these the worker waits.
 const HURRIES_MAX: u8 = 2;
 
-const CONNECT: u64 = 1 << 40;
-const RECEIVE: u64 = 2 << 40;
-const SEND: u64 = 3 << 40;
-const READABLE: u64 = 4 << 40;
-const CANCEL: u64 = 5 << 40;
+const READABLE: u64 = 8 << 40;
 
 /// The parts of a mirror worker.
 pub(crate) struct MirrorParts {
@@ -88,12 +85,9 @@ pub(crate) struct MirrorWorker {
     receiver: Receiver<Host>,
     link: ConnectionState,
     source: Option<SocketAddr>,
-    socket: Option<OwnedFd>,
-    connecting: bool,
+    socket: Option<Stream>,
     /// The connection took too long: it is being cancelled.
     late: bool,
-    receiving: bool,
-    sending: bool,
     /// Received bytes of the stream; those up to `handled` are done.
     stream: Vec<u8>,
     handled: usize,
@@ -138,10 +132,7 @@ impl MirrorWorker {
             link: ConnectionState::Waiting(i64::MIN),
             source: None,
             socket: None,
-            connecting: false,
             late: false,
-            receiving: false,
-            sending: false,
             stream: Vec::with_capacity(2 * RECEIVE_BYTES),
             handled: 0,
             need: 1,
@@ -191,22 +182,18 @@ impl MirrorWorker {
                 (self.link, self.late) = (ConnectionState::Connecting(turn.now), true);
                 let _ = turn.ring.cancel(turn.user_data(CONNECT), turn.user_data(CANCEL));
             }
-            ConnectionState::Closing if !self.connecting && !self.receiving && !self.sending => self.closed(turn.now),
+            ConnectionState::Closing if self.socket.as_ref().is_none_or(Stream::is_idle) => self.closed(turn.now),
             _ => {}
         }
     }
 
     fn connect(&mut self, turn: &mut Turn<'_>, address: SocketAddr) {
-        let socket = match tcp::stream(&address) {
-            Ok(socket) => socket,
-            Err(error) => return self.failed(turn.now, &format!("socket: {error}")),
-        };
-        match turn.ring.connect(socket.as_fd(), &address, turn.user_data(CONNECT)) {
-            Ok(()) => {
-                (self.link, self.connecting) = (ConnectionState::Connecting(turn.now), true);
+        match Stream::connect(turn.ring, address, turn.user_data(0)) {
+            Ok(socket) => {
+                self.link = ConnectionState::Connecting(turn.now);
                 (self.socket, self.source) = (Some(socket), Some(address));
             }
-            Err(error) => self.failed(turn.now, &format!("{address}: {error}")),
+            Err(what) => self.failed(turn.now, &what),
         }
     }
 
@@ -231,10 +218,10 @@ impl MirrorWorker {
     }
 
     fn connected(&mut self, turn: &mut Turn<'_>, result: i32) {
-        self.connecting = false;
+        let Some(socket) = &mut self.socket else { return };
+        socket.connecting = false;
         let late = std::mem::take(&mut self.late);
-        let (Some(socket), Some(address), ConnectionState::Connecting(_)) = (&self.socket, self.source, self.link)
-        else {
+        let (Some(address), ConnectionState::Connecting(_)) = (self.source, self.link) else {
             return;
         };
         if result < 0 {
@@ -263,31 +250,24 @@ impl MirrorWorker {
     fn receive(&mut self, turn: &mut Turn<'_>) {
         let unhandled = self.stream.len() - self.handled;
         let full = unhandled >= STREAM_BYTES_MAX.max(self.need);
-        if self.link != ConnectionState::Up || self.receiving || full || self.stream_end.is_some() {
+        if self.link != ConnectionState::Up || full || self.stream_end.is_some() {
             return;
         }
-        let Some(socket) = &self.socket else { return };
+        let Some(socket) = self.socket.as_mut().filter(|socket| !socket.receiving) else { return };
         let mut bytes = std::mem::take(&mut self.receive_spare);
         bytes.clear();
         bytes.reserve(RECEIVE_BYTES);
-        match turn.ring.receive(socket.as_fd(), bytes, RECEIVE_BYTES, turn.user_data(RECEIVE)) {
-            Ok(()) => self.receiving = true,
-            Err((error, bytes)) => {
-                self.receive_spare = bytes;
-                turn.fail(format!("io_uring receive: {error}"));
-            }
+        if let Err((error, bytes)) = socket.receive(turn.ring, bytes, RECEIVE_BYTES, turn.user_data(0)) {
+            self.receive_spare = bytes;
+            turn.fail(format!("io_uring receive: {error}"));
         }
     }
 
     fn received(&mut self, turn: &mut Turn<'_>, result: i32) {
-        self.receiving = false;
-        let Some(bytes) = turn.ring.take_bytes() else { return };
+        let Some(bytes) = self.socket.as_mut().and_then(|socket| socket.received(turn.ring)) else { return };
         if self.link != ConnectionState::Up || result <= 0 {
             self.receive_spare = bytes;
-            self.stream_end.get_or_insert_with(|| match result {
-                0 => "the source closed the connection".to_string(),
-                error => std::io::Error::from_raw_os_error(-error).to_string(),
-            });
+            self.stream_end.get_or_insert_with(|| end_reason(result, "source"));
             return;
         }
         self.receiver.heard(turn.now);
@@ -327,7 +307,8 @@ impl MirrorWorker {
     }
 
     fn send(&mut self, turn: &mut Turn<'_>) -> usize {
-        if self.sending || self.link != ConnectionState::Up || self.stream_end.is_some() {
+        let Some(socket) = &mut self.socket else { return 0 };
+        if socket.sending || self.link != ConnectionState::Up || self.stream_end.is_some() {
             return 0;
         }
         let mut bytes = std::mem::take(&mut self.send_spare);
@@ -343,11 +324,9 @@ impl MirrorWorker {
                 1
             }
             StreamPoll::Data => {
-                let Some(socket) = &self.socket else { return 0 };
                 let length = bytes.len();
-                match turn.ring.send(socket.as_fd(), bytes, 0..length, turn.user_data(SEND)) {
-                    Ok(()) => self.sending = true,
-                    Err((error, _)) => turn.fail(format!("io_uring send: {error}")),
+                if let Err((error, _)) = socket.send(turn.ring, bytes, 0..length, turn.user_data(0)) {
+                    turn.fail(format!("io_uring send: {error}"));
                 }
                 1
             }
@@ -355,8 +334,7 @@ impl MirrorWorker {
     }
 
     fn sent(&mut self, turn: &mut Turn<'_>, result: i32) {
-        self.sending = false;
-        let Some(bytes) = turn.ring.take_bytes() else { return };
+        let Some(bytes) = self.socket.as_mut().and_then(|socket| socket.sent(turn.ring)) else { return };
         let whole = usize::try_from(result) == Ok(bytes.len());
         self.send_spare = bytes;
         if !whole {
@@ -388,7 +366,7 @@ impl MirrorWorker {
         self.close_datagrams();
         (self.live_since, self.was_live, self.hurried) = (None, false, false);
         if let Some(socket) = &self.socket {
-            tcp::shutdown(socket.as_fd(), Shutdown::Both);
+            socket.cut();
         }
         self.link = ConnectionState::Closing;
         if self.parts.once {
@@ -523,7 +501,7 @@ impl Worker for MirrorWorker {
     }
 
     fn complete(&mut self, turn: &mut Turn<'_>, tag: u64, result: i32) {
-        match tag & (0xFF << 40) {
+        match tag & KIND {
             CONNECT => self.connected(turn, result),
             RECEIVE => self.received(turn, result),
             SEND => self.sent(turn, result),

@@ -3,8 +3,8 @@
 //! The state machine (`mirror::sender`) decides what is sent. This worker opens the ring and the sockets, sends, and
 //! lets the core sleep.
 
-use std::net::{Shutdown, SocketAddr};
-use std::os::fd::{AsFd, OwnedFd, RawFd};
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, RawFd};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use crate::ring::mirror::sender::{Delivery, SendBudget, Sender, ServeSettings, S
 use crate::ring::mirror::{CloseReason, StreamPoll};
 use crate::ring::raw::RawReader;
 use crate::runtime::worker::{Turn, Worker};
+use crate::sys::io_uring::tcp::{ACCEPT, CANCEL, KIND, Listener, RECEIVE, SEND, Stream, insert};
 use crate::sys::net::tcp;
 use crate::sys::net::udp::{CALL_MESSAGES, ReceiveBatch};
 use crate::units::NANOS_PER_MILLI;
@@ -48,13 +49,8 @@ const SESSIONS_CHECK_NS: i64 = 200 * NANOS_PER_MILLI;
 const DRAIN_NS: i64 = 200 * NANOS_PER_MILLI;
 
 /// Kinds of completions. The lower bits of a tag are the connection's index.
-const ACCEPT: u64 = 1 << 40;
-const PUNCH: u64 = 2 << 40;
-const FUTEX: u64 = 3 << 40;
-const RECEIVE: u64 = 4 << 40;
-const SEND: u64 = 5 << 40;
-const CANCEL: u64 = 6 << 40;
-const KIND: u64 = 0xFF << 40;
+const PUNCH: u64 = 8 << 40;
+const FUTEX: u64 = 9 << 40;
 
 /// The parts of a serve worker.
 pub(crate) struct ServeParts {
@@ -73,10 +69,8 @@ pub(crate) struct ServeParts {
 
 struct Connection {
     id: SessionId,
-    socket: OwnedFd,
+    socket: Stream,
     peer: SocketAddr,
-    receiving: bool,
-    sending: bool,
     /// Bytes of the buffer that are sent already.
     sent: usize,
     closing: bool,
@@ -86,8 +80,7 @@ pub(crate) struct ServeWorker {
     parts: ServeParts,
     sender: Sender<RawReader>,
     state: ServeState,
-    listener: Option<OwnedFd>,
-    accepting: bool,
+    listener: Listener,
     datagram_sockets: DatagramSockets,
     punches: Option<Box<ReceiveBatch>>,
     punch_polled: bool,
@@ -126,8 +119,7 @@ impl ServeWorker {
             sender: Sender::new(parts.settings.clone(), parts.seed),
             parts,
             state: ServeState::default(),
-            listener: None,
-            accepting: false,
+            listener: Listener::default(),
             datagram_sockets: DatagramSockets::default(),
             punches: None,
             punch_polled: false,
@@ -221,36 +213,18 @@ impl ServeWorker {
         self.check_producer(turn.now);
     }
 
-    fn accept(&mut self, turn: &mut Turn<'_>) {
-        let Some(listener) = &self.listener else { return };
-        self.accepting = turn.ring.accept(listener.as_fd(), turn.user_data(ACCEPT)).is_ok();
-    }
-
     fn accepted(&mut self, turn: &mut Turn<'_>, result: i32) {
-        self.accepting = turn.ring.more();
-        let Some(socket) = turn.ring.take_descriptor() else {
-            self.state.accepts_failed += u64::from(result < 0);
-            return;
-        };
-        // A connection that is closed already has no address.
-        let Ok(peer) = tcp::peer_address(socket.as_fd()) else { return };
-        if self.stopping.is_some() || (self.parts.once && self.served_one) {
+        self.state.accepts_failed += u64::from(result < 0);
+        let Some((socket, peer)) = self.listener.accepted(turn.ring) else { return };
+        if self.parts.once && self.served_one {
             return;
         }
         let _ = tcp::tune(socket.as_fd(), self.parts.dead_after);
         match self.sender.accept(peer, turn.now) {
             Ok(id) => {
                 tracing::debug!(serve = self.parts.name, %peer, "connection");
-                let connection =
-                    Connection { id, socket, peer, receiving: false, sending: false, sent: 0, closing: false };
-                let at = match self.free.pop() {
-                    Some(at) => at as usize,
-                    None => {
-                        self.connections.push(None);
-                        self.connections.len() - 1
-                    }
-                };
-                self.connections[at] = Some(connection);
+                let connection = Connection { id, socket, peer, sent: 0, closing: false };
+                let at = insert(&mut self.connections, &mut self.free, connection);
                 self.state.connections += 1;
                 self.receive(turn, at, Vec::with_capacity(RECEIVE_BYTES));
             }
@@ -261,17 +235,14 @@ impl ServeWorker {
     fn receive(&mut self, turn: &mut Turn<'_>, at: usize, mut bytes: Vec<u8>) {
         let Some(connection) = self.connections[at].as_mut() else { return };
         bytes.clear();
-        let tag = turn.user_data(RECEIVE | at as u64);
-        connection.receiving = turn.ring.receive(connection.socket.as_fd(), bytes, RECEIVE_BYTES, tag).is_ok();
-        if !connection.receiving {
+        if connection.socket.receive(turn.ring, bytes, RECEIVE_BYTES, turn.user_data(at as u64)).is_err() {
             self.close(at, None);
         }
     }
 
     fn received(&mut self, turn: &mut Turn<'_>, at: usize, result: i32) {
-        let bytes = turn.ring.take_bytes();
         let Some(connection) = self.connections.get_mut(at).and_then(Option::as_mut) else { return };
-        connection.receiving = false;
+        let bytes = connection.socket.received(turn.ring);
         let (id, closing) = (connection.id, connection.closing);
         match bytes {
             Some(bytes) if result > 0 && !closing => {
@@ -303,10 +274,8 @@ impl ServeWorker {
     }
 
     fn sent(&mut self, turn: &mut Turn<'_>, at: usize, result: i32) {
-        let bytes = turn.ring.take_bytes();
         let Some(connection) = self.connections.get_mut(at).and_then(Option::as_mut) else { return };
-        connection.sending = false;
-        let Some(bytes) = bytes else { return self.forget_if_idle(at) };
+        let Some(bytes) = connection.socket.sent(turn.ring) else { return self.forget_if_idle(at) };
         let part = PART_BYTES.min(bytes.len() - connection.sent);
         let whole = usize::try_from(result) == Ok(part);
         let sent = connection.sent + part;
@@ -326,9 +295,7 @@ impl ServeWorker {
         let Some(connection) = self.connections[at].as_mut() else { return };
         connection.sent = from;
         let part = from..bytes.len().min(from + PART_BYTES);
-        let tag = turn.user_data(SEND | at as u64);
-        connection.sending = turn.ring.send(connection.socket.as_fd(), bytes, part, tag).is_ok();
-        if !connection.sending {
+        if connection.socket.send(turn.ring, bytes, part, turn.user_data(at as u64)).is_err() {
             self.close(at, None);
         }
     }
@@ -365,12 +332,12 @@ impl ServeWorker {
                 self.sender.on_closed(connection.id);
             }
         }
-        tcp::shutdown(connection.socket.as_fd(), Shutdown::Both);
+        connection.socket.cut();
         self.forget_if_idle(at);
     }
 
     fn forget_if_idle(&mut self, at: usize) {
-        let done = |c: &Connection| c.closing && !c.receiving && !c.sending;
+        let done = |c: &Connection| c.closing && c.socket.is_idle();
         if self.connections[at].as_ref().is_some_and(done) {
             self.connections[at] = None;
             self.free.push(at as u32);
@@ -391,7 +358,9 @@ impl ServeWorker {
                 self.first = at;
                 break;
             }
-            let Some(connection) = self.connections[at].as_mut().filter(|c| !c.sending && !c.closing) else { continue };
+            let Some(connection) = self.connections[at].as_mut().filter(|c| !c.socket.sending && !c.closing) else {
+                continue;
+            };
             let room = SendBudget { bytes: left.bytes.min(PART_BYTES), ..left };
             match self.sender.poll_stream_within(connection.id, room, &mut self.outgoing, turn.now) {
                 StreamPoll::Idle => {}
@@ -445,9 +414,7 @@ impl ServeWorker {
                 self.close(at, Some(reason));
             }
         }
-        if !self.accepting && self.stopping.is_none() {
-            self.accept(turn);
-        }
+        self.listener.accept(turn.ring, turn.user_data(0));
         if turn.now >= self.file_check_at {
             self.file_check_at = turn.now + FILE_CHECK_NS;
             self.check_file(turn);
@@ -564,14 +531,12 @@ impl Worker for ServeWorker {
         self.stopping = Some(turn.now);
         self.idle = false;
         self.state.head = self.sender.ring().map_or(0, RawReader::head);
-        // The request holds the listener open.
-        let _ = turn.ring.cancel(turn.user_data(ACCEPT), turn.user_data(CANCEL));
-        self.listener = None;
+        self.listener.close(turn.ring, turn.user_data(0));
     }
 
     fn drained(&self) -> bool {
         let Some(since) = self.stopping else { return false };
-        let sending = self.connections.iter().flatten().any(|connection| connection.sending);
+        let sending = self.connections.iter().flatten().any(|connection| connection.socket.sending);
         let behind = self.sender.sessions().any(|session| {
             let streams = session.delivery == Some(Delivery::Stream);
             session.asks || (streams && session.next <= self.state.head && session.next > 0)

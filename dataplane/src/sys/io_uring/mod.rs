@@ -19,6 +19,8 @@ pub mod send_batch;
 #[cfg(test)]
 mod socket_tests;
 mod sockets;
+#[cfg(any(feature = "ledger", feature = "mirror"))]
+pub(crate) mod tcp;
 
 // Paths of earlier releases.
 #[doc(hidden)]

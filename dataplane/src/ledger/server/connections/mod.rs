@@ -19,6 +19,7 @@ use crate::ledger::counters::FanoutCounters;
 use crate::ledger::server::limits::{ConnectionLimits, LimitReached, ServerPolicy};
 use crate::sys::io_uring::CoreRing;
 use crate::sys::io_uring::send_batch::Batch;
+use crate::sys::io_uring::tcp::{ACCEPT, CANCEL, KIND, Listener, RECEIVE, SEND, insert};
 use crate::sys::net::tcp;
 use crate::units::NANOS_PER_MILLI;
 
@@ -44,14 +45,8 @@ const SUBSCRIBER_BYTES: usize = 160;
 /// How long the client may take to close its half after the server's: it has the answer after a round trip.
 const LINGER_NS: i64 = 1_000 * NANOS_PER_MILLI;
 
-/// Kinds of completions. The lower bits of a tag are the connection's index.
-const ACCEPT: u64 = 1 << 40;
-const RECEIVE: u64 = 2 << 40;
-const SEND: u64 = 3 << 40;
-const CANCEL: u64 = 4 << 40;
 /// The archive's first tag.
 pub(crate) const ARCHIVE: u64 = 16 << 40;
-const KIND: u64 = 0xFF << 40;
 
 /// Settings of all connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,8 +74,7 @@ pub(crate) struct Connections {
     limits: ConnectionLimits,
     tokens: Option<TokenCheck>,
     tls: Option<TlsServer>,
-    listener: Option<OwnedFd>,
-    accepting: bool,
+    listener: Listener,
     peers: Vec<Option<Peer>>,
     free: Vec<u32>,
     /// Which ledger each connection waits for.
@@ -125,8 +119,7 @@ impl Connections {
             limits: ConnectionLimits::new(settings.gate),
             tokens,
             tls,
-            listener: Some(listener),
-            accepting: false,
+            listener: Listener { socket: Some(listener), accepting: false },
             peers: Vec::new(),
             free: Vec::new(),
             waiting: WaitIndex::default(),
@@ -164,19 +157,12 @@ impl Connections {
 
     /// Stops listening, and closes connections without a request.
     pub(crate) fn stop_accepting(&mut self, cx: &mut Context<'_>) {
-        // The request holds the listener open.
-        let _ = cx.ring.cancel(cx.base | ACCEPT, cx.base | CANCEL);
-        self.listener = None;
+        self.listener.close(cx.ring, cx.base);
         for at in 0..self.peers.len() {
             if self.peers[at].as_ref().is_some_and(|peer| peer.machine.is_waiting_for_request()) {
                 self.cut(at);
             }
         }
-    }
-
-    fn accept(&mut self, cx: &mut Context<'_>) {
-        let Some(listener) = &self.listener else { return };
-        self.accepting = cx.ring.accept(listener.as_fd(), cx.base | ACCEPT).is_ok();
     }
 
     /// Handles a completion of a connection's request.
@@ -194,16 +180,8 @@ impl Connections {
     // Without TLS no session can exist.
     #[cfg_attr(not(feature = "ledger-tls"), allow(unreachable_code, unused_mut))]
     fn accepted(&mut self, cx: &mut Context<'_>, result: i32) {
-        self.accepting = cx.ring.more();
-        let Some(socket) = cx.ring.take_descriptor() else {
-            self.counters.accepts_failed += u64::from(result < 0 && self.listener.is_some());
-            return;
-        };
-        if self.listener.is_none() {
-            return;
-        }
-        // A connection that is closed already has no address.
-        let Ok(peer) = tcp::peer_address(socket.as_fd()) else { return };
+        self.counters.accepts_failed += u64::from(result < 0 && self.listener.socket.is_some());
+        let Some((socket, peer)) = self.listener.accepted(cx.ring) else { return };
         match self.limits.connect(peer.ip()) {
             Ok(()) => {}
             Err(LimitReached::All) => {
@@ -228,14 +206,7 @@ impl Connections {
                 }
             }
         }
-        let at = match self.free.pop() {
-            Some(at) => at as usize,
-            None => {
-                self.peers.push(None);
-                self.peers.len() - 1
-            }
-        };
-        self.peers[at] = Some(peer);
+        let at = insert(&mut self.peers, &mut self.free, peer);
         self.waiting.set(at, None);
         self.receive(cx, at, Vec::new());
     }
@@ -248,20 +219,17 @@ impl Connections {
             bytes = Vec::new();
         }
         bytes.reserve_exact(most);
-        peer.receiving = cx.ring.receive(peer.socket.as_fd(), bytes, most, cx.base | RECEIVE | at as u64).is_ok();
-        if !peer.receiving {
+        if peer.socket.receive(cx.ring, bytes, most, cx.base | at as u64).is_err() {
             self.cut(at);
         }
     }
 
     fn received(&mut self, cx: &mut Context<'_>, at: usize, result: i32) {
-        let bytes = cx.ring.take_bytes();
         let Some(peer) = self.peers.get_mut(at).and_then(Option::as_mut) else { return };
-        peer.receiving = false;
-        let Some(bytes) = bytes.filter(|_| result > 0) else { return self.hung_up(at, result) };
+        let Some(bytes) = peer.socket.received(cx.ring).filter(|_| result > 0) else { return self.hung_up(at, result) };
         if peer.stage == Stage::Open && peer.tls.as_ref().is_some_and(|session| session.is_handshaking()) {
             // Until then it receives no more bytes.
-            peer.receiving = true;
+            peer.socket.receiving = true;
             return self.handshakes.put_aside(at as u32, bytes);
         }
         self.take_in(cx, at, bytes);
@@ -272,7 +240,7 @@ impl Connections {
         for _ in 0..self.handshakes.allowed(cx.ledgers.open_sequence().is_some(), cx.now) {
             let Some((at, bytes)) = self.handshakes.take() else { return };
             if let Some(peer) = self.peers[at as usize].as_mut() {
-                peer.receiving = false;
+                peer.socket.receiving = false;
                 self.take_in(cx, at as usize, bytes);
             }
         }
@@ -351,7 +319,7 @@ impl Connections {
             let (reached, mut from) = (self.waiting.reached(cx.ledgers), 0);
             while let Some(at) = self.waiting.next(from, reached) {
                 from = at + 1;
-                if self.peers[at].as_ref().is_some_and(|peer| !peer.sending) {
+                if self.peers[at].as_ref().is_some_and(|peer| !peer.socket.sending) {
                     sends += usize::from(self.fill(cx, at) > 0);
                 }
             }
@@ -416,7 +384,7 @@ impl Connections {
         if peer.stage != Stage::Closing {
             peer.stage = Stage::Closing;
             peer.machine.on_closed();
-            tcp::shutdown(peer.socket.as_fd(), Shutdown::Both);
+            peer.socket.cut();
         }
         peer.stash.clear();
         let rest = peer.rest.take();

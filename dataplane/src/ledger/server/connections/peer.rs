@@ -1,7 +1,6 @@
 //! One connection: its state machine, and the bytes that are being sent.
 
 use std::net::IpAddr;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use super::secure::TlsSession;
@@ -10,6 +9,7 @@ use crate::ledger::server::limits::CountedSubscriber;
 use crate::ledger::server::subscriber::Connection;
 use crate::sys::io_uring::SharedBytes;
 use crate::sys::io_uring::send_batch::Batch;
+use crate::sys::io_uring::tcp::Stream;
 
 pub(super) type Part = Arc<dyn SharedBytes>;
 
@@ -35,12 +35,10 @@ pub(super) enum ArchiveRead {
 
 pub(super) struct Peer {
     pub(super) machine: Connection,
-    pub(super) socket: OwnedFd,
+    pub(super) socket: Stream,
     pub(super) address: IpAddr,
     pub(super) counted: Option<CountedSubscriber>,
     pub(super) stage: Stage,
-    pub(super) receiving: bool,
-    pub(super) sending: bool,
     /// A live message is being sent.
     pub(super) sending_live: bool,
     pub(super) reading: ArchiveRead,
@@ -67,15 +65,13 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub(super) fn new(machine: Connection, socket: OwnedFd, address: IpAddr) -> Peer {
+    pub(super) fn new(machine: Connection, socket: Stream, address: IpAddr) -> Peer {
         Peer {
             machine,
             socket,
             address,
             counted: None,
             stage: Stage::Open,
-            receiving: false,
-            sending: false,
             sending_live: false,
             reading: ArchiveRead::No,
             stored_frames: 0,
@@ -94,11 +90,11 @@ impl Peer {
 
     /// Whether no request and no read is in progress.
     pub(super) fn is_idle(&self) -> bool {
-        !self.receiving && !self.sending && self.reading != ArchiveRead::Started
+        self.socket.is_idle() && self.reading != ArchiveRead::Started
     }
 
     /// Whether everything is sent.
     pub(super) fn is_drained(&self) -> bool {
-        !self.sending && self.rest.is_none() && self.stash.is_empty()
+        !self.socket.sending && self.rest.is_none() && self.stash.is_empty()
     }
 }

@@ -30,7 +30,7 @@ impl Connections {
     /// Sends the next bytes of a connection in one send. Returns their number.
     pub(super) fn fill(&mut self, cx: &mut Context<'_>, at: usize) -> usize {
         let Some(peer) = self.peers[at].as_mut() else { return 0 };
-        if peer.sending || peer.stage != Stage::Open {
+        if peer.socket.sending || peer.stage != Stage::Open {
             return 0;
         }
         let mut share = (SENDING_BYTES_MAX / (self.sending + 1)).clamp(SEND_BYTES_MIN, SEND_BYTES_MAX);
@@ -111,7 +111,7 @@ impl Connections {
         peer.ack_check_ns = cx.now + self.settings.time.write_ns / ACK_CHECKS;
         match cx.ring.send_batch(peer.socket.as_fd(), batch, SEND_BYTES_MAX, cx.base | SEND | at as u64) {
             Ok(()) => {
-                peer.sending = true;
+                peer.socket.sending = true;
                 peer.sending_live = peer.machine.is_live(cx.ledgers);
                 self.sending += 1;
                 self.sending_live += usize::from(peer.sending_live);
@@ -129,7 +129,7 @@ impl Connections {
     pub(super) fn sent(&mut self, cx: &mut Context<'_>, at: usize, result: i32) {
         let batch = cx.ring.take_batch();
         let Some(peer) = self.peers.get_mut(at).and_then(Option::as_mut) else { return };
-        peer.sending = false;
+        peer.socket.sending = false;
         self.sending -= 1;
         self.sending_live -= usize::from(peer.sending_live);
         let Some(mut batch) = batch else { return self.cut(at) };

@@ -22,8 +22,8 @@ impl Connections {
         if cx.now < self.check_at {
             return;
         }
-        if self.check_from == 0 && !self.accepting {
-            self.accept(cx);
+        if self.check_from == 0 {
+            self.listener.accept(cx.ring, cx.base);
         }
         let end = (self.check_from + CHECKS_PER_TURN).min(self.peers.len());
         for at in self.check_from..end {
@@ -47,7 +47,7 @@ impl Connections {
             }
             Stage::Open => {}
         }
-        if peer.sending && cx.now >= peer.ack_check_ns {
+        if peer.socket.sending && cx.now >= peer.ack_check_ns {
             // With a large socket buffer and a slow client, acknowledged bytes are progress too.
             peer.ack_check_ns = cx.now + self.settings.time.write_ns / ACK_CHECKS;
             let acked = tcp::delivery(peer.socket.as_fd()).ok().map(|delivery| delivery.acked_bytes);
@@ -82,7 +82,7 @@ impl Connections {
 
     /// When the next check is due, or the next step of a handshake.
     pub(crate) fn deadline(&self) -> Option<i64> {
-        let look = (!self.is_empty() || !self.accepting).then_some(self.check_at);
+        let look = (!self.is_empty() || !self.listener.accepting).then_some(self.check_at);
         [look, self.handshakes.deadline()].into_iter().flatten().min()
     }
 

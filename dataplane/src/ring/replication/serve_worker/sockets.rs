@@ -13,7 +13,7 @@ const SEND_BUFFER_BYTES: usize = 1 << 20;
 impl ServeWorker {
     /// Binds the sockets, once.
     pub(crate) fn open_sockets(&mut self) -> Result<(), String> {
-        if self.listener.is_some() {
+        if self.listener.socket.is_some() {
             return Ok(());
         }
         let parts = &self.parts;
@@ -21,7 +21,7 @@ impl ServeWorker {
             .map_err(|error| format!("bind = \"{}\": {error}; {}", parts.bind, tcp::unbound(&error)))?;
         let address = tcp::local_address(listener.as_fd()).map_err(|error| format!("bind: {error}"))?;
         let _ = parts.address.set(address);
-        self.listener = Some(listener);
+        self.listener.socket = Some(listener);
         let any = SocketAddr::from((std::net::Ipv4Addr::UNSPECIFIED, 0));
         if let Some(multicast) = &parts.settings.multicast {
             let failed = |what: &str, error: std::io::Error| {
