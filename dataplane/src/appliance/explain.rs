@@ -7,7 +7,6 @@ use super::resources::{Kind, Links};
 use crate::config::{self, Config, Idle, LedgerSource, Record, SourceKind, Through};
 use crate::metrics::fields::counted;
 
-/// The text.
 pub fn explain(config: &Config) -> String {
     let mut text = String::new();
     for core in &config.cores {

@@ -35,7 +35,6 @@ pub struct Args {
     pub schema: bool,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     if args.schema {
         println!("{}", schema_text());

@@ -38,7 +38,6 @@ pub struct Args {
     pub json: bool,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let path = args.config.clone().map(super::check::from_stdin).or_else(|| captured_config(args.from.as_deref()?));
     let config = path.as_deref().map(load).transpose()?;

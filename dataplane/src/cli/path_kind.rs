@@ -8,7 +8,6 @@ use crate::capture::source::file::FileSource;
 use crate::ring::inspect::inspect;
 use crate::store::retention::{PARTIAL_SUFFIX, SEALED_SUFFIX};
 
-/// Suffix of ledger files.
 const LEDGERS_SUFFIX: &str = ".ledgers";
 
 /// The kinds of paths that commands distinguish.

@@ -35,7 +35,6 @@ fn day(text: &str) -> Result<Day, String> {
     values::date(text).map(Day)
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let config = args.config.as_deref().map(config::load).transpose();
     let config = config.map_err(|error| Failure::usage(error.to_string()))?;

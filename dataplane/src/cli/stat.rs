@@ -16,7 +16,6 @@ use crate::values;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest accepted answer. A status of 64 feeds with 64 streams each has less than 8 MiB.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// Bytes of one read.
 const READ_BYTES: usize = 64 << 10;
 /// Parts of a status. Every status has at least one of them.
 const PARTS: [&str; 4] = ["appliance", "capture", "ring", "ledger"];
@@ -45,7 +44,6 @@ pub struct Args {
     pub ready: bool,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     if let Some(path) = &args.from {
         let body = std::fs::read_to_string(path).map_err(|error| {

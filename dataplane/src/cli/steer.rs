@@ -19,7 +19,6 @@ pub struct Args {
     pub config: PathBuf,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let config = config::load(&args.config).map_err(|error| Failure::usage(error.to_string()))?;
     let captured = config.interfaces.iter().filter(|interface| interface.through != Through::Libpcap);

@@ -20,10 +20,8 @@ pub(crate) const WORKERS_MAX: usize = 64;
 /// A value of a key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Debug)]
 pub enum Amount {
-    /// A number.
     Count(i64),
     Bytes(Bytes),
-    /// A duration.
     Time(Span),
 }
 

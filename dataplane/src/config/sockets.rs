@@ -31,7 +31,6 @@ pub struct Socket {
     pub key: String,
     /// Its section, as `ring.serve "ticks"`.
     pub owner: String,
-    /// Its protocol.
     pub transport: Transport,
     /// Its address, as the file has it.
     pub address: Listen,

@@ -71,7 +71,6 @@ pub struct DriverBug {
 
 const ANY: Release = (u32::MAX, 0);
 
-/// The table.
 const KNOWN_BAD: [DriverBug; 4] = [
     DriverBug {
         driver: "ice",

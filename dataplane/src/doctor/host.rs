@@ -110,7 +110,6 @@ pub struct Process {
     /// CPUs that it may run on.
     pub cpus_allowed: Reading<Vec<usize>>,
     pub files: Reading<Limit>,
-    /// Bytes of locked memory.
     pub locked_bytes: Reading<Limit>,
 }
 
@@ -127,12 +126,10 @@ pub struct Processors {
     pub each: BTreeMap<usize, Processor>,
 }
 
-/// One CPU.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
 pub struct Processor {
     /// `performance`, `schedutil`, … `Absent` if the firmware or the hypervisor sets the speed.
     pub governor: Reading<String>,
-    /// Its idle states.
     pub idle_states: Reading<Vec<IdleState>>,
     /// The CPUs of the same physical core, with this one.
     pub siblings: Reading<Vec<usize>>,
@@ -144,7 +141,6 @@ pub struct IdleState {
     pub name: String,
     /// The wake-up time.
     pub exit_us: u32,
-    /// Whether it is disabled.
     pub disabled: bool,
 }
 
@@ -189,11 +185,9 @@ pub struct Network {
     pub send_bytes_max: Reading<u64>,
     /// `net.ipv4.conf.all.rp_filter`.
     pub rp_filter_all: Reading<u32>,
-    /// Interfaces with a default route.
     pub default_routes: Reading<Vec<String>>,
 }
 
-/// One interface.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
 pub struct Nic {
     /// The kernel's data about the link.
@@ -216,7 +210,6 @@ pub struct Nic {
     pub out_of_tree: Reading<bool>,
 }
 
-/// A link.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Link {
@@ -224,7 +217,6 @@ pub struct Link {
     pub name: String,
     /// Its number.
     pub index: u32,
-    /// Other names.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub alternative_names: Vec<String>,
     /// MTU, bytes.
@@ -306,7 +298,6 @@ pub struct Interrupt {
     pub number: u32,
     /// Its name: `ice-eth1-TxRx-3`.
     pub name: String,
-    /// Its CPUs.
     pub cpus: Reading<Vec<usize>>,
 }
 

@@ -98,7 +98,6 @@ pub struct SyscallData {
     /// The synchronisation of the wall clock.
     #[serde(default = "unread")]
     pub wall: Reading<WallClock>,
-    /// Directories.
     #[serde(default)]
     pub directories: BTreeMap<PathBuf, Directory>,
     /// Relevant programs, and whether each runs.

@@ -18,7 +18,6 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Counts.
     pub fn of(findings: &[Finding]) -> Summary {
         let count = |level: Level| findings.iter().filter(|finding| finding.level == level).count();
         Summary {
@@ -30,7 +29,6 @@ impl Summary {
     }
 }
 
-/// The report.
 pub fn text(findings: &[Finding]) -> String {
     let mut topics: Vec<&str> = rules().map(super::findings::Rule::topic).collect();
     topics.dedup();

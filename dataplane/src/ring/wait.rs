@@ -50,7 +50,6 @@ pub(super) struct Waiting {
     checked: bool,
 }
 
-/// The result of one step of a wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum WaitStep {
     /// Poll again.

@@ -101,15 +101,12 @@ impl CaptureFile {
 /// A damaged place, as in the JSON reports.
 #[derive(Clone, PartialEq, Eq, Debug, serde::Serialize)]
 pub struct FileDamage {
-    /// The file.
     pub file: String,
     /// Offset in the uncompressed stream, bytes.
     pub offset: u64,
-    /// The damage.
     pub what: String,
 }
 
-/// The damage in a file.
 pub fn damage_of(source: &FileSource) -> Vec<FileDamage> {
     let file = source.name();
     let told = source.damage().iter();

@@ -52,7 +52,6 @@ pub enum Format {
     Jsonl,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let format = match args.format {
         Format::Csv => RowFormat::Csv,

@@ -171,7 +171,6 @@ impl Scan {
     }
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let mut settings = GapSettings { gaps_max: RANGES_MAX, ..GapSettings::default() };
     settings.doubt.jump_max = args.jump_max;

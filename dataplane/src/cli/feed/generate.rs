@@ -142,7 +142,6 @@ fn time(text: &str) -> Result<i64, String> {
     if time < 0 { Err("a capture's timestamps begin at 1970".into()) } else { Ok(time) }
 }
 
-/// The result.
 #[derive(Default)]
 struct Written {
     packets: u64,
@@ -154,7 +153,6 @@ struct Written {
     last_ns: i64,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let generator =
         Generator::new(settings(&args)?).map_err(|error| Failure::usage(format!("feed generate: {error}")))?;
@@ -249,7 +247,6 @@ fn settings(args: &Args) -> Result<Settings, Failure> {
     })
 }
 
-/// The capture file.
 enum Capture {
     Pcap(PcapWriter<Output>),
     Pcapng(PcapngWriter<Output>),

@@ -180,7 +180,6 @@ impl Waiting {
     }
 }
 
-/// A file that is open.
 struct Open {
     file: CaptureFile,
     place: usize,
@@ -191,7 +190,6 @@ struct Open {
     last_timestamp: LastTimestamp,
 }
 
-/// The timestamp of the last packet.
 struct LastTimestamp(i64);
 
 impl LastTimestamp {

@@ -79,11 +79,8 @@ fn group(text: &str) -> Result<SocketAddr, String> {
 
 /// A result of the capture.
 pub enum LiveEvent<'a> {
-    /// A frame.
     Frame {
-        /// Its bytes.
         data: &'a [u8],
-        /// Its link type.
         link: LinkType,
         /// When it was captured, UTC ns.
         capture_ns: i64,
@@ -95,7 +92,6 @@ pub enum LiveEvent<'a> {
 /// Counters of the frames before they reached this program. In the JSON reports, this is `live`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct LiveReport {
-    /// The interface.
     pub interface: String,
     /// `af_xdp` or `libpcap`.
     pub source: &'static str,

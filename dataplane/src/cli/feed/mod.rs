@@ -50,7 +50,6 @@ pub enum Command {
     Protocols(protocols::Args),
 }
 
-/// Runs one verb.
 pub fn run(command: Command) -> Outcome {
     match command {
         Command::Gaps(args) => gaps::run(args),

@@ -95,7 +95,6 @@ impl LeftOut {
     }
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let pace = pace(&args)?;
     let interfaces = args.interface.iter().map(|name| interface(name, args.force)).collect::<Result<Vec<_>, _>>()?;

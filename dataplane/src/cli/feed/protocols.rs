@@ -13,7 +13,6 @@ pub struct Args {
     pub json: bool,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     if let Some(name) = &args.name {
         let about = about_name(name);

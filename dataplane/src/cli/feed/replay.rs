@@ -40,7 +40,6 @@ pub struct Args {
     pub json: bool,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let cpus = cpu::allowed();
     if args.cores == 0 || args.cores > cpus.len() {

@@ -41,7 +41,6 @@ const NOT_A_FEED: &str = "not_a_feed";
 /// Counters of the frames of one input. In the JSON reports, this is the `frames` object.
 #[derive(Clone, PartialEq, Eq, Debug, Default, serde::Serialize)]
 pub struct Frames {
-    /// Frames read.
     pub read: u64,
     /// Frames with a packet of a feed.
     pub matched: u64,

@@ -95,7 +95,6 @@ struct Delayed {
     data: Vec<u8>,
 }
 
-/// One side's file.
 struct SideFile {
     path: PathBuf,
     writer: PcapWriter<Output>,
@@ -105,7 +104,6 @@ struct SideFile {
     numbered: u64,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let side = |loss, delay_ns, jitter_ns, silence_ns| SideSplit {
         silence_ns,

@@ -60,7 +60,6 @@ pub struct Args {
     pub json: bool,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let streams = args.out == "-";
     if streams && (args.galexie || args.json) {

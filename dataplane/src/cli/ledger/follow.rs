@@ -84,7 +84,6 @@ pub struct Args {
     pub json: bool,
 }
 
-/// Runs the command.
 pub fn run(mut args: Args) -> Outcome {
     if args.out.as_deref().is_some_and(|out| out.as_os_str() == "-") {
         if args.exec.is_some() || args.json {

@@ -58,7 +58,6 @@ pub struct Args {
     pub json: bool,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let mut place = Location::parse(&args.source).map_err(|error| Failure::usage(error.to_string()))?;
     if let Some(path) = place.directory().filter(|path| path.is_dir()) {

@@ -40,7 +40,6 @@ impl Command {
     }
 }
 
-/// Runs one verb.
 pub fn run(command: Command) -> Outcome {
     match command {
         Command::Serve(args) => serve::run(&args),

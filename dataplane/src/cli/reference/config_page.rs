@@ -14,7 +14,6 @@ const HEAD: &str = "# Configuration\n\n\
     Durations are text: `\"250us\"`, `\"20ms\"`, `\"3s\"`, `\"1h\"`. Sizes are text or a number of bytes: `\"64KiB\"`, `\"1GiB\"`, \
     `\"5TB\"`. You can leave out a key without a default. Unknown keys are errors.\n";
 
-/// The page.
 pub fn markdown() -> String {
     let schema = schema();
     let mut page = String::from(HEAD);

@@ -32,7 +32,6 @@ fn identities(table: &[(&'static str, Vec<Metric>)]) -> Vec<&'static str> {
     known
 }
 
-/// The page.
 pub fn markdown() -> String {
     let table = table();
     let identities = identities(&table);

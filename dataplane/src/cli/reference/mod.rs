@@ -32,7 +32,6 @@ pub struct Args {
 /// A generated page: its name (docs/reference/NAME.md, or docs/reference/NAME where it has an ending) and the function that writes it.
 type Page = (&'static str, fn() -> String);
 
-/// The pages that exist.
 const PAGES: &[Page] = &[
     ("cli", cli_markdown),
     ("config", crate::cli::reference::config_page::markdown),
@@ -40,7 +39,6 @@ const PAGES: &[Page] = &[
     ("sluice.schema.json", || super::check::schema_text() + "\n"),
 ];
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     if args.list {
         PAGES.iter().for_each(|(name, _)| println!("{name}"));

@@ -48,7 +48,6 @@ pub struct Args {
     pub core: CoreArgs,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let mut mirror = Mirror::new(name(&args.ring), CORE, args.source, args.ring);
     mirror.from = args.from;

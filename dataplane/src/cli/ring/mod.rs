@@ -46,7 +46,6 @@ pub enum Command {
     Stress(stress::Args),
 }
 
-/// Runs one verb.
 pub fn run(command: Command) -> Outcome {
     if let Command::Stat(stat::Args { ring, .. })
     | Command::Tail(tail::Args { ring, .. })
@@ -69,7 +68,6 @@ pub fn run(command: Command) -> Outcome {
     }
 }
 
-/// A duration of a flag.
 fn duration(text: &str) -> Result<Duration, String> {
     values::duration(text).map(|span| span.0)
 }

@@ -61,7 +61,6 @@ fn pace(args: &Args) -> Result<Pace, Failure> {
     }
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let pace = pace(&args)?;
     let settings = PlaySettings {

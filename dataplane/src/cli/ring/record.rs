@@ -60,7 +60,6 @@ fn open(
     }
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let attach =
         ConsumerSettings { name: "sluice ring record".into(), follow: args.follow, ..ConsumerSettings::default() };

@@ -15,7 +15,6 @@ use crate::runtime::worker::Worker;
 use crate::sys::process::cpu;
 use crate::sys::process::signal::{Signal, Signals};
 
-/// The name of the one core.
 pub(super) const CORE: &str = "ring";
 /// How often the control thread checks for an end.
 const CHECK_EVERY: Duration = Duration::from_millis(20);

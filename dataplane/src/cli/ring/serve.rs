@@ -63,7 +63,6 @@ pub(super) fn linger(text: &str) -> Result<Linger, String> {
     }
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let serve = Serve {
         multicast: args.multicast,

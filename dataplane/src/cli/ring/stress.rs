@@ -165,7 +165,6 @@ pub struct ReaderArgs {
     planted_loss: Option<u64>,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let stop = watch_signals()?;
     match args.role {

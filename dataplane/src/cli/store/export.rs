@@ -135,7 +135,6 @@ fn refuse_segment(store: &Path, out: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let packing = packing(&args.out).map_err(|what| Failure::usage(format!("{}: {what}", args.out.display())))?;
     let format = format(args.format, &args.out)?;

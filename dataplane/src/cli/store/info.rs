@@ -24,7 +24,6 @@ pub struct Args {
     pub json: bool,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     // Unsealed segments are not checked completely: they can have gigabytes, and their last records are no damage yet.
     let depth = if file::is_locked(&args.path).unwrap_or(false) { ScanMode::Index } else { ScanMode::Full };

@@ -41,7 +41,6 @@ pub enum Command {
     Serve(serve::Args),
 }
 
-/// Runs one verb.
 pub fn run(command: Command) -> Outcome {
     let path = match &command {
         Command::Info(args) => &args.path,

@@ -52,7 +52,6 @@ fn bytes(text: &str) -> Result<Bytes, String> {
     Ok(Bytes { bytes: size(text)?, bare: text.trim().bytes().all(|byte| !byte.is_ascii_alphabetic()) })
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     if !args.path.is_dir() {
         return Err(Failure::usage(format!(
@@ -154,7 +153,6 @@ fn row(removed: &Removed) -> String {
     format!("{}: {} bytes, because of {}", removed.path.display(), removed.disk_bytes, flag(removed.bound))
 }
 
-/// The flag of a limit.
 fn flag(bound: &str) -> &'static str {
     match bound {
         "bytes" => "--max-bytes",

@@ -48,7 +48,6 @@ pub struct Args {
     pub stats: bool,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let opened_at = clock::monotonic_ns();
     let mut reader = Reader::open_for(&args.path, args.records.wanted()).map_err(failure)?;

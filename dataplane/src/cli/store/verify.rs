@@ -21,7 +21,6 @@ pub struct Args {
     pub json: bool,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let bar = progress_bar(true);
     let mut interrupt = Interrupt::watch();

@@ -53,7 +53,6 @@ pub struct Args {
     pub interval: Span,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     if !(INTERVAL_MIN..=INTERVAL_MAX).contains(&args.interval.0) {
         return Err(Failure::usage(format!("--interval {}: must be from 100ms to 1h", args.interval)));

@@ -390,7 +390,6 @@ impl Feed {
         self.streams_max.max((STREAMS_PER_GROUP * groups).min(super::limits::STREAMS_MAX))
     }
 
-    /// Whether its sides are files.
     pub fn is_files(&self) -> bool {
         self.sides.iter().any(|side| side.source == SourceKind::File)
     }

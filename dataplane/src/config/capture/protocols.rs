@@ -40,7 +40,6 @@ impl Checked {
 /// Information about a built-in protocol, besides its description.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct About {
-    /// Its name.
     pub name: &'static str,
     /// The markets that use it.
     pub markets: &'static str,
@@ -201,7 +200,6 @@ pub enum FeedProtocol {
 }
 
 impl FeedProtocol {
-    /// Its name.
     pub fn name(self) -> &'static str {
         match self {
             FeedProtocol::IexTp => "iex-tp",

@@ -427,7 +427,6 @@ impl LedgerServe {
         self.tail_size.min(self.chunk_size)
     }
 
-    /// The directory of the segments.
     pub fn segments_dir(&self) -> PathBuf {
         self.data_dir.join("ledgers")
     }

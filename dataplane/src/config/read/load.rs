@@ -15,7 +15,6 @@ pub enum ConfigError {
     Read {
         /// The file's path.
         path: PathBuf,
-        /// The error of the system.
         error: std::io::Error,
     },
     /// The text.

@@ -67,7 +67,6 @@ impl Rule {
 pub struct Finding {
     /// The rule's name.
     pub id: &'static str,
-    /// The severity.
     pub level: Level,
     /// The interface, core or directory; empty for the host.
     pub subject: String,
@@ -340,7 +339,6 @@ impl Report<'_> {
         [v4, groups.len() - v4]
     }
 
-    /// Whether this program runs.
     fn runs(&self, program: &str) -> bool {
         self.host.programs.get(program) == Some(&true)
     }

@@ -158,7 +158,6 @@ pub fn open_segments(directory: &Path, mode: OpenMode) -> Result<DirectoryConten
     Ok(contents)
 }
 
-/// The run of the latest ledger.
 pub(super) fn latest_run(directory: &Path) -> Option<Run> {
     let names = fs::read_dir(directory).ok()?.filter_map(|entry| entry.ok()?.file_name().to_str().and_then(number_of));
     let mut numbers: Vec<u64> = names.collect();

@@ -72,7 +72,6 @@ enum ReadAttempt {
     Holds,
 }
 
-/// The reads of an archive.
 pub(super) struct Reads {
     /// The reads of the threads, with their waiters.
     in_flight: Vec<(ReadPosition, Vec<u64>)>,

@@ -91,7 +91,6 @@ impl ReadAhead {
         }
     }
 
-    /// Whether a ledger is ready.
     #[cfg(test)]
     pub(super) fn is_ready(&self) -> bool {
         !self.ready.is_empty()

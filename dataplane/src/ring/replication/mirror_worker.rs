@@ -45,7 +45,6 @@ const HURRIES_MAX: u8 = 2;
 
 const READABLE: u64 = 8 << 40;
 
-/// The parts of a mirror worker.
 pub(crate) struct MirrorParts {
     pub(crate) name: String,
     pub(crate) source: String,

@@ -52,7 +52,6 @@ const DRAIN_NS: i64 = 200 * NANOS_PER_MILLI;
 const PUNCH: u64 = 8 << 40;
 const FUTEX: u64 = 9 << 40;
 
-/// The parts of a serve worker.
 pub(crate) struct ServeParts {
     pub(crate) name: String,
     pub(crate) ring: PathBuf,

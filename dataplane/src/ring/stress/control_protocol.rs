@@ -30,7 +30,6 @@ const SEND_MAX: Duration = Duration::from_secs(5);
 /// Timestamp of a record that was not read.
 pub(super) const NOT_READ: i64 = i64::MIN;
 
-/// The kind of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u32)]
 pub(super) enum Kind {

@@ -154,7 +154,6 @@ impl Drop for MirrorEndGuard<'_> {
     }
 }
 
-/// The threads' results.
 #[derive(Default)]
 struct Results {
     pushed: Option<Published>,

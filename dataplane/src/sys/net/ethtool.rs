@@ -96,7 +96,6 @@ pub struct Coalescing {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Feature {
-    /// Switched on.
     pub on: bool,
     /// The driver has no other state.
     pub fixed: bool,
@@ -129,13 +128,11 @@ impl Interface {
         Ok(Driver { name: part(4), version: part(36), firmware: part(68), bus: part(100) })
     }
 
-    /// Its queues.
     pub fn channels(&self) -> io::Result<Channels> {
         let words = self.asked(ETHTOOL_GCHANNELS, 9)?;
         Ok(Channels { rx_max: words[1], combined_max: words[4], rx: words[5], combined: words[8] })
     }
 
-    /// Its rings.
     pub fn rings(&self) -> io::Result<Rings> {
         let words = self.asked(ETHTOOL_GRINGPARAM, 9)?;
         Ok(Rings { rx_max: words[1], rx: words[5] })

@@ -41,7 +41,6 @@ pub enum NicError {
     /// The kernel refused a question.
     #[error("interface {name:?}: {what}: {source}")]
     Kernel {
-        /// The interface.
         name: String,
         /// The failed action.
         what: &'static str,
@@ -53,25 +52,16 @@ pub enum NicError {
         "interface {name:?} carries the default route: capturing on it can cut this host off: \
          use another interface, or set force = true"
     )]
-    DefaultRoute {
-        /// The interface.
-        name: String,
-    },
+    DefaultRoute { name: String },
     /// The interface has no such queue.
     #[error("interface {name:?}: queue {queue} does not exist, it has {queues}: use a lower number, or run \"ethtool -L {name} combined {}\"", queue + 1)]
-    QueueCount {
-        /// The interface.
-        name: String,
-        queue: u32,
-        queues: u32,
-    },
+    QueueCount { name: String, queue: u32, queues: u32 },
     /// Frames of this MTU do not fit.
     #[error(
         "interface {name:?}: MTU {mtu} + {FRAME_OVERHEAD_BYTES} does not fit a {chunk_bytes}-byte chunk \
          (limit {limit}): {remedy}"
     )]
     Mtu {
-        /// The interface.
         name: String,
         mtu: u32,
         /// The wanted chunk size.
@@ -84,7 +74,6 @@ pub enum NicError {
     /// A chunk size that the kernel does not support.
     #[error("interface {name:?}: frame_bytes = {chunk_bytes}: only 2048 and 4096 are possible")]
     ChunkBytes {
-        /// The interface.
         name: String,
         /// The wanted chunk size.
         chunk_bytes: u32,
@@ -396,9 +385,7 @@ pub struct LinkStatistics {
     pub rx_packets: u64,
     /// Frames sent.
     pub tx_packets: u64,
-    /// Bytes received.
     pub rx_bytes: u64,
-    /// Bytes sent.
     pub tx_bytes: u64,
     /// Frames dropped in receiving.
     pub rx_dropped: u64,

@@ -32,7 +32,6 @@ pub enum SendError {
          \"setcap cap_net_raw+ep\" the program"
     )]
     Permission { interface: String },
-    /// The interface is down.
     #[error("interface {interface:?} is down after {sent} frames: \"ip link set {interface} up\"")]
     Down {
         interface: String,
@@ -178,7 +177,6 @@ struct Entry {
 }
 
 impl Frames {
-    /// No frames.
     pub fn new() -> Frames {
         Frames::default()
     }

@@ -44,7 +44,6 @@ const RULES_MAX: u32 = 8_192;
 pub struct FlowRule {
     /// Its number for `ethtool -N … delete`. Of several rules that match a frame, the lowest number counts.
     pub location: u32,
-    /// The rule is for UDP.
     pub udp: bool,
     /// The destination address of the rule; none: any.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -84,7 +84,6 @@ struct Input {
     groups: Groups,
 }
 
-/// Runs the command.
 pub fn run(args: Args) -> Outcome {
     let truth = args.truth.as_deref().map(read_truth).transpose()?;
     stop::listen().map_err(|error| Failure::host(format!("signalfd: {error}")))?;

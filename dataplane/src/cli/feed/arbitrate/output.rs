@@ -20,7 +20,6 @@ pub struct Output {
     pub store: Option<SyncStore>,
     /// The first error of the store. It is returned after the current packet.
     pub error: Option<StoreError>,
-    /// Messages appended.
     appended: u64,
     /// Capture time of the latest message, for records without a time of their own.
     latest_ns: i64,

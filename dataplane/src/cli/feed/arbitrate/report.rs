@@ -52,7 +52,6 @@ pub fn print_missing(report: &Report, store_error: Option<&Failure>) -> bool {
     left_out == 0 && !report.interrupted && store_error.is_none()
 }
 
-/// Prints the report as text.
 pub fn print_report(report: &Report, out: Option<&Path>) {
     match &report.arbiter.streams[..] {
         streams if streams.len() > STREAMS_TOLD => print_streams(streams),

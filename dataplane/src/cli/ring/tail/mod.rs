@@ -111,7 +111,6 @@ impl Args {
     }
 }
 
-/// Runs the command.
 pub fn run(mut args: Args) -> Outcome {
     let stdout = std::io::stdout().lock();
     let mut out = match args.store {

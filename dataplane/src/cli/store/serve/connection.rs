@@ -15,7 +15,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Bytes of a chunk of the answer, and of a read.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// A client.
 pub(super) struct Connection {
     stream: TcpStream,
     tls: Option<TlsSession>,

@@ -41,7 +41,6 @@ impl From<TlsError> for SocketError {
     }
 }
 
-/// The result of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SocketRead {
     Bytes,

@@ -13,7 +13,6 @@ use crate::sys::io_uring::tcp::Stream;
 
 pub(super) type Part = Arc<dyn SharedBytes>;
 
-/// The stage of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
     /// The state machine decides.

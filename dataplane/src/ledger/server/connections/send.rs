@@ -23,7 +23,6 @@ const SECURE_BYTES_MAX: usize = 256 << 10;
 const SPARE_CIPHERS_MAX: usize = 64;
 /// Longest spare buffer: a chunk of the largest size is rare.
 const SPARE_CIPHER_BYTES_MAX: usize = 2 * SECURE_BYTES_MAX;
-/// Most spare batches.
 const SPARE_BATCHES_MAX: usize = 1_024;
 
 impl Connections {

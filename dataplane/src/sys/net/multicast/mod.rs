@@ -25,10 +25,7 @@ const LINK_GROUP: u32 = 1;
 pub enum SocketError {
     /// Only multicast groups can be joined.
     #[error("{group} is not a multicast group: a unicast feed needs no membership")]
-    NotMulticast {
-        /// The address.
-        group: IpAddr,
-    },
+    NotMulticast { group: IpAddr },
     /// The kernel refused the join.
     #[error("joining {group}{from} on interface {interface}: {source}", from = from_source(source_address))]
     Join {
@@ -246,8 +243,9 @@ pub enum LinkEvent {
         up: bool,
         carrier: bool,
     },
-    /// The interface was removed.
-    Removed { interface: u32 },
+    Removed {
+        interface: u32,
+    },
     /// Some changes are lost because the socket was full: read the state of every link again.
     Overrun,
 }
