@@ -9,7 +9,7 @@ pub mod explain;
 pub(crate) mod hand_over;
 pub mod host_check;
 pub mod interface;
-mod lifecycle;
+pub(crate) mod lifecycle;
 pub mod log;
 pub(crate) mod output;
 pub mod panic;

@@ -6,8 +6,10 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use indicatif::{ProgressBar, ProgressStyle};
 
 pub use crate::appliance::exit::{Exit, Failure, Outcome};
+use crate::sys::process::signal::Signals;
 
 pub mod arguments;
 pub mod check;
@@ -152,4 +154,15 @@ pub fn main() -> ExitCode {
             ExitCode::from(failure.exit as u8)
         }
     }
+}
+
+/// From now on the command handles signals itself.
+fn take_signals() -> Result<Signals, Failure> {
+    Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))
+}
+
+/// A progress bar on standard error. It is visible only on a terminal.
+fn styled_bar(length: u64, template: &str) -> ProgressBar {
+    ProgressBar::new(length)
+        .with_style(ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()))
 }

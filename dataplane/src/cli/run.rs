@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::ledger::server::StoredRange;
-use super::{Exit, Failure, Outcome};
+use super::{Exit, Failure, Outcome, take_signals};
 use crate::appliance::Appliance;
 use crate::appliance::host_check::Before;
 use crate::appliance::reload::Reloader;
@@ -18,7 +18,6 @@ use crate::config::{self, Config, Span};
 use crate::disk::output::Writer;
 use crate::metrics::fields::number;
 use crate::metrics::tables;
-use crate::sys::process::signal::Signals;
 use crate::values;
 
 /// Arguments of `sluice run`.
@@ -60,7 +59,7 @@ pub fn run(args: Args) -> Outcome {
         tracing::warn!("{warning}");
     }
     // Before any other thread starts, so that only this thread gets the signals.
-    let signals = Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    let signals = take_signals()?;
     let mut report = args.report.as_deref().map(|path| Report::open(path, args.force, &config)).transpose()?;
     let appliance = Appliance::start(&config)?;
     tracing::info!(control = %appliance.control_address(), "running; stop with SIGINT or SIGTERM");

@@ -116,11 +116,9 @@ pub use server::flows as share;
 #[cfg(feature = "ledger")]
 #[doc(hidden)]
 pub use server::subscriber as session;
-#[cfg(feature = "ledger")]
 #[cfg(all(feature = "ledger", feature = "ledger-tls"))]
 #[doc(hidden)]
 pub use server::tls;
-#[cfg(feature = "ledger")]
 #[cfg(all(feature = "ledger", feature = "ledger-tls"))]
 #[doc(hidden)]
 pub use server::tls::validity;

@@ -3,7 +3,7 @@
 mod jobs;
 mod monitors;
 mod run;
-mod start;
+pub(crate) mod start;
 pub mod stop;
 mod watchdog;
 

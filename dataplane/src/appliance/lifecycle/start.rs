@@ -92,13 +92,13 @@ impl Appliance {
 }
 
 /// The CPUs without a core, for the control threads, the threads for files, and the kernel's io workers.
-fn control_cpus(config: &Config) -> Vec<usize> {
+pub(crate) fn control_cpus(config: &Config) -> Vec<usize> {
     let mut cpus = cpu::allowed();
     cpus.retain(|cpu| config.cores.iter().all(|core| core.cpu != *cpu));
     cpus
 }
 
-fn doorbells(config: &Config) -> Result<BTreeMap<String, Arc<Doorbell>>, Failure> {
+pub(crate) fn doorbells(config: &Config) -> Result<BTreeMap<String, Arc<Doorbell>>, Failure> {
     let bell = |core: &config::Core| {
         let bell = Doorbell::new().map_err(|error| Failure::host(format!("eventfd: {error}")))?;
         Ok((core.name.clone(), bell))
@@ -106,7 +106,8 @@ fn doorbells(config: &Config) -> Result<BTreeMap<String, Arc<Doorbell>>, Failure
     config.cores.iter().map(bell).collect()
 }
 
-fn cores(
+/// The cores that have workers, each pinned to its CPU.
+pub(crate) fn cores(
     config: &Config,
     doorbells: &BTreeMap<String, Arc<Doorbell>>,
     workers: Vec<(String, Box<dyn Worker>)>,

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::cli::store::failure;
-use crate::cli::{Exit, Failure, Outcome};
+use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::history::answer::{Answer, RequestServer};
 use crate::sys::net::tcp;
 use crate::sys::process::cpu;
-use crate::sys::process::signal::{Signal, Signals};
+use crate::sys::process::signal::Signal;
 use crate::units::counted;
 use crate::values::{self, path_argument};
 
@@ -54,7 +54,7 @@ pub fn run(args: Args) -> Outcome {
     let socket = UdpSocket::bind(args.listen).map_err(failed)?;
     let address = socket.local_addr().map_err(failed)?;
     socket.set_read_timeout(Some(LOOK_EVERY)).map_err(failed)?;
-    let signals = Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    let signals = take_signals()?;
     // A capture that writes the store has priority.
     cpu::lower_priority();
     if !server.has_streams() {

@@ -3,13 +3,12 @@
 use std::io::{self, IsTerminal, StdoutLock, Write};
 use std::ops::ControlFlow;
 
-use indicatif::{ProgressBar, ProgressStyle};
-
 use super::capture_file::{CaptureFile, print_damage};
 use super::interface as live;
 use super::interface::{LiveArgs, LiveEvent, LiveReport};
 use super::nothing::Nothing;
 use super::protocol::{self, Transport};
+use super::segments::progress_bar;
 use crate::capture::source::file::SourceError;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::feed::rows::{Decoder, RowFormat};
@@ -137,7 +136,8 @@ impl Rows {
 }
 
 fn decode_file(path: &str, mut file: CaptureFile, rows: &mut Rows) -> Result<Exit, Stop> {
-    let bar = progress_bar(file.source.progress().1);
+    // A bar would disturb rows on the same terminal.
+    let bar = progress_bar(file.source.progress().1.filter(|_| !io::stdout().is_terminal()));
     while let Some(packet) = file.next_packet() {
         let index = packet.index;
         rows.decoder.captured(packet.capture_ns);
@@ -193,18 +193,6 @@ fn decode_live(args: &LiveArgs, rows: &mut Rows) -> Result<Exit, Stop> {
     let input = format!("interface {}", looked.interface);
     let (exit, lost) = (report(&looked.interface, &input, rows), looked.print_lost());
     Ok(if lost == Exit::Done { exit } else { lost })
-}
-
-/// A progress bar, only if standard error is a terminal and standard output is not.
-fn progress_bar(total_bytes: Option<u64>) -> ProgressBar {
-    match total_bytes {
-        Some(total) if io::stderr().is_terminal() && !io::stdout().is_terminal() => {
-            let style = ProgressStyle::with_template("{bar:40} {bytes}/{total_bytes} {eta}")
-                .unwrap_or_else(|_| ProgressStyle::default_bar());
-            ProgressBar::new(total).with_style(style)
-        }
-        _ => ProgressBar::hidden(),
-    }
 }
 
 /// Reports on standard error which packets have no rows. The exit code shows damage, or that no message was found. `input` is the path from

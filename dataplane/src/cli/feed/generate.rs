@@ -1,16 +1,15 @@
 //! `sluice feed generate`: writes a generated session of a protocol as pcapng. The same flags give the same file.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, Read};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use flate2::read::GzDecoder;
-use indicatif::{ProgressBar, ProgressStyle};
 
 use super::protocol::{self, Transport};
 use crate::appliance::output::remove_when_interrupted;
-use crate::cli::{Exit, Failure, Outcome};
+use crate::cli::{Exit, Failure, Outcome, styled_bar};
 use crate::disk::output;
 use crate::disk::output::{Output, OutputError, Packing};
 use crate::feed::generate::framed::Framed;
@@ -259,7 +258,7 @@ fn write(generator: Generator, args: &Args, out: Output, as_pcap: bool) -> Resul
         true => Capture::Pcap(PcapWriter::new(out, LinkType::Ethernet).map_err(failed)?),
         false => Capture::Pcapng(PcapngWriter::new(out, &interfaces(args.sides.into())).map_err(failed)?),
     };
-    let bar = progress(args.messages);
+    let bar = styled_bar(args.messages, "{bar:40} {pos}/{len} messages, {eta} left");
     let mut written = Written::default();
     let mut put = |side: Side, capture_ns: i64, run: u32, count: u32, frame: &[u8]| {
         let frame_bytes = frame.len() as u32;
@@ -304,14 +303,6 @@ fn write(generator: Generator, args: &Args, out: Output, as_pcap: bool) -> Resul
     };
     out.map_err(failed)?.finish()?;
     Ok(written)
-}
-
-fn progress(messages: u64) -> ProgressBar {
-    if !io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template("{bar:40} {pos}/{len} messages, {eta} left");
-    ProgressBar::new(messages).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
 fn report(args: &Args, written: &Written) {

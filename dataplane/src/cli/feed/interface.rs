@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::appliance::interface::announce::Announcements;
-use crate::cli::{Exit, Failure};
+use crate::cli::{Exit, Failure, take_signals};
 use crate::config::{self, Span};
 use crate::sys::clock;
 use crate::sys::net::interface::{Interface, choose_frames};
@@ -134,7 +134,7 @@ impl LiveReport {
 /// Wrong arguments, or an error of the host.
 pub fn look(args: &LiveArgs, take: &mut dyn FnMut(LiveEvent<'_>) -> ControlFlow<()>) -> Result<LiveReport, Failure> {
     let name = args.interface.as_deref().expect("the caller looks at it");
-    let signals = Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    let signals = take_signals()?;
     let interface = Interface::find(name).map_err(|error| Failure::host(error.to_string()))?;
     let mut memberships = Memberships::new();
     for group in args.groups.iter().filter(|group| group.ip().is_multicast()) {

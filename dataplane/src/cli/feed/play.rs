@@ -1,13 +1,10 @@
 //! `sluice feed play`: sends the frames of a capture on an interface.
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressStyle};
-
 use crate::capture::source::file::FileSource;
-use crate::cli::{Exit, Failure, Outcome};
+use crate::cli::{Exit, Failure, Outcome, styled_bar};
 use crate::sys::clock;
 use crate::sys::net::interface::Interface;
 use crate::sys::net::packet_socket;
@@ -212,13 +209,7 @@ fn load_file(
 /// Sends the frames. Returns whether all were sent before a signal came.
 fn send(frames: &Frames, lanes: &mut [PacketSender], pace: Pace) -> Result<(Played, bool), Failure> {
     let signals = Signals::take().map_err(|error| Failure::host(format!("feed play: signalfd: {error}")))?;
-    let bar = match io::stderr().is_terminal() {
-        true => ProgressBar::new(frames.len() as u64).with_style(
-            ProgressStyle::with_template("{bar:40} {pos}/{len} frames, {per_sec}, {eta} left")
-                .unwrap_or_else(|_| ProgressStyle::default_bar()),
-        ),
-        false => ProgressBar::hidden(),
-    };
+    let bar = styled_bar(frames.len() as u64, "{bar:40} {pos}/{len} frames, {per_sec}, {eta} left");
     let (mut finished, mut looked_ns) = (true, clock::monotonic_ns());
     let mut told = 0;
     let played = play(frames, lanes, pace, &mut |done| {

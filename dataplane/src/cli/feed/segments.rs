@@ -1,11 +1,11 @@
 //! Finds the packets of a feed in the frames of capture files, and counts every frame. All feed commands use this.
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal};
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 
 use super::protocol::Transport;
+use crate::cli::styled_bar;
 use crate::config::Trailer;
 use crate::feed::recognise::Sample;
 use crate::feed::seen::Seen;
@@ -143,14 +143,7 @@ fn cut_segment<'a>(
 
 /// A progress bar for compressed bytes, only on a terminal.
 pub fn progress_bar(total_bytes: Option<u64>) -> ProgressBar {
-    match total_bytes {
-        Some(total) if io::stderr().is_terminal() => {
-            let style = ProgressStyle::with_template("{bar:40} {bytes}/{total_bytes} {eta}")
-                .unwrap_or_else(|_| ProgressStyle::default_bar());
-            ProgressBar::new(total).with_style(style)
-        }
-        _ => ProgressBar::hidden(),
-    }
+    total_bytes.map_or_else(ProgressBar::hidden, |total| styled_bar(total, "{bar:40} {bytes}/{total_bytes} {eta}"))
 }
 
 /// Reads a probability, 0 to 1, or a percentage (`2%`).

@@ -74,10 +74,6 @@ fn check_directory_name(text: &str, path: &Path) -> Result<(), Failure> {
 
 /// A progress bar for ledgers, only on a terminal.
 fn progress_bar(length: u64) -> indicatif::ProgressBar {
-    let bar = indicatif::ProgressBar::new(length);
     let text = if length == 0 { "{spinner} {pos} ledgers, {msg}" } else { "{wide_bar} {pos}/{len} ledgers {eta}" };
-    if let Ok(style) = indicatif::ProgressStyle::with_template(text) {
-        bar.set_style(style);
-    }
-    bar
+    super::styled_bar(length, text)
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::server::Running;
-use crate::cli::{Exit, Failure, Outcome};
+use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::config::{self, Config, Control, Core, KeyNames, Ledger, LedgerServe};
 use crate::ledger::metrics::FanoutCounter;
 use crate::ledger::preflight;
 use crate::sys::process::cpu;
-use crate::sys::process::signal::{Signal, Signals};
+use crate::sys::process::signal::Signal;
 
 /// How often the control thread checks for an end.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
@@ -128,7 +128,7 @@ pub fn settings(args: &Args) -> Result<Settings, Failure> {
 /// Runs the command: until a signal, a fault, or the source's end.
 pub fn run(args: &Args) -> Outcome {
     let settings = settings(args)?;
-    let signals = Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    let signals = take_signals()?;
     let running = Running::start(&settings.config, settings.pinned)?;
     let scheme = if settings.serve().cert.is_some() { "wss" } else { "ws" };
     tracing::info!(url = format!("{scheme}://{}/stream", running.address()), "serving ledgers");

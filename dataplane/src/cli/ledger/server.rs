@@ -1,19 +1,18 @@
 //! A running ledger server and its cores.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::appliance::lifecycle::start;
 use crate::cli::Failure;
 use crate::config::Config;
 use crate::ledger::archive::Reader;
 use crate::ledger::metrics::{FanoutCounter, LedgerStatus};
 use crate::ledger::plan::{self, LedgerPlan};
 use crate::ledger::reload::Reload;
-use crate::runtime::launch::{CorePlan, Launched, launch};
-use crate::runtime::link::Doorbell;
+use crate::runtime::launch::{Launched, launch};
 use crate::sys::process::cpu;
 
 /// A server on cores of this process.
@@ -48,15 +47,10 @@ impl StoredRange {
 impl Running {
     /// Starts the server. With `pinned` its cores run on their own CPUs.
     pub fn start(config: &Config, pinned: bool) -> Result<Running, Failure> {
-        let mut doorbells = BTreeMap::new();
-        for core in &config.cores {
-            let bell = Doorbell::new().map_err(|error| Failure::host(format!("eventfd: {error}")))?;
-            doorbells.insert(core.name.clone(), bell);
-        }
+        let doorbells = start::doorbells(config)?;
         // The disk threads and the kernel's workers copy complete ledgers. They leave the pinned cores to the live ledger.
         let allowed = cpu::allowed();
-        let mut io_cpus = allowed.clone();
-        io_cpus.retain(|cpu| pinned && config.cores.iter().all(|core| core.cpu != *cpu));
+        let io_cpus = if pinned { start::control_cpus(config) } else { Vec::new() };
         let run_on =
             |cpus: &[usize]| cpu::allow(cpus).map_err(|error| Failure::host(format!("CPUs {cpus:?}: {error}")));
         if !io_cpus.is_empty() {
@@ -68,23 +62,10 @@ impl Running {
         }
         let LedgerPlan { workers, status, reload } =
             planned?.ok_or_else(|| Failure::usage("there is no [ledger.serve]"))?;
-        let mut cores: Vec<CorePlan> = config
-            .cores
-            .iter()
-            .map(|core| CorePlan {
-                name: core.name.clone(),
-                cpu: pinned.then_some(core.cpu),
-                idle: core.idle,
-                io_cpus: io_cpus.clone(),
-                doorbell: doorbells[&core.name].clone(),
-                workers: Vec::new(),
-            })
-            .collect();
-        for (name, worker) in workers {
-            let core = cores.iter_mut().find(|core| core.name == name).expect("the plan has looked each core up");
-            core.workers.push(worker);
+        let mut cores = start::cores(config, &doorbells, workers);
+        if !pinned {
+            cores.iter_mut().for_each(|core| (core.cpu, core.io_cpus) = (None, Vec::new()));
         }
-        cores.retain(|core| !core.workers.is_empty());
         let launched = launch(cores).map_err(|error| Failure::host(error.to_string()))?;
         launched.go();
         reload.warn();

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use super::history_failure as failure;
 use crate::cli::store::{self, select::Records};
-use crate::cli::{Exit, Failure, Outcome};
+use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::history::{PlaySettings, play};
 use crate::store::Reader;
 use crate::sys::net::packet_socket::Pace;
-use crate::sys::process::signal::Signals;
 use crate::units::{NANOS_PER_MILLI, counted};
 use crate::values::{self, Span, path_argument};
 
@@ -83,7 +82,7 @@ pub fn run(args: Args) -> Outcome {
             "sluice: waiting for {readers} of {ring}. C programs do not count. \"sluice ring tail\" counts only for the ring of a feed"
         );
     }
-    let signals = Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    let signals = take_signals()?;
     let mut go_on = |_| !matches!(signals.wait(Duration::ZERO), Ok(Some(_)));
     let played = play(&mut reader, select, &args.ring, &settings, &mut go_on).map_err(failure)?;
     println!("{}: {} played", args.ring.display(), counted(played.messages, "message"));

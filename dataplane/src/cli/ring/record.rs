@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::history_failure as failure;
-use crate::cli::{Exit, Failure, Outcome};
+use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::history::{HistoryError, RingRecorder};
 use crate::ring::{ConsumerSettings, Received};
 use crate::store::SyncSettings;
@@ -65,7 +65,7 @@ pub fn run(args: Args) -> Outcome {
         ConsumerSettings { name: "sluice ring record".into(), follow: args.follow, ..ConsumerSettings::default() };
     let settings =
         SyncSettings { flush_ns: args.flush.nanos(), segment_bytes: SEGMENT_BYTES, ..SyncSettings::default() };
-    let signals = Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    let signals = take_signals()?;
     let Some(mut recorder) = open(&args, &attach, settings, &signals)? else { return Ok(Exit::Done) };
     let (mut looked_at, mut flushed_at) = (0, clock::monotonic_ns());
     loop {

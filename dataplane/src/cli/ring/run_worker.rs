@@ -6,14 +6,14 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::appliance::output;
-use crate::cli::{Exit, Failure, Outcome};
+use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::config::{self, Config, Control, Core, Idle, KeyNames};
 use crate::ring::replication::plan;
 use crate::runtime::launch::{CorePlan, launch};
 use crate::runtime::link::Doorbell;
 use crate::runtime::worker::Worker;
 use crate::sys::process::cpu;
-use crate::sys::process::signal::{Signal, Signals};
+use crate::sys::process::signal::Signal;
 
 pub(super) const CORE: &str = "ring";
 /// How often the control thread checks for an end.
@@ -75,7 +75,7 @@ pub(super) fn run(
     ended: impl Fn() -> bool,
     status: impl Fn() -> Value,
 ) -> Outcome {
-    let signals = Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    let signals = take_signals()?;
     let doorbell = Doorbell::new().map_err(|error| Failure::host(format!("eventfd: {error}")))?;
     let plan = CorePlan {
         name: CORE.into(),

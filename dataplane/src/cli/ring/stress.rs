@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::serve::linger;
 use super::{duration, rate};
-use crate::cli::{Exit, Failure, Outcome};
+use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::config::Linger;
 use crate::measure::delivery::{Counts, Delivery};
 use crate::measure::percentiles::Percentiles;
@@ -17,7 +17,7 @@ use crate::ring::stress::reader::{self, ReaderSettings};
 use crate::ring::stress::report::{LocalReport, Produced, ReaderReport, RemoteReport, SourceReport, StressResult};
 use crate::ring::stress::source::{self, SourceSettings};
 use crate::ring::stress::{Load, StressError};
-use crate::sys::process::signal::{Signal, Signals};
+use crate::sys::process::signal::Signal;
 use crate::values;
 
 /// How often signals are checked.
@@ -176,7 +176,7 @@ pub fn run(args: Args) -> Outcome {
 
 /// SIGINT and SIGTERM end a run. Its files are deleted.
 fn watch_signals() -> Result<Arc<AtomicBool>, Failure> {
-    let signals = Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    let signals = take_signals()?;
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = stop.clone();
     let watch = move || {

@@ -13,7 +13,7 @@ use super::select::Records;
 use super::{failure, print_damage, progress_bar};
 use crate::appliance::output::remove_when_interrupted;
 use crate::cli::{Exit, Failure, Outcome};
-use crate::disk::output::{Output, Packing, Writer, kind, packing};
+use crate::disk::output::{Packing, Writer, kind, packing};
 use crate::store::export::{self, Format};
 use crate::store::retention::list;
 use crate::store::{Reader, StoreError};
@@ -109,9 +109,9 @@ pub struct Args {
 const COMMAND: &str = "store export";
 
 /// Passes the output to the writer of the format, and can still use it.
-struct Shared(Arc<Mutex<Output>>);
+pub(super) struct Shared<W>(pub(super) Arc<Mutex<W>>);
 
-impl Write for Shared {
+impl<W: Write> Write for Shared<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes)
     }

@@ -112,12 +112,8 @@ fn damage_json(damage: &Damage) -> serde_json::Value {
 
 /// A progress bar on standard error, only on a terminal.
 fn progress_bar(bytes: bool) -> indicatif::ProgressBar {
-    let bar = indicatif::ProgressBar::new(0);
     let text = if bytes { "{wide_bar} {bytes}/{total_bytes} {eta}" } else { "{wide_bar} {pos}/{len} {eta}" };
-    if let Ok(style) = indicatif::ProgressStyle::with_template(text) {
-        bar.set_style(style);
-    }
-    bar
+    super::styled_bar(0, text)
 }
 
 /// Names the files that are copies, and those without a record. Fails if there are no other files.

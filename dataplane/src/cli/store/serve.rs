@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use connection::Connection;
 
-use crate::cli::{Exit, Failure, Outcome};
+use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::config::{self, AccessFlags, Config, Control, Core, KeyNames, Ledger, LedgerServe, Listen};
 use crate::ledger::reload::Reload;
 use crate::store::Reader;
 use crate::sys::clock;
 use crate::sys::net::tcp;
-use crate::sys::process::signal::{Signal, Signals};
+use crate::sys::process::signal::Signal;
 use crate::sys::process::{cpu, host};
 use crate::values::path_argument;
 
@@ -113,7 +113,7 @@ pub fn run(args: Args) -> Outcome {
     let failed = |error: io::Error| Failure::host(format!("--listen: {error}"));
     listener.set_nonblocking(true).map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
-    let signals = Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    let signals = take_signals()?;
     // A capture that writes the store has priority.
     cpu::lower_priority();
     access.warn();

@@ -21,7 +21,7 @@ use crossterm::{cursor, queue};
 use serde_json::Value;
 
 use super::top::view::{StyledLine, Tone, clean};
-use super::{Exit, Failure, Outcome, stat};
+use super::{Exit, Failure, Outcome, stat, take_signals};
 use crate::config::Span;
 use crate::metrics::rates::Rates;
 use crate::sys::clock;
@@ -66,7 +66,7 @@ pub fn run(args: Args) -> Outcome {
     }
     let address = stat::address(args.control, args.config.as_deref())?;
     // Before the other thread starts. So a signal only ends this loop, which then restores the terminal.
-    let signals = Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    let signals = take_signals()?;
     let asker = Asker::start(address, args.interval.0).map_err(|error| Failure::host(format!("thread: {error}")))?;
     let mut top = Top::new(address);
     let screen = Screen::enter().map_err(|error| Failure::host(format!("this terminal: {error}")))?;

@@ -137,14 +137,8 @@ pub fn stream(address: &SocketAddr) -> io::Result<OwnedFd> {
 /// As `setsockopt(2)`.
 pub fn tune(fd: BorrowedFd<'_>, dead_after: Duration) -> io::Result<()> {
     let milliseconds = dead_after.as_millis().clamp(1_000, i32::MAX as u128) as libc::c_uint;
-    let idle = (dead_after.as_secs() / 2).clamp(1, 32_767) as libc::c_int;
-    let interval = (idle / KEEPALIVE_PROBES).max(1);
-    set_option(fd, libc::IPPROTO_TCP, libc::TCP_NODELAY, &1_i32)?;
-    set_option(fd, libc::IPPROTO_TCP, libc::TCP_USER_TIMEOUT, &milliseconds)?;
-    set_option(fd, libc::SOL_SOCKET, libc::SO_KEEPALIVE, &1_i32)?;
-    set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, &idle)?;
-    set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, &interval)?;
-    set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPCNT, &KEEPALIVE_PROBES)
+    tune_patiently(fd, dead_after)?;
+    set_option(fd, libc::IPPROTO_TCP, libc::TCP_USER_TIMEOUT, &milliseconds)
 }
 
 /// Like [`tune`], for a connection whose other side may read slowly: `dead_after` ends only an idle connection. With

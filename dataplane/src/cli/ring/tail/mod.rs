@@ -198,6 +198,20 @@ impl Out<'_> {
             false => writeln!(self.out, "-- {what} {details}"),
         }
     }
+
+    /// Prints a change of the producer. Returns whether more records can come.
+    fn producer_event<T>(&mut self, event: &Received<T>, follow: bool) -> std::io::Result<bool> {
+        let (what, details, continues) = match *event {
+            Received::Record { .. } | Received::TimedOut => return Ok(true),
+            Received::Died => ("the producer has ended", Value::Null, follow),
+            Received::Stalled => ("the producer stalls", Value::Null, true),
+            Received::Resumed => ("the producer is back", Value::Null, true),
+            Received::Replaced { followed, incarnation } => {
+                ("another ring is at this path", json!({"incarnation": format!("{incarnation:#018x}")}), followed)
+            }
+        };
+        self.marker(what, details).map(|()| continues)
+    }
 }
 
 fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
@@ -220,18 +234,9 @@ fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
                     return Ok(());
                 }
             }
-            Received::Died => {
-                out.marker("the producer has ended", Value::Null)?;
-                if !args.follow {
-                    return Ok(());
-                }
-            }
-            Received::Stalled => out.marker("the producer stalls", Value::Null)?,
-            Received::Resumed => out.marker("the producer is back", Value::Null)?,
-            Received::Replaced { followed, incarnation } => {
-                out.marker("another ring is at this path", json!({"incarnation": format!("{incarnation:#018x}")}))?;
-                if !followed {
-                    return Ok(());
+            event => {
+                if !out.producer_event(&event, args.follow)? {
+                    break;
                 }
             }
         }

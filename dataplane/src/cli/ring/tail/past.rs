@@ -3,15 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
 use super::{Args, Ended, First, Out, is_over, print_feed, unopened};
 use crate::cli::ring::history_failure;
-use crate::cli::{Exit, Failure};
+use crate::cli::{Exit, Failure, take_signals};
 use crate::history::{Begin, CursorReader, HistoryError, HistorySettings, Save};
 use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
 use crate::sys::clock;
-use crate::sys::process::signal::Signals;
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 
 /// Longest wait for a record. A new record ends it early.
@@ -46,7 +43,7 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
         HistoryError::Cursor { .. } => Ended::Ring(Failure { exit: Exit::Usage, ..history_failure(error) }),
         error => Ended::Ring(history_failure(error)),
     })?;
-    let signals = Signals::take().map_err(|error| Ended::Ring(Failure::host(format!("signalfd: {error}"))))?;
+    let signals = take_signals().map_err(Ended::Ring)?;
     let (mut records, mut idle_since, mut looked_at, mut saved_at) =
         (0, clock::monotonic_ns(), 0, clock::monotonic_ns());
     while args.count.is_none_or(|count| records < count) {
@@ -76,17 +73,8 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
                     break;
                 }
             }
-            Received::Died => {
-                out.marker("the producer has ended", Value::Null)?;
-                if !args.follow {
-                    break;
-                }
-            }
-            Received::Stalled => out.marker("the producer stalls", Value::Null)?,
-            Received::Resumed => out.marker("the producer is back", Value::Null)?,
-            Received::Replaced { followed, incarnation } => {
-                out.marker("another ring is at this path", json!({"incarnation": format!("{incarnation:#018x}")}))?;
-                if !followed {
+            event => {
+                if !out.producer_event(&event, args.follow)? {
                     break;
                 }
             }

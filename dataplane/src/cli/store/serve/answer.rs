@@ -1,6 +1,6 @@
 //! Reads a request, and writes its answer.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,7 +8,7 @@ use clap::{Parser, ValueEnum};
 
 use super::connection::{Chunks, Connection};
 use super::{Place, Served};
-use crate::cli::store::export::FormatName;
+use crate::cli::store::export::{FormatName, Shared};
 use crate::cli::store::failure;
 use crate::cli::store::jsonl::{self, Numbers};
 use crate::cli::store::select::Records;
@@ -92,19 +92,6 @@ impl Asked {
 enum Wanted {
     Records(Asked),
     Page(&'static PageFile),
-}
-
-/// An answer's output, kept so that it can be finished after the format's writer.
-struct Shared(Arc<Mutex<Chunks>>);
-
-impl Write for Shared {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).flush()
-    }
 }
 
 fn refusal(failure: Failure) -> Refusal {

@@ -473,24 +473,15 @@ fn cipher_bytes(plain: usize) -> usize {
     plain + plain.div_ceil(RECORD_PAYLOAD) * RECORD_OVERHEAD
 }
 
-/// Calls `write` with room at the end of `out`, and again with more if it needs more.
+/// As [`append`], for the records of a handshake.
 fn encode(out: &mut Vec<u8>, mut write: impl FnMut(&mut [u8]) -> Result<usize, EncodeError>) -> Result<(), TlsError> {
-    let before = out.len();
     // The longest flight, with the certificates, returns how much it needs.
-    let mut room = 512;
-    for _ in 0..2 {
-        out.resize(before + room, 0);
-        match write(&mut out[before..]) {
-            Ok(count) => {
-                out.truncate(before + count);
-                return Ok(());
-            }
-            Err(EncodeError::InsufficientSize(needs)) => room = needs.required_size,
-            Err(EncodeError::AlreadyEncoded) => break,
-        }
-    }
-    out.truncate(before);
-    Err(TlsError::Over)
+    append(out, 512, |room| {
+        write(room).map_err(|error| match error {
+            EncodeError::InsufficientSize(needs) => EncryptError::InsufficientSize(needs),
+            EncodeError::AlreadyEncoded => EncryptError::EncryptExhausted,
+        })
+    })
 }
 
 /// Calls `write` with `room` bytes at the end of `out`, and again with more if it needs more.

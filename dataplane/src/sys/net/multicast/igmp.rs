@@ -5,11 +5,11 @@
 //! report it, but would close the NIC's filter for a moment, and make an IGMPv2 switch stop the group.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
 use super::SocketError;
-use crate::sys::net::socket_calls::{open_socket, set_option};
+use crate::sys::net::socket_calls::{address_bytes, open_socket, set_option};
 
 /// IPv4 header with the Router Alert option (RFC 2113), which every report has.
 const IP_HEADER_BYTES: usize = 24;
@@ -53,23 +53,19 @@ impl Announcer {
         };
         set_option(self.fd.as_fd(), libc::IPPROTO_IP, libc::IP_MULTICAST_IF, &out)?;
         let known = std::fs::read_to_string("/proc/thread-self/net/igmp").unwrap_or_default();
-        packets(version(&known, interface), memberships).iter().try_for_each(|(to, packet)| self.send(*to, packet))
+        packets(version(&known, interface), memberships)
+            .iter()
+            .try_for_each(|(to, packet)| send(&self.fd, (*to).into(), packet))
     }
+}
 
-    fn send(&self, to: Ipv4Addr, packet: &[u8]) -> io::Result<()> {
-        let address = libc::sockaddr_in {
-            sin_family: libc::AF_INET as libc::sa_family_t,
-            sin_port: 0,
-            sin_addr: libc::in_addr { s_addr: u32::from_ne_bytes(to.octets()) },
-            sin_zero: [0; 8],
-        };
-        // SAFETY: `packet` is readable for its length, and `address` is a valid sockaddr_in of the size given.
-        let sent = unsafe {
-            let (bytes, size) = (packet.len(), size_of_val(&address) as libc::socklen_t);
-            libc::sendto(self.fd.as_raw_fd(), packet.as_ptr().cast(), bytes, 0, (&raw const address).cast(), size)
-        };
-        if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
-    }
+pub(super) fn send(fd: &OwnedFd, to: IpAddr, packet: &[u8]) -> io::Result<()> {
+    let (address, size) = address_bytes(&(to, 0).into());
+    // SAFETY: `packet` is readable for its length, and `address` is a valid socket address of the size given.
+    let sent = unsafe {
+        libc::sendto(fd.as_raw_fd(), packet.as_ptr().cast(), packet.len(), 0, (&raw const address).cast(), size)
+    };
+    if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 /// The IGMP version in use on an interface, from `/proc/net/igmp`: `3  eth1 :  2  V3`. Version 3 if the file does not show it.
@@ -101,12 +97,21 @@ fn packets(version: u8, memberships: &[Membership]) -> Vec<(Ipv4Addr, Vec<u8>)> 
 }
 
 fn report_v3(memberships: &[Membership]) -> Vec<u8> {
-    let mut report = vec![REPORT_V3, 0, 0, 0, 0, 0, 0, memberships.len() as u8];
+    report_with_sources(REPORT_V3, memberships, Ipv4Addr::octets)
+}
+
+/// A report of IGMPv3 or MLDv2. They differ only in the message's type and the length of an address.
+pub(super) fn report_with_sources<A, const N: usize>(
+    message: u8,
+    memberships: &[(A, Option<A>)],
+    octets: fn(&A) -> [u8; N],
+) -> Vec<u8> {
+    let mut report = vec![message, 0, 0, 0, 0, 0, 0, memberships.len() as u8];
     for (group, source) in memberships {
         let kind = if source.is_some() { ALLOW_NEW_SOURCES } else { CHANGE_TO_EXCLUDE };
         report.extend([kind, 0, 0, u8::from(source.is_some())]);
-        report.extend(group.octets());
-        report.extend(source.iter().flat_map(Ipv4Addr::octets));
+        report.extend(octets(group));
+        report.extend(source.iter().flat_map(octets));
     }
     report
 }

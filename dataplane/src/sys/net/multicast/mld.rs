@@ -5,19 +5,18 @@
 
 use std::io;
 use std::net::Ipv6Addr;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 
 use super::SocketError;
-use crate::sys::net::socket_calls::{address_bytes, open_socket, set_option};
+use super::igmp::{report_with_sources, send};
+use crate::sys::net::socket_calls::{open_socket, set_option};
 
 /// Records of one report: 40 bytes each at most, so that it fits the least MTU of IPv6 (1,280).
 const RECORDS_MAX: usize = 30;
 /// All MLDv2 routers (RFC 3810, section 5.2.14).
 const ROUTERS_V2: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0x16);
-/// Message and record types of RFC 3810, section 5.2.
+/// Message type of RFC 3810, section 5.2.
 const REPORT_V2: u8 = 143;
-const CHANGE_TO_EXCLUDE: u8 = 4;
-const ALLOW_NEW_SOURCES: u8 = 5;
 /// Options for each hop: the router alert for MLD (RFC 2711), and two bytes of padding. The kernel sets the first byte.
 const ROUTER_ALERT: [u8; 8] = [0, 0, 5, 2, 0, 0, 1, 0];
 /// `ICMPV6_FILTER`, linux/icmpv6.h: a bit for each type that the socket does not receive.
@@ -54,30 +53,13 @@ impl Announcer {
     pub fn announce(&self, interface: u32, memberships: &[Membership]) -> io::Result<()> {
         let index = interface as libc::c_int;
         set_option(self.fd.as_fd(), libc::IPPROTO_IPV6, libc::IPV6_MULTICAST_IF, &index)?;
-        memberships.chunks(RECORDS_MAX).try_for_each(|part| self.send(&report(part)))
-    }
-
-    fn send(&self, report: &[u8]) -> io::Result<()> {
-        let (address, size) = address_bytes(&(ROUTERS_V2, 0).into());
-        // SAFETY: `report` is readable for its length, and `address` is a valid socket address of the size given.
-        let sent = unsafe {
-            let fd = self.fd.as_raw_fd();
-            libc::sendto(fd, report.as_ptr().cast(), report.len(), 0, (&raw const address).cast(), size)
-        };
-        if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+        memberships.chunks(RECORDS_MAX).try_for_each(|part| send(&self.fd, ROUTERS_V2.into(), &report(part)))
     }
 }
 
 /// The message; the kernel fills in its checksum, as in all ICMPv6.
 fn report(memberships: &[Membership]) -> Vec<u8> {
-    let mut report = vec![REPORT_V2, 0, 0, 0, 0, 0, 0, memberships.len() as u8];
-    for (group, source) in memberships {
-        let kind = if source.is_some() { ALLOW_NEW_SOURCES } else { CHANGE_TO_EXCLUDE };
-        report.extend([kind, 0, 0, u8::from(source.is_some())]);
-        report.extend(group.octets());
-        report.extend(source.iter().flat_map(Ipv6Addr::octets));
-    }
-    report
+    report_with_sources(REPORT_V2, memberships, Ipv6Addr::octets)
 }
 
 #[cfg(test)]
