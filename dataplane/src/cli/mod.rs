@@ -6,8 +6,10 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use indicatif::{ProgressBar, ProgressStyle};
 
 pub use crate::appliance::exit::{Exit, Failure, Outcome};
+use crate::sys::process::signal::Signals;
 
 pub mod arguments;
 pub mod check;
@@ -34,13 +36,9 @@ pub use crate::appliance::directories as places;
 #[doc(hidden)]
 pub use crate::appliance::explain;
 #[doc(hidden)]
-pub use crate::appliance::host_check as here;
-#[doc(hidden)]
 pub use crate::appliance::log;
 #[doc(hidden)]
 pub use crate::appliance::panic as panics;
-#[doc(hidden)]
-pub use crate::appliance::preflight as findings;
 #[doc(hidden)]
 pub use crate::appliance::privileges;
 #[doc(hidden)]
@@ -63,6 +61,24 @@ pub use reference::metrics_page as metrics;
 pub use reference::pages;
 #[doc(hidden)]
 pub use top::view as top_view;
+
+#[doc(hidden)]
+pub mod here {
+    pub use crate::appliance::host_check::*;
+
+    pub fn look(config: &crate::config::Config, cpus: &[usize]) -> HostProblems {
+        crate::appliance::host_check::look(config, cpus, Before::Answer)
+    }
+}
+
+#[doc(hidden)]
+pub mod findings {
+    pub use crate::appliance::preflight::*;
+
+    pub fn look(config: &crate::config::Config) -> Checked {
+        crate::appliance::preflight::look(config, super::here::Before::Answer)
+    }
+}
 
 /// sluice: capture, ring and ledger dataplane on pinned cores.
 #[derive(Parser, Debug)]
@@ -138,4 +154,15 @@ pub fn main() -> ExitCode {
             ExitCode::from(failure.exit as u8)
         }
     }
+}
+
+/// From now on the command handles signals itself.
+fn take_signals() -> Result<Signals, Failure> {
+    Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))
+}
+
+/// A progress bar on standard error. It is visible only on a terminal.
+fn styled_bar(length: u64, template: &str) -> ProgressBar {
+    ProgressBar::new(length)
+        .with_style(ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()))
 }

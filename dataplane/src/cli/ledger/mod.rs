@@ -40,7 +40,6 @@ impl Command {
     }
 }
 
-/// Runs one verb.
 pub fn run(command: Command) -> Outcome {
     match command {
         Command::Serve(args) => serve::run(&args),
@@ -75,10 +74,6 @@ fn check_directory_name(text: &str, path: &Path) -> Result<(), Failure> {
 
 /// A progress bar for ledgers, only on a terminal.
 fn progress_bar(length: u64) -> indicatif::ProgressBar {
-    let bar = indicatif::ProgressBar::new(length);
     let text = if length == 0 { "{spinner} {pos} ledgers, {msg}" } else { "{wide_bar} {pos}/{len} ledgers {eta}" };
-    if let Ok(style) = indicatif::ProgressStyle::with_template(text) {
-        bar.set_style(style);
-    }
-    bar
+    super::styled_bar(length, text)
 }

@@ -14,10 +14,13 @@ use io_uring::{IoUring, cqueue, opcode, squeue};
 use super::file::{AlignedBuffer, Arena};
 
 mod in_flight;
+mod released;
 pub mod send_batch;
 #[cfg(test)]
 mod socket_tests;
 mod sockets;
+#[cfg(any(feature = "ledger", feature = "mirror"))]
+pub(crate) mod tcp;
 
 // Paths of earlier releases.
 #[doc(hidden)]
