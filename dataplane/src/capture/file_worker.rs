@@ -92,7 +92,7 @@ impl FileWorker {
     pub fn new(
         name: String,
         id: AreaId,
-        protocol: Protocol,
+        protocol: impl Into<Protocol>,
         raw: bool,
         areas: Areas,
         sides: Vec<FileSide>,
@@ -117,7 +117,7 @@ impl FileWorker {
         FileWorker {
             name,
             id,
-            protocol,
+            protocol: protocol.into(),
             raw,
             pool: None,
             areas,

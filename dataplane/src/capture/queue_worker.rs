@@ -14,7 +14,7 @@ use crate::runtime::link::{LinkReceiver, LinkSender};
 use crate::runtime::worker::{Turn, Worker};
 use crate::sys::xdp::frame::{Areas, FrameArea, FrameToken};
 use crate::units::{AreaId, CaptureClock};
-use crate::wire::framing::segment::{Protocol, SegmentError, SegmentKind};
+use crate::wire::framing::segment::{Protocol, Segment, SegmentError, SegmentKind};
 use crate::wire::packet::trailer::{TrailerFaults, TrailerFormat};
 use crate::wire::packet::{self, LinkType, UdpView};
 
@@ -349,6 +349,11 @@ impl QueueWorker {
         self.counters.set(QueueCounter::FillRingEmpty, fill_empty);
         self.counters.set(QueueCounter::Unstamped, unstamped);
     }
+}
+
+#[doc(hidden)]
+pub fn parse_segment(protocol: crate::config::FeedProtocol, payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
+    Protocol::from(protocol).parse(payload)
 }
 
 /// Counts a packet that its arbiter gets.

@@ -66,7 +66,8 @@ impl Image {
     ///
     /// # Errors
     /// Errors of the file's reader.
-    pub fn load(path: &str, protocol: Protocol) -> Result<Image, SourceError> {
+    pub fn load(path: &str, protocol: impl Into<Protocol>) -> Result<Image, SourceError> {
+        let protocol: Protocol = protocol.into();
         let mut source = FileSource::open(path)?;
         let mut image = Image {
             bytes: Vec::new(),

@@ -219,6 +219,17 @@ impl FeedProtocol {
     }
 }
 
+/// For the built-in protocols. Panics for one that a configuration describes: `Config::protocol` knows those.
+impl From<FeedProtocol> for Protocol {
+    fn from(protocol: FeedProtocol) -> Protocol {
+        match protocol {
+            FeedProtocol::IexTp => Protocol::IexTp,
+            FeedProtocol::MoldUdp64 => Protocol::MoldUdp64,
+            FeedProtocol::Other(name) => find(name).expect("a built-in protocol"),
+        }
+    }
+}
+
 /// A name that is never freed. A process reads few configurations, and each name is stored only once.
 fn kept(name: &str) -> &'static str {
     static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());

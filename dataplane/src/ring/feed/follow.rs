@@ -29,9 +29,10 @@ struct Streams(BTreeMap<u32, String>);
 
 impl Streams {
     /// Takes the key from the record that begins a stream.
+    #[inline]
     fn take(&mut self, meta: &FeedMeta, body: &[u8]) {
-        let known = self.0.get(&meta.stream_index);
         if FeedRecord::of(meta.kind) == Some(FeedRecord::StreamBegin)
+            && let known = self.0.get(&meta.stream_index)
             && body.len() <= KEY_BYTES_MAX
             && (self.0.len() < STREAMS_MAX || known.is_some())
             && known.is_none_or(|known| known.as_bytes() != body)
@@ -106,6 +107,7 @@ impl FeedFollower {
     ///
     /// # Errors
     /// As [`BlobConsumer::recv`].
+    #[inline]
     pub fn recv(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, RingError> {
         let (sequence, meta) = match self.consumer.recv(wait, timeout, &mut self.body)? {
             Received::Record { sequence, record } => (sequence, record.meta),

@@ -149,8 +149,11 @@ impl ByHand {
     fn round(&mut self) -> usize {
         let now = clock::monotonic_ns();
         let mut work = 0;
-        for (place, worker) in self.workers.iter_mut().enumerate() {
-            work += worker.turn(&mut Turn::new(now, &mut self.ring, place as u16, &mut self.fault));
+        for place in 0..self.workers.len() {
+            let (worker, later) = self.workers[place..].split_first_mut().expect("a worker");
+            let mut turn = Turn::new(now, &mut self.ring, place as u16, &mut self.fault);
+            turn.later = later;
+            work += worker.turn(&mut turn);
         }
         self.ring.submit().expect("submitted");
         while let Some(completion) = self.ring.next_completion() {

@@ -22,6 +22,8 @@ fn released_names_compile() {
     let _ = (CoreRing::knows_truncate, CoreRing::truncate, CoreRing::poll_events, CoreRing::poll_remove);
     let _ = (metrics::feed, metrics::program, metrics::queue, metrics::side, metrics::stream, metrics::unattributed);
     let _ = (feed::live::Seen::Quiet, ethtool::FlowRule::default(), bpf::BpfError::NoLink { interface: "lo".into() });
+    assert!(sluice::capture::queue_worker::parse_segment(FeedProtocol::MoldUdp64, &[0; 20]).is_ok());
+    assert!(sluice::capture::replay::Image::load("", FeedProtocol::IexTp).is_err());
     assert!(sluice::store::plan::StoreDesk::default().told.is_empty());
     assert_eq!(feed::replay::protocol("iex-tp"), Ok(FeedProtocol::IexTp));
 }

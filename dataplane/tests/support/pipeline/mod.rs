@@ -5,7 +5,7 @@ mod tampering;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -191,6 +191,10 @@ pub struct Tampering {
     pub core_blocks: Arc<AtomicBool>,
     /// While set, the arbiter's core makes no turn.
     pub arbiter_blocks: Arc<AtomicBool>,
+    /// The store takes no direct calls from its core.
+    pub links_only: bool,
+    /// Counts these calls.
+    pub direct_calls: Arc<AtomicU64>,
 }
 
 pub struct Running {
@@ -285,7 +289,8 @@ fn plan_stores(
         };
         let (worker, view) = store_worker(parts).expect("a store");
         workers.push((settings.core.clone(), Box::new(Blocker(tampering.core_blocks.clone()))));
-        let disk = SlowDisk { inner: worker, stalls: tampering.disk_stalls.clone(), held: Vec::new() };
+        let calls = (!tampering.links_only).then(|| tampering.direct_calls.clone());
+        let disk = SlowDisk { inner: worker, calls, stalls: tampering.disk_stalls.clone(), held: Vec::new() };
         workers.push((settings.core, Box::new(disk)));
         views.push(view);
     }
