@@ -76,7 +76,7 @@ pub mod findings {
     pub use crate::appliance::preflight::*;
 
     pub fn look(config: &crate::config::Config) -> Checked {
-        crate::appliance::preflight::look(config, super::here::Before::Answer)
+        crate::appliance::preflight::look(config, crate::appliance::host_check::Before::Answer)
     }
 }
 

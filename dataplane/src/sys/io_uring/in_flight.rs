@@ -5,11 +5,11 @@
 
 use std::ffi::CString;
 use std::os::fd::{FromRawFd, OwnedFd};
+use std::sync::Arc;
 
 use io_uring::cqueue;
 
-use super::released::Gather;
-use super::send_batch::Batch;
+use super::send_batch::{Batch, SharedBytes};
 
 /// The upper 16 bits of `user_data` that mark an index of this table. Other requests have the worker's number there, or 65,535 for
 /// the runtime. No core has 65,534 workers.
@@ -27,7 +27,11 @@ pub(super) enum InFlightBuffer {
     Open(CString),
     Name(CString),
     Names(CString, CString),
-    Gather(Gather),
+    /// A write: the kernel's list of pieces, and their owners.
+    Gather {
+        vectors: Vec<libc::iovec>,
+        _pieces: Vec<Arc<dyn SharedBytes>>,
+    },
 }
 
 struct Request {

@@ -18,12 +18,6 @@ const PIECES_MAX: usize = 1024;
 /// Most bytes of one request. The kernel's limit is just below 2 GiB.
 const REQUEST_BYTES_MAX: usize = 1 << 30;
 
-/// A write in flight: the kernel's list of pieces, and their owners.
-pub(super) struct Gather {
-    vectors: Vec<libc::iovec>,
-    _pieces: Vec<Arc<dyn SharedBytes>>,
-}
-
 fn on_a_worker(entry: Entry) -> Entry {
     entry.flags(Flags::ASYNC)
 }
@@ -95,10 +89,10 @@ impl CoreRing {
         }
         assert!(!vectors.is_empty(), "a write has bytes");
         let fd = Fd(fd.as_raw_fd());
-        self.push_with(InFlightBuffer::Gather(Gather { vectors, _pieces: held }), user_data, |buffer| {
-            let InFlightBuffer::Gather(gather) = buffer else { unreachable!("a write") };
-            let count = gather.vectors.len() as u32;
-            on_a_worker(opcode::Writev::new(fd, gather.vectors.as_ptr(), count).offset(offset).build())
+        self.push_with(InFlightBuffer::Gather { vectors, _pieces: held }, user_data, |buffer| {
+            let InFlightBuffer::Gather { vectors, .. } = buffer else { unreachable!("a write") };
+            let count = vectors.len() as u32;
+            on_a_worker(opcode::Writev::new(fd, vectors.as_ptr(), count).offset(offset).build())
         })
         .map_err(|(error, _)| error)
     }
