@@ -24,6 +24,7 @@ use crate::sys::net::tcp;
 use crate::units::NANOS_PER_MILLI;
 
 mod handshakes;
+mod link_rate;
 mod peer;
 pub(crate) mod secure;
 mod send;

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::link_rate::LinkRate;
 use super::secure::TlsSession;
 use crate::ledger::buffer::StoredLedger;
 use crate::ledger::server::limits::CountedSubscriber;
@@ -59,8 +60,7 @@ pub(super) struct Peer {
     /// The acknowledged bytes at the last check. Only while the client takes no bytes.
     pub(super) acked: Option<u64>,
     pub(super) ack_check_ns: i64,
-    /// The last measured speed, bytes/s.
-    pub(super) rate: Option<u64>,
+    pub(super) rate: LinkRate,
 }
 
 impl Peer {
@@ -83,7 +83,7 @@ impl Peer {
             queued: false,
             acked: None,
             ack_check_ns: i64::MAX,
-            rate: None,
+            rate: LinkRate::default(),
         }
     }
 

@@ -91,9 +91,11 @@ impl Connections {
         let (mut live, mut slowest) = (0, Some(u64::MAX));
         for peer in self.peers.iter_mut().flatten().filter(|peer| peer.machine.is_live(ledgers)) {
             let known = tcp::delivery(peer.socket.as_fd()).ok().and_then(|delivery| delivery.bytes_per_second);
-            peer.rate = known.or(peer.rate);
+            if let Some(measured) = known {
+                peer.rate.add(measured);
+            }
             live += 1;
-            slowest = slowest.and_then(|slowest| Some(slowest.min(peer.rate?)));
+            slowest = slowest.and_then(|slowest| Some(slowest.min(peer.rate.bytes_per_second()?)));
         }
         (live, slowest.filter(|_| live > 0))
     }

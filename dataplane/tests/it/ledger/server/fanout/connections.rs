@@ -230,7 +230,7 @@ fn the_source_gets_the_number_of_subscribers() {
         "what every buffer takes at once says nothing of the link"
     );
     // More bytes than the buffers can take, and the client does not read: now the speed of the client decides.
-    let known = (2..20).any(|sequence| {
+    let known = (2..60).any(|sequence| {
         server.ledger(sequence, &ledger_bytes(sequence, 24 << 20));
         clock::sleep(Duration::from_millis(50));
         raw.until(is_end(sequence));
