@@ -33,7 +33,7 @@ struct Packet {
     bytes: u32,
 }
 
-/// A window that ends with the newest packet.
+/// The packets of a window that ends with the newest packet, and perhaps some older ones.
 #[derive(Clone, Copy, Default)]
 struct Window {
     /// Number of its first packet.
@@ -41,6 +41,33 @@ struct Window {
     messages: u64,
     bytes: u64,
     peak: Peak,
+}
+
+impl Window {
+    /// Removes the old packets, and notes new peaks. The packet with the number `newest` is in the sums, but not in `packets` yet.
+    #[inline(never)]
+    fn update(&mut self, packets: &[Packet], newest: u64, now_ns: i64) {
+        let (packets, peak) = (&packets[..PACKETS_MAX], &mut self.peak);
+        while self.first < newest {
+            let oldest = packets[self.first as usize % PACKETS_MAX];
+            let inside = (now_ns.wrapping_sub(oldest.at_ns) as u64) < peak.window_ns as u64;
+            if inside && newest - self.first < PACKETS_MAX as u64 {
+                break;
+            }
+            self.messages -= u64::from(oldest.messages);
+            self.bytes -= u64::from(oldest.bytes);
+            self.first += 1;
+        }
+        if self.messages > peak.messages {
+            (peak.messages, peak.messages_at_ns) = (self.messages, now_ns);
+        }
+        if newest - self.first >= peak.packets {
+            (peak.packets, peak.packets_at_ns) = (newest - self.first + 1, now_ns);
+        }
+        if self.bytes > peak.bytes {
+            (peak.bytes, peak.bytes_at_ns) = (self.bytes, now_ns);
+        }
+    }
 }
 
 /// Finds the peaks of one side while its packets go by. Its memory is fixed: 256 KiB.
@@ -62,38 +89,21 @@ impl Default for Bursts {
 
 impl Bursts {
     /// Counts a packet. One that was captured before the last one counts as captured with it.
-    #[inline]
+    #[inline(always)]
     pub fn packet(&mut self, at_ns: i64, messages: u32, bytes: u32) {
         self.now_ns = self.now_ns.max(at_ns);
-        let (packets, mask) = (&mut self.packets, PACKETS_MAX as u64 - 1);
-        for window in &mut self.windows {
-            while window.first < self.count {
-                let oldest = packets[(window.first & mask) as usize];
-                let over = self.now_ns.wrapping_sub(oldest.at_ns) as u64 >= window.peak.window_ns as u64;
-                if !over && self.count - window.first < PACKETS_MAX as u64 {
-                    break;
-                }
-                window.messages -= u64::from(oldest.messages);
-                window.bytes -= u64::from(oldest.bytes);
-                window.first += 1;
-            }
-        }
-        packets[(self.count & mask) as usize] = Packet { at_ns: self.now_ns, messages, bytes };
-        self.count += 1;
         for window in &mut self.windows {
             window.messages += u64::from(messages);
             window.bytes += u64::from(bytes);
-            let (held, peak) = (self.count - window.first, &mut window.peak);
-            if window.messages > peak.messages {
-                (peak.messages, peak.messages_at_ns) = (window.messages, self.now_ns);
-            }
-            if held > peak.packets {
-                (peak.packets, peak.packets_at_ns) = (held, self.now_ns);
-            }
-            if window.bytes > peak.bytes {
-                (peak.bytes, peak.bytes_at_ns) = (window.bytes, self.now_ns);
+            // Old packets only make the sums too high. So they can stay until a sum looks like a new peak.
+            let peak = &window.peak;
+            if window.messages > peak.messages || window.bytes > peak.bytes || self.count - window.first >= peak.packets
+            {
+                window.update(&self.packets, self.count, self.now_ns);
             }
         }
+        self.packets[self.count as usize % PACKETS_MAX] = Packet { at_ns: self.now_ns, messages, bytes };
+        self.count += 1;
     }
 
     /// The peaks so far, the shortest window first.

@@ -131,6 +131,18 @@ struct Memory {
 // SAFETY: `base` points into the UMEM that the same `XskQueue` keeps; access is through `&mut XskQueue` alone.
 unsafe impl Send for Memory {}
 
+/// Loads the line at this address into the cache, if the processor has such an instruction.
+#[inline(always)]
+fn prefetch<T>(at: *const T) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: the instruction is part of every x86-64, takes any address, and reads nothing that the program sees.
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(at.cast());
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = at;
+}
+
 impl Memory {
     /// Takes the timestamp that the XDP program put before the frame at `offset`, and its clock; `None` without a timestamp.
     ///
@@ -161,14 +173,9 @@ impl Memory {
     /// Loads the first bytes of a received frame into the cache: its timestamp and its headers.
     #[inline]
     fn prefetch(self, frame: &FrameDesc) {
-        #[cfg(target_arch = "x86_64")]
         for line in (0..frame.lengths().data().min(PREFETCHED_BYTES)).step_by(64) {
-            let at = self.base.wrapping_add(frame.addr() + line).cast_const().cast();
-            // SAFETY: the instruction is part of every x86-64, takes any address, and reads nothing that the program sees.
-            unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(at) };
+            prefetch(self.base.wrapping_add(frame.addr() + line));
         }
-        #[cfg(not(target_arch = "x86_64"))]
-        let _ = (frame, PREFETCHED_BYTES);
     }
 
     /// Copies `bytes` bytes of a fragment into a jumbo slot.
@@ -255,6 +262,8 @@ impl XskQueue {
                 frame < self.settings.frame_count,
                 "the receive ring named frame {frame}, which is not the kernel's"
             );
+            // `refill` reads it when the frame returns.
+            prefetch(&self.descriptors[frame as usize]);
             if self.assembly.is_none() && !descriptor.has_more_frames() {
                 let Packet { offset, bytes, capture_ns, clock } = self.packet(offset, bytes, tai_offset_ns, &mut now);
                 self.counters.received += 1;
