@@ -223,7 +223,7 @@ fn module_of(inside: &str) -> &str {
 
 /// Files that hold machines over bytes and `now`.
 fn is_pure(inside: &str) -> bool {
-    let worker = inside.ends_with("_worker.rs") || inside.contains("_worker/");
+    let worker = inside.ends_with("_worker.rs");
     let pure_ledger = [
         "ledger/archive/format",
         "ledger/archive/operation",
@@ -295,7 +295,8 @@ fn borders(name: &str, inside: &str, paths: &[source::Path]) -> Findings {
     let mut findings = Vec::new();
     // A worker that the caller steps is driven as the runtime would.
     let stepped = inside == "ring/replication/step.rs";
-    let runtime_file = stepped || inside.ends_with("/plan.rs") || inside.ends_with("_worker.rs");
+    let runtime_file =
+        stepped || inside.ends_with("/plan.rs") || inside.ends_with("_worker.rs") || inside.contains("_worker/");
     for path in paths {
         let Some(other) = target_module(inside, path) else { continue };
         let line = path.line;

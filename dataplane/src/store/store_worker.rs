@@ -29,8 +29,9 @@ use crate::sys::file::AlignedBuffer;
 use crate::sys::xdp::frame::{Areas, FrameToken};
 use crate::units::{SIDES_MAX, Side, StreamId};
 
-/// Items taken from each link per turn.
-const BATCH_ITEMS: usize = 128;
+/// Items taken from each link per turn: more than several queues bring in theirs. So the link becomes empty under full load too, and
+/// queue workers on this core can call the store directly again.
+const BATCH_ITEMS: usize = 512;
 /// Free blocks that one packet of a file can need: a nearly full block, then the longest datagram as messages and as raw bytes (64 KiB
 /// each).
 const FREE_BLOCKS_FOR_FILES: usize = 2;

@@ -15,7 +15,7 @@ use crate::support::pipeline::{
 /// The stored streams, and the number of direct calls of the store.
 fn capture(sides: &Sides, record: &str, links_only: bool) -> (Vec<Stored>, u64) {
     let directory = tempfile::tempdir().expect("a directory");
-    let feed = format!("{HOLDING}record = \"{record}\"\n");
+    let feed = format!("{HOLDING}start = \"session\"\nrecord = \"{record}\"\n");
     let lines = Lines { protocol: "iex-tp", feed: &feed, store: SMALL_STORE };
     let mut config = live_config(directory.path(), &lines, 512, "239.192.0.1:10378");
     config.interfaces.iter_mut().for_each(|interface| interface.cores = vec!["arbiter".into()]);
