@@ -6,7 +6,7 @@ use crate::store::StoreError;
 use crate::store::reader::Reader;
 use crate::store::segments::missing::MissingSegments;
 use crate::store::segments::scan::{Damage, block_damage, unpack};
-use crate::store::segments::segment::{LoadedIndex, Segment};
+use crate::store::segments::segment::{LoadedIndex, Segment, StreamRanges};
 use crate::sys::file::read_at;
 use crate::wire::tri::{
     BlockError, BlockHeader, BlockIndex, Codec, HEADER_BYTES, RangeClass, RecordHeader, Records, StampSource,
@@ -377,8 +377,16 @@ fn candidates(segment: &Segment, index: &LoadedIndex, select: &Select) -> Vec<u3
 }
 
 fn by_sequence(segment: &Segment, index: &LoadedIndex, stream: usize, first: u64, last: u64) -> Vec<u32> {
-    let local = segment.to_stream.iter().position(|&known| known == stream);
-    let Some(ranges) = local.and_then(|local| index.ranges.get(local)) else { return Vec::new() };
+    // Two feeds can have the same key, and then the segment has two ids for the stream.
+    let of_stream = segment.to_stream.iter().zip(&index.ranges).filter(|(known, _)| **known == stream);
+    let mut blocks: Vec<u32> = of_stream.flat_map(|(_, ranges)| blocks_with(index, ranges, first, last)).collect();
+    blocks.sort_unstable();
+    blocks.dedup();
+    blocks
+}
+
+/// The blocks of the ranges that have a sequence in `first..=last`.
+fn blocks_with(index: &LoadedIndex, ranges: &StreamRanges, first: u64, last: u64) -> Vec<u32> {
     let range = |place: &u32| &index.index.ranges[*place as usize];
     let meets = |place: &&u32| range(place).max >= first && range(place).min <= last;
     let data = &ranges.by_class[RangeClass::Data as usize];
@@ -391,8 +399,6 @@ fn by_sequence(segment: &Segment, index: &LoadedIndex, stream: usize, first: u64
     let others = [RangeClass::Late, RangeClass::Mark];
     let others = others.iter().flat_map(|&class| &ranges.by_class[class as usize]).filter(meets);
     blocks.extend(others.map(|place| range(place).block));
-    blocks.sort_unstable();
-    blocks.dedup();
     blocks
 }
 

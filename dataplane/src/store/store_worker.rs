@@ -200,6 +200,10 @@ impl StoreWorker {
                 let stream = store_stream(feed, self.parts.streams_max, stream);
                 // Each process counts runs from 0. The store continues after the runs that it already has.
                 let text = stream_key(&key, self.files.known_runs().next_run(&key) + run);
+                if self.parts.feeds.len() > 1 && self.own_names.iter().any(|(_, known)| *known == text) {
+                    let name = &self.parts.feeds[feed];
+                    self.tell(format!("feed \"{name}\" and another feed both write {text}: give each its own store"));
+                }
                 self.writer.stream_begin(stream, &text);
                 self.own_names.push((stream, text));
                 self.mark(RecordKind::StreamBegin, stream, base, capture_ns, now);

@@ -7,7 +7,8 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use sluice::store::retention::{Retention, enforce};
-use sluice::store::{QueryResult, Reader, Select, SyncSettings, SyncStore, known_runs, verify};
+use sluice::store::{QueryResult, Reader, RecordMeta, Select, SyncSettings, SyncStore, known_runs, verify};
+use sluice::units::{Side, StreamId};
 
 use crate::store::operation::{filled, sealed};
 
@@ -184,4 +185,23 @@ fn a_long_run_does_not_let_the_index_grow() {
     let with = told(folder.path());
     fs::remove_file(folder.path().join(INDEX)).unwrap();
     assert_eq!(told(folder.path()), with);
+}
+
+#[test]
+fn a_query_finds_the_records_of_two_feeds_with_the_same_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let settings = SyncSettings { segment_bytes: 16 << 20, ..SyncSettings::default() };
+    let mut store = SyncStore::create(folder.path(), settings).unwrap();
+    for feed in [0, 1] {
+        store.stream_begin_key(StreamId(feed), "moldudp64/DAY/r0");
+        store.append(&RecordMeta::message(StreamId(feed), Side::A, 7, 1), &[feed as u8]).unwrap();
+        store.flush().unwrap();
+    }
+    store.close().unwrap();
+    let mut reader = Reader::open(folder.path()).unwrap();
+    let (mut query, mut bodies) = (reader.query(Select::Sequence { stream: 0, first: 7, last: 7 }), Vec::new());
+    while let Some(QueryResult::Record(record)) = query.step().unwrap() {
+        bodies.extend_from_slice(record.body);
+    }
+    assert_eq!(bodies, [0, 1]);
 }
