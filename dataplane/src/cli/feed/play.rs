@@ -156,15 +156,19 @@ fn load(args: &Args) -> Result<(Frames, LeftOut), Failure> {
     let (mut frames, mut left_out) = (Frames::new(), LeftOut::default());
     for (number, file) in args.files.iter().enumerate() {
         let mut source = FileSource::open(file)?;
+        // Each of several files has its own lane until they are merged.
         let lane = |interface: u32| match (files, lanes) {
-            (_, 1) => 0,
+            (1, 1) => 0,
             (1, _) => interface as usize,
             _ => number,
         };
-        load_file(&mut source, lane, lanes, &mut frames, &mut left_out)?;
+        load_file(&mut source, lane, lanes.max(files), &mut frames, &mut left_out)?;
     }
     if files > 1 {
         frames.merge_lanes();
+    }
+    if lanes == 1 {
+        frames.join_lanes();
     }
     if let Some(silence) = args.silence_max {
         frames.shorten_silences(silence.nanos());

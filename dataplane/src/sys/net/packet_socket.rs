@@ -213,6 +213,11 @@ impl Frames {
         self.index.sort_by_key(|entry| (entry.stamp_ns, entry.lane));
     }
 
+    /// Moves all frames to the first lane, and keeps their order.
+    pub fn join_lanes(&mut self) {
+        self.index.iter_mut().for_each(|entry| entry.lane = 0);
+    }
+
     /// Shortens every silence between two frames to at most `silence_ns_max`.
     pub fn shorten_silences(&mut self, silence_ns_max: i64) {
         let (mut last_ns, mut shift_ns) = (None, 0_i64);
@@ -404,6 +409,8 @@ mod tests {
         let mut merged = frames(&[(0, 10), (0, 30), (0, 20), (1, 5), (1, 30), (1, 31)]);
         merged.merge_lanes();
         assert_eq!(stamps(&merged), [(1, 5), (0, 10), (0, 30), (0, 30), (1, 30), (1, 31)]);
+        merged.join_lanes();
+        assert_eq!(stamps(&merged), [5, 10, 30, 30, 30, 31].map(|stamp| (0, stamp)));
     }
 
     #[test]
