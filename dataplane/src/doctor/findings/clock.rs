@@ -84,7 +84,8 @@ fn discipline(report: &mut Report<'_>) {
             Some(_) => "timedatectl timesync-status",
             None => "apt install chrony",
         };
-        report.warn(&DISCIPLINE, "", format!("not synchronised, {kept}"), command);
+        let seen = if keepers.is_empty() { "not synchronised".into() } else { format!("not {kept}") };
+        report.warn(&DISCIPLINE, "", seen, command);
     } else if keepers.len() > 1 {
         let last = keepers.last().unwrap_or(&"");
         report.warn(

@@ -260,15 +260,19 @@ impl FanoutWorker {
 
     fn change_run(&mut self, run: String) {
         // The same run with missing ledgers: the stored ones are deleted already, and the name stays.
-        if run == self.parts.run && self.ledgers.bounds() == (0, 0) && self.ledgers.open_sequence().is_none() {
+        let empty = self.ledgers.bounds() == (0, 0) && self.ledgers.open_sequence().is_none();
+        if run == self.parts.run && empty {
             return;
         }
         let parts = run_parts(&run);
-        tracing::info!(
-            before = self.parts.run,
-            now = if parts.is_some() { run.as_str() } else { "a run without a valid name" },
-            "retention reset: the source has another run; deleted all stored ledgers"
-        );
+        let (before, now) =
+            (&self.parts.run, if parts.is_some() { run.as_str() } else { "a run without a valid name" });
+        // Users alert on the first words of the second line.
+        if empty {
+            tracing::info!(before, now, "following the run of the source");
+        } else {
+            tracing::info!(before, now, "retention reset: the source has another run; deleted all stored ledgers");
+        }
         self.reset(parts.map(|parts| parts.0), parts.map(|parts| parts.1), 0);
         if self.archive.is_none() {
             // Header fields and JSON have no escapes, so a name in another form is replaced.
