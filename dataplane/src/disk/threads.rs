@@ -70,7 +70,8 @@ impl<T: Send + 'static> DiskThreads<T> {
         if self.unfinished == 0 && wait.is_zero() {
             return None;
         }
-        let result = self.results.recv_timeout(wait).ok()?;
+        // `recv_timeout` spins and yields the CPU, also with a timeout of zero.
+        let result = if wait.is_zero() { self.results.try_recv().ok() } else { self.results.recv_timeout(wait).ok() }?;
         self.unfinished -= 1;
         Some(result.unwrap_or_else(|panic| resume_unwind(panic)))
     }

@@ -246,6 +246,14 @@ pub fn read_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> 
     Ok(done)
 }
 
+/// Fills `bytes` from `offset` if all of them are in the page cache. Never waits for the disk (preadv2(2), `RWF_NOWAIT`).
+pub fn read_cached(file: &File, bytes: &mut [u8], offset: u64) -> bool {
+    let place = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
+    // SAFETY: the kernel writes at most the bytes of the one buffer, and only during the call.
+    let read = unsafe { libc::preadv2(file.as_raw_fd(), &place, 1, offset as i64, libc::RWF_NOWAIT) };
+    usize::try_from(read) == Ok(bytes.len())
+}
+
 /// Position of the next data at or after `offset`; `None` if only holes follow.
 pub fn next_data(file: &File, offset: u64) -> io::Result<Option<u64>> {
     // SAFETY: only the descriptor's position changes, which nothing here relies on.

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crossbeam_queue::ArrayQueue;
 
 use super::directory::FileBytes;
-use super::format;
+use super::format::{self, SegmentBytes};
 use crate::ledger::buffer::StoredLedger;
+use crate::sys::file;
 use crate::sys::io_uring::SharedBytes;
 
 /// Most bytes of frames in one read, unless one frame is longer: four chunks of the usual size.
@@ -101,23 +102,49 @@ pub(super) struct ReadResult {
 
 /// Reads frames from a position on: at most `bytes_max`, or one longer frame. Repeats a failed read once.
 pub(super) fn read(file: &File, place: ReadPosition, bytes_max: u64, pool: &Arc<Pool>) -> ReadResult {
-    let read = || read_once(file, place, bytes_max, pool);
+    let read = || {
+        let bytes = file.metadata().map_err(|error| error.to_string())?.len();
+        read_once(&FileBytes { file, bytes }, place, bytes_max, pool)
+    };
     let first = read();
     let again = first.is_err();
     ReadResult { place, frames: first.or_else(|_| read()), again }
 }
 
-fn read_once(file: &File, place: ReadPosition, bytes_max: u64, pool: &Arc<Pool>) -> Result<StoredFrames, String> {
+/// The bytes of a file that are in the page cache.
+struct CachedBytes<'a>(FileBytes<'a>);
+
+impl SegmentBytes for CachedBytes<'_> {
+    fn len(&self) -> u64 {
+        self.0.bytes
+    }
+
+    fn read(&self, at: u64, out: &mut [u8]) -> io::Result<()> {
+        if file::read_cached(self.0.file, out, at) { Ok(()) } else { Err(io::ErrorKind::WouldBlock.into()) }
+    }
+}
+
+/// As [`read`], without waiting for the disk. `None` for any problem: [`read`] then finds it.
+pub(super) fn read_cached(file: &File, place: ReadPosition, bytes_max: u64, pool: &Arc<Pool>) -> Option<StoredFrames> {
+    let bytes = file.metadata().ok()?.len();
+    read_once(&CachedBytes(FileBytes { file, bytes }), place, bytes_max, pool).ok()
+}
+
+fn read_once(
+    source: &impl SegmentBytes,
+    place: ReadPosition,
+    bytes_max: u64,
+    pool: &Arc<Pool>,
+) -> Result<StoredFrames, String> {
     let StoredLedger { segment, offset, wire_bytes, .. } = place.stored;
     let failed = |error: io::Error| error.to_string();
-    let source = FileBytes { file, bytes: file.metadata().map_err(failed)?.len() };
-    let (record, checks) = format::read_record(&source, segment, offset).map_err(failed)??;
+    let (record, checks) = format::read_record(source, segment, offset).map_err(failed)??;
     if record.stored != place.stored {
         return Err("another record is there".into());
     }
     let is_long = wire_bytes.min(bytes_max) >= READ_BYTES / 2;
     let mut bytes = if is_long { pool.spare.pop().unwrap_or_default() } else { Vec::new() };
-    let frames = format::read_frames(&source, &record, &checks, place.frame as usize, bytes_max, &mut bytes);
+    let frames = format::read_frames(source, &record, &checks, place.frame as usize, bytes_max, &mut bytes);
     let frames = frames.map_err(failed)?.ok_or("a frame's checksum does not match")? as u32;
     pool.outside.fetch_add(bytes.capacity() as u64, Ordering::Relaxed);
     Ok(StoredFrames { buffer: Arc::new(Buffer { bytes, pool: pool.clone() }), place, frames })

@@ -1,4 +1,4 @@
-//! Reads stored ledgers for replays, on the disk's threads.
+//! Reads stored ledgers for replays: from the page cache on the core between two live ledgers, otherwise on the disk's threads.
 //!
 //! A read has complete, checked frames of one ledger. Subscribers that replay the same ledgers share the reads.
 
@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 use super::directory::segment_name;
 use super::disk::{Disk, DiskResult};
-use super::frames::{Pool, READ_BYTES, ReadPosition, ReadResult, StoredFrames, read};
+use super::frames::{Pool, READ_BYTES, ReadPosition, ReadResult, StoredFrames, read, read_cached};
 use crate::ledger::buffer::{LedgerBuffer, LedgerLocation, StoredLedger};
 
 /// Most reads that the threads have at once. It bounds their memory.
@@ -87,6 +87,8 @@ pub(super) struct Reads {
     done: VecDeque<(u64, Result<Arc<StoredFrames>, LostLedger>)>,
     /// When to check again whether there is room.
     check_ns: i64,
+    /// The core has made its one read of this turn.
+    core_has_read: bool,
     pool: Arc<Pool>,
     counters: ReadCounters,
 }
@@ -102,6 +104,7 @@ impl Default for Reads {
             cached: VecDeque::new(),
             done: VecDeque::new(),
             check_ns: i64::MIN,
+            core_has_read: false,
             pool: Arc::new(Pool::new(CACHED_READS_MAX)),
             counters: ReadCounters::default(),
         }
@@ -131,6 +134,7 @@ impl Reads {
 
     /// Begins reads that waited for room. Returns their number.
     pub fn turn(&mut self, disk: &mut Disk, ledgers: &mut LedgerBuffer, now: i64) -> usize {
+        self.core_has_read = false;
         let mut count = 0;
         for _ in 0..self.holding.len().min(HOLDING_PER_TURN) {
             let request = self.holding.pop_front().expect("counted");
@@ -194,7 +198,11 @@ impl Reads {
             return ReadAttempt::Pending;
         }
         let outside = self.outside();
-        if !may_begin || self.in_flight.len() >= READS_IN_FLIGHT_MAX || outside >= OUTSIDE_BYTES_MAX {
+        if !may_begin
+            || self.core_has_read
+            || self.in_flight.len() >= READS_IN_FLIGHT_MAX
+            || outside >= OUTSIDE_BYTES_MAX
+        {
             return ReadAttempt::Full;
         }
         if self.must_send_first(waiter) {
@@ -204,6 +212,16 @@ impl Reads {
             return ReadAttempt::Answer(Err(self.lose(ledgers, place, "its segment is deleted")));
         };
         let bytes_max = if outside < self.shrink_bytes { READ_BYTES } else { 1 };
+        // Without a live ledger the core has time, and the threads may have to wait for a CPU.
+        if ledgers.open_sequence().is_none()
+            && let Some(frames) = read_cached(&file, place, bytes_max, &self.pool)
+        {
+            self.core_has_read = true;
+            self.counters.given += 1;
+            let given = self.holders.give(waiter, &frames);
+            self.keep(frames);
+            return ReadAttempt::Answer(Ok(given));
+        }
         let pool = self.pool.clone();
         disk.threads.run(move || DiskResult::Read(read(&file, place, bytes_max, &pool)));
         self.in_flight.push((place, vec![waiter]));
@@ -217,21 +235,26 @@ impl Reads {
         self.counters.again += u64::from(again);
         match frames {
             Ok(frames) => {
-                self.counters.done += 1;
-                self.counters.bytes += frames.len() as u64;
                 self.counters.given += waiters.len() as u64;
                 let holders = &mut self.holders;
                 self.done.extend(waiters.into_iter().map(|waiter| (waiter, Ok(holders.give(waiter, &frames)))));
-                if self.cached.len() >= CACHED_READS_MAX {
-                    self.cached.pop_front();
-                }
-                self.cached.push_back(frames);
+                self.keep(frames);
             }
             Err(what) => {
                 let lost = self.lose(ledgers, place, &what);
                 self.done.extend(waiters.into_iter().map(|waiter| (waiter, Err(lost))));
             }
         }
+    }
+
+    /// Counts a read, and keeps it for other subscribers.
+    fn keep(&mut self, frames: StoredFrames) {
+        self.counters.done += 1;
+        self.counters.bytes += frames.len() as u64;
+        if self.cached.len() >= CACHED_READS_MAX {
+            self.cached.pop_front();
+        }
+        self.cached.push_back(frames);
     }
 
     /// Deletes the ledger and all older ones, unless another ledger has this place now.
@@ -340,6 +363,21 @@ mod tests {
         drop(first);
         assert_eq!(kit.next().0, 1, "after it has sent the last read");
         assert_eq!(kit.archive.deadline(), None);
+    }
+
+    #[test]
+    fn the_core_reads_once_in_a_turn_and_never_during_a_live_ledger() {
+        let mut kit = Kit::new(3);
+        (1..=2).for_each(|sequence| kit.ask(sequence, 0, sequence.into()));
+        // Some file systems cannot read without waiting.
+        let can = kit.archive.disk.files.values().all(|file| crate::sys::file::read_cached(file, &mut [0], 0));
+        assert_eq!(kit.archive.reads.done.len(), usize::from(can));
+        assert_eq!(kit.next().0 + kit.next().0, 1 + 2);
+        kit.turn();
+        kit.ledgers.begin(&Begin { sequence: 4, emit_start_ns: 0 });
+        kit.ask(3, 0, 3);
+        assert_eq!(kit.archive.reads.in_flight.len(), 1);
+        assert_eq!(kit.next().0, 3);
     }
 
     #[test]
