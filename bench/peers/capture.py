@@ -27,6 +27,8 @@ DRAIN_SECONDS = {"tcpdump": 1.2}
 # A trial is invalid if other programs use more CPU time, in percent of one CPU. An idle system has 1 to 5.
 ELSEWHERE_PERCENT_MAX = 15
 DRAIN_SECONDS_ELSE = 0.3
+# On a veth pair the sender also does the kernel's receive work, and may be slower than asked. The tables show its rate.
+generator.PACE_KEPT = 0.75
 
 
 def say(kind, value):
@@ -415,11 +417,11 @@ def main():
     with box.Box(asked, "peers-capture") as bench:
         plan = frames.Plan([SIZE], 1, bench.seed, frames=int(asked.rates[-1] * asked.seconds))
         top, _ = generator.ceiling(bench, plan)
-        kept = [rate for rate in asked.rates if rate <= 0.8 * top]
+        kept = [rate for rate in asked.rates if generator.PACE_KEPT * rate <= top]
         say("about", {"ceiling": top, "left_out_rates": [rate for rate in asked.rates if rate not in kept], "seed": bench.seed})
         asked.rates = kept
         if not kept:
-            raise RuntimeError(f"all rates are above 80 % of the generator's highest rate of {top:.0f} frames/s")
+            raise RuntimeError(f"all rates are above the generator's highest rate of {top:.0f} frames/s")
         shuffled = random.Random(bench.seed)
         for table in asked.tables.split(","):
             {"raw": raw, "stages": stages}[table](bench, asked, shuffled)

@@ -8,7 +8,8 @@ use serde_json::Value;
 use crate::bench::stats::{self, Verdict};
 
 /// The figures of a trial that a record keeps.
-const FIGURES: [&str; 15] = [
+const FIGURES: [&str; 16] = [
+    "reached",
     "calls_per_1000_frames",
     "delay_p50_ms",
     "delay_p99_ms",

@@ -57,7 +57,7 @@ fn captures(cells: &[&Cell], controls: &[&Control]) -> String {
         return String::new();
     }
     let (base, others): (Vec<&Cell>, Vec<&Cell>) = cells.iter().partition(|cell| cell.case == "base");
-    let figures = ["lost_ppm", "cpu_us_per_frame", "cpu_with_stop_us_per_frame", "busy_seconds"];
+    let figures = ["lost_ppm", "cpu_us_per_frame", "reached", "cpu_with_stop_us_per_frame"];
     let rate = |cell: &Cell| cell.rate.unwrap_or_default().to_string();
     wrapped(
         "## Capture\n\nFrames of 128 bytes through a veth pair, with one MoldUDP64 message each. sluice finds gaps, and stores the messages \
@@ -65,17 +65,25 @@ fn captures(cells: &[&Cell], controls: &[&Control]) -> String {
          captures, writes to memory and syncs. Loss is counted in the output file.",
     ) + "\n\n"
         + &rows(
-            &["frames/s", "tool", "lost, ppm", "CPU time, µs a frame", "… with its stop", "all CPUs busy, s", "valid"],
+            &[
+                "frames/s",
+                "tool",
+                "lost, ppm",
+                "CPU time, µs a frame",
+                "sent, frames/s",
+                "CPU time with the stop",
+                "valid",
+            ],
             base.iter().map(|cell| [vec![rate(cell), cell.tool.clone()], values(cell, &figures)].concat()),
         )
         + &control_lines(controls, |control| format!("CPU time at {}/s", control.rate.unwrap_or_default()))
         + &wrapped("The same at the highest rate with other conditions. \"Two compilers\" run on the same two CPUs.")
         + "\n\n"
         + &rows(
-            &["what", "tool", "lost, ppm", "CPU time, µs a frame", "valid"],
+            &["what", "tool", "lost, ppm", "CPU time, µs a frame", "sent, frames/s", "valid"],
             others
                 .iter()
-                .map(|cell| [vec![cell.case.clone(), cell.tool.clone()], values(cell, &figures[..2])].concat()),
+                .map(|cell| [vec![cell.case.clone(), cell.tool.clone()], values(cell, &figures[..3])].concat()),
         )
 }
 
@@ -143,7 +151,7 @@ fn commands(record: &Value, cells: &[Cell]) -> String {
     }
     if let Some(ceiling) = about().find_map(|about| about["ceiling"].as_f64()) {
         text += &item(&format!(
-            "The sender reaches {} frames/s without a receiver. Rates above 80 % of this are not measured.",
+            "The sender reaches {} frames/s without a receiver. A trial with less than 75 % of its rate does not count.",
             grouped(ceiling as u64)
         ));
     }
