@@ -400,6 +400,9 @@ STAGES = [
 def stages(bench, asked, shuffled):
     """Table (b): only sluice, and the cost of each stage."""
     rate = asked.rates[-1] // 2
+    if asked.veth:
+        # perf needs it, and this namespace has its own /sys.
+        subprocess.run(["mount", "-t", "tracefs", "none", "/sys/kernel/tracing"], check=False)
     plan, capture = captures(bench, [rate], asked.seconds)[rate]
     for number in range(asked.rounds):
         for stage in shuffled.sample(STAGES, len(STAGES)):
