@@ -192,11 +192,11 @@ pub(super) fn refusal(source: &io::Error, verifier_log: &str) -> String {
     }
 }
 
-/// The verifier's reason: the last line of its log that is not a statistic (`print_verification_stats`, kernel/bpf/verifier.c).
+/// The verifier's reason: the last line before the summary. Without `BPF_LOG_STATS` the summary is one line
+/// (`print_verification_stats`, kernel/bpf/verifier.c).
 fn last_words(verifier_log: &str) -> Option<String> {
-    const STATISTICS: [&str; 3] = ["processed ", "verification time ", "stack depth "];
     let lines = verifier_log.lines().rev().map(str::trim);
-    let mut verdicts = lines.filter(|line| !line.is_empty() && !STATISTICS.iter().any(|word| line.starts_with(word)));
+    let mut verdicts = lines.filter(|line| !line.is_empty() && !line.starts_with("processed "));
     verdicts.next().map(|line| line.chars().take(VERDICT_CHARS_MAX).collect())
 }
 
@@ -249,10 +249,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_verdict_is_the_last_line_that_is_no_statistic() {
+    fn the_verdict_is_the_last_line_before_the_summary() {
         let log = "0: R1=ctx() R10=fp0\n; \n41: (85) call bpf_xdp_adjust_meta#54\n\
                    program of this type cannot use helper bpf_xdp_adjust_meta#54\n\
-                   verification time 96 usec\nstack depth 8+0\nprocessed 42 insns (limit 1000000)\n\n";
+                   processed 42 insns (limit 1000000)\n\n";
         let verdict = "program of this type cannot use helper bpf_xdp_adjust_meta#54";
         assert_eq!(last_words(log).as_deref(), Some(verdict));
         assert_eq!(last_words(""), None);

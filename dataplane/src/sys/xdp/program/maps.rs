@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use aya::maps::{HashMap, MapData};
 use aya::programs::{ProgramError, Xdp};
-use aya::{Ebpf, EbpfLoader};
+use aya::{Ebpf, EbpfLoader, VerifierLogLevel};
 use sluice_bpf_common::{
     GLOBAL_STAMP, GROUP_FRAGMENT, GROUP_REDIRECT, GROUPS_MAX, GroupKey, GroupKeyV6, MAP_COUNTERS, MAP_GROUPS,
     MAP_GROUPS_V6, MAP_SOCKETS, PROGRAM, PROGRAM_FRAGS, REASON_SLOTS, STAMP_OFF, STAMP_SOFTWARE, group_key,
@@ -85,6 +85,8 @@ pub(super) fn load_maps(object: &[u8], sizes: MapSizes, stamp: u32) -> Result<Eb
     let mut loader = EbpfLoader::new();
     // No relocation against kernel types, so the kernel's BTF need not be parsed.
     loader.btf(None);
+    // No statistics: they would follow the reason of a refusal, and their lines differ between kernels.
+    loader.verifier_log_level(VerifierLogLevel::DEBUG);
     loader.map_max_entries(MAP_SOCKETS, queues).map_max_entries(MAP_COUNTERS, queues * REASON_SLOTS);
     // A map needs memory for all entries at once, and cannot have 0 entries.
     loader.map_max_entries(MAP_GROUPS_V6, sizes.groups_v6.max(1) as u32);
