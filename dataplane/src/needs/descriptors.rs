@@ -25,7 +25,7 @@ const DESCRIPTORS_OF_STRANGERS: u64 = 512;
 pub fn descriptors(config: &Config, links: &Links) -> Vec<(String, u64)> {
     let mut rows = vec![
         ("the process itself".to_string(), DESCRIPTORS_OF_NOTHING),
-        (format!("{} cores", config.cores.len()), config.cores.len() as u64 * DESCRIPTORS_OF_A_CORE),
+        (crate::units::counted(config.cores.len() as u64, "core"), config.cores.len() as u64 * DESCRIPTORS_OF_A_CORE),
     ];
     for interface in &config.interfaces {
         let each = if links.knows_queues(interface) { "its queues" } else { "one queue" };

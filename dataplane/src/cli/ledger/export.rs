@@ -129,8 +129,12 @@ pub fn run(args: Args) -> Outcome {
         return Ok(Exit::Done);
     }
     println!(
-        "{}: ledgers {} to {} written: {} objects, {} bytes of ledgers",
-        args.out, exported.first, exported.last, exported.objects, exported.bytes
+        "{}: ledgers {} to {} written: {}, {} bytes of ledgers",
+        args.out,
+        exported.first,
+        exported.last,
+        crate::units::counted(exported.objects, "object"),
+        exported.bytes
     );
     if exported.left_out > 0 {
         println!("  {} ledgers at the ends fill no batch and are not exported", exported.left_out);

@@ -232,7 +232,7 @@ fn ledgers_are_exported_into_one_file_by_its_ending() {
         printed(code, &command(&args).current_dir(home.path()).output().expect("runs"))
     };
     for (name, magic) in [("day.xdr", &[0x80][..]), ("day.xdr.gz", &[0x1f, 0x8b]), ("day.xdr.zst", &[0x28, 0xb5])] {
-        assert!(export(0, name).contains("ledgers 100 to 104 written: 1 objects, 2680 bytes"));
+        assert!(export(0, name).contains("ledgers 100 to 104 written: 1 object, 2680 bytes"));
         let path = home.path().join(name);
         assert!(fs::read(&path).expect("written").starts_with(magic), "{name}");
         import(0, &path, &home.path().join(format!("{name}-again")), &[]);
