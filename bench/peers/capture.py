@@ -315,8 +315,9 @@ def measure(tool, setting, rate):
     elsewhere_percent = 100 * elsewhere / (1e9 * load_seconds)
     found, steal = count(bench, paths, plan), host.steal_percent(before, after)
     tick = os.sysconf("SC_CLK_TCK")
-    reasons = [sent["why"]] if not sent["valid"] else []
-    if steal > box.STEAL_PERCENT_MAX:
+    # With compilers every complete trial counts: leaving out the disturbed ones would hide losses.
+    reasons = [] if sent["valid"] or (setting.busy and sent["sent"] == plan.frames) else [sent["why"]]
+    if steal > box.STEAL_PERCENT_MAX and not setting.busy:
         reasons.append(f"steal {steal:.2f} %")
     if elsewhere_percent > ELSEWHERE_PERCENT_MAX and not setting.busy:
         reasons.append(f"other programs took {elsewhere_percent:.0f} % of a CPU")

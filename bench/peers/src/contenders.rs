@@ -208,6 +208,17 @@ impl Receiver for rtrb::Consumer<Record> {
     }
 }
 
+const ICEORYX_PREFIX: &str = "sluice_bench_iox2_";
+
+/// Removes the file that iceoryx2 keeps after its last node has ended.
+pub fn clean_up() {
+    for file in std::fs::read_dir("/dev/shm").into_iter().flatten().flatten() {
+        if file.file_name().to_string_lossy().starts_with(ICEORYX_PREFIX) {
+            let _ = std::fs::remove_file(file.path());
+        }
+    }
+}
+
 /// iceoryx2 with publish and subscribe. The sender waits while the buffer is full.
 mod iceoryx {
     use iceoryx2::port::publisher::Publisher;
@@ -226,7 +237,9 @@ mod iceoryx {
 
     fn service(name: &str) -> (Node<ipc::Service>, Service) {
         set_log_level(LogLevel::Error);
-        let node = NodeBuilder::new().create::<ipc::Service>().expect("a node of iceoryx2");
+        let mut config = Config::default();
+        config.global.prefix = FileName::new(super::ICEORYX_PREFIX.as_bytes()).expect("a file name");
+        let node = NodeBuilder::new().config(&config).create::<ipc::Service>().expect("a node of iceoryx2");
         let service = node
             .service_builder(&name.try_into().expect("a name"))
             .publish_subscribe::<Record>()

@@ -29,8 +29,10 @@ fn main() {
         ["receive", tool, name, cpu, paced, records] => end(tool, cpu, |tool| {
             println!("{}", measure::receive(tool, name, paced == "paced", number(records)));
         }),
-        [rounds] => all(number(rounds), false),
-        [rounds, "short"] => all(number(rounds), true),
+        [rounds] | [rounds, "short"] => {
+            all(number(rounds), words.len() == 2);
+            contenders::clean_up();
+        }
         _ => {
             eprintln!("sluice-bench-peers ROUNDS [short]");
             std::process::exit(2);

@@ -77,7 +77,10 @@ fn captures(cells: &[&Cell], controls: &[&Control]) -> String {
             base.iter().map(|cell| [vec![rate(cell), cell.tool.clone()], values(cell, &figures)].concat()),
         )
         + &control_lines(controls, |control| format!("CPU time at {}/s", control.rate.unwrap_or_default()))
-        + &wrapped("The same at the highest rate with other conditions. \"Two compilers\" run on the same two CPUs.")
+        + &wrapped(
+            "The same at the highest rate with other conditions. \"Two compilers\" run on the same two CPUs. With them every \
+             trial counts, also with a slow sender or stolen time.",
+        )
         + "\n\n"
         + &rows(
             &["what", "tool", "lost, ppm", "CPU time, µs a frame", "sent, frames/s", "valid"],
