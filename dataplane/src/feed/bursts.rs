@@ -6,6 +6,8 @@
 pub const WINDOWS_NS: [i64; 2] = [100_000, 1_000_000];
 /// Packets that are remembered: 16 million a second for a whole window. With more, the oldest ones are dropped early.
 const PACKETS_MAX: usize = 1 << 14;
+/// A packet counts with at most so many messages and bytes, so that the sums of a window fit 32 bits. A datagram has 65,535 bytes.
+const AMOUNT_MAX: u32 = u32::MAX / PACKETS_MAX as u32;
 
 /// The peaks of one window.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
@@ -26,64 +28,68 @@ pub struct Peak {
     pub bytes_at_ns: i64,
 }
 
-#[derive(Clone, Copy, Default)]
-struct Packet {
+/// The time of a packet, and the sums of all packets up to it. The sums wrap.
+#[derive(Clone, Copy)]
+struct Totals {
     at_ns: i64,
     messages: u32,
     bytes: u32,
 }
 
-/// The packets of a window that ends with the newest packet, and perhaps some older ones.
+impl Totals {
+    /// Time, messages and bytes after an earlier packet.
+    #[inline(always)]
+    fn since(self, earlier: Totals) -> (u64, u64, u64) {
+        let (messages, bytes) = (self.messages.wrapping_sub(earlier.messages), self.bytes.wrapping_sub(earlier.bytes));
+        (self.at_ns.wrapping_sub(earlier.at_ns) as u64, messages.into(), bytes.into())
+    }
+}
+
+/// A window that ends with the newest packet.
 #[derive(Clone, Copy, Default)]
 struct Window {
-    /// Number of its first packet.
-    first: u64,
-    messages: u64,
-    bytes: u64,
+    /// Number of a packet before the window. Later ones may be before it too.
+    before: u64,
     peak: Peak,
 }
 
 impl Window {
-    /// Removes the old packets, and notes new peaks. The packet with the number `newest` is in the sums, but not in `packets` yet.
+    /// Finds the start of the window, and notes new peaks.
     #[inline(never)]
-    fn update(&mut self, packets: &[Packet], newest: u64, now_ns: i64) {
-        let (packets, peak) = (&packets[..PACKETS_MAX], &mut self.peak);
-        while self.first < newest {
-            let oldest = packets[self.first as usize % PACKETS_MAX];
-            let inside = (now_ns.wrapping_sub(oldest.at_ns) as u64) < peak.window_ns as u64;
-            if inside && newest - self.first < PACKETS_MAX as u64 {
-                break;
-            }
-            self.messages -= u64::from(oldest.messages);
-            self.bytes -= u64::from(oldest.bytes);
-            self.first += 1;
+    fn update(&mut self, packets: &[Totals; PACKETS_MAX], newest: u64) {
+        let (now, peak) = (packets[newest as usize % PACKETS_MAX], &mut self.peak);
+        let since = |number: u64| now.since(packets[number as usize % PACKETS_MAX]);
+        self.before = self.before.max(newest - (peak.packets + 1).min(PACKETS_MAX as u64 - 1));
+        while since(self.before + 1).0 >= peak.window_ns as u64 {
+            self.before += 1;
         }
-        if self.messages > peak.messages {
-            (peak.messages, peak.messages_at_ns) = (self.messages, now_ns);
+        let (_, messages, bytes) = since(self.before);
+        if messages > peak.messages {
+            (peak.messages, peak.messages_at_ns) = (messages, now.at_ns);
         }
-        if newest - self.first >= peak.packets {
-            (peak.packets, peak.packets_at_ns) = (newest - self.first + 1, now_ns);
+        if newest - self.before > peak.packets {
+            (peak.packets, peak.packets_at_ns) = (newest - self.before, now.at_ns);
         }
-        if self.bytes > peak.bytes {
-            (peak.bytes, peak.bytes_at_ns) = (self.bytes, now_ns);
+        if bytes > peak.bytes {
+            (peak.bytes, peak.bytes_at_ns) = (bytes, now.at_ns);
         }
     }
 }
 
 /// Finds the peaks of one side while its packets go by. Its memory is fixed: 256 KiB.
 pub struct Bursts {
-    packets: Box<[Packet]>,
-    /// Packets so far.
-    count: u64,
-    now_ns: i64,
+    packets: Box<[Totals; PACKETS_MAX]>,
+    /// Number of the newest packet. The first one has 1.
+    newest: u64,
     windows: [Window; 2],
 }
 
 impl Default for Bursts {
     fn default() -> Self {
         let window = |window_ns| Window { peak: Peak { window_ns, ..Peak::default() }, ..Window::default() };
-        let packets = vec![Packet::default(); PACKETS_MAX].into_boxed_slice();
-        Bursts { packets, count: 0, now_ns: i64::MIN, windows: WINDOWS_NS.map(window) }
+        let packets = vec![Totals { at_ns: i64::MIN, messages: 0, bytes: 0 }; PACKETS_MAX];
+        let Ok(packets) = packets.try_into() else { unreachable!("the lengths are equal") };
+        Bursts { packets, newest: 0, windows: WINDOWS_NS.map(window) }
     }
 }
 
@@ -91,19 +97,23 @@ impl Bursts {
     /// Counts a packet. One that was captured before the last one counts as captured with it.
     #[inline(always)]
     pub fn packet(&mut self, at_ns: i64, messages: u32, bytes: u32) {
-        self.now_ns = self.now_ns.max(at_ns);
+        let last = self.packets[self.newest as usize % PACKETS_MAX];
+        let now = Totals {
+            at_ns: last.at_ns.max(at_ns),
+            messages: last.messages.wrapping_add(messages.min(AMOUNT_MAX)),
+            bytes: last.bytes.wrapping_add(bytes.min(AMOUNT_MAX)),
+        };
+        self.newest += 1;
+        self.packets[self.newest as usize % PACKETS_MAX] = now;
         for window in &mut self.windows {
-            window.messages += u64::from(messages);
-            window.bytes += u64::from(bytes);
-            // Old packets only make the sums too high. So they can stay until a sum looks like a new peak.
+            // A window without a new peak has at most `peak.packets` packets. So one old packet usually shows that there is none.
             let peak = &window.peak;
-            if window.messages > peak.messages || window.bytes > peak.bytes || self.count - window.first >= peak.packets
-            {
-                window.update(&self.packets, self.count, self.now_ns);
+            let old = window.before.max(self.newest - peak.packets);
+            let (age_ns, messages, bytes) = now.since(self.packets[old as usize % PACKETS_MAX]);
+            if age_ns < peak.window_ns as u64 || messages > peak.messages || bytes > peak.bytes {
+                window.update(&self.packets, self.newest);
             }
         }
-        self.packets[self.count as usize % PACKETS_MAX] = Packet { at_ns: self.now_ns, messages, bytes };
-        self.count += 1;
     }
 
     /// The peaks so far, the shortest window first.
@@ -151,10 +161,19 @@ mod tests {
     }
 
     #[test]
+    fn a_peak_after_more_than_4_gib_is_exact() {
+        let mut bursts = Bursts::default();
+        (0..100_000).for_each(|number| bursts.packet(number * 10_000, 1, 60_000));
+        bursts.packet(1_000_000_000, 3, 60_001);
+        let peak = bursts.peaks()[0];
+        assert_eq!((peak.packets, peak.messages, peak.bytes, peak.bytes_at_ns), (10, 12, 600_001, 1_000_000_000));
+    }
+
+    #[test]
     fn more_packets_than_are_remembered_stop_nothing() {
         let mut bursts = Bursts::default();
         (0..3 * PACKETS_MAX).for_each(|_| bursts.packet(5, 1, 100));
-        assert_eq!(bursts.peaks()[1].packets, PACKETS_MAX as u64);
+        assert_eq!(bursts.peaks()[1].packets, PACKETS_MAX as u64 - 1);
         bursts.packet(2_000_000, 7, 100);
         assert_eq!(bursts.peaks()[1].packets_at_ns, 5);
     }
