@@ -39,6 +39,10 @@ use sluice::wire::tri::RECORD_HEADER_BYTES;
 
 use self::feeder::{Feeder, Kind};
 
+/// The program's allocator. Its huge pages matter with many streams.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Frames of the source in memory: the default ring of a UMEM, and enough that no stage waits for a frame.
 const FRAMES: u32 = 4_096;
 /// Space for the longest frame of the day, in separate cache lines.
