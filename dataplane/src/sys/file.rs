@@ -319,6 +319,14 @@ pub fn set_read_ahead(file: impl AsFd, is_on: bool) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(result)) }
 }
 
+/// Starts to read a part of a file into the page cache, and does not wait (`POSIX_FADV_WILLNEED`, posix_fadvise(2)). If this fails, the
+/// later read is only slower.
+pub fn read_soon(file: impl AsFd, part: std::ops::Range<u64>) {
+    let (at, bytes) = (part.start as libc::off_t, (part.end - part.start) as libc::off_t);
+    // SAFETY: advice on a valid descriptor; no memory is involved.
+    unsafe { libc::posix_fadvise(file.as_fd().as_raw_fd(), at, bytes, libc::POSIX_FADV_WILLNEED) };
+}
+
 /// Drops a file's clean pages from the page cache (for measurements of cold reads).
 pub fn drop_cache(file: impl AsFd) -> io::Result<()> {
     // SAFETY: advice on a valid descriptor; no memory is involved.

@@ -54,6 +54,8 @@ impl Segment {
     pub(crate) fn go_on(&mut self, depth: ScanMode, live: bool) -> Result<(), StoreError> {
         let Some(scan) = self.scan.as_mut().filter(|_| !self.sealed) else { return Ok(()) };
         let file = open(&self.path)?;
+        // As in the first scan: read-ahead would make the unwritten end of the file look like data.
+        let _ = crate::sys::file::set_read_ahead(&file, !live);
         scan.index = self.index.take();
         let result = scan.go_on(&file, &self.path, depth, live);
         self.summary = SegmentSummary::of(&scan.index);

@@ -87,6 +87,8 @@ impl BlockIndex {
         }
         let mut get = Get { bytes: index, at: 0 };
         let mut out = BlockIndex::default();
+        out.chunks.reserve_exact(header.chunk_count.into());
+        out.ranges.reserve_exact(header.range_count as usize);
         for _ in 0..header.chunk_count {
             out.chunks.push(ChunkEntry {
                 offset: get.u32(),
