@@ -32,6 +32,8 @@ use crate::units::{SIDES_MAX, Side, StreamId};
 /// Items taken from each link per turn: more than several queues bring in theirs. So the link becomes empty under full load too, and
 /// queue workers on this core can call the store directly again.
 const BATCH_ITEMS: usize = 512;
+/// After so many items, a batch ends if it has needed a new block. Only the next turn can get free blocks again.
+const SHORT_BATCH_ITEMS: usize = 128;
 /// Free blocks that one packet of a file can need: a nearly full block, then the longest datagram as messages and as raw bytes (64 KiB
 /// each).
 const FREE_BLOCKS_FOR_FILES: usize = 2;
@@ -173,8 +175,9 @@ impl StoreWorker {
 
     /// Stores a batch from a feed's link, and returns its frames.
     fn take(&mut self, feed: usize, link: &mut LinkReceiver<StoreItem<FrameToken>>, now: i64) -> usize {
+        let free = self.writer.free_blocks();
         for taken in 0..BATCH_ITEMS {
-            let waits = self.file_waits(now);
+            let waits = self.file_waits(now) || (taken >= SHORT_BATCH_ITEMS && self.writer.free_blocks() < free);
             let Some(item) = link.peek().filter(|_| !waits) else { return taken };
             self.store(feed, item, now);
             match link.pop() {
@@ -500,7 +503,8 @@ impl Worker for StoreWorker {
         if self.writer.deadline().is_some_and(|deadline| deadline <= turn.now) {
             self.writer.on_tick(turn.now);
         }
-        if self.writer.compress_step(turn.now) {
+        // All blocks: a turn can fill several, and a nap may follow.
+        while self.writer.compress_step(turn.now) {
             work += 1;
         }
         self.close_if_stopped(turn.now);

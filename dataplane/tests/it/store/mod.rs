@@ -1,5 +1,6 @@
 //! The store: its files, its commands, and its readers.
 
+pub mod backlog;
 pub mod commands;
 pub mod files;
 pub mod handover;
