@@ -4,7 +4,7 @@ use super::ArbiterWorker;
 use crate::capture::received::RxItem;
 use crate::capture::stats::ArbiterCounter;
 use crate::runtime::direct::DirectStore;
-use crate::runtime::link::LinkSender;
+use crate::runtime::link::{LinkReceiver, LinkSender};
 use crate::runtime::worker::Worker;
 use crate::sys::xdp::frame::FrameToken;
 use crate::units::Side;
@@ -34,7 +34,7 @@ impl Route {
         Some(Route { arbiter, store: Some(store) })
     }
 
-    /// The workers, unless earlier items wait for the store.
+    /// The workers, unless earlier items wait for one of them.
     pub fn open(self, workers: &mut [Box<dyn Worker>]) -> Option<Direct<'_>> {
         let (worker, later) = workers[self.arbiter..].split_first_mut()?;
         let arbiter = as_arbiter(worker)?;
@@ -43,7 +43,9 @@ impl Route {
             None => None,
         };
         let outlet = &arbiter.outlet;
-        let empty = outlet.unsent.is_empty() && outlet.store.as_ref().is_none_or(LinkSender::is_empty);
+        let empty = arbiter.inputs.iter().all(LinkReceiver::is_empty)
+            && outlet.unsent.is_empty()
+            && outlet.store.as_ref().is_none_or(LinkSender::is_empty);
         (empty && arbiter.time == super::TimeSource::Live).then_some(Direct { arbiter, store })
     }
 }
