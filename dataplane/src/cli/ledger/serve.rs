@@ -35,7 +35,7 @@ pub struct Args {
     /// The CPU of the source [default: the fan-out's].
     #[arg(long, value_name = "CPU", requires = "core", help_heading = "Cores")]
     pub source_core: Option<usize>,
-    /// The CPUs of the encoders, in turn [default: the source's].
+    /// The CPUs of the encoders, in turn [default with --core: the source's].
     #[arg(long, value_name = "CPU,CPU", value_delimiter = ',', requires = "core", help_heading = "Cores")]
     pub encoder_cores: Vec<usize>,
 }

@@ -145,7 +145,9 @@ fn read_once(
     let is_long = wire_bytes.min(bytes_max) >= READ_BYTES / 2;
     let mut bytes = if is_long { pool.spare.pop().unwrap_or_default() } else { Vec::new() };
     let frames = format::read_frames(source, &record, &checks, place.frame as usize, bytes_max, &mut bytes);
-    let frames = frames.map_err(failed)?.ok_or("a frame's checksum does not match")? as u32;
     pool.outside.fetch_add(bytes.capacity() as u64, Ordering::Relaxed);
-    Ok(StoredFrames { buffer: Arc::new(Buffer { bytes, pool: pool.clone() }), place, frames })
+    // Also after an error, the buffer returns to its pool.
+    let buffer = Buffer { bytes, pool: pool.clone() };
+    let frames = frames.map_err(failed)?.ok_or("a frame's checksum does not match")? as u32;
+    Ok(StoredFrames { buffer: Arc::new(buffer), place, frames })
 }
