@@ -206,7 +206,7 @@ impl QueueWorker {
             && let frame = self.area.as_ref().expect("started").packet(token)
             && let Some((place, _)) = self.destinations.of_frame(frame, link_type)
             && let feed = self.destinations.list[place].feed
-            && let Some(route) = self.routes[feed].filter(|_| self.feeds[feed].link.is_empty())
+            && let Some(route) = self.routes[feed]
             && let Some(mut direct) = route.open(turn.later)
             && let called @ 1.. = self.call_feed(feed, &mut direct, &batch[done..], turn.now)
         {

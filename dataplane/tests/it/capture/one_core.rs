@@ -12,8 +12,8 @@ use crate::support::pipeline::{
     HOLDING, Lines, SMALL_STORE, Sides, Stored, Tampering, live_config, reread, sides, start,
 };
 
-/// The stored streams, and the number of direct calls of the store.
-fn capture(sides: &Sides, record: &str, links_only: bool) -> (Vec<Stored>, u64) {
+/// The stored streams, the number of direct calls of the store, and the messages that side B delivered first.
+fn capture(sides: &Sides, record: &str, links_only: bool) -> (Vec<Stored>, u64, u64) {
     let directory = tempfile::tempdir().expect("a directory");
     let feed = format!("{HOLDING}start = \"session\"\nrecord = \"{record}\"\n");
     let lines = Lines { protocol: "iex-tp", feed: &feed, store: SMALL_STORE };
@@ -29,7 +29,19 @@ fn capture(sides: &Sides, record: &str, links_only: bool) -> (Vec<Stored>, u64) 
     finished.balanced();
     let comparison = compare(&sides.truth, &finished.report);
     assert!(comparison.equal(), "{comparison:?}");
-    (reread(directory.path()).into_values().collect(), tampering.direct_calls.load(Relaxed))
+    let wins_of_b = finished.report.streams[0].sides[1].wins;
+    (reread(directory.path()).into_values().collect(), tampering.direct_calls.load(Relaxed), wins_of_b)
+}
+
+#[test]
+fn a_direct_call_does_not_pass_a_frame_that_waits_in_another_link() {
+    let settings = Settings { restarts: 0, ..Settings::new(Product::Deep, 8_000, 5) };
+    let mut sides = sides(&settings, 5, &[0; 2].map(|_| SideSplit::default()));
+    // Side A is read first. After two swapped packets, the rest of its batch waits in the link.
+    sides.packets[0].swap(1_030, 1_031);
+    let (_, calls, wins_of_b) = capture(&sides, "merged", false);
+    assert!(calls > 100, "{calls} direct calls");
+    assert_eq!(wins_of_b, 0);
 }
 
 #[test]
@@ -37,7 +49,7 @@ fn direct_calls_store_the_same_as_links() {
     for (seed, loss, record) in [(1, 0.0, "merged"), (2, 0.005, "both"), (3, 0.005, "raw"), (4, 0.04, "both")] {
         let split = [0; 2].map(|_| SideSplit { loss, duplicate: loss, ..SideSplit::default() });
         let sides = sides(&Settings { restarts: 0, ..Settings::new(Product::Deep, 8_000, seed) }, seed, &split);
-        let ((called, calls), (linked, none)) = (capture(&sides, record, false), capture(&sides, record, true));
+        let ((called, calls, _), (linked, none, _)) = (capture(&sides, record, false), capture(&sides, record, true));
         assert!(calls > 100 && none == 0, "seed {seed}: {calls} and {none} direct calls");
         assert_eq!(called.len(), linked.len());
         for (called, linked) in called.iter().zip(&linked) {
