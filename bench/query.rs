@@ -1,5 +1,5 @@
 //! Measures queries for one (stream, sequence) in a store that is being written: warm (all data in the page cache) and cold
-//! (no block index and no page in memory). `cargo bench --bench query`.
+//! (no block index and no page in memory). Also measures opening stores with small blocks. `cargo bench --bench query`.
 
 // Only benchmarks may read the clock directly; the product uses `sys::clock`.
 #![allow(clippy::disallowed_methods)]
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::store::{Closed, QueryResult, Reader, RecordMeta, Select, SyncSettings, SyncStore};
+use sluice::store::{Closed, Codec, QueryResult, Reader, RecordMeta, Select, SyncSettings, SyncStore};
 use sluice::units::{Side, StreamId};
 use sluice::wire::framing::segment::Framing;
 use sluice::wire::tri::RECORD_HEADER_BYTES;
@@ -71,17 +71,20 @@ fn report(name: &str, mut micros: Vec<f64>) {
     }
 }
 
-/// Fills a store, reports the last sequence, and continues at the feed's speed until the end. All in one thread, because the store's
-/// io_uring belongs to the thread that created it.
-fn write(path: &Path, bytes: u64, segment_bytes: u64, filled: &Sender<u64>, stop: &AtomicBool) -> Closed {
-    let settings = SyncSettings {
+fn settings(segment_bytes: u64) -> SyncSettings {
+    SyncSettings {
         segment_bytes,
         block_bytes: 256 << 10,
         blocks_in_flight: 64,
         direct: true,
         ..SyncSettings::default()
-    };
-    let mut store = SyncStore::create(path, settings).expect("a store");
+    }
+}
+
+/// Fills a store, reports the last sequence, and continues at the feed's speed until the end. All in one thread, because the store's
+/// io_uring belongs to the thread that created it.
+fn write(path: &Path, bytes: u64, segment_bytes: u64, filled: &Sender<u64>, stop: &AtomicBool) -> Closed {
+    let mut store = SyncStore::create(path, settings(segment_bytes)).expect("a store");
     for stream in 0..STREAMS {
         store.stream_begin_key(StreamId(stream as u32), &format!("iex-tp/0x8004/1/{stream:#010x}/r0"));
     }
@@ -114,8 +117,38 @@ fn write(path: &Path, bytes: u64, segment_bytes: u64, filled: &Sender<u64>, stop
     store.close().expect("sealed")
 }
 
+/// Opens a store whose growing segment has `bytes` in small blocks of different sizes. Without compression these are the blocks of a
+/// slow feed: each has the up to 200 messages of one second.
+fn open_small_blocks(name: &str, codec: Codec, bytes: u64) {
+    let (folder, mut random) = (common::disk_folder(), Pcg64Mcg::seed_from_u64(SEED));
+    let settings = SyncSettings { codec, ..settings(2 * bytes) };
+    let mut store = SyncStore::create(folder.path(), settings).expect("a store");
+    store.stream_begin_key(StreamId(0), "raw/feed/A");
+    let mut sequence = 0;
+    while store.counters().written_bytes < bytes {
+        let (mut body, noise) = ([7; BODY_BYTES], random.random_range(10..70));
+        for _ in 0..random.random_range(1..=200) {
+            sequence += 1;
+            random.fill(&mut body[..noise]);
+            let meta = RecordMeta::message(StreamId(0), Side::A, sequence, sequence as i64 * 1_000);
+            store.append(&meta, &body).expect("room");
+        }
+        if codec == Codec::None {
+            store.flush().expect("written");
+        }
+    }
+    store.flush().expect("written");
+    let opened = Instant::now();
+    let mut reader = Reader::open(folder.path()).expect("a store");
+    common::figure(name, "us", &[opened.elapsed().as_secs_f64() * 1e6]);
+    query(&mut reader, 0, sequence);
+    store.close().expect("sealed");
+}
+
 fn main() {
     let small = common::is_test();
+    open_small_blocks("query/open_slow_feed", Codec::None, if small { 1 << 20 } else { 256 << 20 });
+    open_small_blocks("query/open_zstd", Codec::Zstd, if small { 1 << 20 } else { 256 << 20 });
     let (bytes, segment_bytes, warm, cold) =
         if small { (16 << 20, 4 << 20, 200, 5) } else { (STORE_BYTES, 1 << 30, WARM_QUERIES, COLD_QUERIES) };
     let folder = common::disk_folder();

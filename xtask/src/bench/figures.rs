@@ -109,7 +109,8 @@ pub fn run(only: Option<&str>) -> Result<(), String> {
     run.not_measured.iter().for_each(|part| println!("not measured: {part}"));
     idleness.print();
     if idleness.is_enough() {
-        let part = only.map(|only| format!("-{}", only.replace(',', "-"))).unwrap_or_default();
+        let words = only.into_iter().flat_map(|only| only.split(','));
+        let part: String = words.flat_map(|word| ["-", word.trim_matches('-')]).collect();
         let path = host::write_record(&run.record(&idleness), "figures", &part)?;
         println!("recorded in {}", path.display());
     }

@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::store::StoreError;
-use crate::store::segments::prefetch::Prefetch;
+use crate::store::segments::prefetch::{Prefetch, ReadAhead};
 use crate::store::segments::written::{end_of_data, is_written_to_end, is_zero};
 use crate::sys::file::{next_data, read_at, read_soon, set_read_ahead};
 use crate::units::counted;
@@ -175,7 +175,7 @@ impl Scan {
         self.index.ranges.retain(|range| (range.block as usize) < keep);
         self.damage.retain(|damage| damage.offset < self.resume);
         let data_end = end_of_data(file).map_err(|source| StoreError::io("seek", path, source))?;
-        let mut prefetch = Prefetch::default();
+        let (mut prefetch, mut ahead) = (Prefetch::default(), ReadAhead::default());
         let mut walk =
             Walk { file, path, depth, live, hole: None, stale_end: 0, bytes: Vec::new(), data_end, next_head: None };
         let mut at = self.resume;
@@ -186,7 +186,8 @@ impl Scan {
                     let next = at + header.padded_bytes() as u64;
                     if depth == ScanMode::Index {
                         let index_at = at + HEADER_BYTES as u64 + u64::from(header.records_bytes);
-                        prefetch.after(at..next, index_at, data_end).for_each(|part| read_soon(file, part));
+                        let guessed = prefetch.after(at..next, index_at, data_end);
+                        guessed.chain(ahead.after(at..next, data_end)).for_each(|part| read_soon(file, part));
                     }
                     match self.index.add(&header, at, &index) {
                         Ok(()) => self.end = next,

@@ -73,6 +73,8 @@ const FIXED_ROWS: &[(&str, &str, &str, Target)] = &[
     ("query/cold/max", "  longest of 500", "us", Target::None),
     ("query/open", "  opening the store", "us", AtMost(50_000.0)),
     ("query/open_cached", "  opening it again", "us", AtMost(50_000.0)),
+    ("query/open_slow_feed", "  opening a growing segment of 256 MiB, slow feed", "us", Target::None),
+    ("query/open_zstd", "  opening a growing segment of 256 MiB, zstd", "us", Target::None),
     ("query/refresh_after_pause", "  reading the index of new records after a long pause", "us", Target::None),
     ("query/refresh/p99", "  reading the index of new records, p99", "us", AtMost(5_000.0)),
     ("xdp/stamped", "XDP program with timestamps", "ns/frame", AtMost(90.0)),
@@ -159,7 +161,7 @@ fn ledger_rows() -> Vec<Row> {
     }
     let raw = "targets/5gbit/raw/open";
     // The link needs 25.6 ms: 25.4 ms for the payload at 95.6 % of the rate, and the rest for the last chunk. The target is 3 % above.
-    row(&format!("{raw}/pipeline_p50"), "5 Gbit/s, raw: pipeline, p50", "ms", AtMost(25.6 * 1.03));
+    row(&format!("{raw}/pipeline_p50"), "5 Gbit/s, raw: pipeline, p50", "ms", AtMost(26.4));
     row(&format!("{raw}/delivery_p50"), "  delivery, p50", "ms", Target::None);
     row(&format!("{raw}/cpu"), "  CPU time of both ends for one ledger", "ms", Target::None);
     row("stretch/p99", "time to write a ledger, longer with a server, p99", "%", AtMost(2.0));
