@@ -97,7 +97,7 @@ fn the_doctor_changes_nothing() {
         assert_eq!(finding(&found, "xdp.foreign_program"), ("ok".into(), "no program is attached".into()));
         assert_eq!(finding(&found, "kernel.xdp_program"), ("ok".into(), "the kernel accepts the program".into()));
         let (_, seen) = finding(&found, "nic.address");
-        assert_eq!(seen, "1 groups, address 10.77.0.1");
+        assert_eq!(seen, "1 group, address 10.77.0.1");
 
         let found = doctor(&[&path, "--trial-bind"]);
         assert_eq!(before, state(&veth), "a trial bind leaves nothing");

@@ -1,6 +1,7 @@
 //! Changes by the NIC and the driver before sluice gets a frame: VLAN tags, merged frames, rings, interrupt moderation.
 
 use super::{Captured, Level, Report, Rule, advice};
+use crate::units::counted;
 
 const VLAN_STRIP: Rule = Rule {
     id: "frame.vlan_strip",
@@ -105,6 +106,6 @@ fn coalescing(report: &mut Report<'_>, interface: &Captured<'_>) {
     } else if usecs > DELAY_US_MAX {
         report.warn(&COALESCING, name, format!("{usecs} µs"), format!("ethtool -C {name} rx-usecs 20"));
     } else {
-        report.ok(&COALESCING, name, format!("at most {usecs} µs, {} frames", told.rx_frames));
+        report.ok(&COALESCING, name, format!("at most {usecs} µs, {}", counted(told.rx_frames.into(), "frame")));
     }
 }

@@ -3,6 +3,7 @@
 use super::{Captured, Report, Rule};
 use crate::config::Idle;
 use crate::doctor::cpu_list;
+use crate::units::counted;
 
 const BALANCE: Rule = Rule {
     id: "irq.irqbalance",
@@ -71,7 +72,7 @@ fn map(report: &mut Report<'_>, interface: &Captured<'_>) {
     if cpus.is_empty() {
         return report.unknown(&MAP, name, "the CPUs of its interrupts", crate::doctor::host::ReadError::Garbled);
     }
-    let all = format!("{} interrupts on CPUs {}", interrupts.len(), cpu_list::format(&cpus));
+    let all = format!("{} on CPUs {}", counted(interrupts.len() as u64, "interrupt"), cpu_list::format(&cpus));
     let spinning = spinning_cpus(report);
     let workers = report.configured_cpus();
     let on = |cpus: &[usize]| {

@@ -3,6 +3,7 @@
 use core::net::SocketAddr;
 
 use super::{Report, Rule, bytes};
+use crate::units::counted;
 
 const RP_FILTER: Rule = Rule {
     id: "net.rp_filter",
@@ -73,16 +74,12 @@ fn memberships(report: &mut Report<'_>) {
     let most = most.sum::<u32>();
     let max = &host.network.memberships_max;
     let Some(max) = report.known(&MEMBERSHIPS, "", "net.ipv4.igmp_max_memberships", max).copied() else { return };
+    let groups = counted(most.into(), "group");
     if max == 0 && most > 0 {
-        report.fail(
-            &MEMBERSHIPS,
-            "",
-            format!("{most} groups, 0 allowed"),
-            "sysctl -w net.ipv4.igmp_max_memberships=20",
-        );
+        report.fail(&MEMBERSHIPS, "", format!("{groups}, 0 allowed"), "sysctl -w net.ipv4.igmp_max_memberships=20");
     } else {
-        let sockets = most.div_ceil(max.max(1));
-        report.ok(&MEMBERSHIPS, "", format!("{most} groups, {max} for each socket: {sockets} sockets"));
+        let sockets = counted(most.div_ceil(max.max(1)).into(), "socket");
+        report.ok(&MEMBERSHIPS, "", format!("{groups}, {max} for each socket: {sockets}"));
     }
 }
 

@@ -5,6 +5,7 @@ use core::net::IpAddr;
 use super::{Captured, Report, Rule};
 use crate::config::Promiscuous;
 use crate::doctor::host::ReadError;
+use crate::units::counted;
 
 const PRESENT: Rule = Rule {
     id: "nic.present",
@@ -129,7 +130,7 @@ fn address(report: &mut Report<'_>, interface: &Captured<'_>) {
         );
     } else {
         let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-        report.ok(&ADDRESS, name, format!("{} groups, address {}", v4 + v6, addresses.join(", ")));
+        report.ok(&ADDRESS, name, format!("{}, address {}", counted((v4 + v6) as u64, "group"), addresses.join(", ")));
     }
 }
 

@@ -5,6 +5,7 @@ use core::net::SocketAddr;
 use super::{Captured, Report, Rule, bytes};
 use crate::doctor::drivers;
 use crate::sys::net::steering::astray;
+use crate::units::counted;
 
 const COUNT: Rule = Rule {
     id: "queue.count",
@@ -38,26 +39,23 @@ fn count(report: &mut Report<'_>, interface: &Captured<'_>) {
     let (name, has, asked) = (interface.name(), interface.nic.link.rx_queues, interface.section.queues);
     let flows = report.groups(interface).len() as u32;
     let (cores, memory) = (interface.section.cores.len() as u32, bytes(interface.umem_bytes()));
+    let queues = counted(has.into(), "receive queue");
+    let (groups, on) = (counted(flows.into(), "group"), counted(cores.into(), "core"));
     if asked != 0 && asked < has && is_steered(report, interface) {
-        report.ok(
-            &COUNT,
-            name,
-            format!("{asked} of {has} receive queues get a socket; steering rules send {flows} groups to them"),
-        );
+        report.ok(&COUNT, name, format!("{asked} of {queues} get a socket; steering rules send {groups} to them"));
     } else if asked != 0 && asked != has {
-        let seen = format!("it has {has} receive queues, but queues = {asked}: run refuses this");
+        let seen = format!("it has {queues}, but queues = {asked}: run refuses this");
         report.fail(&COUNT, name, seen, format!("ethtool -L {name} {} {asked}", channel_word(interface)));
     } else if report.config.is_none() {
-        report.ok(&COUNT, name, format!("{has} receive queues"));
+        report.ok(&COUNT, name, queues);
     } else if flows > 0 && has > flows {
-        let seen =
-            format!("{has} receive queues for {flows} groups: some get no frames, but all together lock {memory}");
+        let seen = format!("{queues} for {groups}: some get no frames, but all together lock {memory}");
         report.warn(&COUNT, name, seen, format!("ethtool -L {name} {} {flows}", channel_word(interface)));
     } else if cores > 0 && has > cores {
-        let seen = format!("{has} receive queues on {cores} cores: some cores serve several queues in turn");
+        let seen = format!("{queues} on {on}: some cores serve several queues in turn");
         report.warn(&COUNT, name, seen, format!("ethtool -L {name} {} {cores}", channel_word(interface)));
     } else {
-        report.ok(&COUNT, name, format!("{has} receive queues on {cores} cores, {flows} groups, {memory} locked"));
+        report.ok(&COUNT, name, format!("{queues} on {on}, {groups}, {memory} locked"));
     }
 }
 
@@ -135,6 +133,7 @@ fn flow_rules(report: &mut Report<'_>, interface: &Captured<'_>) {
     if bad == 0 {
         let is_led = |group: SocketAddr| rules.iter().any(|rule| rule.takes(group));
         let steered = groups.iter().filter(|group| is_led(**group)).count();
-        report.ok(&RULES_OF_FLOWS, name, format!("{} rules for {steered} of {} groups", rules.len(), groups.len()));
+        let (rules, groups) = (counted(rules.len() as u64, "rule"), counted(groups.len() as u64, "group"));
+        report.ok(&RULES_OF_FLOWS, name, format!("{rules} for {steered} of {groups}"));
     }
 }
