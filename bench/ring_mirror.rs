@@ -332,6 +332,9 @@ impl Found {
             println!(" {:>10} {:>8} {:>8}  p50 beside", "delivered", "disorder", "repairs");
             for &(contender, transport) in part.cells {
                 let of = |measure| self.of(load, transport.name(), contender, measure);
+                if of("delivered").is_empty() {
+                    continue;
+                }
                 print!("{:<28} {:>3}", format!("{contender}, {}", transport.name()), of("delivered").len());
                 PERCENTILES.iter().for_each(|name| print!(" {:>22}", range(of(name), 1)));
                 let least = of("delivered").iter().copied().fold(f64::INFINITY, f64::min);

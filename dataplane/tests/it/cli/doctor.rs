@@ -257,15 +257,17 @@ fn each_clock_rule_reports_a_clock_that_does_not_answer() {
 }
 
 #[test]
-fn every_rule_and_every_report_is_on_the_page() {
+fn every_rule_is_on_the_page_and_every_report_in_the_table() {
+    const REPORTS: &str = include_str!("../../doctor/README.md");
     let headings: BTreeSet<&str> = PAGE.lines().filter_map(|line| line.strip_prefix("### ")).collect();
     let ids: BTreeSet<&str> = rules().map(|rule| rule.id).collect();
     assert_eq!(headings, ids);
     for report in 1..=70 {
-        assert!(PAGE.contains(&format!("\n| {report} | ")), "report {report} is not in the table");
+        assert!(REPORTS.contains(&format!("\n| {report} | ")), "report {report} is not in the table");
     }
     for (line, cell) in PAGE
         .lines()
+        .chain(REPORTS.lines())
         .filter(|line| line.starts_with("| "))
         .flat_map(|line| line.split('`').skip(1).step_by(2).map(move |cell| (line, cell)))
     {
