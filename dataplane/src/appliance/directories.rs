@@ -177,9 +177,16 @@ impl Writer {
 /// The message for a directory that a user may not write to.
 pub fn words(directory: &Path, user: &str, owner: u32, mode: u32) -> String {
     let (directory, owner) = (directory.display(), privilege::user_name(owner));
+    let command = give_access(user, &owner, "", "rwx");
+    let or = if user == owner { String::new() } else { format!(", or run sluice as user {owner} (process.user)") };
     format!(
-        "{directory}: user {user} may not create files there (it belongs to user {owner}, mode {mode:o}): run \"sudo chown {user} {directory}\", or run sluice as user {owner} (process.user)"
+        "{directory}: user {user} may not create files there (it belongs to user {owner}, mode {mode:o}): run \"{command} {directory}\"{or}"
     )
+}
+
+/// The command, without its path, that gives `user` access to a file of `owner`. The owner itself lacks only the `rights`.
+pub(super) fn give_access(user: &str, owner: &str, flags: &str, rights: &str) -> String {
+    if user == owner { format!("sudo chmod {flags}u+{rights}") } else { format!("sudo chown {flags}{user}") }
 }
 
 #[cfg(test)]
@@ -197,6 +204,13 @@ mod tests {
         };
         let stores = paths.iter().enumerate().map(store);
         config::parse(&cores.chain(stores).collect::<String>()).expect("parses")
+    }
+
+    #[test]
+    fn an_owner_is_told_to_change_the_mode_and_others_the_owner() {
+        let told = |user| words(Path::new("/data"), user, 0, 0o555);
+        assert!(told("root").ends_with("run \"sudo chmod u+rwx /data\""), "{}", told("root"));
+        assert!(told("nobody").contains("run \"sudo chown nobody /data\", or run sluice as user root"));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{HostProblems, Writer, holder};
+use crate::appliance::directories::give_access;
 use crate::appliance::exit::Exit;
 use crate::config::{Config, Finding, LedgerSource, SourceKind};
 use crate::metrics::fields::counted;
@@ -20,12 +21,13 @@ pub(super) fn look(config: &Config, writer: &Writer, problems: &mut HostProblems
         for (key, path) in read(config) {
             if let Err(barrier) = rights.may_read(&path) {
                 let (shown, owner) = (path.display(), privilege::user_name(barrier.owner));
+                let command = give_access(&user.name, &owner, "", "rX");
                 let at =
                     if barrier.path == path { String::new() } else { format!(" at \"{}\"", barrier.path.display()) };
                 problems.stop(
                     key,
                     format!(
-                        "is \"{shown}\", which user {0} (process.user) may not read{at}: it belongs to user {owner}, mode {1:o}; run \"sudo chown {0} {2}\"",
+                        "is \"{shown}\", which user {0} (process.user) may not read{at}: it belongs to user {owner}, mode {1:o}; run \"{command} {2}\"",
                         user.name,
                         barrier.mode,
                         barrier.path.display()
@@ -88,11 +90,12 @@ fn foreign(key: &str, directory: &Path, writer: &Writer, problems: &mut HostProb
     let Some(first) = foreign.next() else { return };
     let (count, user, shown) = (1 + foreign.count(), writer.name(), directory.display());
     let owner = std::fs::metadata(&first).map_or(0, |file| std::os::unix::fs::MetadataExt::uid(&file));
+    let owner = privilege::user_name(owner);
+    let command = give_access(&user, &owner, "-R ", "rwX");
     let what = format!(
-        "\"{shown}\" has {} that user {user} may not change (the first, \"{}\", belongs to user {}): {}; run \"sudo chown -R {user} {shown}\"",
+        "\"{shown}\" has {} that user {user} may not change (the first, \"{}\", belongs to user {owner}): {}; run \"{command} {shown}\"",
         counted(count as u64, "file"),
         first.file_name().unwrap_or_default().display(),
-        privilege::user_name(owner),
         if ends { "run stops at the first one" } else { "files that an earlier process left open stay incomplete" }
     );
     match ends {

@@ -53,7 +53,7 @@ fn program(config: &Config, writer: &Writer, before: Before, problems: &mut Host
         let other = interface.xdp.filter(|(_, program)| !is_own_program(&interface, *program));
         if let (Some((mode, program)), false) = (other, settings.replace) {
             let what = format!(
-                "XDP program {program} is already attached ({}), and run does not replace it: \"bpftool prog show id {program}\" shows its owner, \"sudo ip link set dev {} xdp off\" removes it, replace = true replaces it",
+                "XDP program {program} is already attached ({}), and run does not replace it. If a running sluice uses it, do not remove it. Otherwise: \"bpftool prog show id {program}\" shows its owner, \"sudo ip link set dev {} xdp off\" removes it, replace = true replaces it",
                 mode.label(),
                 interface.name
             );

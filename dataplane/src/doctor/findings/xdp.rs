@@ -154,6 +154,7 @@ fn foreign(report: &mut Report<'_>, interface: &Captured<'_>) {
     }
     let look = format!("bpftool prog show id {program}   # shows its owner; then: ip link set dev {name} xdp off");
     if report.runs("sluice") {
+        let look = format!("bpftool prog show id {program}   # shows its owner");
         report.warn(&FOREIGN, name, format!("{seen}; sluice is running, so it is probably its own"), look);
     } else if interface.section.replace {
         report.warn(&FOREIGN, name, format!("{seen}; replace = true will replace it"), look);
