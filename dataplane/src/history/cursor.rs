@@ -1,13 +1,18 @@
 //! A reader that saves its position in a file, and continues there at the next start.
 
+mod trail;
+
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use self::trail::Trail;
 use super::reader::without_record;
 use super::{Begin, HistoryError, HistoryReader, HistorySettings, Position};
 use crate::ring::feed::follow::Followed;
 use crate::ring::{Received, Wait};
 use crate::sys::clock;
+use crate::sys::process_lock::ProcessLock;
 use crate::units::NANOS_PER_SECOND;
 
 /// Time between two writes of the position.
@@ -19,14 +24,60 @@ pub enum Save {
     /// The reader: each second, and when it is dropped. A record counts as processed when the caller asks for the next one.
     #[default]
     EachSecond,
-    /// The caller, with [`CursorReader::save`].
+    /// The caller, with [`CursorReader::save`] or [`CursorReader::save_through`].
     OnRequest,
 }
 
+/// A cursor file, and the lock of its owner.
+struct CursorFile {
+    path: PathBuf,
+    lock: ProcessLock,
+}
+
+fn failed(path: &Path, source: io::Error) -> HistoryError {
+    HistoryError::Cursor { path: path.into(), source }
+}
+
+impl CursorFile {
+    /// Becomes the owner of the file, and reads its position.
+    fn open(path: &Path) -> io::Result<(CursorFile, Option<Position>)> {
+        // A wrong name gets no lock file.
+        Position::read(path)?;
+        // Each write replaces the cursor file, so the lock needs a file of its own.
+        let mut name = path.as_os_str().to_os_string();
+        name.push(".lock");
+        let lock = ProcessLock::take(Path::new(&name))?.map_err(|owner| {
+            let who = match owner {
+                0 => "another process".into(),
+                owner if owner == std::process::id() => "another reader of this process".into(),
+                owner => format!("process {owner}"),
+            };
+            let what = format!("is in use by {who}: close that reader, or give each reader its own file");
+            io::Error::new(io::ErrorKind::ResourceBusy, what)
+        })?;
+        Ok((CursorFile { path: path.into(), lock }, Position::read(path)?))
+    }
+
+    fn write(&self, position: &Position) -> Result<(), HistoryError> {
+        if !self.lock.is_owned() {
+            let what = "belongs to the process that opened the reader: open the reader after the fork";
+            return Err(failed(&self.path, io::Error::new(io::ErrorKind::ResourceBusy, what)));
+        }
+        position.write(&self.path).map_err(|source| failed(&self.path, source))
+    }
+}
+
 /// A [`HistoryReader`] with a cursor file. After a crash, the next reader repeats the records since the last write, and misses none.
+///
+/// A cursor file has one owner: the reader that opened it, until it is dropped or its process ends. A forked child never writes the file.
 pub struct CursorReader {
     reader: HistoryReader,
-    file: Option<PathBuf>,
+    file: Option<CursorFile>,
+    /// The ticket of the last returned record, and of the last one that the caller has saved.
+    returned: u64,
+    saved: u64,
+    /// Only with a file and [`Save::OnRequest`].
+    trail: Option<Trail>,
     save: Save,
     written: Option<Position>,
     written_ns: i64,
@@ -40,7 +91,8 @@ impl CursorReader {
     /// Opens a feed as [`HistoryReader::open`] does. If `file` has a position, the reader continues there, and `begin` has no effect.
     ///
     /// # Errors
-    /// As [`HistoryReader::open`]; or `file` exists, but is no cursor file.
+    /// As [`HistoryReader::open`]; or `file` exists, but is no cursor file; or another reader has it
+    /// ([`io::ErrorKind::ResourceBusy`]).
     pub fn open(
         ring: &Path,
         store: &Path,
@@ -49,13 +101,27 @@ impl CursorReader {
         file: Option<&Path>,
         save: Save,
     ) -> Result<CursorReader, HistoryError> {
-        let read =
-            |path: &Path| Position::read(path).map_err(|source| HistoryError::Cursor { path: path.into(), source });
-        let written = file.map(read).transpose()?.flatten();
+        let opened = file.map(|path| CursorFile::open(path).map_err(|source| failed(path, source))).transpose()?;
+        let (file, written) = opened.map_or((None, None), |(file, written)| (Some(file), written));
         let after = written.clone().map(Begin::After);
         let reader = HistoryReader::open(ring, store, after.as_ref().unwrap_or(begin), settings)?;
-        let (file, written_ns) = (file.map(Path::to_path_buf), clock::monotonic_ns());
-        Ok(CursorReader { reader, file, save, written, written_ns, is_processing: false, is_behind: false })
+        Ok(CursorReader {
+            reader,
+            trail: (file.is_some() && save == Save::OnRequest).then(|| Trail::new(written.clone(), 0)),
+            file,
+            returned: 0,
+            saved: 0,
+            save,
+            written,
+            written_ns: clock::monotonic_ns(),
+            is_processing: false,
+            is_behind: false,
+        })
+    }
+
+    /// The reader, for its warnings and counters.
+    pub fn reader(&self) -> &HistoryReader {
+        &self.reader
     }
 
     /// Waits for the next record, at most `timeout`: see [`HistoryReader::recv`]. All records before it count as processed.
@@ -73,7 +139,7 @@ impl CursorReader {
             }
             let left = timeout.saturating_sub(Duration::from_nanos((clock::monotonic_ns() - begun) as u64));
             let part = due.map_or(left, |due| due.min(left));
-            match self.reader.advance(wait, part)? {
+            match self.advance(wait, part)? {
                 Received::Record { .. } => break,
                 Received::TimedOut if part < left => {}
                 event => {
@@ -85,8 +151,26 @@ impl CursorReader {
                 }
             }
         }
-        self.is_processing = true;
         Ok(self.reader.current())
+    }
+
+    fn advance(&mut self, wait: Wait, timeout: Duration) -> Result<Received<()>, HistoryError> {
+        let got = self.reader.advance(wait, timeout)?;
+        match got {
+            Received::Record { .. } => {
+                (self.returned, self.is_processing) = (self.returned + 1, true);
+                if let Some(trail) = &mut self.trail {
+                    trail.add(self.reader.last_move());
+                }
+            }
+            Received::Died if self.file.is_some() => {
+                // After an error the position is still right. The next reader may only report a loss that it cannot rule out.
+                _ = self.reader.find_the_end();
+                self.is_behind = true;
+            }
+            _ => {}
+        }
+        Ok(got)
     }
 
     /// As [`CursorReader::recv`], but the last records do not count as processed yet: the caller collects a batch.
@@ -94,9 +178,10 @@ impl CursorReader {
     /// # Errors
     /// As [`HistoryReader::recv`].
     pub fn recv_more(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, HistoryError> {
-        let got = self.reader.recv(wait, timeout)?;
-        self.is_processing |= matches!(got, Received::Record { .. });
-        Ok(got)
+        Ok(match self.advance(wait, timeout)? {
+            Received::Record { .. } => self.reader.current(),
+            event => without_record(&event),
+        })
     }
 
     /// All returned records are processed, and the caller reads no more. Writes the position, unless the caller decides when.
@@ -114,7 +199,42 @@ impl CursorReader {
     /// The cursor file cannot be written.
     pub fn save(&mut self) -> Result<(), HistoryError> {
         self.confirm();
-        self.write()
+        self.write()?;
+        self.saved = self.returned;
+        if let Some(trail) = &mut self.trail {
+            *trail = Trail::new(self.reader.position(), self.returned);
+        }
+        Ok(())
+    }
+
+    /// The number of records returned so far. It is the ticket of the last one for [`CursorReader::save_through`].
+    pub fn returned(&self) -> u64 {
+        self.returned
+    }
+
+    /// Writes the position after the record with this ticket, although later ones were returned. The position never moves back: a
+    /// ticket before a saved one has no effect. At most 1,048,576 records may have followed it.
+    ///
+    /// Use it with [`Save::OnRequest`]. With [`Save::EachSecond`], earlier records count as processed anyway, and are saved too.
+    ///
+    /// # Errors
+    /// The cursor file cannot be written; or no record has this ticket, or too many have followed it.
+    pub fn save_through(&mut self, ticket: u64) -> Result<(), HistoryError> {
+        if ticket == self.returned {
+            return self.save();
+        }
+        let Some(file) = self.file.as_ref().filter(|_| ticket > self.saved) else { return Ok(()) };
+        if ticket > self.returned {
+            let what = format!("record {ticket} cannot be saved: the reader has returned only {}", self.returned);
+            return Err(failed(&file.path, io::Error::new(io::ErrorKind::InvalidInput, what)));
+        }
+        let Some(trail) = &mut self.trail else { return self.write() };
+        if let Some(position) = trail.after(ticket).map_err(|source| failed(&file.path, source))? {
+            file.write(&position)?;
+            self.written = Some(position);
+        }
+        self.saved = ticket;
+        Ok(())
     }
 
     /// Whether the next call of [`CursorReader::recv`] neither waits nor uses a file.
@@ -146,13 +266,13 @@ impl CursorReader {
     fn write(&mut self) -> Result<(), HistoryError> {
         self.written_ns = clock::monotonic_ns();
         if let Some(file) = self.file.as_ref().filter(|_| self.is_behind)
-            && let position = self.reader.confirmed()
-            && position != self.written
+            && let Some(mut position) = self.reader.confirmed()
         {
-            if let Some(position) = &position {
-                position.write(file).map_err(|source| HistoryError::Cursor { path: file.clone(), source })?;
+            position.arrival = self.reader.read_to().filter(|_| !self.is_processing);
+            if self.written.as_ref() != Some(&position) {
+                file.write(&position)?;
+                self.written = Some(position);
             }
-            self.written = position;
         }
         self.is_behind = false;
         Ok(())

@@ -3,11 +3,12 @@
 //! May use: the jobs `store` and `ring`, and the modules that they use. Never does: write to its store or ring.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::ring::RingError;
 use crate::store::segments::summary::StreamTotals;
-use crate::store::{StoreError, parse_key};
+use crate::store::{RING_PREFIX, StoreError, is_unplaced, parse_key};
+use crate::units::NANOS_PER_SECOND;
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 use crate::wire::tri::{
     FLAG_DEVICE_TIME, FLAG_LATE_FILL, FLAG_NIC_TIME, RangeClass, RecordHeader, RecordKind, StampSource,
@@ -16,6 +17,8 @@ use crate::wire::tri::{
 #[cfg(feature = "capture")]
 pub mod answer;
 mod cursor;
+mod fills;
+mod identity;
 #[cfg(feature = "capture")]
 mod play;
 mod position;
@@ -34,6 +37,9 @@ pub use position::{Position, StreamPosition};
 pub use reader::{Begin, HistoryReader, HistorySettings};
 pub use record::RingRecorder;
 
+/// Messages are captured on several cores, so a later record can have an earlier time by this much.
+const DISORDER_NS: i64 = 10 * NANOS_PER_SECOND;
+
 /// Why a feed's history cannot be read.
 #[derive(thiserror::Error, Debug)]
 pub enum HistoryError {
@@ -44,7 +50,7 @@ pub enum HistoryError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// Several streams have a message with this sequence number.
-    #[error("the ring has {} streams with a message {sequence}: choose one of them ({})", streams.len(), streams.join(", "))]
+    #[error("the feed has {} streams for a message {sequence}: choose one of them ({})", streams.len(), listed(streams))]
     Streams {
         /// The sequence that was asked for.
         sequence: u64,
@@ -60,11 +66,31 @@ pub enum HistoryError {
         source: io::Error,
     },
     /// Only records of one type can be in a ring.
-    #[error("the store has records of several rings or feeds: add --stream with a part of one of: {}", .0.join(", "))]
+    #[error("the store has records of several rings or feeds: add --stream with a part of one of: {}", listed(.0))]
     Rings(Vec<String>),
 }
 
+fn listed(keys: &[String]) -> String {
+    identity::listed(keys.iter().map(String::as_str))
+}
+
+/// The cause in an error for [`HistoryError::is_loss`].
+#[derive(thiserror::Error, Debug)]
+#[error("{0}")]
+struct Loss(String);
+
 impl HistoryError {
+    fn loss(store: &Path, text: String) -> HistoryError {
+        StoreError::io("read all of", store, io::Error::new(io::ErrorKind::InvalidData, Loss(text))).into()
+    }
+
+    /// Whether the store has lost records whose sequences are unknown, so that no gap can show them. The reader can continue after
+    /// this error.
+    pub fn is_loss(&self) -> bool {
+        let HistoryError::Store(StoreError::Io { source, .. }) = self else { return false };
+        source.get_ref().is_some_and(|cause| cause.is::<Loss>())
+    }
+
     /// Whether the ring or the store may exist soon: its writer has not made it yet.
     pub fn is_not_yet(&self) -> bool {
         match self {
@@ -89,7 +115,30 @@ pub struct Taken {
 
 /// The name of a stream in a published ring, from its key in the store; `None` for raw frames.
 pub fn ring_key(key: &str) -> Option<String> {
-    parse_key(key).map(|(session, run)| format!("{session}/r{run}"))
+    // Only the capture knows a protocol of its configuration. The keys of such a feed are the same in both places.
+    let is_feed = || {
+        let has_run = key.rsplit_once("/r").is_some_and(|(_, run)| run.parse::<u32>().is_ok());
+        has_run && !key.starts_with("raw/") && !key.starts_with(RING_PREFIX) && !is_unplaced(key)
+    };
+    parse_key(key).map(|(session, run)| format!("{session}/r{run}")).or_else(|| is_feed().then(|| key.into()))
+}
+
+/// A user's name for streams. A complete key means only its stream: `…/r1` is also a part of `…/r10`.
+#[derive(Debug)]
+struct StreamName {
+    text: String,
+    /// For a complete key: its form in a ring.
+    key: Option<String>,
+}
+
+impl StreamName {
+    fn new(text: &str) -> StreamName {
+        StreamName { text: text.into(), key: parse_key(text).and_then(|_| ring_key(text)) }
+    }
+
+    fn matches(&self, key: &str) -> bool {
+        self.key.as_ref().map_or_else(|| key.contains(&self.text), |known| key == known || key == self.text)
+    }
 }
 
 /// The last sequence of a stream in a segment, if it has data.

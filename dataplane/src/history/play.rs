@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use zerocopy::IntoBytes;
 
-use self::late_fills::{FilledGaps, LateFills, is_late_fill};
+use self::late_fills::{FilledGaps, LateFills};
+use super::fills;
 use super::ring_records::RingStream;
 use super::{HistoryError, published, ring_key};
 use crate::ring::feed::indexes::{StreamIndex, StreamIndexes};
@@ -318,7 +319,7 @@ impl Player<'_> {
             };
             let header = found.header;
             match (&sources[found.stream], &filled_keys[found.stream]) {
-                (Some(Source::Feed(_)), _) if is_late_fill(&header) => {
+                (Some(Source::Feed(_)), _) if fills::is_late(&header) => {
                     self.omitted += u64::from(!self.filled.pass(found.stream, header.sequence));
                 }
                 (Some(Source::Feed(key)), Some(stored_key)) if header.kind == RecordKind::Gap => {

@@ -3,12 +3,15 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 /// Largest file: 4,096 streams with keys of 256 bytes.
 const FILE_BYTES_MAX: u64 = 2 << 20;
-/// The version of the file's format.
+/// Most streams in a position: as many as a ring can have. Only the newest are stored.
+pub(super) const STREAMS_MAX: usize = 4_096;
+/// The version of the file's format. Readers ignore keys that they do not know, so a new key needs no new version.
 const VERSION: u32 = 1;
 
 /// The position of a reader.
@@ -23,6 +26,31 @@ pub struct Position {
     pub capture_ns: i64,
     /// The streams that have not ended.
     pub streams: Vec<StreamPosition>,
+    /// A checksum of the last record, if it is a message. It shows a store that has another message under the same number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) digest: Option<u32>,
+    /// An arrival index before which the reader has returned everything. If retention stops exactly there, nothing is missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) arrival: Option<u64>,
+}
+
+/// The change of a position by one record.
+pub(super) struct Move {
+    pub key: Arc<str>,
+    /// The next sequence of the stream.
+    pub next: u64,
+    pub moved: Moved,
+}
+
+/// The effect of a record on its stream.
+pub(super) enum Moved {
+    Begun,
+    /// A message or a gap.
+    Passed {
+        capture_ns: i64,
+        digest: Option<u32>,
+    },
+    Ended,
 }
 
 /// The position of a reader in one stream.
@@ -36,7 +64,25 @@ pub struct StreamPosition {
 
 impl Position {
     pub(super) fn new(stream: String, sequence: u64, capture_ns: i64, streams: Vec<StreamPosition>) -> Position {
-        Position { version: VERSION, stream, sequence, capture_ns, streams }
+        Position { version: VERSION, stream, sequence, capture_ns, streams, digest: None, arrival: None }
+    }
+
+    /// Continues by one record.
+    pub(super) fn apply(&mut self, Move { key, next, moved }: &Move) {
+        self.arrival = None;
+        match (self.streams.iter().rposition(|stream| stream.key == **key), moved) {
+            (Some(place), Moved::Ended) => drop(self.streams.remove(place)),
+            (None, Moved::Ended) => {}
+            (Some(place), _) => self.streams[place].next = *next,
+            (None, _) => {
+                self.streams.drain(..self.streams.len().saturating_sub(STREAMS_MAX - 1));
+                self.streams.push(StreamPosition { key: key.to_string(), next: *next });
+            }
+        }
+        if let Moved::Passed { capture_ns, digest } = *moved {
+            (**key).clone_into(&mut self.stream);
+            (self.sequence, self.capture_ns, self.digest) = (next.saturating_sub(1), capture_ns, digest);
+        }
     }
 
     /// Reads a position; `None` if there is no file.

@@ -4,24 +4,29 @@
 //! before they are read, the reader goes back to the store. The store can be a second late, and a small ring can overwrite its records in
 //! less time. So the reader copies records of the ring that it will need.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::path::Path;
+mod begin;
+mod live;
+mod losses;
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::time::Duration;
 
-use super::stored::{Stored, StoredRecords};
+use self::live::Copied;
+use super::identity::{Sample, digest, protocol_of};
+use super::position::Move;
+use super::stored::{Entry, Stored, StoredRecords};
 use super::streams::{Place, Streams, Verdict};
-use super::{HistoryError, Position, published, ring_key};
+use super::{HistoryError, Position, fills, published};
 use crate::ring::feed::follow::{FeedFollower, Followed};
 use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
-use crate::store::Select;
 use crate::sys::clock;
-use crate::units::NANOS_PER_SECOND;
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
 /// Pause between two checks for new records in the store.
 const PAUSE: Duration = Duration::from_millis(1);
-/// Messages are captured on several cores, so a later record can have an earlier time by this much.
-const DISORDER_NS: i64 = 10 * NANOS_PER_SECOND;
+/// A search through records that are not selected takes this long before a shorter timeout ends it.
+const SEARCH_MIN: Duration = Duration::from_millis(100);
 
 /// The beginning of a reader.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,7 +48,7 @@ pub enum Begin {
 pub struct HistorySettings {
     /// Settings for the ring.
     pub ring: ConsumerSettings,
-    /// Only streams whose key contains this text. Without it: the streams of the ring's protocol.
+    /// Only the stream with this key, or the streams whose key contains this text. Without it: the streams of the ring's protocol.
     pub stream: Option<String>,
     /// Most bytes that it copies from the ring while it waits for the store. The rest comes from the store later.
     pub copied_bytes_max: usize,
@@ -82,29 +87,20 @@ impl Head {
     }
 }
 
-/// Records that were read from the ring and not returned yet.
-enum Copied {
-    Record(Head, Vec<u8>),
-    Event(Received<()>),
-}
-
-/// The next thing in the ring. The body of a record is in [`HistoryReader::body`].
-enum Fresh {
-    /// A record, and whether others before it were overwritten.
-    Record(Head, bool),
-    /// A record of a stream whose beginning was overwritten.
-    Nameless,
-    /// A record of a stream that was not selected.
-    Unwanted,
-    Event(Received<()>),
-    Nothing,
+/// The comparison of the ring with the store.
+enum Check {
+    /// The ring has had no message yet.
+    NoSample,
+    /// A message of the ring, and when it was read.
+    Open(Sample, i64),
+    Done,
 }
 
 /// The decision about a record.
 enum Offer {
     /// It is the next one, and is ready to be returned.
     Given,
-    /// A gap is ready to be returned, and the record comes after it.
+    /// A gap or a late fill is ready to be returned. The record, or its rest, comes after it.
     GapFirst,
     /// It was returned before.
     Known,
@@ -125,14 +121,22 @@ enum Step {
 /// Reads a feed from its past into the live stream. `stream_index` of a record is the number of its stream in this reader. A
 /// `ring_sequence` of 0 means that the record comes from the store.
 ///
-/// Leaves out late fills and side states of the store: a ring never has late fills, and a store never has side states.
+/// Late fills that the store has take the place of their gap. A reader that keeps up with the ring returns the gap, because its late
+/// fills do not exist yet. Side states come only from the ring.
 pub struct HistoryReader {
-    ring: FeedFollower,
+    /// `None` while there is no ring.
+    ring: Option<FeedFollower>,
+    ring_path: PathBuf,
+    /// The time of the next check for the ring, while the reader waits for it.
+    attach_at: Option<i64>,
+    /// Without a ring: it has reported the end of the store.
+    has_ended: bool,
     store: StoredRecords,
     settings: HistorySettings,
     streams: Streams,
     /// The prefix of the keys of the ring's streams, because a store can also have other feeds.
     protocols: Vec<String>,
+    check: Check,
     /// Whether it reads the store now.
     in_store: bool,
     /// The next record of the ring may come after a gap, because the store does not have the missing records either.
@@ -144,117 +148,38 @@ pub struct HistoryReader {
     last_stream: Option<((u32, [u8; 6]), usize)>,
     /// Since when the store has had no new record.
     idle_since: i64,
+    begin: Begin,
     /// Leaves out earlier records, until the first one with this capture time or a later one.
     begin_ns: Option<i64>,
+    /// For a reader that began at the head of the ring: the capture time there.
+    ring_begin_ns: Option<i64>,
     /// The arrival index of the position that the reader began at. A position does not list ended streams, but the ring can have them.
     resumed_at: Option<u64>,
+    /// See [`HistoryReader::read_to`], for a reader in the ring.
+    read_to: Option<u64>,
+    /// Gaps for damage, which come before the next record of the store.
+    gaps: VecDeque<Head>,
+    /// A loss without known sequences, which the next call returns.
+    loss: Option<HistoryError>,
+    /// A stream that began at a sequence, and its lowest stored one. The store need not have the messages before that.
+    before_store: Option<(usize, u64)>,
+    not_held: u64,
+    fills_left_out: u64,
+    warnings: Vec<String>,
+    /// The record that is ready to be returned.
     head: Head,
     body: Vec<u8>,
+    /// The body of the last record that was read from the ring.
+    ring_body: Vec<u8>,
 }
 
 impl HistoryReader {
-    /// Opens the published feed at `ring`, and the store of the same feed.
-    ///
-    /// # Errors
-    /// One of them cannot be read, or it is unclear which stream [`Begin::Sequence`] means.
-    pub fn open(
-        ring: &Path,
-        store: &Path,
-        begin: &Begin,
-        settings: HistorySettings,
-    ) -> Result<HistoryReader, HistoryError> {
-        let start = if let Begin::Ring(start) = begin { *start } else { StartAt::Oldest };
-        // The streams must be known if the reader begins after the oldest record.
-        let named = FeedFollower::open(
-            ring,
-            StartAt::Head,
-            &ConsumerSettings { register: false, prefault: false, ..settings.ring.clone() },
-        )?;
-        // A continued run can have two indexes.
-        let named: Vec<String> = named.streams().collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect();
-        let mut reader = HistoryReader {
-            ring: FeedFollower::open(ring, start, &settings.ring)?,
-            store: StoredRecords::open(store)?,
-            streams: Streams::new(settings.stream.clone()),
-            settings,
-            protocols: Vec::new(),
-            in_store: !matches!(begin, Begin::Ring(_)),
-            may_miss: false,
-            copied: VecDeque::new(),
-            copied_bytes: 0,
-            lapped: 0,
-            last_stream: None,
-            idle_since: clock::monotonic_ns(),
-            begin_ns: None,
-            resumed_at: None,
-            head: Head { ring_sequence: 0, meta: FeedMeta::default(), record: None, gap_last: None },
-            body: Vec::new(),
-        };
-        named.iter().for_each(|key| note_protocol(&mut reader.protocols, key));
-        reader.begin(begin, &named)?;
-        Ok(reader)
-    }
-
-    fn begin(&mut self, begin: &Begin, named: &[String]) -> Result<(), HistoryError> {
-        let arrival = match begin {
-            Begin::Ring(_) => return Ok(()),
-            Begin::Oldest => 0,
-            Begin::Time(time) => {
-                self.begin_ns = Some(*time);
-                let select = Select::Time { from: *time, to: i64::MAX, stream: None };
-                self.store.find(select)?.unwrap_or_else(|| self.store.end())
-            }
-            Begin::Sequence(sequence) => self.begin_at(*sequence, named)?,
-            Begin::After(position) => {
-                self.streams.resume(position);
-                let arrival = self.behind_the_last()?;
-                *self.resumed_at.insert(arrival)
-            }
-        };
-        self.store.seek(arrival);
-        Ok(())
-    }
-
-    /// The arrival index of the first record with this sequence or a later one.
-    fn begin_at(&mut self, sequence: u64, named: &[String]) -> Result<u64, HistoryError> {
-        let only = self.settings.stream.as_deref().unwrap_or_default();
-        let fitting: Vec<&String> = named.iter().filter(|key| key.contains(only)).collect();
-        let key = match fitting[..] {
-            [key] => key.clone(),
-            [] => match self.store.find_stream(|key| ring_key(key).is_some_and(|key| key.contains(only))) {
-                Some((stream, _)) => ring_key(self.store.key(stream)).unwrap_or_default(),
-                None => return Ok(self.store.end()),
-            },
-            _ => return Err(HistoryError::Streams { sequence, streams: fitting.into_iter().cloned().collect() }),
-        };
-        self.streams.begin_at(&key, sequence);
-        let Some((stream, _)) = self.store.find_stream(|stored| ring_key(stored).as_ref() == Some(&key)) else {
-            return Ok(self.store.end());
-        };
-        let first = self.store.find(Select::Sequence { stream, first: sequence, last: u64::MAX })?;
-        Ok(first.unwrap_or_else(|| self.store.end()))
-    }
-
-    /// The next arrival index after the last returned record.
-    fn behind_the_last(&mut self) -> Result<u64, HistoryError> {
-        let Some((key, sequence, capture_ns)) = self.streams.anchor() else { return Ok(self.store.end()) };
-        let Some((stream, last)) = self.store.find_stream(|stored| ring_key(stored).as_deref() == Some(key)) else {
-            return Ok(self.store.end());
-        };
-        if let Some(arrival) = self.store.find(Select::Sequence { stream, first: sequence, last: sequence })? {
-            return Ok(arrival + 1);
-        }
-        // The store does not have the record yet, or it has lost it and has later ones.
-        let around = Select::Time { from: capture_ns.saturating_sub(DISORDER_NS), to: i64::MAX, stream: None };
-        let found = if last > sequence { self.store.find(around)? } else { None };
-        Ok(found.unwrap_or_else(|| self.store.end()))
-    }
-
     /// Waits for the next record, at most `timeout`. A gap with [`FeedMeta::FLAG_NOT_HELD`] means messages that neither the ring nor the
     /// store has.
     ///
     /// # Errors
-    /// The ring or the store can no longer be read.
+    /// The ring or the store can no longer be read, or the store is of another feed than a ring that came later. Or the store has lost
+    /// records whose sequences are unknown: see [`HistoryError::is_loss`].
     pub fn recv(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, HistoryError> {
         Ok(match self.advance(wait, timeout)? {
             Received::Record { .. } => self.current(),
@@ -266,11 +191,23 @@ impl HistoryReader {
     pub(super) fn advance(&mut self, wait: Wait, timeout: Duration) -> Result<Received<()>, HistoryError> {
         let begun = clock::monotonic_ns();
         loop {
-            let left = timeout.saturating_sub(Duration::from_nanos((clock::monotonic_ns() - begun) as u64));
-            let step = if self.in_store { self.step_store()? } else { self.step_ring(wait, left)? };
+            let now = clock::monotonic_ns();
+            let passed = Duration::from_nanos((now - begun) as u64);
+            let left = timeout.saturating_sub(passed);
+            if let Some(loss) = self.loss.take() {
+                return Err(loss);
+            }
+            let step = if self.in_store { self.step_store(now)? } else { self.step_ring(wait, left)? };
             match step {
-                Step::Record => return Ok(Received::Record { sequence: self.head.ring_sequence, record: () }),
+                Step::Record => {
+                    if self.head.record == Some(FeedRecord::Message) {
+                        self.streams.note_digest(digest(&self.body));
+                    }
+                    (self.read_to, self.has_ended) = (None, false);
+                    return Ok(Received::Record { sequence: self.head.ring_sequence, record: () });
+                }
                 Step::Event(event) => return Ok(event),
+                Step::Again if passed > timeout.max(SEARCH_MIN) => return Ok(Received::TimedOut),
                 Step::Again => {}
                 Step::Wait if left.is_zero() => return Ok(Received::TimedOut),
                 Step::Wait => clock::sleep(PAUSE.min(left)),
@@ -287,6 +224,19 @@ impl HistoryReader {
         Received::Record { sequence: ring_sequence, record }
     }
 
+    /// How the last returned record has changed the position.
+    pub(super) fn last_move(&self) -> Option<Move> {
+        self.streams.move_of(&self.head.place()?)
+    }
+
+    /// An arrival index of the store before which the reader has returned everything, if it knows one.
+    pub(super) fn read_to(&self) -> Option<u64> {
+        match self.in_store {
+            true => self.store.read_to().filter(|_| self.gaps.is_empty() && self.loss.is_none()),
+            false => self.read_to,
+        }
+    }
+
     /// The caller has processed all returned records.
     pub(super) fn confirm(&mut self) {
         self.streams.confirm();
@@ -299,7 +249,7 @@ impl HistoryReader {
 
     /// Whether the next record is in memory, so that [`HistoryReader::recv`] neither waits nor reads a file.
     pub fn is_at_hand(&self) -> bool {
-        if self.in_store { self.store.is_at_hand() } else { !self.copied.is_empty() || self.ring.lag() > 0 }
+        if self.in_store { self.store.is_at_hand() } else { !self.copied.is_empty() || self.lag() > 0 }
     }
 
     /// The position after the last returned record. `None` before the first message.
@@ -312,69 +262,130 @@ impl HistoryReader {
         self.in_store
     }
 
+    /// Whether records of the past remain: the reader searches the store, or waits until the store has written them.
+    pub fn is_behind(&self) -> bool {
+        self.in_store && (self.store.has_more() || !self.gaps.is_empty() || self.oldest_copied().is_some())
+    }
+
+    /// Messages in the returned gaps with [`FeedMeta::FLAG_NOT_HELD`]. Messages before the store's first one do not count if
+    /// [`Begin::Sequence`] asked for them.
+    pub fn not_held(&self) -> u64 {
+        self.not_held
+    }
+
+    /// Late fills that the reader has left out, because their gap is before its first record.
+    pub fn late_fills_left_out(&self) -> u64 {
+        self.fills_left_out
+    }
+
+    /// Arguments of [`HistoryReader::open`] that are probably mistakes, for example a stream that no key contains. One line for each.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
     /// Takes a record if it is the next one of its stream. `may_miss`: neither the store nor the ring has the missing records.
-    fn offer(&mut self, head: &Head, may_miss: bool) -> Offer {
+    fn offer(&mut self, head: &Head, may_miss: bool) -> Result<Offer, HistoryError> {
         let Some(place) = head.place() else {
             self.head = *head;
-            return Offer::Given;
+            return Ok(Offer::Given);
         };
         if self.begin_ns.is_some_and(|begin| place.capture_ns < begin) {
-            return Offer::Known;
+            if head.ring_sequence > 0 {
+                self.streams.skip(&place);
+            }
+            return Ok(Offer::Known);
         }
-        match self.streams.judge(&place) {
+        let verdict = match self.streams.judge(&place) {
+            Verdict::Next if head.ring_sequence > 0 && self.lacks_beginning(&place) => {
+                Verdict::Hole { first: 1, last: place.first - 1 }
+            }
+            verdict => verdict,
+        };
+        Ok(match verdict {
             Verdict::Known => Offer::Known,
-            Verdict::Next => {
+            Verdict::Next if place.kind == FeedRecord::Gap => {
                 self.begin_ns = None;
-                self.head = Head { meta: FeedMeta { sequence: self.streams.first_new(&place), ..head.meta }, ..*head };
+                // The caller takes the body of a given record, so a late fill must not count as one.
+                let is_last = self.give_gap(head)?;
+                if is_last && self.head.record == head.record { Offer::Given } else { Offer::GapFirst }
+            }
+            Verdict::Next => {
+                (self.begin_ns, self.head) = (None, *head);
                 self.streams.pass(&place);
                 Offer::Given
             }
             Verdict::Hole { .. } if !may_miss => Offer::Hole,
             Verdict::Hole { first, last } => {
-                let (kind, flags, send_ns) = (FeedRecord::Gap as u8, FeedMeta::FLAG_NOT_HELD, FeedMeta::NO_SEND_TIME);
-                let meta = FeedMeta { kind, flags, sequence: first, send_ns, ..head.meta };
-                self.head = Head { ring_sequence: 0, meta, record: Some(FeedRecord::Gap), gap_last: Some(last) };
-                self.streams.pass(&Place { kind: FeedRecord::Gap, first, last, ..place });
+                self.give_gap(&Head::not_held(head.meta, first, last))?;
                 Offer::GapFirst
             }
-        }
+        })
     }
 
-    /// Reads one record of the store.
-    fn step_store(&mut self) -> Result<Step, HistoryError> {
+    /// Whether a reader of the past meets a stream first in the middle of the ring, and the store has nothing of it.
+    fn lacks_beginning(&self, place: &Place) -> bool {
+        let is_new = place.has_sequence() && place.first > 1 && self.streams.is_untouched(place.stream);
+        is_new
+            && !matches!(self.begin, Begin::Ring(_))
+            && self.streams.key(place.stream).is_some_and(|key| self.store.stream(key).is_none())
+    }
+
+    /// Reads one entry of the store.
+    fn step_store(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
+        if let Some(gap) = self.gaps.front().copied() {
+            let is_new = gap.place().is_some_and(|place| self.streams.judge(&place) != Verdict::Known);
+            if !is_new || self.give_gap(&gap)? {
+                self.gaps.pop_front();
+            }
+            return Ok(if is_new { Step::Record } else { Step::Again });
+        }
+        if self.copied.is_empty() && self.streams.forget_old() {
+            self.last_stream = None;
+        }
+        self.attach(now_ns)?;
         self.copy_ahead()?;
-        let Some(stored) = self.store.peek()? else {
-            // If the reader has passed the oldest copied record, the ring has all records after the reader's position.
-            if self.oldest_copied().is_some_and(|oldest| matches!(self.streams.judge(&oldest), Verdict::Known)) {
-                self.join_ring();
+        if matches!(self.check, Check::NoSample) && self.oldest_copied().is_some() {
+            self.check = Check::Done;
+            self.take_sample()?;
+            self.store.refresh()?;
+        }
+        if !self.check_store()? {
+            clock::sleep(5 * PAUSE);
+            self.store.refresh()?;
+            return Ok(Step::Wait);
+        }
+        let (head, key, header) = match self.store.peek()? {
+            None => return Ok(self.at_end_of_store(now_ns)),
+            Some(Entry::Record(stored)) => (head_of(stored), stored.key.clone(), stored.header),
+            Some(Entry::Damage(damage)) => {
+                let damage = damage.clone();
+                self.note_damage(&damage)?;
+                self.store.pass();
                 return Ok(Step::Again);
             }
-            let waited_ns = clock::monotonic_ns() - self.idle_since;
-            let gives_up = waited_ns > self.settings.patience.as_nanos() as i64 && self.oldest_copied().is_some();
-            if !gives_up && !self.store.is_closed() {
-                return Ok(Step::Wait);
-            }
-            self.join_ring();
-            return Ok(Step::Again);
+            Some(Entry::Moved) => return self.seek_to_the_last(None).map(|_| Step::Again),
         };
-        let (head, stream) = (head_of(stored), stored.stream);
-        self.idle_since = clock::monotonic_ns();
-        let key = ring_key(self.store.key(stream)).filter(|key| self.is_ours(key));
-        let (Some(mut head), Some(key)) = (head, key) else {
+        self.idle_since = now_ns;
+        let is_ours = self.is_ours(&key);
+        let Some(mut head) = head.filter(|_| is_ours) else {
+            if is_ours && fills::is_late(&header) && matches!(self.begin, Begin::Oldest | Begin::Time(_)) {
+                let stream = self.streams.place(&key);
+                self.fills_left_out += u64::from(self.streams.is_before_first(stream, header.sequence));
+            }
             self.store.pass();
             return Ok(Step::Again);
         };
         head.meta.stream_index = self.streams.place(&key) as u32;
         if head.record == Some(FeedRecord::Gap) {
-            head.gap_last = self.store.body().first_chunk().map(|last| u64::from_le_bytes(*last));
+            head.gap_last = Some(header.sequence_last(self.store.body()));
         }
         let place = head.place().filter(Place::has_sequence);
-        let reached = |oldest: Place| place.is_some_and(|at| at.stream == oldest.stream && at.last >= oldest.first);
+        let reached = |oldest: Place| place.is_some_and(|at| at.stream == oldest.stream && at.first >= oldest.first);
         if self.oldest_copied().is_some_and(reached) {
             self.join_ring();
             return Ok(Step::Again);
         }
-        Ok(match self.offer(&head, true) {
+        Ok(match self.offer(&head, true)? {
             Offer::GapFirst => Step::Record,
             Offer::Given => {
                 self.body.clear();
@@ -389,146 +400,26 @@ impl HistoryReader {
         })
     }
 
-    /// Reads one record of the ring, beginning with copied ones.
-    fn step_ring(&mut self, wait: Wait, timeout: Duration) -> Result<Step, HistoryError> {
-        if self.copied.is_empty() {
-            if self.streams.forget_old() {
-                self.last_stream = None;
-            }
-            match self.fresh(wait, timeout)? {
-                Fresh::Nothing => return Ok(Step::Wait),
-                Fresh::Unwanted => return Ok(Step::Again),
-                Fresh::Event(event) => return Ok(Step::Event(event)),
-                Fresh::Nameless => return self.join_store(),
-                Fresh::Record(head, was_lapped) => {
-                    let offer = if was_lapped { Offer::Hole } else { self.offer(&head, self.may_miss) };
-                    match offer {
-                        Offer::Given => return Ok(self.given()),
-                        Offer::Known => return Ok(Step::Again),
-                        Offer::GapFirst => {
-                            self.copy(head);
-                            return Ok(Step::Record);
-                        }
-                        Offer::Hole => {
-                            self.copy(head);
-                            return self.join_store();
-                        }
-                    }
-                }
-            }
+    /// The store has no record now.
+    fn at_end_of_store(&mut self, now_ns: i64) -> Step {
+        if self.store.has_more_now() {
+            self.idle_since = now_ns;
+            return Step::Again;
         }
-        let Some(Copied::Record(head, _)) = self.copied.front() else {
-            let Some(Copied::Event(event)) = self.copied.pop_front() else { return Ok(Step::Again) };
-            return Ok(Step::Event(event));
-        };
-        let head = *head;
-        match self.offer(&head, self.may_miss) {
-            Offer::GapFirst => return Ok(Step::Record),
-            Offer::Hole => return self.join_store(),
-            Offer::Known => {
-                self.take_copied();
-                return Ok(Step::Again);
-            }
-            Offer::Given => self.take_copied(),
+        if self.ring.is_none() {
+            let ends = self.attach_at.is_none() && !self.has_ended && !self.store.has_more();
+            self.has_ended |= ends;
+            return if ends { Step::Event(Received::Died) } else { Step::Wait };
         }
-        Ok(self.given())
-    }
-
-    /// The record comes from the ring. After the first one with a sequence, the store may have the missing records.
-    fn given(&mut self) -> Step {
-        self.may_miss &= !self.head.place().is_some_and(|place| place.has_sequence());
-        Step::Record
-    }
-
-    fn take_copied(&mut self) {
-        if let Some(Copied::Record(_, body)) = self.copied.pop_front() {
-            self.copied_bytes -= size_of::<Copied>() + body.len();
-            self.body = body;
+        let oldest = self.oldest_copied();
+        // If the reader has passed the oldest copied record, the ring has all records after the reader's position.
+        let has_passed = oldest.is_some_and(|oldest| self.streams.judge(&oldest) == Verdict::Known);
+        let gives_up = oldest.is_some() && now_ns - self.idle_since > self.settings.patience.as_nanos() as i64;
+        if !has_passed && !gives_up && !self.store.is_closed() {
+            return Step::Wait;
         }
-    }
-
-    /// Keeps the last record of the ring.
-    fn copy(&mut self, head: Head) {
-        self.copied_bytes += size_of::<Copied>() + self.body.len();
-        self.copied.push_back(Copied::Record(head, self.body.clone()));
-    }
-
-    fn forget_copied(&mut self) {
-        self.copied.retain(|copied| matches!(copied, Copied::Event(_)));
-        self.copied_bytes = 0;
-    }
-
-    /// The first copied record with a sequence. From there on, the ring is complete.
-    fn oldest_copied(&self) -> Option<Place> {
-        let places = self.copied.iter().filter_map(|copied| match copied {
-            Copied::Record(head, _) => head.place(),
-            Copied::Event(_) => None,
-        });
-        places.into_iter().find(Place::has_sequence)
-    }
-
-    /// Copies records that the ring would overwrite before the reader reaches them.
-    fn copy_ahead(&mut self) -> Result<(), HistoryError> {
-        let enough = self.ring.capacity() / 4;
-        while self.ring.lag() > enough || self.oldest_copied().is_none() {
-            match self.fresh(Wait::Spin, Duration::ZERO)? {
-                Fresh::Nothing => break,
-                Fresh::Unwanted => {}
-                Fresh::Nameless => self.forget_copied(),
-                Fresh::Event(event) => self.copied.push_back(Copied::Event(event)),
-                Fresh::Record(head, was_lapped) => {
-                    if was_lapped || self.copied_bytes > self.settings.copied_bytes_max {
-                        self.forget_copied();
-                    }
-                    self.copy(head);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads the next record of the ring.
-    fn fresh(&mut self, wait: Wait, timeout: Duration) -> Result<Fresh, HistoryError> {
-        let record = match self.ring.recv(wait, timeout)? {
-            Received::Record { record, .. } => record,
-            Received::TimedOut => return Ok(Fresh::Nothing),
-            event => {
-                self.last_stream = None;
-                return Ok(Fresh::Event(without_record(&event)));
-            }
-        };
-        let was_lapped = std::mem::replace(&mut self.lapped, record.lapped) != record.lapped;
-        if record.record == Some(FeedRecord::StreamBegin) {
-            self.last_stream = None;
-        }
-        let index = (record.meta.stream_index, record.meta.pad);
-        let stream = match (self.last_stream, record.stream) {
-            (Some((known, place)), _) if known == index => Some(place),
-            (_, Some(key)) => {
-                note_protocol(&mut self.protocols, key);
-                if let Some(arrival) = self.resumed_at.filter(|_| !self.streams.knows(key))
-                    && let Some(next) = self.store.next_before(key, arrival)?
-                {
-                    self.streams.ended_at(key, next);
-                }
-                let place = self.streams.place(key);
-                self.last_stream = Some((index, place));
-                Some(place)
-            }
-            (_, None) => None,
-        };
-        if stream.is_some_and(|stream| !self.streams.is_wanted(stream)) {
-            return Ok(Fresh::Unwanted);
-        }
-        if stream.is_none() && record.record != Some(FeedRecord::SideState) {
-            return Ok(Fresh::Nameless);
-        }
-        self.body.clear();
-        self.body.extend_from_slice(record.body);
-        let stream_index = stream.map_or(FeedMeta::NO_STREAM, |stream| stream as u32);
-        let meta = FeedMeta { stream_index, pad: [0; 6], ..record.meta };
-        let Followed { ring_sequence, record, gap_last, .. } = record;
-        Ok(Fresh::Record(Head { ring_sequence, meta, record, gap_last }, was_lapped))
+        self.join_ring();
+        Step::Again
     }
 
     /// The reader has reached the records of the ring, or the store will have no more.
@@ -539,16 +430,19 @@ impl HistoryReader {
     /// The ring has overwritten records that the store may have.
     fn join_store(&mut self) -> Result<Step, HistoryError> {
         self.store.refresh()?;
-        let arrival = self.behind_the_last()?;
-        self.store.seek(arrival);
+        self.seek_to_the_last(self.read_to)?;
         (self.in_store, self.idle_since) = (true, clock::monotonic_ns());
         Ok(Step::Again)
     }
 
+    /// Whether a stream of the store belongs to this feed.
+    fn has_protocol(&self, key: &str) -> bool {
+        self.protocols.is_empty() || self.protocols.iter().any(|known| known == protocol_of(key))
+    }
+
     /// Whether a stream of the store belongs to this feed, and is selected.
     fn is_ours(&self, key: &str) -> bool {
-        let ours = self.protocols.is_empty() || self.protocols.iter().any(|known| known == protocol_of(key));
-        ours && self.settings.stream.as_deref().is_none_or(|only| key.contains(only))
+        self.has_protocol(key) && self.streams.wants(key)
     }
 }
 
@@ -557,12 +451,6 @@ fn note_protocol(protocols: &mut Vec<String>, key: &str) {
     if !protocols.iter().any(|known| known == protocol) {
         protocols.push(protocol.into());
     }
-}
-
-/// The common prefix of the keys of a feed's streams: `moldudp64`, `iex-tp/0x8004`.
-fn protocol_of(key: &str) -> &str {
-    let parts = if key.starts_with("iex-tp/") { 2 } else { 1 };
-    key.match_indices('/').nth(parts - 1).map_or(key, |(end, _)| &key[..end])
 }
 
 /// Converts the event to one for another type of record. A record becomes `TimedOut`.

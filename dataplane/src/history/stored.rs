@@ -1,9 +1,14 @@
-//! Reads a store in the order of arrival, also while it is being written.
+//! Reads a store in the order of arrival, also while it is being written. Damage comes at its place between the records.
 
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use crate::store::{FoundRecord, QueryResult, Reader, Select, StoreError, parse_key, stream_key};
+use super::fills::{self, Fill};
+use super::ring_key;
+use crate::store::scan::Damage;
+use crate::store::{FoundRecord, QueryResult, Reader, Select, StoreError, StreamInfo};
 use crate::sys::clock;
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 use crate::wire::tri::{RecordHeader, RecordKind, StampSource};
@@ -15,64 +20,137 @@ const BATCH_BYTES: usize = 1 << 20;
 const REFRESH_NS: i64 = 5 * NANOS_PER_MILLI;
 /// How long a block may be missing before later ones. A writer writes several at once, and a disk can stop for a moment.
 const WRITE_NS_MAX: i64 = 30 * NANOS_PER_SECOND;
+/// Most damaged parts that it remembers. After more, one can come a second time.
+const REPORTED_MAX: usize = 4_096;
 
 /// A record in memory.
 #[derive(Debug)]
 pub(super) struct Stored {
-    /// The stream's place in [`Reader::streams`].
-    pub stream: usize,
+    /// The key of its stream in a ring.
+    pub key: Arc<str>,
     pub header: RecordHeader,
     pub stamp_source: StampSource,
     pub clock_epoch: u8,
+    arrival: u64,
     body: Range<usize>,
 }
 
-/// Reads records from an arrival index on.
+/// The next thing in the store.
+#[derive(Debug)]
+pub(super) enum Entry {
+    Record(Stored),
+    /// Records that the store should have, and cannot give.
+    Damage(Box<Damage>),
+    /// The store no longer has the reader's place: retention has passed it, or the store was replaced.
+    Moved,
+}
+
+/// Reads the records of feeds from an arrival index on.
 pub(super) struct StoredRecords {
     reader: Reader,
+    /// For each of [`Reader::streams`]: its key in the store, and in a ring if it is of a feed.
+    keys: Vec<(String, Option<Arc<str>>)>,
+    by_ring_key: HashMap<Arc<str>, usize>,
+    /// The first arrival index, and [`Reader::settled`], at the last refresh.
+    first: Option<u64>,
+    ends: (u64, u64),
     /// Arrival index after the records in memory.
     next: u64,
-    batch: Vec<Stored>,
-    at: usize,
+    batch: VecDeque<Entry>,
     bytes: Vec<u8>,
     refreshed_at: i64,
+    /// A query has reached the end since the last refresh. Damage can follow the last record.
+    is_at_end: bool,
     /// A part that a writer has not finished yet: its arrival index, and since when the reader waits.
     stuck: Option<(u64, i64)>,
+    /// Damage that the reader has passed, by file and first byte.
+    reported: HashSet<(PathBuf, u64)>,
+    /// The next late fills of a gap, with its stream and its range.
+    fills: VecDeque<Fill>,
+    filled: Option<(usize, u64, u64)>,
 }
 
 impl StoredRecords {
     pub fn open(path: &Path) -> Result<StoredRecords, StoreError> {
-        let (reader, refreshed_at) = (Reader::open(path)?, clock::monotonic_ns());
-        let (batch, bytes) = (Vec::new(), Vec::new());
-        Ok(StoredRecords { reader, next: 0, batch, at: 0, bytes, refreshed_at, stuck: None })
+        let mut records = StoredRecords {
+            reader: Reader::open(path)?,
+            keys: Vec::new(),
+            by_ring_key: HashMap::new(),
+            first: None,
+            ends: (0, 0),
+            next: 0,
+            batch: VecDeque::new(),
+            bytes: Vec::new(),
+            refreshed_at: clock::monotonic_ns(),
+            is_at_end: false,
+            stuck: None,
+            reported: HashSet::new(),
+            fills: VecDeque::new(),
+            filled: None,
+        };
+        records.take_totals();
+        Ok(records)
     }
 
-    /// The current record. Reads more if there is none. `None`: the store has no more records now.
-    pub fn peek(&mut self) -> Result<Option<&Stored>, StoreError> {
-        if self.at == self.batch.len() {
+    /// The current entry. Reads more if there is none. `None`: the store has no more in the part that was read.
+    pub fn peek(&mut self) -> Result<Option<&Entry>, StoreError> {
+        if self.batch.is_empty() {
             self.fill()?;
         }
-        Ok(self.batch.get(self.at))
+        Ok(self.batch.front())
     }
 
-    /// Whether the current record is in memory.
+    /// Whether the current entry is in memory.
     pub fn is_at_hand(&self) -> bool {
-        self.at < self.batch.len()
+        !self.batch.is_empty()
+    }
+
+    /// Whether more comes without a new write, or a writer has left a part unfinished.
+    pub fn has_more(&self) -> bool {
+        self.is_at_hand() || self.next < self.ends.1 || self.stuck.is_some()
+    }
+
+    /// Whether the next call of [`StoredRecords::peek`] can read more at once.
+    pub fn has_more_now(&self) -> bool {
+        self.next < self.ends.0 && self.stuck.is_none_or(|(at, _)| at != self.next)
     }
 
     /// The body of the current record.
     pub fn body(&self) -> &[u8] {
-        &self.bytes[self.batch[self.at].body.clone()]
+        match self.batch.front() {
+            Some(Entry::Record(stored)) => &self.bytes[stored.body.clone()],
+            _ => &[],
+        }
     }
 
-    /// Goes to the next record.
+    /// Goes to the next entry.
     pub fn pass(&mut self) {
-        self.at += 1;
+        if let Some(Entry::Damage(damage)) = self.batch.pop_front() {
+            if self.reported.len() == REPORTED_MAX {
+                self.reported.clear();
+            }
+            self.reported.insert((damage.file, damage.offset));
+        }
     }
 
-    /// The key of a stream.
-    pub fn key(&self, stream: usize) -> &str {
-        &self.reader.streams()[stream].key
+    /// The store, for its totals.
+    pub fn reader(&self) -> &Reader {
+        &self.reader
+    }
+
+    /// The keys that the streams of feeds have in a ring, oldest first.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        self.keys.iter().filter_map(|(_, key)| key.as_deref())
+    }
+
+    /// The stream with this key in a ring: its place in [`Reader::streams`], and its totals.
+    pub fn stream(&self, key: &str) -> Option<(usize, &StreamInfo)> {
+        self.by_ring_key.get(key).map(|&stream| (stream, &self.reader.streams()[stream]))
+    }
+
+    /// The lowest and the highest sequence of a stream's messages.
+    pub fn sequences(&self, key: &str) -> Option<(u64, u64)> {
+        self.stream(key)?.1.sequences
     }
 
     /// Whether no program is writing to the store now.
@@ -80,74 +158,156 @@ impl StoredRecords {
         !self.reader.is_live()
     }
 
-    /// Goes to an arrival index.
-    pub fn seek(&mut self, arrival: u64) {
-        (self.next, self.at) = (arrival, 0);
-        self.batch.clear();
+    /// The first arrival index. It is above 0 if older records were deleted.
+    pub fn first(&self) -> u64 {
+        self.first.unwrap_or(0)
     }
 
     /// The arrival index after the last readable record.
     pub fn end(&self) -> u64 {
-        self.reader.settled().0
+        self.ends.0
     }
 
-    /// The arrival index of the first selected record.
-    pub fn find(&mut self, select: Select) -> Result<Option<u64>, StoreError> {
+    /// The arrival index before which everything was read. `None` at damage.
+    pub fn read_to(&self) -> Option<u64> {
+        match self.batch.front() {
+            Some(Entry::Record(stored)) => Some(stored.arrival),
+            Some(_) => None,
+            None => Some(self.next),
+        }
+    }
+
+    /// Goes to an arrival index, and returns it.
+    pub fn seek(&mut self, arrival: u64) -> u64 {
+        (self.next, self.is_at_end, self.stuck) = (arrival, false, None);
+        self.batch.clear();
+        arrival
+    }
+
+    /// Goes to the first selected record, or to the end. Returns the arrival index. Selected damage before it comes first.
+    pub fn seek_to(&mut self, select: Select) -> Result<u64, StoreError> {
+        let (is_live, mut arrival, mut before) = (self.reader.is_live(), self.end(), Vec::new());
         let mut query = self.reader.query(select);
         while let Some(step) = query.step()? {
-            if let QueryResult::Record(found) = step {
-                return Ok(Some(found.arrival));
+            match step {
+                QueryResult::Record(found) => {
+                    arrival = found.arrival.min(arrival);
+                    break;
+                }
+                QueryResult::Damage(damage) if is_live && is_unsealed(&damage) => {}
+                QueryResult::Damage(damage) => before.push(damage),
+            }
+        }
+        self.seek(arrival);
+        self.batch.extend(before.into_iter().filter(|damage| is_new(damage, &self.reported)).map(Entry::Damage));
+        Ok(arrival)
+    }
+
+    /// The first result of `take` for the selected records. Passes over damage.
+    pub fn find<T>(
+        &mut self,
+        select: Select,
+        mut take: impl FnMut(&FoundRecord<'_>) -> Option<T>,
+    ) -> Result<Option<T>, StoreError> {
+        let mut query = self.reader.query(select);
+        while let Some(step) = query.step()? {
+            if let QueryResult::Record(found) = step
+                && let Some(taken) = take(&found)
+            {
+                return Ok(Some(taken));
             }
         }
         Ok(None)
     }
 
-    /// The stream with the first matching key, and its highest sequence.
-    pub fn find_stream(&self, fits: impl Fn(&str) -> bool) -> Option<(usize, u64)> {
-        let stream = self.reader.streams().iter().position(|stream| fits(&stream.key))?;
-        Some((stream, self.reader.streams()[stream].sequences.map_or(0, |(_, last)| last)))
+    /// The arrival index of the last message of the streams whose keys fit.
+    pub fn last_message(&mut self, fits: impl Fn(&str) -> bool) -> Result<Option<u64>, StoreError> {
+        let fitting: Vec<bool> = self.keys.iter().map(|(_, key)| key.as_deref().is_some_and(&fits)).collect();
+        let (mut end, mut window, mut newest) = (self.end(), BATCH_RECORDS as u64, None);
+        while newest.is_none() && end > self.first() {
+            let first = end.saturating_sub(window);
+            self.find(Select::Arrival { first, last: end - 1 }, |found| {
+                if fitting[found.stream] && found.header.kind == RecordKind::Message && !fills::is_late(&found.header) {
+                    newest = Some(found.arrival);
+                }
+                None::<()>
+            })?;
+            (end, window) = (first, window.saturating_mul(2));
+        }
+        Ok(newest)
     }
 
     /// The next sequence of a ring's stream, if the store has its last message before this arrival index.
     pub fn next_before(&mut self, key: &str, arrival: u64) -> Result<Option<u64>, StoreError> {
-        let stored_key = || parse_key(key).map(|(session, run)| stream_key(&session, run));
-        let stream = self.reader.stream_with_key(key).or_else(|| self.reader.stream_with_key(&stored_key()?));
-        let Some(stream) = stream else { return Ok(None) };
-        let Some((_, last)) = self.reader.streams()[stream].sequences else { return Ok(None) };
-        let (mut query, mut next) = (self.reader.query(Select::Sequence { stream, first: last, last: u64::MAX }), None);
-        while let Some(step) = query.step()? {
-            if let QueryResult::Record(FoundRecord { header, body, arrival: at, .. }) = step
-                && at < arrival
-                && matches!(header.kind, RecordKind::Message | RecordKind::Gap)
-            {
-                next = next.max(Some(header.sequence_last(body).saturating_add(1)));
+        let Some((stream, &StreamInfo { sequences: Some((_, last)), .. })) = self.stream(key) else { return Ok(None) };
+        let mut next = None;
+        self.find(Select::Sequence { stream, first: last, last: u64::MAX }, |found| {
+            if found.arrival < arrival && matches!(found.header.kind, RecordKind::Message | RecordKind::Gap) {
+                next = next.max(Some(found.header.sequence_last(found.body).saturating_add(1)));
             }
-        }
+            None::<()>
+        })?;
         Ok(next)
+    }
+
+    /// The lowest late fill in `first..=last` of a ring's stream, as far as the store had it at the last refresh.
+    pub fn first_fill(&mut self, key: &str, first: u64, last: u64) -> Result<Option<&Fill>, StoreError> {
+        let may_have = |info: &StreamInfo| info.late_fills > 0 && info.sequences.is_some_and(|(_, end)| end >= first);
+        let Some((stream, _)) = self.stream(key).filter(|(_, info)| may_have(info)) else { return Ok(None) };
+        if !self.filled.is_some_and(|(known, from, to)| (known, to) == (stream, last) && from <= first) {
+            self.fills.clear();
+        }
+        while self.fills.pop_front_if(|fill| fill.header.sequence < first).is_some() {}
+        if self.fills.is_empty() {
+            self.fills.extend(fills::lowest(&mut self.reader, stream, first, last)?.into_values());
+        }
+        self.filled = Some((stream, first, last));
+        Ok(self.fills.front())
     }
 
     /// Adds the records that were written since.
     pub fn refresh(&mut self) -> Result<(), StoreError> {
         self.refreshed_at = clock::monotonic_ns();
-        self.reader.refresh()
+        let first = self.first;
+        let refreshed = self.reader.refresh();
+        self.take_totals();
+        let is_passed = first.is_some_and(|before| self.first() > self.next.max(before));
+        if is_passed || (self.first.is_some() && self.ends.1 < self.next) {
+            self.batch.push_back(Entry::Moved);
+        }
+        refreshed
+    }
+
+    /// Notes what each batch needs, and what would take a walk through all segments.
+    fn take_totals(&mut self) {
+        let oldest = self.reader.segments().iter().find(|segment| segment.summary.blocks > 0);
+        self.first = oldest.map(|segment| segment.summary.arrivals.0);
+        (self.ends, self.is_at_end, self.filled) = (self.reader.settled(), false, None);
+        let streams = self.reader.streams();
+        if !self.keys.iter().map(|(key, _)| key).eq(streams.iter().map(|stream| &stream.key)) {
+            self.keys =
+                streams.iter().map(|stream| (stream.key.clone(), ring_key(&stream.key).map(Arc::from))).collect();
+            let named = self.keys.iter().enumerate().rev();
+            self.by_ring_key = named.filter_map(|(stream, (_, key))| Some((key.clone()?, stream))).collect();
+        }
     }
 
     fn fill(&mut self) -> Result<(), StoreError> {
-        self.at = 0;
-        self.batch.clear();
         self.bytes.clear();
         let stuck = self.stuck.filter(|(at, _)| *at == self.next);
-        if self.next >= self.end() || stuck.is_some() {
+        if self.is_at_end || stuck.is_some() {
             if clock::monotonic_ns() - self.refreshed_at < REFRESH_NS {
                 return Ok(());
             }
             self.refresh()?;
+            if self.is_at_hand() {
+                return Ok(());
+            }
         }
-        let (settled, begun) = self.reader.settled();
+        let (settled, begun) = self.ends;
         let is_late = stuck.is_some_and(|(_, since)| clock::monotonic_ns() - since > WRITE_NS_MAX);
-        let end = if is_late { begun } else { settled };
-        let whole = self.next >= end || self.read(end, is_late)?;
-        self.stuck = match whole && settled == begun {
+        let whole = self.read(if is_late { begun } else { settled }, is_late)?;
+        self.stuck = match whole && (settled == begun || self.next < settled || self.next >= begun) {
             true => None,
             false => stuck.filter(|(at, _)| *at == self.next).or_else(|| Some((self.next, clock::monotonic_ns()))),
         };
@@ -157,30 +317,58 @@ impl StoredRecords {
     /// Reads some records, at most up to `end`. Returns false if a part cannot be read yet.
     fn read(&mut self, end: u64, is_late: bool) -> Result<bool, StoreError> {
         let is_live = self.reader.is_live();
-        let mut query = self.reader.query(Select::Arrival { first: self.next, last: end - 1 });
-        while self.batch.len() < BATCH_RECORDS && self.bytes.len() < BATCH_BYTES {
+        // The last segment can be so damaged that its arrival indexes are unknown.
+        let last = if end == self.ends.1 { Some(u64::MAX) } else { end.checked_sub(1) };
+        let Some(last) = last.filter(|last| *last >= self.next) else {
+            self.is_at_end = true;
+            return Ok(true);
+        };
+        let mut query = self.reader.query(Select::Arrival { first: self.next, last });
+        let mut records = 0;
+        while records < BATCH_RECORDS && self.bytes.len() < BATCH_BYTES {
             match query.step()? {
                 Some(QueryResult::Record(found)) => {
-                    let FoundRecord { stream, header, stamp_source, clock_epoch, .. } = found;
+                    let FoundRecord { stream, header, stamp_source, clock_epoch, arrival, .. } = found;
+                    (self.next, records) = (self.next.max(arrival + 1), records + 1);
+                    let Some(key) = self.keys[stream].1.clone() else { continue };
                     let begin = self.bytes.len();
                     self.bytes.extend_from_slice(found.body);
                     let body = begin..self.bytes.len();
-                    self.batch.push(Stored { stream, header, stamp_source, clock_epoch, body });
-                    self.next = found.arrival + 1;
+                    self.batch.push_back(Entry::Record(Stored {
+                        key,
+                        header,
+                        stamp_source,
+                        clock_epoch,
+                        arrival,
+                        body,
+                    }));
                 }
                 // The header of a block can be in the file before its records.
-                Some(QueryResult::Damage(damage)) => {
-                    let unsealed = damage.file.extension().is_some_and(|extension| extension == "partial");
-                    if is_live && unsealed && !is_late {
+                Some(QueryResult::Damage(damage)) if is_live && is_unsealed(&damage) && !is_late => {
+                    if is_new(&damage, &self.reported) {
                         return Ok(false);
                     }
                 }
+                Some(QueryResult::Damage(damage)) => {
+                    if is_new(&damage, &self.reported) {
+                        self.batch.push_back(Entry::Damage(damage));
+                    }
+                }
                 None => {
-                    self.next = end;
+                    (self.next, self.is_at_end) = (self.next.max(end), true);
                     break;
                 }
             }
         }
         Ok(true)
     }
+}
+
+fn is_unsealed(damage: &Damage) -> bool {
+    damage.file.extension().is_some_and(|extension| extension == "partial")
+}
+
+/// Whether the damage has cost records, and the reader has not passed it before.
+fn is_new(damage: &Damage, reported: &HashSet<(PathBuf, u64)>) -> bool {
+    damage.records != Some(0) && !reported.contains(&(damage.file.clone(), damage.offset))
 }

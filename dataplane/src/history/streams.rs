@@ -2,20 +2,26 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
-use super::{Position, StreamPosition};
+use super::position::{Move, Moved, STREAMS_MAX};
+use super::{Position, StreamName, StreamPosition};
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
-/// Most streams in a position: as many as a ring can have. Only the newest are stored.
-const STREAMS_MAX: usize = 4_096;
 /// Streams that stay when a reader forgets old ones: all open ones of a ring, and as many ended ones.
 const STREAMS_KEPT: usize = 2 * STREAMS_MAX;
 
 #[derive(Debug)]
 struct Stream {
-    key: String,
+    key: Arc<str>,
     /// The next sequence, if anything is known of the stream.
     next: Option<u64>,
+    /// The first returned sequence.
+    first: Option<u64>,
+    /// The next sequence when the reader last searched its place in the store.
+    floor: u64,
+    /// The ring had records of it before the reader's beginning.
+    is_skipped: bool,
     begun: bool,
     /// The capture time at which it was continued after its end.
     continued_ns: Option<i64>,
@@ -74,20 +80,27 @@ pub(super) struct Streams {
     all: BTreeMap<usize, Stream>,
     added: usize,
     uses: u64,
-    by_key: HashMap<String, usize>,
-    /// Only streams whose key contains this.
-    only: Option<String>,
+    by_key: HashMap<Arc<str>, usize>,
+    /// Only these streams.
+    only: Option<StreamName>,
     /// The last returned record with a sequence.
     anchor: Option<Place>,
     /// The last confirmed record with a sequence.
     confirmed: Option<Place>,
+    /// The digests of `anchor` and `confirmed`, if they are messages.
+    digests: (Option<u32>, Option<u32>),
     /// How often the caller has confirmed the returned records.
     confirmations: u64,
 }
 
 impl Streams {
-    pub fn new(only: Option<String>) -> Streams {
-        Streams { only, confirmations: 1, ..Streams::default() }
+    pub fn new(only: Option<&str>) -> Streams {
+        Streams { only: only.map(StreamName::new), confirmations: 1, ..Streams::default() }
+    }
+
+    /// Whether the stream with this key is selected.
+    pub fn wants(&self, key: &str) -> bool {
+        self.only.as_ref().is_none_or(|only| only.matches(key))
     }
 
     /// The number of a stream. Adds a new one.
@@ -97,13 +110,16 @@ impl Streams {
             self.stream_mut(place).used = self.uses;
             return place;
         }
-        let wanted = self.only.as_deref().is_none_or(|only| key.contains(only));
+        let (wanted, key) = (self.wants(key), Arc::<str>::from(key));
         let (place, used, confirmed) = (self.added, self.uses, Confirmed::default());
         // A record has 32 bits for the number.
         self.added = (place + 1) % FeedMeta::NO_STREAM as usize;
         let stream = Stream {
-            key: key.into(),
+            key: key.clone(),
             next: None,
+            first: None,
+            floor: 0,
+            is_skipped: false,
             begun: false,
             continued_ns: None,
             ended: false,
@@ -112,7 +128,7 @@ impl Streams {
             confirmed,
         };
         self.all.insert(place, stream);
-        self.by_key.insert(key.into(), place);
+        self.by_key.insert(key, place);
         place
     }
 
@@ -140,7 +156,63 @@ impl Streams {
     }
 
     pub fn key(&self, place: usize) -> Option<&str> {
-        self.all.get(&place).map(|stream| stream.key.as_str())
+        self.all.get(&place).map(|stream| &*stream.key)
+    }
+
+    /// The next sequence of a stream, if anything is known of it.
+    pub fn next(&self, place: usize) -> Option<u64> {
+        self.all[&place].next
+    }
+
+    /// The selected streams that have not ended, with their next sequences.
+    pub fn open(&self) -> impl Iterator<Item = (&str, u64)> {
+        let open = self.all.values().filter(|stream| stream.wanted && !stream.ended);
+        open.filter_map(|stream| Some((&*stream.key, stream.next?)))
+    }
+
+    /// Notes a record that the reader leaves out, because it is before its beginning.
+    pub fn skip(&mut self, record: &Place) {
+        self.stream_mut(record.stream).is_skipped |= record.has_sequence();
+    }
+
+    /// Whether the reader has neither returned nor left out a sequence of the stream.
+    pub fn is_untouched(&self, place: usize) -> bool {
+        let stream = &self.all[&place];
+        stream.next.is_none() && !stream.is_skipped
+    }
+
+    /// Whether a sequence is before all returned ones of its stream.
+    pub fn is_before_first(&self, place: usize, sequence: u64) -> bool {
+        self.all[&place].first.is_none_or(|first| sequence < first)
+    }
+
+    /// The reader searches its place in the store. It may then read parts again that it has returned.
+    pub fn set_floors(&mut self) {
+        self.all.values_mut().for_each(|stream| stream.floor = stream.next.unwrap_or(0));
+    }
+
+    /// Whether a sequence was behind the reader when it last searched its place.
+    pub fn is_below_floor(&self, place: usize, sequence: u64) -> bool {
+        sequence < self.all[&place].floor
+    }
+
+    /// Notes the digest of the last returned message.
+    pub fn note_digest(&mut self, digest: u32) {
+        self.digests.0 = Some(digest);
+    }
+
+    /// How the last returned record has changed the position.
+    pub fn move_of(&self, record: &Place) -> Option<Move> {
+        let moved = match record.kind {
+            FeedRecord::StreamBegin => Moved::Begun,
+            FeedRecord::StreamEnd => Moved::Ended,
+            FeedRecord::SideState => return None,
+            FeedRecord::Message | FeedRecord::Gap => {
+                Moved::Passed { capture_ns: record.capture_ns, digest: self.digests.0 }
+            }
+        };
+        let stream = self.all.get(&record.stream)?;
+        Some(Move { key: stream.key.clone(), next: stream.next?, moved })
     }
 
     pub fn is_wanted(&self, place: usize) -> bool {
@@ -173,7 +245,7 @@ impl Streams {
 
     /// The last returned record with a sequence: the key of its stream, its last sequence and its capture time.
     pub fn anchor(&self) -> Option<(&str, u64, i64)> {
-        self.anchor.map(|place| (self.all[&place.stream].key.as_str(), place.last, place.capture_ns))
+        self.anchor.map(|place| (&*self.all[&place.stream].key, place.last, place.capture_ns))
     }
 
     /// Decides about a record.
@@ -220,39 +292,47 @@ impl Streams {
             FeedRecord::SideState => {}
             FeedRecord::Message | FeedRecord::Gap => {
                 (stream.next, stream.ended) = (Some(record.last.saturating_add(1)), false);
-                self.anchor = Some(*record);
+                stream.first.get_or_insert(record.first);
+                (self.anchor, self.digests.0) = (Some(*record), None);
             }
         }
     }
 
     /// The present position.
     pub fn position(&self) -> Option<Position> {
-        self.position_at(self.anchor?, |stream| (stream.next, stream.ended))
+        self.position_at(self.anchor?, self.digests.0, |stream| (stream.next, stream.ended))
     }
 
     /// The caller has processed all returned records.
     pub fn confirm(&mut self) {
         self.confirmations += 1;
-        self.confirmed = self.anchor;
+        (self.confirmed, self.digests.1) = (self.anchor, self.digests.0);
     }
 
     /// The position after the last confirmed record.
     pub fn confirmed(&self) -> Option<Position> {
-        self.position_at(self.confirmed?, |stream| match stream.confirmed {
+        self.position_at(self.confirmed?, self.digests.1, |stream| match stream.confirmed {
             Confirmed { at, next, ended } if at == self.confirmations => (next, ended),
             _ => (stream.next, stream.ended),
         })
     }
 
     /// A position from the last record, and from the next sequence of each stream and whether it has ended.
-    fn position_at(&self, last: Place, state: impl Fn(&Stream) -> (Option<u64>, bool)) -> Option<Position> {
+    fn position_at(
+        &self,
+        last: Place,
+        digest: Option<u32>,
+        state: impl Fn(&Stream) -> (Option<u64>, bool),
+    ) -> Option<Position> {
         let open = self.all.values().filter_map(|stream| match state(stream) {
-            (Some(next), false) => Some(StreamPosition { key: stream.key.clone(), next }),
+            (Some(next), false) => Some(StreamPosition { key: stream.key.to_string(), next }),
             _ => None,
         });
         let mut streams: Vec<_> = open.collect();
         streams.drain(..streams.len().saturating_sub(STREAMS_MAX));
-        Some(Position::new(self.all[&last.stream].key.clone(), last.last, last.capture_ns, streams))
+        let mut position = Position::new(self.all[&last.stream].key.to_string(), last.last, last.capture_ns, streams);
+        position.digest = digest;
+        Some(position)
     }
 
     /// Continues from a position.
@@ -265,6 +345,7 @@ impl Streams {
         let (kind, flags, capture_ns) = (FeedRecord::Message, 0, position.capture_ns);
         let (first, last) = (position.sequence, position.sequence);
         self.anchor = Some(Place { stream, kind, flags, first, last, capture_ns });
+        self.digests.0 = position.digest;
         self.confirm();
     }
 }

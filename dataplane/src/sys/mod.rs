@@ -20,6 +20,8 @@ pub mod net;
 #[cfg(any(feature = "runtime", feature = "ledger-client"))]
 pub mod poll;
 pub mod process;
+#[cfg(all(feature = "ring", feature = "store"))]
+pub(crate) mod process_lock;
 #[cfg(any(feature = "ring", feature = "ledger-client"))]
 pub mod random;
 #[cfg(feature = "ring")]

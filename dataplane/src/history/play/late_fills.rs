@@ -1,37 +1,17 @@
-//! Finds the late fills of a store's gaps. A late fill is stored where it arrived, after its gap and after later messages.
+//! Late fills in a replay: finds them ahead of the player, and counts those without a place.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::store::{FLAG_LATE_FILL, FoundRecord, QueryResult, Reader, RecordKind, Select, StampSource, StoreError};
-use crate::wire::tri::RecordHeader;
-
-/// The numbers that one query covers, unless the last one has found nothing.
-const WINDOW_MESSAGES: u64 = 16_384;
-/// The most bytes of late fills in memory.
-const BATCH_BYTES_MAX: usize = 16 << 20;
-
-pub(super) fn is_late_fill(header: &RecordHeader) -> bool {
-    header.kind == RecordKind::Message && header.flags & FLAG_LATE_FILL != 0
-}
-
-/// A copy of a late fill.
-pub(super) struct Fill {
-    header: RecordHeader,
-    stamp_source: StampSource,
-    clock_epoch: u8,
-    body: Vec<u8>,
-}
+use crate::history::fills::{self, Fill};
+use crate::store::{FoundRecord, Reader, StoreError};
+#[cfg(feature = "appliance")]
+use crate::store::{QueryResult, Select};
 
 impl Fill {
-    fn bytes(&self) -> usize {
-        size_of::<Fill>() + self.body.len()
-    }
-
-    /// The record as if it had arrived in the place of `gap`. It keeps its own times.
+    /// The record as if it had arrived in the place of `gap`.
     pub(super) fn in_place_of(&self, gap: &FoundRecord<'_>) -> FoundRecord<'_> {
         let Fill { header, stamp_source, clock_epoch, ref body } = *self;
-        let header = RecordHeader { flags: header.flags & !FLAG_LATE_FILL, ..header };
         FoundRecord { stream: gap.stream, arrival: gap.arrival, header, body, stamp_source, clock_epoch }
     }
 }
@@ -49,42 +29,15 @@ impl LateFills {
     }
 
     /// The lowest late fills in `first..=last` of a stream, by their numbers. It is empty only if the range has none.
-    pub(super) fn lowest(&mut self, key: &str, mut first: u64, last: u64) -> Result<BTreeMap<u64, Fill>, StoreError> {
+    pub(super) fn lowest(&mut self, key: &str, first: u64, last: u64) -> Result<BTreeMap<u64, Fill>, StoreError> {
         let reader = match &mut self.reader {
             Some(reader) => reader,
             none => none.insert(Reader::open(&self.path)?),
         };
         // Retention can have deleted the stream meanwhile. The first reader then reports the damage.
         let Ok(stream) = reader.find_stream(key) else { return Ok(BTreeMap::new()) };
-        let mut window = WINDOW_MESSAGES;
-        loop {
-            let end = first.saturating_add(window - 1).min(last);
-            let fills = read(reader, stream, first, end)?;
-            if !fills.is_empty() || end == last {
-                return Ok(fills);
-            }
-            (first, window) = (end + 1, window.saturating_mul(2));
-        }
+        fills::lowest(reader, stream, first, last)
     }
-}
-
-fn read(reader: &mut Reader, stream: usize, first: u64, mut last: u64) -> Result<BTreeMap<u64, Fill>, StoreError> {
-    let (mut fills, mut bytes) = (BTreeMap::new(), 0);
-    let mut query = reader.query(Select::Sequence { stream, first, last });
-    while let Some(step) = query.step()? {
-        let QueryResult::Record(FoundRecord { header, body, stamp_source, clock_epoch, .. }) = step else { continue };
-        if !is_late_fill(&header) || header.sequence > last {
-            continue;
-        }
-        let fill = Fill { header, stamp_source, clock_epoch, body: body.to_vec() };
-        bytes += fill.bytes();
-        fills.insert(header.sequence, fill);
-        while bytes > BATCH_BYTES_MAX && fills.len() > 1 {
-            let (sequence, highest) = fills.pop_last().expect("it has several");
-            (bytes, last) = (bytes - highest.bytes(), sequence - 1);
-        }
-    }
-    Ok(fills)
 }
 
 /// The gaps whose late fills were played, until the first reader has passed these fills.
@@ -114,7 +67,7 @@ impl FilledGaps {
     }
 }
 
-/// Gaps that a reader has returned, by their streams' keys in a ring. Neither a ring nor its reader has their late fills.
+/// Gaps that a reader has returned, by their streams' keys in a ring. Their late fills came later.
 #[cfg(feature = "appliance")]
 #[derive(Default)]
 pub(crate) struct ReturnedGaps {
@@ -151,7 +104,7 @@ impl ReturnedGaps {
             for &(first, last) in gaps {
                 let mut query = reader.query(Select::Sequence { stream, first, last });
                 while let Some(step) = query.step()? {
-                    fills += u64::from(matches!(step, QueryResult::Record(found) if is_late_fill(&found.header)));
+                    fills += u64::from(matches!(step, QueryResult::Record(found) if fills::is_late(&found.header)));
                 }
             }
         }

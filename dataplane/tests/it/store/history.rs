@@ -282,8 +282,8 @@ fn history_repeats_only_the_messages_that_a_program_had_not_processed() {
     let mut reader = open("waiting", Save::EachSecond);
     assert_eq!(read(&mut reader, 2_000, 0), (1, 2_000));
     while reader.recv(Wait::default(), Duration::from_millis(1_500)).expect("readable") != Received::TimedOut {}
-    std::mem::forget(reader);
-    let mut reader = open("waiting", Save::EachSecond);
+    std::fs::copy(directory.path().join("waiting"), directory.path().join("crashed")).expect("written");
+    let mut reader = open("crashed", Save::EachSecond);
     feed.message(2_001, true);
     assert_eq!(read(&mut reader, 1, 0), (2_001, 2_001));
 }
