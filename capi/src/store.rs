@@ -2,7 +2,7 @@
 
 use std::ffi::{CString, c_char, c_int};
 
-use sluice::store::{FLAG_LATE_FILL, NO_TIME, Query, QueryResult, Reader, RecordKind, Select, clock_name};
+use sluice::store::{Answer, FLAG_LATE_FILL, NO_TIME, QueryResult, RecordKind, Selection, StoreError, clock_name};
 use sluice::wire::feed_record::{FeedMeta, StampOrigin};
 
 use crate::message::Message;
@@ -10,19 +10,10 @@ use crate::{Failure, call, code, path, text};
 
 /// An open store, and the query that runs over it.
 pub struct Store {
-    /// Ends before `reader`, which it borrows.
-    query: Option<Query<'static>>,
-    reader: *mut Reader,
-    /// Keys of the reader's streams.
+    answer: Answer,
+    is_selected: bool,
+    /// Keys of the answer's streams.
     names: Vec<CString>,
-}
-
-impl Drop for Store {
-    fn drop(&mut self) {
-        self.query = None;
-        // SAFETY: made by `sluice_store_open`; the only borrow has just ended.
-        drop(unsafe { Box::from_raw(self.reader) });
-    }
 }
 
 /// `sluice_store_open` of the header.
@@ -33,9 +24,8 @@ impl Drop for Store {
 pub unsafe extern "C" fn sluice_store_open(name: *const c_char) -> *mut Store {
     let opened = call(|| {
         // SAFETY: the caller promises that `name` is NULL or a C string.
-        let reader = Reader::open(unsafe { path(name)? }).map_err(Failure::system)?;
-        let reader = Box::into_raw(Box::new(reader));
-        Ok(Box::into_raw(Box::new(Store { query: None, reader, names: Vec::new() })))
+        let answer = Answer::open(unsafe { path(name)? }, &Selection::default()).map_err(Failure::system)?;
+        Ok(Box::into_raw(Box::new(Store { answer, is_selected: false, names: Vec::new() })))
     });
     opened.unwrap_or(std::ptr::null_mut())
 }
@@ -46,8 +36,10 @@ pub unsafe extern "C" fn sluice_store_open(name: *const c_char) -> *mut Store {
 /// `store` is NULL or an open store, and no other thread uses it during the call. `stream` is NULL or a C string.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn sluice_store_select(store: *mut Store, stream: *const c_char, from: i64, to: i64) -> c_int {
+    let mut selection = Selection::default();
+    selection.time = Some((from, to));
     // SAFETY: the same conditions.
-    unsafe { select(store, stream, |stream| Ok(Select::Time { from, to, stream })) }
+    unsafe { select(store, stream, selection) }
 }
 
 /// `sluice_store_select_sequences` of the header.
@@ -61,35 +53,28 @@ pub unsafe extern "C" fn sluice_store_select_sequences(
     first: u64,
     last: u64,
 ) -> c_int {
-    let of_stream = |stream: Option<usize>| {
-        let stream = stream.ok_or_else(|| Failure::argument("sequences belong to a stream, but the stream is NULL"))?;
-        Ok(Select::Sequence { stream, first, last })
-    };
+    let mut selection = Selection::default();
+    selection.sequence = Some((first, last));
     // SAFETY: the same conditions.
-    unsafe { select(store, stream, of_stream) }
+    unsafe { select(store, stream, selection) }
 }
 
 /// Begins a query over what the store holds by now.
 ///
 /// # Safety
 /// As [`sluice_store_select`].
-unsafe fn select(
-    store: *mut Store,
-    stream: *const c_char,
-    select: impl FnOnce(Option<usize>) -> Result<Select, Failure>,
-) -> c_int {
+unsafe fn select(store: *mut Store, stream: *const c_char, mut selection: Selection) -> c_int {
     let begun = call(|| {
         // SAFETY: the caller promises that `store` is NULL or open, that no other thread uses it, and that `stream` is NULL or a C string.
         let (store, stream) = unsafe { (store.as_mut(), text(stream, "the stream")?) };
         let store = store.ok_or_else(|| Failure::argument("the store is NULL"))?;
-        store.query = None;
-        // SAFETY: made by `sluice_store_open`. The query that had borrowed it has ended, and the one that borrows it now ends before it.
-        let reader: &'static mut Reader = unsafe { &mut *store.reader };
-        reader.refresh().map_err(Failure::system)?;
+        (store.is_selected, selection.stream) = (false, stream.map(str::to_owned));
+        store.answer.select(&selection).map_err(|error| match error {
+            StoreError::Stream { .. } => Failure::argument(error),
+            _ => Failure::system(error),
+        })?;
         let name = |stream: &sluice::store::StreamInfo| CString::new(stream.key.as_str()).unwrap_or_default();
-        store.names = reader.streams().iter().map(name).collect();
-        let stream = stream.map(|stream| reader.find_stream(stream)).transpose().map_err(Failure::argument)?;
-        store.query = Some(reader.query(select(stream)?));
+        (store.is_selected, store.names) = (true, store.answer.streams().iter().map(name).collect());
         Ok(code::OK)
     });
     begun.unwrap_or_else(|code| code)
@@ -107,10 +92,10 @@ pub unsafe extern "C" fn sluice_store_read(store: *mut Store, message: *mut Mess
         if message.is_null() {
             return Err(Failure::argument("the message is NULL"));
         }
-        let Some(query) = &mut store.query else {
+        if !store.is_selected {
             return Err(Failure::argument("nothing is selected: call sluice_store_select first"));
-        };
-        let found = match query.step().map_err(Failure::system)? {
+        }
+        let found = match store.answer.step().map_err(Failure::system)? {
             Some(QueryResult::Record(found)) => found,
             Some(QueryResult::Damage(damage)) => return Err(Failure(code::DAMAGED, damage.to_string())),
             None => return Ok(code::EMPTY),

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::sys::file;
 use crate::sys::io_uring::RingError;
 use crate::units::counted;
 use crate::wire::tri::BlockError;
@@ -97,7 +98,7 @@ pub enum StoreError {
         found: u64,
     },
     /// No stream matches, or more than one does.
-    #[error("stream {wanted:?}: {}", candidates_text(candidates))]
+    #[error("{}", stream_text(wanted, candidates))]
     Stream {
         /// The text that the user gave.
         wanted: String,
@@ -112,10 +113,23 @@ pub enum StoreError {
     ),
 }
 
-fn candidates_text(candidates: &[String]) -> String {
-    match candidates.len() {
-        0 => "the store has no streams".to_string(),
-        _ => format!("give one of: {}", candidates.join(", ")),
+/// Most streams that a message names.
+pub(crate) const STREAMS_SHOWN: usize = 10;
+
+fn stream_text(wanted: &str, candidates: &[String]) -> String {
+    match (wanted, candidates.len()) {
+        (_, 0) => format!("stream {wanted:?}: the store has no streams"),
+        ("", streams) => format!("the store has {streams} streams: give one of: {}", some_keys(candidates)),
+        _ => format!("stream {wanted:?}: give one of: {}", some_keys(candidates)),
+    }
+}
+
+/// The first keys, and the number of the others.
+pub(crate) fn some_keys(keys: &[String]) -> String {
+    let (shown, others) = keys.split_at(keys.len().min(STREAMS_SHOWN));
+    match others.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
     }
 }
 
@@ -123,6 +137,16 @@ impl StoreError {
     /// A failed file operation.
     pub fn io(what: &'static str, path: &Path, source: io::Error) -> StoreError {
         StoreError::Io { what, path: path.into(), source }
+    }
+
+    /// Whether the host lacks descriptors or memory. That says nothing about the file.
+    pub(crate) fn is_shortage(&self) -> bool {
+        matches!(self, StoreError::Io { source, .. } if file::is_shortage(source))
+    }
+
+    /// Whether the file or directory does not exist.
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(self, StoreError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
     /// Bytes with a wrong format.

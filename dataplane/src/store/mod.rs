@@ -9,6 +9,7 @@ use crate::wire::framing::key_text::{escaped, unescape, without_padding};
 use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
 pub use crate::wire::tri::{Codec, FLAG_CUT, FLAG_LATE_FILL, NO_TIME, RecordKind, StampSource, clock_flag, clock_name};
 
+mod answer;
 pub mod block;
 mod blocking;
 pub mod disk_io;
@@ -55,7 +56,12 @@ pub use crate::store::segments::missing::MissingSegments;
 pub use crate::store::segments::scan;
 pub use crate::store::segments::segment::{LazyIndex, LoadedIndex, Segment};
 pub use crate::store::segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
+#[cfg(feature = "appliance")]
+pub(crate) use answer::parts::{has_parts, list as parts_of};
+pub use answer::{Answer, Selection};
 pub use error::StoreError;
+#[cfg(feature = "appliance")]
+pub(crate) use error::some_keys;
 pub use query::{FoundRecord, Query, QueryCost, QueryResult, Select};
 pub use reader::{Reader, StreamInfo, Wanted};
 #[cfg(feature = "appliance")]

@@ -1,16 +1,23 @@
 //! Queries: records of a stream by sequence, or of all streams by time, in the order of their arrival.
 
+use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
+use self::narrow::{candidates, chunks, next_segment};
 use crate::store::StoreError;
 use crate::store::reader::Reader;
+use crate::store::segments::holes::{Extent, Hole, Spot, whole_file};
 use crate::store::segments::missing::MissingSegments;
-use crate::store::segments::scan::{Damage, block_damage, unpack};
-use crate::store::segments::segment::{LoadedIndex, Segment, StreamRanges};
+use crate::store::segments::scan::{Damage, LostSequences, block_damage, unpack};
+use crate::store::segments::segment::Segment;
 use crate::sys::file::read_at;
 use crate::wire::tri::{
-    BlockError, BlockHeader, BlockIndex, Codec, HEADER_BYTES, RangeClass, RecordHeader, Records, StampSource,
+    BlockError, BlockHeader, BlockIndex, Codec, HEADER_BYTES, RangeClass, RecordHeader, Records, SegmentIndex,
+    StampSource,
 };
+
+mod narrow;
 
 /// Selects the records of a query.
 ///
@@ -68,7 +75,8 @@ pub struct FoundRecord<'a> {
 pub enum QueryResult<'a> {
     /// A record.
     Record(FoundRecord<'a>),
-    /// A part that cannot be read. The query continues after it.
+    /// Selected records that are missing, damaged, doubled, or were deleted after the store was opened. The query continues after them.
+    /// With `records == Some(0)`, no record is lost.
     Damage(Box<Damage>),
 }
 
@@ -86,13 +94,22 @@ pub struct QueryCost {
 /// A running query. Call [`Query::step`] until it returns `None`.
 pub struct Query<'r> {
     reader: &'r mut Reader,
-    select: Select,
+    search: Search,
+}
+
+/// The state of a query. It belongs to one reader, which is not refreshed meanwhile.
+pub(super) struct Search {
+    pub(super) select: Select,
+    /// The segment that is being read, and the next one to look at.
     segment: usize,
+    next_segment: usize,
     blocks: std::vec::IntoIter<u32>,
     block: Option<OpenBlock>,
+    /// The damage that the search has not reached yet.
+    ahead: VecDeque<(Spot, Damage)>,
     bytes: Vec<u8>,
     stored: Vec<u8>,
-    cost: QueryCost,
+    pub(super) cost: QueryCost,
 }
 
 struct OpenBlock {
@@ -110,15 +127,21 @@ struct OpenBlock {
 impl Reader {
     /// Starts a query.
     pub fn query(&mut self, select: Select) -> Query<'_> {
-        Query {
-            reader: self,
-            select,
-            segment: 0,
-            blocks: Vec::new().into_iter(),
-            block: None,
-            bytes: Vec::new(),
-            stored: Vec::new(),
-            cost: QueryCost::default(),
+        Query { search: Search::new(self, select), reader: self }
+    }
+
+    /// Whether a hole may have selected records.
+    fn concerns(&self, extent: &Extent, select: &Select) -> bool {
+        let has = |stream: usize, first, last| {
+            self.streams().get(stream).is_some_and(|stream| extent.has(&stream.key, first, last))
+        };
+        match *select {
+            Select::All => true,
+            Select::Sequence { stream, first, last } => has(stream, first, last),
+            Select::Time { from, to, stream } => {
+                from <= extent.times.1 && to >= extent.times.0 && stream.is_none_or(|stream| has(stream, 0, u64::MAX))
+            }
+            Select::Arrival { first, last } => first <= last && first <= extent.arrivals.1 && last >= extent.arrivals.0,
         }
     }
 
@@ -147,85 +170,141 @@ impl MissingSegments {
 
 impl Query<'_> {
     /// The next record or damage; `None` at the end.
+    ///
+    /// # Errors
+    /// The host lacks descriptors or memory. The next call tries again.
     pub fn step(&mut self) -> Result<Option<QueryResult<'_>>, StoreError> {
-        loop {
-            let advance = match self.advance() {
-                Err(error @ (StoreError::Io { .. } | StoreError::Format { .. })) => self.unreadable(&error),
-                advance => advance?,
-            };
-            match advance {
-                Advance::Found(at, header, end, arrival, stream) => {
-                    let body = &self.bytes[at..end];
-                    let block = self.block.as_ref().map(|block| block.index.0);
-                    let (stamp_source, clock_epoch) =
-                        block.map_or_else(Default::default, |block| (block.stamp_source, block.clock_epoch));
-                    let found = FoundRecord { stream, arrival, header, body, stamp_source, clock_epoch };
-                    return Ok(Some(QueryResult::Record(found)));
-                }
-                Advance::Damage(damage) => return Ok(Some(QueryResult::Damage(damage))),
-                Advance::Nothing => {}
-                Advance::End => return Ok(None),
-            }
-        }
+        Ok(self.search.next(self.reader)?.map(|next| self.search.result(next)))
     }
 
     /// The work so far.
     pub fn cost(&self) -> QueryCost {
-        self.cost
+        self.search.cost
     }
 
     /// The key of a stream.
     pub fn key(&self, stream: usize) -> &str {
         &self.reader.streams()[stream].key
     }
+}
 
-    fn advance(&mut self) -> Result<Advance, StoreError> {
+impl Search {
+    pub(super) fn new(reader: &Reader, select: Select) -> Search {
+        let holes = reader.holes.iter().filter(|hole| reader.concerns(&hole.extent, &select));
+        let ahead = holes.flat_map(|hole| hole.damage.iter().map(|damage| (hole.at, damage.clone()))).collect();
+        Search {
+            select,
+            segment: 0,
+            next_segment: 0,
+            blocks: Vec::new().into_iter(),
+            block: None,
+            ahead,
+            bytes: Vec::new(),
+            stored: Vec::new(),
+            cost: QueryCost::default(),
+        }
+    }
+
+    /// The damage that is known, and was not returned yet.
+    pub(super) fn damage_ahead(&self) -> impl Iterator<Item = &Damage> {
+        self.ahead.iter().map(|(_, damage)| damage)
+    }
+
+    /// Finds the next record or damage; `None` at the end.
+    pub(super) fn next(&mut self, reader: &mut Reader) -> Result<Option<Next>, StoreError> {
+        loop {
+            let advance = match self.advance(reader) {
+                Err(error) if error.is_shortage() => return Err(error),
+                Err(error @ (StoreError::Io { .. } | StoreError::Format { .. })) => self.unreadable(reader, &error),
+                advance => advance?,
+            };
+            match advance {
+                Advance::Found(record) => return Ok(Some(Next::Record(record))),
+                Advance::Damage(damage) => return Ok(Some(Next::Damage(damage))),
+                Advance::Nothing => {}
+                Advance::End => return Ok(None),
+            }
+        }
+    }
+
+    /// The last result of [`Search::next`], with the body of its record.
+    pub(super) fn result(&self, next: Next) -> QueryResult<'_> {
+        let Located { stream, arrival, header, body } = match next {
+            Next::Record(record) => record,
+            Next::Damage(damage) => return QueryResult::Damage(damage),
+        };
+        let block = self.block.as_ref().map(|block| &block.index.0);
+        let (stamp_source, clock_epoch) =
+            block.map_or_else(Default::default, |block| (block.stamp_source, block.clock_epoch));
+        QueryResult::Record(FoundRecord { stream, arrival, header, body: &self.bytes[body], stamp_source, clock_epoch })
+    }
+
+    /// One step. If the host refuses it, the search stays where it is.
+    fn advance(&mut self, reader: &mut Reader) -> Result<Advance, StoreError> {
         if let Some(block) = &mut self.block {
             if block.at < block.end {
-                return Ok(walk(block, &self.bytes, self.reader, &self.select));
+                return Ok(walk(block, &self.bytes, reader, &self.select));
             }
-            if let Some(chunk) = block.chunks.next() {
-                return self.read_chunk(chunk);
+            if let Some(&chunk) = block.chunks.as_slice().first() {
+                return self.read_chunk(reader, chunk);
             }
             self.block = None;
         }
-        if let Some(block) = self.blocks.next() {
-            return self.open_block(block);
+        if let Some(&block) = self.blocks.as_slice().first() {
+            let spot = (reader.segments()[self.segment].info.number, reader.entry(self.segment, block)?.offset);
+            return self.damage_before(spot).map_or_else(|| self.open_block(reader, block), Ok);
         }
-        let Some(segment) = self.reader.segments().get(self.segment) else { return Ok(Advance::End) };
-        self.segment += 1;
-        if !may_hold(segment, &self.select) {
-            return Ok(Advance::Nothing);
+        let Some(place) = next_segment(reader, &self.select, self.next_segment) else {
+            self.next_segment = reader.segments().len();
+            return Ok(self.damage_before((u64::MAX, u64::MAX)).unwrap_or(Advance::End));
+        };
+        (self.segment, self.next_segment) = (place, place);
+        match self.damage_before((reader.segments()[place].info.number, 0)) {
+            Some(damage) => Ok(damage),
+            None => self.open_segment(reader),
         }
-        self.reader.index(self.segment - 1)?;
-        let segment = &self.reader.segments()[self.segment - 1];
+    }
+
+    fn damage_before(&mut self, spot: Spot) -> Option<Advance> {
+        self.ahead.pop_front_if(|(at, _)| *at <= spot).map(|(_, damage)| Advance::Damage(Box::new(damage)))
+    }
+
+    fn open_segment(&mut self, reader: &mut Reader) -> Result<Advance, StoreError> {
+        reader.index(self.segment)?;
+        self.next_segment = self.segment + 1;
+        let segment = &reader.segments()[self.segment];
         let index = segment.index.load()?;
         self.blocks = candidates(segment, index, &self.select).into_iter();
-        Ok(index.damage.clone().map_or(Advance::Nothing, |damage| Advance::Damage(Box::new(damage))))
+        let behind_footer = |damage| Hole::behind_footer(segment.info.number, &segment.summary, &index.index, damage);
+        let hole = index.damage.as_ref().map(behind_footer);
+        if let Some(Hole { at, damage, .. }) = hole.filter(|hole| reader.concerns(&hole.extent, &self.select)) {
+            let place = self.ahead.partition_point(|(known, _)| *known <= at);
+            damage.into_iter().for_each(|damage| self.ahead.insert(place, (at, damage)));
+        }
+        Ok(Advance::Nothing)
     }
 
     /// Reports a segment that cannot be read, or was deleted meanwhile. The query continues with the next one.
-    fn unreadable(&mut self, error: &StoreError) -> Advance {
-        self.block = None;
-        self.blocks = Vec::new().into_iter();
-        let segment = &self.reader.segments()[self.segment - 1];
-        Advance::Damage(Box::new(Damage {
-            file: segment.path.clone(),
-            offset: 0,
-            bytes: segment.summary.bytes,
-            what: error.to_string(),
-            records: Some(segment.summary.records),
-            lost: Vec::new(),
-        }))
+    fn unreadable(&mut self, reader: &Reader, error: &StoreError) -> Advance {
+        (self.block, self.blocks, self.next_segment) = (None, Vec::new().into_iter(), self.segment + 1);
+        let Segment { path, summary, .. } = &reader.segments()[self.segment];
+        let damage = match error {
+            _ if error.is_not_found() => whole_file(path, 0, "the segment was deleted during the query".into()),
+            StoreError::Format { source, .. } => whole_file(path, summary.bytes, source.to_string()),
+            _ => whole_file(path, summary.bytes, error.to_string()),
+        };
+        let lost = Extent::of(summary).sequences;
+        Advance::Damage(Box::new(Damage { records: Some(summary.records), lost, ..damage }))
     }
 
-    fn open_block(&mut self, block: u32) -> Result<Advance, StoreError> {
-        let place = self.segment - 1;
+    fn open_block(&mut self, reader: &mut Reader, block: u32) -> Result<Advance, StoreError> {
+        let place = self.segment;
+        let (entry, read) = (reader.entry(place, block)?, reader.block(place, block)?);
+        self.blocks.next();
         self.cost.blocks += 1;
-        let entry = self.reader.entry(place, block)?;
-        match self.reader.block(place, block)? {
+        match read {
             Ok(index) => {
-                let chunks = chunks(&index, &self.reader.segments()[place], &self.select).into_iter();
+                let chunks = chunks(&index, &reader.segments()[place], &self.select).into_iter();
                 let offset = entry.offset;
                 self.block = Some(OpenBlock {
                     segment: place,
@@ -240,23 +319,24 @@ impl Query<'_> {
                 Ok(Advance::Nothing)
             }
             Err(error) => Ok(Advance::Damage(Box::new(Damage {
-                file: self.reader.segments()[place].path.clone(),
+                file: reader.segments()[place].path.clone(),
                 offset: entry.offset,
                 bytes: entry.padded_bytes(),
                 what: error.to_string(),
                 records: Some(entry.record_count.into()),
-                lost: Vec::new(),
+                lost: sequences_in(&reader.index(place)?.index, block),
             }))),
         }
     }
 
-    fn read_chunk(&mut self, chunk: u16) -> Result<Advance, StoreError> {
+    fn read_chunk(&mut self, reader: &mut Reader, chunk: u16) -> Result<Advance, StoreError> {
         let block = self.block.as_mut().expect("a block is open");
         let (header, index) = &*block.index;
         let number = usize::from(chunk);
         let span = index.chunk_span(header, number);
         let records_at = block.offset + HEADER_BYTES as u64;
-        let file = self.reader.file(block.segment)?;
+        let file = reader.file(block.segment)?;
+        block.chunks.next();
         let read = match header.codec {
             Codec::None => {
                 self.bytes.resize(span.len(), 0);
@@ -278,7 +358,7 @@ impl Query<'_> {
             }
         };
         self.cost.chunks += 1;
-        let path = &self.reader.segments()[block.segment].path;
+        let path = &reader.segments()[block.segment].path;
         let read = read.map_err(|source| StoreError::io("read", path, source))?;
         block.unpacked = header.codec == Codec::Zstd && read.is_ok();
         let checked = read.and_then(|()| index.check_chunk(number, &self.bytes[block.at..block.end]));
@@ -297,8 +377,22 @@ impl Query<'_> {
     }
 }
 
+/// A record in the memory of a search.
+pub(super) struct Located {
+    pub(super) stream: usize,
+    arrival: u64,
+    pub(super) header: RecordHeader,
+    body: Range<usize>,
+}
+
+/// A result of a search.
+pub(super) enum Next {
+    Record(Located),
+    Damage(Box<Damage>),
+}
+
 enum Advance {
-    Found(usize, RecordHeader, usize, u64, usize),
+    Found(Located),
     Damage(Box<Damage>),
     Nothing,
     End,
@@ -323,7 +417,7 @@ fn walk(block: &mut OpenBlock, bytes: &[u8], reader: &Reader, select: &Select) -
         let stream = index.streams.get(usize::from(record.local)).and_then(|(id, _)| segment.stream_of(*id));
         let Some(stream) = stream else { continue };
         if selected(select, stream, arrival, &record, body) && (is_named || reader.is_selected(stream)) {
-            return Advance::Found(block.at - body.len(), record, block.at, arrival, stream);
+            return Advance::Found(Located { stream, arrival, header: record, body: block.at - body.len()..block.at });
         }
     }
     block.at = block.end;
@@ -343,97 +437,11 @@ fn selected(select: &Select, stream: usize, arrival: u64, record: &RecordHeader,
     }
 }
 
-/// Whether the segment can have selected records, by its totals. Otherwise its index is not read.
-fn may_hold(segment: &Segment, select: &Select) -> bool {
-    match *select {
-        Select::All => true,
-        Select::Sequence { stream, first, last } => {
-            let mut streams = segment.to_stream.iter().zip(&segment.summary.streams);
-            streams.any(|(&known, totals)| known == stream && totals.meets(first, last))
-        }
-        Select::Time { from, to, .. } => segment.summary.meets_time(from, to),
-        Select::Arrival { first, last } => {
-            let (begin, end) = segment.summary.arrivals;
-            segment.summary.blocks > 0 && end >= first && begin <= last
-        }
-    }
-}
-
-/// The blocks of a segment that can have selected records, in the order of the file.
-fn candidates(segment: &Segment, index: &LoadedIndex, select: &Select) -> Vec<u32> {
-    match *select {
-        Select::All => (0..index.index.blocks.len() as u32).collect(),
-        Select::Sequence { stream, first, last } => by_sequence(segment, index, stream, first, last),
-        Select::Time { from, to, .. } => {
-            let begin = index.time_max_so_far.partition_point(|&max| max < from);
-            let end = index.time_min_from_here.partition_point(|&min| min <= to);
-            let blocks = index.index.blocks.iter().enumerate().take(end).skip(begin);
-            let meets = blocks.filter(|(_, block)| block.time_max >= from && block.time_min <= to);
-            meets.map(|(place, _)| place as u32).collect()
-        }
-        Select::Arrival { first, last } => {
-            let blocks = &index.index.blocks;
-            let begin = blocks.partition_point(|block| block.arrival_last < first);
-            let end = blocks.partition_point(|block| block.arrival_first <= last);
-            (begin as u32..end as u32).collect()
-        }
-    }
-}
-
-fn by_sequence(segment: &Segment, index: &LoadedIndex, stream: usize, first: u64, last: u64) -> Vec<u32> {
-    // Two feeds can have the same key, and then the segment has two ids for the stream.
-    let of_stream = segment.to_stream.iter().zip(&index.ranges).filter(|(known, _)| **known == stream);
-    let mut blocks: Vec<u32> = of_stream.flat_map(|(_, ranges)| blocks_with(index, ranges, first, last)).collect();
-    blocks.sort_unstable();
-    blocks.dedup();
-    blocks
-}
-
-/// The blocks of the ranges that have a sequence in `first..=last`.
-fn blocks_with(index: &LoadedIndex, ranges: &StreamRanges, first: u64, last: u64) -> Vec<u32> {
-    let range = |place: &u32| &index.index.ranges[*place as usize];
-    let meets = |place: &&u32| range(place).max >= first && range(place).min <= last;
-    let data = &ranges.by_class[RangeClass::Data as usize];
-    let mut blocks: Vec<u32> = if ranges.ordered {
-        let begin = data.partition_point(|place| range(place).max < first);
-        data[begin..].iter().take_while(|place| range(place).min <= last).map(|place| range(place).block).collect()
-    } else {
-        data.iter().filter(meets).map(|place| range(place).block).collect()
-    };
-    let others = [RangeClass::Late, RangeClass::Mark];
-    let others = others.iter().flat_map(|&class| &ranges.by_class[class as usize]).filter(meets);
-    blocks.extend(others.map(|place| range(place).block));
-    blocks
-}
-
-/// The chunks of a block that can have selected records, in order.
-fn chunks(block: &(BlockHeader, BlockIndex), segment: &Segment, select: &Select) -> Vec<u16> {
-    let (header, index) = block;
-    match *select {
-        Select::All => (0..index.chunks.len() as u16).collect(),
-        Select::Sequence { stream, first, last } => {
-            let wanted = |local: u16| segment.stream_of(index.streams[usize::from(local)].0) == Some(stream);
-            let meets = index.ranges.iter().filter(|r| r.max >= first && r.min <= last && wanted(r.local));
-            let mut chunks: Vec<u16> = meets.map(|range| range.chunk).collect();
-            chunks.sort_unstable();
-            chunks.dedup();
-            chunks
-        }
-        Select::Time { from, to, .. } => {
-            let chunks = index.chunks.iter().enumerate();
-            let meets = chunks.filter(|(_, chunk)| chunk.time_max >= from && chunk.time_min <= to);
-            meets.map(|(place, _)| place as u16).collect()
-        }
-        Select::Arrival { first, last } => {
-            let mut next = header.arrival_first;
-            let meets = index.chunks.iter().enumerate().filter(|(_, chunk)| {
-                let begin = next;
-                next += u64::from(chunk.records);
-                next > first && begin <= last
-            });
-            meets.map(|(place, _)| place as u16).collect()
-        }
-    }
+/// The sequences in a block, by the index of its segment.
+fn sequences_in(index: &SegmentIndex, block: u32) -> Vec<LostSequences> {
+    let ranges = index.ranges.iter().filter(|range| range.block == block && range.class == RangeClass::Data);
+    let key = |stream: u32| index.streams[stream as usize].clone();
+    ranges.map(|range| LostSequences { stream: key(range.stream), first: range.min, last: Some(range.max) }).collect()
 }
 
 /// The damage of one chunk, with only its records and sequences.

@@ -1,26 +1,28 @@
 //! Reads a store: a directory of segments or one file, also after a crash or while a writer adds to it.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::store::segments::copies::{Originals, SegmentCopy};
+use crate::store::segments::copies::SegmentCopy;
 use crate::store::segments::file_list::{self, PARTIAL_SUFFIX, SEALED_SUFFIX, SegmentFile};
+use crate::store::segments::holes::Hole;
 use crate::store::segments::index_file::IndexedSegments;
-use crate::store::segments::missing::{MissingFinder, MissingSegments};
-use crate::store::segments::recover::holds_nothing;
-use crate::store::segments::scan::{Damage, ScanMode, read_block, read_footer, read_info, scan};
-use crate::store::segments::segment::{LoadedIndex, Segment, missing_footer, open};
+use crate::store::segments::missing::MissingSegments;
+use crate::store::segments::scan::{Damage, ScanMode, read_block};
+use crate::store::segments::segment::{LoadedIndex, Segment, patiently};
 pub use crate::store::segments::stream_totals::StreamInfo;
-use crate::store::segments::stream_totals::{Passed, add_segment, count, discount, merge, span};
+use crate::store::segments::stream_totals::{Passed, add_segment, count, discount, merge, span, stream_place};
 use crate::store::segments::summary::SegmentSummary;
 use crate::store::{StoreError, is_unplaced};
 use crate::sys::file;
-use crate::wire::tri::{BlockEntry, BlockError, BlockHeader, BlockIndex, SegmentInfo};
+use crate::wire::tri::{BlockEntry, BlockError, BlockHeader, BlockIndex};
 
-/// Most segment files that stay open: fewer than the usual limit of 1,024 descriptors. A store of 5 TB has 5,000 segments.
-const OPEN_FILES_MAX: usize = 256;
+mod load;
+
+/// Most indexes of sealed segments in memory. A store of 5 TB has 5,000 segments.
+const INDEXES_MAX: usize = 256;
 /// Most block indexes in memory: about 3 KiB each, so 48 MiB. This is enough for 16 GiB of blocks of 1 MiB.
 const BLOCKS_CACHED_MAX: usize = 16 * 1024;
 /// Most readings of the directory. A segment can get its final name between the listing and the opening.
@@ -50,7 +52,7 @@ impl Wanted {
     }
 }
 
-/// An open store.
+/// An open store. It keeps at most one file open.
 pub struct Reader {
     path: PathBuf,
     single: bool,
@@ -69,13 +71,20 @@ pub struct Reader {
     empty: Vec<PathBuf>,
     copies: Vec<SegmentCopy>,
     missing: Vec<MissingSegments>,
+    /// In the order of the store.
+    pub(super) holes: Vec<Hole>,
+    /// The number of segments at the beginning that are sealed, and whose arrival indexes rise.
+    pub(super) ordered: usize,
     wanted: Option<Wanted>,
     /// Queries of all streams return the unplaced packets and the other records together.
     pub(crate) selects_both: bool,
     passed: Passed,
     /// Block indexes, by segment and place in the file. A complete block never changes.
     blocks: HashMap<([u8; 16], u64), CheckedBlock>,
-    uses: u64,
+    /// The segments whose index is in memory and can be freed, in the order of their reading.
+    indexed: VecDeque<usize>,
+    /// The segment that was read last, and its file.
+    open: Option<(usize, File)>,
 }
 
 impl Reader {
@@ -122,11 +131,14 @@ impl Reader {
             empty: Vec::new(),
             copies: Vec::new(),
             missing: Vec::new(),
+            holes: Vec::new(),
+            ordered: 0,
             wanted,
             selects_both: false,
             passed: Passed::default(),
             blocks: HashMap::new(),
-            uses: 0,
+            indexed: VecDeque::new(),
+            open: None,
         };
         reader.refresh()?;
         if !reader.segments.is_empty() || !reader.empty.is_empty() || reader.passed.segments > 0 {
@@ -144,10 +156,10 @@ impl Reader {
 
     /// Adds new segments and new blocks, and removes deleted segments.
     pub fn refresh(&mut self) -> Result<(), StoreError> {
-        let lock_path = &self.path;
-        let was_live = self.live;
+        self.open = None;
+        let (path, was_live) = (&self.path, self.live);
         self.live =
-            file::is_locked(lock_path).map_err(|source| StoreError::io("check the lock of", lock_path, source))?;
+            patiently(|| file::is_locked(path).map_err(|source| StoreError::io("check the lock of", path, source)))?;
         if was_live && self.live && self.grow()? {
             return Ok(());
         }
@@ -155,17 +167,24 @@ impl Reader {
         if self.by_index && (self.files.is_empty() || self.wanted.is_some()) {
             self.index = IndexedSegments::read(&self.path);
         }
-        for _ in 0..LIST_TRIES {
-            self.files = self.list()?;
-            self.paths = self.files.iter().map(|file| file.path.clone()).collect();
-            self.paths.sort_unstable();
-            if self.load()? {
-                break;
-            }
-            self.files.clear();
-        }
+        let loaded = self.list_and_load();
         self.index = IndexedSegments::default();
         self.rebuild();
+        loaded
+    }
+
+    fn list_and_load(&mut self) -> Result<(), StoreError> {
+        for _ in 0..LIST_TRIES {
+            let files = patiently(|| self.list())?;
+            self.files.clear();
+            self.paths.clear();
+            if self.load(&files)? {
+                self.paths = files.iter().map(|file| file.path.clone()).collect();
+                self.paths.sort_unstable();
+                self.files = files;
+                break;
+            }
+        }
         Ok(())
     }
 
@@ -173,8 +192,8 @@ impl Reader {
     fn grow(&mut self) -> Result<bool, StoreError> {
         let unsealed = self.files.iter().filter(|file| !file.sealed).count();
         let read = self.segments.iter().filter(|segment| !segment.sealed).count();
-        let plain = self.copies.is_empty() && self.missing.is_empty() && unsealed == read;
-        if !plain || (!self.single && file_list::segment_paths(&self.path)? != self.paths) {
+        let plain = !self.files.is_empty() && self.copies.is_empty() && self.missing.is_empty() && unsealed == read;
+        if !plain || (!self.single && patiently(|| file_list::segment_paths(&self.path))? != self.paths) {
             return Ok(false);
         }
         for place in 0..self.segments.len() {
@@ -225,165 +244,6 @@ impl Reader {
         Ok(vec![SegmentFile { path: self.path.clone(), number: None, sealed, bytes: 0, disk_bytes: 0, modified_ns: 0 }])
     }
 
-    /// Reads the segments of the files. Returns false if a file disappeared meanwhile.
-    fn load(&mut self) -> Result<bool, StoreError> {
-        let files = std::mem::take(&mut self.files);
-        let loaded = self.load_files(&files);
-        self.files = files;
-        loaded
-    }
-
-    fn load_files(&mut self, files: &[SegmentFile]) -> Result<bool, StoreError> {
-        let mut old: HashMap<PathBuf, Segment> =
-            self.segments.drain(..).map(|segment| (segment.path.clone(), segment)).collect();
-        let (mut whole, mut refused) = (true, None);
-        self.damage.clear();
-        self.empty.clear();
-        self.copies.clear();
-        self.passed = Passed::default();
-        let mut seen = FilesRead::default();
-        // A copy has another name than the writer's. The originals come first.
-        let (originals, others): (Vec<_>, Vec<_>) =
-            files.iter().partition(|listed| file_list::has_writer_name(&listed.path));
-        for listed in originals.into_iter().chain(others) {
-            let known = old.remove(&listed.path);
-            let damage = self.damage.len();
-            match self.load_one(listed, known, &mut seen) {
-                Ok(Some(segment)) => self.segments.push(segment),
-                Ok(None) => {}
-                Err(StoreError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound && !self.single => {
-                    whole = false;
-                }
-                Err(StoreError::Format { path, offset, source }) => self.unreadable(listed, path, offset, source)?,
-                Err(error) if self.single => return Err(error),
-                // The other files are still read.
-                Err(error) => {
-                    self.damage.push(whole_file(&listed.path, listed.disk_bytes, error.to_string()));
-                    refused.get_or_insert(error);
-                }
-            }
-            // A damaged segment is reported as damage, not as missing.
-            if let Some(number) = listed.number.filter(|_| self.damage.len() > damage) {
-                seen.missing.note(number);
-            }
-        }
-        if let Some(error) = refused.filter(|_| self.segments.is_empty() && self.passed.segments == 0) {
-            return Err(error);
-        }
-        self.segments.sort_by_key(|segment| segment.info.number);
-        // Segments that disappear during the listing do not count as missing.
-        self.missing = if whole { seen.missing.finish() } else { Vec::new() };
-        Ok(whole)
-    }
-
-    /// Handles a file without a readable header. It is empty if its writer stopped while it made the file.
-    fn unreadable(
-        &mut self,
-        listed: &SegmentFile,
-        path: PathBuf,
-        offset: u64,
-        error: BlockError,
-    ) -> Result<(), StoreError> {
-        if self.live && !listed.sealed {
-            return Ok(());
-        }
-        if holds_nothing(&open(&path)?, &path)? {
-            self.empty.push(path);
-            return Ok(());
-        }
-        let bytes = std::fs::metadata(&path).map_or(0, |metadata| metadata.len());
-        self.damage.push(Damage { offset, ..whole_file(&path, bytes, format!("not a segment: {error}")) });
-        Ok(())
-    }
-
-    fn load_one(
-        &mut self,
-        listed: &SegmentFile,
-        known: Option<Segment>,
-        seen: &mut FilesRead,
-    ) -> Result<Option<Segment>, StoreError> {
-        let path = &listed.path;
-        if let Some(mut segment) = known {
-            segment.go_on(self.depth, self.live)?;
-            if self.is_copy(path, &segment.info, &segment.summary, seen) {
-                return Ok(None);
-            }
-            self.damage.extend(segment.scan.iter().flat_map(|scan| scan.damage.clone()));
-            return Ok(Some(segment));
-        }
-        if let Some(entry) = self.index.take(listed) {
-            return Ok(self.keep(path, entry.info, entry.summary, seen));
-        }
-        let file = open(path)?;
-        let info = read_info(&file, path)?;
-        let footer = if listed.sealed { read_footer(&file, path, &info)? } else { None };
-        // The limit of descriptors is often 1,024, and an index is large.
-        let stays_open = self.segments.len() < OPEN_FILES_MAX;
-        if let Some(index) = footer {
-            let mut segment = self.keep(path, info, SegmentSummary::of(&index), seen);
-            if let Some(segment) = segment.as_mut().filter(|_| stays_open) {
-                segment.index.set(index);
-                segment.file = Some(file);
-            }
-            return Ok(segment);
-        }
-        let mut scanned = scan(&file, path, self.depth, self.live && !listed.sealed)?;
-        if listed.sealed && scanned.index.blocks.is_empty() && scanned.damage.is_empty() {
-            self.empty.push(path.clone());
-            return Ok(None);
-        }
-        if listed.sealed {
-            scanned.damage.push(missing_footer(path, &scanned));
-        }
-        let summary = SegmentSummary::of(&scanned.index);
-        if self.is_copy(path, &info, &summary, seen) {
-            return Ok(None);
-        }
-        self.damage.extend(scanned.damage.iter().cloned());
-        let mut segment = Segment::new(path, info, summary, listed.sealed);
-        segment.index.set(std::mem::take(&mut scanned.index));
-        segment.scan = Some(scanned);
-        segment.file = stays_open.then_some(file);
-        Ok(Some(segment))
-    }
-
-    /// A sealed segment with a footer; `None` for a copy, and for one that cannot hold the answer.
-    fn keep(
-        &mut self,
-        path: &Path,
-        info: SegmentInfo,
-        summary: SegmentSummary,
-        seen: &mut FilesRead,
-    ) -> Option<Segment> {
-        if self.is_copy(path, &info, &summary, seen) {
-            return None;
-        }
-        if self.wanted.as_ref().is_some_and(|wanted| !wanted.may_be_in(&summary)) {
-            self.passed.add(&summary);
-            return None;
-        }
-        Some(Segment::new(path, info, summary, true))
-    }
-
-    /// Notes a segment. Returns true if it is a copy of one that was read before. If that one is cut and has fewer records, it is left out
-    /// instead.
-    fn is_copy(&mut self, path: &Path, info: &SegmentInfo, summary: &SegmentSummary, seen: &mut FilesRead) -> bool {
-        let copy = match summary.blocks {
-            0 => None,
-            _ => seen.originals.add(info.uuid, path, summary.records),
-        };
-        let is_copy = copy.as_ref().is_some_and(|copy| copy.path == path);
-        if let Some(copy) = copy {
-            self.segments.retain(|segment| segment.path != copy.path);
-            self.damage.retain(|damage| damage.file != copy.path);
-            self.copies.push(copy);
-        }
-        if !is_copy {
-            seen.missing.add(info.number, summary);
-        }
-        is_copy
-    }
-
     /// Builds the list of streams from the segments.
     fn rebuild(&mut self) {
         self.streams.clear();
@@ -405,16 +265,21 @@ impl Reader {
                 merge(&mut self.streams[stream], passed);
             }
         }
-        self.close_some();
+        self.indexed = (0..self.segments.len()).filter(|&place| self.segments[place].can_free_index()).collect();
+        self.free_indexes();
+        let mut next = 0;
+        let follows = |segment: &&Segment| {
+            let (first, last) = segment.summary.arrivals;
+            segment.sealed
+                && segment.summary.blocks > 0
+                && first >= std::mem::replace(&mut next, last.saturating_add(1))
+        };
+        self.ordered = self.segments.iter().take_while(follows).count();
     }
 
-    fn close_some(&mut self) {
-        if self.segments.iter().filter(|segment| segment.is_open()).count() > OPEN_FILES_MAX {
-            let mut used: Vec<u64> = self.segments.iter().map(|segment| segment.used).collect();
-            used.sort_unstable();
-            let limit = used[used.len() - OPEN_FILES_MAX / 2];
-            self.segments.iter_mut().filter(|segment| segment.used <= limit).for_each(Segment::close);
-        }
+    fn free_indexes(&mut self) {
+        let too_many = self.indexed.len().saturating_sub(INDEXES_MAX);
+        self.indexed.drain(..too_many).for_each(|place| drop(self.segments[place].index.take()));
     }
 
     /// The path of the store.
@@ -475,38 +340,28 @@ impl Reader {
 
     /// The stream with this key, or the only one whose key contains the text. Unplaced packets need a text that begins with `unplaced/`.
     pub fn find_stream(&self, wanted: &str) -> Result<usize, StoreError> {
-        if let Some(stream) = self.stream_with_key(wanted) {
-            return Ok(stream);
+        match self.stream_with_key(wanted) {
+            Some(stream) => Ok(stream),
+            None => find_stream(&self.streams, wanted, |stream| self.is_selected(stream)),
         }
-        let all = (0..self.streams.len()).filter(|&stream| is_unplaced(wanted) || self.is_selected(stream));
-        let matches: Vec<usize> = all.clone().filter(|&stream| self.streams[stream].key.contains(wanted)).collect();
-        if let [stream] = matches[..] {
-            return Ok(stream);
-        }
-        let listed = if matches.is_empty() { all.collect() } else { matches };
-        let candidates = listed.into_iter().map(|stream| self.streams[stream].key.clone()).collect();
-        Err(StoreError::Stream { wanted: wanted.into(), candidates })
     }
 
-    /// The file of a segment. Opens it again if necessary.
+    /// The file of a segment. Opens it if necessary.
     pub(crate) fn file(&mut self, segment: usize) -> Result<&File, StoreError> {
-        self.uses += 1;
-        self.segments[segment].used = self.uses;
-        if self.segments[segment].file.is_none() {
-            let file = open(&self.segments[segment].path)?;
-            self.segments[segment].file = Some(file);
-            self.close_some();
-        }
-        Ok(self.segments[segment].file.as_ref().expect("just opened"))
+        let file = match self.open.take().filter(|(open, _)| *open == segment) {
+            Some((_, file)) => file,
+            None => self.segments[segment].open()?,
+        };
+        Ok(&self.open.insert((segment, file)).1)
     }
 
     /// The index of a segment. Reads it if necessary.
     pub(super) fn index(&mut self, segment: usize) -> Result<&LoadedIndex, StoreError> {
-        self.uses += 1;
-        self.segments[segment].used = self.uses;
         if !self.segments[segment].index.is_loaded() {
+            self.open = None;
             self.segments[segment].index.load()?;
-            self.close_some();
+            self.indexed.push_back(segment);
+            self.free_indexes();
         }
         self.segments[segment].index.load()
     }
@@ -548,26 +403,18 @@ impl Reader {
     }
 }
 
-/// The files that were read so far, while a store is opened.
-#[derive(Default)]
-struct FilesRead {
-    originals: Originals,
-    missing: MissingFinder,
-}
-
-fn whole_file(path: &Path, bytes: u64, what: String) -> Damage {
-    Damage { file: path.into(), offset: 0, bytes, what, records: None, lost: Vec::new() }
-}
-
-/// The place of a stream in the reader's list. Adds a new stream; `None` without a key.
-fn stream_place(streams: &mut Vec<StreamInfo>, by_key: &mut HashMap<String, usize>, key: &str) -> Option<usize> {
-    if let Some(&known) = by_key.get(key) {
-        return Some(known);
+/// The only stream whose key contains the text, among those that `is_selected` accepts.
+pub(super) fn find_stream(
+    streams: &[StreamInfo],
+    wanted: &str,
+    is_selected: impl Fn(usize) -> bool,
+) -> Result<usize, StoreError> {
+    let all = (0..streams.len()).filter(|&stream| is_unplaced(wanted) || is_selected(stream));
+    let matches: Vec<usize> = all.clone().filter(|&stream| streams[stream].key.contains(wanted)).collect();
+    if let [stream] = matches[..] {
+        return Ok(stream);
     }
-    if key.is_empty() {
-        return None;
-    }
-    streams.push(StreamInfo { key: key.into(), ..StreamInfo::default() });
-    by_key.insert(key.into(), streams.len() - 1);
-    Some(streams.len() - 1)
+    let listed = if matches.is_empty() { all.collect() } else { matches };
+    let candidates = listed.into_iter().map(|stream| streams[stream].key.clone()).collect();
+    Err(StoreError::Stream { wanted: wanted.into(), candidates })
 }

@@ -10,7 +10,9 @@ impl Reader {
         let (mut settled, mut begun) = (0, 0);
         // Whether all blocks up to here are there.
         let (mut whole, mut sealed) = (true, true);
-        for segment in self.segments().iter().filter(|segment| segment.summary.blocks > 0) {
+        for segment in
+            self.segments()[self.ordered.saturating_sub(1)..].iter().filter(|segment| segment.summary.blocks > 0)
+        {
             let (first, last) = segment.summary.arrivals;
             // The last blocks of the segment before may still be missing.
             whole &= sealed || first == settled;

@@ -1,5 +1,6 @@
 //! Verifies a store: all checksums, the indexes against the records, and the order of arrival.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -51,7 +52,7 @@ pub fn verify(path: &Path, mut progress: impl FnMut(u64, u64)) -> Result<Verifie
 /// Checks the store until `go_on` returns false. Calls it about once per block with the bytes read and the total.
 ///
 /// # Errors
-/// When there is no store. A segment that cannot be read is damage, and the others are read.
+/// When there is no store, or the host lacks descriptors. A segment that cannot be read is damage, and the others are read.
 pub fn verify_while(path: &Path, mut go_on: impl FnMut(u64, u64) -> bool) -> Result<Verified, StoreError> {
     let mut reader = Reader::open_segments(path)?;
     let mut out = Verified {
@@ -61,6 +62,9 @@ pub fn verify_while(path: &Path, mut go_on: impl FnMut(u64, u64) -> bool) -> Res
         missing: reader.missing().to_vec(),
         ..Verified::default()
     };
+    let of_holes = reader.holes.iter().flat_map(|hole| &hole.damage);
+    let empty: HashSet<&PathBuf> = reader.empty().iter().collect();
+    out.damage.extend(of_holes.filter(|damage| empty.contains(&damage.file)).cloned());
     let total: u64 = reader.segments().iter().map(|segment| segment.summary.bytes).sum();
     let mut arrival_next = None;
     for place in 0..reader.segments().len() {
@@ -70,6 +74,9 @@ pub fn verify_while(path: &Path, mut go_on: impl FnMut(u64, u64) -> bool) -> Res
                 out.unread_segments = (reader.segments().len() - place) as u64;
                 break;
             }
+            Err(error) if error.is_shortage() => return Err(error),
+            // A writer that stops deletes the segment that it has made ahead.
+            Err(error) if error.is_not_found() && reader.segments()[place].summary.blocks == 0 => {}
             Err(error) => {
                 let segment = &reader.segments()[place];
                 out.segments += 1;

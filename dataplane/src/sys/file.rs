@@ -301,6 +301,19 @@ pub fn lock_exclusive(path: &Path) -> io::Result<Option<Lock>> {
     lock(path, FlockArg::LockExclusiveNonblock)
 }
 
+/// Whether an error is a lack of descriptors or memory (open(2), ERRORS).
+#[cfg(feature = "store")]
+pub(crate) fn is_shortage(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM))
+}
+
+/// Makes a file without a name in a directory. It is deleted when it is closed, also by a crash (open(2), O_TMPFILE).
+#[cfg(feature = "appliance")]
+pub(crate) fn create_nameless(directory: &Path) -> io::Result<File> {
+    use std::os::unix::fs::OpenOptionsExt;
+    File::options().read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE).open(directory)
+}
+
 /// Whether a process has the exclusive lock of `path`.
 pub fn is_locked(path: &Path) -> io::Result<bool> {
     Ok(lock(path, FlockArg::LockSharedNonblock)?.is_none())

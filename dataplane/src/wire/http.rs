@@ -64,6 +64,12 @@ impl<'a> Request<'a> {
     pub fn path_and_query(&self) -> (&'a str, &'a str) {
         self.target.split_once('?').unwrap_or((self.target, ""))
     }
+
+    /// Whether the client understands an answer in chunks (RFC 9112, 6.1).
+    #[cfg(feature = "appliance")]
+    pub(crate) fn takes_chunks(&self) -> bool {
+        self.minor_version >= 1
+    }
 }
 
 /// An answer's head.
@@ -282,19 +288,25 @@ pub fn judge_upgraded(response: &Response<'_>, key: [u8; 16]) -> Result<(), Upgr
 }
 
 /// The phrase of a status (RFC 9110, 15).
-fn reason(status: u16) -> &'static str {
+pub(crate) fn reason(status: u16) -> &'static str {
     match status {
         200 => "OK",
+        206 => "Partial Content",
         400 => "Bad Request",
         401 => "Unauthorized",
         403 => "Forbidden",
         404 => "Not Found",
         405 => "Method Not Allowed",
         409 => "Conflict",
+        412 => "Precondition Failed",
+        416 => "Range Not Satisfiable",
+        421 => "Misdirected Request",
         426 => "Upgrade Required",
         429 => "Too Many Requests",
         431 => "Request Header Fields Too Large",
+        500 => "Internal Server Error",
         503 => "Service Unavailable",
+        505 => "HTTP Version Not Supported",
         _ => "Error",
     }
 }

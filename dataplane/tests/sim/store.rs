@@ -490,11 +490,14 @@ impl Sim {
             other => other.map_err(|error| format!("open: {error}"))?,
         };
         let keys: Vec<String> = reader.streams().iter().map(|stream| stream.key.clone()).collect();
+        let mut told: Vec<_> = reader.damage().iter().map(|damage| damage.file.clone()).collect();
+        told.extend(reader.empty().iter().cloned().chain(reader.missing().first().map(|_| directory.into())));
         let mut query = reader.query(Select::All);
         let mut before = None;
         while let Some(step) = query.step().map_err(|error| format!("query: {error}"))? {
             let record = match step {
                 QueryResult::Record(record) => record,
+                QueryResult::Damage(damage) if told.contains(&damage.file) => continue,
                 QueryResult::Damage(damage) => return Err(format!("damage that opening did not tell: {damage}")),
             };
             let offered = &self.offered[record.arrival as usize];

@@ -9,14 +9,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use clap::ValueEnum;
 use serde_json::json;
 
-use super::select::Records;
-use super::{failure, print_damage, progress_bar};
+use super::select::{Records, refused};
+use super::{failure, judge, progress_bar};
 use crate::appliance::output::remove_when_interrupted;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::disk::output::{Packing, Writer, kind, packing};
-use crate::store::export::{self, Format};
+use crate::store::export::{Export, Format};
 use crate::store::retention::list;
-use crate::store::{Reader, StoreError};
+use crate::store::{StoreError, parts_of};
 use crate::units::counted;
 use crate::values::path_argument;
 
@@ -103,6 +103,9 @@ pub struct Args {
     /// One JSON object instead of text.
     #[arg(long)]
     pub json: bool,
+    /// Accept what there is: end with 0 although selected records are missing or damaged.
+    #[arg(long)]
+    pub(crate) partial: bool,
 }
 
 /// The command's name in messages.
@@ -125,10 +128,10 @@ impl<W: Write> Write for Shared<W> {
 fn refuse_segment(store: &Path, out: &Path) -> Result<(), Failure> {
     let identity = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
     let Some(target) = identity(out) else { return Ok(()) };
-    let segments = match store.is_dir() {
-        true => list(store).map_err(failure)?.into_iter().map(|file| file.path).collect(),
-        false => vec![store.to_path_buf()],
-    };
+    let mut segments = vec![store.to_path_buf()];
+    for part in parts_of(store).map_err(failure)?.0.iter().filter(|part| part.is_dir()) {
+        segments.extend(list(part).map_err(failure)?.into_iter().map(|file| file.path));
+    }
     match segments.iter().any(|segment| identity(segment) == Some(target)) {
         true => Err(Failure::usage(format!("{} is a segment of this store: write to another file", out.display()))),
         false => Ok(()),
@@ -157,22 +160,22 @@ pub fn run(args: Args) -> Outcome {
     }
     let writer = Writer::new(COMMAND).input(&args.path).force(args.force);
     writer.check(&args.out)?;
-    let mut reader = Reader::open_for(&args.path, args.records.wanted()).map_err(failure)?;
-    super::say_left_out(&reader)?;
-    let select = args.records.select(&reader)?;
-    super::say_missing(&reader, &select);
-    if reader.query(select).step().map_err(failure)?.is_none() {
-        return match print_damage(reader.damage(), true) {
-            Exit::Done => Err(args.records.nothing(&reader, &select)),
-            damaged => Ok(damaged),
-        };
-    }
     remove_when_interrupted(COMMAND)?;
+    let mut answer = args.records.open(&args.path).map_err(refused)?;
+    answer.readers().for_each(super::say_left_out);
+    if answer.is_at_end().map_err(failure)? {
+        return Err(args.records.nothing_in(&answer));
+    }
     let bar = progress_bar(false);
-    bar.set_length(reader.segments().iter().map(|segment| segment.summary.records).sum());
+    bar.set_length(answer.readers().flat_map(|reader| reader.segments()).map(|segment| segment.summary.records).sum());
     let output = Arc::new(Mutex::new(writer.open(&args.out)?));
     let shared = Box::new(Shared(Arc::clone(&output)));
-    let exported = export::write_to(&mut reader, select, format, shared, &args.out, |done| bar.set_position(done));
+    let exported = Export::of(&mut answer, format, shared, &args.out).and_then(|mut export| {
+        while let Some(result) = answer.step()? {
+            export.put(result, |done| bar.set_position(done))?;
+        }
+        export.finish()
+    });
     bar.finish_and_clear();
     let mut exported = match exported {
         // The reader of the pipe has stopped reading.
@@ -186,7 +189,7 @@ pub fn run(args: Args) -> Outcome {
         exported.read_back(format, partial, packing).map_err(failure)
     })?;
     let damage: Vec<_> = exported.damage.iter().map(super::damage_json).collect();
-    let missing: Vec<_> = reader.missing_in(&select).into_iter().map(super::missing_json).collect();
+    let missing: Vec<_> = answer.missing().into_iter().map(super::missing_json).collect();
     let mut told = match args.json {
         true => json!({
             "out": args.out, "records": exported.records, "read_back": exported.read_back,
@@ -213,5 +216,5 @@ pub fn run(args: Args) -> Outcome {
     } else {
         eprintln!("{told}")
     }
-    Ok(print_damage(&exported.damage, !args.json))
+    Ok(judge(&answer, &exported.damage, args.partial, !args.json))
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use super::{failure, missing_text, print_damage, time_text, totals};
-use crate::cli::Outcome;
+use crate::cli::{Exit, Failure, Outcome};
 use crate::metrics::fields::counted;
 use crate::store::segment_files::uuid_text;
 use crate::store::segments::scan::ScanMode;
@@ -29,7 +29,11 @@ pub fn run(args: Args) -> Outcome {
     // Unsealed segments are not checked completely: they can have gigabytes, and their last records are no damage yet.
     let depth = if file::is_locked(&args.path).unwrap_or(false) { ScanMode::Index } else { ScanMode::Full };
     let mut reader = Reader::open_with(&args.path, depth).map_err(failure)?;
-    super::say_left_out(&reader)?;
+    if let Some(line) = super::empty_text(reader.empty()).filter(|_| reader.segments().is_empty() && !reader.is_live())
+    {
+        return Err(Failure { message: format!("{}: {line}", args.path.display()), exit: Exit::NothingFound });
+    }
+    super::say_left_out(&reader);
     let groups = groups::of_streams(&mut reader);
     let streams: Vec<_> = reader.streams().iter().zip(groups).filter(|(stream, _)| !is_unplaced(&stream.key)).collect();
     if args.json {
@@ -61,7 +65,7 @@ fn as_text(reader: &Reader, streams: &[(&StreamInfo, SideGroups)]) {
         println!("  {name}: {state}, {blocks}, {}, {}{span}", counted(records, "record"), counted(bytes, "byte"));
     }
     for missing in reader.missing() {
-        println!("  {}", missing_text(missing, None));
+        println!("  {}", missing_text(missing));
     }
     for (stream, groups) in streams {
         let StreamInfo { key, data_records, late_fills, mark_records, sequences, .. } = stream;

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::time_text;
-use crate::store::export::csv;
+use crate::store::export::{csv, send_unix_ns};
 use crate::store::{FoundRecord, NO_TIME, RecordKind, clock_name};
 
 /// Format of 64-bit integers.
@@ -24,7 +24,7 @@ impl Numbers {
     }
 }
 
-/// Appends the line. `arrival`, `sequence`, `last`, `capture_ns` and `send_ns` are 64-bit integers. Only a range has `last`: a gap, or
+/// Appends the line. `arrival`, `sequence`, `last`, and the times in ns are 64-bit integers. Only a range has `last`: a gap, or
 /// records that the store lost.
 pub(super) fn line(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>, numbers: Numbers) {
     let header = &found.header;
@@ -36,6 +36,7 @@ pub(super) fn line(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>, number
         "side": header.side.to_string(), "flags": header.flags, "sequence": numbers.write(header.sequence),
         "capture_ns": numbers.write(header.capture_ns), "capture_time": time_text(header.capture_ns),
         "send_ns": numbers.write(send), "send_time": send.map(time_text),
+        "capture_unix_ns": numbers.write(header.capture_ns), "send_unix_ns": numbers.write(send_unix_ns(header)),
         "bytes": found.body.len(), "body": String::from_utf8_lossy(&body),
     });
     if matches!(header.kind, RecordKind::Gap | RecordKind::Lost) {

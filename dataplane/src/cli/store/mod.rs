@@ -3,20 +3,20 @@
 //! May use: every library module. Never does: more than parse, call and print.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use serde_json::json;
 
+use self::interrupt::Interrupt;
 use super::path_kind::{Kind, refuse_others};
 use super::{Exit, Failure, Outcome};
 use crate::store::segments::scan::{Damage, LostSequences};
-use crate::store::{MissingSegments, Reader, SegmentCopy, Select, StoreError};
+use crate::store::{Answer, MissingSegments, Reader, SegmentCopy, StoreError, has_parts};
 use crate::sys::process::privilege::{Rights, user_name};
-use crate::sys::process::signal::Signals;
 use crate::units::counted;
 
 pub mod export;
 pub mod info;
+mod interrupt;
 pub mod jsonl;
 pub mod prune;
 pub mod query;
@@ -52,7 +52,10 @@ pub fn run(command: Command) -> Outcome {
         Command::Serve(args) => &args.path,
     };
     // The command itself decides whether another directory is an empty store.
-    refuse_others(path, "a store", &[Kind::Store, Kind::Directory])?;
+    let merges_parts = matches!(command, Command::Query(_) | Command::Export(_) | Command::Serve(_));
+    if !(merges_parts && has_parts(path)) {
+        refuse_others(path, "a store", &[Kind::Store, Kind::Directory])?;
+    }
     match command {
         Command::Info(args) => info::run(args),
         Command::Query(args) => query::run(args),
@@ -104,6 +107,19 @@ fn print_damage(damage: &[Damage], aloud: bool) -> Exit {
     if damage.is_empty() { Exit::Done } else { Exit::Damage }
 }
 
+/// Prints the damage of an answer if `aloud` is set. Returns the exit code. `partial`: the user has asked for what there is.
+fn judge(answer: &Answer, damage: &[Damage], partial: bool, aloud: bool) -> Exit {
+    print_damage(answer.harmless(), true);
+    match print_damage(damage, aloud) {
+        Exit::Damage if partial => Exit::Done,
+        Exit::Damage if aloud => {
+            eprintln!("sluice: the answer is incomplete; --partial accepts this");
+            Exit::Damage
+        }
+        exit => exit,
+    }
+}
+
 fn damage_json(damage: &Damage) -> serde_json::Value {
     json!({
         "file": damage.file, "offset": damage.offset, "bytes": damage.bytes, "what": damage.what,
@@ -117,17 +133,11 @@ fn progress_bar(bytes: bool) -> indicatif::ProgressBar {
     super::styled_bar(0, text)
 }
 
-/// Names the files that are copies, and those without a record. Fails if there are no other files.
-fn say_left_out(reader: &Reader) -> Result<(), Failure> {
-    if let Some(line) = copies_text(reader.copies()) {
+/// Names the files that are copies, and those without a record.
+fn say_left_out(reader: &Reader) {
+    for line in copies_text(reader.copies()).into_iter().chain(empty_text(reader.empty())) {
         eprintln!("sluice: {line}");
     }
-    let Some(line) = empty_text(reader.empty()) else { return Ok(()) };
-    if reader.times().is_none() && reader.segments().is_empty() && !reader.is_live() {
-        return Err(Failure { message: format!("{}: {line}", reader.path().display()), exit: Exit::NothingFound });
-    }
-    eprintln!("sluice: {line}");
-    Ok(())
 }
 
 /// One line that names the files without a record.
@@ -153,29 +163,13 @@ fn copies_text(copies: &[SegmentCopy]) -> Option<String> {
     })
 }
 
-/// Warns about missing segments that can have a part of the answer.
-fn say_missing(reader: &Reader, select: &Select) {
-    let stream = match *select {
-        Select::Sequence { stream, .. } | Select::Time { stream: Some(stream), .. } => {
-            Some(reader.streams()[stream].key.as_str())
-        }
-        _ => None,
-    };
-    for missing in reader.missing_in(select) {
-        eprintln!("sluice: the answer is incomplete: {}", missing_text(missing, stream));
-    }
-}
-
 /// Most streams in one line about missing segments.
 const STREAMS_NAMED: usize = 4;
 
-/// One line about missing segments: numbers, sequences, times, and the likely cause. `only`: the key of the selected stream.
-pub(crate) fn missing_text(missing: &MissingSegments, only: Option<&str>) -> String {
-    let (segments, them) = match missing.last - missing.first {
-        0 => (format!("segment {} is missing", missing.first), "it was"),
-        _ => (format!("segments {} to {} are missing", missing.first, missing.last), "they were"),
-    };
-    let lost: Vec<_> = missing.lost.iter().filter(|lost| only.is_none_or(|only| lost.stream == only)).collect();
+/// One line about missing segments: numbers, sequences, times, and the likely cause.
+fn missing_text(missing: &MissingSegments) -> String {
+    let (segments, lost) = (missing.headline(), &missing.lost);
+    let them = if missing.first == missing.last { "it was" } else { "they were" };
     let mut streams = String::new();
     for lost in lost.iter().take(STREAMS_NAMED) {
         streams += &match (lost.first, lost.last) {
@@ -208,33 +202,6 @@ fn missing_json(missing: &MissingSegments) -> serde_json::Value {
 
 fn lost_json(lost: &[LostSequences]) -> Vec<serde_json::Value> {
     lost.iter().map(|lost| json!({ "stream": lost.stream, "first": lost.first, "last": lost.last })).collect()
-}
-
-/// Checks for Ctrl-C and SIGTERM, so that a command can report its work before it ends.
-struct Interrupt {
-    signals: Option<Signals>,
-    looks: u32,
-    came: bool,
-}
-
-impl Interrupt {
-    /// Number of calls between two checks: each check is a system call.
-    const EVERY: u32 = 1024;
-
-    /// After this, signals no longer end the process.
-    fn watch() -> Interrupt {
-        Interrupt { signals: Signals::take().ok(), looks: 0, came: false }
-    }
-
-    fn came(&mut self) -> bool {
-        self.looks += 1;
-        if self.looks.is_multiple_of(Interrupt::EVERY) { self.came_now() } else { self.came }
-    }
-
-    fn came_now(&mut self) -> bool {
-        self.came |= self.signals.as_ref().is_some_and(|signals| matches!(signals.wait(Duration::ZERO), Ok(Some(_))));
-        self.came
-    }
 }
 
 /// A capture time as RFC 3339 with nanoseconds; before 1970 as the number.

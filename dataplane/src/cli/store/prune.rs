@@ -93,14 +93,14 @@ pub fn run(args: Args) -> Outcome {
     }
     let bar = progress_bar(false);
     bar.set_length(going.len() as u64);
-    let mut interrupt = Interrupt::watch();
+    let interrupt = Interrupt::watch()?;
     let mut printed = Ok(());
     let removed = plan.carry_out(&args.path, &retention, now, |removed| {
         bar.inc(1);
         if !args.json && printed.is_ok() {
             printed = line(&row(removed));
         }
-        !interrupt.came_now()
+        !interrupt.came()
     });
     bar.finish_and_clear();
     let removed = removed.map_err(failure)?;
@@ -116,7 +116,7 @@ pub fn run(args: Args) -> Outcome {
             line(&told(unmet))?;
         }
     }
-    if interrupt.came_now() && removed.len() < going.len() {
+    if interrupt.came() && removed.len() < going.len() {
         let left = counted((going.len() - removed.len()) as u64, "segment");
         return Err(Failure { message: format!("interrupted: {left} not deleted"), exit: Exit::Damage });
     }

@@ -4,12 +4,12 @@ use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 
 use super::jsonl::{self, Numbers};
-use super::select::Records;
-use super::{Interrupt, failure, print_damage};
+use super::select::{Records, refused};
+use super::{Interrupt, failure, judge};
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::store::export::csv;
-use crate::store::{FoundRecord, QueryResult, Reader};
+use crate::store::{FoundRecord, QueryResult};
 use crate::sys::clock;
 use crate::units::counted;
 use crate::values::path_argument;
@@ -46,27 +46,27 @@ pub struct Args {
     /// Print on standard error how long the query took, and how much it has read.
     #[arg(long)]
     pub stats: bool,
+    /// Accept what there is: end with 0 although selected records are missing or damaged.
+    #[arg(long)]
+    pub(crate) partial: bool,
 }
 
 pub fn run(args: Args) -> Outcome {
     let opened_at = clock::monotonic_ns();
-    let mut reader = Reader::open_for(&args.path, args.records.wanted()).map_err(failure)?;
-    super::say_left_out(&reader)?;
-    let select = args.records.select(&reader)?;
-    super::say_missing(&reader, &select);
-    let mut damage = reader.damage().to_vec();
+    let mut answer = args.records.open(&args.path).map_err(refused)?;
+    answer.readers().for_each(super::say_left_out);
+    let mut damage = Vec::new();
     let mut out = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
     let mut line = Vec::new();
     if args.format == Format::Csv {
-        line.extend_from_slice(format!("{}\n", csv::COLUMNS.join(",")).as_bytes());
+        line.extend_from_slice(csv::head().as_bytes());
     }
-    let keys: Vec<String> = reader.streams().iter().map(|stream| stream.key.clone()).collect();
+    let keys: Vec<String> = answer.streams().iter().map(|stream| stream.key.clone()).collect();
     let begun_at = clock::monotonic_ns();
     let (mut records, mut first_at) = (0, None);
-    let mut interrupt = Interrupt::watch();
-    let mut query = reader.query(select);
+    let interrupt = Interrupt::watch()?;
     while args.limit.is_none_or(|limit| records < limit) && !interrupt.came() {
-        let Some(step) = query.step().map_err(failure)? else { break };
+        let Some(step) = answer.step().map_err(failure)? else { break };
         match step {
             QueryResult::Record(found) => {
                 first_at.get_or_insert_with(clock::monotonic_ns);
@@ -76,12 +76,12 @@ pub fn run(args: Args) -> Outcome {
             QueryResult::Damage(found) => damage.push(*found),
         }
         if !write(&mut out, &mut line)? {
-            return Ok(Exit::Done);
+            return Ok(judge(&answer, &damage, args.partial, true));
         }
     }
-    let (ended_at, cost) = (clock::monotonic_ns(), query.cost());
+    let (ended_at, cost) = (clock::monotonic_ns(), answer.cost());
     if !write(&mut out, &mut line)? || !output::written(out.flush())? {
-        return Ok(Exit::Done);
+        return Ok(judge(&answer, &damage, args.partial, true));
     }
     if args.stats {
         let micros = |from: i64, to: i64| (to - from) as f64 / 1000.0;
@@ -96,7 +96,7 @@ pub fn run(args: Args) -> Outcome {
             counted(cost.bytes, "byte")
         );
     }
-    let exit = print_damage(&damage, true);
+    let exit = judge(&answer, &damage, args.partial, true);
     if interrupt.came() {
         return Err(Failure {
             message: format!("interrupted after {}", counted(records, "record")),
@@ -104,7 +104,7 @@ pub fn run(args: Args) -> Outcome {
         });
     }
     if records == 0 && args.limit != Some(0) && exit == Exit::Done {
-        return Err(args.records.nothing(&reader, &select));
+        return Err(args.records.nothing_in(&answer));
     }
     Ok(exit)
 }
@@ -118,7 +118,7 @@ fn write(out: &mut impl Write, line: &mut Vec<u8>) -> Result<bool, Failure> {
 
 fn print(out: &mut Vec<u8>, args: &Args, key: &str, found: &FoundRecord<'_>) {
     match args.format {
-        Format::Csv => csv::line(out, key, found),
+        Format::Csv => csv::row(out, key, found),
         Format::Jsonl => jsonl::line(out, key, found, args.numbers),
         Format::Hex => hex_dump(out, key, found),
     }

@@ -1,10 +1,12 @@
 //! The flags that select records, and the message when none is found.
 
+use std::path::Path;
+
 use crate::cli::{Exit, Failure};
-use crate::store::{Reader, Select, UNPLACED_PREFIX, Wanted, is_unplaced};
+use crate::store::{Answer, Reader, Select, Selection, StoreError, StreamInfo, Wanted, is_unplaced, some_keys};
 use crate::values::{TimeRange, range, time_range};
 
-use super::time_text;
+use super::{failure, time_text};
 
 /// Records by stream, sequence or time.
 #[derive(clap::Args, Debug)]
@@ -36,76 +38,86 @@ pub struct Records {
 }
 
 impl Records {
+    fn selection(&self) -> Selection {
+        let Records { sequence, arrival, unplaced, .. } = *self;
+        let time = self.time.map(|time| (time.first, time.last));
+        Selection { stream: self.stream.clone(), sequence, time, arrival, unplaced }
+    }
+
+    /// Opens the selected records of a store.
+    pub(crate) fn open(&self, store: &Path) -> Result<Answer, StoreError> {
+        Answer::open(store, &self.selection())
+    }
+
     /// Selects the segments to open.
     pub(crate) fn wanted(&self) -> Wanted {
-        let time = self.time.map(|time| (time.first, time.last));
-        let stream = if self.unplaced { Some(UNPLACED_PREFIX.into()) } else { self.stream.clone() };
-        Wanted { stream, sequence: self.sequence, time }
+        self.selection().wanted()
     }
 
+    /// The query for one part of a store.
     pub(crate) fn select(&self, reader: &Reader) -> Result<Select, Failure> {
-        let stream = self.stream.as_deref().map(|wanted| reader.find_stream(wanted)).transpose();
-        let stream = stream.map_err(|error| Failure::usage(error.to_string()))?;
-        if let Some((first, last)) = self.arrival {
-            // Later, a record can still come before one that is there. A user who continues after the last one would miss it.
-            return Ok(Select::Arrival { first, last: last.min(reader.settled().0.saturating_sub(1)) });
-        }
-        if let Some(TimeRange { first, last }) = self.time {
-            return Ok(Select::Time { from: first, to: last, stream });
-        }
-        let Some((first, last)) = self.sequence else {
-            return Ok(match stream {
-                Some(stream) => Select::Sequence { stream, first: 0, last: u64::MAX },
-                None => Select::All,
-            });
-        };
-        let only = || match &(0..reader.streams().len())
-            .filter(|&stream| reader.is_selected(stream))
-            .collect::<Vec<_>>()[..]
-        {
-            [only] => Ok(*only),
-            [] if self.unplaced || !reader.streams().is_empty() => Err(self.nothing(reader, &Select::All)),
-            [] => Err(Failure::usage("the store has no streams")),
-            streams => {
-                let keys: Vec<&str> = streams.iter().map(|&stream| reader.streams()[stream].key.as_str()).collect();
-                let (count, keys) = (keys.len(), keys.join(", "));
-                Err(Failure::usage(format!("the store has {count} streams: add --stream with one of: {keys}")))
-            }
-        };
-        Ok(Select::Sequence { stream: stream.map_or_else(only, Ok)?, first, last })
+        let selection = self.selection();
+        Ok(selection.select(reader, selection.stream_among(reader.streams()).map_err(refused)?))
     }
 
-    /// The failure if no record was found. It names the range that the store has.
+    /// The failure if a query of one part found no record.
     pub(crate) fn nothing(&self, reader: &Reader, select: &Select) -> Failure {
-        let unplaced = reader.streams().iter().filter(|stream| is_unplaced(&stream.key)).count();
-        let message = match *select {
+        let stream = match *select {
+            Select::Sequence { stream, .. } => Some(stream),
+            Select::Time { stream, .. } => stream,
+            Select::All | Select::Arrival { .. } => None,
+        };
+        self.nothing_among(reader.streams(), stream, reader.times())
+    }
+
+    /// The failure if an answer has no record.
+    pub(crate) fn nothing_in(&self, answer: &Answer) -> Failure {
+        self.nothing_among(answer.streams(), answer.stream(), answer.times())
+    }
+
+    /// The message names the range that the store has.
+    fn nothing_among(&self, streams: &[StreamInfo], stream: Option<usize>, times: Option<(i64, i64)>) -> Failure {
+        let unplaced = streams.iter().filter(|stream| is_unplaced(&stream.key)).count();
+        let message = match (self.time, stream.map(|stream| &streams[stream])) {
             _ if self.unplaced && unplaced == 0 => "the store has no unplaced packet".into(),
-            Select::All if unplaced > 0 && !self.unplaced => {
-                "the store has only unplaced packets: add --unplaced".into()
+            (Some(TimeRange { first, last }), stream) => {
+                let whose = stream.map_or(String::new(), |stream| format!(" of {}", stream.key));
+                format!("no record{whose} was captured {}: {}", between(first, last), held(times))
             }
-            Select::Sequence { stream, first, last } => {
-                let stream = &reader.streams()[stream];
+            (None, Some(stream)) => {
                 let held = match stream.sequences {
                     Some((first, last)) => format!("the stream has {first} to {last}"),
                     None => "the stream has no data".into(),
                 };
                 match self.sequence {
-                    Some(_) => format!("no record of {} has a sequence in {}: {held}", stream.key, asked(first, last)),
+                    Some((first, last)) => {
+                        format!("no record of {} has a sequence in {}: {held}", stream.key, asked(first, last))
+                    }
                     None => format!("no record of {}: {held}", stream.key),
                 }
             }
-            Select::Time { from, to, stream } => {
-                let whose = stream.map_or(String::new(), |stream| format!(" of {}", reader.streams()[stream].key));
-                format!("no record{whose} was captured {}: {}", between(from, to), held(reader))
+            (None, None) if unplaced > 0 && !self.unplaced && self.arrival.is_none() => {
+                "the store has only unplaced packets: add --unplaced".into()
             }
-            Select::All | Select::Arrival { .. } => held(reader),
+            (None, None) => held(times),
         };
         Failure { message, exit: Exit::NothingFound }
     }
 }
 
-fn held(reader: &Reader) -> String {
-    match reader.times() {
+/// The failure of a selection, with the flag that helps.
+pub(super) fn refused(error: StoreError) -> Failure {
+    match &error {
+        StoreError::Stream { wanted, candidates } if wanted.is_empty() && candidates.len() > 1 => {
+            let (count, keys) = (candidates.len(), some_keys(candidates));
+            Failure::usage(format!("the store has {count} streams: add --stream with one of: {keys}"))
+        }
+        _ => failure(error),
+    }
+}
+
+fn held(times: Option<(i64, i64)>) -> String {
+    match times {
         Some((first, last)) => format!("the store has {} to {}", time_text(first), time_text(last)),
         None => "the store has no record".into(),
     }

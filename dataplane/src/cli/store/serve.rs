@@ -1,18 +1,18 @@
 //! `sluice store serve`: answers queries and exports over HTTP.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use connection::Connection;
-
+use self::clients::{Connections, Places};
+use self::connection::Connection;
+use self::spool::Spool;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
-use crate::config::{self, AccessFlags, Config, Control, Core, KeyNames, Ledger, LedgerServe, Listen};
+use crate::config::{self, AccessFlags, Bytes, Config, Control, Core, KeyNames, Ledger, LedgerServe, Listen};
 use crate::ledger::reload::Reload;
-use crate::store::Reader;
+use crate::store::{Answer, Selection, StoreError};
 use crate::sys::clock;
 use crate::sys::net::tcp;
 use crate::sys::process::signal::Signal;
@@ -20,19 +20,23 @@ use crate::sys::process::{cpu, host};
 use crate::values::path_argument;
 
 mod answer;
+mod asked;
+mod clients;
 mod connection;
+mod ranges;
+mod records;
+mod spool;
 
-/// How often it checks for signals and clients.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Connections besides those with records: the search page, and clients that are asked to try again. Further clients are disconnected
-/// without an answer.
-const REFUSED_MAX: usize = 64;
+/// The pause after a connection could not be accepted.
+const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 /// Arguments of `sluice store serve`.
 ///
 /// `GET /records` takes the arguments of `store query` and `store export` as its query, for example
 /// `/records?format=jsonl&time=2024-03-15`. An answer that was cut off is continued with `arrival=N..`, where N is one more than the last
-/// `arrival` received. `GET /` is a search page for a browser.
+/// `arrival` received. `GET /streams` lists the streams and times. `GET /` is a search page for a browser.
+///
+/// An answer that lacks records gets status 500, or is cut off. With `partial=1` it has what there is.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// A store's directory, or one .tri file.
@@ -44,9 +48,14 @@ pub struct Args {
     /// TLS and tokens.
     #[command(flatten)]
     pub access: AccessFlags,
-    /// The most answers at a time. Further clients are asked to try again.
+    /// The most answers at a time. Further clients wait, or are asked to try again.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub clients: u16,
+    /// The most bytes in temporary files, for clients that ask for the length or for ranges of an answer.
+    ///
+    /// Polars and DuckDB do this. The files are in the directory of TMPDIR.
+    #[arg(long, value_name = "SIZE", default_value = "1GiB")]
+    pub(crate) spool: Bytes,
 }
 
 /// Reads the certificate and the tokens, by the rules of `ledger serve`.
@@ -77,41 +86,31 @@ fn bind(listen: Listen) -> Result<TcpListener, Failure> {
     Err(Failure::host(refused.unwrap_or_default()))
 }
 
-/// Counts a connection or an answer as long as it lasts.
-struct Place(Arc<AtomicUsize>);
-
-impl Place {
-    /// `None`: there are `most` already.
-    fn take(places: &Arc<AtomicUsize>, most: usize) -> Option<Place> {
-        let (before, place) = (places.fetch_add(1, Ordering::Relaxed), Place(Arc::clone(places)));
-        (before < most).then_some(place)
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 /// Shared by all answers.
 struct Served {
     store: PathBuf,
     access: Reload,
     own_names: Vec<String>,
-    /// Answers with records, now and at most. The search page takes no place.
-    answers: Arc<AtomicUsize>,
-    answers_max: usize,
+    /// For answers that read the store. The search page takes no place.
+    places: Places,
+    spool: Arc<Spool>,
+}
+
+/// Whether the store may exist soon: its writer has not begun.
+fn is_not_yet(error: &StoreError) -> bool {
+    matches!(error, StoreError::NoStore(_)) || error.is_not_found()
 }
 
 /// Runs the command until a signal ends it.
 pub fn run(args: Args) -> Outcome {
     let access = access(&args)?;
     // Fail now if the store cannot be read, not for each client.
-    Reader::open(&args.path).map_err(super::failure)?;
+    match Answer::open(&args.path, &Selection::default()) {
+        Err(error) if is_not_yet(&error) => eprintln!("sluice: {error}: waiting for the first segment"),
+        opened => drop(opened.map_err(super::failure)?),
+    }
     let listener = bind(args.listen)?;
     let failed = |error: io::Error| Failure::host(format!("--listen: {error}"));
-    listener.set_nonblocking(true).map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     let signals = take_signals()?;
     // A capture that writes the store has priority.
@@ -124,39 +123,36 @@ pub fn run(args: Args) -> Outcome {
         store: args.path.clone(),
         access: access.clone(),
         own_names: vec![host::name()],
-        answers: Arc::default(),
-        answers_max: args.clients.into(),
+        places: Places::new(args.clients.into()),
+        spool: Spool::new(args.spool.0),
     });
-    let connections = Arc::default();
+    let (connections, shared) = (Connections::new(args.clients.into()), Arc::clone(&served));
+    let accepting = std::thread::Builder::new().name("sluice-accept".into());
+    accepting.spawn(move || accept(&listener, &connections, &shared)).map_err(failed)?;
     loop {
-        match signals.wait(LOOK_EVERY) {
+        match signals.wait(Duration::from_secs(1)) {
             Ok(Some(Signal::Stop)) => return Ok(Exit::Done),
             Ok(Some(Signal::Reload)) => access.reload(),
-            Ok(None) => {}
+            Ok(None) => served.spool.forget_old(),
             Err(error) => return Err(Failure::host(format!("waiting for signals: {error}"))),
-        }
-        loop {
-            let stream = match listener.accept() {
-                Ok((stream, _)) => stream,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                // The client has already left, or there is no free descriptor: the next loop iteration tries again.
-                Err(_) => break clock::sleep(LOOK_EVERY),
-            };
-            let Some(place) = Place::take(&connections, served.answers_max + REFUSED_MAX) else { continue };
-            let served = Arc::clone(&served);
-            let answering = move || {
-                let _place = place;
-                let Ok(connection) = Connection::accept(stream, &served.access) else { return };
-                served.answer(connection);
-            };
-            // If no thread can start, the client is disconnected.
-            let _ = std::thread::Builder::new().name("sluice-answer".into()).spawn(answering);
         }
     }
 }
 
-impl Served {
-    fn store(&self) -> &Path {
-        &self.store
+/// Starts a thread for each client.
+fn accept(listener: &TcpListener, connections: &Arc<Connections>, served: &Arc<Served>) {
+    loop {
+        let Ok((stream, _)) = listener.accept() else {
+            // The client has already left, or there is no free descriptor.
+            connections.close_silent();
+            clock::sleep(RETRY_AFTER);
+            continue;
+        };
+        let (admitted, served) = (connections.admit(stream), Arc::clone(served));
+        let answering =
+            move || Connection::accept(admitted, &served.access).map(|connection| served.answer(connection));
+        if let Err(error) = std::thread::Builder::new().name("sluice-answer".into()).spawn(answering) {
+            tracing::warn!("a client was disconnected: cannot start a thread: {error}");
+        }
     }
 }

@@ -22,12 +22,12 @@ pub struct Args {
 }
 
 pub fn run(args: Args) -> Outcome {
+    let interrupt = Interrupt::watch()?;
     let bar = progress_bar(true);
-    let mut interrupt = Interrupt::watch();
     let verified = store::verify_while(&args.path, |done, total| {
         bar.set_length(total.max(done));
         bar.set_position(done);
-        !interrupt.came_now()
+        !interrupt.came()
     });
     bar.finish_and_clear();
     let found = verified.map_err(failure)?;
@@ -82,7 +82,7 @@ pub fn run(args: Args) -> Outcome {
         totals::print_unplaced(&reader);
     }
     for missing in found.missing.iter().filter(|_| !args.json) {
-        eprintln!("sluice: {}", missing_text(missing, None));
+        eprintln!("sluice: {}", missing_text(missing));
     }
     let exit = match print_damage(&found.damage, !args.json) {
         Exit::Done if !found.missing.is_empty() => Exit::Damage,

@@ -7,7 +7,7 @@ use arrow_array::builder::{BinaryBuilder, Int32Builder, Int64Builder, StringBuil
 use arrow_array::{RecordBatch, RecordBatchWriter};
 use arrow_schema::{ArrowError, DataType, Field, Schema, SchemaRef, TimeUnit};
 
-use super::Rows;
+use super::{Rows, send_unix_ns};
 use crate::store::StoreError;
 use crate::store::query::FoundRecord;
 use crate::wire::tri::NO_TIME;
@@ -30,6 +30,10 @@ pub(super) fn schema() -> SchemaRef {
         Field::new("capture_ns", time(), false),
         Field::new("send_ns", time(), true),
         Field::new("body", DataType::Binary, false),
+        Field::new("last", DataType::Int64, false),
+        // DuckDB 1.x cuts a timestamp with a zone to microseconds (duckdb/duckdb#13325).
+        Field::new("capture_unix_ns", DataType::Int64, false),
+        Field::new("send_unix_ns", DataType::Int64, false),
     ]))
 }
 
@@ -47,6 +51,9 @@ pub(super) struct ColumnRows<W> {
     capture: TimestampNanosecondBuilder,
     send: TimestampNanosecondBuilder,
     body: BinaryBuilder,
+    last: Int64Builder,
+    capture_unix: Int64Builder,
+    send_unix: Int64Builder,
     rows: usize,
     body_bytes: usize,
 }
@@ -72,6 +79,9 @@ impl<W: RecordBatchWriter> ColumnRows<W> {
             capture: time(),
             send: time(),
             body: BinaryBuilder::new(),
+            last: Int64Builder::new(),
+            capture_unix: Int64Builder::new(),
+            send_unix: Int64Builder::new(),
             rows: 0,
             body_bytes: 0,
         })
@@ -94,6 +104,9 @@ impl<W: RecordBatchWriter> ColumnRows<W> {
                 Arc::new(self.capture.finish()),
                 Arc::new(self.send.finish()),
                 Arc::new(self.body.finish()),
+                Arc::new(self.last.finish()),
+                Arc::new(self.capture_unix.finish()),
+                Arc::new(self.send_unix.finish()),
             ],
         );
         batch.and_then(|batch| self.writer.write(&batch)).map_err(|error| failed("write", &self.path, error))
@@ -112,6 +125,9 @@ impl<W: RecordBatchWriter> Rows for ColumnRows<W> {
         self.capture.append_value(header.capture_ns);
         self.send.append_option((header.send_ns != NO_TIME).then_some(header.send_ns));
         self.body.append_value(found.body);
+        self.last.append_value(header.sequence_last(found.body) as i64);
+        self.capture_unix.append_value(header.capture_ns);
+        self.send_unix.append_value(send_unix_ns(header));
         self.rows += 1;
         self.body_bytes += found.body.len();
         if self.rows >= BATCH_ROWS || self.body_bytes >= BATCH_BODY_BYTES {

@@ -10,10 +10,10 @@ use crate::disk::output::Packing;
 use crate::store::query::{FoundRecord, QueryResult, Select};
 use crate::store::reader::Reader;
 use crate::store::segments::scan::Damage;
-use crate::store::streams::groups;
-use crate::store::{StoreError, parse_key};
+use crate::store::streams::groups::{self, SideGroups};
+use crate::store::{StoreError, StreamInfo, parse_key};
 use crate::units::SIDES_MAX;
-use crate::wire::tri::RecordKind;
+use crate::wire::tri::{NO_TIME, RecordHeader, RecordKind};
 
 #[cfg(feature = "parquet")]
 mod arrow_rows;
@@ -23,6 +23,8 @@ mod csv_rows;
 /// The CSV line of a record, also for other commands.
 pub mod csv {
     pub use super::csv_rows::{COLUMNS, hex, line};
+    #[cfg(feature = "appliance")]
+    pub(crate) use super::csv_rows::{head, row};
 }
 #[cfg(feature = "parquet")]
 mod parquet_rows;
@@ -130,39 +132,77 @@ pub fn write_to(
     path: &Path,
     mut progress: impl FnMut(u64),
 ) -> Result<Exported, StoreError> {
-    let mut exported = Exported { sides: vec![0; SIDES_MAX], damage: reader.damage().to_vec(), ..Exported::default() };
-    let mut rows = rows(reader, format, writer, path)?;
-    let keys: Vec<String> = reader.streams().iter().map(|stream| stream.key.clone()).collect();
+    let rows = rows(format, writer, path, || groups::of_streams(reader))?;
+    let mut export = Export::new(reader.streams(), rows);
     let mut query = reader.query(select);
-    while let Some(step) = query.step()? {
-        match step {
-            QueryResult::Record(found) => {
-                if rows.put(&keys[found.stream], &found)? {
-                    exported.records += 1;
-                    exported.sides[found.header.side.index()] += 1;
-                    if exported.records.is_multiple_of(4096) {
-                        progress(exported.records);
-                    }
-                } else {
-                    exported.skipped += 1;
+    while let Some(result) = query.step()? {
+        export.put(result, &mut progress)?;
+    }
+    export.finish()
+}
+
+/// An export that is being written. Without [`Export::finish`], its output has no end.
+pub(crate) struct Export {
+    keys: Vec<String>,
+    rows: Box<dyn Rows>,
+    exported: Exported,
+}
+
+impl Export {
+    fn new(streams: &[StreamInfo], rows: Box<dyn Rows>) -> Export {
+        let keys = streams.iter().map(|stream| stream.key.clone()).collect();
+        Export { keys, rows, exported: Exported { sides: vec![0; SIDES_MAX], ..Exported::default() } }
+    }
+
+    /// Begins to write the records of an answer. Errors name `path`.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn of(
+        answer: &mut crate::store::Answer,
+        format: Format,
+        writer: Box<dyn Write + Send>,
+        path: &Path,
+    ) -> Result<Export, StoreError> {
+        let rows = rows(format, writer, path, || groups::of_answer(answer))?;
+        Ok(Export::new(answer.streams(), rows))
+    }
+
+    /// Writes a record, or notes damage. Sometimes calls `progress` with the number of records written.
+    pub(crate) fn put(&mut self, result: QueryResult<'_>, mut progress: impl FnMut(u64)) -> Result<(), StoreError> {
+        let exported = &mut self.exported;
+        match result {
+            QueryResult::Damage(damage) => exported.damage.push(*damage),
+            QueryResult::Record(found) if self.rows.put(&self.keys[found.stream], &found)? => {
+                exported.records += 1;
+                exported.sides[found.header.side.index()] += 1;
+                if exported.records.is_multiple_of(4096) {
+                    progress(exported.records);
                 }
             }
-            QueryResult::Damage(damage) => exported.damage.push(*damage),
+            QueryResult::Record(_) => exported.skipped += 1,
         }
+        Ok(())
     }
-    rows.finish()?;
-    Ok(exported)
+
+    /// Writes the end of the format.
+    pub(crate) fn finish(self) -> Result<Exported, StoreError> {
+        self.rows.finish().map(|()| self.exported)
+    }
+}
+
+/// The column `send_unix_ns`. It is 0 without a send time, because pandas reads a column with empty cells as rounded floats.
+pub(crate) fn send_unix_ns(header: &RecordHeader) -> i64 {
+    if header.send_ns == NO_TIME { 0 } else { header.send_ns }
 }
 
 fn rows(
-    reader: &mut Reader,
     format: Format,
     writer: Box<dyn Write + Send>,
     path: &Path,
+    groups: impl FnOnce() -> Vec<SideGroups>,
 ) -> Result<Box<dyn Rows>, StoreError> {
     Ok(match format {
-        Format::Pcapng => Box::new(pcap::CaptureRows::pcapng(writer, path, groups::of_streams(reader))?),
-        Format::Pcap => Box::new(pcap::CaptureRows::pcap(writer, path, groups::of_streams(reader))?),
+        Format::Pcapng => Box::new(pcap::CaptureRows::pcapng(writer, path, groups())?),
+        Format::Pcap => Box::new(pcap::CaptureRows::pcap(writer, path, groups())?),
         Format::Csv => Box::new(csv_rows::CsvRows::new(writer, path)?),
         #[cfg(feature = "parquet")]
         Format::Parquet => Box::new(parquet_rows::rows(writer, path)?),

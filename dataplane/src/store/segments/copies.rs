@@ -2,6 +2,11 @@
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::store::segments::holes::{Extent, Hole, sequences_of, whole_file};
+use crate::store::segments::summary::{SegmentSummary, StreamTotals};
+use crate::wire::tri::RangeClass;
 
 /// A file that has the content of another segment of the store. The reader leaves it out.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,5 +35,63 @@ impl Originals {
         };
         self.files.insert(uuid, (path.into(), records));
         shorter
+    }
+}
+
+/// Finds segments of another store that have the same messages as segments of this one, for example of a second capture box.
+///
+/// Two signs must agree: the segments are not those of one writer, and two of them have the same sequences of a stream. Segments of
+/// other days show only the first sign. Two feeds with the same key in one store show only the second.
+#[derive(Debug, Default)]
+pub(crate) struct Doubles {
+    /// Number and next arrival index of the last segment.
+    last: Option<(u64, u64)>,
+    is_mixed: bool,
+    streams: HashMap<Arc<str>, Covered>,
+    found: Vec<Hole>,
+}
+
+/// The sequences of a stream in the segments so far.
+#[derive(Debug, Default)]
+struct Covered {
+    spans: Vec<(u64, u64)>,
+    highest: u64,
+}
+
+impl Doubles {
+    /// Takes the next segment.
+    pub(crate) fn add(&mut self, number: u64, path: &Path, summary: &SegmentSummary) {
+        if summary.blocks == 0 {
+            return;
+        }
+        let (first, last) = summary.arrivals;
+        // Files that a user has renamed come last, and are in order among the older ones.
+        let is_out_of_order = |(before, next): (u64, u64)| number == before || (number > before) != (first >= next);
+        self.is_mixed |= self.last.is_some_and(is_out_of_order);
+        self.last = Some((number, last.saturating_add(1)));
+        let spans =
+            || summary.streams.iter().filter_map(|totals| Some((totals, totals.class(RangeClass::Data).span()?)));
+        let is_known = |(totals, (min, max)): &(&StreamTotals, (u64, u64))| {
+            let covered = self.streams.get(&totals.key).filter(|covered| *min <= covered.highest);
+            covered.is_some_and(|covered| covered.spans.iter().rev().any(|span| span.0 <= *max && span.1 >= *min))
+        };
+        let sequences: Vec<_> = spans().filter(is_known).filter_map(|(totals, _)| sequences_of(totals)).collect();
+        if let Some(doubled) = sequences.first() {
+            let what = format!(
+                "another segment has messages of {} with the same sequences: move away the segments of the other store",
+                doubled.stream
+            );
+            let extent = Extent { arrivals: summary.arrivals, times: summary.time_span, sequences, has_others: false };
+            self.found.push(Hole { at: (number, 0), extent, damage: vec![whole_file(path, 0, what)] });
+        }
+        for (totals, span) in spans() {
+            let covered = self.streams.entry(totals.key.clone()).or_default();
+            covered.spans.push(span);
+            covered.highest = covered.highest.max(span.1);
+        }
+    }
+
+    pub(crate) fn finish(self) -> Vec<Hole> {
+        if self.is_mixed { self.found } else { Vec::new() }
     }
 }

@@ -1,11 +1,13 @@
-//! Finds segments that are missing in the middle of a store.
+//! Finds what a store lacks between its readable segments: missing segments, and the records of damaged ones.
 //!
-//! Two signs must agree: a number is absent between two segments, and the arrival indexes of these two do not follow each other. A crash
+//! For a missing segment, two signs must agree: a number is absent between two segments, and the arrival indexes of these two do not follow each other. A crash
 //! can skip a number, and a writer can lose records, but neither does both. Deleted oldest segments are no sign: retention does that.
 
 use std::collections::{BTreeSet, HashMap};
+use std::path::Path;
 
-use crate::store::segments::scan::LostSequences;
+use crate::store::segments::holes::{Extent, Hole, arrivals_between, times_between, whole_file};
+use crate::store::segments::scan::{Damage, LostSequences};
 use crate::store::segments::summary::SegmentSummary;
 use crate::wire::tri::RangeClass;
 
@@ -29,8 +31,10 @@ pub struct MissingSegments {
 struct LastSeen {
     sequence: u64,
     segment: u64,
-    /// The publisher ended the stream: nothing can follow.
+    /// The stream has ended there.
     ended: bool,
+    /// The number of places before it.
+    places: usize,
 }
 
 /// The sequences of one stream in one segment.
@@ -38,6 +42,7 @@ struct LastSeen {
 struct Spans {
     data: Option<(u64, u64)>,
     marks: Option<(u64, u64)>,
+    ended: bool,
 }
 
 impl Spans {
@@ -52,13 +57,18 @@ impl Spans {
     }
 }
 
-/// A place where segments are missing, until the next record of each stream is found.
+/// A place between two readable segments, where segments are missing or damaged.
 #[derive(Debug)]
 struct Place {
-    before: u64,
-    after: u64,
-    found: MissingSegments,
-    waiting: HashMap<String, LastSeen>,
+    /// The numbers of the two segments; `None` at the beginning and at the end of the store.
+    before: Option<u64>,
+    after: Option<u64>,
+    /// The jump of the arrival indexes.
+    records: u64,
+    /// Its sequences are those that may be lost. `lost` has those that probably are.
+    extent: Extent,
+    lost: Vec<LostSequences>,
+    damage: Vec<Damage>,
 }
 
 /// Takes the segments of a store in order and collects what is missing between them.
@@ -69,6 +79,8 @@ pub(crate) struct MissingFinder {
     newest: Option<(u64, u64, i64)>,
     streams: HashMap<String, LastSeen>,
     places: Vec<Place>,
+    /// Damage since the newest segment.
+    damage: Vec<Damage>,
 }
 
 impl MissingFinder {
@@ -77,82 +89,135 @@ impl MissingFinder {
         self.present.insert(number);
     }
 
+    /// Takes damage that lies behind the records so far, and before those of the next segment.
+    pub(crate) fn add_damage(&mut self, damage: Damage) {
+        self.damage.push(damage);
+    }
+
     /// Takes the next segment.
     pub(crate) fn add(&mut self, number: u64, summary: &SegmentSummary) {
         self.note(number);
         let (Some(times), (arrival_first, arrival_last)) = (summary.times(), summary.arrivals) else { return };
-        let spans = spans(summary);
-        let mut begins_behind_missing = false;
-        if let Some((before, arrival_next, time_before)) = self.newest {
-            if number <= before {
-                // A renamed file comes late. Its number is recorded, so it does not count as missing.
-                return;
-            }
-            let records = arrival_first.saturating_sub(arrival_next);
-            if records > 0 && number - before > 1 {
-                begins_behind_missing = true;
-                let times = (time_before.min(times.0), time_before.max(times.0));
-                let found = MissingSegments { first: before + 1, last: number - 1, records, times, lost: Vec::new() };
-                self.places.push(Place { before, after: number, found, waiting: self.streams.clone() });
-            }
+        if self.newest.is_some_and(|(before, ..)| number <= before) {
+            // A renamed file comes late. Its number is recorded, so it does not count as missing.
+            return;
         }
-        for (key, spans) in &spans {
-            for place in &mut self.places {
-                place.resolve(key, spans);
-            }
-            if let Some(place) = self.places.last_mut().filter(|_| begins_behind_missing) {
-                place.begin(key, spans, self.streams.contains_key(*key));
-            }
+        let skips = self.newest.is_some_and(|(before, next, _)| arrival_first > next && number - before > 1);
+        if skips || !self.damage.is_empty() {
+            self.add_place(Some((number, arrival_first, times.0)));
         }
-        for (key, spans) in spans {
-            let ended = spans.data.zip(spans.marks).is_some_and(|(data, marks)| marks.1 == data.1.saturating_add(1));
-            self.streams.insert(key.into(), LastSeen { sequence: spans.last(), segment: number, ended });
+        for (key, spans) in spans(summary) {
+            let known = self.streams.get(key).copied();
+            let is_resolved = self.resolve(key, known, &spans, number);
+            let places = known.filter(|_| !is_resolved).map_or(self.places.len(), |known| known.places);
+            let sequence = spans.last().max(known.map_or(0, |known| known.sequence));
+            self.streams.insert(key.into(), LastSeen { sequence, segment: number, ended: spans.ended, places });
         }
         self.newest = Some((number, arrival_last.saturating_add(1), times.1));
     }
 
-    /// The missing segments, oldest first.
-    pub(crate) fn finish(self) -> Vec<MissingSegments> {
-        let present = self.present;
-        self.places.into_iter().filter_map(|place| place.finish(&present)).collect()
+    /// Adds a place before a segment with this number, first arrival index and earliest time.
+    fn add_place(&mut self, after: Option<(u64, u64, i64)>) {
+        let (next, time) = self.newest.map_or((0, i64::MIN), |(_, next, time)| (next, time));
+        let (arrivals, times) = match after {
+            Some((_, first, later)) => (arrivals_between(next, first), times_between(time, later)),
+            // With the last record, so that a reader meets it that stops there.
+            None => ((next.saturating_sub(1), u64::MAX), (time, i64::MAX)),
+        };
+        self.places.push(Place {
+            before: self.newest.map(|newest| newest.0),
+            after: after.map(|after| after.0),
+            records: self.newest.and(after).map_or(0, |after| after.1.saturating_sub(next)),
+            extent: Extent { arrivals, times, sequences: Vec::new(), has_others: false },
+            lost: Vec::new(),
+            damage: std::mem::take(&mut self.damage),
+        });
+    }
+
+    /// Gives the sequences that a stream skips to the places since its last record. Returns false if the segment does not show them.
+    fn resolve(&mut self, key: &str, known: Option<LastSeen>, spans: &Spans, number: u64) -> bool {
+        let Some(seen) = known else {
+            // A stream whose beginning is not there began earlier.
+            let begins_here =
+                |first: u64| first <= 1 || spans.marks.is_some_and(|marks| marks.0 <= first && !spans.ended);
+            if let Some((first, _)) = spans.data.filter(|data| !begins_here(data.0)) {
+                self.places
+                    .iter_mut()
+                    .for_each(|place| place.lose(key, 0, Some(first - 1), place.after == Some(number)));
+            }
+            return true;
+        };
+        let Some(next) = spans.first_after(seen.sequence) else { return false };
+        let first = seen.sequence.saturating_add(1);
+        if next > first {
+            self.places[seen.places..].iter_mut().for_each(|place| place.lose(key, first, Some(next - 1), true));
+        }
+        true
+    }
+
+    /// The missing segments of the store in `directory`, and the holes, oldest first. `counts` selects the damage.
+    pub(crate) fn finish(
+        mut self,
+        directory: &Path,
+        counts: impl Fn(&Damage) -> bool,
+    ) -> (Vec<MissingSegments>, Vec<Hole>) {
+        if !self.damage.is_empty() {
+            self.add_place(None);
+        }
+        // A stream that does not continue behind a place may end in it. One that has just ended may be continued in it, by a restart.
+        for (key, seen) in &self.streams {
+            for place in &mut self.places[seen.places..] {
+                let ends_later = place.after.is_some_and(|after| seen.segment >= after);
+                let is_next = place.before == Some(seen.segment);
+                if !seen.ended || ends_later || is_next {
+                    place.lose(key, seen.sequence.saturating_add(1), None, ends_later || (is_next && !seen.ended));
+                }
+            }
+        }
+        let (mut missing, mut holes) = (Vec::new(), Vec::new());
+        for mut place in self.places {
+            place.lost.sort_by(|a, b| a.stream.cmp(&b.stream));
+            place.damage.retain(&counts);
+            let absent = place.missing(&self.present);
+            place.damage.extend(absent.iter().map(|absent| absent.damage(directory)));
+            missing.extend(absent);
+            if let Some(first) = place.damage.first_mut() {
+                first.lost = place.lost;
+                let at = (place.after.unwrap_or(u64::MAX), 0);
+                holes.push(Hole { at, extent: place.extent, damage: place.damage });
+            }
+        }
+        (missing, holes)
     }
 }
 
 impl Place {
-    /// The stream continues: the sequences between its two positions are missing.
-    fn resolve(&mut self, key: &str, spans: &Spans) {
-        let Some(seen) = self.waiting.get(key) else { return };
-        let Some(next) = spans.first_after(seen.sequence) else { return };
-        let first = seen.sequence.saturating_add(1);
-        self.waiting.remove(key);
-        if next > first {
-            self.found.lost.push(LostSequences { stream: key.into(), first, last: Some(next - 1) });
+    fn lose(&mut self, key: &str, first: u64, last: Option<u64>, is_likely: bool) {
+        let lost = LostSequences { stream: key.into(), first, last };
+        self.lost.extend(is_likely.then(|| lost.clone()));
+        self.extent.sequences.push(lost);
+    }
+
+    fn missing(&self, present: &BTreeSet<u64>) -> Option<MissingSegments> {
+        let mut absent = (self.before? + 1..self.after?).filter(|number| !present.contains(number));
+        let first = absent.next().filter(|_| self.records > 0)?;
+        let (last, times) = (absent.next_back().unwrap_or(first), self.extent.times);
+        Some(MissingSegments { first, last, records: self.records, times, lost: self.lost.clone() })
+    }
+}
+
+impl MissingSegments {
+    /// `segment 3 is missing`.
+    pub(crate) fn headline(&self) -> String {
+        match self.last - self.first {
+            0 => format!("segment {} is missing", self.first),
+            _ => format!("segments {} to {} are missing", self.first, self.last),
         }
     }
 
-    /// A stream that appears directly behind the missing segments, and whose beginning is not there, began in them.
-    fn begin(&mut self, key: &str, spans: &Spans, known: bool) {
-        let Some((first, _)) = spans.data else { return };
-        let begins_here = spans.marks.is_some_and(|marks| marks.0 <= first);
-        if !known && !begins_here && first > 1 {
-            self.found.lost.push(LostSequences { stream: key.into(), first: 0, last: Some(first - 1) });
-        }
-    }
-
-    fn finish(mut self, present: &BTreeSet<u64>) -> Option<MissingSegments> {
-        let absent = |number: &u64| !present.contains(number);
-        self.found.first = (self.before + 1..self.after).find(absent)?;
-        self.found.last = (self.before + 1..self.after).rev().find(absent)?;
-        // A stream that stops directly before the missing segments may continue in them.
-        let before = self.before;
-        let open = self.waiting.into_iter().filter(|(_, seen)| seen.segment == before && !seen.ended);
-        self.found.lost.extend(open.map(|(stream, seen)| LostSequences {
-            stream,
-            first: seen.sequence.saturating_add(1),
-            last: None,
-        }));
-        self.found.lost.sort_by(|a, b| a.stream.cmp(&b.stream));
-        Some(self.found)
+    fn damage(&self, directory: &Path) -> Damage {
+        let what = format!("{} (deleted, moved or lost)", self.headline());
+        Damage { records: Some(self.records), ..whole_file(directory, 0, what) }
     }
 }
 
@@ -166,7 +231,9 @@ fn spans(summary: &SegmentSummary) -> HashMap<&str, Spans> {
         if data.is_some() || marks.is_some() {
             // A run that was continued is in the segment's table twice.
             let known = all.entry(&*stream.key).or_default();
-            *known = Spans { data: join(known.data, data), marks: join(known.marks, marks) };
+            // An end is a mark with the sequence 0.
+            let ended = marks.is_some_and(|marks| marks.0 == 0) && data.is_none_or(|data| data.0 > 0);
+            *known = Spans { data: join(known.data, data), marks: join(known.marks, marks), ended };
         }
     }
     all

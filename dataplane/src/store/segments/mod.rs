@@ -2,6 +2,7 @@
 
 pub(crate) mod copies;
 pub(crate) mod file_list;
+pub(crate) mod holes;
 pub(crate) mod index_file;
 pub(crate) mod inventory;
 pub(crate) mod missing;

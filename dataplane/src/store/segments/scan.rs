@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::store::StoreError;
+use crate::store::error::{STREAMS_SHOWN, StoreError};
 use crate::store::segments::prefetch::{Prefetch, ReadAhead};
 use crate::store::segments::written::{end_of_data, is_written_to_end, is_zero};
 use crate::sys::file::{next_data, read_at, read_soon, set_read_ahead};
@@ -68,18 +68,24 @@ pub use self::ScanMode as Depth;
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bytes = counted(self.bytes, "byte");
-        write!(f, "{}: {bytes} at {}: {}", self.file.display(), self.offset, self.what)?;
+        write!(f, "{}: ", self.file.display())?;
+        if (self.offset, self.bytes) != (0, 0) {
+            write!(f, "{} at {}: ", counted(self.bytes, "byte"), self.offset)?;
+        }
+        f.write_str(&self.what)?;
         if let Some(records) = self.records {
             write!(f, "; {}", counted(records, "record"))?;
         }
-        for lost in &self.lost {
+        for lost in self.lost.iter().take(STREAMS_SHOWN) {
             match lost.last {
                 Some(last) => write!(f, "; {} {}..={last}", lost.stream, lost.first)?,
                 None => write!(f, "; {} from {}", lost.stream, lost.first)?,
             }
         }
-        Ok(())
+        match self.lost.len().saturating_sub(STREAMS_SHOWN) {
+            0 => Ok(()),
+            more => write!(f, "; {}", counted(more as u64, "more stream")),
+        }
     }
 }
 

@@ -4,11 +4,18 @@ use std::fs::File;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use crate::store::StoreError;
 use crate::store::segments::scan::{Damage, Scan, ScanMode, read_footer, read_info, scan};
 use crate::store::segments::summary::SegmentSummary;
-use crate::wire::tri::{BlockError, RangeClass, SegmentIndex, SegmentInfo};
+use crate::sys::clock;
+use crate::sys::file::read_at;
+use crate::wire::tri::{BlockError, BlockHeader, BlockKind, HEADER_BYTES, RangeClass, SegmentIndex, SegmentInfo};
+
+/// A reader waits about half a second for descriptors or memory.
+const SHORTAGE_TRIES: u32 = 50;
+const SHORTAGE_PAUSE: Duration = Duration::from_millis(10);
 
 /// A segment of an open store.
 #[derive(Debug)]
@@ -24,25 +31,13 @@ pub struct Segment {
     /// Whether it is sealed.
     pub sealed: bool,
     pub(crate) scan: Option<Scan>,
-    pub(crate) file: Option<File>,
-    pub(crate) used: u64,
     pub(crate) to_stream: Vec<usize>,
 }
 
 impl Segment {
     pub(crate) fn new(path: &Path, info: SegmentInfo, summary: SegmentSummary, sealed: bool) -> Segment {
         let index = LazyIndex { path: path.into(), uuid: info.uuid, loaded: OnceLock::new() };
-        Segment {
-            path: path.into(),
-            info,
-            summary,
-            index,
-            sealed,
-            scan: None,
-            file: None,
-            used: 0,
-            to_stream: Vec::new(),
-        }
+        Segment { path: path.into(), info, summary, index, sealed, scan: None, to_stream: Vec::new() }
     }
 
     /// The number of a stream in the reader, from its number in the segment.
@@ -63,17 +58,17 @@ impl Segment {
         result
     }
 
-    /// Whether it uses a descriptor, or memory for an index that can be read again.
-    pub(crate) fn is_open(&self) -> bool {
-        self.file.is_some() || (self.scan.is_none() && self.index.is_loaded())
+    /// Opens its file. The writer may have given it the final name meanwhile.
+    pub(crate) fn open(&self) -> Result<File, StoreError> {
+        match open(&self.path) {
+            Err(error) if error.is_not_found() && !self.sealed => open(&self.path.with_extension("")),
+            opened => opened,
+        }
     }
 
-    /// Closes the file and frees the index, if both can be read again.
-    pub(crate) fn close(&mut self) {
-        self.file = None;
-        if self.scan.is_none() {
-            self.index.take();
-        }
+    /// Whether it has an index in memory that can be read again.
+    pub(crate) fn can_free_index(&self) -> bool {
+        self.scan.is_none() && self.index.is_loaded()
     }
 }
 
@@ -124,7 +119,7 @@ impl LazyIndex {
             Some(index) => LoadedIndex::new(index, None),
             None => {
                 let mut scanned = scan(&file, path, ScanMode::Index, false)?;
-                let damage = missing_footer(path, &scanned);
+                let damage = missing_footer(&file, path, &mut scanned);
                 LoadedIndex::new(std::mem::take(&mut scanned.index), Some(damage))
             }
         };
@@ -183,17 +178,35 @@ impl LoadedIndex {
     }
 }
 
-pub(crate) fn open(path: &Path) -> Result<File, StoreError> {
-    File::open(path).map_err(|source| StoreError::io("open", path, source))
+/// Tries again while the host lacks descriptors or memory. Another thread or process may soon free some.
+pub(crate) fn patiently<T>(mut attempt: impl FnMut() -> Result<T, StoreError>) -> Result<T, StoreError> {
+    for _ in 0..SHORTAGE_TRIES {
+        match attempt() {
+            Err(error) if error.is_shortage() => clock::sleep(SHORTAGE_PAUSE),
+            result => return result,
+        }
+    }
+    attempt()
 }
 
-pub(crate) fn missing_footer(path: &Path, scan: &Scan) -> Damage {
+pub(crate) fn open(path: &Path) -> Result<File, StoreError> {
+    patiently(|| File::open(path).map_err(|source| StoreError::io("open", path, source)))
+}
+
+/// The damage of a sealed segment without a readable footer. If the footer's header follows the last block, no record is lost there.
+pub(crate) fn missing_footer(file: &File, path: &Path, scan: &mut Scan) -> Damage {
+    let mut head = [0; HEADER_BYTES];
+    let header = read_at(file, &mut head, scan.end).ok().and_then(|have| BlockHeader::parse(&head[..have]).ok());
+    let has_all = header.is_some_and(|header| header.kind == BlockKind::Footer && header.uuid == scan.info.uuid);
+    if has_all {
+        scan.damage.retain(|damage| damage.offset < scan.end);
+    }
     Damage {
         file: path.into(),
         offset: scan.end,
         bytes: 0,
         what: "the footer of a sealed segment is missing or damaged; its blocks were read instead".into(),
-        records: Some(0),
+        records: has_all.then_some(0),
         lost: Vec::new(),
     }
 }

@@ -88,3 +88,20 @@ pub(crate) fn merge(stream: &mut StreamInfo, other: &StreamInfo) {
 fn widen(stream: &mut StreamInfo, spans: impl Iterator<Item = (u64, u64)>) {
     stream.sequences = stream.sequences.into_iter().chain(spans).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
 }
+
+/// The place of a stream in a list. Adds a new stream; `None` without a key.
+pub(crate) fn stream_place(
+    streams: &mut Vec<StreamInfo>,
+    by_key: &mut HashMap<String, usize>,
+    key: &str,
+) -> Option<usize> {
+    if let Some(&known) = by_key.get(key) {
+        return Some(known);
+    }
+    if key.is_empty() {
+        return None;
+    }
+    streams.push(StreamInfo { key: key.into(), ..StreamInfo::default() });
+    by_key.insert(key.into(), streams.len() - 1);
+    Some(streams.len() - 1)
+}

@@ -68,6 +68,16 @@ pub(crate) fn of_streams(reader: &mut Reader) -> Vec<SideGroups> {
     groups
 }
 
+/// The groups of each stream of an answer.
+#[cfg(feature = "appliance")]
+pub(crate) fn of_answer(answer: &mut crate::store::Answer) -> Vec<SideGroups> {
+    let mut groups = vec![SideGroups::default(); answer.streams().len()];
+    answer.each_part(|reader, places| {
+        places.iter().zip(of_streams(reader)).for_each(|(&place, found)| groups[place].complete(found));
+    });
+    groups
+}
+
 /// Calls `take` with the stream, the base and the groups of each record that begins a stream.
 fn each_beginning(reader: &mut Reader, mut take: impl FnMut(usize, u64, SideGroups)) {
     for segment in 0..reader.segments().len() {

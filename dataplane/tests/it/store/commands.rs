@@ -66,8 +66,14 @@ fn query_prints_the_same_records_in_each_format() {
     assert_eq!(output.status.code(), Some(0));
     let rows = text(&output.stdout);
     let lines: Vec<&str> = rows.lines().collect();
-    assert_eq!(lines[0], "arrival,stream,kind,side,flags,sequence,capture_ns,send_ns,bytes,body");
-    assert_eq!(lines[1], "2,moldudp64/000000000A/r0,message,A,0,3,1500000000002000000,,12,020202020202020202020202");
+    assert_eq!(
+        lines[0],
+        "arrival,stream,kind,side,flags,sequence,capture_ns,send_ns,bytes,body,last,capture_unix_ns,send_unix_ns"
+    );
+    assert_eq!(
+        lines[1],
+        "2,moldudp64/000000000A/r0,message,A,0,3,1500000000002000000,,12,020202020202020202020202,3,1500000000002000000,0"
+    );
     assert_eq!(lines.len(), 4, "{rows}");
     assert!(text(&output.stderr).contains(" us"), "{output:?}");
     let time = ["store", "query", path, "--time", "2017-07-14T02:40:00.149Z..2017-07-14T02:40:00.151Z"];

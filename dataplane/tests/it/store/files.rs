@@ -105,8 +105,10 @@ fn a_missing_segment_is_reported_where_the_answer_lacks_its_records() {
         let exported = sluice(&["store", "export", path, flag, range, "--out", out, "--force"]);
         assert_eq!(text(&queried.stdout).lines().count() as u64, 1 + rows, "{range}");
         for output in [queried, exported] {
-            assert_eq!(output.status.code(), Some(0), "{output:?}");
+            assert_eq!(output.status.code(), Some(if told { 3 } else { 0 }), "{output:?}");
             let line = text(&output.stderr);
+            let wanted =
+                format!("segment 3 is missing (deleted, moved or lost); {count} records; raw/feed/A {first}..={last}");
             assert_eq!((line.contains(&wanted), line.is_empty()), (told, !told), "{range}: {line}");
         }
     }

@@ -160,9 +160,8 @@ fn a_file_left_empty_by_a_power_cut_stops_no_command() {
     let out = out.path().join("all.csv");
     for args in [
         &["info", path][..],
-        &["verify", path],
-        &["query", path],
-        &["export", path, "--format", "csv", "--out", out.to_str().unwrap()],
+        &["query", path, "--sequence", "1..5"],
+        &["export", path, "--time", "..1970-01-01T00:00:00.005Z", "--out", out.to_str().unwrap()],
     ] {
         let output = sluice(&[&["store"], args].concat());
         assert_eq!(output.status.code(), Some(0), "{output:?}");
@@ -172,9 +171,13 @@ fn a_file_left_empty_by_a_power_cut_stops_no_command() {
             "{args:?}: {told}"
         );
     }
+    // They had the newest records.
+    let (verified, all) = (sluice(&["store", "verify", path]), sluice(&["store", "query", path]));
+    assert_eq!((verified.status.code(), all.status.code()), (Some(3), Some(3)), "{verified:?}");
+    assert_eq!(text(&all.stdout).lines().count() as u64, 1 + last);
     assert_eq!(json(&sluice(&["store", "info", path, "--json"]))["empty"].as_array().unwrap().len(), 5);
     let alone = sluice(&["store", "verify", files[0].to_str().unwrap()]);
-    assert_eq!(alone.status.code(), Some(6), "{alone:?}");
+    assert_eq!(alone.status.code(), Some(3), "{alone:?}");
     // The next writer renames them, and continues after them.
     let settings = SyncSettings { block_bytes: 8192, ..SyncSettings::default() };
     let mut store = SyncStore::create(folder.path(), settings).unwrap();

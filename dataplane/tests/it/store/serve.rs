@@ -27,18 +27,38 @@ use crate::support::pipeline::{Lines, PATIENT, SMALL_STORE, Tampering, live_conf
 pub(super) struct Server {
     child: Child,
     url: String,
+    log: tempfile::NamedTempFile,
 }
 
 impl Server {
     pub(super) fn start(store: &Path, arguments: &[&str]) -> Server {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
+        Server::start_with(Command::new(env!("CARGO_BIN_EXE_sluice")), store, arguments)
+    }
+
+    /// `command` runs the program.
+    pub(super) fn start_with(mut command: Command, store: &Path, arguments: &[&str]) -> Server {
+        let log = tempfile::NamedTempFile::new().expect("a file");
+        command.stderr(log.reopen().expect("a file"));
         command.args(["store", "serve"]).arg(store).args(["--listen", "127.0.0.1:0"]).args(arguments);
         let mut child = command.stdout(Stdio::piped()).spawn().expect("runs");
         let mut line = String::new();
         BufReader::new(child.stdout.take().expect("piped")).read_line(&mut line).expect("a line");
         let url = line.trim().rsplit(' ').next().expect("a URL").to_owned();
         assert!(url.starts_with("http"), "{line}");
-        Server { child, url }
+        Server { child, url, log }
+    }
+
+    pub(super) fn address(&self) -> &str {
+        self.url.split('/').nth(2).expect("a URL")
+    }
+
+    /// What it has logged, as soon as there is a line.
+    pub(super) fn log(&self) -> String {
+        let read = |_| {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+            std::fs::read_to_string(self.log.path()).ok().filter(|log| log.contains('\n'))
+        };
+        (0..3_000).find_map(read).unwrap_or_default()
     }
 
     /// The exit code of curl, the status, and the body.
@@ -97,7 +117,6 @@ fn store_serve_answers_as_the_commands_print() {
     for (query, wanted, text) in [
         ("?sequence=x", 400, "sequence"),
         ("?nothing=1", 400, "nothing"),
-        ("?sequence=20000..", 404, "the stream has 1 to 10000"),
         ("?format=pcap&limit=1", 400, "limit works only with"),
         ("/more", 404, "use /records"),
     ] {

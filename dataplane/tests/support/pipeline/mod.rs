@@ -491,6 +491,7 @@ pub fn reread_torn(directory: &Path) -> (BTreeMap<String, Stored>, Vec<String>) 
     while let Some(step) = query.step().expect("readable") {
         let found = match step {
             QueryResult::Record(found) => found,
+            QueryResult::Damage(damage) if verified.damage.iter().any(|known| known.file == damage.file) => continue,
             QueryResult::Damage(damage) => panic!("a record that is listed and cannot be read: {damage}"),
         };
         assert!(found.arrival >= arrival_next, "arrival {} after {arrival_next}", found.arrival);

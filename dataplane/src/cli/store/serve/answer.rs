@@ -1,138 +1,112 @@
-//! Reads a request, and writes its answer.
+//! Checks a request, and chooses its answer.
 
-use std::io::Write;
-use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::io;
 
-use clap::{Parser, ValueEnum};
+use serde_json::json;
 
-use super::connection::{Chunks, Connection};
-use super::{Place, Served};
-use crate::cli::store::export::{FormatName, Shared};
-use crate::cli::store::failure;
-use crate::cli::store::jsonl::{self, Numbers};
-use crate::cli::store::select::Records;
-use crate::cli::{Exit, Failure};
-use crate::ledger::client::query::{decode, first_value};
+use super::asked::{Asked, TOKEN};
+use super::clients::Place;
+use super::connection::Connection;
+use super::{Served, is_not_yet};
+use crate::cli::Exit;
+use crate::cli::store::select::refused;
+use crate::cli::store::{damage_json, time_text, totals};
+use crate::ledger::client::query::first_value;
 use crate::metrics::page::{self, PageFile};
 use crate::metrics::server::is_own;
-use crate::store::export::{self, csv};
-use crate::store::{QueryResult, Reader, Select, StoreError};
+use crate::store::{Answer, Selection, StoreError, is_unplaced};
 use crate::wire::http::{self, Refusal, Request};
 
+/// The path of the list of streams.
+const STREAMS: &str = "/streams";
 /// The path of records.
 const PATH: &str = "/records";
 /// The search page.
 const PAGE: [PageFile; 2] =
     [("/", page::HTML, include_str!("page/index.html")), ("/search.js", page::SCRIPT, include_str!("page/search.js"))];
-/// The parameter of a token, for clients that cannot send the field `Authorization`.
-const TOKEN: &str = "token";
-
-/// The format of the records.
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-enum Format {
-    Csv,
-    Jsonl,
-    Pcapng,
-    Pcap,
-    Parquet,
-    Arrow,
-}
-
-impl Format {
-    /// The content type, and a name for a file with the answer.
-    fn kind(self) -> (&'static str, &'static str) {
-        match self {
-            Format::Csv => ("text/csv; charset=utf-8", "records.csv"),
-            Format::Jsonl => ("application/x-ndjson", "records.jsonl"),
-            Format::Pcapng => ("application/x-pcapng", "records.pcapng"),
-            Format::Pcap => ("application/vnd.tcpdump.pcap", "records.pcap"),
-            Format::Parquet => ("application/vnd.apache.parquet", "records.parquet"),
-            Format::Arrow => ("application/vnd.apache.arrow.stream", "records.arrows"),
-        }
-    }
-}
-
-/// A request's parameters: the flags of `store query` and `store export`.
-#[derive(Parser, Debug)]
-#[command(no_binary_name = true, disable_help_flag = true)]
-struct Asked {
-    #[command(flatten)]
-    records: Records,
-    #[arg(long, value_enum, default_value = "csv")]
-    format: Format,
-    #[arg(long, value_enum, default_value = "plain")]
-    numbers: Numbers,
-    #[arg(long)]
-    limit: Option<u64>,
-}
-
-impl Asked {
-    fn parse_query(query: &str) -> Result<Asked, Refusal> {
-        let mut flags = Vec::new();
-        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let (Some(name), Some(value)) = (decode(name), decode(value)) else {
-                return Err(Refusal::new(400, format!("\"{pair}\": write % as %25")));
-            };
-            match (&*name, &*value) {
-                (TOKEN, _) | ("unplaced", "false" | "0") => {}
-                ("unplaced", "" | "true" | "1") => flags.push("--unplaced".into()),
-                _ => flags.push(format!("--{name}={value}")),
-            }
-        }
-        Asked::try_parse_from(flags).map_err(|error| {
-            let text = error.to_string();
-            let first = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
-            let line: Vec<&str> = first.split_whitespace().collect();
-            Refusal::new(400, line.join(" ").replace("--", ""))
-        })
-    }
-}
 
 /// What a request is answered with.
 enum Wanted {
     Records(Asked),
+    Streams,
     Page(&'static PageFile),
 }
 
-fn refusal(failure: Failure) -> Refusal {
-    let status = match failure.exit {
-        Exit::Usage => 400,
-        Exit::NothingFound => 404,
-        _ => 500,
-    };
-    Refusal::new(status, failure.message)
+/// The status for an error of the store.
+pub(super) fn refusal(error: StoreError) -> Refusal {
+    if is_not_yet(&error) {
+        return Refusal::new(503, "the store has no segment yet: try again later");
+    }
+    let is_shortage = error.is_shortage();
+    match refused(error) {
+        failure if failure.exit == Exit::Usage => Refusal::new(400, failure.message),
+        failure => Refusal::new(if is_shortage { 503 } else { 500 }, failure.message),
+    }
+}
+
+/// Logs a refusal that the operator must know of. The line has no parameters, because one can be a token.
+pub(super) fn logged(refusal: Refusal) -> Refusal {
+    if refusal.status >= 500 {
+        tracing::warn!("a request has failed with {}: {}", refusal.status, refusal.text);
+    }
+    refusal
 }
 
 impl Served {
-    /// Answers one request. What goes wrong on the way ends the connection before the answer's last chunk.
+    /// Answers one request.
     pub(super) fn answer(&self, mut connection: Connection) {
         let Ok(Some(head)) = connection.head() else { return };
         let Ok(Some(request)) = http::parse_request(&head) else { return };
+        connection.is_head = request.method == "HEAD";
         let sent = match self.judge(&request) {
-            Err(refusal) => connection.refuse(&refusal).map_err(|error| error.to_string()),
-            Ok(Wanted::Page(file)) => connection.send_page(file).map_err(|error| error.to_string()),
-            Ok(Wanted::Records(asked)) => self.send_records(connection, &asked),
+            Err(refusal) => connection.refuse(&refusal),
+            Ok(Wanted::Page(file)) => connection.send_page(file),
+            Ok(Wanted::Streams) => self.send_streams(connection),
+            Ok(Wanted::Records(asked)) => self.send_records(connection, &request, &asked),
         };
         if let Err(error) = sent {
-            tracing::debug!("{}: {error}", request.target);
+            tracing::debug!("{}: {error}", request.path_and_query().0);
         }
     }
 
-    fn send_records(&self, mut connection: Connection, asked: &Asked) -> Result<(), String> {
-        let full =
-            || Refusal::new(503, "too many clients now: try again later, or start the server with a higher --clients");
-        let opened = Place::take(&self.answers, self.answers_max).ok_or_else(full).and_then(|place| {
-            let (reader, select) = open(self.store(), asked).map_err(refusal)?;
-            Ok((place, reader, select))
-        });
-        match opened {
-            Err(refusal) => connection.refuse(&refusal).map_err(|error| error.to_string()),
-            Ok((_place, reader, select)) => {
-                send(connection, asked, reader, select, self.store()).map_err(|error| error.to_string())
-            }
+    /// Waits for the right to read the store.
+    pub(super) fn place(&self) -> Result<Place<'_>, Refusal> {
+        let text = "too many clients now: try again later, or start the server with a higher --clients";
+        self.places.take().ok_or_else(|| Refusal::new(503, text))
+    }
+
+    fn send_streams(&self, mut connection: Connection) -> io::Result<()> {
+        match self.place().and_then(|_place| self.streams().map_err(refusal)) {
+            Ok(list) => connection.send_text(200, "application/json", "", &format!("{list}\n")),
+            Err(refusal) => connection.refuse(&logged(refusal)),
         }
+    }
+
+    /// The streams and times of the store, with the names of `store info --json`.
+    fn streams(&self) -> Result<serde_json::Value, StoreError> {
+        let mut answer = Answer::open(&self.store, &Selection::default())?;
+        let with_times = |mut object: serde_json::Value, times: Option<(i64, i64)>| {
+            for (name, time) in [("time_min", times.map(|times| times.0)), ("time_max", times.map(|times| times.1))] {
+                object[name] = time.map(time_text).into();
+                object[format!("{name}_ns")] = time.into();
+            }
+            object
+        };
+        let times = answer.stream_times()?;
+        let streams = answer.streams().iter().zip(times).filter(|(stream, _)| !is_unplaced(&stream.key));
+        let streams = streams.map(|(stream, times)| {
+            let (first, last) = stream.sequences.unzip();
+            let totals = json!({
+                "key": stream.key, "data_records": stream.data_records, "first_sequence": first, "last_sequence": last,
+                "absent": totals::absent(stream),
+            });
+            with_times(totals, times)
+        });
+        let store = json!({
+            "live": answer.readers().any(|reader| reader.is_live()), "streams": streams.collect::<Vec<_>>(),
+            "damage": answer.known_damage().iter().map(damage_json).collect::<Vec<_>>(),
+        });
+        Ok(with_times(store, answer.times()))
     }
 
     fn judge(&self, request: &Request<'_>) -> Result<Wanted, Refusal> {
@@ -154,96 +128,20 @@ impl Served {
             }
             None => {}
         }
-        match (request.method, page) {
-            ("GET", Some(file)) => Ok(Wanted::Page(file)),
-            ("GET", None) if path == PATH => Asked::parse_query(query).map(Wanted::Records),
-            ("GET", None) => {
-                let text = format!(
-                    "unknown path: use {PATH}, for example {PATH}?format=jsonl&limit=10, or the search page at /"
-                );
+        match (page, path) {
+            _ if !matches!(request.method, "GET" | "HEAD") => Err(Refusal::new(405, "only GET and HEAD are allowed")),
+            (Some(file), _) => Ok(Wanted::Page(file)),
+            (None, STREAMS) => Ok(Wanted::Streams),
+            (None, PATH) if !request.takes_chunks() => {
+                Err(Refusal::new(505, "use HTTP/1.1: with HTTP/1.0 a client cannot see that an answer was cut off"))
+            }
+            (None, PATH) => Asked::parse_query(query).map(Wanted::Records),
+            (None, _) => {
+                let example = format!("{PATH}?format=jsonl&limit=10");
+                let text =
+                    format!("unknown path: use {PATH}, for example {example}, or {STREAMS}, or the search page at /");
                 Err(Refusal::new(404, text))
             }
-            _ => Err(Refusal::new(405, "only GET is allowed")),
         }
     }
-}
-
-/// Opens the selected segments, and checks whether there is a record.
-fn open(store: &Path, asked: &Asked) -> Result<(Reader, Select), Failure> {
-    if asked.limit.is_some() && !matches!(asked.format, Format::Csv | Format::Jsonl) {
-        return Err(Failure::usage("limit works only with the formats csv and jsonl"));
-    }
-    #[cfg(not(feature = "parquet"))]
-    if matches!(asked.format, Format::Parquet | Format::Arrow) {
-        return Err(Failure::usage(
-            "this build has no Parquet and no Arrow: take csv, or a build with the feature parquet",
-        ));
-    }
-    let mut reader = Reader::open_for(store, asked.records.wanted()).map_err(failure)?;
-    let select = asked.records.select(&reader)?;
-    match reader.query(select).step().map_err(failure)? {
-        Some(_) => Ok((reader, select)),
-        None => Err(asked.records.nothing(&reader, &select)),
-    }
-}
-
-fn send(
-    connection: Connection,
-    asked: &Asked,
-    mut reader: Reader,
-    select: Select,
-    store: &Path,
-) -> Result<(), StoreError> {
-    let failed = |source| StoreError::io("answer from", store, source);
-    let (kind, file) = asked.format.kind();
-    let mut chunks = Chunks::begin(connection, kind, file).map_err(failed)?;
-    let format = match asked.format {
-        Format::Csv | Format::Jsonl => {
-            let (records, damage) = table(&mut chunks, asked, &mut reader, select, store)?;
-            return chunks.finish(records, damage).map_err(failed);
-        }
-        Format::Pcapng => FormatName::Pcapng,
-        Format::Pcap => FormatName::Pcap,
-        Format::Parquet => FormatName::Parquet,
-        Format::Arrow => FormatName::Arrow,
-    };
-    let shared = Arc::new(Mutex::new(chunks));
-    let writer = Box::new(Shared(Arc::clone(&shared)));
-    let exported = export::write_to(&mut reader, select, format.of().0, writer, store, |_| ())?;
-    let chunks = Arc::into_inner(shared).expect("the format's writer is gone");
-    let chunks = chunks.into_inner().unwrap_or_else(PoisonError::into_inner);
-    chunks.finish(exported.records, exported.damage.len()).map_err(failed)
-}
-
-/// Writes one line for each record. Returns the number of records and of damaged parts.
-fn table(
-    out: &mut Chunks,
-    asked: &Asked,
-    reader: &mut Reader,
-    select: Select,
-    store: &Path,
-) -> Result<(u64, usize), StoreError> {
-    let (mut records, mut damage, mut line) = (0, reader.damage().len(), Vec::new());
-    if asked.format == Format::Csv {
-        line.extend_from_slice(format!("{}\n", csv::COLUMNS.join(",")).as_bytes());
-    }
-    let keys: Vec<String> = reader.streams().iter().map(|stream| stream.key.clone()).collect();
-    let mut query = reader.query(select);
-    while asked.limit.is_none_or(|limit| records < limit) {
-        match query.step()? {
-            None => break,
-            Some(QueryResult::Damage(_)) => damage += 1,
-            Some(QueryResult::Record(found)) => {
-                match asked.format {
-                    Format::Csv => csv::line(&mut line, &keys[found.stream], &found),
-                    _ => jsonl::line(&mut line, &keys[found.stream], &found, asked.numbers),
-                }
-                records += 1;
-            }
-        }
-        out.write_all(&line).map_err(|source| StoreError::io("answer from", store, source))?;
-        line.clear();
-    }
-    out.write_all(&line).map_err(|source| StoreError::io("answer from", store, source))?;
-    Ok((records, damage))
 }

@@ -1,9 +1,10 @@
 //! The connection of one client: with or without TLS, the head of the request, and an answer in chunks.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::{IpAddr, Shutdown};
 use std::time::Duration;
 
+use super::clients::Admitted;
 use crate::ledger::reload::Reload;
 use crate::ledger::server::tls::TlsSession;
 use crate::metrics::page::{self, PageFile};
@@ -13,27 +14,38 @@ use crate::wire::http::{self, Refusal};
 /// Time limit for a complete request, and for a client that reads nothing of its answer.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Bytes of a chunk of the answer, and of a read.
-const CHUNK_BYTES: usize = 64 << 10;
+pub(super) const CHUNK_BYTES: usize = 64 << 10;
+pub(super) const TEXT: &str = "text/plain; charset=utf-8";
+/// Fields of each answer. The connection ends after it.
+const FIELDS: &str = "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nConnection: close\r\n";
 
 pub(super) struct Connection {
-    stream: TcpStream,
+    admitted: Admitted,
+    /// The client has asked with HEAD: an answer has no content.
+    pub is_head: bool,
     tls: Option<TlsSession>,
     cipher: Vec<u8>,
 }
 
 impl Connection {
-    pub fn accept(stream: TcpStream, access: &Reload) -> io::Result<Connection> {
-        stream.set_nonblocking(false)?;
+    pub fn accept(admitted: Admitted, access: &Reload) -> io::Result<Connection> {
+        let stream = admitted.stream();
+        stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(SILENCE_MAX))?;
         stream.set_write_timeout(Some(SILENCE_MAX))?;
         let tls = access.tls.clone().map(|mut tls| tls.session()).transpose().map_err(io::Error::other)?;
-        Ok(Connection { stream, tls, cipher: Vec::new() })
+        Ok(Connection { admitted, is_head: false, tls, cipher: Vec::new() })
+    }
+
+    /// The address of the client's host.
+    pub fn peer(&self) -> io::Result<IpAddr> {
+        self.admitted.stream().peer_addr().map(|address| address.ip())
     }
 
     /// Appends what the client has sent; returns `false` at its end.
     fn receive(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
         let mut bytes = [0; 4_096];
-        let count = self.stream.read(&mut bytes)?;
+        let count = self.admitted.stream().read(&mut bytes)?;
         let Some(tls) = &mut self.tls else {
             out.extend_from_slice(&bytes[..count]);
             return Ok(count > 0);
@@ -42,7 +54,7 @@ impl Connection {
         tls.read_plain(out);
         self.cipher.clear();
         tls.take_cipher(&mut self.cipher);
-        self.stream.write_all(&self.cipher)?;
+        self.admitted.stream().write_all(&self.cipher)?;
         taken.map_err(io::Error::other)?;
         Ok(count > 0)
     }
@@ -53,7 +65,7 @@ impl Connection {
         while clock::monotonic_ns() - begun < SILENCE_MAX.as_nanos() as i64 {
             let whole = http::parse_request(&head).map(|request| request.is_some()).map_err(|error| error.to_string());
             match whole {
-                Ok(true) => return Ok(Some(head)),
+                Ok(true) => return Ok(self.admitted.has_asked().then_some(head)),
                 Ok(false) if self.receive(&mut head)? => {}
                 Ok(false) => return Ok(None),
                 Err(error) => {
@@ -66,28 +78,40 @@ impl Connection {
     }
 
     pub fn send(&mut self, plain: &[u8]) -> io::Result<()> {
-        let Some(tls) = &mut self.tls else { return self.stream.write_all(plain) };
+        let Some(tls) = &mut self.tls else { return self.admitted.stream().write_all(plain) };
         self.cipher.clear();
         tls.encrypt(plain, &mut self.cipher).map_err(io::Error::other)?;
-        self.stream.write_all(&self.cipher)
+        self.admitted.stream().write_all(&self.cipher)
     }
 
-    /// Answers with one line, and ends the connection.
-    pub fn refuse(&mut self, refusal: &Refusal) -> io::Result<()> {
-        self.send(&http::refusal_response(refusal))?;
+    /// Sends the head of an answer. Each of the fields ends with a line break.
+    pub fn send_head(&mut self, status: u16, fields: &str) -> io::Result<()> {
+        self.send(format!("HTTP/1.1 {status} {}\r\n{fields}{FIELDS}\r\n", http::reason(status)).as_bytes())
+    }
+
+    /// Sends a short answer, and ends the connection.
+    pub fn send_text(&mut self, status: u16, kind: &str, fields: &str, text: &str) -> io::Result<()> {
+        self.send_head(status, &format!("Content-Type: {kind}\r\nContent-Length: {}\r\n{fields}", text.len()))?;
+        if !self.is_head {
+            self.send(text.as_bytes())?;
+        }
         self.end()
+    }
+
+    /// Answers with one line, and ends the connection. RFC 9110, 15.5 and 15.6 name the fields of each status.
+    pub fn refuse(&mut self, refusal: &Refusal) -> io::Result<()> {
+        let fields = match refusal.status {
+            401 => "WWW-Authenticate: Bearer\r\n",
+            405 => "Allow: GET, HEAD\r\n",
+            503 => "Retry-After: 1\r\n",
+            _ => "",
+        };
+        self.send_text(refusal.status, TEXT, fields, &format!("{}\n", refusal.text))
     }
 
     /// Sends a file of the search page, and ends the connection.
     pub fn send_page(&mut self, (_, kind, content): &PageFile) -> io::Result<()> {
-        let (bytes, policy) = (content.len(), page::POLICY);
-        let head = format!(
-            "HTTP/1.1 200 OK\r\nContent-Type: {kind}\r\nContent-Length: {bytes}\r\nCache-Control: no-store\r\n\
-             X-Content-Type-Options: nosniff\r\n{policy}Connection: close\r\n\r\n"
-        );
-        self.send(head.as_bytes())?;
-        self.send(content.as_bytes())?;
-        self.end()
+        self.send_text(200, kind, page::POLICY, content)
     }
 
     /// Says that nothing more comes, and reads what the client still sends: else it could lose the end of its answer.
@@ -96,13 +120,13 @@ impl Connection {
             tls.close();
             self.cipher.clear();
             tls.take_cipher(&mut self.cipher);
-            self.stream.write_all(&self.cipher)?;
+            self.admitted.stream().write_all(&self.cipher)?;
         }
-        self.stream.shutdown(Shutdown::Write)?;
-        self.stream.set_read_timeout(Some(Duration::from_millis(500)))?;
+        self.admitted.stream().shutdown(Shutdown::Write)?;
+        self.admitted.stream().set_read_timeout(Some(Duration::from_millis(500)))?;
         let mut bytes = [0; 4_096];
         for _ in 0..16 {
-            match self.stream.read(&mut bytes) {
+            match self.admitted.stream().read(&mut bytes) {
                 Ok(0) => break,
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => break,
                 read => drop(read?),
@@ -115,22 +139,26 @@ impl Connection {
 /// An answer of unknown length, in chunks (RFC 9112, 7.1). A client sees that it was cut off when the last chunk is missing.
 pub(super) struct Chunks {
     connection: Connection,
+    /// The fields of the head, until it is sent with the first chunk. Up to then, the answer can become a refusal.
+    fields: Option<String>,
     waiting: Vec<u8>,
 }
 
 impl Chunks {
-    /// Sends the answer's head.
-    pub fn begin(mut connection: Connection, kind: &str, file: &str) -> io::Result<Chunks> {
-        let head = format!(
-            "HTTP/1.1 200 OK\r\nContent-Type: {kind}\r\nContent-Disposition: inline; filename=\"{file}\"\r\n\
-             Transfer-Encoding: chunked\r\nTrailer: Sluice-Records, Sluice-Damage\r\nCache-Control: no-store\r\n\
-             X-Content-Type-Options: nosniff\r\nConnection: close\r\n\r\n"
-        );
-        connection.send(head.as_bytes())?;
-        Ok(Chunks { connection, waiting: Vec::with_capacity(CHUNK_BYTES + 16) })
+    pub fn new(connection: Connection, fields: &str) -> Chunks {
+        let fields = format!("{fields}Transfer-Encoding: chunked\r\nTrailer: Sluice-Records, Sluice-Damage\r\n");
+        Chunks { connection, fields: Some(fields), waiting: Vec::with_capacity(CHUNK_BYTES + 16) }
+    }
+
+    /// Ends an incomplete answer: with an error status if that is still possible, else without the last chunk.
+    pub fn fail(&mut self, refusal: &Refusal) -> io::Result<()> {
+        if self.fields.is_some() { self.connection.refuse(refusal) } else { self.send_waiting() }
     }
 
     fn send_waiting(&mut self) -> io::Result<()> {
+        if let Some(fields) = self.fields.take() {
+            self.connection.send_head(200, &fields)?;
+        }
         if self.waiting.is_empty() {
             return Ok(());
         }
@@ -141,7 +169,7 @@ impl Chunks {
     }
 
     /// Sends the rest, and the number of records and damaged parts.
-    pub fn finish(mut self, records: u64, damage: usize) -> io::Result<()> {
+    pub fn finish(&mut self, records: u64, damage: usize) -> io::Result<()> {
         self.send_waiting()?;
         let last = format!("0\r\nSluice-Records: {records}\r\nSluice-Damage: {damage}\r\n\r\n");
         self.connection.send(last.as_bytes())?;
@@ -158,7 +186,8 @@ impl Write for Chunks {
         Ok(bytes.len())
     }
 
+    /// The Arrow writer calls this after its schema, when the answer can still become a refusal.
     fn flush(&mut self) -> io::Result<()> {
-        self.send_waiting()
+        if self.fields.is_some() { Ok(()) } else { self.send_waiting() }
     }
 }

@@ -31,7 +31,7 @@ fn after_a_cut_at_any_byte_all_complete_blocks_are_read_and_the_cut_is_reported(
         let mut reader = Reader::open_with(directory.path(), ScanMode::Full).unwrap();
         let (found, damage) = read_all(&mut reader, Select::All);
         assert_eq!(found, records[..expected], "cut at {cut}");
-        assert_eq!(damage, 0, "cut at {cut}");
+        assert_eq!(damage, usize::from(cut > whole_end), "cut at {cut}");
         if cut > whole_end {
             let [tear] = reader.damage() else { panic!("cut at {cut}: {:?}", reader.damage()) };
             assert_eq!((tear.offset as usize, tear.file.as_path()), (whole_end, path.as_path()), "cut at {cut}");
@@ -89,7 +89,7 @@ fn a_flipped_bit_loses_only_its_block_and_is_reported() {
         fs::write(&path, &flipped).unwrap();
         let mut reader = Reader::open_with(directory.path(), ScanMode::Full).unwrap();
         let (found, damage) = read_all(&mut reader, Select::All);
-        assert_eq!(damage, 0);
+        assert_eq!(damage, reader.damage().len(), "bit at byte {at}");
         if at >= block_end(&bytes, begin) {
             assert_eq!(found, records, "padding is not data (byte {at})");
             continue;

@@ -13,7 +13,6 @@ use super::Args;
 use crate::cli::Failure;
 use crate::cli::feed::nothing::{Nothing, quoted};
 use crate::cli::path_kind::Kind;
-use crate::cli::store::missing_text;
 use crate::feed::arbiter::unplaced::Reason;
 use crate::feed::channels::{Origin, Survey};
 use crate::store::streams::groups;
@@ -167,7 +166,6 @@ impl Store {
             follows: None,
             is_restart: false,
         });
-        let missing = reader.missing().iter().map(|missing| format!("{path}: {}", missing_text(missing, None)));
         let contents = Contents {
             side,
             path: path.clone(),
@@ -178,7 +176,7 @@ impl Store {
             leaps: Vec::new(),
             messages: 0,
             unplaced: 0,
-            damage: reader.damage().iter().map(ToString::to_string).chain(missing).collect(),
+            damage: Vec::new(),
         };
         Ok(Some(Store { reader, contents }))
     }

@@ -44,6 +44,12 @@
     at("files").replaceChildren("All records of this selection as a file:", ...links);
   }
 
+  function offerPartial(asked) {
+    const button = make("button", { type: "button" }, "Show what there is");
+    button.addEventListener("click", () => search(new URLSearchParams([...asked, ["partial", "1"]])));
+    at("files").replaceChildren(...(asked.has("partial") ? [] : [button]));
+  }
+
   async function search(asked) {
     running.abort();
     running = new AbortController();
@@ -63,12 +69,22 @@
         at("access").hidden = false;
         return tell("Enter a token of this server, then search again.", true);
       }
-      if (!answer.ok) return tell((await answer.text()).trim(), true);
+      if (!answer.ok) {
+        tell((await answer.text()).trim(), true);
+        return answer.status === 500 ? offerPartial(asked) : undefined;
+      }
       await eachLine(answer, (line) => found.push(row(JSON.parse(line))));
-      tell(found.length < limit ? `${found.length} records` : `The first ${found.length} records`);
+      const count = found.length < limit ? `${found.length} records` : `The first ${found.length} records`;
+      const note = answer.headers.get("Sluice-Note");
+      if (asked.has("partial")) tell(`${count}, as far as the store has them. ${note ?? ""}`.trim(), true);
+      else tell(note ?? count, Boolean(note));
     } catch (error) {
       if (signal.aborted) return undefined;
       tell(found.length ? `The answer was cut off after ${found.length} records.` : `The server does not answer (${error.message}).`, true);
+      if (found.length) {
+        at("rows").replaceChildren(table(COLUMNS, found, ROWS_MAX));
+        return offerPartial(asked);
+      }
     }
     files(selection, token);
     at("rows").replaceChildren(table(COLUMNS, found, ROWS_MAX));

@@ -1,0 +1,36 @@
+//! Lets a command report its work after Ctrl-C or SIGTERM, and ends it if it does not.
+
+use std::io::Write;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::cli::{Exit, Failure, take_signals};
+use crate::sys::clock;
+use crate::sys::process::signal::exit_now;
+
+/// How long the command has for its report. It may wait for a pipe that no program reads.
+const REPORT_TIME: Duration = Duration::from_millis(700);
+
+pub(super) struct Interrupt(Arc<AtomicBool>);
+
+impl Interrupt {
+    /// Call it before any other thread starts.
+    pub(super) fn watch() -> Result<Interrupt, Failure> {
+        let (signals, came) = (take_signals()?, Arc::new(AtomicBool::new(false)));
+        let interrupt = Interrupt(Arc::clone(&came));
+        let wait = move || {
+            while let Ok(None) = signals.wait(Duration::MAX) {}
+            came.store(true, Ordering::Relaxed);
+            clock::sleep(REPORT_TIME);
+            let _ = writeln!(std::io::stderr(), "sluice: interrupted");
+            exit_now(Exit::Damage as i32);
+        };
+        let started = std::thread::Builder::new().name("sluice-signals".into()).spawn(wait);
+        started.map(|_| interrupt).map_err(|error| Failure::host(format!("cannot start a thread: {error}")))
+    }
+
+    pub(super) fn came(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,99 @@
+//! The parameters of a request for records.
+
+use clap::{Parser, ValueEnum};
+
+use crate::cli::store::jsonl::Numbers;
+use crate::cli::store::select::Records;
+use crate::ledger::client::query::decode;
+use crate::wire::http::Refusal;
+
+/// The parameter of a token, for clients that cannot send the field `Authorization`.
+pub(super) const TOKEN: &str = "token";
+
+/// The format of the records.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Format {
+    Csv,
+    Jsonl,
+    Pcapng,
+    Pcap,
+    Parquet,
+    Arrow,
+}
+
+impl Format {
+    /// The content type, and a name for a file with the answer.
+    pub(super) fn kind(self) -> (&'static str, &'static str) {
+        match self {
+            Format::Csv => ("text/csv; charset=utf-8", "records.csv"),
+            Format::Jsonl => ("application/x-ndjson", "records.jsonl"),
+            Format::Pcapng => ("application/x-pcapng", "records.pcapng"),
+            Format::Pcap => ("application/vnd.tcpdump.pcap", "records.pcap"),
+            Format::Parquet => ("application/vnd.apache.parquet", "records.parquet"),
+            Format::Arrow => ("application/vnd.apache.arrow.stream", "records.arrows"),
+        }
+    }
+}
+
+/// A request's parameters: the flags of `store query` and `store export`.
+#[derive(Parser, Debug)]
+#[command(no_binary_name = true, disable_help_flag = true)]
+pub(super) struct Asked {
+    #[command(flatten)]
+    pub(super) records: Records,
+    #[arg(long, value_enum, default_value = "csv")]
+    pub(super) format: Format,
+    #[arg(long, value_enum, default_value = "plain")]
+    pub(super) numbers: Numbers,
+    #[arg(long)]
+    pub(super) limit: Option<u64>,
+    /// The client accepts what there is.
+    #[arg(long)]
+    pub(super) partial: bool,
+}
+
+impl Asked {
+    pub(super) fn parse_query(query: &str) -> Result<Asked, Refusal> {
+        let mut flags = Vec::new();
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            let value = if name == "time" { decode_times(value) } else { decode(value) };
+            let (Some(name), Some(value)) = (decode(name), value) else {
+                return Err(Refusal::new(400, format!("\"{pair}\": write % as %25")));
+            };
+            match (&*name, &*value) {
+                (TOKEN, _) | ("unplaced" | "partial", "false" | "0") => {}
+                ("unplaced" | "partial", "" | "true" | "1") => flags.push(format!("--{name}")),
+                _ => flags.push(format!("--{name}={value}")),
+            }
+        }
+        let asked = Asked::try_parse_from(flags).map_err(|error| {
+            let text = error.to_string();
+            let first = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
+            let line: Vec<&str> = first.split_whitespace().collect();
+            Refusal::new(400, line.join(" ").replace("--", ""))
+        })?;
+        let problem = match asked.format {
+            Format::Csv | Format::Jsonl => return Ok(asked),
+            _ if asked.limit.is_some() => "limit works only with the formats csv and jsonl",
+            Format::Parquet | Format::Arrow if !cfg!(feature = "parquet") => {
+                "this build has no Parquet and no Arrow: take csv, or a build with the feature parquet"
+            }
+            _ => return Ok(asked),
+        };
+        Err(Refusal::new(400, problem))
+    }
+}
+
+/// Decodes a range of times. In a query, `+` means a space. But between a time of day and a digit, it begins the offset of a zone.
+fn decode_times(value: &str) -> Option<String> {
+    let mut pieces = value.split('+');
+    let mut text = decode(pieces.next()?)?;
+    for piece in pieces {
+        let time = text.rsplit("..").next().unwrap_or_default();
+        let has_time = time.contains([':', 'T']) && time.ends_with(|c: char| c.is_ascii_digit());
+        text.push(if has_time && piece.starts_with(|c: char| c.is_ascii_digit()) { '+' } else { ' ' });
+        text += &decode(piece)?;
+    }
+    Some(text)
+}

@@ -1,0 +1,264 @@
+//! Answers a request for records. An answer that lacks records never ends like a complete one, unless the client accepts that.
+
+use std::io::{self, BufWriter, Write};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use xxhash_rust::xxh3::Xxh3;
+
+use super::Served;
+use super::answer::{logged, refusal};
+use super::asked::{Asked, Format};
+use super::clients::Place;
+use super::connection::{CHUNK_BYTES, Chunks, Connection, TEXT};
+use super::ranges::ByteRange;
+use super::spool::{Key, Spooled};
+use crate::cli::store::export::{FormatName, Shared};
+use crate::cli::store::jsonl;
+use crate::store::export::{Export, csv};
+use crate::store::scan::Damage;
+use crate::store::{Answer, QueryResult, StoreError};
+use crate::sys::file::read_at;
+use crate::wire::http::{Refusal, Request};
+
+/// Most characters of the field `Sluice-Note`. Proxies limit the size of a head.
+const NOTE_CHARACTERS_MAX: usize = 1_000;
+
+/// Why an answer was not written to its end.
+enum Stop {
+    Refused(Refusal),
+    /// The connection or the temporary file.
+    Output(io::Error),
+}
+
+impl From<Refusal> for Stop {
+    fn from(refusal: Refusal) -> Stop {
+        Stop::Refused(refusal)
+    }
+}
+
+/// The error of a format's writer.
+fn unwritten(error: StoreError) -> Stop {
+    match error {
+        StoreError::Io { source, .. } => Stop::Output(source),
+        error => Stop::Refused(refusal(error)),
+    }
+}
+
+fn incomplete(damage: &Damage) -> Refusal {
+    Refusal::new(500, format!("the answer would be incomplete: {damage}; add partial=1 for what there is"))
+}
+
+/// The selected records, before the first one is written.
+struct Opened<'a> {
+    _place: Place<'a>,
+    store: &'a Path,
+    asked: &'a Asked,
+    answer: Answer,
+    /// The fields of the head.
+    fields: String,
+    records: u64,
+    damage: usize,
+}
+
+impl Served {
+    pub(super) fn send_records(
+        &self,
+        mut connection: Connection,
+        request: &Request<'_>,
+        asked: &Asked,
+    ) -> io::Result<()> {
+        let key = (connection.peer()?, format!("{asked:?}"));
+        let range = request.fields.first("range").and_then(ByteRange::parse).filter(|_| !connection.is_head);
+        let known = self.spool.find(&key);
+        // Such a range continues a reading. Each other request gets what the store has now.
+        if let (Some(known), Some(ByteRange::Between(..))) = (&known, range) {
+            return send_spooled(connection, request, known, range);
+        }
+        // A client that has asked for the length expects it again.
+        if connection.is_head || range.is_some() || known.is_some() {
+            drop(known);
+            match self.spooled(key, asked) {
+                Ok(spooled) => return send_spooled(connection, request, &spooled, range),
+                Err(Stop::Refused(refusal)) => return connection.refuse(&logged(refusal)),
+                Err(Stop::Output(error)) => tracing::warn!("an answer is sent without length and ranges: {error}"),
+            }
+        }
+        let mut opened = match self.open(asked) {
+            Ok(opened) => opened,
+            Err(refusal) => return connection.refuse(&logged(refusal)),
+        };
+        if connection.is_head {
+            connection.send_head(200, &format!("{}Accept-Ranges: none\r\n", opened.fields))?;
+            return connection.end();
+        }
+        let (mut chunks, written) = opened.write(Chunks::new(connection, &opened.fields));
+        let Opened { records, damage, .. } = opened;
+        drop(opened);
+        match written {
+            Ok(()) => chunks.finish(records, damage),
+            Err(Stop::Refused(refusal)) => chunks.fail(&logged(refusal)),
+            Err(Stop::Output(error)) => Err(error),
+        }
+    }
+
+    /// Opens the selected segments. Refuses an answer that is known to be incomplete.
+    fn open<'a>(&'a self, asked: &'a Asked) -> Result<Opened<'a>, Refusal> {
+        let place = self.place()?;
+        let mut answer = asked.records.open(&self.store).map_err(refusal)?;
+        let is_empty = answer.is_at_end().map_err(refusal)?;
+        let note = match answer.known_damage().first() {
+            Some(damage) if asked.partial => Some(format!("The answer is incomplete: {damage}")),
+            // With a limit, the answer can end before the damage.
+            Some(damage) if asked.limit.is_none() => return Err(incomplete(damage)),
+            _ => is_empty.then(|| asked.records.nothing_in(&answer).message),
+        };
+        let (kind, file) = asked.format.kind();
+        let mut fields = format!("Content-Type: {kind}\r\nContent-Disposition: inline; filename=\"{file}\"\r\n");
+        if let Some(note) = note {
+            let visible = note.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' });
+            fields += &format!("Sluice-Note: {}\r\n", visible.take(NOTE_CHARACTERS_MAX).collect::<String>());
+        }
+        Ok(Opened { _place: place, store: &self.store, asked, answer, fields, records: 0, damage: 0 })
+    }
+
+    /// The present answer in a file. Writes it, unless the last file for this key has it.
+    fn spooled(&self, key: Key, asked: &Asked) -> Result<Arc<Spooled>, Stop> {
+        let mut opened = self.open(asked)?;
+        let version = opened.version();
+        if let Some(known) = self.spool.find(&key).filter(|known| known.version == version) {
+            return Ok(known);
+        }
+        let (out, written) =
+            opened.write(BufWriter::with_capacity(CHUNK_BYTES, self.spool.begin().map_err(Stop::Output)?));
+        written?;
+        let content = out.into_inner().map_err(|error| Stop::Output(error.into_error()))?.content;
+        let fields =
+            format!("{}Sluice-Records: {}\r\nSluice-Damage: {}\r\n", opened.fields, opened.records, opened.damage);
+        Ok(self.spool.keep(key, Spooled { content, version, fields }))
+    }
+}
+
+impl Opened<'_> {
+    /// A value of `ETag` that changes with the segments that the answer can come from.
+    fn version(&self) -> String {
+        let mut hash = Xxh3::new();
+        hash.update(format!("{:?}{}", self.asked, self.fields).as_bytes());
+        let time = self.asked.records.time.map_or((i64::MIN, i64::MAX), |time| (time.first, time.last));
+        let segments = self.answer.readers().flat_map(|reader| reader.segments());
+        for segment in segments.filter(|segment| segment.summary.meets_time(time.0, time.1)) {
+            hash.update(&segment.info.uuid);
+            hash.update(&segment.summary.records.to_le_bytes());
+        }
+        format!("\"{:032x}\"", hash.digest128())
+    }
+
+    /// Writes the answer, and returns the output.
+    fn write<W: Write + Send + 'static>(&mut self, mut out: W) -> (W, Result<(), Stop>) {
+        let format = match self.asked.format {
+            Format::Csv | Format::Jsonl => {
+                let written = self.write_lines(&mut out);
+                return (out, written);
+            }
+            Format::Pcapng => FormatName::Pcapng,
+            Format::Pcap => FormatName::Pcap,
+            Format::Parquet => FormatName::Parquet,
+            Format::Arrow => FormatName::Arrow,
+        };
+        let shared = Arc::new(Mutex::new(out));
+        let written = self.export(format, Box::new(Shared(Arc::clone(&shared))));
+        let out = Arc::into_inner(shared).expect("the format's writer is gone");
+        (out.into_inner().unwrap_or_else(PoisonError::into_inner), written)
+    }
+
+    fn export(&mut self, format: FormatName, out: Box<dyn Write + Send>) -> Result<(), Stop> {
+        let mut export = Export::of(&mut self.answer, format.of().0, out, self.store).map_err(unwritten)?;
+        while let Some(result) = self.answer.step().map_err(refusal)? {
+            match result {
+                QueryResult::Damage(damage) => self.damage += accepted(self.asked, &damage, self.damage)?,
+                record => export.put(record, |_| ()).map_err(unwritten)?,
+            }
+        }
+        self.records = export.finish().map_err(unwritten)?.records;
+        Ok(())
+    }
+
+    fn write_lines(&mut self, out: &mut impl Write) -> Result<(), Stop> {
+        let Asked { format, numbers, limit, .. } = *self.asked;
+        if format == Format::Csv {
+            out.write_all(csv::head().as_bytes()).map_err(Stop::Output)?;
+        }
+        let keys: Vec<String> = self.answer.streams().iter().map(|stream| stream.key.clone()).collect();
+        let mut line = Vec::new();
+        while limit.is_none_or(|limit| self.records < limit) {
+            match self.answer.step().map_err(refusal)? {
+                None => break,
+                Some(QueryResult::Damage(damage)) => self.damage += accepted(self.asked, &damage, self.damage)?,
+                Some(QueryResult::Record(found)) => {
+                    line.clear();
+                    match format {
+                        Format::Csv => csv::row(&mut line, &keys[found.stream], &found),
+                        _ => jsonl::line(&mut line, &keys[found.stream], &found, numbers),
+                    }
+                    out.write_all(&line).map_err(Stop::Output)?;
+                    self.records += 1;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Counts damage as 1 if the client accepts it. Logs the first one of an answer.
+fn accepted(asked: &Asked, damage: &Damage, before: usize) -> Result<usize, Refusal> {
+    if !asked.partial {
+        return Err(incomplete(damage));
+    }
+    if before == 0 {
+        tracing::warn!("a client gets an incomplete answer, as it has asked: {damage}");
+    }
+    Ok(1)
+}
+
+/// Sends a complete answer, or a range of it. Checks the conditions of RFC 9110, 13.1.1 and 13.1.5.
+fn send_spooled(
+    mut connection: Connection,
+    request: &Request<'_>,
+    Spooled { content, version, fields }: &Spooled,
+    range: Option<ByteRange>,
+) -> io::Result<()> {
+    let matches = |tag| request.fields.has_token("if-match", tag);
+    if request.fields.first("if-match").is_some() && !matches("*") && !matches(version) {
+        return connection.refuse(&Refusal::new(412, "the answer has changed, because the store has: read it again"));
+    }
+    let (range, length) =
+        (range.filter(|_| request.fields.first("if-range").is_none_or(|tag| tag == version)), content.bytes);
+    let (status, mut bytes, part) = match range.map(|range| range.within(length)) {
+        None => (200, 0..length, String::new()),
+        Some(Some(bytes)) => {
+            (206, bytes.clone(), format!("Content-Range: bytes {}-{}/{length}\r\n", bytes.start, bytes.end - 1))
+        }
+        Some(None) => {
+            let (field, text) =
+                (format!("Content-Range: bytes */{length}\r\n"), format!("the answer has {length} bytes\n"));
+            return connection.send_text(416, TEXT, &field, &text);
+        }
+    };
+    let count = bytes.end - bytes.start;
+    connection.send_head(
+        status,
+        &format!("{fields}{part}Content-Length: {count}\r\nAccept-Ranges: bytes\r\nETag: {version}\r\n"),
+    )?;
+    let mut buffer = vec![0; CHUNK_BYTES];
+    while !connection.is_head && !bytes.is_empty() {
+        let wanted = (bytes.end - bytes.start).min(CHUNK_BYTES as u64) as usize;
+        match read_at(&content.file, &mut buffer[..wanted], bytes.start)? {
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            have => {
+                connection.send(&buffer[..have])?;
+                bytes.start += have as u64;
+            }
+        }
+    }
+    connection.end()
+}

@@ -1,0 +1,263 @@
+//! The answer to a user's query: the selected records of all parts of a store, and all that is missing among them.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+
+pub use self::selection::Selection;
+use crate::store::query::{Next, Search};
+use crate::store::segments::scan::Damage;
+use crate::store::segments::stream_totals::{merge, span, stream_place};
+#[cfg(feature = "appliance")]
+use crate::store::{MissingSegments, QueryCost, Select};
+use crate::store::{QueryResult, Reader, StoreError, StreamInfo};
+
+pub(super) mod parts;
+mod selection;
+
+/// The selected records of a store. It is complete if [`Answer::step`] returns no damage and no error.
+///
+/// Records come in the order of their arrival. The parts of a store are merged by capture time, and each stream keeps its order.
+///
+/// ```
+/// use sluice::store::{Answer, QueryResult, RecordMeta, Selection, SyncSettings, SyncStore};
+/// use sluice::units::{Side, StreamId};
+///
+/// let folder = tempfile::tempdir()?;
+/// let mut store = SyncStore::create(folder.path(), SyncSettings::default())?;
+/// store.stream_begin_key(StreamId(0), "prices");
+/// for sequence in 1..=5 {
+///     store.append(&RecordMeta::message(StreamId(0), Side::A, sequence, 0), b"tick")?;
+/// }
+/// store.close()?;
+///
+/// let mut selection = Selection::default();
+/// selection.sequence = Some((2, 3));
+/// let (mut answer, mut sequences) = (Answer::open(folder.path(), &selection)?, Vec::new());
+/// while let Some(result) = answer.step()? {
+///     match result {
+///         QueryResult::Record(record) => sequences.push(record.header.sequence),
+///         QueryResult::Damage(damage) => return Err(damage.to_string().into()),
+///     }
+/// }
+/// assert_eq!(sequences, [2, 3]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub struct Answer {
+    path: PathBuf,
+    parts: Vec<Part>,
+    /// Whether the readers have all segments, so that they can serve another selection.
+    has_all: bool,
+    streams: Vec<StreamInfo>,
+    /// The selected stream.
+    stream: Option<usize>,
+    missing_parts: Vec<Damage>,
+    harmless: Vec<Damage>,
+}
+
+struct Part {
+    reader: Reader,
+    /// The places of the reader's streams in the list of the answer.
+    places: Vec<usize>,
+    /// `None` if the part has no more results.
+    search: Option<Search>,
+    next: Option<Next>,
+}
+
+impl Answer {
+    /// Opens a store: a directory, or one segment. The answer has the records that were written before this call.
+    ///
+    /// # Errors
+    /// There is no store, or the selection does not fit it: [`StoreError::Stream`], [`StoreError::Unsupported`].
+    pub fn open(path: &Path, selection: &Selection) -> Result<Answer, StoreError> {
+        let mut answer = Answer {
+            path: path.into(),
+            parts: Vec::new(),
+            has_all: *selection == Selection::default(),
+            streams: Vec::new(),
+            stream: None,
+            missing_parts: Vec::new(),
+            harmless: Vec::new(),
+        };
+        answer.select(selection)?;
+        Ok(answer)
+    }
+
+    /// Begins another answer, from what the store has now. If the store was opened with the default selection, this is quick.
+    ///
+    /// # Errors
+    /// As [`Answer::open`]. The answer has no records then.
+    pub fn select(&mut self, selection: &Selection) -> Result<(), StoreError> {
+        self.harmless.clear();
+        self.missing_parts.clear();
+        self.has_all &= !selection.unplaced;
+        let (paths, missing_parts) = self.open_parts(selection)?;
+        let mut by_key = HashMap::new();
+        self.streams.clear();
+        for part in &mut self.parts {
+            for stream in part.reader.streams() {
+                let place = stream_place(&mut self.streams, &mut by_key, &stream.key).expect("a stream has a key");
+                merge(&mut self.streams[place], stream);
+                part.places.push(place);
+            }
+        }
+        self.stream = selection.stream_among(&self.streams)?;
+        if selection.arrival.is_some() && paths > 1 {
+            return Err(StoreError::Unsupported(
+                "each part of this store has its own arrival indexes: give one part".into(),
+            ));
+        }
+        for part in &mut self.parts {
+            let stream = part.places.iter().position(|&place| Some(place) == self.stream);
+            if stream.is_some() || self.stream.is_none() {
+                part.search = Some(Search::new(&part.reader, selection.select(&part.reader, stream)));
+            }
+        }
+        self.missing_parts = missing_parts;
+        Ok(())
+    }
+
+    /// Opens or refreshes the readers. Returns the number of paths that can be parts, and the parts that are missing.
+    fn open_parts(&mut self, selection: &Selection) -> Result<(usize, Vec<Damage>), StoreError> {
+        let readers = self.parts.drain(..).map(|part| (part.reader.path().to_path_buf(), part.reader));
+        let mut known: HashMap<PathBuf, Reader> = readers.collect();
+        let (paths, missing) = parts::list(&self.path)?;
+        for path in &paths {
+            let reader = match known.remove(path).filter(|_| self.has_all) {
+                Some(mut reader) => reader.refresh().map(|()| reader),
+                None if self.has_all => Reader::open(path),
+                None => Reader::open_for(path, selection.wanted()),
+            };
+            match reader {
+                Ok(reader) => self.parts.push(Part { reader, places: Vec::new(), search: None, next: None }),
+                // Its writer has not begun, or retention has deleted all of it.
+                Err(StoreError::NoStore(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if self.parts.is_empty() { Err(StoreError::NoStore(self.path.clone())) } else { Ok((paths.len(), missing)) }
+    }
+
+    /// The next record, or selected records that the store cannot give; `None` at the end. The answer continues after damage.
+    ///
+    /// # Errors
+    /// The host lacks descriptors or memory. The next call tries again.
+    pub fn step(&mut self) -> Result<Option<QueryResult<'_>>, StoreError> {
+        if let Some(damage) = self.missing_parts.pop() {
+            return Ok(Some(QueryResult::Damage(Box::new(damage))));
+        }
+        let Some(earliest) = self.earliest()? else { return Ok(None) };
+        let Part { places, search, next, .. } = &mut self.parts[earliest];
+        let (Some(search), Some(mut next)) = (search, next.take()) else { return Ok(None) };
+        if let Next::Record(record) = &mut next {
+            record.stream = places[record.stream];
+        }
+        Ok(Some(search.result(next)))
+    }
+
+    /// The part with the next result. Damage comes as soon as its part reaches it.
+    fn earliest(&mut self) -> Result<Option<usize>, StoreError> {
+        let mut earliest: Option<(usize, i64)> = None;
+        for (place, part) in self.parts.iter_mut().enumerate() {
+            while let (None, Some(search)) = (&part.next, &mut part.search) {
+                match search.next(&mut part.reader)? {
+                    Some(Next::Damage(damage)) if damage.records == Some(0) => self.harmless.push(*damage),
+                    None => break,
+                    next => part.next = next,
+                }
+            }
+            let time = match &part.next {
+                Some(Next::Record(record)) => record.header.capture_ns,
+                Some(Next::Damage(_)) => return Ok(Some(place)),
+                None => continue,
+            };
+            earliest = earliest.filter(|(_, known)| *known <= time).or(Some((place, time)));
+        }
+        Ok(earliest.map(|(place, _)| place))
+    }
+
+    /// The damage that is already known, and that [`Answer::step`] will return. Reading can find more.
+    pub fn known_damage(&self) -> Vec<Damage> {
+        let mut known = self.missing_parts.clone();
+        for part in &self.parts {
+            if let Some(Next::Damage(damage)) = &part.next {
+                known.push(Damage::clone(damage));
+            }
+            let ahead = part.search.iter().flat_map(Search::damage_ahead);
+            known.extend(ahead.filter(|damage| damage.records != Some(0)).cloned());
+        }
+        known
+    }
+
+    /// All streams of the store, selected or not. Their `segments` are empty.
+    pub fn streams(&self) -> &[StreamInfo] {
+        &self.streams
+    }
+
+    /// Earliest and latest capture time of the store's records.
+    pub fn times(&self) -> Option<(i64, i64)> {
+        span(self.readers().filter_map(Reader::times))
+    }
+
+    /// The reader of each part.
+    pub(crate) fn readers(&self) -> impl Iterator<Item = &Reader> {
+        self.parts.iter().map(|part| &part.reader)
+    }
+}
+
+#[cfg(feature = "appliance")]
+impl Answer {
+    /// Whether [`Answer::step`] has nothing more to return.
+    pub(crate) fn is_at_end(&mut self) -> Result<bool, StoreError> {
+        Ok(self.missing_parts.is_empty() && self.earliest()?.is_none())
+    }
+
+    /// The selected stream.
+    pub(crate) fn stream(&self) -> Option<usize> {
+        self.stream
+    }
+
+    /// The damage so far that has lost no record.
+    pub(crate) fn harmless(&self) -> &[Damage] {
+        &self.harmless
+    }
+
+    /// The missing segments that can hold a part of the answer.
+    pub(crate) fn missing(&self) -> Vec<&MissingSegments> {
+        let searched = self.parts.iter().filter_map(|part| Some((&part.reader, part.search.as_ref()?)));
+        searched.flat_map(|(reader, search)| reader.missing_in(&search.select)).collect()
+    }
+
+    /// The work so far.
+    pub(crate) fn cost(&self) -> QueryCost {
+        let costs = self.parts.iter().filter_map(|part| part.search.as_ref()).map(|search| search.cost);
+        costs.fold(QueryCost::default(), |sum, cost| QueryCost {
+            blocks: sum.blocks + cost.blocks,
+            chunks: sum.chunks + cost.chunks,
+            bytes: sum.bytes + cost.bytes,
+        })
+    }
+
+    /// Calls `read` with the reader of each part, and the places of its streams in [`Answer::streams`].
+    pub(crate) fn each_part(&mut self, mut read: impl FnMut(&mut Reader, &[usize])) {
+        self.parts.iter_mut().for_each(|part| read(&mut part.reader, &part.places));
+    }
+
+    /// For each stream, the capture times of its lowest and its highest sequence. `None` if it has no readable message.
+    pub(crate) fn stream_times(&mut self) -> Result<Vec<Option<(i64, i64)>>, StoreError> {
+        let mut times = vec![None; self.streams.len()];
+        for Part { reader, places, .. } in &mut self.parts {
+            for (stream, &place) in places.iter().enumerate() {
+                let ends = reader.streams()[stream].sequences.into_iter().flat_map(|(first, last)| [first, last]);
+                for sequence in ends {
+                    let mut query = reader.query(Select::Sequence { stream, first: sequence, last: sequence });
+                    while let Some(result) = query.step()? {
+                        let QueryResult::Record(found) = result else { continue };
+                        let time = found.header.kind.is_data().then_some(found.header.capture_ns);
+                        times[place] = span(times[place].into_iter().chain(time.map(|time| (time, time))));
+                    }
+                }
+            }
+        }
+        Ok(times)
+    }
+}
