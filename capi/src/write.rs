@@ -119,6 +119,16 @@ pub unsafe extern "C" fn sluice_writer_beat(writer: *mut BytesProducer) {
     _ = call(|| unsafe { open(writer) }.map(|writer| writer.beat()));
 }
 
+/// `sluice_writer_restored` of the header.
+///
+/// # Safety
+/// `writer` is an open writer or NULL, used by this thread alone.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn sluice_writer_restored(writer: *mut BytesProducer) -> u64 {
+    // SAFETY: as the caller promises.
+    call(|| unsafe { open(writer) }.map(|writer| writer.restored_files())).unwrap_or(0)
+}
+
 /// `sluice_writer_close` of the header.
 ///
 /// # Safety

@@ -12,7 +12,7 @@ use super::fills;
 use super::ring_records::RingStream;
 use super::{HistoryError, published, ring_key};
 use crate::ring::feed::indexes::{StreamIndex, StreamIndexes};
-use crate::ring::feed::publish::TELL_EVERY_RECORDS;
+use crate::ring::feed::names::{Put, StreamNames};
 use crate::ring::inspect::inspect;
 use crate::ring::producer::READERS_DEFAULT;
 use crate::ring::{BytesProducer, RecordLayout, RingError, RingSettings};
@@ -93,13 +93,10 @@ impl Schedule {
 /// The ring that the player writes.
 struct Stage {
     ring: BytesProducer,
-    /// The last sequence in the ring.
-    sequence: u64,
-    /// Of a feed: keys and beginnings of the streams that have not ended, by their numbers in the store.
-    open: Vec<(usize, String, FeedMeta, StreamIndex)>,
+    /// Of a feed: the indexes of the streams that have not ended, by their numbers in the store.
+    open: Vec<(usize, StreamIndex)>,
     indexes: StreamIndexes,
-    tell_at: u64,
-    tell_every: u64,
+    names: StreamNames,
     unpublished: u32,
     beat_at: i64,
 }
@@ -107,6 +104,10 @@ struct Stage {
 impl Stage {
     /// Publishes the records so far, or a heartbeat.
     fn show(&mut self, now: i64) {
+        if self.ring.is_served() {
+            let (names, mut put) = self.output();
+            names.serve(now, &mut put);
+        }
         match std::mem::take(&mut self.unpublished) {
             0 => self.ring.beat(),
             _ => drop(self.ring.publish()),
@@ -120,7 +121,7 @@ impl Stage {
             Err(RingError::BlobTooLong { .. }) => return Ok(false),
             written => written?,
         }
-        (self.unpublished, self.sequence) = (self.unpublished + 1, self.sequence + 1);
+        self.unpublished += 1;
         Ok(true)
     }
 
@@ -132,7 +133,7 @@ impl Stage {
         mut meta: FeedMeta,
         record: FeedRecord,
     ) -> Result<bool, RingError> {
-        let index = self.name(found.stream, key, &meta)?;
+        let index = self.index(found.stream, key, &meta);
         meta = index.mark(meta);
         let blob = match record {
             FeedRecord::StreamBegin => key.as_bytes(),
@@ -143,7 +144,7 @@ impl Stage {
             }
             FeedRecord::Message | FeedRecord::Gap => found.body,
         };
-        let taken = self.write(meta.as_bytes(), 0, blob)?;
+        let taken = self.write_named(&meta, blob);
         if record == FeedRecord::StreamEnd {
             self.open.retain(|(stream, ..)| *stream != found.stream);
             self.indexes.give_back(index);
@@ -151,27 +152,36 @@ impl Stage {
         Ok(taken)
     }
 
-    /// Publishes the list of streams: before the first record of a stream, and regularly for new readers.
-    fn name(&mut self, stream: usize, key: &str, meta: &FeedMeta) -> Result<StreamIndex, RingError> {
-        let known = self.open.iter().find(|(known, ..)| *known == stream).map(|(.., index)| *index);
-        let index = known.unwrap_or_else(|| self.indexes.take(stream));
-        if known.is_none() {
+    /// The index of a stream. Publishes its key before its first record.
+    fn index(&mut self, stream: usize, key: &str, meta: &FeedMeta) -> StreamIndex {
+        if let Some((_, index)) = self.open.iter().find(|(known, _)| *known == stream) {
+            return *index;
+        }
+        let index = self.indexes.take(stream);
+        self.open.push((stream, index));
+        if meta.kind != FeedRecord::StreamBegin as u8 {
             let begin =
                 FeedMeta { kind: FeedRecord::StreamBegin as u8, flags: FeedMeta::FLAG_REPEATED, ..index.mark(*meta) };
-            self.open.push((stream, key.into(), begin, index));
-            if meta.kind != FeedRecord::StreamBegin as u8 {
-                self.write(begin.as_bytes(), 0, key.as_bytes())?;
-            }
+            self.write_named(&begin, key.as_bytes());
         }
-        if self.sequence >= self.tell_at {
-            for index in 0..self.open.len() {
-                let (_, key, begin, _) = &self.open[index];
-                let (key, begin) = (key.clone(), FeedMeta { capture_ns: meta.capture_ns, ..*begin });
-                self.write(begin.as_bytes(), 0, key.as_bytes())?;
-            }
-            self.tell_at = self.sequence + self.tell_every;
-        }
-        Ok(index)
+        index
+    }
+
+    /// Returns `false` if the blob is too long for the ring.
+    fn write_named(&mut self, meta: &FeedMeta, blob: &[u8]) -> bool {
+        let (names, mut put) = self.output();
+        names.write(meta, blob, &mut put)
+    }
+
+    /// The names of a feed's streams, and the way into the ring.
+    fn output(&mut self) -> (&mut StreamNames, impl Put) {
+        let Stage { ring, names, unpublished, .. } = self;
+        let put = move |meta: &FeedMeta, blob: &[u8]| {
+            let is_written = ring.write_next(meta.as_bytes(), 0, blob).is_ok();
+            *unpublished += u32::from(is_written);
+            is_written
+        };
+        (names, put)
     }
 }
 
@@ -245,14 +255,11 @@ pub(crate) fn play_and_count(
     };
     let (sources, records) = sources(store, select)?;
     let ring = BytesProducer::create_like(path, &ring_settings, &records, settings.arena_bytes)?;
-    let tell_every = TELL_EVERY_RECORDS.min(settings.capacity / 2);
     let mut stage = Stage {
         ring,
-        sequence: 0,
         open: Vec::new(),
         indexes: StreamIndexes::default(),
-        tell_at: tell_every,
-        tell_every,
+        names: StreamNames::new(settings.capacity, settings.arena_bytes),
         unpublished: 0,
         beat_at: 0,
     };

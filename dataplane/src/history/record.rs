@@ -26,11 +26,49 @@ pub struct RingRecorder {
     source: Source,
     store: SyncStore,
     taken: Taken,
+    /// The reader's lapped and skipped records after the last step.
+    losses: (u64, u64),
+    lapped: u64,
+    /// It has stored a message, or has waited for one. Records that were gone before are the ring's past, and no loss.
+    has_begun: bool,
+    /// It has read no record of this ring yet.
+    is_new_ring: bool,
+}
+
+/// The counters of a recorder that [`Taken`] does not have.
+#[cfg(feature = "appliance")]
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Shortfall {
+    /// Records of the ring that were gone before they were read. Of a feed, not all of them are messages of a known stream.
+    pub lapped: u64,
+    /// Published records that are not read yet.
+    pub unread: u64,
+    /// Records of a kind that this version does not know.
+    pub unknown: u64,
+    /// Messages that are stored without the key of their stream.
+    pub unnamed: u64,
 }
 
 enum Source {
-    Feed(FeedRecords),
-    Records(RingRecords),
+    Feed(Box<FeedRecords>),
+    Records(Box<RingRecords>),
+}
+
+impl Source {
+    /// The records that the reader has missed, and those of them that a mirror never had.
+    fn losses(&self) -> (u64, u64) {
+        match self {
+            Source::Feed(feed) => (feed.ring.lapped(), feed.ring.skipped()),
+            Source::Records(records) => records.ring().losses(),
+        }
+    }
+
+    fn lag(&self) -> u64 {
+        match self {
+            Source::Feed(feed) => feed.ring.lag(),
+            Source::Records(records) => records.ring().lag(),
+        }
+    }
 }
 
 /// Reads the ring of a feed into a store.
@@ -40,6 +78,8 @@ struct FeedRecords {
     /// For each number in the store, the stream that has it now.
     named: Vec<Option<usize>>,
     clock: (StampSource, u8),
+    unknown: u64,
+    unnamed: u64,
 }
 
 impl RingRecorder {
@@ -55,13 +95,15 @@ impl RingRecorder {
     ) -> Result<RingRecorder, HistoryError> {
         let layout = *RawReader::open(ring, false)?.geometry();
         let mut source = match layout.schema_sig == signature::<FeedMeta>() && layout.has_arena() {
-            true => Source::Feed(FeedRecords {
+            true => Source::Feed(Box::new(FeedRecords {
                 ring: FeedFollower::open(ring, StartAt::Oldest, attach)?,
                 streams: Streams::default(),
                 named: vec![None; STREAM_IDS as usize],
                 clock: (settings.stamp_source, 0),
-            }),
-            false => Source::Records(RingRecords::open(ring, attach)?),
+                unknown: 0,
+                unnamed: 0,
+            })),
+            false => Source::Records(Box::new(RingRecords::open(ring, attach)?)),
         };
         let settings = match source {
             Source::Feed(_) => settings,
@@ -83,7 +125,15 @@ impl RingRecorder {
             Err(StoreError::NoStore(_)) => {}
             Err(error) => return Err(error.into()),
         }
-        Ok(RingRecorder { source, store, taken: Taken::default() })
+        Ok(RingRecorder {
+            source,
+            store,
+            taken: Taken::default(),
+            losses: (0, 0),
+            lapped: 0,
+            has_begun: false,
+            is_new_ring: true,
+        })
     }
 
     /// Whether the ring is the one of a feed.
@@ -96,10 +146,32 @@ impl RingRecorder {
     /// # Errors
     /// The ring can no longer be read, or the store no longer be written.
     pub fn step(&mut self, timeout: Duration) -> Result<Received<()>, HistoryError> {
-        match &mut self.source {
+        let received = match &mut self.source {
             Source::Feed(feed) => feed.step(&mut self.store, &mut self.taken, timeout),
             Source::Records(records) => records.step(&mut self.store, &mut self.taken, timeout),
+        }?;
+        let (lapped, skipped) = self.source.losses();
+        let (was_lapped, was_skipped) = std::mem::replace(&mut self.losses, (lapped, skipped));
+        // A mirror's ring begins where its source was: the sequences before its first record are no loss.
+        let never_there = if self.is_new_ring { skipped - was_skipped } else { 0 };
+        self.lapped += if self.has_begun { lapped - was_lapped - never_there } else { 0 };
+        self.has_begun |= self.taken.messages > 0 || self.source.lag() == 0;
+        match received {
+            Received::Record { .. } => self.is_new_ring = false,
+            Received::Replaced { .. } => self.is_new_ring = true,
+            _ => {}
         }
+        Ok(received)
+    }
+
+    /// The counters that show whether the store is complete.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn shortfall(&self) -> Shortfall {
+        let (unknown, unnamed) = match &self.source {
+            Source::Feed(feed) => (feed.unknown, feed.unnamed),
+            Source::Records(_) => (0, 0),
+        };
+        Shortfall { lapped: self.lapped, unread: self.source.lag(), unknown, unnamed }
     }
 
     /// Writes all records to the file, and waits for this.
@@ -131,6 +203,7 @@ impl FeedRecords {
         taken: &mut Taken,
         timeout: Duration,
     ) -> Result<Received<()>, HistoryError> {
+        let incarnation = self.ring.incarnation();
         let record = match self.ring.recv(Wait::default(), timeout)? {
             Received::Record { record, .. } => record,
             Received::TimedOut => return Ok(Received::TimedOut),
@@ -140,16 +213,29 @@ impl FeedRecords {
             Received::Replaced { followed, incarnation } => return Ok(Received::Replaced { followed, incarnation }),
         };
         let done = Received::Record { sequence: record.ring_sequence, record: () };
-        let (Some(kind), Some(key)) = (record.record, record.stream) else { return Ok(done) };
+        let Some(kind) = record.record else {
+            self.unknown += 1;
+            return Ok(done);
+        };
+        let unnamed;
+        let key = match record.stream {
+            Some(key) => key,
+            // The store has the states of a side in its streams.
+            None if kind == FeedRecord::SideState => return Ok(done),
+            None => {
+                unnamed = unnamed_key(incarnation, &record.meta);
+                &unnamed
+            }
+        };
         self.streams.forget_old();
         let (stream, FeedMeta { flags, sequence, capture_ns, .. }) = (self.streams.place(key), record.meta);
         let last = record.gap_last.unwrap_or(sequence);
         let place = Place { stream, kind, flags, first: sequence, last, capture_ns };
-        match self.streams.judge(&place) {
+        let missed = match self.streams.judge(&place) {
             Verdict::Known => return Ok(done),
-            Verdict::Next => {}
-            Verdict::Hole { first, last } => taken.missed += last - first + 1,
-        }
+            Verdict::Next => None,
+            Verdict::Hole { first, last } => Some((first, last)),
+        };
         let (id, sequence) = (StreamId(record.meta.stream_index % STREAM_IDS), self.streams.first_new(&place));
         self.streams.pass(&place);
         if self.named[id.0 as usize].replace(stream) != Some(stream) {
@@ -169,6 +255,11 @@ impl FeedRecords {
             capture_ns,
             send_ns: record.meta.send_ns,
         };
+        if let Some((first, last)) = missed {
+            taken.missed += last - first + 1;
+            let gap = RecordMeta { kind: RecordKind::Gap, sequence: first, send_ns: FeedMeta::NO_SEND_TIME, ..meta };
+            store.append(&gap, &last.to_le_bytes())?;
+        }
         let (gap, live) = (last.to_le_bytes(), [u8::from(flags & FeedMeta::FLAG_LIVE != 0)]);
         let body = match kind {
             FeedRecord::Gap => &gap[..],
@@ -177,8 +268,15 @@ impl FeedRecords {
         };
         store.append(&meta, body)?;
         taken.messages += u64::from(kind == FeedRecord::Message);
+        self.unnamed += u64::from(kind == FeedRecord::Message && record.stream.is_none());
         Ok(done)
     }
+}
+
+/// A key for a stream that has only its place in one ring.
+fn unnamed_key(incarnation: u64, meta: &FeedMeta) -> String {
+    let [a, b, c, d, ..] = meta.pad;
+    format!("unnamed/{incarnation:#x}/{}/r{}", meta.stream_index, u32::from_le_bytes([a, b, c, d]))
 }
 
 /// Continues each stream after the last record in the store.

@@ -83,6 +83,10 @@ impl RingRecords {
         Ok(RingRecords { path: path.into(), ring, stored, stream: 0, next: None, is_begun: false, body })
     }
 
+    pub fn ring(&self) -> &BytesConsumer {
+        &self.ring
+    }
+
     /// Continues each stream after its last record in the store.
     pub fn resume(&mut self, store: &Reader) {
         for totals in store.segments().iter().flat_map(|segment| &segment.summary.streams) {

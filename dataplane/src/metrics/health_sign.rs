@@ -107,6 +107,8 @@ reasons! {
     LedgerGap: "ledger_gap", Shown, 0;
     /// The latest ledger closed too long ago: the node is catching up.
     LedgerOld: "ledger_old", NotReady, 0;
+    /// The file of a published ring or of a mirror is gone, and cannot be made again.
+    RingMissing: "ring_missing", Unhealthy, 0;
 }
 
 impl HealthReason {

@@ -67,13 +67,16 @@ pub(crate) fn connections(config: &Config) -> u64 {
     rings.chain(ledgers).sum()
 }
 
-/// The names of the process's own threads. The kernel adds io workers, at most two for each core.
+/// The names of the process's own threads. The kernel adds io workers, at most two for each core. A mirror adds one when it has
+/// made its ring.
 pub fn threads(config: &Config) -> Vec<String> {
     let working = config.cores.iter().map(|core| core.name.as_str()).filter(|core| config::has_work(config, core));
     let mut threads: Vec<String> = ["main", "log", "control"].map(String::from).to_vec();
     threads.extend((!config.feeds.is_empty()).then(|| "report".to_string()));
     threads.extend(working.map(|core| format!("core {core}")));
     threads.extend(config.stores.iter().map(|store| format!("files of store {}", store.name)));
+    let published = config.feeds.iter().filter(|feed| feed.publish.is_some());
+    threads.extend(published.map(|feed| format!("ring file of feed {}", feed.name)));
     let named = |source: &str| source.parse::<std::net::SocketAddr>().is_err();
     let mirrors = config.ring.mirrors.iter().filter(|mirror| named(&mirror.source));
     threads.extend(mirrors.map(|mirror| format!("resolver of mirror {}", mirror.name)));

@@ -8,10 +8,12 @@ use std::time::Duration;
 use super::consumer::{ConsumerSettings, ExpectedRing, Reader, Received, SlotState, StartAt};
 use super::error::RingError;
 use super::flow_control::Blocked;
+use super::mapping::MappedRing;
 use super::producer::{Core, InlineSender, NoSender, Record, RingSettings};
 use super::producer_liveness::Producer;
 use super::raw::RawReader;
 use super::wait::{Wait, Waiting};
+use super::writer::Writer;
 use crate::sync::slots::{self, SlotRead};
 use crate::sync::wakeup::Barrier;
 use crate::sys::shared_memory::ReadWord;
@@ -248,6 +250,16 @@ impl<M: Record, S: InlineSender> BlobProducer<M, S> {
     /// Readers that a lossless producer removed because they made no progress.
     pub fn evicted_readers(&self) -> u64 {
         self.core.flow.as_ref().map_or(0, |flow| flow.evicted)
+    }
+
+    /// How often the producer has made its file again, because it was deleted or replaced.
+    pub fn restored_files(&self) -> u64 {
+        self.core.writer.restored_files()
+    }
+
+    /// The writer of the ring.
+    pub(super) fn writer(&self) -> &Writer {
+        &self.core.writer
     }
 
     /// The ring's layout.
@@ -542,6 +554,11 @@ impl<M: Record> BlobConsumer<M> {
     /// The ring's incarnation; 0 if its producer writes none.
     pub fn incarnation(&self) -> u64 {
         self.reader.view.incarnation
+    }
+
+    /// The memory of the ring.
+    pub(super) fn ring(&self) -> &MappedRing {
+        &self.reader.view
     }
 
     /// Whether the reader is registered.

@@ -9,6 +9,7 @@ use super::error::RingError;
 use super::producer::{Core, RingSettings};
 use super::raw::{RawReader, append_record};
 use super::wait::{Wait, Waiting};
+use super::writer::Writer;
 use crate::sync::slots::{self, SlotRead};
 use crate::wire::ring::{DESCRIPTOR_BYTES, Descriptor, Geometry, LayoutError, signature_of};
 
@@ -147,20 +148,32 @@ impl BytesProducer {
         }
     }
 
+    fn writer(&self) -> &Writer {
+        match &self.ring {
+            Ring::Records(core) => &core.writer,
+            Ring::Blobs(producer) => producer.writer(),
+        }
+    }
+
     /// Updates the heartbeat, if the settings ask for it. An idle producer must call it at least every 50 ms.
     pub fn beat(&self) {
-        match &self.ring {
-            Ring::Records(core) => core.writer.beat_if_asked(),
-            Ring::Blobs(producer) => producer.beat(),
-        }
+        self.writer().beat_if_asked();
+    }
+
+    /// How often the producer has made its file again, because it was deleted or replaced.
+    pub fn restored_files(&self) -> u64 {
+        self.writer().restored_files()
+    }
+
+    /// Whether a process serves the ring to mirrors.
+    #[cfg(feature = "capture")]
+    pub(crate) fn is_served(&self) -> bool {
+        self.writer().is_served()
     }
 
     /// The ring's layout.
     pub fn geometry(&self) -> &Geometry {
-        match &self.ring {
-            Ring::Records(core) => &core.writer.geometry,
-            Ring::Blobs(producer) => producer.geometry(),
-        }
+        &self.writer().geometry
     }
 }
 
@@ -236,6 +249,18 @@ impl BytesConsumer {
         let flags = Descriptor::of_payload(&out[..end]).map_or(0, |descriptor| descriptor.flags);
         out.drain(end - DESCRIPTOR_BYTES..end);
         flags
+    }
+
+    /// Records that this reader missed, and those of them that a mirror never had.
+    #[cfg(feature = "store")]
+    pub(crate) fn losses(&self) -> (u64, u64) {
+        (self.reader.lapped, self.reader.skipped)
+    }
+
+    /// Published records that this reader has not read yet.
+    #[cfg(feature = "store")]
+    pub(crate) fn lag(&self) -> u64 {
+        self.reader.lag()
     }
 
     /// The layout of the ring.

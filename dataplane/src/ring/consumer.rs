@@ -1,9 +1,12 @@
 //! Reads the records of a ring. Counts lost records, checks the producer, and follows it to its next ring.
 
+mod moved;
+
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use self::moved::Move;
 use super::error::RingError;
 use super::mapping::{MappedRing, WritablePart};
 use super::producer::Record;
@@ -13,7 +16,7 @@ use super::wait::{Wait, WaitStep, Waiting};
 use crate::sync::reader_registry;
 use crate::sync::slots::{self, SlotRead};
 use crate::sys::clock::monotonic_ns;
-use crate::wire::ring::{Geometry, Stride, padded, signature};
+use crate::wire::ring::{Geometry, MOVED, Stride, padded, signature};
 
 /// The first record that a reader gets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -141,6 +144,7 @@ pub(super) struct Reader {
     streak: u32,
     registration: Option<Registration>,
     watch: ProducerWatch,
+    moving: Move,
     /// The producer's state that `recv` returned last. [`Reader::producer`] does not change it.
     reported: Producer,
     settings: ConsumerSettings,
@@ -175,6 +179,7 @@ impl Reader {
             empty_polls: 0,
             streak: 0,
             registration: None,
+            moving: Move::NotTried,
             reported: watch.producer(),
             watch,
             settings: settings.clone(),
@@ -226,10 +231,19 @@ impl Reader {
 
     /// Publishes the position in the registry, for the producer.
     #[inline(always)]
-    pub fn tell(&self) {
-        if let Some(registration) = &self.registration {
-            reader_registry::advance(&*registration.cursor, self.cursor);
+    pub fn tell(&mut self) {
+        match &self.registration {
+            Some(registration) if registration.is_inherited() => self.register_child(),
+            Some(registration) => reader_registry::advance(&*registration.cursor, self.cursor),
+            None => {}
         }
+    }
+
+    /// A forked child that reads takes an entry of its own. If there is none, it counts its losses as other readers do.
+    #[cold]
+    #[inline(never)]
+    fn register_child(&mut self) {
+        self.registration = Registration::new(&self.view, &self.settings.name, self.cursor);
     }
 
     /// Handles a slot without the expected record. Returns whether the cursor moved, so that another try makes sense.
@@ -250,6 +264,7 @@ impl Reader {
                 }
                 self.cursor < slots::BUSY - 2
             }
+            SlotState::Busy if self.move_at_end() => true,
             // The slot is being overwritten, and the producer may have ended meanwhile.
             SlotState::Busy if self.view.is_overwritten(self.cursor) => {
                 self.catch_up(self.cursor.saturating_add(self.view.geometry.capacity))
@@ -304,7 +319,7 @@ impl Reader {
     /// Checks the producer if it is time. Returns a change of its state.
     fn check_producer<T>(&mut self, now_ns: i64) -> Result<Option<Received<T>>, RingError> {
         let found = self.watch.check(&self.view, now_ns);
-        if found == self.reported {
+        if self.ring_continues(found) || found == self.reported {
             return Ok(None);
         }
         if self.has_more() {
@@ -341,8 +356,12 @@ impl Reader {
 
     /// Attaches to the ring that is at the path now, at its oldest record.
     pub fn follow(&mut self) -> Result<u64, RingError> {
+        if self.view.move_mark() != 0 && self.move_on() {
+            return Ok(self.view.incarnation);
+        }
         let view = open_view(&self.path, &self.settings, &self.expected)?;
         self.unregister();
+        self.moving = Move::NotTried;
         self.watch = ProducerWatch::new(&view);
         self.reported = self.watch.producer();
         self.is_sparse = view.geometry.is_sparse();
@@ -354,7 +373,12 @@ impl Reader {
     }
 
     pub fn producer(&mut self) -> Producer {
-        self.watch.check(&self.view, monotonic_ns())
+        let (now_ns, due_ns) = (monotonic_ns(), self.watch.due_ns());
+        let found = self.watch.check(&self.view, now_ns);
+        // Between two checks, a file that the writer has left says nothing about the producer.
+        let is_left = self.moving != Move::GivenUp && found != Producer::Alive && self.view.move_mark() == MOVED;
+        let continues = if now_ns >= due_ns { self.ring_continues(found) } else { is_left };
+        if continues { Producer::Alive } else { found }
     }
 
     pub fn is_registered(&self) -> bool {
@@ -523,7 +547,8 @@ impl<T: Record> RingConsumer<T> {
         self.reader.cursor
     }
 
-    /// Records that this reader missed: overwritten before it read them, or in gaps of a sparse ring.
+    /// Records that this reader missed: overwritten before it read them, or in gaps of a sparse ring. A later file of the ring
+    /// that was deleted before the reader reached it counts as 1.
     pub fn lapped(&self) -> u64 {
         self.reader.lapped
     }

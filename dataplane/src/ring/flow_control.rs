@@ -3,7 +3,8 @@
 //! The limit is cached, so that a push needs only one comparison. At the limit the producer reads the registry again. This happens at
 //! least once per half ring, so that a new reader is noticed.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::mapping::{Registry, prune};
@@ -24,6 +25,8 @@ const PAUSES_PER_START_CHECK: u32 = 128;
 #[derive(Debug)]
 pub(super) struct FlowControl {
     registry: Registry,
+    /// The registries of earlier files of the ring, until their readers have moved to the present one.
+    left: Vec<Registry>,
     capacity: u64,
     /// Sequences below it can be written without a check.
     pub limit: u64,
@@ -48,7 +51,7 @@ impl FlowControl {
     pub fn new(registry: Registry, capacity: u64, stall_max: Option<Duration>) -> FlowControl {
         let owners = vec![(0, 0); registry.count];
         let stall_ns_max = stall_max.map(|stall| i64::try_from(stall.as_nanos()).unwrap_or(i64::MAX));
-        FlowControl { registry, capacity, limit: 0, stall_ns_max, owners, evicted: 0, pruned: 0 }
+        FlowControl { registry, left: Vec::new(), capacity, limit: 0, stall_ns_max, owners, evicted: 0, pruned: 0 }
     }
 
     /// The position of the slowest reader. Also notes the process of each entry.
@@ -59,7 +62,18 @@ impl FlowControl {
                 *seen = (owner, ticks_since_boot());
             }
         }
-        reader_registry::slowest(self.registry.entries())
+        self.left.retain(|left| reader_registry::slowest(left.entries()).is_some());
+        reader_registry::slowest(self.entries())
+    }
+
+    /// Also waits for the readers of files that the writer has left.
+    pub fn also_wait_for(&mut self, left: Vec<Registry>) {
+        self.left.extend(left);
+    }
+
+    /// The entries of all registries. A reader that moves takes its new entry first, so the old ones are read first.
+    fn entries(&self) -> impl Iterator<Item = reader_registry::Entry<'_, AtomicU64, AtomicU32>> {
+        self.left.iter().chain([&self.registry]).flat_map(Registry::entries)
     }
 
     /// Reads the registry. Returns whether `next` can be written.
@@ -85,14 +99,14 @@ impl FlowControl {
     }
 
     /// One pause of a blocked producer.
-    pub fn pause(&mut self, blocked: &mut Blocked, file: Option<&RingFile>) {
+    pub fn pause(&mut self, blocked: &mut Blocked, file: impl FnOnce() -> Option<Arc<RingFile>>) {
         blocked.turns = blocked.turns.saturating_add(1);
         if blocked.turns < SPINS {
             std::hint::spin_loop();
         } else if blocked.turns < SPINS + YIELDS {
             std::thread::yield_now();
         } else {
-            self.prune(file, blocked.turns.is_multiple_of(PAUSES_PER_START_CHECK));
+            self.prune(file().as_deref(), blocked.turns.is_multiple_of(PAUSES_PER_START_CHECK));
             self.evict(blocked);
             clock::sleep(PAUSE);
             // Continue with sleeps.
@@ -103,13 +117,14 @@ impl FlowControl {
     /// Removes the readers that make the producer wait too long.
     fn evict(&mut self, blocked: &mut Blocked) {
         let Some(stall_ns_max) = self.stall_ns_max else { return };
-        let (now_ns, slowest) = (monotonic_ns(), reader_registry::slowest(self.registry.entries()));
+        let (now_ns, slowest) = (monotonic_ns(), reader_registry::slowest(self.entries()));
         let Some(slowest) = slowest else { return };
         let (at, since_ns) = *blocked.slowest.get_or_insert((slowest, now_ns));
         if at != slowest {
             blocked.slowest = Some((slowest, now_ns));
         } else if now_ns - since_ns >= stall_ns_max {
-            for entry in self.registry.entries() {
+            let mut evicted = 0;
+            for entry in self.entries() {
                 let owner = entry.owner();
                 if entry.position() != Some(slowest) {
                     continue;
@@ -124,8 +139,9 @@ impl FlowControl {
                     }
                     continue;
                 }
-                self.evicted += 1;
+                evicted += 1;
             }
+            self.evicted += evicted;
         }
     }
 }
@@ -153,7 +169,8 @@ mod tests {
     #[test]
     fn an_ended_reader_is_removed_although_its_process_number_is_in_use() {
         let writer = ring("dead");
-        let file = writer.file.as_ref();
+        let file = writer.file();
+        let file = file.as_deref();
         let own = std::process::id();
         let mut flow = FlowControl::new(writer.registry().expect("lossless"), 8, None);
         // Marked as locked without a lock: the reader has ended, whatever process has its number now.
@@ -175,15 +192,15 @@ mod tests {
     #[test]
     fn a_reader_with_a_lock_is_running() {
         let writer = ring("lives");
-        let path = writer.file.as_ref().expect("on a file").path().to_path_buf();
+        let path = writer.file().expect("on a file").path().to_path_buf();
         let reader = RingFile::open(&path, true).expect("there");
         assert!(reader.lock_bytes(crate::ring::mapping::entry_offset(1), 64));
         // No process here has this number: the reader is in another PID namespace.
         claim(&writer, 1, 1 << 23, lock_mark(1 << 23));
         let mut flow = FlowControl::new(writer.registry().expect("lossless"), 8, None);
-        assert_eq!(flow.prune(writer.file.as_ref(), true), 0);
+        assert_eq!(flow.prune(writer.file().as_deref(), true), 0);
         drop(reader);
-        assert_eq!(flow.prune(writer.file.as_ref(), true), 1);
+        assert_eq!(flow.prune(writer.file().as_deref(), true), 1);
     }
 
     #[test]

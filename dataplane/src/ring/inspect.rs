@@ -86,6 +86,35 @@ pub fn inspect(path: &Path) -> Result<Inspected, RingError> {
     })
 }
 
+/// The first record that a reader can get, and the number of such records. Sequences that a mirror never had do not count, nor do
+/// records whose blob is overwritten. For such rings it reads every slot.
+#[cfg(feature = "appliance")]
+pub(crate) fn held_records(path: &Path) -> Result<(u64, u64), RingError> {
+    use crate::sync::slots::{self, SlotRead};
+    use crate::wire::ring::{DESCRIPTOR_BYTES, Descriptor};
+
+    let view = MappedRing::open(path, WritablePart::ReadOnly, false)?;
+    let head = view.head();
+    let oldest = view.geometry.oldest(head);
+    // Reading a missing page would create it.
+    let has_pages = view.file.as_ref().is_some_and(|file| file.has_all_pages());
+    if !has_pages || !(view.geometry.is_sparse() || view.geometry.has_arena()) {
+        return Ok((oldest, head + 1 - oldest));
+    }
+    let is_held = |sequence: &u64| {
+        let read = slots::read_with(view.slot(*sequence), *sequence, |words| {
+            let mut end = [0; DESCRIPTOR_BYTES];
+            slots::copy_bytes(&words[words.len().saturating_sub(DESCRIPTOR_BYTES / 8)..], &mut end);
+            Descriptor::of_payload(&end).unwrap_or_default()
+        });
+        let is_lapped =
+            |blob: Descriptor| blob.len > 0 && view.arena.as_ref().is_some_and(|arena| arena.lapped(blob.offset));
+        matches!(read, SlotRead::Record(blob) if !is_lapped(blob))
+    };
+    let mut held = (oldest..=head).filter(is_held);
+    Ok(held.next().map_or((head + 1, 0), |first| (first, 1 + held.count() as u64)))
+}
+
 /// Whether a producer with a heartbeat of this age has stalled. More than half of the counter means that the heartbeat is in the
 /// future.
 fn is_old(age_ms: u32) -> bool {

@@ -56,6 +56,7 @@ pub(super) struct MappedRing {
     slots: ReadRows,
     head: ReadWordAt,
     life: ReadWordAt,
+    move_mark: ReadWordAt,
     pub arena: Option<ArenaView>,
     pub gate: Option<SleeperWords>,
     pub registry: Option<Registry>,
@@ -206,6 +207,7 @@ impl MappedRing {
             slots: mapping.read_rows(slots_offset, geometry.capacity, stride),
             head: mapping.read_word(offset::WRITE_SEQ),
             life: mapping.read_word(offset::PRODUCER_PID),
+            move_mark: mapping.read_word(offset::MOVE),
             arena,
             gate: None,
             registry: None,
@@ -237,6 +239,11 @@ impl MappedRing {
     pub fn life(&self) -> (u32, u32) {
         let life = self.life.load(std::sync::atomic::Ordering::Acquire);
         (life as u32, (life >> 32) as u32)
+    }
+
+    /// `MOVING` or `MOVED` if the writer makes the file again.
+    pub fn move_mark(&self) -> u64 {
+        self.move_mark.load(std::sync::atomic::Ordering::Acquire)
     }
 
     /// The oldest sequence that can be in the ring after `seen` was.

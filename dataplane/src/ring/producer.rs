@@ -170,6 +170,7 @@ impl Core {
     #[inline(never)]
     pub fn refresh(&mut self) -> bool {
         let Some(flow) = &mut self.flow else { return true };
+        flow.also_wait_for(self.writer.take_left_registries());
         let free = flow.refresh(self.writer.next);
         self.limit = flow.limit;
         free
@@ -192,18 +193,18 @@ impl Core {
 
     pub fn pause(&mut self, blocked: &mut Blocked) {
         if let Some(flow) = &mut self.flow {
-            flow.pause(blocked, self.writer.file.as_ref());
+            flow.pause(blocked, || self.writer.file());
         }
         self.writer.beat_if_asked();
     }
 
     pub fn prune(&mut self) -> u64 {
         match &mut self.flow {
-            Some(flow) => flow.prune(self.writer.file.as_ref(), true),
+            Some(flow) => flow.prune(self.writer.file().as_deref(), true),
             // The producer does not wait, but a full registry has no entry for a new reader.
             None => {
                 let registry = self.writer.registry();
-                registry.map_or(0, |registry| mapping::prune(self.writer.file.as_ref(), &registry, |_, _| false))
+                registry.map_or(0, |registry| mapping::prune(self.writer.file().as_deref(), &registry, |_, _| false))
             }
         }
     }
@@ -219,6 +220,8 @@ pub struct RingProducer<T, S = NoSender> {
 
 impl<T: Record> RingProducer<T> {
     /// Creates a ring at `path`. It replaces the ring of a producer that has ended; its readers can still read the old one.
+    ///
+    /// A thread of the producer makes the file again if it is deleted. Dropping the producer in a forked child changes nothing.
     ///
     /// # Errors
     /// Another producer uses the path, the settings have no layout, or the host cannot provide the memory.
@@ -304,6 +307,11 @@ impl<T: Record, S: InlineSender> RingProducer<T, S> {
     /// Readers that a lossless producer removed because they made no progress.
     pub fn evicted_readers(&self) -> u64 {
         self.core.flow.as_ref().map_or(0, |flow| flow.evicted)
+    }
+
+    /// How often the producer has made its file again, because it was deleted or replaced.
+    pub fn restored_files(&self) -> u64 {
+        self.core.writer.restored_files()
     }
 
     /// The ring's layout.

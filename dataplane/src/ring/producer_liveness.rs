@@ -5,6 +5,7 @@
 
 use super::mapping::MappedRing;
 use crate::sys::shared_memory::PathState;
+use crate::wire::ring::MOVING;
 
 /// Time between two checks of lock and path, which need system calls. Short enough for the 250 ms, and long enough to cost nothing.
 pub const CHECK_EVERY_NS: i64 = 100_000_000;
@@ -99,7 +100,9 @@ impl ProducerWatch {
         // Only this process can write its own memory.
         let Some(file) = &view.file else { return Producer::Alive };
         if file.path_now() == PathState::Replaced {
-            return Producer::Replaced;
+            // The producer itself has put a copy at the path, and still writes this file.
+            let is_copy = view.move_mark() == MOVING && !file.creator_is_gone();
+            return if is_copy { Producer::Alive } else { Producer::Replaced };
         }
         // While nothing changes, do not try the lock again: ringfire's next producer would fail if the lock were busy at that moment.
         // A next producer of sluice changes the heartbeat, and one of ringfire moves the head.
@@ -131,7 +134,7 @@ mod tests {
         let path = PathBuf::from(format!("/dev/shm/sluice-liveness-{}", std::process::id()));
         let settings = RingSettings { capacity: 8, heartbeat: true, ..RingSettings::default() };
         let shape = settings.shape::<u64>(None).expect("sound");
-        let mut writer = settings.create(&path, &shape).expect("made").writer;
+        let writer = settings.create(&path, &shape).expect("made").writer;
         let view = MappedRing::open(&path, crate::ring::mapping::WritablePart::ReadOnly, false).expect("a ring");
         let mut watch = ProducerWatch::new(&view);
         let mut changes = Vec::new();
@@ -142,7 +145,7 @@ mod tests {
                 writer.beat();
             }
             if ms == 600 {
-                writer.file.take().expect("on a file").release();
+                writer.file().expect("on a file").release();
             }
             let before = watch.producer();
             let found = watch.check(&view, ms * 1_000_000);
@@ -153,6 +156,5 @@ mod tests {
         for ((ms, _), cause) in changes.iter().zip([90, 400, 400, 600]) {
             assert!((0..250).contains(&(ms - cause)), "{changes:?}");
         }
-        std::fs::remove_file(&path).expect("left there by a writer without its file");
     }
 }

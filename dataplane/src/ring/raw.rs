@@ -96,6 +96,14 @@ impl RawReader {
         self.watch = ProducerWatch::new(&self.view);
     }
 
+    /// Shows the producer that the ring is served to mirrors, until this reader is dropped.
+    #[cfg(feature = "mirror")]
+    pub(super) fn mark_served(&self) {
+        if let Some(file) = &self.view.file {
+            file.share_byte(crate::wire::ring::SERVED_BYTE);
+        }
+    }
+
     /// Whether the path now leads to another ring or to no file (one system call).
     pub fn path_now(&self) -> Option<PathState> {
         self.view.file.as_ref().map(|file| file.path_now())

@@ -1,8 +1,10 @@
 //! A reader's entry in the reader registry of a ring.
 
+use std::sync::atomic::Ordering;
+
 use super::mapping::{MappedRing, Registry, entry_offset, is_dead};
 use crate::sync::reader_registry::lock_mark;
-use crate::sys::shared_memory::WordAt;
+use crate::sys::shared_memory::{HeldLocks, Mapping, RingFile, WordAt};
 use crate::wire::ring::REGISTRY_ENTRY_BYTES;
 
 /// How often a reader searches the registry while entries are changing hands. That takes microseconds.
@@ -15,8 +17,34 @@ pub(super) struct Registration {
     pid: u32,
     /// The entry's cursor, in shared memory.
     pub cursor: WordAt,
-    /// Whether the entry's bytes of the file are locked.
-    locked: bool,
+    /// 0 in a forked child.
+    is_ours: WordAt,
+    lock: Option<EntryLock>,
+}
+
+/// The lock on the bytes of an entry.
+#[derive(Debug)]
+enum EntryLock {
+    /// A forked child does not inherit it.
+    Own(#[expect(dead_code, reason = "dropping it frees the lock")] HeldLocks),
+    /// The reader's file has it, because the kernel refused the other way.
+    OfFile,
+}
+
+impl EntryLock {
+    fn take(file: &RingFile, index: usize) -> Option<EntryLock> {
+        let lock = |file: &RingFile| file.lock_bytes(entry_offset(index), REGISTRY_ENTRY_BYTES as u64);
+        match file.reopen().filter(lock).and_then(|own| own.into_locks().ok()) {
+            Some(held) => Some(EntryLock::Own(held)),
+            None => lock(file).then_some(EntryLock::OfFile),
+        }
+    }
+
+    fn release(self, file: Option<&RingFile>, index: usize) {
+        if let (EntryLock::OfFile, Some(file)) = (self, file) {
+            file.unlock_bytes(entry_offset(index), REGISTRY_ENTRY_BYTES as u64);
+        }
+    }
 }
 
 /// The result of trying one entry.
@@ -32,13 +60,15 @@ impl Registration {
     /// Takes the first free entry; `None` if there is none.
     pub fn new(view: &MappedRing, name: &str, cursor: u64) -> Option<Registration> {
         let registry = view.registry.as_ref()?;
+        let is_ours = Mapping::wiped_by_fork().ok()?.word(0);
+        is_ours.store(1, Ordering::Relaxed);
         let mut busy = true;
         for _ in 0..PASSES_MAX {
             if !std::mem::take(&mut busy) {
                 break;
             }
             for index in 0..registry.count {
-                match Registration::take(view, registry, index, name, cursor) {
+                match Registration::take(view, registry, index, name, cursor, &is_ours) {
                     Attempt::Registered(registration) => return Some(registration),
                     Attempt::Taken => {}
                     Attempt::Busy => busy = true,
@@ -50,7 +80,14 @@ impl Registration {
     }
 
     /// Takes an entry that is free, or whose reader has ended.
-    fn take(view: &MappedRing, registry: &Registry, index: usize, name: &str, cursor: u64) -> Attempt {
+    fn take(
+        view: &MappedRing,
+        registry: &Registry,
+        index: usize,
+        name: &str,
+        cursor: u64,
+        is_ours: &WordAt,
+    ) -> Attempt {
         let (file, pid, bytes) = (view.file.as_ref(), std::process::id(), REGISTRY_ENTRY_BYTES as u64);
         let entry = registry.entry(index);
         let owner = entry.owner();
@@ -58,27 +95,38 @@ impl Registration {
             return Attempt::Taken;
         }
         // The lock comes first: as long as its reader runs, an entry that is marked as locked is locked.
-        let locked = file.is_some_and(|file| file.lock_bytes(entry_offset(index), bytes));
+        let lock = file.and_then(|file| EntryLock::take(file, index));
+        let locked = lock.is_some();
         if !locked && file.is_some_and(|file| file.bytes_are_locked(entry_offset(index), bytes).is_some()) {
             return Attempt::Busy;
         }
         let mark = if locked { lock_mark(pid) } else { 0 };
         if entry.claim(owner, pid, mark, cursor, name) && entry.owner() == pid {
-            return Attempt::Registered(Registration { index, pid, cursor: registry.cursor(index), locked });
+            let (cursor, is_ours) = (registry.cursor(index), is_ours.clone());
+            return Attempt::Registered(Registration { index, pid, cursor, is_ours, lock });
         }
-        if let Some(file) = file.filter(|_| locked) {
-            file.unlock_bytes(entry_offset(index), bytes);
+        if let Some(lock) = lock {
+            lock.release(file, index);
         }
         Attempt::Busy
     }
 
-    /// Frees the entry.
+    /// Whether the entry belongs to the parent of this process.
+    #[inline(always)]
+    pub fn is_inherited(&self) -> bool {
+        self.is_ours.load(Ordering::Relaxed) == 0
+    }
+
+    /// Frees the entry, except in a forked child.
     pub fn release(self, view: &MappedRing) {
+        if self.is_inherited() || self.pid != std::process::id() {
+            return;
+        }
         if let Some(registry) = &view.registry {
             registry.entry(self.index).release(self.pid);
         }
-        if let Some(file) = view.file.as_ref().filter(|_| self.locked) {
-            file.unlock_bytes(entry_offset(self.index), REGISTRY_ENTRY_BYTES as u64);
+        if let Some(lock) = self.lock {
+            lock.release(view.file.as_ref(), self.index);
         }
     }
 }

@@ -1,8 +1,15 @@
 //! The common part of all writers of a ring: file, memory layout, head, heartbeat, and waking of readers.
 
+mod copy;
+mod keeper;
+pub(super) mod report;
+mod restore;
+
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 
+use self::keeper::Keeper;
 use super::error::RingError;
 use super::mapping::{MappedRing, Registry, SleeperWords, header_bytes};
 use crate::sync::slots;
@@ -25,6 +32,12 @@ pub(super) struct RingFileOptions<'a> {
     pub numa_node: Option<u32>,
 }
 
+impl RingFileOptions<'_> {
+    fn map_options(&self) -> MapOptions {
+        MapOptions { writable: true, prefault: true, huge_pages: self.huge_pages, numa_node: self.numa_node }
+    }
+}
+
 /// A killed reader that slept stays in the count of sleeping readers, and every push would then call the kernel. So the count is
 /// reset ([`gate::forget`]) after this many wakes in a row that woke fewer readers than counted, over the time below. A reader that
 /// is about to sleep does so within microseconds, or milliseconds on a busy host.
@@ -42,8 +55,10 @@ const SLEEPERS_MAX: u32 = i32::MAX as u32;
 pub(super) struct Writer {
     pub geometry: Geometry,
     pub incarnation: u64,
-    pub file: Option<RingFile>,
-    keep: bool,
+    /// `None` if the ring has no file.
+    keeper: Option<Keeper>,
+    /// 0 if the keeper has work for the writer.
+    calm: WordAt,
     mapping: Mapping,
     slots: Rows,
     /// The next sequence to write.
@@ -101,15 +116,13 @@ impl Writer {
         geometry.check().map_err(layout)?;
         let bytes = geometry.file_bytes().expect("checked");
         let file = RingFile::create(place.path, bytes, place.mode, MAGIC)?;
-        let (huge_pages, numa_node) = (place.huge_pages, place.numa_node);
-        match file.map(&MapOptions { writable: true, prefault: true, huge_pages, numa_node }) {
-            Ok(mapping) => Ok(Writer::on_zeros(mapping, Some(file), place.keep, header, first)),
-            // Delete the incomplete file.
-            Err(error) => {
-                file.unlink();
-                Err(error.into())
-            }
-        }
+        // Delete the incomplete file.
+        let mapping = file.map(&place.map_options()).inspect_err(|_| file.unlink())?;
+        write_header(&mapping, header);
+        let mut writer = Writer::of(mapping, header, first.max(1));
+        writer.own(file, place)?;
+        writer.show();
+        Ok(writer)
     }
 
     /// Creates a ring in the memory of this process.
@@ -117,7 +130,11 @@ impl Writer {
         let layout = |source| RingError::Layout { path: "".into(), source };
         header.geometry.check().map_err(layout)?;
         let bytes = header.geometry.file_bytes().expect("checked") as usize;
-        Ok(Writer::on_zeros(Mapping::anonymous(bytes), None, false, header, first))
+        let mapping = Mapping::anonymous(bytes);
+        write_header(&mapping, header);
+        let writer = Writer::of(mapping, header, first.max(1));
+        writer.show();
+        Ok(writer)
     }
 
     /// Takes over a ring whose writer has ended, if its layout is `geometry`. The next sequence continues the old ones.
@@ -126,8 +143,7 @@ impl Writer {
         if file.bytes() < HEADER_BYTES as u64 {
             return Ok(None);
         }
-        let (huge_pages, numa_node) = (place.huge_pages, place.numa_node);
-        let mapping = file.map(&MapOptions { writable: true, prefault: true, huge_pages, numa_node })?;
+        let mapping = file.map(&place.map_options())?;
         let Ok(header) = Header::parse(&header_bytes(&mapping), file.bytes()) else { return Ok(None) };
         if header.geometry != *geometry || MappedRing::over(&mapping, &header).is_err() {
             return Ok(None);
@@ -136,39 +152,43 @@ impl Writer {
         let Some(next) = header.write_seq.checked_add(1).filter(|next| *next < slots::BUSY - 1) else {
             return Ok(None);
         };
-        let writer = Writer::of(mapping, Some(file), place.keep, &header, next);
-        let used_up = writer.arena.as_ref().is_some_and(|arena| arena.reserved > u64::MAX / 2);
-        Ok((!used_up).then_some(writer))
+        let mut writer = Writer::of(mapping, &header, next);
+        if writer.arena.as_ref().is_some_and(|arena| arena.reserved > u64::MAX / 2) {
+            return Ok(None);
+        }
+        writer.mapping.word(offset::MOVE).store(0, Ordering::Release);
+        writer.own(file, place)?;
+        Ok(Some(writer))
     }
 
-    /// Writes the headers. The magic number comes last: it shows that the ring is ready.
-    fn on_zeros(mapping: Mapping, file: Option<RingFile>, keep: bool, header: &Header, first: u64) -> Writer {
-        let words = mapping.words(0, HEADER_BYTES / 8);
-        for (word, bytes) in words.iter().zip(header.encode().as_chunks::<8>().0) {
-            word.store(u64::from_le_bytes(*bytes), Ordering::Relaxed);
+    /// Takes the file of the memory.
+    fn own(&mut self, file: RingFile, place: &RingFileOptions<'_>) -> Result<(), RingError> {
+        let (keeper, calm) = Keeper::start(file.with_absolute_path(), place, &self.mapping, self.geometry)?;
+        (self.keeper, self.calm) = (Some(keeper), calm);
+        // Memory of this process alone needs no barrier between processes.
+        if futex::register_barrier() {
+            self.barrier = Barrier::Sleeper;
         }
-        if header.geometry.has_arena() {
-            let arena = mapping.words(header.geometry.arena_offset as usize, 2);
-            arena[0].store(header.geometry.arena_size, Ordering::Relaxed);
-            arena[1].store(header.geometry.arena_size - 1, Ordering::Relaxed);
-        }
-        let writer = Writer::of(mapping, file, keep, header, first.max(1));
+        Ok(())
+    }
+
+    /// Writes the magic number, which shows that the ring is ready.
+    fn show(&self) {
         // Belongs to the `Acquire` loads of `header_bytes`: a reader that sees the magic number also sees the header.
         fence(Ordering::Release);
-        words[0].store(MAGIC, Ordering::Release);
-        writer
+        self.mapping.word(offset::MAGIC).store(MAGIC, Ordering::Release);
     }
 
-    fn of(mapping: Mapping, file: Option<RingFile>, keep: bool, header: &Header, next: u64) -> Writer {
+    fn of(mapping: Mapping, header: &Header, next: u64) -> Writer {
         let geometry = header.geometry;
         let (slots_offset, stride) = (geometry.slots_offset as usize, geometry.element_size as usize / 8);
-        // Memory of this process alone needs no barrier between processes.
-        let registered = file.is_some() && futex::register_barrier();
+        let calm = Mapping::anonymous(size_of::<u64>()).word(0);
+        calm.store(1, Ordering::Relaxed);
         let writer = Writer {
             geometry,
             incarnation: header.incarnation,
-            file,
-            keep,
+            keeper: None,
+            calm,
             slots: mapping.rows(slots_offset, geometry.capacity, stride),
             next,
             head: mapping.word(offset::WRITE_SEQ),
@@ -179,7 +199,7 @@ impl Writer {
             vain: (0, 0),
             uncounted_until_ms: None,
             attentive: header.heartbeat_ms != 0,
-            barrier: if registered { Barrier::Sleeper } else { Barrier::Producer },
+            barrier: Barrier::Producer,
             arena: ArenaWriter::of(&mapping, &geometry),
             mapping,
         };
@@ -203,7 +223,7 @@ impl Writer {
     #[inline(always)]
     pub fn publish(&mut self) {
         let sleeping = wakeup::publish(&*self.head, &*self.waiting, self.next - 1, self.barrier);
-        if sleeping || self.attentive {
+        if sleeping || self.attentive || self.calm.load(Ordering::Relaxed) == 0 {
             self.after_publish(sleeping);
         }
     }
@@ -257,11 +277,37 @@ impl Writer {
         self.life.store(u64::from(pid) | u64::from(now_ms()) << 32, Ordering::Release);
     }
 
-    /// As [`Writer::beat`], if the ring has a heartbeat.
+    /// As [`Writer::beat`], if the ring has a heartbeat. Also moves to a new file.
     pub fn beat_if_asked(&self) {
+        if self.calm.load(Ordering::Relaxed) == 0
+            && let Some(keeper) = &self.keeper
+        {
+            keeper.attend(self.next);
+        }
         if self.beats {
             self.beat();
         }
+    }
+
+    /// The ring's file, if it has one.
+    pub fn file(&self) -> Option<Arc<RingFile>> {
+        self.keeper.as_ref().map(Keeper::file)
+    }
+
+    /// How often the file was made again.
+    pub fn restored_files(&self) -> u64 {
+        self.keeper.as_ref().map_or(0, Keeper::restored)
+    }
+
+    /// Whether a process serves the ring to mirrors.
+    #[cfg(feature = "capture")]
+    pub fn is_served(&self) -> bool {
+        self.keeper.as_ref().is_some_and(Keeper::is_served)
+    }
+
+    /// The registries of the files that a lossless writer has left since the last call.
+    pub fn take_left_registries(&self) -> Vec<Registry> {
+        self.keeper.as_ref().map(Keeper::take_registries).unwrap_or_default()
     }
 
     /// The registry, if the ring has one.
@@ -299,12 +345,22 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        let Some(file) = &self.file else { return };
-        if !self.keep {
-            // While the lock is held, the path cannot be another writer's file.
-            file.unlink();
+        if let Some(keeper) = &mut self.keeper {
+            keeper.close(self.next);
         }
-        file.release();
+    }
+}
+
+/// Writes the headers of a new ring, without the magic number.
+fn write_header(mapping: &Mapping, header: &Header) {
+    let words = mapping.words(0, HEADER_BYTES / 8);
+    for (word, bytes) in words.iter().zip(header.encode().as_chunks::<8>().0) {
+        word.store(u64::from_le_bytes(*bytes), Ordering::Relaxed);
+    }
+    if header.geometry.has_arena() {
+        let arena = mapping.words(header.geometry.arena_offset as usize, 2);
+        arena[0].store(header.geometry.arena_size, Ordering::Relaxed);
+        arena[1].store(header.geometry.arena_size - 1, Ordering::Relaxed);
     }
 }
 

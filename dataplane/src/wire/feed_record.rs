@@ -14,7 +14,7 @@ pub enum FeedRecord {
     Gap = 2,
     /// A stream begins. The record is repeated for readers that came later: `sequence` is its base, the blob its key as text.
     StreamBegin = 3,
-    /// The stream ends. No blob.
+    /// The stream ends. The blob is its key, or empty.
     StreamEnd = 4,
     /// A side went silent or came back: `side`, and [`FeedMeta::FLAG_LIVE`]. No blob.
     SideState = 5,

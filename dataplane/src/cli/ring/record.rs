@@ -18,6 +18,9 @@ const WAIT: Duration = Duration::from_millis(100);
 /// Time between two checks for signals.
 const LOOK_NS: i64 = 100 * NANOS_PER_MILLI;
 
+/// After a signal, the records that the ring has are still read for this long.
+const LAST_NS: i64 = 500 * NANOS_PER_MILLI;
+
 /// Bytes of a segment. After a kill, the next start reads the unwritten rest of one.
 const SEGMENT_BYTES: u64 = 256 << 20;
 
@@ -67,42 +70,66 @@ pub fn run(args: Args) -> Outcome {
         SyncSettings { flush_ns: args.flush.nanos(), segment_bytes: SEGMENT_BYTES, ..SyncSettings::default() };
     let signals = take_signals()?;
     let Some(mut recorder) = open(&args, &attach, settings, &signals)? else { return Ok(Exit::Done) };
+    let unread = record(&args, &mut recorder, &signals).map_err(failure)?;
+    let (taken, short) = (recorder.taken(), recorder.shortfall());
+    let what = if recorder.is_feed() { "message" } else { "record" };
+    let closed = recorder.close().map_err(failure)?;
+    println!("{}: {} recorded", args.out.display(), counted(taken.messages, what));
+    for damage in &closed.damage {
+        eprintln!("damage: {damage}");
+    }
+    if short.unnamed > 0 {
+        let count = counted(short.unnamed, what);
+        eprintln!(
+            "sluice: ring record: {count} stored under \"unnamed/\": the ring no longer had the key of their stream"
+        );
+    }
+    let overwritten = "overwritten before they were read: make the ring larger (publish_capacity of a feed)";
+    let losses = [
+        (taken.too_long, what, "not stored: a store takes records of at most 16 MiB"),
+        (taken.missed, what, overwritten),
+        // No later message of their streams showed the loss.
+        (if taken.missed == 0 { short.lapped } else { 0 }, "record", overwritten),
+        (short.unknown, "record", "not stored, because this version does not know their kind"),
+        (unread, "record", "of the ring not read before the signal ended the recording"),
+    ];
+    let lines = losses.iter().filter(|(count, ..)| *count > 0);
+    let lines: Vec<String> = lines.map(|(count, unit, why)| format!("{} {why}", counted(*count, unit))).collect();
+    match lines.is_empty() {
+        true => Ok(Exit::Done),
+        false => Err(Failure { message: format!("ring record: {}", lines.join("; ")), exit: Exit::Damage }),
+    }
+}
+
+/// Records until the ring ends or a signal comes. Returns the records that the ring had at the signal, and that are not read.
+fn record(args: &Args, recorder: &mut RingRecorder, signals: &Signals) -> Result<u64, HistoryError> {
     let (mut looked_at, mut flushed_at) = (0, clock::monotonic_ns());
     loop {
         let now = clock::monotonic_ns();
         if now - looked_at >= LOOK_NS {
             looked_at = now;
             if matches!(signals.wait(Duration::ZERO), Ok(Some(_))) {
-                break;
+                return read_rest(recorder, now + LAST_NS);
             }
         }
         if now - flushed_at >= args.flush.nanos() {
-            recorder.flush().map_err(failure)?;
+            recorder.flush()?;
             flushed_at = now;
         }
-        match recorder.step(WAIT).map_err(failure)? {
-            Received::Died if !args.follow => break,
-            Received::Replaced { followed: false, .. } => break,
+        match recorder.step(WAIT)? {
+            Received::Died if !args.follow => return Ok(0),
+            Received::Replaced { followed: false, .. } => return Ok(0),
             _ => {}
         }
     }
-    let (taken, what) = (recorder.taken(), if recorder.is_feed() { "message" } else { "record" });
-    let closed = recorder.close().map_err(failure)?;
-    println!("{}: {} recorded", args.out.display(), counted(taken.messages, what));
-    for damage in &closed.damage {
-        eprintln!("damage: {damage}");
+}
+
+/// Reads the records that the ring has now, until `end_ns`. Returns the number of the others.
+fn read_rest(recorder: &mut RingRecorder, end_ns: i64) -> Result<u64, HistoryError> {
+    let mut unread = recorder.shortfall().unread;
+    while unread > 0 && clock::monotonic_ns() < end_ns {
+        let is_record = matches!(recorder.step(Duration::ZERO)?, Received::Record { .. });
+        unread = (unread - u64::from(is_record)).min(recorder.shortfall().unread);
     }
-    if taken.too_long > 0 {
-        let count = counted(taken.too_long, what);
-        let message = format!("ring record: {count} not stored: a store takes records of at most 16 MiB");
-        return Err(Failure { message, exit: Exit::Damage });
-    }
-    if taken.missed > 0 {
-        let missed = counted(taken.missed, what);
-        let message = format!(
-            "ring record: {missed} overwritten before they were read: make the ring larger (publish_capacity of a feed)"
-        );
-        return Err(Failure { message, exit: Exit::Damage });
-    }
-    Ok(Exit::Done)
+    Ok(unread)
 }

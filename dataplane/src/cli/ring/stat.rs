@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::failure;
 use crate::cli::{Exit, Outcome};
-use crate::ring::inspect::{Inspected, inspect};
+use crate::ring::inspect::{Inspected, held_records, inspect};
 use crate::ring::producer_liveness::Producer;
 use crate::wire::feed_record::FeedMeta;
 use crate::wire::ring::{flag, signature};
@@ -24,10 +24,11 @@ pub struct Args {
 
 /// Runs the command. It maps the ring read-only and changes nothing.
 pub fn run(args: Args) -> Outcome {
-    let status = inspect(&args.ring).map_err(failure)?;
+    let (oldest, held) = held_records(&args.ring).map_err(failure)?;
+    let status = Inspected { oldest, ..inspect(&args.ring).map_err(failure)? };
     match args.json {
-        true => println!("{}", as_json(&args, &status)),
-        false => as_text(&args, &status),
+        true => println!("{}", as_json(&args, &status, held)),
+        false => as_text(&args, &status, held),
     }
     Ok(Exit::Done)
 }
@@ -59,7 +60,7 @@ fn is_feed(status: &Inspected) -> bool {
     status.header.geometry.schema_sig == signature::<FeedMeta>() && status.header.geometry.has_arena()
 }
 
-fn as_json(args: &Args, status: &Inspected) -> Value {
+fn as_json(args: &Args, status: &Inspected, held: u64) -> Value {
     let geometry = &status.header.geometry;
     let readers: Vec<Value> = status
         .readers
@@ -75,7 +76,7 @@ fn as_json(args: &Args, status: &Inspected) -> Value {
         "slots_straddle_lines": status.slots_straddle_lines(), "flags": flags(geometry.flags),
         "schema_sig": format!("{:#018x}", geometry.schema_sig), "feed": is_feed(status),
         "arena_bytes": geometry.arena_size, "registry_entries": geometry.registry_count,
-        "head": status.head, "oldest": status.oldest,
+        "head": status.head, "oldest": status.oldest, "held": held,
         "producer": producer_label(status.producer), "producer_pid": status.header.producer_pid,
         "incarnation": format!("{:#018x}", status.header.incarnation),
         "heartbeat_age_ms": status.heartbeat_age_ms, "sleepers": status.sleepers, "readers": readers,
@@ -87,7 +88,7 @@ fn lag(status: &Inspected, cursor: u64) -> u64 {
     (status.head + 1).saturating_sub(cursor)
 }
 
-fn as_text(args: &Args, status: &Inspected) {
+fn as_text(args: &Args, status: &Inspected, held: u64) {
     let geometry = &status.header.geometry;
     println!(
         "{}: {} slots of {} bytes (payload {}), {} bytes in all",
@@ -104,7 +105,8 @@ fn as_text(args: &Args, status: &Inspected) {
     println!("  flags: {}; signature {:#018x}", flags(geometry.flags).join(", "), geometry.schema_sig);
     match status.head {
         0 => println!("  records: none yet"),
-        head => println!("  records: {} .. {head} ({} held)", status.oldest, head + 1 - status.oldest),
+        head if held == 0 => println!("  records: the last one was {head} (0 held)"),
+        head => println!("  records: {} .. {head} ({held} held)", status.oldest),
     }
     let incarnation = match status.header.incarnation {
         0 => "no incarnation".into(),

@@ -73,10 +73,13 @@ pub fn push_printable(out: &mut Vec<u8>, text: &[u8]) {
         if is_plain(byte) {
             out.push(byte);
         } else {
-            out.extend_from_slice(b"\\x");
-            out.extend_from_slice(&[HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]);
+            push_escaped(out, byte);
         }
     }
+}
+
+fn push_escaped(out: &mut Vec<u8>, byte: u8) {
+    out.extend_from_slice(&[b'\\', b'x', HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]);
 }
 
 /// Whether `text` holds one of two bytes. It always checks all bytes: without an early end the loop takes many at once.
@@ -84,13 +87,29 @@ fn holds_any(text: &[u8], [first, second]: [u8; 2]) -> bool {
     text.iter().fold(0, |found, byte| found | u8::from(*byte == first) | u8::from(*byte == second)) != 0
 }
 
-/// A CSV field (RFC 4180): quoted where it holds a comma or a quote.
-pub fn push_csv(out: &mut Vec<u8>, text: &[u8]) {
-    if !holds_any(text, [b',', b'"']) {
+/// Whether a spreadsheet would take the cell for a formula (OWASP, "CSV Injection"). A sign alone, or before a number, is none.
+fn is_formula(text: &[u8]) -> bool {
+    match text.trim_ascii_start() {
+        [b'=' | b'@', _, ..] | [b'='] => true,
+        [b'+' | b'-', rest @ ..] => !rest.iter().all(|byte| byte.is_ascii_digit() || *byte == b'.'),
+        _ => false,
+    }
+}
+
+/// A CSV field (RFC 4180): quoted where it holds a comma or a quote. The first byte of a formula becomes `\xNN`.
+pub fn push_csv(out: &mut Vec<u8>, mut text: &[u8]) {
+    let is_quoted = holds_any(text, [b',', b'"']);
+    if is_quoted {
+        out.push(b'"');
+    }
+    if is_formula(text) {
+        push_escaped(out, text[0]);
+        text = &text[1..];
+    }
+    if !is_quoted {
         out.extend_from_slice(text);
         return;
     }
-    out.push(b'"');
     for byte in text {
         if *byte == b'"' {
             out.push(b'"');

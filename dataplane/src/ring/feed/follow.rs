@@ -1,60 +1,41 @@
 //! Reads the records of a feed's ring, with the names of their streams.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use super::keys::StreamKeys;
 use crate::ring::blob::BlobConsumer;
 use crate::ring::consumer::{ConsumerSettings, Received, StartAt};
 use crate::ring::error::RingError;
+use crate::ring::producer_liveness::Producer;
 use crate::ring::wait::Wait;
+use crate::sys::clock;
+use crate::units::NANOS_PER_SECOND;
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
-/// Longest stream key to store. The longest known keys have about 60 bytes.
-const KEY_BYTES_MAX: usize = 256;
-/// Most streams to store: a feed has no more.
-const STREAMS_MAX: usize = 4_096;
+/// Longest wait for a key that a mirror has not received yet. The producer notices its server within 200 ms, and then repeats keys
+/// every 100 ms.
+const KEY_WAIT_NS: i64 = NANOS_PER_SECOND;
+/// Pause between two searches for it.
+const KEY_PAUSE: Duration = Duration::from_micros(50);
 
 /// Reads the ring of a feed.
 #[derive(Debug)]
 pub struct FeedFollower {
     consumer: BlobConsumer<FeedMeta>,
-    streams: Streams,
+    keys: StreamKeys,
     body: Vec<u8>,
+    /// A record that waits for its key. Its body is in `body`.
+    held: Option<Held>,
+    /// [`FeedFollower::skipped`] when a wait for a key failed. The reader waits again only after the mirror's next gap.
+    gave_up_at: Option<u64>,
 }
 
-/// The keys of the streams, by their indexes. Beside each stands [`FeedMeta::pad`], which differs between the streams of one index.
-#[derive(Default, Debug)]
-struct Streams(BTreeMap<u32, ([u8; 6], String)>);
-
-impl Streams {
-    /// Takes the key from the record that begins a stream.
-    #[inline]
-    fn take(&mut self, meta: &FeedMeta, body: &[u8]) {
-        if FeedRecord::of(meta.kind) == Some(FeedRecord::StreamBegin)
-            && let known = self.0.get(&meta.stream_index)
-            && body.len() <= KEY_BYTES_MAX
-            && (self.0.len() < STREAMS_MAX || known.is_some())
-            && known.is_none_or(|(pad, key)| *pad != meta.pad || key.as_bytes() != body)
-        {
-            self.0.insert(meta.stream_index, (meta.pad, String::from_utf8_lossy(body).into_owned()));
-        }
-    }
-
-    /// The key of a record's stream. `None` if the reader has missed its beginning.
-    #[inline]
-    fn key(&self, meta: &FeedMeta) -> Option<&str> {
-        self.0.get(&meta.stream_index).filter(|(pad, _)| *pad == meta.pad).map(|(_, key)| key.as_str())
-    }
-
-    /// Reads the records up to `end`.
-    fn learn(&mut self, records: &mut BlobConsumer<FeedMeta>, end: u64, body: &mut Vec<u8>) {
-        while records.cursor() < end
-            && let Some(record) = records.try_recv(body)
-        {
-            self.take(&record.meta, body);
-        }
-    }
+#[derive(Clone, Copy, Debug)]
+struct Held {
+    sequence: u64,
+    meta: FeedMeta,
+    until_ns: i64,
 }
 
 /// One record.
@@ -66,8 +47,7 @@ pub struct Followed<'a> {
     pub meta: FeedMeta,
     /// The kind of the record; `None` if this version does not know it.
     pub record: Option<FeedRecord>,
-    /// The stream's key; `None` until the reader has seen the stream's first record. The producer repeats that record while the
-    /// stream is open.
+    /// The stream's key. `None` if the ring does not have it: in a side state without a stream, or in a ring of an earlier release.
     pub stream: Option<&'a str>,
     /// The body of a message; else empty.
     pub body: &'a [u8],
@@ -85,58 +65,93 @@ impl FeedFollower {
     /// # Errors
     /// There is no ring, or it is not the ring of a feed.
     pub fn open(path: &Path, start: StartAt, settings: &ConsumerSettings) -> Result<FeedFollower, RingError> {
-        let mut known = Streams::default();
-        if start == StartAt::Oldest {
-            return Ok(FeedFollower {
-                consumer: BlobConsumer::open(path, start, settings)?,
-                streams: known,
-                body: Vec::new(),
-            });
-        }
-        // Earlier records name the streams. Most of them are read before the start is fixed, so that the ring does not overwrite it
-        // meanwhile.
-        let mut body = Vec::new();
+        let mut keys = StreamKeys::default();
+        // The search comes before the start is fixed, so that the ring does not overwrite the start meanwhile.
         let unseen = ConsumerSettings { register: false, sleeps: false, follow: false, ..settings.clone() };
-        let mut before = BlobConsumer::open(path, StartAt::Oldest, &unseen)?;
-        let newest = before.cursor() + before.lag();
-        known.learn(&mut before, newest, &mut body);
+        let before = BlobConsumer::<FeedMeta>::open(path, start, &unseen)?;
+        keys.search(before.ring(), before.cursor(), None, 0);
         let consumer = BlobConsumer::open(path, start, settings)?;
         if consumer.incarnation() == before.incarnation() {
-            known.learn(&mut before, consumer.cursor(), &mut body);
+            keys.search(consumer.ring(), consumer.cursor(), None, 0);
         } else {
-            known = Streams::default();
+            keys = StreamKeys::default();
         }
-        Ok(FeedFollower { consumer, streams: known, body })
+        Ok(FeedFollower { consumer, keys, body: Vec::new(), held: None, gave_up_at: None })
     }
 
     /// Waits for the next record, at most `timeout`. A new ring has its own stream numbers, so the known names are then deleted.
+    ///
+    /// A new mirror can get a message before its key. The message then waits for the key, at most one second.
     ///
     /// # Errors
     /// As [`BlobConsumer::recv`].
     #[inline]
     pub fn recv(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, RingError> {
-        let (sequence, meta) = match self.consumer.recv(wait, timeout, &mut self.body)? {
-            Received::Record { sequence, record } => (sequence, record.meta),
-            Received::TimedOut => return Ok(Received::TimedOut),
-            Received::Died => return Ok(Received::Died),
-            Received::Stalled => return Ok(Received::Stalled),
-            Received::Resumed => return Ok(Received::Resumed),
-            Received::Replaced { followed, incarnation } => {
-                self.streams = Streams::default();
-                return Ok(Received::Replaced { followed, incarnation });
-            }
+        let (sequence, meta) = match self.held {
+            Some(held) => (held.sequence, held.meta),
+            None => match self.consumer.recv(wait, timeout, &mut self.body)? {
+                Received::Record { sequence, record } => (sequence, record.meta),
+                Received::TimedOut => return Ok(Received::TimedOut),
+                Received::Died => return Ok(Received::Died),
+                Received::Stalled => return Ok(Received::Stalled),
+                Received::Resumed => return Ok(Received::Resumed),
+                Received::Replaced { followed, incarnation } => {
+                    (self.keys, self.gave_up_at) = (StreamKeys::default(), None);
+                    return Ok(Received::Replaced { followed, incarnation });
+                }
+            },
         };
         let record = FeedRecord::of(meta.kind);
-        self.streams.take(&meta, &self.body);
+        self.keys.take(&meta, &self.body);
+        if self.keys.key(&meta).is_none() && !self.find_key(sequence, meta, timeout) {
+            return Ok(Received::TimedOut);
+        }
         let gap_last = match record {
             Some(FeedRecord::Gap) => self.body.first_chunk().map(|bytes| u64::from_le_bytes(*bytes)),
             _ => None,
         };
         let body: &[u8] = if record == Some(FeedRecord::Message) { &self.body } else { &[] };
-        let stream = self.streams.key(&meta);
+        let stream = self.keys.key(&meta);
         let (lapped, skipped) = (self.consumer.lapped(), self.consumer.skipped());
         let record = Followed { ring_sequence: sequence, meta, record, stream, body, gap_last, lapped, skipped };
         Ok(Received::Record { sequence, record })
+    }
+
+    /// Searches the ring for the key of a record. Returns false if the record still waits for its key after `timeout`.
+    #[cold]
+    fn find_key(&mut self, sequence: u64, meta: FeedMeta, timeout: Duration) -> bool {
+        if meta.stream_index == FeedMeta::NO_STREAM {
+            return true;
+        }
+        let begun_ns = clock::monotonic_ns();
+        let until_ns = self.held.take().map_or(begun_ns + KEY_WAIT_NS, |held| held.until_ns);
+        loop {
+            let now_ns = clock::monotonic_ns();
+            // Before the search, which then sees all records of a producer that has ended.
+            let may_come = self.key_may_come(&meta);
+            self.keys.search(self.consumer.ring(), sequence, Some(&meta), self.consumer.lapped());
+            if self.keys.key(&meta).is_some() || !may_come {
+                return true;
+            }
+            if now_ns >= until_ns {
+                self.gave_up_at = Some(self.skipped());
+                return true;
+            }
+            if Duration::from_nanos((now_ns - begun_ns) as u64) >= timeout {
+                self.held = Some(Held { sequence, meta, until_ns });
+                return false;
+            }
+            clock::sleep(KEY_PAUSE);
+        }
+    }
+
+    /// Whether a later record of a mirror can bring the key, before the mirror overwrites unread records.
+    fn key_may_come(&mut self, meta: &FeedMeta) -> bool {
+        matches!(FeedRecord::of(meta.kind), Some(FeedRecord::Message | FeedRecord::Gap))
+            && self.consumer.geometry().is_sparse()
+            && self.gave_up_at != Some(self.skipped())
+            && self.consumer.lag() < self.capacity() - self.capacity() / 8
+            && matches!(self.consumer.producer(), Producer::Alive | Producer::Stalled)
     }
 
     /// Records that were overwritten before this reader read them.
@@ -151,7 +166,7 @@ impl FeedFollower {
 
     /// Published records that this reader has not read yet.
     pub fn lag(&self) -> u64 {
-        self.consumer.lag()
+        self.consumer.lag() + u64::from(self.held.is_some())
     }
 
     /// Slots of the ring.
@@ -161,7 +176,7 @@ impl FeedFollower {
 
     /// The known stream keys.
     pub fn streams(&self) -> impl Iterator<Item = &str> {
-        self.streams.0.values().map(|(_, key)| key.as_str())
+        self.keys.all()
     }
 
     /// The ring's incarnation.

@@ -21,6 +21,11 @@ impl StreamIndex {
         StreamIndex { index, generation: 0 }
     }
 
+    /// The number in the records.
+    pub(crate) fn number(self) -> u32 {
+        self.index
+    }
+
     /// The record as one of this stream.
     #[inline]
     pub(crate) fn mark(self, meta: FeedMeta) -> FeedMeta {

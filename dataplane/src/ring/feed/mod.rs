@@ -3,5 +3,8 @@
 pub mod follow;
 #[cfg(feature = "capture")]
 pub(crate) mod indexes;
+mod keys;
+#[cfg(feature = "capture")]
+pub(crate) mod names;
 #[cfg(feature = "capture")]
 pub mod publish;

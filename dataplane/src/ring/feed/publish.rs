@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 
 use super::indexes::{StreamIndex, StreamIndexes};
+use super::names::{Put, ROUND_RECORDS_MAX, StreamNames};
 use crate::config::Feed;
 use crate::feed::arbiter::publish::{PublishCounts, PublishedMessage, Publisher};
 use crate::ring::blob::BlobProducer;
@@ -15,9 +16,8 @@ use crate::units::{CaptureClock, NANOS_PER_MILLI, NANOS_PER_SECOND, Side, Stream
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 use crate::wire::framing::segment::SessionKey;
 
-/// The name of each open stream is published again after this many records, or after half a ring if that is less. So readers that
-/// attach later know the streams too.
-pub const TELL_EVERY_RECORDS: u64 = 65_536;
+/// The key of a stream with records is published again after this many records, or earlier in a small ring.
+pub const TELL_EVERY_RECORDS: u64 = ROUND_RECORDS_MAX;
 /// An idle publisher updates the heartbeat this often: several times before readers report it as stalled.
 const BEAT_EVERY_NS: i64 = 20 * NANOS_PER_MILLI;
 /// Time between two checks for a step of the wall clock.
@@ -70,8 +70,6 @@ struct PublishedStream {
     /// The records in the ring before its beginning.
     begun: u64,
     session: SessionKey,
-    base: u64,
-    key: String,
     ended: bool,
 }
 
@@ -84,9 +82,8 @@ pub struct FeedPublisher {
     streams: Vec<Option<PublishedStream>>,
     indexes: StreamIndexes,
     first_run: FirstRun,
-    tell_at: u64,
+    names: StreamNames,
     counts: PublishCounts,
-    capture_ns: i64,
     unpublished: bool,
     beat_at: i64,
     clock: StepWatch,
@@ -98,14 +95,13 @@ impl FeedPublisher {
     /// The ring is created at the start, not here.
     pub fn new(settings: PublishSettings) -> FeedPublisher {
         FeedPublisher {
+            names: StreamNames::new(settings.capacity, settings.arena_bytes),
             settings,
             ring: None,
             streams: Vec::new(),
             indexes: StreamIndexes::default(),
             first_run: Box::new(|_| 0),
-            tell_at: 0,
             counts: PublishCounts::default(),
-            capture_ns: 0,
             unpublished: false,
             beat_at: 0,
             clock: StepWatch::default(),
@@ -143,41 +139,34 @@ impl FeedPublisher {
         }
     }
 
-    /// Writes a record. Returns false if it does not fit into the ring.
+    /// The names of the streams, and the way into the ring, which counts the records.
     #[inline]
-    fn write(&mut self, meta: &FeedMeta, blob: &[u8]) -> bool {
-        let ring = self.ring.as_mut().expect("started");
-        self.unpublished = true;
-        ring.write_next(meta, 0, blob).is_ok()
+    fn output(&mut self) -> (&mut StreamNames, impl Put) {
+        let FeedPublisher { names, ring, counts, unpublished, .. } = self;
+        let ring = ring.as_mut().expect("started");
+        let put = move |meta: &FeedMeta, blob: &[u8]| {
+            let is_written = ring.write_next(meta, 0, blob).is_ok();
+            *unpublished = true;
+            match (meta.kind == FeedRecord::Message as u8, is_written) {
+                (true, true) => counts.messages += 1,
+                (true, false) => counts.refused += 1,
+                // Keys and gaps always fit.
+                (false, _) => counts.marks += u64::from(is_written),
+            }
+            is_written
+        };
+        (names, put)
     }
 
-    fn write_event(&mut self, meta: &FeedMeta, blob: &[u8]) {
-        // Keys and gaps always fit.
-        if self.write(meta, blob) {
-            self.counts.marks += 1;
-        }
+    #[inline]
+    fn write(&mut self, meta: &FeedMeta, blob: &[u8]) {
+        let (names, mut put) = self.output();
+        names.write(meta, blob, &mut put);
     }
 
     /// Records written so far.
     fn written(&self) -> u64 {
         self.ring.as_ref().map_or(0, BlobProducer::sequence)
-    }
-
-    fn names_every(&self) -> u64 {
-        TELL_EVERY_RECORDS.min(self.settings.capacity / 2)
-    }
-
-    /// Publishes the names of all open streams again.
-    #[cold]
-    fn publish_names(&mut self) {
-        let streams = std::mem::take(&mut self.streams);
-        for published in streams.iter().flatten().filter(|published| !published.ended) {
-            let mut meta = self.meta(FeedRecord::StreamBegin, published.index, published.base, self.capture_ns);
-            meta.flags = FeedMeta::FLAG_REPEATED;
-            self.write_event(&meta, published.key.as_bytes());
-        }
-        self.streams = streams;
-        self.tell_at = self.written() + self.names_every();
     }
 }
 
@@ -187,7 +176,6 @@ impl Publisher for FeedPublisher {
         let settings = RingSettings { capacity, huge_pages, numa_node, heartbeat: true, ..RingSettings::default() };
         let ring = BlobProducer::create(&self.settings.path, &settings, self.settings.arena_bytes);
         self.ring = Some(ring.map_err(|error| error.to_string())?);
-        self.tell_at = self.names_every();
         Ok(())
     }
 
@@ -196,41 +184,35 @@ impl Publisher for FeedPublisher {
         let place = stream.0 as usize;
         self.streams.resize_with(self.streams.len().max(place + 1), || None);
         let (index, begun) = (self.indexes.take(place), self.written());
-        let published =
-            PublishedStream { index, begun, session: *key, base, key: format!("{key}/r{run}"), ended: false };
-        let meta = self.meta(FeedRecord::StreamBegin, index, base, capture_ns);
-        self.write_event(&meta, published.key.as_bytes());
+        let published = PublishedStream { index, begun, session: *key, ended: false };
         if let Some(before) = self.streams[place].replace(published).filter(|before| !before.ended) {
             self.indexes.give_back(before.index);
+            let (names, mut put) = self.output();
+            names.abandon(before.index.number(), &mut put);
         }
+        let meta = self.meta(FeedRecord::StreamBegin, index, base, capture_ns);
+        self.write(&meta, format!("{key}/r{run}").as_bytes());
     }
 
     #[inline]
     fn message(&mut self, message: &PublishedMessage<'_>) {
-        if self.written() >= self.tell_at {
-            self.publish_names();
-        }
-        self.capture_ns = message.capture_ns;
         let meta = FeedMeta {
             side: message.side.0,
             send_ns: message.send_ns.unwrap_or(FeedMeta::NO_SEND_TIME),
             stamp_source: self.origin(message.clock) as u8,
             ..self.meta(FeedRecord::Message, self.index(message.stream), message.sequence, message.capture_ns)
         };
-        match self.write(&meta, message.body) {
-            true => self.counts.messages += 1,
-            false => self.counts.refused += 1,
-        }
+        self.write(&meta, message.body);
     }
 
     fn gap(&mut self, stream: StreamId, first: u64, last: u64, capture_ns: i64) {
         let meta = self.meta(FeedRecord::Gap, self.index(stream), first, capture_ns);
-        self.write_event(&meta, &last.to_le_bytes());
+        self.write(&meta, &last.to_le_bytes());
     }
 
     fn stream_end(&mut self, stream: StreamId, capture_ns: i64) {
         let meta = self.meta(FeedRecord::StreamEnd, self.index(stream), 0, capture_ns);
-        self.write_event(&meta, &[]);
+        self.write(&meta, &[]);
         if let Some(Some(published)) = self.streams.get_mut(stream.0 as usize)
             && !std::mem::replace(&mut published.ended, true)
         {
@@ -245,11 +227,15 @@ impl Publisher for FeedPublisher {
         let mut meta = self.meta(FeedRecord::SideState, stream, 0, capture_ns);
         meta.side = side.0;
         meta.flags = if live { FeedMeta::FLAG_LIVE } else { 0 };
-        self.write_event(&meta, &[]);
+        self.write(&meta, &[]);
     }
 
     #[inline]
     fn turn(&mut self, now: i64) {
+        if self.ring.as_ref().is_some_and(|ring| ring.writer().is_served()) {
+            let (names, mut put) = self.output();
+            names.serve(now, &mut put);
+        }
         let Some(ring) = &mut self.ring else { return };
         if std::mem::take(&mut self.unpublished) {
             ring.publish();
@@ -335,7 +321,8 @@ mod tests {
         publisher.stream_end(StreamId(0), 8);
         publisher.turn(2_000);
         let end = late.try_recv(&mut body).expect("published").meta;
-        assert_eq!((end.kind, end.stream_index, end.sequence, body.len()), (FeedRecord::StreamEnd as u8, 0, 0, 0));
+        assert_eq!((end.kind, end.stream_index, end.sequence), (FeedRecord::StreamEnd as u8, 0, 0));
+        assert_eq!(body, format!("{key}/r0").as_bytes());
         drop(publisher);
         assert!(!path.exists(), "the producer deletes its ring");
     }

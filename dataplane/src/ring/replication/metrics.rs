@@ -12,6 +12,7 @@ use crate::metrics::table::{Metric, Sample, Source};
 use crate::ring::inspect::inspect;
 use crate::ring::mirror::receiver::{MirrorStatus, ReceiverCounters, Transport};
 use crate::ring::mirror::sender::{Delivery, SenderCounters, SessionStatus};
+use crate::ring::writer::report::counts;
 
 /// The state of a serve worker, with the counters of its protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -320,6 +321,7 @@ impl MirrorView {
         let mut status = json!({
             "name": self.name, "source": self.source, "ring": self.ring, "core": self.core,
             "readers": readers.map(|(count, _)| count), "slowest_reader_lag": readers.map(|(_, lag)| lag),
+            "restored_files": counts::of(Path::new(&self.ring)).restored,
             "transport": match get(MirrorCounter::Transport) { 1 => "tcp", 2 => "multicast", 3 => "udp", _ => "none" },
             "datagram_age_seconds": age(MirrorCounter::DatagramAge),
             "heartbeat_age_seconds": age(MirrorCounter::HeartbeatAge),
@@ -365,6 +367,19 @@ const READER_LAG: [Metric; 2] = [
     ),
 ];
 
+const RESTORED: [Metric; 2] = [
+    Metric::counter(
+        "sluice_ring_published_restored_files",
+        FEED,
+        "Times that the file of the feed's ring was made again, because it was deleted or replaced",
+    ),
+    Metric::counter(
+        "sluice_ring_mirror_restored_files",
+        MIRROR,
+        "Times that the file of the local ring was made again, because it was deleted or replaced",
+    ),
+];
+
 /// Every metric of the job.
 pub fn metrics() -> Vec<Metric> {
     [
@@ -376,6 +391,7 @@ pub fn metrics() -> Vec<Metric> {
         counter_table::metrics(ReceiverCounter::FIELDS),
         READERS.to_vec(),
         READER_LAG.to_vec(),
+        RESTORED.to_vec(),
     ]
     .concat()
 }
@@ -388,7 +404,9 @@ fn readers(ring: &Path) -> Option<(usize, u64)> {
     Some((behind.len(), behind.into_iter().max().unwrap_or(0)))
 }
 
-fn reader_samples(which: usize, name: &str, ring: &Path, out: &mut Vec<Sample>) {
+/// The samples of a ring that this process writes.
+fn ring_samples(which: usize, name: &str, ring: &Path, out: &mut Vec<Sample>) {
+    out.push(RESTORED[which].sample(&[name], counts::of(ring).restored as f64));
     let Some((count, lag)) = readers(ring) else { return };
     out.push(READERS[which].sample(&[name], count as f64));
     out.push(READER_LAG[which].sample(&[name], lag as f64));
@@ -420,7 +438,7 @@ impl MirrorView {
         let name = self.name.as_str();
         samples(MirrorCounter::FIELDS, &self.state, &[name], out);
         samples(ReceiverCounter::FIELDS, &self.machine, &[name], out);
-        reader_samples(1, name, Path::new(&self.ring), out);
+        ring_samples(1, name, Path::new(&self.ring), out);
     }
 }
 
@@ -454,7 +472,7 @@ impl Source for RingStatus {
     fn samples(&self, out: &mut Vec<Sample>) {
         self.serves.iter().for_each(|view| view.samples(out));
         self.mirrors.iter().for_each(|view| view.samples(out));
-        self.published.iter().for_each(|view| reader_samples(0, &view.feed, &view.ring, out));
+        self.published.iter().for_each(|view| ring_samples(0, &view.feed, &view.ring, out));
     }
 
     fn status(&self) -> (&'static str, Value) {
@@ -464,7 +482,7 @@ impl Source for RingStatus {
             let readers = readers(&view.ring);
             json!({
                 "feed": view.feed, "ring": view.ring, "readers": readers.map(|(count, _)| count),
-                "slowest_reader_lag": readers.map(|(_, lag)| lag),
+                "slowest_reader_lag": readers.map(|(_, lag)| lag), "restored_files": counts::of(&view.ring).restored,
             })
         });
         ("ring", json!({"serve": serves, "mirror": mirrors, "published": published.collect::<Vec<_>>()}))
@@ -476,6 +494,13 @@ impl Source for RingStatus {
         }
         for mirror in &self.mirrors {
             mirror.health(out);
+        }
+        let copies = self.mirrors.iter().map(|view| Path::new(&view.ring));
+        for ring in self.published.iter().map(|view| view.ring.as_path()).chain(copies) {
+            if let Some(error) = counts::of(ring).missing {
+                let what = format!("a ring's file is gone, and new readers cannot find the ring: {error}");
+                out.push(Sign::new(HealthReason::RingMissing, SignRule::Holds, ring.display().to_string(), what));
+            }
         }
     }
 }

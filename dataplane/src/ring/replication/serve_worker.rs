@@ -191,6 +191,7 @@ impl ServeWorker {
     }
 
     fn attach(&mut self, turn: &mut Turn<'_>, ring: RawReader) {
+        ring.mark_served();
         self.withdraw();
         if std::mem::take(&mut self.futex_armed) {
             let wait = turn.user_data(FUTEX | self.futex_number);

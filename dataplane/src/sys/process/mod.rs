@@ -1,5 +1,7 @@
 //! This process and its children: CPUs, signals, privileges, resource usage.
 
+#[cfg(feature = "ring")]
+pub(crate) mod background;
 #[cfg(feature = "ledger")]
 pub mod child;
 #[cfg(feature = "runtime")]

@@ -175,6 +175,30 @@ impl Mapping {
         ReadHalfAt { at: self.part(offset, 1, 4).cast(), memory: self.0.clone() }
     }
 
+    /// Moves the pages of `other` to this mapping's address, in one step for all threads. All handles then show them.
+    ///
+    /// # Errors
+    /// As `mremap(2)`.
+    ///
+    /// # Panics
+    /// If the two are not mappings of the same size and access, or if `other` has more handles.
+    pub(crate) fn replace_with(&self, other: Mapping) -> io::Result<()> {
+        let other = Arc::into_inner(other.0).expect("the only handle");
+        let (ours, bytes) = (&*self.0, other.bytes);
+        assert!(matches!((&ours.kind, &other.kind), (Kind::Mapped, Kind::Mapped)), "both are mappings");
+        assert_eq!((ours.bytes, ours.writable), (bytes, other.writable), "both have one size and access");
+        let flags = libc::MREMAP_MAYMOVE | libc::MREMAP_FIXED;
+        // SAFETY: both ranges are complete mappings of one size, and nothing refers to the source. The target stays mapped with the
+        // same access. It is given out only as atomics, whose values may change at any time.
+        let moved = unsafe { libc::mremap(other.base.as_ptr().cast(), bytes, bytes, flags, ours.base.as_ptr()) };
+        if moved == libc::MAP_FAILED {
+            return Err(io::Error::last_os_error());
+        }
+        // Its address is free now, and may belong to another mapping.
+        std::mem::forget(other);
+        Ok(())
+    }
+
     pub(super) fn advise(&self, advice: libc::c_int) -> io::Result<()> {
         // SAFETY: the range is exactly this mapping, and the advices used here change no content.
         match unsafe { libc::madvise(self.0.base.as_ptr().cast(), self.0.bytes, advice) } {

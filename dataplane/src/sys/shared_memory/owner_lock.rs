@@ -19,6 +19,7 @@ impl RingFile {
 
     /// Releases the creator's lock. Closing the file is not enough: a remaining mapping also keeps the lock.
     pub fn release(&self) {
+        self.held.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
         unlock(&self.file);
     }
 
@@ -26,6 +27,12 @@ impl RingFile {
     /// The file must be open for writing.
     pub fn lock_bytes(&self, offset: u64, bytes: u64) -> bool {
         self.byte_lock(libc::F_OFD_SETLK, libc::F_WRLCK, offset, bytes).is_some()
+    }
+
+    /// Locks one byte together with other handles, until this one is closed. The file may be open only for reading.
+    #[cfg(feature = "mirror")]
+    pub(crate) fn share_byte(&self, offset: u64) {
+        self.byte_lock(libc::F_OFD_SETLK, libc::F_RDLCK, offset, 1);
     }
 
     /// Releases the bytes.

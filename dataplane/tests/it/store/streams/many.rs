@@ -120,5 +120,5 @@ fn a_reader_that_missed_a_beginning_never_gets_the_key_of_an_earlier_stream() {
             }
         }
     }
-    assert!(named > 5_900 && nameless > 0, "{named} and {nameless}");
+    assert!(named > 5_900 && nameless == 0, "{named} and {nameless}");
 }
