@@ -202,6 +202,13 @@ impl<M: Record, S: InlineSender> BlobProducer<M, S> {
         sequence
     }
 
+    /// Whether a blob of this length is written or refused without a wait.
+    pub(super) fn has_room(&mut self, len: usize) -> bool {
+        let Some(placed) = self.place(len) else { return true };
+        (self.core.is_free() && placed.reserved <= self.arena_limit)
+            || (self.core.refresh() && self.arena_is_free(&placed))
+    }
+
     /// Waits until the slowest reader no longer needs the slot and the room.
     #[cold]
     #[inline(never)]

@@ -112,6 +112,18 @@ impl BytesProducer {
         self.record_bytes
     }
 
+    /// Whether [`BytesProducer::write_next`] would return at once, with a blob of this length. Only a lossless ring can lack room.
+    ///
+    /// A caller that waits by itself must publish first, because its readers cannot continue otherwise.
+    pub fn has_room(&mut self, blob_bytes: usize) -> bool {
+        match &mut self.ring {
+            Ring::Records(core) => core.is_free() || core.refresh() || (core.prune() > 0 && core.refresh()),
+            Ring::Blobs(producer) => {
+                producer.has_room(blob_bytes) || (producer.prune_readers() > 0 && producer.has_room(blob_bytes))
+            }
+        }
+    }
+
     /// Writes the next record of a batch. [`BytesProducer::publish`] publishes the batch. A lossless producer waits for its slowest
     /// reader if necessary. `flags` and `blob` count only in a ring of blobs.
     ///
