@@ -1,18 +1,15 @@
 //! Where the records of a feed come from: its ring alone, or its store and its ring.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use sluice::history::{Begin, CursorReader, HistoryError, HistorySettings, Save};
 use sluice::ring::feed::follow::{FeedFollower, Followed};
 use sluice::ring::{ConsumerSettings, Received, StartAt, Wait};
-use sluice::wire::feed_record::FeedMeta;
 
-use crate::failed;
-use crate::records::{open_ring, start_at};
+use crate::wait::{in_thread, open_when_there};
+use crate::{failed, wrong};
 
 /// The store of a feed, and how it is read.
 #[derive(FromPyObject)]
@@ -28,43 +25,55 @@ pub struct Past {
     /// Begins with the first record that was captured then, and not at `start`.
     #[pyo3(item)]
     time_ns: Option<i64>,
+    /// Begins with this message of the feed, and not at `start`.
+    #[pyo3(item)]
+    sequence: Option<u64>,
+}
+
+/// "oldest", "latest", "new", or the sequence of a record in the ring.
+pub fn start_at(start: &Bound<'_, PyAny>) -> PyResult<StartAt> {
+    if let Ok(sequence) = start.extract::<u64>() {
+        return Ok(StartAt::Sequence(sequence));
+    }
+    match start.extract::<String>().as_deref() {
+        Ok("oldest") => Ok(StartAt::Oldest),
+        Ok("latest") => Ok(StartAt::Latest),
+        Ok("new" | "head") => Ok(StartAt::Head),
+        _ => Err(wrong(format!(
+            "start = {}, but it is \"oldest\", \"latest\", \"new\" or the sequence of a record",
+            start.repr()?
+        ))),
+    }
 }
 
 /// A reader of a feed.
 pub enum Source {
-    Ring(FeedFollower),
-    /// The lock is never taken: a class of Python must be `Sync`.
-    Past(Box<Mutex<CursorReader>>, PastState),
-}
-
-/// The counters of a reader with a store.
-#[derive(Default)]
-pub struct PastState {
-    /// Messages that neither the ring nor the store has.
-    missing: u64,
-    has_cursor: bool,
+    Ring(Box<FeedFollower>),
+    /// With a cursor file, also who writes it.
+    Past(Box<CursorReader>, Option<Save>),
 }
 
 impl Source {
-    pub fn open(path: &Path, start: &Bound<'_, PyAny>, follow: bool, past: Option<Past>) -> PyResult<Source> {
+    pub fn open(py: Python<'_>, path: &Path, start: StartAt, follow: bool, past: Option<Past>) -> PyResult<Source> {
         let ring = ConsumerSettings { name: "python".into(), follow, ..ConsumerSettings::default() };
-        let (py, start) = (start.py(), start_at(start)?);
-        let Some(Past { store, stream, cursor, autosave, time_ns }) = past else {
-            return Ok(Source::Ring(open_ring(py, follow, || Ok(FeedFollower::open(path, start, &ring)?))?));
+        let Some(Past { store, stream, cursor, autosave, time_ns, sequence }) = past else {
+            let open = || Ok(py.detach(|| FeedFollower::open(path, start, &ring)).map_err(HistoryError::from));
+            return Ok(Source::Ring(Box::new(open_when_there(py, follow, open)?)));
         };
-        let begin = match (time_ns, start) {
-            (Some(time), _) => Begin::Time(time),
-            (None, StartAt::Oldest) => Begin::Oldest,
-            (None, StartAt::Sequence(sequence)) => Begin::Sequence(sequence),
-            (None, start) => Begin::Ring(start),
+        let begin = match (time_ns, sequence, start) {
+            (Some(time), ..) => Begin::Time(time),
+            (_, Some(sequence), _) => Begin::Sequence(sequence),
+            (.., StartAt::Oldest) => Begin::Oldest,
+            (.., start) => Begin::Ring(start),
         };
         let settings = HistorySettings { ring, stream, ..HistorySettings::default() };
         let save = if autosave { Save::EachSecond } else { Save::OnRequest };
-        let reader = open_ring(py, follow, || {
-            py.detach(|| CursorReader::open(path, &store, &begin, settings.clone(), cursor.as_deref(), save))
+        let reader = open_when_there(py, follow, || {
+            let (path, store, cursor) = (path.to_path_buf(), store.clone(), cursor.clone());
+            let (begin, settings) = (begin.clone(), settings.clone());
+            in_thread(py, move || CursorReader::open(&path, &store, &begin, settings, cursor.as_deref(), save))
         })?;
-        let state = PastState { missing: 0, has_cursor: cursor.is_some() };
-        Ok(Source::Past(Box::new(Mutex::new(reader)), state))
+        Ok(Source::Past(Box::new(reader), cursor.map(|_| save)))
     }
 
     /// Waits for the next record, at most `timeout`. With `is_more`, the records before it do not count as processed yet.
@@ -75,35 +84,50 @@ impl Source {
         is_more: bool,
     ) -> Result<Received<Followed<'_>>, HistoryError> {
         let wait = Wait::default();
-        let (reader, state) = match self {
+        let reader = match self {
             Source::Ring(ring) => {
                 // The first check keeps the GIL.
                 let got =
                     if timeout.is_zero() { ring.recv(wait, timeout) } else { py.detach(|| ring.recv(wait, timeout)) };
                 return Ok(got?);
             }
-            Source::Past(reader, state) => (reader.get_mut().unwrap_or_else(PoisonError::into_inner), state),
+            Source::Past(reader, _) => reader,
         };
         let is_quick = timeout.is_zero() && reader.is_at_hand();
-        let got = match (is_quick, is_more) {
+        match (is_quick, is_more) {
             (true, true) => reader.recv_more(wait, timeout),
             (true, false) => reader.recv(wait, timeout),
             (false, true) => py.detach(|| reader.recv_more(wait, timeout)),
             (false, false) => py.detach(|| reader.recv(wait, timeout)),
-        };
-        if let Ok(Received::Record { record, .. }) = &got
-            && let Some((first, last)) = not_held(record)
-        {
-            state.missing += last - first + 1;
         }
-        got
     }
 
-    /// Messages that this reader did not get.
+    /// Records that the ring overwrote before this reader got them. A reader with a store has none.
     pub fn lapped(&self) -> u64 {
         match self {
             Source::Ring(ring) => ring.lapped(),
-            Source::Past(_, state) => state.missing,
+            Source::Past(..) => 0,
+        }
+    }
+
+    /// The number of records returned so far, for [`Source::save`]. 0 without a store.
+    pub fn returned(&self) -> u64 {
+        match self {
+            Source::Ring(_) => 0,
+            Source::Past(reader, _) => reader.returned(),
+        }
+    }
+
+    /// Whether records of the past remain, so that the reader has work although the ring is quiet.
+    pub fn is_behind(&self) -> bool {
+        matches!(self, Source::Past(reader, _) if reader.reader().is_behind())
+    }
+
+    /// Arguments that are probably mistakes.
+    pub fn doubts(&self) -> Vec<String> {
+        match self {
+            Source::Ring(_) => Vec::new(),
+            Source::Past(reader, _) => reader.reader().warnings().to_vec(),
         }
     }
 
@@ -112,27 +136,27 @@ impl Source {
         matches!(self, Source::Ring(_))
     }
 
-    /// The producer has stopped, and the program has processed all records.
+    /// The program has processed all records, and reads no more.
     pub fn finish(&mut self, py: Python<'_>) -> PyResult<()> {
         let Source::Past(reader, _) = self else { return Ok(()) };
-        let reader = reader.get_mut().unwrap_or_else(PoisonError::into_inner);
         py.detach(|| reader.finish()).map_err(failed)
     }
 
-    /// Writes the position after the last record.
-    pub fn save(&mut self, py: Python<'_>) -> PyResult<()> {
+    /// Who writes the cursor file.
+    pub fn saver(&self) -> PyResult<Save> {
         match self {
-            Source::Past(reader, PastState { has_cursor: true, .. }) => {
-                let reader = reader.get_mut().unwrap_or_else(PoisonError::into_inner);
-                py.detach(|| reader.save()).map_err(failed)
-            }
-            _ => Err(PyValueError::new_err("there is no file for the position: give cursor = to sluice.feed()")),
+            Source::Past(_, Some(save)) => Ok(*save),
+            _ => Err(wrong("there is no file for the position: give cursor = to sluice.feed()")),
         }
     }
-}
 
-/// The messages that neither the ring nor the store has.
-pub fn not_held(record: &Followed<'_>) -> Option<(u64, u64)> {
-    let last = record.gap_last.filter(|_| record.meta.flags & FeedMeta::FLAG_NOT_HELD != 0)?;
-    Some((record.meta.sequence, last))
+    /// Writes the position after the record with this number, or after the last one.
+    pub fn save(&mut self, py: Python<'_>, through: Option<u64>) -> PyResult<()> {
+        let Source::Past(reader, _) = self else { return Ok(()) };
+        let saved = py.detach(|| match through {
+            Some(ticket) => reader.save_through(ticket),
+            None => reader.save(),
+        });
+        saved.map_err(failed)
+    }
 }

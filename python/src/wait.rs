@@ -1,31 +1,42 @@
-//! How long a reader waits: in parts, so that Python can handle signals between them.
+//! How long a call waits: in parts, so that Python can handle signals between them.
 
-use std::time::{Duration, Instant};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::time::Duration;
 
-use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use sluice::history::HistoryError;
+use sluice::sys::clock;
 
-/// Longest time between two checks for signals: Ctrl-C ends a wait after it.
-const PART: Duration = Duration::from_millis(100);
+use crate::{failed, wrong};
+
+/// Longest time between two checks for signals, and for `close` in another thread.
+pub const PART: Duration = Duration::from_millis(50);
+/// Time between two checks for a ring that does not exist yet.
+const RETRY_AFTER: Duration = Duration::from_millis(5);
+
+/// A time in seconds, as Python gives it.
+pub fn seconds(seconds: f64) -> PyResult<Duration> {
+    Duration::try_from_secs_f64(seconds)
+        .map_err(|_| wrong(format!("timeout = {seconds}, but a timeout is a number of seconds, 0 or more")))
+}
+
+/// The time since a reading of [`clock::monotonic_ns`].
+pub fn since(begun_ns: i64) -> Duration {
+    Duration::from_nanos((clock::monotonic_ns() - begun_ns) as u64)
+}
 
 /// A wait for a record.
 pub struct Wait {
-    /// `None`: without end.
-    until: Option<Instant>,
+    /// Its beginning and its length. `None`: without end.
+    limit: Option<(i64, Duration)>,
     next: Duration,
 }
 
 impl Wait {
-    /// Begins a wait of at most `seconds`; `None` waits without end.
-    pub fn new(seconds: Option<f64>) -> PyResult<Wait> {
-        let length = match seconds {
-            None => None,
-            Some(seconds) => Some(Duration::try_from_secs_f64(seconds).map_err(|_| {
-                PyValueError::new_err(format!("timeout = {seconds}, but a timeout is a number of seconds, 0 or more"))
-            })?),
-        };
-        let until = length.and_then(|length| Instant::now().checked_add(length));
-        Ok(Wait { until, next: Duration::ZERO })
+    /// Begins a wait of at most `timeout` seconds; `None` waits without end.
+    pub fn new(timeout: Option<f64>) -> PyResult<Wait> {
+        let limit = timeout.map(seconds).transpose()?.map(|length| (clock::monotonic_ns(), length));
+        Ok(Wait { limit, next: Duration::ZERO })
     }
 
     /// The part that comes next. The first has no length: it keeps the GIL.
@@ -33,10 +44,46 @@ impl Wait {
         self.next
     }
 
-    /// A part has brought nothing: runs Python's signal handlers. False when the time is over.
-    pub fn go_on(&mut self, py: Python<'_>) -> PyResult<bool> {
-        py.check_signals()?;
-        self.next = self.until.map_or(PART, |until| until.saturating_duration_since(Instant::now()).min(PART));
-        Ok(!self.next.is_zero())
+    /// A part has brought nothing. False when the time is over.
+    pub fn has_time(&mut self) -> bool {
+        self.next = self.limit.map_or(PART, |(begun, length)| length.saturating_sub(since(begun)).min(PART));
+        !self.next.is_zero()
+    }
+}
+
+/// Runs long work in a thread, and handles signals meanwhile. After Ctrl-C the thread ends its work and drops the result.
+pub fn in_thread<T: Send + 'static>(py: Python<'_>, work: impl FnOnce() -> T + Send + 'static) -> PyResult<T> {
+    let (sender, mut receiver) = sync_channel(1);
+    std::thread::Builder::new().name("sluice-open".into()).spawn(move || _ = sender.send(work())).map_err(failed)?;
+    loop {
+        let waiting: &mut Receiver<T> = &mut receiver;
+        match py.detach(move || waiting.recv_timeout(PART)) {
+            Ok(result) => return Ok(result),
+            Err(RecvTimeoutError::Timeout) => py.check_signals()?,
+            Err(RecvTimeoutError::Disconnected) => {
+                return Err(failed("sluice has a bug: a thread ended without a result"));
+            }
+        }
+    }
+}
+
+/// Opens a ring or a store. Where there is none yet, a reader that follows waits for it.
+pub fn open_when_there<T>(
+    py: Python<'_>,
+    follow: bool,
+    open: impl Fn() -> PyResult<Result<T, HistoryError>>,
+) -> PyResult<T> {
+    loop {
+        match open()? {
+            Err(error) if error.is_not_yet() && !follow => {
+                return Err(pyo3::exceptions::PyFileNotFoundError::new_err(error.to_string()));
+            }
+            Err(error) if error.is_not_yet() => {
+                py.check_signals()?;
+                py.detach(|| clock::sleep(RETRY_AFTER));
+            }
+            Err(error @ HistoryError::Streams { .. }) => return Err(wrong(error)),
+            opened => return opened.map_err(failed),
+        }
     }
 }

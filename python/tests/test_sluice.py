@@ -40,6 +40,11 @@ MESSAGES = 50_000
 PATIENCE = 60.0
 
 
+def setUpModule() -> None:
+    """Hide the warnings of the session's gaps: test_objects.py checks them."""
+    warnings.simplefilter("ignore", sluice.LossWarning)
+
+
 def run(*words: str | Path) -> str:
     """Run the program to its end."""
     command = [PROGRAM, *map(str, words)]
@@ -222,12 +227,12 @@ class Tests(unittest.TestCase):
             store.query("nothing-like-it")
         with self.assertRaisesRegex(ValueError, "yesterday"):
             store.query(start="yesterday")
-        with self.assertRaisesRegex(ValueError, "give stream ="):
-            store.query(sequences=(1, 2))
+        with self.assertRaisesRegex(ValueError, "give either"):
+            store.query(sequences=(1, 2), start="2024-03-15")
         with self.assertRaisesRegex(OSError, "none"):
             sluice.feed("/dev/shm/none")
         with self.assertRaisesRegex(ValueError, "start ="):
-            sluice.feed("/dev/shm/none", start="begin")  # type: ignore[arg-type]
+            sluice.feed("/dev/shm/none", start="begin")
         with self.assertRaisesRegex(ValueError, "give store ="):
             sluice.feed("/dev/shm/none", cursor="position")
 

@@ -1,7 +1,7 @@
 //! `cargo xtask python`: makes the wheel of the Python package, installs it into a new environment and tests it there, with the
 //! program of the integration tests.
 //!
-//! python/requirements.txt lists all packages from the Python package index.
+//! python/requirements.txt lists all packages from the Python package index, except a second version of DuckDB.
 
 mod released;
 
@@ -14,6 +14,9 @@ use crate::shell;
 
 /// Options of each `pip install`. Packages that are not imported need no compiling.
 const PIP: [&str; 6] = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"];
+
+/// DuckDB 1.x cuts times with a zone to microseconds, so the tests also run with it. It has a folder beside the environment's programs.
+const DUCKDB_1: (&str, &str) = ("duckdb==1.5.5", "../duckdb-1");
 
 /// Scripts that are older than the check by `ruff`, and do not pass it. The list does not grow.
 const UNCHECKED: [&str; 14] = [
@@ -69,6 +72,10 @@ fn environment() -> Result<PathBuf, String> {
         .map_err(|error| format!("{error}: install python3-venv"))?;
     let programs = folder.join("bin");
     shell::run(shell::command(programs.join("python")).args(PIP).args(["-r", "python/requirements.txt"]))?;
+    let (version, own_folder) = DUCKDB_1;
+    shell::run(
+        shell::command(programs.join("python")).args(PIP).args([version, "--target"]).arg(programs.join(own_folder)),
+    )?;
     Ok(programs)
 }
 
@@ -108,6 +115,7 @@ fn check(programs: &Path) -> Result<(), String> {
     let cache = shell::target_folder().join("python/mypy");
     shell::run(python("mypy").arg("--cache-dir").arg(cache).args(["--no-error-summary", "sluice", "tests"]))?;
     // With -P, Python tests the installed package and not the source folder.
-    let tests = ["-P", "tests/test_sluice.py"];
-    shell::run(python("python").args(tests).env("SLUICE", crate::docs::binary()?))
+    let mut tests = python("python");
+    tests.args(["-P", "-m", "unittest", "discover", "--start-directory", "tests"]);
+    shell::run(tests.env("SLUICE", crate::docs::binary()?).env("SLUICE_DUCKDB_1", programs.join(DUCKDB_1.1)))
 }

@@ -1,0 +1,225 @@
+"""Published feeds, live and from the past."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Iterator
+from functools import partial
+
+import numpy as np
+import numpy.typing as npt
+
+from sluice import _handle, _native, _values
+from sluice._batch import FEED_DTYPE, Batch, Records
+from sluice._native import Message
+from sluice._reader import Reader, check_size
+from sluice._reports import DamageError, ambiguous, loss
+from sluice._values import Begin, Path, Time
+
+
+class Feed(_native.Feed, Reader):
+    """A reader of a published feed. Iterate over it, or over `batches()`. Any thread can call each method."""
+
+    def __new__(
+        cls,
+        path: Path | None = None,
+        *,
+        start: Begin = "oldest",
+        events: bool = False,
+        follow: bool = False,
+        store: Path | None = None,
+        stream: str | None = None,
+        cursor: Path | None = None,
+        autosave: bool = True,
+        time: Time | None = None,
+        sequence: int | str | None = None,
+        ring_sequence: int | None = None,
+    ) -> Feed:
+        """Open the feed: see `sluice.feed`."""
+        place, time_ns, first = _begin(start, time, sequence, ring_sequence, has_store=store is not None)
+        past: dict[str, object] | None = None
+        if store is not None:
+            past = {"store": store, "stream": stream, "cursor": cursor, "autosave": autosave}
+            past |= {"time_ns": time_ns, "sequence": first}
+        elif path is None:
+            raise ValueError("a feed needs its ring or its store: give a path, or store =")
+        elif not (time_ns is None and first is None and stream is None and cursor is None and autosave):
+            raise ValueError(
+                f"a time as start = {start!r}, time, sequence, stream, cursor and autosave need the feed's store: "
+                "give store = too"
+            )
+        if cursor is not None:
+            _handle.take_over(cursor)
+        ring = "" if path is None else os.fspath(path)
+        reports = {"events": events, "warn": loss, "error": DamageError}
+        made = super().__new__(cls, ring, place, follow, past, reports, int.from_bytes(os.urandom(8), "little"))
+        made._path = ring
+        if cursor is not None:
+            _handle.own(cursor, made)
+        for text in made._doubts():
+            ambiguous(text)
+        return made
+
+    def read(self, timeout: float | None = None) -> Message | None:
+        """Wait for the next record, at most `timeout` seconds. None: nothing came, or the feed has `stopped`."""
+        return self._polled(self._read, timeout)
+
+    async def aread(self, timeout: float | None = None) -> Message | None:
+        """Do the same as `read` in an event loop. A call that is cancelled has taken no record."""
+        return await self._await(self._read, timeout)
+
+    def __aiter__(self) -> Feed:
+        return self
+
+    async def __anext__(self) -> Message:
+        if (message := await self._await(self._read, None)) is None:
+            raise StopAsyncIteration
+        return message
+
+    def batches(self, size: int = 8192) -> Iterator[Batch]:
+        """Wait for records, then yield all that are there: at most `size` in a batch, gaps and other events too."""
+        while (batch := self._batch(size, None)) is not None:
+            yield batch
+
+    def abatches(self, size: int = 8192) -> AsyncIterator[Batch]:
+        """Do the same as `batches` for `async for`."""
+        return _AsyncBatches(self, size)
+
+    def read_batch(
+        self, size: int, timeout: float | None = None
+    ) -> tuple[npt.NDArray[np.uint8], npt.NDArray[np.uint8]] | None:
+        """Read one batch as bytes: its records, and their bodies. None: as with `read`."""
+        check_size(size)
+        arrays = self._polled(partial(self._read_batch, size), timeout)
+        return None if arrays is None else arrays[:2]
+
+    def save(self, processed: Message | Batch | None = None) -> None:
+        """Write the position after this message or batch to the cursor file. Without one: after the last record.
+
+        All records before it count as processed too. An earlier record than the last one needs `autosave=False`.
+        """
+        self._save(None if processed is None else processed._ticket)
+
+    def stop(self) -> None:
+        """End each loop over this feed, also one that waits in another thread. `save` still works."""
+        self._end(False)
+        self._wake()
+
+    def close(self) -> None:
+        """End each loop, write the position if `autosave` is on, and close all files."""
+        self.stop()
+        self.closed, self._bell = True, None
+        self._release()
+
+    def _replace(self) -> None:
+        self._end(True)
+        self.close()
+
+    def _batch(self, size: int, timeout: float | None) -> Batch | None:
+        check_size(size)
+        if (arrays := self._read_batch(size, timeout)) is None:
+            return None
+        return Batch(arrays[0].view(FEED_DTYPE).view(Records), arrays[1], arrays[2])
+
+
+class _AsyncBatches:
+    """A loop over batches. It is no generator, because a cancelled wait would end that."""
+
+    def __init__(self, feed: Feed, size: int) -> None:
+        self._feed, self._read = feed, partial(feed._batch, size)
+
+    def __aiter__(self) -> _AsyncBatches:
+        return self
+
+    async def __anext__(self) -> Batch:
+        if (batch := await self._feed._await(self._read, None)) is None:
+            raise StopAsyncIteration
+        return batch
+
+
+def feed(
+    path: Path | None = None,
+    *,
+    start: Begin = "oldest",
+    events: bool = False,
+    follow: bool = False,
+    store: Path | None = None,
+    stream: str | None = None,
+    cursor: Path | None = None,
+    autosave: bool = True,
+    time: Time | None = None,
+    sequence: int | str | None = None,
+    ring_sequence: int | None = None,
+) -> Feed:
+    """Read a published feed: the file that `publish` names in the configuration.
+
+    start: "oldest" record in the ring, "latest", or "new" (the next one that is published).
+    ring_sequence: begin at this record of the ring, as `sluice ring stat` counts them.
+    events: also yield gaps, begin and end of streams, sides that go up or down, and the number of records that this
+        reader was too slow for. Without it the loop yields messages only, and each loss is a `LossWarning`.
+    follow: wait for a feed that does not exist yet, and continue when its producer is restarted. Without it the loop
+        ends with the producer.
+    store: the store of the same feed. Records that the ring no longer has come from the store. Every message comes
+        once, in order. Messages that neither has are a gap with `not_held`, or without `events` a `LossWarning`.
+        Without a ring, the loop yields what the store has. "oldest" is then the oldest record in the store.
+
+    These need `store`:
+
+    time: begin at this capture time: a text or a number as `sluice store query --time` takes it, a `date`, a `datetime`
+        (without a zone: UTC) or a `numpy.datetime64`. `start` also takes all of these, except numbers.
+    sequence: begin at this message of the feed.
+    stream: only streams whose key contains this text.
+    cursor: file for the position. The next start continues there, whatever the other arguments are. An older feed of
+        this process with the same file is closed. Another process with the same file is an error.
+    autosave: write the position each second and at the end. A record counts as processed when the program asks for the
+        next one, so after a crash the next start can repeat records, but misses none. With False only `Feed.save()`
+        writes the position: for programs that process records later.
+
+    A number as `start` is `sequence` with a store. Without a store it is `ring_sequence`, with an `AmbiguousWarning`.
+    """
+    return Feed(
+        path,
+        start=start,
+        events=events,
+        follow=follow,
+        store=store,
+        stream=stream,
+        cursor=cursor,
+        autosave=autosave,
+        time=time,
+        sequence=sequence,
+        ring_sequence=ring_sequence,
+    )
+
+
+def _begin(
+    start: Begin, time: Time | None, sequence: int | str | None, ring_sequence: int | None, *, has_store: bool
+) -> tuple[str | int, int | None, int | None]:
+    """Return where a reader begins: a place in the ring, a capture time, and a sequence of the feed."""
+    is_place = isinstance(start, str) and start in _values.PLACES
+    given = [not is_place or start != "oldest", time is not None, sequence is not None, ring_sequence is not None]
+    if sum(given) > 1:
+        raise ValueError("start, time, sequence and ring_sequence each name the beginning: give only one of them")
+    if time is not None:
+        return "oldest", _values.time_range(time)[0], None
+    if sequence is not None:
+        return "oldest", None, _values.number("sequence", sequence)
+    if ring_sequence is not None:
+        return _values.number("ring_sequence", ring_sequence), None, None
+    if is_place:
+        return str(start), None, None
+    if not _values.is_number(start):
+        try:
+            return "oldest", _values.time_range(start)[0], None
+        except ValueError as error:
+            places = '"oldest", "latest", "new", a sequence or a time'
+            raise ValueError(f"start = {start!r}, but it is {places}: {error}") from None
+    number = _values.number("start", str(start))
+    if _values.looks_like_a_time(number):
+        ambiguous(f"start = {number} is a sequence, but looks like a time: write time = or sequence =")
+    elif not has_store:
+        ambiguous(
+            f"start = {number} counts the records of the ring, not the messages of the feed: "
+            "write ring_sequence =, or sequence = with store ="
+        )
+    return ("oldest", None, number) if has_store else (number, None, None)

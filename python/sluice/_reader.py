@@ -1,0 +1,164 @@
+"""The common part of readers: waits of an event loop.
+
+No thread ever takes a record for the loop. A thread only makes a descriptor readable, and the loop then reads without
+waiting. So a wait that is cancelled loses nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import threading
+import time
+import weakref
+from collections.abc import Callable
+from typing import TypeVar
+
+from sluice import _native
+from sluice._handle import Handle
+
+_T = TypeVar("_T")
+
+# While records are there, other tasks get a turn after this many seconds.
+_TURN = 0.002
+# An idle thread checks this often whether its reader still exists.
+_IDLE = 0.5
+
+
+class Doorbell:
+    """A descriptor that is readable when a reader may have a record."""
+
+    def __init__(self, path: str) -> None:
+        self.pid = os.getpid()
+        self.descriptor = os.eventfd(1, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._armed = threading.Event()
+        weakref.finalize(self, os.close, self.descriptor).atexit = False
+        work = (weakref.ref(self), self._armed, _native.Watch(path))
+        threading.Thread(target=_watch, args=work, name="sluice-doorbell", daemon=True).start()
+
+    def ring(self) -> None:
+        """Make the descriptor readable."""
+        os.eventfd_write(self.descriptor, 1)
+
+    def clear(self) -> None:
+        """Make the descriptor not readable."""
+        with contextlib.suppress(BlockingIOError):
+            os.eventfd_read(self.descriptor)
+
+    def arm(self) -> None:
+        """Ring at the next record, and after 50 ms at the latest. The store and the producer's end give no signal."""
+        self._armed.set()
+
+    async def wait(self, timeout: float) -> None:
+        """Wait until the descriptor is readable, at most `timeout` seconds."""
+        # Most programs have no event loop, and should not pay for this import.
+        import asyncio
+
+        loop, rung = asyncio.get_running_loop(), asyncio.Event()
+        with contextlib.ExitStack() as stack:
+            # A loop has one callback for a descriptor, but two tasks can wait for one reader.
+            own = os.dup(self.descriptor)
+            stack.callback(os.close, own)
+            loop.add_reader(own, rung.set)
+            stack.callback(loop.remove_reader, own)
+            if timeout < math.inf:
+                stack.callback(loop.call_later(timeout, rung.set).cancel)
+            await rung.wait()
+
+
+def _watch(bell: weakref.ref[Doorbell], armed: threading.Event, watch: _native.Watch) -> None:
+    while bell() is not None:
+        if armed.wait(_IDLE):
+            armed.clear()
+            watch.wait()
+            if (alive := bell()) is not None:
+                alive.ring()
+            del alive
+
+
+class Reader(Handle):
+    """A reader of a ring."""
+
+    _path: str
+    _bell: Doorbell | None = None
+    _turn_ends = 0.0
+
+    @property
+    def stopped(self) -> bool:
+        """Whether no more records come."""
+        raise NotImplementedError
+
+    def fileno(self) -> int:
+        """Return a descriptor for `select`. When it is readable, call `read(0)` until that returns None.
+
+        It can be readable without a record, and it stays readable when the reader has stopped.
+        """
+        if self.closed:
+            raise ValueError("the reader is closed")
+        return self._doorbell().descriptor
+
+    def _is_behind(self) -> bool:
+        """Whether the reader searches a store. It then needs time of its own, and no signal of the ring."""
+        return False
+
+    def _doorbell(self) -> Doorbell:
+        bell = self._own_bell() or Doorbell(self._path)
+        self._bell = bell
+        return bell
+
+    def _own_bell(self) -> Doorbell | None:
+        """Return the doorbell, unless this process has it from its parent."""
+        bell = self._bell
+        return bell if bell is not None and bell.pid == os.getpid() else None
+
+    def _wake(self) -> None:
+        """End the waits of event loops."""
+        if (bell := self._own_bell()) is not None:
+            bell.ring()
+
+    def _polled(self, read: Callable[[float | None], _T | None], timeout: float | None) -> _T | None:
+        """Read, and keep the doorbell in step."""
+        got = read(timeout)
+        if got is not None or (bell := self._own_bell()) is None:
+            return got
+        # The bell can have rung for a record that came after the read.
+        bell.clear()
+        is_idle = False
+        try:
+            is_behind = self._is_behind()
+            got = read(_TURN if is_behind else 0)
+            is_idle = got is None and not is_behind and not self.stopped
+        finally:
+            if is_idle:
+                bell.arm()
+            else:
+                bell.ring()
+        return got
+
+    async def _await(self, read: Callable[[float | None], _T | None], timeout: float | None) -> _T | None:
+        """Wait for the result of `read` in an event loop. No `await` comes between the read and the return."""
+        until = deadline(timeout)
+        if time.monotonic() > self._turn_ends:
+            import asyncio
+
+            await asyncio.sleep(0)
+            self._turn_ends = time.monotonic() + _TURN
+        while (got := self._polled(read, 0)) is None:
+            if self.stopped or (left := until - time.monotonic()) <= 0:
+                return read(0)
+            await self._doorbell().wait(left)
+        return got
+
+
+def deadline(timeout: float | None) -> float:
+    """Return the end of a wait on the monotonic clock."""
+    if timeout is not None and not timeout >= 0:
+        raise ValueError(f"timeout = {timeout}, but a timeout is a number of seconds, 0 or more")
+    return math.inf if timeout is None else time.monotonic() + timeout
+
+
+def check_size(size: int) -> None:
+    """Refuse a batch without room: it would seem to be the end."""
+    if size < 1:
+        raise ValueError(f"size = {size}, but a batch holds at least one record")

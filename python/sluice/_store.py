@@ -1,0 +1,226 @@
+"""Stores and their queries. Both are plain values: each reading opens the files again."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from sluice import _native, _values
+from sluice._native import Message
+from sluice._reports import DamageError, loss
+from sluice._values import Numbers, Path, Time
+
+if TYPE_CHECKING:
+    from typing_extensions import CapsuleType
+
+# The keys of unplaced packets begin with this.
+_UNPLACED = "unplaced/"
+
+
+@dataclass(frozen=True)
+class Stream:
+    """A stream of a store."""
+
+    key: str
+    messages: int
+    """The number of its messages."""
+    first: int | None
+    """Its lowest sequence."""
+    last: int | None
+    """Its highest sequence."""
+
+    def __repr__(self) -> str:
+        return f"<sluice.Stream '{self.key}' messages={self.messages} first={self.first} last={self.last}>"
+
+
+class Lost(NamedTuple):
+    """Sequences that a stream can have lost."""
+
+    stream: str
+    first: int
+    last: int | None
+    """None if no later sequence is known."""
+
+
+@dataclass(frozen=True)
+class Damage:
+    """A part of a store that a query needs, and cannot read."""
+
+    text: str
+    """The file and the cause, as the commands print them."""
+    file: str
+    records: int | None
+    """The records of this part, if their number is known."""
+    lost: tuple[Lost, ...]
+
+    def __str__(self) -> str:
+        return self.text
+
+
+@dataclass(frozen=True)
+class _Selection:
+    stream: str | None = None
+    sequence: tuple[int, int] | None = None
+    time: tuple[int, int] | None = None
+    arrival: tuple[int, int] | None = None
+    unplaced: bool = False
+
+    def open(self, path: str) -> _native.Reading:
+        return _native.Reading(path, asdict(self))
+
+    def can_hold(self, lost: Lost, times: tuple[int, int]) -> bool:
+        """Whether these sequences, which were captured in these times, can be selected ones."""
+        sequences = (lost.first, _values.LATEST if lost.last is None else lost.last)
+        return (
+            lost.stream.startswith(_UNPLACED) == (self.unplaced or (self.stream or "").startswith(_UNPLACED))
+            and (self.stream or "") in lost.stream
+            and _meets(self.sequence, sequences)
+            and _meets(self.time, times)
+        )
+
+
+def _meets(selected: tuple[int, int] | None, other: tuple[int, int]) -> bool:
+    return selected is None or (selected[0] <= other[1] and selected[1] >= other[0])
+
+
+class Query:
+    """The result of `Store.query`: an Arrow stream, and a loop over messages. Each use reads the store again."""
+
+    def __init__(self, path: str, selection: _Selection, skip_damage: bool, events: bool, as_export: bool) -> None:
+        self._path, self._selection = path, selection
+        self._skip_damage, self._events, self._as_export = skip_damage, events, as_export
+        reading = selection.open(path)
+        # The store's content now. Records that are pruned before the program reads them are missing.
+        self._times = reading.times
+        self._sequences = {key: sequences for key, _, sequences in reading.streams if sequences is not None}
+        self._known: list[Damage] = []
+        self._reading: _native.Reading | None = None
+
+    @property
+    def damage(self) -> list[Damage]:
+        """The parts that the last reading could not read, at most 10,000. Complete when the reading has ended."""
+        found = self._reading.damage if self._reading is not None else []
+        return self._known + [
+            Damage(text, os.fspath(file), records, tuple(Lost(*each) for each in lost))
+            for text, file, records, lost in found
+        ]
+
+    def __arrow_c_stream__(self, requested_schema: object | None = None) -> CapsuleType:
+        """Return the result for programs that read Arrow's PyCapsule interface. It lets us keep our types."""
+        is_main_thread = threading.get_ident() == threading.main_thread().ident
+        return self._begin().arrow(self._skip_damage, self._as_export, is_main_thread)
+
+    def __iter__(self) -> Iterator[Message]:
+        return self._begin().messages(self._skip_damage, {"events": self._events, "warn": loss, "error": DamageError})
+
+    def __getstate__(self) -> dict[str, object]:
+        return {**self.__dict__, "_known": self.damage, "_reading": None}
+
+    def __repr__(self) -> str:
+        return f"<sluice.Query '{self._path}' stream={self._selection.stream!r}>"
+
+    def _begin(self) -> _native.Reading:
+        reading = self._selection.open(self._path)
+        self._known, self._reading = self._pruned(reading), None
+        if self._known and not self._skip_damage:
+            raise DamageError(f"{self._known[0]}; a new query, or skip_damage=True, reads the rest")
+        self._reading = reading
+        return reading
+
+    def _pruned(self, now: _native.Reading) -> list[Damage]:
+        """Return the selected records that were deleted since the query was made."""
+        if self._times is None:
+            return []
+        oldest = self._times[1] if now.times is None else now.times[0]
+        firsts = {key: sequences[0] for key, _, sequences in now.streams if sequences is not None}
+        gone = (Lost(key, first, firsts.get(key, last + 1) - 1) for key, (first, last) in self._sequences.items())
+        gone = (each for each in gone if each.last is not None and each.last >= each.first)
+        lost = tuple(each for each in gone if self._selection.can_hold(each, (self._times[0], oldest)))
+        if not lost:
+            return []
+        listed = "; ".join(f"{each.stream} {each.first}..={each.last}" for each in lost[:10])
+        return [
+            Damage(f"{self._path}: records were deleted after the query was made: {listed}", self._path, None, lost)
+        ]
+
+
+class Store:
+    """A store: the folder that a capture writes, or one `.tri` file."""
+
+    def __init__(self, path: Path) -> None:
+        self._shown = os.fspath(path)
+        # A copy in another process, or a later query, can have another working directory.
+        self._path = os.path.abspath(path)
+        reading = _Selection().open(self._path)
+        self._times = reading.times
+        self._streams = [
+            Stream(key, messages, *(sequences or (None, None)))
+            for key, messages, sequences in reading.streams
+            if not key.startswith(_UNPLACED)
+        ]
+
+    @property
+    def streams(self) -> list[Stream]:
+        """The streams that the store held when it was opened, without those of unplaced packets."""
+        return list(self._streams)
+
+    @property
+    def times(self) -> tuple[int, int] | None:
+        """The first and the last capture time that the store held when it was opened, in ns since 1970."""
+        return self._times
+
+    def query(
+        self,
+        stream: str | None = None,
+        start: Time | None = None,
+        end: Time | None = None,
+        *,
+        time: Time | None = None,
+        sequence: Numbers | None = None,
+        sequences: Numbers | None = None,
+        arrival: Numbers | None = None,
+        skip_damage: bool = False,
+        unplaced: bool = False,
+        events: bool = False,
+        columns: Literal["compact", "export"] = "compact",
+    ) -> Query:
+        """Select records by stream, by capture time or by sequence.
+
+        stream: key of the stream, or a part that only one key contains. None: all streams.
+        time, sequence, arrival: as the flags of `sluice store query`, for example "1710509400..1710509460" or "100..".
+            Sequences and arrival indexes can also be a number, a `range`, or a pair of the first and the last.
+        start, end: first and last capture time; both belong to the result. A text or a float is one end of `time`. A
+            date is the complete day. A datetime without a zone is UTC. A whole number is nanoseconds since 1970.
+        sequences: the same as `sequence`.
+        skip_damage: give what there is, and list the rest in `Query.damage`. Without it, missing records are an error.
+        unplaced: select the unplaced packets instead of the messages. Their body is the whole frame.
+        events: a loop also yields gaps and other events, as `sluice.feed` does. A table always has them.
+        columns: "export" gives the order and the types of `sluice store export` and `sluice store serve`.
+
+        The result is an Arrow stream: pass it to `pyarrow.table`, `polars.DataFrame`, `pandas.DataFrame.from_arrow` or
+        DuckDB. Each of them reads it from the store again, batch by batch. A loop over it yields each `Message`.
+        """
+        if columns not in ("compact", "export"):
+            raise ValueError(f'columns = {columns!r}, but it is "compact" or "export"')
+        if sum(given is not None for given in (time, start if end is None else end, sequence, sequences, arrival)) > 1:
+            raise ValueError("give either sequences, a time or arrival indexes, and each only once")
+        asked = sequences if sequence is None else sequence
+        selection = _Selection(
+            stream,
+            None if asked is None else _values.numbers("sequence", asked),
+            _values.times(start, end) if time is None else _values.time_range(time),
+            None if arrival is None else _values.numbers("arrival", arrival),
+            unplaced,
+        )
+        return Query(self._path, selection, skip_damage, events, columns == "export")
+
+    def __repr__(self) -> str:
+        return f"<sluice.Store '{self._shown}'>"
+
+
+def store(path: Path) -> Store:
+    """Open a store to read it. A capture can write to it at the same time."""
+    return Store(path)

@@ -1,0 +1,152 @@
+"""The writer of a ring."""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from typing import Any, TypeAlias
+
+import numpy as np
+import numpy.typing as npt
+
+from sluice import _handle, _layout, _native
+from sluice._values import Path
+
+Bytes: TypeAlias = bytes | bytearray | memoryview
+
+# Memory for bodies in a ring without a dtype: 256 bytes for each of the default 65,536 records.
+_BODY_BYTES = 16 << 20
+# Bytes that are published at once. Python handles signals between two such pieces.
+_PIECE_BYTES = 1 << 18
+# Pause in seconds while a lossless ring is full.
+_PAUSE = 0.0005
+
+
+class Writer(_handle.Handle):
+    """The only writer of a ring. Any thread can call each method."""
+
+    dtype: np.dtype[Any]
+
+    def __init__(
+        self,
+        path: Path,
+        dtype: npt.DTypeLike | None = None,
+        *,
+        capacity: int = 65_536,
+        body_bytes: int | None = None,
+        name: str | None = None,
+        lossless: bool = False,
+        keep: bool = False,
+    ) -> None:
+        self.dtype = _layout.record_type(dtype)
+        size = self.dtype.itemsize
+        if name is None:
+            _layout.check_unique(self.dtype, _layout.rounded(size))
+        if body_bytes is None and size == 0:
+            body_bytes = _BODY_BYTES
+        options: dict[str, object] = {"record_bytes": size, "align": _layout.alignment(self.dtype), "name": name}
+        options |= {"capacity": capacity, "body_bytes": body_bytes, "lossless": lossless, "keep": keep}
+        # A signal handler can call `close` while its thread writes.
+        self._lock, self._pid, self._has_bodies = threading.RLock(), os.getpid(), body_bytes is not None
+        _handle.take_over(path)
+        self._ring = _native.Writer(path, options)
+        _handle.own(path, self)
+
+    @property
+    def sequence(self) -> int:
+        """The sequence of the last published record; 0 before the first."""
+        return self._ring.sequence
+
+    def write(self, records: npt.ArrayLike | Bytes, body: Bytes | None = None, *, flags: int = 0) -> int:
+        """Publish records, and return the sequence of the last one.
+
+        records: an array of the dtype, one record, a list of tuples, or their bytes. Without a dtype: the body.
+        body, flags: of a single record, in a ring with bodies.
+
+        A lossless ring waits for its slowest reader. After Ctrl-C, `sequence` shows how far the call came.
+        """
+        if self._pid != os.getpid():
+            raise RuntimeError("the ring belongs to the parent process: a forked child cannot write it")
+        if self.dtype.itemsize == 0:
+            if body is not None or not isinstance(records, Bytes):
+                raise TypeError("the ring has no dtype: give one bytes object to write()")
+            return self._write_body(b"", bytes(records), flags)
+        data = self._bytes_of(records)
+        if body is None and not flags:
+            return self._write_all(data)
+        if not self._has_bodies:
+            raise ValueError("the ring has no bodies: give body_bytes = to sluice.writer()")
+        return self._write_body(data.tobytes(), b"" if body is None else bytes(memoryview(body)), flags)
+
+    def close(self) -> None:
+        """Close the ring: readers read the rest, and their loops end. A `write` that waits raises `ValueError`."""
+        self.closed = True
+        if self._pid == os.getpid():
+            with self._lock:
+                self._ring.close()
+
+    def _write_all(self, data: npt.NDArray[np.uint8]) -> int:
+        size, at = self.dtype.itemsize, 0
+        piece = max(1, _PIECE_BYTES // size) * size
+        with self._lock:
+            self._check_open()
+            while at < len(data):
+                self._check_open()
+                part = data[at : at + piece].tobytes()
+                written = self._ring.write(part) * size
+                at += written
+                if written < len(part):
+                    time.sleep(_PAUSE)
+            return self.sequence
+
+    def _write_body(self, record: bytes, body: bytes, flags: int) -> int:
+        with self._lock:
+            while not self._ring.write_body(record, body, flags):
+                time.sleep(_PAUSE)
+                self._check_open()
+            return self.sequence
+
+    def _check_open(self) -> None:
+        if self.closed:
+            raise ValueError("the writer is closed")
+
+    def _bytes_of(self, records: npt.ArrayLike | Bytes) -> npt.NDArray[np.uint8]:
+        kind, shape = self.dtype.subdtype or (self.dtype, ())
+        if isinstance(records, Bytes):
+            data = np.frombuffer(bytes(records), np.uint8)
+        else:
+            # NumPy would convert fields by their order, and cut numbers that are too large.
+            if isinstance(records, np.ndarray | np.generic) and records.dtype != kind:
+                raise TypeError(f"the records have the dtype {records.dtype}, but the ring has {kind}")
+            array = np.ascontiguousarray(records, kind)
+            if shape and array.shape[-len(shape) :] != shape:
+                raise ValueError(f"the records have the shape {array.shape}, but one record of the ring has {shape}")
+            data = array.reshape(-1).view(np.uint8)
+        if len(data) % self.dtype.itemsize:
+            raise ValueError(f"{len(data)} bytes are no whole number of records of {self.dtype.itemsize} bytes")
+        return data
+
+
+def writer(
+    path: Path,
+    dtype: npt.DTypeLike | None = None,
+    *,
+    capacity: int = 65_536,
+    body_bytes: int | None = None,
+    name: str | None = None,
+    lossless: bool = False,
+    keep: bool = False,
+) -> Writer:
+    """Make a ring of records of `dtype`. Without a dtype, each record is a bytes object of any length.
+
+    capacity: records that the ring holds, a power of two.
+    body_bytes: memory for the bodies of all records, a power of two. Without it, records of a dtype have no bodies.
+    name: name of the record type, for readers that check it.
+    lossless: wait for readers that are too slow, so that they lose no record.
+    keep: leave the file when the writer is closed.
+
+    An old ring at this path is replaced, and an older writer of this process is closed. A writer in another process is
+    an error.
+    """
+    return Writer(path, dtype, capacity=capacity, body_bytes=body_bytes, name=name, lossless=lossless, keep=keep)

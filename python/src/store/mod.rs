@@ -1,0 +1,120 @@
+//! Stores: one reading of a query, as an Arrow stream or as messages. `sluice/_store.py` has the store and the query.
+
+mod arrow;
+mod messages;
+mod parts;
+mod rows;
+
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+
+use arrow_array::RecordBatchIterator;
+use arrow_array::ffi_stream::FFI_ArrowArrayStream;
+use pyo3::prelude::*;
+use pyo3::types::PyCapsule;
+use sluice::store::scan::Damage;
+use sluice::store::{Answer, Selection, StoreError, StreamInfo};
+
+use self::arrow::Batches;
+pub use self::messages::Messages;
+use self::parts::{DamageList, Parts};
+use self::rows::Table;
+use crate::reports::Reports;
+use crate::wait::in_thread;
+use crate::{failed, wrong};
+
+/// A stream: its key, its messages, and its lowest and highest sequence.
+type Stream = (String, u64, Option<(u64, u64)>);
+/// A damaged part: its text, its file, its records, and the sequences that each stream can have lost.
+type Damaged = (String, PathBuf, Option<u64>, Vec<(String, u64, Option<u64>)>);
+
+/// The records that a query asks for.
+#[derive(FromPyObject)]
+#[pyo3(from_item_all)]
+struct Asked {
+    stream: Option<String>,
+    sequence: Option<(u64, u64)>,
+    time: Option<(i64, i64)>,
+    arrival: Option<(u64, u64)>,
+    unplaced: bool,
+}
+
+/// The answer to a query. It can be read once.
+#[pyclass(frozen, module = "sluice._native")]
+pub struct Reading {
+    answer: Mutex<Option<Answer>>,
+    #[pyo3(get)]
+    streams: Vec<Stream>,
+    /// The first and the last capture time of the store.
+    #[pyo3(get)]
+    times: Option<(i64, i64)>,
+    damage: DamageList,
+}
+
+#[pymethods]
+impl Reading {
+    #[new]
+    fn new(py: Python<'_>, path: PathBuf, asked: Asked) -> PyResult<Reading> {
+        let mut selection = Selection::default();
+        (selection.stream, selection.sequence, selection.time) = (asked.stream, asked.sequence, asked.time);
+        (selection.arrival, selection.unplaced) = (asked.arrival, asked.unplaced);
+        let lacks_stream = selection.sequence.is_some() && selection.stream.is_none();
+        let answer = match in_thread(py, move || Answer::open(&path, &selection))? {
+            Ok(answer) => answer,
+            Err(StoreError::Stream { candidates, .. }) if lacks_stream => {
+                return Err(wrong(format!(
+                    "sequences belong to a stream: give stream = one of {}",
+                    candidates.join(", ")
+                )));
+            }
+            Err(error @ (StoreError::Stream { .. } | StoreError::Unsupported(_))) => return Err(wrong(error)),
+            Err(error) => return Err(failed(error)),
+        };
+        let stream = |info: &StreamInfo| (info.key.clone(), info.data_records, info.sequences);
+        let (streams, times) = (answer.streams().iter().map(stream).collect(), answer.times());
+        Ok(Reading { answer: Mutex::new(Some(answer)), streams, times, damage: DamageList::default() })
+    }
+
+    /// The damaged parts that the program has reached so far.
+    #[getter]
+    fn damage(&self) -> Vec<Damaged> {
+        let damaged = |damage: &Damage| {
+            let lost = damage.lost.iter().map(|lost| (lost.stream.clone(), lost.first, lost.last));
+            (damage.to_string(), damage.file.clone(), damage.records, lost.collect())
+        };
+        self.damage.lock().unwrap_or_else(PoisonError::into_inner).iter().map(damaged).collect()
+    }
+
+    /// The result as a capsule of Arrow's PyCapsule interface.
+    fn arrow<'py>(
+        &self,
+        py: Python<'py>,
+        skip_damage: bool,
+        as_export: bool,
+        is_main_thread: bool,
+    ) -> PyResult<Bound<'py, PyCapsule>> {
+        let table = Table::new(&self.keys(), as_export);
+        let schema = table.schema.clone();
+        let parts = Parts::start(self.take()?, skip_damage, self.damage.clone(), move |rows| table.batch(&rows))?;
+        let batches = Batches { parts, main_thread: is_main_thread.then(|| std::thread::current().id()) };
+        let stream = FFI_ArrowArrayStream::new(Box::new(RecordBatchIterator::new(batches, schema)));
+        PyCapsule::new_with_value(py, stream, c"arrow_array_stream")
+    }
+
+    /// The result as a loop over messages.
+    fn messages(&self, skip_damage: bool, reports: Reports) -> PyResult<Messages> {
+        let parts = Parts::start(self.take()?, skip_damage, self.damage.clone(), |rows| rows)?;
+        Ok(Messages::new(parts, self.keys(), reports))
+    }
+}
+
+impl Reading {
+    fn take(&self) -> PyResult<Answer> {
+        let answer = self.answer.lock().unwrap_or_else(PoisonError::into_inner).take();
+        answer.ok_or_else(|| wrong("the answer was read before: make the query again"))
+    }
+
+    fn keys(&self) -> Vec<String> {
+        self.streams.iter().map(|(key, ..)| key.clone()).collect()
+    }
+}
