@@ -30,7 +30,7 @@ def view(rows: npt.NDArray[np.uint8], dtype: np.dtype[Any]) -> npt.NDArray[Any]:
 
 def alignment(dtype: np.dtype[Any]) -> int:
     """Return the alignment that this type has in C and in Rust."""
-    natural = min(_in_c(dtype).alignment, _WORD)
+    natural = _natural(dtype)
     return natural if _is_aligned(dtype) and dtype.itemsize % natural == 0 else 1
 
 
@@ -59,7 +59,7 @@ def check_fit(path: str, dtype: np.dtype[Any], name: str | None, ring: _native.R
     check_unique(dtype, found)
     # The padding at the end of a C struct can have any value.
     is_opaque = dtype.names is None and dtype.subdtype is None and dtype.kind in "VS"
-    return rounded(size, _WORD if is_opaque else min(_in_c(dtype).alignment, _WORD))
+    return rounded(size, _WORD if is_opaque else _natural(dtype))
 
 
 def rounded(size: int, step: int = _WORD) -> int:
@@ -76,6 +76,11 @@ def _in_c(dtype: np.dtype[Any]) -> np.dtype[Any]:
     return np.dtype([(name, _in_c(dtype[name])) for name in dtype.names], align=True)
 
 
+def _natural(dtype: np.dtype[Any]) -> int:
+    """Return the alignment of the largest field. NumPy 1.24 gives 0 for a type without fields."""
+    return max(1, min(_in_c(dtype).alignment, _WORD))
+
+
 def _is_aligned(dtype: np.dtype[Any]) -> bool:
     fields = (dtype.base.fields or {}).values()
-    return all(offset % _in_c(kind).alignment == 0 and _is_aligned(kind) for kind, offset, *_ in fields)
+    return all(offset % _natural(kind) == 0 and _is_aligned(kind) for kind, offset, *_ in fields)
