@@ -74,13 +74,16 @@ fn build() -> Result<(), String> {
 fn tests(steps: &mut Steps) {
     steps.step("tidy", |_| crate::tidy::run(crate::tidy::Args::default()));
     steps.step("unit", |tally| cargo_test(tally, &["--workspace", "--lib", "--bins"], &[]));
-    steps.step("it", |tally| cargo_test(tally, &INTEGRATION, &[]));
+    // Many integration tests wait for other processes. The simulations use the CPUs meanwhile.
+    steps.both(
+        |steps| _ = steps.step("it", |tally| cargo_test(tally, &INTEGRATION, &[])),
+        |steps| _ = steps.step("sim", |tally| cargo_test(tally, &["-p", "sluice", "--test", "sim"], &[])),
+    );
     steps.step("surface", |tally| {
         crate::surface::check(&crate::docs::binary()?)?;
         tally.passed += 1;
         Ok(())
     });
-    steps.step("sim", |tally| cargo_test(tally, &["-p", "sluice", "--test", "sim"], &[]));
     steps.step("doc", |tally| cargo_test(tally, &["--workspace", "--doc"], &[]));
     steps.step("tune", tune);
 }

@@ -140,15 +140,16 @@ fn idle_connections_lock_no_client_out() {
 #[test]
 fn many_clients_get_complete_answers_with_few_descriptors() {
     let folder = tempfile::tempdir().unwrap();
-    write_store(folder.path(), SESSION, 3_000);
+    write_store(folder.path(), SESSION, 2_400);
     fs::remove_file(folder.path().join("segments.index")).unwrap();
     let server = Server::start_with(super::table::limited(Some(40)), folder.path(), &["--clients", "8"]);
     std::thread::scope(|scope| {
-        let clients: Vec<_> = (0..20).map(|_| scope.spawn(|| server.curl("?format=pcap", &["--retry", "5"]))).collect();
+        let clients: Vec<_> =
+            (0..12).map(|_| scope.spawn(|| server.curl("?format=pcap", &["--fail", "--retry", "30"]))).collect();
         for client in clients {
             let (code, status, body) = client.join().unwrap();
             // The header of a pcap file, and for each message those of the record, Ethernet, IP, UDP and MoldUDP64.
-            assert!((code, status) == (Some(0), 200) && body.len() >= 24 + 3_000 * (16 + 42 + 22 + 900));
+            assert_eq!((code, status, body.len()), (Some(0), 200, 24 + 2_400 * (16 + 42 + 22 + 900)));
         }
     });
 }

@@ -21,6 +21,9 @@ enum Way {
     Http(&'static str),
     /// The same for all bytes as a range.
     HttpRange,
+    RingPlay,
+    /// Without a ring.
+    RingTail,
     Library,
 }
 
@@ -37,6 +40,8 @@ const WAYS: &[Way] = &[
     #[cfg(feature = "parquet")]
     Way::Http("arrow"),
     Way::HttpRange,
+    Way::RingPlay,
+    Way::RingTail,
     Way::Library,
 ];
 
@@ -78,6 +83,14 @@ impl Reading<'_> {
             Way::Arbitrate => self.command(&["feed", "arbitrate", "s", "s", "--out", "merged"], None, meanwhile),
             Way::Http(format) => self.curl(format, &[], meanwhile),
             Way::HttpRange => self.curl("csv", &["--range", "0-"], meanwhile),
+            Way::RingPlay => {
+                let play =
+                    ["ring", "play", "s", "ring", "--flat-out", "--readers=0", "--capacity=4096", "--arena=4MiB"];
+                self.command(&play, None, meanwhile)
+            }
+            Way::RingTail => {
+                self.command(&["ring", "tail", "ring", "--store", "s", "--from", "oldest"], None, meanwhile)
+            }
             Way::Library => self.library(meanwhile),
         }
     }
@@ -147,7 +160,7 @@ const HARMS: [(Harm, &[usize]); 8] = [
     (Harm::Overwritten, &[2]),
     (Harm::Doubled, &[2]),
 ];
-const LAST: usize = 5;
+const LAST: usize = 4;
 
 /// Calls `check` with a folder for each harm, with and without the store's index, and with the sequences of the harmed segment.
 fn each_harmed_store(check: impl Fn(&Path, &str, (u64, u64)) + Sync) {
@@ -222,7 +235,7 @@ fn no_way_of_reading_ends_as_a_success_when_the_store_is_pruned_meanwhile() {
     let original = tempfile::tempdir().unwrap();
     write_large_store(original.path());
     // The others have read a store of this size before their first byte.
-    for way in [Way::Query, Way::Export("csv"), Way::Export("pcapng"), Way::Http("csv"), Way::Library] {
+    for way in [Way::Query, Way::Export("csv"), Way::Export("pcapng"), Way::Http("csv"), Way::RingTail, Way::Library] {
         let folder = tempfile::tempdir().unwrap();
         let segments = copy_store(original.path(), &folder.path().join("s"));
         let prune = || segments[..segments.len() - 1].iter().for_each(|segment| fs::remove_file(segment).unwrap());
