@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use sluice::history::{Begin, CursorReader, HistoryError, HistorySettings, Save};
 use sluice::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
+use sluice::store::StoreError;
 use sluice::wire::feed_record::FeedMeta;
 use sluice::wire::ring::LayoutError;
 
@@ -38,6 +39,7 @@ pub struct History {
     wait: Wait,
     /// Keys of the latest streams, by their numbers.
     names: BTreeMap<u32, CString>,
+    warning: Option<CString>,
 }
 
 /// `sluice_history_open` of the header.
@@ -104,7 +106,8 @@ unsafe fn open(
         };
         let reader = reader(ring, store, begin, stream, cursor, options.manual != 0)?;
         let wait = if options.spin != 0 { Wait::Spin } else { Wait::default() };
-        *feed = Box::into_raw(Box::new(History { reader, wait, names: BTreeMap::new() }));
+        let warning = CString::new(reader.reader().warnings().join("; ")).ok().filter(|text| !text.is_empty());
+        *feed = Box::into_raw(Box::new(History { reader, wait, names: BTreeMap::new(), warning }));
         Ok(code::OK)
     });
     opened.unwrap_or_else(|code| code)
@@ -118,6 +121,10 @@ fn reader(
     cursor: Option<&Path>,
     is_manual: bool,
 ) -> Result<CursorReader, Failure> {
+    // The reader would wait without end for a ring with a mistyped directory.
+    if ring.parent().is_some_and(|parent| !parent.as_os_str().is_empty() && !parent.is_dir()) {
+        return Err(Failure(code::NOT_YET, format!("ring {}: its directory does not exist", ring.display())));
+    }
     let settings = HistorySettings {
         ring: ConsumerSettings { name: "c".into(), follow: true, ..ConsumerSettings::default() },
         stream: stream.map(str::to_owned),
@@ -135,7 +142,7 @@ fn reader(
 pub unsafe extern "C" fn sluice_history_read(feed: *mut History, message: *mut Message, timeout_ns: i64) -> c_int {
     let read = call(|| {
         // SAFETY: as the caller promises.
-        let History { reader, wait, names } = unsafe { open_feed(feed)? };
+        let History { reader, wait, names, .. } = unsafe { open_feed(feed)? };
         if message.is_null() {
             return Err(Failure::argument("the message is NULL"));
         }
@@ -189,6 +196,17 @@ pub unsafe extern "C" fn sluice_history_save(feed: *mut History) -> c_int {
     saved.unwrap_or_else(|code| code)
 }
 
+/// `sluice_history_warning` of the header.
+///
+/// # Safety
+/// `feed` is an open feed or NULL, used by this thread alone.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn sluice_history_warning(feed: *mut History) -> *const c_char {
+    // SAFETY: as the caller promises.
+    let feed = unsafe { feed.as_ref() };
+    feed.and_then(|feed| feed.warning.as_ref()).map_or(std::ptr::null(), |text| text.as_ptr())
+}
+
 /// `sluice_history_close` of the header.
 ///
 /// # Safety
@@ -227,7 +245,8 @@ fn name(names: &mut BTreeMap<u32, CString>, index: u32, key: &str) -> *const c_c
 fn failure(error: HistoryError) -> Failure {
     let code = match &error {
         error if error.is_not_yet() => code::NOT_YET,
-        HistoryError::Streams { .. } => code::ARGUMENT,
+        error if error.is_loss() => code::DAMAGED,
+        HistoryError::Streams { .. } | HistoryError::Store(StoreError::Unsupported(_)) => code::ARGUMENT,
         HistoryError::Ring(RingError::Kind { .. }) => code::KIND,
         HistoryError::Ring(RingError::Element { .. }) => code::SIZE,
         HistoryError::Ring(RingError::Schema { .. }) => code::TYPE,

@@ -5,7 +5,10 @@ mod runs;
 
 use std::path::Path;
 
-use crate::store::{Reader, StoreError, parse_key};
+use super::stored::is_unsealed;
+use super::{StreamName, open_store};
+use crate::store::scan::Damage;
+use crate::store::{QueryResult, Reader, Select, StoreError, parse_key};
 use crate::sys::clock;
 use crate::units::NANOS_PER_MILLI;
 use crate::wire::framing::moldudp64::{HEADER_BYTES, Header};
@@ -27,11 +30,28 @@ pub enum Answer {
     Invalid,
 }
 
+/// A store, and the damage that the last request has met.
+struct Source {
+    reader: Reader,
+    damage: Vec<Damage>,
+}
+
+impl Source {
+    /// Notes damage after the last readable record. A session that the store does not show can be in it.
+    fn note_damaged_end(&mut self) -> Result<(), StoreError> {
+        let mut query = self.reader.query(Select::Arrival { first: u64::MAX, last: u64::MAX });
+        while let Some(QueryResult::Damage(damage)) = query.step()? {
+            self.damage.extend((damage.records != Some(0)).then_some(*damage));
+        }
+        Ok(())
+    }
+}
+
 /// A store that answers requests. It can be written at the same time.
 pub struct RequestServer {
-    reader: Reader,
-    /// Only streams whose key contains this text.
-    stream: String,
+    store: Source,
+    /// Only these streams.
+    stream: StreamName,
     /// The next check for new records is not before this time.
     refresh_ns: i64,
     /// A capture writes the store, or did so since it was opened.
@@ -44,14 +64,20 @@ impl RequestServer {
     /// # Errors
     /// As [`Reader::open`].
     pub fn open(store: &Path, stream: &str) -> Result<RequestServer, StoreError> {
-        let reader = Reader::open(store)?;
-        Ok(RequestServer { is_live: reader.is_live(), reader, stream: stream.into(), refresh_ns: 0 })
+        let reader = open_store(store)?;
+        let (is_live, store) = (reader.is_live(), Source { reader, damage: Vec::new() });
+        Ok(RequestServer { is_live, store, stream: StreamName::new(stream), refresh_ns: 0 })
+    }
+
+    /// The damaged or missing parts of the store that the last request has met. They may have had requested messages.
+    pub fn damage(&self) -> &[Damage] {
+        &self.store.damage
     }
 
     /// Whether the store has a stream for answers.
     pub fn has_streams(&self) -> bool {
         let is_mold = |key: &str| parse_key(key).is_some_and(|(session, _)| session.protocol == Protocol::MoldUdp64);
-        self.reader.streams().iter().any(|stream| is_mold(&stream.key) && stream.key.contains(&self.stream))
+        self.store.reader.streams().iter().any(|stream| is_mold(&stream.key) && self.stream.matches(&stream.key))
     }
 
     /// Answers one request. Writes the answer to `packet`.
@@ -60,6 +86,7 @@ impl RequestServer {
     /// The store cannot be read.
     pub fn answer(&mut self, request: &[u8], packet: &mut Vec<u8>) -> Result<Answer, StoreError> {
         packet.clear();
+        self.store.damage.clear();
         let Some(Header { session, sequence, count }) = Header::read(request).filter(|_| request.len() == HEADER_BYTES)
         else {
             return Ok(Answer::Invalid);
@@ -69,16 +96,22 @@ impl RequestServer {
         };
         // The store can have new messages, also in an older gap. After a restart of the sender, its older ones are the wrong ones.
         self.refresh()?;
-        let Some(streams) = runs::choose(&mut self.reader, (session, &self.stream), (sequence, last), self.is_live)?
+        let Some(streams) = runs::choose(&mut self.store, (session, &self.stream), (sequence, last), self.is_live)?
         else {
             return Ok(Answer::Ambiguous);
         };
-        let mut count = packet::write(&mut self.reader, &streams, session, (sequence, last), packet)?;
-        if count == 0
-            && let Some(first) = packet::lowest(&mut self.reader, &streams, (sequence, last))?
-        {
-            count = packet::write(&mut self.reader, &streams, session, (first, last), packet)?;
+        if streams.is_empty() {
+            self.store.note_damaged_end()?;
         }
+        let mut count = packet::write(&mut self.store, &streams, session, (sequence, last), packet)?;
+        if count == 0
+            && let Some(first) = packet::lowest(&mut self.store, &streams, (sequence, last))?
+        {
+            count = packet::write(&mut self.store, &streams, session, (first, last), packet)?;
+        }
+        // The header of a block can be in the file before its records. The client asks again.
+        let is_live = self.store.reader.is_live();
+        self.store.damage.retain(|damage| !is_live || !is_unsealed(damage));
         if count == 0 {
             packet.clear();
             return Ok(Answer::Nothing);
@@ -92,8 +125,8 @@ impl RequestServer {
         if now < self.refresh_ns {
             return Ok(());
         }
-        self.reader.refresh()?;
-        self.is_live |= self.reader.is_live();
+        self.store.reader.refresh()?;
+        self.is_live |= self.store.reader.is_live();
         // A store of many segments takes long. Most of the time stays for the answers.
         self.refresh_ns = now + REFRESH_NS.max(10 * (clock::monotonic_ns() - now));
         Ok(())

@@ -7,13 +7,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::stored::StoredRecords;
 use super::{DISORDER_NS, fills};
-use crate::store::{RecordKind, Select, StoreError};
+use crate::store::{RecordKind, Select, StoreError, some_keys};
 use crate::units::NANOS_PER_SECOND;
 
 /// Two hosts that capture the same feed give a message times that differ by less than this.
 const CLOCKS_APART_NS: i64 = 60 * NANOS_PER_SECOND;
-/// Most keys in a message for the user.
-const KEYS_NAMED: usize = 10;
 
 /// A message or a gap of a feed.
 #[derive(Debug)]
@@ -51,12 +49,8 @@ pub(super) fn protocol_of(key: &str) -> &str {
 
 /// Some keys for a message.
 pub(super) fn listed<'a>(keys: impl Iterator<Item = &'a str>) -> String {
-    let keys: Vec<&str> = keys.collect();
-    match keys.len().saturating_sub(KEYS_NAMED) {
-        _ if keys.is_empty() => "no stream".into(),
-        0 => keys.join(", "),
-        more => format!("{} and {more} more", keys[..KEYS_NAMED].join(", ")),
-    }
+    let keys: Vec<String> = keys.map(str::to_owned).collect();
+    if keys.is_empty() { "no stream".into() } else { some_keys(&keys) }
 }
 
 /// Compares a store with a sample of a feed.

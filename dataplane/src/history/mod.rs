@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::ring::RingError;
 use crate::store::segments::summary::StreamTotals;
-use crate::store::{RING_PREFIX, StoreError, is_unplaced, parse_key};
+use crate::store::{RING_PREFIX, Reader, StoreError, has_parts, is_unplaced, parse_key, some_keys};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 use crate::wire::tri::{
@@ -32,7 +32,7 @@ pub use cursor::{CursorReader, Save};
 #[cfg(feature = "capture")]
 pub use play::{PlaySettings, Played, play};
 #[cfg(feature = "appliance")]
-pub(crate) use play::{late_fills::ReturnedGaps, play_and_count};
+pub(crate) use play::{late_fills::ReturnedGaps, play_answer};
 pub use position::{Position, StreamPosition};
 pub use reader::{Begin, HistoryReader, HistorySettings};
 pub use record::RingRecorder;
@@ -50,7 +50,7 @@ pub enum HistoryError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// Several streams have a message with this sequence number.
-    #[error("the feed has {} streams for a message {sequence}: choose one of them ({})", streams.len(), listed(streams))]
+    #[error("the feed has {} streams for a message {sequence}: choose one of them ({})", streams.len(), some_keys(streams))]
     Streams {
         /// The sequence that was asked for.
         sequence: u64,
@@ -66,12 +66,8 @@ pub enum HistoryError {
         source: io::Error,
     },
     /// Only records of one type can be in a ring.
-    #[error("the store has records of several rings or feeds: add --stream with a part of one of: {}", listed(.0))]
+    #[error("the store has records of several rings or feeds: add --stream with a part of one of: {}", some_keys(.0))]
     Rings(Vec<String>),
-}
-
-fn listed(keys: &[String]) -> String {
-    identity::listed(keys.iter().map(String::as_str))
 }
 
 /// The cause in an error for [`HistoryError::is_loss`].
@@ -141,6 +137,14 @@ impl StreamName {
     }
 }
 
+/// Opens a store for a reader that follows its writer. The parts of a store have no common order while they are written.
+fn open_store(path: &Path) -> Result<Reader, StoreError> {
+    match has_parts(path) {
+        true => Err(StoreError::Unsupported(format!("store {} has several parts: give one of them", path.display()))),
+        false => Reader::open(path),
+    }
+}
+
 /// The last sequence of a stream in a segment, if it has data.
 fn stored_last(totals: &StreamTotals) -> Option<u64> {
     let span = |class| totals.class(class).span().map(|(_, last)| last);
@@ -152,7 +156,7 @@ fn stored_last(totals: &StreamTotals) -> Option<u64> {
 fn published(header: &RecordHeader, stamp_source: StampSource, clock_epoch: u8) -> Option<(FeedMeta, FeedRecord)> {
     let record = match header.kind {
         RecordKind::Message if header.flags & FLAG_LATE_FILL == 0 => FeedRecord::Message,
-        RecordKind::Gap => FeedRecord::Gap,
+        RecordKind::Gap | RecordKind::Lost => FeedRecord::Gap,
         RecordKind::StreamBegin => FeedRecord::StreamBegin,
         RecordKind::StreamEnd => FeedRecord::StreamEnd,
         RecordKind::SideState => FeedRecord::SideState,
@@ -168,6 +172,7 @@ fn published(header: &RecordHeader, stamp_source: StampSource, clock_epoch: u8) 
     let meta = FeedMeta {
         kind: record as u8,
         side: header.side.0,
+        flags: if header.kind == RecordKind::Lost { FeedMeta::FLAG_NOT_HELD } else { 0 },
         sequence: header.sequence,
         capture_ns: header.capture_ns,
         send_ns: header.send_ns,

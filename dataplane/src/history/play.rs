@@ -1,25 +1,29 @@
 //! Publishes a store as a ring, so that a program for a live ring can read an earlier day.
 
+mod holes;
 pub(super) mod late_fills;
+mod stage;
 
-use std::path::Path;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use zerocopy::IntoBytes;
-
+use self::holes::Holes;
 use self::late_fills::{FilledGaps, LateFills};
+use self::stage::Stage;
 use super::fills;
 use super::ring_records::RingStream;
 use super::{HistoryError, published, ring_key};
-use crate::ring::feed::indexes::{StreamIndex, StreamIndexes};
-use crate::ring::feed::names::{Put, StreamNames};
 use crate::ring::inspect::inspect;
 use crate::ring::producer::READERS_DEFAULT;
 use crate::ring::{BytesProducer, RecordLayout, RingError, RingSettings};
-use crate::store::{FoundRecord, QueryResult, Reader, RecordKind, Select, StreamInfo};
+#[cfg(feature = "appliance")]
+use crate::store::Answer;
+use crate::store::scan::Damage;
+use crate::store::{FoundRecord, NO_TIME, Query, QueryResult, Reader, RecordKind, Select, StoreError, StreamInfo};
 use crate::sys::clock;
 use crate::sys::net::packet_socket::{Pace, wait};
-use crate::units::NANOS_PER_MILLI;
+use crate::units::{NANOS_PER_MILLI, Side};
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 use crate::wire::ring::signature;
 use crate::wire::tri::RecordHeader;
@@ -32,6 +36,10 @@ const BEAT_NS: i64 = 20 * NANOS_PER_MILLI;
 const LATE_NS_MAX: i64 = 100 * NANOS_PER_MILLI;
 /// A reader that takes nothing for this long no longer delays the others.
 const READER_STALL_MAX: Duration = Duration::from_secs(30);
+/// Records between two readings of the clock, while none of them is played.
+const RECORDS_PER_CHECK: u64 = 1_024;
+/// Most damaged parts that are kept for the report.
+const DAMAGE_KEPT: usize = 10;
 
 /// Settings for playing a store.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -55,12 +63,52 @@ pub struct Played {
     pub messages: u64,
     /// Messages that are too long for the arena.
     pub too_long: u64,
-    /// Damaged parts of the store, and late fills whose gap is not among the selected records.
+    /// Damaged or missing parts of the store, and late fills whose gap is not among the selected records.
     pub damage: u64,
     /// Total delay of the schedule because the player was late, ns.
     pub slipped_ns: i64,
     /// Whether it has reached the end.
     pub finished: bool,
+}
+
+/// The records that a replay lacks.
+#[derive(Default)]
+pub(crate) struct LeftOut {
+    /// Late fills whose gap is not among the selected records.
+    pub late_fills: u64,
+    /// Messages that the store should have. The ring has gaps in their place.
+    pub messages: u64,
+    /// The first damaged parts.
+    pub damage: Vec<Damage>,
+}
+
+/// The results of a query.
+trait Results {
+    fn next(&mut self) -> Result<Option<QueryResult<'_>>, StoreError>;
+}
+
+impl Results for Query<'_> {
+    fn next(&mut self) -> Result<Option<QueryResult<'_>>, StoreError> {
+        self.step()
+    }
+}
+
+#[cfg(feature = "appliance")]
+impl Results for Answer {
+    fn next(&mut self) -> Result<Option<QueryResult<'_>>, StoreError> {
+        self.step()
+    }
+}
+
+/// A store, and the selection of its records.
+struct Input {
+    parts: Vec<PathBuf>,
+    streams: Vec<StreamInfo>,
+    /// The earliest capture time.
+    first_ns: i64,
+    only: Option<usize>,
+    sequences: (u64, u64),
+    is_by_time: bool,
 }
 
 /// The times at which records are due.
@@ -90,101 +138,6 @@ impl Schedule {
     }
 }
 
-/// The ring that the player writes.
-struct Stage {
-    ring: BytesProducer,
-    /// Of a feed: the indexes of the streams that have not ended, by their numbers in the store.
-    open: Vec<(usize, StreamIndex)>,
-    indexes: StreamIndexes,
-    names: StreamNames,
-    unpublished: u32,
-    beat_at: i64,
-}
-
-impl Stage {
-    /// Publishes the records so far, or a heartbeat.
-    fn show(&mut self, now: i64) {
-        if self.ring.is_served() {
-            let (names, mut put) = self.output();
-            names.serve(now, &mut put);
-        }
-        match std::mem::take(&mut self.unpublished) {
-            0 => self.ring.beat(),
-            _ => drop(self.ring.publish()),
-        }
-        self.beat_at = now + BEAT_NS;
-    }
-
-    /// Returns `false` if the blob is too long for the ring.
-    fn write(&mut self, record: &[u8], flags: u32, blob: &[u8]) -> Result<bool, RingError> {
-        match self.ring.write_next(record, flags, blob) {
-            Err(RingError::BlobTooLong { .. }) => return Ok(false),
-            written => written?,
-        }
-        self.unpublished += 1;
-        Ok(true)
-    }
-
-    /// Writes a record of a feed, and before it the names of the streams if necessary.
-    fn write_feed(
-        &mut self,
-        found: &FoundRecord<'_>,
-        key: &str,
-        mut meta: FeedMeta,
-        record: FeedRecord,
-    ) -> Result<bool, RingError> {
-        let index = self.index(found.stream, key, &meta);
-        meta = index.mark(meta);
-        let blob = match record {
-            FeedRecord::StreamBegin => key.as_bytes(),
-            FeedRecord::StreamEnd => &[],
-            FeedRecord::SideState => {
-                meta.flags = if found.body.first() == Some(&1) { FeedMeta::FLAG_LIVE } else { 0 };
-                &[]
-            }
-            FeedRecord::Message | FeedRecord::Gap => found.body,
-        };
-        let taken = self.write_named(&meta, blob);
-        if record == FeedRecord::StreamEnd {
-            self.open.retain(|(stream, ..)| *stream != found.stream);
-            self.indexes.give_back(index);
-        }
-        Ok(taken)
-    }
-
-    /// The index of a stream. Publishes its key before its first record.
-    fn index(&mut self, stream: usize, key: &str, meta: &FeedMeta) -> StreamIndex {
-        if let Some((_, index)) = self.open.iter().find(|(known, _)| *known == stream) {
-            return *index;
-        }
-        let index = self.indexes.take(stream);
-        self.open.push((stream, index));
-        if meta.kind != FeedRecord::StreamBegin as u8 {
-            let begin =
-                FeedMeta { kind: FeedRecord::StreamBegin as u8, flags: FeedMeta::FLAG_REPEATED, ..index.mark(*meta) };
-            self.write_named(&begin, key.as_bytes());
-        }
-        index
-    }
-
-    /// Returns `false` if the blob is too long for the ring.
-    fn write_named(&mut self, meta: &FeedMeta, blob: &[u8]) -> bool {
-        let (names, mut put) = self.output();
-        names.write(meta, blob, &mut put)
-    }
-
-    /// The names of a feed's streams, and the way into the ring.
-    fn output(&mut self) -> (&mut StreamNames, impl Put) {
-        let Stage { ring, names, unpublished, .. } = self;
-        let put = move |meta: &FeedMeta, blob: &[u8]| {
-            let is_written = ring.write_next(meta.as_bytes(), 0, blob).is_ok();
-            *unpublished += u32::from(is_written);
-            is_written
-        };
-        (names, put)
-    }
-}
-
 /// What a stream of the store becomes.
 enum Source {
     /// A stream of a feed, with its key in the ring.
@@ -194,17 +147,13 @@ enum Source {
 }
 
 /// The streams that can be in a ring, and the layout of this ring's records.
-fn sources(store: &Reader, select: Select) -> Result<(Vec<Option<Source>>, RecordLayout), HistoryError> {
-    let only = match select {
-        Select::Sequence { stream, .. } | Select::Time { stream: Some(stream), .. } => Some(stream),
-        _ => None,
-    };
+fn sources(Input { streams, only, .. }: &Input) -> Result<(Vec<Option<Source>>, RecordLayout), HistoryError> {
     let source = |(number, stream): (usize, &StreamInfo)| {
         let feed = || ring_key(&stream.key).map(Source::Feed);
         let is_wanted = only.is_none_or(|only| only == number);
         is_wanted.then(|| RingStream::parse(&stream.key).map(Source::Ring).or_else(feed)).flatten()
     };
-    let sources: Vec<_> = store.streams().iter().enumerate().map(source).collect();
+    let sources: Vec<_> = streams.iter().enumerate().map(source).collect();
     let of_ring = |source: &Source| match source {
         Source::Feed(_) => None,
         Source::Ring(stream) => Some((stream.name.clone(), stream.records)),
@@ -212,16 +161,16 @@ fn sources(store: &Reader, select: Select) -> Result<(Vec<Option<Source>>, Recor
     let mut rings = sources.iter().flatten().map(of_ring);
     let first = rings.next().flatten();
     if rings.any(|ring| ring != first) {
-        let named = store.streams().iter().zip(&sources).filter(|(_, source)| source.is_some());
+        let named = streams.iter().zip(&sources).filter(|(_, source)| source.is_some());
         return Err(HistoryError::Rings(named.map(|(stream, _)| stream.key.clone()).collect()));
     }
     let of_feed = RecordLayout { bytes: size_of::<FeedMeta>(), blobs: true, signature: signature::<FeedMeta>() };
     Ok((sources, first.map_or(of_feed, |(_, records)| records)))
 }
 
-/// Publishes the records of `select` in a new ring at `path`. Late fills take the place of their gap; raw frames are left out. The
-/// records of another ring get new sequences, without gaps. Calls `each` every 20 ms with the number of messages. It returns `false` to
-/// stop.
+/// Publishes the records of `select` in a new ring at `path`. Late fills take the place of their gap; raw frames are left out. Messages
+/// that the store should have and cannot give become a gap with [`FeedMeta::FLAG_NOT_HELD`]. The records of another ring get new
+/// sequences, without gaps. Calls `each` every 20 ms with the number of messages. It returns `false` to stop.
 ///
 /// # Errors
 /// The ring cannot be created, or the store cannot be read.
@@ -232,18 +181,52 @@ pub fn play(
     settings: &PlaySettings,
     each: &mut dyn FnMut(u64) -> bool,
 ) -> Result<Played, HistoryError> {
-    let (played, omitted) = play_and_count(store, select, path, settings, each)?;
-    Ok(Played { damage: played.damage + omitted, ..played })
+    let (only, sequences) = match select {
+        Select::Sequence { stream, first, last } => (Some(stream), (first, last)),
+        Select::Time { stream, .. } => (stream, (0, u64::MAX)),
+        Select::All | Select::Arrival { .. } => (None, (0, u64::MAX)),
+    };
+    let input = Input {
+        parts: vec![store.path().into()],
+        streams: store.streams().to_vec(),
+        first_ns: store.times().map_or(0, |(first, _)| first),
+        only,
+        sequences,
+        is_by_time: matches!(select, Select::Time { .. }),
+    };
+    let (played, left_out) = play_results(&mut store.query(select), &input, path, settings, each)?;
+    // A writer that has dropped records leaves no damage.
+    let damage = played.damage.max(u64::from(left_out.messages > 0));
+    Ok(Played { damage: damage + left_out.late_fills, ..played })
 }
 
-/// As [`play`], but the late fills that it has left out are counted separately.
-pub(crate) fn play_and_count(
-    store: &mut Reader,
-    select: Select,
+/// As [`play`], for the answer to a user's query. `sequences` and `is_by_time` describe its selection.
+#[cfg(feature = "appliance")]
+pub(crate) fn play_answer(
+    answer: &mut Answer,
+    (sequences, is_by_time): (Option<(u64, u64)>, bool),
     path: &Path,
     settings: &PlaySettings,
     each: &mut dyn FnMut(u64) -> bool,
-) -> Result<(Played, u64), HistoryError> {
+) -> Result<(Played, LeftOut), HistoryError> {
+    let input = Input {
+        parts: answer.readers().map(|reader| reader.path().into()).collect(),
+        streams: answer.streams().to_vec(),
+        first_ns: answer.times().map_or(0, |(first, _)| first),
+        only: answer.stream(),
+        sequences: sequences.unwrap_or((0, u64::MAX)),
+        is_by_time,
+    };
+    play_results(answer, &input, path, settings, each)
+}
+
+fn play_results(
+    results: &mut impl Results,
+    input: &Input,
+    path: &Path,
+    settings: &PlaySettings,
+    each: &mut dyn FnMut(u64) -> bool,
+) -> Result<(Played, LeftOut), HistoryError> {
     let ring_settings = RingSettings {
         capacity: settings.capacity,
         lossless: settings.pace == Pace::Flat,
@@ -253,22 +236,15 @@ pub(crate) fn play_and_count(
         heartbeat: true,
         ..RingSettings::default()
     };
-    let (sources, records) = sources(store, select)?;
+    let (sources, records) = sources(input)?;
     let ring = BytesProducer::create_like(path, &ring_settings, &records, settings.arena_bytes)?;
-    let mut stage = Stage {
-        ring,
-        open: Vec::new(),
-        indexes: StreamIndexes::default(),
-        names: StreamNames::new(settings.capacity, settings.arena_bytes),
-        unpublished: 0,
-        beat_at: 0,
-    };
+    let mut stage = Stage::new(ring, settings.capacity, settings.arena_bytes);
     while settings.readers > 0
         && inspect(path)?.readers.iter().filter(|reader| reader.active).count() < settings.readers
     {
         stage.show(clock::monotonic_ns());
         if !each(0) {
-            return Ok((Played::default(), 0));
+            return Ok((Played::default(), LeftOut::default()));
         }
         clock::sleep(Duration::from_millis(1));
     }
@@ -285,13 +261,14 @@ pub(crate) fn play_and_count(
         schedule,
         played: Played::default(),
         each,
-        fills: LateFills::new(store.path()),
+        asked_at: 0,
+        fills: LateFills::new(input.parts.clone()),
         filled: FilledGaps::default(),
-        omitted: 0,
+        left_out: LeftOut::default(),
         stopped: false,
     };
-    player.play(store, select, &sources)?;
-    Ok((player.played, player.omitted))
+    player.play(results, input, &sources)?;
+    Ok((player.played, player.left_out))
 }
 
 /// Publishes records when they are due.
@@ -300,52 +277,116 @@ struct Player<'a> {
     schedule: Schedule,
     played: Played,
     each: &'a mut dyn FnMut(u64) -> bool,
+    /// When `each` was last called.
+    asked_at: i64,
     fills: LateFills,
     filled: FilledGaps,
-    /// Late fills that were not played, because their gap is not among the selected records.
-    omitted: u64,
+    left_out: LeftOut,
     /// The caller has asked for the end.
     stopped: bool,
 }
 
 impl Player<'_> {
-    fn play(&mut self, store: &mut Reader, select: Select, sources: &[Option<Source>]) -> Result<(), HistoryError> {
-        let key_if_filled = |stream: &StreamInfo| (stream.late_fills > 0).then(|| stream.key.clone());
-        let filled_keys: Vec<Option<String>> = store.streams().iter().map(key_if_filled).collect();
-        let (lowest, highest) = match select {
-            Select::Sequence { first, last, .. } => (first, last),
-            _ => (0, u64::MAX),
-        };
+    fn play(
+        &mut self,
+        results: &mut impl Results,
+        input: &Input,
+        sources: &[Option<Source>],
+    ) -> Result<(), HistoryError> {
+        let (lowest, highest) = input.sequences;
+        let by_key: HashMap<&str, usize> = input.streams.iter().map(|info| info.key.as_str()).zip(0..).collect();
+        let mut holes = Holes::new(sources.len(), input.sequences, input.is_by_time);
         // After a crash, the gap of the next process can begin inside the last one.
-        let mut gaps_from = vec![lowest; filled_keys.len()];
-        let mut query = store.query(select);
-        while let Some(step) = query.step()? {
-            let QueryResult::Record(found) = step else {
-                self.played.damage += 1;
-                continue;
+        let mut gaps_from = vec![lowest; sources.len()];
+        let mut records = 0_u64;
+        while !self.stopped
+            && let Some(result) = results.next()?
+        {
+            records += 1;
+            if records.is_multiple_of(RECORDS_PER_CHECK) {
+                self.keep_alive(clock::monotonic_ns(), false);
+            }
+            let found = match result {
+                QueryResult::Record(found) => found,
+                QueryResult::Damage(damage) => {
+                    self.note_damage(*damage, &by_key, &mut holes);
+                    continue;
+                }
             };
-            let header = found.header;
-            match (&sources[found.stream], &filled_keys[found.stream]) {
-                (Some(Source::Feed(_)), _) if fills::is_late(&header) => {
-                    self.omitted += u64::from(!self.filled.pass(found.stream, header.sequence));
+            let (header, info) = (found.header, &input.streams[found.stream]);
+            match &sources[found.stream] {
+                Some(Source::Feed(_)) if fills::is_late(&header) => {
+                    self.left_out.late_fills += u64::from(!self.filled.pass(found.stream, header.sequence));
                 }
-                (Some(Source::Feed(key)), Some(stored_key)) if header.kind == RecordKind::Gap => {
-                    let from = &mut gaps_from[found.stream];
-                    let range = (header.sequence.max(*from), header.sequence_last(found.body).min(highest));
-                    *from = range.1.saturating_add(1).max(*from);
-                    self.fill_gap(&found, key, stored_key, range)?;
+                Some(Source::Feed(key)) => {
+                    if let Some(range) = holes.pass(found.stream, &header, found.body) {
+                        self.not_held(found.stream, (key, info), range, header.capture_ns)?;
+                    }
+                    if header.kind == RecordKind::Gap && info.late_fills > 0 {
+                        let from = &mut gaps_from[found.stream];
+                        let range = (header.sequence.max(*from), header.sequence_last(found.body).min(highest));
+                        *from = range.1.saturating_add(1).max(*from);
+                        self.fill_gap(&found, key, &info.key, range)?;
+                    } else {
+                        self.of_feed(&found, key, header.capture_ns)?;
+                    }
                 }
-                (Some(Source::Feed(key)), _) => self.of_feed(&found, key, header.capture_ns)?,
-                (Some(Source::Ring(stream)), _) if header.kind == RecordKind::Raw => self.of_ring(&found, stream)?,
+                Some(Source::Ring(stream)) if header.kind == RecordKind::Raw => self.of_ring(&found, stream)?,
                 _ => {}
             }
-            if self.stopped {
-                return Ok(());
+        }
+        for (stream, source) in sources.iter().enumerate() {
+            if let (Some(Source::Feed(key)), Some(range), false) = (source, holes.rest(stream), self.stopped) {
+                let time_ns = self.schedule.last_ns.unwrap_or(input.first_ns);
+                self.not_held(stream, (key, &input.streams[stream]), range, time_ns)?;
             }
         }
         self.stage.show(clock::monotonic_ns());
-        self.played.finished = true;
+        self.played.finished = !self.stopped;
         Ok(())
+    }
+
+    fn note_damage(&mut self, damage: Damage, by_key: &HashMap<&str, usize>, holes: &mut Holes) {
+        if damage.records == Some(0) {
+            return;
+        }
+        if damage.lost.is_empty() {
+            holes.lose_unknown();
+        }
+        for lost in &damage.lost {
+            by_key.get(lost.stream.as_str()).into_iter().for_each(|&stream| holes.lose(stream, lost));
+        }
+        self.played.damage += 1;
+        if self.left_out.damage.len() < DAMAGE_KEPT {
+            self.left_out.damage.push(damage);
+        }
+    }
+
+    /// Plays a gap for messages that the store should have.
+    fn not_held(
+        &mut self,
+        stream: usize,
+        (key, info): (&str, &StreamInfo),
+        (first, last): (u64, u64),
+        capture_ns: i64,
+    ) -> Result<(), HistoryError> {
+        let header = RecordHeader {
+            kind: RecordKind::Lost,
+            side: Side::A,
+            flags: 0,
+            local: 0,
+            body_bytes: 0,
+            sequence: first,
+            capture_ns,
+            send_ns: NO_TIME,
+            wire_bytes: 0,
+        };
+        let gap =
+            FoundRecord { stream, arrival: 0, header, body: &[], stamp_source: Default::default(), clock_epoch: 0 };
+        match info.late_fills {
+            0 => Ok(self.part_of_gap(&gap, key, first, last)?),
+            _ => self.fill_gap(&gap, key, &info.key, (first, last)),
+        }
     }
 
     /// Plays the late fills of a gap at the gap's time, and a gap for each part that stays.
@@ -377,6 +418,9 @@ impl Player<'_> {
     }
 
     fn part_of_gap(&mut self, gap: &FoundRecord<'_>, key: &str, first: u64, last: u64) -> Result<(), RingError> {
+        if gap.header.kind == RecordKind::Lost {
+            self.left_out.messages = self.left_out.messages.saturating_add(last - first).saturating_add(1);
+        }
         let header = RecordHeader { sequence: first, ..gap.header };
         self.of_feed(&FoundRecord { header, body: &last.to_le_bytes(), ..*gap }, key, header.capture_ns)
     }
@@ -411,16 +455,24 @@ impl Player<'_> {
         *(if taken { &mut self.played.messages } else { &mut self.played.too_long }) += 1;
     }
 
+    /// Publishes the records so far or a heartbeat if it is time, and asks the caller whether to continue.
+    fn keep_alive(&mut self, now: i64, will_wait: bool) {
+        let stage = &mut self.stage;
+        if now >= stage.beat_at || (will_wait && stage.unpublished > 0) || stage.unpublished >= BATCH_MAX {
+            stage.show(now);
+        }
+        if self.asked_at == 0 || now - self.asked_at >= BEAT_NS {
+            self.asked_at = now;
+            self.stopped |= !(self.each)(self.played.messages);
+        }
+    }
+
     /// Waits until the next record is due. Returns false if the caller has asked for the end.
     fn wait_for(&mut self, time_ns: i64) -> bool {
-        let (stage, due) = (&mut self.stage, self.schedule.due_ns(time_ns));
+        let due = self.schedule.due_ns(time_ns);
         while !self.stopped {
             let now = clock::monotonic_ns();
-            if now >= stage.beat_at || (now < due && stage.unpublished > 0) || stage.unpublished >= BATCH_MAX {
-                let is_time = now >= stage.beat_at;
-                stage.show(now);
-                self.stopped = is_time && !(self.each)(self.played.messages);
-            }
+            self.keep_alive(now, now < due);
             if now >= due {
                 let late = if self.schedule.pace == Pace::Flat { 0 } else { now - due };
                 if late > LATE_NS_MAX {

@@ -91,8 +91,12 @@ impl Head {
 enum Check {
     /// The ring has had no message yet.
     NoSample,
-    /// A message of the ring, and when it was read.
-    Open(Sample, i64),
+    /// A message of the ring, when it was read, and the time of the next comparison.
+    Open {
+        sample: Sample,
+        since_ns: i64,
+        next_ns: i64,
+    },
     Done,
 }
 
@@ -161,6 +165,8 @@ pub struct HistoryReader {
     gaps: VecDeque<Head>,
     /// A loss without known sequences, which the next call returns.
     loss: Option<HistoryError>,
+    /// Damage with known sequences came after the last record of the store.
+    is_in_damage: bool,
     /// A stream that began at a sequence, and its lowest stored one. The store need not have the messages before that.
     before_store: Option<(usize, u64)>,
     not_held: u64,
@@ -283,6 +289,18 @@ impl HistoryReader {
         &self.warnings
     }
 
+    /// Whether it is attached to a ring.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn has_ring(&self) -> bool {
+        self.ring.is_some()
+    }
+
+    /// The earliest and the latest capture time in the store, UTC ns.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn stored_times(&self) -> Option<(i64, i64)> {
+        self.store.reader().times()
+    }
+
     /// Takes a record if it is the next one of its stream. `may_miss`: neither the store nor the ring has the missing records.
     fn offer(&mut self, head: &Head, may_miss: bool) -> Result<Offer, HistoryError> {
         let Some(place) = head.place() else {
@@ -349,7 +367,7 @@ impl HistoryReader {
             self.take_sample()?;
             self.store.refresh()?;
         }
-        if !self.check_store()? {
+        if !self.check_store(now_ns)? {
             clock::sleep(5 * PAUSE);
             self.store.refresh()?;
             return Ok(Step::Wait);
@@ -365,7 +383,7 @@ impl HistoryReader {
             }
             Some(Entry::Moved) => return self.seek_to_the_last(None).map(|_| Step::Again),
         };
-        self.idle_since = now_ns;
+        (self.idle_since, self.is_in_damage) = (now_ns, false);
         let is_ours = self.is_ours(&key);
         let Some(mut head) = head.filter(|_| is_ours) else {
             if is_ours && fills::is_late(&header) && matches!(self.begin, Begin::Oldest | Begin::Time(_)) {

@@ -23,6 +23,9 @@ const WRITE_NS_MAX: i64 = 30 * NANOS_PER_SECOND;
 /// Most damaged parts that it remembers. After more, one can come a second time.
 const REPORTED_MAX: usize = 4_096;
 
+/// File, first byte and text of damage.
+type DamageKey = (PathBuf, u64, String);
+
 /// A record in memory.
 #[derive(Debug)]
 pub(super) struct Stored {
@@ -63,8 +66,10 @@ pub(super) struct StoredRecords {
     is_at_end: bool,
     /// A part that a writer has not finished yet: its arrival index, and since when the reader waits.
     stuck: Option<(u64, i64)>,
-    /// Damage that the reader has passed, by file and first byte.
-    reported: HashSet<(PathBuf, u64)>,
+    /// Damage that the reader has passed.
+    reported: HashSet<DamageKey>,
+    /// The first segment whose arrival indexes do not follow those before it, and the end of the last such segment.
+    overlap: Option<(PathBuf, u64)>,
     /// The next late fills of a gap, with its stream and its range.
     fills: VecDeque<Fill>,
     filled: Option<(usize, u64, u64)>,
@@ -73,7 +78,7 @@ pub(super) struct StoredRecords {
 impl StoredRecords {
     pub fn open(path: &Path) -> Result<StoredRecords, StoreError> {
         let mut records = StoredRecords {
-            reader: Reader::open(path)?,
+            reader: super::open_store(path)?,
             keys: Vec::new(),
             by_ring_key: HashMap::new(),
             first: None,
@@ -85,6 +90,7 @@ impl StoredRecords {
             is_at_end: false,
             stuck: None,
             reported: HashSet::new(),
+            overlap: None,
             fills: VecDeque::new(),
             filled: None,
         };
@@ -129,7 +135,7 @@ impl StoredRecords {
             if self.reported.len() == REPORTED_MAX {
                 self.reported.clear();
             }
-            self.reported.insert((damage.file, damage.offset));
+            self.reported.insert((damage.file, damage.offset, damage.what));
         }
     }
 
@@ -283,6 +289,19 @@ impl StoredRecords {
         let oldest = self.reader.segments().iter().find(|segment| segment.summary.blocks > 0);
         self.first = oldest.map(|segment| segment.summary.arrivals.0);
         (self.ends, self.is_at_end, self.filled) = (self.reader.settled(), false, None);
+        let (mut next, mut overlap) = (0, None);
+        for segment in self.reader.segments().iter().filter(|segment| segment.summary.blocks > 0) {
+            let (first, last) = segment.summary.arrivals;
+            if first < next {
+                overlap.get_or_insert_with(|| (segment.path.clone(), 0)).1 = next;
+            }
+            next = next.max(last.saturating_add(1));
+        }
+        // The last segment need not have the highest indexes then.
+        if overlap.is_some() && !self.reader.is_live() {
+            self.ends = (next, next);
+        }
+        self.overlap = overlap;
         let streams = self.reader.streams();
         if !self.keys.iter().map(|(key, _)| key).eq(streams.iter().map(|stream| &stream.key)) {
             self.keys =
@@ -323,6 +342,12 @@ impl StoredRecords {
             self.is_at_end = true;
             return Ok(true);
         };
+        // The reader continues by arrival index, so it would leave out the records of a second segment with the same indexes.
+        if let Some((file, _)) = self.overlap.clone().filter(|(_, end)| *end > self.next) {
+            let what = "another segment has the same arrival indexes: move away the segments of the other store".into();
+            let damage = Damage { file, offset: 0, bytes: 0, what, records: None, lost: Vec::new() };
+            self.batch.extend(is_new(&damage, &self.reported).then(|| Entry::Damage(Box::new(damage))));
+        }
         let mut query = self.reader.query(Select::Arrival { first: self.next, last });
         let mut records = 0;
         while records < BATCH_RECORDS && self.bytes.len() < BATCH_BYTES {
@@ -364,11 +389,12 @@ impl StoredRecords {
     }
 }
 
-fn is_unsealed(damage: &Damage) -> bool {
+/// Whether the damage is in a segment that a writer may still have open.
+pub(super) fn is_unsealed(damage: &Damage) -> bool {
     damage.file.extension().is_some_and(|extension| extension == "partial")
 }
 
 /// Whether the damage has cost records, and the reader has not passed it before.
-fn is_new(damage: &Damage, reported: &HashSet<(PathBuf, u64)>) -> bool {
-    damage.records != Some(0) && !reported.contains(&(damage.file.clone(), damage.offset))
+fn is_new(damage: &Damage, reported: &HashSet<DamageKey>) -> bool {
+    damage.records != Some(0) && !reported.contains(&(damage.file.clone(), damage.offset, damage.what.clone()))
 }

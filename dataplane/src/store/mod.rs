@@ -56,11 +56,13 @@ pub use crate::store::segments::missing::MissingSegments;
 pub use crate::store::segments::scan;
 pub use crate::store::segments::segment::{LazyIndex, LoadedIndex, Segment};
 pub use crate::store::segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
+#[cfg(feature = "ring")]
+pub(crate) use answer::parts::has_parts;
 #[cfg(feature = "appliance")]
-pub(crate) use answer::parts::{has_parts, list as parts_of};
+pub(crate) use answer::parts::list as parts_of;
 pub use answer::{Answer, Selection};
 pub use error::StoreError;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "ring")]
 pub(crate) use error::some_keys;
 pub use query::{FoundRecord, Query, QueryCost, QueryResult, Select};
 pub use reader::{Reader, StreamInfo, Wanted};

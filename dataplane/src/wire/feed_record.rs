@@ -96,7 +96,7 @@ impl FeedMeta {
     pub const FLAG_LIVE: u16 = 1;
     /// Of a stream begin: a repeated one. The stream began earlier.
     pub const FLAG_REPEATED: u16 = 2;
-    /// Of a gap that a reader reports: neither the ring nor the store holds these messages. Never in a ring.
+    /// Of a gap: neither the ring nor the store holds these messages. In a ring, only the replay of a store has it.
     pub const FLAG_NOT_HELD: u16 = 4;
 }
 

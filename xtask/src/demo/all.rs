@@ -42,7 +42,9 @@ impl Demo {
         let mut copy = site.start(self, &["run", &mirror, "--report", "mirror.json"], "mirror.log")?;
         self.ready(&site, &mut copy, "mirror.log")?;
         self.until("the mirror has a ring", || is_ring(RINGS[1]))?;
-        let tail = ["ring", "tail", RINGS[1], "--from", "oldest", "--follow", "--json", "--idle", READER_IDLE];
+        // The check at the end counts what the reader has missed.
+        let tail =
+            ["ring", "tail", RINGS[1], "--from", "oldest", "--follow", "--json", "--partial", "--idle", READER_IDLE];
         let mut reader = site.start(self, &tail, "reader.jsonl")?;
         let follow = ["ledger", "follow", LEDGERS, "--start", "1", "--end", LAST_LEDGER];
         let mut follower = site.start(self, &follow, "follower.log")?;

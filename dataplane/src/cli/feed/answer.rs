@@ -1,5 +1,6 @@
 //! `sluice feed answer`: sends lost messages again from a store.
 
+use std::collections::HashSet;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use crate::cli::store::failure;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::history::answer::{Answer, RequestServer};
 use crate::store::StoreError;
+use crate::store::scan::Damage;
 use crate::sys::clock;
 use crate::sys::net::datagrams::AnsweringSocket;
 use crate::sys::net::tcp;
@@ -18,6 +20,8 @@ use crate::values::{self, path_argument};
 
 /// How often it checks for signals.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Most damaged parts that get a line.
+const DAMAGE_LOGGED_MAX: usize = 100;
 
 /// Arguments of `sluice feed answer`.
 ///
@@ -34,6 +38,9 @@ pub struct Args {
     /// Answer only from streams whose key contains this text. Needed when several channels share a session.
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub stream: String,
+    /// End with exit code 0 although requests met damaged or missing parts of the store.
+    #[arg(long)]
+    pub partial: bool,
 }
 
 /// Requests by their result.
@@ -44,6 +51,53 @@ struct Counts {
     nothing: u64,
     ambiguous: u64,
     invalid: u64,
+    /// Requests that met damage, with or without an answer.
+    damaged: u64,
+    /// The damage that has a line in the log.
+    logged: HashSet<String>,
+}
+
+impl Counts {
+    /// Counts a request that met damage, and logs each damaged part once.
+    fn note(&mut self, damage: &[Damage]) {
+        self.damaged += u64::from(!damage.is_empty());
+        for text in damage.iter().map(Damage::to_string) {
+            if self.logged.len() < DAMAGE_LOGGED_MAX && !self.logged.contains(&text) {
+                eprintln!("sluice: requested messages cannot be read: {text}");
+                self.logged.insert(text);
+            }
+        }
+    }
+}
+
+/// Whether the store has no segment, or does not exist. Its capture makes it at its start.
+fn is_absent(error: &StoreError) -> bool {
+    match error {
+        StoreError::Io { source, .. } => source.kind() == io::ErrorKind::NotFound,
+        error => matches!(error, StoreError::NoStore(_)),
+    }
+}
+
+/// Answers a request. Waits for a store that does not exist yet, or was removed.
+fn answer(
+    args: &Args,
+    server: &mut Option<RequestServer>,
+    request: &[u8],
+    packet: &mut Vec<u8>,
+) -> Result<Answer, Failure> {
+    let answered = match &mut *server {
+        Some(server) => server.answer(request, packet),
+        none => RequestServer::open(&args.store, &args.stream).and_then(|new| none.insert(new).answer(request, packet)),
+    };
+    match answered {
+        Err(error) if is_absent(&error) => {
+            if server.take().is_some() {
+                eprintln!("sluice: {error}: until the store is back, requests get no answer");
+            }
+            Ok(Answer::Nothing)
+        }
+        answered => answered.map_err(failure),
+    }
 }
 
 /// Opens the store. `None`: its capture has not made it yet.
@@ -69,7 +123,10 @@ pub fn run(args: Args) -> Outcome {
     // A capture that writes the store has priority.
     cpu::lower_priority();
     if !server.as_ref().is_some_and(RequestServer::has_streams) {
-        eprintln!("sluice: {} has no MoldUDP64 stream yet: until then, requests get no answer", args.store.display());
+        let named =
+            if args.stream.is_empty() { String::new() } else { format!(" whose key contains {:?}", args.stream) };
+        let store = args.store.display();
+        eprintln!("sluice: {store} has no MoldUDP64 stream{named} yet: until then, requests get no answer");
     }
     println!("answering requests from {} at {address}", args.store.display());
     io::stdout().flush().map_err(|error| Failure::host(format!("stdout: {error}")))?;
@@ -86,11 +143,9 @@ pub fn run(args: Args) -> Outcome {
         while clock::monotonic_ns() < look_ns {
             let Some((bytes, client)) = socket.receive(&mut request) else { break };
             counts.requests += 1;
-            if server.is_none() {
-                server = open(&args)?;
-            }
-            let answer = server.as_mut().map(|server| server.answer(&request[..bytes], &mut packet));
-            match answer.transpose().map_err(failure)?.unwrap_or(Answer::Nothing) {
+            let answer = answer(&args, &mut server, &request[..bytes], &mut packet)?;
+            counts.note(server.as_ref().map_or(&[], RequestServer::damage));
+            match answer {
                 Answer::Messages(count) => {
                     counts.messages += u64::from(count);
                     // The client requests lost answers again.
@@ -109,11 +164,16 @@ pub fn run(args: Args) -> Outcome {
             }
         }
     }
-    let Counts { requests, messages, nothing, ambiguous, invalid } = counts;
+    let Counts { requests, messages, nothing, ambiguous, invalid, damaged, .. } = counts;
     println!(
         "{}, {} sent; without an answer: {nothing} not in the store, {ambiguous} ambiguous, {invalid} invalid",
         counted(requests, "request"),
         counted(messages, "message"),
     );
-    Ok(Exit::Done)
+    if damaged == 0 {
+        return Ok(Exit::Done);
+    }
+    let requests = counted(damaged, "request");
+    eprintln!("sluice: {requests} met damaged or missing parts of the store: \"sluice store verify\" names them");
+    Ok(if args.partial { Exit::Done } else { Exit::Damage })
 }

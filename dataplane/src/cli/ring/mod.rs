@@ -8,6 +8,7 @@ use super::path_kind::{Kind, refuse_others};
 use super::{Failure, Outcome, store};
 use crate::history::HistoryError;
 use crate::ring::RingError;
+use crate::store::has_parts;
 use crate::values;
 
 pub mod mirror;
@@ -54,7 +55,9 @@ pub fn run(command: Command) -> Outcome {
     {
         refuse_others(ring, "a ring", &[Kind::Ring])?;
     }
-    if let Command::Play(play::Args { store, .. }) = &command {
+    if let Command::Play(play::Args { store, .. }) = &command
+        && !has_parts(store)
+    {
         refuse_others(store, "a store", &[Kind::Store, Kind::Directory])?;
     }
     match command {
@@ -93,6 +96,7 @@ fn failure(error: RingError) -> Failure {
 /// The failure of a feed that is read from its ring and its store.
 fn history_failure(error: HistoryError) -> Failure {
     match error {
+        error if error.is_loss() => Failure { message: error.to_string(), exit: super::Exit::Damage },
         HistoryError::Ring(error) => failure(error),
         HistoryError::Store(error) => store::failure(error),
         HistoryError::Cursor { path, source } => Failure::host(format!("--cursor {}: {source}", path.display())),

@@ -1,13 +1,14 @@
 //! `sluice ring play`: publish a store again.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::history_failure as failure;
-use crate::cli::store::{self, select::Records};
-use crate::cli::{Exit, Failure, Outcome, take_signals};
-use crate::history::{PlaySettings, play_and_count};
-use crate::store::Reader;
+use crate::cli::store::interrupt::Interrupt;
+use crate::cli::store::select::{Records, refused};
+use crate::cli::{Exit, Failure, Outcome};
+use crate::history::{PlaySettings, play_answer};
 use crate::sys::net::packet_socket::Pace;
 use crate::units::{NANOS_PER_MILLI, counted};
 use crate::values::{self, Span, path_argument};
@@ -45,6 +46,9 @@ pub struct Args {
     /// Replace an existing ring, if no process writes it.
     #[arg(long)]
     pub force: bool,
+    /// End with exit code 0 although records are missing: play what there is.
+    #[arg(long)]
+    pub partial: bool,
     /// Which records to play.
     #[command(flatten)]
     pub records: Records,
@@ -79,25 +83,44 @@ pub fn run(args: Args) -> Outcome {
         let what = format!("ring play: {ring} exists: choose another name, or give --force to replace it");
         return Err(Failure { message: what, exit: Exit::Host });
     }
-    let mut reader = Reader::open_for(&args.store, args.records.wanted()).map_err(store::failure)?;
-    let select = args.records.select(&reader)?;
+    let mut answer = args.records.open(&args.store).map_err(refused)?;
     if settings.readers > 0 {
         let (ring, readers) = (args.ring.display(), counted(settings.readers as u64, "reader"));
         eprintln!(
             "sluice: waiting for {readers} of {ring}. C programs do not count. \"sluice ring tail\" counts only for the ring of a feed"
         );
     }
-    let signals = take_signals()?;
-    let mut go_on = |_| !matches!(signals.wait(Duration::ZERO), Ok(Some(_)));
-    let (played, omitted) = play_and_count(&mut reader, select, &args.ring, &settings, &mut go_on).map_err(failure)?;
+    // With --flat-out, a reader that has stopped blocks the player. The ring must not stay then.
+    let is_made = Arc::new(AtomicBool::new(false));
+    let (made, ring) = (Arc::clone(&is_made), args.ring.clone());
+    let interrupt = Interrupt::watch_and(move || {
+        if made.load(Ordering::Relaxed) {
+            let _ = std::fs::remove_file(ring);
+        }
+    })?;
+    let mut continues = |_| {
+        is_made.store(true, Ordering::Relaxed);
+        !interrupt.came()
+    };
+    let selection = (args.records.sequence, args.records.time.is_some());
+    let result = play_answer(&mut answer, selection, &args.ring, &settings, &mut continues);
+    is_made.store(false, Ordering::Relaxed);
+    let (played, left_out) = result.map_err(failure)?;
     println!("{}: {} played", args.ring.display(), counted(played.messages, "message"));
-    if played.finished && played.messages + omitted == 0 {
-        return Err(args.records.nothing(&reader, &select));
+    let is_whole = [played.too_long, played.damage, left_out.late_fills, left_out.messages] == [0; 4];
+    if played.finished && played.messages == 0 && is_whole {
+        return Err(args.records.nothing_in(&answer));
     }
+    answer.harmless().iter().chain(&left_out.damage).for_each(|damage| eprintln!("damage: {damage}"));
     let late_ms = played.slipped_ns / NANOS_PER_MILLI;
     for (count, unit, what) in [
         (played.too_long, "message", "left out, too long for the ring: give a larger --arena"),
-        (omitted, "late fill", "left out, of gaps before the first played record: select them with --sequence"),
+        (
+            left_out.late_fills,
+            "late fill",
+            "left out, of gaps before the first played record: select them with --sequence",
+        ),
+        (left_out.messages, "message", "missing in the store: the ring has a gap in their place"),
         (played.damage, "part", "of the store could not be read: \"sluice store verify\" names the damage"),
     ] {
         if count > 0 {
@@ -107,6 +130,10 @@ pub fn run(args: Args) -> Outcome {
     if late_ms > 0 {
         eprintln!("sluice: ring play: {late_ms} ms behind: the pace was too fast to keep");
     }
-    let whole = played.finished && played.too_long + omitted + played.damage == 0;
-    Ok(if whole { Exit::Done } else { Exit::Damage })
+    if !played.finished {
+        eprintln!("sluice: ring play: interrupted before the last record");
+    } else if !is_whole && !args.partial {
+        eprintln!("sluice: ring play: the replay is incomplete; --partial accepts this");
+    }
+    Ok(if played.finished && (is_whole || args.partial) { Exit::Done } else { Exit::Damage })
 }

@@ -12,17 +12,23 @@ use crate::sys::process::signal::exit_now;
 /// How long the command has for its report. It may wait for a pipe that no program reads.
 const REPORT_TIME: Duration = Duration::from_millis(700);
 
-pub(super) struct Interrupt(Arc<AtomicBool>);
+pub(crate) struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
     /// Call it before any other thread starts.
-    pub(super) fn watch() -> Result<Interrupt, Failure> {
+    pub(crate) fn watch() -> Result<Interrupt, Failure> {
+        Interrupt::watch_and(|| {})
+    }
+
+    /// The same. If the command does not end by itself, `clean_up` runs in place of its destructors.
+    pub(crate) fn watch_and(clean_up: impl FnOnce() + Send + 'static) -> Result<Interrupt, Failure> {
         let (signals, came) = (take_signals()?, Arc::new(AtomicBool::new(false)));
         let interrupt = Interrupt(Arc::clone(&came));
         let wait = move || {
             while let Ok(None) = signals.wait(Duration::MAX) {}
             came.store(true, Ordering::Relaxed);
             clock::sleep(REPORT_TIME);
+            clean_up();
             let _ = writeln!(std::io::stderr(), "sluice: interrupted");
             exit_now(Exit::Damage as i32);
         };
@@ -30,7 +36,7 @@ impl Interrupt {
         started.map(|_| interrupt).map_err(|error| Failure::host(format!("cannot start a thread: {error}")))
     }
 
-    pub(super) fn came(&self) -> bool {
+    pub(crate) fn came(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }

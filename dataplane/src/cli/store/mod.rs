@@ -16,7 +16,7 @@ use crate::units::counted;
 
 pub mod export;
 pub mod info;
-mod interrupt;
+pub(super) mod interrupt;
 pub mod jsonl;
 pub mod prune;
 pub mod query;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::cli::{Exit, Failure};
-use crate::store::{Answer, Reader, Select, Selection, StoreError, StreamInfo, Wanted, is_unplaced, some_keys};
+use crate::store::{Answer, Selection, StoreError, is_unplaced, some_keys};
 use crate::values::{TimeRange, range, time_range};
 
 use super::{failure, time_text};
@@ -49,34 +49,9 @@ impl Records {
         Answer::open(store, &self.selection())
     }
 
-    /// Selects the segments to open.
-    pub(crate) fn wanted(&self) -> Wanted {
-        self.selection().wanted()
-    }
-
-    /// The query for one part of a store.
-    pub(crate) fn select(&self, reader: &Reader) -> Result<Select, Failure> {
-        let selection = self.selection();
-        Ok(selection.select(reader, selection.stream_among(reader.streams()).map_err(refused)?))
-    }
-
-    /// The failure if a query of one part found no record.
-    pub(crate) fn nothing(&self, reader: &Reader, select: &Select) -> Failure {
-        let stream = match *select {
-            Select::Sequence { stream, .. } => Some(stream),
-            Select::Time { stream, .. } => stream,
-            Select::All | Select::Arrival { .. } => None,
-        };
-        self.nothing_among(reader.streams(), stream, reader.times())
-    }
-
-    /// The failure if an answer has no record.
+    /// The failure if an answer has no record. It names the range that the store has.
     pub(crate) fn nothing_in(&self, answer: &Answer) -> Failure {
-        self.nothing_among(answer.streams(), answer.stream(), answer.times())
-    }
-
-    /// The message names the range that the store has.
-    fn nothing_among(&self, streams: &[StreamInfo], stream: Option<usize>, times: Option<(i64, i64)>) -> Failure {
+        let (streams, stream, times) = (answer.streams(), answer.stream(), answer.times());
         let unplaced = streams.iter().filter(|stream| is_unplaced(&stream.key)).count();
         let message = match (self.time, stream.map(|stream| &streams[stream])) {
             _ if self.unplaced && unplaced == 0 => "the store has no unplaced packet".into(),
@@ -106,7 +81,7 @@ impl Records {
 }
 
 /// The failure of a selection, with the flag that helps.
-pub(super) fn refused(error: StoreError) -> Failure {
+pub(crate) fn refused(error: StoreError) -> Failure {
     match &error {
         StoreError::Stream { wanted, candidates } if wanted.is_empty() && candidates.len() > 1 => {
             let (count, keys) = (candidates.len(), some_keys(candidates));

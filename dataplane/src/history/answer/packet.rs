@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::store::{QueryResult, Reader, RecordKind, Select, StoreError};
+use super::Source;
+use crate::store::{QueryResult, RecordKind, Select, StoreError};
 use crate::wire::framing::moldudp64::{HEADER_BYTES, Header, write_message};
 
 /// Bytes of an answer: one packet that fits a network without jumbo frames, also through a tunnel.
@@ -14,15 +15,21 @@ const MESSAGES_MAX: u64 = (ANSWER_BYTES_MAX - HEADER_BYTES) as u64 / 2;
 
 /// Calls `each` with number and body of the messages `first..=last` of the streams, in any order, until it returns false.
 pub(super) fn each_message(
-    reader: &mut Reader,
+    store: &mut Source,
     streams: &[usize],
     (first, last): (u64, u64),
     mut each: impl FnMut(u64, &[u8]) -> bool,
 ) -> Result<(), StoreError> {
     for &stream in streams {
-        let mut query = reader.query(Select::Sequence { stream, first, last });
+        let mut query = store.reader.query(Select::Sequence { stream, first, last });
         while let Some(step) = query.step()? {
-            let QueryResult::Record(found) = step else { continue };
+            let found = match step {
+                QueryResult::Record(found) => found,
+                QueryResult::Damage(damage) => {
+                    store.damage.extend((damage.records != Some(0)).then_some(*damage));
+                    continue;
+                }
+            };
             let can_be_sent = found.header.kind == RecordKind::Message && found.body.len() <= MESSAGE_BYTES_MAX;
             if can_be_sent && !each(found.header.sequence, found.body) {
                 return Ok(());
@@ -33,9 +40,9 @@ pub(super) fn each_message(
 }
 
 /// The lowest number in the range that one of the streams has.
-pub(super) fn lowest(reader: &mut Reader, streams: &[usize], range: (u64, u64)) -> Result<Option<u64>, StoreError> {
+pub(super) fn lowest(store: &mut Source, streams: &[usize], range: (u64, u64)) -> Result<Option<u64>, StoreError> {
     let mut lowest: Option<u64> = None;
-    each_message(reader, streams, range, |sequence, _| {
+    each_message(store, streams, range, |sequence, _| {
         lowest = Some(lowest.map_or(sequence, |lowest| lowest.min(sequence)));
         true
     })?;
@@ -44,7 +51,7 @@ pub(super) fn lowest(reader: &mut Reader, streams: &[usize], range: (u64, u64)) 
 
 /// Writes message `first` and those that follow it without a gap to `packet`, as many as fit. Returns their number.
 pub(super) fn write(
-    reader: &mut Reader,
+    store: &mut Source,
     streams: &[usize],
     session: [u8; 10],
     (first, last): (u64, u64),
@@ -64,7 +71,7 @@ pub(super) fn write(
         }
         fits && u64::from(*count) <= last - first
     };
-    each_message(reader, streams, (first, last), |sequence, body| {
+    each_message(store, streams, (first, last), |sequence, body| {
         let place = sequence - first;
         if place > u64::from(count) {
             early.insert(place, body.to_vec());

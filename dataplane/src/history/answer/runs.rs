@@ -4,7 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use super::Source;
 use super::packet::each_message;
+use crate::history::StreamName;
 use crate::store::{Reader, StoreError, parse_key, session_key};
 use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
@@ -23,12 +25,12 @@ struct Run {
     last: u64,
 }
 
-/// The runs of a session whose key contains `only`, the newest first.
-fn of_session(reader: &Reader, session: [u8; 10], only: &str) -> Vec<Run> {
+/// The runs of a session that `only` names, the newest first.
+fn of_session(reader: &Reader, session: [u8; 10], only: &StreamName) -> Vec<Run> {
     let session = SessionId(session);
     let prefix = session_key(&SessionKey { protocol: Protocol::MoldUdp64, protocol_id: 0, channel: 0, session });
     let named = reader.streams().iter().enumerate().filter(|(_, info)| info.key.starts_with(&prefix));
-    let runs = named.filter(|(_, info)| info.key.contains(only)).filter_map(|(stream, info)| {
+    let runs = named.filter(|(_, info)| only.matches(&info.key)).filter_map(|(stream, info)| {
         let ((channel, number), (first, last)) = (parse_key(&info.key)?, info.sequences?);
         (channel.session == session).then_some(Run { stream, channel, number, first, last })
     });
@@ -41,14 +43,17 @@ fn of_session(reader: &Reader, session: [u8; 10], only: &str) -> Vec<Run> {
 ///
 /// `is_live`: the client hears the same sender as the store's capture. So it means today's numbering, never an earlier one.
 pub(super) fn choose(
-    reader: &mut Reader,
-    (session, only): ([u8; 10], &str),
+    store: &mut Source,
+    (session, only): ([u8; 10], &StreamName),
     (first, last): (u64, u64),
     is_live: bool,
 ) -> Result<Option<Vec<usize>>, StoreError> {
     let meets = |run: &Run| run.first <= last && first <= run.last;
-    let mut runs = of_session(reader, session, only);
-    let Some(oldest) = runs.iter().rposition(meets) else { return Ok(Some(Vec::new())) };
+    let mut runs = of_session(&store.reader, session, only);
+    let Some(oldest) = runs.iter().rposition(meets) else {
+        // No readable message has these numbers. A query of the newest run shows whether they are in a damaged part.
+        return Ok(Some(runs.first().map(|run| run.stream).into_iter().collect()));
+    };
     let channel = runs[oldest].channel;
     if runs.iter().any(|run| meets(run) && run.channel != channel) {
         return Ok(None);
@@ -56,7 +61,7 @@ pub(super) fn choose(
     runs.truncate(oldest + 1);
     runs.retain(|run| run.channel == channel && (is_live || meets(run)));
     for at in 1..runs.len() {
-        if at == RUNS_MAX || !share_a_numbering(reader, &runs[at], &runs[at - 1])? {
+        if at == RUNS_MAX || !share_a_numbering(store, &runs[at], &runs[at - 1])? {
             if !is_live {
                 return Ok(None);
             }
@@ -68,19 +73,19 @@ pub(super) fn choose(
 }
 
 /// Whether the later run continues the earlier one, or has the same messages at the end of their common numbers.
-fn share_a_numbering(reader: &mut Reader, earlier: &Run, later: &Run) -> Result<bool, StoreError> {
+fn share_a_numbering(store: &mut Source, earlier: &Run, later: &Run) -> Result<bool, StoreError> {
     let (first, last) = (earlier.first.max(later.first), earlier.last.min(later.last));
     if first > last {
         return Ok(earlier.last < later.first);
     }
     let range = (first.max(last.saturating_sub(COMPARED_MESSAGES - 1)), last);
     let mut bodies = BTreeMap::new();
-    each_message(reader, &[earlier.stream], range, |sequence, body| {
+    each_message(store, &[earlier.stream], range, |sequence, body| {
         bodies.insert(sequence, body.to_vec());
         true
     })?;
     let mut are_equal = None;
-    each_message(reader, &[later.stream], range, |sequence, body| {
+    each_message(store, &[later.stream], range, |sequence, body| {
         are_equal = bodies.get(&sequence).map(|known| known == body).or(are_equal);
         are_equal != Some(false)
     })?;

@@ -1,7 +1,9 @@
 //! Late fills in a replay: finds them ahead of the player, and counts those without a place.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+#[cfg(feature = "appliance")]
+use std::path::Path;
+use std::path::PathBuf;
 
 use crate::history::fills::{self, Fill};
 use crate::store::{FoundRecord, Reader, StoreError};
@@ -16,27 +18,30 @@ impl Fill {
     }
 }
 
-/// A second reader of a store, which looks ahead of the first.
-pub(super) struct LateFills {
-    path: PathBuf,
-    reader: Option<Reader>,
-}
+/// A second reader of each part of a store, which looks ahead of the first.
+pub(super) struct LateFills(Vec<(PathBuf, Option<Reader>)>);
 
 impl LateFills {
     /// Opens nothing: most stores have no late fill.
-    pub(super) fn new(path: &Path) -> LateFills {
-        LateFills { path: path.into(), reader: None }
+    pub(super) fn new(parts: Vec<PathBuf>) -> LateFills {
+        LateFills(parts.into_iter().map(|path| (path, None)).collect())
     }
 
     /// The lowest late fills in `first..=last` of a stream, by their numbers. It is empty only if the range has none.
     pub(super) fn lowest(&mut self, key: &str, first: u64, last: u64) -> Result<BTreeMap<u64, Fill>, StoreError> {
-        let reader = match &mut self.reader {
-            Some(reader) => reader,
-            none => none.insert(Reader::open(&self.path)?),
-        };
-        // Retention can have deleted the stream meanwhile. The first reader then reports the damage.
-        let Ok(stream) = reader.find_stream(key) else { return Ok(BTreeMap::new()) };
-        fills::lowest(reader, stream, first, last)
+        for (path, reader) in &mut self.0 {
+            let reader = match reader {
+                Some(reader) => reader,
+                none => none.insert(Reader::open(path)?),
+            };
+            // Retention can have deleted the stream meanwhile. The first reader then reports the damage.
+            let Some(stream) = reader.stream_with_key(key) else { continue };
+            let fills = fills::lowest(reader, stream, first, last)?;
+            if !fills.is_empty() {
+                return Ok(fills);
+            }
+        }
+        Ok(BTreeMap::new())
     }
 }
 
@@ -92,8 +97,8 @@ impl ReturnedGaps {
         }
     }
 
-    /// The number of messages in these gaps that the store has now.
-    pub(crate) fn late_fills(&self, store: &Path) -> Result<u64, StoreError> {
+    /// The number of messages in these gaps that the store has now. After a signal, it stops at the first one.
+    pub(crate) fn late_fills(&self, store: &Path, is_stopped: &dyn Fn() -> bool) -> Result<u64, StoreError> {
         if self.gaps.is_empty() {
             return Ok(0);
         }
@@ -102,6 +107,9 @@ impl ReturnedGaps {
         let gaps = filled.filter_map(|(stream, info)| Some((stream, self.gaps.get(&super::ring_key(&info.key)?)?)));
         for (stream, gaps) in gaps.collect::<Vec<_>>() {
             for &(first, last) in gaps {
+                if fills > 0 && is_stopped() {
+                    return Ok(fills);
+                }
                 let mut query = reader.query(Select::Sequence { stream, first, last });
                 while let Some(step) = query.step()? {
                     fills += u64::from(matches!(step, QueryResult::Record(found) if fills::is_late(&found.header)));

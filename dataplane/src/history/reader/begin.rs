@@ -20,6 +20,8 @@ use crate::wire::feed_record::{FeedMeta, FeedRecord};
 const SAMPLE_RECORDS_MAX: usize = 131_072;
 /// How long a store that is being written may lack the ring's stream, while it has others. The default `flush` is 1 s.
 const ABSENT_NS_MAX: i64 = 5 * NANOS_PER_SECOND;
+/// Time between two comparisons with a store that is being written, and that does not have the ring's stream yet.
+const COMPARE_EVERY_NS: i64 = NANOS_PER_SECOND / 4;
 
 /// The ring at the start.
 #[derive(Default)]
@@ -100,6 +102,7 @@ impl HistoryReader {
             read_to: None,
             gaps: VecDeque::new(),
             loss: None,
+            is_in_damage: false,
             before_store: None,
             not_held: 0,
             fills_left_out: 0,
@@ -111,7 +114,7 @@ impl HistoryReader {
         seen.keys.iter().for_each(|key| super::note_protocol(&mut reader.protocols, key));
         if reader.ring.is_some() {
             reader.take_sample()?;
-            reader.check_store()?;
+            reader.check_store(clock::monotonic_ns())?;
         }
         if let Begin::After(position) = begin {
             reader.check_position(position, &seen.keys)?;
@@ -153,7 +156,7 @@ impl HistoryReader {
             if let Some(key) = record.stream.filter(|key| is_message && self.streams.wants(key)) {
                 let FeedMeta { sequence, capture_ns, .. } = record.meta;
                 let sample = Sample { key: key.into(), sequence, capture_ns, digest: Some(digest(record.body)) };
-                self.check = Check::Open(sample, clock::monotonic_ns());
+                self.check = Check::Open { sample, since_ns: clock::monotonic_ns(), next_ns: 0 };
                 break;
             }
         }
@@ -164,14 +167,22 @@ impl HistoryReader {
     }
 
     /// Refuses a store of another feed. Returns false while a store that is being written still lacks the ring's stream.
-    pub(super) fn check_store(&mut self) -> Result<bool, HistoryError> {
-        let Check::Open(sample, since) = &self.check else { return Ok(true) };
+    pub(super) fn check_store(&mut self, now_ns: i64) -> Result<bool, HistoryError> {
+        let Check::Open { sample, since_ns, next_ns } = &mut self.check else { return Ok(true) };
+        if now_ns < *next_ns {
+            return Ok(true);
+        }
         let what = match compare(&mut self.store, sample)? {
+            // The store may grow beyond the time of the sample.
+            Fit::Unknown if !self.store.is_closed() => {
+                *next_ns = now_ns + COMPARE_EVERY_NS;
+                return Ok(true);
+            }
             Fit::Same | Fit::Unknown => {
                 self.check = Check::Done;
                 return Ok(true);
             }
-            Fit::Absent(_) if !self.store.is_closed() && clock::monotonic_ns() - since < ABSENT_NS_MAX => {
+            Fit::Absent(_) if !self.store.is_closed() && now_ns - *since_ns < ABSENT_NS_MAX => {
                 return Ok(false);
             }
             Fit::Absent(what) | Fit::Other(what) => what,

@@ -46,17 +46,31 @@ impl HistoryReader {
     pub(super) fn note_damage(&mut self, damage: &Damage) -> Result<(), HistoryError> {
         // The ring may still have the messages.
         self.copy_all()?;
-        let mut is_placed = !damage.lost.is_empty();
+        // Of several damaged files in a row, the first one has the lost sequences of all.
+        self.is_in_damage |= !damage.lost.is_empty();
+        let (mut is_placed, mut is_named) = (self.is_in_damage, false);
         for lost in &damage.lost {
             if let Some(key) = ring_key(&lost.stream).filter(|key| self.is_ours(key)) {
-                self.before_store = None;
+                (self.before_store, is_named) = (None, true);
                 is_placed &= self.note_lost(&key, lost);
             }
+        }
+        // A lost file can also have had streams that its neighbours do not show.
+        if !is_named && !damage.lost.is_empty() && damage.offset == 0 {
+            is_placed &= self.continues_after_damage();
         }
         if !is_placed {
             self.loss = Some(HistoryError::loss(self.store.reader().path(), format!("records are missing: {damage}")));
         }
         Ok(())
+    }
+
+    /// Whether a selected stream is known, and the store or the ring has a later message of each open one.
+    fn continues_after_damage(&self) -> bool {
+        let is_in_ring = |key| self.copied_places().any(|place| self.streams.key(place.stream) == Some(key));
+        let is_stored = |key, next| self.store.sequences(key).is_some_and(|(_, highest)| highest >= next);
+        self.store.keys().any(|key| self.is_ours(key))
+            && self.streams.open().all(|(key, next)| is_stored(key, next) || is_in_ring(key))
     }
 
     /// Notes the lost sequences of one stream. Returns false if no gap can show the loss.

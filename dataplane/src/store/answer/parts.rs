@@ -31,7 +31,7 @@ fn numbers(store: &Path) -> Result<Vec<usize>, StoreError> {
 }
 
 /// Whether a directory has directories with parts.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "ring")]
 pub(crate) fn has_parts(store: &Path) -> bool {
     numbers(store).is_ok_and(|numbers| !numbers.is_empty())
 }

@@ -108,11 +108,19 @@ fn history_of_a_running_feed_is_complete_for_a_stopped_reader() {
     let stored = reread(&path);
     let stored = merged(&stored);
     assert_eq!((stored.len(), read.messages.len()), (1, 1));
-    let kept: Vec<_> = stored[0].messages.iter().filter(|(_, late, _)| !late).collect();
+    let kept: BTreeMap<u64, _> =
+        stored[0].messages.iter().map(|(sequence, late, body)| (*sequence, (*late, body))).collect();
     let messages = read.messages.values().next().expect("a stream");
-    assert_eq!(messages.len(), kept.len(), "{} from the store, {} from the ring", read.from_store, read.from_ring);
-    assert!(messages.iter().zip(kept).all(|(read, kept)| (read.0, &read.1) == (kept.0, &kept.2)));
-    assert_eq!(read.gaps.values().next().cloned().unwrap_or_default(), stored[0].gaps);
+    assert!(
+        messages.is_sorted_by(|a, b| a.0 < b.0) && messages.iter().all(|(sequence, body)| kept[sequence].1 == body)
+    );
+    // On a busy host there are late fills. Those that the store had in time are in the place of their gap.
+    let fills = messages.iter().filter(|(sequence, _)| kept[sequence].0).count();
+    assert_eq!(messages.len() - fills, kept.values().filter(|(late, _)| !late).count());
+    let numbers = |gaps: &[(u64, u64)]| gaps.iter().flat_map(|&(first, last)| first..=last).collect::<Vec<_>>();
+    let mut unfilled = numbers(&stored[0].gaps);
+    unfilled.retain(|sequence| messages.binary_search_by_key(sequence, |message| message.0).is_err());
+    assert!(numbers(read.gaps.values().next().map_or(&[], Vec::as_slice)) == unfilled);
     assert_eq!(read.not_held, []);
     eprintln!("{} from the store, {} from the ring, joined {} times", read.from_store, read.from_ring, read.joined);
     assert!(read.from_store > 0, "the ring was never overrun: the test proves nothing");

@@ -8,6 +8,7 @@ pub mod history;
 pub mod index;
 pub mod live;
 pub mod operation;
+pub mod past;
 pub mod reading;
 pub mod ring_records;
 pub mod segments;

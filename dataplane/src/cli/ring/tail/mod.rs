@@ -17,6 +17,7 @@ use crate::ring::producer_liveness::Producer;
 use crate::ring::raw::{RawRead, RawReader};
 use crate::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
 use crate::sys::clock;
+use crate::units::counted;
 use crate::values;
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 use crate::wire::ring::signature;
@@ -40,13 +41,13 @@ pub struct Args {
     /// The first record: `latest` (the newest one), `head` (the next one), `oldest`, or a sequence.
     ///
     /// Without --store, the sequence is the number in the ring. With --store, it is the number in the feed, `oldest` is the oldest record
-    /// of the store, and a time also works (as `2024-03-15T13:30:00Z`).
+    /// of the store, and a time also works (as `2024-03-15T13:30:00Z` or `1710509400s`). Plain digits are always a sequence.
     #[arg(long, default_value = "latest", value_parser = first)]
     pub from: First,
     /// The store of the same feed. Records that the ring no longer has come from the store.
     ///
     /// Every message comes once, in order. The command waits for messages that the store has not written yet. Messages that neither the
-    /// ring nor the store has are printed as a gap.
+    /// ring nor the store has are printed as a gap, and the exit code is 3. Without the ring, the command prints what the store has.
     #[arg(long, value_name = "DIR", value_parser = values::path_argument(), conflicts_with = "hex")]
     pub store: Option<PathBuf>,
     /// With --store: only streams whose key contains this text.
@@ -57,7 +58,7 @@ pub struct Args {
     /// With --store: write the position to this file, and continue there at the next start.
     ///
     /// --from counts only at the first start. The file is written each second and at the end, after the output. After a crash, at most the
-    /// records since then are printed again, and none is missing.
+    /// records since then are printed again, and none is missing. Only one reader at a time can use the file.
     #[arg(long, value_name = "FILE", requires = "store", value_parser = values::path_argument())]
     pub cursor: Option<PathBuf>,
     /// End after this many records.
@@ -69,6 +70,9 @@ pub struct Args {
     /// Wait for a writer if there is none. When it ends or is replaced, continue with the next ring.
     #[arg(long)]
     pub follow: bool,
+    /// End with exit code 0 although records are missing: print what there is.
+    #[arg(long)]
+    pub partial: bool,
     /// Print one JSON object for each record.
     #[arg(long)]
     pub json: bool,
@@ -87,16 +91,27 @@ pub enum First {
 }
 
 fn first(text: &str) -> Result<First, String> {
-    let wrong = || "write latest, head, oldest or a sequence from 1; with --store also a time".into();
+    let wrong = || String::from("write latest, head, oldest or a sequence from 1; with --store also a time");
+    let is_sequence = |sequence: &u64| (1..u64::MAX).contains(sequence);
     Ok(First::At(match text {
         "latest" => StartAt::Latest,
         "head" => StartAt::Head,
         "oldest" => StartAt::Oldest,
-        number if number.bytes().all(|byte| byte.is_ascii_digit()) => match number.parse() {
-            Ok(sequence) if sequence > 0 && sequence < u64::MAX => StartAt::Sequence(sequence),
-            _ => return Err(wrong()),
+        number if number.bytes().all(|byte| byte.is_ascii_digit()) => {
+            StartAt::Sequence(number.parse().ok().filter(is_sequence).ok_or_else(wrong)?)
+        }
+        other => match (values::time_range(other), values::range(other)) {
+            (Ok(time), _) => {
+                if other.contains("..") && time.last != i64::MAX {
+                    eprintln!("sluice: ring tail: --from uses only the beginning of {other:?}");
+                }
+                return Ok(First::Time(time.first));
+            }
+            (_, Ok((first, last))) if is_sequence(&first) && [first, u64::MAX].contains(&last) => {
+                StartAt::Sequence(first)
+            }
+            (Err(why), _) => return Err(format!("{} ({why})", wrong())),
         },
-        time => return values::time_range(time).map(|time| First::Time(time.first)).map_err(|_| wrong()),
     }))
 }
 
@@ -113,22 +128,19 @@ impl Args {
 
 pub fn run(mut args: Args) -> Outcome {
     let stdout = std::io::stdout().lock();
-    let mut out = match args.store {
-        Some(_) => Out { out: Box::new(BufWriter::with_capacity(1 << 16, stdout)), json: args.json },
-        None => Out { out: Box::new(stdout), json: args.json },
+    let out: Box<dyn Write> = match args.store {
+        Some(_) => Box::new(BufWriter::with_capacity(1 << 16, stdout)),
+        None => Box::new(stdout),
     };
+    let mut out = Out { out, json: args.json, missed: 0, missing: Vec::new() };
     let began = clock::monotonic_ns();
     let told = loop {
-        let geometry = ring_of(&mut args, began)?.header.geometry;
-        let is_feed = geometry.schema_sig == signature::<FeedMeta>() && geometry.has_arena();
-        let told = match (&args.store, is_feed) {
-            (Some(store), true) => past::feed(&args, store, &mut out),
-            (Some(_), false) => {
-                let ring = args.ring.display();
-                return Err(Failure::usage(format!("ring tail: {ring} is not the ring of a feed: leave out --store")));
-            }
-            (None, true) if !args.hex => feed(&args, args.start()?, &mut out),
-            (None, _) => bytes(&args, args.start()?, &mut out),
+        if let Some(store) = &args.store {
+            break past::feed(&args, store, &mut out);
+        }
+        let told = match is_feed(&ring_of(&mut args, began)?) && !args.hex {
+            true => feed(&args, args.start()?, &mut out),
+            false => bytes(&args, args.start()?, &mut out),
         };
         // The ring was deleted before it was opened.
         if !matches!(told, Err(Ended::NotYet)) {
@@ -140,8 +152,12 @@ pub fn run(mut args: Args) -> Outcome {
         Err(Ended::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Exit::Done),
         Err(Ended::Output(error)) => Err(Failure::host(format!("stdout: {error}"))),
         Err(Ended::Ring(failure)) => Err(failure),
-        Ok(()) | Err(Ended::NotYet) => Ok(Exit::Done),
+        Ok(()) | Err(Ended::NotYet) => out.finish(args.partial),
     }
+}
+
+fn is_feed(ring: &Inspected) -> bool {
+    ring.header.geometry.schema_sig == signature::<FeedMeta>() && ring.header.geometry.has_arena()
 }
 
 /// The ring at the path. With `--follow`, waits for its writer. Then the output begins with its first record.
@@ -187,9 +203,28 @@ impl From<std::io::Error> for Ended {
 struct Out<'a> {
     pub out: Box<dyn Write + 'a>,
     json: bool,
+    /// Records that the ring had overwritten or never had, after the first printed one.
+    missed: u64,
+    /// Other records that the output lacks: one line for each cause.
+    missing: Vec<String>,
 }
 
 impl Out<'_> {
+    /// Reports what the output lacks. `partial`: the user has asked for what there is.
+    fn finish(mut self, partial: bool) -> Outcome {
+        if self.missed > 0 {
+            self.missing.push(format!("{} of the ring missed", counted(self.missed, "record")));
+        }
+        self.missing.iter().for_each(|line| eprintln!("sluice: ring tail: {line}"));
+        if self.missing.is_empty() || partial {
+            return Ok(Exit::Done);
+        }
+        Err(Failure {
+            message: "ring tail: the output is incomplete; --partial accepts this".into(),
+            exit: Exit::Damage,
+        })
+    }
+
     /// Prints a line that is no record.
     pub fn marker(&mut self, what: &str, details: Value) -> std::io::Result<()> {
         match self.json {
@@ -218,20 +253,26 @@ fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
     let settings =
         ConsumerSettings { name: "sluice ring tail".into(), follow: args.follow, ..ConsumerSettings::default() };
     let mut follower = FeedFollower::open(&args.ring, start, &settings).map_err(|error| unopened(args, error))?;
-    let (mut records, mut losses) = (0, (0, 0));
+    let (mut records, mut losses, mut not_held) = (0, (0, 0), 0_u64);
+    // Records that were gone before the first printed one are no loss.
+    let mut before = None;
     let mut idle_since = clock::monotonic_ns();
     while args.count.is_none_or(|count| records < count) {
         match follower.recv(Wait::Futex { spins: SPINS }, WAIT).map_err(|error| Ended::Ring(failure(error)))? {
             Received::Record { record, .. } => {
+                before.get_or_insert(record.lapped);
                 missed(out, &mut losses, (record.lapped, record.skipped))?;
                 print_feed(out, &record)?;
+                if let Some(last) = record.gap_last.filter(|_| record.meta.flags & FeedMeta::FLAG_NOT_HELD != 0) {
+                    not_held = not_held.saturating_add(last.saturating_sub(record.meta.sequence)).saturating_add(1);
+                }
                 records += 1;
                 idle_since = clock::monotonic_ns();
             }
             Received::TimedOut => {
                 out.out.flush()?;
                 if is_over(args.idle, idle_since) {
-                    return Ok(());
+                    break;
                 }
             }
             event => {
@@ -241,6 +282,10 @@ fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
             }
         }
         missed(out, &mut losses, (follower.lapped(), follower.skipped()))?;
+    }
+    out.missed += before.map_or(0, |before| follower.lapped() - before);
+    if not_held > 0 {
+        out.missing.push(format!("{} missing in the played store", counted(not_held, "message")));
     }
     Ok(())
 }
@@ -373,10 +418,12 @@ fn bytes(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
             }
             RawRead::Lapped { oldest } => {
                 out.marker("records were missed", json!({"lapped": oldest - next}))?;
+                out.missed += if records > 0 { oldest - next } else { 0 };
                 next = oldest;
             }
             RawRead::Absent { next: there } => {
                 out.marker("records were missed", json!({"skipped": there - next}))?;
+                out.missed += if records > 0 { there - next } else { 0 };
                 next = there;
             }
             RawRead::NotYet => {

@@ -3,20 +3,25 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Args, Ended, First, Out, is_over, print_feed, unopened};
+use serde_json::json;
+
+use super::{Args, Ended, First, Out, WRITER_EVERY, is_feed, is_over, print_feed};
 use crate::cli::ring::history_failure;
-use crate::cli::{Exit, Failure, take_signals};
+use crate::cli::store::interrupt::Interrupt;
+use crate::cli::{Exit, Failure};
 use crate::history::{Begin, CursorReader, HistoryError, HistorySettings, ReturnedGaps, Save};
+use crate::ring::inspect::inspect;
 use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
 use crate::sys::clock;
-use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND, counted};
+use crate::units::{NANOS_PER_SECOND, counted};
+use crate::values;
 
 /// Longest wait for a record. A new record ends it early.
 const WAIT: Duration = Duration::from_millis(100);
 /// How often the position is written.
 const CURSOR_EVERY_NS: i64 = NANOS_PER_SECOND;
-/// Time between two checks for signals.
-const LOOK_NS: i64 = 100 * NANOS_PER_MILLI;
+/// A number is ambiguous if it is also a time this near to those of the store: a day.
+const NEAR_NS: i64 = 86_400 * NANOS_PER_SECOND;
 
 fn begin(args: &Args) -> Begin {
     match args.from {
@@ -27,40 +32,83 @@ fn begin(args: &Args) -> Begin {
     }
 }
 
+fn failed(error: HistoryError) -> Ended {
+    Ended::Ring(history_failure(error))
+}
+
+/// Opens the feed. With `--follow`, waits for its store. Then the output begins with its first record.
+fn open(args: &Args, store: &Path) -> Result<CursorReader, Ended> {
+    let (path, began) = (args.ring.display(), clock::monotonic_ns());
+    match inspect(&args.ring) {
+        Ok(found) if !is_feed(&found) => {
+            let message = format!("ring tail: {path} is not the ring of a feed: leave out --store");
+            return Err(Ended::Ring(Failure::usage(message)));
+        }
+        Err(error) if error.is_not_yet() && args.follow => {
+            eprintln!("sluice: waiting for a writer to make the ring {path}; reading the store meanwhile");
+        }
+        Err(error) if error.is_not_yet() => eprintln!("sluice: there is no ring {path}: reading only the store"),
+        _ => {}
+    }
+    let ring = ConsumerSettings { name: "sluice ring tail".into(), follow: args.follow, ..ConsumerSettings::default() };
+    let settings = HistorySettings { ring, stream: args.stream.clone(), ..HistorySettings::default() };
+    let (mut begin, mut waits) = (begin(args), false);
+    loop {
+        match CursorReader::open(&args.ring, store, &begin, settings.clone(), args.cursor.as_deref(), Save::OnRequest) {
+            Ok(reader) => return Ok(reader),
+            Err(error) if args.follow && error.is_not_yet() && !is_over(args.idle, began) => {
+                if let HistoryError::Store(_) = error {
+                    if !std::mem::replace(&mut waits, true) {
+                        eprintln!("sluice: waiting for a capture to make the store {}", store.display());
+                    }
+                    begin = if let Begin::Ring(_) = begin { Begin::Oldest } else { begin };
+                }
+                clock::sleep(WRITER_EVERY);
+            }
+            Err(error @ HistoryError::Cursor { .. }) => {
+                return Err(Ended::Ring(Failure { exit: Exit::Usage, ..history_failure(error) }));
+            }
+            Err(error) => return Err(failed(error)),
+        }
+    }
+}
+
+/// Prints the arguments that are probably mistakes.
+fn warn(args: &Args, reader: &CursorReader) {
+    reader.reader().warnings().iter().for_each(|warning| eprintln!("sluice: ring tail: {warning}"));
+    if let First::At(StartAt::Sequence(sequence)) = args.from
+        && let Ok(time) = values::time_range(&sequence.to_string())
+        && let Some((earliest, latest)) = reader.reader().stored_times()
+        && time.last >= earliest.saturating_sub(NEAR_NS)
+        && time.first <= latest.saturating_add(NEAR_NS)
+    {
+        let time = crate::cli::store::time_text(time.first);
+        eprintln!("sluice: ring tail: --from {sequence} is a sequence: for the time, write {time}");
+    }
+}
+
 /// Flushes the output, then writes the position.
 fn save(reader: &mut CursorReader, out: &mut Out<'_>) -> Result<(), Ended> {
     out.out.flush()?;
-    reader.save().map_err(|error| Ended::Ring(history_failure(error)))
+    reader.save().map_err(failed)
 }
 
 /// Prints the feed until its producer ends, a limit is reached or a signal comes.
 pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), Ended> {
-    let ring = ConsumerSettings { name: "sluice ring tail".into(), follow: args.follow, ..ConsumerSettings::default() };
-    let settings = HistorySettings { ring, stream: args.stream.clone(), ..HistorySettings::default() };
-    let opened = CursorReader::open(&args.ring, store, &begin(args), settings, args.cursor.as_deref(), Save::OnRequest);
-    let mut reader = opened.map_err(|error| match error {
-        HistoryError::Ring(error) => unopened(args, error),
-        HistoryError::Cursor { .. } => Ended::Ring(Failure { exit: Exit::Usage, ..history_failure(error) }),
-        error => Ended::Ring(history_failure(error)),
-    })?;
-    let signals = take_signals().map_err(Ended::Ring)?;
-    let (mut records, mut idle_since, mut looked_at, mut saved_at) =
-        (0, clock::monotonic_ns(), 0, clock::monotonic_ns());
-    let mut gaps = ReturnedGaps::default();
-    while args.count.is_none_or(|count| records < count) {
+    let mut reader = open(args, store)?;
+    warn(args, &reader);
+    let has_ring = reader.reader().has_ring();
+    let interrupt = Interrupt::watch().map_err(Ended::Ring)?;
+    let (mut records, mut idle_since, mut saved_at) = (0, clock::monotonic_ns(), clock::monotonic_ns());
+    let (mut gaps, mut losses) = (ReturnedGaps::default(), 0);
+    while args.count.is_none_or(|count| records < count) && !interrupt.came() {
         let now = clock::monotonic_ns();
-        if now - looked_at >= LOOK_NS {
-            looked_at = now;
-            if matches!(signals.wait(Duration::ZERO), Ok(Some(_))) {
-                break;
-            }
-            if now - saved_at >= CURSOR_EVERY_NS {
-                saved_at = now;
-                save(&mut reader, out)?;
-            }
+        if now - saved_at >= CURSOR_EVERY_NS {
+            saved_at = now;
+            save(&mut reader, out)?;
         }
-        match reader.recv(Wait::Futex { spins: 0 }, WAIT).map_err(|error| Ended::Ring(history_failure(error)))? {
-            Received::Record { record, .. } => {
+        match reader.recv(Wait::Futex { spins: 0 }, WAIT) {
+            Ok(Received::Record { record, .. }) => {
                 let is_live = record.ring_sequence > 0;
                 print_feed(out, &record)?;
                 if let Some((key, last)) = record.stream.zip(record.gap_last) {
@@ -71,31 +119,47 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
                 }
                 (records, idle_since) = (records + 1, now);
             }
-            Received::TimedOut => {
+            Ok(Received::TimedOut) => {
                 save(&mut reader, out)?;
-                if is_over(args.idle, idle_since) {
+                if is_over(args.idle, idle_since) && !reader.reader().is_behind() {
                     break;
                 }
             }
-            event => {
+            // The line at the start has explained that there is no producer.
+            Ok(Received::Died) if !args.follow && !has_ring => break,
+            Ok(event) => {
                 if !out.producer_event(&event, args.follow)? {
                     break;
                 }
             }
+            Err(error) if error.is_loss() => {
+                eprintln!("sluice: ring tail: {error}");
+                out.marker("records are missing", json!({"cause": error.to_string()}))?;
+                losses += 1;
+            }
+            Err(error) => {
+                // The next start need not repeat what was printed.
+                save(&mut reader, out)?;
+                return Err(failed(error));
+            }
         }
     }
     save(&mut reader, out)?;
-    report_late_fills(&gaps, store)
-}
-
-/// Fails if the store has messages that were printed as a gap.
-fn report_late_fills(gaps: &ReturnedGaps, store: &Path) -> Result<(), Ended> {
-    let fills = gaps.late_fills(store).map_err(|error| Ended::Ring(history_failure(error.into())))?;
-    if fills == 0 {
-        return Ok(());
+    let reader = reader.reader();
+    let fills = gaps.late_fills(store, &|| interrupt.came()).map_err(|error| failed(error.into()))?;
+    for (count, unit, what) in [
+        (reader.not_held(), "message", "neither in the ring nor in the store"),
+        (losses, "part", "of the store missing or damaged"),
+        (fills, "late fill", "stored after the gap was printed: read the range again"),
+        (reader.late_fills_left_out(), "late fill", "left out, of gaps before the first record"),
+    ] {
+        if count > 0 {
+            out.missing.push(format!("{} {what}", counted(count, unit)));
+        }
     }
-    let fills = counted(fills, "late fill");
-    let message =
-        format!("ring tail: the store has {fills} inside the printed gaps: read the store with \"sluice ring play\"");
-    Err(Ended::Ring(Failure { message, exit: Exit::Damage }))
+    if interrupt.came() && (reader.is_behind() || args.count.is_some_and(|count| records < count)) {
+        let message = "ring tail: interrupted before the last record".into();
+        return Err(Ended::Ring(Failure { message, exit: Exit::Damage }));
+    }
+    Ok(())
 }

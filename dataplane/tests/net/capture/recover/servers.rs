@@ -14,7 +14,7 @@ use sluice::cli::reference::metrics_page;
 use sluice::sys::clock;
 
 use super::Server;
-use crate::appliance::{Config, GROUP, PORT, Run, done, emitted, get, number, output, sluice, stored, streams};
+use crate::appliance::{Config, GROUP, PORT, Run, done, emitted, get, number, sluice, stored, streams};
 use crate::appliance::{until, workspace};
 use crate::support::frames::Udp;
 use crate::support::mold::{self, SESSION, body, header, packet};
@@ -234,7 +234,7 @@ fn a_second_box_answers_within_three_seconds() {
 }
 
 #[test]
-fn a_reader_that_printed_recovered_messages_as_gaps_does_not_end_with_0() {
+fn recovered_messages_have_their_place_for_a_later_reader_and_in_a_replay() {
     netns::run(|| {
         let (folder, side, ring) = (workspace(), Veth::new("a", 1, 1500), Shm::new("recovered"));
         let run = start(folder.path(), &side, &format!("publish = \"{}\"\npublish_arena = \"4MiB\"", ring.text()));
@@ -243,9 +243,8 @@ fn a_reader_that_printed_recovered_messages_as_gaps_does_not_end_with_0() {
         let _server = Mock::complete();
         run.until("the gaps are filled", |status| status["stores"][0]["stored"] == 35);
         let tail = ["ring", "tail", ring.text(), "--store", "store", "--from", "oldest", "--idle", "100ms"];
-        let tail = output(folder.path(), &tail);
-        let counted = String::from_utf8_lossy(&tail.stderr).contains("15 late fills");
-        assert!(tail.status.code() == Some(3) && counted, "{tail:?}");
+        let tail = done(folder.path(), &tail);
+        assert_eq!((tail.matches(" message ").count(), tail.matches(" gap ").count()), (35, 0), "{tail}");
         run.stop();
         let replay = done(folder.path(), &["ring", "play", "store", Shm::new("replay").text(), "--rate", "1k"]);
         assert!(replay.contains("35 messages played"), "{replay}");

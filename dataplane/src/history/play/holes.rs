@@ -1,0 +1,77 @@
+//! Finds the messages that a store should have and cannot give, so that a replay has a gap in their place.
+
+use crate::store::scan::LostSequences;
+use crate::wire::tri::{RecordHeader, RecordKind};
+
+#[derive(Clone, Copy, Default)]
+struct Progress {
+    /// The next sequence, if it is known.
+    next: Option<u64>,
+    has_ended: bool,
+    /// Damage came after its last record, and may reach this sequence.
+    lost_to: Option<u64>,
+}
+
+/// The progress of each stream in a replay.
+pub(super) struct Holes {
+    streams: Vec<Progress>,
+    /// The selected sequences.
+    range: (u64, u64),
+    /// A selection by time can leave out single messages, because their capture times are not exactly in order.
+    is_by_time: bool,
+    /// Damage came whose streams are unknown.
+    has_unknown: bool,
+}
+
+impl Holes {
+    pub(super) fn new(streams: usize, range: (u64, u64), is_by_time: bool) -> Holes {
+        Holes { streams: vec![Progress::default(); streams], range, is_by_time, has_unknown: false }
+    }
+
+    /// Notes the lost sequences of a stream.
+    pub(super) fn lose(&mut self, stream: usize, lost: &LostSequences) {
+        let progress = &mut self.streams[stream];
+        // 0 stands for an unknown beginning.
+        let next = *progress.next.get_or_insert(lost.first.max(1).max(self.range.0));
+        progress.lost_to = progress.lost_to.max(Some(lost.last.unwrap_or(next.max(lost.first))));
+    }
+
+    /// Notes damage that may concern every stream.
+    pub(super) fn lose_unknown(&mut self) {
+        self.has_unknown = true;
+        for progress in self.streams.iter_mut().filter(|progress| !progress.has_ended) {
+            progress.lost_to = progress.lost_to.max(progress.next);
+        }
+    }
+
+    /// Passes a record that is no late fill. Returns the missing sequences before it.
+    pub(super) fn pass(&mut self, stream: usize, header: &RecordHeader, body: &[u8]) -> Option<(u64, u64)> {
+        match header.kind {
+            RecordKind::Message | RecordKind::Gap => {}
+            RecordKind::StreamEnd => {
+                self.streams[stream].has_ended = true;
+                return self.rest(stream);
+            }
+            RecordKind::StreamBegin if self.has_unknown => {
+                self.streams[stream].next.get_or_insert(header.sequence.max(self.range.0));
+                return None;
+            }
+            _ => return None,
+        }
+        let Progress { next, lost_to, .. } = self.streams[stream];
+        let is_after_damage = lost_to.is_some() || (next.is_none() && self.has_unknown);
+        let first = next.or(is_after_damage.then_some(self.range.0.max(1)));
+        let after = header.sequence_last(body).saturating_add(1);
+        self.streams[stream] = Progress { next: next.max(Some(after)), has_ended: false, lost_to: None };
+        let first = first.filter(|first| *first < header.sequence && (is_after_damage || !self.is_by_time))?;
+        Some((first, header.sequence - 1))
+    }
+
+    /// The missing sequences at the end of a stream. If their number is unknown, this is only the next one.
+    pub(super) fn rest(&mut self, stream: usize) -> Option<(u64, u64)> {
+        let progress = &mut self.streams[stream];
+        let (first, last) = (progress.next?, progress.lost_to.take()?.min(self.range.1));
+        progress.next = Some(first.max(last.saturating_add(1)));
+        (first <= last).then_some((first, last))
+    }
+}

@@ -1,0 +1,72 @@
+//! A cursor file has one owner, can stand behind the returned records, and stays readable for the earlier release.
+
+use super::*;
+use crate::support::ring::mirrors::{Sluice, until};
+
+#[test]
+fn a_cursor_has_one_owner_until_it_ends() {
+    let site = Site::with_segments(1);
+    let owner = Sluice::start(&[
+        "ring",
+        "tail",
+        NO_RING,
+        "--store",
+        site.path(),
+        "--follow",
+        "--from",
+        "oldest",
+        "--cursor",
+        &site.cursor,
+    ]);
+    until("it has saved", || std::fs::read_to_string(&site.cursor).ok().filter(|saved| saved.contains(":100,")));
+    let errors = site.expect(NO_RING, &["--cursor", &site.cursor], 2, "");
+    assert!(errors.contains(&format!("is in use by process {}", owner.pid())), "{errors}");
+    owner.kill();
+    let open = || site.open(Path::new(""), Begin::Oldest, Save::EachSecond);
+    let reader = open().expect("a crash frees the lock");
+    assert!(open().is_err_and(|error| error.to_string().contains("another reader of this process")));
+    // The refused reader has not freed the lock.
+    site.expect(NO_RING, &["--cursor", &site.cursor], 2, "");
+    drop(reader);
+    site.expect(NO_RING, &["--cursor", &site.cursor], 0, "");
+    assert_eq!(std::fs::read_dir(site.folder.path()).expect("a folder").count(), 2, "the lock file is deleted");
+}
+
+#[test]
+fn the_position_of_an_earlier_record_is_saved() {
+    let site = Site::new();
+    site.segment(FIRST_DAY).messages(1..=30).end(30).close();
+    site.segment(SECOND_DAY).messages(1..=20).close();
+    let open = || site.open(Path::new(""), Begin::Oldest, Save::OnRequest).expect("opens");
+    let mut reader = open();
+    assert_eq!((Ranges::read(&mut reader, 0).as_str(), reader.returned()), ("1..30 1..20", 51));
+    reader.save_through(12).expect("written");
+    reader.save_through(5).expect("no effect");
+    assert!(reader.save_through(52).is_err());
+    drop(reader);
+    let mut reader = open();
+    assert_eq!(Ranges::read(&mut reader, 20), "13..20");
+    reader.save().expect("written");
+    assert_eq!(Ranges::read(&mut reader, 0), "21..30 1..20");
+    reader.save_through(reader.returned() - 3).expect("written");
+    drop(reader);
+    assert_eq!(Ranges::read(&mut open(), 0), "18..20");
+}
+
+#[test]
+fn the_earlier_release_can_read_a_new_cursor() {
+    /// As in ab1974bc.
+    #[derive(serde::Deserialize, PartialEq, Debug)]
+    struct Released {
+        version: u32,
+        stream: String,
+        sequence: u64,
+        capture_ns: i64,
+        streams: Vec<Value>,
+    }
+    let site = Site::with_segments(1);
+    site.expect(NO_RING, &["--from", "oldest", "--count", "7", "--cursor", &site.cursor], 0, "1..7");
+    let saved: Released = serde_json::from_slice(&std::fs::read(&site.cursor).expect("a cursor")).expect("readable");
+    let (capture_ns, streams) = (FIRST_DAY.time(7), vec![serde_json::json!({"key": MONDAY, "next": 8})]);
+    assert_eq!(saved, Released { version: 1, stream: MONDAY.into(), sequence: 7, capture_ns, streams });
+}
