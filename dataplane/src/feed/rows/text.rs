@@ -140,6 +140,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn no_cell_is_a_formula() {
+        for (text, cell) in [
+            ("=1+2", r"\x3d1+2"),
+            ("@SUM(A1)", r"\x40SUM(A1)"),
+            ("-2+3", r"\x2d2+3"),
+            (" =1", r"\x20=1"),
+            ("+A,\"B", r#""\x2bA,""B""#),
+            ("-", "-"),
+            ("-1.5", "-1.5"),
+            ("AAPL+", "AAPL+"),
+        ] {
+            let mut out = Vec::new();
+            push_csv(&mut out, text.as_bytes());
+            assert_eq!(String::from_utf8_lossy(&out), cell);
+        }
+    }
+
+    #[test]
     fn numbers_have_their_digits() {
         let mut number = 1u64;
         let mut cases = vec![0, u64::MAX, u64::from(u32::MAX)];
