@@ -7,7 +7,8 @@ use std::time::Duration;
 use crate::appliance::exit::{Exit, Failure, Outcome};
 use crate::disk::output;
 use crate::disk::output::OutputError;
-use crate::sys::process::signal::{Signals, exit_now};
+use crate::sys::process::background;
+use crate::sys::process::signal::{self, Signals, exit_now};
 
 /// How long one wait for a signal takes.
 const WAIT: Duration = Duration::from_secs(3_600);
@@ -37,6 +38,30 @@ pub fn remove_when_interrupted(command: &'static str) -> Result<(), Failure> {
         exit_now(Exit::Damage as i32);
     };
     std::thread::Builder::new().name("sluice-signals".into()).spawn(wait).map(drop).map_err(host)
+}
+
+/// Ends the process after Ctrl-C if its standard output stays blocked. For commands that take the signal between two writes.
+pub(crate) fn end_when_blocked() -> Result<(), Failure> {
+    /// Time between two checks.
+    const CHECK_EVERY: std::time::Duration = std::time::Duration::from_millis(50);
+    /// Checks in a row that end the process. A reader that is only slow has half a second.
+    const BLOCKED_CHECKS: u32 = 10;
+    let watch = || {
+        let mut blocked = 0;
+        while blocked < BLOCKED_CHECKS {
+            crate::sys::clock::sleep(CHECK_EVERY);
+            blocked = if signal::stop_has_come() && signal::is_blocked(io::stdout()) { blocked + 1 } else { 0 };
+        }
+        output::abandon();
+        if !signal::is_blocked(io::stderr()) {
+            let _ = writeln!(
+                io::stderr(),
+                "sluice: interrupted: the output is incomplete, because its reader does not read"
+            );
+        }
+        exit_now(Exit::Damage as i32);
+    };
+    background::spawn("sluice-output", watch).map(drop).map_err(|error| Failure::host(format!("a thread: {error}")))
 }
 
 /// Prints text of a command whose exit code matters even without a reader. A closed pipe is no error.

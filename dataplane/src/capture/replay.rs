@@ -260,6 +260,26 @@ pub fn replay(mut image: Image, cpu: Option<usize>, settings: &ReplaySettings) -
     run.finish(cpu, wall_ns)
 }
 
+/// Time between two checks for a signal, each of which is a system call.
+const LOOK_EVERY_NS: i64 = 200 * crate::units::NANOS_PER_MILLI;
+
+/// Spins until `due_ns`. Returns false if a signal has come.
+fn wait_until(due_ns: i64, look_at: &mut i64) -> bool {
+    loop {
+        let now = clock::monotonic_ns();
+        if now >= *look_at {
+            *look_at = now + LOOK_EVERY_NS;
+            if stop::asked() {
+                return false;
+            }
+        }
+        if now >= due_ns {
+            return true;
+        }
+        std::hint::spin_loop();
+    }
+}
+
 struct Counting {
     emitted: u64,
 }
@@ -323,12 +343,10 @@ impl Run {
         let mut segments: Vec<Segment<'_>> = Vec::with_capacity(batch);
         let schedule = rate.map(|rate| Schedule::new(rate, clock::monotonic_ns()));
         let mut done = 0_u64;
+        let mut look_at = clock::monotonic_ns() + LOOK_EVERY_NS;
         for packets in image.packets.chunks(batch) {
-            if let Some(schedule) = schedule {
-                let due = schedule.due_ns(done);
-                while clock::monotonic_ns() < due {
-                    std::hint::spin_loop();
-                }
+            if !wait_until(schedule.map_or(i64::MIN, |schedule| schedule.due_ns(done)), &mut look_at) {
+                break;
             }
             self.batch(image, packets, &mut segments);
             if let (Some(schedule), Some(latency)) = (schedule, &mut self.latency) {

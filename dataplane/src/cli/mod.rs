@@ -174,6 +174,13 @@ fn take_signals() -> Result<Signals, Failure> {
     Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))
 }
 
+/// From now on SIGINT and SIGTERM end the input of the command, which then reports what it has read.
+fn listen_for_stop() -> Result<(), Failure> {
+    crate::sys::process::stop::listen().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    static WATCHED: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+    if WATCHED.set(()).is_ok() { crate::appliance::output::end_when_blocked() } else { Ok(()) }
+}
+
 /// A progress bar on standard error. It is visible only on a terminal.
 fn styled_bar(length: u64, template: &str) -> ProgressBar {
     ProgressBar::new(length)

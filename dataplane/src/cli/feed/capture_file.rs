@@ -1,11 +1,10 @@
 //! An open capture file: its next packet, and its damage.
 
-use std::fs::File;
 use std::os::unix::fs::FileTypeExt;
 
 use crate::capture::source::file::{FilePacket, FileSource, SourceError};
 use crate::config::Trailer;
-use crate::sys::process::stop::Stoppable;
+use crate::sys::process::stop::{self, Stoppable};
 
 /// Opens a capture file, a pipe, or standard input for `-`. A signal can end the reading.
 ///
@@ -22,7 +21,7 @@ pub fn open(path: &str) -> Result<FileSource, SourceError> {
         return FileSource::from_reader(name, Box::new(input), None);
     }
     if is_pipe(path) {
-        let file = File::open(path).map_err(failed(path))?;
+        let file = stop::open(path.as_ref()).map_err(failed(path))?;
         return FileSource::from_reader(path, Box::new(Stoppable::new(file)), None);
     }
     FileSource::open(path)

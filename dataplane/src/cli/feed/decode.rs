@@ -79,7 +79,7 @@ pub fn run(args: Args) -> Outcome {
     };
     let ended = match args.file.as_deref() {
         Some(file) => {
-            stop::listen().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+            crate::cli::listen_for_stop()?;
             // First, so that an error comes before the header line.
             let open = CaptureFile::open(file, None)?;
             decode_file(file, open, &mut Rows::new(decoder, protocol))

@@ -118,7 +118,7 @@ pub fn read_timed(
 /// # Errors
 /// As [`read`].
 pub fn open(files: &[String], trailer: Option<Trailer>) -> Result<Merge, Failure> {
-    stop::listen().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    crate::cli::listen_for_stop()?;
     let mut inputs = Inputs::default();
     let mut first_failure = None;
     let mut waiting = Vec::new();

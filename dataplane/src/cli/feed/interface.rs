@@ -137,6 +137,7 @@ impl LiveReport {
 pub fn look(args: &LiveArgs, take: &mut dyn FnMut(LiveEvent<'_>) -> ControlFlow<()>) -> Result<LiveReport, Failure> {
     let name = args.interface.as_deref().expect("the caller looks at it");
     let signals = take_signals()?;
+    crate::appliance::output::end_when_blocked()?;
     let interface = Interface::find(name).map_err(|error| Failure::host(error.to_string()))?;
     let mut memberships = Memberships::new();
     for group in args.groups.iter().filter(|group| group.ip().is_multicast()) {

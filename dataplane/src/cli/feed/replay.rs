@@ -53,7 +53,6 @@ pub fn run(args: Args) -> Outcome {
     if args.loops == 0 {
         return Err(Failure::usage("--loops 0: give at least 1"));
     }
-    stop::listen().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
     let load = |protocol| Image::load(&args.file, protocol).map_err(Failure::from);
     let settled = protocol::settled(args.protocol, std::slice::from_ref(&args.file))?;
     protocol::print_others(settled);
@@ -62,6 +61,8 @@ pub fn run(args: Args) -> Outcome {
         let Some(found) = look(&args, settled)? else { return Ok(Exit::NothingFound) };
         image = load(found)?;
     }
+    // Until here there is nothing to report, and a signal ends the process.
+    crate::cli::listen_for_stop()?;
     let settings = ReplaySettings { loops: args.loops, rate: args.rate, arbiter: args.arbiter };
     let (skipped, damage, bytes) = (image.skipped, image.damage, image.bytes());
     let threads: Vec<_> = cpus[..args.cores]
@@ -92,7 +93,7 @@ pub fn run(args: Args) -> Outcome {
         cores.iter().for_each(print_core);
     }
     if stop::asked() {
-        eprintln!("sluice: interrupted: the report covers the passes until then");
+        eprintln!("sluice: interrupted: the report covers the packets until then");
         return Ok(Exit::Damage);
     }
     Ok(if damage > 0 { Exit::Damage } else { Exit::Done })

@@ -17,7 +17,6 @@ use crate::ledger::transfer::galexie::{Layout, Manifest};
 use crate::ledger::transfer::location::is_same;
 use crate::ledger::transfer::location::{Location, LocationError};
 use crate::ledger::transfer::names;
-use crate::sys::process::stop;
 use crate::units::counted;
 use crate::values;
 
@@ -103,7 +102,7 @@ pub fn run(args: Args) -> Outcome {
     // Before the first thread starts. An export to a directory stops after a complete ledger. A pipe or a remote destination could let it
     // wait. But a signal is the usual end of a follower.
     match args.follow || place.directory().is_some() && !streams && one_file.is_none() {
-        true => stop::listen().map_err(|error| Failure::host(format!("signalfd: {error}")))?,
+        true => crate::cli::listen_for_stop()?,
         false => remove_when_interrupted(COMMAND)?,
     }
     let bar = progress_bar(1);

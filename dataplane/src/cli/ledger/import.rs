@@ -20,7 +20,6 @@ use crate::ledger::transfer::location::Location;
 use crate::ledger::transfer::location::is_same;
 use crate::ledger::transfer::names;
 use crate::ledger::transfer::ranges::Ranges;
-use crate::sys::process::stop;
 use crate::values;
 
 /// Arguments of `sluice ledger import`.
@@ -89,7 +88,7 @@ pub fn run(args: Args) -> Outcome {
         )));
     }
     // Before the first thread starts.
-    stop::listen().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    crate::cli::listen_for_stop()?;
     let (mut recorder, opened) = open(&args)?;
     warn(&opened);
     let settings = ImportSettings { start: start(&args, recorder.bounds()), end: args.end, opaque: args.opaque };

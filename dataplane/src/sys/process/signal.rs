@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::AsFd;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -26,6 +27,31 @@ pub fn shielded<R>(start: impl FnOnce() -> R) -> R {
         let _ = before.thread_set_mask();
     }
     result
+}
+
+/// Whether a thread has read SIGTERM or SIGINT from its descriptor.
+static STOP_WAS_READ: AtomicBool = AtomicBool::new(false);
+
+pub(super) fn note_stop() {
+    STOP_WAS_READ.store(true, Ordering::Relaxed);
+}
+
+/// Whether SIGTERM or SIGINT has come, also if no thread has read it yet. The calling thread must block both.
+#[cfg(feature = "appliance")]
+pub(crate) fn stop_has_come() -> bool {
+    let mut pending = std::mem::MaybeUninit::<libc::sigset_t>::zeroed();
+    // SAFETY: the set is a valid, exclusive pointer for the duration of the calls, and zeros are an empty set.
+    let is_pending = unsafe {
+        libc::sigpending(pending.as_mut_ptr());
+        [libc::SIGTERM, libc::SIGINT].iter().any(|signal| libc::sigismember(pending.as_ptr(), *signal) == 1)
+    };
+    is_pending || STOP_WAS_READ.load(Ordering::Relaxed)
+}
+
+/// Whether a write to `output` would wait for its reader.
+#[cfg(feature = "appliance")]
+pub(crate) fn is_blocked(output: impl AsFd) -> bool {
+    poll(&mut [PollFd::new(output.as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(0)
 }
 
 /// Ends the process at once, without destructors. The kernel frees its files, locks and memory.
@@ -70,9 +96,13 @@ impl Signals {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(error) => return Err(error.into()),
         }
-        Ok(self
-            .0
-            .read_signal()?
-            .map(|info| if info.ssi_signo == signal::Signal::SIGHUP as u32 { Signal::Reload } else { Signal::Stop }))
+        let signal = self.0.read_signal()?.map(|info| match info.ssi_signo == signal::Signal::SIGHUP as u32 {
+            true => Signal::Reload,
+            false => Signal::Stop,
+        });
+        if signal == Some(Signal::Stop) {
+            note_stop();
+        }
+        Ok(signal)
     }
 }

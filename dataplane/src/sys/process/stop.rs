@@ -3,6 +3,8 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
+use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,7 +14,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::sys::clock;
-use crate::units::NANOS_PER_SECOND;
+use crate::units::NANOS_PER_MILLI;
 
 struct Stop {
     signals: SignalFd,
@@ -52,6 +54,7 @@ pub fn asked() -> bool {
     let came = matches!(stop.signals.read_signal(), Ok(Some(_)));
     if came {
         stop.asked.store(true, Ordering::Relaxed);
+        super::signal::note_stop();
         // After a second Ctrl-C the command also skips its report.
         let _ = both().thread_unblock();
     }
@@ -61,8 +64,20 @@ pub fn asked() -> bool {
 /// After a signal a pipe is read until it ends or nothing has come for so long. The writer got the signal too, and still sends
 /// its last bytes.
 const QUIET: Duration = Duration::from_millis(200);
-/// Longest time that a pipe is read after a signal.
-const LAST_NS: i64 = 2 * NANOS_PER_SECOND;
+/// Longest time that a pipe is read after a signal. With [`QUIET`] the command still ends within a second.
+const LAST_NS: i64 = 500 * NANOS_PER_MILLI;
+
+/// Opens a file for reading. After [`listen`] it does not wait for the writer of a named pipe, because no signal would end that
+/// wait (fifo(7)). [`Stoppable`] then waits: until the first writer comes, poll(2) reports no end of the pipe.
+#[cfg_attr(not(any(feature = "appliance", feature = "ledger")), allow(dead_code, reason = "only commands read pipes"))]
+pub(crate) fn open(path: &Path) -> io::Result<File> {
+    if STOP.get().is_none() || !std::fs::metadata(path)?.file_type().is_fifo() {
+        return File::open(path);
+    }
+    let file = File::options().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
+    nix::fcntl::fcntl(&file, nix::fcntl::FcntlArg::F_SETFL(nix::fcntl::OFlag::empty()))?;
+    Ok(file)
+}
 
 /// A pipe, a terminal or standard input whose data ends soon after a signal, also while nothing comes.
 pub struct Stoppable {

@@ -3,6 +3,7 @@
 pub mod deploy;
 pub mod docs_sizing;
 pub mod doctor;
+pub mod interrupt;
 pub mod log;
 pub mod metrics;
 pub mod operator_input;

@@ -137,7 +137,7 @@ struct Layout {
 
 pub fn run(args: Args) -> Outcome {
     let truth = args.truth.as_deref().map(read_truth).transpose()?;
-    stop::listen().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
+    crate::cli::listen_for_stop()?;
     let paths = args.paths();
     let mut stores = [Store::open(Side::A, &paths[0], &args)?, Store::open(Side::B, &paths[1], &args)?];
     let layout = match layout(&args, &paths, &mut stores)? {

@@ -90,16 +90,17 @@ impl ClientFailure {
 
 /// Runs the clients, and in mode `loopback` the server.
 pub fn run(settings: &Settings) -> Result<(Measured, Option<Failure>), Failure> {
+    // Before the signals are taken, because a server that does not answer delays this.
+    let clock = match settings.mode {
+        Mode::Loopback => Clock::Same,
+        _ => offset::offset(&settings.args.url),
+    };
     let signals = Signals::take().map_err(|error| Failure::host(format!("signalfd: {error}")))?;
     let server = match settings.mode {
         Mode::Loopback => Some(Server::start(settings)?),
         _ => None,
     };
     let url = server.as_ref().map_or_else(|| settings.args.url.clone(), Server::url);
-    let clock = match settings.mode {
-        Mode::Loopback => Clock::Same,
-        _ => offset::offset(&url),
-    };
     let mut interrupted = match &server {
         Some(server) if settings.args.replay => server.await_filled(settings.count.unwrap_or(0), &signals)?,
         _ => false,
@@ -134,6 +135,7 @@ pub fn run(settings: &Settings) -> Result<(Measured, Option<Failure>), Failure> 
     let (raw_fallbacks, stopped) = match server.map(Server::stop) {
         Some(Ok(raw_fallbacks)) => (Some(raw_fallbacks), Ok(())),
         Some(Err(late)) => (None, Err(late)),
+        None if interrupted => (None, Ok(())),
         None => (offset::health(&url).and_then(|health| health["raw_fallbacks"].as_u64()), Ok(())),
     };
     let (mut measured, mut failed) = gather(settings, clients, interrupted);

@@ -184,7 +184,7 @@ fn open(path: &Path, is_pipe: &mut bool) -> io::Result<Box<dyn Read + Send>> {
         *is_pipe = true;
         return Ok(Box::new(Stoppable::stdin()?));
     }
-    let file = File::open(path)?;
+    let file = stop::open(path)?;
     let kind = file.metadata()?.file_type();
     *is_pipe = kind.is_fifo() || kind.is_char_device();
     Ok(if *is_pipe { Box::new(Stoppable::new(file)) } else { Box::new(file) })
