@@ -95,7 +95,7 @@ static void check_store(const char *path) {
     }
     refused(sluice_store_read(store, &message) == SLUICE_E_ARGUMENT, "nothing is selected");
     refused(sluice_store_select(store, "nothing like it", 0, 0) == SLUICE_E_ARGUMENT, "nothing like it");
-    refused(sluice_store_select_sequences(store, NULL, 1, 2) == SLUICE_E_ARGUMENT, "the stream is NULL");
+    if (sluice_store_select_sequences(store, NULL, 1, 2) != SLUICE_OK) missing("the sequences of the only stream");
     got = sluice_store_select_sequences(store, "iex-tp/", 100, 101);
     refused(sluice_store_read(store, NULL) == SLUICE_E_ARGUMENT, "the message is NULL");
     for (; got == SLUICE_OK; got = SLUICE_OK) {

@@ -71,6 +71,7 @@ const NEEDS: &[Need] = &[
     need(Group::Build, "make", Probe::Program("make"), "builds libxdp"),
     need(Group::Network, "iproute2", Probe::Program("ip"), "makes virtual networks"),
     need(Group::Verify, "g++", Probe::Program("c++"), "tests of the C++ readers"),
+    need(Group::Verify, "cmake", Probe::Program("cmake"), "tests of the package for C and C++ programs"),
     need(Group::Verify, "python3-venv", Probe::Program("python3"), "tests of the Python package"),
     need(Group::Verify, "ethtool", Probe::Program("ethtool"), "tests of network cards' settings"),
     need(Group::Verify, "tcpdump", Probe::Program("tcpdump"), "tests of capture"),

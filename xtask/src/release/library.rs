@@ -1,6 +1,7 @@
 //! `cargo xtask library`: makes the package for C programs, installs it into an empty root, and builds programs with it and
-//! pkg-config.
+//! pkg-config or CMake.
 
+mod cmake;
 mod damage;
 mod history;
 mod released;
@@ -128,6 +129,8 @@ impl Bench {
             }
             tally.passed += 1;
         }
+        self.cmake(&program)?;
+        tally.passed += 1;
         self.history(&tests, &examples)?;
         self.damage().map(|()| tally.passed += 1)?;
         earlier::test(tally, "examples in C and C++", |release| self.released(release))

@@ -1,4 +1,4 @@
-//! The package for programs that use sluice: headers, the shared and the static library, its pkg-config file, and examples.
+//! The package for programs that use sluice: headers, the shared and the static library, files for pkg-config and CMake, and examples.
 
 use std::path::{Path, PathBuf};
 
@@ -40,6 +40,11 @@ pub fn pack(recipe: &Recipe, metadata: &Metadata, built: &Path, out: &Path, epoc
     }
     tree.link(SHARED, &format!("{folder}/libsluice.so"))?;
     tree.write(&format!("{folder}/pkgconfig/sluice.pc"), &pkg_config(metadata, &folder), 0o644)?;
+    for name in ["sluice-config.cmake", "sluice-config-version.cmake"] {
+        let source = shell::root().join("capi/cmake").join(name);
+        let text = std::fs::read_to_string(&source).map_err(|error| format!("{}: {error}", source.display()))?;
+        tree.write(&format!("{folder}/cmake/sluice/{name}"), &text.replace("@VERSION@", &metadata.version), 0o644)?;
+    }
     let doc = format!("usr/share/doc/{NAME}");
     for (from, to) in [
         ("include", "usr/include"),
@@ -61,7 +66,7 @@ pub fn pack(recipe: &Recipe, metadata: &Metadata, built: &Path, out: &Path, epoc
          Depends: {libraries}\nSection: libdevel\nPriority: optional\n\
          Description: read and write sluice's rings, feeds and stores in C and C++\n \
          Headers that read feeds and rings without a library, and the library that\n \
-         writes rings and reads stores, with its pkg-config file.\n",
+         writes rings and reads stores, with files for pkg-config and CMake.\n",
         metadata.version,
         recipe.revision,
         architecture.trim(),
