@@ -239,9 +239,12 @@ fn play_results(
     let (sources, records) = sources(input)?;
     let ring = BytesProducer::create_like(path, &ring_settings, &records, settings.arena_bytes)?;
     let mut stage = Stage::new(ring, settings.capacity, settings.arena_bytes);
-    while settings.readers > 0
-        && inspect(path)?.readers.iter().filter(|reader| reader.active).count() < settings.readers
-    {
+    let readers = || match inspect(path) {
+        // The file was deleted, and comes again.
+        Err(error) if error.is_not_yet() => Ok(0),
+        ring => ring.map(|ring| ring.readers.iter().filter(|reader| reader.active).count()),
+    };
+    while settings.readers > 0 && readers()? < settings.readers {
         stage.show(clock::monotonic_ns());
         if !each(0) {
             return Ok((Played::default(), LeftOut::default()));

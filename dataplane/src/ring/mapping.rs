@@ -246,6 +246,12 @@ impl MappedRing {
         self.move_mark.load(std::sync::atomic::Ordering::Acquire)
     }
 
+    /// Whether `next` is another file of the same ring.
+    pub fn is_continued_by(&self, next: &MappedRing) -> bool {
+        let inode = |view: &MappedRing| view.file.as_ref().map(RingFile::inode);
+        (next.incarnation, next.geometry) == (self.incarnation, self.geometry) && inode(next) != inode(self)
+    }
+
     /// The oldest sequence that can be in the ring after `seen` was.
     pub fn oldest(&self, seen: u64) -> u64 {
         oldest(self.head().max(seen.min(u64::MAX - 2)), self.geometry.capacity)

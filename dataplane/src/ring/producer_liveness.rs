@@ -4,7 +4,7 @@
 //! heartbeat that does not change means that it has stalled. Each of them is noticed within 250 ms.
 
 use super::mapping::MappedRing;
-use crate::sys::shared_memory::PathState;
+use crate::sys::shared_memory::{PathState, RingFile};
 use crate::wire::ring::MOVING;
 
 /// Time between two checks of lock and path, which need system calls. Short enough for the 250 ms, and long enough to cost nothing.
@@ -100,9 +100,10 @@ impl ProducerWatch {
         // Only this process can write its own memory.
         let Some(file) = &view.file else { return Producer::Alive };
         if file.path_now() == PathState::Replaced {
-            // The producer itself has put a copy at the path, and still writes this file.
-            let is_copy = view.move_mark() == MOVING && !file.creator_is_gone();
-            return if is_copy { Producer::Alive } else { Producer::Replaced };
+            // A running producer keeps its readers, unless another one has taken the path.
+            let is_taken = || RingFile::open(file.path(), false).is_ok_and(|other| !other.creator_is_gone());
+            let stays = !file.creator_is_gone() && (view.move_mark() == MOVING || !is_taken());
+            return if stays { Producer::Alive } else { Producer::Replaced };
         }
         // While nothing changes, do not try the lock again: ringfire's next producer would fail if the lock were busy at that moment.
         // A next producer of sluice changes the heartbeat, and one of ringfire moves the head.

@@ -104,6 +104,19 @@ impl RawReader {
         }
     }
 
+    /// For a file whose producer seems ended or replaced: continues in the file at the path, if the producer has made that one for
+    /// the same ring. `None`: it has made one, but that is gone with its records.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn move_on(&mut self, path: &Path) -> Option<bool> {
+        let mark = self.view.move_mark();
+        let next = (mark != 0).then(|| RawReader::open(path, self.view.gate.is_some()).ok()).flatten();
+        match next.filter(|next| self.view.is_continued_by(&next.view)) {
+            Some(next) => *self = next,
+            None => return (mark != crate::wire::ring::MOVED).then_some(false),
+        }
+        Some(true)
+    }
+
     /// Whether the path now leads to another ring or to no file (one system call).
     pub fn path_now(&self) -> Option<PathState> {
         self.view.file.as_ref().map(|file| file.path_now())

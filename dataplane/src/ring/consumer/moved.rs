@@ -42,20 +42,16 @@ impl Reader {
         false
     }
 
-    fn is_continued_by(&self, view: &MappedRing) -> bool {
-        let inode = |view: &MappedRing| view.file.as_ref().map(|file| file.inode());
-        (view.incarnation, view.geometry) == (self.view.incarnation, self.view.geometry)
-            && inode(view) != inode(&self.view)
-    }
-
     /// Continues in the file at the path, if it has the same ring.
     pub(super) fn move_on(&mut self) -> bool {
         // The first check maps no pages.
-        if !MappedRing::open(&self.path, WritablePart::ReadOnly, false).is_ok_and(|view| self.is_continued_by(&view)) {
+        if !MappedRing::open(&self.path, WritablePart::ReadOnly, false)
+            .is_ok_and(|view| self.view.is_continued_by(&view))
+        {
             return false;
         }
         let view = open_view(&self.path, &self.settings, &self.expected).ok();
-        let Some(view) = view.filter(|view| self.is_continued_by(view)) else { return false };
+        let Some(view) = view.filter(|view| self.view.is_continued_by(view)) else { return false };
         // A lossless producer must find the reader in one of the two registries at all times.
         let register = |_| Registration::new(&view, &self.settings.name, self.cursor);
         let registration = self.registration.as_ref().and_then(register);

@@ -26,6 +26,9 @@ const LEFT_MAX: usize = 2;
 /// Copies of the ring before the writer gets the new file. Each takes only the records that came during the one before.
 const PASSES: usize = 3;
 
+/// The ending of the new file's name during the copy.
+const PARTIAL: &str = ".partial";
+
 /// The state that a writer shares with its thread.
 #[derive(Debug)]
 pub(super) struct Shared {
@@ -140,33 +143,45 @@ impl Shared {
     /// Puts a copy of the ring at the path of `lost`, and asks the writer to move to it.
     fn restore(&self, lost: &RingFile) -> Result<(), ShmError> {
         // A file that the writer never reached is given up. Its readers continue in the next one.
-        let (written, unused) = {
+        let written = {
             let mut files = self.files();
-            (files.written.clone(), files.new.take())
+            if let Some(unused) = files.new.take() {
+                self.leave(&mut files, unused.file, unused.mapping, unused.copied);
+            }
+            files.written.clone()
         };
         let old = written.map(&MapOptions { writable: true, ..MapOptions::default() })?;
         // Readers must not take the new file for the ring of another producer.
         let mark = old.word(offset::MOVE);
         mark.store(MOVING, Ordering::SeqCst);
-        if let Some(unused) = unused {
-            self.leave(&mut self.files(), unused.file, unused.mapping, unused.copied);
-        }
-        let (file, mapping) = self.create(lost).inspect_err(|_| mark.store(0, Ordering::Release))?;
-        write_header(&mapping, &Header { geometry: self.geometry, ..Header::default() });
-        let copied = (0..PASSES).fold(1, |first, _| self.copy_published(&mapping, first));
-        let mut files = self.files();
-        self.calm.store(0, Ordering::SeqCst);
-        // Belongs to the `Acquire` loads of `header_bytes`.
-        mapping.word(offset::MAGIC).store(MAGIC, Ordering::Release);
-        files.new = Some(NewFile { file: Arc::new(file), mapping, copied, old });
-        Ok(())
+        self.create(lost, old).inspect_err(|_| mark.store(0, Ordering::Release))
     }
 
-    fn create(&self, lost: &RingFile) -> Result<(RingFile, Mapping), ShmError> {
-        let file = RingFile::create(lost.path(), lost.bytes(), 0o600, MAGIC)?;
+    fn create(&self, lost: &RingFile, old: Mapping) -> Result<(), ShmError> {
+        // As at the start, only a ring without a producer gives way.
+        if lost.path_now() == PathState::Replaced {
+            RingFile::create(lost.path(), 0, 0o600, MAGIC)?.unlink();
+        }
+        // The copy is made under another name, so that the path never has an incomplete ring.
+        let mut name = lost.path().as_os_str().to_owned();
+        name.push(PARTIAL);
+        let mut file = RingFile::create(name.as_ref(), lost.bytes(), 0o600, MAGIC)?;
         file.copy_access(lost);
         let mapping = file.map(&self.options).inspect_err(|_| file.unlink())?;
-        Ok((file, mapping))
+        write_header(&mapping, &Header { geometry: self.geometry, ..Header::default() });
+        // Now, so that the next attempt replaces the file after a crash.
+        mapping.word(offset::MAGIC).store(MAGIC, Ordering::Release);
+        let copied = (0..PASSES).fold(1, |first, _| self.copy_published(&mapping, first));
+        // The writer waits for this lock, so it writes nothing unnoticed once readers can find the new file.
+        let mut files = self.files();
+        self.calm.store(0, Ordering::SeqCst);
+        if let Err(error) = file.rename(lost.path()) {
+            drop(files);
+            file.unlink();
+            return Err(error);
+        }
+        files.new = Some(NewFile { file: Arc::new(file), mapping, copied, old });
+        Ok(())
     }
 
     /// Moves the writer to the new file, if there is one. `next` is its next sequence. Only the writer calls this.

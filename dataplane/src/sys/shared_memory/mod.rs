@@ -13,6 +13,7 @@ mod owner_lock;
 #[cfg(test)]
 mod tests;
 
+use std::ffi::CString;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -333,6 +334,26 @@ impl RingFile {
             let _ = std::os::unix::fs::fchown(&self.file, None, Some(other.gid()));
             let _ = self.file.set_permissions(other.permissions());
         }
+    }
+
+    /// Gives the file another path, at which no file may be.
+    ///
+    /// # Errors
+    /// As `renameat2(2)`.
+    pub(crate) fn rename(&mut self, to: &Path) -> Result<(), ShmError> {
+        use std::os::unix::ffi::OsStrExt;
+        let name = |path: &Path| {
+            CString::new(path.as_os_str().as_bytes()).map_err(|source| error(to, "create", source.into()))
+        };
+        let (old, new, here) = (name(&self.path)?, name(to)?, libc::AT_FDCWD);
+        // SAFETY: both names end with a zero and live for the duration of the call.
+        if unsafe { libc::syscall(libc::SYS_renameat2, here, old.as_ptr(), here, new.as_ptr(), libc::RENAME_NOREPLACE) }
+            != 0
+        {
+            return Err(error(to, "create", io::Error::last_os_error()));
+        }
+        self.path = to.into();
+        Ok(())
     }
 
     /// The same file under a path that does not depend on the working directory.

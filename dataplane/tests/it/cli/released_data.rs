@@ -198,6 +198,15 @@ fn a_released_ring_is_read_after_its_producer_was_killed() {
     assert_eq!(sequences, (564_395..=568_490).collect::<Vec<u64>>());
 }
 
+#[test]
+fn a_released_ring_is_recorded_from_its_first_message() {
+    let Some(released) = Released::copy(FIRST) else { return };
+    let lines = released.sluice(&["ring", "tail", "ring", "--from", "oldest"]);
+    assert!(lines.lines().filter(|line| line.contains(" message ")).all(|line| line.contains(" iex-tp/")));
+    let recorded = released.sluice(&["ring", "record", "ring", "--out", "recorded"]);
+    assert_eq!(recorded, "recorded: 4094 messages recorded\n");
+}
+
 /// The stores of the second release, with their numbers of records.
 const STORES: [(&str, usize); 3] = [("store-zstd", 18_470), ("store-groups", 61), ("store-ring", 2_965)];
 

@@ -271,7 +271,8 @@ fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
             }
             Received::TimedOut => {
                 out.out.flush()?;
-                if is_over(args.idle, idle_since) {
+                // In a new mirror, a message can wait for the key of its stream.
+                if follower.lag() == 0 && is_over(args.idle, idle_since) {
                     break;
                 }
             }
@@ -405,7 +406,7 @@ fn bytes(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
     let mut reader = open().map_err(|error| unopened(args, error))?;
     let mut next = first_of(start, &reader);
     let (mut records, mut idle_since, mut record) = (0, clock::monotonic_ns(), Vec::new());
-    let mut read_after_end = false;
+    let (mut read_after_end, mut lost_at) = (false, None);
     while args.count.is_none_or(|count| records < count) {
         record.clear();
         match reader.read(next, &mut record) {
@@ -435,6 +436,15 @@ fn bytes(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
                     continue;
                 }
                 read_after_end = ended;
+                match if ended { reader.move_on(&args.ring) } else { Some(false) } {
+                    Some(true) => continue,
+                    // Their number is unknown.
+                    None if lost_at.replace(reader.inode()) != Some(reader.inode()) => {
+                        out.marker("records were missed", json!({"lapped": 1}))?;
+                        out.missed += 1;
+                    }
+                    _ => {}
+                }
                 match found {
                     Producer::Replaced if args.follow => match open() {
                         Ok(successor) => {
