@@ -196,6 +196,9 @@ impl HistoryReader {
     /// As [`HistoryReader::recv`]. The record is then in [`HistoryReader::current`].
     pub(super) fn advance(&mut self, wait: Wait, timeout: Duration) -> Result<Received<()>, HistoryError> {
         let begun = clock::monotonic_ns();
+        if self.in_store {
+            self.store.recover()?;
+        }
         loop {
             let now = clock::monotonic_ns();
             let passed = Duration::from_nanos((now - begun) as u64);

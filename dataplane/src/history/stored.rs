@@ -62,6 +62,8 @@ pub(super) struct StoredRecords {
     batch: VecDeque<Entry>,
     bytes: Vec<u8>,
     refreshed_at: i64,
+    /// The last refresh has failed, so the reader may have only a part of the segments.
+    is_incomplete: bool,
     /// A query has reached the end since the last refresh. Damage can follow the last record.
     is_at_end: bool,
     /// A part that a writer has not finished yet: its arrival index, and since when the reader waits.
@@ -87,6 +89,7 @@ impl StoredRecords {
             batch: VecDeque::new(),
             bytes: Vec::new(),
             refreshed_at: clock::monotonic_ns(),
+            is_incomplete: false,
             is_at_end: false,
             stuck: None,
             reported: HashSet::new(),
@@ -277,11 +280,21 @@ impl StoredRecords {
         let first = self.first;
         let refreshed = self.reader.refresh();
         self.take_totals();
+        self.is_incomplete = refreshed.is_err();
+        if self.is_incomplete {
+            self.first = first;
+            return refreshed;
+        }
         let is_passed = first.is_some_and(|before| self.first() > self.next.max(before));
         if is_passed || (self.first.is_some() && self.ends.1 < self.next) {
             self.batch.push_back(Entry::Moved);
         }
-        refreshed
+        Ok(())
+    }
+
+    /// Repeats a refresh that has failed. Until then, the end of the store is unknown.
+    pub fn recover(&mut self) -> Result<(), StoreError> {
+        if self.is_incomplete { self.refresh() } else { Ok(()) }
     }
 
     /// Notes what each batch needs, and what would take a walk through all segments.

@@ -132,6 +132,19 @@ fn a_limit_of_descriptors_is_no_damage() {
 }
 
 #[test]
+fn a_reader_continues_after_its_store_was_away() {
+    let (site, away) = (Site::with_segments(2), Site::new());
+    let mut reader = site.open(Path::new(""), Begin::Oldest, Save::OnRequest).expect("opens");
+    assert_eq!(Ranges::read(&mut reader, 0), "1..200");
+    site.segment(FIRST_DAY).messages(201..=300).close();
+    std::fs::rename(&site.store, &away.store).expect("moved");
+    assert!(reader.recv(Wait::default(), BOUND).is_err_and(|error| !error.is_loss()));
+    assert!(reader.recv(Wait::default(), Duration::ZERO).is_err());
+    std::fs::rename(&away.store, &site.store).expect("moved");
+    assert_eq!(Ranges::read(&mut reader, 0), "201..300");
+}
+
+#[test]
 fn the_request_server_reports_damage_that_a_request_meets() {
     use crate::support::mold;
     for (more, code) in [(&[][..], 3), (&["--partial"], 0)] {
