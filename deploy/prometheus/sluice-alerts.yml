@@ -504,6 +504,62 @@ groups:
             what else uses the disk.
           runbook: /usr/share/doc/sluice/docs/runbooks/stalled-core.md
 
+      - alert: SluiceStoreShort
+        expr: sluice_store_covered_seconds and sluice_store_short == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "store {{ $labels.store }} on {{ $labels.instance }} covers only {{ $value | humanizeDuration }}"
+          description: >-
+            free_min deletes segments soon after their seal, so queries find almost nothing. First find the other files
+            that fill the disk, and move them.
+          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+
+      - alert: SluiceStoreShrinks
+        expr: >-
+          sluice_store_covered_seconds < 0.5 * max_over_time(sluice_store_covered_seconds[1d])
+          and ignoring (reason)
+          increase(sluice_store_deleted_segments_total{reason="free"}[15m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "store {{ $labels.store }} on {{ $labels.instance }} now covers only {{ $value | humanizeDuration }}"
+          description: >-
+            It covered more than twice as much within the last day, and free_min deletes its segments. First compare
+            sluice_store_kept_bytes with the size of the disk: other files may fill it.
+          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+
+      - alert: SluiceDeliveryFails
+        expr: sluice_store_destination_waiting_segments and sluice_store_destination_failing == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.destination }} of store {{ $labels.store }} on {{ $labels.instance }} fails"
+          description: >-
+            {{ $value | humanize }} segments wait. They are deleted when the disk is nearly full. First run "sluice stat":
+            it shows the last error.
+          runbook: /usr/share/doc/sluice/docs/runbooks/undelivered.md
+
+      - alert: SluiceDeliveryLate
+        expr: sluice_store_destination_oldest_waiting_seconds and sluice_store_destination_late == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.destination }} of store {{ $labels.store }} on {{ $labels.instance }} is late"
+          description: >-
+            The oldest segment has waited {{ $value | humanizeDuration }}. The link is too slow, or the command hangs.
+            First run "sluice stat": it shows the waiting segments and the free space.
+          runbook: /usr/share/doc/sluice/docs/runbooks/undelivered.md
+
+      - alert: SluiceSegmentsNotDelivered
+        expr: increase(sluice_store_missed_segments_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "store {{ $labels.store }} on {{ $labels.instance }} lost {{ $value | humanize }} undelivered segments"
+          description: >-
+            They were deleted before upload or on_seal received them; the log names them. First free some space, then
+            repair the destination.
+          runbook: /usr/share/doc/sluice/docs/runbooks/undelivered.md
+
   - name: sluice-ring
     rules:
       - alert: SluiceMirrorNotLive

@@ -1,7 +1,7 @@
 //! The end of `sluice run`: its exit code and its last message, from the last status.
 //!
 //! A service that was stopped ends with 0, and its last line shows its losses. A run with `--for`, or one that reads only files, ends
-//! by itself. If it could not store everything, it must not look complete.
+//! by itself. If it could not store or deliver everything, it must not look complete.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use super::Ending;
 use crate::appliance::exit::{Exit, Failure, Outcome};
 use crate::capture::plan::files_of;
 use crate::config::{Config, Record};
-use crate::metrics::fields::{items, number, word};
+use crate::metrics::fields::{counted, items, number, word};
 use crate::metrics::number_text::grouped;
 
 /// A feed that reads files.
@@ -44,6 +44,14 @@ impl FileFeed {
 pub fn outcome(status: &Value, ending: &Ending, late: Vec<String>, files: &[FileFeed]) -> Outcome {
     let lost = losses(status);
     let from_files = !files.is_empty();
+    let mut undelivered = undelivered(status);
+    // A service that was stopped has not failed. Another failure has the last line.
+    let has_failed = matches!(ending, Ending::Fault(_))
+        || !late.is_empty()
+        || !lost.is_empty() && (from_files || *ending == Ending::Time);
+    if has_failed || !from_files && *ending == Ending::Signal {
+        undelivered.drain(..).for_each(|line| eprintln!("sluice: {line}"));
+    }
     if let Ending::Fault(reason) = ending {
         let lost = if from_files { lost } else { Vec::new() };
         return Err(Failure::host([vec![reason.clone()], late, lost].concat().join("; ")));
@@ -76,7 +84,7 @@ pub fn outcome(status: &Value, ending: &Ending, late: Vec<String>, files: &[File
         faults.drain(..).for_each(|line| eprintln!("sluice: {line}"));
     }
     findings(status, false).iter().for_each(|line| eprintln!("sluice: {line}"));
-    let incomplete = [unread, damage(status), faults].concat();
+    let incomplete = [unread, damage(status), faults, undelivered].concat();
     if !incomplete.is_empty() {
         return Err(Failure { message: format!("incomplete: {}", incomplete.join("; ")), exit: Exit::Damage });
     }
@@ -169,6 +177,30 @@ fn store_losses(store: &Value) -> Vec<String> {
             format!("syncs of store \"{name}\" failed: a power failure can destroy the last records"),
         ),
     ])
+}
+
+/// The segments that wait for a destination, and those that were deleted before it received them.
+fn undelivered(status: &Value) -> Vec<String> {
+    let mut lines = Vec::new();
+    for store in items(&status["stores"]) {
+        for to in items(&store["destinations"]) {
+            let name =
+                format!("store \"{}\": {} ({})", word(&store["store"]), word(&to["destination"]), word(&to["target"]));
+            let (missed, waiting) = (number(&to["missed_segments"]), number(&to["waiting_segments"]));
+            if missed > 0 {
+                lines
+                    .push(format!("{name} will never get {}: deleted before the delivery", counted(missed, "segment")));
+            }
+            if waiting > 0 {
+                let why = to["error"].as_str().map_or(String::new(), |error| format!(" (last try: {error})"));
+                let (first, waiting) = (word(&to["first_waiting"]), counted(waiting, "segment"));
+                lines.push(format!(
+                    "{name} still lacks {waiting} from {first}{why}: they wait in the store for the next start"
+                ));
+            }
+        }
+    }
+    lines
 }
 
 /// Files that were not read to their end.

@@ -67,7 +67,7 @@ pub fn run(args: Args) -> Outcome {
     let mut reloader = Reloader::new(&args.config, config);
     let ending = appliance.run(&signals, &mut reloader, args.r#for.map(|span| span.0));
     tracing::info!(%ending, "draining");
-    let (status, drained) = appliance.stop();
+    let (status, drained) = appliance.stop_after(&ending, Some(&signals));
     if let Some(directory) = ledgers {
         tell_lost(&directory, &status["ledger"])?;
     }

@@ -109,6 +109,12 @@ reasons! {
     LedgerOld: "ledger_old", NotReady, 0;
     /// The file of a published ring or of a mirror is gone, and cannot be made again.
     RingMissing: "ring_missing", Unhealthy, 0;
+    /// Each try to deliver a sealed segment fails.
+    DeliveryFailing: "delivery_failing", Unhealthy, 10;
+    /// A sealed segment waits too long for its destination.
+    DeliveryLate: "delivery_late", Unhealthy, 10;
+    /// The limit on free space deletes segments soon after their seal.
+    StoreShort: "store_short", Unhealthy, 0;
 }
 
 impl HealthReason {

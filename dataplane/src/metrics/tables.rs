@@ -353,6 +353,9 @@ fn store(store: &Value, text: &mut String) {
     for line in [lines::kept(store), lines::store_bounds(store)].into_iter().flatten() {
         let _ = writeln!(text, "  {line}");
     }
+    for destination in items(&store["destinations"]) {
+        let _ = writeln!(text, "  {}", lines::destination(destination));
+    }
     for loss in items(&store["losses"]) {
         let _ = writeln!(
             text,

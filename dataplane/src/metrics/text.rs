@@ -87,6 +87,28 @@ pub fn kept(store: &Value) -> Option<String> {
     ))
 }
 
+/// The state of one destination of a store.
+pub(crate) fn destination(destination: &Value) -> String {
+    let get = |key: &str| number(&destination[key]);
+    let (kind, target) = (word(&destination["destination"]), word(&destination["target"]));
+    let mut line = format!(
+        "{kind} ({target}): {} delivered, {} waiting",
+        grouped(get("delivered_segments")),
+        grouped(get("waiting_segments"))
+    );
+    if get("waiting_segments") > 0 {
+        let (size, first) = (bytes(get("waiting_bytes") as f64), word(&destination["first_waiting"]));
+        line += &format!(" ({size} from {first}, the oldest for {})", lasting(get("oldest_waiting_seconds")));
+    }
+    if get("missed_segments") > 0 {
+        line += &format!(", {} deleted before their delivery", grouped(get("missed_segments")));
+    }
+    if let Some(error) = destination["error"].as_str() {
+        line += &format!("; last try: {error}");
+    }
+    line
+}
+
 /// The retention limits of a store, with their names in the configuration.
 pub fn store_bounds(store: &Value) -> Option<String> {
     let bounds = &store["bounds"];

@@ -2,14 +2,16 @@
 
 use std::sync::{Arc, Mutex};
 
-use super::handover::{Deliver, Handover};
+use super::handover::{self, Deliver, Destination, Handover};
+use super::known_streams::KnownFiles;
 use super::retention::Retention;
+use super::retention::waiting::Deliveries;
 use super::segment_files::{Files, FilesSettings, Notify};
 use super::status::counters::{StoreLog, StreamCounters, StreamNames, ids_per_feed};
 pub use super::store_worker::StoreParts;
 use super::store_worker::StoreWorker;
 use super::streams::sessions;
-use super::{Codec, StoreError, SyncPolicy, WriterSettings};
+use super::{Codec, StampSource, StoreError, SyncPolicy, WriterSettings};
 use crate::config::{Fsync, Store};
 use crate::feed::arbiter::StoredRuns;
 use crate::metrics::counter::counters;
@@ -30,29 +32,43 @@ pub fn store_worker(parts: StoreParts) -> Result<(Box<dyn Worker>, Arc<StoreView
 /// Like [`store_worker`]; `deliver` gets each sealed segment.
 ///
 /// # Errors
-/// As [`store_worker`], and if the list of delivered segments cannot be read.
+/// As [`store_worker`].
 pub fn store_worker_with(
     parts: StoreParts,
     deliver: Option<Deliver>,
 ) -> Result<(Box<dyn Worker>, Arc<StoreView>), StoreError> {
-    resuming_worker(parts, deliver, Vec::new())
+    let (worker, view) = resuming_worker(parts, deliver.map(Destination::unnamed).into_iter().collect(), Vec::new())?;
+    Ok((Box::new(worker.finishing(view.handover.clone())), view))
 }
 
 /// Like [`store_worker_with`]. Fills `stored` with the runs of the store: one for the arbiter of each feed that continues them.
+/// The deliveries outlive the worker: the caller ends them through the view.
 pub(crate) fn resuming_worker(
     parts: StoreParts,
-    deliver: Option<Deliver>,
+    destinations: Vec<Destination>,
     stored: Vec<Option<StoredRuns>>,
-) -> Result<(Box<dyn Worker>, Arc<StoreView>), StoreError> {
+) -> Result<(StoreWorker, Arc<StoreView>), StoreError> {
     let settings = &parts.settings;
     let bell = parts.doorbell.clone();
     let notify: Notify = Box::new(move || bell.event.signal());
-    let (files, arrival_first) = Files::start_after(files_settings(settings), notify, |files| {
+    let read = |files: &KnownFiles| {
         for runs in stored.iter().flatten() {
             runs.get_or_init(|| sessions::newest_runs(&sessions::read(&settings.path, files)));
         }
+    };
+    let mut handover = None;
+    let (files, arrival_first) = Files::start_guarded(files_settings(settings), notify, read, |lock| {
+        if destinations.is_empty() {
+            handover::retire(&settings.name, &settings.path);
+            return Ok(None);
+        }
+        let late_ns = Some(settings.deliver_within.nanos()).filter(|&late| late > 0).unwrap_or(i64::MAX);
+        let rules =
+            handover::Settings { late_ns, from_files: parts.stamp_source == StampSource::File, is_watched: true };
+        let started = Handover::start_all(&settings.name, &settings.path, destinations, rules, lock)?;
+        Ok(Some(handover.insert(Arc::new(started)).backlog() as Arc<dyn Deliveries>))
     })?;
-    let handover = deliver.map(|deliver| Handover::start(&settings.name, &settings.path, deliver)).transpose()?;
+    let backlog = handover.as_ref().map(|handover| handover.backlog());
     let (writer, reader) = counters();
     let ids = ids_per_feed(parts.streams_max) as usize * parts.feeds.len();
     let streams: Arc<[StreamCounters]> = (0..ids).map(|_| StreamCounters::default()).collect();
@@ -69,12 +85,14 @@ pub(crate) fn resuming_worker(
         retention: files.retention(),
         room: files.room(),
         known_runs: files.known_runs().clone(),
-        handed: handover.as_ref().map(Handover::counts).unwrap_or_default(),
+        coverage: files.coverage.clone(),
+        handed: handover.as_ref().map(|handover| handover.counts()).unwrap_or_default(),
+        handover,
         search: settings.search.clone(),
     };
     let writer_settings = writer_settings(settings, arrival_first);
     let worker = StoreWorker::new(parts, writer_settings, files, writer, streams, names, log)?;
-    Ok((Box::new(worker.with_handover(handover).with_stored_runs(stored)), Arc::new(view)))
+    Ok((worker.with_backlog(backlog).with_stored_runs(stored), Arc::new(view)))
 }
 
 fn files_settings(store: &Store) -> FilesSettings {

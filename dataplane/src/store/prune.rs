@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::store::StoreError;
+use crate::store::retention::delivered::{self, Entry, Label};
 use crate::store::retention::{BOUNDS, Removed, Retention, missing, over_bytes, reachable, remove};
 use crate::store::segments::file_list::{SegmentFile, list};
 use crate::store::segments::index_file::INDEX_NAME;
@@ -26,18 +27,56 @@ pub struct Plan {
     /// Whether a writer holds the directory.
     pub live: bool,
     keeps_last: bool,
+    /// The store's destinations, and whether segments that wait for them stay.
+    destinations: Destinations,
+    keeps_waiting: bool,
+    /// Segments that exceed a limit and stay, oldest first. The first one waits for a destination.
+    pub(crate) held: Vec<Removed>,
+}
+
+/// The destinations of a store, with the segments that they have.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Destinations(Vec<Entry>);
+
+impl Destinations {
+    /// Without a readable record, every segment waits.
+    fn read(directory: &Path) -> Destinations {
+        let entries = delivered::read(directory).unwrap_or_else(|error| {
+            let mut label = Label::unnamed();
+            label.target = error;
+            vec![Entry { label, in_use: true, has_worked: true, done: Default::default() }]
+        });
+        Destinations(entries.into_iter().filter(|entry| entry.in_use).collect())
+    }
+
+    /// The destinations that lack a segment.
+    pub(crate) fn lacking<'a>(&'a self, segment: &'a Path) -> impl Iterator<Item = &'a Label> {
+        self.0.iter().filter(move |entry| !entry.done.contains(delivered::name(segment))).map(|entry| &entry.label)
+    }
 }
 
 impl Plan {
     /// Selects the oldest sealed segments until every limit is kept or none is left. Deletes nothing. `utc_ns` is the current time.
-    /// Unsealed files count unless a writer holds the directory.
+    /// Unsealed files count unless a writer holds the directory. A segment that waits for `upload` or `on_seal` stays, and so do all newer ones.
     ///
     /// # Errors
     /// A limit is impossible, or the directory or the file system returns an error.
     pub fn new(directory: &Path, retention: &Retention, utc_ns: i64) -> Result<Plan, StoreError> {
+        Plan::with(directory, retention, utc_ns, true)
+    }
+
+    /// As [`Plan::new`]. Without `keeps_waiting` it also selects segments that wait for a destination.
+    pub(crate) fn with(
+        directory: &Path,
+        retention: &Retention,
+        utc_ns: i64,
+        keeps_waiting: bool,
+    ) -> Result<Plan, StoreError> {
         reachable(directory, retention)?;
         let live = file::is_locked(directory).map_err(|source| StoreError::io("lock", directory, source))?;
-        let mut plan = Plan { going: Vec::new(), staying: list(directory)?, live, keeps_last: false };
+        let (staying, destinations) = (list(directory)?, Destinations::read(directory));
+        let mut plan =
+            Plan { going: Vec::new(), staying, live, keeps_last: false, destinations, keeps_waiting, held: Vec::new() };
         plan.choose(retention, missing(directory, retention)?, utc_ns);
         Ok(plan)
     }
@@ -48,6 +87,7 @@ impl Plan {
         let counts = |file: &&SegmentFile| file.sealed || !self.live;
         let mut total: u64 = self.staying.iter().filter(counts).map(|file| file.disk_bytes).sum();
         let mut done = false;
+        self.held.clear();
         let mut staying = Vec::new();
         for (file, written) in std::mem::take(&mut self.staying).into_iter().zip(written) {
             let old =
@@ -59,7 +99,14 @@ impl Plan {
                 Some(bound) => {
                     total -= file.disk_bytes;
                     missing = missing.saturating_sub(file.disk_bytes);
-                    self.going.push(Removed { path: file.path, disk_bytes: file.disk_bytes, bound });
+                    let removed = Removed { path: file.path.clone(), disk_bytes: file.disk_bytes, bound };
+                    let waits = self.keeps_waiting && self.destinations.lacking(&file.path).next().is_some();
+                    if waits || !self.held.is_empty() {
+                        self.held.push(removed);
+                        staying.push(file);
+                    } else {
+                        self.going.push(removed);
+                    }
                 }
                 None => {
                     // Only the oldest are deleted: never a newer one than one that stays.
@@ -69,6 +116,11 @@ impl Plan {
             }
         }
         self.staying = staying;
+    }
+
+    #[cfg(feature = "appliance")]
+    pub(crate) fn destinations(&self) -> &Destinations {
+        &self.destinations
     }
 
     /// Disk space of the segments to delete, in bytes.
@@ -106,6 +158,17 @@ impl Plan {
         directory: &Path,
         retention: &Retention,
         utc_ns: i64,
+        go_on: impl FnMut(&Removed) -> bool,
+    ) -> Result<Vec<Removed>, StoreError> {
+        self.delete(directory, retention, utc_ns, go_on)
+    }
+
+    /// As [`Plan::carry_out`]. Afterwards the plan has the segments that stay because they wait.
+    pub(crate) fn delete(
+        &mut self,
+        directory: &Path,
+        retention: &Retention,
+        utc_ns: i64,
         mut go_on: impl FnMut(&Removed) -> bool,
     ) -> Result<Vec<Removed>, StoreError> {
         let mut all = Vec::with_capacity(self.going.len());
@@ -121,7 +184,7 @@ impl Plan {
                 }
             }
             file::sync_directory(directory).map_err(|source| StoreError::io("sync", directory, source))?;
-            if for_space && self.staying.iter().any(|file| file.sealed) {
+            if for_space && self.held.is_empty() && self.staying.iter().any(|file| file.sealed) {
                 let missing = still_missing(directory, retention)?;
                 if missing > 0 && missing >= before {
                     return Err(freed_nothing(directory, all.len()));
@@ -199,12 +262,16 @@ fn times(path: &Path) -> Option<(i64, i64)> {
 /// running store uses a [`crate::store::retention::RetentionTask`] instead.
 ///
 /// # Errors
-/// As [`Plan::new`] and [`Plan::carry_out`].
+/// As [`Plan::new`] and [`Plan::carry_out`]. Also when a limit is not kept because a segment waits for `upload` or `on_seal`.
 pub fn enforce(directory: &Path, retention: &Retention, utc_ns: i64) -> Result<Vec<Removed>, StoreError> {
     if !retention.is_bounded() {
         return Ok(Vec::new());
     }
-    Plan::new(directory, retention, utc_ns)?.carry_out(directory, retention, utc_ns, |_| true)
+    let mut plan = Plan::new(directory, retention, utc_ns)?;
+    let removed = plan.delete(directory, retention, utc_ns, |_| true)?;
+    let Some(first) = plan.held.first() else { return Ok(removed) };
+    let why = format!("it waits for its delivery; deleted {} before it", counted(removed.len() as u64, "segment"));
+    Err(StoreError::io("delete", &first.path, std::io::Error::other(why)))
 }
 
 // Names of earlier releases.
@@ -263,7 +330,15 @@ mod tests {
         };
         let chosen = |retention: &Retention, dates: &[i64]| {
             let staying = (1..).zip(dates).map(|(number, &date)| file(number, date)).collect();
-            let mut plan = Plan { going: Vec::new(), staying, live: false, keeps_last: false };
+            let mut plan = Plan {
+                going: Vec::new(),
+                staying,
+                live: false,
+                keeps_last: false,
+                destinations: Destinations::default(),
+                keeps_waiting: true,
+                held: Vec::new(),
+            };
             plan.choose(retention, 0, now);
             plan.going.len()
         };

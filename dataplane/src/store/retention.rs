@@ -1,10 +1,14 @@
 //! Retention: deletes the oldest sealed segments until every limit is kept. It works from the list of files in the directory, so it also
 //! counts and deletes files that no index has.
 
+pub(crate) mod delivered;
+pub(crate) mod waiting;
+
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use self::waiting::Guard;
 use crate::store::StoreError;
 // Paths of earlier releases.
 #[doc(hidden)]
@@ -14,7 +18,7 @@ pub use crate::store::prune::{LimitNotReached as Unmet, enforce, unmet};
 pub use crate::store::segments::file_list::{PARTIAL_SUFFIX, SEALED_SUFFIX, SegmentFile, list, segment_name};
 use crate::store::segments::inventory::Inventory;
 pub use crate::store::segments::inventory::SWEEP_EVERY_NS;
-use crate::sys::file;
+use crate::sys::{clock, file};
 use crate::units::NANOS_PER_SECOND;
 
 /// A wall clock that gained this much on the monotonic clock was set, not adjusted: NTP changes it by 0.5 ms in a second, or 43 s in a day.
@@ -22,6 +26,9 @@ const STEP_NS: i64 = 60 * NANOS_PER_SECOND;
 
 /// How long deleted bytes count as free, because some file systems free space late.
 const FREED_AFTER_NS: i64 = NANOS_PER_SECOND;
+
+/// A store is too short if the limit on free space deletes a segment that is younger than this. It counts as short for as long again.
+const SHORT_NS: i64 = 60 * NANOS_PER_SECOND;
 
 /// The names of the limits in labels.
 pub const BOUNDS: [&str; 3] = ["bytes", "age", "free"];
@@ -77,12 +84,30 @@ pub struct RetentionTask {
     age_again: i64,
     /// After a deletion for free space, the free space is read again only at this time.
     free_again: i64,
+    /// Protects segments that wait for a destination.
+    pub(super) guard: Option<Guard>,
+    /// The limit on free space was exceeded when the free space was last read.
+    lacks_free: bool,
+    /// When the last deleted segment was sealed, monotonic ns.
+    begins_ns: Option<i64>,
+    /// Until this time the store counts as too short.
+    short_until: i64,
 }
 
 impl RetentionTask {
     /// A task with these limits.
     pub fn new(retention: Retention) -> RetentionTask {
-        RetentionTask { retention, offset_ns: None, doubtful: false, age_again: i64::MIN, free_again: i64::MIN }
+        RetentionTask {
+            retention,
+            offset_ns: None,
+            doubtful: false,
+            age_again: i64::MIN,
+            free_again: i64::MIN,
+            guard: None,
+            lacks_free: false,
+            begins_ns: None,
+            short_until: i64::MIN,
+        }
     }
 
     /// Sets the limits for the next run.
@@ -90,7 +115,8 @@ impl RetentionTask {
         self.retention = retention;
     }
 
-    /// Deletes until every limit holds. The files in `open` belong to the running writer and do not count.
+    /// Deletes until every limit holds. The files in `open` belong to the running writer and do not count. A task of
+    /// [`RetentionTask::new`] does not know which segments wait for a destination; [`enforce`] does.
     pub fn sweep(
         &mut self,
         directory: &Path,
@@ -117,14 +143,35 @@ impl RetentionTask {
         inventory: &mut Inventory,
         directory: &Path,
         open: &[&Path],
+        clocks: (i64, i64),
+        sweep: &mut RetentionRun,
+        over: impl FnMut() -> bool,
+    ) -> Result<bool, StoreError> {
+        if let Some(guard) = &mut self.guard {
+            guard.blocked = None;
+        }
+        let more = self.delete(inventory, directory, open, clocks, sweep, over);
+        if let Some(guard) = &self.guard {
+            guard.deliveries.blocks(guard.blocked);
+        }
+        more
+    }
+
+    fn delete(
+        &mut self,
+        inventory: &mut Inventory,
+        directory: &Path,
+        open: &[&Path],
         (utc_ns, monotonic_ns): (i64, i64),
         sweep: &mut RetentionRun,
         mut over: impl FnMut() -> bool,
     ) -> Result<bool, StoreError> {
+        let is_read = monotonic_ns >= self.free_again;
+        let mut missing = if is_read { missing(directory, &self.retention)? } else { 0 };
+        self.lacks_free = if is_read { missing > 0 } else { self.lacks_free };
         if !self.retention.is_bounded() {
             return Ok(false);
         }
-        let mut missing = if monotonic_ns < self.free_again { 0 } else { missing(directory, &self.retention)? };
         loop {
             let Some(oldest) = inventory.next_to_delete() else { return Ok(false) };
             let total = inventory.disk_bytes_without(open);
@@ -132,13 +179,24 @@ impl RetentionTask {
                 .or_else(|| self.age(inventory, utc_ns, monotonic_ns, &mut sweep.doubt))
                 .or_else(|| (missing > 0).then_some(BOUNDS[2]));
             let Some(bound) = bound else { return Ok(false) };
+            if let Some(guard) = &mut self.guard
+                && !guard.allows(directory, &oldest.path, missing > 0, monotonic_ns)
+            {
+                return Ok(false);
+            }
+            let age_ns = inventory.oldest_age(utc_ns, monotonic_ns).unwrap_or(0);
             let was_there = remove(&oldest.path)?;
             let removed = Removed { path: oldest.path.clone(), disk_bytes: oldest.disk_bytes, bound };
             inventory.deleted(&removed.path);
+            self.guard.iter().for_each(|guard| guard.deliveries.deleted(&removed.path));
             if !was_there {
                 continue;
             }
-            if removed.bound == BOUNDS[2] {
+            self.begins_ns = Some(monotonic_ns.saturating_sub(age_ns));
+            if removed.bound == BOUNDS[2] && age_ns < SHORT_NS {
+                self.short_until = monotonic_ns + SHORT_NS;
+            }
+            if missing > 0 {
                 // XFS frees space in the background, and its statfs does not wait for that (since Linux 5.19). Without this, more
                 // segments would be deleted for the same bytes.
                 missing = missing.saturating_sub(removed.disk_bytes);
@@ -149,6 +207,16 @@ impl RetentionTask {
                 return Ok(true);
             }
         }
+    }
+
+    /// Publishes the time that the store covers.
+    pub(super) fn show(&self, inventory: &Inventory, coverage: &Coverage) {
+        let now = clock::monotonic_ns();
+        let oldest = inventory.oldest_age(clock::utc_ns(), now);
+        let covered_ns = oldest.or(self.begins_ns.map(|begins| now.saturating_sub(begins))).unwrap_or(0);
+        let is_emptied = oldest.is_none() && self.begins_ns.is_some() && self.lacks_free;
+        coverage.covered_ns.store(covered_ns.max(0) as u64, Ordering::Relaxed);
+        coverage.is_short.store(is_emptied || now < self.short_until, Ordering::Relaxed);
     }
 
     fn age(
@@ -217,6 +285,15 @@ pub fn reachable(directory: &Path, retention: &Retention) -> Result<(), StoreErr
         true => Ok(()),
         false => Err(StoreError::Unreachable { path: directory.into(), least, total: space.total_bytes }),
     }
+}
+
+/// How far back a store reaches. Only the thread for files writes it.
+#[derive(Debug, Default)]
+pub(crate) struct Coverage {
+    /// Time since the oldest segment was sealed, ns. The store has all records since then.
+    pub(crate) covered_ns: AtomicU64,
+    /// The limit on free space deletes segments soon after their seal, or has deleted all.
+    pub(crate) is_short: AtomicBool,
 }
 
 /// Disk space of a store, and what retention has deleted so far. Only the thread for files writes it.

@@ -3,6 +3,8 @@
 //!
 //! Requests come first. Between two requests the thread deletes files and reads the directory in turns of a few milliseconds.
 
+mod retain;
+
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +17,8 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use crate::store::known_streams;
 use crate::store::known_streams::KnownFiles;
 pub use crate::store::retention::Room;
-use crate::store::retention::{self, Removed, Retention, RetentionRun, RetentionTask};
+use crate::store::retention::waiting::{Deliveries, Guard};
+use crate::store::retention::{self, Coverage, Removed, Retention, RetentionTask};
 use crate::store::segments::file_list::{self, SegmentFile};
 use crate::store::segments::index_file::{IndexWriter, IndexedSegments};
 use crate::store::segments::inventory::Inventory;
@@ -40,6 +43,8 @@ const RETENTION_NS: i64 = retention::SWEEP_EVERY_NS;
 const LOCK_TRIES: u32 = 25;
 /// Time limit for one turn of deletions or of reading the directory, so that requests wait no longer.
 const TURN_NS: i64 = 5_000_000;
+/// Free space, in segments, below which a waiting segment can be deleted: the next one, and one for a file system that frees space late.
+const RESERVE_SEGMENTS: u64 = 2;
 
 /// Settings for a store's files.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -136,6 +141,8 @@ pub struct Files {
     known: KnownRuns,
     retention: Latest<Retention>,
     room: Arc<Room>,
+    #[cfg_attr(not(feature = "capture"), expect(dead_code, reason = "only a capture has a status"))]
+    pub(super) coverage: Arc<Coverage>,
 }
 
 impl Files {
@@ -150,6 +157,16 @@ impl Files {
         settings: FilesSettings,
         notify: Notify,
         read: impl FnOnce(&KnownFiles),
+    ) -> Result<(Files, u64), StoreError> {
+        Files::start_guarded(settings, notify, read, |_| Ok(None))
+    }
+
+    /// As [`Files::start_after`]. `deliveries` gets the directory's lock, and returns what retention must ask before a deletion.
+    pub(super) fn start_guarded(
+        settings: FilesSettings,
+        notify: Notify,
+        read: impl FnOnce(&KnownFiles),
+        deliveries: impl FnOnce(Option<Arc<file::Lock>>) -> Result<Option<Arc<dyn Deliveries>>, StoreError>,
     ) -> Result<(Files, u64), StoreError> {
         let mut told = Vec::new();
         let (lock, next_number, known, files) = match &settings.single {
@@ -166,10 +183,14 @@ impl Files {
                 let next = files.iter().filter_map(|file| file.number).max().unwrap_or(0).saturating_add(1);
                 let known = known_streams::of_files(&files, IndexedSegments::read(directory));
                 told = set_aside(&mut files, &known.unreadable)?;
-                (Some(lock), next, known, files)
+                (Some(Arc::new(lock)), next, known, files)
             }
         };
         read(&known);
+        let mut sweeper = RetentionTask::new(settings.retention);
+        let reserve_bytes = settings.preallocate_bytes * RESERVE_SEGMENTS;
+        sweeper.guard = deliveries(lock.clone())?.map(|deliveries| Guard::new(deliveries, reserve_bytes));
+        let coverage = Arc::new(Coverage::default());
         let leftovers = files.iter().filter(|file| !file.sealed).cloned().collect();
         let (requests, inbox) = unbounded();
         let (outbox, reports) = unbounded();
@@ -177,6 +198,7 @@ impl Files {
         let room = Arc::new(Room::default());
         let mut worker = Worker {
             room: Arc::clone(&room),
+            coverage: Arc::clone(&coverage),
             inventory: Inventory::new(&settings.directory, files, clock::monotonic_ns()),
             // A single file needs no index, and other files in its directory do not belong to the store.
             index: match settings.single {
@@ -184,7 +206,7 @@ impl Files {
                 None => IndexWriter::new(&settings.directory, known.indexed),
             },
             trouble: None,
-            sweeper: RetentionTask::new(settings.retention),
+            sweeper,
             retention: retention.clone(),
             settings,
             next_number,
@@ -207,7 +229,7 @@ impl Files {
             .map_err(|source| StoreError::io("start a thread for", Path::new("store-files"), source))?;
         let known = known.runs;
         let arrival_next = known.arrival_next;
-        Ok((Files { requests, reports, thread: Some(thread), known, retention, room }, arrival_next))
+        Ok((Files { requests, reports, thread: Some(thread), known, retention, room, coverage }, arrival_next))
     }
 
     /// The runs and raw frames that the store had when it was opened. New ones get the next numbers.
@@ -293,7 +315,7 @@ struct Worker {
     notify: Notify,
     /// Segments that a crash left, newest last. They are sealed when there is no request.
     leftovers: Vec<SegmentFile>,
-    _lock: Option<file::Lock>,
+    _lock: Option<Arc<file::Lock>>,
     inventory: Inventory,
     index: IndexWriter,
     sweeper: RetentionTask,
@@ -307,6 +329,7 @@ struct Worker {
     /// Log lines from the start.
     told: Vec<String>,
     room: Arc<Room>,
+    coverage: Arc<Coverage>,
 }
 
 impl Worker {
@@ -383,7 +406,12 @@ impl Worker {
 
     fn make_wanted(&mut self) {
         let Some(source) = self.wanted else { return };
-        match self.create(source) {
+        let created = self.create(source);
+        if let Some(guard) = &mut self.sweeper.guard {
+            guard.is_starved =
+                matches!(&created, Err(StoreError::Io { source, .. }) if fault_of(source) == DiskError::NoSpace);
+        }
+        match created {
             Ok(report) => {
                 self.wanted = None;
                 self.tell(report);
@@ -476,6 +504,9 @@ impl Worker {
     /// Adds a sealed segment to the files that describe the whole store.
     fn note_sealed(&mut self, path: &Path) {
         self.index.add(path);
+        if let Some(guard) = &mut self.sweeper.guard {
+            guard.sealed(path);
+        }
         if self.settings.single.is_none()
             && let Err(error) = groups::keep_open(&self.settings.directory, path)
         {
@@ -490,57 +521,6 @@ impl Worker {
                 self.tell(FilesReport::Trouble(format!("cannot delete {}: {error}", segment.path.display())));
             }
             self.inventory.look(&segment.path, clock::monotonic_ns(), false);
-        }
-    }
-
-    /// Does one turn of deletions, then one of reading the directory. Returns true when a segment was deleted.
-    fn retain(&mut self) -> bool {
-        let now = clock::monotonic_ns();
-        self.retention_at = now + RETENTION_NS;
-        if self.settings.single.is_some() {
-            return false;
-        }
-        self.sweeper.set(**self.retention.look());
-        let open: Vec<&Path> = self.open.iter().map(|segment| segment.path.as_path()).collect();
-        // Open segments grow on file systems without preallocation.
-        open.iter().for_each(|path| self.inventory.look(path, now, false));
-        let mut sweep = RetentionRun::default();
-        let (clocks, over) = ((clock::utc_ns(), now), || clock::monotonic_ns() - now >= TURN_NS);
-        let turn = self.sweeper.turn(&mut self.inventory, &self.settings.directory, &open, clocks, &mut sweep, over);
-        let more = match turn {
-            Ok(false) => self.inventory.check(clock::monotonic_ns(), clock::monotonic_ns, TURN_NS),
-            more => more,
-        };
-        match more {
-            Ok(more) => {
-                self.trouble = None;
-                if more {
-                    self.retention_at = now;
-                }
-            }
-            Err(error) => {
-                let what = Some(error.to_string());
-                if self.trouble != what {
-                    self.tell(FilesReport::Trouble(error.to_string()));
-                }
-                self.trouble = what;
-            }
-        }
-        if let Some(doubt) = sweep.doubt {
-            self.tell(FilesReport::Trouble(doubt));
-        }
-        let removed = !sweep.removed.is_empty();
-        self.room.count(&sweep.removed);
-        self.look();
-        if removed {
-            self.tell(FilesReport::Removed(sweep.removed));
-        }
-        removed
-    }
-
-    fn look(&self) {
-        if self.settings.single.is_none() {
-            self.room.look(&self.settings.directory, &self.inventory);
         }
     }
 

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use self::begin::FeedStart;
 use self::shortage::Shortage;
 use self::unplaced::UNPLACED_STREAMS;
-use super::handover::Handover;
+use super::handover::{Backlog, Handover};
 use super::retention::Removed;
 use super::segment_files::{Files, FilesReport, FilesRequest};
 use super::status::counters::{StoreCounter, StoreLog, StreamCounters, StreamNames, ids_per_feed};
@@ -93,7 +93,9 @@ pub struct StoreWorker {
     parts: StoreParts,
     writer: StoreWriter<AlignedBuffer>,
     files: Files,
-    handover: Option<Handover>,
+    backlog: Option<Arc<Backlog>>,
+    /// Deliveries that end with this worker.
+    handover: Option<Arc<Handover>>,
     segments: Vec<OpenSegment>,
     counters: CounterWriter<StoreCounter>,
     streams: Arc<[StreamCounters]>,
@@ -144,6 +146,7 @@ impl StoreWorker {
             name: format!("store {}", parts.settings.name),
             writer: StoreWriter::new(settings, pool),
             files,
+            backlog: None,
             handover: None,
             segments: Vec::new(),
             counters,
@@ -173,8 +176,13 @@ impl StoreWorker {
         })
     }
 
-    /// Adds the upload of sealed segments.
-    pub fn with_handover(self, handover: Option<Handover>) -> StoreWorker {
+    /// Lets input from files wait for the deliveries.
+    pub(super) fn with_backlog(self, backlog: Option<Arc<Backlog>>) -> StoreWorker {
+        StoreWorker { backlog, ..self }
+    }
+
+    /// Makes [`Worker::finish`] deliver the last segments.
+    pub(super) fn finishing(self, handover: Option<Arc<Handover>>) -> StoreWorker {
         StoreWorker { handover, ..self }
     }
 
@@ -222,12 +230,14 @@ impl StoreWorker {
         }
     }
 
-    /// Whether a file must wait. For a slow disk it waits without limit, so it loses nothing. For a full disk it waits some seconds:
-    /// retention or a user may free space.
+    /// Whether a file must wait. For a slow disk or a slow delivery it waits without limit, so it loses nothing. For a full disk it
+    /// waits some seconds: retention or a user may free space.
     fn file_waits(&mut self, now: i64) -> bool {
-        if self.parts.stamp_source != StampSource::File || self.writer.free_blocks() >= FREE_BLOCKS_FOR_FILES {
+        let is_file = self.parts.stamp_source == StampSource::File;
+        let is_paused = is_file && self.backlog.as_ref().is_some_and(|backlog| backlog.pauses_input());
+        if !is_file || is_paused || self.writer.free_blocks() >= FREE_BLOCKS_FOR_FILES {
             self.waits_since = None;
-            return false;
+            return is_paused;
         }
         let since = *self.waits_since.get_or_insert(now);
         !self.writer.is_full() || now - since < ROOM_WAIT_NS
@@ -312,12 +322,8 @@ impl StoreWorker {
                 tracing::info!(store = self.parts.settings.name, segment = told, ok = result.is_ok(), "sealed");
                 self.writer.on_sealed(segment, result, now);
                 self.segments.retain(|open| open.number != segment);
-                self.handover.iter().for_each(Handover::sealed);
             }
-            FilesReport::Removed(removed) => {
-                self.handover.iter().for_each(|handover| handover.removed(&removed));
-                self.tell(removed_text(&removed));
-            }
+            FilesReport::Removed(removed) => self.tell(removed_text(&removed)),
             FilesReport::Recovered { path, records, damage } => {
                 let torn: Vec<String> = damage.iter().map(|damage| damage.to_string()).collect();
                 self.tell(format!(
@@ -326,7 +332,6 @@ impl StoreWorker {
                     crate::units::counted(records, "record"),
                     if torn.is_empty() { "no damage".into() } else { torn.join("; ") }
                 ));
-                self.handover.iter().for_each(Handover::sealed);
             }
             FilesReport::Trouble(what) => self.tell(what),
         }
@@ -565,7 +570,7 @@ impl Worker for StoreWorker {
             }
         }
         // All segments have their final names now, so the last ones are uploaded too.
-        self.handover = None;
+        self.handover.take().iter().for_each(|handover| handover.finish());
     }
 }
 

@@ -7,6 +7,7 @@ mod support;
 
 mod appliance;
 mod capture;
+mod delivery;
 mod doctor;
 mod feed;
 mod hosts;

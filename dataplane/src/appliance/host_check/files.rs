@@ -8,7 +8,6 @@ use super::{HostProblems, Writer, holder};
 use crate::appliance::directories::{self, give_access};
 use crate::appliance::exit::Exit;
 use crate::config::{Config, Finding, LedgerSource, SourceKind};
-use crate::ledger::transfer::location::Location;
 use crate::metrics::fields::counted;
 use crate::needs::verdict::{self, Disk, DiskSpace};
 use crate::needs::{self, shown, shown_free};
@@ -48,7 +47,7 @@ pub(super) fn look(config: &Config, start: &Start, writer: &Writer, problems: &m
 }
 
 /// Why the process cannot use a file.
-fn refused(path: &Path, how: Use, start: &Start, writer: &Writer) -> Option<String> {
+pub(super) fn refused(path: &Path, how: Use, start: &Start, writer: &Writer) -> Option<String> {
     let (user, rights) = (writer.name(), writer.rights());
     if let Some(service) = start.service() {
         let opens_all = how == Use::Read && writer.rights_at_start().is_none() && service.hiding(path).is_none();
@@ -72,7 +71,7 @@ fn refused(path: &Path, how: Use, start: &Start, writer: &Writer) -> Option<Stri
     ))
 }
 
-/// The programs that the process starts. It ends without its ledger node, but continues without `on_seal`.
+/// The program of the ledger node.
 fn programs(config: &Config, start: &Start, writer: &Writer, problems: &mut HostProblems) {
     let problem = |program: &Path| match program.try_exists() {
         Ok(false) => {
@@ -80,12 +79,6 @@ fn programs(config: &Config, start: &Start, writer: &Writer, problems: &mut Host
         }
         _ => refused(program, Use::Run, start, writer),
     };
-    for store in &config.stores {
-        let program = store.on_seal.first().map(Path::new).filter(|program| program.is_absolute());
-        if let Some(what) = program.and_then(problem) {
-            problems.doubt(format!("store \"{}\": on_seal", store.name), what);
-        }
-    }
     let Some(serve) = &config.ledger.serve else { return };
     // The service has looked up a plain name in its own PATH. The caller can have another one.
     let unfound = serve.core_binary.as_deref().filter(|name| name.is_relative() && start.service().is_some());
@@ -118,15 +111,6 @@ fn outputs(config: &Config, start: &Start, writer: &Writer, problems: &mut HostP
     for place in directories::written(config) {
         if let Some(what) = service.cannot_write(&place, (&user, &rights)) {
             problems.stop(place.key, what, Exit::Host);
-        }
-    }
-    // A failed upload is tried again without end.
-    for store in &config.stores {
-        let location = store.upload.as_deref().and_then(|text| Location::parse(text).ok());
-        let Some(directory) = location.as_ref().and_then(Location::directory) else { continue };
-        let place = service.output(format!("store \"{}\": upload", store.name), directory);
-        if let Some(what) = service.cannot_write(&place, (&user, &rights)) {
-            problems.doubt(place.key, what);
         }
     }
 }

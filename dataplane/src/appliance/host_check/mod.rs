@@ -2,6 +2,7 @@
 //! rights. The file can be for another host, so `check` only reports missing things. `run` ends before it changes anything. The checks
 //! change nothing and need no privilege.
 
+mod destinations;
 mod files;
 mod frames;
 mod holder;
@@ -17,7 +18,7 @@ use self::holder::Holder;
 use self::start::Start;
 use super::groups;
 use super::interface::{queues, vlans};
-use crate::appliance::exit::Exit;
+use crate::appliance::exit::{Exit, Failure};
 use crate::config::{self, Config, Finding, Through};
 use crate::sys::net::interface::{Interface, NicError};
 use crate::sys::process::host;
@@ -171,11 +172,24 @@ pub(crate) fn look_for(config: &Config, start: &Start, cpus: &[usize], before: B
         problems.stops.push((finding, Exit::Usage));
     }
     files::look(config, start, &writer, &mut problems);
+    if before == Before::Answer {
+        destinations::look(config, start, &writer, before, &mut problems);
+    }
     rings::look(config, start, &writer, &mut problems);
     sockets::look(config, start, &mut problems);
     limits::look(config, start, &writer, before, &mut problems);
     problems.gather(start);
     problems
+}
+
+/// Checks the destinations of the stores for `run`. This starts threads, so the process must have changed its user.
+pub(crate) fn look_at_destinations(config: &Config) -> Result<(), Failure> {
+    let mut problems = HostProblems::default();
+    destinations::look(config, &Start::Caller, &Writer::Own, Before::Start, &mut problems);
+    problems.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    let Some(exit) = problems.stops.iter().map(|(_, exit)| *exit).min_by_key(|exit| *exit as u8) else { return Ok(()) };
+    let lines: Vec<String> = problems.stops.iter().map(|(finding, _)| finding.to_string()).collect();
+    Err(Failure { message: lines.join("\nsluice: "), exit })
 }
 
 /// All missing CPUs in one line: a file for a larger host has many.

@@ -104,10 +104,10 @@ fn plan_stores(
             areas: planned.areas.clone(),
             doorbell: doorbells[&settings.core].clone(),
         };
-        let deliver = hand_over::deliver(settings)?;
+        let destinations = hand_over::destinations(settings)?;
         let (worker, view) =
-            resuming_worker(parts, deliver, stored).map_err(|error| Failure::host(error.to_string()))?;
-        workers.push((settings.core.clone(), worker));
+            resuming_worker(parts, destinations, stored).map_err(|error| Failure::host(error.to_string()))?;
+        workers.push((settings.core.clone(), Box::new(worker)));
         views.push(view);
     }
     Ok(views)

@@ -11,8 +11,8 @@ use crate::appliance::exit::Failure;
 use crate::appliance::interface::attach::{attach, detach};
 use crate::appliance::interface::open::{hold, look_up};
 use crate::appliance::interface::vlans;
-use crate::appliance::privileges;
 use crate::appliance::topology::Topology;
+use crate::appliance::{host_check, privileges};
 use crate::capture::plan::QueueCounts;
 use crate::config::{self, Config};
 use crate::metrics::health::HealthBoard;
@@ -29,6 +29,7 @@ impl Appliance {
         // First, because every other thread would inherit them.
         let mut kept = KeptLinks::received();
         privileges::prepare(config)?;
+        host_check::look_at_destinations(config)?;
         let config = &vlans::numbered(config).map_err(|finding| Failure::usage(finding.to_string()))?;
         // Later threads inherit this, and the threads of the cores then choose their own CPU. If no CPU is left (two cores on two CPUs),
         // the scheduler decides.

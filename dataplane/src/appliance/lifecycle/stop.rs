@@ -1,6 +1,8 @@
 //! Stops the process: no new frames, then every worker finishes its data.
 
 use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -9,6 +11,16 @@ use super::Appliance;
 use crate::appliance::interface::attach::detach;
 use crate::config::Config;
 use crate::ledger;
+use crate::store::handover::Stop;
+use crate::store::plan::StoreView;
+use crate::sys::clock;
+use crate::sys::process::signal::{Signal, Signals};
+
+/// Time between two checks whether the deliveries have ended.
+const LOOK: Duration = Duration::from_millis(2);
+/// When the log shows that the stop waits for deliveries, and how often it repeats this.
+const FIRST_LINE_NS: i64 = 1_000_000_000;
+const NEXT_LINE_NS: i64 = 30_000_000_000;
 
 /// Why the control loop ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,13 +49,20 @@ impl fmt::Display for Ending {
 impl Appliance {
     /// Detaches the XDP programs, then lets each stage finish its data. Returns the last status and the workers that were late.
     pub fn stop(self) -> (Value, Result<(), Vec<String>>) {
+        self.stop_after(&Ending::Signal, None)
+    }
+
+    /// As [`Appliance::stop`]. `ending` decides how long the deliveries of the stores continue, and a signal ends them.
+    pub(crate) fn stop_after(self, ending: &Ending, signals: Option<&Signals>) -> (Value, Result<(), Vec<String>>) {
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
         self.board.drain();
         // Before the detach: some drivers lose frames in it.
         self.read_missed();
         // Before the workers stop: they then empty the receive rings, and no socket closes while the program uses it.
         detach(&self.interfaces);
+        self.stores.iter().flat_map(|store| &store.handover).for_each(|handover| handover.backlog().release_input());
         let drained = self.launched.stop(self.drain);
+        end_deliveries(&self.stores, ending, signals);
         let status = Value::Object(self.sources.status());
         if let Some(reporter) = self.monitors.reporter {
             reporter.finish();
@@ -53,6 +72,41 @@ impl Appliance {
         drop(self.stores);
         (status, drained)
     }
+}
+
+/// Delivers the last segments of all stores at the same time. All data is on the disk by now.
+fn end_deliveries(stores: &[Arc<StoreView>], ending: &Ending, signals: Option<&Signals>) {
+    let handovers = || stores.iter().flat_map(|store| &store.handover);
+    let (how, limit) = match ending {
+        // The next start is more urgent: nothing is captured until then.
+        Ending::Fault(_) => (Stop::Now, ""),
+        Ending::Signal | Ending::Time => (Stop::Soon, " for at most 30 s"),
+        Ending::EndOfInput => (Stop::WhenDone, ""),
+    };
+    let is_asked = |bound| match signals {
+        Some(signals) => matches!(signals.wait(bound), Ok(Some(Signal::Stop))),
+        None => {
+            clock::sleep(bound);
+            false
+        }
+    };
+    // `timeout` and some scripts send their signal twice.
+    if *ending == Ending::Signal {
+        is_asked(Duration::ZERO);
+    }
+    handovers().for_each(|handover| handover.stop(how));
+    let mut log_at = clock::monotonic_ns() + FIRST_LINE_NS;
+    while !handovers().all(|handover| handover.has_stopped()) {
+        if is_asked(LOOK) {
+            handovers().for_each(|handover| handover.stop(Stop::Now));
+        }
+        if clock::monotonic_ns() >= log_at {
+            log_at += NEXT_LINE_NS;
+            let segments: u64 = handovers().map(|handover| handover.counts().waiting.load(Ordering::Relaxed)).sum();
+            tracing::info!(segments, "delivering the last segments{limit}; SIGINT or SIGTERM ends this");
+        }
+    }
+    stores.iter().for_each(|store| store.retain_at_end());
 }
 
 /// How long the workers of a stage may take to stop: the ledger server still sends the current ledger to its subscribers.

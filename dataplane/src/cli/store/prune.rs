@@ -8,10 +8,11 @@ use super::{Interrupt, failure, progress_bar, time_text};
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::metrics::fields::counted;
-use crate::metrics::number_text::bytes as shown;
-use crate::store::prune::{LimitNotReached, Plan, unmet};
+use crate::metrics::number_text::{bytes as shown, lasting};
+use crate::store::prune::{Destinations, LimitNotReached, Plan, unmet};
 use crate::store::retention::{Removed, Retention};
 use crate::sys::clock;
+use crate::units::NANOS_PER_SECOND;
 use crate::values::{Span, duration, path_argument, size};
 
 /// Arguments of `sluice store prune`.
@@ -36,6 +37,9 @@ pub struct Args {
     /// Delete the segments even if no sealed segment with records is left.
     #[arg(long)]
     pub force: bool,
+    /// Also delete segments that wait for `upload` or `on_seal`. Without this they stay, and the exit code is 3.
+    #[arg(long)]
+    pub undelivered: bool,
     /// One JSON object instead of text.
     #[arg(long)]
     pub json: bool,
@@ -65,12 +69,15 @@ pub fn run(args: Args) -> Outcome {
         free_bytes_min: args.min_free.map(|size| size.bytes),
     };
     let now = clock::utc_ns();
-    let plan = Plan::new(&args.path, &retention, now).map_err(failure)?;
+    let plan = Plan::with(&args.path, &retention, now, !args.undelivered).map_err(failure)?;
     if !args.force {
         refuse_bare_sizes(&args, &plan)?;
     }
-    let plan = if args.force { plan } else { plan.keep_last() };
+    let mut plan = if args.force { plan } else { plan.keep_last() };
     let (going, times) = (plan.going.clone(), plan.times());
+    let destinations = plan.destinations().clone();
+    let row = |removed: &Removed| row(removed, &destinations);
+    let rows = |removed: &[Removed]| rows(removed, &destinations);
     let planned = summary(&plan, times);
     if plan.empties() && !args.force && !args.dry_run {
         return Err(Failure::usage(format!(
@@ -83,19 +90,22 @@ pub fn run(args: Args) -> Outcome {
     let times = times.map(|(first, last)| json!([time_text(first), time_text(last)]));
     if args.dry_run {
         if args.json {
-            let (rows, bytes) = (rows(&going), plan.bytes());
-            println!("{}", json!({ "dry_run": true, "would_remove": rows, "would_free": bytes, "times": times }));
-            return Ok(Exit::Done);
+            let (held, rows, bytes) = (rows(&plan.held), rows(&going), plan.bytes());
+            println!(
+                "{}",
+                json!({ "dry_run": true, "would_remove": rows, "would_free": bytes, "times": times, "held": held })
+            );
+            return held_back(&plan, true);
         }
         going.iter().try_for_each(|going| line(&row(going)))?;
         line(&format!("deleted nothing; {} would be deleted", counted(going.len() as u64, "segment")))?;
-        return Ok(Exit::Done);
+        return held_back(&plan, false);
     }
     let bar = progress_bar(false);
     bar.set_length(going.len() as u64);
     let interrupt = Interrupt::watch()?;
     let mut printed = Ok(());
-    let removed = plan.carry_out(&args.path, &retention, now, |removed| {
+    let removed = plan.delete(&args.path, &retention, now, |removed| {
         bar.inc(1);
         if !args.json && printed.is_ok() {
             printed = line(&row(removed));
@@ -108,8 +118,12 @@ pub fn run(args: Args) -> Outcome {
     let bytes: u64 = removed.iter().map(|removed| removed.disk_bytes).sum();
     let unmet = unmet(&args.path, &retention, now).map_err(failure)?;
     if args.json {
-        let unmet = unmet.map(|unmet| unmet.bound);
-        println!("{}", json!({ "removed": rows(&removed), "bytes": bytes, "times": times, "unmet": unmet }));
+        let unmet = unmet.map(|unmet| unmet.bound).or(plan.held.first().map(|held| held.bound));
+        let held = rows(&plan.held);
+        println!(
+            "{}",
+            json!({ "removed": rows(&removed), "bytes": bytes, "times": times, "unmet": unmet, "held": held })
+        );
     } else {
         line(&format!("{} deleted, {}", counted(removed.len() as u64, "segment"), counted(bytes, "byte")))?;
         if let Some(unmet) = unmet {
@@ -120,7 +134,30 @@ pub fn run(args: Args) -> Outcome {
         let left = counted((going.len() - removed.len()) as u64, "segment");
         return Err(Failure { message: format!("interrupted: {left} not deleted"), exit: Exit::Damage });
     }
-    Ok(Exit::Done)
+    held_back(&plan, args.json)
+}
+
+/// Fails if a limit is not kept because a segment waits for a destination. Lists the segments that stay for this reason.
+fn held_back(plan: &Plan, json: bool) -> Outcome {
+    let Some(first) = plan.held.first() else { return Ok(Exit::Done) };
+    let destinations = plan.destinations();
+    if !json {
+        plan.held.iter().try_for_each(|held| line(&format!("stays: {}", row(held, destinations))))?;
+    }
+    let oldest = plan.staying.iter().find(|file| file.path == first.path).map_or(0, |file| file.modified_ns);
+    let message = format!(
+        "{} is not reached: kept {} above it, because {} has waited {} for {}; --undelivered deletes such segments",
+        flag(first.bound),
+        counted(plan.held.len() as u64, "segment"),
+        first.path.display(),
+        lasting((clock::utc_ns().saturating_sub(oldest).max(0) / NANOS_PER_SECOND) as u64),
+        lacking(first, destinations).join(" and "),
+    );
+    Err(Failure { message, exit: Exit::Damage })
+}
+
+fn lacking(segment: &Removed, destinations: &Destinations) -> Vec<String> {
+    destinations.lacking(&segment.path).map(ToString::to_string).collect()
 }
 
 /// Refuses `10` where `10G` was meant: it would delete the complete store.
@@ -149,8 +186,10 @@ fn summary(plan: &Plan, times: Option<(i64, i64)>) -> String {
     format!("{going} of {}, {}{times}", counted(all as u64, "segment"), shown(plan.bytes() as f64))
 }
 
-fn row(removed: &Removed) -> String {
-    format!("{}: {} bytes, because of {}", removed.path.display(), removed.disk_bytes, flag(removed.bound))
+fn row(removed: &Removed, destinations: &Destinations) -> String {
+    let lacking = lacking(removed, destinations).join(" and ");
+    let waits = if lacking.is_empty() { lacking } else { format!("; not delivered to {lacking}") };
+    format!("{}: {} bytes, because of {}{waits}", removed.path.display(), removed.disk_bytes, flag(removed.bound))
 }
 
 fn flag(bound: &str) -> &'static str {
@@ -161,8 +200,11 @@ fn flag(bound: &str) -> &'static str {
     }
 }
 
-fn rows(removed: &[Removed]) -> Vec<Value> {
-    let row = |removed: &Removed| json!({ "file": removed.path, "bytes": removed.disk_bytes, "bound": removed.bound });
+fn rows(removed: &[Removed], destinations: &Destinations) -> Vec<Value> {
+    let row = |removed: &Removed| {
+        let waits: Vec<&str> = destinations.lacking(&removed.path).map(|label| label.kind.as_str()).collect();
+        json!({ "file": removed.path, "bytes": removed.disk_bytes, "bound": removed.bound, "waits_for": waits })
+    };
     removed.iter().map(row).collect()
 }
 

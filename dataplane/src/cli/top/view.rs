@@ -327,6 +327,10 @@ impl View<'_> {
             for line in [lines::kept(store), lines::store_bounds(store)].into_iter().flatten() {
                 self.wrapped(&line, 2, Tone::Dim);
             }
+            for destination in items(&store["destinations"]) {
+                let is_wrong = destination["failing"] == true || destination["late"] == true;
+                self.wrapped(&lines::destination(destination), 2, wrong_if(is_wrong));
+            }
         }
     }
 

@@ -74,6 +74,12 @@ pub struct Store {
     /// Run this command for each sealed segment: the program and its arguments. The segment's path comes last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_seal: Vec<String>,
+    /// Kill the command of `on_seal` after this long, and try again; `"0s"`: never.
+    #[serde(default = "Store::zero_span")]
+    pub on_seal_timeout: Span,
+    /// The process is unhealthy when a sealed segment has waited this long for `upload` or `on_seal`; `"0s"`: no limit.
+    #[serde(default = "Store::deliver_within_default")]
+    pub deliver_within: Span,
     /// The URL of a `sluice store serve` for this store. The status page then has a search box that leads there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub search: Option<String>,
@@ -100,6 +106,9 @@ impl Store {
     }
     fn fsync_interval_default() -> Span {
         Span(std::time::Duration::from_secs(1))
+    }
+    fn deliver_within_default() -> Span {
+        Span(std::time::Duration::from_secs(15 * 60))
     }
     fn direct_default() -> bool {
         true

@@ -320,13 +320,11 @@ fn is_web_address(url: &str) -> bool {
     !host.is_empty() && port && rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:/[]%".contains(&byte))
 }
 
-/// Checks the destination of sealed segments.
+/// Checks the command for sealed segments.
 fn check_on_seal(store: &Store, findings: &mut Findings) {
     let key = format!("store \"{}\": on_seal", store.name);
     let Some(program) = store.on_seal.first() else { return };
-    if store.upload.is_some() {
-        findings.add(key, "is given together with upload: remove one of them");
-    } else if !program.starts_with('/') {
+    if !program.starts_with('/') {
         let what = format!(
             "begins with \"{program}\", but must begin with the program's absolute path: [\"/usr/local/bin/archive\"]"
         );

@@ -102,6 +102,7 @@ fn written(config: &Config) -> Vec<Written> {
 /// one could delete or copy the files of another.
 fn check_directories(config: &Config, findings: &mut Findings) {
     let written = written(config);
+    check_uploads(config, &written, findings);
     for (index, one) in written.iter().enumerate() {
         for other in &written[..index] {
             let (path, theirs) = (one.path.display(), other.path.display());
@@ -115,6 +116,21 @@ fn check_directories(config: &Config, findings: &mut Findings) {
                 continue;
             };
             findings.add(key.clone(), format!("{what}: set separate directories"));
+        }
+    }
+}
+
+/// A copy inside a store is no copy: retention deletes it, or the disk fails with both. The check of the host follows links.
+fn check_uploads(config: &Config, written: &[Written], findings: &mut Findings) {
+    for store in &config.stores {
+        let Some(upload) = store.upload.as_deref() else { continue };
+        let key = format!("store \"{}\": upload", store.name);
+        let directory = lexical(Path::new(upload.strip_prefix("file://").unwrap_or(upload)));
+        let is_around = |other: &&Written| other.path.file_name().is_some() && directory.starts_with(&other.path);
+        if upload.trim().is_empty() {
+            findings.add(key, "is empty: name a directory or a bucket, or remove the key");
+        } else if let Some(other) = written.iter().find(is_around) {
+            findings.add(key, format!("is \"{upload}\", which is in {}: set a directory outside of it", other.owner));
         }
     }
 }

@@ -289,8 +289,11 @@
     ]);
     const words = all.flatMap((store) => list(store.told).slice(-5).map((line) => make("li", {}, `${store.store}: ${line}`)));
     const lost = all.flatMap((store) => list(store.losses).slice(-5).map((loss) => make("li", { class: "bad" }, `${store.store}: lost (${loss.cause}) ${loss.stream} ${loss.first}..${loss.last}`)));
+    const deliveries = all.flatMap((store) => list(store.destinations).map((to) => make("li", { class: to.failing || to.late ? "bad" : "" },
+      `${store.store}: ${to.destination} (${to.target}): ${count(to.delivered_segments)} delivered, ${count(to.waiting_segments)} waiting`
+      + (to.waiting_segments ? `, the oldest for ${lasting(to.oldest_waiting_seconds)}` : "") + (to.error ? `; last try: ${to.error}` : ""))));
     fill("stores", table(["store", "path", "#stored", "#lost", "#in flight", "#written", "#sealed segments", "#durable up to", "full", "#failed"], rows),
-      make("p", {}, "Retention: ", ...all.map((store) => make("span", {}, retained(store)))), make("ul", {}, ...lost, ...words));
+      make("p", {}, "Retention: ", ...all.map((store) => make("span", {}, retained(store)))), make("ul", {}, ...deliveries, ...lost, ...words));
     return undefined;
   }
 

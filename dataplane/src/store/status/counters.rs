@@ -8,6 +8,7 @@ use crate::metrics::counter_table::{Field, counters};
 use crate::metrics::table::{Metric, StoredCounts};
 use crate::store::LostCause;
 use crate::store::handover::HandedOver;
+use crate::store::retention::Coverage;
 use crate::store::segment_files::Room;
 use crate::units::{SIDES_MAX, StreamId};
 
@@ -99,12 +100,26 @@ pub(super) const DISK: [OfDisk; 5] = [
     ),
 ];
 
+/// How far back the store reaches.
+pub(super) const COVERAGE: [Field<Coverage>; 2] = [
+    Field::<Coverage>::gauge("", |coverage| load(&coverage.covered_ns)).metric(
+        "sluice_store_covered_seconds",
+        STORE,
+        "Time since the oldest segment was sealed: the store reaches back at least this far",
+    ),
+    Field::<Coverage>::flag("short", |coverage| coverage.is_short.load(Ordering::Relaxed).into()).metric(
+        "sluice_store_short",
+        STORE,
+        "Whether free_min deletes segments within a minute of their seal, or has deleted all",
+    ),
+];
+
 /// Upload and `on_seal`.
 pub(super) const HANDOVER: [OfHandover; 4] = [
     OfHandover::counter("handed_segments", |handed| load(&handed.segments)).metric(
         "sluice_store_handed_segments",
         STORE,
-        "Sealed segments that were uploaded or passed to on_seal",
+        "Sealed segments that every destination (upload, on_seal) has received",
     ),
     OfHandover::gauge("waiting_segments", |handed| load(&handed.waiting)).metric(
         "sluice_store_waiting_segments",
@@ -119,7 +134,7 @@ pub(super) const HANDOVER: [OfHandover; 4] = [
     OfHandover::counter("missed_segments", |handed| load(&handed.missed)).metric(
         "sluice_store_missed_segments",
         STORE,
-        "Segments that retention deleted before upload or on_seal",
+        "Segments that were deleted before upload or on_seal received them",
     ),
 ];
 

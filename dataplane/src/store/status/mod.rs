@@ -6,20 +6,22 @@ use std::sync::{Arc, Mutex};
 use serde_json::{Value, json};
 
 use self::counters::{
-    DELETED_SEGMENTS, DISK, FEED, HANDOVER, LOST, StoreCounter, StoreLog, StreamCounters, StreamNames,
+    COVERAGE, DELETED_SEGMENTS, DISK, FEED, HANDOVER, LOST, StoreCounter, StoreLog, StreamCounters, StreamNames,
 };
-use super::handover::HandedOver;
-use super::retention::{BOUNDS, Retention};
+use super::handover::{HandedOver, Handover};
+use super::retention::{BOUNDS, Coverage, Retention};
 use super::segment_files::Room;
 use super::{KnownRuns, LostCause};
 use crate::metrics::counter::CounterReader;
 use crate::metrics::counter_table::{self, add_json, samples};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
+use crate::metrics::number_text::lasting;
 use crate::metrics::table::{Metric, Sample, StoredCounts};
 use crate::sync::latest::Latest;
-use crate::units::StreamId;
+use crate::units::{NANOS_PER_SECOND, StreamId};
 
 pub mod counters;
+mod deliveries;
 
 /// Every metric of the job.
 pub fn metrics() -> Vec<Metric> {
@@ -29,7 +31,9 @@ pub fn metrics() -> Vec<Metric> {
         counter_table::metrics(&DISK),
         vec![DELETED_SEGMENTS],
         counter_table::metrics(&FEED),
+        counter_table::metrics(&COVERAGE),
         counter_table::metrics(&HANDOVER),
+        counter_table::metrics(&deliveries::DESTINATION),
     ]
     .concat()
 }
@@ -46,7 +50,9 @@ pub struct StoreView {
     pub(super) retention: Latest<Retention>,
     pub(super) room: Arc<Room>,
     pub(super) known_runs: KnownRuns,
+    pub(super) coverage: Arc<Coverage>,
     pub(super) handed: Arc<HandedOver>,
+    pub(crate) handover: Option<Arc<Handover>>,
     pub(super) search: Option<String>,
 }
 
@@ -93,6 +99,10 @@ impl StoreView {
         LostCause::ALL.iter().map(|&cause| self.counters.get(StoreCounter::Lost(cause))).sum()
     }
 
+    fn covered_seconds(&self) -> u64 {
+        self.coverage.covered_ns.load(Ordering::Relaxed) / NANOS_PER_SECOND as u64
+    }
+
     /// The metrics of the store.
     pub fn samples(&self, out: &mut Vec<Sample>) {
         let name = self.name.as_str();
@@ -104,7 +114,11 @@ impl StoreView {
         for (bound, count) in BOUNDS.iter().zip(&self.room.deleted_segments) {
             out.push(DELETED_SEGMENTS.sample(&[name, bound], count.load(Ordering::Relaxed) as f64));
         }
+        samples(&COVERAGE, &*self.coverage, &[name], out);
         samples(&HANDOVER, &*self.handed, &[name], out);
+        for destination in self.destinations() {
+            samples(&deliveries::DESTINATION, &destination, &[name, &destination.label.kind], out);
+        }
         for counts in self.stored_counts() {
             samples(&FEED, &counts, &[name, &counts.feed], out);
         }
@@ -123,12 +137,15 @@ impl StoreView {
         }
         say(HealthReason::StoreLosing, SignRule::Grows(self.lost()), "records could not be stored");
         say(HealthReason::StoreFailing, SignRule::Grows(failed), "writes, syncs or seals failed");
-        let missed = self.handed.missed.load(Ordering::Relaxed);
-        say(
-            HealthReason::StoreFailing,
-            SignRule::Grows(missed),
-            "segments were deleted before upload or on_seal received them",
-        );
+        if self.coverage.is_short.load(Ordering::Relaxed) {
+            let covered = lasting(self.covered_seconds());
+            let what = format!(
+                "free_min deletes new segments, and the store covers only {covered}: free some space in {}",
+                self.path
+            );
+            say(HealthReason::StoreShort, SignRule::Holds, &what);
+        }
+        self.delivery_health(out);
     }
 
     /// The store's part of `/status`.
@@ -164,12 +181,14 @@ impl StoreView {
                 "free_bytes_min": bounds.free_bytes_min,
             },
             "streams": streams, "losses": losses, "losses_truncated": truncated, "told": told,
+            "covered_seconds": self.covered_seconds(), "destinations": self.delivery_status(),
         });
         if let Some(search) = &self.search {
             status["search"] = search.as_str().into();
         }
         add_json(StoreCounter::FIELDS, &self.counters, &mut status);
         add_json(&DISK, &*self.room, &mut status);
+        add_json(&COVERAGE, &*self.coverage, &mut status);
         add_json(&HANDOVER, &*self.handed, &mut status);
         status
     }

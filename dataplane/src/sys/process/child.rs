@@ -1,4 +1,4 @@
-//! Runs a command that writes into a pipe. The command has its own process group, which always ends with this process.
+//! Runs a command, which can write into a pipe. The command has its own process group, which always ends with this process.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -182,6 +182,22 @@ fn end(child: &mut Child) {
 }
 
 impl Group {
+    /// Starts a command without a pipe. It has no `pre_exec`, so std uses `posix_spawn`: a `fork` would copy the pinned frames of a capture.
+    #[cfg(feature = "capture")]
+    pub(crate) fn spawn(mut command: Command) -> io::Result<Group> {
+        let mut guard = start_guard()?;
+        let leader = command.process_group(0).spawn().inspect_err(|_| end(&mut guard))?;
+        let mut group = Group { watch: None, leader, exit: None, empty: false, guard: Some(guard) };
+        group.tell_guard()?;
+        Ok(group)
+    }
+
+    /// Leaves the processes that the ended command has started in the background.
+    #[cfg(feature = "capture")]
+    pub(crate) fn release(mut self) {
+        self.empty = true;
+    }
+
     fn tell_guard(&mut self) -> io::Result<()> {
         use std::io::Write;
         let number = format!("{}\n", self.leader.id());

@@ -2,7 +2,7 @@
 
 #[cfg(feature = "ring")]
 pub(crate) mod background;
-#[cfg(feature = "ledger")]
+#[cfg(any(feature = "capture", feature = "ledger"))]
 pub mod child;
 #[cfg(feature = "runtime")]
 pub mod cpu;

@@ -60,6 +60,7 @@ fn everything(folder: &Path, control: &str, ledgers: &str, rings: [&Shm; 2]) -> 
     let mut text = format!(
         "[[core]]\nname = \"all\"\ncpu = 0\n[control]\nlisten = \"{control}\"\n[report]\ndir = \"{0}/reports\"\n\
          [[store]]\nname = \"main\"\npath = \"{0}/store\"\ncore = \"all\"\nsegment = \"1MiB\"\nblock = \"128KiB\"\ndirect = false\n\
+         on_seal = [\"/bin/true\"]\n\
          [[feed]]\nname = \"deep\"\nprotocol = \"iex-tp\"\ncore = \"all\"\nstore = \"main\"\npublish = \"{1}\"\n",
         folder.display(),
         rings[0].text()

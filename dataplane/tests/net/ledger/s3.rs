@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 
 use serde_json::json;
 
@@ -19,7 +20,7 @@ fn find(name: &str) -> Option<PathBuf> {
 }
 
 /// A signed request by curl. `None` for a status other than success.
-fn curl(flags: &[&str], path: &str) -> Option<Vec<u8>> {
+pub fn curl(flags: &[&str], path: &str) -> Option<Vec<u8>> {
     let mut curl = Command::new("curl");
     curl.args(["--disable", "--silent", "--fail", "--max-time", "20", "--noproxy", "*", "--user", "dummy:dummy"]);
     curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
@@ -49,14 +50,17 @@ fn s3_server(site: &Site, weed: &Path) -> Background {
     server
 }
 
-#[test]
-fn a_lake_on_s3_is_followed_checked_and_filled() {
+/// Runs `body` in a network namespace with the server.
+pub fn with_server(body: impl FnOnce(&Site) + Send + 'static) {
     let (Some(weed), Some(_)) = (find("weed"), find("curl")) else {
         return support::skip(
             "no SeaweedFS or no curl: run \"cargo xtask setup verify\"",
             find("micromamba").is_some(),
         );
     };
+    // The server has sockets with fixed names in /tmp, which a network namespace does not separate.
+    static ONE_SERVER: Mutex<()> = Mutex::new(());
+    let _alone = ONE_SERVER.lock();
     netns::run(move || {
         let Some(mut site) = Site::new() else { return };
         site.variables = vec![
@@ -67,10 +71,27 @@ fn a_lake_on_s3_is_followed_checked_and_filled() {
             ("AWS_SECRET_ACCESS_KEY", "dummy"),
         ];
         let _s3 = s3_server(&site, &weed);
-        follow_with_a_kill(&site);
-        find_and_fill_gaps(&site);
-        read_back_a_batch(&site);
+        body(&site);
     });
+}
+
+#[test]
+fn a_lake_on_s3_is_followed_checked_and_filled() {
+    with_server(|site| {
+        follow_with_a_kill(site);
+        find_and_fill_gaps(site);
+        read_back_a_batch(site);
+        plain_files_under_an_odd_prefix(site);
+    });
+}
+
+/// The keys are as typed, so that curl finds them too.
+fn plain_files_under_an_odd_prefix(site: &Site) {
+    let url = "s3://lake/büro/~a#[1]+%41";
+    site.run(0, &format!("export all --out {url}"));
+    assert!(curl(&["--head"], "lake/b%C3%BCro/~a%23%5B1%5D%2B%2541/ledger-2.xdr").is_some());
+    site.run(0, &format!("import {url} --data-dir odd NETWORK"));
+    assert_eq!(site.latest("odd"), 29);
 }
 
 /// Leaves ledgers 2 to 10 and 15 to 29 in the lake.

@@ -9,7 +9,7 @@ use crate::ledger::transfer::location::Location;
 use crate::wire::ledger::SEQUENCE_MAX;
 
 /// How many objects are fetched ahead. After a missing batch this many more are checked: a longer gap counts as the end.
-const AHEAD: usize = 16;
+pub(super) const AHEAD: usize = 16;
 
 /// Imports the needed batches without a listing. False: only a listing shows where they begin. After the latest stored ledger, a missing
 /// batch is an error if one of the next [`AHEAD`] exists, else it is the end.

@@ -255,6 +255,8 @@ fn from_dump<T: FnMut(u32, u64)>(
             intake.imported.present += 1;
             continue;
         }
+        let next = ledgers.range(sequence..).take(lake::AHEAD).filter(|(next, _)| intake.needs(**next, **next));
+        place.fetch_ahead(&next.map(|(_, key)| key.clone()).collect::<Vec<_>>());
         let (name, bytes) = plain_ledger(place, key)?;
         if bytes.len() as u64 > LEDGER_BYTES_MAX {
             let what = format!("{} bytes: a ledger has at most {LEDGER_BYTES_MAX}", bytes.len());

@@ -1,7 +1,15 @@
 //! The location of an export or import: a directory, or a bucket of an object store.
 
 #[cfg(feature = "object-store")]
+mod large_request;
+#[cfg(feature = "object-store")]
 mod object_store;
+#[cfg(feature = "object-store")]
+mod parts;
+#[cfg(feature = "object-store")]
+mod provider;
+#[cfg(feature = "object-store")]
+mod silence;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -60,6 +68,16 @@ impl Location {
     /// # Errors
     /// See [`LocationError`].
     pub fn parse(text: &str) -> Result<Location, LocationError> {
+        Location::open(text, false)
+    }
+
+    /// As [`Location::parse`], for a caller that tries [`Location::send_file`] again itself. A failure is reported within seconds.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn for_files(text: &str) -> Result<Location, LocationError> {
+        Location::open(text, true)
+    }
+
+    fn open(text: &str, fails_early: bool) -> Result<Location, LocationError> {
         if let Some(path) = text.strip_prefix("file://") {
             return match path.starts_with('/') {
                 true => Ok(Location::Directory(path.into())),
@@ -67,7 +85,7 @@ impl Location {
             };
         }
         if SCHEMES.iter().any(|scheme| text.starts_with(scheme)) {
-            return Location::bucket(text);
+            return Location::bucket(text, fails_early);
         }
         match text.split_once("://") {
             Some(_) => Err(LocationError::Url(text.into())),
@@ -76,13 +94,36 @@ impl Location {
     }
 
     #[cfg(feature = "object-store")]
-    fn bucket(url: &str) -> Result<Location, LocationError> {
-        Ok(Location::Bucket(object_store::Bucket::open(url)?))
+    fn bucket(url: &str, fails_early: bool) -> Result<Location, LocationError> {
+        Ok(Location::Bucket(object_store::Bucket::open(url, fails_early)?))
     }
 
     #[cfg(not(feature = "object-store"))]
-    fn bucket(url: &str) -> Result<Location, LocationError> {
+    fn bucket(url: &str, _fails_early: bool) -> Result<Location, LocationError> {
         Err(LocationError::NoBuckets(url.into()))
+    }
+
+    /// Its absolute path or its URL, and the server that the environment names. It does not read a file system.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn identity(&self) -> (String, String) {
+        match self {
+            Location::Directory(path) => {
+                let whole = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+                (whole.components().collect::<PathBuf>().display().to_string(), String::new())
+            }
+            #[cfg(feature = "object-store")]
+            Location::Bucket(bucket) => bucket.identity(),
+        }
+    }
+
+    /// Why the server of a bucket will refuse every upload. An outage is no refusal.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn refusal(&self) -> Option<&'static str> {
+        match self {
+            Location::Directory(_) => None,
+            #[cfg(feature = "object-store")]
+            Location::Bucket(bucket) => bucket.refusal(),
+        }
     }
 
     /// The directory; `None` for a bucket.
@@ -188,6 +229,17 @@ impl Location {
     /// # Errors
     /// The file's, the directory's or the store's.
     pub fn put_file(&self, key: &str, file: &Path, is_over: &dyn Fn() -> bool) -> Result<(), LocationError> {
+        self.send_file(key, file, is_over, &|| ())
+    }
+
+    /// As [`Location::put_file`]. Calls `_on_part` for each part that a bucket has accepted.
+    pub(crate) fn send_file(
+        &self,
+        key: &str,
+        file: &Path,
+        is_over: &dyn Fn() -> bool,
+        _on_part: &dyn Fn(),
+    ) -> Result<(), LocationError> {
         let opened = File::open(file).map_err(|source| LocationError::Io { path: file.into(), source })?;
         match self {
             Location::Directory(path) => {
@@ -195,7 +247,7 @@ impl Location {
                 copy(opened, &path, is_over).map_err(|source| LocationError::Io { path, source })
             }
             #[cfg(feature = "object-store")]
-            Location::Bucket(bucket) => bucket.put_file(key, opened, is_over),
+            Location::Bucket(bucket) => bucket.put_file(key, opened, is_over, _on_part),
         }
     }
 
@@ -349,7 +401,8 @@ fn locked(path: &Path) -> io::Result<File> {
 
 /// Copies a file in parts. Between them `is_over` can stop it.
 fn copy(mut from: File, to: &Path, is_over: &dyn Fn() -> bool) -> io::Result<()> {
-    fs::create_dir_all(to.parent().ok_or(io::ErrorKind::InvalidInput)?)?;
+    let directory = to.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    fs::create_dir_all(directory)?;
     let mut unfinished = to.as_os_str().to_owned();
     unfinished.push(".tmp");
     let copied = File::create(&unfinished).and_then(|mut file| {
@@ -359,7 +412,19 @@ fn copy(mut from: File, to: &Path, is_over: &dyn Fn() -> bool) -> io::Result<()>
             }
         }
         file.sync_data()?;
-        fs::rename(&unfinished, to)
+        fs::rename(&unfinished, to)?;
+        // The caller may delete its file now, so the name must be durable. Some file systems cannot sync a directory.
+        match File::open(directory).and_then(|directory| directory.sync_all()) {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::InvalidInput | io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported
+                ) =>
+            {
+                Ok(())
+            }
+            synced => synced,
+        }
     });
     if copied.is_err() {
         let _ = fs::remove_file(&unfinished);

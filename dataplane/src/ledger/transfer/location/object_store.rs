@@ -2,26 +2,22 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::Read;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use object_store::aws::AmazonS3Builder;
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::path::Path;
 use object_store::{
-    Attribute, Attributes, Error, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, WriteMultipart,
+    Attribute, Attributes, Error, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, RetryConfig,
 };
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use super::{GIVEN_UP, LocationError, PART_BYTES};
+use super::parts::Parts;
+use super::provider::Client;
+use super::{GIVEN_UP, LocationError};
 
 /// Objects that are fetched at once. A round trip to a store takes 20 to 100 ms, which allows only 10 to 50 objects a second.
 const FETCHES: usize = 16;
-/// Parts of a file that are sent at once.
-const PARTS: usize = 4;
 /// Time between two checks whether to stop.
 const CHECK: Duration = Duration::from_millis(100);
 
@@ -34,46 +30,75 @@ pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     runtime: Runtime,
     ahead: Mutex<VecDeque<(String, JoinHandle<Fetched>)>>,
+    parts: Box<Mutex<Parts>>,
+    #[cfg_attr(not(feature = "appliance"), expect(dead_code, reason = "only the uploads of a store need it"))]
+    server: Option<String>,
+}
+
+impl Drop for Bucket {
+    fn drop(&mut self) {
+        if let Some(parts) = self.parts.get_mut().ok().filter(|parts| parts.is_unfinished()) {
+            self.runtime.block_on(parts.abort());
+        }
+    }
 }
 
 impl Bucket {
-    /// Opens `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix`.
-    pub(super) fn open(url: &str) -> Result<Bucket, LocationError> {
-        let failed =
-            |error: &dyn std::fmt::Display| LocationError::Store { key: url.into(), message: error.to_string() };
-        // The stores' HTTP client uses the process's default provider. A program that uses this library may have set one already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let store: Arc<dyn ObjectStore> = match url.split_once("://") {
-            Some(("s3", _)) => Arc::new(AmazonS3Builder::from_env().with_url(url).build().map_err(|e| failed(&e))?),
-            Some(("gs", _)) => {
-                Arc::new(GoogleCloudStorageBuilder::from_env().with_url(url).build().map_err(|e| failed(&e))?)
-            }
-            _ => Arc::new(MicrosoftAzureBuilder::from_env().with_url(url).build().map_err(|e| failed(&e))?),
-        };
-        let path = url.split_once("://").map_or("", |(_, rest)| rest.split_once('/').map_or("", |(_, path)| path));
-        Bucket::over(store, url, path).map_err(|error| failed(&error))
+    /// Opens `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix`. With `fails_early`, a request has few tries.
+    pub(super) fn open(url: &str, fails_early: bool) -> Result<Bucket, LocationError> {
+        let early = RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
+        let prefix = url.split_once("://").map_or("", |(_, rest)| rest.split_once('/').map_or("", |(_, path)| path));
+        Client::new(url, if fails_early { early } else { RetryConfig::default() })
+            .and_then(|client| Bucket::over(client, url, prefix))
+            .map_err(|message| LocationError::Store { key: url.into(), message })
     }
 
-    fn over(store: Arc<dyn ObjectStore>, url: &str, prefix: &str) -> std::io::Result<Bucket> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (url, prefix) = (url.trim_end_matches('/').into(), prefix.trim_matches('/').into());
-        Ok(Bucket { url, prefix, store, runtime, ahead: Mutex::default() })
+    fn over(client: Client, url: &str, prefix: &str) -> Result<Bucket, String> {
+        let prefix = as_typed(prefix).map_err(|error| error.to_string())?.to_string();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
+        let (url, parts) = (url.trim_end_matches('/').into(), Box::new(Mutex::new(Parts::new(client.parts))));
+        Ok(Bucket {
+            url,
+            prefix,
+            store: client.objects,
+            runtime,
+            ahead: Mutex::default(),
+            parts,
+            server: client.server,
+        })
+    }
+
+    /// Its URL, and the server or account that the environment names.
+    #[cfg(feature = "appliance")]
+    pub(super) fn identity(&self) -> (String, String) {
+        (self.url.clone(), self.server.as_deref().unwrap_or_default().trim_end_matches('/').into())
+    }
+
+    /// Asks S3 for an object that does not exist. Returns an answer that no later try can change. `AccessDenied` is none: a key
+    /// may have only the right to write. Without a key in the environment nothing is asked.
+    #[cfg(feature = "appliance")]
+    pub(super) fn refusal(&self) -> Option<&'static str> {
+        std::env::var_os("AWS_ACCESS_KEY_ID").filter(|_| self.url.starts_with("s3://"))?;
+        let answer = self.runtime.block_on(self.store.get(&self.path("sluice-check").ok()?)).err()?.to_string();
+        let refusals = [
+            ("NoSuchBucket", "the bucket does not exist: create it, or correct its name"),
+            ("InvalidAccessKeyId", "the server does not know AWS_ACCESS_KEY_ID: correct the variable"),
+            ("SignatureDoesNotMatch", "the server refuses AWS_SECRET_ACCESS_KEY: correct the variable"),
+        ];
+        refusals.into_iter().find(|(code, _)| answer.contains(&format!("<Code>{code}</Code>"))).map(|(_, what)| what)
     }
 
     pub(super) fn name(&self, key: &str) -> String {
         format!("{}/{key}", self.url)
     }
 
-    fn path(&self, key: &str) -> Path {
-        match self.prefix.as_str() {
-            "" => Path::from(key),
-            prefix => Path::from(format!("{prefix}/{key}")),
-        }
+    fn path(&self, key: &str) -> Result<Path, LocationError> {
+        as_typed(&format!("{}/{key}", self.prefix)).map_err(self.failed(key))
     }
 
     fn failed(&self, key: &str) -> impl FnOnce(Error) -> LocationError {
         let key = self.name(key);
-        move |error| LocationError::Store { key, message: error.to_string() }
+        move |error| LocationError::Store { key, message: with_cause(&error) }
     }
 
     pub(super) fn list(&self) -> Result<Vec<String>, LocationError> {
@@ -82,7 +107,7 @@ impl Bucket {
 
     /// The keys at the top, and those of the first few partitions.
     pub(super) fn list_partitions(&self, partitions: usize) -> Result<Vec<String>, LocationError> {
-        let root = (!self.prefix.is_empty()).then(|| Path::from(self.prefix.as_str()));
+        let root = (!self.prefix.is_empty()).then(|| self.path("")).transpose()?;
         let mut keys = Vec::new();
         let mut take = |objects: Vec<object_store::ObjectMeta>| {
             let cut = if self.prefix.is_empty() { 0 } else { self.prefix.len() + 1 };
@@ -99,7 +124,7 @@ impl Bucket {
     }
 
     pub(super) fn list_folder(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), LocationError> {
-        let listed = self.runtime.block_on(self.store.list_with_delimiter(Some(&self.path(folder))));
+        let listed = self.runtime.block_on(self.store.list_with_delimiter(Some(&self.path(folder)?)));
         let listed = listed.map_err(self.failed(folder))?;
         let name = |path: &Path| path.filename().map(String::from);
         let objects = listed.objects.iter().filter_map(|object| name(&object.location));
@@ -116,7 +141,7 @@ impl Bucket {
             Some((_, task)) => {
                 self.runtime.block_on(task).unwrap_or_else(|error| Err(Error::JoinError { source: error }))
             }
-            None => self.runtime.block_on(fetch(self.store.clone(), self.path(key))),
+            None => self.runtime.block_on(fetch(self.store.clone(), self.path(key)?)),
         };
         fetched.map_err(self.failed(key))
     }
@@ -129,15 +154,17 @@ impl Bucket {
             if ahead.len() >= FETCHES {
                 return;
             }
-            if !ahead.iter().any(|(of, _)| of == key) {
-                let task = self.runtime.spawn(fetch(self.store.clone(), self.path(key)));
+            if !ahead.iter().any(|(of, _)| of == key)
+                && let Ok(path) = self.path(key)
+            {
+                let task = self.runtime.spawn(fetch(self.store.clone(), path));
                 ahead.push_back((key.clone(), task));
             }
         }
     }
 
     pub(super) fn put(&self, key: &str, bytes: Vec<u8>) -> Result<(), LocationError> {
-        let path = self.path(key);
+        let path = self.path(key)?;
         let put = self.store.put(&path, bytes.into());
         self.runtime.block_on(put).map(drop).map_err(self.failed(key))
     }
@@ -156,7 +183,7 @@ impl Bucket {
             let name = if self.url.starts_with("az://") { name.replace('-', "_") } else { name.to_string() };
             attributes.insert(Attribute::Metadata(name.into()), value.clone().into());
         }
-        let (path, payload) = (self.path(key), PutPayload::from(bytes));
+        let (path, payload) = (self.path(key)?, PutPayload::from(bytes));
         let put = |mode| {
             let options = PutOptions { mode, attributes: attributes.clone(), ..PutOptions::default() };
             self.runtime.block_on(self.store.put_opts(&path, payload.clone(), options)).map(|_| true)
@@ -173,8 +200,15 @@ impl Bucket {
         created.map_err(self.failed(key))
     }
 
-    pub(super) fn put_file(&self, key: &str, file: File, is_over: &dyn Fn() -> bool) -> Result<(), LocationError> {
-        let sending = send(self.store.clone(), self.path(key), file);
+    pub(super) fn put_file(
+        &self,
+        key: &str,
+        file: File,
+        is_over: &dyn Fn() -> bool,
+        on_part: &dyn Fn(),
+    ) -> Result<(), LocationError> {
+        let mut parts = self.parts.lock().expect("no thread panics with the lock");
+        let sending = parts.send(self.path(key)?, &file, on_part);
         let sent = self.runtime.block_on(async {
             let mut sending = std::pin::pin!(sending);
             loop {
@@ -191,24 +225,17 @@ impl Bucket {
     }
 }
 
-/// Sends a file in parts.
-async fn send(store: Arc<dyn ObjectStore>, to: Path, mut file: File) -> Result<(), Error> {
-    let failed = |source: std::io::Error| Error::Generic { store: "file", source: source.into() };
-    let mut parts = WriteMultipart::new_with_chunk_size(store.put_multipart(&to).await?, PART_BYTES);
-    let mut bytes = vec![0; PART_BYTES];
-    loop {
-        let sent = match file.read(&mut bytes) {
-            Ok(0) => break,
-            Ok(count) => parts.wait_for_capacity(PARTS).await.map(|()| parts.write(&bytes[..count])),
-            Err(error) => Err(failed(error)),
-        };
-        if let Err(error) = sent {
-            // If this fails too, the parts need space until a rule of the bucket deletes them.
-            _ = parts.abort().await;
-            return Err(error);
-        }
-    }
-    parts.finish().await.map(drop)
+/// A key without empty parts. `Path::from` would escape `~`, `#`, `[` and all that is not ASCII, so other tools would not find it.
+fn as_typed(key: &str) -> Result<Path, Error> {
+    Ok(Path::parse(key.split('/').filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/"))?)
+}
+
+/// An error in one line. The client's text often ends with "error sending request", so this adds the first cause.
+fn with_cause(error: &Error) -> String {
+    let causes = std::iter::successors(std::error::Error::source(error), |error| error.source());
+    let text = error.to_string();
+    let cause = causes.last().map(ToString::to_string).filter(|cause| !text.contains(cause));
+    cause.map_or_else(|| text.clone(), |cause| format!("{text}: {cause}")).replace(['\r', '\n'], " ")
 }
 
 async fn fetch(store: Arc<dyn ObjectStore>, path: Path) -> Fetched {
@@ -221,19 +248,21 @@ async fn fetch(store: Arc<dyn ObjectStore>, path: Path) -> Fetched {
 
 #[cfg(test)]
 mod tests {
+    use super::super::PART_BYTES;
     use super::*;
 
     /// Creates the client of each store. This panics without a provider for cryptography.
     #[test]
     fn a_bucket_is_opened_without_a_connection() {
-        let bucket = Bucket::open("s3://bucket/some/prefix").expect("opened");
+        let bucket = Bucket::open("s3://bucket/some/prefix", false).expect("opened");
         assert_eq!(bucket.name("key"), "s3://bucket/some/prefix/key");
     }
 
     #[test]
     fn objects_come_back_from_a_store_under_a_prefix() {
-        let store = Arc::new(object_store::memory::InMemory::new());
-        let bucket = Bucket::over(store.clone(), "s3://b/some/prefix/", "some/prefix/").expect("a runtime");
+        let store = object_store::memory::InMemory::new();
+        let bucket =
+            Bucket::over(Client::of(store.clone(), None), "s3://b/some/prefix/", "some/prefix/").expect("a runtime");
         bucket.put("FFFFFFFF--0-15/FFFFFFFD--2.xdr.zst", b"two".to_vec()).expect("put");
         bucket.put(".config.json", b"{}".to_vec()).expect("put");
         let mut keys = bucket.list().expect("listed");
@@ -246,10 +275,10 @@ mod tests {
         let bytes: Vec<u8> = (0..PART_BYTES * 2 + 5).map(|at| (at % 251) as u8).collect();
         std::fs::write(file.path(), &bytes).expect("room");
         let open = || File::open(file.path()).expect("there");
-        bucket.put_file("large", open(), &|| false).expect("sent");
+        bucket.put_file("large", open(), &|| false, &|| ()).expect("sent");
         assert!(bucket.get("large").expect("read").as_deref() == Some(&bytes[..]), "the file came in parts");
         assert_eq!(bucket.name(&keys[0]), "s3://b/some/prefix/.config.json");
-        let all = Bucket::over(store, "s3://b", "").expect("a runtime");
+        let all = Bucket::over(Client::of(store, None), "s3://b", "").expect("a runtime");
         assert!(all.get("some/prefix/.config.json").expect("read").is_some());
     }
 }

@@ -1,0 +1,132 @@
+//! The destinations of the stores: an `upload` that leads into a store, and one that cannot work.
+//!
+//! An outage must never stop a capture, and a missing mount looks like a wrong path. So `run` refuses only a destination that has
+//! never received a segment of its store. A destination that does not answer is not judged.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use super::service::paths::Use;
+use super::start::Start;
+use super::{Before, HostProblems, Writer, files};
+use crate::appliance::directories::{self, OutputDirectory};
+use crate::appliance::exit::Exit;
+use crate::appliance::hand_over;
+use crate::config::{Config, Store};
+use crate::ledger::transfer::location::Location;
+use crate::store::handover::has_worked;
+use crate::sys::process::{privilege, signal};
+
+/// Time for the answer of a new destination.
+const ANSWER: Duration = Duration::from_secs(3);
+/// The same at a restart, which loses data while it waits.
+const ANSWER_AT_RESTART: Duration = Duration::from_millis(200);
+/// The kernel reads this much of a script's first line (`BINPRM_BUF_SIZE`).
+const FIRST_LINE_BYTES: u64 = 256;
+
+struct Judge<'a> {
+    config: &'a Config,
+    start: &'a Start,
+    writer: &'a Writer,
+    before: Before,
+}
+
+pub(super) fn look(config: &Config, start: &Start, writer: &Writer, before: Before, problems: &mut HostProblems) {
+    let judge = Judge { config, start, writer, before };
+    for store in config.stores.iter().filter(|store| store.upload.is_some() || !store.on_seal.is_empty()) {
+        // The check of the file reports a wrong URL.
+        let Ok(place) = store.upload.as_deref().map(Location::for_files).transpose() else { continue };
+        let labels: Vec<_> = place.iter().map(hand_over::upload_label).chain(hand_over::command_label(store)).collect();
+        let worked = has_worked(&store.path, &labels);
+        let mut report = |kind: &str, problem: Option<(String, Exit)>, has_worked: bool| {
+            let key = format!("store \"{}\": {kind}", store.name);
+            match problem {
+                Some((what, Exit::Host)) if has_worked => {
+                    problems.doubt(key, format!("{what}; until then its segments wait"))
+                }
+                Some((what, exit)) => problems.stop(key, what, exit),
+                None => {}
+            }
+        };
+        if let Some(place) = place {
+            report("upload", judge.upload(store, place, worked[0]), worked[0]);
+        }
+        if let Some(program) = store.on_seal.first().map(Path::new).filter(|program| program.is_absolute()) {
+            let has_worked = worked[labels.len() - 1];
+            report("on_seal", judge.program(program, has_worked).map(|what| (what, Exit::Host)), has_worked);
+        }
+    }
+}
+
+impl Judge<'_> {
+    /// Does `work` on a thread of its own, because a dead network file system never answers. `None`: no answer in time.
+    fn in_time<T: Send + 'static>(&self, has_worked: bool, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        let (answer, answered) = std::sync::mpsc::channel();
+        let run = move || privilege::renounce().map(|()| drop(answer.send(work())));
+        signal::shielded(|| std::thread::Builder::new().name("store-check".into()).spawn(run)).ok()?;
+        let is_restart = has_worked && self.before == Before::Start;
+        answered.recv_timeout(if is_restart { ANSWER_AT_RESTART } else { ANSWER }).ok()
+    }
+
+    fn upload(&self, store: &Store, place: Location, has_worked: bool) -> Option<(String, Exit)> {
+        let Some(directory) = place.directory().map(Path::to_path_buf) else {
+            // The service has other credentials than this process.
+            let asks = self.start.service().is_none() && !(has_worked && self.before == Before::Start);
+            let refusal = asks.then(|| self.in_time(has_worked, move || place.refusal())).flatten().flatten()?;
+            return Some((format!("is \"{}\", but {refusal}", store.upload.as_deref()?), Exit::Host));
+        };
+        let (inner, stores) = (directory.clone(), self.config.stores.clone());
+        let around = move || stores.into_iter().find(|other| hand_over::is_within(&inner, &other.path));
+        match self.in_time(has_worked, around)? {
+            Some(Store { name, .. }) => {
+                let shown = directory.display();
+                let what = format!(
+                    "is \"{shown}\", which leads into the directory of store \"{name}\": set a directory outside of it"
+                );
+                Some((what, Exit::Usage))
+            }
+            None => self.directory(&directory).map(|what| (what, Exit::Host)),
+        }
+    }
+
+    /// Why the process cannot create files in a directory. It creates a missing one without privileges.
+    fn directory(&self, directory: &Path) -> Option<String> {
+        let (user, rights) = (self.writer.name(), self.writer.rights());
+        let nearest = match directories::nearest(&OutputDirectory::new("", directory)) {
+            Ok(nearest) => nearest,
+            Err(what) => return Some(what),
+        };
+        if let Some(service) = self.start.service() {
+            return service.cannot_write(&service.output(String::new(), directory), (&user, &rights));
+        }
+        let barrier = || rights.may_create(&nearest).err();
+        directories::read_only(&nearest)
+            .or_else(|| barrier().map(|at| directories::words(&at.path, &user, at.owner, at.mode)))
+    }
+
+    fn program(&self, program: &Path, has_worked: bool) -> Option<String> {
+        let path = program.to_path_buf();
+        let problem = self.in_time(has_worked, move || not_a_program(&path))?;
+        let shown = program.display();
+        problem
+            .map(|what| format!("is \"{shown}\", {what}"))
+            .or_else(|| files::refused(program, Use::Run, self.start, self.writer))
+    }
+}
+
+/// Why no user can run a file.
+fn not_a_program(program: &Path) -> Option<String> {
+    if let Ok(false) = program.try_exists() {
+        return Some("which does not exist: install it, or correct the path".into());
+    }
+    if !program.metadata().ok()?.is_file() {
+        return Some("which is not a file: name a program".into());
+    }
+    let mut begin = Vec::new();
+    std::fs::File::open(program).ok()?.take(FIRST_LINE_BYTES).read_to_end(&mut begin).ok()?;
+    let line = std::str::from_utf8(begin.strip_prefix(b"#!")?.split(|byte| *byte == b'\n').next()?).ok()?;
+    let interpreter = PathBuf::from(line.split([' ', '\t']).find(|word| !word.is_empty())?);
+    matches!(interpreter.try_exists(), Ok(false))
+        .then(|| format!("whose interpreter {interpreter:?} does not exist: install it, or correct the first line"))
+}

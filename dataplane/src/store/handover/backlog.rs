@@ -1,0 +1,442 @@
+//! The segments that wait, and for which destination. The threads of the destinations, retention and the status share it.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::time::Duration;
+
+use super::{Destination, HandedOver, Patience, Settings, Stop};
+use crate::store::StoreError;
+use crate::store::retention::delivered::{Entry, Label, name};
+use crate::store::retention::waiting::{Deliveries, Need};
+use crate::store::segments::file_list::{SEALED_SUFFIX, read_metadata, segment_paths};
+use crate::sys::clock;
+use crate::units::NANOS_PER_SECOND;
+
+/// Wait after the first failure. It doubles up to the longest wait.
+const RETRY_NS: i64 = NANOS_PER_SECOND;
+const RETRY_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
+/// How often the directory is read, because users copy and delete segments.
+const SCAN_NS: i64 = 60 * NANOS_PER_SECOND;
+/// Time for the remaining segments at a stop. The service manager allows 90 s for everything.
+const STOP_NS: i64 = 30 * NANOS_PER_SECOND;
+/// Failures in a row that end [`Stop::WhenDone`].
+const LAST_TRIES: u32 = 3;
+
+/// The next job of a destination's thread.
+pub(super) enum Next {
+    Segment(String),
+    Scan,
+    End { waiting: usize },
+}
+
+/// The result of one try.
+pub(super) enum Outcome {
+    Delivered,
+    Failed(String),
+    /// The segment was deleted.
+    Gone,
+}
+
+/// The state of one destination.
+#[derive(Clone, Debug)]
+pub(crate) struct DestinationStatus {
+    pub(crate) label: Label,
+    /// Segments that wait, and their bytes.
+    pub(crate) waiting: u64,
+    pub(crate) waiting_bytes: u64,
+    /// The names of the first and the last of them.
+    pub(crate) range: Option<(String, String)>,
+    /// How long ago the first one was sealed; 0 if none waits.
+    pub(crate) oldest_ns: i64,
+    /// That is longer than the limit.
+    pub(crate) is_late: bool,
+    /// Retention waits for this destination.
+    pub(crate) blocks_retention: bool,
+    /// How long the present try has taken.
+    pub(crate) running_ns: Option<i64>,
+    /// Two more segments were sealed during the present try of a command.
+    pub(crate) is_overtaken: bool,
+    /// Why the last try failed, until the destination accepts data again.
+    pub(crate) error: Option<String>,
+    pub(crate) delivered: u64,
+    pub(crate) failed: u64,
+    pub(crate) missed: u64,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    /// When it was sealed, monotonic ns.
+    since_ns: i64,
+    bytes: u64,
+}
+
+/// One destination.
+#[derive(Debug)]
+struct Lane {
+    label: Label,
+    is_command: bool,
+    has_time_limit: bool,
+    patience: Arc<Patience>,
+    todo: BTreeSet<String>,
+    todo_bytes: u64,
+    /// The start of the present try, and [`State::added`] at that time.
+    running: Option<(i64, u64)>,
+    error: Option<String>,
+    retry_at: i64,
+    retry_ns: i64,
+    /// Failures in a row since the stop began.
+    failures: u32,
+    scan_at: i64,
+    delivered: u64,
+    failed: u64,
+    missed: u64,
+}
+
+impl Lane {
+    fn error(&self) -> Option<&String> {
+        self.error.as_ref().filter(|_| !self.todo.is_empty() && !self.patience.has_progress.load(Relaxed))
+    }
+
+    /// Sets the end of the present try.
+    fn limit(&self, stop: Option<Stopping>, now: i64) {
+        let own = if self.has_time_limit { i64::MAX } else { now + STOP_NS };
+        self.patience.end_at(stop.map_or(i64::MAX, |stop| stop.until_ns.min(own)));
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Stopping {
+    until_ns: i64,
+    tries: u32,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The segments that some destination lacks, by name.
+    waiting: BTreeMap<String, Waiting>,
+    /// The segments that every destination has.
+    delivered: HashSet<String>,
+    lanes: Vec<Lane>,
+    /// Segments that were added to `waiting`.
+    added: u64,
+    blocked: Option<Need>,
+    stop: Option<Stopping>,
+    /// The input must not wait any more.
+    is_released: bool,
+}
+
+impl State {
+    fn knows(&self, name: &str) -> bool {
+        self.waiting.contains_key(name) || self.delivered.contains(name)
+    }
+
+    /// Adds a sealed segment, unless it is known or deleted. `has`: whether a destination has it already.
+    fn add(&mut self, path: &Path, has: impl Fn(usize) -> bool) {
+        let name = name(path);
+        if self.knows(name) || !name.ends_with(SEALED_SUFFIX) {
+            return;
+        }
+        if (0..self.lanes.len()).all(&has) {
+            self.delivered.insert(name.into());
+            return;
+        }
+        let Some(file) = read_metadata(path) else { return };
+        for (_, lane) in self.lanes.iter_mut().enumerate().filter(|(index, _)| !has(*index)) {
+            lane.todo.insert(name.into());
+            lane.todo_bytes += file.bytes;
+        }
+        let age_ns = clock::utc_ns().saturating_sub(file.modified_ns).max(0);
+        self.waiting.insert(name.into(), Waiting { since_ns: clock::monotonic_ns() - age_ns, bytes: file.bytes });
+        self.added += 1;
+    }
+
+    /// Takes a segment from one destination's list. False if it was not there.
+    fn take(&mut self, index: usize, name: &str) -> bool {
+        let lane = &mut self.lanes[index];
+        let was_there = lane.todo.remove(name);
+        if was_there {
+            lane.todo_bytes -= self.waiting[name].bytes;
+        }
+        was_there
+    }
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    pub(super) store: String,
+    pub(crate) directory: PathBuf,
+    pub(super) counts: Arc<HandedOver>,
+    pub(crate) settings: Settings,
+    state: Mutex<State>,
+    changed: Condvar,
+    pauses_input: AtomicBool,
+}
+
+impl Backlog {
+    /// Reads the directory. The first `entries` belong to `destinations`.
+    pub(super) fn new(
+        store: &str,
+        directory: &Path,
+        destinations: &[Destination],
+        entries: &[Entry],
+        settings: Settings,
+    ) -> Result<Backlog, StoreError> {
+        let lane = |destination: &Destination| Lane {
+            label: destination.label.clone(),
+            is_command: destination.is_command,
+            has_time_limit: destination.has_time_limit,
+            patience: Arc::default(),
+            todo: BTreeSet::new(),
+            todo_bytes: 0,
+            running: None,
+            error: None,
+            retry_at: 0,
+            retry_ns: RETRY_NS,
+            failures: 0,
+            scan_at: clock::monotonic_ns() + SCAN_NS,
+            delivered: 0,
+            failed: 0,
+            missed: 0,
+        };
+        let mut state = State { lanes: destinations.iter().map(lane).collect(), ..State::default() };
+        for path in segment_paths(directory)? {
+            state.add(&path, |index| entries[index].done.contains(name(&path)));
+        }
+        let backlog = Backlog {
+            store: store.into(),
+            directory: directory.into(),
+            counts: Arc::default(),
+            settings,
+            state: Mutex::new(state),
+            changed: Condvar::new(),
+            pauses_input: AtomicBool::new(false),
+        };
+        backlog.change(|_| ());
+        Ok(backlog)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no thread panics while it holds this lock")
+    }
+
+    /// Changes the state, then everything that follows from it.
+    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state();
+        let result = change(&mut state);
+        self.counts.waiting.store(state.waiting.len() as u64, Relaxed);
+        let needs_space = self.settings.from_files && state.blocked.is_some_and(|need| need != Need::Limit);
+        let pauses = needs_space && !state.is_released && state.lanes.iter().all(|lane| lane.error().is_none());
+        self.pauses_input.store(pauses, Relaxed);
+        self.changed.notify_all();
+        result
+    }
+
+    /// Whether input from files should wait: the disk is nearly full, and the next delivery frees some space. Takes no lock.
+    pub(crate) fn pauses_input(&self) -> bool {
+        self.pauses_input.load(Relaxed)
+    }
+
+    /// Lets the input continue, because the workers must finish their data.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn release_input(&self) {
+        self.change(|state| state.is_released = true);
+    }
+
+    pub(super) fn patience(&self, index: usize) -> Arc<Patience> {
+        self.state().lanes[index].patience.clone()
+    }
+
+    /// Waits for the next job of a destination.
+    pub(super) fn next(&self, index: usize) -> Next {
+        let mut state = self.state();
+        loop {
+            let (now, stop, added) = (clock::monotonic_ns(), state.stop, state.added);
+            let lane = &mut state.lanes[index];
+            let is_over = stop.is_some_and(|stop| now >= stop.until_ns || lane.failures >= stop.tries);
+            if now >= lane.scan_at && !is_over {
+                lane.scan_at = now + SCAN_NS;
+                return Next::Scan;
+            }
+            let until = match lane.todo.first() {
+                first if is_over || (first.is_none() && stop.is_some()) => {
+                    return Next::End { waiting: lane.todo.len() };
+                }
+                Some(first) if now >= lane.retry_at => {
+                    lane.running = Some((now, added));
+                    lane.limit(stop, now);
+                    return Next::Segment(first.clone());
+                }
+                Some(_) => lane.retry_at.min(lane.scan_at),
+                None => lane.scan_at,
+            };
+            let waited = self.changed.wait_timeout(state, Duration::from_nanos((until - now) as u64));
+            state = waited.expect("no thread panics while it holds this lock").0;
+        }
+    }
+
+    /// Takes the result of a try.
+    pub(super) fn tried(&self, index: usize, name: &str, outcome: Outcome) {
+        self.change(|state| {
+            let lane = &mut state.lanes[index];
+            lane.running = None;
+            if lane.patience.has_progress.swap(false, Relaxed) {
+                lane.retry_ns = RETRY_NS;
+            }
+            match outcome {
+                Outcome::Delivered => self.delivered(state, index, name),
+                Outcome::Failed(error) => self.failed(state, index, name, error),
+                Outcome::Gone => self.forget(state, name, self.settings.is_watched),
+            }
+        });
+    }
+
+    fn delivered(&self, state: &mut State, index: usize, name: &str) {
+        let lane = &mut state.lanes[index];
+        (lane.error, lane.retry_ns, lane.failures) = (None, RETRY_NS, 0);
+        lane.delivered += 1;
+        if state.take(index, name) && state.lanes.iter().all(|lane| !lane.todo.contains(name)) {
+            state.waiting.remove(name);
+            state.delivered.insert(name.into());
+            self.counts.segments.fetch_add(1, Relaxed);
+        }
+    }
+
+    fn failed(&self, state: &mut State, index: usize, name: &str, error: String) {
+        let lane = &mut state.lanes[index];
+        if lane.error.as_ref() != Some(&error) {
+            let (store, destination, path) = (self.store.as_str(), lane.label.kind.as_str(), self.directory.join(name));
+            tracing::error!(store, destination, "{}: not delivered: {error}", path.display());
+        }
+        lane.error = Some(error);
+        lane.failed += 1;
+        self.counts.failed.fetch_add(1, Relaxed);
+        lane.retry_at = clock::monotonic_ns() + lane.retry_ns;
+        lane.retry_ns = (lane.retry_ns * 2).min(RETRY_NS_MAX);
+        if state.stop.is_some() {
+            lane.failures = if lane.patience.is_over() { u32::MAX } else { lane.failures + 1 };
+        }
+    }
+
+    /// Removes a deleted segment. With `counts`, it is a loss for each destination that lacks it.
+    fn forget(&self, state: &mut State, name: &str, counts: bool) {
+        state.delivered.remove(name);
+        for index in 0..state.lanes.len() {
+            if state.take(index, name) && counts {
+                let lane = &mut state.lanes[index];
+                lane.missed += 1;
+                let (store, destination) = (self.store.as_str(), lane.label.kind.as_str());
+                tracing::error!(store, destination, segment = name, "the segment was deleted before it was delivered");
+            }
+        }
+        if state.waiting.remove(name).is_some() && counts {
+            self.counts.missed.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Takes a deletion that the library's user reports, perhaps of a segment that no thread has seen.
+    pub(super) fn removed(&self, path: &Path) {
+        self.change(|state| {
+            if !state.knows(name(path)) {
+                self.counts.missed.fetch_add(1, Relaxed);
+            }
+            self.forget(state, name(path), true);
+        });
+    }
+
+    pub(super) fn scan_soon(&self) {
+        self.change(|state| state.lanes.iter_mut().for_each(|lane| lane.scan_at = 0));
+    }
+
+    /// Compares the lists with the directory.
+    pub(super) fn scan(&self) {
+        let paths = match segment_paths(&self.directory) {
+            Ok(paths) => paths,
+            Err(error) => return tracing::error!(store = self.store, "{error}"),
+        };
+        let listed: HashSet<&str> = paths.iter().map(|path| name(path)).collect();
+        self.change(|state| {
+            paths.iter().for_each(|path| state.add(path, |_| false));
+            if self.settings.is_watched {
+                // A segment can be newer than the listing.
+                let is_gone = |name: &&String| {
+                    !listed.contains(name.as_str()) && matches!(self.directory.join(name).try_exists(), Ok(false))
+                };
+                let gone: Vec<String> = state.waiting.keys().chain(&state.delivered).filter(is_gone).cloned().collect();
+                gone.iter().for_each(|name| self.forget(state, name, true));
+            }
+        });
+    }
+
+    pub(super) fn stop(&self, how: Stop) {
+        let now = clock::monotonic_ns();
+        let (until_ns, tries) = match how {
+            Stop::Now => (now, 0),
+            Stop::Soon => (now + STOP_NS, 1),
+            Stop::WhenDone => (i64::MAX, LAST_TRIES),
+        };
+        self.change(|state| {
+            let before = state.stop.unwrap_or(Stopping { until_ns, tries });
+            state.stop = Some(Stopping { until_ns: until_ns.min(before.until_ns), tries: tries.min(before.tries) });
+            for lane in &mut state.lanes {
+                (lane.retry_at, lane.retry_ns, lane.scan_at) = (0, RETRY_NS, 0);
+                lane.limit(state.stop, now);
+            }
+        });
+    }
+
+    pub(super) fn status(&self) -> Vec<DestinationStatus> {
+        let (state, now) = (self.state(), clock::monotonic_ns());
+        let oldest = state.waiting.keys().next();
+        let status = |lane: &Lane| {
+            let oldest_ns = lane.todo.first().map_or(0, |first| now - state.waiting[first].since_ns).max(0);
+            DestinationStatus {
+                label: lane.label.clone(),
+                waiting: lane.todo.len() as u64,
+                waiting_bytes: lane.todo_bytes,
+                range: lane.todo.first().cloned().zip(lane.todo.last().cloned()),
+                oldest_ns,
+                is_late: oldest_ns > self.settings.late_ns,
+                blocks_retention: state.blocked.is_some() && oldest.is_some() && lane.todo.first() == oldest,
+                running_ns: lane.running.map(|(since, _)| now - since),
+                is_overtaken: lane.is_command && lane.running.is_some_and(|(_, added)| state.added >= added + 2),
+                error: lane.error().cloned(),
+                delivered: lane.delivered,
+                failed: lane.failed,
+                missed: lane.missed,
+            }
+        };
+        state.lanes.iter().map(status).collect()
+    }
+}
+
+impl Deliveries for Backlog {
+    fn sealed(&self, path: &Path) {
+        self.change(|state| state.add(path, |_| false));
+    }
+
+    /// Files can be read again, so they never displace a waiting segment. Live data cannot. For `free_min` a late segment
+    /// stays for as long again, so that the health shows it before the loss.
+    fn keeps(&self, path: &Path, need: Need) -> bool {
+        self.change(|state| {
+            state.add(path, |_| false);
+            let Some(waiting) = state.waiting.get(name(path)) else { return false };
+            match need {
+                _ if self.settings.from_files || state.stop.is_some() => true,
+                Need::Limit => true,
+                Need::FreeMin => clock::monotonic_ns() - waiting.since_ns <= self.settings.late_ns.saturating_mul(2),
+                Need::Room => false,
+            }
+        })
+    }
+
+    fn deleted(&self, path: &Path) {
+        self.change(|state| self.forget(state, name(path), true));
+    }
+
+    fn blocks(&self, need: Option<Need>) {
+        self.change(|state| state.blocked = need);
+    }
+}
