@@ -14,6 +14,8 @@ const DESCRIPTORS_OF_AN_INTERFACE: u64 = 12;
 const DESCRIPTORS_OF_A_FEED: u64 = 4;
 /// Of a store: its lock, the segment that is written, the next, the one that is sealed, a directory that is listed.
 const DESCRIPTORS_OF_A_STORE: u64 = 8;
+/// Of an upload: the segment, the record, four connections, and the runtime of the client. A command needs fewer.
+const DESCRIPTORS_OF_A_DESTINATION: u64 = 12;
 /// Of a serve or a mirror beside its connections: sockets for streams and datagrams, the ring, its folder.
 const DESCRIPTORS_OF_A_RING: u64 = 8;
 /// Of the ledger job beside its connections: the listener, the lock, segments that are written, sealed or read, a child's pipes.
@@ -38,6 +40,7 @@ pub fn descriptors(config: &Config, links: &Links) -> Vec<(String, u64)> {
         rows.push((format!("feed {}", feed.name), DESCRIPTORS_OF_A_FEED + files + requests));
     }
     rows.extend(config.stores.iter().map(|store| (format!("store {}", store.name), DESCRIPTORS_OF_A_STORE)));
+    rows.extend(destinations(config).map(|name| (name, DESCRIPTORS_OF_A_DESTINATION)));
     rows.extend(config.ring.mirrors.iter().map(|mirror| (format!("mirror {}", mirror.name), DESCRIPTORS_OF_A_RING)));
     for serve in &config.ring.serves {
         let count = DESCRIPTORS_OF_A_RING + u64::from(serve.connections_max);
@@ -52,6 +55,14 @@ pub fn descriptors(config: &Config, links: &Links) -> Vec<(String, u64)> {
         rows.push((format!("ledger server, subscribers_max {}", serve.subscribers_max), count));
     }
     rows
+}
+
+/// The destinations of all stores. Each has a thread.
+fn destinations(config: &Config) -> impl Iterator<Item = String> {
+    config.stores.iter().flat_map(|store| {
+        let kinds = [store.upload.is_some().then_some("upload"), (!store.on_seal.is_empty()).then_some("on_seal")];
+        kinds.into_iter().flatten().map(|kind| format!("{kind} of store {}", store.name))
+    })
 }
 
 /// The upstreams of a relay that have a thread and a connection to watch them. A single one has none.
@@ -75,6 +86,7 @@ pub fn threads(config: &Config) -> Vec<String> {
     threads.extend((!config.feeds.is_empty()).then(|| "report".to_string()));
     threads.extend(working.map(|core| format!("core {core}")));
     threads.extend(config.stores.iter().map(|store| format!("files of store {}", store.name)));
+    threads.extend(destinations(config));
     let published = config.feeds.iter().filter(|feed| feed.publish.is_some());
     threads.extend(published.map(|feed| format!("ring file of feed {}", feed.name)));
     let named = |source: &str| source.parse::<std::net::SocketAddr>().is_err();

@@ -170,6 +170,7 @@ pub(crate) struct Backlog {
     pub(crate) directory: PathBuf,
     pub(super) counts: Arc<HandedOver>,
     pub(crate) settings: Settings,
+    started_ns: i64,
     state: Mutex<State>,
     changed: Condvar,
     pauses_input: AtomicBool,
@@ -210,6 +211,7 @@ impl Backlog {
             directory: directory.into(),
             counts: Arc::default(),
             settings,
+            started_ns: clock::monotonic_ns(),
             state: Mutex::new(state),
             changed: Condvar::new(),
             pauses_input: AtomicBool::new(false),
@@ -426,7 +428,10 @@ impl Deliveries for Backlog {
             match need {
                 _ if self.settings.from_files || state.stop.is_some() => true,
                 Need::Limit => true,
-                Need::FreeMin => clock::monotonic_ns() - waiting.since_ns <= self.settings.late_ns.saturating_mul(2),
+                Need::FreeMin => {
+                    clock::monotonic_ns() - waiting.since_ns.max(self.started_ns)
+                        <= self.settings.late_ns.saturating_mul(2)
+                }
                 Need::Room => false,
             }
         })

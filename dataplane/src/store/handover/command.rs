@@ -1,12 +1,12 @@
 //! A command as the destination of segments.
 
-use std::io;
-use std::process::{Command, Stdio};
+use std::ffi::OsStr;
 use std::time::Duration;
 
 use super::Deliver;
 use crate::sys::clock;
-use crate::sys::process::child::{Exit, Group};
+use crate::sys::process::child::Exit;
+use crate::sys::process::group::CommandGroup;
 
 /// Times between two checks of a running command. They double from the first to the second.
 const LOOK: [Duration; 2] = [Duration::from_micros(500), Duration::from_millis(20)];
@@ -15,17 +15,14 @@ const LOOK: [Duration; 2] = [Duration::from_micros(500), Duration::from_millis(2
 pub(crate) fn command_within(words: Vec<String>, limit: Option<Duration>) -> Deliver {
     Box::new(move |segment, patience| {
         let Some((program, arguments)) = words.split_first() else { return Err("the command is empty".into()) };
-        let mut command = Command::new(program);
-        command.args(arguments).arg(segment).stdin(Stdio::null()).stdout(io::stderr());
-        let mut group = Group::spawn(command).map_err(|error| format!("cannot start {program}: {error}"))?;
+        let arguments: Vec<&OsStr> = arguments.iter().map(OsStr::new).chain([segment.as_os_str()]).collect();
+        let mut group = CommandGroup::start(OsStr::new(program), &arguments)
+            .map_err(|error| format!("cannot start {program}: {error}"))?;
         let (begun, mut look) = (clock::monotonic_ns(), LOOK[0]);
         loop {
             let taken = Duration::from_nanos((clock::monotonic_ns() - begun) as u64);
             match (group.exit(), limit.filter(|limit| taken >= *limit)) {
-                (Some(Exit::Code(0)), _) => {
-                    group.release();
-                    return Ok(());
-                }
+                (Some(Exit::Code(0)), _) => return Ok(()),
                 (Some(exit), _) => return Err(format!("{program} {exit}")),
                 (None, Some(limit)) => return Err(format!("{program} was killed after {limit:?} (on_seal_timeout)")),
                 (None, None) if patience.is_over() => {

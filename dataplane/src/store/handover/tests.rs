@@ -99,8 +99,8 @@ fn destination(kind: &str, target: &str, deliver: Deliver) -> Destination {
     Destination { label: Label::new(kind, target, target), deliver, is_command: false, has_time_limit: true }
 }
 
-fn start(directory: &Path, from_files: bool, destinations: Vec<Destination>) -> Handover {
-    let settings = Settings { late_ns: 60_000_000_000, from_files, is_watched: true };
+fn start(directory: &Path, destinations: Vec<Destination>) -> Handover {
+    let settings = Settings { late_ns: 60_000_000_000, from_files: false, is_watched: true };
     Handover::start_all("s", directory, destinations, settings, None).expect("started")
 }
 
@@ -108,7 +108,7 @@ fn start(directory: &Path, from_files: bool, destinations: Vec<Destination>) -> 
 fn deliver_all(directory: &Path, targets: &[(&str, &str)]) -> Vec<usize> {
     let lists: Vec<_> = targets.iter().map(|_| Arc::new(Mutex::new(Vec::new()))).collect();
     let each = targets.iter().zip(&lists).map(|((kind, target), list)| destination(kind, target, into(list, 0)));
-    let handover = start(directory, false, each.collect());
+    let handover = start(directory, each.collect());
     handover.finish();
     assert_eq!(handover.counts().waiting.load(Ordering::Relaxed), 0);
     lists.iter().map(|list| list.lock().expect("no panic").len()).collect()
@@ -151,14 +151,16 @@ fn the_list_of_a_release_counts_for_one_destination_only() {
 
 #[test]
 fn a_waiting_segment_stays_until_a_live_capture_needs_its_space() {
-    for (from_files, expected) in [(false, [true, true, false, false]), (true, [true; 4])] {
+    for (from_files, late_ns, expected) in
+        [(false, 60_000_000_000, [true, true, false]), (false, -1, [true, false, false]), (true, -1, [true; 3])]
+    {
         let folder = tempfile::tempdir().expect("a folder");
-        let [old, new] = [1, 2].map(|number| segment(folder.path(), number));
+        let old = segment(folder.path(), 1);
         fs::File::open(&old).and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("dated");
-        let failing = destination("upload", "/a", into(&Arc::default(), u32::MAX));
-        let handover = start(folder.path(), from_files, vec![failing]);
-        let cases = [(&old, Need::Limit), (&new, Need::FreeMin), (&old, Need::FreeMin), (&new, Need::Room)];
-        assert_eq!(cases.map(|(path, need)| handover.backlog.keeps(path, need)), expected);
+        let failing = vec![destination("upload", "/a", into(&Arc::default(), u32::MAX))];
+        let settings = Settings { late_ns, from_files, is_watched: true };
+        let handover = Handover::start_all("s", folder.path(), failing, settings, None).expect("started");
+        assert_eq!([Need::Limit, Need::FreeMin, Need::Room].map(|need| handover.backlog.keeps(&old, need)), expected);
     }
 }
 
@@ -168,7 +170,7 @@ fn a_delivery_that_never_returns_does_not_hold_the_stop() {
     segment(folder.path(), 1);
     let (release, blocked) = crossbeam_channel::bounded::<()>(0);
     let stuck: Deliver = Box::new(move |_, _| blocked.recv().map_err(|error| error.to_string()));
-    let handover = start(folder.path(), false, vec![destination("upload", "/a", stuck)]);
+    let handover = start(folder.path(), vec![destination("upload", "/a", stuck)]);
     wait_for(|| handover.destinations()[0].running_ns.is_some());
     handover.stop(Stop::Now);
     wait_for(|| handover.has_stopped());

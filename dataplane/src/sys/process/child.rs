@@ -1,4 +1,4 @@
-//! Runs a command, which can write into a pipe. The command has its own process group, which always ends with this process.
+//! Runs a command that writes into a pipe. The command has its own process group, which always ends with this process.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -104,7 +104,7 @@ pub fn start(command: &PipedCommand) -> io::Result<(Group, PipeReader)> {
     Ok((group, PipeReader { fd: reader, own, moved: AtomicUsize::new(0), bytes, refused }))
 }
 
-fn start_guard() -> io::Result<Child> {
+pub(super) fn start_guard() -> io::Result<Child> {
     let mut guard = Command::new("/bin/sh");
     guard.arg("-c").arg(GUARD).process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
     guard.spawn()
@@ -176,28 +176,12 @@ fn watch(pid: u32) -> io::Result<OwnedFd> {
 }
 
 /// Kills and reaps a child of ours that is not reaped yet.
-fn end(child: &mut Child) {
+pub(super) fn end(child: &mut Child) {
     let _ = child.kill();
     let _ = child.wait();
 }
 
 impl Group {
-    /// Starts a command without a pipe. It has no `pre_exec`, so std uses `posix_spawn`: a `fork` would copy the pinned frames of a capture.
-    #[cfg(feature = "capture")]
-    pub(crate) fn spawn(mut command: Command) -> io::Result<Group> {
-        let mut guard = start_guard()?;
-        let leader = command.process_group(0).spawn().inspect_err(|_| end(&mut guard))?;
-        let mut group = Group { watch: None, leader, exit: None, empty: false, guard: Some(guard) };
-        group.tell_guard()?;
-        Ok(group)
-    }
-
-    /// Leaves the processes that the ended command has started in the background.
-    #[cfg(feature = "capture")]
-    pub(crate) fn release(mut self) {
-        self.empty = true;
-    }
-
     fn tell_guard(&mut self) -> io::Result<()> {
         use std::io::Write;
         let number = format!("{}\n", self.leader.id());

@@ -6,6 +6,8 @@ pub(crate) mod background;
 pub mod child;
 #[cfg(feature = "runtime")]
 pub mod cpu;
+#[cfg(feature = "capture")]
+pub(crate) mod group;
 #[cfg(feature = "runtime")]
 pub mod host;
 #[cfg(feature = "runtime")]

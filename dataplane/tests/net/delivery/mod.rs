@@ -24,7 +24,12 @@ struct Live {
 
 impl Live {
     fn start(folder: &Path, side: &Veth, store: &str, variables: &[(&str, &str)]) -> Live {
-        let config = Config { sides: vec![&side.inside], store, feed: "link = 1024\nside_timeout = \"10min\"", ..Config::default() };
+        let config = Config {
+            sides: vec![&side.inside],
+            store,
+            feed: "link = 1024\nside_timeout = \"10min\"",
+            ..Config::default()
+        };
         let run = Run::start_in(folder, &config, variables);
         Live { run, sender: Raw::sender(&side.outside), publisher: Publisher::new(1, 1_000) }
     }

@@ -205,6 +205,12 @@ fn a_command_that_hangs_ends_with_sluice_or_at_its_limit() {
 }
 
 #[test]
+fn a_command_has_no_blocked_signal() {
+    let folder = folder(r#"on_seal = ["/bin/grep", "-q", "^SigBlk:.0*$", "/proc/self/status"]"#);
+    run(folder.path(), 0);
+}
+
+#[test]
 #[ignore = "takes 30 s"]
 fn a_command_that_hangs_ends_a_run_over_files_after_30_s() {
     let folder = folder(HANGS);
@@ -268,7 +274,7 @@ fn ten_times_the_waiting_segments_take_ten_times_as_long() {
         let (folder, store) = (folder.path(), folder.path().join("store"));
         done(sluice(
             folder,
-            &["feed", "generate", "--protocol", "deep", "--messages", "10", "--out", "a.pcapng", "--force"],
+            &["feed", "generate", "--protocol", "deep", "--messages", "100", "--out", "a.pcapng", "--force"],
         ));
         run(folder, 0);
         let segment = segments(&store).into_values().next().expect("a segment");
