@@ -2,7 +2,7 @@
 
 use std::io;
 use std::mem::MaybeUninit;
-use std::sync::mpsc;
+use std::sync::{Arc, Barrier};
 use std::thread::JoinHandle;
 
 /// Starts a thread that takes no signal, and does not inherit the CPU or the real-time priority of a pinned caller.
@@ -11,15 +11,17 @@ use std::thread::JoinHandle;
 /// # Errors
 /// As `pthread_create(3)`.
 pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
-    let (started, has_started) = mpsc::sync_channel(1);
+    // No channel: it allocates on one thread and frees on the other, which the ThreadSanitizer of a C program takes for a race.
+    let has_started = Arc::new(Barrier::new(2));
+    let started = has_started.clone();
     let thread = without_signals(|| {
         std::thread::Builder::new().name(name.into()).spawn(move || {
             step_aside();
-            let _ = started.send(());
+            started.wait();
             work();
         })
     })?;
-    let _ = has_started.recv();
+    has_started.wait();
     Ok(thread)
 }
 
