@@ -91,11 +91,14 @@ class HttpTests(Case):
         self.check(lines_of("polars"), with_errors="SLUICE_SLOW" in os.environ)
 
     def test_duckdb(self) -> None:
+        self.check(lines_of("duckdb")[:1])
+
+    def test_duckdb_with_httpfs(self) -> None:
         try:
             duckdb.execute("set autoinstall_known_extensions = false; load httpfs")
         except duckdb.Error:
             self.skipTest("DuckDB's extension httpfs is not installed, and its wheel does not have it")
-        self.check(lines_of("duckdb"))
+        self.check(lines_of("duckdb")[1:])
 
     def test_duckdb_1_keeps_each_nanosecond_of_a_saved_answer(self) -> None:
         url, files = self.serve(lossy()), [self.folder / "answer.parquet", self.folder / "answer.csv"]
