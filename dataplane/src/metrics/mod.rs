@@ -13,7 +13,7 @@ pub mod health;
 pub mod health_sign;
 pub mod http;
 pub mod loop_counter;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "capture")]
 pub mod number_text;
 pub(crate) mod page;
 pub mod process;

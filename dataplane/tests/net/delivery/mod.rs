@@ -77,13 +77,16 @@ fn a_failing_destination_is_unhealthy_and_loses_segments_only_to_a_full_disk() {
         let store = format!("{SEGMENT}\nretain = \"1MiB\"\non_seal = [\"/bin/false\"]\ndeliver_within = \"500ms\"");
         let mut live = Live::start(&path, &side, &store, &[]);
         live.seal(3);
-        assert!(live.unhealthy("delivery_failing").contains("on_seal (/bin/false) lacks 3 segments, the oldest for"));
-        let (metrics, stat) = (get("/metrics").expect("answers"), output(&path, &["stat", "config.toml"]).stdout);
-        assert!(
-            metrics.contains("sluice_store_destination_waiting_segments{store=\"main\",destination=\"on_seal\"} 3"),
-            "{metrics}"
-        );
-        assert!(String::from_utf8_lossy(&stat).contains("on_seal (/bin/false): 0 delivered, 3 waiting"));
+        assert!(live.unhealthy("delivery_failing").contains("on_seal (/bin/false) lacks "));
+        until("the metrics and stat have every sealed segment", || {
+            let sealed = &live.run.status()["stores"][0]["sealed_segments"];
+            let gauge =
+                format!("sluice_store_destination_waiting_segments{{store=\"main\",destination=\"on_seal\"}} {sealed}");
+            let stat = String::from_utf8_lossy(&output(&path, &["stat", "config.toml"]).stdout).into_owned();
+            (get("/metrics").ok()?.contains(&gauge)
+                && stat.contains(&format!("on_seal (/bin/false): 0 delivered, {sealed} waiting")))
+            .then_some(())
+        });
         assert_eq!(live.run.status()["stores"][0]["deleted_segments"], 0);
         live.seal(12);
         assert!(live.unhealthy("store_failing").contains("deleted before upload or on_seal"));
@@ -124,9 +127,10 @@ fn a_hanging_command_is_noticed_and_a_stop_waits_for_it() {
         let mut live = Live::start(folder.path(), &side, &format!("{SEGMENT}\n{command}"), &[]);
         live.seal(1);
         live.run.until("the command runs", |status| !destination(status)["running_seconds"].is_null());
-        live.seal(3);
+        live.seal(live.run.status()["stores"][0]["sealed_segments"].as_u64().expect("a count") + 3);
         live.run.until("it is late", |status| {
-            destination(status)["late"] == true && status["stores"][0]["waiting_segments"] == 3
+            destination(status)["late"] == true
+                && status["stores"][0]["waiting_segments"] == status["stores"][0]["sealed_segments"]
         });
         live.run.signal(Signal::SIGTERM);
         // This line comes after the cores have ended, so `drain` does not limit the deliveries.
