@@ -29,6 +29,8 @@ use crate::sys::process::signal::{Signal, Signals};
 
 /// How often the control thread checks for the end and shows the progress.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
+/// Longest wait for the clients after a signal.
+const CANCEL_MAX: Duration = Duration::from_millis(600);
 /// Reserved samples, so that no vector grows during a run of usual length.
 const SAMPLES_RESERVED: usize = 16_384;
 
@@ -110,8 +112,14 @@ pub fn run(settings: &Settings) -> Result<(Measured, Option<Failure>), Failure> 
         crowd.cancel();
     }
     let bar = progress(settings.count);
-    let mut fault = None;
+    let (mut fault, mut interrupted_for) = (None, Duration::ZERO);
     while !crowd.has_ended() {
+        interrupted_for += if interrupted { CHECK_EVERY } else { Duration::ZERO };
+        // Nothing cancels a connection attempt. Without a server of its own, the command has nothing to clean up.
+        if server.is_none() && interrupted_for > CANCEL_MAX {
+            let message = format!("ledger bench: interrupted while connecting to {url}");
+            return Err(Failure { message, exit: Exit::Damage });
+        }
         match signals.wait(CHECK_EVERY) {
             Ok(Some(Signal::Stop)) => {
                 interrupted = true;
