@@ -11,8 +11,12 @@ use std::thread::JoinHandle;
 /// # Errors
 /// As `pthread_create(3)`.
 pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    #[cfg(feature = "runtime")]
+    let waits = super::privilege::renounces();
+    #[cfg(not(feature = "runtime"))]
+    let waits = false;
     // No channel: it allocates on one thread and frees on the other, which the ThreadSanitizer of a C program takes for a race.
-    let has_started = Arc::new(Barrier::new(2));
+    let has_started = Arc::new(Barrier::new(1 + usize::from(waits)));
     let started = has_started.clone();
     let thread = without_signals(|| {
         std::thread::Builder::new().name(name.into()).spawn(move || {

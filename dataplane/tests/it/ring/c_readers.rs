@@ -243,9 +243,13 @@ fn c_readers_count_lost_records_and_follow_a_restarted_producer() {
     programs.extend(as_cpp);
     let (records, bodies) = (Shm::new("c-records"), Shm::new("c-bodies"));
     let mut running = Vec::new();
+    let (mut of_records, mut of_bodies) = (None::<RingProducer<Line>>, None::<BlobProducer<u64>>);
     for life in 0..2 {
-        let mut fixed = RingProducer::<Line>::create(&records, &small(8)).expect("made");
-        let mut blobs = BlobProducer::<u64>::create(&bodies, &small(8), 512).expect("made");
+        // Each ring is made again at once. A reader that finds no producer ends.
+        drop(of_records.take());
+        let fixed = of_records.insert(RingProducer::create(&records, &small(8)).expect("made"));
+        drop(of_bodies.take());
+        let blobs = of_bodies.insert(BlobProducer::create(&bodies, &small(8), 512).expect("made"));
         if life == 0 {
             running = programs
                 .iter()
@@ -265,6 +269,7 @@ fn c_readers_count_lost_records_and_follow_a_restarted_producer() {
             }
         }
     }
+    drop((of_records, of_bodies));
     for (kind, program) in running {
         let Some(text) = finish(program) else { continue };
         let (first, both) = (counted(&text, "replaced"), counted(&text, "stopped"));
