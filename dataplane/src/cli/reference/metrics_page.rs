@@ -98,6 +98,7 @@ mod tests {
         "core",
         "version",
         "window",
+        "destination",
     ];
 
     #[test]
