@@ -70,7 +70,7 @@ unsafe fn select(store: *mut Store, stream: *const c_char, mut selection: Select
         let store = store.ok_or_else(|| Failure::argument("the store is NULL"))?;
         (store.is_selected, selection.stream) = (false, stream.map(str::to_owned));
         store.answer.select(&selection).map_err(|error| match error {
-            StoreError::Stream { .. } => Failure::argument(error),
+            StoreError::Stream { .. } | StoreError::Unsupported(_) => Failure::argument(error),
             _ => Failure::system(error),
         })?;
         let name = |stream: &sluice::store::StreamInfo| CString::new(stream.key.as_str()).unwrap_or_default();

@@ -69,6 +69,8 @@ class HttpTests(Case):
         with urllib.request.urlopen(breaks + "format=csv") as answer:
             self.assertEqual(answer.status, 200)
             self.assertRaises(http.client.IncompleteRead, answer.read)
+        with urllib.request.urlopen(breaks + "format=csv") as answer:
+            self.assertRaises(http.client.IncompleteRead, answer.readlines)
         for line in lines:
             with self.subTest(line, case="each nanosecond, also beside gaps"):
                 self.assertEqual(read(line, url + "time=2024-03-15&format="), expected)

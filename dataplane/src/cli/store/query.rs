@@ -103,7 +103,7 @@ pub fn run(args: Args) -> Outcome {
             exit: Exit::Damage,
         });
     }
-    if records == 0 && args.limit != Some(0) && exit == Exit::Done {
+    if records == 0 && args.limit != Some(0) && damage.is_empty() {
         return Err(args.records.nothing_in(&answer));
     }
     Ok(exit)

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 pub use self::selection::Selection;
 use crate::store::query::{Next, Search};
+use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::Damage;
 use crate::store::segments::stream_totals::{merge, span, stream_place};
 #[cfg(feature = "appliance")]
 use crate::store::{MissingSegments, QueryCost, Select};
-use crate::store::{QueryResult, Reader, StoreError, StreamInfo};
+use crate::store::{QueryResult, Reader, StoreError, StreamInfo, parse_key};
 
 pub(super) mod parts;
 mod selection;
@@ -50,7 +51,8 @@ pub struct Answer {
     streams: Vec<StreamInfo>,
     /// The selected stream.
     stream: Option<usize>,
-    missing_parts: Vec<Damage>,
+    /// Parts that are missing, and parts that have the same messages.
+    of_parts: Vec<Damage>,
     harmless: Vec<Damage>,
 }
 
@@ -75,7 +77,7 @@ impl Answer {
             has_all: *selection == Selection::default(),
             streams: Vec::new(),
             stream: None,
-            missing_parts: Vec::new(),
+            of_parts: Vec::new(),
             harmless: Vec::new(),
         };
         answer.select(selection)?;
@@ -88,9 +90,9 @@ impl Answer {
     /// As [`Answer::open`]. The answer has no records then.
     pub fn select(&mut self, selection: &Selection) -> Result<(), StoreError> {
         self.harmless.clear();
-        self.missing_parts.clear();
+        self.of_parts.clear();
         self.has_all &= !selection.unplaced;
-        let (paths, missing_parts) = self.open_parts(selection)?;
+        let (paths, of_parts) = self.open_parts(selection)?;
         let mut by_key = HashMap::new();
         self.streams.clear();
         for part in &mut self.parts {
@@ -100,7 +102,7 @@ impl Answer {
                 part.places.push(place);
             }
         }
-        self.stream = selection.stream_among(&self.streams)?;
+        self.stream = selection.stream_among(&self.streams).map_err(|error| self.unknown_stream(error, &of_parts))?;
         if selection.arrival.is_some() && paths > 1 {
             return Err(StoreError::Unsupported(
                 "each part of this store has its own arrival indexes: give one part".into(),
@@ -112,8 +114,38 @@ impl Answer {
                 part.search = Some(Search::new(&part.reader, selection.select(&part.reader, stream)));
             }
         }
-        self.missing_parts = missing_parts;
+        self.of_parts = of_parts.into_iter().chain(self.doubled().filter(|_| !selection.unplaced)).collect();
         Ok(())
+    }
+
+    /// Adds to the error that the store has lost records: they may be those of the stream.
+    fn unknown_stream(&self, error: StoreError, of_parts: &[Damage]) -> StoreError {
+        let StoreError::Stream { wanted, candidates } = &error else { return error };
+        let holes = self.readers().flat_map(|reader| &reader.holes).flat_map(|hole| &hole.damage);
+        match holes.chain(of_parts).find(|damage| damage.records != Some(0)) {
+            Some(damage) if !candidates.iter().any(|key| key.contains(wanted.as_str())) => {
+                StoreError::Unsupported(format!("{error}; or it was in a part that is lost: {damage}"))
+            }
+            _ => error,
+        }
+    }
+
+    /// A selected stream that several parts have, with more messages than sequences. Each part numbers its raw frames by itself.
+    fn doubled(&self) -> Option<Damage> {
+        let mut parts = vec![0; self.streams.len()];
+        self.parts.iter().flat_map(|part| &part.places).for_each(|&place| parts[place] += 1);
+        let shared = (0..parts.len()).filter(|&place| parts[place] > 1 && self.stream.is_none_or(|only| only == place));
+        let is_doubled = |stream: &&StreamInfo| {
+            let has_too_many =
+                |(first, last): (u64, u64)| stream.data_records.saturating_sub(1) > last.saturating_sub(first);
+            stream.sequences.is_some_and(has_too_many) && parse_key(&stream.key).is_some()
+        };
+        let stream = shared.map(|place| &self.streams[place]).find(is_doubled)?;
+        Some(whole_file(
+            &self.path,
+            0,
+            format!("several parts have messages of {} with the same sequences", stream.key),
+        ))
     }
 
     /// Opens or refreshes the readers. Returns the number of paths that can be parts, and the parts that are missing.
@@ -142,7 +174,7 @@ impl Answer {
     /// # Errors
     /// The host lacks descriptors or memory. The next call tries again.
     pub fn step(&mut self) -> Result<Option<QueryResult<'_>>, StoreError> {
-        if let Some(damage) = self.missing_parts.pop() {
+        if let Some(damage) = self.of_parts.pop() {
             return Ok(Some(QueryResult::Damage(Box::new(damage))));
         }
         let Some(earliest) = self.earliest()? else { return Ok(None) };
@@ -177,7 +209,7 @@ impl Answer {
 
     /// The damage that is already known, and that [`Answer::step`] will return. Reading can find more.
     pub fn known_damage(&self) -> Vec<Damage> {
-        let mut known = self.missing_parts.clone();
+        let mut known = self.of_parts.clone();
         for part in &self.parts {
             if let Some(Next::Damage(damage)) = &part.next {
                 known.push(Damage::clone(damage));
@@ -208,7 +240,7 @@ impl Answer {
 impl Answer {
     /// Whether [`Answer::step`] has nothing more to return.
     pub(crate) fn is_at_end(&mut self) -> Result<bool, StoreError> {
-        Ok(self.missing_parts.is_empty() && self.earliest()?.is_none())
+        Ok(self.of_parts.is_empty() && self.earliest()?.is_none())
     }
 
     /// The selected stream.

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use super::{INDEXES_MAX, Reader};
 use crate::store::StoreError;
 use crate::store::segments::copies::{Doubles, Originals};
-use crate::store::segments::file_list::{SegmentFile, has_writer_name};
+use crate::store::segments::file_list::{SegmentFile, has_writer_name, remains, segment_name};
 use crate::store::segments::holes::{Extent, Hole, whole_file};
 use crate::store::segments::missing::MissingFinder;
 use crate::store::segments::recover::holds_nothing;
 use crate::store::segments::scan::{Damage, read_footer, read_info, scan};
-use crate::store::segments::segment::{Segment, missing_footer, open};
+use crate::store::segments::segment::{Segment, missing_footer, open, patiently};
 use crate::store::segments::stream_totals::Passed;
 use crate::store::segments::summary::SegmentSummary;
 use crate::wire::tri::BlockError;
@@ -29,6 +29,7 @@ struct FilesRead {
 impl Reader {
     /// Reads the segments of the files. Returns false if a file disappeared meanwhile.
     pub(super) fn load(&mut self, files: &[SegmentFile]) -> Result<bool, StoreError> {
+        let mut remains = self.remains(files)?.into_iter().peekable();
         let mut old: HashMap<PathBuf, Segment> =
             self.segments.drain(..).map(|segment| (segment.path.clone(), segment)).collect();
         let (mut whole, mut refused) = (true, None);
@@ -40,9 +41,18 @@ impl Reader {
         // A copy has another name than the writer's. The originals come first.
         let (originals, others): (Vec<_>, Vec<_>) = files.iter().partition(|listed| has_writer_name(&listed.path));
         for listed in originals.into_iter().chain(others) {
+            let place = listed.number.filter(|_| has_writer_name(&listed.path)).unwrap_or(u64::MAX);
+            while let Some((number, damage)) = remains.next_if(|(number, _)| *number <= place) {
+                self.add_lost(number, damage, &mut seen);
+            }
             let loaded = match self.read_segment(listed, old.remove(&listed.path)) {
                 Err(StoreError::Format { offset, source, .. }) => self.add_headless(listed, offset, source, &mut seen),
                 read => read.map(|segment| match segment {
+                    Some(segment) if is_overwritten(listed, &segment, &seen) => {
+                        let what =
+                            format!("the segment was overwritten with a copy of segment {}", segment.info.number);
+                        self.add_unreadable(listed, whole_file(&listed.path, 0, what), &mut seen);
+                    }
                     Some(segment) => self.add_segment(segment, &mut seen),
                     None => self.add_empty(listed, &mut seen),
                 }),
@@ -62,12 +72,35 @@ impl Reader {
                 }
             }
         }
+        remains.for_each(|(number, damage)| self.add_lost(number, damage, &mut seen));
         if let Some(error) = refused.filter(|_| self.segments.is_empty() && self.passed.segments == 0) {
             return Err(error);
         }
         self.segments.sort_by_key(|segment| segment.info.number);
         self.find_holes(seen);
         Ok(whole)
+    }
+
+    /// The segments of which only a name remains, with their numbers.
+    fn remains(&self, files: &[SegmentFile]) -> Result<Vec<(u64, Damage)>, StoreError> {
+        let names = if self.single { Vec::new() } else { patiently(|| remains(&self.path))? };
+        let oldest = files.iter().find_map(|file| file.number).unwrap_or(u64::MAX);
+        let damage = |(number, path): (u64, PathBuf)| {
+            let what = match path.is_file() {
+                // Retention has deleted newer segments too.
+                true if number.saturating_add(1) < oldest => return None,
+                true => "the segment has lost all its records; delete this file to accept the loss",
+                false => "the name of the segment leads to no file",
+            };
+            Some((number, whole_file(&path, 0, what.into())))
+        };
+        Ok(names.into_iter().filter_map(damage).collect())
+    }
+
+    fn add_lost(&mut self, number: u64, damage: Damage, seen: &mut FilesRead) {
+        seen.missing.note(number);
+        self.damage.push(damage.clone());
+        seen.missing.add_damage(damage);
     }
 
     fn find_holes(&mut self, mut seen: FilesRead) {
@@ -203,4 +236,11 @@ impl Reader {
         self.damage.push(damage.clone());
         self.place_damage(&listed.path, damage, seen);
     }
+}
+
+/// Whether a file has the content of a segment that was read before, under the name that a writer gave to another one.
+fn is_overwritten(listed: &SegmentFile, segment: &Segment, seen: &FilesRead) -> bool {
+    let has_own_name = |number| listed.path.ends_with(segment_name(number, &segment.info.uuid));
+    let is_named_for_another = || has_writer_name(&listed.path) && !listed.number.is_some_and(has_own_name);
+    listed.sealed && seen.originals.has(&segment.info.uuid) && is_named_for_another()
 }

@@ -24,6 +24,10 @@ pub(crate) struct Originals {
 }
 
 impl Originals {
+    pub(crate) fn has(&self, uuid: &[u8; 16]) -> bool {
+        self.files.contains_key(uuid)
+    }
+
     /// Notes a file with records. Returns the copy if another file has the same UUID: the one with fewer records, else the later one.
     pub(crate) fn add(&mut self, uuid: [u8; 16], path: &Path, records: u64) -> Option<SegmentCopy> {
         let shorter = match self.files.get(&uuid) {

@@ -11,6 +11,8 @@ use crate::store::StoreError;
 pub const SEALED_SUFFIX: &str = ".tri";
 /// Suffix of a segment that is being written, or that a crash left.
 pub const PARTIAL_SUFFIX: &str = ".tri.partial";
+/// Suffix that a writer adds to a sealed file without records.
+pub(crate) const EMPTY_SUFFIX: &str = ".empty";
 
 /// A segment file as the directory shows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -92,12 +94,34 @@ pub(crate) fn segment_paths(directory: &Path) -> Result<Vec<PathBuf>, StoreError
     Ok(paths)
 }
 
+/// The names that remain of sealed segments, with their numbers, in order: files that a writer has found empty, and names that lead
+/// to no file, such as a link to a disk that is not mounted.
+pub(crate) fn remains(directory: &Path) -> Result<Vec<(u64, PathBuf)>, StoreError> {
+    let io = |source| StoreError::io("list", directory, source);
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory).map_err(io)? {
+        let entry = entry.map_err(io)?;
+        let name = entry.file_name();
+        let Some(name) = name.to_str() else { continue };
+        let is_no_file = || entry.file_type().is_ok_and(|kind| !kind.is_file()) && !entry.path().is_file();
+        let segment = name.strip_suffix(EMPTY_SUFFIX).or_else(|| is_no_file().then_some(name));
+        let segment = segment.filter(|name| name.ends_with(SEALED_SUFFIX) && has_writer_name(Path::new(name)));
+        found.extend(segment.and_then(number_in).map(|number| (number, entry.path())));
+    }
+    found.sort_unstable();
+    Ok(found)
+}
+
+fn number_in(name: &str) -> Option<u64> {
+    name.split_once('-')?.0.parse().ok()
+}
+
 /// Reads the metadata of one file. `None` if it is gone, was renamed or is no file.
 pub(crate) fn read_metadata(path: &Path) -> Option<SegmentFile> {
     let name = path.file_name()?.to_str()?;
     let metadata = fs::metadata(path).ok().filter(fs::Metadata::is_file)?;
     Some(SegmentFile {
-        number: name.split_once('-').and_then(|(number, _)| number.parse().ok()),
+        number: number_in(name),
         sealed: name.ends_with(SEALED_SUFFIX),
         bytes: metadata.len(),
         disk_bytes: metadata.blocks() * 512,

@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::store::segments::holes::{Extent, Hole, arrivals_between, times_between, whole_file};
 use crate::store::segments::scan::{Damage, LostSequences};
 use crate::store::segments::summary::SegmentSummary;
-use crate::wire::tri::RangeClass;
+use crate::wire::tri::{RangeClass, StampSource};
 
 /// One or more segments that are missing between two others.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -81,6 +81,8 @@ pub(crate) struct MissingFinder {
     places: Vec<Place>,
     /// Damage since the newest segment.
     damage: Vec<Damage>,
+    /// Whether a segment has the times of a capture file.
+    has_files: bool,
 }
 
 impl MissingFinder {
@@ -102,6 +104,7 @@ impl MissingFinder {
             // A renamed file comes late. Its number is recorded, so it does not count as missing.
             return;
         }
+        self.has_files |= summary.stamp_source == StampSource::File;
         let skips = self.newest.is_some_and(|(before, next, _)| arrival_first > next && number - before > 1);
         if skips || !self.damage.is_empty() {
             self.add_place(Some((number, arrival_first, times.0)));
@@ -177,8 +180,12 @@ impl MissingFinder {
         let (mut missing, mut holes) = (Vec::new(), Vec::new());
         for mut place in self.places {
             place.lost.sort_by(|a, b| a.stream.cmp(&b.stream));
-            place.damage.retain(&counts);
             let absent = place.missing(&self.present);
+            // Users store capture files in any order. So only a stream that runs into the place shows its time.
+            if self.has_files && place.lost.is_empty() {
+                place.extent.times = (i64::MIN, i64::MAX);
+            }
+            place.damage.retain(&counts);
             place.damage.extend(absent.iter().map(|absent| absent.damage(directory)));
             missing.extend(absent);
             if let Some(first) = place.damage.first_mut() {

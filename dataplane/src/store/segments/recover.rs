@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::store::StoreError;
-use crate::store::segments::file_list::SegmentFile;
+use crate::store::segments::file_list::{EMPTY_SUFFIX, SegmentFile};
 use crate::store::segments::scan::{Damage, ScanMode, read_footer, read_info, scan};
 use crate::store::segments::seal::seal;
 use crate::sys::file;
@@ -13,8 +13,6 @@ use crate::wire::tri::{BlockError, MAGIC, SECTOR_BYTES, pad};
 
 /// Bytes that are read at once from a file without a readable header.
 const LOOK_BYTES: usize = 1024 * 1024;
-/// Suffix for a sealed file without content.
-const EMPTY_SUFFIX: &str = ".empty";
 
 /// Seals a segment that a crash left: reads every block, writes a footer for the complete ones, and gives the file its final name. Deletes
 /// a file without a record. If every block is damaged, the file is sealed too, so that its bytes stay until retention deletes them. Returns
@@ -103,7 +101,7 @@ pub(crate) fn holds_records(path: &Path) -> Result<bool, StoreError> {
     }
 }
 
-/// Renames sealed files without records, so that no command reads them again. Returns a log line for each.
+/// Renames sealed files without records, so that no command reads them again. Their names still show the loss. Returns a log line for each.
 pub(crate) fn set_aside(files: &mut Vec<SegmentFile>, unreadable: &[PathBuf]) -> Result<Vec<String>, StoreError> {
     let mut told = Vec::new();
     for path in unreadable {

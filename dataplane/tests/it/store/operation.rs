@@ -188,6 +188,10 @@ fn a_file_left_empty_by_a_power_cut_stops_no_command() {
         let aside = PathBuf::from(format!("{}.empty", file.display()));
         assert!(!file.exists() && aside.exists(), "{}", file.display());
     }
+    // The loss is reported until the user accepts it.
+    let output = sluice(&["store", "verify", path]);
+    assert!(output.status.code() == Some(3) && text(&output.stderr).contains("delete this file"), "{output:?}");
+    files.iter().for_each(|file| fs::remove_file(format!("{}.empty", file.display())).unwrap());
     let output = sluice(&["store", "verify", path]);
     assert_eq!((output.status.code(), text(&output.stderr)), (Some(0), String::new()));
     // What is no segment is no empty one either.

@@ -152,7 +152,12 @@ impl Chunks {
 
     /// Ends an incomplete answer: with an error status if that is still possible, else without the last chunk.
     pub fn fail(&mut self, refusal: &Refusal) -> io::Result<()> {
-        if self.fields.is_some() { self.connection.refuse(refusal) } else { self.send_waiting() }
+        if self.fields.is_some() {
+            return self.connection.refuse(refusal);
+        }
+        self.send_waiting()?;
+        // It ends inside a chunk. Between two chunks, `readline` of Python's http.client takes it for the end (`_peek_chunked`).
+        self.connection.send(b"1\r\n")
     }
 
     fn send_waiting(&mut self) -> io::Result<()> {

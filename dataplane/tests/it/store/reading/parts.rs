@@ -62,3 +62,33 @@ fn a_message_names_ten_of_many_streams() {
         assert!(said.ends_with("raw/feed9/A and 390 more\n"), "{said}");
     }
 }
+
+#[test]
+fn two_parts_with_the_same_messages_are_doubled_records() {
+    let folder = tempfile::tempdir().unwrap();
+    ["s/part-0", "s/part-1"].into_iter().for_each(|part| write_store(&folder.path().join(part), SESSION, 10));
+    for command in [&["store", "query", "s"][..], &["ring", "play", "s", "ring", "--flat-out", "--readers=0"]] {
+        assert_eq!(sluice_in(folder.path(), command).status.code(), Some(3), "{command:?}");
+    }
+}
+
+#[test]
+fn a_missing_segment_of_a_capture_file_can_have_any_time_and_stream() {
+    let folder = tempfile::tempdir().unwrap();
+    let run = |line: &str| sluice_in(folder.path(), &line.split(' ').collect::<Vec<_>>());
+    for (name, day) in [("a", "15"), ("b", "20"), ("c", "16")] {
+        let session = format!("--session {day} --start 2024-03-{day}T13:30:00Z");
+        assert!(
+            run(&format!("feed generate --protocol moldudp64 --messages 50 {session} --out {name}.pcap"))
+                .status
+                .success()
+        );
+        assert!(run(&format!("feed arbitrate {name}.pcap {name}.pcap --out s")).status.success());
+    }
+    let segment = &sealed(&folder.path().join("s"))[1];
+    let key = Reader::open(segment).unwrap().streams()[0].key.clone();
+    fs::remove_file(segment).unwrap();
+    assert_eq!(run("store query s --time 2024-03-20").status.code(), Some(3));
+    assert_eq!(run("store query s --time 2024-03-20 --partial").status.code(), Some(0));
+    assert!(text(&run(&format!("store query s --stream {key}")).stderr).contains("segment 2 is missing"));
+}

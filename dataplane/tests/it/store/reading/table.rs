@@ -147,10 +147,16 @@ enum Harm {
     Overwritten,
     /// A second box has stored the same messages, and one of its segments is in the store.
     Doubled,
+    /// It was empty, and a new writer has renamed it.
+    SetAside,
+    /// Its name is a link to nothing.
+    Unlinked,
+    /// It has the content of the segment before.
+    Replaced,
 }
 
 /// Each harm, with the places of the segments that get it. Nothing shows that the first or the last segment was deleted.
-const HARMS: [(Harm, &[usize]); 8] = [
+const HARMS: [(Harm, &[usize]); 11] = [
     (Harm::Missing, &[2]),
     (Harm::Zeroed, &[0, 2, LAST]),
     (Harm::HalfZeroed, &[2, LAST]),
@@ -159,6 +165,9 @@ const HARMS: [(Harm, &[usize]); 8] = [
     (Harm::Cut(15_000), &[0]),
     (Harm::Overwritten, &[2]),
     (Harm::Doubled, &[2]),
+    (Harm::SetAside, &[0, LAST]),
+    (Harm::Unlinked, &[LAST]),
+    (Harm::Replaced, &[LAST]),
 ];
 const LAST: usize = 4;
 
@@ -180,6 +189,15 @@ fn each_harmed_store(check: impl Fn(&Path, &str, (u64, u64)) + Sync) {
                 Harm::HalfZeroed => rot(segment, |bytes| bytes[15_000..].fill(0)),
                 Harm::Cut(length) => rot(segment, |bytes| bytes.truncate(length)),
                 Harm::Overwritten => rot(segment, |bytes| bytes[9_000..9_008].fill(0xff)),
+                Harm::SetAside => {
+                    fs::write(segment, b"").unwrap();
+                    SyncStore::create(&store, SyncSettings::default()).unwrap().close().unwrap();
+                }
+                Harm::Unlinked => {
+                    fs::remove_file(segment).unwrap();
+                    std::os::unix::fs::symlink("nothing", segment).unwrap();
+                }
+                Harm::Replaced => _ = fs::copy(&sealed(&own)[place - 1], segment).unwrap(),
                 Harm::Doubled => {
                     let foreign = &sealed(&other)[place];
                     fs::copy(foreign, store.join(foreign.file_name().unwrap())).unwrap();
