@@ -74,14 +74,13 @@ fn a_reader_with_a_cursor_does_not_repeat_the_ended_sessions_of_the_ring() {
     folder.store_frames("arbitrate", "moldudp64", sessions(200));
     let messages = |limit: &str| {
         let (mut player, begun) = (folder.spawn(&format!("ring play s {} --flat-out", ring.display())), Instant::now());
-        let lines = loop {
-            let output = folder
-                .sluice(&format!("ring tail {} --store s --from oldest --cursor cursor --json{limit}", ring.display()));
-            if !output.stdout.is_empty() {
-                break rows(&text(&output.stdout));
-            }
-            assert!(begun.elapsed() < Duration::from_secs(60), "{output:?}");
-        };
+        // Without the ring, the reader would take all from the store.
+        while !ring.exists() {
+            assert!(begun.elapsed() < Duration::from_secs(60));
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        let tail = format!("ring tail {} --store s --from oldest --cursor cursor --json{limit}", ring.display());
+        let lines = rows(&text(&folder.sluice(&tail).stdout));
         player.wait().unwrap();
         lines.iter().filter(|row| row["kind"] == "message").count()
     };

@@ -108,13 +108,12 @@ fn readers_of_ring_and_store_get_the_gap_of_a_restart() {
     // The ring has only the last messages.
     let mut player = folder.spawn(&format!("ring play s {path} --capacity 64 --sequence 341.. --rate 30"));
     let begun = Instant::now();
-    let lines = loop {
-        let output = folder.sluice(&format!("ring tail {path} --store s --from oldest --json"));
-        if !output.stdout.is_empty() {
-            break rows(&text(&output.stdout));
-        }
-        assert!(begun.elapsed() < Duration::from_secs(30), "{output:?}");
-    };
+    // Without the ring, the reader would take all from the store.
+    while !ring.exists() {
+        assert!(begun.elapsed() < Duration::from_secs(30));
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    let lines = rows(&folder.printed(&format!("ring tail {path} --store s --from oldest --json")));
     player.wait().unwrap();
     let sequences = lines.iter().filter(|row| row["kind"] == "message").map(|row| row["sequence"].as_u64().unwrap());
     assert_eq!(sequences.collect::<Vec<_>>(), (1..101).chain(301..401).collect::<Vec<_>>());
