@@ -74,14 +74,14 @@ fn a_reader_with_a_cursor_does_not_repeat_the_ended_sessions_of_the_ring() {
     folder.store_frames("arbitrate", "moldudp64", sessions(200));
     let messages = |limit: &str| {
         let (mut player, begun) = (folder.spawn(&format!("ring play s {} --flat-out", ring.display())), Instant::now());
-        // Without the ring, the reader would take all from the store.
-        while !ring.exists() {
-            assert!(begun.elapsed() < Duration::from_secs(60));
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        folder.wait_for_ring(&ring);
         let tail = format!("ring tail {} --store s --from oldest --cursor cursor --json{limit}", ring.display());
         let lines = rows(&text(&folder.sluice(&tail).stdout));
-        player.wait().unwrap();
+        // A quick reader can come and go between two checks of the player, which then still waits for one.
+        while player.try_wait().unwrap().is_none() {
+            assert!(begun.elapsed() < Duration::from_secs(120));
+            folder.sluice(&format!("ring tail {} --idle 100ms", ring.display()));
+        }
         lines.iter().filter(|row| row["kind"] == "message").count()
     };
     // Some sessions have ended when the first reader stops.

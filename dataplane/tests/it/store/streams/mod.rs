@@ -5,7 +5,7 @@ mod many;
 mod restarts;
 
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use serde_json::Value;
@@ -86,6 +86,14 @@ impl Folder {
         let output = self.sluice(words);
         assert_eq!(output.status.code(), Some(0), "{words}: {}", text(&output.stderr));
         text(&output.stdout)
+    }
+
+    /// Waits until a ring can be read. Before that, a reader with a store would take everything from the store.
+    fn wait_for_ring(&self, ring: &Path) {
+        let begun = std::time::Instant::now();
+        while !self.sluice(&format!("ring stat {}", ring.display())).status.success() {
+            assert!(begun.elapsed().as_secs() < 60, "no ring");
+        }
     }
 
     fn spawn(&self, words: &str) -> Child {

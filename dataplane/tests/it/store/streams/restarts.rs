@@ -108,11 +108,7 @@ fn readers_of_ring_and_store_get_the_gap_of_a_restart() {
     // The ring has only the last messages.
     let mut player = folder.spawn(&format!("ring play s {path} --capacity 64 --sequence 341.. --rate 30"));
     let begun = Instant::now();
-    // Without the ring, the reader would take all from the store.
-    while !ring.exists() {
-        assert!(begun.elapsed() < Duration::from_secs(30));
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    folder.wait_for_ring(&ring);
     let lines = rows(&folder.printed(&format!("ring tail {path} --store s --from oldest --json")));
     player.wait().unwrap();
     let sequences = lines.iter().filter(|row| row["kind"] == "message").map(|row| row["sequence"].as_u64().unwrap());
