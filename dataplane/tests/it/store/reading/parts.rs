@@ -79,7 +79,7 @@ fn a_missing_segment_of_a_capture_file_can_have_any_time_and_stream() {
     for (name, day) in [("a", "15"), ("b", "20"), ("c", "16")] {
         let session = format!("--session {day} --start 2024-03-{day}T13:30:00Z");
         assert!(
-            run(&format!("feed generate --protocol moldudp64 --messages 50 {session} --out {name}.pcap"))
+            run(&format!("feed generate --protocol moldudp64 --messages 500 {session} --out {name}.pcap"))
                 .status
                 .success()
         );
