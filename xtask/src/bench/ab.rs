@@ -1,24 +1,27 @@
-//! `cargo xtask bench ab OLD NEW`: compares two commits. Builds each one in a git worktree, and runs them in turns.
+//! `cargo xtask bench ab OLD NEW`: compares two commits, or two programs that are built already. Runs them in turns.
 //!
 //! The order is A B, B A, A B, …, so a slow change of the host affects both. Each pair gives one ratio, and the verdict uses only
 //! the ratios.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use serde_json::{Value, json};
+
+use super::host::Idleness;
 use super::stats::{self, Comparison};
 use super::{bench_of, criterion, figures, host};
 use crate::shell;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// The old commit, in any form that git knows.
+    /// The old commit, in any form that git knows. Or the path of a program that is built already.
     old: String,
-    /// The new commit. If it is the same as OLD, the command must show no difference: this tests the method.
+    /// The new commit or program. If it is the same as OLD, the command must show no difference: this tests the method.
     new: String,
-    /// The benchmark file.
+    /// A benchmark file, or a script in bench/programs. A script measures `sluice` itself.
     #[arg(long, default_value = "packet")]
     part: String,
     /// Run only the measurements with this in their name (criterion). Other benchmarks get it as an argument.
@@ -30,26 +33,28 @@ pub struct Args {
     /// Keep both builds in target/bench-ab, so that the next comparison is faster.
     #[arg(long)]
     keep: bool,
+    /// Write the result to bench/results. The host must be idle.
+    #[arg(long)]
+    record: bool,
 }
 
 /// Short times for criterion, because there are many runs.
 const CRITERION: [&str; 7] = ["--warm-up-time", "0.5", "--measurement-time", "1", "--sample-size", "20", "--noplot"];
 
 pub fn run(args: Args) -> Result<(), String> {
-    let commits = [commit(&args.old)?, commit(&args.new)?];
     let folder = shell::target_folder().join("bench-ab");
-    let sides = [Side::checkout(&folder, "old", &commits[0])?, Side::checkout(&folder, "new", &commits[1])?];
-    let result = compare(&args, &sides);
-    if !args.keep {
-        for side in &sides {
-            let _ = std::fs::remove_dir_all(&side.target);
+    let sides = [Side::new(&folder, "old", &args.old)?, Side::new(&folder, "new", &args.new)?];
+    let result = compare(&args, &sides, &folder);
+    for side in sides.iter().filter(|_| !args.keep) {
+        if let Side::Commit(worktree) = side {
+            let _ = std::fs::remove_dir_all(&worktree.target);
         }
     }
     result
 }
 
-fn compare(args: &Args, sides: &[Side; 2]) -> Result<(), String> {
-    let programs = [sides[0].build(&args.part)?, sides[1].build(&args.part)?];
+fn compare(args: &Args, sides: &[Side; 2], folder: &Path) -> Result<(), String> {
+    let programs = [sides[0].program(&args.part)?, sides[1].program(&args.part)?];
     let (runs, idleness) = host::measured(true, || {
         let mut runs = [Vec::new(), Vec::new()];
         for run in 0..args.runs {
@@ -57,110 +62,199 @@ fn compare(args: &Args, sides: &[Side; 2]) -> Result<(), String> {
             for at in order {
                 eprint!("\rrun {} of {}: {}  ", run + 1, args.runs, ["OLD", "NEW"][at]);
                 std::io::stderr().flush().ok();
-                runs[at].push(programs[at].measure(&sides[at], args.only.as_deref())?);
+                runs[at].push(programs[at].measure(folder, args.only.as_deref())?);
             }
         }
         eprintln!();
         Ok(runs)
     })?;
-    print!("{}", table(&runs[0], &runs[1])?);
-    println!("OLD {}, NEW {}", sides[0].commit, sides[1].commit);
-    if sides[0].commit == sides[1].commit {
-        println!("both are the same commit: a shown difference is an error of the method");
+    let rows = rows(&runs[0], &runs[1])?;
+    print!("{}", table(&rows, args.runs));
+    println!("OLD {}, NEW {}", programs[0].name, programs[1].name);
+    if sides[0].source() == sides[1].source() {
+        println!("both are the same: a shown difference is an error of the method");
     }
     idleness.print();
     if !idleness.is_enough() {
         println!("do not trust the verdicts of this run");
+        return if args.record { Err("nothing was recorded: measure again on an idle host".into()) } else { Ok(()) };
+    }
+    if args.record {
+        let only = args.only.iter().flat_map(|only| only.split(|letter: char| !letter.is_ascii_alphanumeric()));
+        let words = ["ab", &args.part].into_iter().chain(only).filter(|word| !word.is_empty());
+        let part: String = words.flat_map(|word| ["-", word]).collect();
+        let path = host::write_record(&record(args, &programs, &rows, &idleness), "figures", &part)?;
+        println!("recorded in {}", path.display());
     }
     Ok(())
 }
 
-/// The figures of one run: name, value, and whether more is better.
-type Figures = BTreeMap<String, (f64, bool)>;
+/// The figures of one run: name, value and unit.
+type Figures = BTreeMap<String, (f64, String)>;
 
-/// NEW ÷ OLD for each pair of runs, as speed: above 1 is better.
-fn speeds(name: &str, old: &[Figures], new: &[Figures]) -> Vec<f64> {
-    let pair = |(old, new): (&Figures, &Figures)| {
-        let ((old, more), (new, _)) = (old.get(name)?, new.get(name)?);
-        Some(if *more { new / old } else { old / new })
-    };
-    old.iter().zip(new).filter_map(pair).filter(|speed| speed.is_finite() && *speed > 0.0).collect()
+/// One figure that both sides have.
+struct Row {
+    name: String,
+    unit: String,
+    /// The medians of OLD and of NEW.
+    medians: [f64; 2],
+    /// The median of NEW ÷ OLD, in the figure's unit.
+    ratio: f64,
+    found: Comparison,
 }
 
-/// One line for each figure that both commits have. The accepted error is for all lines together.
-fn table(old: &[Figures], new: &[Figures]) -> Result<String, String> {
-    let names: Vec<&String> =
-        old.iter().flat_map(BTreeMap::keys).collect::<std::collections::BTreeSet<_>>().into_iter().collect();
-    let both: Vec<(&String, Vec<f64>)> =
-        names.into_iter().map(|name| (name, speeds(name, old, new))).filter(|(_, speeds)| !speeds.is_empty()).collect();
+/// NEW ÷ OLD for each pair of runs.
+fn ratios(name: &str, old: &[Figures], new: &[Figures]) -> Vec<f64> {
+    let pair = |(old, new): (&Figures, &Figures)| Some(new.get(name)?.0 / old.get(name)?.0);
+    old.iter().zip(new).filter_map(pair).filter(|ratio| ratio.is_finite() && *ratio > 0.0).collect()
+}
+
+/// One row for each figure that both sides have. The accepted error is for all rows together.
+fn rows(old: &[Figures], new: &[Figures]) -> Result<Vec<Row>, String> {
+    let names: BTreeSet<(&String, &String)> = old.iter().flatten().map(|(name, (_, unit))| (name, unit)).collect();
+    let both = names.into_iter().map(|(name, unit)| (name, unit, ratios(name, old, new)));
+    let both: Vec<_> = both.filter(|(_, _, ratios)| !ratios.is_empty()).collect();
     if both.is_empty() {
-        return Err("the two commits have no common figure: check --only, and whether both have this benchmark".into());
+        return Err("OLD and NEW have no common figure: check --only, and whether both have this benchmark".into());
     }
     let error = stats::ERROR_MAX / both.len() as f64;
-    let mut text = format!("{:<52} {:>10} {:>10}  verdict\n", "figure", "OLD", "NEW");
-    for (name, speeds) in &both {
-        let middle = |runs: &[Figures]| {
-            stats::median(&runs.iter().filter_map(|run| Some(run.get(*name)?.0)).collect::<Vec<_>>())
-        };
-        let found: Comparison = stats::compare(speeds, error);
-        text += &format!(
-            "{name:<52} {:>10} {:>10}  {}\n",
-            figures::number(middle(old)),
-            figures::number(middle(new)),
-            found.said()
-        );
+    let row = |(name, unit, ratios): (&String, &String, Vec<f64>)| {
+        let middle =
+            |runs: &[Figures]| stats::median(&runs.iter().filter_map(|run| Some(run.get(name)?.0)).collect::<Vec<_>>());
+        // For a rate, more is better.
+        let speeds: Vec<f64> =
+            ratios.iter().map(|ratio| if unit.ends_with("/s") { *ratio } else { 1.0 / ratio }).collect();
+        let (medians, found) = ([middle(old), middle(new)], stats::compare(&speeds, error));
+        Row { name: name.clone(), unit: unit.clone(), medians, ratio: stats::median(&ratios), found }
+    };
+    Ok(both.into_iter().map(row).collect())
+}
+
+fn table(rows: &[Row], runs: usize) -> String {
+    let mut text = format!("{:<52} {:>10} {:>10} {:<10} {:>9}  verdict\n", "figure", "OLD", "NEW", "unit", "NEW / OLD");
+    for Row { name, unit, medians, ratio, found } in rows {
+        let [old, new] = medians.map(figures::number);
+        text += &format!("{name:<52} {old:>10} {new:>10} {unit:<10} {ratio:>9.3}  {}\n", found.said());
     }
     text += &format!(
-        "medians of {} runs; ratios of neighbouring runs; at most {:.0} % of such tables with {} verdicts have a wrong one\n",
-        old.len(),
+        "medians of {runs} runs; ratios of neighbouring runs; at most {:.0} % of such tables with {} verdicts have a wrong one\n",
         stats::ERROR_MAX * 100.0,
-        both.len()
+        rows.len()
     );
-    Ok(text)
+    text
+}
+
+fn record(args: &Args, programs: &[Program; 2], rows: &[Row], idleness: &Idleness) -> Value {
+    let figure = |row: &Row| {
+        json!({
+            "name": row.name, "unit": row.unit, "old": row.medians[0], "new": row.medians[1], "ratio": row.ratio,
+            "verdict": row.found.said(),
+        })
+    };
+    let mut record = host::facts();
+    record["load_before"] = json!(idleness.load_before);
+    record["steal_percent"] = json!(idleness.steal_percent);
+    record["ab"] = json!({
+        "old": programs[0].name, "new": programs[1].name, "part": args.part, "only": args.only, "runs": args.runs,
+    });
+    record["figures"] = rows.iter().map(figure).collect();
+    record
+}
+
+/// OLD or NEW.
+enum Side {
+    Commit(Worktree),
+    Built(PathBuf),
+}
+
+impl Side {
+    /// `given` is the path of a file, or else a commit.
+    fn new(folder: &Path, name: &str, given: &str) -> Result<Side, String> {
+        match std::fs::canonicalize(given) {
+            Ok(path) if path.is_file() => Ok(Side::Built(path)),
+            _ => Worktree::checkout(folder, name, &commit(given)?).map(Side::Commit),
+        }
+    }
+
+    fn source(&self) -> &Path {
+        match self {
+            Side::Commit(worktree) => Path::new(&worktree.commit),
+            Side::Built(path) => path,
+        }
+    }
+
+    /// The program that `part` measures. A script always comes from the working tree, so both sides do the same work.
+    fn program(&self, part: &str) -> Result<Program, String> {
+        let script = shell::root().join(format!("bench/programs/{part}.py"));
+        let tree = match self {
+            Side::Commit(worktree) => worktree.tree.clone(),
+            Side::Built(_) => shell::root(),
+        };
+        let kind = match script.is_file() {
+            true => Kind::Script(script),
+            false if bench_of(&tree, part)?.criterion => Kind::Criterion,
+            false => Kind::Reporting,
+        };
+        let (name, path) = match (self, &kind) {
+            (Side::Commit(worktree), Kind::Script(_)) => (worktree.commit.clone(), worktree.build_sluice()?),
+            (Side::Commit(worktree), _) => (worktree.commit.clone(), worktree.build_bench(part)?),
+            (Side::Built(path), Kind::Script(_)) => {
+                let version = shell::output(Command::new(path).arg("--version"))?;
+                (version.lines().next().unwrap_or_default().to_string(), path.clone())
+            }
+            (Side::Built(path), _) => (path.file_name().unwrap_or_default().to_string_lossy().into(), path.clone()),
+        };
+        Ok(Program { name, path, tree, kind })
+    }
 }
 
 fn commit(name: &str) -> Result<String, String> {
     let mut git = shell::command("git");
     git.args(["rev-parse", "--verify", "--quiet", &format!("{name}^{{commit}}")]);
-    let found = shell::output(&mut git).map_err(|_| format!("\"{name}\" is not a commit of this repository"))?;
+    let found = shell::output(&mut git)
+        .map_err(|_| format!("\"{name}\" is not a file, and not a commit of this repository"))?;
     Ok(found.trim().to_string())
 }
 
 /// The git worktree of a commit. Dropping this removes it.
-struct Side {
+struct Worktree {
     commit: String,
     tree: PathBuf,
     target: PathBuf,
 }
 
-impl Side {
-    fn checkout(folder: &Path, name: &str, commit: &str) -> Result<Side, String> {
+impl Worktree {
+    fn checkout(folder: &Path, name: &str, commit: &str) -> Result<Worktree, String> {
         let (tree, target) = (folder.join(name), folder.join(format!("target-{name}")));
         // The rest of a killed run.
         remove_tree(&tree);
         std::fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         let mut git = shell::command("git");
         shell::run(git.args(["worktree", "add", "--quiet", "--detach", "--force"]).arg(&tree).arg(commit))?;
-        Ok(Side { commit: commit.into(), tree, target })
+        Ok(Worktree { commit: commit.into(), tree, target })
+    }
+
+    fn build_sluice(&self) -> Result<PathBuf, String> {
+        let mut cargo = shell::cargo(&["build", "--release", "-p", "sluice", "--bin", "sluice"]);
+        shell::built(cargo.current_dir(&self.tree).env("CARGO_TARGET_DIR", &self.target))
     }
 
     /// Builds the benchmark with only the features that it needs.
-    fn build(&self, part: &str) -> Result<Program, String> {
+    fn build_bench(&self, part: &str) -> Result<PathBuf, String> {
         let bench = bench_of(&self.tree, part)?;
         let mut cargo = shell::cargo(&["bench", "-p", "sluice", "--no-run", "--no-default-features", "--features"]);
         cargo.arg(bench.features.join(",")).args(["--bench", part, "--message-format", "json-render-diagnostics"]);
         cargo.current_dir(&self.tree).env("CARGO_TARGET_DIR", &self.target).stderr(Stdio::inherit());
         let text = shell::output(&mut cargo)?;
-        let built = text.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+        let built = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let mut found = built
             .filter(|told| told["target"]["name"] == part)
-            .filter_map(|told| Some(told["executable"].as_str()?.to_string()));
-        let path = found.next_back().ok_or_else(|| format!("cargo built no program for the benchmark {part}"))?;
-        Ok(Program { path: path.into(), criterion: bench.criterion })
+            .filter_map(|told| Some(PathBuf::from(told["executable"].as_str()?)));
+        found.next_back().ok_or_else(|| format!("cargo built no program for the benchmark {part}"))
     }
 }
 
-impl Drop for Side {
+impl Drop for Worktree {
     fn drop(&mut self) {
         remove_tree(&self.tree);
     }
@@ -175,37 +269,56 @@ fn remove_tree(tree: &Path) {
 }
 
 struct Program {
+    /// The commit, the version, or the name of the file.
+    name: String,
     path: PathBuf,
-    criterion: bool,
+    /// The source tree in which a benchmark runs.
+    tree: PathBuf,
+    kind: Kind,
+}
+
+/// Who measures.
+enum Kind {
+    Criterion,
+    /// The benchmark prints its figures.
+    Reporting,
+    /// This script starts the program, and prints the figures.
+    Script(PathBuf),
 }
 
 impl Program {
-    fn measure(&self, side: &Side, only: Option<&str>) -> Result<Figures, String> {
-        let found = side.target.join("bench-ab-criterion");
-        let _ = std::fs::remove_dir_all(&found);
-        let mut command = Command::new(&self.path);
-        command.current_dir(side.tree.join("dataplane")).env("CRITERION_HOME", &found).arg("--bench").args(only);
-        if self.criterion {
-            command.args(CRITERION);
+    fn measure(&self, folder: &Path, only: Option<&str>) -> Result<Figures, String> {
+        let mut bench = Command::new(&self.path);
+        bench.current_dir(self.tree.join("dataplane")).arg("--bench").args(only);
+        match &self.kind {
+            Kind::Criterion => {
+                let found = folder.join("criterion");
+                shell::remove_folder(&found)?;
+                shell::output(bench.env("CRITERION_HOME", &found).args(CRITERION))?;
+                Ok(times(&found))
+            }
+            Kind::Reporting => Ok(reported(&shell::output(&mut bench)?)),
+            Kind::Script(script) => {
+                let mut python = shell::command("python3");
+                python.arg(script).arg(&self.path).args(only).env("SLUICE_DATA", shell::data_folder());
+                Ok(reported(&shell::output(&mut python)?))
+            }
         }
-        let text = shell::output(&mut command)?;
-        Ok(if self.criterion { times(&found) } else { reported(&text) })
     }
 }
 
 /// The median time of one iteration, from criterion.
 fn times(folder: &Path) -> Figures {
     let measured = criterion::measurements(folder).into_iter();
-    measured.map(|found| (found.name, (stats::median(&found.times), false))).collect()
+    measured.map(|found| (found.name, (stats::median(&found.times), "ns".into()))).collect()
 }
 
-/// The `figure` lines that a program in `bench/` prints. For a rate, more is better.
+/// The `figure` lines that a program in `bench/` prints.
 fn reported(text: &str) -> Figures {
     let figure = |line: &str| {
-        let figure: serde_json::Value = serde_json::from_str(line.strip_prefix("figure ")?).ok()?;
-        let samples: Vec<f64> = figure["samples"].as_array()?.iter().filter_map(serde_json::Value::as_f64).collect();
-        let more = figure["unit"].as_str()?.ends_with("/s");
-        Some((figure["name"].as_str()?.to_string(), (stats::median(&samples), more)))
+        let figure: Value = serde_json::from_str(line.strip_prefix("figure ")?).ok()?;
+        let samples: Vec<f64> = figure["samples"].as_array()?.iter().filter_map(Value::as_f64).collect();
+        Some((figure["name"].as_str()?.to_string(), (stats::median(&samples), figure["unit"].as_str()?.to_string())))
     };
     text.lines().filter_map(figure).collect()
 }
@@ -215,15 +328,16 @@ mod tests {
     use super::*;
 
     fn run(time: f64, rate: f64) -> Figures {
-        [("time".to_string(), (time, false)), ("rate".to_string(), (rate, true))].into()
+        [("time".to_string(), (time, "ns".into())), ("rate".to_string(), (rate, "GB/s".into()))].into()
     }
 
     #[test]
     fn a_shorter_time_and_a_higher_rate_are_both_faster() {
         let (old, new) = ([run(10.0, 2.0), run(12.0, 2.0)], [run(5.0, 4.0), run(6.0, 4.0)]);
-        assert_eq!(speeds("time", &old, &new), [2.0, 2.0]);
-        assert_eq!(speeds("rate", &old, &new), [2.0, 2.0]);
-        assert!(speeds("other", &old, &new).is_empty());
+        let rows = rows(&old, &new).expect("figures");
+        let found: Vec<_> = rows.iter().map(|row| (&*row.name, row.ratio, row.found.speed)).collect();
+        assert_eq!(found, [("rate", 2.0, 2.0), ("time", 0.5, 2.0)]);
+        assert!(table(&rows, 2).contains(" 0.500  no verdict"), "{}", table(&rows, 2));
     }
 
     #[test]
@@ -231,17 +345,29 @@ mod tests {
         let runs = |factor: f64| -> Vec<Figures> {
             (0..10).map(|at| run(factor * (100.0 + f64::from(at * 7 % 10)), 5.0)).collect()
         };
-        let same = table(&runs(1.0), &runs(1.0)).expect("figures");
-        assert_eq!(same.matches("no difference shown").count(), 2, "{same}");
-        let slower = table(&runs(1.0), &runs(1.2)).expect("figures");
-        assert!(slower.contains("NEW slower by 16.7 % (16.7 … 16.7)"), "{slower}");
-        assert!(table(&runs(1.0), &[]).is_err());
+        let against = |factor: f64| table(&rows(&runs(1.0), &runs(factor)).expect("figures"), 10);
+        assert_eq!(against(1.0).matches("no difference shown").count(), 2, "{}", against(1.0));
+        assert!(against(1.2).contains("NEW slower by 16.7 % (16.7 … 16.7)"), "{}", against(1.2));
+        assert!(rows(&runs(1.0), &[]).is_err());
     }
 
     #[test]
     fn lines_of_a_program_are_read() {
         let text = "other\nfigure {\"name\":\"a\",\"unit\":\"GB/s\",\"samples\":[1,3,2]}\nfigure {\"name\":\"b\",\"unit\":\"ns\",\"samples\":[4]}";
         let found = reported(text);
-        assert_eq!((found["a"], found["b"]), ((2.0, true), (4.0, false)));
+        assert_eq!((&found["a"], &found["b"]), (&(2.0, "GB/s".into()), &(4.0, "ns".into())));
+    }
+
+    #[test]
+    fn a_built_program_is_measured_by_a_script() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let script = folder.path().join("part.py");
+        let line = r#"print('figure {"name": "%s", "unit": "s", "samples": [2]}' % " ".join(sys.argv[1:]))"#;
+        shell::write(&script, &format!("import sys\n{line}\n")).expect("written");
+        let side = Side::new(folder.path(), "old", &script.to_string_lossy()).expect("a file");
+        assert!(matches!(side, Side::Built(_)));
+        let program =
+            Program { name: String::new(), path: "old".into(), tree: shell::root(), kind: Kind::Script(script) };
+        assert_eq!(program.measure(folder.path(), Some("gaps")).expect("figures")["old gaps"], (2.0, "s".into()));
     }
 }
