@@ -109,7 +109,7 @@ impl Reloader {
         for running in &mut self.running.stores {
             let Some(now) = config.stores.iter().find(|store| store.name == running.name) else { continue };
             (running.retain, running.retain_age, running.free_min) = (now.retain, now.retain_age, now.free_min);
-            if let Some(view) = stores.iter().find(|view| view.name() == running.name) {
+            for view in stores.iter().filter(|view| view.name() == running.name) {
                 view.set_retention(store::plan::retention(running));
             }
         }

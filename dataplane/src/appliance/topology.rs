@@ -105,7 +105,7 @@ impl Graph {
                 self.node(&files, "files", 0, &format!("files of {}", feed.name), Some(core));
                 self.edge(&files, &id);
             }
-            self.node(&id, "feed", 1, &feed.name, Some(&feed.core));
+            self.node(&id, "feed", 1, &feed.name, Some(&feed.arbiter_cores().join(", ")));
             if let Some(store) = &feed.store {
                 self.edge(&id, &format!("store {store}"));
             }
@@ -115,7 +115,13 @@ impl Graph {
             }
         }
         for store in &config.stores {
-            self.node(&format!("store {}", store.name), "store", 2, &store.name, Some(&store.core));
+            self.node(
+                &format!("store {}", store.name),
+                "store",
+                2,
+                &store.name,
+                Some(&config.writer_cores(store).join(", ")),
+            );
         }
     }
 

@@ -61,6 +61,17 @@ pub(super) const FEED_GAP: Metric = Metric::gauge(
     "Messages lost on every side, in all streams since the start",
 );
 
+pub(super) const CORE_FRAMES: Metric = Metric::counter(
+    "sluice_capture_core_frames",
+    &["feed", "core"],
+    "Packets that the feed's arbiter on this core has taken",
+);
+pub(super) const HANDED_OVER: Metric = Metric::counter(
+    "sluice_capture_handed_over_frames",
+    &["feed", "core"],
+    "Packets that reached the feed's arbiter on this core from a queue on another core",
+);
+
 type OfFeed = Field<ArbiterReport>;
 type OfStream = Field<StreamReport>;
 type OfSide = Field<SideReport>;
@@ -197,7 +208,7 @@ pub fn metrics() -> Vec<Metric> {
         counter_table::metrics(&STREAMS),
         counter_table::metrics(&STREAM_SIDES),
         counter_table::metrics(&BURSTS),
-        vec![UNPLACED, NOT_STORED, FEED_UNIQUE, FEED_GAP],
+        vec![UNPLACED, NOT_STORED, FEED_UNIQUE, FEED_GAP, CORE_FRAMES, HANDED_OVER],
         vec![RESIDUE],
     ]
     .concat()

@@ -1,10 +1,13 @@
 //! Creates the workers of the capture, and the links between them, from the configuration.
 
+mod views;
+
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use super::arbiter_worker::{ArbiterParts, ArbiterWorker, Loss, ReportRequest, TimeSource};
+pub use self::views::{FeedView, QueueView, SideView};
+use super::arbiter_worker::{ArbiterParts, ArbiterWorker, ReportRequest, TimeSource};
 use super::file_worker::{FileSide, FileWorker};
 use super::queue_worker::faults::FrameFaults;
 use super::queue_worker::{Destination, FeedPort, FrameQueue, QueueWorker};
@@ -12,12 +15,11 @@ use super::received::{MissingMessages, RxItem};
 use super::recover_worker::server_status::ServerView;
 use super::recover_worker::{RecoverCounts, RecoverParts, RecoverWorker};
 use super::source::file::FileSource;
-use super::stats::{ArbiterCounter, QueueCounter, SideCounter};
 use crate::config::{self, Config, Feed, Finding, Interface, Record, SourceKind, Span, Stamp, StartAt, Trailer};
 use crate::feed::arbiter::output::StoreItem;
 use crate::feed::arbiter::publish::Publisher;
 use crate::feed::arbiter::{Arbiter, ArbiterSettings, StoredRuns};
-use crate::metrics::counter::{CounterReader, counters};
+use crate::metrics::counter::counters;
 use crate::runtime::link::{Doorbell, LinkReceiver, LinkSender, link};
 use crate::runtime::worker::Worker;
 use crate::sys::xdp::frame::{Areas, FrameToken};
@@ -57,56 +59,6 @@ pub struct PlannedQueue {
     pub area: AreaId,
 }
 
-/// The status of a running queue.
-pub struct QueueView {
-    /// The interface, or the feed whose files are read.
-    pub source: String,
-    /// The receive queue (0 for files).
-    pub queue: u32,
-    /// Its core.
-    pub core: String,
-    /// Frames of its area.
-    pub frames: u32,
-    /// Its counters.
-    pub counters: CounterReader<QueueCounter>,
-}
-
-/// The status of a side on one queue.
-pub struct SideView {
-    /// The feed.
-    pub feed: String,
-    /// The side.
-    pub side: Side,
-    /// Number of its queue in the list of queues.
-    pub queue: usize,
-    /// Its counters.
-    pub counters: CounterReader<SideCounter>,
-}
-
-/// The status of a running feed.
-pub struct FeedView {
-    /// Its name.
-    pub name: String,
-    /// Its sides' names.
-    pub sides: Vec<String>,
-    /// Its arbiter's core.
-    pub core: String,
-    /// Its store.
-    pub store: Option<String>,
-    /// The ring that it is published in.
-    pub publish: Option<PathBuf>,
-    /// It reads files, so the end of a side is no silence.
-    pub from_files: bool,
-    /// The arbiter's counters.
-    pub counters: CounterReader<ArbiterCounter>,
-    /// Requests for a report.
-    pub desk: Arc<ReportRequest>,
-    /// Exact ranges of messages that did not reach the store.
-    pub losses: Mutex<LinkReceiver<Loss>>,
-    /// Number of frames in its copy pool.
-    pub copy_frames: u32,
-}
-
 /// The planned capture job.
 pub struct CapturePlan {
     /// (core name, worker) in polling order.
@@ -119,7 +71,7 @@ pub struct CapturePlan {
     pub queues: Vec<QueueView>,
     /// Every side on each queue.
     pub sides: Vec<SideView>,
-    /// Every feed.
+    /// Every feed. A feed with `cores` has a view for each part.
     pub feeds: Vec<FeedView>,
     /// Damage found in files.
     pub damage: Arc<Mutex<Vec<String>>>,
@@ -189,7 +141,8 @@ pub(crate) fn plan_with_faults(
     mut open: impl FnMut(&PlannedQueue) -> Result<Box<dyn FrameQueue>, String>,
     mut publisher: impl FnMut(&Feed) -> Option<Box<dyn Publisher>>,
 ) -> Result<FullPlan, String> {
-    let sources = sources(config, queue_counts)?;
+    let (whole, config) = (config, &config.in_parts());
+    let sources = sources(whole, queue_counts)?;
     let areas = Areas::new(sources.len() + config.feeds.len());
     let mut builder = Builder::new(config, doorbells, areas.clone(), sources.len());
     let mut servers = Vec::new();
@@ -202,6 +155,10 @@ pub(crate) fn plan_with_faults(
     }
     for feed in 0..config.feeds.len() {
         builder.arbiter(feed, publisher(&config.feeds[feed]), stored.get(&config.feeds[feed].name))?;
+    }
+    for view in &mut builder.feeds {
+        let feed = whole.feeds.iter().find(|feed| feed.name == view.name).expect("a part has its feed's name");
+        (view.store, view.publish) = (feed.store.clone(), feed.publish.clone());
     }
     let faults = std::mem::take(&mut builder.faults);
     Ok((builder.finish(), faults, servers))
@@ -226,7 +183,7 @@ fn sources(config: &Config, queue_counts: &QueueCounts) -> Result<Vec<SourceSpec
             sources.push(SourceSpec::Queue(PlannedQueue { interface: interface.clone(), queue, area }));
         }
     }
-    for (index, feed) in config.feeds.iter().enumerate() {
+    for (index, feed) in config.in_parts().feeds.iter().enumerate() {
         if feed.sides.iter().any(|side| side.source == SourceKind::File) {
             sources.push(SourceSpec::Files(index));
         }
@@ -321,7 +278,7 @@ impl<'a> Builder<'a> {
 
     fn feed_port(&mut self, feed: usize) -> Result<FeedPort, String> {
         let config = &self.config.feeds[feed];
-        let (sender, receiver) = link(config.link as usize, self.doorbell(&config.core)?);
+        let (sender, receiver) = link(config.queue_link() as usize, self.doorbell(&config.core)?);
         self.links[feed].inputs.push(receiver);
         Ok(FeedPort {
             protocol: self.protocol(config)?,
@@ -340,8 +297,10 @@ impl<'a> Builder<'a> {
             })
             .collect();
         let mut destinations = Vec::new();
-        for (port, &feed) in served.iter().enumerate() {
-            destinations.extend(self.destinations(port, &self.config.feeds[feed], interface)?);
+        let feeds = &self.config.feeds;
+        // The ports of a feed's parts are side by side.
+        for (port, &feed) in served.iter().enumerate().filter(|(_, feed)| feeds[**feed].part().unwrap_or(0) == 0) {
+            destinations.extend(self.destinations(port, &feeds[feed], interface)?);
         }
         let tokens_max = queue.tokens_max();
         let returns = self.return_links(id, tokens_max as usize, core, &served)?;
@@ -373,7 +332,7 @@ impl<'a> Builder<'a> {
             for (place, group) in side.groups.iter().enumerate() {
                 let to = config::group(group).ok_or_else(|| format!("\"{group}\" is not an address and port"))?;
                 let (writer, reader) = counters();
-                let (vlan, side) = (side.vlan, Side(index as u8));
+                let (vlan, side, port) = (side.vlan, Side(index as u8), port + feed.part_of(place));
                 self.sides.push(SideView { feed: feed.name.clone(), side, queue: self.queues.len(), counters: reader });
                 destinations.push(Destination {
                     to,
@@ -532,7 +491,11 @@ impl<'a> Builder<'a> {
         let mut arbiter = Arbiter::keeping(arbiter_settings(config), config.fingerprints as usize);
         arbiter.continue_after(stored.cloned().unwrap_or_default(), config.resume_max.nanos());
         let worker = ArbiterWorker::new(ArbiterParts {
-            name: format!("arbiter {}", config.name),
+            name: format!(
+                "arbiter {}{}",
+                config.name,
+                config.part().map_or(String::new(), |part| format!(" part {part}"))
+            ),
             protocol: self.protocol(config)?,
             arbiter,
             time: if files { TimeSource::Packets } else { TimeSource::Live },

@@ -25,13 +25,29 @@ pub struct CounterWriter<I> {
 }
 
 pub struct CounterReader<I> {
-    lines: Arc<[CacheLine]>,
-    _index: PhantomData<fn(I)>,
+    /// The cells of each writer. Only a joined reader has several.
+    sets: Vec<Arc<[CacheLine]>>,
+    combine: fn(I, u64, u64) -> u64,
+}
+
+impl<I> CounterReader<I> {
+    fn of(lines: Arc<[CacheLine]>) -> CounterReader<I> {
+        CounterReader { sets: vec![lines], combine: |_, a, b| a.wrapping_add(b) }
+    }
+
+    /// One reader for the counters of several writers. `combine` makes one value of two.
+    #[cfg(feature = "capture")]
+    pub(crate) fn joined<'a>(readers: impl Iterator<Item = &'a Self>, combine: fn(I, u64, u64) -> u64) -> Self
+    where
+        I: 'a,
+    {
+        CounterReader { sets: readers.flat_map(|reader| &reader.sets).cloned().collect(), combine }
+    }
 }
 
 impl<I> Clone for CounterReader<I> {
     fn clone(&self) -> Self {
-        CounterReader { lines: self.lines.clone(), _index: PhantomData }
+        CounterReader { sets: self.sets.clone(), combine: self.combine }
     }
 }
 
@@ -40,7 +56,7 @@ pub fn counters<I: CounterIndex>() -> (CounterWriter<I>, CounterReader<I>) {
     let lines: Arc<[CacheLine]> = (0..I::COUNT.div_ceil(COUNTERS_PER_LINE).max(1))
         .map(|_| CacheLine(std::array::from_fn(|_| AtomicU64::new(0))))
         .collect();
-    (CounterWriter { lines: lines.clone(), _index: PhantomData }, CounterReader { lines, _index: PhantomData })
+    (CounterWriter { lines: lines.clone(), _index: PhantomData }, CounterReader::of(lines))
 }
 
 fn cell(lines: &[CacheLine], index: usize) -> &AtomicU64 {
@@ -67,14 +83,15 @@ impl<I: CounterIndex> CounterWriter<I> {
     }
 
     pub fn reader(&self) -> CounterReader<I> {
-        CounterReader { lines: self.lines.clone(), _index: PhantomData }
+        CounterReader::of(self.lines.clone())
     }
 }
 
 impl<I: CounterIndex> CounterReader<I> {
     /// The counter's value; counters of one set are not read as one instant.
     pub fn get(&self, index: I) -> u64 {
-        cell(&self.lines, index.index()).load(Ordering::Relaxed)
+        let values = self.sets.iter().map(|lines| cell(lines, index.index()).load(Ordering::Relaxed));
+        values.reduce(|a, b| (self.combine)(index, a, b)).unwrap_or(0)
     }
 }
 

@@ -25,6 +25,20 @@ pub struct Sample {
     pub value: f64,
 }
 
+/// Joins the samples with the same name and labels, because Prometheus keeps only one of them. `combine` gives the new value.
+#[cfg(any(feature = "capture", feature = "mirror"))]
+pub(crate) fn join_equal(samples: Vec<Sample>, combine: impl Fn(&Sample, f64) -> f64) -> Vec<Sample> {
+    let (mut joined, mut places) = (Vec::<Sample>::new(), std::collections::HashMap::new());
+    for sample in samples {
+        let place = *places.entry((sample.name, sample.labels.clone())).or_insert(joined.len());
+        match joined.get_mut(place) {
+            Some(first) => first.value = combine(first, sample.value),
+            None => joined.push(sample),
+        }
+    }
+    joined
+}
+
 /// The description of a metric: its row on the reference page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Metric {

@@ -37,10 +37,15 @@ pub fn descriptors(config: &Config, links: &Links) -> Vec<(String, u64)> {
     for feed in &config.feeds {
         let files = feed.sides.iter().filter(|side| side.file.is_some()).count() as u64;
         let requests = u64::from(feed.recover.is_some());
-        rows.push((format!("feed {}", feed.name), DESCRIPTORS_OF_A_FEED + files + requests));
+        rows.push((
+            format!("feed {}", feed.name),
+            DESCRIPTORS_OF_A_FEED * feed.arbiter_cores().len() as u64 + files + requests,
+        ));
     }
-    rows.extend(config.stores.iter().map(|store| (format!("store {}", store.name), DESCRIPTORS_OF_A_STORE)));
-    rows.extend(destinations(config).map(|name| (name, DESCRIPTORS_OF_A_DESTINATION)));
+    for store in &config.stores {
+        rows.push((format!("store {}", store.name), DESCRIPTORS_OF_A_STORE * config.writer_cores(store).len() as u64));
+    }
+    rows.extend(destinations(&config.in_parts()).map(|name| (name, DESCRIPTORS_OF_A_DESTINATION)));
     rows.extend(config.ring.mirrors.iter().map(|mirror| (format!("mirror {}", mirror.name), DESCRIPTORS_OF_A_RING)));
     for serve in &config.ring.serves {
         let count = DESCRIPTORS_OF_A_RING + u64::from(serve.connections_max);
@@ -81,6 +86,7 @@ pub(crate) fn connections(config: &Config) -> u64 {
 /// The names of the process's own threads. The kernel adds io workers, at most two for each core. A mirror adds one when it has
 /// made its ring.
 pub fn threads(config: &Config) -> Vec<String> {
+    let config = &config.in_parts();
     let working = config.cores.iter().map(|core| core.name.as_str()).filter(|core| config::has_work(config, core));
     let mut threads: Vec<String> = ["main", "log", "control"].map(String::from).to_vec();
     threads.extend((!config.feeds.is_empty()).then(|| "report".to_string()));

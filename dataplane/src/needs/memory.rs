@@ -80,7 +80,7 @@ pub fn memory(config: &Config, links: &Links) -> Vec<Memory> {
         feed_memory(config, feed, links, &mut row);
     }
     for store in &config.stores {
-        let blocks = u64::from(store.blocks_in_flight) * store.block.0;
+        let blocks = u64::from(store.blocks_in_flight) * store.block.0 * config.writer_cores(store).len() as u64;
         row(format!("store {}", store.name), "blocks", blocks, Kind::Locked);
     }
     for mirror in &config.ring.mirrors {
@@ -102,13 +102,13 @@ pub fn memory(config: &Config, links: &Links) -> Vec<Memory> {
 
 fn feed_memory(config: &Config, feed: &Feed, links: &Links, row: &mut impl FnMut(String, &'static str, u64, Kind)) {
     let name = format!("arbiter {}", feed.name);
-    let arbiter = arbiter::memory(feed);
-    row(name.clone(), "reorder window", arbiter.window_bytes, Kind::Reserved);
-    row(name.clone(), "fingerprints", arbiter.fingerprints_bytes, Kind::Reserved);
-    row(name.clone(), "streams", arbiter.streams_bytes_max, Kind::AtMost);
+    let (arbiter, parts) = (arbiter::memory(feed), feed.arbiter_cores().len() as u64);
+    row(name.clone(), "reorder window", parts * arbiter.window_bytes, Kind::Reserved);
+    row(name.clone(), "fingerprints", parts * arbiter.fingerprints_bytes, Kind::Reserved);
+    row(name.clone(), "streams", parts * arbiter.streams_bytes_max, Kind::AtMost);
     let copies = u64::from(feed.copy_frames) * u64::from(config::COPY_FRAME_BYTES);
-    row(name.clone(), "copy pool", copies, Kind::Reserved);
-    row(name.clone(), "links", links_bytes(config, feed, links), Kind::Reserved);
+    row(name.clone(), "copy pool", parts * copies, Kind::Reserved);
+    row(name.clone(), "links", parts * links_bytes(config, feed, links), Kind::Reserved);
     if feed.recover.is_some() {
         row(format!("recover {}", feed.name), "frames", RecoverWorker::MEMORY_BYTES, Kind::Reserved);
     }
@@ -121,9 +121,10 @@ fn feed_memory(config: &Config, feed: &Feed, links: &Links, row: &mut impl FnMut
     }
 }
 
-/// Bytes of the ring that a feed publishes in: records and bodies.
+/// Bytes of the rings that a feed publishes in: records and bodies.
 pub fn published_bytes(feed: &Feed) -> u64 {
-    feed.publish_capacity.saturating_mul(PUBLISHED_RECORD_BYTES).saturating_add(feed.publish_arena.0)
+    let each = feed.publish_capacity.saturating_mul(PUBLISHED_RECORD_BYTES).saturating_add(feed.publish_arena.0);
+    each.saturating_mul(feed.ring_files().len().max(1) as u64)
 }
 
 /// The links to and from a feed's arbiter, with those that return free frames.
@@ -135,7 +136,8 @@ fn links_bytes(config: &Config, feed: &Feed, links: &Links) -> u64 {
     for interface in config.interfaces.iter().filter(|interface| of_it(&interface.name)) {
         let queues = links.queues(interface);
         bytes += queues
-            * (link * size_of::<RxItem>() as u64 + homes * u64::from(links.sized(config, interface).frames) * token);
+            * (u64::from(feed.queue_link()) * size_of::<RxItem>() as u64
+                + homes * u64::from(links.sized(config, interface).frames) * token);
     }
     if feed.is_files() {
         bytes += link * size_of::<RxItem>() as u64 + homes * FileWorker::FRAMES as u64 * token;

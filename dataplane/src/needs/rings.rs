@@ -38,7 +38,8 @@ pub fn rings(config: &Config) -> Vec<RingRoom> {
 pub(crate) fn stored_bytes(directory: &Path) -> u64 {
     /// The most files that are counted.
     const ENTRIES_MAX: usize = 100_000;
-    let folders = [directory.to_path_buf(), directory.join("ledgers")];
+    let mut folders = crate::store::parts_of(directory).map_or_else(|_| vec![directory.into()], |(parts, _)| parts);
+    folders.push(directory.join("ledgers"));
     let entries = folders.iter().filter_map(|folder| std::fs::read_dir(folder).ok()).flatten().flatten();
     let is_segment = |entry: &std::fs::DirEntry| {
         entry.file_name().to_string_lossy().split('.').skip(1).any(|part| matches!(part, "tri" | "ledgers"))

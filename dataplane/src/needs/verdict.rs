@@ -29,8 +29,9 @@ pub(crate) fn disks(config: &Config) -> Vec<DiskNeed<'_>> {
     let stores = config.stores.iter().map(|store| DiskNeed {
         section: format!("store \"{}\"", store.name),
         directory: &store.path,
-        segment: store.segment.0,
-        segment_key: "segment",
+        // Each part has its own open segments.
+        segment: store.segment.0.saturating_mul(config.writer_cores(store).len() as u64),
+        segment_key: if config.writer_cores(store).len() > 1 { "segment × cores" } else { "segment" },
         keep: store.retain.0,
         keep_key: "retain",
         free_min: store.free_min.0,

@@ -1,25 +1,31 @@
 //! Creates a store's worker, its thread for files and its status from the configuration.
 
-use std::sync::{Arc, Mutex};
+#[cfg(feature = "appliance")]
+pub(crate) mod parts;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::handover::{self, Deliver, Destination, Handover};
 use super::known_streams::KnownFiles;
 use super::retention::Retention;
+use super::retention::shared::Share;
 use super::retention::waiting::Deliveries;
 use super::segment_files::{Files, FilesSettings, Notify};
-use super::status::counters::{StoreLog, StreamCounters, StreamNames, ids_per_feed};
+use super::status::counters::{StoreCounter, StreamCounters, ids_per_feed};
 pub use super::store_worker::StoreParts;
 use super::store_worker::StoreWorker;
 use super::streams::sessions;
 use super::{Codec, StampSource, StoreError, SyncPolicy, WriterSettings};
 use crate::config::{Fsync, Store};
-use crate::feed::arbiter::StoredRuns;
-use crate::metrics::counter::counters;
+use crate::feed::arbiter::StoredRun;
+use crate::metrics::counter::{CounterWriter, counters};
 #[doc(hidden)] // Paths of earlier releases.
 pub use crate::metrics::table::StoredCounts as FeedBook;
 use crate::runtime::worker::Worker;
 #[doc(hidden)]
 pub use crate::store::status::{StoreView, metrics, store_books};
+use crate::wire::framing::segment::SessionKey;
 
 /// Opens the directory, repairs it after a crash, and makes the worker.
 ///
@@ -37,62 +43,84 @@ pub fn store_worker_with(
     parts: StoreParts,
     deliver: Option<Deliver>,
 ) -> Result<(Box<dyn Worker>, Arc<StoreView>), StoreError> {
-    let (worker, view) = resuming_worker(parts, deliver.map(Destination::unnamed).into_iter().collect(), Vec::new())?;
-    Ok((Box::new(worker.finishing(view.handover.clone())), view))
+    let opened =
+        open(&parts.settings, Some(&parts), deliver.map(Destination::unnamed).into_iter().collect(), None, None)?;
+    let (worker, view) = with_writer(parts, opened)?;
+    Ok((Box::new(worker.finishing(view.handover.clone())), Arc::new(view)))
 }
 
-/// Like [`store_worker_with`]. Fills `stored` with the runs of the store: one for the arbiter of each feed that continues them.
-/// The deliveries outlive the worker: the caller ends them through the view.
-pub(crate) fn resuming_worker(
-    parts: StoreParts,
+/// A locked directory with its threads. The deliveries outlive the worker: the caller ends them through the view.
+struct Opened {
+    files: Files,
+    arrival_first: u64,
+    handover: Option<Arc<Handover>>,
+    share: Option<Share>,
+}
+
+/// Opens the directory of a store or of a part. Adds its sessions to `runs`, for the arbiters that continue them.
+fn open(
+    settings: &Store,
+    writer: Option<&StoreParts>,
     destinations: Vec<Destination>,
-    stored: Vec<Option<StoredRuns>>,
-) -> Result<(StoreWorker, Arc<StoreView>), StoreError> {
-    let settings = &parts.settings;
-    let bell = parts.doorbell.clone();
-    let notify: Notify = Box::new(move || bell.event.signal());
+    share: Option<Share>,
+    runs: Option<&mut BTreeMap<SessionKey, StoredRun>>,
+) -> Result<Opened, StoreError> {
+    let notify = writer.map(|parts| parts.doorbell.clone()).map(|bell| Box::new(move || bell.event.signal()) as Notify);
+    let from_files = writer.is_some_and(|parts| parts.stamp_source == StampSource::File);
     let read = |files: &KnownFiles| {
-        for runs in stored.iter().flatten() {
-            runs.get_or_init(|| sessions::newest_runs(&sessions::read(&settings.path, files)));
+        if let Some(runs) = runs {
+            sessions::add_newest(runs, sessions::newest_runs(&sessions::read(&settings.path, files)));
         }
     };
     let mut handover = None;
-    let (files, arrival_first) = Files::start_guarded(files_settings(settings), notify, read, |lock| {
+    let (files, arrival_first) = Files::start_guarded(files_settings(settings), notify, share.clone(), read, |lock| {
         if destinations.is_empty() {
             handover::retire(&settings.name, &settings.path);
             return Ok(None);
         }
         let late_ns = Some(settings.deliver_within.nanos()).filter(|&late| late > 0).unwrap_or(i64::MAX);
-        let rules =
-            handover::Settings { late_ns, from_files: parts.stamp_source == StampSource::File, is_watched: true };
+        let rules = handover::Settings { late_ns, from_files, is_watched: true };
         let started = Handover::start_all(&settings.name, &settings.path, destinations, rules, lock)?;
         Ok(Some(handover.insert(Arc::new(started)).backlog() as Arc<dyn Deliveries>))
     })?;
-    let backlog = handover.as_ref().map(|handover| handover.backlog());
-    let (writer, reader) = counters();
-    let ids = ids_per_feed(parts.streams_max) as usize * parts.feeds.len();
-    let streams: Arc<[StreamCounters]> = (0..ids).map(|_| StreamCounters::default()).collect();
-    let names = Arc::new(Mutex::new(StreamNames::default()));
-    let log = Arc::new(Mutex::new(StoreLog::default()));
-    let view = StoreView {
-        name: settings.name.clone(),
-        path: settings.path.display().to_string(),
-        feeds: parts.feeds.clone(),
-        counters: reader,
-        streams: streams.clone(),
-        names: names.clone(),
-        log: log.clone(),
-        retention: files.retention(),
-        room: files.room(),
-        known_runs: files.known_runs().clone(),
-        coverage: files.coverage.clone(),
-        handed: handover.as_ref().map(|handover| handover.counts()).unwrap_or_default(),
-        handover,
-        search: settings.search.clone(),
-    };
-    let writer_settings = writer_settings(settings, arrival_first);
-    let worker = StoreWorker::new(parts, writer_settings, files, writer, streams, names, log)?;
-    Ok((worker.with_backlog(backlog).with_stored_runs(stored), Arc::new(view)))
+    Ok(Opened { files, arrival_first, handover, share })
+}
+
+impl Opened {
+    /// The view, and the counters that it shows.
+    fn view(&self, settings: &Store, feeds: &[String], streams_max: u32) -> (StoreView, CounterWriter<StoreCounter>) {
+        let (writer, reader) = counters();
+        let (name, path) = (settings.name.clone(), settings.path.display().to_string());
+        let view = StoreView {
+            whole: Arc::new((name.clone(), path.clone())),
+            name,
+            path,
+            feeds: feeds.to_vec(),
+            counters: reader,
+            streams: (0..ids_per_feed(streams_max) as usize * feeds.len()).map(|_| StreamCounters::default()).collect(),
+            names: Arc::default(),
+            log: Arc::default(),
+            retention: self.files.retention(),
+            room: self.files.room(),
+            known_runs: self.files.known_runs().clone(),
+            coverage: self.files.coverage.clone(),
+            handed: self.handover.as_ref().map(|handover| handover.counts()).unwrap_or_default(),
+            handover: self.handover.clone(),
+            search: settings.search.clone(),
+            share: self.share.clone(),
+            _resting: None,
+            _lock: None,
+        };
+        (view, writer)
+    }
+}
+
+fn with_writer(parts: StoreParts, opened: Opened) -> Result<(StoreWorker, StoreView), StoreError> {
+    let (view, counters) = opened.view(&parts.settings, &parts.feeds, parts.streams_max);
+    let settings = writer_settings(&parts.settings, opened.arrival_first);
+    let (streams, names, log) = (view.streams.clone(), view.names.clone(), view.log.clone());
+    let worker = StoreWorker::new(parts, settings, opened.files, counters, streams, names, log)?;
+    Ok((worker.with_backlog(opened.handover.map(|handover| handover.backlog())), view))
 }
 
 fn files_settings(store: &Store) -> FilesSettings {

@@ -2,12 +2,14 @@
 //! counts and deletes files that no index has.
 
 pub(crate) mod delivered;
+pub(crate) mod shared;
 pub(crate) mod waiting;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use self::shared::{Others, Share};
 use self::waiting::Guard;
 use crate::store::StoreError;
 // Paths of earlier releases.
@@ -92,6 +94,9 @@ pub struct RetentionTask {
     begins_ns: Option<i64>,
     /// Until this time the store counts as too short.
     short_until: i64,
+    /// The directory is a part of a store, and the limits are for all parts together.
+    pub(super) share: Option<Share>,
+    others: Others,
 }
 
 impl RetentionTask {
@@ -107,6 +112,8 @@ impl RetentionTask {
             lacks_free: false,
             begins_ns: None,
             short_until: i64::MIN,
+            share: None,
+            others: Others::default(),
         }
     }
 
@@ -147,6 +154,31 @@ impl RetentionTask {
         sweep: &mut RetentionRun,
         over: impl FnMut() -> bool,
     ) -> Result<bool, StoreError> {
+        let Some(share) = self.share.clone() else {
+            return self.own_turn(inventory, directory, open, clocks, sweep, over);
+        };
+        let Some(mut board) = share.try_turn() else { return Ok(false) };
+        let age_ns_max = self.retention.age_ns_max;
+        let has_young =
+            |inventory: &Inventory| age_ns_max.is_some_and(|most| !inventory.all_older(most, clocks.0, clocks.1));
+        share.show(&mut board, inventory, open, has_young(inventory));
+        let Some(others) = share.others(&board) else { return Ok(false) };
+        (self.others, self.free_again) = (others, board.free_again);
+        let more = self.own_turn(inventory, directory, open, clocks, sweep, over);
+        (board.missing, board.free_again) = (self.others.missing, self.free_again);
+        share.show(&mut board, inventory, open, has_young(inventory));
+        more
+    }
+
+    fn own_turn(
+        &mut self,
+        inventory: &mut Inventory,
+        directory: &Path,
+        open: &[&Path],
+        clocks: (i64, i64),
+        sweep: &mut RetentionRun,
+        over: impl FnMut() -> bool,
+    ) -> Result<bool, StoreError> {
         if let Some(guard) = &mut self.guard {
             guard.blocked = None;
         }
@@ -167,17 +199,22 @@ impl RetentionTask {
         mut over: impl FnMut() -> bool,
     ) -> Result<bool, StoreError> {
         let is_read = monotonic_ns >= self.free_again;
-        let mut missing = if is_read { missing(directory, &self.retention)? } else { 0 };
+        // The parts of a store share what is left of the last reading.
+        let left = if self.share.is_some() { self.others.missing } else { 0 };
+        let mut missing = if is_read { missing(directory, &self.retention)? } else { left };
+        self.others.missing = missing;
         self.lacks_free = if is_read { missing > 0 } else { self.lacks_free };
         if !self.retention.is_bounded() {
             return Ok(false);
         }
+        let files = inventory.len();
         loop {
             let Some(oldest) = inventory.next_to_delete() else { return Ok(false) };
-            let total = inventory.disk_bytes_without(open);
+            let older = self.others.older(files - inventory.len());
+            let total = inventory.disk_bytes_without(open) + self.others.bytes().saturating_sub(older);
             let bound = over_bytes(&self.retention, total)
                 .or_else(|| self.age(inventory, utc_ns, monotonic_ns, &mut sweep.doubt))
-                .or_else(|| (missing > 0).then_some(BOUNDS[2]));
+                .or_else(|| (missing > older).then_some(BOUNDS[2]));
             let Some(bound) = bound else { return Ok(false) };
             if let Some(guard) = &mut self.guard
                 && !guard.allows(directory, &oldest.path, missing > 0, monotonic_ns)
@@ -200,7 +237,7 @@ impl RetentionTask {
                 // XFS frees space in the background, and its statfs does not wait for that (since Linux 5.19). Without this, more
                 // segments would be deleted for the same bytes.
                 missing = missing.saturating_sub(removed.disk_bytes);
-                self.free_again = monotonic_ns + FREED_AFTER_NS;
+                (self.others.missing, self.free_again) = (missing, monotonic_ns + FREED_AFTER_NS);
             }
             sweep.removed.push(removed);
             if over() {
@@ -233,7 +270,10 @@ impl RetentionTask {
             (self.doubtful, self.offset_ns) = (false, Some(offset));
             return None;
         }
-        if !self.doubtful && (gained > STEP_NS || inventory.all_older(most, utc_ns, monotonic_ns)) {
+        // A part without a writer has only old segments, also with a right clock.
+        if self.others.has_young() && gained <= STEP_NS {
+            self.doubtful = false;
+        } else if !self.doubtful && (gained > STEP_NS || inventory.all_older(most, utc_ns, monotonic_ns)) {
             self.doubtful = true;
             let why = if gained > STEP_NS {
                 format!("the wall clock was set forward by {} s", gained / NANOS_PER_SECOND)

@@ -3,6 +3,7 @@
 //!
 //! Requests come first. Between two requests the thread deletes files and reads the directory in turns of a few milliseconds.
 
+mod lines;
 mod retain;
 
 use std::fs::{self, File};
@@ -17,6 +18,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use crate::store::known_streams;
 use crate::store::known_streams::KnownFiles;
 pub use crate::store::retention::Room;
+use crate::store::retention::shared::Share;
 use crate::store::retention::waiting::{Deliveries, Guard};
 use crate::store::retention::{self, Coverage, Removed, Retention, RetentionTask};
 use crate::store::segments::file_list::{self, SegmentFile};
@@ -158,13 +160,15 @@ impl Files {
         notify: Notify,
         read: impl FnOnce(&KnownFiles),
     ) -> Result<(Files, u64), StoreError> {
-        Files::start_guarded(settings, notify, read, |_| Ok(None))
+        Files::start_guarded(settings, Some(notify), None, read, |_| Ok(None))
     }
 
     /// As [`Files::start_after`]. `deliveries` gets the directory's lock, and returns what retention must ask before a deletion.
+    /// Without `notify` there is no worker, and the reports go to the log.
     pub(super) fn start_guarded(
         settings: FilesSettings,
-        notify: Notify,
+        notify: Option<Notify>,
+        share: Option<Share>,
         read: impl FnOnce(&KnownFiles),
         deliveries: impl FnOnce(Option<Arc<file::Lock>>) -> Result<Option<Arc<dyn Deliveries>>, StoreError>,
     ) -> Result<(Files, u64), StoreError> {
@@ -188,7 +192,11 @@ impl Files {
         };
         read(&known);
         let mut sweeper = RetentionTask::new(settings.retention);
-        let reserve_bytes = settings.preallocate_bytes * RESERVE_SEGMENTS;
+        let reserve_bytes =
+            settings.preallocate_bytes * RESERVE_SEGMENTS * share.as_ref().map_or(1, |share| share.writers);
+        // No part deletes before all have shown their segments.
+        let retention_at = clock::monotonic_ns() + if share.is_some() { 0 } else { RETENTION_NS };
+        sweeper.share = share;
         sweeper.guard = deliveries(lock.clone())?.map(|deliveries| Guard::new(deliveries, reserve_bytes));
         let coverage = Arc::new(Coverage::default());
         let leftovers = files.iter().filter(|file| !file.sealed).cloned().collect();
@@ -216,7 +224,7 @@ impl Files {
             notify,
             leftovers,
             _lock: lock,
-            retention_at: clock::monotonic_ns() + RETENTION_NS,
+            retention_at,
             retry_at: 0,
             told,
         };
@@ -287,7 +295,7 @@ fn refuse_existing(path: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn lock_directory(directory: &Path) -> Result<file::Lock, StoreError> {
+pub(super) fn lock_directory(directory: &Path) -> Result<file::Lock, StoreError> {
     for _ in 0..LOCK_TRIES {
         match file::lock_exclusive(directory) {
             Ok(Some(lock)) => return Ok(lock),
@@ -312,7 +320,7 @@ struct Worker {
     open: Vec<OpenSegment>,
     wanted: Option<StampSource>,
     outbox: Sender<FilesReport>,
-    notify: Notify,
+    notify: Option<Notify>,
     /// Segments that a crash left, newest last. They are sealed when there is no request.
     leftovers: Vec<SegmentFile>,
     _lock: Option<Arc<file::Lock>>,
@@ -399,9 +407,10 @@ impl Worker {
     }
 
     fn tell(&self, report: FilesReport) {
+        let Some(notify) = &self.notify else { return report.line().iter().for_each(|line| tracing::warn!("{line}")) };
         // At the very end there may be no receiver any more.
         let _ = self.outbox.send(report);
-        (self.notify)();
+        notify();
     }
 
     fn make_wanted(&mut self) {

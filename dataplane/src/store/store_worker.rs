@@ -14,7 +14,6 @@ use self::begin::FeedStart;
 use self::shortage::Shortage;
 use self::unplaced::UNPLACED_STREAMS;
 use super::handover::{Backlog, Handover};
-use super::retention::Removed;
 use super::segment_files::{Files, FilesReport, FilesRequest};
 use super::status::counters::{StoreCounter, StoreLog, StreamCounters, StreamNames, ids_per_feed};
 use super::{
@@ -323,17 +322,7 @@ impl StoreWorker {
                 self.writer.on_sealed(segment, result, now);
                 self.segments.retain(|open| open.number != segment);
             }
-            FilesReport::Removed(removed) => self.tell(removed_text(&removed)),
-            FilesReport::Recovered { path, records, damage } => {
-                let torn: Vec<String> = damage.iter().map(|damage| damage.to_string()).collect();
-                self.tell(format!(
-                    "recovered {}: {}; {}",
-                    path.display(),
-                    crate::units::counted(records, "record"),
-                    if torn.is_empty() { "no damage".into() } else { torn.join("; ") }
-                ));
-            }
-            FilesReport::Trouble(what) => self.tell(what),
+            other => other.line().into_iter().for_each(|line| self.tell(line)),
         }
     }
 
@@ -571,23 +560,5 @@ impl Worker for StoreWorker {
         }
         // All segments have their final names now, so the last ones are uploaded too.
         self.handover.take().iter().for_each(|handover| handover.finish());
-    }
-}
-
-/// The log line for segments that retention deleted together.
-fn removed_text(removed: &[Removed]) -> String {
-    let bytes: u64 = removed.iter().map(|removed| removed.disk_bytes).sum();
-    let bound = removed.first().map_or("", |first| first.bound);
-    match removed {
-        [first, .., last] => format!(
-            "removed {} segments from {} to {} ({bytes} bytes, limit: {bound})",
-            removed.len(),
-            first.path.display(),
-            last.path.display()
-        ),
-        one => format!(
-            "removed {} ({bytes} bytes, limit: {bound})",
-            one.first().map_or("".into(), |one| one.path.to_string_lossy())
-        ),
     }
 }

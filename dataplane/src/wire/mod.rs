@@ -16,6 +16,8 @@ pub mod ledger;
 pub mod mirror;
 #[cfg(feature = "capture")]
 pub mod packet;
+#[cfg(feature = "runtime")]
+pub(crate) mod parts;
 #[cfg(feature = "capture")]
 pub mod pcap;
 #[cfg(feature = "ring")]

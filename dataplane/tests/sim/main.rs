@@ -10,6 +10,7 @@ mod ledger;
 mod ledger_restart;
 mod ledger_slow;
 mod ledger_world;
+mod many_cores;
 mod ring;
 mod ring_paths;
 mod ring_world;

@@ -16,6 +16,7 @@ use crate::appliance::hand_over;
 use crate::config::{Config, Store};
 use crate::ledger::transfer::location::Location;
 use crate::store::handover::has_worked;
+use crate::store::plan::parts::existing;
 use crate::sys::process::{privilege, signal};
 
 /// Time for the answer of a new destination.
@@ -37,8 +38,14 @@ pub(super) fn look(config: &Config, start: &Start, writer: &Writer, before: Befo
     for store in config.stores.iter().filter(|store| store.upload.is_some() || !store.on_seal.is_empty()) {
         // The check of the file reports a wrong URL.
         let Ok(place) = store.upload.as_deref().map(Location::for_files).transpose() else { continue };
-        let labels: Vec<_> = place.iter().map(hand_over::upload_label).chain(hand_over::command_label(store)).collect();
-        let worked = has_worked(&store.path, &labels);
+        // Each part has its own record, and its own directory in the destination.
+        let mut worked = vec![false; usize::from(place.is_some()) + usize::from(!store.on_seal.is_empty())];
+        for part in existing(store).unwrap_or_else(|_| vec![store.clone()]) {
+            let place = part.upload.as_deref().and_then(|url| Location::for_files(url).ok());
+            let labels: Vec<_> =
+                place.iter().map(hand_over::upload_label).chain(hand_over::command_label(&part)).collect();
+            worked.iter_mut().zip(has_worked(&part.path, &labels)).for_each(|(any, one)| *any |= one);
+        }
         let mut report = |kind: &str, problem: Option<(String, Exit)>, has_worked: bool| {
             let key = format!("store \"{}\": {kind}", store.name);
             match problem {
@@ -53,7 +60,7 @@ pub(super) fn look(config: &Config, start: &Start, writer: &Writer, before: Befo
             report("upload", judge.upload(store, place, worked[0]), worked[0]);
         }
         if let Some(program) = store.on_seal.first().map(Path::new).filter(|program| program.is_absolute()) {
-            let has_worked = worked[labels.len() - 1];
+            let has_worked = worked[worked.len() - 1];
             report("on_seal", judge.program(program, has_worked).map(|what| (what, Exit::Host)), has_worked);
         }
     }

@@ -9,6 +9,7 @@ use super::{HostProblems, Writer, holder};
 use crate::appliance::exit::Exit;
 use crate::config::Config;
 use crate::needs::{self, verdict};
+use crate::ring::feed::directory;
 use crate::sys::file;
 use crate::sys::process::privilege;
 use crate::sys::process::privilege::Rights;
@@ -19,7 +20,8 @@ pub(super) fn look(config: &Config, start: &Start, writer: &Writer, problems: &m
     for feed in &config.feeds {
         let Some(path) = &feed.publish else { continue };
         let key = format!("feed \"{}\": publish", feed.name);
-        if is_written(&key, path, problems) {
+        let files = directory::replaced(feed);
+        if files.iter().any(|file| is_written(&key, file, problems)) {
             continue;
         }
         let huge = |ring: &needs::RingRoom| RingFile::try_huge_pages(ring.directory(), ring.bytes).err();
@@ -29,7 +31,7 @@ pub(super) fn look(config: &Config, start: &Start, writer: &Writer, problems: &m
             problems.expected(key, format!("is true, but {error}; or set it to false"));
         }
         // As root, the process creates it before it gives up its rights.
-        let foreign = || foreign(path, &writer.rights_at_start()?, writer);
+        let foreign = || files.iter().find_map(|file| foreign(file, &writer.rights_at_start()?, writer));
         if let Some(what) = dangling(path).or_else(foreign) {
             problems.stop(key, what, Exit::Host);
         }
@@ -106,7 +108,8 @@ fn room(config: &Config, problems: &mut HostProblems) {
         let Ok(device) = std::fs::metadata(&directory).map(|found| found.dev()) else { continue };
         let (_, keys, needed, there) = systems.entry(device).or_insert_with(|| (directory, Vec::new(), 0, 0));
         *needed = needed.saturating_add(ring.bytes);
-        *there = there.saturating_add(needs::taken_bytes(&ring.path));
+        let feed = config.feeds.iter().find(|feed| feed.publish.as_ref() == Some(&ring.path));
+        *there += feed.into_iter().flat_map(directory::replaced).map(|file| needs::taken_bytes(&file)).sum::<u64>();
         keys.push(ring.key);
     }
     for (directory, keys, needed, there) in systems.into_values() {

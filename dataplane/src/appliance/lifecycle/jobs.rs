@@ -12,12 +12,14 @@ use crate::config::{self, Config, Record, SourceKind};
 use crate::feed::arbiter::StoredRuns;
 use crate::ledger::metrics::LedgerStatus;
 use crate::ledger::reload::Reload;
+use crate::ring::feed::directory;
 use crate::ring::feed::publish::publisher_with_runs;
 use crate::ring::replication::metrics::RingStatus;
 use crate::runtime::link::Doorbell;
 use crate::runtime::worker::Worker;
-use crate::store::plan::{StoreParts, StoreView, resuming_worker};
-use crate::store::{KnownRuns, StampSource};
+use crate::store::plan::parts::open_store;
+use crate::store::plan::{StoreParts, StoreView};
+use crate::store::{KnownRuns, StampSource, StoreError};
 use crate::wire::framing::segment::SessionKey;
 use crate::{ledger, ring};
 
@@ -38,15 +40,15 @@ impl Jobs {
         interfaces: &[HostInterface],
     ) -> Result<Jobs, Failure> {
         // Set when the stores are open. It is needed when the first stream begins.
-        let runs: Arc<OnceLock<BTreeMap<String, KnownRuns>>> = Arc::default();
+        let runs: Arc<OnceLock<BTreeMap<String, Vec<KnownRuns>>>> = Arc::default();
         let stored = stored_runs(config);
         let publisher = |feed: &config::Feed| {
-            let (runs, store) = (Arc::clone(&runs), feed.store.clone().unwrap_or_default());
+            let (runs, name) = (Arc::clone(&runs), feed.name.clone());
             let stored = stored.get(&feed.name).cloned().unwrap_or_default();
             // An arbiter counts from 0, unless it knows the stored runs of the session.
             let first = move |key: &SessionKey| match stored.get().is_some_and(|stored| stored.contains_key(key)) {
                 true => None,
-                false => Some(runs.get()?.get(&store)?.next_run(key)),
+                false => runs.get()?.get(&name)?.iter().map(|part| part.next_run(key)).max(),
             };
             publisher_with_runs(feed, Box::new(move |key| first(key).unwrap_or(0)))
         };
@@ -55,7 +57,12 @@ impl Jobs {
                 .map_err(Failure::usage)?;
         let mut workers = std::mem::take(&mut capture.workers);
         let stores = plan_stores(config, doorbells, &stored, &mut capture, &mut workers)?;
-        runs.get_or_init(|| stores.iter().map(|store| (store.name().into(), store.known_runs().clone())).collect());
+        let known = |feed: &config::Feed| {
+            let parts = stores.iter().filter(|part| Some(part.name()) == feed.store.as_deref());
+            (feed.name.clone(), parts.map(|part| part.known_runs().clone()).collect())
+        };
+        runs.get_or_init(|| config.feeds.iter().map(known).collect());
+        config.feeds.iter().try_for_each(directory::prepare).map_err(Failure::host)?;
         let rings = ring::replication::plan::plan(config).map_err(Failure::usage)?;
         workers.extend(rings.workers);
         let ledger = ledger::plan::plan(config, doorbells).map_err(Failure::host)?;
@@ -83,32 +90,41 @@ fn plan_stores(
     planned: &mut CapturePlan,
     workers: &mut Vec<(String, Box<dyn Worker>)>,
 ) -> Result<Vec<Arc<StoreView>>, Failure> {
-    let mut views = Vec::new();
-    for end in planned.stores.drain(..) {
-        let settings = config
-            .stores
-            .iter()
-            .find(|store| store.name == end.name)
-            .ok_or_else(|| Failure::usage(format!("no [[store]] is named \"{}\"", end.name)))?;
-        let streams_max = config.feeds.iter().map(|feed| feed.streams_max()).max().unwrap_or(1);
-        let writes = |feed: &&config::Feed| feed.store.as_deref() == Some(end.name.as_str());
+    let (mut views, in_parts) = (Vec::new(), config.in_parts());
+    let streams_max = config.feeds.iter().map(|feed| feed.streams_max()).max().unwrap_or(1);
+    for store in &config.stores {
+        // A wrong value is a mistake in the configuration, not a fault of the host.
+        hand_over::destinations(store)?;
+        let writes = |feed: &&config::Feed| feed.store.as_ref() == Some(&store.name);
         let files = config.feeds.iter().filter(writes).flat_map(|f| &f.sides).any(|s| s.source == SourceKind::File);
-        let stored = end.feeds.iter().map(|feed| stored.get(feed).cloned()).collect();
-        let parts = StoreParts {
-            settings: settings.clone(),
-            stamp_source: if files { StampSource::File } else { StampSource::Software },
-            inputs: end.inputs,
-            feeds: end.feeds,
-            streams_max,
-            returns: end.returns,
-            areas: planned.areas.clone(),
-            doorbell: doorbells[&settings.core].clone(),
+        let (cores, mut writers) = (config.writer_cores(store), Vec::new());
+        for (part, core) in cores.iter().enumerate() {
+            let name = if cores.len() > 1 { store.part(part).name } else { store.name.clone() };
+            let end = planned.stores.iter().position(|end| end.name == name).expect("the plan has every store");
+            let end = planned.stores.remove(end);
+            let stored = end.feeds.iter().map(|feed| stored.get(feed).cloned()).collect();
+            let parts = StoreParts {
+                settings: in_parts.stores.iter().find(|part| part.name == name).expect("it has every part").clone(),
+                stamp_source: if files { StampSource::File } else { StampSource::Software },
+                inputs: end.inputs,
+                feeds: end.feeds,
+                streams_max,
+                returns: end.returns,
+                areas: planned.areas.clone(),
+                doorbell: doorbells[core].clone(),
+            };
+            writers.push((parts, stored));
+        }
+        let destinations = |part: &config::Store| {
+            hand_over::destinations(part).map_err(|wrong| StoreError::Unsupported(wrong.message))
         };
-        let destinations = hand_over::destinations(settings)?;
-        let (worker, view) =
-            resuming_worker(parts, destinations, stored).map_err(|error| Failure::host(error.to_string()))?;
-        workers.push((settings.core.clone(), Box::new(worker)));
-        views.push(view);
+        let (writers, parts) =
+            open_store(store, writers, destinations).map_err(|error| Failure::host(error.to_string()))?;
+        workers
+            .extend(cores.iter().cloned().zip(writers.into_iter().map(|worker| Box::new(worker) as Box<dyn Worker>)));
+        views.extend(parts);
     }
+    // The status has the stores in the order of their names.
+    views.sort_by(|a, b| a.name().cmp(b.name()));
     Ok(views)
 }

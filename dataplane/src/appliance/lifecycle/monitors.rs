@@ -2,8 +2,6 @@
 
 use std::sync::{Arc, Mutex};
 
-use serde_json::{Value, json};
-
 use crate::appliance::daily_report::Reporter;
 use crate::appliance::exit::Failure;
 use crate::appliance::interface::{HostInterface, filters};
@@ -14,13 +12,13 @@ use crate::capture::plan::FullPlan;
 use crate::capture::recover_worker::server_status::RequestServers;
 use crate::capture::status::{CaptureStatus, InterfaceMode, XdpQueue, XdpReader};
 use crate::config::Config;
-use crate::metrics::health_sign::Sign;
 use crate::metrics::loop_counter::LoopCounter;
 use crate::metrics::process::{LogReader, ProcessMetrics};
-use crate::metrics::table::{Sample, Source, Sources};
+use crate::metrics::table::Sources;
 use crate::needs::filters::FilteredSide;
 use crate::ring::replication::metrics::RingStatus;
 use crate::store::plan::{StoreView, store_books};
+use crate::store::status::whole::Stores;
 use crate::sys::xdp::program::{Reason, XdpProgram};
 
 /// The parts of the status that the control loop updates.
@@ -136,25 +134,4 @@ pub fn status(
         sources.add(Arc::new(RequestServers(planned.requests, servers)));
     }
     (capture, sources)
-}
-
-/// The status of every store, under one key.
-struct Stores(Vec<Arc<StoreView>>);
-
-impl Source for Stores {
-    fn samples(&self, out: &mut Vec<Sample>) {
-        for store in &self.0 {
-            store.samples(out);
-        }
-    }
-
-    fn status(&self) -> (&'static str, Value) {
-        ("stores", json!(self.0.iter().map(|store| store.status()).collect::<Vec<_>>()))
-    }
-
-    fn health(&self, _now: i64, out: &mut Vec<Sign>) {
-        for store in &self.0 {
-            store.health(out);
-        }
-    }
 }

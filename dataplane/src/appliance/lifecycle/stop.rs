@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::ledger;
 use crate::store::handover::Stop;
 use crate::store::plan::StoreView;
+use crate::store::status::whole::Stores;
 use crate::sys::clock;
 use crate::sys::process::signal::{Signal, Signals};
 
@@ -106,7 +107,7 @@ fn end_deliveries(stores: &[Arc<StoreView>], ending: &Ending, signals: Option<&S
             tracing::info!(segments, "delivering the last segments{limit}; SIGINT or SIGTERM ends this");
         }
     }
-    stores.iter().for_each(|store| store.retain_at_end());
+    Stores(stores.to_vec()).retain_at_end();
 }
 
 /// How long the workers of a stage may take to stop: the ledger server still sends the current ledger to its subscribers.

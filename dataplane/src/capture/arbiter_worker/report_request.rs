@@ -1,11 +1,13 @@
 //! The control thread asks an arbiter for its report.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::unplaced::FeedFindings;
-use crate::feed::arbiter::ArbiterReport;
+use crate::feed::arbiter::findings::Notice;
+use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED};
 use crate::sys::clock;
 
 /// A request for an arbiter's report. The arbiter builds the report on its own core.
@@ -17,14 +19,30 @@ pub struct ReportRequest {
     done: AtomicBool,
     report: Mutex<Option<Arc<ArbiterReport>>>,
     findings: Mutex<FeedFindings>,
+    /// A feed on several cores has no arbiter of its own. It asks those of its parts, and joins their answers.
+    parts: Vec<Arc<ReportRequest>>,
+    /// When the parts are asked again without a reader, to compare their sessions.
+    compare_at: AtomicI64,
 }
 
 /// How long the control thread waits for a new report: a sleeping core wakes at least every 50 ms.
 const REPORT_WAIT_NS: i64 = 200_000_000;
 /// Pause between two checks whether the report is ready.
 const REPORT_PAUSE: Duration = Duration::from_millis(1);
+/// Time between two comparisons of the sessions of a feed's parts.
+const COMPARE_EVERY_NS: i64 = 5_000_000_000;
 
 impl ReportRequest {
+    /// The request for a feed with these parts.
+    pub(crate) fn of_parts(parts: Vec<Arc<ReportRequest>>) -> ReportRequest {
+        ReportRequest { parts, ..ReportRequest::default() }
+    }
+
+    /// The requests that an arbiter answers.
+    fn arbiters(&self) -> impl Iterator<Item = &ReportRequest> {
+        self.parts.iter().map(Arc::as_ref).chain(self.parts.is_empty().then_some(self))
+    }
+
     /// Asks for a report and waits for it. Returns the last report if the arbiter does not answer in time. For control threads.
     pub fn read(&self) -> Option<Arc<ArbiterReport>> {
         Self::read_all(std::iter::once(self)).pop().flatten()
@@ -32,18 +50,19 @@ impl ReportRequest {
 
     /// [`ReportRequest::read`] for several arbiters: it asks all of them first, and waits as long as for one.
     pub fn read_all<'a>(requests: impl Iterator<Item = &'a ReportRequest>) -> Vec<Option<Arc<ArbiterReport>>> {
-        let asked: Vec<(&ReportRequest, u64)> = requests.map(|request| (request, request.ask())).collect();
+        let requests: Vec<&ReportRequest> = requests.collect();
+        let arbiters = requests.iter().flat_map(|request| request.arbiters());
+        let asked: Vec<(&ReportRequest, u64)> = arbiters.map(|request| (request, request.ask())).collect();
         let end = clock::monotonic_ns() + REPORT_WAIT_NS;
-        let waited = asked.into_iter().map(|(request, before)| {
+        for (request, before) in asked {
             while !request.done.load(Ordering::Acquire)
                 && request.generation.load(Ordering::Acquire) == before
                 && clock::monotonic_ns() < end
             {
                 clock::sleep(REPORT_PAUSE);
             }
-            request.newest()
-        });
-        waited.collect()
+        }
+        requests.into_iter().map(ReportRequest::newest).collect()
     }
 
     /// Asks for a report. Returns the number of reports so far.
@@ -55,7 +74,12 @@ impl ReportRequest {
 
     /// The last report; asks for no new one.
     pub fn newest(&self) -> Option<Arc<ArbiterReport>> {
-        self.report.lock().expect("another thread panicked while it held this lock").clone()
+        if self.parts.is_empty() {
+            return self.report.lock().expect("another thread panicked while it held this lock").clone();
+        }
+        // A report without one of the parts would look complete.
+        let reports: Vec<Arc<ArbiterReport>> = self.parts.iter().map(|part| part.newest()).collect::<Option<_>>()?;
+        Some(Arc::new(ArbiterReport::joined(reports.iter().map(Arc::as_ref))))
     }
 
     /// Stores the arbiter's answer. Never waits: returns false while a reader holds the lock.
@@ -68,7 +92,35 @@ impl ReportRequest {
 
     /// The newest findings. The arbiter gives them without a request.
     pub(crate) fn findings(&self) -> FeedFindings {
-        self.findings.lock().expect("another thread panicked while it held this lock").clone()
+        let mut own = self.findings.lock().expect("another thread panicked while it held this lock");
+        if !self.parts.is_empty() && own.found.notices.is_empty() {
+            own.found.notices.extend(self.shared_session().inspect(|notice| tracing::warn!("{notice}")));
+        }
+        let mut all = own.clone();
+        for part in self.parts.iter().map(|part| part.findings()) {
+            all.found.add(&part.found);
+            all.not_stored += part.not_stored;
+        }
+        all
+    }
+
+    /// A session that two parts have, by their last reports. Asks for new reports from time to time.
+    fn shared_session(&self) -> Option<Notice> {
+        let now = clock::monotonic_ns();
+        if now >= self.compare_at.load(Ordering::Relaxed) {
+            self.compare_at.store(now + COMPARE_EVERY_NS, Ordering::Relaxed);
+            self.parts.iter().for_each(|part| _ = part.ask());
+        }
+        let mut owners = BTreeMap::new();
+        for (part, report) in self.parts.iter().enumerate().filter_map(|(part, of)| Some((part, of.newest()?))) {
+            for stream in report.streams.iter().filter(|each| each.stream != SUM_OF_ENDED && each.counts.unique > 0) {
+                let owner = *owners.entry(stream.key).or_insert(part);
+                if owner != part {
+                    return Some(Notice::TwoParts { session: stream.key, parts: [owner, part] });
+                }
+            }
+        }
+        None
     }
 
     /// Never waits: returns false while a reader holds the lock. Allocates only for a new notice.

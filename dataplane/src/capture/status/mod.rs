@@ -23,12 +23,13 @@ use crate::metrics::counter_table::add_json;
 use crate::metrics::health_sign::Sign;
 #[doc(hidden)]
 pub use crate::metrics::table::StoredCounts as StoreBook;
-use crate::metrics::table::{Sample, Source};
+use crate::metrics::table::{Sample, Source, join_equal};
 use crate::wire::packet::trailer::TrailerFaults;
 
 mod balance;
 mod findings;
 mod host_losses;
+mod parts;
 
 /// The most loss ranges in `/status`: the oldest ones, 3 MiB. Later losses are only in the counters, and `/status` has their
 /// number.
@@ -39,8 +40,11 @@ pub struct CaptureStatus {
     queues: Vec<QueueView>,
     sides: Vec<SideView>,
     feeds: Vec<FeedView>,
+    /// For each feed.
+    parts: Vec<Vec<parts::Part>>,
     damage: Arc<Mutex<Vec<String>>>,
-    losses: Mutex<Vec<(String, Loss)>>,
+    /// With the feed and its part.
+    losses: Mutex<Vec<(String, usize, Loss)>>,
     xdp: XdpReader,
     modes: Vec<InterfaceMode>,
     stored: StoreBooks,
@@ -53,7 +57,7 @@ pub struct CaptureStatus {
 }
 
 impl CaptureStatus {
-    /// A source for the planned queues, sides and feeds.
+    /// A source for the planned queues, sides and feeds. Neighbours with the same name are the parts of one feed.
     pub fn new(
         queues: Vec<QueueView>,
         sides: Vec<SideView>,
@@ -63,10 +67,12 @@ impl CaptureStatus {
         modes: Vec<InterfaceMode>,
         stored: StoreBooks,
     ) -> CaptureStatus {
+        let (feeds, parts) = parts::join(feeds);
         CaptureStatus {
             queues,
             sides,
             feeds,
+            parts,
             damage,
             losses: Mutex::default(),
             xdp,
@@ -190,11 +196,14 @@ impl CaptureStatus {
     /// Reads the loss ranges from the arbiters' links. Call it often, so that the links do not fill up.
     pub fn collect_losses(&self) {
         let mut losses = self.losses.lock().expect("another thread panicked while it held this lock");
-        for feed in &self.feeds {
-            let mut link = feed.losses.lock().expect("another thread panicked while it held this lock");
-            while let Some(loss) = link.pop() {
-                if losses.len() < LOSSES_MAX {
-                    losses.push((feed.name.clone(), loss));
+        for (feed, parts) in self.feeds.iter().zip(&self.parts) {
+            let links = std::iter::once(&feed.losses).chain(parts.iter().flat_map(|part| &part.losses));
+            for (part, link) in links.enumerate() {
+                let mut link = link.lock().expect("another thread panicked while it held this lock");
+                while let Some(loss) = link.pop() {
+                    if losses.len() < LOSSES_MAX {
+                        losses.push((feed.name.clone(), part, loss));
+                    }
                 }
             }
         }
@@ -223,7 +232,16 @@ impl Source for CaptureStatus {
         for (feed, side, live) in self.sides_live() {
             out.push(metrics::SIDE_LIVE.sample(&[feed, side], f64::from(u8::from(live))));
         }
-        self.sides.iter().for_each(|side| metrics::side(side, &self.queues[side.queue], out));
+        for (at, feed) in self.feeds.iter().enumerate() {
+            for (core, packets, handed_over) in self.packets_by_core(at) {
+                out.push(metrics::CORE_FRAMES.sample(&[&feed.name, core], packets as f64));
+                out.push(metrics::HANDED_OVER.sample(&[&feed.name, core], handed_over as f64));
+            }
+        }
+        // Each group of a side has its own view.
+        let mut groups = Vec::new();
+        self.sides.iter().for_each(|side| metrics::side(side, &self.queues[side.queue], &mut groups));
+        out.extend(join_equal(groups, |sample, other| sample.value + other));
         out.push(metrics::RESIDUE.sample(&[], residue(&self.conservation_of(&reports)) as f64));
     }
 
@@ -283,8 +301,9 @@ impl CaptureStatus {
         let table = self.conservation_of(reports);
         let queues: Vec<Value> = self.queues.iter().map(|queue| self.queue_json(queue)).collect();
         let sides: Vec<Value> = self.sides.iter().map(|side| self.side_json(side)).collect();
-        let feeds: Vec<Value> =
+        let mut feeds: Vec<Value> =
             self.feeds.iter().zip(reports).map(|(feed, (_, report))| feed_json(feed, report.as_deref())).collect();
+        feeds.iter_mut().enumerate().for_each(|(feed, json)| self.add_parts_json(feed, json));
         let xdp: Vec<Value> = (self.xdp)()
             .iter()
             .map(|x| {
@@ -302,7 +321,7 @@ impl CaptureStatus {
             })
             .collect();
         let losses = self.losses.lock().expect("another thread panicked while it held this lock");
-        let listed: u64 = losses.iter().map(|(_, loss)| loss.last - loss.first + 1).sum();
+        let listed: u64 = losses.iter().map(|(.., loss)| loss.last - loss.first + 1).sum();
         let lost = |feed: &FeedView| {
             feed.counters.get(ArbiterCounter::LostLinkFull) + feed.counters.get(ArbiterCounter::LostCopyPool)
         };
@@ -310,8 +329,8 @@ impl CaptureStatus {
         let unlisted = self.feeds.iter().map(lost).sum::<u64>().saturating_sub(listed);
         let losses: Vec<Value> = losses
             .iter()
-            .map(|(feed, loss)| {
-                json!({"feed": feed, "stream": loss.stream.0, "cause": loss.cause, "first": loss.first, "last": loss.last})
+            .map(|(feed, part, loss)| {
+                json!({"feed": feed, "part": part, "stream": loss.stream.0, "cause": loss.cause, "first": loss.first, "last": loss.last})
             })
             .collect();
         let lost_here: Vec<Value> = self.host_losses().iter().map(HostLoss::json).collect();

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "appliance")]
 pub(crate) mod checked;
+pub(crate) mod parts;
 pub mod protocols;
 pub mod recover;
 pub(crate) mod side;
@@ -311,8 +312,13 @@ pub struct Feed {
     pub name: String,
     /// The protocol of its packets: a name that `sluice feed protocols` lists, or the name of a `[[protocol]]`.
     pub protocol: FeedProtocol,
-    /// The arbiter's core.
+    /// The arbiter's core. A feed has either `core` or `cores`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub core: String,
+    /// Several cores for a live feed of many groups. Group *i* of each side goes to core *i* modulo their number. Each core merges,
+    /// stores and publishes its groups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cores: Vec<String>,
     /// Its sides.
     #[serde(rename = "side")]
     pub sides: Vec<Side>,
@@ -404,7 +410,7 @@ impl Feed {
     /// can start it again.
     pub fn streams_max(&self) -> u32 {
         const STREAMS_PER_GROUP: u32 = 8;
-        let groups = self.sides.iter().map(|side| side.groups.len()).max().unwrap_or(0) as u32;
+        let groups = self.groups_of_an_arbiter() as u32;
         self.streams_max.max((STREAMS_PER_GROUP * groups).min(super::limits::STREAMS_MAX))
     }
 

@@ -49,10 +49,17 @@ fn check_nap(config: &Config, core: &Core, findings: &mut Findings) {
 fn check_store_cores(config: &Config, findings: &mut Findings) {
     let mut store_cores = BTreeMap::new();
     for store in &config.stores {
-        if let Some(other) = store_cores.insert(&store.core, &store.name) {
+        for core in config.writer_cores(store).iter().filter(|core| !core.is_empty()) {
+            let Some(other) = store_cores.insert(core, &store.name).filter(|other| **other != store.name) else {
+                continue;
+            };
+            let (key, verb) = match config.parted_feed_of(store) {
+                Some(feed) => (format!("feed \"{}\": cores", feed.name), "has"),
+                None => (format!("store \"{}\": core", store.name), "is"),
+            };
             findings.add(
-                format!("store \"{}\": core", store.name),
-                format!("is core \"{}\", which store \"{other}\" already uses: a core can write only one store; give each store its own core", store.core),
+                key,
+                format!("{verb} core \"{core}\", which store \"{other}\" already uses: a core can write only one store; give each store its own core"),
             );
         }
     }

@@ -2,6 +2,7 @@
 
 mod cores;
 pub(crate) mod ledger;
+mod parts;
 mod protocols;
 mod recover;
 mod report;
@@ -213,7 +214,7 @@ fn copy_frames_needed(window: u32) -> u64 {
 
 fn check_feed(config: &Config, feed: &Feed, findings: &mut Findings) {
     let key = |field: &str| format!("feed \"{}\": {field}", feed.name);
-    findings.core(config, key("core"), &feed.core);
+    parts::check_feed_cores(config, feed, findings);
     if let Some(store) = &feed.store
         && !config.stores.iter().any(|s| &s.name == store)
     {
@@ -285,7 +286,7 @@ fn check_publish(feed: &Feed, findings: &mut Findings) {
 
 fn check_store(config: &Config, store: &Store, findings: &mut Findings) {
     let key = |field: &str| format!("store \"{}\": {field}", store.name);
-    findings.core(config, key("core"), &store.core);
+    parts::check_store_core(config, store, findings);
     let values = [
         ("block", store.block.into()),
         ("segment", store.segment.into()),
@@ -372,7 +373,8 @@ fn check_store_feeds(config: &Config, store: &Store, findings: &mut Findings) {
             ),
         );
     }
-    let arbiter = files.iter().chain(&live).find(|feed| feed.core == store.core);
+    let arbiter =
+        files.iter().chain(&live).find(|feed| feed.arbiter_cores().contains(&store.core) && !store.core.is_empty());
     if let (true, Some(feed)) = (store.zstd > 0, arbiter) {
         findings.add(
             key("zstd"),

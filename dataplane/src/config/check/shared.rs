@@ -1,10 +1,11 @@
 //! The rules for things that several sections use: sockets, directories, ring files, groups, the control server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 
 use super::Findings;
 use super::sides::check_groups;
+use crate::config::capture::Feed;
 use crate::config::ledger::LedgerSource;
 use crate::config::listen::Listen;
 use crate::config::root::Config;
@@ -138,14 +139,19 @@ fn check_uploads(config: &Config, written: &[Written], findings: &mut Findings) 
 /// A ring has one writer. A mirror of a ring of the same process would copy itself.
 fn check_ring_files(config: &Config, findings: &mut Findings) {
     let mut writers: BTreeMap<PathBuf, String> = BTreeMap::new();
-    let feeds = config.feeds.iter().filter_map(|feed| {
-        let path = feed.publish.as_ref()?;
-        Some((format!("feed \"{}\"", feed.name), "publish", path))
-    });
-    let mirrors =
-        config.ring.mirrors.iter().map(|mirror| (format!("ring.mirror \"{}\"", mirror.name), "ring", &mirror.ring));
+    // The directory of a feed's rings is also taken.
+    let paths = |feed: &Feed| feed.publish.iter().cloned().chain(feed.ring_files()).collect::<BTreeSet<_>>();
+    let feeds = config
+        .feeds
+        .iter()
+        .flat_map(|feed| paths(feed).into_iter().map(|path| (format!("feed \"{}\"", feed.name), "publish", path)));
+    let mirrors = config
+        .ring
+        .mirrors
+        .iter()
+        .map(|mirror| (format!("ring.mirror \"{}\"", mirror.name), "ring", mirror.ring.clone()));
     for (owner, key, path) in feeds.chain(mirrors) {
-        if let Some(other) = writers.get(&lexical(path)) {
+        if let Some(other) = writers.get(&lexical(&path)) {
             findings.add(
                 format!("{owner}: {key}"),
                 format!(
@@ -155,7 +161,7 @@ fn check_ring_files(config: &Config, findings: &mut Findings) {
             );
             continue;
         }
-        writers.insert(lexical(path), owner);
+        writers.insert(lexical(&path), owner);
     }
 }
 

@@ -40,7 +40,7 @@ fn with_work(config: &Config) -> BTreeSet<&str> {
         cores.extend(interface.cores[..count].iter().map(String::as_str));
     }
     for feed in &config.feeds {
-        cores.insert(feed.core.as_str());
+        cores.extend(feed.arbiter_cores().iter().map(String::as_str));
         if feed.is_files() {
             cores.extend(feed.sides.first().and_then(|side| side.core.as_deref()));
         }

@@ -75,7 +75,11 @@ fn nic(report: &mut Report<'_>, interface: &Captured<'_>) {
 /// (what, its node, the core that writes it).
 fn placed(config: &Config) -> Vec<(String, u32, &str)> {
     let feeds = config.feeds.iter().filter_map(|feed| {
-        Some((format!("feed \"{}\": publish_numa_node", feed.name), feed.publish_numa_node?, feed.core.as_str()))
+        Some((
+            format!("feed \"{}\": publish_numa_node", feed.name),
+            feed.publish_numa_node?,
+            feed.arbiter_cores()[0].as_str(),
+        ))
     });
     let mirrors = config.ring.mirrors.iter().filter_map(|mirror| {
         Some((format!("ring.mirror \"{}\": numa_node", mirror.name), mirror.numa_node?, mirror.core.as_str()))

@@ -24,6 +24,8 @@ pub(crate) enum Notice {
     WrongRun { session: SessionKey, run: u32, side: Side, sequences: [u64; 2] },
     /// A run could not continue the one in the store.
     UnknownLoss { session: SessionKey, run: u32, first: u64 },
+    /// Two parts of a feed have the same session, so neither can merge all its copies.
+    TwoParts { session: SessionKey, parts: [usize; 2] },
 }
 
 impl Notice {
@@ -31,7 +33,7 @@ impl Notice {
     fn pair(&self) -> Option<[Source; 2]> {
         match self {
             Notice::Differ { sources, .. } | Notice::Apart { sources, .. } => Some(*sources),
-            Notice::WrongRun { .. } | Notice::UnknownLoss { .. } => None,
+            Notice::WrongRun { .. } | Notice::UnknownLoss { .. } | Notice::TwoParts { .. } => None,
         }
     }
 
@@ -64,6 +66,10 @@ impl fmt::Display for Notice {
                 f,
                 "{session}/r{run} begins at {first} and does not continue the stored run: the number of messages between them is unknown"
             ),
+            Notice::TwoParts { session, parts: [a, b] } => write!(
+                f,
+                "{session} arrives in part {a} and in part {b}, so its copies are not merged: all sides must have the same channels, in the same order, and each channel its own session"
+            ),
         }
     }
 }
@@ -85,6 +91,15 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
+    /// Adds the findings of another part of the feed.
+    pub fn add(&mut self, other: &Findings) {
+        self.unplaced.add(&other.unplaced);
+        other.notices.iter().for_each(|notice| tell(&mut self.notices, *notice));
+        self.summed.sessions += other.summed.sessions;
+        self.summed.runs += other.summed.runs;
+        self.summed.gaps += other.summed.gaps;
+    }
+
     /// A line for each notice and each reason, and whether it points to a fault.
     pub fn lines(&self) -> Vec<(String, bool)> {
         let notices = self.notices.iter().map(|notice| (notice.to_string(), notice.is_fault()));

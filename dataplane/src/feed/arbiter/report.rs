@@ -156,6 +156,41 @@ impl Arbiter {
     }
 }
 
+impl ArbiterReport {
+    /// One report from those of a feed's parts. A burst is that of the busiest part.
+    pub(crate) fn joined<'a>(parts: impl Iterator<Item = &'a ArbiterReport>) -> ArbiterReport {
+        let mut all = ArbiterReport { streams: Vec::new(), unattributed: Unattributed::default(), bursts: Vec::new() };
+        let mut ended = None;
+        for part in parts {
+            let (sums, streams): (Vec<_>, Vec<_>) = part.streams.iter().partition(|each| each.stream == SUM_OF_ENDED);
+            sums.into_iter().for_each(|sum| sum.add_to(&mut ended));
+            all.streams.extend(streams.into_iter().cloned());
+            let (sum, more) = (&mut all.unattributed, part.unattributed);
+            sum.segments += more.segments;
+            sum.offered += more.offered;
+            sum.rejected_overflow += more.rejected_overflow;
+            sum.rejected_limit += more.rejected_limit;
+            sum.ends_of_session += more.ends_of_session;
+            if all.bursts.is_empty() {
+                all.bursts.clone_from(&part.bursts);
+            }
+            let peaks = all.bursts.iter_mut().flat_map(|side| &mut side.peaks);
+            peaks.zip(part.bursts.iter().flat_map(|side| &side.peaks)).for_each(|(peak, other)| raise(peak, other));
+        }
+        all.streams.sort_by_key(|stream| (stream.key, stream.run));
+        all.streams.splice(..0, ended);
+        all
+    }
+}
+
+/// Takes each value of `other` that is higher, with its time.
+fn raise(peak: &mut Peak, other: &Peak) {
+    (peak.messages, peak.messages_at_ns) =
+        (peak.messages, peak.messages_at_ns).max((other.messages, other.messages_at_ns));
+    (peak.packets, peak.packets_at_ns) = (peak.packets, peak.packets_at_ns).max((other.packets, other.packets_at_ns));
+    (peak.bytes, peak.bytes_at_ns) = (peak.bytes, peak.bytes_at_ns).max((other.bytes, other.bytes_at_ns));
+}
+
 impl StreamReport {
     /// Adds the counters of an ended stream to a sum. The sum's sequences count from 1; it has no lists and no times.
     pub(super) fn add_to(&self, sum: &mut Option<StreamReport>) {

@@ -163,6 +163,10 @@ impl UnplacedCounts {
         self.0[side.index()][reason as usize]
     }
 
+    pub fn add(&mut self, other: &UnplacedCounts) {
+        self.0.as_flattened_mut().iter_mut().zip(other.0.as_flattened()).for_each(|(own, other)| *own += other);
+    }
+
     /// The sum of all sides for each reason.
     pub fn reasons(&self) -> impl Iterator<Item = (Reason, u64)> {
         Reason::ALL.into_iter().map(|reason| (reason, self.0.iter().map(|side| side[reason as usize]).sum()))

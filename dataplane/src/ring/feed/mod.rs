@@ -1,5 +1,7 @@
 //! A feed in a ring: the publisher, and the reader that decodes its records.
 
+#[cfg(feature = "appliance")]
+pub(crate) mod directory;
 pub mod follow;
 #[cfg(feature = "capture")]
 pub(crate) mod indexes;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::metrics::counter::{CounterReader, CounterWriter};
 use crate::metrics::counter_table::{self, add_json, counters, samples};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
-use crate::metrics::table::{Metric, Sample, Source};
+use crate::metrics::table::{Kind, Metric, Sample, Source, join_equal};
 use crate::ring::inspect::inspect;
 use crate::ring::mirror::receiver::{MirrorStatus, ReceiverCounters, Transport};
 use crate::ring::mirror::sender::{Delivery, SenderCounters, SessionStatus};
@@ -472,7 +472,13 @@ impl Source for RingStatus {
     fn samples(&self, out: &mut Vec<Sample>) {
         self.serves.iter().for_each(|view| view.samples(out));
         self.mirrors.iter().for_each(|view| view.samples(out));
-        self.published.iter().for_each(|view| ring_samples(0, &view.feed, &view.ring, out));
+        // A feed on several cores has a ring for each. A reader of the feed reads all of them.
+        let mut rings = Vec::new();
+        self.published.iter().for_each(|view| ring_samples(0, &view.feed, &view.ring, &mut rings));
+        out.extend(join_equal(rings, |sample, other| match sample.kind {
+            Kind::Counter => sample.value + other,
+            Kind::Gauge => sample.value.max(other),
+        }));
     }
 
     fn status(&self) -> (&'static str, Value) {

@@ -61,7 +61,7 @@ pub fn plan(config: &Config) -> Result<RingPlan, String> {
         plan.status.serves.push(view);
     }
     let published = |feed: &config::Feed| Some(PublishedView { feed: feed.name.clone(), ring: feed.publish.clone()? });
-    plan.status.published = config.feeds.iter().filter_map(published).collect();
+    plan.status.published = config.in_parts().feeds.iter().filter_map(published).collect();
     Ok(plan)
 }
 
@@ -242,22 +242,26 @@ pub fn check_files(config: &Config) -> Vec<Finding> {
         .chain(
             ring_files(config)
                 .filter(|(_, path)| RingFile::is_refused(path, MAGIC))
-                .map(|(key, path)| Finding { key, what: ShmError::NoRing(path.into()).to_string() }),
+                .map(|(key, path)| Finding { key, what: ShmError::NoRing(path).to_string() }),
         )
         .collect()
 }
 
 /// The files that become rings, with the keys that name them.
-fn ring_files(config: &Config) -> impl Iterator<Item = (String, &Path)> {
+fn ring_files(config: &Config) -> impl Iterator<Item = (String, std::path::PathBuf)> {
+    #[cfg(feature = "appliance")]
+    let files = crate::ring::feed::directory::replaced;
+    #[cfg(not(feature = "appliance"))]
+    let files = config::Feed::ring_files;
     let feeds = config
         .feeds
         .iter()
-        .filter_map(|feed| Some((format!("feed \"{}\": publish", feed.name), feed.publish.as_deref()?)));
+        .flat_map(move |feed| files(feed).into_iter().map(|path| (format!("feed \"{}\": publish", feed.name), path)));
     let copies = config
         .ring
         .mirrors
         .iter()
-        .map(|mirror| (format!("ring.mirror \"{}\": ring", mirror.name), mirror.ring.as_path()));
+        .map(|mirror| (format!("ring.mirror \"{}\": ring", mirror.name), mirror.ring.clone()));
     feeds.chain(copies)
 }
 

@@ -6,7 +6,8 @@ use super::{FilesReport, RETENTION_NS, TURN_NS, Worker};
 use crate::store::retention::RetentionRun;
 use crate::sys::clock;
 
-/// How often retention tries again while a segment waits for its delivery.
+/// How often retention tries again while a segment waits for its delivery. The parts of a store also look so often,
+/// because a segment of any part can exceed the limit.
 const BLOCKED_NS: i64 = 100_000_000;
 
 impl Worker {
@@ -24,7 +25,8 @@ impl Worker {
         let mut sweep = RetentionRun::default();
         let (clocks, over) = ((clock::utc_ns(), now), || clock::monotonic_ns() - now >= TURN_NS);
         let turn = self.sweeper.turn(&mut self.inventory, &self.settings.directory, &open, clocks, &mut sweep, over);
-        if self.sweeper.guard.as_ref().is_some_and(|guard| guard.blocked.is_some()) {
+        let is_shared = self.sweeper.share.is_some() && self.retention.look().is_bounded();
+        if is_shared || self.sweeper.guard.as_ref().is_some_and(|guard| guard.blocked.is_some()) {
             self.retention_at = now + BLOCKED_NS;
         }
         let more = match turn {

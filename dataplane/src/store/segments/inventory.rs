@@ -130,6 +130,11 @@ impl Inventory {
         self.files.values().filter(|known| known.file.sealed)
     }
 
+    /// The sealed segments, oldest first.
+    pub(crate) fn sealed_files(&self) -> impl Iterator<Item = &SegmentFile> {
+        self.sealed().map(|known| &known.file)
+    }
+
     /// The sealed segment that retention deletes next: the oldest one. The last one with records stays until the newer files without
     /// records are deleted.
     pub(crate) fn next_to_delete(&self) -> Option<&SegmentFile> {

@@ -110,29 +110,30 @@ impl StoreView {
         }
     }
 
-    /// Keeps the limits after the last delivery. Segments that still wait stay.
+    /// Keeps the limits after the last delivery. Segments that still wait stay. Returns the number of deleted segments.
     #[cfg(feature = "appliance")]
-    pub(crate) fn retain_at_end(&self) {
+    pub(super) fn retain_at_end(&self) -> usize {
         use crate::store::retention::RetentionTask;
         use crate::store::retention::waiting::Guard;
         use crate::store::segments::file_list::list;
         use crate::store::segments::inventory::Inventory;
         use crate::sys::clock;
 
-        let Some(backlog) = self.handover.as_ref().map(|handover| handover.backlog()) else { return };
-        let Some(limits) = Some(**self.retention.clone().look()).filter(|limits| limits.is_bounded()) else { return };
+        let Some(backlog) = self.handover.as_ref().map(|handover| handover.backlog()) else { return 0 };
+        let Some(limits) = Some(**self.retention.clone().look()).filter(|limits| limits.is_bounded()) else { return 0 };
         let (directory, now) = (backlog.directory.clone(), clock::monotonic_ns());
         let mut task = RetentionTask::new(limits);
-        task.guard = Some(Guard::new(backlog, 0));
+        (task.guard, task.share) = (Some(Guard::new(backlog, 0)), self.share.clone());
         let swept = task.sweep(&directory, &[], clock::utc_ns(), now).and_then(|sweep| {
             self.room.count(&sweep.removed);
             self.room.look(&directory, &Inventory::new(&directory, list(&directory)?, now));
             Ok(sweep.removed.len())
         });
-        match swept {
+        match &swept {
             Ok(0) => {}
             Ok(segments) => tracing::info!(store = self.name, segments, "retention deleted delivered segments"),
             Err(error) => tracing::error!(store = self.name, "{error}"),
         }
+        swept.unwrap_or(0)
     }
 }

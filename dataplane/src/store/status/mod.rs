@@ -9,8 +9,9 @@ use self::counters::{
     COVERAGE, DELETED_SEGMENTS, DISK, FEED, HANDOVER, LOST, StoreCounter, StoreLog, StreamCounters, StreamNames,
 };
 use super::handover::{HandedOver, Handover};
+use super::retention::shared::Share;
 use super::retention::{BOUNDS, Coverage, Retention};
-use super::segment_files::Room;
+use super::segment_files::{Files, Room};
 use super::{KnownRuns, LostCause};
 use crate::metrics::counter::CounterReader;
 use crate::metrics::counter_table::{self, add_json, samples};
@@ -18,10 +19,13 @@ use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
 use crate::metrics::number_text::lasting;
 use crate::metrics::table::{Metric, Sample, StoredCounts};
 use crate::sync::latest::Latest;
+use crate::sys::file::Lock;
 use crate::units::{NANOS_PER_SECOND, StreamId};
 
 pub mod counters;
 mod deliveries;
+#[cfg(feature = "appliance")]
+pub(crate) mod whole;
 
 /// Every metric of the job.
 pub fn metrics() -> Vec<Metric> {
@@ -38,8 +42,10 @@ pub fn metrics() -> Vec<Metric> {
     .concat()
 }
 
-/// The status of a running store.
+/// The status of a running store, or of one of its parts.
 pub struct StoreView {
+    /// Name and path of the store in the configuration. A part has its own in addition.
+    pub(super) whole: Arc<(String, String)>,
     pub(super) name: String,
     pub(super) path: String,
     pub(super) feeds: Vec<String>,
@@ -54,17 +60,33 @@ pub struct StoreView {
     pub(super) handed: Arc<HandedOver>,
     pub(crate) handover: Option<Arc<Handover>>,
     pub(super) search: Option<String>,
+    #[cfg_attr(not(feature = "appliance"), expect(dead_code, reason = "only the program has parts"))]
+    pub(super) share: Option<Share>,
+    /// The thread for files of a part without a writer.
+    pub(super) _resting: Option<Mutex<Files>>,
+    /// The lock of the store's own directory, if that has no segments.
+    pub(super) _lock: Option<Arc<Lock>>,
 }
 
 /// The counters of every feed, over all stores. Raw frames are no messages and do not count.
 pub fn store_books(views: &[Arc<StoreView>]) -> Vec<StoredCounts> {
-    views.iter().flat_map(|view| view.stored_counts()).collect()
+    let mut books: Vec<StoredCounts> = Vec::new();
+    for part in views.iter().flat_map(|view| view.stored_counts()) {
+        match books.iter_mut().find(|book| book.feed == part.feed) {
+            Some(book) => {
+                (book.taken, book.stored) = (book.taken + part.taken, book.stored + part.stored);
+                (book.lost, book.in_flight) = (book.lost + part.lost, book.in_flight + part.in_flight);
+            }
+            None => books.push(part),
+        }
+    }
+    books
 }
 
 impl StoreView {
     /// Its name in the configuration.
     pub fn name(&self) -> &str {
-        &self.name
+        &self.whole.0
     }
 
     /// The runs that the store had at its start.
@@ -105,7 +127,7 @@ impl StoreView {
 
     /// The metrics of the store.
     pub fn samples(&self, out: &mut Vec<Sample>) {
-        let name = self.name.as_str();
+        let name = self.name();
         samples(StoreCounter::FIELDS, &self.counters, &[name], out);
         for cause in LostCause::ALL {
             out.push(LOST.sample(&[name, cause.label()], self.counters.get(StoreCounter::Lost(cause)) as f64));
@@ -174,7 +196,7 @@ impl StoreView {
         let streams: Vec<Value> = names.0.iter().map(stream).collect();
         let bounds = **self.retention.clone().look();
         let mut status = json!({
-            "store": self.name, "path": self.path, "feeds": self.feeds,
+            "store": self.name(), "path": self.path, "feeds": self.feeds,
             "lost": self.lost(), "lost_by_cause": causes, "deleted_segments": deleted,
             "bounds": {
                 "bytes_max": bounds.bytes_max, "age_seconds_max": bounds.age_ns_max.map(|age| age as f64 / 1e9),

@@ -48,6 +48,17 @@ pub(crate) fn newest_runs(sessions: &StoredSessions) -> BTreeMap<SessionKey, Sto
     sessions.iter().map(|(key, session)| (*key, session.newest.clone())).collect()
 }
 
+/// Adds the runs of one part. A session that has moved continues where it stood last.
+#[cfg(feature = "capture")]
+pub(in crate::store) fn add_newest(all: &mut BTreeMap<SessionKey, StoredRun>, part: BTreeMap<SessionKey, StoredRun>) {
+    let place = |run: &StoredRun| (run.run, run.next, run.last_ns);
+    for (session, run) in part {
+        if all.get(&session).is_none_or(|known| place(known) < place(&run)) {
+            all.insert(session, run);
+        }
+    }
+}
+
 /// Reads the sessions of a store. A part that cannot be read only makes the result less exact.
 pub(in crate::store) fn read(directory: &Path, files: &KnownFiles) -> StoredSessions {
     let indexed = files.indexed.iter().map(|entry| (directory.join(entry.name()), &entry.summary));

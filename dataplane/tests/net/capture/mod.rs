@@ -1,6 +1,7 @@
 //! `sluice run` on a live interface.
 
 pub mod bench_nic;
+pub mod cores;
 pub mod ipv6;
 pub mod job;
 pub mod nic;

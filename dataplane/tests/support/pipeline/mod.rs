@@ -236,7 +236,7 @@ pub fn start(config: &Config, mut queues: BTreeMap<&str, Vec<MemoryQueue>>, tamp
     )
     .expect("a good plan");
     let mut workers = std::mem::take(&mut planned.workers);
-    let stores = plan_stores(config, &bells, &mut planned, &mut workers, tampering);
+    let stores = plan_stores(&config.in_parts(), &bells, &mut planned, &mut workers, tampering);
     workers.push(("arbiter".into(), Box::new(Blocker(tampering.arbiter_blocks.clone()))));
     let launched = launch(cores(config, &bells, workers)).expect("started");
     let views = stores.clone();
@@ -281,7 +281,7 @@ fn plan_stores(
             stamp_source: if files { StampSource::File } else { StampSource::Software },
             inputs,
             feeds: end.feeds,
-            streams_max: config.feeds.iter().map(|feed| feed.streams_max).max().unwrap_or(1),
+            streams_max: config.feeds.iter().map(|feed| feed.streams_max()).max().unwrap_or(1),
             returns: end.returns,
             areas: planned.areas.clone(),
             doorbell: bells[&settings.core].clone(),

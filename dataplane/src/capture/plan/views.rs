@@ -1,0 +1,60 @@
+//! What the control thread reads of the planned workers.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use crate::capture::arbiter_worker::{Loss, ReportRequest};
+use crate::capture::stats::{ArbiterCounter, QueueCounter, SideCounter};
+use crate::metrics::counter::CounterReader;
+use crate::runtime::link::LinkReceiver;
+use crate::units::Side;
+
+/// The status of a running queue.
+pub struct QueueView {
+    /// The interface, or the feed whose files are read.
+    pub source: String,
+    /// The receive queue (0 for files).
+    pub queue: u32,
+    /// Its core.
+    pub core: String,
+    /// Frames of its area.
+    pub frames: u32,
+    /// Its counters.
+    pub counters: CounterReader<QueueCounter>,
+}
+
+/// The status of a side on one queue.
+pub struct SideView {
+    /// The feed.
+    pub feed: String,
+    /// The side.
+    pub side: Side,
+    /// Number of its queue in the list of queues.
+    pub queue: usize,
+    /// Its counters.
+    pub counters: CounterReader<SideCounter>,
+}
+
+/// The status of a running feed, or of one of its parts.
+pub struct FeedView {
+    /// Its name.
+    pub name: String,
+    /// Its sides' names.
+    pub sides: Vec<String>,
+    /// Its arbiter's core.
+    pub core: String,
+    /// Its store.
+    pub store: Option<String>,
+    /// The ring that it is published in.
+    pub publish: Option<PathBuf>,
+    /// It reads files, so the end of a side is no silence.
+    pub from_files: bool,
+    /// The arbiter's counters.
+    pub counters: CounterReader<ArbiterCounter>,
+    /// Requests for a report.
+    pub desk: Arc<ReportRequest>,
+    /// Exact ranges of messages that did not reach the store.
+    pub losses: Mutex<LinkReceiver<Loss>>,
+    /// Number of frames in its copy pool.
+    pub copy_frames: u32,
+}

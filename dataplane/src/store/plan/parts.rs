@@ -1,0 +1,103 @@
+//! Opens a store with all its parts. They share the limits of retention, and the runs that the arbiters continue.
+//!
+//! A start with other `cores` leaves parts without a writer. They still get repair, deliveries and retention.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use super::{Opened, StoreParts, open, with_writer};
+use crate::config::Store;
+use crate::feed::arbiter::StoredRuns;
+use crate::store::handover::Destination;
+use crate::store::retention::shared::Share;
+use crate::store::segment_files::lock_directory;
+use crate::store::segments::file_list;
+use crate::store::status::StoreView;
+use crate::store::store_worker::StoreWorker;
+use crate::store::{StoreError, parts_of};
+use crate::sys::file;
+
+/// The file with the most parts that the store ever had.
+const COUNT_NAME: &str = "parts";
+
+/// The writer of a store or of a part, and the runs of each of its feeds that continues them.
+pub(crate) type Writer = (StoreParts, Vec<Option<StoredRuns>>);
+
+/// The sections of the store's parts that exist on the disk. The first one is the store's own directory.
+pub(crate) fn existing(store: &Store) -> Result<Vec<Store>, StoreError> {
+    let (paths, _) = parts_of(&store.path)?;
+    let number = |path: &Path| path.file_name()?.to_str()?.strip_prefix("part-")?.parse().ok();
+    let parts = paths.iter().filter(|path| **path != store.path).filter_map(|path| number(path));
+    Ok(std::iter::once(store.clone()).chain(parts.map(|part| store.part(part))).collect())
+}
+
+/// Makes a worker for each of the `writers`, in their order, and a view for each part.
+pub(crate) fn open_store(
+    store: &Store,
+    writers: Vec<Writer>,
+    destinations: impl Fn(&Store) -> Result<Vec<Destination>, StoreError>,
+) -> Result<(Vec<StoreWorker>, Vec<Arc<StoreView>>), StoreError> {
+    let is_written = |part: &Store| writers.iter().any(|(parts, _)| parts.settings.path == part.path);
+    let mut resting: Vec<Store> = existing(store)?.into_iter().filter(|part| !is_written(part)).collect();
+    // The store's own directory is always locked first, so that two processes never share the parts.
+    let mut lock = None;
+    if !is_written(store) {
+        fs::create_dir_all(&store.path).map_err(|source| StoreError::io("create", &store.path, source))?;
+        if file_list::list(&store.path)?.is_empty() {
+            lock = Some(lock_directory(&store.path)?);
+            resting.remove(0);
+        }
+    }
+    let count = writers.len() + resting.len();
+    let mut shares = Share::of(count, writers.len() as u64).into_iter().filter(|_| count > 1);
+    let stored: Vec<StoredRuns> = writers.iter().flat_map(|(_, stored)| stored).flatten().cloned().collect();
+    let (mut runs, parts) = (BTreeMap::new(), writers.len());
+    let mut open_part = |part: &Store, writer: Option<&StoreParts>| -> Result<Opened, StoreError> {
+        let runs = (!stored.is_empty()).then_some(&mut runs);
+        open(part, writer, destinations(part)?, shares.next(), runs)
+    };
+    let (mut workers, mut views) = (Vec::new(), Vec::new());
+    let own = resting.first().filter(|part| part.path == store.path).map(|part| open_part(part, None)).transpose()?;
+    for (parts, stored) in writers {
+        let opened = open_part(&parts.settings, Some(&parts))?;
+        let (worker, view) = with_writer(parts, opened)?;
+        workers.push(worker.with_stored_runs(stored));
+        views.push(view);
+    }
+    let rest = resting.iter().filter(|part| part.path != store.path).map(|part| open_part(part, None));
+    for (part, opened) in resting.iter().zip(own.map(Ok).into_iter().chain(rest)) {
+        let opened = opened?;
+        let view = opened.view(part, &[], 0).0;
+        views.push(StoreView { _resting: Some(Mutex::new(opened.files)), ..view });
+    }
+    if parts > 1 {
+        note_count(&store.path, parts)?;
+    }
+    stored.iter().for_each(|stored| _ = stored.get_or_init(|| runs.clone()));
+    let (whole, lock) = (Arc::new((store.name.clone(), store.path.display().to_string())), lock.map(Arc::new));
+    let views = views.into_iter().map(|view| StoreView { whole: whole.clone(), _lock: lock.clone(), ..view });
+    Ok((workers, views.map(Arc::new).collect()))
+}
+
+/// Writes the number of parts, unless the file has a higher one. With it, readers see that the last part is missing.
+fn note_count(store: &Path, parts: usize) -> Result<(), StoreError> {
+    let (path, unfinished) = (store.join(COUNT_NAME), store.join(format!("{COUNT_NAME}.partial")));
+    let noted = file::read_small(&path, 32).ok().and_then(|text| str::from_utf8(&text).ok()?.trim().parse().ok());
+    if noted.is_some_and(|noted: usize| noted >= parts) {
+        return Ok(());
+    }
+    let write = || {
+        // An old file of a killed process can belong to another user.
+        let _ = fs::remove_file(&unfinished);
+        let mut file = File::create_new(&unfinished)?;
+        writeln!(file, "{parts}")?;
+        file.sync_data()?;
+        // The directories of the parts must be durable before the number is.
+        file::sync_directory(store)?;
+        fs::rename(&unfinished, &path)
+    };
+    write().map_err(|source| StoreError::io("write", &path, source))
+}

@@ -1,0 +1,145 @@
+//! One retention for all parts of a store. Each part has its own thread for files, which deletes only its own segments.
+//!
+//! The threads take turns. Each shows its size and its oldest segments. A part deletes a segment only if the limit would still be
+//! exceeded without all older segments of the other parts. So the oldest segments of the store go first, and no part waits for another.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, TryLockError};
+
+use crate::store::segments::inventory::Inventory;
+
+/// The oldest segments that a part shows. Each part can delete about so many in a turn.
+const SHOWN: usize = 64;
+
+/// What a part shows to the others.
+#[derive(Clone, Debug, Default)]
+struct Shown {
+    /// Disk space without the open segments.
+    bytes: u64,
+    /// Time and disk space of its oldest sealed segments, oldest first.
+    oldest: Vec<(i64, u64)>,
+    /// It has a sealed segment with records that is within the age limit.
+    has_young: bool,
+}
+
+/// The state of the whole store.
+#[derive(Debug)]
+pub(super) struct Board {
+    /// `None` until the part has read its directory.
+    parts: Vec<Option<Shown>>,
+    /// Bytes that must still become free, and when the file system is asked again.
+    pub missing: u64,
+    pub free_again: i64,
+}
+
+/// A part's place on the board.
+#[derive(Clone, Debug)]
+pub(crate) struct Share {
+    board: Arc<Mutex<Board>>,
+    place: usize,
+    /// The parts that get new segments.
+    pub writers: u64,
+}
+
+impl Share {
+    /// A place for each of so many parts.
+    #[cfg(any(test, feature = "appliance"))]
+    pub(crate) fn of(parts: usize, writers: u64) -> Vec<Share> {
+        let board = Arc::new(Mutex::new(Board { parts: vec![None; parts], missing: 0, free_again: i64::MIN }));
+        (0..parts).map(|place| Share { board: board.clone(), place, writers }).collect()
+    }
+
+    /// `None` while another part has its turn. A deletion can be slow, and this thread must stay free for its writer.
+    pub(super) fn try_turn(&self) -> Option<MutexGuard<'_, Board>> {
+        match self.board.try_lock() {
+            Ok(board) => Some(board),
+            Err(TryLockError::Poisoned(board)) => Some(board.into_inner()),
+            Err(TryLockError::WouldBlock) => None,
+        }
+    }
+
+    /// Shows the part as it is now.
+    pub(super) fn show(&self, board: &mut Board, inventory: &Inventory, open: &[&Path], has_young: bool) {
+        let mut oldest: Vec<(i64, u64)> =
+            inventory.sealed_files().take(SHOWN).map(|file| (file.modified_ns, file.disk_bytes)).collect();
+        // A segment is at least as old as the next one, whatever its date.
+        for place in (1..oldest.len()).rev() {
+            oldest[place - 1].0 = oldest[place - 1].0.min(oldest[place].0);
+        }
+        board.parts[self.place] = Some(Shown { bytes: inventory.disk_bytes_without(open), oldest, has_young });
+    }
+
+    /// The other parts, if all of them have shown themselves.
+    pub(super) fn others(&self, board: &Board) -> Option<Others> {
+        let mut others = Others { own: board.parts[self.place].clone()?, parts: Vec::new(), missing: board.missing };
+        for (_, shown) in board.parts.iter().enumerate().filter(|(place, _)| *place != self.place) {
+            others.parts.push(shown.clone()?);
+        }
+        Some(others)
+    }
+}
+
+/// The rest of the store during one turn. A store without parts has the default.
+#[derive(Debug, Default)]
+pub(super) struct Others {
+    own: Shown,
+    parts: Vec<Shown>,
+    /// As [`Board::missing`].
+    pub missing: u64,
+}
+
+impl Others {
+    pub fn bytes(&self) -> u64 {
+        self.parts.iter().map(|part| part.bytes).sum()
+    }
+
+    /// Whether another part shows that the clock is right.
+    pub fn has_young(&self) -> bool {
+        self.parts.iter().any(|part| part.has_young)
+    }
+
+    /// The most bytes of the other parts that are older than this part's oldest segment, after `deleted` deletions in this turn.
+    pub fn older(&self, deleted: usize) -> u64 {
+        let own_ns = self.own.oldest.get(deleted).map_or(i64::MAX, |(time, _)| *time);
+        let older = |part: &Shown| match part.oldest.partition_point(|(time, _)| *time < own_ns) {
+            SHOWN => part.bytes,
+            count => part.oldest[..count].iter().map(|(_, bytes)| bytes).sum(),
+        };
+        self.parts.iter().map(older).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, File};
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
+    use crate::store::retention::{Retention, RetentionTask, list, segment_name};
+    use crate::units::NANOS_PER_SECOND;
+
+    #[test]
+    fn the_oldest_segments_of_all_parts_go_first() {
+        let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        // Part 0 is busy, part 1 is quiet, and part 2 has only old segments.
+        let part_of = |second: u64| if second < 100 { 2 } else { usize::from(second.is_multiple_of(10)) };
+        for second in 0..300 {
+            let path = folders[part_of(second)].path().join(segment_name(second + 1, &[0; 16]));
+            fs::write(&path, [1; 4096]).unwrap();
+            File::open(&path).unwrap().set_modified(UNIX_EPOCH + Duration::from_secs(second)).unwrap();
+        }
+        let each = list(folders[0].path()).unwrap()[0].disk_bytes;
+        let limit = Retention { bytes_max: Some(55 * each), ..Retention::default() };
+        let task = |share| RetentionTask { share: Some(share), ..RetentionTask::new(limit) };
+        let mut tasks: Vec<RetentionTask> = Share::of(3, 2).into_iter().map(task).collect();
+        for _ in 0..5 {
+            for (task, folder) in tasks.iter_mut().zip(&folders) {
+                task.sweep(folder.path(), &[], 400 * NANOS_PER_SECOND, 0).unwrap();
+            }
+        }
+        let files = folders.iter().flat_map(|folder| list(folder.path()).unwrap());
+        let mut left: Vec<i64> = files.map(|file| file.modified_ns / NANOS_PER_SECOND).collect();
+        left.sort_unstable();
+        assert_eq!(left, Vec::from_iter(245..300));
+    }
+}

@@ -1,0 +1,174 @@
+//! One feed on two cores, in the real program: users see one feed, one store and one limit, also after a change of the cores.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use crate::appliance::{
+    Config, PORT, Publisher, Run, done, emitted, get, output, sluice, stored, streams, until, workspace,
+};
+use crate::support::frames::Udp;
+use crate::support::netns::{self, Raw, Veth};
+use crate::support::ring::mirrors::Shm;
+
+const CHANNELS: u8 = 4;
+
+/// Two sides with four channels each. Side B has the same groups as side A.
+struct Exchange {
+    sides: [Veth; 2],
+    channels: Vec<Publisher>,
+}
+
+fn group(channel: u8) -> Ipv4Addr {
+    Ipv4Addr::new(239, 192, 0, 1 + channel)
+}
+
+impl Exchange {
+    fn new(body_bytes: usize) -> Exchange {
+        let channels = (0..CHANNELS).map(|channel| Publisher::new(100 + u32::from(channel), body_bytes)).collect();
+        Exchange { sides: ["a", "b"].map(|name| Veth::new(name, 1, 1500)), channels }
+    }
+
+    /// Sends packets of two messages on each channel. `of_b` gives the group of a channel on side B.
+    fn send(&mut self, packets: usize, of_b: fn(u8) -> u8) {
+        let [a, b] = self.sides.each_ref().map(|side| Raw::sender(&side.outside));
+        for _ in 0..packets {
+            for (channel, publisher) in (0..).zip(&mut self.channels) {
+                let payload = publisher.segment(2);
+                a.send(&Udp::to(group(channel), PORT, &payload).frame());
+                b.send(&Udp::to(group(of_b(channel)), PORT, &payload).frame());
+            }
+        }
+    }
+
+    /// Starts a capture on these cores, or on one. Both queues are on the core "rx".
+    fn capture(&self, directory: &Path, cores: &[&str], feed: &str, store: &str) -> Run {
+        let groups = (0..CHANNELS).map(|channel| format!("{}:{PORT}", group(channel))).collect();
+        let sides = self.sides.iter().map(|side| side.inside.as_str()).collect();
+        let mut text =
+            Config { sides, groups, feed: &format!("link = 1024\n{feed}"), store, ..Config::default() }.text();
+        if !cores.is_empty() {
+            text = text.replacen("core = \"work\"", &format!("cores = {cores:?}"), 1).replace("core = \"work\"\n", "");
+        }
+        fs::write(directory.join("config.toml"), text).expect("writable");
+        done(directory, &["check", "config.toml"]);
+        Run::spawn(directory, sluice(directory, &["run", "config.toml", "--report", "report.json"]))
+    }
+}
+
+fn has_two_cpus() -> bool {
+    let has = sluice::sys::process::cpu::allowed().len() > 1;
+    if !has {
+        crate::support::skip("it needs two CPUs", true);
+    }
+    has
+}
+
+/// The segments below a directory, without the directory's own path.
+fn segments(directory: &Path) -> BTreeSet<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let below = |entry: fs::DirEntry| match entry.path().is_dir() {
+        true => segments(&entry.path()).iter().map(|file| Path::new(&entry.file_name()).join(file)).collect(),
+        false => vec![PathBuf::from(entry.file_name())],
+    };
+    entries.flat_map(below).filter(|file| file.extension().is_some_and(|end| end == "tri")).collect()
+}
+
+#[test]
+fn streams_continue_and_stay_one_feed_when_the_cores_change() {
+    netns::run(|| {
+        if !has_two_cpus() {
+            return;
+        }
+        let (folder, mut exchange, ring) = (workspace(), Exchange::new(20), Shm::new("cores"));
+        let (directory, path) = (folder.path(), ring.to_str().expect("ASCII"));
+        let feed = format!("publish = \"{path}\"\nrecord = \"both\"");
+        for cores in [&[][..], &["rx", "work"], &["work", "rx"], &[]] {
+            let run = exchange.capture(directory, cores, &feed, "segment = \"8MiB\"");
+            exchange.send(10, |channel| channel);
+            let taken = |status: &Value| status["capture"]["feeds"][0]["segments"] == 80;
+            run.until("all packets have come", |status| emitted(status) == 80 && taken(status));
+            let metrics = get("/metrics").expect("answers");
+            let series: Vec<&str> = metrics
+                .lines()
+                .filter_map(|line| Some(line.rsplit_once(' ')?.0))
+                .filter(|name| !name.starts_with('#'))
+                .collect();
+            assert_eq!(
+                series.len(),
+                BTreeSet::from_iter(&series).len(),
+                "Prometheus keeps only one of two equal series: {metrics}"
+            );
+            let from_rx = if cores.is_empty() { 80 } else { 40 };
+            let line = format!("sluice_capture_handed_over_frames_total{{feed=\"deep\",core=\"work\"}} {from_rx}.0");
+            assert!(metrics.contains(&line), "{metrics}");
+            let live = done(directory, &["ring", "tail", path, "--from", "oldest", "--json", "--idle", "200ms"]);
+            assert_eq!(live.matches("\"kind\":\"message\"").count(), 80, "{live}");
+            let report = run.stop();
+            let (feeds, stores) = (&report["capture"]["feeds"], &report["stores"]);
+            assert!(feeds[1].is_null() && stores[1].is_null() && streams(&report).len() == 4, "{report:#}");
+            assert_eq!((&stores[0]["store"], &stores[0]["stored"]), (&"main".into(), &160.into()));
+            assert_eq!(feeds[0]["parts"].as_array().expect("a list").len(), cores.len());
+            // The next start has a gap of three messages in each stream.
+            exchange.channels.iter_mut().for_each(|channel| drop(channel.segment(3)));
+        }
+        let expected: Vec<u64> = (0..4).flat_map(|start| 1 + 23 * start..21 + 23 * start).collect();
+        let found = stored(directory, "store");
+        assert_eq!(found.len(), 4, "each stream continues its run: {:?}", found.keys());
+        found.values().for_each(|bodies| assert_eq!(Vec::from_iter(bodies.keys().copied()), expected));
+        let rows = done(directory, &["store", "query", "store", "--format", "jsonl"]);
+        assert_eq!(rows.matches("\"kind\":\"gap\"").count(), 4 * 3);
+        done(directory, &["store", "verify", "store"]);
+        fs::remove_dir_all(directory.join("store/part-1")).expect("it is there");
+        assert_eq!(output(directory, &["store", "query", "store"]).status.code(), Some(3), "the last part is missing");
+    });
+}
+
+#[test]
+fn all_parts_share_one_limit_and_one_upload() {
+    netns::run(|| {
+        if !has_two_cpus() {
+            return;
+        }
+        let (folder, mut exchange) = (workspace(), Exchange::new(600));
+        let (directory, copy) = (folder.path(), folder.path().join("copy"));
+        let store = format!("segment = \"512KiB\"\nblock = \"128KiB\"\nretain = \"1536KiB\"\nupload = {copy:?}");
+        let mut sent = 0;
+        // The segments of the first start have no writer after it.
+        for cores in [&[][..], &["rx", "work"]] {
+            let run = exchange.capture(directory, cores, "", &store);
+            for round in 1..=10 {
+                exchange.send(50, |channel| channel);
+                run.until("the packets have come", |status| emitted(status) == 400 * round);
+            }
+            sent += 4_000;
+            assert_eq!(run.stop()["stores"][0]["lost"], 0);
+        }
+        let (kept, copied) = (segments(&directory.join("store")), segments(&copy));
+        let bytes: u64 =
+            kept.iter().map(|file| fs::metadata(directory.join("store").join(file)).expect("there").len()).sum();
+        assert!((1_000 << 10..=1_536 << 10).contains(&bytes), "{bytes} bytes in {kept:?}");
+        assert!(kept.iter().all(|file| file.parent() != Some(Path::new(""))), "the oldest go first: {kept:?}");
+        assert!(kept.is_subset(&copied), "{kept:?} {copied:?}");
+        assert_eq!(stored(directory, "copy").values().map(|bodies| bodies.len()).sum::<usize>(), sent);
+    });
+}
+
+#[test]
+fn a_channel_in_two_parts_is_unhealthy() {
+    netns::run(|| {
+        if !has_two_cpus() {
+            return;
+        }
+        let (folder, mut exchange) = (workspace(), Exchange::new(20));
+        let run = exchange.capture(folder.path(), &["rx", "work"], "hold = \"1ms\"", "segment = \"8MiB\"");
+        exchange.send(10, |channel| channel ^ 1);
+        let line = "arrives in part 0 and in part 1";
+        run.until("the health names it", |status| status["health"].to_string().contains(line));
+        until("it is unhealthy", || get("/healthz").err());
+        assert!(run.log().contains(line), "{}", run.log());
+    });
+}
