@@ -348,6 +348,8 @@ impl Core {
     fn run(&mut self, shared: &Shared, report: &Sender<Report>, rounds: &AtomicU64) {
         let mut idle_rounds = 0_u32;
         let mut round = 0_u64;
+        let polls = self.workers.iter().any(|worker| worker.polls_before_sleep());
+        let rounds_before_park = if polls { IDLE_ROUNDS_BEFORE_PARK } else { 0 };
         loop {
             round += 1;
             rounds.store(round, Ordering::Relaxed);
@@ -368,7 +370,7 @@ impl Core {
                 Idle::Spin => std::hint::spin_loop(),
                 Idle::Backoff if idle_rounds > IDLE_ROUNDS_BEFORE_YIELD => std::thread::yield_now(),
                 Idle::Backoff => std::hint::spin_loop(),
-                Idle::Park if idle_rounds > IDLE_ROUNDS_BEFORE_PARK && !self.stays_awake() => {
+                Idle::Park if idle_rounds > rounds_before_park && !self.stays_awake() => {
                     if self.park() {
                         idle_rounds = 0;
                     }

@@ -74,6 +74,11 @@ pub trait Worker: Send {
         false
     }
 
+    /// Whether the core polls for a while before it sleeps. It sleeps at once if none of its workers wants that.
+    fn polls_before_sleep(&self) -> bool {
+        true
+    }
+
     /// When it needs its next turn even if nothing arrives (monotonic ns).
     fn deadline(&self) -> Option<i64> {
         None

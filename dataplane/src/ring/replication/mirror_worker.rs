@@ -511,6 +511,11 @@ impl Worker for MirrorWorker {
         }
     }
 
+    /// A reader that this worker woke on the same CPU would wait for the end of the time slice: 3 ms.
+    fn polls_before_sleep(&self) -> bool {
+        false
+    }
+
     /// A datagram wakes the core. While it is awake, it reads the socket itself.
     fn before_sleep(&mut self, turn: &mut Turn<'_>) {
         if self.polled {

@@ -498,6 +498,11 @@ impl Worker for ServeWorker {
         }
     }
 
+    /// A producer on the same CPU would wait for the end of the time slice.
+    fn polls_before_sleep(&self) -> bool {
+        false
+    }
+
     /// Announces the sleeper to the producer, as every reader does, and waits on the ring's futex.
     fn before_sleep(&mut self, turn: &mut Turn<'_>) {
         if !self.futex_known || self.announced || !self.waits_for_records() {
