@@ -18,6 +18,7 @@ pub struct Symbol(pub [u8; 8]);
 
 impl Symbol {
     /// The symbol without its padding.
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         trim(&self.0)
     }
@@ -35,6 +36,7 @@ impl fmt::Display for Symbol {
     }
 }
 
+#[inline]
 fn trim(bytes: &[u8]) -> &[u8] {
     bytes.trim_ascii()
 }
@@ -147,7 +149,7 @@ macro_rules! messages {
 
         impl<'a> Message<'a> {
             /// Views `body` as the message that its first byte names.
-            #[inline]
+            #[inline(always)]
             pub fn decode(body: &'a [u8]) -> Result<Message<'a>, MessageError> {
                 let kind = *body.first().ok_or(MessageError::Empty)?;
                 match kind {

@@ -169,6 +169,7 @@ const RAW_PREFIX: &str = "raw/";
 pub(crate) const UNPLACED_PREFIX: &str = "unplaced/";
 
 /// Whether a key, or the beginning of one, names unplaced packets.
+#[inline]
 pub(crate) fn is_unplaced(key: &str) -> bool {
     key.starts_with(UNPLACED_PREFIX)
 }

@@ -211,7 +211,21 @@ impl Search {
     }
 
     /// Finds the next record or damage; `None` at the end.
+    #[inline(always)]
     pub(super) fn next(&mut self, reader: &mut Reader) -> Result<Option<Next>, StoreError> {
+        // The short path: nearly every record is in the chunk of the one before it.
+        if let Some(block) = self.block.as_mut().filter(|block| block.at < block.end) {
+            match walk(block, &self.bytes, reader, &self.select) {
+                Advance::Found(record) => return Ok(Some(Next::Record(record))),
+                Advance::Damage(damage) => return Ok(Some(Next::Damage(damage))),
+                Advance::Nothing | Advance::End => {}
+            }
+        }
+        self.next_any(reader)
+    }
+
+    #[inline(never)]
+    fn next_any(&mut self, reader: &mut Reader) -> Result<Option<Next>, StoreError> {
         loop {
             let advance = match self.advance(reader) {
                 Err(error) if error.is_shortage() => return Err(error),
@@ -228,6 +242,7 @@ impl Search {
     }
 
     /// The last result of [`Search::next`], with the body of its record.
+    #[inline(always)]
     pub(super) fn result(&self, next: Next) -> QueryResult<'_> {
         let Located { stream, arrival, header, body } = match next {
             Next::Record(record) => record,
@@ -399,6 +414,7 @@ enum Advance {
 }
 
 /// Finds the next selected record in the current chunk.
+#[inline(always)]
 fn walk(block: &mut OpenBlock, bytes: &[u8], reader: &Reader, select: &Select) -> Advance {
     let segment = &reader.segments()[block.segment];
     let is_named = matches!(select, Select::Sequence { .. } | Select::Time { stream: Some(_), .. });
@@ -424,6 +440,7 @@ fn walk(block: &mut OpenBlock, bytes: &[u8], reader: &Reader, select: &Select) -
     Advance::Nothing
 }
 
+#[inline(always)]
 fn selected(select: &Select, stream: usize, arrival: u64, record: &RecordHeader, body: &[u8]) -> bool {
     match *select {
         Select::All => true,

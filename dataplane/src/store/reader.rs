@@ -333,6 +333,7 @@ impl Reader {
     }
 
     /// Whether queries of all streams return the records of a stream: usually unplaced packets or the others, not both.
+    #[inline]
     pub(crate) fn is_selected(&self, stream: usize) -> bool {
         let asked = self.wanted.as_ref().and_then(|wanted| wanted.stream.as_deref()).is_some_and(is_unplaced);
         self.selects_both || is_unplaced(&self.streams[stream].key) == asked

@@ -1,9 +1,9 @@
 //! `sluice store query`: prints records by stream and sequence range, or by time range.
 
-use std::io::{BufWriter, Write};
+use std::io::Write;
 use std::path::PathBuf;
 
-use super::jsonl::{self, Numbers};
+use super::jsonl::{Lines, Numbers};
 use super::select::{Records, refused};
 use super::{Interrupt, failure, judge};
 use crate::appliance::output;
@@ -13,6 +13,9 @@ use crate::store::{FoundRecord, QueryResult};
 use crate::sys::clock;
 use crate::units::counted;
 use crate::values::path_argument;
+
+/// Rows are written in pieces of about this size, which is that of a pipe.
+const OUTPUT_BYTES: usize = 64 << 10;
 
 /// The format of the records.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,31 +59,37 @@ pub fn run(args: Args) -> Outcome {
     let mut answer = args.records.open(&args.path).map_err(refused)?;
     answer.readers().for_each(super::say_left_out);
     let mut damage = Vec::new();
-    let mut out = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
-    let mut line = Vec::new();
+    let (mut out, mut lines) = (std::io::stdout().lock(), Lines::new(args.numbers));
+    let mut rows = Vec::with_capacity(2 * OUTPUT_BYTES);
     if args.format == Format::Csv {
-        line.extend_from_slice(csv::head().as_bytes());
+        rows.extend_from_slice(csv::head().as_bytes());
     }
     let keys: Vec<String> = answer.streams().iter().map(|stream| stream.key.clone()).collect();
     let begun_at = clock::monotonic_ns();
     let (mut records, mut first_at) = (0, None);
     let interrupt = Interrupt::watch()?;
     while args.limit.is_none_or(|limit| records < limit) && !interrupt.came() {
-        let Some(step) = answer.step().map_err(failure)? else { break };
+        // The rows before an error are written too.
+        let Some(step) = answer.step().map_err(failure).inspect_err(|_| drop(out.write_all(&rows)))? else { break };
         match step {
             QueryResult::Record(found) => {
                 first_at.get_or_insert_with(clock::monotonic_ns);
-                print(&mut line, &args, &keys[found.stream], &found);
+                let key = &keys[found.stream];
+                match args.format {
+                    Format::Csv => csv::row(&mut rows, key, &found),
+                    Format::Jsonl => lines.push(&mut rows, key, &found),
+                    Format::Hex => hex_dump(&mut rows, key, &found),
+                }
                 records += 1;
             }
             QueryResult::Damage(found) => damage.push(*found),
         }
-        if !write(&mut out, &mut line)? {
+        if rows.len() >= OUTPUT_BYTES && !write(&mut out, &mut rows)? {
             return Ok(judge(&answer, &damage, args.partial, true));
         }
     }
     let (ended_at, cost) = (clock::monotonic_ns(), answer.cost());
-    if !write(&mut out, &mut line)? || !output::written(out.flush())? {
+    if !write(&mut out, &mut rows)? || !output::written(out.flush())? {
         return Ok(judge(&answer, &damage, args.partial, true));
     }
     if args.stats {
@@ -109,19 +118,11 @@ pub fn run(args: Args) -> Outcome {
     Ok(exit)
 }
 
-/// Writes and empties the line. Returns false if the reader has closed the pipe (`| head`).
-fn write(out: &mut impl Write, line: &mut Vec<u8>) -> Result<bool, Failure> {
-    let result = out.write_all(line);
-    line.clear();
+/// Writes and empties the rows. Returns false if the reader has closed the pipe (`| head`).
+fn write(out: &mut impl Write, rows: &mut Vec<u8>) -> Result<bool, Failure> {
+    let result = out.write_all(rows);
+    rows.clear();
     output::written(result)
-}
-
-fn print(out: &mut Vec<u8>, args: &Args, key: &str, found: &FoundRecord<'_>) {
-    match args.format {
-        Format::Csv => csv::row(out, key, found),
-        Format::Jsonl => jsonl::line(out, key, found, args.numbers),
-        Format::Hex => hex_dump(out, key, found),
-    }
 }
 
 fn hex_dump(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) {

@@ -1,8 +1,9 @@
 //! One row for each message: the columns of `sluice feed decode`.
 
 use core::net::SocketAddr;
-use std::collections::HashMap;
 use std::mem;
+
+use foldhash::HashMap;
 
 use super::groups::Groups;
 use super::itch::{self, ItchSessions, NewYorkClock};
@@ -11,12 +12,14 @@ use crate::wire::framing::moldudp64;
 use crate::wire::framing::segment::{Protocol, Segment, SegmentError, SegmentKind, SessionKey};
 use crate::wire::packet::{self, LinkType, PacketReason, UdpView};
 
+mod columns;
 mod others;
-mod text;
+pub(crate) mod text;
 
 pub use super::itch::SESSIONS_MAX;
 
-use text::{is_plain, push_body, push_csv, push_json, push_pair, push_printable, push_unsigned, push_value};
+use columns::Columns;
+use text::{is_bare, push_body, push_csv, push_json, push_pair, push_printable, push_unsigned, push_value};
 
 /// The format of the rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,6 +53,8 @@ pub struct RowWriter {
     format: RowFormat,
     /// The columns up to `run`, the same for all rows of a segment.
     prefix: Vec<u8>,
+    /// Those after `packet`, the same for all rows of a run.
+    run: Vec<u8>,
     /// The row's `aux`.
     text: Vec<u8>,
     /// Text of another column, where it has to be escaped.
@@ -59,7 +64,7 @@ pub struct RowWriter {
 impl RowWriter {
     /// A writer of rows in `format`.
     pub fn new(format: RowFormat) -> RowWriter {
-        RowWriter { format, prefix: Vec::new(), text: Vec::new(), escaped: Vec::new() }
+        RowWriter { format, prefix: Vec::new(), run: Vec::new(), text: Vec::new(), escaped: Vec::new() }
     }
 
     /// Appends the header line, where the format has one.
@@ -72,57 +77,73 @@ impl RowWriter {
 
     /// Begins a segment: the packet's number in its file, the session's id as text, the run's number.
     pub fn segment(&mut self, packet: u64, session_id: &str, run: u32) {
-        self.prefix.clear();
+        self.run.clear();
         match self.format {
             RowFormat::Csv => {
-                push_unsigned(&mut self.prefix, packet);
-                self.prefix.push(b',');
-                push_csv(&mut self.prefix, session_id.as_bytes());
-                self.prefix.push(b',');
+                self.run.push(b',');
+                push_csv(&mut self.run, session_id.as_bytes());
+                self.run.push(b',');
             }
             RowFormat::Jsonl => {
-                self.prefix.extend_from_slice(b"{\"packet\":");
-                push_unsigned(&mut self.prefix, packet);
-                self.prefix.extend_from_slice(b",\"session_id\":");
-                push_json(&mut self.prefix, session_id.as_bytes());
-                self.prefix.extend_from_slice(b",\"run\":");
+                self.run.extend_from_slice(b",\"session_id\":");
+                push_json(&mut self.run, session_id.as_bytes());
+                self.run.extend_from_slice(b",\"run\":");
             }
         }
-        push_unsigned(&mut self.prefix, u64::from(run));
+        push_unsigned(&mut self.run, u64::from(run));
+        self.next_segment(packet);
+    }
+
+    /// Begins another segment of the same session and run.
+    #[inline]
+    fn next_segment(&mut self, packet: u64) {
+        self.prefix.clear();
+        if self.format == RowFormat::Jsonl {
+            self.prefix.extend_from_slice(b"{\"packet\":");
+        }
+        push_unsigned(&mut self.prefix, packet);
+        self.prefix.extend_from_slice(&self.run);
     }
 
     /// Appends one message's row.
     pub fn row(&mut self, sequence: u64, message: &Message<'_>, out: &mut Vec<u8>) {
-        let (mut price, mut size, mut trade_id) = (None, None, None);
-        self.text.clear();
-        let aux = &mut self.text;
-        message.fields(|name, value| match name {
-            "price" => price = Some(value),
-            "size" => size = Some(value),
-            "trade_id" => trade_id = Some(value),
-            _ => {
-                if !aux.is_empty() {
-                    aux.push(b';');
-                }
-                aux.extend_from_slice(name.as_bytes());
-                aux.push(b'=');
-                push_value(aux, value);
-            }
-        });
-        let symbol = message.symbol();
-        let symbol = symbol.as_ref().map(Symbol::as_bytes);
-        let text = if self.text.is_empty() { None } else { Some(&self.text[..]) };
+        match self.format {
+            RowFormat::Csv => self.row_as(RowFormat::Csv, sequence, message, out),
+            RowFormat::Jsonl => self.row_as(RowFormat::Jsonl, sequence, message, out),
+        }
+    }
+
+    /// Each format gets its own copy, in which all names and separators are constants.
+    #[inline(always)]
+    fn row_as(&mut self, format: RowFormat, sequence: u64, message: &Message<'_>, out: &mut Vec<u8>) {
+        let (mut own, mut has_aux, mut is_plain) = ([None; 3], false, true);
+        message.fields(
+            #[inline(always)]
+            |name, value| match (own_column(name), value) {
+                (Some(column), _) => own[column] = Some(value),
+                (None, Value::Text(text)) => (has_aux, is_plain) = (true, is_plain & is_bare(text)),
+                (None, _) => has_aux = true,
+            },
+        );
         out.extend_from_slice(&self.prefix);
-        let mut columns = Columns { format: self.format, out, next: 3, escaped: &mut self.escaped };
+        let mut columns = Columns { format, out, next: 3, escaped: &mut self.escaped };
         columns.number(sequence);
         columns.text(Some(&[message.kind()]));
         columns.optional(Some(Value::Signed(message.timestamp_ns())));
-        columns.text(symbol);
+        columns.text(message.symbol().as_ref().map(Symbol::as_bytes));
         columns.number(u64::from(message.flags()));
-        for column in [price, size, trade_id] {
-            columns.optional(column);
+        columns.optional(own[0]);
+        columns.optional(own[1]);
+        columns.optional(own[2]);
+        if !has_aux {
+            columns.optional(None);
+        } else if is_plain {
+            columns.plain(|out| push_aux(out, message));
+        } else {
+            self.text.clear();
+            push_aux(&mut self.text, message);
+            columns.printable(Some(&self.text));
         }
-        columns.printable(text);
         columns.end();
     }
 
@@ -203,6 +224,35 @@ impl RowWriter {
     }
 }
 
+/// The place of a field among those with a column of their own.
+#[inline(always)]
+fn own_column(name: &str) -> Option<usize> {
+    match name {
+        "price" => Some(0),
+        "size" => Some(1),
+        "trade_id" => Some(2),
+        _ => None,
+    }
+}
+
+/// The other fields, as `name=value;…`.
+fn push_aux(out: &mut Vec<u8>, message: &Message<'_>) {
+    let mut is_first = true;
+    message.fields(
+        #[inline(always)]
+        |name, value| {
+            if own_column(name).is_none() {
+                if !mem::take(&mut is_first) {
+                    out.push(b';');
+                }
+                out.extend_from_slice(name.as_bytes());
+                out.push(b'=');
+                push_value(out, value);
+            }
+        },
+    );
+}
+
 /// Fields that a TotalView-ITCH message does not have itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ItchContext {
@@ -210,87 +260,6 @@ pub struct ItchContext {
     pub timestamp_ns: Option<i64>,
     /// The symbol of the stock that the message is about.
     pub symbol: Option<Symbol>,
-}
-
-/// Writes a row's columns one after the other.
-struct Columns<'a> {
-    format: RowFormat,
-    out: &'a mut Vec<u8>,
-    next: usize,
-    escaped: &'a mut Vec<u8>,
-}
-
-impl Columns<'_> {
-    fn begin(&mut self) {
-        self.out.push(b',');
-        if self.format == RowFormat::Jsonl {
-            self.out.push(b'"');
-            self.out.extend_from_slice(COLUMNS[self.next].as_bytes());
-            self.out.extend_from_slice(b"\":");
-        }
-        self.next += 1;
-    }
-
-    fn number(&mut self, number: u64) {
-        self.begin();
-        push_unsigned(self.out, number);
-    }
-
-    fn optional_number(&mut self, number: Option<u64>) {
-        match number {
-            Some(number) => self.number(number),
-            None => self.optional(None),
-        }
-    }
-
-    fn optional(&mut self, value: Option<Value<'_>>) {
-        self.begin();
-        match value {
-            Some(value) => push_value(self.out, value),
-            None if self.format == RowFormat::Jsonl => self.out.extend_from_slice(b"null"),
-            None => {}
-        }
-    }
-
-    fn text(&mut self, text: Option<&[u8]>) {
-        match text {
-            Some(text) if !text.iter().all(|byte| is_plain(*byte)) => {
-                let mut printable = mem::take(self.escaped);
-                printable.clear();
-                push_printable(&mut printable, text);
-                self.printable(Some(&printable));
-                *self.escaped = printable;
-            }
-            plain => self.printable(plain),
-        }
-    }
-
-    /// Text that needs neither quotes nor escapes in any format, as `write` appends it.
-    fn plain(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        self.begin();
-        let quote: &[u8] = if self.format == RowFormat::Jsonl { b"\"" } else { b"" };
-        self.out.extend_from_slice(quote);
-        write(self.out);
-        self.out.extend_from_slice(quote);
-    }
-
-    /// Text that holds printable ASCII only.
-    fn printable(&mut self, text: Option<&[u8]>) {
-        self.begin();
-        match (self.format, text) {
-            (RowFormat::Csv, Some(text)) => push_csv(self.out, text),
-            (RowFormat::Csv, None) => {}
-            (RowFormat::Jsonl, Some(text)) => push_json(self.out, text),
-            (RowFormat::Jsonl, None) => self.out.extend_from_slice(b"null"),
-        }
-    }
-
-    fn end(self) {
-        if self.format == RowFormat::Jsonl {
-            self.out.push(b'}');
-        }
-        self.out.push(b'\n');
-    }
 }
 
 /// The bodies of a segment with their sequence numbers.
@@ -354,6 +323,8 @@ pub struct Decoder {
     counts: DecodeCounts,
     /// The last segment's session and its text: nearly always the next one's too.
     session: Option<(SessionKey, String)>,
+    /// The run of that session which `rows` has.
+    run: Option<u32>,
     groups: Groups,
     /// Packets to these addresses are no part of the feed.
     others: &'static [SocketAddr],
@@ -387,6 +358,7 @@ impl Decoder {
             runs: RunCounter::default(),
             counts,
             session: None,
+            run: None,
             groups: Groups::default(),
             others: &[],
             unread: others::Unread::default(),
@@ -426,6 +398,14 @@ impl Decoder {
     /// Appends the rows of one frame; `index` is its number in its file.
     pub fn frame(&mut self, index: u64, frame: &[u8], link: LinkType, out: &mut Vec<u8>) {
         self.counts.frames += 1;
+        // The short path keeps the fields of the usual frame in registers.
+        if let Some(view) = packet::plain(frame, link)
+            && self.others.is_empty()
+            && self.protocol.map_or_else(|| !moldudp64::recognise(view.payload), |protocol| protocol == Protocol::IexTp)
+            && let Ok(segment) = Protocol::IexTp.parse(view.payload)
+        {
+            return self.segment(index, &segment, view.payload, out);
+        }
         let view = match packet::udp(frame, link) {
             Ok(view) => view,
             Err(reason) => {
@@ -467,6 +447,7 @@ impl Decoder {
             let name = segment.session.in_group(0).to_string();
             let names = name.split_once('/').map_or(String::new(), |(_, names)| format!("/{names}"));
             self.session = Some((segment.session, format!("{to}{names}")));
+            self.run = None;
         }
         self.segment(index, &segment, payload, out);
     }
@@ -478,12 +459,13 @@ impl Decoder {
             return;
         }
         self.counts.segments += 1;
-        let session = match self.session.take() {
-            Some(session) if session.0 == segment.session => session,
-            _ => (segment.session, segment.session.session_text()),
-        };
-        self.rows.segment(index, &session.1, run);
-        self.session = Some(session);
+        if self.session.as_ref().is_none_or(|(known, _)| *known != segment.session) {
+            (self.session, self.run) = (Some((segment.session, segment.session.session_text())), None);
+        }
+        match &self.session {
+            Some((_, text)) if self.run.replace(run) != Some(run) => self.rows.segment(index, text, run),
+            _ => self.rows.next_segment(index),
+        }
         if segment.session.protocol == Protocol::IexTp {
             self.iex(segment, out);
         } else if segment.session.protocol == Protocol::MoldUdp64 {

@@ -5,6 +5,7 @@ use crate::feed::messages::Value;
 const HEX: &[u8; 16] = b"0123456789abcdef";
 
 /// `name=number`; `name` ends with the sign.
+#[inline]
 pub fn push_pair(out: &mut Vec<u8>, name: &[u8], number: u64) {
     out.extend_from_slice(name);
     push_unsigned(out, number);
@@ -13,56 +14,113 @@ pub fn push_pair(out: &mut Vec<u8>, name: &[u8], number: u64) {
 /// `body=` and the bytes as hexadecimal.
 pub fn push_body(out: &mut Vec<u8>, body: &[u8]) {
     out.extend_from_slice(b"body=");
-    let start = out.len();
-    out.resize(start + 2 * body.len(), 0);
-    for (digits, byte) in out[start..].chunks_exact_mut(2).zip(body) {
-        digits.copy_from_slice(&[HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]);
-    }
+    push_hex(out, body);
 }
 
+/// A byte in each of eight places.
+const fn each(byte: u8) -> u64 {
+    u64::from_ne_bytes([byte; 8])
+}
+
+/// Lower-case hexadecimal, eight digits at a time.
+#[inline]
+pub fn push_hex(out: &mut Vec<u8>, bytes: &[u8]) {
+    let digits = |four: &[u8; 4]| {
+        let bytes = u64::from(u32::from_le_bytes(*four));
+        let pairs = (bytes | bytes << 16) & 0x0000_ffff_0000_ffff;
+        let singles = (pairs | pairs << 8) & 0x00ff_00ff_00ff_00ff;
+        let values = (singles >> 4 | singles << 8) & each(15);
+        let letters = (values + each(6)) >> 4 & each(1);
+        (values + each(b'0') + letters * u64::from(b'a' - b'0' - 10)).to_le_bytes()
+    };
+    let Some(last) = bytes.last_chunk() else {
+        return out.extend(bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|value| HEX[usize::from(value)]));
+    };
+    let end = out.len() + 2 * bytes.len();
+    out.extend(bytes.as_chunks().0.iter().flat_map(digits));
+    // The last four bytes overlap those before them.
+    out.truncate(end - 8);
+    out.extend_from_slice(&digits(last));
+}
+
+#[inline(always)]
 pub fn push_value(out: &mut Vec<u8>, value: Value<'_>) {
     match value {
         Value::Unsigned(number) => push_unsigned(out, u64::from(number)),
-        Value::Signed(number) => {
-            if number < 0 {
-                out.push(b'-');
-            }
-            push_unsigned(out, number.unsigned_abs());
-        }
+        Value::Signed(number) => push_signed(out, number),
         Value::Text(text) => push_printable(out, text.trim_ascii()),
     }
 }
 
-/// The two digits of each number below 100.
-const PAIRS: [[u8; 2]; 100] = {
-    let mut pairs = [[0; 2]; 100];
-    let mut number = 0;
-    while number < 100 {
-        pairs[number] = [b'0' + (number / 10) as u8, b'0' + (number % 10) as u8];
-        number += 1;
-    }
-    pairs
-};
+/// The first number with nine digits.
+const NINE_DIGITS: u64 = 100_000_000;
 
-/// Decimal digits, two at a time and without the formatting machinery: a row holds up to fifteen numbers.
-pub fn push_unsigned(out: &mut Vec<u8>, mut number: u64) {
-    // 2⁶⁴ has 20 digits.
-    let mut digits = [0; 20];
-    let mut at = digits.len();
-    while number >= 10 {
-        at -= 2;
-        digits[at..at + 2].copy_from_slice(&PAIRS[(number % 100) as usize]);
-        number /= 100;
+/// The eight digits of a number below 10⁸, as values from 0 to 9. The first digit is the lowest byte. Each step divides all parts at once,
+/// by a multiplication and a shift.
+#[inline(always)]
+fn eight_digits(number: u64) -> u64 {
+    let fours = (number / 10_000) | ((number % 10_000) << 32);
+    let hundreds = ((fours * 10_486) >> 20) & 0x0000_007f_0000_007f;
+    let twos = hundreds | ((fours - hundreds * 100) << 16);
+    let tens = ((twos * 103) >> 10) & 0x000f_000f_000f_000f;
+    tens | ((twos - tens * 10) << 8)
+}
+
+/// A number below 10⁸, with zeros before it.
+#[inline(always)]
+pub fn push_eight_digits(out: &mut Vec<u8>, number: u64) {
+    out.extend_from_slice(&(eight_digits(number) | each(b'0')).to_le_bytes());
+}
+
+/// A number below 10⁸.
+#[inline(always)]
+fn push_short(out: &mut Vec<u8>, number: u64) {
+    let digits = eight_digits(number);
+    let zeros = (digits | 1 << 56).trailing_zeros() as usize / 8;
+    let end = out.len() + 8 - zeros;
+    out.extend_from_slice(&((digits | each(b'0')) >> (8 * zeros)).to_le_bytes());
+    out.truncate(end);
+}
+
+/// Decimal digits, eight at a time: a row has up to fifteen numbers. Every copy has a fixed length, so none calls `memcpy`.
+#[inline(always)]
+pub fn push_unsigned(out: &mut Vec<u8>, number: u64) {
+    match number {
+        ..10 => out.push(b'0' + number as u8),
+        10..NINE_DIGITS => push_short(out, number),
+        _ => push_long(out, number),
     }
-    // One digit can be left. A zero is written only if it is the whole number.
-    if number > 0 || at == digits.len() {
-        at -= 1;
-        digits[at] = b'0' + number as u8;
+}
+
+#[inline(never)]
+fn push_long(out: &mut Vec<u8>, number: u64) {
+    let high = number / NINE_DIGITS;
+    if high < NINE_DIGITS {
+        push_short(out, high);
+    } else {
+        push_short(out, high / NINE_DIGITS);
+        push_eight_digits(out, high % NINE_DIGITS);
     }
-    out.extend_from_slice(&digits[at..]);
+    push_eight_digits(out, number % NINE_DIGITS);
+}
+
+#[inline(always)]
+pub fn push_signed(out: &mut Vec<u8>, number: i64) {
+    if number < 0 {
+        out.push(b'-');
+    }
+    push_unsigned(out, number.unsigned_abs());
+}
+
+/// Whether text is the same in CSV and in a JSON string: printable ASCII without comma, quote and backslash. It always checks all bytes:
+/// without an early end the loop takes many at once.
+#[inline(always)]
+pub fn is_bare(text: &[u8]) -> bool {
+    text.iter().fold(true, |is_bare, &byte| is_bare & is_plain(byte) & (byte != b',') & (byte != b'"'))
 }
 
 /// Printable ASCII, and not what escapes begin with.
+#[inline(always)]
 pub fn is_plain(byte: u8) -> bool {
     matches!(byte, b' '..=b'~') && byte != b'\\'
 }
@@ -158,6 +216,17 @@ mod tests {
     }
 
     #[test]
+    fn bytes_of_each_length_and_value_are_hexadecimal() {
+        let all: Vec<u8> = (0..=255).collect();
+        for bytes in (1..=9).flat_map(|length| all.windows(length)).chain([&all[..0], &all[..]]) {
+            let mut out = b"x".to_vec();
+            push_hex(&mut out, bytes);
+            let wanted = bytes.iter().fold("x".to_string(), |text, byte| format!("{text}{byte:02x}"));
+            assert_eq!(String::from_utf8(out), Ok(wanted));
+        }
+    }
+
+    #[test]
     fn numbers_have_their_digits() {
         let mut number = 1u64;
         let mut cases = vec![0, u64::MAX, u64::from(u32::MAX)];
@@ -165,7 +234,8 @@ mod tests {
             cases.extend([number - 1, number, number + 1, number * 3, next - 1]);
             number = next;
         }
-        for case in cases {
+        // Each value of both halves of eight digits.
+        for case in cases.into_iter().chain((0..10_000).map(|half| half * 10_001)) {
             let mut out = Vec::new();
             push_unsigned(&mut out, case);
             assert_eq!(String::from_utf8(out), Ok(case.to_string()));

@@ -119,7 +119,7 @@ impl<W: RecordBatchWriter> Rows for ColumnRows<W> {
         self.arrival.append_value(found.arrival as i64);
         self.stream.append_value(key);
         self.kind.append_value(header.kind.name());
-        self.side.append_value(header.side.to_string());
+        self.side.append_value(header.side.letter().encode_utf8(&mut [0; 4]));
         self.flags.append_value(header.flags.into());
         self.sequence.append_value(header.sequence as i64);
         self.capture.append_value(header.capture_ns);

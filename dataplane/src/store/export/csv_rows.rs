@@ -1,9 +1,11 @@
 //! CSV: one row for each record, with the body in hexadecimal.
 
 use std::io::{BufRead, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::{Rows, send_unix_ns};
+use crate::feed::rows::text::{is_bare, push_hex, push_pair, push_signed, push_unsigned};
 use crate::store::StoreError;
 use crate::store::query::FoundRecord;
 use crate::wire::tri::NO_TIME;
@@ -32,48 +34,62 @@ impl<W: Write> CsvRows<W> {
 
 /// One record as a CSV line with its newline.
 pub fn line(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) {
-    let header = &found.header;
-    // Keys have no control characters, but a session id can have a comma or a quote.
-    let quoted;
-    let key = if key.contains([',', '"', '\n', '\r']) {
-        quoted = format!("\"{}\"", key.replace('"', "\"\""));
-        &quoted
-    } else {
-        key
-    };
-    let _ = write!(
-        out,
-        "{},{key},{},{},{},{},{},",
-        found.arrival,
-        header.kind.name(),
-        header.side,
-        header.flags,
-        header.sequence,
-        header.capture_ns
-    );
-    if header.send_ns != NO_TIME {
-        let _ = write!(out, "{}", header.send_ns);
-    }
-    let _ = write!(out, ",{},", found.body.len());
-    hex(out, found.body);
+    push_line(out, key, found);
     out.push(b'\n');
 }
 
-/// A row of a table: the [`line`] of a record, and the columns that have a number in every row.
-pub(crate) fn row(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) {
+/// The columns of [`line`]. Returns the places of the sequence and of both times in `out`, each with the comma before it.
+#[inline(always)]
+fn push_line(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) -> (Range<usize>, Range<usize>) {
     let header = &found.header;
-    line(out, key, found);
-    out.pop();
-    let _ = writeln!(out, ",{},{},{}", header.sequence_last(found.body), header.capture_ns, send_unix_ns(header));
+    push_unsigned(out, found.arrival);
+    out.push(b',');
+    // Keys have no control characters, but a session id can have a comma or a quote.
+    if is_bare(key.as_bytes()) || !key.contains([',', '"', '\n', '\r']) {
+        out.extend_from_slice(key.as_bytes());
+    } else {
+        out.extend_from_slice(format!("\"{}\"", key.replace('"', "\"\"")).as_bytes());
+    }
+    out.push(b',');
+    out.extend_from_slice(header.kind.name().as_bytes());
+    out.extend_from_slice(&[b',', header.side.letter() as u8, b',']);
+    push_unsigned(out, header.flags.into());
+    let sequence_at = out.len();
+    push_pair(out, b",", header.sequence);
+    let times_at = out.len();
+    out.push(b',');
+    push_signed(out, header.capture_ns);
+    out.push(b',');
+    if header.send_ns != NO_TIME {
+        push_signed(out, header.send_ns);
+    }
+    let times = times_at..out.len();
+    push_pair(out, b",", found.body.len() as u64);
+    out.push(b',');
+    hex(out, found.body);
+    (sequence_at..times_at, times)
+}
+
+/// A row of a table: the [`line`] of a record, and the columns that have a number in every row. Their digits are mostly in the line.
+pub(crate) fn row(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) {
+    let (header, (sequence, times)) = (&found.header, push_line(out, key, found));
+    match header.sequence_last(found.body) {
+        last if last == header.sequence => out.extend_from_within(sequence.start..times.end),
+        last => {
+            push_pair(out, b",", last);
+            out.extend_from_within(times);
+        }
+    }
+    if header.send_ns == NO_TIME {
+        push_signed(out, send_unix_ns(header));
+    }
+    out.push(b'\n');
 }
 
 /// Appends bytes in lower-case hexadecimal.
+#[inline]
 pub fn hex(out: &mut Vec<u8>, bytes: &[u8]) {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    for byte in bytes {
-        out.push(DIGITS[usize::from(byte >> 4)]);
-        out.push(DIGITS[usize::from(byte & 15)]);
-    }
+    push_hex(out, bytes);
 }
 
 impl<W: Write> Rows for CsvRows<W> {

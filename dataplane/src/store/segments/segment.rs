@@ -41,6 +41,7 @@ impl Segment {
     }
 
     /// The number of a stream in the reader, from its number in the segment.
+    #[inline]
     pub(crate) fn stream_of(&self, id: u32) -> Option<usize> {
         self.to_stream.get(id as usize).copied().filter(|&stream| stream != usize::MAX)
     }

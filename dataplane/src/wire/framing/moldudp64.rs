@@ -46,11 +46,13 @@ impl Header {
 
 /// Whether a UDP payload is very probably MoldUDP64, which has no magic number: a session of letters, digits
 /// and spaces, a sequence below 2⁴⁸, and messages that fill the payload exactly.
+#[inline]
 pub fn recognise(payload: &[u8]) -> bool {
     recognise_header(payload) && parse(payload).is_ok_and(|segment| segment.block.len() + HEADER_BYTES == payload.len())
 }
 
 /// As [`recognise`], by the header alone: for a payload whose end was not captured.
+#[inline]
 pub fn recognise_header(payload: &[u8]) -> bool {
     const SEQUENCE_MAX: u64 = 1 << 48;
     Header::read(payload).is_some_and(|header| {

@@ -27,6 +27,7 @@ pub struct SessionId(pub [u8; 10]);
 
 impl SessionId {
     /// A numeric (IEX-TP) session id.
+    #[inline]
     pub fn from_u32(id: u32) -> SessionId {
         // Written as it is compared, in eight bytes and two: narrower stores would stall the comparison behind them.
         let mut bytes = [0; 10];
@@ -243,12 +244,14 @@ impl<'a> Segment<'a> {
     }
 
     /// The sequence after the last message; `None` when it does not fit an i64 (such a segment is rejected).
+    #[inline]
     pub fn end(&self) -> Option<u64> {
         let end = self.first.checked_add(u64::from(self.count))?;
         (end <= i64::MAX as u64).then_some(end)
     }
 
     /// The message bodies in order.
+    #[inline]
     pub fn messages(&self) -> Messages<'a> {
         Messages { block: self.block, framing: self.framing }
     }
@@ -285,11 +288,13 @@ pub struct Messages<'a> {
 
 impl<'a> Messages<'a> {
     /// A walk over `block`, cut by `framing`.
+    #[inline]
     pub fn new(block: &'a [u8], framing: Framing) -> Messages<'a> {
         Messages { block, framing }
     }
 
     /// The bytes not walked yet.
+    #[inline]
     pub fn rest(&self) -> &'a [u8] {
         self.block
     }

@@ -265,6 +265,16 @@ fn shaped_v6<const TAGS: usize>(frame: &[u8], vlan: [u16; VLAN_TAGS_MAX]) -> Opt
     })
 }
 
+/// As [`fast`], for any link. `None` also for a datagram that can be a tunnel.
+#[inline(always)]
+pub(crate) fn plain(frame: &[u8], link: LinkType) -> Option<UdpView<'_>> {
+    if link != LinkType::Ethernet {
+        return None;
+    }
+    let view = fast(frame)?;
+    if tunnel::is_tunnel_port(view.dst_port) { None } else { Some(view) }
+}
+
 /// Uses the fast path if possible, else the general path.
 #[inline]
 pub fn udp(frame: &[u8], link: LinkType) -> Result<UdpView<'_>, PacketReason> {
@@ -278,10 +288,7 @@ pub fn udp_with<'a, R>(
     link: LinkType,
     read: impl FnOnce(UdpView<'a>) -> R,
 ) -> Result<R, PacketReason> {
-    if link == LinkType::Ethernet
-        && let Some(view) = fast(frame)
-        && !tunnel::is_tunnel_port(view.dst_port)
-    {
+    if let Some(view) = plain(frame, link) {
         return Ok(read(view));
     }
     less_common(frame, link).map(read)

@@ -71,6 +71,7 @@ impl RecordKind {
     }
 
     /// The kind's name in CSV and JSON.
+    #[inline]
     pub fn name(self) -> &'static str {
         match self {
             RecordKind::Message => "message",
@@ -188,6 +189,7 @@ impl RecordHeader {
     }
 
     /// The highest sequence of the record: the last of a gap or loss, else its own.
+    #[inline]
     pub fn sequence_last(&self, body: &[u8]) -> u64 {
         match (self.kind, body.first_chunk::<8>()) {
             (RecordKind::Gap | RecordKind::Lost, Some(last)) => u64::from_le_bytes(*last).max(self.sequence),

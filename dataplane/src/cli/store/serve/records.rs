@@ -189,7 +189,7 @@ impl Opened<'_> {
             out.write_all(csv::head().as_bytes()).map_err(Stop::Output)?;
         }
         let keys: Vec<String> = self.answer.streams().iter().map(|stream| stream.key.clone()).collect();
-        let mut line = Vec::new();
+        let (mut line, mut lines) = (Vec::new(), jsonl::Lines::new(numbers));
         while limit.is_none_or(|limit| self.records < limit) {
             match self.answer.step().map_err(refusal)? {
                 None => break,
@@ -198,7 +198,7 @@ impl Opened<'_> {
                     line.clear();
                     match format {
                         Format::Csv => csv::row(&mut line, &keys[found.stream], &found),
-                        _ => jsonl::line(&mut line, &keys[found.stream], &found, numbers),
+                        _ => lines.push(&mut line, &keys[found.stream], &found),
                     }
                     out.write_all(&line).map_err(Stop::Output)?;
                     self.records += 1;

@@ -11,6 +11,7 @@ use crate::store::operation::sealed;
 
 mod http;
 mod parts;
+mod rows;
 mod table;
 
 const SESSION: &[u8; 10] = b"2024031501";
