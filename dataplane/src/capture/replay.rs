@@ -8,10 +8,11 @@ use crate::feed::gap::{GapScanner, GapSettings};
 use crate::feed::messages::{Message, Value};
 use crate::measure::percentiles::time_histogram;
 use crate::measure::schedule::Schedule;
+use crate::sync::prefetch::prefetch;
 use crate::sys::clock;
 use crate::sys::process::{cpu, stop};
 use crate::units::{Side, StreamId};
-use crate::wire::framing::segment::{Protocol, Segment, SessionKey};
+use crate::wire::framing::segment::{Framing, Messages, Protocol, Segment, SessionKey};
 use crate::wire::framing::{emdi, iextp, moldudp64, sola};
 use crate::wire::packet::{self, LinkType};
 
@@ -280,6 +281,58 @@ fn wait_until(due_ns: i64, look_at: &mut i64) -> bool {
     }
 }
 
+/// Loads the frames of the next batch into the cache, in equal steps during all stages. Without it, the first stage waits for the
+/// memory, and the memory rests during the others.
+struct Ahead<'a> {
+    rest: &'a [u8],
+    step_bytes: usize,
+}
+
+impl<'a> Ahead<'a> {
+    /// Steps for each packet: one while it is parsed, one for its gaps, two while it is decoded.
+    const STEPS: usize = 4;
+
+    /// For `count` packets from number `first` on.
+    fn of(image: &'a Image, first: usize, count: usize) -> Ahead<'a> {
+        let start = |number: usize| image.packets.get(number).map_or(image.bytes.len(), |packet| packet.start);
+        Ahead {
+            rest: &image.bytes[start(first)..],
+            step_bytes: (start(first + count) - start(first)).div_ceil(Ahead::STEPS * count),
+        }
+    }
+
+    #[inline(always)]
+    fn step(&mut self) {
+        if let Some([byte, ..]) = self.rest.get(self.step_bytes..) {
+            prefetch(std::slice::from_ref(byte));
+            self.rest = &self.rest[self.step_bytes..];
+        }
+    }
+}
+
+/// Decodes the messages of a packet. Returns their number, and a sum over their fields.
+#[inline(always)]
+fn decode(messages: Messages<'_>) -> (u64, u64) {
+    let (mut count, mut checksum) = (0, 0_u64);
+    for body in messages {
+        count += 1;
+        let Ok(message) = Message::decode(body) else { continue };
+        let mut sum = 0_u64;
+        message.fields(
+            #[inline(always)]
+            |_, value| {
+                sum = sum.wrapping_add(match value {
+                    Value::Unsigned(number) => u64::from(number),
+                    Value::Signed(number) => number as u64,
+                    Value::Text(text) => text.len() as u64,
+                });
+            },
+        );
+        checksum = checksum.wrapping_add(sum).wrapping_add(message.timestamp_ns() as u64 ^ u64::from(message.flags()));
+    }
+    (count, checksum)
+}
+
 struct Counting {
     emitted: u64,
 }
@@ -344,11 +397,11 @@ impl Run {
         let schedule = rate.map(|rate| Schedule::new(rate, clock::monotonic_ns()));
         let mut done = 0_u64;
         let mut look_at = clock::monotonic_ns() + LOOK_EVERY_NS;
-        for packets in image.packets.chunks(batch) {
+        for (number, packets) in image.packets.chunks(batch).enumerate() {
             if !wait_until(schedule.map_or(i64::MIN, |schedule| schedule.due_ns(done)), &mut look_at) {
                 break;
             }
-            self.batch(image, packets, &mut segments);
+            self.batch(image, packets, Ahead::of(image, (number + 1) * batch, batch), &mut segments);
             if let (Some(schedule), Some(latency)) = (schedule, &mut self.latency) {
                 let now = clock::monotonic_ns();
                 for index in 0..packets.len() as u64 {
@@ -360,37 +413,38 @@ impl Run {
         self.packets += done;
     }
 
-    fn batch<'a>(&mut self, image: &'a Image, packets: &[Packet], segments: &mut Vec<Segment<'a>>) {
+    fn batch<'a>(
+        &mut self,
+        image: &'a Image,
+        packets: &[Packet],
+        mut ahead: Ahead<'_>,
+        segments: &mut Vec<Segment<'a>>,
+    ) {
         segments.clear();
         let start = clock::monotonic_ns();
         image.protocol.specialise(
             #[inline(always)]
             |protocol| {
                 for packet in packets {
+                    ahead.step();
                     segments.push(image.parse(protocol, packet));
                 }
             },
         );
         let parsed = clock::monotonic_ns();
         for (segment, packet) in segments.iter().zip(packets) {
+            ahead.step();
             self.scanner.on_segment(segment, packet.capture_ns);
         }
         let scanned = clock::monotonic_ns();
         for segment in segments.iter() {
-            for body in segment.messages() {
-                self.messages += 1;
-                if let Ok(message) = Message::decode(body) {
-                    let mut sum = message.timestamp_ns() as u64 ^ u64::from(message.flags());
-                    message.fields(|_, value| {
-                        sum = sum.wrapping_add(match value {
-                            Value::Unsigned(number) => u64::from(number),
-                            Value::Signed(number) => number as u64,
-                            Value::Text(text) => text.len() as u64,
-                        });
-                    });
-                    self.checksum = self.checksum.wrapping_add(sum);
-                }
-            }
+            ahead.step();
+            let (count, sum) = match segment.framing {
+                Framing::U16Le => decode(Messages::new(segment.block, Framing::U16Le)),
+                _ => decode(segment.messages()),
+            };
+            ahead.step();
+            (self.messages, self.checksum) = (self.messages + count, self.checksum.wrapping_add(sum));
         }
         let decoded = clock::monotonic_ns();
         if let Some(arbiter) = &mut self.arbiter {
@@ -401,7 +455,7 @@ impl Run {
                 }
             }
         }
-        let arbitrated = clock::monotonic_ns();
+        let arbitrated = if self.arbiter.is_some() { clock::monotonic_ns() } else { decoded };
         let per_packet = |from: i64, to: i64, packets: usize| (to - from).max(0) as u64 * 1_000 / packets as u64;
         self.parse.saturating_record(per_packet(start, parsed, packets.len()));
         self.gap.saturating_record(per_packet(parsed, scanned, packets.len()));

@@ -5,7 +5,9 @@
 //! separately. A session with only one path costs one scan.
 
 use core::net::{IpAddr, SocketAddr};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
+
+use foldhash::HashMap;
 
 use super::gap::{GapScanner, GapSettings, StreamGaps};
 use super::intervals::{self, Range};
@@ -93,27 +95,28 @@ struct Scanned {
 impl CopyScanner {
     /// An empty scanner.
     pub fn new(settings: GapSettings) -> CopyScanner {
-        CopyScanner { settings, places: HashMap::new(), sessions: Vec::new(), recent: 0, left_out: 0 }
+        CopyScanner { settings, places: HashMap::default(), sessions: Vec::new(), recent: 0, left_out: 0 }
     }
 
     /// Counts one segment that came by `route`. Returns which of the copies on that route it was given to, from 0.
+    #[inline(always)]
     pub fn on_segment(&mut self, segment: &Segment<'_>, route: &Route, capture_ns: i64) -> usize {
         if self.sessions.get(self.recent).is_none_or(|session| session.key != segment.session) {
-            let Some(place) = self.place(&segment.session) else {
+            let Some(place) = self.place(segment.session) else {
                 self.left_out += 1;
                 return 0;
             };
             self.recent = place;
         }
-        let settings = self.settings;
         let session = &mut self.sessions[self.recent];
         if session.routes.get(session.recent).is_none_or(|(known, _)| known != route) {
-            session.recent = session.place(route, settings);
+            session.recent = session.place(route, self.settings);
         }
         if let Some(together) = &mut session.together {
             together.on_segment(segment, capture_ns);
         }
-        session.routes.get_mut(session.recent).map_or(0, |(_, twins)| twins.on_segment(segment, capture_ns))
+        let Some((_, twins)) = session.routes.get_mut(session.recent) else { return 0 };
+        twins.on_segment(segment, capture_ns)
     }
 
     /// The end of the input.
@@ -136,7 +139,7 @@ impl CopyScanner {
 
     /// As [`CopyScanner::sessions_in`], with the groups and the scanners of each session.
     pub(crate) fn joined(&self, stream: impl Fn(u16) -> u16) -> Vec<Joined<'_>> {
-        let (mut joined, mut places) = (Vec::<Joined<'_>>::new(), HashMap::new());
+        let (mut joined, mut places) = (Vec::<Joined<'_>>::new(), HashMap::default());
         for scanned in &self.sessions {
             let key = scanned.key.in_group(stream(scanned.key.group()));
             let (part, at) = (scanned.part(key), *places.entry(key).or_insert(joined.len()));
@@ -158,15 +161,15 @@ impl CopyScanner {
         self.left_out
     }
 
-    fn place(&mut self, key: &SessionKey) -> Option<usize> {
-        if let Some(place) = self.places.get(key) {
+    fn place(&mut self, key: SessionKey) -> Option<usize> {
+        if let Some(place) = self.places.get(&key) {
             return Some(*place);
         }
         if self.sessions.len() >= self.settings.streams_max {
             return None;
         }
-        self.places.insert(*key, self.sessions.len());
-        self.sessions.push(Scanned { key: *key, routes: Vec::new(), recent: 0, together: None });
+        self.places.insert(key, self.sessions.len());
+        self.sessions.push(Scanned { key, routes: Vec::new(), recent: 0, together: None });
         Some(self.sessions.len() - 1)
     }
 }

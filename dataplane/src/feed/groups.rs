@@ -15,17 +15,17 @@ const NUMBERS_MAX: usize = 4_096;
 /// The stream of each group, by its place.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Groups {
-    places: HashMap<SocketAddr, u16>,
+    places: foldhash::HashMap<SocketAddr, u16>,
     recent: Option<(SocketAddr, u16)>,
     next: u16,
 }
 
 impl Groups {
     /// The place of a group; a new one gets the next free place.
-    #[inline]
+    #[inline(always)]
     pub fn place(&mut self, to: SocketAddr) -> u16 {
-        match self.recent {
-            Some((recent, place)) if recent == to => place,
+        match &self.recent {
+            Some((recent, place)) if *recent == to => *place,
             _ => self.find(to),
         }
     }

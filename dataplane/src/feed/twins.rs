@@ -43,12 +43,13 @@ impl Twins {
     }
 
     /// Counts one segment. Returns the copy that it was given to, from 0.
-    #[inline]
+    #[inline(always)]
     pub fn on_segment(&mut self, segment: &Segment<'_>, capture_ns: i64) -> usize {
         let delay_ns = segment.send_ns.map_or(0, |sent_ns| capture_ns.saturating_sub(sent_ns));
         let copy = match &mut self.tracks[..] {
             [only] if only.expected == segment.first => {
-                only.take(segment, capture_ns, delay_ns);
+                only.expected = segment.first.saturating_add(u64::from(segment.count));
+                only.note_times(segment, capture_ns, delay_ns);
                 0
             }
             _ => self.choose(segment, capture_ns, delay_ns),
@@ -140,6 +141,11 @@ impl Track {
             self.missing.clear();
             self.expected = end;
         }
+        self.note_times(segment, capture_ns, delay_ns);
+    }
+
+    #[inline(always)]
+    fn note_times(&mut self, segment: &Segment<'_>, capture_ns: i64, delay_ns: i64) {
         self.sent_ns = self.sent_ns.max(segment.send_ns.unwrap_or(i64::MIN));
         self.captured_ns = capture_ns;
         // The running means of a round-trip timer (RFC 6298 §2).

@@ -235,6 +235,7 @@ impl SyncStore {
     }
 
     /// Appends the `count` messages of a packet, the first with `meta.sequence`. Waits for free blocks.
+    #[inline]
     pub fn append_run(
         &mut self,
         meta: &RecordMeta,
@@ -244,7 +245,8 @@ impl SyncStore {
     ) -> Result<(), StoreError> {
         // With record headers, very short messages need seventeen times their size.
         let bytes = block.len() + count as usize * RECORD_HEADER_BYTES;
-        let blocks = 2 + bytes / (self.writer.settings().block_bytes / 2);
+        let half_bytes = self.writer.settings().block_bytes / 2;
+        let blocks = if bytes < half_bytes { 2 } else { 2 + bytes / half_bytes };
         if self.writer.free_blocks() < blocks {
             if blocks > self.writer.blocks() {
                 return self.append_each(meta, framing, block);

@@ -133,6 +133,7 @@ impl PcapHeader {
         })
     }
 
+    #[inline(always)]
     pub fn record(&self, bytes: &[u8; PCAP_RECORD_BYTES]) -> PcapRecord {
         let field = |at| self.order.u32(bytes, at).unwrap_or(0);
         let fraction = i64::from(field(4)) * if self.nanoseconds { 1 } else { 1_000 };
@@ -180,7 +181,16 @@ impl TimeUnit {
     pub const DEFAULT: TimeUnit = TimeUnit { resolution: 6, offset_seconds: 0 };
 
     /// `ticks` as ns since the Unix epoch, rounded down; `None` if it does not fit an i64.
+    #[inline]
     pub fn nanoseconds(self, ticks: u64) -> Option<i64> {
+        match (self.resolution, self.offset_seconds) {
+            (9, 0) => i64::try_from(ticks).ok(),
+            (6, 0) => i64::try_from(ticks).ok()?.checked_mul(1_000),
+            _ => self.of_any_unit(ticks),
+        }
+    }
+
+    fn of_any_unit(self, ticks: u64) -> Option<i64> {
         let power = u32::from(self.resolution & 0x7f);
         let nanos = if self.resolution & 0x80 != 0 {
             // ticks × 10⁹ is below 2⁹⁴, so that no power up to 127 can overflow the shift.

@@ -3,12 +3,13 @@
 //! pcap has no marks between records. After damage, the reader searches for three records that follow each other and have similar
 //! timestamps.
 
+use super::erf::is_erf;
 use super::errors::{DamageLog, SourceError};
 use super::input::Input;
 use super::joined::{self, Located, Next};
 use super::pcap_header::{Modified, read_header};
 use crate::units::NANOS_PER_SECOND;
-use crate::wire::pcap::{PACKET_BYTES_MAX, PCAP_HEADER_BYTES, PCAP_RECORD_BYTES, PcapHeader, PcapRecord};
+use crate::wire::pcap::{ByteOrder, PACKET_BYTES_MAX, PCAP_HEADER_BYTES, PCAP_RECORD_BYTES, PcapHeader, PcapRecord};
 
 /// Bytes that are read to find the unit of the timestamps.
 const LOOK_AHEAD_BYTES: usize = 256 * 1024;
@@ -28,7 +29,7 @@ pub(super) struct Classic {
     records: u64,
     /// Records with a fraction of more than a million.
     beyond: u64,
-    last_seconds: Option<i64>,
+    last_ns: Option<i64>,
 }
 
 impl Classic {
@@ -52,7 +53,7 @@ impl Classic {
             input.consume(more);
         }
         let mut classic =
-            Classic { header, head_bytes: PCAP_RECORD_BYTES, section, records: 0, beyond: 0, last_seconds: None };
+            Classic { header, head_bytes: PCAP_RECORD_BYTES, section, records: 0, beyond: 0, last_ns: None };
         if input.is_file() {
             input.fill(LOOK_AHEAD_BYTES)?;
         }
@@ -97,6 +98,23 @@ impl Classic {
     fn beyond_a_million(&self, head: &[u8; PCAP_RECORD_BYTES]) -> bool {
         let fraction = self.header.order.u32(head, 4).unwrap_or(0);
         !self.header.nanoseconds && (1_000_000..1_000_000_000).contains(&fraction)
+    }
+
+    /// The short path of [`Classic::next`], for the usual version and byte order: the record and the header after it are in the buffer,
+    /// and show no damage. Otherwise nothing changes.
+    #[inline(always)]
+    pub(super) fn ordinary(&mut self, input: &mut Input) -> Option<Located> {
+        if self.header.order != ByteOrder::Little || self.header.version.1 != 4 || is_erf(self.header.link) {
+            return None;
+        }
+        let (header, rest) = (PcapHeader { order: ByteOrder::Little, version: (2, 4), ..self.header }, input.rest());
+        let record = header.record(rest.first_chunk()?);
+        let next = header.record(rest.get(self.head_bytes + record.captured_bytes as usize..)?.first_chunk()?);
+        if !(record.fraction_ok && record.captured_bytes > 0 && lengths_ok(&record) && may_follow(&record, &next)) {
+            return None;
+        }
+        self.records += 1;
+        Some(self.take(input, &record))
     }
 
     /// The next record.
@@ -168,17 +186,23 @@ impl Classic {
                 );
             }
         }
-        self.last_seconds = Some(record.capture_ns.div_euclid(NANOS_PER_SECOND));
-        let at = input.consume(bytes) + self.head_bytes;
-        Ok(Next::Packet(Located {
-            at,
-            bytes: bytes - self.head_bytes,
+        Ok(Next::Packet(self.take(input, &record)))
+    }
+
+    /// Consumes a record that is in the buffer.
+    #[inline(always)]
+    fn take(&mut self, input: &mut Input, record: &PcapRecord) -> Located {
+        let bytes = record.captured_bytes as usize;
+        self.last_ns = Some(record.capture_ns);
+        Located {
+            at: input.consume(self.head_bytes + bytes) + self.head_bytes,
+            bytes,
             original_bytes: record.original_bytes,
             capture_ns: Some(record.capture_ns),
             interface: 0,
             section: self.section,
             link: self.header.link,
-        }))
+        }
     }
 
     /// Whether the next record can follow after `bytes`, or is not read yet.
@@ -187,8 +211,7 @@ impl Classic {
             input.fill(bytes + PCAP_RECORD_BYTES)?;
         }
         let Some(head) = input.rest()[bytes..].first_chunk() else { return Ok(true) };
-        let next = self.header.record(head);
-        Ok(lengths_ok(&next) && (next.capture_ns - record.capture_ns).abs() <= NEIGHBOUR_SECONDS * NANOS_PER_SECOND)
+        Ok(may_follow(record, &self.header.record(head)))
     }
 
     /// Searches for the next place where records follow each other, and reports it.
@@ -224,7 +247,8 @@ impl Classic {
             let Some(head) = input.rest().get(at..).and_then(|rest| rest.first_chunk()) else { return Ok(false) };
             let record = self.header.record(head);
             let seconds = record.capture_ns.div_euclid(NANOS_PER_SECOND);
-            let near = self.last_seconds.is_none_or(|last| (last - seconds).abs() <= NEIGHBOUR_SECONDS);
+            let last = self.last_ns.map(|last_ns| last_ns.div_euclid(NANOS_PER_SECOND));
+            let near = last.is_none_or(|last| (last - seconds).abs() <= NEIGHBOUR_SECONDS);
             if !(near && seconds > 0 && record.fraction_ok && record.captured_bytes > 0 && lengths_ok(&record)) {
                 return Ok(false);
             }
@@ -234,6 +258,12 @@ impl Classic {
     }
 }
 
+#[inline(always)]
+fn may_follow(record: &PcapRecord, next: &PcapRecord) -> bool {
+    lengths_ok(next) && (next.capture_ns - record.capture_ns).abs() <= NEIGHBOUR_SECONDS * NANOS_PER_SECOND
+}
+
+#[inline(always)]
 fn lengths_ok(record: &PcapRecord) -> bool {
     record.captured_bytes <= record.original_bytes && record.original_bytes <= PACKET_BYTES_MAX
 }

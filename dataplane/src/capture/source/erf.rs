@@ -80,6 +80,12 @@ pub(super) fn next(erf: &mut Erf, input: &mut Input, damage: &mut DamageLog) -> 
     }
 }
 
+/// Whether the packets of a pcap or pcapng file are ERF records.
+#[inline(always)]
+pub(super) fn is_erf(link: LinkType) -> bool {
+    link == LinkType::Other(LINK_ERF)
+}
+
 /// Replaces an ERF record in a pcap or pcapng file by its frame.
 pub(super) fn unwrap(located: &mut Located, packet: &[u8]) {
     let Some(header) = packet.first_chunk() else { return };

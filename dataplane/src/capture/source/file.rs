@@ -49,6 +49,9 @@ pub struct FileSource {
     format: Format,
     damage: DamageLog,
     packets: u64,
+    /// The place of the last packet in the buffer, and its length.
+    #[cfg_attr(not(feature = "appliance"), allow(dead_code))]
+    last: (usize, usize),
     ended: bool,
     trailer: Option<TrailerFormat>,
     faults: TrailerFaults,
@@ -93,6 +96,7 @@ impl FileSource {
                     format,
                     damage: DamageLog::default(),
                     packets: 0,
+                    last: (0, 0),
                     ended: false,
                     trailer: None,
                     faults: TrailerFaults::default(),
@@ -115,6 +119,30 @@ impl FileSource {
         self.faults
     }
 
+    /// Lets a second thread read and decompress the rest of a large file. A pipe gets none: a packet must not wait for the next ones.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn read_ahead(&mut self) {
+        self.input.wants_thread = self.input.is_file();
+    }
+
+    /// The short path of [`FileSource::next`]. Nearly every packet is in the buffer already, and needs nothing but its header. For all
+    /// others this returns `None`, and changes nothing.
+    #[cfg(feature = "appliance")]
+    #[inline(always)]
+    pub(crate) fn next_ordinary(&mut self) -> Option<FilePacket<'_>> {
+        if self.trailer.is_some() {
+            return None;
+        }
+        self.locate_ordinary().map(|packet| self.deliver(&packet))
+    }
+
+    /// The bytes of the packet that came last.
+    #[cfg(feature = "appliance")]
+    #[inline(always)]
+    pub(crate) fn last_frame(&self) -> &[u8] {
+        self.input.bytes(self.last.0, self.last.1)
+    }
+
     /// The next packet, `None` at the end.
     ///
     /// Errors: [`SourceError::Read`]. Damage is no error: see [`FileSource::damage`].
@@ -131,31 +159,18 @@ impl FileSource {
             }
             return Ok(None);
         };
-        if packet.link == LinkType::Other(erf_record::LINK_ERF) {
+        if erf::is_erf(packet.link) {
             let record = self.input.bytes(packet.at, packet.bytes);
             erf::unwrap(&mut packet, record);
         }
-        let index = self.packets;
-        self.packets += 1;
-        let data = self.input.bytes(packet.at, packet.bytes);
-        let (mut capture_ns, mut clock) = (packet.capture_ns.unwrap_or(0), CaptureClock::Recorder);
+        let mut clock = CaptureClock::Recorder;
         if let (Some(trailer), Some(near_ns)) = (self.trailer, packet.capture_ns) {
-            match trailer.time(data, packet.link, near_ns) {
-                Ok(time_ns) => (capture_ns, clock) = (time_ns, CaptureClock::Device),
+            match trailer.time(self.input.bytes(packet.at, packet.bytes), packet.link, near_ns) {
+                Ok(time_ns) => (packet.capture_ns, clock) = (Some(time_ns), CaptureClock::Device),
                 Err(fault) => self.faults.add(fault),
             }
         }
-        Ok(Some(FilePacket {
-            data,
-            original_bytes: packet.original_bytes,
-            capture_ns,
-            clock,
-            stamped: packet.capture_ns.is_some(),
-            interface: packet.interface,
-            section: packet.section,
-            link: packet.link,
-            index,
-        }))
+        Ok(Some(FilePacket { clock, ..self.deliver(&packet) }))
     }
 
     /// The damage found so far, at most [`DAMAGE_MAX`] places.
@@ -191,8 +206,40 @@ impl FileSource {
         }
     }
 
+    /// Counts a packet, and gives it the time of the file.
+    #[inline(always)]
+    fn deliver(&mut self, packet: &Located) -> FilePacket<'_> {
+        self.packets += 1;
+        self.last = (packet.at, packet.bytes);
+        FilePacket {
+            data: self.input.bytes(packet.at, packet.bytes),
+            original_bytes: packet.original_bytes,
+            capture_ns: packet.capture_ns.unwrap_or(0),
+            clock: CaptureClock::Recorder,
+            stamped: packet.capture_ns.is_some(),
+            interface: packet.interface,
+            section: packet.section,
+            link: packet.link,
+            index: self.packets - 1,
+        }
+    }
+
+    #[inline(always)]
+    fn locate_ordinary(&mut self) -> Option<Located> {
+        self.input.prefetch();
+        match &mut self.format {
+            _ if self.ended => None,
+            Format::Pcap(classic) => classic.ordinary(&mut self.input),
+            Format::Pcapng(section) => section.ordinary(&mut self.input),
+            Format::Erf(_) => None,
+        }
+    }
+
     /// The place of the next packet in the buffer.
     fn locate(&mut self) -> Result<Option<Located>, SourceError> {
+        if let Some(located) = self.locate_ordinary() {
+            return Ok(Some(located));
+        }
         loop {
             let next = match &mut self.format {
                 Format::Pcap(classic) => classic.next(&mut self.input, &mut self.damage)?,

@@ -1,14 +1,24 @@
 //! The uncompressed bytes of a capture file, with a buffer for reading ahead.
 
+mod ahead;
+
 use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use self::ahead::Ahead;
 use super::errors::SourceError;
 use super::packed::{self, MAGIC_BYTES, Packing, Peeked, Unpacker};
+use crate::sync::prefetch::prefetch;
 
 /// First size of the buffer. One read call then covers some thousand packets.
 const BUFFER_BYTES: usize = 1 << 20;
+/// Bytes of later read calls. They stay in the CPU's second cache until they are parsed.
+const READ_BYTES: usize = 256 << 10;
+/// The first bytes are read without a second thread. So a small file, or a look at a large one, costs none.
+const ALONE_BYTES: u64 = 4 << 20;
+/// Used bytes that stay in the buffer, for [`Input::unread`].
+const BEHIND_BYTES: usize = 8;
 /// Bytes that are decompressed in one call. If a call finds damage, its bytes are lost, so this is small.
 const UNPACK_BYTES: usize = 16 * 1024;
 /// Most compressions inside each other, and most compressed parts in a joined file.
@@ -18,6 +28,10 @@ const PACKINGS_MAX: usize = 64;
 pub(super) struct Input {
     pub(super) name: String,
     reader: Peeked,
+    /// A second thread that has the reader.
+    ahead: Option<Ahead>,
+    /// Such a thread may start.
+    pub(super) wants_thread: bool,
     /// The compressions, outermost first.
     packings: Vec<Packing>,
     packed: Arc<AtomicU64>,
@@ -43,6 +57,8 @@ impl Input {
         let mut input = Input {
             name: name.to_string(),
             reader: Peeked::new(Box::new(raw)),
+            ahead: None,
+            wants_thread: false,
             packings: Vec::new(),
             packed,
             total_bytes,
@@ -59,14 +75,20 @@ impl Input {
         Ok(input)
     }
 
+    fn take_reader(&mut self) -> Peeked {
+        match self.ahead.take() {
+            Some(ahead) => Peeked::new(Box::new(ahead)),
+            None => std::mem::replace(&mut self.reader, Peeked::new(Box::new(io::empty()))),
+        }
+    }
+
     /// Decompresses the rest of the stream.
     fn unpack(&mut self, packing: Packing) -> Result<(), SourceError> {
         if self.packings.len() == PACKINGS_MAX {
             let what = format!("compressed more than {PACKINGS_MAX} times: decompress it first");
             return Err(SourceError::Format { name: self.name.clone(), what });
         }
-        let reader = std::mem::replace(&mut self.reader, Peeked::new(Box::new(io::empty())));
-        let unpacker = Unpacker::new(reader).map_err(|source| SourceError::Read {
+        let unpacker = Unpacker::new(self.take_reader()).map_err(|source| SourceError::Read {
             name: self.name.clone(),
             offset: self.end_offset(),
             source,
@@ -82,7 +104,7 @@ impl Input {
         let Some(packing) = Packing::of(self.rest()).filter(|_| self.packings.len() < PACKINGS_MAX) else {
             return Ok(false);
         };
-        let reader = std::mem::replace(&mut self.reader, Peeked::new(Box::new(io::empty())));
+        let reader = self.take_reader();
         self.reader = Peeked::behind(&self.buffer[self.start..self.end], Box::new(reader));
         self.end = self.start;
         self.ended = false;
@@ -121,6 +143,15 @@ impl Input {
         &self.buffer[self.start..self.end]
     }
 
+    /// Loads the bytes for one small packet, some packets ahead. They may be in the cache of another CPU.
+    #[inline(always)]
+    pub(super) fn prefetch(&self) {
+        if let Some(bytes) = self.buffer.get(self.start + 2048..).and_then(<[u8]>::first_chunk::<192>) {
+            prefetch(bytes);
+        }
+    }
+
+    #[inline]
     pub(super) fn bytes(&self, at: usize, bytes: usize) -> &[u8] {
         &self.buffer[at..at + bytes]
     }
@@ -148,21 +179,46 @@ impl Input {
         Ok(self.end - self.start)
     }
 
+    /// Makes room for `bytes` bytes. With a second thread, the new buffer has the next bytes already.
+    fn make_room(&mut self, bytes: usize) {
+        let (behind, from) = (self.start.min(BEHIND_BYTES), self.start.saturating_sub(BEHIND_BYTES));
+        let offset = self.base + from as u64;
+        if let Some(place) = self.ahead.as_mut().and_then(|ahead| ahead.exchange(&mut self.buffer, from..self.end)) {
+            (self.base, self.start, self.end) = (offset - place.start as u64, place.start + behind, place.end);
+        } else if self.end - from < from {
+            self.move_to_front(from);
+        }
+        if self.start + bytes > self.buffer.len() {
+            self.move_to_front(self.start.saturating_sub(BEHIND_BYTES));
+            // Twice the wanted size, so that a slow search does not move the buffer with each step.
+            self.buffer.resize(self.buffer.len().max(2 * (self.start + bytes)), 0);
+        }
+    }
+
+    fn move_to_front(&mut self, from: usize) {
+        self.buffer.copy_within(from..self.end, 0);
+        (self.base, self.start, self.end) = (self.base + from as u64, self.start - from, self.end - from);
+    }
+
     #[cold]
     fn read_more(&mut self, bytes: usize) -> Result<(), SourceError> {
-        if self.start + bytes > self.buffer.len() {
-            self.buffer.copy_within(self.start..self.end, 0);
-            self.base += self.start as u64;
-            (self.start, self.end) = (0, self.end - self.start);
-            // Twice the wanted size, so that a slow search does not move the buffer with each step.
-            if bytes * 2 > self.buffer.len() {
-                self.buffer.resize(bytes * 2, 0);
+        let read_bytes_max = match self.packings.is_empty() {
+            true if self.end_offset() < BUFFER_BYTES as u64 => BUFFER_BYTES,
+            true => READ_BYTES,
+            false => UNPACK_BYTES,
+        };
+        if self.end_offset() >= ALONE_BYTES && !self.ended && std::mem::take(&mut self.wants_thread) {
+            match Ahead::start(self.take_reader(), read_bytes_max) {
+                Ok(ahead) => self.ahead = Some(ahead),
+                Err(reader) => self.reader = reader,
             }
         }
-        let read_bytes_max = if self.packings.is_empty() { usize::MAX } else { UNPACK_BYTES };
+        self.make_room(bytes);
         while self.end - self.start < bytes && !self.ended {
             let room = (self.buffer.len() - self.end).min(read_bytes_max);
-            match self.reader.read(&mut self.buffer[self.end..self.end + room]) {
+            let room = &mut self.buffer[self.end..self.end + room];
+            let read = if let Some(ahead) = &mut self.ahead { ahead.read(room) } else { self.reader.read(room) };
+            match read {
                 Ok(0) => self.ended = true,
                 Ok(read) => self.end += read,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -1,11 +1,12 @@
 //! Reads the blocks of a pcapng section.
 
+use super::erf::is_erf;
 use super::errors::{DamageLog, SourceError};
 use super::input::Input;
 use super::joined::{self, Located, Next};
 use crate::wire::pcap::{
     self, BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BLOCK_ENHANCED_PACKET, BLOCK_INTERFACE, BLOCK_PACKET, BLOCK_SECTION,
-    BLOCK_SIMPLE_PACKET, ByteOrder, Interface, PCAP_HEADER_BYTES,
+    BLOCK_SIMPLE_PACKET, ByteOrder, Interface, PACKET_BYTES_MAX, PCAP_HEADER_BYTES,
 };
 
 /// Most interfaces of a section. A file can have 2³²; 65,536 is the limit of the old packet block.
@@ -37,6 +38,33 @@ enum Found {
 impl Section {
     pub(super) fn new(order: ByteOrder, begun: u32) -> Section {
         Section { order, begun, interfaces: Vec::new(), skipped: false, doubtful: false }
+    }
+
+    /// The short path of [`next`], for the usual byte order: an enhanced packet block is in the buffer, and shows no damage. Otherwise
+    /// nothing changes.
+    #[inline(always)]
+    pub(super) fn ordinary(&self, input: &mut Input) -> Option<Located> {
+        const HEAD_BYTES: usize = 28;
+        let rest = input.rest();
+        let head = rest.first_chunk::<HEAD_BYTES>()?.as_chunks::<4>().0;
+        let field = |number: usize| u32::from_le_bytes(head[number]);
+        let (kind, length, number, captured, original_bytes) = (field(0), field(1), field(2), field(5), field(6));
+        let is_usual = self.order == ByteOrder::Little && !self.doubtful && kind == BLOCK_ENHANCED_PACKET;
+        let fits = captured <= PACKET_BYTES_MAX && HEAD_BYTES + captured as usize + 4 <= length as usize;
+        if !(is_usual && fits && block_length_ok(length) && *rest.get(..length as usize)?.last_chunk()? == head[1]) {
+            return None;
+        }
+        let interface = self.interfaces.get(number as usize)?.as_ref().filter(|interface| !is_erf(interface.link))?;
+        let capture_ns = interface.unit.nanoseconds(u64::from(field(3)) << 32 | u64::from(field(4)))?;
+        Some(Located {
+            at: input.consume(length as usize) + HEAD_BYTES,
+            bytes: captured as usize,
+            original_bytes,
+            capture_ns: Some(capture_ns),
+            interface: number,
+            section: self.begun.saturating_sub(1),
+            link: interface.link,
+        })
     }
 
     /// Reads one complete block. The `at` of a packet counts from the block's first byte.
@@ -220,6 +248,7 @@ fn find_block(input: &mut Input, order: ByteOrder) -> Result<Found, SourceError>
     }
 }
 
+#[inline(always)]
 fn block_length_ok(length: u32) -> bool {
     (BLOCK_BYTES_MIN..=BLOCK_BYTES_MAX).contains(&length) && length.is_multiple_of(4)
 }

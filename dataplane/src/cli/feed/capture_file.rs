@@ -33,14 +33,18 @@ pub fn is_pipe(path: &str) -> bool {
     path == "-" || kind.is_ok_and(|kind| kind.is_fifo() || kind.is_socket() || kind.is_char_device())
 }
 
+/// Whether the host has a CPU for each of so many threads.
+pub fn has_cpus(threads: usize) -> bool {
+    std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() >= threads)
+}
+
 /// An open capture file, with its next packet read ahead.
 pub struct CaptureFile {
     pub source: FileSource,
     /// After a signal, a pipe ends by itself, and its last bytes are still read.
     pub pipe: bool,
-    /// The next packet; its bytes are in `data`.
-    pub head: Option<FilePacket<'static>>,
-    pub data: Vec<u8>,
+    /// The next packet, without its bytes. They stay in the source's buffer.
+    head: Option<FilePacket<'static>>,
     /// The reason, if the file could not be read to its end.
     pub failed: Option<SourceError>,
     /// Number of damaged places before the end, once it was reached.
@@ -52,8 +56,7 @@ impl CaptureFile {
     pub fn open(path: &str, trailer: Option<Trailer>) -> Result<CaptureFile, SourceError> {
         let mut source = open(path)?;
         source.set_trailer(trailer.map(Trailer::format));
-        let (head, data, failed) = (None, Vec::new(), None);
-        Ok(CaptureFile { source, pipe: is_pipe(path), head, data, failed, damage_before_end: None })
+        Ok(CaptureFile { source, pipe: is_pipe(path), head: None, failed: None, damage_before_end: None })
     }
 
     /// The next packet; `None` at the end, and after an error, which is then in `failed`.
@@ -67,15 +70,34 @@ impl CaptureFile {
         None
     }
 
-    /// Copies the next packet to `head`, so that it can wait while other files are read.
+    /// Makes the next packet the [head](CaptureFile::head), so that it can wait while other files are read.
+    #[inline(always)]
     pub fn advance(&mut self) {
-        let mut data = std::mem::take(&mut self.data);
-        self.head = self.next_packet().map(|packet| {
-            data.clear();
-            data.extend_from_slice(packet.data);
-            FilePacket { data: &[], ..packet }
-        });
-        self.data = data;
+        match self.source.next_ordinary() {
+            Some(packet) => self.head = Some(FilePacket { data: &[], ..packet }),
+            None => self.head = self.next_packet().map(|packet| FilePacket { data: &[], ..packet }),
+        }
+    }
+
+    /// The packet of the last [`CaptureFile::advance`]; `None` at the end.
+    #[inline(always)]
+    pub fn head(&self) -> Option<FilePacket<'_>> {
+        self.head.as_ref().map(|head| FilePacket { data: self.source.last_frame(), ..*head })
+    }
+
+    /// Gives the next `most` packets to `take`. Returns false if the file has ended. Afterwards there is no head.
+    #[inline(always)]
+    pub fn each(&mut self, most: u64, mut take: impl FnMut(FilePacket<'_>)) -> bool {
+        self.head = None;
+        for _ in 0..most {
+            if let Some(packet) = self.source.next_ordinary() {
+                take(packet);
+                continue;
+            }
+            let Some(packet) = self.next_packet() else { return false };
+            take(packet);
+        }
+        true
     }
 
     /// The damage in the file, and the reason if it could not be read to its end. `interrupted`: a signal has cut the last packet, and

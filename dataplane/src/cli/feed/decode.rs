@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal, StdoutLock, Write};
 use std::ops::ControlFlow;
 
-use super::capture_file::{CaptureFile, print_damage};
+use super::capture_file::{CaptureFile, has_cpus, print_damage};
 use super::interface as live;
 use super::interface::{LiveArgs, LiveEvent, LiveReport};
 use super::nothing::Nothing;
@@ -149,6 +149,9 @@ impl Rows {
 fn decode_file(path: &str, mut file: CaptureFile, rows: &mut Rows) -> Result<Exit, Stop> {
     // A bar would disturb rows on the same terminal.
     let bar = progress_bar(file.source.progress().1.filter(|_| !io::stdout().is_terminal()));
+    if has_cpus(2) {
+        file.source.read_ahead();
+    }
     while let Some(packet) = file.next_packet() {
         let index = packet.index;
         rows.decoder.captured(packet.capture_ns);

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 
 pub use super::capture_file::is_pipe;
-use super::capture_file::{CaptureFile, FileDamage, print_damage};
+use super::capture_file::{CaptureFile, FileDamage, has_cpus, print_damage};
 use super::segments::{self, PROGRESS_PACKETS};
 use crate::capture::source::file::{FilePacket, SourceError};
 use crate::capture::source::times::WrongTimes;
@@ -149,6 +149,8 @@ pub fn open(files: &[String], trailer: Option<Trailer>) -> Result<Merge, Failure
         waiting: waiting.into_iter().peekable(),
         open: Vec::new(),
         current: None,
+        is_alone: false,
+        reads_ahead: has_cpus(2),
         trailer,
         inputs,
         bar,
@@ -186,7 +188,7 @@ impl Waiting {
             if let Some(error) = open.file.failed.take() {
                 return Err(error);
             }
-            first_ns = open.file.head.filter(|head| head.stamped).map(|head| head.capture_ns);
+            first_ns = open.file.head().filter(|head| head.stamped).map(|head| head.capture_ns);
         }
         // With a thousand files, most are closed again.
         let keep = !several || is_pipe(name);
@@ -213,21 +215,18 @@ impl Open {
     /// Reads the next packet.
     fn advance(&mut self) {
         self.file.advance();
-        if let Some(head) = self.file.head {
-            self.clock(&head);
+        if let Some(head) = self.file.head().filter(|head| head.stamped) {
+            self.clock(head.capture_ns);
         }
     }
 
     /// Updates the time of the file. A single wrong timestamp does not change it.
-    fn clock(&mut self, packet: &FilePacket<'_>) {
-        if !packet.stamped {
-            return;
-        }
-        let far = |from: i64| from != i64::MIN && packet.capture_ns.abs_diff(from) > WILD_NS as u64;
+    fn clock(&mut self, capture_ns: i64) {
+        let far = |from: i64| from != i64::MIN && capture_ns.abs_diff(from) > WILD_NS as u64;
         if !far(self.now_ns) || !far(self.last_ns) {
-            self.now_ns = packet.capture_ns;
+            self.now_ns = capture_ns;
         }
-        self.last_ns = packet.capture_ns;
+        self.last_ns = capture_ns;
     }
 }
 
@@ -237,6 +236,10 @@ pub struct Merge {
     open: Vec<Open>,
     /// The open file of [`Merge::head`].
     current: Option<usize>,
+    /// That file is the last one.
+    is_alone: bool,
+    /// Each large file gets a thread that reads and decompresses it.
+    pub reads_ahead: bool,
     trailer: Option<Trailer>,
     inputs: Inputs,
     bar: indicatif::ProgressBar,
@@ -245,7 +248,8 @@ pub struct Merge {
 }
 
 impl Merge {
-    fn run(mut self, take: &mut dyn FnMut(Packet<'_>)) -> Inputs {
+    /// Reads every packet.
+    pub fn run(mut self, take: &mut dyn FnMut(Packet<'_>)) -> Inputs {
         while let Some(at) = self.earliest() {
             let alone = self.open.len() == 1 && self.waiting.peek().is_none();
             if !self.go_on(at, alone, take) {
@@ -272,19 +276,38 @@ impl Merge {
     }
 
     /// Goes to the next packet; at the beginning, to the first one.
+    #[inline(always)]
     pub fn advance(&mut self) {
+        // The last file needs no clock and no comparison with others.
+        if let (true, [Open { file, times, .. }]) = (self.is_alone, &mut self.open[..])
+            && !(file.source.packets() + 1).is_multiple_of(PROGRESS_PACKETS)
+        {
+            file.head().inspect(|head| times.note(head));
+            file.advance();
+            if file.head().is_none() {
+                self.end(0);
+                (self.current, self.is_alone) = (None, false);
+            }
+        } else {
+            self.advance_any();
+        }
+    }
+
+    #[inline(never)]
+    fn advance_any(&mut self) {
         if let Some(at) = self.current
             && !self.go_on(at, false, &mut |_| ())
         {
             self.end(at);
         }
         self.current = self.earliest();
+        self.is_alone = self.current.is_some() && self.open.len() == 1 && self.waiting.peek().is_none();
     }
 
     /// The current packet; `None` at the end.
+    #[inline(always)]
     pub fn head(&self) -> Option<FilePacket<'_>> {
-        let file = &self.open[self.current?].file;
-        file.head.map(|head| FilePacket { data: &file.data, ..head })
+        self.open[self.current?].file.head()
     }
 
     /// Shows no progress. Two inputs that are read at the same time need only one bar.
@@ -309,11 +332,14 @@ impl Merge {
             Ok(mut open) => {
                 let lanes = 0..=self.open.len() as u32;
                 open.lane = lanes.into_iter().find(|lane| self.open.iter().all(|open| open.lane != *lane)).unwrap_or(0);
-                if open.file.head.is_none() {
+                if self.reads_ahead {
+                    open.file.source.read_ahead();
+                }
+                if open.file.head().is_none() {
                     open.advance();
                 }
                 self.open.push(open);
-                if self.open.last().is_some_and(|open| open.file.head.is_none()) {
+                if self.open.last().is_some_and(|open| open.file.head().is_none()) {
                     self.end(self.open.len() - 1);
                 }
             }
@@ -326,25 +352,28 @@ impl Merge {
     fn go_on(&mut self, at: usize, alone: bool, take: &mut dyn FnMut(Packet<'_>)) -> bool {
         let open = &mut self.open[at];
         let (file, lane) = (open.place, open.lane);
-        if let Some(head) = open.file.head.take() {
+        if let Some(head) = open.file.head() {
             open.times.note(&head);
-            take(Packet { packet: FilePacket { data: &open.file.data, ..head }, file, lane });
+            take(Packet { packet: head, file, lane });
         }
         if !alone {
             open.advance();
             self.look(at);
-            return self.open[at].file.head.is_some() && !self.inputs.interrupted;
+            return self.open[at].file.head().is_some() && !self.inputs.interrupted;
         }
-        while let Some(packet) = open.file.next_packet() {
-            let index = packet.index;
-            open.times.note(&packet);
-            take(Packet { packet, file, lane });
-            if index % PROGRESS_PACKETS == 0 {
-                self.bar.set_position(self.read + open.file.source.progress().0);
-                if !open.file.pipe && stop::asked() {
-                    self.inputs.interrupted = true;
-                    break;
-                }
+        let Open { file: capture, times, .. } = open;
+        while capture.each(
+            PROGRESS_PACKETS,
+            #[inline(always)]
+            |packet| {
+                times.note(&packet);
+                take(Packet { packet, file, lane });
+            },
+        ) {
+            self.bar.set_position(self.read + capture.source.progress().0);
+            if !capture.pipe && stop::asked() {
+                self.inputs.interrupted = true;
+                break;
             }
         }
         false

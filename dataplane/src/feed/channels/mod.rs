@@ -37,6 +37,7 @@ impl Named {
         self.pairs.iter().find_map(|pair| pair.iter().position(|to| *to == group)).map(|at| Side(at as u8))
     }
 
+    #[inline]
     pub fn is_resent(&self, group: SocketAddr) -> bool {
         self.resent.iter().any(|(to, _)| *to == group)
     }
@@ -74,10 +75,10 @@ impl Origin {
 
 impl Channels {
     /// The place of an origin. Groups that no survey has seen get their places in the order in which they come on each side.
-    #[inline]
+    #[inline(always)]
     pub fn place(&mut self, side: Side, origin: Origin, protocol: Protocol) -> Place {
-        match self.recent[side.index()] {
-            Some((recent, place)) if recent == origin => place,
+        match &self.recent[side.index()] {
+            Some((recent, place)) if *recent == origin => *place,
             _ => self.find(side, origin, protocol),
         }
     }

@@ -87,7 +87,7 @@ pub(crate) struct Survey {
 
 impl Survey {
     /// Notes one packet.
-    #[inline]
+    #[inline(always)]
     pub fn note(&mut self, side: Side, origin: Origin, segment: &Segment<'_>, capture_ns: i64) {
         if self.heard.get(self.recent).is_none_or(|heard| heard.origin != origin) {
             let Some(at) = self.add(origin) else { return };
@@ -114,6 +114,28 @@ impl Survey {
             heard.jumps += 1;
             self.note_jump(segment);
         }
+    }
+
+    /// Adds the survey of the last input, which another thread has made. Returns false, and changes nothing, if one survey of both
+    /// inputs could give other channels.
+    pub fn join(&mut self, later: Survey) -> bool {
+        // A single origin is one channel, whatever it has sent.
+        if let ([own], [other]) = (&mut self.heard[..], &later.heard[..])
+            && (own.origin == other.origin && !own.is_silent())
+        {
+            own.sides |= other.sides;
+            return true;
+        }
+        let first = self.heard.len();
+        if first + later.heard.len() >= GROUPS_MAX || later.index.keys().any(|origin| self.index.contains_key(origin)) {
+            return false;
+        }
+        // Handovers count only in both directions, so those from an earlier input to a later one never do.
+        self.handovers
+            .extend(later.handovers.into_iter().map(|((from, to), count)| ((first + from, first + to), count)));
+        self.index.extend(later.index.into_iter().map(|(origin, at)| (origin, first + at)));
+        self.heard.extend(later.heard);
+        true
     }
 
     /// The index of an origin; `None` beyond the limit.

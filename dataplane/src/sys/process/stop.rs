@@ -45,20 +45,17 @@ pub fn listen() -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a signal came. It costs one system call until then.
+/// Whether a signal came. It costs one system call.
 pub fn asked() -> bool {
     let Some(stop) = STOP.get() else { return false };
-    if stop.asked.load(Ordering::Relaxed) {
-        return true;
-    }
-    let came = matches!(stop.signals.read_signal(), Ok(Some(_)));
-    if came {
+    if !stop.asked.load(Ordering::Relaxed) {
+        let Ok(Some(_)) = stop.signals.read_signal() else { return false };
         stop.asked.store(true, Ordering::Relaxed);
         super::signal::note_stop();
-        // After a second Ctrl-C the command also skips its report.
-        let _ = both().thread_unblock();
     }
-    came
+    // After a second Ctrl-C the command also skips its report. Each caller does this, because the first one may end its thread.
+    let _ = both().thread_unblock();
+    true
 }
 
 /// After a signal a pipe is read until it ends or nothing has come for so long. The writer got the signal too, and still sends

@@ -42,6 +42,7 @@ pub enum Input<'a> {
 
 impl Input<'_> {
     /// The time of the current packet; `None` at the end.
+    #[inline(always)]
     fn time_ns(&self) -> Option<i64> {
         match self {
             Input::Captures(files) => files.head().map(|head| head.capture_ns),
@@ -49,6 +50,7 @@ impl Input<'_> {
         }
     }
 
+    #[inline(always)]
     fn advance(&mut self) {
         match self {
             Input::Captures(files) => files.advance(),
@@ -97,25 +99,40 @@ struct Feeder<'a> {
     sink: Timed<'a>,
     sessions: HashMap<SessionKey, Sources>,
     sessions_max: usize,
+    /// For each side, a session and a group that `sessions` has, unless it is full.
+    noted: [Option<(SessionKey, SocketAddr)>; 2],
     now: i64,
 }
 
 impl Feeder<'_> {
-    #[inline]
+    #[inline(always)]
     fn packet(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>, only_fills: bool) {
-        let (side, segment) = (arrival.side.index(), &arrival.segment);
-        if self.sessions.len() < self.sessions_max || self.sessions.contains_key(&segment.session) {
-            let sources = self.sessions.entry(segment.session).or_default();
-            let groups = &mut sources.groups[side];
-            groups.extend(frame.to.filter(|to| !only_fills && groups.len() < GROUPS_NAMED && !groups.contains(to)));
-            sources.has_sent[side] = true;
-            if let Some(end) = segment.end().filter(|_| self.sink.beginnings.is_some()) {
-                sources.edges[if only_fills { 2 } else { side }].note(segment.first, end, arrival.capture_ns);
-            }
+        let is_noted = match (&self.noted[arrival.side.index()], &frame.to) {
+            (Some((session, group)), Some(to)) => *session == arrival.segment.session && group == to,
+            _ => false,
+        };
+        if !is_noted || self.sink.beginnings.is_some() {
+            self.note(arrival, frame.to, only_fills);
         }
         match only_fills {
             true => self.arbiter.on_resent(arrival, frame, self.now, &mut self.sink),
             false => self.arbiter.on_packet(arrival, frame, self.now, &mut self.sink),
+        }
+    }
+
+    /// Notes where a packet came from.
+    #[inline(never)]
+    fn note(&mut self, arrival: &Arrival<'_>, to: Option<SocketAddr>, only_fills: bool) {
+        let (side, segment) = (arrival.side.index(), &arrival.segment);
+        self.noted[side] = to.filter(|_| !only_fills).map(|to| (segment.session, to));
+        if self.sessions.len() < self.sessions_max || self.sessions.contains_key(&segment.session) {
+            let sources = self.sessions.entry(segment.session).or_default();
+            let groups = &mut sources.groups[side];
+            groups.extend(to.filter(|to| !only_fills && groups.len() < GROUPS_NAMED && !groups.contains(to)));
+            sources.has_sent[side] = true;
+            if let Some(end) = segment.end().filter(|_| self.sink.beginnings.is_some()) {
+                sources.edges[if only_fills { 2 } else { side }].note(segment.first, end, arrival.capture_ns);
+            }
         }
     }
 }
@@ -126,7 +143,14 @@ impl<'a> Merge<'a> {
         let sessions_max = if args.csv { STREAMS_MAX } else { 2 * STREAMS_MAX_FILES };
         let searched = if args.trailer.trailer.is_some() { TRAILER_FRAMES } else { 0 };
         Merge {
-            feeder: Feeder { arbiter, sink, sessions: HashMap::default(), sessions_max, now: i64::MIN },
+            feeder: Feeder {
+                arbiter,
+                sink,
+                sessions: HashMap::default(),
+                sessions_max,
+                noted: [None; 2],
+                now: i64::MIN,
+            },
             layout,
             frames: Default::default(),
             of_side: [0; 2],
@@ -143,20 +167,25 @@ impl<'a> Merge<'a> {
         if let [Input::Captures(_), Input::Captures(files)] = &mut inputs[..] {
             files.hide_progress();
         }
-        (0..inputs.len()).for_each(|at| self.advance(&mut inputs, at));
-        while let Some((time_ns, at)) =
-            inputs.iter().zip(0..).filter_map(|(input, at)| Some((input.time_ns()?, at))).min()
-        {
+        let mut times = [0, 1].map(|at| if at < inputs.len() { self.advance(&mut inputs, at) } else { None });
+        while self.feeder.sink.output.error.is_none() {
+            let (time_ns, at) = match times {
+                [Some(a_ns), Some(b_ns)] if b_ns < a_ns => (b_ns, 1),
+                [Some(a_ns), _] => (a_ns, 0),
+                [None, Some(b_ns)] => (b_ns, 1),
+                [None, None] => break,
+            };
             self.feeder.now = self.feeder.now.max(time_ns);
             self.feeder.sink.output.packet_ns = time_ns;
             match &mut inputs[at] {
-                Input::Captures(files) => files.head().into_iter().for_each(|head| self.frame(at, head)),
+                Input::Captures(files) => {
+                    if let Some(head) = files.head() {
+                        self.frame(at, head);
+                    }
+                }
                 Input::Store(records) => self.record(records),
             }
-            self.advance(&mut inputs, at);
-            if self.feeder.sink.output.error.is_some() {
-                break;
-            }
+            times[at] = self.advance(&mut inputs, at);
         }
         self.feeder.arbiter.finish(self.feeder.now, &mut self.feeder.sink);
         self.store_unplaced(&inputs);
@@ -164,13 +193,17 @@ impl<'a> Merge<'a> {
         inputs.into_iter().filter_map(finish).collect()
     }
 
-    fn advance(&mut self, inputs: &mut [Input<'_>], at: usize) {
+    /// Returns the time of the input's next packet.
+    #[inline(always)]
+    fn advance(&mut self, inputs: &mut [Input<'_>], at: usize) -> Option<i64> {
         inputs[at].advance();
+        let time_ns = inputs[at].time_ns();
         // The end of an input with both sides is the end of all.
-        if inputs.len() > 1 && inputs[at].time_ns().is_none() {
+        if inputs.len() > 1 && time_ns.is_none() {
             self.feeder.arbiter.end_side(Side(at as u8), self.feeder.now, &mut self.feeder.sink);
         }
         self.store_unplaced(inputs);
+        time_ns
     }
 
     #[inline]
@@ -194,6 +227,7 @@ impl<'a> Merge<'a> {
     }
 
     /// Processes a frame of the input `at`.
+    #[inline(always)]
     fn frame(&mut self, at: usize, head: FilePacket<'_>) {
         let Merge { feeder, layout: Layout { protocol, channels, sides }, frames, ethernet, .. } = self;
         let (FilePacket { capture_ns, interface, .. }, own) = (head, Side(at as u8));
@@ -210,17 +244,24 @@ impl<'a> Merge<'a> {
         feeder.arbiter.set_clock(head.clock);
         // A message that was not captured cannot be stored. For the report, its number is enough.
         let (headers_do, mut taken) = (feeder.sink.output.store.is_none(), None);
-        let rest = frames[at].datagram(bytes, link, *protocol, headers_do, |mut segment, view| {
-            let place = channels.place(own, Origin::Group(view.to()), segment.session.protocol);
-            segment.session = segment.session.in_group(place.number);
-            let copy = match sides {
-                Some(sides) if !place.is_resent => sides.of(&segment, &route(view, interface, 0), capture_ns),
-                _ => Some(own),
-            };
-            let arrival = Arrival { side: *taken.insert(copy.unwrap_or(Side::B)), capture_ns, segment };
-            feeder.packet(&arrival, Frame { bytes, cut, to: Some(view.to()) }, place.is_resent || copy.is_none());
-            Ok(())
-        });
+        let rest = frames[at].datagram(
+            bytes,
+            link,
+            *protocol,
+            headers_do,
+            #[inline(always)]
+            |mut segment, view| {
+                let place = channels.place(own, Origin::Group(view.to()), segment.session.protocol);
+                segment.session = segment.session.in_group(place.number);
+                let copy = match sides {
+                    Some(sides) if !place.is_resent => sides.of(&segment, &route(view, interface, 0), capture_ns),
+                    _ => Some(own),
+                };
+                let arrival = Arrival { side: *taken.insert(copy.unwrap_or(Side::B)), capture_ns, segment };
+                feeder.packet(&arrival, Frame { bytes, cut, to: Some(view.to()) }, place.is_resent || copy.is_none());
+                Ok(())
+            },
+        );
         if let Some(reason) = rest {
             let to = destination(bytes, link);
             if let Some(reason) = taken.map(|_| reason).or_else(|| channels.unplaced(to, reason, self.any_group)) {

@@ -62,6 +62,9 @@ pub struct Args {
     /// Store the merged messages: in a store's directory, or in one file FILE.tri.
     #[arg(long)]
     pub out: Option<PathBuf>,
+    /// Compress the store with this zstd level, 1 to 19; 0: no compression.
+    #[arg(long, value_name = "LEVEL", default_value_t = 0, requires = "out", value_parser = clap::value_parser!(i32).range(0..=19))]
+    pub(crate) zstd: i32,
     /// Most messages between the next message and the last one that waits for it. It must cover the delay between the sides.
     #[arg(long, default_value_t = WINDOW_MESSAGES_DEFAULT,
           value_parser = clap::value_parser!(u32).range(1..=i64::from(WINDOW_MESSAGES_MAX)))]
@@ -151,7 +154,7 @@ pub fn run(args: Args) -> Outcome {
             None => Input::Captures(Box::new(inputs::open(files, args.trailer.trailer)?)),
         });
     }
-    let mut output = open_output(args.out.as_deref(), paths.iter().flatten())?;
+    let mut output = open_output(args.out.as_deref(), args.zstd, paths.iter().flatten())?;
     let mut arbiter = args.arbiter();
     arbiter.continue_after(output.stored_runs.clone(), Feed::resume_max_default().nanos());
     let mut merge = Merge::new(&mut arbiter, &mut output, layout, &args);
@@ -248,11 +251,15 @@ fn layout(
     }
     let mut survey = Survey::default();
     let has_pipe = paths.iter().flatten().any(|file| inputs::is_pipe(file));
-    for ((side, files), store) in [Side::A, Side::B].into_iter().zip(paths).zip(&mut *stores) {
-        match store {
-            Some(store) => store.survey(&mut survey)?,
-            None if has_pipe => {}
-            None => sides::survey(&mut survey, side, files, protocol)?,
+    if stores.iter().all(Option::is_none) && !has_pipe {
+        survey = sides::survey_both(paths, protocol)?;
+    } else {
+        for ((side, files), store) in [Side::A, Side::B].into_iter().zip(paths).zip(&mut *stores) {
+            match store {
+                Some(store) => store.survey(&mut survey)?,
+                None if has_pipe => {}
+                None => sides::survey(&mut survey, side, inputs::open(files, None)?, protocol),
+            }
         }
     }
     if let [Some(a), Some(b)] = stores {

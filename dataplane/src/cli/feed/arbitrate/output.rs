@@ -12,10 +12,11 @@ use crate::store::streams::groups::SideGroups;
 use crate::store::streams::sessions::{StoredSessions, newest_runs};
 use crate::store::unplaced::{UNPLACED_STREAMS, unplaced_key, unplaced_place, unplaced_record};
 use crate::store::{
-    FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, StoreError, SyncSettings, SyncStore, clock_flag, session_key,
+    Codec, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, StoreError, SyncSettings, SyncStore, clock_flag,
+    session_key,
 };
 use crate::units::{CaptureClock, Side, StreamId};
-use crate::wire::framing::segment::SessionKey;
+use crate::wire::framing::segment::{Segment, SessionKey};
 
 /// Smallest segment of a stored result.
 const SEGMENT_BYTES_MIN: u64 = 16 << 20;
@@ -45,9 +46,16 @@ pub struct Output {
     unplaced_next: [u64; UNPLACED_STREAMS],
 }
 
-/// Opens the store at `path`, with segments that fit the size of the inputs.
-pub fn open_output<'a>(path: Option<&Path>, inputs: impl Iterator<Item = &'a String>) -> Result<Output, Failure> {
+/// Opens the store at `path`, with segments that fit the size of the inputs. `zstd` is a level, or 0.
+pub fn open_output<'a>(
+    path: Option<&Path>,
+    zstd: i32,
+    inputs: impl Iterator<Item = &'a String>,
+) -> Result<Output, Failure> {
     let mut settings = SyncSettings::default();
+    if zstd > 0 {
+        (settings.codec, settings.zstd_level) = (Codec::Zstd, zstd);
+    }
     // A segment reserves its full size, and a small capture needs less.
     let sizes = inputs.map(|input| std::fs::metadata(input).ok().filter(Metadata::is_file));
     if let Some(bytes) = sizes.map(|file| Some(file?.len())).sum::<Option<u64>>() {
@@ -89,6 +97,14 @@ impl Output {
             }
         }
         self.write(&meta, body);
+    }
+
+    /// Stores the messages of a packet one by one, from that of `meta` on, below `to`.
+    #[inline(never)]
+    fn append_each(&mut self, meta: &RecordMeta, segment: &Segment<'_>, to: u64) {
+        for (sequence, body) in (meta.sequence..to).zip(segment.part(meta.sequence, to).1) {
+            self.append(RecordMeta { sequence, ..*meta }, body);
+        }
     }
 
     fn write(&mut self, meta: &RecordMeta, body: &[u8]) {
@@ -157,6 +173,7 @@ impl Output {
 }
 
 impl Sink for Output {
+    #[inline]
     fn set_clock(&mut self, clock: CaptureClock) {
         self.clock_flag = clock_flag(clock);
     }
@@ -177,15 +194,21 @@ impl Sink for Output {
         self.begin = Some((meta, self.groups.to_string()));
     }
 
+    #[inline(always)]
     fn emit_arrival(&mut self, stream: StreamId, a: &Arrival<'_>, from: u64, to: u64, _last: bool, late_fill: bool) {
-        if self.store.is_none() {
-            return;
+        let (Some(store), segment) = (&mut self.store, &a.segment) else { return };
+        let flags = self.clock_flag | if late_fill { FLAG_LATE_FILL } else { 0 };
+        let send_ns = segment.send_ns.unwrap_or(NO_TIME);
+        let meta = RecordMeta { flags, send_ns, ..RecordMeta::message(stream, a.side, from, a.capture_ns) };
+        // The short path: a whole packet, of a stream that has begun and needs no comparison with earlier runs.
+        let is_whole = from < to && to - from == u64::from(segment.count);
+        if !(is_whole && self.begin.is_none() && self.error.is_none() && self.new_runs[stream.0 as usize].is_none()) {
+            return self.append_each(&meta, segment, to);
         }
-        let send_ns = a.segment.send_ns.unwrap_or(NO_TIME);
-        for (sequence, body) in (from..to).zip(a.segment.part(from, to).1) {
-            let flags = self.clock_flag | if late_fill { FLAG_LATE_FILL } else { 0 };
-            let meta = RecordMeta { flags, send_ns, ..RecordMeta::message(stream, a.side, sequence, a.capture_ns) };
-            self.append(meta, body);
+        self.appended += to - from;
+        self.latest_ns = self.latest_ns.max(Some(a.capture_ns));
+        if let Err(error) = store.append_run(&meta, segment.count, segment.framing, segment.block) {
+            self.error = Some(error);
         }
     }
 

@@ -42,10 +42,12 @@ impl Sink for Timed<'_> {
         self.output.set_groups(groups);
     }
 
+    #[inline]
     fn set_clock(&mut self, clock: CaptureClock) {
         self.output.set_clock(clock);
     }
 
+    #[inline(always)]
     fn emit_arrival(&mut self, stream: StreamId, a: &Arrival<'_>, from: u64, to: u64, last: bool, late_fill: bool) {
         self.note(stream, a.capture_ns);
         self.output.emit_arrival(stream, a, from, to, last, late_fill);

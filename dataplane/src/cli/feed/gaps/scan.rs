@@ -1,8 +1,9 @@
 //! One reading of the input of `feed gaps`.
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
+
+use foldhash::HashMap;
 
 use super::{Args, RANGES_MAX};
 use crate::capture::source::file::FilePacket;
@@ -85,43 +86,48 @@ impl<'a> Scan<'a> {
         Ok(report)
     }
 
+    #[inline(always)]
     fn packet(&mut self, packet: &FilePacket<'_>, file: usize, lane: u32) {
         let Scan { scanner, frames, lanes, named, known, groups, survey, resent, bursts, .. } = self;
         let (mut messages, mut group, capture_ns) = (0, None, packet.capture_ns);
-        frames[file].datagram(packet.data, packet.link, self.protocol, true, |mut segment, view| {
-            let (to, session) = (view.to(), segment.session);
-            messages += segment.count;
-            group = Some(to);
-            if lane > 0 || lanes.is_empty() {
-                lanes.entry(lane).or_insert(file);
-            }
-            let place = match known {
-                Some(channels) => channels.place(Side::A, Origin::Group(to), session.protocol).number,
-                None => {
-                    survey.note(Side::A, Origin::Group(to), &segment, capture_ns);
-                    groups.place(to)
+        frames[file].datagram(
+            packet.data,
+            packet.link,
+            self.protocol,
+            true,
+            #[inline(always)]
+            |mut segment, view| {
+                let (to, session) = (view.to(), segment.session);
+                messages += segment.count;
+                if packet.stamped {
+                    group = bursts.iter().position(|(known, _)| *known == to).or_else(|| add_bursts(bursts, view.to()));
                 }
-            };
-            if !named.is_resent(to) {
-                segment.session = session.in_group(place);
-                scanner.on_segment(&segment, &route(view, packet.interface, lane), capture_ns);
-            } else if let Some(end) = segment.end().filter(|_| segment.count > 0 && resent.len() < RANGES_MAX) {
-                resent.push(Resent {
-                    group: to,
-                    session,
-                    range: Range { first: segment.first, last: end - 1 },
-                    capture_ns,
-                });
-            }
-            Ok(())
-        });
-        if let (Some(group), true) = (group, packet.stamped) {
-            if bursts.len() < BURSTS_MAX && bursts.iter().all(|(known, _)| *known != group) {
-                bursts.push((group, Bursts::default()));
-            }
-            if let Some((_, bursts)) = bursts.iter_mut().find(|(known, _)| *known == group) {
-                bursts.packet(capture_ns, messages, packet.original_bytes);
-            }
+                if lane > 0 || lanes.is_empty() {
+                    lanes.entry(lane).or_insert(file);
+                }
+                let place = match known {
+                    Some(channels) => channels.place(Side::A, Origin::Group(to), session.protocol).number,
+                    None => {
+                        survey.note(Side::A, Origin::Group(to), &segment, capture_ns);
+                        groups.place(to)
+                    }
+                };
+                if !named.is_resent(to) {
+                    segment.session = session.in_group(place);
+                    scanner.on_segment(&segment, &route(view, packet.interface, lane), capture_ns);
+                } else if let Some(end) = segment.end().filter(|_| segment.count > 0 && resent.len() < RANGES_MAX) {
+                    resent.push(Resent {
+                        group: to,
+                        session,
+                        range: Range { first: segment.first, last: end - 1 },
+                        capture_ns,
+                    });
+                }
+                Ok(())
+            },
+        );
+        if let Some(group) = group {
+            bursts[group].1.packet(capture_ns, messages, packet.original_bytes);
         }
     }
 
@@ -130,4 +136,13 @@ impl<'a> Scan<'a> {
         let packet = FilePacket { data, original_bytes, capture_ns, clock, stamped, interface, section, link, index };
         self.packet(&packet, 0, 0);
     }
+}
+
+/// Begins to measure the load of a group, unless there are too many. Returns its place.
+#[cold]
+fn add_bursts(bursts: &mut Vec<(SocketAddr, Bursts)>, group: SocketAddr) -> Option<usize> {
+    (bursts.len() < BURSTS_MAX).then(|| {
+        bursts.push((group, Bursts::default()));
+        bursts.len() - 1
+    })
 }

@@ -39,7 +39,7 @@ pub enum Transport {
 }
 
 impl Transport {
-    #[inline]
+    #[inline(always)]
     pub fn of(self, payload: &[u8]) -> Option<Protocol> {
         match self {
             Transport::Is(protocol) | Transport::Found(protocol, _) => Some(protocol),
@@ -50,6 +50,7 @@ impl Transport {
     }
 
     /// The protocol of all payloads, if there is only one.
+    #[inline]
     pub fn fixed(self) -> Option<Protocol> {
         match self {
             Transport::Auto => None,
@@ -58,7 +59,7 @@ impl Transport {
     }
 
     /// Whether packets to this address are left out.
-    #[inline]
+    #[inline(always)]
     pub fn leaves_out(self, view: &UdpView<'_>) -> bool {
         match self {
             Transport::Found(_, others) if others.contains(&view.to()) => true,

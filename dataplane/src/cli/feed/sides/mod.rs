@@ -3,8 +3,10 @@
 pub(super) mod one_file;
 
 use std::net::SocketAddr;
+use std::thread::Builder;
 
-use super::inputs;
+use super::capture_file::has_cpus;
+use super::inputs::{self, Merge};
 use super::protocol::Transport;
 use super::segments::Frames;
 use crate::cli::Failure;
@@ -61,21 +63,46 @@ impl NamedGroups {
 }
 
 /// The path of a datagram.
+#[inline(always)]
 pub fn route(view: &UdpView<'_>, interface: u32, file: u32) -> Route {
     let (destination, port, source, vlan) = (view.dst, view.dst_port, view.src, view.vlan[0]);
     Route { destination, port, source, vlan, interface, file }
 }
 
 /// Reads the captures of one side into a survey. The second reading reports damage.
-pub(super) fn survey(survey: &mut Survey, side: Side, files: &[String], transport: Transport) -> Result<(), Failure> {
+pub(super) fn survey(survey: &mut Survey, side: Side, files: Merge, transport: Transport) {
     let mut frames = Frames::default();
-    inputs::read(files, &mut |from| {
-        frames.datagram(from.packet.data, from.packet.link, transport, true, |segment, view| {
-            survey.note(side, Origin::Group(view.to()), &segment, from.packet.capture_ns);
-            Ok(())
-        });
-    })
-    .map(drop)
+    files.run(&mut |from| {
+        frames.datagram(
+            from.packet.data,
+            from.packet.link,
+            transport,
+            true,
+            #[inline(always)]
+            |segment, view| {
+                survey.note(side, Origin::Group(view.to()), &segment, from.packet.capture_ns);
+                Ok(())
+            },
+        );
+    });
+}
+
+/// The survey of the captures of side A and side B. Two threads read them at the same time.
+pub(super) fn survey_both(paths: &[Vec<String>; 2], transport: Transport) -> Result<Survey, Failure> {
+    let (mut a, mut b) = (inputs::open(&paths[0], None)?, inputs::open(&paths[1], None)?);
+    (a.reads_ahead, b.reads_ahead) = (has_cpus(4), has_cpus(4));
+    b.hide_progress();
+    let (mut both, mut of_b) = (Survey::default(), Survey::default());
+    let has_b = std::thread::scope(|scope| {
+        let read_b = || survey(&mut of_b, Side::B, b, transport);
+        let has_b = has_cpus(2) && Builder::new().name("sluice-read".into()).spawn_scoped(scope, read_b).is_ok();
+        survey(&mut both, Side::A, a, transport);
+        has_b
+    });
+    if !(has_b && both.join(of_b)) {
+        survey(&mut both, Side::B, inputs::open(&paths[1], None)?, transport);
+    }
+    Ok(both)
 }
 
 /// The channels of a survey.

@@ -2,6 +2,7 @@
 
 mod answers;
 mod channels;
+mod large;
 mod stores;
 mod unplaced;
 
