@@ -1,10 +1,13 @@
 //! Rings of blobs: each record has a fixed part (`M`) and bytes of any length in the ring's arena.
 
+mod view;
+
 use std::marker::PhantomData;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+pub use self::view::BlobView;
 use super::consumer::{ConsumerSettings, ExpectedRing, Reader, Received, SlotState, StartAt};
 use super::error::RingError;
 use super::flow_control::Blocked;
@@ -16,7 +19,6 @@ use super::wait::{Wait, Waiting};
 use super::writer::Writer;
 use crate::sync::slots::{self, SlotRead};
 use crate::sync::wakeup::Barrier;
-use crate::sys::shared_memory::ReadWord;
 use crate::wire::ring::{DESCRIPTOR_BYTES, Descriptor, Geometry, Placed};
 
 /// Words of a descriptor, the last of a slot.
@@ -300,66 +302,6 @@ impl<M: Record, S: InlineSender> BlobProducer<M, S> {
 #[error("the blob was overwritten during the read")]
 pub struct Lapped;
 
-/// A blob in the arena. The producer may overwrite it at any time. Read it by value, and use the result only if the view ends without
-/// an error.
-#[derive(Clone, Copy, Debug)]
-pub struct BlobView<'a> {
-    words: &'a [ReadWord],
-    bytes: usize,
-    flags: u32,
-}
-
-impl BlobView<'_> {
-    /// Bytes of the blob.
-    pub fn len(&self) -> usize {
-        self.bytes
-    }
-
-    /// Whether the blob is empty.
-    pub fn is_empty(&self) -> bool {
-        self.bytes == 0
-    }
-
-    /// The application's flags.
-    pub fn flags(&self) -> u32 {
-        self.flags
-    }
-
-    /// The little-endian word at byte `8 * index`; `None` after the end. Missing bytes of the last word are 0.
-    #[inline]
-    pub fn word(&self, index: usize) -> Option<u64> {
-        let word = self.words.get(index)?.load(Ordering::Relaxed);
-        let inside = self.bytes.saturating_sub(index.checked_mul(8)?).min(8);
-        let mask = if inside == 8 { u64::MAX } else { (1 << (8 * inside)) - 1 };
-        Some(u64::from_le(word) & mask)
-    }
-
-    /// One byte; `None` after the end.
-    #[inline]
-    pub fn byte(&self, index: usize) -> Option<u8> {
-        let word = self.word(index / 8).filter(|_| index < self.bytes)?;
-        Some((word >> (8 * (index % 8))) as u8)
-    }
-
-    /// Copies bytes from `from` (a multiple of 8) into `out`, and returns their number.
-    pub fn copy_to(&self, from: usize, out: &mut [u8]) -> usize {
-        let count = self.bytes.saturating_sub(from).min(out.len());
-        if count > 0 && from.is_multiple_of(8) {
-            slots::copy_bytes(&self.words[from / 8..], &mut out[..count]);
-            return count;
-        }
-        0
-    }
-
-    /// Appends the blob to `out`.
-    #[inline]
-    pub fn append_to(&self, out: &mut Vec<u8>) {
-        let begin = out.len();
-        out.resize(begin + self.bytes, 0);
-        slots::copy_bytes(self.words, &mut out[begin..]);
-    }
-}
-
 /// A record of a ring of blobs, without its bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BlobRecord<M> {
@@ -440,22 +382,24 @@ impl<M: Record> BlobConsumer<M> {
     ///
     /// # Errors
     /// As [`BlobConsumer::view`].
-    #[inline]
+    #[inline(always)]
     pub fn view_next<R>(
         &mut self,
         read: impl FnOnce(&BlobRecord<M>, &BlobView<'_>) -> R,
     ) -> Option<Result<(BlobRecord<M>, R), Lapped>> {
         let (record, descriptor) = self.take_slot()?;
         let arena = self.reader.view.arena.as_ref().expect("opened as a ring of blobs");
+        let (bytes, flags) = (descriptor.len as usize, descriptor.flags);
+        let is_lapped = || bytes > 0 && arena.lapped(descriptor.offset);
+        let place = if bytes == 0 { Some(0) } else { arena.arena.place_of(&descriptor) };
         let mut seen = None;
-        if descriptor.len == 0 {
-            let empty = BlobView { words: &[], bytes: 0, flags: descriptor.flags };
-            seen = Some(read(&record, &empty));
-        } else if let Some(at) = arena.arena.place_of(&descriptor).filter(|_| !arena.lapped(descriptor.offset)) {
-            let bytes = descriptor.len as usize;
+        if let Some(at) = place.filter(|_| !is_lapped()) {
+            if self.reader.is_behind() {
+                arena.fetch_ahead(at);
+            }
             let words = &arena.data[at / 8..at / 8 + bytes.div_ceil(8)];
-            let result = read(&record, &BlobView { words, bytes, flags: descriptor.flags });
-            seen = (!arena.lapped(descriptor.offset)).then_some(result);
+            let result = read(&record, &BlobView { words, bytes, flags });
+            seen = (!is_lapped()).then_some(result);
         }
         let Some(result) = seen else {
             self.reader.lose_one();

@@ -1,12 +1,16 @@
 //! Reads the records of a ring. Counts lost records, checks the producer, and follows it to its next ring.
 
+mod expected;
 mod moved;
+mod pace;
 
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub(super) use self::expected::ExpectedRing;
 use self::moved::Move;
+use self::pace::Pace;
 use super::error::RingError;
 use super::mapping::{MappedRing, WritablePart};
 use super::producer::Record;
@@ -16,7 +20,7 @@ use super::wait::{Wait, WaitStep, Waiting};
 use crate::sync::reader_registry;
 use crate::sync::slots::{self, SlotRead};
 use crate::sys::clock::monotonic_ns;
-use crate::wire::ring::{Geometry, MOVED, Stride, padded, signature};
+use crate::wire::ring::{Geometry, MOVED};
 
 /// The first record that a reader gets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -81,53 +85,27 @@ pub enum Received<T> {
     },
 }
 
+impl<T> Received<T> {
+    /// The record, or else the same event for records of another type.
+    #[inline(always)]
+    pub(super) fn into_record<U>(self) -> Result<T, Received<U>> {
+        match self {
+            Received::Record { record, .. } => Ok(record),
+            Received::TimedOut => Err(Received::TimedOut),
+            Received::Died => Err(Received::Died),
+            Received::Stalled => Err(Received::Stalled),
+            Received::Resumed => Err(Received::Resumed),
+            Received::Replaced { followed, incarnation } => Err(Received::Replaced { followed, incarnation }),
+        }
+    }
+}
+
 /// The state of a slot that does not hold the expected record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SlotState {
     Older,
     Busy,
     Newer(u64),
-}
-
-/// The ring that a reader expects at its path.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ExpectedRing {
-    pub record_bytes: usize,
-    pub blobs: bool,
-    pub schema_sig: u64,
-    pub type_name: &'static str,
-}
-
-impl ExpectedRing {
-    pub fn of<T>(blobs: bool) -> ExpectedRing {
-        ExpectedRing {
-            record_bytes: size_of::<T>(),
-            blobs,
-            schema_sig: signature::<T>(),
-            type_name: std::any::type_name::<T>(),
-        }
-    }
-
-    /// Checks that a ring with this layout holds such records.
-    fn check(&self, path: &Path, geometry: &Geometry) -> Result<(), RingError> {
-        let path = || path.to_path_buf();
-        if geometry.has_arena() != self.blobs {
-            return Err(RingError::Kind { path: path(), blobs: geometry.has_arena() });
-        }
-        let descriptor = if self.blobs { crate::wire::ring::DESCRIPTOR_BYTES } else { 0 };
-        let exact = slots::SEQUENCE_WORD_BYTES + padded(self.record_bytes) + descriptor;
-        let line = exact.next_multiple_of(Stride::LINE_BYTES);
-        // A ring of sluice with line stride has the record at the same place, and a descriptor at the end of the slot.
-        if ![exact, line].contains(&(geometry.element_size as usize)) {
-            let (found, type_name) = (geometry.element_size, self.type_name);
-            return Err(RingError::Element { path: path(), found, wanted: exact as u32, type_name });
-        }
-        if geometry.schema_sig != 0 && geometry.schema_sig != self.schema_sig {
-            let (found, wanted) = (geometry.schema_sig, self.schema_sig);
-            return Err(RingError::Schema { path: path(), found, wanted, type_name: self.type_name });
-        }
-        Ok(())
-    }
 }
 
 /// The part that readers of records and readers of blobs share: the position in the ring, and the checks of the producer.
@@ -140,8 +118,8 @@ pub(super) struct Reader {
     pub skipped: u64,
     is_sparse: bool,
     empty_polls: u32,
-    /// Records read since the last empty poll.
-    streak: u32,
+    /// The reader prefetches from this sequence on. Each empty poll moves it.
+    behind_from: u64,
     registration: Option<Registration>,
     watch: ProducerWatch,
     moving: Move,
@@ -156,7 +134,7 @@ pub(super) struct Reader {
 const POLLS_PER_SEARCH: u32 = 64;
 /// A reader that found this many records without a pause is behind, and prefetches. A reader that keeps up must not prefetch: it would
 /// take cache lines from the producer, which is about to write them.
-const STREAK_MIN: u32 = 32;
+const STREAK_MIN: u64 = 32;
 /// How many records ahead it prefetches. A core loads 16 cache lines at once, each in 80 to 140 ns from another core. That is at most
 /// 160 million records of one line a second. Prefetched into the second-level cache 266 million came (24 records ahead: 250).
 const AHEAD: u64 = 48;
@@ -177,7 +155,7 @@ impl Reader {
             lapped: 0,
             skipped: 0,
             empty_polls: 0,
-            streak: 0,
+            behind_from: 0,
             registration: None,
             moving: Move::NotTried,
             reported: watch.producer(),
@@ -222,11 +200,22 @@ impl Reader {
     /// Moves on after a record was read.
     #[inline(always)]
     pub fn pass(&mut self) {
-        self.streak = self.streak.wrapping_add(1);
-        if self.streak > STREAK_MIN {
+        if self.is_behind() {
             self.view.fetch_ahead(self.cursor.wrapping_add(AHEAD));
         }
         self.cursor = self.cursor.wrapping_add(1);
+    }
+
+    /// Whether the reader has found many records without an empty poll.
+    #[inline(always)]
+    pub fn is_behind(&self) -> bool {
+        self.cursor >= self.behind_from
+    }
+
+    /// Begins a new streak of records at the cursor.
+    #[inline(always)]
+    fn end_streak(&mut self) {
+        self.behind_from = self.cursor.wrapping_add(STREAK_MIN);
     }
 
     /// Publishes the position in the registry, for the producer.
@@ -250,7 +239,7 @@ impl Reader {
     #[cold]
     #[inline(never)]
     pub fn missed(&mut self, miss: SlotState) -> bool {
-        self.streak = 0;
+        self.end_streak();
         match miss {
             SlotState::Older if !self.is_sparse => false,
             SlotState::Older => {
@@ -406,6 +395,7 @@ impl Reader {
         };
         self.lapped = self.lapped.wrapping_add(oldest.saturating_sub(wanted));
         self.cursor = wanted.max(oldest);
+        self.end_streak();
     }
 }
 
@@ -442,6 +432,7 @@ fn open_view(path: &Path, settings: &ConsumerSettings, expected: &ExpectedRing) 
 #[derive(Debug)]
 pub struct RingConsumer<T> {
     reader: Reader,
+    pace: Pace,
     record: PhantomData<fn() -> T>,
 }
 
@@ -453,7 +444,7 @@ impl<T: Record> RingConsumer<T> {
     pub fn open(path: &Path, start: StartAt, settings: &ConsumerSettings) -> Result<RingConsumer<T>, RingError> {
         const { assert!(align_of::<T>() <= 8, "a slot's payload is aligned to 8") };
         let reader = Reader::open(path, start, settings, ExpectedRing::of::<T>(false))?;
-        Ok(RingConsumer { reader, record: PhantomData })
+        Ok(RingConsumer { reader, pace: Pace::default(), record: PhantomData })
     }
 
     /// The next record, if there is one. Its sequence is then [`RingConsumer::cursor`] − 1.
@@ -475,7 +466,7 @@ impl<T: Record> RingConsumer<T> {
                     return Some(record);
                 }
                 SlotRead::Older if !self.reader.is_sparse => {
-                    self.reader.streak = 0;
+                    self.reader.end_streak();
                     return None;
                 }
                 SlotRead::Older => SlotState::Older,
@@ -490,14 +481,19 @@ impl<T: Record> RingConsumer<T> {
 
     /// Fills `out` with the next records and returns how many there were. If records between them are missing,
     /// [`RingConsumer::lapped`] counts them.
+    ///
+    /// Above 5 million records a second, a call that has reached the producer makes the next one pause for 2 µs. This raises the
+    /// rate of both. A single record never waits, and [`RingConsumer::try_recv`] makes no pause.
     #[inline]
     pub fn recv_batch(&mut self, out: &mut [T]) -> usize {
+        self.pace.keep_distance(&self.reader.view, self.reader.cursor);
         let mut count = 0;
         for place in out.iter_mut() {
             let Some(record) = self.take() else { break };
             *place = record;
             count += 1;
         }
+        self.pace.has_caught_up = count < out.len();
         if count > 0 {
             self.reader.tell();
         }

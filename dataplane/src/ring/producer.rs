@@ -51,6 +51,10 @@ impl InlineSender for NoSender {
     fn published(&mut self, _sequence: u64) {}
 }
 
+/// How many records ahead a batch asks for the cache line of a slot. A reader has the line from the lap before, and a store waits
+/// until it is given up. A core waits for about 16 lines at once.
+const CLAIM_AHEAD: u64 = 16;
+
 /// Default number of entries in the reader registry, as in ringfire.
 pub const READERS_DEFAULT: u32 = 32;
 
@@ -283,6 +287,7 @@ impl<T: Record, S: InlineSender> RingProducer<T, S> {
             if !self.core.is_free() {
                 self.core.wait_for_readers();
             }
+            slots::claim_ahead(self.core.writer.slot(self.core.writer.next.wrapping_add(CLAIM_AHEAD)));
             self.write(record);
         }
         if records.is_empty() { self.sequence() } else { self.publish() }

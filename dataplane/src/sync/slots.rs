@@ -55,6 +55,18 @@ pub fn write_with<W: SharedU64>(slot: &[W], sequence: u64, fill: impl FnOnce(&[W
     head.store(sequence, Ordering::Release);
 }
 
+/// Asks for the first cache line of a slot that is written soon. Does nothing if the processor has no such instruction.
+#[inline(always)]
+pub(crate) fn claim_ahead<W: SharedU64>(slot: &[W]) {
+    #[cfg(all(target_arch = "x86_64", not(any(miri, loom))))]
+    // SAFETY: the instruction takes any address, and changes nothing that the program sees. Processors without it skip it.
+    unsafe {
+        std::arch::asm!("prefetchw [{slot}]", slot = in(reg) slot.as_ptr(), options(nostack, preserves_flags, readonly));
+    }
+    #[cfg(not(all(target_arch = "x86_64", not(any(miri, loom)))))]
+    let _ = slot;
+}
+
 /// Reads record `want` from its slot. `copy` gets the words after the sequence word. The result is a [`SlotRead::Record`]
 /// only if the slot did not change meanwhile. `want` is a sequence: neither 0 nor [`BUSY`].
 #[inline(always)]
@@ -172,6 +184,22 @@ pub fn copy_bytes<W: Load>(words: &[W], out: &mut [u8]) {
     {
         let last = word.load(Ordering::Relaxed).to_ne_bytes();
         rest.copy_from_slice(&last[..rest.len()]);
+    }
+}
+
+/// Copies complete words into `out`, two with each load.
+///
+/// # Panics
+/// If `out` is shorter than the words.
+#[inline(always)]
+pub(crate) fn copy_words<W: Load>(words: &[W], out: &mut [u8]) {
+    let (pairs, odd) = words.as_chunks::<2>();
+    let (to_pairs, to_odd) = out[..words.len() * WORD_BYTES].as_chunks_mut::<{ 2 * WORD_BYTES }>();
+    for (to, pair) in to_pairs.iter_mut().zip(pairs) {
+        *to = copy_out::<W, [u8; 2 * WORD_BYTES]>(pair).whole();
+    }
+    if let (Some(word), Some(to)) = (odd.first(), to_odd.first_chunk_mut()) {
+        *to = word.load(Ordering::Relaxed).to_ne_bytes();
     }
 }
 

@@ -22,6 +22,7 @@ pub enum FeedRecord {
 
 impl FeedRecord {
     /// The record of a `kind` byte; `None`: unknown here, to be skipped.
+    #[inline]
     pub fn of(kind: u8) -> Option<FeedRecord> {
         Some(match kind {
             1 => FeedRecord::Message,

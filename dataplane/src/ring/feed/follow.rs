@@ -24,6 +24,7 @@ const KEY_PAUSE: Duration = Duration::from_micros(50);
 pub struct FeedFollower {
     consumer: BlobConsumer<FeedMeta>,
     keys: StreamKeys,
+    /// Begins with the body of the last record.
     body: Vec<u8>,
     /// A record that waits for its key. Its body is in `body`.
     held: Option<Held>,
@@ -31,10 +32,17 @@ pub struct FeedFollower {
     gave_up_at: Option<u64>,
 }
 
+/// A record that was read from the ring.
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct Taken {
     sequence: u64,
     meta: FeedMeta,
+    body_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Held {
+    taken: Taken,
     until_ns: i64,
 }
 
@@ -85,41 +93,74 @@ impl FeedFollower {
     ///
     /// # Errors
     /// As [`BlobConsumer::recv`].
-    #[inline]
+    #[inline(always)]
     pub fn recv(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, RingError> {
-        let (sequence, meta) = match self.held {
-            Some(held) => (held.sequence, held.meta),
-            None => match self.consumer.recv(wait, timeout, &mut self.body)? {
-                Received::Record { sequence, record } => (sequence, record.meta),
-                Received::TimedOut => return Ok(Received::TimedOut),
-                Received::Died => return Ok(Received::Died),
-                Received::Stalled => return Ok(Received::Stalled),
-                Received::Resumed => return Ok(Received::Resumed),
-                Received::Replaced { followed, incarnation } => {
-                    (self.keys, self.gave_up_at) = (StreamKeys::default(), None);
-                    return Ok(Received::Replaced { followed, incarnation });
+        // A waiting message of a known stream needs no call, so its parts stay in the caller's registers.
+        let taken = match self.take() {
+            Some(taken) if taken.meta.kind == FeedRecord::Message as u8 && self.keys.key(&taken.meta).is_some() => {
+                taken
+            }
+            other => match self.recv_other(other, wait, timeout)?.into_record() {
+                Ok(taken) => taken,
+                Err(event) => return Ok(event),
+            },
+        };
+        Ok(Received::Record { sequence: taken.sequence, record: self.followed(taken) })
+    }
+
+    /// The next record, if it is in the ring and none waits for its key.
+    #[inline(always)]
+    fn take(&mut self) -> Option<Taken> {
+        if self.held.is_some() {
+            return None;
+        }
+        let (record, body_bytes) = self.consumer.view_next(|_, view| view.copy_over(&mut self.body))?.ok()?;
+        Some(Taken { sequence: record.sequence, meta: record.meta, body_bytes })
+    }
+
+    /// Waits for a record unless one is `taken`, and learns or finds its key.
+    #[inline(never)]
+    fn recv_other(
+        &mut self,
+        taken: Option<Taken>,
+        wait: Wait,
+        timeout: Duration,
+    ) -> Result<Received<Taken>, RingError> {
+        let taken = match taken.or(self.held.map(|held| held.taken)) {
+            Some(taken) => taken,
+            None => match self.consumer.recv(wait, timeout, &mut self.body)?.into_record() {
+                Ok(record) => Taken { sequence: record.sequence, meta: record.meta, body_bytes: self.body.len() },
+                Err(event) => {
+                    if matches!(event, Received::Replaced { .. }) {
+                        (self.keys, self.gave_up_at) = (StreamKeys::default(), None);
+                    }
+                    return Ok(event);
                 }
             },
         };
-        let record = FeedRecord::of(meta.kind);
-        self.keys.take(&meta, &self.body);
-        if self.keys.key(&meta).is_none() && !self.find_key(sequence, meta, timeout) {
+        self.keys.take(&taken.meta, &self.body[..taken.body_bytes]);
+        if self.keys.key(&taken.meta).is_none() && !self.find_key(taken, timeout) {
             return Ok(Received::TimedOut);
         }
+        Ok(Received::Record { sequence: taken.sequence, record: taken })
+    }
+
+    #[inline(always)]
+    fn followed(&self, Taken { sequence, meta, body_bytes }: Taken) -> Followed<'_> {
+        let (record, bytes) = (FeedRecord::of(meta.kind), &self.body[..body_bytes]);
         let gap_last = match record {
-            Some(FeedRecord::Gap) => self.body.first_chunk().map(|bytes| u64::from_le_bytes(*bytes)),
+            Some(FeedRecord::Gap) => bytes.first_chunk().map(|bytes| u64::from_le_bytes(*bytes)),
             _ => None,
         };
-        let body: &[u8] = if record == Some(FeedRecord::Message) { &self.body } else { &[] };
-        let stream = self.keys.key(&meta);
-        let (lapped, skipped) = (self.consumer.lapped(), self.consumer.skipped());
-        let record = Followed { ring_sequence: sequence, meta, record, stream, body, gap_last, lapped, skipped };
-        Ok(Received::Record { sequence, record })
+        let body = if record == Some(FeedRecord::Message) { bytes } else { &[] };
+        let (stream, lapped, skipped) = (self.keys.key(&meta), self.lapped(), self.skipped());
+        Followed { ring_sequence: sequence, meta, record, stream, body, gap_last, lapped, skipped }
     }
 
     /// Searches the ring for the key of a record. Returns false if the record still waits for its key after `timeout`.
     #[cold]
-    fn find_key(&mut self, sequence: u64, meta: FeedMeta, timeout: Duration) -> bool {
+    fn find_key(&mut self, taken: Taken, timeout: Duration) -> bool {
+        let Taken { sequence, meta, .. } = taken;
         if meta.stream_index == FeedMeta::NO_STREAM {
             return true;
         }
@@ -138,7 +179,7 @@ impl FeedFollower {
                 return true;
             }
             if Duration::from_nanos((now_ns - begun_ns) as u64) >= timeout {
-                self.held = Some(Held { sequence, meta, until_ns });
+                self.held = Some(Held { taken, until_ns });
                 return false;
             }
             clock::sleep(KEY_PAUSE);
@@ -155,11 +196,13 @@ impl FeedFollower {
     }
 
     /// Records that were overwritten before this reader read them.
+    #[inline]
     pub fn lapped(&self) -> u64 {
         self.consumer.lapped()
     }
 
     /// Sequences that the ring never had, because it is a mirror.
+    #[inline]
     pub fn skipped(&self) -> u64 {
         self.consumer.skipped()
     }

@@ -21,9 +21,49 @@ struct Known {
     search: u64,
 }
 
+/// The streams by their index. A reader looks one up for each record.
+#[derive(Default, Debug)]
+struct ByIndex {
+    /// Indexes below [`STREAMS_MAX`].
+    table: Vec<Option<Known>>,
+    /// Rings of earlier releases can have higher ones.
+    higher: BTreeMap<u32, Known>,
+    count: usize,
+}
+
+impl ByIndex {
+    #[inline(always)]
+    fn get(&self, index: u32) -> Option<&Known> {
+        match self.table.get(index as usize) {
+            Some(known) => known.as_ref(),
+            None => self.get_higher(index),
+        }
+    }
+
+    #[cold]
+    fn get_higher(&self, index: u32) -> Option<&Known> {
+        self.higher.get(&index)
+    }
+
+    fn get_mut(&mut self, index: u32) -> Option<&mut Known> {
+        self.table.get_mut(index as usize).map_or_else(|| self.higher.get_mut(&index), Option::as_mut)
+    }
+
+    fn insert(&mut self, index: u32, known: Known) {
+        let at = index as usize;
+        let before = if at < STREAMS_MAX {
+            self.table.resize_with(self.table.len().max(at + 1), || None);
+            self.table[at].replace(known)
+        } else {
+            self.higher.insert(index, known)
+        };
+        self.count += usize::from(before.is_none());
+    }
+}
+
 #[derive(Default, Debug)]
 pub(super) struct StreamKeys {
-    by_index: BTreeMap<u32, Known>,
+    by_index: ByIndex,
     /// Searches of the complete ring.
     searches: u64,
     /// The last search has seen the records below this sequence.
@@ -48,8 +88,8 @@ impl StreamKeys {
         {
             return;
         }
-        let has_room = self.by_index.len() < STREAMS_MAX;
-        match self.by_index.get_mut(&meta.stream_index) {
+        let has_room = self.by_index.count < STREAMS_MAX;
+        match self.by_index.get_mut(meta.stream_index) {
             Some(known) if known.pad == meta.pad && known.key.as_bytes() == blob => known.search = self.searches,
             None if !has_room => {}
             _ => {
@@ -60,13 +100,13 @@ impl StreamKeys {
     }
 
     /// The key of a record's stream, if it is known.
-    #[inline]
+    #[inline(always)]
     pub fn key(&self, meta: &FeedMeta) -> Option<&str> {
-        self.by_index.get(&meta.stream_index).filter(|known| known.pad == meta.pad).map(|known| known.key.as_str())
+        self.by_index.get(meta.stream_index).filter(|known| known.pad == meta.pad).map(|known| known.key.as_str())
     }
 
     pub fn all(&self) -> impl Iterator<Item = &str> {
-        self.by_index.values().map(|known| known.key.as_str())
+        self.by_index.table.iter().flatten().chain(self.by_index.higher.values()).map(|known| known.key.as_str())
     }
 
     /// Takes the keys that the ring has, for a reader at sequence `at`. Of the streams of one index it takes `wanted`, or else the
@@ -94,7 +134,7 @@ impl StreamKeys {
                 Some(wanted) => wanted.pad == meta.pad,
                 None => {
                     sequence < at
-                        || self.by_index.get(&meta.stream_index).is_none_or(|known| known.search != self.searches)
+                        || self.by_index.get(meta.stream_index).is_none_or(|known| known.search != self.searches)
                 }
             };
             record.clear();
@@ -103,5 +143,25 @@ impl StreamKeys {
             }
         }
         self.record = record;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn low_and_high_indexes_share_one_limit() {
+        let begin =
+            |stream_index| FeedMeta { stream_index, kind: FeedRecord::StreamBegin as u8, ..FeedMeta::default() };
+        let mut keys = StreamKeys::default();
+        for index in [u32::MAX - 1, 4_096].into_iter().chain((0..4_096).rev()) {
+            keys.take(&begin(index), b"first");
+            keys.take(&begin(index), index.to_string().as_bytes());
+        }
+        let found = [1, 2, 4_095, 4_096, 4_097].map(|index| keys.key(&begin(index)));
+        assert_eq!(found, [None, Some("2"), Some("4095"), Some("4096"), None]);
+        assert_eq!((keys.all().count(), keys.all().next(), keys.all().last()), (4_096, Some("2"), Some("4294967294")));
+        assert_eq!(keys.key(&FeedMeta { pad: [1; 6], ..begin(2) }), None, "a later stream with this index");
     }
 }

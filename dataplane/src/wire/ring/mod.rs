@@ -211,6 +211,7 @@ impl Descriptor {
     }
 
     /// The descriptor at the end of a slot's payload; `None` if the payload is too short.
+    #[inline]
     pub fn of_payload(payload: &[u8]) -> Option<Descriptor> {
         let bytes = payload.last_chunk::<DESCRIPTOR_BYTES>()?;
         let word = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);

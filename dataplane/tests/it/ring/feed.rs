@@ -284,3 +284,26 @@ fn publish(publisher: &mut sluice::ring::feed::publish::FeedPublisher, session: 
         publisher.turn(0);
     }
 }
+
+/// The reader's buffer keeps the bytes of longer records before.
+#[test]
+fn ring_feed_bodies_of_every_length_are_exact() {
+    let ring = Shm::new("feed-lengths");
+    let settings = sluice::ring::RingSettings { capacity: 512, ..Default::default() };
+    let mut producer = sluice::ring::BlobProducer::<FeedMeta>::create(ring.path(), &settings, 1 << 16).expect("a ring");
+    let meta = |kind: FeedRecord| FeedMeta { stream_index: 7, kind: kind as u8, ..FeedMeta::default() };
+    let mut follower = open(&ring);
+    for length in (0..200).map(|step| step * 77 % 200) {
+        let body: Vec<u8> = (0..length).map(|at| at ^ length).map(|byte| byte as u8).collect();
+        let key = format!("key {length}");
+        producer.push(&meta(FeedRecord::StreamBegin), 0, key.as_bytes()).expect("short");
+        producer.push(&meta(FeedRecord::Message), 0, &body).expect("short");
+        producer.push(&meta(FeedRecord::Gap), 0, &[]).expect("short");
+        for wanted in [&[], &body[..], &[]] {
+            let Received::Record { record, .. } = follower.recv(Wait::Spin, PATIENCE).expect("readable") else {
+                panic!("no record")
+            };
+            assert_eq!((record.stream, record.body, record.gap_last), (Some(&*key), wanted, None));
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Reads a blob in the arena.
+
+use std::sync::atomic::Ordering;
+
+use crate::sync::slots;
+use crate::sys::shared_memory::ReadWord;
+
+/// A blob in the arena. The producer may overwrite it at any time. Read it by value, and use the result only if the view ends without
+/// an error.
+#[derive(Clone, Copy, Debug)]
+pub struct BlobView<'a> {
+    pub(super) words: &'a [ReadWord],
+    pub(super) bytes: usize,
+    pub(super) flags: u32,
+}
+
+impl BlobView<'_> {
+    /// Bytes of the blob.
+    pub fn len(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether the blob is empty.
+    pub fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
+    /// The application's flags.
+    pub fn flags(&self) -> u32 {
+        self.flags
+    }
+
+    /// The little-endian word at byte `8 * index`; `None` after the end. Missing bytes of the last word are 0.
+    #[inline]
+    pub fn word(&self, index: usize) -> Option<u64> {
+        let word = self.words.get(index)?.load(Ordering::Relaxed);
+        let inside = self.bytes.saturating_sub(index.checked_mul(8)?).min(8);
+        let mask = if inside == 8 { u64::MAX } else { (1 << (8 * inside)) - 1 };
+        Some(u64::from_le(word) & mask)
+    }
+
+    /// One byte; `None` after the end.
+    #[inline]
+    pub fn byte(&self, index: usize) -> Option<u8> {
+        let word = self.word(index / 8).filter(|_| index < self.bytes)?;
+        Some((word >> (8 * (index % 8))) as u8)
+    }
+
+    /// Copies bytes from `from` (a multiple of 8) into `out`, and returns their number.
+    pub fn copy_to(&self, from: usize, out: &mut [u8]) -> usize {
+        let count = self.bytes.saturating_sub(from).min(out.len());
+        if count > 0 && from.is_multiple_of(8) {
+            slots::copy_bytes(&self.words[from / 8..], &mut out[..count]);
+            return count;
+        }
+        0
+    }
+
+    /// Appends the blob to `out`.
+    #[inline]
+    pub fn append_to(&self, out: &mut Vec<u8>) {
+        let begin = out.len();
+        out.resize(begin + self.bytes, 0);
+        slots::copy_bytes(self.words, &mut out[begin..]);
+    }
+
+    /// Copies the blob to the front of `out`, and returns its length. `out` only grows, so a copy calls neither `memset` nor `memcpy`.
+    #[inline(always)]
+    pub(in crate::ring) fn copy_over(&self, out: &mut Vec<u8>) -> usize {
+        if out.len() < size_of_val(self.words) {
+            grow(out, size_of_val(self.words));
+        }
+        slots::copy_words(self.words, out);
+        self.bytes
+    }
+}
+
+#[cold]
+#[inline(never)]
+fn grow(out: &mut Vec<u8>, bytes: usize) {
+    out.resize(bytes, 0);
+}
