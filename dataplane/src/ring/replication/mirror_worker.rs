@@ -14,7 +14,7 @@ use crate::ring::mirror::receiver::{DEAD_NS, MirrorSettings, Receiver, StreamSte
 use crate::ring::mirror::{CloseReason, StreamPoll};
 use crate::runtime::log_once::ErrorLogLimiter;
 use crate::runtime::worker::{Turn, Worker};
-use crate::sys::io_uring::tcp::{CANCEL, CONNECT, KIND, RECEIVE, SEND, Stream, end_reason};
+use crate::sys::io_uring::tcp::{CANCEL, CONNECT, KIND, RECEIVE, SEND, Stream};
 use crate::sys::net::dns::Resolver;
 use crate::sys::net::udp::{ReceiveBatch, UdpSocket};
 use crate::sys::net::{tcp, udp};
@@ -24,12 +24,10 @@ pub(crate) use self::host::Host;
 
 mod datagram_socket;
 mod host;
+mod stream_bytes;
 
 /// Bytes of one receive: several frames of the peer's default batch.
 const RECEIVE_BYTES: usize = 256 << 10;
-/// With more waiting bytes than this, the worker receives only the missing bytes of a frame. A frame has 1 MiB, and other bytes may come
-/// with it.
-const STREAM_BYTES_MAX: usize = 2 << 20;
 /// Longest time to connect.
 const CONNECT_NS_MAX: i64 = 5 * NANOS_PER_SECOND;
 /// How often counters, the ring's heartbeat and time limits are updated: well within the 250 ms in which readers must
@@ -91,6 +89,8 @@ pub(crate) struct MirrorWorker {
     stream: Vec<u8>,
     handled: usize,
     need: usize,
+    /// Bytes of `stream` that are still in the socket too.
+    peeked: usize,
     /// Why the stream has ended.
     stream_end: Option<String>,
     receive_spare: Vec<u8>,
@@ -135,6 +135,7 @@ impl MirrorWorker {
             stream: Vec::with_capacity(2 * RECEIVE_BYTES),
             handled: 0,
             need: 1,
+            peeked: 0,
             stream_end: None,
             receive_spare: Vec::with_capacity(2 * RECEIVE_BYTES),
             send_spare: Vec::new(),
@@ -245,41 +246,6 @@ impl MirrorWorker {
         self.receive(turn);
     }
 
-    /// Receives more of the stream, unless too many bytes wait.
-    fn receive(&mut self, turn: &mut Turn<'_>) {
-        let unhandled = self.stream.len() - self.handled;
-        let full = unhandled >= STREAM_BYTES_MAX.max(self.need);
-        if self.link != ConnectionState::Up || full || self.stream_end.is_some() {
-            return;
-        }
-        let Some(socket) = self.socket.as_mut().filter(|socket| !socket.receiving) else { return };
-        let mut bytes = std::mem::take(&mut self.receive_spare);
-        bytes.clear();
-        bytes.reserve(RECEIVE_BYTES);
-        if let Err((error, bytes)) = socket.receive(turn.ring, bytes, RECEIVE_BYTES, turn.user_data(0)) {
-            self.receive_spare = bytes;
-            turn.fail(format!("io_uring receive: {error}"));
-        }
-    }
-
-    fn received(&mut self, turn: &mut Turn<'_>, result: i32) {
-        let Some(bytes) = self.socket.as_mut().and_then(|socket| socket.received(turn.ring)) else { return };
-        if self.link != ConnectionState::Up || result <= 0 {
-            self.receive_spare = bytes;
-            self.stream_end.get_or_insert_with(|| end_reason(result, "source"));
-            return;
-        }
-        self.receiver.heard(turn.now);
-        if self.handled == self.stream.len() {
-            self.receive_spare = std::mem::replace(&mut self.stream, bytes);
-        } else {
-            self.stream.drain(..self.handled);
-            self.stream.extend_from_slice(&bytes);
-            self.receive_spare = bytes;
-        }
-        self.handled = 0;
-    }
-
     /// Handles at most one frame of the stream.
     fn take_frame(&mut self, turn: &mut Turn<'_>) -> usize {
         let unhandled = &self.stream[self.handled..];
@@ -364,6 +330,8 @@ impl MirrorWorker {
         self.receiver.disconnected(now);
         self.close_datagrams();
         (self.live_since, self.was_live, self.hurried) = (None, false, false);
+        // The kernel resets a connection that is closed with unread bytes.
+        self.discard_peeked();
         if let Some(socket) = &self.socket {
             socket.cut();
         }
@@ -481,6 +449,10 @@ impl Worker for MirrorWorker {
             let _ = turn.ring.cancel_wait(turn.user_data(READABLE | number), turn.user_data(CANCEL));
         }
         let mut work = self.take_datagrams(turn.now);
+        let has_records = self.transport == Some(Transport::Stream);
+        if has_records {
+            self.peek(turn.now);
+        }
         let frames = self.take_frame(turn);
         // Frames before the end are handled first: the last one may hold the reason.
         if frames == 0
@@ -492,7 +464,9 @@ impl Worker for MirrorWorker {
         work += frames;
         work += self.receiver.poll_datagrams(turn.now, &mut self.datagram_sockets);
         work += self.send(turn);
-        self.receive(turn);
+        if !has_records {
+            self.receive(turn);
+        }
         if turn.now >= self.check_at {
             self.update(turn.now);
         }
@@ -516,8 +490,9 @@ impl Worker for MirrorWorker {
         false
     }
 
-    /// A datagram wakes the core. While it is awake, it reads the socket itself.
+    /// A datagram or bytes of the stream wake the core. While it is awake, it reads the socket of the records itself.
     fn before_sleep(&mut self, turn: &mut Turn<'_>) {
+        self.receive(turn);
         if self.polled {
             return;
         }

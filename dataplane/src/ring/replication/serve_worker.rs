@@ -290,6 +290,15 @@ impl ServeWorker {
         self.forget_if_idle(at);
     }
 
+    /// Sends with a plain system call, which is faster. The io_uring sends the bytes for which the socket has no room.
+    fn send(&mut self, turn: &mut Turn<'_>, at: usize, bytes: Vec<u8>) {
+        let Some(connection) = &self.connections[at] else { return };
+        match tcp::send_now(connection.socket.as_fd(), &bytes[..bytes.len().min(PART_BYTES)]) {
+            sent if sent == bytes.len() => self.keep_spare(bytes),
+            sent => self.send_part(turn, at, bytes, sent),
+        }
+    }
+
     /// Sends the part of `bytes` that begins at `from`.
     fn send_part(&mut self, turn: &mut Turn<'_>, at: usize, bytes: Vec<u8>, from: usize) {
         let Some(connection) = self.connections[at].as_mut() else { return };
@@ -373,7 +382,7 @@ impl ServeWorker {
                     let bytes = std::mem::replace(&mut self.outgoing, next);
                     left.bytes = left.bytes.saturating_sub(bytes.len());
                     left.frames = if self.stepped { 0 } else { left.frames };
-                    self.send_part(turn, at, bytes, 0);
+                    self.send(turn, at, bytes);
                     sends += 1;
                 }
             }

@@ -1,4 +1,5 @@
-//! Makes, binds and tunes TCP sockets. The core's io_uring accepts, connects, reads and writes.
+//! Makes, binds and tunes TCP sockets. The core's io_uring accepts, connects, reads and writes. Mirrors also use plain
+//! system calls, which are faster.
 
 use std::io;
 use std::net::{Shutdown, SocketAddr, SocketAddrV4};
@@ -154,6 +155,38 @@ pub fn tune_patiently(fd: BorrowedFd<'_>, dead_after: Duration) -> io::Result<()
     set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, &idle)?;
     set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, &interval)?;
     set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPCNT, &KEEPALIVE_PROBES)
+}
+
+/// Sends what the socket takes at once, and returns the number of bytes. 0 also after an error: the next send then fails too.
+#[cfg(feature = "mirror")]
+pub(crate) fn send_now(fd: BorrowedFd<'_>, bytes: &[u8]) -> usize {
+    let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+    // SAFETY: the kernel reads `bytes` and keeps nothing.
+    usize::try_from(unsafe { libc::send(fd.as_raw_fd(), bytes.as_ptr().cast(), bytes.len(), flags) }).unwrap_or(0)
+}
+
+/// Copies waiting bytes into the spare capacity of `bytes`, at most `max`, and leaves them in the socket. 0: the peer has closed.
+///
+/// A receive that empties the socket sends an ACK before it returns (`tcp_cleanup_rbuf` in Linux's net/ipv4/tcp.c). That takes as
+/// long as the way of the bytes themselves: 4.5 µs over loopback. Here the ACK waits for [`discard`].
+#[cfg(feature = "mirror")]
+pub(crate) fn peek(fd: BorrowedFd<'_>, bytes: &mut Vec<u8>, max: usize) -> io::Result<usize> {
+    let room = &mut bytes.spare_capacity_mut()[..max];
+    // SAFETY: the kernel writes at most `max` bytes of the spare capacity.
+    let count =
+        unsafe { libc::recv(fd.as_raw_fd(), room.as_mut_ptr().cast(), max, libc::MSG_DONTWAIT | libc::MSG_PEEK) };
+    let count = usize::try_from(count).map_err(|_| io::Error::last_os_error())?;
+    // SAFETY: the kernel has written these bytes.
+    unsafe { bytes.set_len(bytes.len() + count) };
+    Ok(count)
+}
+
+/// Removes waiting bytes from the socket without a copy, at most `max`. Returns their number.
+#[cfg(feature = "mirror")]
+pub(crate) fn discard(fd: BorrowedFd<'_>, max: usize) -> io::Result<usize> {
+    // SAFETY: with MSG_TRUNC a TCP socket writes to no buffer (tcp(7)).
+    let count = unsafe { libc::recv(fd.as_raw_fd(), std::ptr::null_mut(), max, libc::MSG_DONTWAIT | libc::MSG_TRUNC) };
+    usize::try_from(count).map_err(|_| io::Error::last_os_error())
 }
 
 /// The kernel's measurements of a connection's sending side.

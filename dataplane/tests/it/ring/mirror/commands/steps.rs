@@ -171,3 +171,45 @@ fn server_step_bound() {
         }
     }
 }
+
+/// Both ends change between plain system calls and the io_uring: at a full socket, and at each sleep.
+#[test]
+fn a_stream_stays_complete_through_full_sockets_and_sleeps() {
+    use sluice::config::{Mirror as MirrorConfig, Serve};
+    use sluice::ring::replication::step::{Mirror, Server};
+
+    let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
+    let mut source = Source::create(&ring, 1 << 18, 18);
+    let mut server =
+        Server::new(&Serve::new("s", "", ring.0.clone(), "127.0.0.1:0".parse().expect("an address"))).expect("binds");
+    let mut mirror =
+        Mirror::new(&MirrorConfig::new("m", "", server.address().to_string(), copy.0.clone())).expect("made");
+    until("the handshake", || {
+        server.step().expect("steps");
+        mirror.step().expect("steps");
+        mirror.status().live.then_some(())
+    });
+    // 11 MB: the sockets hold 4 MiB and a window.
+    source.push(200_000, 0);
+    until("a full socket", || {
+        let before = server.counters().stream_records;
+        (0..200).for_each(|_| _ = server.step().expect("steps"));
+        (server.counters().stream_records == before).then_some(())
+    });
+    let end = std::time::Instant::now() + crate::support::ring::mirrors::BOUND;
+    for turn in 0.. {
+        assert!(std::time::Instant::now() < end, "{:?} {:?}", mirror.status(), server.counters());
+        match mirror.status().next {
+            201_001.. => break,
+            next if next > source.head() => source.push(1, 0),
+            _ => {}
+        }
+        server.step().expect("steps");
+        match turn % 5 {
+            0 => mirror.wait(Duration::ZERO).expect("waits"),
+            _ => _ = mirror.step().expect("steps"),
+        }
+    }
+    Checker::attach(&copy, 18).whole_until(201_000);
+    assert_eq!((server.counters().stream_records, mirror.counters().gaps), (201_000, 0));
+}
