@@ -210,6 +210,16 @@ impl Assembler {
         })
     }
 
+    /// Makes room for a ledger of `bytes`, within the limit. The kernel provides new pages at their first write, which delays a
+    /// ledger of 14.5 MiB by up to 90 ms. So they are written now.
+    pub(crate) fn make_room(&mut self, bytes: usize) {
+        let bytes = (bytes as u64).min(self.limits.ledger_bytes_max) as usize;
+        if self.buffer.len() < bytes {
+            let old = std::mem::replace(&mut self.buffer, vec![1; bytes]);
+            self.buffer[..old.len()].copy_from_slice(&old);
+        }
+    }
+
     /// Replaces the buffer with `other` and returns it. It begins with the ledger that the last message completed.
     /// [`Assembler::verified`] then returns `None` until the next one.
     pub fn exchange(&mut self, other: Vec<u8>) -> Vec<u8> {

@@ -134,7 +134,8 @@ pub struct Received<'a> {
     pub received_ns: i64,
 }
 
-/// Follows a stream. The first call of [`Follower::next`] connects.
+/// Follows a stream. The first call of [`Follower::next`] connects. Before that it provides 16 MiB of memory, so that the first
+/// ledger is as fast as later ones. A follower for a single ledger does not.
 ///
 /// The address can be a list of up to 8 servers, with commas between them. Real ledgers continue on any server whose next ledger has
 /// the hash of the last one. Generated ledgers continue only in the same run.
@@ -157,6 +158,8 @@ pub struct Follower<F: FnMut(Notice<'_>) = fn(Notice<'_>)> {
     down_since_ns: Option<i64>,
     notice: F,
     cancel: Cancel,
+    /// Bytes of memory to provide before the next read.
+    room_bytes: usize,
     done: bool,
 }
 
@@ -204,6 +207,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
             down_since_ns: None,
             notice,
             cancel: Cancel::new(),
+            room_bytes: if range.end() == Some(range.start()) { 0 } else { super::READY_BYTES },
             done: false,
         })
     }
@@ -214,6 +218,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
     /// An error that another connection cannot fix, or that the settings do not allow to retry. After it `None`.
     #[allow(clippy::should_implement_trait)] // The result borrows from the follower.
     pub fn next(&mut self) -> Result<Option<Received<'_>>, FollowError> {
+        self.client.make_room(std::mem::take(&mut self.room_bytes));
         while !self.done {
             let stop = match self.step() {
                 Ok(Advanced::Message | Advanced::Wait) => continue,
@@ -236,6 +241,12 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
     /// ledgers without a copy.
     pub fn exchange(&mut self, other: Vec<u8>) -> Vec<u8> {
         self.client.exchange(other)
+    }
+
+    /// The next call of [`Follower::next`] first provides the memory for a ledger of `bytes`.
+    #[cfg(any(feature = "ledger", feature = "ledger-async"))]
+    pub(crate) fn expect_bytes(&mut self, bytes: usize) {
+        self.room_bytes = bytes;
     }
 
     /// Accepts only ledgers of this run, to continue ledgers that were followed before. `None`: only from a server that names no run.

@@ -35,6 +35,9 @@ pub const RUN_FIELD: &str = "Sluice-Run";
 /// The field of the answer that names the next ledger, if the requested one does not exist yet.
 pub const NEXT_FIELD: &str = "Sluice-Next";
 
+/// A live client has room for a ledger of this size before the first one comes: 14.5 MiB is a ledger under load.
+pub(crate) const READY_BYTES: usize = 16 << 20;
+
 /// Random bytes for a connection: 16 for its key, 8 for its masks.
 pub type Nonce = [u8; 24];
 
@@ -363,6 +366,11 @@ impl Client {
     /// The last completed ledger, until more is read.
     pub fn ledger(&self) -> Option<Ledger<'_>> {
         self.assembler.verified()
+    }
+
+    /// Provides the memory of a ledger before it comes: see [`Assembler::make_room`].
+    pub(crate) fn make_room(&mut self, bytes: usize) {
+        self.assembler.make_room(bytes);
     }
 
     /// Replaces the buffer of that ledger: see [`Assembler::exchange`].

@@ -190,6 +190,10 @@ fn drive<F: FnMut(Notice<'_>)>(mut follower: Follower<F>, shared: &Arc<Shared>) 
             Ok(None) => return,
             Err(error) => return shared.give(Err(error)),
         };
+        // A new buffer gets its pages between two ledgers. The next one may be somewhat longer.
+        if spare.len() < ledger.length {
+            follower.expect_bytes(ledger.length + ledger.length / 8);
+        }
         ledger.buffer = follower.exchange(spare);
         shared.give(Ok(ledger));
     }

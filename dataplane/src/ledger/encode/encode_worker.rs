@@ -125,6 +125,10 @@ impl Worker for EncodeWorker {
         packed
     }
 
+    fn polls_before_sleep(&self) -> bool {
+        self.parts.spin_while_open
+    }
+
     fn stays_awake(&self) -> bool {
         self.parts.spin_while_open && self.parts.emitting.get()
     }

@@ -359,6 +359,10 @@ impl Worker for FanoutWorker {
         connections.complete(&mut cx, tag, result);
     }
 
+    fn polls_before_sleep(&self) -> bool {
+        self.parts.settings.spin
+    }
+
     fn stays_awake(&self) -> bool {
         let subscribed = self.connections.as_ref().is_some_and(|connections| connections.subscribers() > 0);
         let coming = self.ledgers.open_sequence().is_some() && self.now - self.published_ns < STALL_NS;

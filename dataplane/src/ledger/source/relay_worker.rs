@@ -24,7 +24,7 @@ use crate::ledger::client::socket::tls::ClientTls;
 use crate::ledger::client::upstreams::watch::Watch;
 use crate::ledger::client::upstreams::{CHECK_NS, Trouble, Upstreams};
 use crate::ledger::client::url::Url;
-use crate::ledger::client::{Advanced, Client};
+use crate::ledger::client::{Advanced, Client, READY_BYTES};
 use crate::ledger::counters::RelayCounter;
 use crate::ledger::counters::upstream::UpstreamCounter;
 use crate::ledger::encode::item::Outcome;
@@ -460,6 +460,8 @@ impl Worker for RelayWorker {
     }
 
     fn start(&mut self, _turn: &mut Turn<'_>) -> Result<Vec<RawFd>, String> {
+        self.parts.pool.fill(READY_BYTES / self.parts.pool.buffer_bytes());
+        self.client.make_room(READY_BYTES);
         Ok(Vec::new())
     }
 
@@ -503,6 +505,10 @@ impl Worker for RelayWorker {
             CANCEL => {}
             other => unreachable!("no request is made with tag {other:#x}"),
         }
+    }
+
+    fn polls_before_sleep(&self) -> bool {
+        self.parts.spin
     }
 
     fn stays_awake(&self) -> bool {

@@ -534,6 +534,10 @@ impl Worker for SourceWorker {
         moved
     }
 
+    fn polls_before_sleep(&self) -> bool {
+        self.spin_while_open
+    }
+
     fn stays_awake(&self) -> bool {
         self.spin_while_open && self.lively
     }

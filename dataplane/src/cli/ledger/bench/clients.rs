@@ -226,7 +226,11 @@ impl ClientThreads {
         let mut crowd = ClientThreads { threads: Vec::new(), cancels: Vec::new(), arrived, failed: Arc::default() };
         for index in 0..settings.args.subscribers {
             let follower = Follower::new(url, settings.range, follow.clone());
-            let follower = follower.map_err(|error| Failure::usage(error.to_string()))?;
+            let mut follower = follower.map_err(|error| Failure::usage(error.to_string()))?;
+            if index > 0 {
+                // A crowd of clients with small ledgers must not take 16 MiB each.
+                follower.expect_bytes(0);
+            }
             crowd.cancels.push(follower.canceller());
             let seat = ClientThread {
                 first: index == 0,

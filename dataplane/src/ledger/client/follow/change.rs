@@ -127,6 +127,7 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
     #[cfg(feature = "ledger")]
     pub(crate) fn fetch_only(&mut self, only_stored: bool) {
         (self.servers.one_round, self.servers.only_stored) = (true, only_stored);
+        self.expect_bytes(0);
     }
 
     /// An attempt begins.

@@ -122,7 +122,7 @@ impl RelayWorker {
             Ok(other) => {
                 self.close(turn);
                 self.end_detour();
-                self.detour = Some(Detour { client: std::mem::replace(&mut self.client, other), is_sample });
+                self.detour = Some(Detour { client: self.replace_client(other), is_sample });
             }
             Err(what) => self.finish(turn, Outcome::Failed, Some(what)),
         }
@@ -131,8 +131,14 @@ impl RelayWorker {
     /// Call it after the connections were closed: they have the buffers of the detour's client.
     fn end_detour(&mut self) {
         if let Some(detour) = self.detour.take() {
-            self.client = detour.client;
+            self.replace_client(detour.client);
         }
+    }
+
+    /// Continues with another client, which gets the memory for ledgers. Returns the one before.
+    pub(super) fn replace_client(&mut self, mut other: Client) -> Client {
+        other.exchange(self.client.exchange(Vec::new()));
+        std::mem::replace(&mut self.client, other)
     }
 
     /// No received bytes wait. Leaves the upstream if another one is better.
@@ -272,7 +278,7 @@ impl RelayWorker {
         match client(&self.parts, start) {
             Ok(client) => {
                 self.close(turn);
-                self.client = client;
+                self.replace_client(client);
                 (self.joined, self.begun) = (false, None);
                 self.continuity.begin_again();
                 self.choice.delivered();

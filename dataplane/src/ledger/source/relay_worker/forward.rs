@@ -113,7 +113,7 @@ impl RelayWorker {
             && let Some(begun) = self.begun.or(coming)
             && let Ok(client) = client(&self.parts, begun)
         {
-            self.client = client;
+            self.replace_client(client);
         }
         self.phase = Phase::Waiting(now + std::mem::take(&mut self.wait_ns));
     }

@@ -303,3 +303,20 @@ fn a_follower_is_cancelled_wherever_it_waits() {
         assert!(sluice::sys::clock::monotonic_ns() - asked < 5_000_000_000, "{url} from {start}");
     }
 }
+
+#[test]
+fn a_follower_has_its_memory_before_the_first_ledger() {
+    let server = LedgerServer::start();
+    let ledger = vec![5; 1_000];
+    server.publisher().ledger(4, &ledger);
+    let mebibytes = |end, ledger_bytes_max| {
+        let mut settings = FollowSettings::default();
+        settings.limits.ledger_bytes_max = ledger_bytes_max;
+        let mut follower = Follower::new(&server.url(), range(4, end), settings).expect("a URL");
+        assert_eq!(follower.next().expect("verified").expect("a ledger").ledger.bytes, ledger);
+        follower.exchange(Vec::new()).len() >> 20
+    };
+    assert_eq!(mebibytes(None, u64::MAX), 16);
+    assert_eq!(mebibytes(None, 2 << 20), 2, "no more than the limit");
+    assert_eq!(mebibytes(Some(4), u64::MAX), 0, "a single ledger");
+}
