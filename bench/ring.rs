@@ -1,5 +1,6 @@
 //! One record from a pinned thread to another: the floor of the hardware, the peers and our ring, in turns in one run.
-//! `cargo bench --bench ring [-- SECONDS]`, or `cargo xtask bench ring`.
+//! `cargo bench --bench ring [-- [batches] SECONDS]`, or `cargo xtask bench ring`. With `batches` it measures only the batches of
+//! sluice and ringfire.
 //!
 //! A virtual machine's two CPUs move: half a round trip of a cache line takes about 50 ns at one time and 250 ns a minute
 //! later. Each measurement therefore stands between two looks at the placement, counts as near or far by them, and is
@@ -26,6 +27,7 @@ use ring_peers::{
 
 /// How long rounds are begun, unless the command line says otherwise.
 const RUN: Duration = Duration::from_secs(150);
+const RUN_BATCHES: Duration = Duration::from_secs(20);
 /// A run that takes longer than it was given by this much has hung.
 const OVERDUE: Duration = Duration::from_secs(60);
 /// Entries of the rings through which single records go back and forth.
@@ -61,6 +63,7 @@ struct Bench<'a> {
     cpus: (usize, usize),
     ns_per_tick: f64,
     sizes: &'a Sizes,
+    only_batches: bool,
     found: Found,
 }
 
@@ -108,17 +111,19 @@ impl Bench<'_> {
                 figures.0.extend(named.iter().map(|(name, value)| (placement, *name, *value)));
             }
         };
-        let (placement, mut trips) = self.between_looks(|bench| bench.round_trips::<WORDS, C>());
-        let [p50, p99, p999] = self.percentiles(&mut trips, 0.5);
-        add(placement, &[("rtt_p50", p50), ("rtt_p99", p99), ("rtt_p999", p999)]);
-        let (placement, mut paced) = self.between_looks(|bench| bench.paced::<WORDS, C>());
-        let lapped = C::QUEUE && paced.len() < self.sizes.paced;
-        self.found.lapped += u64::from(lapped);
-        let [p50, p99, p999] = self.percentiles(&mut paced, 1.0);
-        add(placement.filter(|_| !lapped), &[("paced_p50", p50), ("paced_p99", p99), ("paced_p999", p999)]);
-        if C::QUEUE {
-            let (placement, rate) = self.between_looks(|bench| bench.throughput::<WORDS, C, false>());
-            add(placement, &[("single", rate)]);
+        if !self.only_batches {
+            let (placement, mut trips) = self.between_looks(|bench| bench.round_trips::<WORDS, C>());
+            let [p50, p99, p999] = self.percentiles(&mut trips, 0.5);
+            add(placement, &[("rtt_p50", p50), ("rtt_p99", p99), ("rtt_p999", p999)]);
+            let (placement, mut paced) = self.between_looks(|bench| bench.paced::<WORDS, C>());
+            let lapped = C::QUEUE && paced.len() < self.sizes.paced;
+            self.found.lapped += u64::from(lapped);
+            let [p50, p99, p999] = self.percentiles(&mut paced, 1.0);
+            add(placement.filter(|_| !lapped), &[("paced_p50", p50), ("paced_p99", p99), ("paced_p999", p999)]);
+            if C::QUEUE {
+                let (placement, rate) = self.between_looks(|bench| bench.throughput::<WORDS, C, false>());
+                add(placement, &[("single", rate)]);
+            }
         }
         if C::BATCH {
             let (placement, rate) = self.between_looks(|bench| bench.throughput::<WORDS, C, true>());
@@ -241,7 +246,10 @@ impl Bench<'_> {
         // Each begins a round in its turn: nobody always follows the same neighbour.
         for step in 0..contenders.len() {
             let which = (turn + step) % contenders.len();
-            all[which] = contenders[which].1(self);
+            let (name, measure) = contenders[which];
+            if !self.only_batches || name.starts_with("sluice") || name.starts_with("ringfire") {
+                all[which] = measure(self);
+            }
         }
         let of = |name| contenders.iter().position(|contender| contender.0 == name).expect("a contender");
         for (ours, peer) in [("sluice", "ringfire"), ("sluice-lossless", "ringfire-lossless")] {
@@ -398,7 +406,7 @@ const COLUMNS: [(&str, &str); 11] = [
 ];
 
 impl Found {
-    fn print(&self) {
+    fn print(&self, part: &str) {
         for placement in [Placement::Near, Placement::Far] {
             for bytes in [56, 64] {
                 self.print_table(placement, bytes);
@@ -414,7 +422,7 @@ impl Found {
                 name if name.contains("_of_") => "x",
                 _ => "ns",
             };
-            common::figure(&format!("ring/{}/{bytes}/{name}/{measure}", placement.name()), unit, samples);
+            common::figure(&format!("{part}/{}/{bytes}/{name}/{measure}", placement.name()), unit, samples);
         }
     }
 
@@ -437,7 +445,7 @@ impl Found {
         println!();
         for name in names {
             let of = |measure| self.samples.get(&(placement, bytes, name, measure)).map(Vec::as_slice);
-            print!("{name:<18} {:>3}", of("rtt_p50").map_or(0, <[f64]>::len));
+            print!("{name:<18} {:>3}", of("rtt_p50").or(of("batch")).map_or(0, <[f64]>::len));
             for (measure, _) in COLUMNS {
                 print!(" {:>18}", of(measure).map_or("-".to_string(), spread));
             }
@@ -463,7 +471,9 @@ fn main() {
     };
     let small = common::is_test();
     let asked = std::env::args().filter_map(|arg| arg.parse().ok()).next();
-    let run = if small { Duration::ZERO } else { asked.map_or(RUN, Duration::from_secs) };
+    let only_batches = std::env::args().any(|arg| arg == "batches");
+    let (part, usual) = if only_batches { ("ring-batches", RUN_BATCHES) } else { ("ring", RUN) };
+    let run = if small { Duration::ZERO } else { asked.map_or(usual, Duration::from_secs) };
     pinned::end_after(run + OVERDUE);
     pinned::pin(cpus.0);
     let folder = common::memory_folder();
@@ -472,6 +482,7 @@ fn main() {
         cpus,
         ns_per_tick: pinned::ns_per_tick(),
         sizes: if small { &SMALL } else { &SIZES },
+        only_batches,
         found: Found::default(),
     };
     let started = Instant::now();
@@ -482,5 +493,5 @@ fn main() {
         turn += 1;
     }
     println!("{turn} rounds in {:.0?}, CPUs {} and {}", started.elapsed(), cpus.0, cpus.1);
-    bench.found.print();
+    bench.found.print(part);
 }

@@ -1,6 +1,6 @@
 //! From a push on the source's ring to a read on its copy's, over sockets of this host, beside bare sockets in the same
 //! topology and the peer: `cargo xtask bench ring-mirror | ring-even-rates | ring-parked | ring-hub | ring-ladder`, each a
-//! part of this program.
+//! part of this program. The parts `ring-tcp` and `ring-sleeping` have only sluice and ringfire, and take less than a minute.
 //!
 //! Each cell (what × transport) is a process of its own, since a peer's server never ends; it goes through all loads of its
 //! part and reports. Cells take turns, rounds repeat, and ratios are formed within a round. As root, what sends has a
@@ -56,6 +56,19 @@ const EVEN_RATES: &[Load] = &[
 ];
 /// What wakes whom, four processes long; bursts as above.
 const PARKED: &[Load] = &[load("1k", 1, 1_000_000, 1_000), load("10k", 1, 100_000, 500), load("100k", 5, 50_000, 500)];
+/// For the two short parts.
+const TCP: &[Load] = &[
+    load("1k", 1, 1_000_000, 500),
+    load("10k", 1, 100_000, 300),
+    load("100k", 5, 50_000, 300),
+    load("1m", 50, 50_000, 300),
+];
+const SLEEPING: &[Load] = &[
+    load("1k", 1, 1_000_000, 500),
+    load("10k", 1, 100_000, 800),
+    load("20k", 1, 50_000, 800),
+    load("100k", 5, 50_000, 400),
+];
 /// A leaf behind a hub.
 const HUB: &[Load] = &[load("1k", 1, 1_000_000, 1_000), load("10k", 1, 100_000, 500), load("100k", 5, 50_000, 500)];
 /// All must arrive, in order.
@@ -86,8 +99,8 @@ struct Part {
     strict: bool,
 }
 
-/// Medians that are set beside one another, in each round: whose, over what, the measure's name, beside whose (the floors
-/// are UDP's).
+/// Percentiles that are set beside one another, in each round: whose, over what, the measure's name, beside whose (the floors
+/// are UDP's). The name begins with the percentile.
 const RATIOS: &[(&str, &[Transport], &str, Cell)] = &[
     ("sluice", &[Udp, Multicast], "p50_of_floor", ("floor-separate", Udp)),
     ("sluice-inline", &[Udp, Multicast], "p50_of_floor", ("floor-inline", Udp)),
@@ -95,6 +108,10 @@ const RATIOS: &[(&str, &[Transport], &str, Cell)] = &[
     ("ringfire-linger0", &[Udp, Multicast], "p50_of_floor", ("floor-separate", Udp)),
     ("ringfire-parked", &[Udp, Multicast, Tcp], "p50_of_floor", ("floor-parked", Udp)),
     ("sluice", &[Tcp], "p50_of_udp", ("sluice", Udp)),
+    ("sluice", &[Tcp], "p50_of_ringfire", ("ringfire-linger0", Tcp)),
+    ("sluice-parked", &[Udp], "p99_of_ringfire", ("ringfire-parked", Udp)),
+    ("sluice-parked", &[Multicast], "p99_of_ringfire", ("ringfire-parked", Multicast)),
+    ("sluice-parked", &[Tcp], "p99_of_ringfire", ("ringfire-parked", Tcp)),
     ("sluice-hub", &[Udp], "p50_of_direct", ("sluice", Udp)),
     ("sluice-hub", &[Multicast], "p50_of_direct", ("sluice", Multicast)),
     ("sluice-hub", &[Tcp], "p50_of_direct", ("sluice", Tcp)),
@@ -171,6 +188,14 @@ const PARTS: &[Part] = &[
         loads: LADDER,
         rounds: 1,
         strict: true,
+    },
+    Part { name: "tcp", cells: &[("sluice", Tcp), ("ringfire-linger0", Tcp)], loads: TCP, rounds: 7, strict: false },
+    Part {
+        name: "sleeping",
+        cells: &[("sluice-parked", Udp), ("ringfire-parked", Udp)],
+        loads: SLEEPING,
+        rounds: 7,
+        strict: false,
     },
 ];
 
@@ -261,7 +286,13 @@ struct Found {
     broken: Vec<String>,
 }
 
+/// The values of one round, by (load, transport, contender, percentile).
+type Round = BTreeMap<(usize, &'static str, &'static str, &'static str), f64>;
+
 const PERCENTILES: [&str; 4] = ["p50", "p90", "p99", "p999"];
+/// The last columns of a table. `cpu` is the CPU time of server and mirror, in percent of one CPU.
+const BESIDE: [&str; 7] =
+    ["cpu", "p50_of_floor", "p50_of_udp", "p50_of_direct", "p50_of_20k", "p50_of_ringfire", "p99_of_ringfire"];
 
 impl Found {
     fn add(&mut self, part: &Part, (contender, transport): Cell, report: &Value) {
@@ -280,7 +311,8 @@ impl Found {
         put("delivered", delivered);
         put("disorder", number("disorder"));
         put("repairs", number("repairs"));
-        PERCENTILES.into_iter().filter(|name| report[name].is_number()).for_each(|name| put(name, number(name)));
+        let measures = PERCENTILES.into_iter().chain(["cpu"]);
+        measures.filter(|name| report[name].is_number()).for_each(|name| put(name, number(name)));
         if delivered < 100.0 || number("disorder") + number("torn") > 0.0 {
             let place = format!("{contender} over {}, {}", transport.name(), loads[load].name);
             self.broken.push(format!(
@@ -290,16 +322,17 @@ impl Found {
         }
     }
 
-    /// Sets the medians of a round beside one another.
-    fn compare(&mut self, round: &BTreeMap<(usize, &'static str, &'static str), f64>) {
+    /// Sets the percentiles of a round beside one another.
+    fn compare(&mut self, round: &Round) {
         for &(contender, transports, measure, (other, over)) in RATIOS {
             for transport in transports {
-                for (load, value) in round.iter().filter(|(key, _)| key.1 == transport.name() && key.2 == contender) {
-                    if let Some(beside) = round.get(&(load.0, over.name(), other)) {
-                        let place = (load.0, transport.name(), contender, measure);
+                let ours = (transport.name(), contender, &measure[..3]);
+                for (key, value) in round.iter().filter(|(key, _)| (key.1, key.2, key.3) == ours) {
+                    if let Some(beside) = round.get(&(key.0, over.name(), other, key.3)) {
+                        let place = (key.0, transport.name(), contender, measure);
                         self.samples.entry(place).or_default().push(value / beside);
                         if measure == "p50_of_direct" {
-                            let place = (load.0, transport.name(), contender, "p50_less_two_direct");
+                            let place = (key.0, transport.name(), contender, "p50_less_two_direct");
                             self.samples.entry(place).or_default().push(value - 2.0 * beside);
                         }
                     }
@@ -309,11 +342,11 @@ impl Found {
     }
 
     /// Sets single records at 100,000 a second beside those at 20,000.
-    fn compare_even(&mut self, part: &Part, round: &BTreeMap<(usize, &'static str, &'static str), f64>) {
+    fn compare_even(&mut self, part: &Part, round: &Round) {
         let place = |name| part.loads().iter().position(|load| load.name == name);
         let (Some(slow), Some(fast)) = (place("even-20k"), place("even-100k")) else { return };
-        for (key, value) in round.iter().filter(|(key, _)| key.0 == fast) {
-            if let Some(beside) = round.get(&(slow, key.1, key.2)) {
+        for (key, value) in round.iter().filter(|(key, _)| key.0 == fast && key.3 == "p50") {
+            if let Some(beside) = round.get(&(slow, key.1, key.2, key.3)) {
                 self.samples.entry((fast, key.1, key.2, "p50_of_20k")).or_default().push(value / beside);
             }
         }
@@ -329,7 +362,7 @@ impl Found {
             println!("{} ({each}): us from push to read, median (lowest-highest) of rounds", named.name);
             print!("{:<28} {:>3}", "", "n");
             ["p50", "p90", "p99", "p99.9"].iter().for_each(|name| print!(" {name:>22}"));
-            println!(" {:>10} {:>8} {:>8}  p50 beside", "delivered", "disorder", "repairs");
+            println!(" {:>10} {:>8} {:>8}", "delivered", "disorder", "repairs");
             for &(contender, transport) in part.cells {
                 let of = |measure| self.of(load, transport.name(), contender, measure);
                 if of("delivered").is_empty() {
@@ -340,10 +373,8 @@ impl Found {
                 let least = of("delivered").iter().copied().fold(f64::INFINITY, f64::min);
                 let sum = |measure| of(measure).iter().sum::<f64>();
                 print!(" {least:>9.4}% {:>8} {:>8}", sum("disorder"), sum("repairs"));
-                for measure in ["p50_of_floor", "p50_of_udp", "p50_of_direct", "p50_of_20k"] {
-                    if !of(measure).is_empty() {
-                        print!("  {} {}", range(of(measure), 2), &measure[4..]);
-                    }
+                for measure in BESIDE.into_iter().filter(|measure| !of(measure).is_empty()) {
+                    print!("  {measure} {}", range(of(measure), 2));
                 }
                 println!();
             }
@@ -353,7 +384,7 @@ impl Found {
         self.broken.iter().for_each(|what| println!("not whole: {what}"));
         for ((load, transport, contender, measure), samples) in &self.samples {
             let unit = match *measure {
-                "delivered" => "%",
+                "delivered" | "cpu" => "%",
                 "disorder" | "repairs" => "records",
                 name if name.contains("_of_") => "x",
                 _ => "us",
@@ -379,22 +410,24 @@ fn run_part(part: &'static Part) -> bool {
     let mut found = Found::default();
     let rounds = if common::is_test() { 1 } else { part.rounds };
     for round in 0..rounds {
-        let mut medians = BTreeMap::new();
+        let mut values = Round::new();
         for step in 0..part.cells.len() {
             let cell = part.cells[(round + step) % part.cells.len()];
             match run_cell(part, cell) {
                 Ok(reports) => reports.iter().for_each(|report| {
                     found.add(part, cell, report);
                     let load = part.loads().iter().position(|load| report["load"] == load.name);
-                    if let (Some(load), Some(p50)) = (load, report["p50"].as_f64()) {
-                        medians.insert((load, cell.1.name(), cell.0), p50);
+                    for name in PERCENTILES {
+                        if let (Some(load), Some(value)) = (load, report[name].as_f64()) {
+                            values.insert((load, cell.1.name(), cell.0, name), value);
+                        }
                     }
                 }),
                 Err(what) => found.broken.push(what),
             }
         }
-        found.compare(&medians);
-        found.compare_even(part, &medians);
+        found.compare(&values);
+        found.compare_even(part, &values);
     }
     println!("ring-{}: {rounds} round(s) in {:.0?}", part.name, started.elapsed());
     found.print(part);

@@ -1,6 +1,7 @@
 //! The same measurement without polling: four processes that sleep until they have something to do. Producer and sender share CPU 0,
 //! mirror and reader share CPU 1. The baseline uses a futex, a datagram, `poll` and another futex. `serve` and `mirror` of ringfire and of
-//! sluice run without `--spin`, and readers sleep on the futex of the copy.
+//! sluice run without `--spin`, and readers sleep on the futex of the copy. A program that polls instead has a lower latency, so
+//! each report also has the CPU time of server and mirror.
 
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, UdpSocket};
@@ -13,6 +14,7 @@ use std::time::Duration;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::Value;
 use sluice::ring::{ConsumerSettings, Received, RingConsumer, RingProducer, RingSettings, StartAt, Wait};
+use sluice::sys::clock::{monotonic_ns, process_cpu_of};
 use sluice::sys::futex;
 use sluice::sys::shared_memory::{HalfAt, MapOptions, RingFile, Rows, WordAt};
 
@@ -79,6 +81,7 @@ pub fn run(contender: &str, transport: Transport, loads: &[Load], part: &str, fo
             start(&mut role("serve", first));
         }
     }
+    let ends: Vec<u32> = children.0.iter().map(Child::id).collect();
     let mut reader = role("reader", last).stdout(Stdio::piped()).spawn().expect("a child");
     let lines = BufReader::new(reader.stdout.take().expect("piped")).lines();
     children.0.push(reader);
@@ -90,13 +93,14 @@ pub fn run(contender: &str, transport: Transport, loads: &[Load], part: &str, fo
             }
         }
     });
-    produce(producer.as_mut(), loads, &reports)
+    produce(producer.as_mut(), loads, &ends, &reports)
 }
 
-/// Pushes all loads and returns the reader's reports.
+/// Pushes all loads and returns the reader's reports, with the CPU time of the processes `ends`.
 fn produce(
     producer: &mut dyn Source,
     loads: &[Load],
+    ends: &[u32],
     reports: &std::sync::mpsc::Receiver<serde_json::Result<Value>>,
 ) -> Vec<Value> {
     let end = std::time::Instant::now() + PATIENCE;
@@ -105,14 +109,22 @@ fn produce(
         paced::push_warm(producer);
         std::thread::sleep(Duration::from_millis(1));
     }
+    let cpu_ns = || ends.iter().map(|&process| process_cpu_of(process).expect("it runs")).sum::<i64>();
+    let mut percents = Vec::new();
     for (load, index) in loads.iter().zip(0..) {
+        let (begun_ns, used_ns) = (monotonic_ns(), cpu_ns());
         paced::push_load(producer, load, index);
+        percents.push(100.0 * (cpu_ns() - used_ns) as f64 / (monotonic_ns() - begun_ns) as f64);
         std::thread::sleep(PAUSE);
     }
     // A record with an unknown load number ends the last load.
     paced::push_load(producer, &paced::LAST, loads.len() as u64);
-    let said = loads.iter().map_while(|_| reports.recv_timeout(PATIENCE).ok()?.ok());
-    said.collect()
+    let report = |percent: f64| {
+        let mut report = reports.recv_timeout(PATIENCE).ok()?.ok()?;
+        report["cpu"] = percent.into();
+        Some(report)
+    };
+    percents.into_iter().map_while(report).collect()
 }
 
 fn pinned_command(program: &str, cpu: usize) -> Command {

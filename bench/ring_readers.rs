@@ -3,6 +3,9 @@
 //!
 //! A round publishes records. Then each reader in turn reads them, and nothing else runs. So the times have no waits. Python takes part
 //! if `SLUICE_PYTHON` names an interpreter with the package. xtask makes one.
+//!
+//! The first reader of a ring brings its records into the cache for the second. So the order is swapped in each round, and a sample is
+//! the mean of two rounds.
 
 // A measurement may read the clock; the product reads it in `sys::clock` alone.
 #![allow(clippy::disallowed_methods)]
@@ -28,7 +31,7 @@ use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
 const RECORDS: u64 = 50_000;
 /// Number of records in the ring: a round, and the beginnings of streams.
 const CAPACITY: u64 = 65_536;
-const ROUNDS: usize = 101;
+const ROUNDS: usize = 202;
 /// A message of the size of an order in a depth feed.
 const BODY: [u8; 40] = [7; 40];
 
@@ -88,6 +91,7 @@ fn compile(folder: &Path, ringfire: &Path) -> PathBuf {
 }
 
 /// Reads `count` records, and returns the time for one of them, ns.
+#[inline(never)]
 fn timed(count: u64, mut read: impl FnMut() -> u64) -> f64 {
     let begun = Instant::now();
     for _ in 0..count {
@@ -164,22 +168,41 @@ fn main() {
             producer.push(&[sequence; 7]);
         }
         publish(&mut feed, first..first + count);
-        own[0].push(timed(count, || records.try_recv().expect("published")[0]));
-        own[1].push(timed(count, || peer.try_recv().expect("published")[0]));
+        let is_swapped = round % 2 == 1;
+        for is_ours in [!is_swapped, is_swapped] {
+            match is_ours {
+                true => own[0].push(timed(count, || records.try_recv().expect("published")[0])),
+                false => own[1].push(timed(count, || peer.try_recv().expect("published")[0])),
+            }
+        }
         own[2].push(timed(count, || match messages.recv(Wait::default(), Duration::ZERO).expect("readable") {
             Received::Record { record, .. } => {
                 record.meta.sequence + record.body.first().map_or(0, |byte| u64::from(*byte))
             }
             other => panic!("{other:?}"),
         }));
-        readers.iter_mut().for_each(Reader::read);
+        match is_swapped {
+            true => readers.iter_mut().rev().for_each(Reader::read),
+            false => readers.iter_mut().for_each(Reader::read),
+        }
     }
     let names = ["records/rust", "records/ringfire-rust", "feed/rust"];
     let others = readers.iter().map(|reader| (reader.name, &reader.times));
     for (name, times) in names.into_iter().zip(&own).chain(others) {
-        let mut sorted = times.clone();
-        sorted.sort_by(f64::total_cmp);
-        println!("{name:<32} {:>8.1} ns for a record", common::percentile(&sorted, 50.0));
-        common::figure(&format!("ring-readers/{name}"), "ns", times);
+        report(name, "ns", &by_two_rounds(times));
     }
+    let (ours, theirs) = (by_two_rounds(&own[0]), by_two_rounds(&own[1]));
+    let ratios: Vec<f64> = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect();
+    report("records/rust_of_ringfire", "x", &ratios);
+}
+
+fn by_two_rounds(times: &[f64]) -> Vec<f64> {
+    times.as_chunks().0.iter().map(|[first, second]| (first + second) / 2.0).collect()
+}
+
+fn report(name: &str, unit: &str, samples: &[f64]) {
+    let mut sorted = samples.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    println!("{name:<32} {:>8.2} {unit}", common::percentile(&sorted, 50.0));
+    common::figure(&format!("ring-readers/{name}"), unit, samples);
 }

@@ -377,7 +377,8 @@ def raw(bench, asked, shuffled):
     few = [tool for tool in tools if tool.name in ("sluice", "tcpdump", "dumpcap")]
     cases = [("swapped CPUs", {"swapped": True}), ("doubled buffers", {"scale": 2}), ("disk", {"place": bench.scratch})]
     again = [(case, tool, number) for number in range(asked.refutations) for case in cases for tool in few]
-    again += [(("two compilers", {"busy": True}), tool, number) for number in range(asked.rounds) for tool in few]
+    busy_rounds = asked.rounds if asked.refutations else 0
+    again += [(("two compilers", {"busy": True}), tool, number) for number in range(busy_rounds) for tool in few]
     again.sort(key=lambda job: (job[2], shuffled.random()))
     for (case, how), tool, number in again:
         one(bench, tool, *played[highest], highest, {"table": "raw", "case": case, "round": number}, **how)

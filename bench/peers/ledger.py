@@ -2,7 +2,8 @@
 """Compares the ledger streams of sluice and remote-core-poc over a link of 5 Gbit/s, in random order.
 
 Each tool runs its server and its own client, which verifies the checksum of every ledger.
-Every trial prints a line `trial {...}`. This needs root, ip, tc and zstd. The servers store their ledgers in TMPDIR.
+Every trial starts both programs, and all its ledgers count. It prints a line `trial {...}`.
+The lines `figure {...}` at the end are about all valid trials. This needs root, ip, tc and zstd. The servers store their ledgers in TMPDIR.
 """
 
 import argparse
@@ -31,7 +32,6 @@ PEER = "remote-core-poc"
 CASES = ["generated", "pipe"]
 LEDGER_BYTES = 15_196_160
 WINDOW_MS = 7.5
-WARM_LEDGERS = 2
 REAL_LEDGERS = 4
 SERVER, CLIENT, PORT = "10.93.0.1", "10.93.0.2", 8462
 # The same link as that of `sluice ledger bench --link 5gbit`.
@@ -57,6 +57,8 @@ class Ledger(NamedTuple):
     chunks: int
     # From the first byte at the server until the client has verified the ledger.
     pipeline_ns: int
+    # The same from the last byte.
+    delivery_ns: int
 
 
 def say(kind: str, value: dict[str, Any]) -> None:
@@ -200,24 +202,24 @@ def live_ledgers(tool: Tool, folder: Path) -> dict[int, Ledger]:
         for row in rows:
             if row.get("emit_start_ns") and row.get("emit_end_ns"):
                 row["pipeline_ns"] = row["received_ns"] - row["emit_start_ns"]
+                row["delivery_ns"] = row["received_ns"] - row["emit_end_ns"]
     live = (row for row in rows if row.get("pipeline_ns"))
-    return {
-        int(row["sequence"]): Ledger(int(row["bytes"]), int(row["chunks"]), int(row["pipeline_ns"])) for row in live
-    }
+    columns = ("bytes", "chunks", "pipeline_ns", "delivery_ns")
+    return {int(row["sequence"]): Ledger(*(int(row[name]) for name in columns)) for row in live}
 
 
 def measure(tool: Tool, hosts: tuple[int, int], folder: Path, count: int, interval: float) -> dict[str, Any]:
-    """Runs both ends for `count` whole intervals after the warm-up. The server gets no request in these intervals."""
+    """Runs both ends for the first ledger and `count` whole intervals. The server gets no request in these."""
     ends: dict[str, Process] = {}
 
     def reach(name: str, least: int) -> dict[str, int]:
-        deadline = time.monotonic() + READY_SECONDS + WARM_LEDGERS * interval
+        deadline = time.monotonic() + READY_SECONDS + interval
         while time.monotonic() < deadline:
+            time.sleep(interval / 5)
             check(ends, folder)
             with contextlib.suppress(ConnectionError):
                 if (told := health())[name] >= least:
                     return told
-            time.sleep(0.01)
         raise RuntimeError(f'"{name}" of the server did not reach {least}')
 
     with contextlib.ExitStack() as stack:
@@ -225,7 +227,10 @@ def measure(tool: Tool, hosts: tuple[int, int], folder: Path, count: int, interv
         ends["server"] = stack.enter_context(running(tool.server, hosts[0], folder / "server"))
         reach("subscribers", 0)
         ends["client"] = stack.enter_context(running(tool.client, hosts[1], folder / "client"))
-        reach("latest", reach("subscribers", 1)["latest"] + WARM_LEDGERS)
+        first = reach("subscribers", 1)["latest"] + 1
+        # The writer waits for this file.
+        (folder / "go").touch()
+        reach("latest", first)
         # Both readings lie in the pause between two ledgers.
         time.sleep(interval / 3)
         before = counters(ends, folder)
@@ -234,15 +239,22 @@ def measure(tool: Tool, hosts: tuple[int, int], folder: Path, count: int, interv
         ends["client"].terminate()
         ends["client"].wait(READY_SECONDS)
     live = live_ledgers(tool, folder)
-    counted = [ledger for sequence, ledger in live.items() if before["latest"] < sequence <= after["latest"]]
-    return figures(counted, {name: after[name] - before[name] for name in before}, count)
+    early = [ledger for sequence, ledger in live.items() if sequence <= before["latest"]]
+    later = [ledger for sequence, ledger in live.items() if before["latest"] < sequence <= after["latest"]]
+    return figures(early, later, {name: after[name] - before[name] for name in before}, count)
 
 
-def figures(ledgers: list[Ledger], used: dict[str, float], count: int) -> dict[str, Any]:
-    """The figures of a trial, and whether it is valid."""
-    if not ledgers:
-        raise RuntimeError("no ledger arrived live")
-    delays = [round(ledger.pipeline_ns / 1e6 - WINDOW_MS, 3) for ledger in ledgers]
+def p99(values: list[float]) -> float:
+    """With less than 100 values this is the highest one."""
+    return sorted(values)[math.ceil(99 * len(values) / 100) - 1]
+
+
+def figures(early: list[Ledger], ledgers: list[Ledger], used: dict[str, float], count: int) -> dict[str, Any]:
+    """The figures of a trial, and whether it is valid. The `early` ledgers came before the counters were read."""
+    if not early or not ledgers:
+        raise RuntimeError("the first ledger or all later ones did not arrive live")
+    delays = [round(ledger.pipeline_ns / 1e6 - WINDOW_MS, 3) for ledger in early + ledgers]
+    last_bytes = [round(ledger.delivery_ns / 1e6, 3) for ledger in early + ledgers]
     sent, capacity = used["latest"], used["wall"] * os.sysconf("SC_NPROCESSORS_ONLN")
     known = sum(used[name] for name in ("idle", "steal", "server", "client", "writer"))
     elsewhere, steal = 100 * (capacity - known) / used["wall"], 100 * used["steal"] / capacity
@@ -255,8 +267,12 @@ def figures(ledgers: list[Ledger], used: dict[str, float], count: int) -> dict[s
     }
     numbers = {
         "delay_p50_ms": statistics.median(delays),
-        # With less than 100 ledgers this is the slowest one.
-        "delay_p99_ms": sorted(delays)[math.ceil(99 * len(delays) / 100) - 1],
+        "delay_p99_ms": p99(delays),
+        "last_byte_p50_ms": statistics.median(last_bytes),
+        "last_byte_p99_ms": p99(last_bytes),
+        "first_delay_ms": delays[0],
+        # A delay can be 0 or less, because the last chunk is written before the end of the window.
+        "first_of_later": delays[0] / max(statistics.median(delays[1:]), 0.001),
         "cpu_ms_per_ledger": (used["server"] + used["client"]) / sent,
         **{f"{name}_cpu_ms_per_ledger": used[name] / sent for name in ("server", "client", "writer")},
         # The servers tell only the chunks that are raw because encoding was too slow. The wire's bytes include all.
@@ -266,7 +282,26 @@ def figures(ledgers: list[Ledger], used: dict[str, float], count: int) -> dict[s
         "steal_percent": steal,
     }
     why = "; ".join(reason for reason, found in faults.items() if found)
-    return {"valid": not why, "why": why, **{name: round(n, 3) for name, n in numbers.items()}, "delays_ms": delays}
+    lists = {"delays_ms": delays, "last_bytes_ms": last_bytes}
+    return {"valid": not why, "why": why, **{name: round(n, 3) for name, n in numbers.items()}, **lists}
+
+
+def summarize(name: str, trials: list[dict[str, Any]]) -> None:
+    """Prints the figures of the valid trials. The percentiles from the last byte are those of all their ledgers."""
+    valid = [each for each in trials if each["valid"]]
+    print(f"{name}: {len(valid)} of {len(trials)} trials are valid")
+    if not valid:
+        return
+    last_bytes = [value for each in valid for value in each["last_bytes_ms"]]
+    for figure, unit, samples in [
+        ("last_byte_p99", "ms", [p99(last_bytes)]),
+        ("last_byte_p50", "ms", [statistics.median(last_bytes)]),
+        ("first_of_later", "x", [each["first_of_later"] for each in valid]),
+        ("first_delay", "ms", [each["first_delay_ms"] for each in valid]),
+        ("delay_p50", "ms", [each["delay_p50_ms"] for each in valid]),
+        ("cpu", "ms", [each["cpu_ms_per_ledger"] for each in valid]),
+    ]:
+        say("figure", {"name": f"{name}/{figure}", "unit": unit, "samples": samples})
 
 
 def trial(tool: Tool, case: str, hosts: tuple[int, int], place: str, asked: argparse.Namespace) -> dict[str, Any]:
@@ -303,7 +338,7 @@ def arguments() -> argparse.Namespace:
     add("--sluice", type=os.path.abspath, required=True, metavar="PATH", help="the program")
     add("--peer", type=os.path.abspath, metavar="DIR", help="the directory of corestreamd and benchrunner")
     add("--rounds", type=int, default=5, help="repeats of each measurement")
-    add("--ledgers", type=int, default=20, help="counted ledgers of each trial")
+    add("--ledgers", type=int, default=20, help="ledgers of each trial after the first one")
     add("--interval", type=duration, default="600ms", help="time between the beginnings of two ledgers")
     add("--cases", type=lambda text: text.split(","), default=CASES, help="the cases: generated, pipe")
     add("--variant", type=variant, nargs="+", action="extend", default=[], help="'NAME=SERVE FLAGS;FOLLOW FLAGS'")
@@ -351,10 +386,15 @@ def main() -> None:
             lacking["pipe"] = "no real metas: set SLUICE_DATA"
         say("about", {"lacking": lacking})
         jobs = [(case, tool) for case in asked.cases if case not in lacking for tool in tools]
+        done: dict[str, list[dict[str, Any]]] = {}
         for index in range(asked.rounds):
             for case, tool in random.sample(jobs, len(jobs)):
                 labels = {"table": "ledger", "case": case, "tool": tool.name, "round": index}
-                say("trial", {**labels, **trial(tool, case, hosts, place, asked)})
+                result = trial(tool, case, hosts, place, asked)
+                done.setdefault(f"ledger-{case}/{tool.name}", []).append(result)
+                say("trial", {**labels, **result})
+        for name, trials in sorted(done.items()):
+            summarize(name, trials)
 
 
 if __name__ == "__main__":

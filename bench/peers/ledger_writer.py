@@ -16,8 +16,8 @@ PIECE_BYTES = 256 * 1024
 LAST_FRAGMENT = 1 << 31
 # The words of a LedgerCloseMeta of version 0 that come before its sequence number.
 HEADER = [0, *[7] * 27, 0, 0, *[8] * 16]
-# The client connects in this time.
-START_SECONDS = 0.1
+# The first ledger begins this long after ledger.py has made the file "go", when its request is over.
+START_SECONDS = 0.01
 
 
 def write(bodies: Path, size: int, window: float, interval: float) -> None:
@@ -25,6 +25,8 @@ def write(bodies: Path, size: int, window: float, interval: float) -> None:
     mark = struct.pack(">I", LAST_FRAGMENT | size)
     with bodies.open("rb") as file:
         records = [memoryview(bytearray(mark) + body) for body in iter(lambda: file.read(size), b"")]
+    while not Path("go").exists():
+        time.sleep(START_SECONDS)
     start = time.monotonic() + START_SECONDS
     for index, record in enumerate(itertools.cycle(records)):
         struct.pack_into(f">{len(HEADER) + 1}I", record, len(mark), *HEADER, index + 1)
