@@ -336,8 +336,8 @@ groups:
         annotations:
           summary: "the ring of feed {{ $labels.feed }} on {{ $labels.instance }} refused {{ $value | humanize }} messages"
           description: >-
-            Readers of the ring miss them; the store has them. The messages are too long for the ring. First raise
-            publish_arena, then restart between sessions.
+            Readers of the ring miss them; the store has them. The messages are too long for the ring, or
+            publish_core is too slow. First raise publish_arena, or link with publish_core. Then restart between sessions.
           runbook: /usr/share/doc/sluice/docs/operating/ring.md
 
   - name: sluice-clock

@@ -142,7 +142,7 @@ fn feed_losses(feed: &Value) -> Vec<String> {
         (
             get("publish_refused"),
             format!(
-                "messages of feed \"{name}\" did not fit into the ring {}: raise publish_arena",
+                "messages of feed \"{name}\" did not reach the ring {}: raise publish_arena, or with publish_core raise link",
                 word(&feed["publish"])
             ),
         ),

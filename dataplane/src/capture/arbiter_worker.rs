@@ -412,6 +412,7 @@ impl ArbiterWorker {
             self.outlet.pass_on(&self.areas);
             self.arbiter.take_unplaced(|packet| self.outlet.keep(packet, now));
             self.outlet.send_unplaced();
+            self.outlet.publisher.iter_mut().for_each(|publisher| publisher.finish());
             self.ended = true;
         }
         let sent = self.outlet.send_events();

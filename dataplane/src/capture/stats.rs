@@ -102,7 +102,7 @@ counters! {
         counter lost_copy_pool as LostCopyPool("Messages lost before the store, because no copy frame was free", "sluice_capture_not_handed_messages" reason "copy_pool" in [STORED]);
         counter published as Published("Messages published in the feed's ring", "sluice_capture_published_messages" in [PUBLISHED]);
         counter published_marks as PublishedMarks("Gaps, beginnings and ends of streams, and side states published in the feed's ring", "sluice_capture_published_mark_records");
-        counter publish_refused as PublishRefused("Messages that the feed's ring refused, because they are too long", "sluice_capture_publish_refused_messages" in [PUBLISHED]);
+        counter publish_refused as PublishRefused("Messages that the feed's ring refused, because they are too long or the link to publish_core was full", "sluice_capture_publish_refused_messages" in [PUBLISHED]);
         counter messages as Messages("Messages taken by the arbiter", "sluice_capture_arbiter_messages" in [PASSED_ON, TAKEN]);
         counter handed as Handed("Messages passed on to the store", "sluice_capture_handed_messages" in [HANDED]);
         counter handed_raw as HandedRaw("Raw frames passed on to the store");

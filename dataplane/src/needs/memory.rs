@@ -8,6 +8,7 @@ use crate::config::{self, Config, Feed, LedgerServe, LedgerSource, Through};
 use crate::feed::arbiter::output::StoreItem;
 use crate::ledger::archive::OUTSIDE_BYTES_MAX;
 use crate::ledger::plan::{POOL_BYTES, POOL_READY_BYTES};
+use crate::ring::feed::publish_worker::LinkSize;
 use crate::sys::xdp::frame::FrameToken;
 
 /// A record of a published feed: its descriptor, its metadata, its sequence word (docs/formats/ring.md).
@@ -111,6 +112,9 @@ fn feed_memory(config: &Config, feed: &Feed, links: &Links, row: &mut impl FnMut
     row(name.clone(), "links", parts * links_bytes(config, feed, links), Kind::Reserved);
     if feed.recover.is_some() {
         row(format!("recover {}", feed.name), "frames", RecoverWorker::MEMORY_BYTES, Kind::Reserved);
+    }
+    if feed.publish_core.is_some() {
+        row(name.clone(), "links to publish_core", parts * LinkSize::of(feed).bytes(), Kind::Reserved);
     }
     if feed.publish.is_some() {
         row(name, "published ring", published_bytes(feed), Kind::Shared);

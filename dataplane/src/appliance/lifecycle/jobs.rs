@@ -13,7 +13,8 @@ use crate::feed::arbiter::StoredRuns;
 use crate::ledger::metrics::LedgerStatus;
 use crate::ledger::reload::Reload;
 use crate::ring::feed::directory;
-use crate::ring::feed::publish::publisher_with_runs;
+use crate::ring::feed::publish::{FirstRun, publisher, publisher_with_runs};
+use crate::ring::feed::publish_worker::PublishWorker;
 use crate::ring::replication::metrics::RingStatus;
 use crate::runtime::link::Doorbell;
 use crate::runtime::worker::Worker;
@@ -42,6 +43,7 @@ impl Jobs {
         // Set when the stores are open. It is needed when the first stream begins.
         let runs: Arc<OnceLock<BTreeMap<String, Vec<KnownRuns>>>> = Arc::default();
         let stored = stored_runs(config);
+        let mut producers = producers(config, doorbells);
         let publisher = |feed: &config::Feed| {
             let (runs, name) = (Arc::clone(&runs), feed.name.clone());
             let stored = stored.get(&feed.name).cloned().unwrap_or_default();
@@ -50,13 +52,18 @@ impl Jobs {
                 true => None,
                 false => runs.get()?.get(&name)?.iter().map(|part| part.next_run(key)).max(),
             };
-            publisher_with_runs(feed, Box::new(move |key| first(key).unwrap_or(0)))
+            let first: FirstRun = Box::new(move |key| first(key).unwrap_or(0));
+            match producers.get_mut(&feed.name) {
+                Some((_, producer)) => Some(producer.add_part(feed, Arc::clone(&doorbells[&feed.core]), first)),
+                None => publisher_with_runs(feed, first),
+            }
         };
         let (mut capture, faults, servers) =
             plan_with_faults(config, counts, doorbells, &stored, |queue| open_queue(interfaces, queue), publisher)
                 .map_err(Failure::usage)?;
         let mut workers = std::mem::take(&mut capture.workers);
         let stores = plan_stores(config, doorbells, &stored, &mut capture, &mut workers)?;
+        workers.extend(producers.into_values().map(|(core, producer)| (core, Box::new(producer) as Box<dyn Worker>)));
         let known = |feed: &config::Feed| {
             let parts = stores.iter().filter(|part| Some(part.name()) == feed.store.as_deref());
             (feed.name.clone(), parts.map(|part| part.known_runs().clone()).collect())
@@ -72,6 +79,19 @@ impl Jobs {
         });
         Ok(Jobs { workers, capture: (capture, faults, servers), stores, rings: rings.status, ledger })
     }
+}
+
+/// For each feed with `publish_core`, by its name: that core, and the producer of the one ring.
+fn producers(
+    config: &Config,
+    doorbells: &BTreeMap<String, Arc<Doorbell>>,
+) -> BTreeMap<String, (String, PublishWorker)> {
+    let producer = |feed: &config::Feed| {
+        let core = feed.publish_core.clone()?;
+        let worker = PublishWorker::new(&feed.name, publisher(feed)?, Arc::clone(&doorbells[&core]));
+        Some((feed.name.clone(), (core, worker)))
+    };
+    config.feeds.iter().filter_map(producer).collect()
 }
 
 /// The runs of its store for each feed that stores messages, by its name. They are empty until the store is open.

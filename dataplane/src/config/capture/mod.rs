@@ -331,6 +331,10 @@ pub struct Feed {
     /// Publish the arbitrated stream in this shared-memory ring (`/dev/shm/…`). Without it nothing is published.
     #[serde(default, deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
     pub publish: Option<PathBuf>,
+    /// For a feed with `cores`: this core writes the messages of all cores into one ring. Without it, `publish` is a directory with a
+    /// ring for each core, which is faster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub publish_core: Option<String>,
     /// Records in the ring; a power of two.
     #[serde(default = "Feed::publish_capacity_default")]
     pub publish_capacity: u64,

@@ -39,11 +39,11 @@ impl Feed {
         (self.link / self.cores.len().max(1) as u32).max(PART_LINK_MIN).min(self.link)
     }
 
-    /// The files of its rings, by part.
+    /// The files of its rings, by part. With `publish_core` there is one, and only the first part names it in `publish`.
     pub(crate) fn ring_files(&self) -> Vec<PathBuf> {
         match (&self.publish, self.arbiter_cores().len()) {
             (None, _) => Vec::new(),
-            (Some(path), 1) => vec![path.clone()],
+            (Some(path), parts) if parts == 1 || self.publish_core.is_some() => vec![path.clone()],
             (Some(path), parts) => (0..parts).map(|part| path.join(ring_name(part, parts))).collect(),
         }
     }

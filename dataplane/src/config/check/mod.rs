@@ -4,6 +4,7 @@ mod cores;
 pub(crate) mod ledger;
 mod parts;
 mod protocols;
+mod publish;
 mod recover;
 mod report;
 pub(crate) mod ring;
@@ -215,6 +216,7 @@ fn copy_frames_needed(window: u32) -> u64 {
 fn check_feed(config: &Config, feed: &Feed, findings: &mut Findings) {
     let key = |field: &str| format!("feed \"{}\": {field}", feed.name);
     parts::check_feed_cores(config, feed, findings);
+    publish::check_rings_of_parts(config, feed, findings);
     if let Some(store) = &feed.store
         && !config.stores.iter().any(|s| &s.name == store)
     {

@@ -41,6 +41,7 @@ fn with_work(config: &Config) -> BTreeSet<&str> {
     }
     for feed in &config.feeds {
         cores.extend(feed.arbiter_cores().iter().map(String::as_str));
+        cores.extend(feed.publish_core.as_deref());
         if feed.is_files() {
             cores.extend(feed.sides.first().and_then(|side| side.core.as_deref()));
         }

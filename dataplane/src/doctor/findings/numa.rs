@@ -78,7 +78,7 @@ fn placed(config: &Config) -> Vec<(String, u32, &str)> {
         Some((
             format!("feed \"{}\": publish_numa_node", feed.name),
             feed.publish_numa_node?,
-            feed.arbiter_cores()[0].as_str(),
+            feed.publish_core.as_ref().unwrap_or(&feed.arbiter_cores()[0]).as_str(),
         ))
     });
     let mirrors = config.ring.mirrors.iter().filter_map(|mirror| {

@@ -59,6 +59,9 @@ pub trait Publisher: Send {
     /// A side of a session went down or came back.
     fn side_state(&mut self, key: &SessionKey, side: Side, live: bool, capture_ns: i64);
 
+    /// Nothing follows, except further turns.
+    fn finish(&mut self) {}
+
     /// Once per turn of the arbiter, after its messages: wakes sleeping readers and sends a heartbeat. `now` is monotonic ns.
     fn turn(&mut self, now: i64);
 

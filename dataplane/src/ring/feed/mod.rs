@@ -10,3 +10,5 @@ mod keys;
 pub(crate) mod names;
 #[cfg(feature = "capture")]
 pub mod publish;
+#[cfg(feature = "appliance")]
+pub(crate) mod publish_worker;

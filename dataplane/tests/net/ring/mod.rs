@@ -1,4 +1,5 @@
 //! Rings between hosts.
 
+mod feed_parts;
 pub mod hosts;
 pub mod serve;

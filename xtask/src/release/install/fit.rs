@@ -13,7 +13,7 @@ const SMALLER: [(&str, &str, &str); 4] = [
     ("store", "free_min", "1MiB"),
 ];
 /// The keys that name cores.
-const CORE_KEYS: [&str; 4] = ["core", "cores", "source_core", "encoder_cores"];
+const CORE_KEYS: [&str; 5] = ["core", "cores", "publish_core", "source_core", "encoder_cores"];
 
 /// Changes `config` for a host with these CPUs.
 pub fn fit(config: &mut Table, cpus: &[i64]) {
