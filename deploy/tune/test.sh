@@ -82,6 +82,11 @@ echo "\$*" >>"$work/systemctl.log"
 END
 cat >"$work/sluice" <<END
 #!/bin/sh
+if [ "\$1 \$2" = "steer hard.toml" ]; then
+    echo '# eth1: not possible: the table is full'
+    echo 'ethtool -N eth1 flow-type ether dst 01:00:5e:01:01:01 action 0'
+    exit 3
+fi
 [ "\$1 \$2" = "steer site.toml" ] || { echo "sluice: \$2: no such file" >&2 && exit 2; }
 echo '# eth1: 2 groups over 2 queues.'
 echo 'ethtool -K eth1 ntuple on'
@@ -176,6 +181,10 @@ run apply --interface eth1 --steer site.toml
 if grep -q '^set' "$work/out"; then echo "FAILED: a second apply set a rule" && exit 1; fi
 run show --interface eth1 --steer other.toml
 expect_code 4 "a configuration that sluice refuses"
+run show --interface eth1 --steer hard.toml
+expect_code 3 "groups that cannot get a rule"
+expect_line 'refused   eth1: the table is full'
+expect_line 'refused   eth1: sluice-tune sets no rules for MAC addresses'
 run show --steer site.toml
 expect_code 2 "--steer without an interface"
 

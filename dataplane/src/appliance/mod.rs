@@ -20,6 +20,6 @@ pub mod resources;
 pub(crate) mod run_end;
 pub mod topology;
 
-pub(crate) use self::interface::{destinations, groups};
+pub(crate) use self::interface::groups;
 pub use self::lifecycle::Appliance;
 pub use self::lifecycle::stop::Ending;

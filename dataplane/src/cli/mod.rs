@@ -99,7 +99,7 @@ pub enum Command {
     Check(check::Args),
     /// Check whether this host, or a captured one, is ready for a configuration. Changes nothing.
     Doctor(doctor::Args),
-    /// Print the ethtool commands that spread the groups of a configuration over the receive queues. Changes nothing.
+    /// Print the ethtool commands that send each group to a receive queue on the core of its arbiter. Changes nothing.
     Steer(steer::Args),
     /// Show the counters of a running process.
     Stat(stat::Args),

@@ -9,6 +9,7 @@ pub(crate) mod filters;
 mod frames;
 mod memory;
 mod rings;
+pub(crate) mod steering;
 pub(crate) mod verdict;
 
 use std::collections::BTreeMap;
@@ -72,7 +73,7 @@ impl Links {
     }
 
     /// The number of receive queues with a socket: from the file, or else from the host; 1 if it is unknown.
-    fn queues(&self, interface: &Interface) -> u64 {
+    pub(crate) fn queues(&self, interface: &Interface) -> u64 {
         let opened =
             self.0.get(&interface.name).map_or(interface.queues, |(link, _)| interface.opened_queues(link.queues));
         u64::from(opened.clamp(1, QUEUES_MAX))

@@ -307,6 +307,7 @@ fn look_at(config: &Config, settings: &config::Interface, problems: &mut HostPro
     if let Err(what) = queues::opened(settings, has, interface.adds_queues(), &groups, || interface.flow_rules()) {
         problems.stop(format!("interface \"{}\"", settings.name), what, Exit::Usage);
     }
+    problems.warnings.extend(queues::detours(config, settings, &interface, settings.opened_queues(has)));
     frames::check(&config::sized(config, settings, settings.opened_queues(has)), &interface, problems);
     if let Some(what) = vlans::stripped(config, settings, &interface) {
         problems.warnings.push(Finding { key: format!("interface \"{}\"", settings.name), what });

@@ -3,8 +3,10 @@
 use std::io;
 use std::net::SocketAddr;
 
-use crate::config::Interface;
+use crate::config::{Config, Finding, Interface};
 use crate::metrics::fields::counted;
+use crate::needs::steering::{self, Detour, Remedy};
+use crate::sys::net::interface as nic;
 use crate::sys::net::steering::{Astray, FlowRule, astray};
 
 /// The number of sockets for an interface with `has` receive queues, or what is wrong with `queues`. `adds`: the driver adds
@@ -55,6 +57,20 @@ pub fn opened(
             )
         }
     })
+}
+
+/// A warning for each reason why frames arrive on another core than that of their arbiter.
+pub fn detours(config: &Config, settings: &Interface, interface: &nic::Interface, queues: u32) -> Vec<Finding> {
+    let rules = interface.flow_rules().ok();
+    let warning = |Detour { seen, remedy }| {
+        let remedy = match &remedy {
+            Remedy::Steer => "\"sluice steer FILE | sudo sh\" sets the rules",
+            Remedy::Advice(text) => text,
+        };
+        Finding { key: format!("interface \"{}\"", settings.name), what: format!("{seen}: {remedy}") }
+    };
+    let detours = steering::detours(config, settings, queues, &interface.driver(), rules.as_deref());
+    detours.into_iter().map(warning).collect()
 }
 
 #[cfg(test)]

@@ -3,8 +3,10 @@
 use core::net::SocketAddr;
 
 use super::{Captured, Report, Rule, bytes};
-use crate::config::AttachMode;
+use crate::config::{AttachMode, Through};
 use crate::doctor::drivers;
+use crate::doctor::host::ReadError;
+use crate::needs::steering::{self, Detour, Remedy};
 use crate::sys::net::steering::astray;
 use crate::sys::xdp::added_queues::adds_queues;
 use crate::units::counted;
@@ -25,8 +27,12 @@ const RULES_OF_FLOWS: Rule = Rule {
     id: "queue.flow_rules",
     why: "the NIC checks steering rules before its table. If a rule drops a group, or names a missing queue, the feed is lost and no counter shows it",
 };
+const CORES: Rule = Rule {
+    id: "queue.cores",
+    why: "a frame that arrives on another core than that of its arbiter is passed over a link. This takes more CPU time, and a full link loses frames",
+};
 
-pub(super) const RULES: &[&Rule] = &[&COUNT, &ROOM, &SPREAD, &RULES_OF_FLOWS];
+pub(super) const RULES: &[&Rule] = &[&COUNT, &ROOM, &SPREAD, &RULES_OF_FLOWS, &CORES];
 
 pub(super) fn judge(report: &mut Report<'_>) {
     for interface in report.interfaces.clone() {
@@ -34,6 +40,7 @@ pub(super) fn judge(report: &mut Report<'_>) {
         room(report, &interface);
         spread(report, &interface);
         flow_rules(report, &interface);
+        cores(report, &interface);
     }
 }
 
@@ -151,5 +158,27 @@ fn flow_rules(report: &mut Report<'_>, interface: &Captured<'_>) {
         let steered = groups.iter().filter(|group| is_led(**group)).count();
         let (rules, groups) = (counted(rules.len() as u64, "rule"), counted(groups.len() as u64, "group"));
         report.ok(&RULES_OF_FLOWS, name, format!("{rules} for {steered} of {groups}"));
+    }
+}
+
+fn cores(report: &mut Report<'_>, interface: &Captured<'_>) {
+    let (name, section) = (interface.name(), &interface.section);
+    let Some(config) = report.config.filter(|_| section.through == Through::AfXdp) else { return };
+    let rules = match &interface.nic.told.flow_rules {
+        Ok(rules) => Some(&rules[..]),
+        Err(ReadError::Absent) => None,
+        // `queue.flow_rules` reports that the rules are unknown.
+        Err(_) => return,
+    };
+    let queues = section.opened_queues(interface.nic.link.rx_queues);
+    let detours = steering::detours(config, section, queues, interface.driver(), rules);
+    if detours.is_empty() {
+        report.ok(&CORES, name, "no steering rule sends a group to the wrong core");
+    }
+    for Detour { seen, remedy } in detours {
+        match remedy {
+            Remedy::Steer => report.warn(&CORES, name, seen, format!("sluice steer {} | sudo sh", report.path)),
+            Remedy::Advice(text) => report.warn(&CORES, name, seen, super::advice(text)),
+        }
     }
 }

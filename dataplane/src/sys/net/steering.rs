@@ -86,10 +86,15 @@ pub enum Astray {
 
 /// Whether the rules lead every frame of the group to one of the first `queues` queues; if not, why.
 pub fn astray(rules: &[FlowRule], group: SocketAddr, queues: u32) -> Option<Astray> {
+    astray_from(rules, group, |queue| queue < queues)
+}
+
+/// The same for any set of queues.
+pub(crate) fn astray_from(rules: &[FlowRule], group: SocketAddr, is_right: impl Fn(u32) -> bool) -> Option<Astray> {
     let mut rules: Vec<&FlowRule> = rules.iter().filter(|rule| rule.concerns(group)).collect();
     rules.sort_unstable_by_key(|rule| rule.location);
     for rule in rules {
-        if rule.queue.is_none_or(|queue| queue >= queues) {
+        if !rule.queue.is_some_and(&is_right) {
             return Some(Astray::By(*rule));
         }
         if !rule.partial {
@@ -99,7 +104,49 @@ pub fn astray(rules: &[FlowRule], group: SocketAddr, queues: u32) -> Option<Astr
     Some(Astray::NoRule)
 }
 
+/// The reason why an interface cannot steer any group.
+#[cfg(feature = "appliance")]
+pub(crate) const NO_RULES: &str = "the driver has no steering rules";
+
+/// The field by which a driver can steer a group, as the sources of Linux 6.12 have it.
+#[cfg(feature = "appliance")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum RuleKind {
+    /// ice, i40e, ixgbe, mlx5, bnxt and sfc, and every unknown driver.
+    AddressAndPort,
+    /// The destination's MAC address.
+    Mac,
+}
+
+#[cfg(feature = "appliance")]
+impl RuleKind {
+    /// igc has 16 places for addresses (`IGC_RAR_ENTRIES`), and its own address takes one.
+    pub const MACS_MAX: usize = 15;
+
+    /// The kind of rule for a group, or the reason why this driver has none.
+    pub fn of(driver: &str, group: SocketAddr) -> Result<RuleKind, &'static str> {
+        match driver {
+            // `igb_add_ethtool_nfc_entry` takes only Ethernet rules, and only the I210 takes one for a MAC address. But
+            // `igb_rar_set_index` never marks a multicast address as valid. The hash has a fixed key (`igb_set_rxfh`), and
+            // depends on the sender.
+            "igb" => Err("igb has no rules for IP addresses, ports or multicast MAC addresses"),
+            // `igc_ethtool_add_nfc_rule` takes only Ethernet rules. `igc_set_mac_filter_hw` takes every address.
+            "igc" if group.ip().is_multicast() => Ok(RuleKind::Mac),
+            "igc" => Err("igc has rules only for MAC addresses, which are the same for all unicast frames"),
+            // `ixgbe_flowspec_to_flow_type`
+            "ixgbe" if group.is_ipv6() => Err("ixgbe has no rules for IPv6"),
+            _ => Ok(RuleKind::AddressAndPort),
+        }
+    }
+}
+
 impl Interface {
+    /// The size of its table of rules; `None` if the driver does not report it.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn flow_rules_max(&self) -> Option<u32> {
+        read_rules_max(|words| self.ethtool(words.as_mut_ptr().cast()))
+    }
+
     /// Its steering rules.
     ///
     /// # Errors
@@ -127,6 +174,21 @@ fn read_rules(ask: impl Fn(&mut [u32]) -> io::Result<()>) -> io::Result<Vec<Flow
         Ok(decode_rule(&words))
     };
     listed[RXNFC_LOCATIONS..].iter().take(count).map(rule).collect()
+}
+
+/// ice, i40e, bnxt and sfc report the size with the number of rules. ixgbe, igc and mlx5 report it only with the list.
+#[cfg(feature = "appliance")]
+fn read_rules_max(ask: impl Fn(&mut [u32]) -> io::Result<()>) -> Option<u32> {
+    /// A flag in the size: the driver can choose the location of a rule.
+    const RX_CLS_LOC_SPECIAL: u32 = 0x8000_0000;
+    let mut count = 0;
+    [ETHTOOL_GRXCLSRLCNT, ETHTOOL_GRXCLSRLALL].into_iter().find_map(|command| {
+        let mut words = vec![0_u32; RXNFC_WORDS + 2 + count as usize];
+        (words[0], words[RXNFC_COUNT]) = (command, count);
+        ask(&mut words).ok()?;
+        count = words[RXNFC_COUNT].min(RULES_MAX);
+        Some(halves(words[2], words[3]).0 & !RX_CLS_LOC_SPECIAL).filter(|size| *size > 0)
+    })
 }
 
 fn decode_rule(words: &[u32]) -> FlowRule {
@@ -257,6 +319,7 @@ mod tests {
                 ETHTOOL_GRXCLSRLALL => {
                     assert_eq!(request.rule_cnt as usize, rules.len(), "the kernel refuses fewer with EMSGSIZE");
                     locations.extend(rules.keys());
+                    request.data = 1_024;
                 }
                 ETHTOOL_GRXCLSRULE => request.fs = rules[&request.fs.location],
                 other => panic!("command {other:#x}"),
@@ -286,6 +349,18 @@ mod tests {
         assert_eq!(read_rules(driver(&[])).expect("answers"), []);
         let refused = read_rules(|_| Err(io::Error::from_raw_os_error(libc::EOPNOTSUPP)));
         assert!(refused.is_err(), "a driver without rules");
+    }
+
+    #[test]
+    #[cfg(feature = "appliance")]
+    fn the_size_of_the_table_comes_with_the_count_or_with_the_list() {
+        assert_eq!(read_rules_max(driver(&[udp("239.1.1.1:9000", 3, 7)])), Some(1_024));
+        let with_flag = |words: &mut [u32]| {
+            (words[2], words[3]) = halves(0x8000_0200, 0);
+            Ok(())
+        };
+        assert_eq!(read_rules_max(with_flag), Some(512));
+        assert_eq!(read_rules_max(|_| Ok(())), None);
     }
 
     #[test]

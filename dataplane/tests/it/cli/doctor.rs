@@ -100,13 +100,30 @@ fn a_tuned_host_has_no_findings() {
 fn every_rule_finds_something_somewhere() {
     let all: Vec<(String, Level)> = HOSTS.iter().flat_map(|name| levels(&files(name))).collect();
     // The first only informs; the others are tried below.
-    let elsewhere = ["kernel.capabilities", "frame.gro", "kernel.af_xdp", "xdp.native", "run.start"];
+    let elsewhere = ["kernel.capabilities", "frame.gro", "kernel.af_xdp", "xdp.native", "run.start", "queue.cores"];
     for rule in rules() {
         let mut own = all.iter().filter(|(id, _)| id == rule.id).map(|(_, level)| *level);
         assert!(own.clone().any(|level| level == Level::Ok), "{}: never ok", rule.id);
         let bad = own.any(|level| level != Level::Ok);
         assert!(bad || elsewhere.contains(&rule.id), "{}: always ok", rule.id);
     }
+}
+
+#[test]
+fn a_part_whose_core_serves_no_queue_is_a_warning() {
+    let mut files = files("ice");
+    let config = files.get_mut("sluice.toml").expect("a configuration");
+    *config = config
+        .replace("core = \"arbiter\"", "cores = [\"rx-a\", \"rx-b\"]")
+        .replace("core = \"disk\"\n", "")
+        .replace("4:10378\"", "4:10378\", \"233.215.21.5:10378\"")
+        .replace("132:10378\"", "132:10378\", \"233.215.21.133:10378\"");
+    let found = levels(&files).into_iter().filter(|(id, _)| id == "queue.cores");
+    assert_eq!(
+        found.map(|(_, level)| level).collect::<Vec<_>>(),
+        [Level::Warn; 2],
+        "each NIC has only one of the cores"
+    );
 }
 
 #[test]
