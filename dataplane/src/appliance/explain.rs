@@ -1,14 +1,18 @@
-//! `sluice run --explain`: shows a configuration as text: cores with their workers, links, memory, threads, descriptors, and ports.
+//! `sluice run --explain`: shows a configuration as text: cores with their workers, links, memory, threads, descriptors, ports, and
+//! the rate that the cores can take.
+
+mod rate;
 
 use std::fmt::Write;
 
 use super::resources;
 use super::resources::{Kind, Links};
-use crate::config::{self, Config, Idle, LedgerSource, Record, SourceKind, Through};
+use crate::config::{self, Config, Feed, Idle, LedgerSource, Record, SourceKind, Through};
 use crate::metrics::fields::counted;
+use crate::ring::feed::publish_worker::LinkSize;
 
 pub fn explain(config: &Config) -> String {
-    let mut text = String::new();
+    let (mut text, in_parts) = (String::new(), config.in_parts());
     for core in &config.cores {
         let idle = match core.idle() {
             Idle::Spin => "spins".into(),
@@ -17,13 +21,17 @@ pub fn explain(config: &Config) -> String {
             Idle::Nap(time) => format!("naps for {time}"),
         };
         let _ = writeln!(text, "core {} (cpu {}, {idle})", core.name, core.cpu);
-        lines(&mut text, workers(config, &core.name));
+        lines(&mut text, workers(&in_parts, &core.name));
     }
     for (title, part) in [("links", links(config)), ("memory", memory(config)), ("threads", threads(config))] {
         section(&mut text, title, part);
     }
     section(&mut text, "descriptors", descriptors(config));
     section(&mut text, "listens", listens(config));
+    let rate = rate::rate(config);
+    if !rate.is_empty() {
+        section(&mut text, "rate", rate);
+    }
     text
 }
 
@@ -46,6 +54,7 @@ fn queues(interface: &config::Interface) -> String {
     }
 }
 
+/// `config` has a feed and a store for each part.
 fn workers(config: &Config, core: &str) -> Vec<String> {
     let mut lines = Vec::new();
     for interface in config.interfaces.iter().filter(|i| i.cores.iter().any(|name| name == core)) {
@@ -72,8 +81,9 @@ fn workers(config: &Config, core: &str) -> Vec<String> {
     }
     for feed in config.feeds.iter().filter(|feed| feed.core == core) {
         lines.push(format!(
-            "arbiter {}: {}, window {} messages, hold {}, side timeout {}",
+            "arbiter {}: {}{}, window {} messages, hold {}, side timeout {}",
             feed.name,
+            part(feed),
             counted(feed.sides.len() as u64, "side"),
             feed.window,
             feed.hold().map_or("no limit".into(), |hold| hold.to_string()),
@@ -82,14 +92,10 @@ fn workers(config: &Config, core: &str) -> Vec<String> {
         if let Some(recover) = &feed.recover {
             lines.push(format!("recover {}: requests lost messages from {}", feed.name, recover.server));
         }
-        if let Some(ring) = &feed.publish {
-            lines.push(format!(
-                "  publishes in {}: {} records, arena {}",
-                ring.display(),
-                feed.publish_capacity,
-                feed.publish_arena
-            ));
-        }
+        lines.extend(ring(feed).filter(|_| feed.publish_core.is_none()).map(|ring| format!("  publishes in {ring}")));
+    }
+    for feed in config.feeds.iter().filter(|feed| feed.publish_core.as_deref() == Some(core)) {
+        lines.extend(ring(feed).map(|ring| format!("publish {}: all parts in {ring}", feed.name)));
     }
     for store in config.stores.iter().filter(|store| store.core == core) {
         lines.push(format!(
@@ -107,6 +113,19 @@ fn workers(config: &Config, core: &str) -> Vec<String> {
         lines.push("no worker".into());
     }
     lines
+}
+
+/// Which part of its feed this is, and the positions of its groups in each side's list. Empty for a feed with one core.
+fn part(feed: &Feed) -> String {
+    let Some(part) = feed.part() else { return String::new() };
+    let places = (0..feed.sides.first().map_or(0, |side| side.groups.len())).filter(|at| feed.part_of(*at) == part);
+    let places: Vec<String> = places.map(|place| place.to_string()).collect();
+    format!("part {part} of {} (groups at {}), ", feed.cores.len(), places.join(", "))
+}
+
+fn ring(feed: &Feed) -> Option<String> {
+    let path = feed.publish.as_ref()?.display();
+    Some(format!("{path}: {} records, arena {}", feed.publish_capacity, feed.publish_arena))
 }
 
 fn ring_workers(config: &Config, core: &str) -> Vec<String> {
@@ -162,10 +181,11 @@ fn ledger_workers(config: &Config, core: &str) -> Vec<String> {
 fn links(config: &Config) -> Vec<String> {
     let mut lines = Vec::new();
     for feed in &config.feeds {
+        let each = if feed.cores.is_empty() { "" } else { " (each part)" };
         for side in feed.sides.iter().filter(|side| side.source == SourceKind::AfXdp) {
             let interface = side.interface.as_deref().unwrap_or("?");
-            let to = format!("arbiter {} side {}", feed.name, side.name);
-            lines.push(format!("rx {interface} (each queue) -> {to}: {} items", feed.link));
+            let to = format!("arbiter {}{each} side {}", feed.name, side.name);
+            lines.push(format!("rx {interface} (each queue) -> {to}: {} items", feed.queue_link()));
         }
         if feed.is_files() {
             let sides: Vec<&str> = feed.sides.iter().map(|side| side.name.as_str()).collect();
@@ -182,15 +202,20 @@ fn links(config: &Config) -> Vec<String> {
                 Record::Raw => "frames",
                 Record::Both => "messages and frames",
             };
-            lines.push(format!("arbiter {} -> store {store}: {} items ({what})", feed.name, feed.link));
+            lines.push(format!("arbiter {}{each} -> store {store}: {} items ({what})", feed.name, feed.link));
+        }
+        let mut writer = format!("arbiter {}{each}", feed.name);
+        if feed.publish_core.is_some() {
+            lines.push(format!("{writer} -> publish {}: {} records", feed.name, LinkSize::of(feed).records));
+            writer = format!("publish {}", feed.name);
         }
         if let Some(ring) = &feed.publish {
-            lines.push(format!(
-                "arbiter {} -> ring {}: {} records, for any reader",
-                feed.name,
-                ring.display(),
-                feed.publish_capacity
-            ));
+            let name = match feed.ring_files().len() {
+                1 => String::new(),
+                parts => format!("/part-K-of-{parts}"),
+            };
+            let (ring, records) = (ring.display(), feed.publish_capacity);
+            lines.push(format!("{writer} -> ring {ring}{name}: {records} records, for any reader"));
         }
     }
     let links = Links::here(config);
@@ -217,7 +242,7 @@ fn ring_links(config: &Config) -> Vec<String> {
         ));
     }
     for serve in &config.ring.serves {
-        let own = config.feeds.iter().find(|feed| feed.publish.as_ref() == Some(&serve.ring));
+        let own = config.feeds.iter().find(|feed| feed.ring_files().contains(&serve.ring));
         let copy = config.ring.mirrors.iter().find(|mirror| mirror.ring == serve.ring);
         let from = match (own, copy) {
             (Some(feed), _) => format!(" (written by feed {})", feed.name),
@@ -318,5 +343,23 @@ mod tests {
         {
             assert!(text.contains(part), "{part} in\n{text}");
         }
+    }
+
+    #[test]
+    fn one_ring_for_all_parts_is_drawn_once_and_limits_the_rate() {
+        let text = include_str!("../../../config/capture-100g.toml")
+            .replace("\npublish = ", "\npublish_core = \"c3\"\npublish = ");
+        let text = explain(&config::parse(&text).expect("parses"));
+        for part in [
+            "publish opra: all parts in /dev/shm/opra:",
+            "arbiter opra (each part) -> publish opra:",
+            "publish opra -> ring /dev/shm/opra:",
+            "links to publish_core",
+            "ring file of feed opra",
+            "the limit is core c3\n",
+        ] {
+            assert_eq!(text.matches(part).count(), 1, "{part} in\n{text}");
+        }
+        assert!(!text.contains("publishes in"), "{text}");
     }
 }

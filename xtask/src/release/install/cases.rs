@@ -22,7 +22,7 @@ const FIRST_LEDGER: u32 = 55_000_000;
 pub fn run(root: &Root, checks: &mut Checks) -> Result<(), String> {
     let cpus = cpus(&read("/proc/self/status".into())?);
     checks.hold("each example has a case", each_has_a_case(&shell::file_names(&root.path(EXAMPLES))?))?;
-    // A core writes only one store, and capture-100g.toml has two.
+    // The feed of capture-100g.toml needs two cores for its parts.
     if cpus.len() < 2 {
         println!("{}", crate::skipped::line("install examples", "they need two CPUs"));
         return Ok(());

@@ -102,10 +102,10 @@ play() {
     eventually 'test $(metric sluice_capture_frames_total) -ge $((taken + frames))'
 }
 
-# usage: send INTERFACE GROUP:PORT... Sends the same session for each pair of arguments.
+# usage: send INTERFACE GROUP:PORT... Sends the same session of $protocol for each pair of arguments.
 send() {
     while [ $# -gt 0 ]; do
-        sluice feed generate --protocol deep --messages $MESSAGES --group ${2%:*} --port ${2#*:} --out sent.pcapng
+        sluice feed generate --protocol ${protocol:-deep} --messages $MESSAGES --group ${2%:*} --port ${2#*:} --out sent.pcapng
         play sent.pcapng $1
         shift 2
     done
