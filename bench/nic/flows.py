@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """(d) One flow and many flows over 1, 2, 4 and 8 queues, evenly and 80 to 20: the highest rate without loss of each.
 
-A feed is one group, one flow, one queue, one core: more queues do nothing for it. Both figures are published.
+One flow has one queue and one core, so more queues do nothing for it. Many flows are one feed, with a core for each queue.
 """
 
 import random

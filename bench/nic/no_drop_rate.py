@@ -72,7 +72,7 @@ def repeat(bench, finder, top, low, number):
 def main():
     parser = box.arguments(__doc__.split("\n", maxsplit=1)[0])
     parser.add_argument("--sizes", default="64,128,256,512,1024,1280,1518,9000,imix", help="frame bytes with FCS")
-    parser.add_argument("--flows", type=int, default=1, help="flows, each with a group and a feed of its own")
+    parser.add_argument("--flows", type=int, default=1, help="flows, each with its own group")
     parser.add_argument("--high", type=box.numbers, default=[1000000], help="the search's upper end, frames/s")
     parser.add_argument("--low", type=box.numbers, default=[10000], help="the search's lower end, frames/s")
     parser.add_argument("--resolution", type=float, default=0.01, help="how near, as a part of the rate")

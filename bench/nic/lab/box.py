@@ -41,13 +41,17 @@ def arguments(description):
     add("--generator-folder", default="/opt/sluice-bench", help="the copy of bench/nic on the generator's host")
     add("--trex", default="/opt/trex", help="the directory of TRex on the generator's host")
     add("--sluice", default=os.path.join(ROOT, "target/release/sluice"), help="the binary under test")
-    add("--cpus", type=numbers, default=[1], help="CPUs of the capture; the last one writes")
+    add("--cpus", type=numbers, default=[1], help="CPUs of the capture")
+    add("--layout", choices=["parts", "apart"], default="parts",
+        help="parts: one feed, each CPU with its queues, arbiter and store; apart: a feed for each flow, the last CPU writes")
+    add("--steer", action="store_true", help="allow the steering rules of `sluice steer` on --interface, during each trial")
+    add("--busy-poll", action="store_true", help="the cores also do the driver's work; needs --idle spin")
     add("--idle", choices=["park", "spin", "backoff", "nap"], default="park", help="what idle cores do")
     add("--zero-copy", choices=["require", "prefer", "off"], default="prefer", help="the requested mode; the result file has the real one")
     add("--mode", choices=["native", "auto", "generic"], default="auto", help="how to attach the XDP program")
     add("--frames", type=int, default=16384, help="UMEM frames of each queue")
     add("--ring", type=int, default=4096, help="descriptors of the receive ring")
-    add("--stores", type=int, default=1, help="number of stores for the flows, each with a core")
+    add("--stores", type=int, default=1, help="number of stores for the flows, each with a core; above 1 it means --layout apart")
     add("--record", choices=["auto", "merged", "raw"], default="auto", help="auto: raw if a frame is too short for a message")
     add("--store", default="", help="directory for the stores, on the disk under test; empty: next to --out")
     add("--memory", default="/dev/shm", help="directory for the captures to send")
@@ -81,6 +85,8 @@ def enter(parser):
         parser.error("--generator-host does not work with --veth, which uses this host only")
     if asked.generator == "trex" and not asked.generator_host:
         parser.error("--generator trex needs --generator-host: TRex needs a port that the kernel does not use")
+    if asked.stores > 1:
+        asked.layout = "apart"
     if asked.short:
         asked.segment, asked.settle = "16MiB", 0.2
     # SIGTERM works like Ctrl-C, so that started processes are ended.

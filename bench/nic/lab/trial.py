@@ -8,44 +8,13 @@ import signal
 import subprocess
 import time
 
-from . import frames, generator, host
+from . import frames, generator, host, layout
 from .box import STEAL_PERCENT_MAX, with_parent
 
 PATIENCE_SECONDS = 60
-# Items of a feed's links.
-LINK = 4096
 # Reasons of a loss that no lower rate avoids.
 SPOILT = ("cut", "too_long", "vlan_removed")
 STORED_ROW = "stored by the counters = found in the export"
-
-
-def configuration(box, store, plan, record, extra_store="", interfaces=None):
-    """The configuration of a capture, with a feed for each flow."""
-    asked, cpus = box.asked, box.asked.cpus
-    interfaces = interfaces or [asked.interface]
-    receive = cpus[:-1] or cpus
-    # With many feeds the links are shorter. A queue needs at least as many frames as its rings and links.
-    link = LINK if plan.flows == 1 else LINK // 4
-    held = max(asked.frames, 2 * asked.ring + 2 * link * plan.flows)
-    text = ""
-    for cpu in dict.fromkeys(cpus):
-        text += f'[[core]]\nname = "cpu{cpu}"\ncpu = {cpu}\nidle = "{asked.idle}"\n'
-    for name in interfaces:
-        cores = ", ".join(f'"cpu{cpu}"' for cpu in receive)
-        text += f'[[interface]]\nname = "{name}"\ncores = [{cores}]\nzero_copy = "{asked.zero_copy}"\n'
-        text += f'mode = "{asked.mode}"\nframes = {held}\nring = {asked.ring}\n'
-    stores = min(asked.stores, plan.flows)
-    for flow in range(plan.flows):
-        text += f'[[feed]]\nname = "flow{flow}"\nprotocol = "moldudp64"\ncore = "cpu{receive[flow % len(receive)]}"\n'
-        text += f'store = "store{flow % stores}"\nrecord = "{record}"\nlink = {link}\n'
-        for side, name in enumerate(interfaces):
-            text += f'[[feed.side]]\nname = "{"AB"[side]}"\ninterface = "{name}"\n'
-            text += f'groups = ["{frames.group(flow)}:{frames.PORT}"]\n'
-    for index in range(stores):
-        path, cpu = os.path.join(store, f"store{index}"), cpus[-1 - index % len(cpus)]
-        text += f'[[store]]\nname = "store{index}"\npath = "{path}"\ncore = "cpu{cpu}"\n'
-        text += extra_store or f'segment = "{asked.segment}"\n'
-    return text + '[control]\nlisten = "127.0.0.1:0"\n'
 
 
 class Capture:
@@ -235,8 +204,8 @@ def trial(box, plan, rate, setting=None):
         os.makedirs(path, exist_ok=True)
     box.generator = getattr(box, "generator", None) or generator.make(box)
     box.generator.prepare(plan)
-    text = configuration(box, store, plan, record, setting.extra_store, setting.interfaces)
-    ran = run_load(box, plan, rate, setting, (text, folder))
+    text = layout.configuration(box, store, plan, record, setting.extra_store, setting.interfaces)
+    ran = run_steered(box, plan, rate, setting, (text, folder))
     checked = verify(box, store)
     found, damage = read_back(box, store, plan, record)
     report, links = ran.pop("report"), ran["links"]
@@ -246,12 +215,27 @@ def trial(box, plan, rate, setting=None):
         "what": setting.what, "rate": rate, "frames": plan.frames, "pattern": pattern_of(plan), "record": record, "toml": text,
         "found": found.report(), "lost_ratio": found.missing() / max(1, plan.frames), "books": books, "verify": checked,
         "damage": damage, "lost_where": explained(report, links), "interfaces": capture.get("interfaces"),
-        "lost_here": capture.get("lost_here", []), "queues": capture.get("queues"), "stores": report.get("stores"), **ran,
+        "lost_here": capture.get("lost_here", []), "queues": capture.get("queues"), "feeds": capture.get("feeds"),
+        "stores": report.get("stores"), **ran,
     }
     out["expected"] = setting.expect(out, found, report) if setting.expect else []
     if setting.store is None:
         shutil.rmtree(folder, ignore_errors=True)
     return judge(out)
+
+
+def run_steered(box, plan, rate, setting, where):
+    """With --steer, the NIC has the rules of `sluice steer` during the load."""
+    steering, config = layout.Steering(), os.path.join(where[1], "steer.toml")
+    try:
+        if box.asked.steer:
+            with open(config, "w", encoding="utf-8") as file:
+                file.write(where[0])
+            steering.add(box.asked.sluice, config)
+        steered = {"rules": len(steering.added), "obstacles": steering.obstacles}
+        return {**run_load(box, plan, rate, setting, where), "steering": steered}
+    finally:
+        steering.remove()
 
 
 def run_load(box, plan, rate, setting, where):

@@ -105,7 +105,11 @@ fn bursts_climb_the_ladder() {
 #[test]
 #[ignore = "half a minute: cargo xtask deep scripts"]
 fn one_flow_and_many_are_measured() {
-    let Some(result) = result_of("flows.py", &[]) else { return };
+    let cpus: Vec<String> = sluice::sys::process::cpu::allowed().iter().take(2).map(ToString::to_string).collect();
+    let Some(result) = result_of("flows.py", &["--steer", "--cpus", &cpus.join(",")]) else { return };
+    let trials = result["trials"].as_array().expect("trials");
+    let has_parts = |trial: &Value| trial["toml"].as_str().is_some_and(|text| text.contains("\"moldudp64\"\ncores = "));
+    assert_eq!(trials.iter().any(has_parts), cpus.len() == 2, "many flows are one feed on two cores");
     let summary = result["summary"].as_object().expect("cells");
     assert_eq!(summary.len(), 3, "one flow, four flows, four flows with 80 % in one: {summary:?}");
     for (cell, found) in summary {
@@ -148,6 +152,14 @@ fn trex_profiles_build_the_frames_that_are_looked_for() {
         return;
     }
     python_test("test_trex.py");
+}
+
+#[test]
+fn a_trial_removes_its_steering_rules() {
+    if !python() {
+        return;
+    }
+    python_test("test_layout.py");
 }
 
 /// Runs a test file of the scripts' own.
