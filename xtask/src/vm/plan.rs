@@ -28,6 +28,7 @@ const fn trial(name: &'static str, body: Body) -> Trial {
 
 pub const FILE: Trial = trial("capture file", trials::file);
 const OPERATION: Trial = trial("MTU 1,500: restart, kill, cable", |service, _| trials::operation(service));
+const PARTS: Trial = trial("one feed on two cores, with four queues", trials::parts);
 const JUDGED: Trial = trial("`check --here` and the doctor", |service, _| trials::judged(service));
 
 /// The trials of every driver.
@@ -44,7 +45,8 @@ const COMMAND: Trial = trial("`sluice feed gaps --interface`", |service, _| situ
 const STOPPED: Trial = trial("the process stops until its rings are full", |service, _| situations::stopped(service));
 
 /// Further trials on the newest kernel.
-const SITUATIONS: [(Driver, Trial); 14] = [
+const SITUATIONS: [(Driver, Trial); 15] = [
+    (Igb, PARTS),
     (Igb, JUDGED),
     (Igb, trial("`idle`: `nap`, and `spin` with `busy_poll`", |service, _| situations::idle_modes(service))),
     (Igb, trial("link down and up, `ethtool -G`, a larger MTU", |service, _| situations::resets(service))),
@@ -63,7 +65,7 @@ const SITUATIONS: [(Driver, Trial); 14] = [
 
 /// The guest of `cargo xtask verify`: igb with zero-copy.
 pub fn one() -> Vec<Boot> {
-    vec![Boot { kernel: Newest, cpus: 2, trials: vec![(Igb, FILE), (Igb, OPERATION)] }]
+    vec![Boot { kernel: Newest, cpus: 2, trials: vec![(Igb, FILE), (Igb, OPERATION), (Igb, PARTS)] }]
 }
 
 pub fn all() -> Vec<Boot> {

@@ -31,11 +31,13 @@ pub struct Setup<'a> {
     pub side: &'a str,
     /// Groups besides those of [`Exchange`].
     pub groups: &'a [SocketAddrV4],
+    /// The feed has a part on each CPU.
+    pub has_parts: bool,
 }
 
 impl Default for Setup<'_> {
     fn default() -> Self {
-        Setup { mtu: 1_500, core: "", interface: "", side: "", groups: &[] }
+        Setup { mtu: 1_500, core: "", interface: "", side: "", groups: &[], has_parts: false }
     }
 }
 
@@ -63,21 +65,31 @@ impl<'a> Service<'a> {
 
     /// Stops the service, deletes its store and its log, and writes the configuration.
     pub fn configure(&mut self, setup: Setup<'_>) -> Result<(), String> {
-        let Setup { mtu, core, interface, side, groups } = setup;
+        let Setup { mtu, core, interface, side, groups, has_parts } = setup;
         let groups: Vec<String> = [&Exchange::groups(), groups].concat().iter().map(ToString::to_string).collect();
+        // The two NICs have their cores in opposite order.
+        let (second_core, store_core, feed_cores, queue_cores) = match has_parts {
+            true => (
+                "[[core]]\nname = \"more\"\ncpu = 0\n",
+                "",
+                r#"cores = ["all", "more"]"#,
+                [r#"["all", "more"]"#, r#"["more", "all"]"#],
+            ),
+            false => ("", r#"core = "all""#, r#"core = "all""#, [r#"["all"]"#; 2]),
+        };
         // The time limits are long, because a busy host stops the guest for seconds.
         let mut config = format!(
-            "[control]\ndrain = \"20s\"\nstall = \"25s\"\n[[core]]\nname = \"all\"\ncpu = 1\n{core}\n\
-             [[store]]\nname = \"main\"\npath = \"{STORE}\"\ncore = \"all\"\nsegment = \"32MiB\"\nflush = \"200ms\"\n\
-             [[feed]]\nname = \"iex\"\nprotocol = \"iex-tp\"\ncore = \"all\"\nstore = \"main\"\nlink = {RING}\n\
+            "[control]\ndrain = \"20s\"\nstall = \"25s\"\n[[core]]\nname = \"all\"\ncpu = 1\n{core}\n{second_core}\
+             [[store]]\nname = \"main\"\npath = \"{STORE}\"\n{store_core}\nsegment = \"32MiB\"\nflush = \"200ms\"\n\
+             [[feed]]\nname = \"iex\"\nprotocol = \"iex-tp\"\n{feed_cores}\nstore = \"main\"\nlink = {RING}\n\
              hold = \"5s\"\nside_timeout = \"5min\"\n"
         );
         for (name, nic) in ["A", "B"].iter().zip(self.driver.nics()) {
             config +=
                 &format!("[[feed.side]]\nname = \"{name}\"\ninterface = \"{nic}\"\ngroups = {groups:?}\n{side}\n");
         }
-        for nic in self.driver.nics() {
-            config += &format!("[[interface]]\nname = \"{nic}\"\ncores = [\"all\"]\nring = {RING}\n{interface}\n");
+        for (nic, cores) in self.driver.nics().iter().zip(queue_cores) {
+            config += &format!("[[interface]]\nname = \"{nic}\"\ncores = {cores}\nring = {RING}\n{interface}\n");
         }
         (self.exchange, self.sent) = Default::default();
         self.guest.run(&format!(

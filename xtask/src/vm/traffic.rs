@@ -103,6 +103,19 @@ fn datagram(channel: usize, vlan: Option<u16>, payload: &[u8]) -> Frame {
     [&ethernet[..], &tag, &[8, 0], &ip, &port, &port, &length(8), &[0, 0], payload].concat()
 }
 
+/// Real packets for all groups of [`Exchange`]. Each group gets a run of up to `each` frames from another part of the capture,
+/// as a channel of its own. The groups take turns.
+pub fn on_all_groups(frames: &[Frame], each: usize) -> Vec<Frame> {
+    let apart = frames.len() / CHANNELS;
+    let moved = |at: usize| {
+        let channel = at % CHANNELS;
+        let mut packet = udp(&frames[channel * apart + at / CHANNELS])?.1.to_vec();
+        packet.get_mut(4..8)?.copy_from_slice(&(201 + channel as u32).to_le_bytes());
+        Some(datagram(channel, None, &packet))
+    };
+    (0..CHANNELS * each.min(apart)).filter_map(moved).collect()
+}
+
 /// A little-endian number of `bytes` bytes.
 fn number(data: &[u8], at: usize, bytes: usize) -> Option<u64> {
     Some(data.get(at..at + bytes)?.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))

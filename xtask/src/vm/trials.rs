@@ -24,6 +24,25 @@ pub fn file(service: &mut Service<'_>, frames: &[Frame]) -> Result<String, Strin
     Ok(format!("{mode}, {messages} of {messages} messages, byte for byte", messages = thousands(messages)))
 }
 
+/// One feed on two cores and four queues: real packets and long generated ones, on eight groups.
+///
+/// igb has no rules for groups. Both NICs hash with the same key (`netdev_rss_key_fill`), and their cores are in opposite order. So
+/// each group arrives on the core of its part on one side, and on the wrong core on the other side.
+pub fn parts(service: &mut Service<'_>, frames: &[Frame]) -> Result<String, String> {
+    service.start(Setup { has_parts: true, ..Setup::default() })?;
+    let frames = [traffic::on_all_groups(frames, 200), service.exchange.some(1_500)].concat();
+    service.send(&frames)?;
+    let mode = expected_mode(service)?;
+    spread(service)?;
+    let passed: u64 = service.metric("sluice_capture_handed_over_frames_total")?.iter().map(|(_, frames)| frames).sum();
+    let is_half = (2 * service.frames..3 * service.frames).contains(&(5 * passed));
+    require(is_half, format!("{passed} of {} frames changed their core, but it must be half", service.frames))?;
+    contains(&service.log()?, &["8 groups can arrive on any core, because igb has no rules"])?;
+    service.guest.run("test -d /var/lib/sluice/main/part-0 -a -d /var/lib/sluice/main/part-1")?;
+    let messages = thousands(service.finish()?);
+    Ok(format!("{mode}, {messages} of {messages} messages, byte for byte; half of the frames arrive on the wrong core"))
+}
+
 fn thousands(number: usize) -> String {
     if number < 1_000 { number.to_string() } else { format!("{},{:03}", thousands(number / 1_000), number % 1_000) }
 }
