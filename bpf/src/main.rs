@@ -1,6 +1,6 @@
 //! The XDP program: wanted UDP datagrams go to the AF_XDP socket of the queue they came in on.
 //!
-//! What it is for: one map look-up per frame decides; everything else (ARP, IGMP, ICMPv6, PTP, LLDP, TCP, …) stays with
+//! What it is for: one look-up per frame decides; everything else (ARP, IGMP, ICMPv6, PTP, LLDP, TCP, …) stays with
 //! the kernel, whose IGMP and MLD answers keep the feed coming and whose clock daemon needs the PTP frames.
 //! May use: `sluice-bpf-common` and the BPF helpers. Never does: drop a frame, or change one that stays with the kernel.
 #![no_std]
@@ -15,7 +15,7 @@ use aya_ebpf::programs::XdpContext;
 use sluice_bpf_common::{
     CALL_RX_TIMESTAMP, GROUP_FRAGMENT, GROUP_REDIRECT, GROUPS_MAX, GroupKey, GroupKeyV6, METADATA_BYTES,
     METADATA_MAGIC, METADATA_NIC_TIME, QUEUES_DEFAULT, REASON_SLOTS, Reason, STAMP_NIC, STAMP_OFF, STAMP_SOFTWARE,
-    counter_index,
+    TABLE_EMPTY, TABLE_SLOTS, counter_index, table_slot,
 };
 
 #[map]
@@ -33,6 +33,13 @@ static COUNTERS: PerCpuArray<u64> = PerCpuArray::with_max_entries(QUEUES_DEFAULT
 /// Set by the loader; the verifier then removes the branches that are not taken.
 #[unsafe(no_mangle)]
 static STAMP: u32 = STAMP_SOFTWARE;
+
+/// Set by the loader: destinations of `GROUPS`, each in its slot. Reading it costs one load, and a map costs a call and a hash.
+#[unsafe(no_mangle)]
+static TABLE: [GroupKey; TABLE_SLOTS] = [TABLE_EMPTY; TABLE_SLOTS];
+
+#[unsafe(no_mangle)]
+static FACTOR: u64 = 1;
 
 /// Ethernet type of IPv4, as it lies in the frame read as a native word.
 const IPV4: u16 = 0x0800_u16.to_be();
@@ -121,7 +128,7 @@ fn classify(context: &XdpContext) -> Reason {
     }
     let Some(udp) = read::<UDP_WORDS>(context, ip + header_bytes) else { return Reason::Truncated };
     let key: GroupKey = address | (udp[1] as u64) << 32;
-    if wanted(key) & GROUP_REDIRECT != 0 { Reason::Redirected } else { Reason::Passed }
+    if in_table(key) || wanted(key) & GROUP_REDIRECT != 0 { Reason::Redirected } else { Reason::Passed }
 }
 
 /// The same value, of which the compiler knows nothing: else it sorts the comparison for IPv6 in between those for tags and IPv4, and
@@ -157,6 +164,16 @@ fn classify_v6(context: &XdpContext, ip: usize) -> Reason {
     let Some(udp) = read::<UDP_WORDS>(context, ip + IPV6_WORDS * 2) else { return Reason::Truncated };
     key[8] = udp[1];
     if wanted_v6(&key) & GROUP_REDIRECT != 0 { Reason::Redirected } else { Reason::Passed }
+}
+
+/// The verifier knows from the shift in `table_slot` that the slot is inside the table.
+#[inline(always)]
+fn in_table(key: GroupKey) -> bool {
+    // SAFETY: as frozen read-only globals, they never change while the program runs.
+    unsafe {
+        let factor = core::ptr::read_volatile(&raw const FACTOR);
+        core::ptr::read_volatile(&raw const TABLE[table_slot(key, factor)]) == key
+    }
 }
 
 #[inline(always)]

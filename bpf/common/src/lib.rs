@@ -13,6 +13,10 @@ pub const MAP_SOCKETS: &str = "SOCKETS";
 pub const MAP_COUNTERS: &str = "COUNTERS";
 /// Name of the global variable that selects the timestamps: a `STAMP_…` value.
 pub const GLOBAL_STAMP: &str = "STAMP";
+/// Name of the global table of IPv4 destinations that the program finds without a map: [`TABLE_SLOTS`] × [`GroupKey`].
+pub const GLOBAL_TABLE: &str = "TABLE";
+/// Name of the global variable with the factor for [`table_slot`].
+pub const GLOBAL_FACTOR: &str = "FACTOR";
 /// No timestamps.
 pub const STAMP_OFF: u32 = 0;
 /// The kernel's clock, read by the program.
@@ -50,6 +54,17 @@ pub type GroupKey = u64;
 pub const fn group_key(address: [u8; 4], port: u16) -> GroupKey {
     let port = port.to_be_bytes();
     u64::from_ne_bytes([address[0], address[1], address[2], address[3], port[0], port[1], 0, 0])
+}
+
+/// Slots of the table: 8 KiB. OPRA's 96 destinations nearly always get one each.
+pub const TABLE_SLOTS: usize = 1024;
+/// A slot without a destination. No key has this value.
+pub const TABLE_EMPTY: GroupKey = GroupKey::MAX;
+
+/// The only slot that can have `key`. A destination whose slot is taken is only in the map.
+#[inline(always)]
+pub const fn table_slot(key: GroupKey, factor: u64) -> usize {
+    (key.wrapping_mul(factor) >> (u64::BITS - TABLE_SLOTS.ilog2())) as usize
 }
 
 /// Key of the map of IPv6 destinations, in words of 16 bits, because the program reads a frame that way.

@@ -7,9 +7,9 @@ use aya::maps::{HashMap, MapData};
 use aya::programs::{ProgramError, Xdp};
 use aya::{Ebpf, EbpfLoader, VerifierLogLevel};
 use sluice_bpf_common::{
-    GLOBAL_STAMP, GROUP_FRAGMENT, GROUP_REDIRECT, GROUPS_MAX, GroupKey, GroupKeyV6, MAP_COUNTERS, MAP_GROUPS,
-    MAP_GROUPS_V6, MAP_SOCKETS, PROGRAM, PROGRAM_FRAGS, REASON_SLOTS, STAMP_OFF, STAMP_SOFTWARE, group_key,
-    group_key_v6,
+    GLOBAL_FACTOR, GLOBAL_STAMP, GLOBAL_TABLE, GROUP_FRAGMENT, GROUP_REDIRECT, GROUPS_MAX, GroupKey, GroupKeyV6,
+    MAP_COUNTERS, MAP_GROUPS, MAP_GROUPS_V6, MAP_SOCKETS, PROGRAM, PROGRAM_FRAGS, REASON_SLOTS, STAMP_OFF,
+    STAMP_SOFTWARE, TABLE_EMPTY, TABLE_SLOTS, group_key, group_key_v6, table_slot,
 };
 
 use super::error::{BpfError, is_verdict, load_error, map_error, program_error, refusal};
@@ -51,10 +51,45 @@ pub(super) fn group_entries(destinations: &[Destination]) -> Result<GroupEntries
     Ok(entries)
 }
 
+/// Factors that are tried for the table. With 96 random destinations, one in 90 gives each a slot.
+const FACTORS_TRIED: usize = 1_000;
+
+/// The IPv4 destinations that the program finds without a map.
+pub(super) struct Table {
+    factor: u64,
+    slots: [GroupKey; TABLE_SLOTS],
+}
+
+impl Table {
+    /// The table with the most destinations.
+    pub(super) fn new(entries: &GroupEntries) -> Table {
+        let keys: Vec<GroupKey> =
+            entries.v4.iter().filter(|(_, flag)| **flag == GROUP_REDIRECT).map(|(key, _)| *key).collect();
+        let (mut best, mut best_taken) = (Table { factor: 1, slots: [TABLE_EMPTY; TABLE_SLOTS] }, 0);
+        // Powers of an odd number: 2^64 divided by the golden ratio.
+        let factors = std::iter::successors(Some(1_u64), |factor| Some(factor.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
+        for factor in factors.skip(1).take(FACTORS_TRIED) {
+            if best_taken == keys.len() {
+                break;
+            }
+            let mut slots = [TABLE_EMPTY; TABLE_SLOTS];
+            let is_new =
+                |key: &&GroupKey| std::mem::replace(&mut slots[table_slot(**key, factor)], **key) == TABLE_EMPTY;
+            let taken = keys.iter().filter(is_new).count();
+            if taken > best_taken {
+                (best, best_taken) = (Table { factor, slots }, taken);
+            }
+        }
+        best
+    }
+}
+
+/// What is fixed when the program is loaded.
 #[derive(Clone, Copy)]
-pub(super) struct MapSizes {
+pub(super) struct MapSizes<'a> {
     pub(super) queues: u32,
     pub(super) groups_v6: usize,
+    pub(super) table: &'a Table,
 }
 
 /// Loads the program. Where the kernel refuses it, loads it without timestamps, and returns the kernel's reason too.
@@ -62,7 +97,7 @@ pub(super) struct MapSizes {
 /// The switch is a constant for the verifier, which therefore does not check the disabled branch.
 pub(super) fn load_program(
     object: &[u8],
-    sizes: MapSizes,
+    sizes: MapSizes<'_>,
     settings: &XdpSettings,
 ) -> Result<(Ebpf, Option<String>), BpfError> {
     let name = program_name(settings);
@@ -80,7 +115,7 @@ pub(super) fn load_program(
 }
 
 /// Creates the object's maps with the given `sizes`, and sets its switch.
-pub(super) fn load_maps(object: &[u8], sizes: MapSizes, stamp: u32) -> Result<Ebpf, BpfError> {
+pub(super) fn load_maps(object: &[u8], sizes: MapSizes<'_>, stamp: u32) -> Result<Ebpf, BpfError> {
     let queues = sizes.queues;
     let mut loader = EbpfLoader::new();
     // No relocation against kernel types, so the kernel's BTF need not be parsed.
@@ -91,6 +126,8 @@ pub(super) fn load_maps(object: &[u8], sizes: MapSizes, stamp: u32) -> Result<Eb
     // A map needs memory for all entries at once, and cannot have 0 entries.
     loader.map_max_entries(MAP_GROUPS_V6, sizes.groups_v6.max(1) as u32);
     loader.override_global(GLOBAL_STAMP, &stamp, true);
+    loader.override_global(GLOBAL_FACTOR, &sizes.table.factor, true);
+    loader.override_global(GLOBAL_TABLE, &sizes.table.slots[..], true);
     loader.load(object).map_err(load_error)
 }
 
@@ -140,6 +177,16 @@ mod tests {
         assert_eq!(entries.v4, flags.map(|(port, flag)| (group_key([239, 1, 1, 1], port), flag)).into());
         let group = [0xff, 0x3e, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x12, 0x34];
         assert_eq!(entries.v6, flags.map(|(port, flag)| (group_key_v6(group, port), flag)).into());
+    }
+
+    #[test]
+    fn each_destination_of_a_large_feed_has_a_slot_and_no_fragment_entry_has_one() {
+        let to = |group: u16| destination(&format!("233.43.{}.{}:{}", 202 + group / 48, group % 48, 11_101 + group));
+        let entries = group_entries(&(0..96).map(to).collect::<Vec<_>>()).expect("96 destinations");
+        let table = Table::new(&entries);
+        for (key, flag) in entries.v4 {
+            assert_eq!(table.slots[table_slot(key, table.factor)] == key, flag == GROUP_REDIRECT);
+        }
     }
 
     #[test]

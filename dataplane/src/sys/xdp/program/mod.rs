@@ -30,7 +30,7 @@ pub use self::error::{BpfError, lacking_capabilities};
 use self::error::{map_error, program_error};
 pub use self::kept::{KeptLinks, is_own_program};
 use self::link::{BPF_ENABLE_STATS, BPF_STATS_RUN_TIME, bpf, driver_reason, remove_program};
-use self::maps::{MapSizes, fill_groups, group_entries, load_maps, load_program, program_name, take, xdp};
+use self::maps::{MapSizes, Table, fill_groups, group_entries, load_maps, load_program, program_name, take, xdp};
 use self::native::NativeRefusal;
 use crate::sys::net::interface::{Interface, XdpAttached};
 
@@ -201,7 +201,7 @@ impl XdpProgram {
         let groups = group_entries(&settings.destinations)?;
         let queues = interface.rx_queues_max;
         // Before any map is taken out: the program holds its maps from here on.
-        let sizes = MapSizes { queues, groups_v6: groups.v6.len() };
+        let sizes = MapSizes { queues, groups_v6: groups.v6.len(), table: &Table::new(&groups) };
         let (mut ebpf, bound, no_timestamps) = match settings.nic_time {
             true => {
                 let ebpf = load_maps(object, sizes, STAMP_NIC)?;
