@@ -58,7 +58,7 @@ mod tests {
     use super::*;
     use crate::config::parse;
 
-    const FEED: &str = "[[core]]\nname = \"c\"\ncpu = 0\n[[interface]]\nname = \"eth1\"\ncores = [\"c\"]\n\
+    const FEED: &str = "[[core]]\nname = \"c\"\ncpu = 0\nidle = \"park\"\n[[interface]]\nname = \"eth1\"\ncores = [\"c\"]\n\
         [[feed]]\nname = \"x\"\nprotocol = \"iex-tp\"\ncore = \"c\"\nlink = 4096\n[[feed.side]]\nname = \"A\"\ninterface = \"eth1\"\n\
         groups = [\"239.1.1.1:1\"]\n";
 
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn the_ring_of_a_core_that_naps_holds_100_ms_at_400_000_frames_a_second() {
-        let config = parse(&FEED.replace("cpu = 0", "cpu = 0\nidle = \"nap\"")).expect("parses");
+        let config = parse(&FEED.replace("idle = \"park\"", "")).expect("parses");
         let sized = sized(&config, &config.interfaces[0], 1);
         assert_eq!((sized.ring, sized.frames), (65_536, 65_536 + 4_096 + 4_096));
         assert_eq!(frames_needed(&config, &config.interfaces[0]), u64::from(sized.frames));

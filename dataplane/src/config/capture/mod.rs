@@ -2,6 +2,7 @@
 
 #[cfg(feature = "appliance")]
 pub(crate) mod checked;
+mod idle;
 pub(crate) mod parts;
 pub mod protocols;
 pub mod recover;
@@ -60,10 +61,11 @@ pub struct Core {
     pub name: String,
     /// The CPU.
     pub cpu: usize,
-    /// Behaviour without work.
+    /// Behaviour without work. Default: `"nap"` if the core only captures and stores, otherwise `"park"`.
     #[serde(default = "Core::idle_default")]
+    #[cfg_attr(feature = "appliance", schemars(transform = idle::without_default))]
     pub idle: Idle,
-    /// How long it sleeps at a time with `idle = "nap"`.
+    /// How long it sleeps at a time if it naps.
     #[serde(default = "Core::nap_default")]
     pub nap: Span,
 }
@@ -208,7 +210,7 @@ pub struct Interface {
     #[serde(default)]
     pub frame_bytes: u32,
     /// Descriptors of each receive and fill ring; a power of two. 0: 32,768 for all queues together, at least 4,096 each.
-    /// With `idle = "nap"` they have 65,536 together.
+    /// If a core of the interface naps, they have 65,536 together.
     #[serde(default)]
     pub ring: u32,
     /// The cores fetch frames from the driver, without interrupts. Only for cores with `idle = "spin"`.

@@ -27,16 +27,9 @@ pub(super) fn check_cores(config: &Config, findings: &mut Findings) {
     check_store_cores(config, findings);
 }
 
-/// Nothing can end a nap early. Workers that wait for sockets or readers would always be late.
+/// A socket does not end a nap. Workers that wait for sockets or readers would always be late.
 fn check_nap(config: &Config, core: &Core, findings: &mut Findings) {
-    let serves = config.ring.serves.iter().map(|serve| (&serve.core, format!("ring.serve \"{}\"", serve.name)));
-    let mirrors = config.ring.mirrors.iter().map(|mirror| (&mirror.core, format!("ring.mirror \"{}\"", mirror.name)));
-    let woken = serves.chain(mirrors).find(|(name, _)| **name == core.name).map(|(_, worker)| worker);
-    let ledger = config.ledger.serve.as_ref().filter(|serve| {
-        let mut cores = [serve.core.as_str(), serve.source_core()].into_iter().chain(serve.encoder_cores());
-        cores.any(|name| name == core.name)
-    });
-    if let Some(worker) = woken.or(ledger.map(|_| "ledger.serve".into())) {
+    if let Some(worker) = config.woken_on(core) {
         findings.add(
             format!("core \"{}\": idle", core.name),
             format!(

@@ -419,7 +419,7 @@ mod tests {
     fn a_good_file_has_no_finding() {
         let config = parse(GOOD).expect("parses");
         assert_eq!(check(&config), []);
-        assert_eq!(crate::config::queue_frames_min(&config, "eth1"), Some(45_056));
+        assert_eq!(crate::config::queue_frames_min(&config, "eth1"), Some(77_824));
     }
 
     #[test]
@@ -435,6 +435,8 @@ mod tests {
         bare.protocols = annotated.protocols.clone();
         bare.ring = ring_with_every_default();
         bare.ledger = Ledger { serve: Some(LedgerServe::new("rx")) };
+        // Its cores also have these rings and ledgers.
+        bare.cores.iter_mut().for_each(|core| core.idle = Idle::Park);
         assert_eq!(annotated, bare);
         let text = toml::to_string(&bare).expect("prints");
         for line in text.lines().filter(|line| line.contains('=')) {

@@ -67,5 +67,7 @@ pub fn load(path: &Path) -> Result<Config, ConfigError> {
 /// # Errors
 /// As the parser says, unknown keys included.
 pub fn parse(text: &str) -> Result<Config, toml::de::Error> {
-    toml::from_str(text)
+    let mut config: Config = toml::from_str(text)?;
+    config.choose_idle(text)?;
+    Ok(config)
 }
