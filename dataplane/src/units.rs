@@ -25,6 +25,7 @@ impl Side {
     pub const B: Side = Side(1);
 
     /// The side's place in a per-side array.
+    #[inline]
     pub fn index(self) -> usize {
         self.0 as usize
     }

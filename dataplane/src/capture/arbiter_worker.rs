@@ -1,6 +1,9 @@
 //! The arbiter worker of one feed: takes frames from the queue workers, merges the sides, and passes the messages to the store.
 
+mod batches;
 pub(super) mod direct;
+pub(crate) mod header_link;
+mod items;
 mod report_request;
 mod sink;
 mod store_link;
@@ -13,6 +16,7 @@ use std::os::fd::RawFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use self::header_link::HeaderReceiver;
 pub use self::report_request::ReportRequest;
 pub use self::sink::{COPY_FRAME_BYTES, Loss};
 use self::sink::{Packing, Staged, events_max, staged_max};
@@ -20,20 +24,20 @@ use self::unplaced::{FeedFindings, Keeper};
 // Paths of earlier releases.
 #[doc(hidden)]
 pub use self::report_request::ReportRequest as ReportDesk;
+use super::received::batch::Batch;
 use super::received::{MissingMessages, RxItem};
 use super::stats::ArbiterCounter;
 use crate::feed::arbiter::output::{MessageSpan, StoreItem};
-use crate::feed::arbiter::publish::{PublishedMessage, Publisher};
-use crate::feed::arbiter::unplaced::{Frame, Reason};
-use crate::feed::arbiter::{Arbiter, ArbiterReport, Arrival, InOrder, SideBursts};
+use crate::feed::arbiter::publish::Publisher;
+use crate::feed::arbiter::{Arbiter, ArbiterReport, SideBursts};
 use crate::feed::bursts::Bursts;
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::link::{LinkReceiver, LinkSender};
+use crate::runtime::rota::Rota;
 use crate::runtime::worker::{Turn, Worker};
 use crate::sys::xdp::frame::{Areas, FramePool, FrameToken};
-use crate::units::{AreaId, CaptureClock, NANOS_PER_SECOND, SIDES_MAX, Side, StreamId};
-use crate::wire::framing::segment::{Protocol, Segment, SegmentKind};
-use crate::wire::packet::{self, LinkType};
+use crate::units::{AreaId, CaptureClock, NANOS_PER_SECOND, SIDES_MAX, Side};
+use crate::wire::framing::segment::Protocol;
 
 /// Items taken from each link in a turn: as many as a queue worker sends in a turn.
 const BATCH_ITEMS: usize = 64;
@@ -100,6 +104,15 @@ pub struct ArbiterWorker {
     arbiter: Arbiter,
     areas: Areas,
     inputs: Vec<LinkReceiver<RxItem>>,
+    /// For each input, its headers if it is from a queue.
+    headers: Vec<Option<HeaderReceiver>>,
+    rota: Rota,
+    /// A queue on this core has brought a batch since the last turn.
+    was_called: bool,
+    /// These three are empty between turns. `batch` is `None` while it is in use.
+    batch: Option<Batch>,
+    spans: Vec<(Side, Option<MessageSpan>)>,
+    free: Vec<FrameToken>,
     outlet: Outlet,
     desk: Arc<ReportRequest>,
     report_at: i64,
@@ -153,6 +166,8 @@ struct Outlet {
     publisher: Option<Box<dyn Publisher>>,
     recover: Option<LinkSender<MissingMessages>>,
     keeper: Keeper,
+    /// A link may have items that its reader was not woken for.
+    has_sent: bool,
 }
 
 /// The place of a UDP payload in its frame, and where it came from.
@@ -179,12 +194,6 @@ impl CaptureTimes {
         }
         self.last_ns = capture_ns;
     }
-}
-
-/// The position of a packet's messages in its frame. Headers of one protocol can have different lengths.
-#[inline]
-fn offset_in(frame: &[u8], block: &[u8]) -> u32 {
-    block.as_ptr().addr().wrapping_sub(frame.as_ptr().addr()) as u32
 }
 
 impl ArbiterWorker {
@@ -216,6 +225,7 @@ impl ArbiterWorker {
             publisher: parts.publisher,
             recover: None,
             keeper: Keeper::new(),
+            has_sent: false,
         };
         ArbiterWorker {
             name: parts.name,
@@ -223,6 +233,12 @@ impl ArbiterWorker {
             time: parts.time,
             arbiter: parts.arbiter,
             areas: parts.areas,
+            headers: parts.inputs.iter().map(|_| None).collect(),
+            rota: Rota::new(parts.inputs.len()),
+            was_called: false,
+            batch: Some(Batch::new(BATCH_ITEMS)),
+            spans: Vec::with_capacity(BATCH_ITEMS),
+            free: Vec::with_capacity(BATCH_ITEMS),
             inputs: parts.inputs,
             outlet,
             desk: parts.desk,
@@ -256,138 +272,34 @@ impl ArbiterWorker {
         self
     }
 
+    /// The headers of the frames of an input come with them.
+    pub(super) fn set_headers(&mut self, input: usize, headers: HeaderReceiver) {
+        self.headers[input] = Some(headers);
+    }
+
+    /// Takes a batch from one link.
+    #[inline]
+    fn take(&mut self, input: usize, now: i64) -> usize {
+        if self.inputs[input].is_empty() {
+            return 0;
+        }
+        let Some(headers) = &mut self.headers[input] else {
+            return self.protocol.specialise(
+                #[inline(always)]
+                |protocol| self.take_items(protocol, input, now),
+            );
+        };
+        let (mut batch, mut free) = (self.batch.take().expect("not in use"), std::mem::take(&mut self.free));
+        let taken = headers.receive(&mut self.inputs[input], &mut batch);
+        self.take_batch(&mut batch, None, &mut free, now);
+        self.outlet.release_all(&mut free);
+        (self.batch, self.free) = (Some(batch), free);
+        taken
+    }
+
+    /// Takes items without headers. A file can wait, so its arbiter takes an item only if there is space for its messages.
     #[inline(always)]
-    fn on_item(&mut self, protocol: Protocol, item: RxItem, now: i64) {
-        match item {
-            RxItem::Frame { token, payload_offset, payload_bytes, side, group, segment } => {
-                if !segment {
-                    return self.on_rejected(token, side, payload_offset, now);
-                }
-                let now = match self.time {
-                    TimeSource::Live => now,
-                    TimeSource::Packets => {
-                        self.packet_time = self.packet_time.max(token.capture_ns);
-                        // The time of this packet, not the latest one: a wrong timestamp must not affect the gaps after it.
-                        self.outlet.packet_time = Some(token.capture_ns);
-                        self.packet_time
-                    }
-                };
-                let datagram = Datagram { offset: payload_offset, bytes: payload_bytes, side, group };
-                match self.in_order(protocol, &token, datagram, now) {
-                    Some(Some(span)) => self.outlet.hand_over(token, side, span),
-                    Some(None) => self.outlet.pass_raw(token, side),
-                    None => self.on_datagram(token, datagram, now),
-                }
-            }
-            RxItem::Recovered { stream, payload_bytes, token } => self.on_recovered(stream, payload_bytes, token, now),
-            RxItem::End { side } => {
-                let now = if self.time == TimeSource::Live { now } else { self.packet_time };
-                self.arbiter.end_side(side, now, &mut self.outlet);
-                self.outlet.pass_on(&self.areas);
-            }
-        }
-    }
-
-    /// Tries [the short path](Outlet::in_order) for a datagram with one packet.
-    #[inline(always)]
-    fn in_order(
-        &mut self,
-        protocol: Protocol,
-        token: &FrameToken,
-        datagram: Datagram,
-        now: i64,
-    ) -> Option<Option<MessageSpan>> {
-        let Datagram { offset, bytes, side, group } = datagram;
-        let packet = self.areas.packet(token);
-        let payload = &packet[offset as usize..][..bytes as usize];
-        if protocol.next(payload).is_some() {
-            return None;
-        }
-        let mut segment = protocol.parse_again(payload).ok()?;
-        if protocol.leaves_bytes(payload, &segment) {
-            return None;
-        }
-        segment.session = segment.session.in_group(group);
-        self.outlet.in_order(&mut self.arbiter, (token, packet), side, segment, now)
-    }
-
-    /// A frame without a packet of the feed. `reason` is from [`RxItem::rejected`].
-    #[cold]
-    fn on_rejected(&mut self, token: FrameToken, side: Side, reason: u32, now: i64) {
-        let (protocol, view) = (self.protocol, packet::udp(self.areas.packet(&token), LinkType::Ethernet));
-        let packets = std::iter::successors(view.ok().map(|view| view.payload), |payload| protocol.next(payload));
-        let found = packets.map(|payload| Reason::of_packet(protocol, payload, &protocol.parse(payload)));
-        // The source has only the reason of the last packet in the datagram, and does not know a heartbeat without a number.
-        let worst = || found.max_by_key(|reason| reason.map(Reason::is_fault));
-        let exact = |told| if told == Reason::Other { Some(told) } else { worst().unwrap_or(Some(told)) };
-        if let Some(reason) = RxItem::reason(reason).and_then(exact) {
-            self.arbiter.set_clock(token.clock);
-            let frame = Frame { bytes: self.areas.packet(&token), cut: token.cut, to: None };
-            self.arbiter.unplace(side, token.capture_ns, frame, reason);
-            self.arbiter.take_unplaced(|packet| self.outlet.keep(packet, now));
-        }
-        self.outlet.pass_raw(token, side);
-    }
-
-    /// The general path, for any datagram.
-    #[inline(never)]
-    fn on_datagram(&mut self, token: FrameToken, Datagram { offset, bytes, side, group }: Datagram, now: i64) {
-        let packet = self.areas.packet(&token);
-        let mut payload = &packet[offset as usize..(offset + bytes) as usize];
-        let to = packet::udp(packet, LinkType::Ethernet).ok().map(|view| view.to());
-        let (frame, mut messages) = (Frame { bytes: packet, cut: token.cut, to }, 0);
-        self.arbiter.set_clock(token.clock);
-        loop {
-            let next = self.protocol.next(payload);
-            // A datagram can hold several packets of the feed. The source has seen one that is readable; others may not be.
-            let parsed = self.protocol.parse(payload);
-            if let Ok(mut segment) = parsed {
-                segment.session = segment.session.in_group(group);
-                self.outlet.counters.add(ArbiterCounter::Segments, 1);
-                if segment.kind == SegmentKind::Data {
-                    self.outlet.counters.add(ArbiterCounter::Messages, u64::from(segment.count));
-                    messages += segment.count;
-                    self.outlet.stamps.add(token.capture_ns);
-                }
-                self.outlet.block_offset = offset_in(packet, segment.block);
-                self.outlet.more = next.is_some();
-                let arrival = Arrival { side, capture_ns: token.capture_ns, segment };
-                self.arbiter.on_packet(&arrival, frame, now, &mut self.outlet);
-                self.outlet.flush_packing();
-            }
-            if let Some(reason) = Reason::of_packet(self.protocol, payload, &parsed) {
-                self.arbiter.unplace(side, token.capture_ns, frame, reason);
-            }
-            self.arbiter.take_unplaced(|packet| self.outlet.keep(packet, now));
-            let Some(behind) = next else { break };
-            payload = behind;
-        }
-        self.outlet.more = false;
-        self.outlet.bursts[side.index()].packet(token.capture_ns, messages, token.bytes);
-        self.outlet.pass_staged(Some(token), side, &self.areas);
-    }
-
-    /// An answer of the request server: the feed's last side. There is no frame of the network to store.
-    #[cold]
-    fn on_recovered(&mut self, stream: StreamId, bytes: u32, token: FrameToken, now: i64) {
-        let packet = self.areas.packet(&token);
-        let side = Side(self.arbiter.settings().sides as u8 - 1);
-        let Ok(segment) = self.protocol.parse(&packet[..bytes as usize]) else { return self.outlet.release(token) };
-        self.outlet.counters.add(ArbiterCounter::Segments, 1);
-        self.outlet.counters.add(ArbiterCounter::Messages, u64::from(segment.count));
-        self.outlet.block_offset = offset_in(packet, segment.block);
-        self.arbiter.set_clock(token.clock);
-        let arrival = Arrival { side, capture_ns: token.capture_ns, segment };
-        self.arbiter.on_recovered(stream, &arrival, now, &mut self.outlet);
-        self.outlet.flush_packing();
-        let raw = std::mem::replace(&mut self.outlet.raw, false);
-        self.outlet.pass_staged(Some(token), side, &self.areas);
-        self.outlet.raw = raw;
-    }
-
-    /// Takes a batch from one link. A file can wait, so its arbiter takes an item only if there is space for its messages.
-    #[inline(always)]
-    fn take(&mut self, protocol: Protocol, input: usize, now: i64) -> usize {
+    fn take_items(&mut self, protocol: Protocol, input: usize, now: i64) -> usize {
         for taken in 0..BATCH_ITEMS {
             if self.time == TimeSource::Packets && !self.outlet.has_room() {
                 if !self.inputs[input].is_empty() {
@@ -472,38 +384,6 @@ impl ArbiterWorker {
     }
 }
 
-impl Outlet {
-    /// The short path: counts and publishes a packet that is [in order](Arbiter::in_order). Nothing else can come out of the arbiter, so
-    /// nothing is staged. Returns the messages to store; a duplicate has none. `None`: the packet needs the general path.
-    #[inline(always)]
-    fn in_order(
-        &mut self,
-        arbiter: &mut Arbiter,
-        (token, frame): (&FrameToken, &[u8]),
-        side: Side,
-        segment: Segment<'_>,
-        now: i64,
-    ) -> Option<Option<MessageSpan>> {
-        let found = arbiter.in_order(&Arrival { side, capture_ns: token.capture_ns, segment }, now)?;
-        let Segment { first, count, send_ns, framing, block, .. } = segment;
-        self.counters.add(ArbiterCounter::Segments, 1);
-        self.counters.add(ArbiterCounter::Messages, u64::from(count));
-        if count > 0 {
-            self.stamps.add(token.capture_ns);
-        }
-        self.bursts[side.index()].packet(token.capture_ns, count, token.bytes);
-        let InOrder::Next(stream) = found else { return Some(None) };
-        if let Some(publisher) = &mut self.publisher {
-            let FrameToken { capture_ns, clock, .. } = *token;
-            for (sequence, body) in (first..).zip(segment.messages()) {
-                publisher.message(&PublishedMessage { stream, side, sequence, capture_ns, clock, send_ns, body });
-            }
-        }
-        let (offset, bytes) = (offset_in(frame, block), block.len() as u32);
-        Some(Some(MessageSpan { stream, first, count, offset, bytes, framing, late_fill: false, send_ns }))
-    }
-}
-
 impl Worker for ArbiterWorker {
     fn name(&self) -> &str {
         &self.name
@@ -526,18 +406,15 @@ impl Worker for ArbiterWorker {
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
         let mut work = self.outlet.take_home();
         self.room_at = None;
-        for input in 0..self.inputs.len() {
-            work += self.protocol.specialise(
-                #[inline(always)]
-                |protocol| self.take(protocol, input, turn.now),
-            );
-        }
+        let (mut rota, was_called) = (std::mem::take(&mut self.rota), std::mem::take(&mut self.was_called));
+        work += rota.visit(self.inputs.len(), turn.now, was_called, |input| self.take(input, turn.now));
+        self.rota = rota;
         if self.time == TimeSource::Live && self.arbiter.deadline().is_some_and(|deadline| deadline <= turn.now) {
             self.arbiter.on_tick(turn.now, &mut self.outlet);
             self.outlet.pass_on(&self.areas);
             work += 1;
         }
-        if work > 0 {
+        if std::mem::take(&mut self.outlet.has_sent) || work > 0 {
             self.outlet.send_unplaced();
             if let Some(store) = &mut self.outlet.store {
                 store.flush();

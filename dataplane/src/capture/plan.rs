@@ -520,7 +520,8 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    fn finish(self) -> CapturePlan {
+    fn finish(mut self) -> CapturePlan {
+        super::queue_worker::ports::link_headers(&mut self.workers);
         CapturePlan {
             workers: self.workers,
             stores: self.store_links.into_values().collect(),

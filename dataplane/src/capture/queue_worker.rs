@@ -2,19 +2,24 @@
 
 mod destinations;
 pub(crate) mod faults;
+pub(super) mod ports;
 
+use std::any::Any;
 use std::os::fd::RawFd;
 use std::sync::Arc;
 
 pub use self::destinations::Destination;
 use self::destinations::Destinations;
 use self::faults::FrameFaults;
-use super::arbiter_worker::direct::{Direct, Route};
+use self::ports::Port;
 use super::received::RxItem;
+use super::received::batch::Header;
 use super::stats::{QueueCounter, RejectReason, SideCounter};
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::link::{LinkReceiver, LinkSender};
+use crate::runtime::rota::Rota;
 use crate::runtime::worker::{Turn, Worker};
+use crate::sync::prefetch::prefetch_frame;
 use crate::sys::xdp::frame::{Areas, FrameArea, FrameToken};
 use crate::units::{AreaId, CaptureClock};
 use crate::wire::framing::segment::{Protocol, Segment, SegmentError, SegmentKind};
@@ -23,6 +28,8 @@ use crate::wire::packet::{self, LinkType, UdpView};
 
 /// Frames in a turn, as in the examples of AF_XDP. With so many, the fixed cost of a turn is less than 1 ns for each frame.
 pub const BATCH_FRAMES: usize = 64;
+/// Frames that are on their way into the cache while one is read. Frames lie 2 KiB apart, so the fastest cache holds only about 24.
+const AHEAD_FRAMES: usize = 6;
 /// A stopped queue counts as empty after so many turns without a frame. The XDP program is detached then, and the receive ring is empty.
 const DRAINED_TURNS: u32 = 3;
 
@@ -85,10 +92,15 @@ pub struct QueueWorker {
     area: Option<FrameArea>,
     areas: Areas,
     destinations: Destinations,
-    feeds: Vec<FeedPort>,
-    /// For each feed, its arbiter and store if they are on this core. Found in the first turn.
-    routes: Vec<Option<Route>>,
+    ports: Vec<Port>,
+    /// The ports have looked for their arbiters, which happens in the first turn.
+    has_routes: bool,
+    /// The ports with frames in this turn.
+    filled: Vec<usize>,
+    /// Frames that are done with in this turn.
+    free: Vec<FrameToken>,
     returns: Vec<LinkReceiver<FrameToken>>,
+    rota: Rota,
     counters: CounterWriter<QueueCounter>,
     faults: Arc<FrameFaults>,
     /// The format of the time that a tap or a switch writes into the frames.
@@ -140,8 +152,11 @@ impl QueueWorker {
             areas,
             faults: Arc::new(FrameFaults::new(destinations.len())),
             destinations: Destinations::new(destinations),
-            routes: Vec::with_capacity(feeds.len()),
-            feeds,
+            has_routes: false,
+            filled: Vec::with_capacity(feeds.len()),
+            ports: feeds.into_iter().map(Port::new).collect(),
+            free: Vec::with_capacity(BATCH_FRAMES),
+            rota: Rota::new(returns.len()),
             returns,
             counters,
             trailer: None,
@@ -174,16 +189,17 @@ impl QueueWorker {
     }
 
     /// Takes the frames that other workers return.
-    fn take_home(&mut self) -> usize {
-        let mut home = 0;
-        for link in &mut self.returns {
-            while let Some(token) = link.pop() {
-                self.queue.recycle(token);
-                home += 1;
+    fn take_home(&mut self, now: i64, is_busy: bool) -> usize {
+        self.rota.visit(self.returns.len(), now, is_busy, |link| {
+            let (link, mut home) = (&mut self.returns[link], 0);
+            while let count @ 1.. = link.len().min(BATCH_FRAMES) {
+                self.free.extend(link.take(count));
+                self.queue.recycle_all(self.free.drain(..));
+                home += count;
             }
-        }
-        self.tokens_out -= home;
-        home as usize
+            self.tokens_out -= home as u32;
+            home
+        })
     }
 
     fn tell_home(&mut self) {
@@ -208,62 +224,22 @@ impl QueueWorker {
         tell_trailers(&self.trailer_faults, &mut self.counters);
     }
 
-    /// Where arbiter and store are on this core, calls them for the first frames of the batch, and frees these frames. The first frame
-    /// that needs more, and all after it, stay for the links. Returns the number of frames, and their bytes.
-    fn call_all(&mut self, batch: &mut Vec<FrameToken>, turn: &mut Turn<'_>) -> (usize, u64) {
-        let (link_type, mut done) = (self.queue.link_type(), 0);
-        while let Some(token) = batch.get(done)
-            && let frame = self.area.as_ref().expect("started").packet(token)
-            && let Some((place, _)) = self.destinations.of_frame(frame, link_type)
-            && let feed = self.destinations.list[place].feed
-            && let Some(route) = self.routes[feed]
-            && let Some(mut direct) = route.open(turn.later)
-            && let called @ 1.. = self.call_feed(feed, &mut direct, &batch[done..], turn.now)
-        {
-            done += called;
-        }
-        let bytes = batch[..done].iter().map(|token| u64::from(token.bytes)).sum();
-        self.queue.recycle_all(batch.drain(..done));
-        self.tokens_out -= done as u32;
-        (done, bytes)
-    }
-
-    /// The hot path on one core: each frame is parsed once, merged and stored while it is in the cache, and no token moves. Stops at a
-    /// frame that is of another feed, or not in order. Returns the number of frames before it.
-    fn call_feed(&mut self, feed: usize, direct: &mut Direct<'_>, frames: &[FrameToken], now: i64) -> usize {
-        let (area, link_type) = (self.area.as_ref().expect("started"), self.queue.link_type());
-        self.feeds[feed].protocol.specialise(
-            #[inline(always)]
-            |protocol| {
-                for (done, token) in frames.iter().enumerate() {
-                    let frame = area.packet(token);
-                    let Some((place, payload)) = self.destinations.of_frame(frame, link_type) else { return done };
-                    let to = &mut self.destinations.list[place];
-                    if to.feed != feed || protocol.next(payload).is_some() {
-                        return done;
-                    }
-                    let Ok(mut segment) = protocol.parse(payload) else { return done };
-                    segment.session = segment.session.in_group(to.group);
-                    if protocol.leaves_bytes(payload, &segment) || !direct.take(token, frame, to.side, segment, now) {
-                        return done;
-                    }
-                    count_packet(&mut self.counters, to, segment.count);
-                }
-                frames.len()
-            },
-        )
-    }
-
-    /// Passes frames on until one must wait. This one and all later ones go to `waiting`. Returns the number of frames that it passed on,
-    /// and their bytes.
+    /// Reads frames into the batches of their feeds, until one must wait. This one and all later ones go to `waiting`. Returns the number
+    /// of frames that it took, and their bytes.
     #[inline]
-    fn pass_all(&mut self, batch: &mut Vec<FrameToken>) -> (usize, u64) {
+    fn sort_all(&mut self, batch: &mut Vec<FrameToken>) -> (usize, u64) {
         let link_type = self.queue.link_type();
         let (mut passed, mut bytes) = (0, 0);
+        batch.iter().take(AHEAD_FRAMES).for_each(|token| self.prefetch(token));
         let mut frames = batch.drain(..);
         while let Some(token) = frames.next() {
+            if let Some(later) = frames.as_slice().get(AHEAD_FRAMES - 1) {
+                self.prefetch(later);
+            }
             let size = u64::from(token.bytes);
-            if let Some(token) = self.pass(token, link_type) {
+            if let Some(feed) = self.read(&token, link_type) {
+                self.add(feed, token);
+            } else if let Some(token) = self.pass(token, link_type) {
                 self.waiting.push(token);
                 self.waiting.extend(frames);
                 break;
@@ -274,8 +250,56 @@ impl QueueWorker {
         (passed, bytes)
     }
 
-    /// Passes a frame to its arbiter. Returns the frame if it must wait.
     #[inline(always)]
+    fn prefetch(&self, token: &FrameToken) {
+        prefetch_frame(self.area.as_ref().expect("started").packet(token));
+    }
+
+    /// The hot path: adds the header and the fingerprints of a usual packet to the batch of its feed, and returns the feed. Only the store
+    /// and the publisher will read the frame again. `None`, and no change, for any other frame and for a full link.
+    #[inline(always)]
+    fn read(&mut self, token: &FrameToken, link_type: LinkType) -> Option<usize> {
+        let frame = self.area.as_ref().expect("started").packet(token);
+        let (place, payload) = self.destinations.of_frame(frame, link_type)?;
+        let to = &mut self.destinations.list[place];
+        let port = Some(&mut self.ports[to.feed]).filter(|port| port.has_place())?;
+        let messages = port.protocol.specialise(
+            #[inline(always)]
+            |protocol| port.batch.read(protocol, frame, payload, to.side, to.group),
+        )?;
+        count_packet(&mut self.counters, to, messages);
+        Some(to.feed)
+    }
+
+    /// Adds a frame to the batch that has its header.
+    #[inline(always)]
+    fn add(&mut self, feed: usize, token: FrameToken) {
+        let tokens = &mut self.ports[feed].batch.tokens;
+        if tokens.is_empty() {
+            self.filled.push(feed);
+        }
+        tokens.push(token);
+    }
+
+    /// Adds a frame that the arbiter must read itself.
+    fn add_unread(&mut self, feed: usize, item: RxItem) {
+        let (token, header) = Header::unread(item);
+        self.ports[feed].batch.headers.push(header);
+        self.add(feed, token);
+    }
+
+    /// Gives each feed its batch, and frees the frames that are done with.
+    #[inline]
+    fn deliver(&mut self, turn: &mut Turn<'_>) {
+        for feed in self.filled.drain(..) {
+            self.ports[feed].deliver(turn, &mut self.free);
+        }
+        self.tokens_out -= self.free.len() as u32;
+        self.queue.recycle_all(self.free.drain(..));
+    }
+
+    /// The general path, for any frame. Returns the frame if it must wait.
+    #[inline(never)]
     fn pass(&mut self, token: FrameToken, link_type: LinkType) -> Option<FrameToken> {
         let packet = self.area.as_ref().expect("started").packet(&token);
         let found = packet::udp_with(
@@ -297,11 +321,8 @@ impl QueueWorker {
     #[inline(always)]
     fn classify(&self, view: &UdpView<'_>) -> Result<Found, (RejectReason, Option<usize>)> {
         let destination = self.destinations.find(view).ok_or((RejectReason::Unmatched, None))?;
-        let protocol = self.feeds[self.destinations.list[destination].feed].protocol;
-        let messages = protocol.specialise(
-            #[inline(always)]
-            |protocol| count_messages(protocol, view.payload),
-        );
+        let protocol = self.ports[self.destinations.list[destination].feed].protocol;
+        let messages = count_messages(protocol, view.payload);
         let messages = messages.map_err(|reason| (RejectReason::Segment(reason), Some(destination)))?;
         Ok(Found { destination, offset: view.payload_offset, bytes: view.payload.len() as u32, messages })
     }
@@ -311,11 +332,11 @@ impl QueueWorker {
     #[inline(always)]
     fn pass_segment(&mut self, token: FrameToken, found: &Found) -> Option<FrameToken> {
         let to = &mut self.destinations.list[found.destination];
-        let link = &mut self.feeds[to.feed].link;
-        if !link.is_full() {
-            let (payload_offset, payload_bytes, side, group) = (found.offset, found.bytes, to.side, to.group);
-            link.put(RxItem::Frame { token, payload_offset, payload_bytes, side, group, segment: true });
+        if self.ports[to.feed].has_place() {
             count_packet(&mut self.counters, to, found.messages);
+            let (payload_offset, payload_bytes, feed, side, group) =
+                (found.offset, found.bytes, to.feed, to.side, to.group);
+            self.add_unread(feed, RxItem::Frame { token, payload_offset, payload_bytes, side, group, segment: true });
         } else if self.queue.has_room() {
             return Some(token);
         } else {
@@ -330,19 +351,18 @@ impl QueueWorker {
     /// A frame without a packet of the feed goes to the arbiter if it is unplaced, or if the feed stores raw frames.
     fn pass_raw(&mut self, token: FrameToken, reason: RejectReason, destination: Option<usize>) -> Option<FrameToken> {
         let to = destination.map(|at| (self.destinations.list[at].feed, self.destinations.list[at].side));
-        // Live, an unplaced frame leaves half of the link to the messages.
-        let has_room = |link: &LinkSender<RxItem>| 2 * link.free() > link.capacity();
         let unplaced = reason.unplaced();
-        let to = to.filter(|(feed, _)| self.feeds[*feed].raw || unplaced.is_some());
-        let is_full = |feed: &FeedPort| if feed.raw { feed.link.is_full() } else { !has_room(&feed.link) };
-        let is_full = to.is_some_and(|(feed, _)| is_full(&self.feeds[feed]));
+        let to = to.filter(|(feed, _)| self.ports[*feed].raw || unplaced.is_some());
+        // Live, an unplaced frame leaves half of the link to the messages.
+        let has_room = |port: &Port| if port.raw { port.has_place() } else { port.is_half_free() };
+        let is_full = to.is_some_and(|(feed, _)| !has_room(&self.ports[feed]));
         if is_full && self.queue.has_room() {
             return Some(token);
         }
         let frame = self.area.as_ref().expect("started").packet(&token);
         self.faults.note(frame, self.queue.link_type(), reason, &self.destinations.list);
         match to.filter(|_| !is_full) {
-            Some((feed, side)) => self.feeds[feed].link.put(RxItem::rejected(token, side, unplaced)),
+            Some((feed, side)) => self.add_unread(feed, RxItem::rejected(token, side, unplaced)),
             None => self.keep(token),
         }
         self.counters.add(QueueCounter::RawLinkFull, u64::from(is_full));
@@ -437,26 +457,22 @@ impl Worker for QueueWorker {
     }
 
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
-        if self.routes.is_empty() {
-            self.routes.extend(self.feeds.iter().map(|feed| Route::find(&feed.link, turn.later)));
+        if !std::mem::replace(&mut self.has_routes, true) {
+            self.ports.iter_mut().for_each(|port| port.find_route(turn.later));
         }
-        let home = self.take_home();
+        let home = self.take_home(turn.now, self.empty_turns == 0);
         let mut batch = std::mem::take(&mut self.batch);
         if batch.is_empty() {
             self.tokens_out += self.queue.receive(&mut batch, BATCH_FRAMES) as u32;
             self.take_times(&mut batch);
         }
         let taken = batch.len();
-        let (called, linked) =
-            if taken > 0 { (self.call_all(&mut batch, turn), self.pass_all(&mut batch)) } else { Default::default() };
-        let (passed, bytes) = (called.0 + linked.0, called.1 + linked.1);
+        let (passed, bytes) = if taken > 0 { self.sort_all(&mut batch) } else { (0, 0) };
         self.batch = std::mem::replace(&mut self.waiting, batch);
         if passed > 0 {
             self.counters.add(QueueCounter::Received, passed as u64);
             self.counters.add(QueueCounter::Bytes, bytes);
-            for feed in &mut self.feeds {
-                feed.link.flush();
-            }
+            self.deliver(turn);
         }
         self.queue.refill();
         self.tell_home();
@@ -476,6 +492,10 @@ impl Worker for QueueWorker {
         (!self.batch.is_empty()).then_some(self.looked_ns + ROOM_AGAIN_NS)
     }
 
+    fn as_any(&mut self) -> Option<&mut dyn Any> {
+        Some(self)
+    }
+
     fn stop(&mut self, turn: &mut Turn<'_>) {
         self.stopped = true;
         self.empty_turns = 0;
@@ -489,7 +509,8 @@ impl Worker for QueueWorker {
     }
 
     fn finish(&mut self) {
-        self.take_home();
+        self.rota = Rota::new(self.returns.len());
+        self.take_home(0, false);
         self.tell_home();
         self.read_losses();
         self.queue.close();

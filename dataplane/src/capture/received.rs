@@ -1,5 +1,7 @@
 //! The items on the links between sources and arbiters.
 
+pub(super) mod batch;
+
 use super::stats::RejectReason;
 use crate::feed::arbiter::unplaced::Reason;
 use crate::sys::xdp::frame::FrameToken;

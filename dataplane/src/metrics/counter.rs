@@ -59,6 +59,7 @@ pub fn counters<I: CounterIndex>() -> (CounterWriter<I>, CounterReader<I>) {
     (CounterWriter { lines: lines.clone(), _index: PhantomData }, CounterReader::of(lines))
 }
 
+#[inline]
 fn cell(lines: &[CacheLine], index: usize) -> &AtomicU64 {
     &lines[index / COUNTERS_PER_LINE].0[index % COUNTERS_PER_LINE]
 }

@@ -1,6 +1,7 @@
 //! Memory by worker. Unknown sizes, such as that of a source's ring, count with their limit in the configuration.
 
 use super::{Links, arbiter};
+use crate::capture::arbiter_worker::header_link::HEADER_LINK_BYTES;
 use crate::capture::file_worker::FileWorker;
 use crate::capture::received::RxItem;
 use crate::capture::recover_worker::RecoverWorker;
@@ -140,7 +141,7 @@ fn links_bytes(config: &Config, feed: &Feed, links: &Links) -> u64 {
     for interface in config.interfaces.iter().filter(|interface| of_it(&interface.name)) {
         let queues = links.queues(interface);
         bytes += queues
-            * (u64::from(feed.queue_link()) * size_of::<RxItem>() as u64
+            * (u64::from(feed.queue_link()) * (size_of::<RxItem>() + HEADER_LINK_BYTES) as u64
                 + homes * u64::from(links.sized(config, interface).frames) * token);
     }
     if feed.is_files() {

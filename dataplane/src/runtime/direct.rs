@@ -16,4 +16,23 @@ pub trait DirectStore {
     fn messages(&mut self, feed: usize, token: &FrameToken, side: Side, span: &MessageSpan, now: i64);
     /// Stores the frame itself.
     fn raw(&mut self, feed: usize, token: &FrameToken, side: Side, now: i64);
+
+    /// Stores a run of frames in one call: the messages of each if `merged`, and the frame itself if `raw`.
+    fn frames(
+        &mut self,
+        feed: usize,
+        tokens: &[FrameToken],
+        spans: &[(Side, Option<MessageSpan>)],
+        (merged, raw): (bool, bool),
+        now: i64,
+    ) {
+        for (token, (side, span)) in tokens.iter().zip(spans) {
+            if merged && let Some(span) = span {
+                self.messages(feed, token, *side, span, now);
+            }
+            if raw {
+                self.raw(feed, token, *side, now);
+            }
+        }
+    }
 }

@@ -376,9 +376,16 @@ impl Core {
                     }
                 }
                 Idle::Park => std::hint::spin_loop(),
-                Idle::Nap(time) => clock::sleep(time.0.min(Duration::from_nanos(self.sleep_max_ns as u64))),
+                Idle::Nap(time) => self.nap(time.0),
             }
         }
+    }
+
+    /// Sleeps for `time`. Only a link that fills, or the stop, ends it earlier.
+    fn nap(&self, time: Duration) {
+        self.doorbell.parked.set_nap(true);
+        self.doorbell.event.wait(time.min(Duration::from_nanos(self.sleep_max_ns as u64)));
+        self.doorbell.parked.set_nap(false);
     }
 
     fn stays_awake(&self) -> bool {

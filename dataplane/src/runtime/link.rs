@@ -34,7 +34,10 @@ impl Doorbell {
 pub struct LinkSender<T> {
     producer: rtrb::Producer<T>,
     doorbell: Arc<Doorbell>,
-    dirty: bool,
+    /// Items since the last flush.
+    unflushed: usize,
+    /// Items since the last look at how full the link is.
+    unchecked: usize,
 }
 
 /// The reading end of a link.
@@ -45,7 +48,7 @@ pub struct LinkReceiver<T> {
 /// A link of `capacity` items. `doorbell` belongs to the reader's core.
 pub fn link<T>(capacity: usize, doorbell: &Arc<Doorbell>) -> (LinkSender<T>, LinkReceiver<T>) {
     let (producer, consumer) = rtrb::RingBuffer::new(capacity);
-    (LinkSender { producer, doorbell: doorbell.clone(), dirty: false }, LinkReceiver { consumer })
+    (LinkSender { producer, doorbell: doorbell.clone(), unflushed: 0, unchecked: 0 }, LinkReceiver { consumer })
 }
 
 impl<T> LinkSender<T> {
@@ -55,7 +58,7 @@ impl<T> LinkSender<T> {
     pub fn push(&mut self, item: T) -> Result<(), T> {
         match self.producer.push(item) {
             Ok(()) => {
-                self.dirty = true;
+                self.unflushed += 1;
                 Ok(())
             }
             Err(rtrb::PushError::Full(item)) => Err(item),
@@ -97,10 +100,77 @@ impl<T> LinkSender<T> {
     /// Ends the batch: wakes the reader if it sleeps and something was pushed.
     #[inline]
     pub fn flush(&mut self) {
-        if self.dirty {
-            self.dirty = false;
-            self.doorbell.ring();
+        if self.unflushed > 0 {
+            self.wake_reader();
         }
+    }
+
+    /// A reader that naps wakes up only for a link that fills. After a pause, a writer can fill a whole link within one nap.
+    fn wake_reader(&mut self) {
+        self.doorbell.ring();
+        self.unchecked += std::mem::take(&mut self.unflushed);
+        if 8 * self.unchecked >= self.capacity() {
+            self.unchecked = 0;
+            if 4 * self.free() <= 3 * self.capacity() && self.doorbell.parked.take_nap() {
+                self.doorbell.event.signal();
+            }
+        }
+    }
+}
+
+#[cfg(feature = "capture")]
+impl<T> LinkSender<T> {
+    /// Another link to the same core.
+    pub(crate) fn beside<U>(&self, capacity: usize) -> (LinkSender<U>, LinkReceiver<U>) {
+        link(capacity, &self.doorbell)
+    }
+
+    /// Whether so many items fit. It asks the reader's core only if the places that it knows of are too few.
+    #[inline(always)]
+    pub(crate) fn has_places(&self, items: usize) -> bool {
+        self.producer.cached_slots() >= items || self.producer.slots() >= items
+    }
+
+    /// Appends at most `most` items to a link that [has places](LinkSender::has_places) for them. The reader sees all at once.
+    #[inline(always)]
+    pub(crate) fn put_all(&mut self, most: usize, items: impl Iterator<Item = T>) {
+        self.unflushed += self.producer.write_chunk_uninit(most).expect("the link is full").fill_from_iter(items);
+    }
+
+    /// As [`LinkSender::put_all`], for a link that another one wakes the reader for.
+    #[inline]
+    pub(crate) fn put_copies(&mut self, items: &[T])
+    where
+        T: Copy,
+    {
+        self.producer.push_entire_slice(items).expect("the link is full");
+    }
+}
+
+#[cfg(feature = "capture")]
+impl<T> LinkReceiver<T> {
+    /// The oldest `count` items, which must be there. The writer gets their places back at once.
+    #[inline(always)]
+    pub(crate) fn take(&mut self, count: usize) -> impl ExactSizeIterator<Item = T> {
+        self.consumer.read_chunk(count).expect("the items were sent").into_iter()
+    }
+
+    /// As [`LinkReceiver::take`], and appends them to `out`.
+    #[inline]
+    pub(crate) fn take_copies(&mut self, count: usize, out: &mut Vec<T>)
+    where
+        T: Copy,
+    {
+        let chunk = self.consumer.read_chunk(count).expect("the items were sent");
+        <[_; 2]>::from(chunk.as_slices()).into_iter().for_each(|items| out.extend_from_slice(items));
+        chunk.commit_all();
+    }
+
+    /// Shows at most `most` of the oldest items, which stay in the link.
+    #[inline]
+    pub(crate) fn look_ahead(&mut self, most: usize, look: impl FnMut(&T)) {
+        let chunk = self.consumer.read_chunk(self.len().min(most)).expect("they are there");
+        <[_; 2]>::from(chunk.as_slices()).into_iter().flatten().for_each(look);
     }
 }
 
@@ -118,11 +188,13 @@ impl<T> LinkReceiver<T> {
     }
 
     /// Items waiting.
+    #[inline]
     pub fn len(&self) -> usize {
         self.consumer.slots()
     }
 
     /// Whether nothing waits.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.consumer.is_empty()
     }
@@ -130,5 +202,25 @@ impl<T> LinkReceiver<T> {
     /// Whether the writer has ended and everything it sent is taken.
     pub fn is_closed(&self) -> bool {
         self.consumer.is_abandoned() && self.consumer.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_link_that_fills_ends_a_nap() {
+        let doorbell = Doorbell::new().expect("an eventfd");
+        let (mut sender, _receiver) = link(64, &doorbell);
+        let mut still_naps_after = |items| {
+            doorbell.parked.set_nap(true);
+            (0..items).for_each(|item| sender.put(item));
+            sender.flush();
+            doorbell.parked.take_nap()
+        };
+        assert_eq!([1, 7, 7, 1].map(&mut still_naps_after), [true, true, true, false]);
+        // It returns because of the signal.
+        doorbell.event.wait(std::time::Duration::from_secs(600));
     }
 }

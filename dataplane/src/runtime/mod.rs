@@ -9,6 +9,8 @@ pub mod launch;
 pub mod link;
 #[cfg(feature = "mirror")]
 pub(crate) mod log_once;
+#[cfg(feature = "capture")]
+pub(crate) mod rota;
 pub mod worker;
 
 // Paths of earlier releases.

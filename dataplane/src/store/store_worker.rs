@@ -2,6 +2,7 @@
 //! returns each frame in the same turn.
 
 mod begin;
+mod direct;
 pub mod publish;
 mod shortage;
 pub(crate) mod unplaced;
@@ -13,16 +14,16 @@ use std::sync::{Arc, Mutex};
 use self::begin::FeedStart;
 use self::shortage::Shortage;
 use self::unplaced::UNPLACED_STREAMS;
+use super::clock_flag;
 use super::handover::{Backlog, Handover};
 use super::segment_files::{Files, FilesReport, FilesRequest};
 use super::status::counters::{StoreCounter, StoreLog, StreamCounters, StreamNames, ids_per_feed};
 use super::{
-    ClockState, DiskError, FLAG_CUT, FLAG_LATE_FILL, LostCause, NO_TIME, Op, RecordKind, RecordMeta, StampSource,
-    StoreError, StoreWriter, WriterSettings,
+    ClockState, DiskError, FLAG_LATE_FILL, LostCause, NO_TIME, Op, RecordKind, RecordMeta, StampSource, StoreError,
+    StoreWriter, WriterSettings,
 };
-use super::{clock_flag, raw_key};
 use crate::config::Store;
-use crate::feed::arbiter::output::{Copied, CopiedRecords, MessageSpan, StoreItem};
+use crate::feed::arbiter::output::{Copied, CopiedRecords, StoreItem};
 use crate::feed::arbiter::unplaced::UNPLACED_PACKETS;
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::direct::DirectStore;
@@ -38,6 +39,8 @@ use crate::units::{SIDES_MAX, Side, StreamId};
 const BATCH_ITEMS: usize = 512;
 /// After so many items, a batch ends if it has needed a new block. Only the next turn can get free blocks again.
 const SHORT_BATCH_ITEMS: usize = 128;
+/// Items whose frames are loaded into the cache together. Another core has received them.
+const AHEAD_ITEMS: usize = 16;
 /// Free blocks that one packet of a file can need: a nearly full block, then the longest datagram as messages and as raw bytes (64 KiB
 /// each).
 const FREE_BLOCKS_FOR_FILES: usize = 2;
@@ -77,6 +80,7 @@ pub struct StoreParts {
 }
 
 /// The number of a feed's stream in the store.
+#[inline]
 fn store_stream(feed: usize, streams_max: u32, stream: StreamId) -> StreamId {
     StreamId(feed as u32 * ids_per_feed(streams_max) + stream.0)
 }
@@ -190,6 +194,9 @@ impl StoreWorker {
         let free = self.writer.free_blocks();
         for taken in 0..BATCH_ITEMS {
             let waits = self.file_waits(now) || (taken >= SHORT_BATCH_ITEMS && self.writer.free_blocks() < free);
+            if taken % AHEAD_ITEMS == 0 && !link.is_empty() {
+                link.look_ahead(AHEAD_ITEMS, |item| direct::prefetch(&self.parts.areas, item));
+            }
             let Some(item) = link.peek().filter(|_| !waits) else { return taken };
             self.store(feed, item, now);
             match link.pop() {
@@ -417,47 +424,6 @@ impl StoreWorker {
             // The last log lines must arrive. While the reader holds the lock, the next turn tries again.
             self.closed = self.publish_words();
         }
-    }
-}
-
-impl DirectStore for StoreWorker {
-    fn feed_of(&self, link: &LinkSender<StoreItem<FrameToken>>) -> Option<usize> {
-        self.parts.inputs.iter().position(|input| link.leads_to(input))
-    }
-
-    fn messages(&mut self, feed: usize, token: &FrameToken, side: Side, span: &MessageSpan, now: i64) {
-        let stream = store_stream(feed, self.parts.streams_max, span.stream);
-        let packet = self.parts.areas.packet(token);
-        let block = &packet[span.offset as usize..(span.offset + span.bytes) as usize];
-        let meta = RecordMeta {
-            kind: RecordKind::Message,
-            side,
-            flags: clock_flag(token.clock) | if span.late_fill { FLAG_LATE_FILL } else { 0 },
-            stream,
-            sequence: span.first,
-            capture_ns: token.capture_ns,
-            send_ns: span.send_ns.unwrap_or(NO_TIME),
-        };
-        self.taken[stream.0 as usize] += u64::from(span.count);
-        let _ = self.writer.append_run(&meta, span.count, span.framing, block, now);
-    }
-
-    fn raw(&mut self, feed: usize, token: &FrameToken, side: Side, now: i64) {
-        let stream = raw_stream(feed, self.parts.streams_max, side);
-        if self.raw_next[feed][side.index()] == 0 {
-            let key = raw_key(&self.parts.feeds[feed], side);
-            self.raw_next[feed][side.index()] = self.files.known_runs().next_raw(&key);
-            self.register(stream, &key);
-        }
-        let next = &mut self.raw_next[feed][side.index()];
-        let wire_bytes = i64::from(token.bytes) + i64::from(token.cut);
-        let (cut, send_ns) = if token.cut > 0 { (FLAG_CUT, wire_bytes) } else { (0, NO_TIME) };
-        let flags = cut | clock_flag(token.clock);
-        let (kind, capture_ns) = (RecordKind::Raw, token.capture_ns);
-        let meta = RecordMeta { kind, side, flags, stream, sequence: *next, capture_ns, send_ns };
-        *next += 1;
-        self.taken[stream.0 as usize] += 1;
-        let _ = self.writer.append(&meta, self.parts.areas.packet(token), now);
     }
 }
 

@@ -10,13 +10,13 @@ use loom::sync::atomic::{AtomicBool, Ordering, fence};
 #[cfg(not(loom))]
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
-/// Whether a core sleeps in the kernel.
+/// Whether a core sleeps in the kernel, and whether it naps.
 #[derive(Debug)]
-pub struct Parked(AtomicBool);
+pub struct Parked(AtomicBool, AtomicBool);
 
 impl Default for Parked {
     fn default() -> Self {
-        Parked(AtomicBool::new(false))
+        Parked(AtomicBool::new(false), AtomicBool::new(false))
     }
 }
 
@@ -39,6 +39,18 @@ impl Parked {
         // Pairs with the fence in `announce`.
         fence(Ordering::SeqCst);
         self.0.load(Ordering::Relaxed) && self.0.swap(false, Ordering::Relaxed)
+    }
+
+    /// Notes the beginning or the end of a nap. No fence is needed: a nap ends by itself, and a writer asks again.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn set_nap(&self, naps: bool) {
+        self.1.store(naps, Ordering::Relaxed);
+    }
+
+    /// Whether the writer can end a nap. True once for each nap.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn take_nap(&self) -> bool {
+        self.1.load(Ordering::Relaxed) && self.1.swap(false, Ordering::Relaxed)
     }
 }
 

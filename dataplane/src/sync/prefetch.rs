@@ -7,10 +7,27 @@ const LINE_BYTES: usize = 64;
 #[inline]
 pub fn prefetch(bytes: &[u8]) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
-    for line in bytes.chunks(LINE_BYTES) {
+    for line in 0..(bytes.as_ptr().addr() % LINE_BYTES + bytes.len()).div_ceil(LINE_BYTES) {
+        let at = bytes.as_ptr().wrapping_add(line * LINE_BYTES);
         // SAFETY: the instruction is part of every x86-64, takes any address, and reads nothing that the program sees.
-        unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(line.as_ptr().cast()) };
+        unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(at.cast()) };
     }
     #[cfg(not(all(target_arch = "x86_64", not(miri))))]
     let _ = (bytes, LINE_BYTES);
+}
+
+/// As [`prefetch`], for a frame. Most frames have two to four lines, and no branch depends on that: a short one repeats its last line.
+#[cfg(feature = "capture")]
+#[inline(always)]
+pub(crate) fn prefetch_frame(frame: &[u8]) {
+    const USUAL_LINES: usize = 4;
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    for line in 0..USUAL_LINES {
+        let at = frame.as_ptr().wrapping_add((line * LINE_BYTES).min(frame.len().saturating_sub(1)));
+        // SAFETY: as in `prefetch`.
+        unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(at.cast()) };
+    }
+    if let Some(rest) = frame.get(USUAL_LINES * LINE_BYTES..) {
+        prefetch(rest);
+    }
 }

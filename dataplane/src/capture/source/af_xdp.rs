@@ -82,6 +82,11 @@ impl FrameQueue for AfXdpQueue {
         self.queue.as_mut().expect("open").recycle(token);
     }
 
+    fn recycle_all(&mut self, tokens: std::vec::Drain<'_, FrameToken>) {
+        let queue = self.queue.as_mut().expect("open");
+        tokens.for_each(|token| queue.recycle(token));
+    }
+
     fn refill(&mut self) {
         self.queue.as_mut().expect("open").refill();
     }

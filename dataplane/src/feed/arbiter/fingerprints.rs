@@ -7,7 +7,8 @@ use std::hint::black_box;
 use std::ops::Range;
 
 use crate::feed::fingerprint::fingerprint;
-use crate::wire::framing::segment::{Framing, Messages, Segment};
+use crate::feed::session_runs::PacketRange;
+use crate::wire::framing::segment::{Framing, Segment};
 
 /// Fingerprints in a page.
 const PAGE: usize = 64;
@@ -154,31 +155,32 @@ impl Fingerprints {
 
     /// The places of a packet's messages, if all are in the cursor's page.
     #[inline(always)]
-    fn places(&self, cursor: &Cursor, segment: &Segment<'_>) -> Option<Range<usize>> {
-        let fits = segment.first as usize % PAGE + segment.count as usize <= PAGE;
-        let from = self.place(cursor.serial, segment.first);
-        (fits & self.is_at(cursor, segment.first)).then_some(from..from + segment.count as usize)
+    fn places(&self, cursor: &Cursor, claim: &PacketRange) -> Option<Range<usize>> {
+        let (from, count) = (self.place(cursor.serial, claim.first), (claim.end - claim.first) as usize);
+        let fits = claim.first as usize % PAGE + count <= PAGE;
+        (fits & self.is_at(cursor, claim.first)).then_some(from..from + count)
     }
 
-    /// Notes the messages of a packet that is new.
+    /// Notes the messages of a packet that is new. `prints` has a fingerprint for each.
     #[inline(always)]
-    pub fn note(&mut self, owner: u64, cursor: &mut Cursor, segment: &Segment<'_>) {
-        let mut messages = segment.messages();
-        let Some(places) = self.places(cursor, segment) else {
-            return self.note_each(owner, cursor, segment.first, segment.count, segment.block, segment.framing);
+    pub fn note(
+        &mut self,
+        owner: u64,
+        cursor: &mut Cursor,
+        claim: &PacketRange,
+        mut prints: impl Iterator<Item = u64>,
+    ) {
+        let Some(places) = self.places(cursor, claim) else {
+            return self.note_each(owner, cursor, claim.first..claim.end, prints);
         };
         for place in &mut self.prints[places] {
-            *place = fingerprint(messages.next().unwrap_or_default());
+            *place = prints.next().unwrap_or_default();
         }
     }
 
-    /// The packet's parts come one by one, so that the short path can keep them in registers.
     #[inline(never)]
-    fn note_each(&mut self, owner: u64, cursor: &mut Cursor, first: u64, count: u32, block: &[u8], framing: Framing) {
-        let mut messages = Messages::new(block, framing);
-        for sequence in first..first + u64::from(count) {
-            self.set(owner, cursor, sequence, fingerprint(messages.next().unwrap_or_default()));
-        }
+    fn note_each(&mut self, owner: u64, cursor: &mut Cursor, numbers: Range<u64>, prints: impl Iterator<Item = u64>) {
+        numbers.zip(prints).for_each(|(sequence, print)| self.set(owner, cursor, sequence, print));
     }
 
     /// Notes the messages of a packet that have no fingerprint yet.
@@ -192,15 +194,21 @@ impl Fingerprints {
 
     /// Whether each message of a packet is proved to be a copy.
     #[inline(always)]
-    pub fn proves(&self, owner: u64, cursor: &mut Cursor, segment: &Segment<'_>) -> bool {
-        let (mut messages, mut differences) = (segment.messages(), 0);
-        let Some(places) = self.places(cursor, segment) else {
-            return self.proves_each(owner, cursor, segment.first, segment.count, segment.block, segment.framing);
+    pub fn proves(
+        &self,
+        owner: u64,
+        cursor: &mut Cursor,
+        claim: &PacketRange,
+        mut prints: impl Iterator<Item = u64>,
+    ) -> bool {
+        let Some(places) = self.places(cursor, claim) else {
+            return self.proves_each(owner, cursor, claim.first..claim.end, prints);
         };
+        let mut is_equal = true;
         for known in &self.prints[places] {
-            differences |= known ^ fingerprint(messages.next().unwrap_or_default());
+            is_equal &= Some(*known) == prints.next();
         }
-        differences == 0
+        is_equal
     }
 
     #[inline(never)]
@@ -208,16 +216,10 @@ impl Fingerprints {
         &self,
         owner: u64,
         cursor: &mut Cursor,
-        first: u64,
-        count: u32,
-        block: &[u8],
-        framing: Framing,
+        numbers: Range<u64>,
+        prints: impl Iterator<Item = u64>,
     ) -> bool {
-        let (mut messages, mut differences) = (Messages::new(block, framing), 0);
-        for sequence in first..first + u64::from(count) {
-            differences |= self.get(owner, cursor, sequence) ^ fingerprint(messages.next().unwrap_or_default());
-        }
-        differences == 0
+        numbers.zip(prints).all(|(sequence, print)| self.get(owner, cursor, sequence) == print)
     }
 
     pub fn compare(&self, owner: u64, segment: &Segment<'_>) -> Comparison {

@@ -10,6 +10,7 @@
 //! - A message that comes after its gap was declared is a late fill. It never changes the order of the others.
 //! - A message is a duplicate only if it has the fingerprint of its original. A packet with any other message is *unplaced*.
 
+pub(crate) mod contents;
 pub(crate) mod findings;
 mod fingerprints;
 mod memory;
@@ -44,6 +45,7 @@ pub(crate) use self::stream::{InOrder, Leads};
 pub use self::stream::{Stream, StreamCounts};
 pub use super::gap::STREAMS_MAX_FILES;
 
+use self::contents::{Contents, has_usual_kind};
 use self::findings::{Findings, Notice};
 use self::fingerprints::Fingerprints;
 use self::places::Places;
@@ -54,7 +56,7 @@ use self::unplaced::{Frame, Outbox, Reason, Unplaced};
 use super::session_runs::{JumpLimits, PacketRange, SUSPECTS_PER_SIDE_MAX, Session, SessionIndex, UnconfirmedPacket};
 use crate::units::{CaptureClock, SIDES_MAX, Side, StreamId};
 use crate::wire::framing::cut::is_blank;
-use crate::wire::framing::segment::{Segment, SegmentKind, SessionKey};
+use crate::wire::framing::segment::{Segment, SessionKey};
 
 /// How long a run stays open after every live side has left it. The last packets of an old numbering can arrive after the first
 /// ones of the new numbering.
@@ -340,12 +342,25 @@ impl Arbiter {
     /// All parts are inlined, so that the packet's numbers stay in registers.
     #[inline(always)]
     pub(crate) fn in_order(&mut self, arrival: &Arrival<'_>, now: i64) -> Option<InOrder> {
-        let (side, segment) = (arrival.side, &arrival.segment);
-        let usual_kind = if segment.count == 0 { SegmentKind::Heartbeat } else { SegmentKind::Data };
-        if now >= self.deadline || segment.kind != usual_kind {
+        let segment = &arrival.segment;
+        let claim = PacketRange::of(segment, arrival.capture_ns).filter(|_| has_usual_kind(segment))?;
+        self.range_in_order(&segment.session, arrival.side, &claim, segment, now)
+    }
+
+    /// As [`Arbiter::in_order`], for a data packet or a heartbeat whose bytes another pass or another core has read.
+    #[inline(always)]
+    pub(crate) fn range_in_order(
+        &mut self,
+        session: &SessionKey,
+        side: Side,
+        claim: &PacketRange,
+        contents: impl Contents,
+        now: i64,
+    ) -> Option<InOrder> {
+        if now >= self.deadline {
             return None;
         }
-        let live = &mut self.sessions[self.index.find(&segment.session)?];
+        let live = &mut self.sessions[self.index.find(session)?];
         if !(live.live.has(side)
             && live.returned.is_empty()
             && live.said_end.is_empty()
@@ -353,10 +368,9 @@ impl Arbiter {
         {
             return None;
         }
-        let claim = PacketRange::of(segment, arrival.capture_ns)?;
-        let run = live.session.runs.in_order(side, &claim, &self.doubt)?;
-        let found = self.streams[run.handle as usize].in_order(arrival, &claim, &mut self.prints)?;
-        live.session.runs.accept_in_order(side, &claim);
+        let run = live.session.runs.in_order(side, claim, &self.doubt)?;
+        let found = self.streams[run.handle as usize].in_order(side, claim, contents, &mut self.prints)?;
+        live.session.runs.accept_in_order(side, claim);
         live.heard_ns[side.index()] = now;
         Some(found)
     }

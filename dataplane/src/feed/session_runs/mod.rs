@@ -168,6 +168,7 @@ impl Session {
     }
 
     /// The unconfirmed packets, oldest first.
+    #[inline]
     pub fn suspects(&self) -> &[UnconfirmedPacket] {
         &self.suspects
     }

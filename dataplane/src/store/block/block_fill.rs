@@ -288,8 +288,23 @@ fn record_header(local: u16, meta: &RecordMeta, body_bytes: usize) -> RecordHead
 #[inline(always)]
 fn put_record(buffer: &mut [u8], at: usize, header: &RecordHeader, body: &[u8]) -> usize {
     let end = at + RECORD_HEADER_BYTES + body.len();
-    let (head, place) = buffer[at..end].split_at_mut(RECORD_HEADER_BYTES);
-    head.copy_from_slice(&header.encode());
-    place.copy_from_slice(body);
+    let (head, place) = buffer[at..end].split_first_chunk_mut().expect("a whole header");
+    *head = header.encode();
+    copy_body(place, body);
     end
+}
+
+/// Most messages have 16 to 48 bytes, and their lengths change from one to the next. `memcpy` would branch on the length. Three pieces
+/// that may overlap need no branch and no call.
+#[inline(always)]
+fn copy_body(place: &mut [u8], body: &[u8]) {
+    const PIECE: usize = 16;
+    let last = body.len().wrapping_sub(PIECE);
+    if last > 2 * PIECE {
+        return place.copy_from_slice(body);
+    }
+    for at in [0, last / 2, last] {
+        *place[at..].first_chunk_mut::<PIECE>().expect("a whole piece") =
+            *body[at..].first_chunk().expect("a whole piece");
+    }
 }

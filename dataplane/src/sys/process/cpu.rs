@@ -61,6 +61,15 @@ impl Event {
     pub fn clear(&self) {
         let _ = self.0.read();
     }
+
+    /// Sleeps until it is readable, for at most `time`. Then it is 0 again.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn wait(&self, time: std::time::Duration) {
+        let mut wanted = [nix::poll::PollFd::new(self.as_fd(), nix::poll::PollFlags::POLLIN)];
+        if nix::poll::ppoll(&mut wanted, Some(time.into()), None) == Ok(1) {
+            self.clear();
+        }
+    }
 }
 
 impl AsRawFd for Event {

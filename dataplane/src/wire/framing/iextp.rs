@@ -86,9 +86,7 @@ impl Header {
 /// `N` bytes of the header; the positions are constants, so the bounds check is gone after inlining.
 #[inline(always)]
 fn field<const N: usize>(bytes: &[u8; HEADER_BYTES], at: usize) -> [u8; N] {
-    let mut value = [0; N];
-    value.copy_from_slice(&bytes[at..at + N]);
-    value
+    *bytes[at..].first_chunk().expect("inside the header")
 }
 
 /// Whether the messages under this protocol id are known: TOPS 1.5, TOPS 1.6, DEEP 1.0, DEEP+ 1.0.

@@ -31,7 +31,7 @@ impl SessionId {
     pub fn from_u32(id: u32) -> SessionId {
         // Written as it is compared, in eight bytes and two: narrower stores would stall the comparison behind them.
         let mut bytes = [0; 10];
-        bytes[..8].copy_from_slice(&u64::from(id).to_le_bytes());
+        *bytes.first_chunk_mut().expect("eight of ten") = u64::from(id).to_le_bytes();
         SessionId(bytes)
     }
 
@@ -72,7 +72,7 @@ impl SessionKey {
     #[must_use]
     pub fn in_group(mut self, group: u16) -> SessionKey {
         match self.protocol {
-            Protocol::IexTp => self.session.0[8..].copy_from_slice(&group.to_le_bytes()),
+            Protocol::IexTp => *self.session.0.last_chunk_mut().expect("two of ten") = group.to_le_bytes(),
             _ => self.protocol_id = group,
         }
         self

@@ -85,6 +85,7 @@ impl RecordKind {
     }
 
     /// Whether the record contains data of the feed, and counts as a message.
+    #[inline]
     pub fn is_data(self) -> bool {
         matches!(self, RecordKind::Message | RecordKind::Raw)
     }
@@ -151,16 +152,15 @@ impl RecordHeader {
     /// The header's bytes: length and kind u32, stream u16, side and flags u16, sequence u64, capture i64, send i64.
     #[inline]
     pub fn encode(&self) -> [u8; RECORD_HEADER_BYTES] {
-        let mut out = [0; RECORD_HEADER_BYTES];
         let first = u64::from(self.body_bytes)
             | (self.kind as u64) << 24
             | u64::from(self.local) << 32
             | u64::from(self.flags & FLAGS_MASK | u16::from(self.side.0) << 12) << 48;
-        out[..8].copy_from_slice(&first.to_le_bytes());
-        out[8..16].copy_from_slice(&self.sequence.to_le_bytes());
-        out[16..24].copy_from_slice(&self.capture_ns.to_le_bytes());
         let last = if is_cut(self.kind, self.flags) { i64::from(self.wire_bytes) } else { self.send_ns };
-        out[24..].copy_from_slice(&last.to_le_bytes());
+        let mut out = [0; RECORD_HEADER_BYTES];
+        for (at, word) in [(0, first), (8, self.sequence), (16, self.capture_ns as u64), (24, last as u64)] {
+            *out[at..].first_chunk_mut().expect("four words") = word.to_le_bytes();
+        }
         out
     }
 

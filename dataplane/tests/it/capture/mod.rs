@@ -3,6 +3,7 @@
 pub mod bad_bytes;
 pub mod containers;
 pub mod device_time;
+mod headers;
 pub mod no_alloc;
 pub mod one_core;
 mod packets;

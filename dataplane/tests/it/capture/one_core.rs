@@ -34,10 +34,9 @@ fn capture(sides: &Sides, record: &str, links_only: bool) -> (Vec<Stored>, u64, 
 }
 
 #[test]
-fn a_direct_call_does_not_pass_a_frame_that_waits_in_another_link() {
+fn the_side_that_is_read_first_also_wins_behind_a_packet_out_of_order() {
     let settings = Settings { restarts: 0, ..Settings::new(Product::Deep, 8_000, 5) };
     let mut sides = sides(&settings, 5, &[0; 2].map(|_| SideSplit::default()));
-    // Side A is read first. After two swapped packets, the rest of its batch waits in the link.
     sides.packets[0].swap(1_030, 1_031);
     let (_, calls, wins_of_b) = capture(&sides, "merged", false);
     assert!(calls > 100, "{calls} direct calls");

@@ -1,11 +1,11 @@
 //! The short path of a stream that waits for nothing.
 
 use super::Stream;
-use crate::feed::arbiter::Arrival;
+use crate::feed::arbiter::contents::Contents;
 use crate::feed::arbiter::fingerprints::Fingerprints;
 use crate::feed::intervals::Known;
 use crate::feed::session_runs::PacketRange;
-use crate::units::StreamId;
+use crate::units::{Side, StreamId};
 
 /// A packet that continues its side exactly.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,31 +17,35 @@ pub(crate) enum InOrder {
 }
 
 impl Stream {
+    /// Whether all messages of a packet were passed on.
+    #[inline(always)]
+    fn has_passed(&self, claim: &PacketRange) -> bool {
+        let is_below = self.counts.base <= claim.first && claim.end <= self.next;
+        is_below && self.gaps.known(claim.first, claim.end) == (Known::Outside, claim.end)
+    }
+
     /// Counts a data packet or a heartbeat as [`Stream::deliver`] does. `None`, and no change, if it needs more than counting.
     #[inline(always)]
     pub(in crate::feed::arbiter) fn in_order(
         &mut self,
-        arrival: &Arrival<'_>,
+        from: Side,
         claim: &PacketRange,
+        contents: impl Contents,
         prints: &mut Fingerprints,
     ) -> Option<InOrder> {
         let settled =
             !self.closed && !self.starting && self.calm && self.behind.is_empty() && self.counts.frontier == self.next;
         let is_next = claim.first == self.next;
-        let is_duplicate = || {
-            let passed = self.counts.base <= claim.first && claim.end <= self.next;
-            passed && self.gaps.known(claim.first, claim.end) == (Known::Outside, claim.end)
-        };
-        if !(settled && self.entered.has(arrival.side) && (is_next || is_duplicate())) {
+        if !(settled && self.entered.has(from) && (is_next || self.has_passed(claim))) {
             return None;
         }
-        let side = &mut self.sides[arrival.side.index()];
-        if !(is_next || prints.proves(self.owner, &mut side.cursor, &arrival.segment))
+        let side = &mut self.sides[from.index()];
+        if !(is_next || prints.proves(self.owner, &mut side.cursor, claim, contents.prints()))
             || !side.detector.take_next(claim)
         {
             return None;
         }
-        side.note(arrival, claim);
+        side.note(claim);
         let messages = claim.end - claim.first;
         if messages == 0 {
             return Some(InOrder::NothingNew);
@@ -50,14 +54,14 @@ impl Stream {
         if !is_next {
             self.counts.duplicate += messages;
             self.agreed = true;
-            self.stamps(arrival, claim.end, false);
+            self.note_times(from, claim.capture_ns, claim.end, false, contents);
             return Some(InOrder::NothingNew);
         }
-        prints.note(self.owner, &mut side.cursor, &arrival.segment);
+        prints.note(self.owner, &mut side.cursor, claim, contents.prints());
         side.wins += messages;
         self.counts.unique += messages;
         (self.next, self.counts.next, self.counts.frontier) = (claim.end, claim.end, claim.end);
-        self.stamps(arrival, claim.end, true);
+        self.note_times(from, claim.capture_ns, claim.end, true, contents);
         Some(InOrder::Next(self.id))
     }
 }

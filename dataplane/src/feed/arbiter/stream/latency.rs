@@ -2,22 +2,25 @@
 
 use super::Stream;
 use crate::feed::arbiter::Arrival;
+use crate::feed::arbiter::contents::Contents;
 use crate::units::{SIDES_MAX, Side};
-use crate::wire::framing::segment::Protocol;
 
 /// Recent first arrivals remembered per stream for the lead histogram, by end sequence: at 1.7 messages a packet some
 /// 2,400 packets, which is more than two sides of one exchange ever lie apart outside an outage. 64 KiB.
 pub(super) const RECENT: usize = 4096;
 /// The same while a stream has had fewer first arrivals than this: many streams are nearly idle.
 pub(super) const RECENT_IDLE: usize = 256;
-/// Where the message time lies in an IEX message body: type u8, flags u8, then i64.
-const MESSAGE_TIME_OFFSET: usize = 2;
 
 impl Stream {
     /// Leads and message latency, once per segment.
     #[inline(always)]
     pub(super) fn stamps(&mut self, arrival: &Arrival<'_>, end: u64, won: bool) {
-        let side = arrival.side;
+        self.note_times(arrival.side, arrival.capture_ns, end, won, &arrival.segment);
+    }
+
+    /// As [`Stream::stamps`], also for a packet whose bytes are not at hand.
+    #[inline(always)]
+    pub(super) fn note_times(&mut self, side: Side, capture_ns: i64, end: u64, won: bool, contents: impl Contents) {
         if won && self.first_arrivals < RECENT_IDLE {
             self.first_arrivals += 1;
             if self.first_arrivals == RECENT_IDLE {
@@ -29,16 +32,14 @@ impl Stream {
         // An end fits 63 bits: the top one is lost to the side, which no real feed will see.
         let tag = end << 2 | u64::from(side.0);
         if won {
-            *recent = (tag, arrival.capture_ns);
-            if let (Protocol::IexTp, Some(send_ns)) = (arrival.segment.session.protocol, arrival.segment.send_ns)
-                && let Some(message_ns) = arrival.segment.messages().next().and_then(message_time)
-            {
-                self.send_minus_message.record(send_ns.wrapping_sub(message_ns));
+            *recent = (tag, capture_ns);
+            if let Some(age_ns) = contents.age_ns() {
+                self.send_minus_message.record(age_ns);
             }
         } else if recent.0 >> 2 == tag >> 2 {
             match (recent.0 as u8 & 3, side) {
-                (0, Side::B) => self.lead.record(arrival.capture_ns.wrapping_sub(recent.1)),
-                (1, Side::A) => self.lead.record(recent.1.wrapping_sub(arrival.capture_ns)),
+                (0, Side::B) => self.lead.record(capture_ns.wrapping_sub(recent.1)),
+                (1, Side::A) => self.lead.record(recent.1.wrapping_sub(capture_ns)),
                 _ => return,
             }
             recent.0 = u64::MAX;
@@ -53,11 +54,6 @@ impl Stream {
             self.recent[(tag >> 2) as usize % RECENT] = (tag, capture_ns);
         }
     }
-}
-
-#[inline]
-fn message_time(body: &[u8]) -> Option<i64> {
-    Some(i64::from_le_bytes(*body.get(MESSAGE_TIME_OFFSET..)?.first_chunk()?))
 }
 
 const _: () = assert!(SIDES_MAX <= 4, "two bits of a recent entry name the side");

@@ -104,10 +104,10 @@ pub(super) struct SideState {
 
 impl SideState {
     #[inline(always)]
-    fn note(&mut self, arrival: &Arrival<'_>, claim: &PacketRange) {
+    fn note(&mut self, claim: &PacketRange) {
         self.frontier = self.frontier.max(claim.end);
-        if let Some(send_ns) = arrival.segment.send_ns {
-            self.capture_minus_send.record(arrival.capture_ns.wrapping_sub(send_ns));
+        if let Some(send_ns) = claim.send_ns {
+            self.capture_minus_send.record(claim.capture_ns.wrapping_sub(send_ns));
         }
     }
 }
@@ -346,7 +346,7 @@ impl Stream {
         }
         let side = &mut self.sides[arrival.side.index()];
         side.detector.observe(segment, claim);
-        side.note(arrival, claim);
+        side.note(claim);
         self.counts.frontier = self.counts.frontier.max(claim.end);
         if self.starting && claim.first < self.next {
             self.lower_base(cx, claim.first);

@@ -27,10 +27,6 @@ use crate::units::CaptureClock;
 
 /// Most descriptors of one step, from the receive ring or into the fill ring.
 const BATCH: usize = 64;
-/// Frames that are loaded into the cache in advance: another CPU or the NIC wrote them, so each would cost a wait for memory.
-const AHEAD: usize = 8;
-/// Bytes to load of each: timestamp, headers and a first message.
-const PREFETCHED_BYTES: usize = 256;
 /// Interval of the system calls for busy polling while no frame waits. A call takes about 1 µs.
 const POLL_EVERY_NS: i64 = 5_000;
 // linux/if_xdp.h, asm-generic/socket.h
@@ -146,7 +142,7 @@ fn prefetch<T>(at: *const T) {
 impl Memory {
     /// Takes the timestamp that the XDP program put before the frame at `offset`, and its clock; `None` without a timestamp.
     ///
-    /// Sets the magic number to zero, so that a timestamp counts once.
+    /// It only reads: the next packet in this frame overwrites the magic number, with its own or with its Ethernet type.
     #[inline]
     fn take_stamp(self, offset: u32, bytes: u32) -> Option<(u64, CaptureClock)> {
         let (offset, bytes) = (offset as usize, bytes as usize);
@@ -159,23 +155,19 @@ impl Memory {
         // receive ring and no token for it exists yet), so neither the kernel nor another thread touches them.
         unsafe {
             let at = self.base.add(offset);
-            let magic = at.add(12).cast::<u32>();
-            if magic.read_unaligned() != METADATA_MAGIC {
+            if at.add(12).cast::<u32>().read_unaligned() != METADATA_MAGIC {
                 return None;
             }
-            magic.write_unaligned(0);
             let nic = at.add(8).cast::<u32>().read_unaligned() & METADATA_NIC_TIME != 0;
             let clock = if nic { CaptureClock::Nic } else { CaptureClock::Recorder };
             Some((at.cast::<u64>().read_unaligned(), clock))
         }
     }
 
-    /// Loads the first bytes of a received frame into the cache: its timestamp and its headers.
-    #[inline]
+    /// Loads the line with a frame's timestamp into the cache. Another CPU or the NIC wrote it, and its page is seldom in the TLB.
+    #[inline(always)]
     fn prefetch(self, frame: &FrameDesc) {
-        for line in (0..frame.lengths().data().min(PREFETCHED_BYTES)).step_by(64) {
-            prefetch(self.base.wrapping_add(frame.addr() + line));
-        }
+        prefetch(self.base.wrapping_add(frame.addr()));
     }
 
     /// Copies `bytes` bytes of a fragment into a jumbo slot.
@@ -252,9 +244,6 @@ impl XskQueue {
                 break;
             }
             let descriptor = self.staged[self.staged_from];
-            if let Some(later) = self.staged[..self.staged_to].get(self.staged_from + AHEAD) {
-                self.memory.prefetch(later);
-            }
             self.staged_from += 1;
             let (offset, bytes) = (descriptor.addr() as u32, descriptor.lengths().data() as u32);
             let frame = offset >> self.frame_shift;
@@ -385,7 +374,8 @@ impl XskQueue {
         self.staged_to = unsafe { self.receive.consume(&mut self.staged[..wanted]) };
         self.staged_from = 0;
         self.wake_limit.moved(self.staged_to);
-        self.staged[..self.staged_to].iter().take(AHEAD).for_each(|first| self.memory.prefetch(first));
+        // All at once, so that the waits for their pages overlap.
+        self.staged[..self.staged_to].iter().for_each(|frame| self.memory.prefetch(frame));
         self.staged_to > 0
     }
 

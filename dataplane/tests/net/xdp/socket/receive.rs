@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 
 use sluice::sys::net::multicast::{LinkEvent, LinkWatcher};
-use sluice::sys::xdp::program::METADATA_BYTES;
 use sluice::sys::xdp::socket::BusyPoll;
-use sluice::units::CaptureClock;
 
 use super::*;
 use crate::support::frames::{SERVICE, VLAN, ethernet, ipv4};
@@ -47,28 +45,21 @@ fn every_sent_frame_arrives_once_complete_and_with_a_timestamp() {
 }
 
 #[test]
-fn the_magic_is_zeroed_once_read() {
+fn a_frame_that_had_a_stamp_is_whole_when_it_comes_without_one() {
     netns::run(|| {
-        let mut rig = Rig::new(&Veth::new("v", 1, 1500));
-        rig.sender.send(&numbered(0, 100));
-        let deadline = Instant::now() + PATIENCE;
-        let mut tokens = Vec::new();
-        while tokens.is_empty() && Instant::now() < deadline {
-            tokens = rig.tokens();
-        }
-        let token = tokens.pop().expect("one frame");
-        let before = FrameToken {
-            area: token.area,
-            cut: 0,
-            frame: token.frame,
-            offset: token.offset - METADATA_BYTES as u32,
-            bytes: METADATA_BYTES as u32,
-            capture_ns: 0,
-            clock: CaptureClock::Recorder,
-        };
-        let metadata = rig.areas[0].packet(&before).to_vec();
-        assert_eq!(metadata[12..], [0; 4], "the magic");
-        assert_ne!(metadata[..8], [0; 8], "the stamp itself stays");
+        let few = |settings| XskSettings { frame_count: 64, fill_ring: 64, receive_ring: 64, ..settings };
+        let veth = Veth::new("v", 1, 1500);
+        let mut rig = Rig::with(&veth, program_settings(), few);
+        (0..64).for_each(|index| rig.sender.send(&numbered(index, 100)));
+        assert_eq!(rig.receive(64).len(), 64);
+        rig.program.detach();
+        let inside = Interface::find(&veth.inside).expect("just made");
+        rig.program = XdpProgram::load(&inside, XdpSettings { stamp: false, ..program_settings() }).expect("loads");
+        rig.program.insert_socket(0, rig.queues[0].fd()).expect("a queue of the interface");
+        rig.program.attach().expect("attaches on veth");
+        (0..64).for_each(|index| rig.sender.send(&numbered(index, 100)));
+        assert!(rig.receive(64).into_iter().map(|packet| packet.bytes).eq((0..64).map(|index| numbered(index, 100))));
+        assert_eq!(rig.queues[0].counters().unstamped, 64);
     });
 }
 

@@ -1,0 +1,61 @@
+//! Copies from a frame into the open block: for an item of a link, or for an arbiter on this core.
+
+use super::{StoreWorker, raw_stream, store_stream};
+use crate::feed::arbiter::output::{MessageSpan, StoreItem};
+use crate::runtime::direct::DirectStore;
+use crate::runtime::link::LinkSender;
+use crate::store::{FLAG_CUT, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, clock_flag, raw_key};
+use crate::sync::prefetch;
+use crate::sys::xdp::frame::{Areas, FrameToken};
+use crate::units::Side;
+
+/// Loads the bytes that the store will copy for an item into the cache.
+#[inline]
+pub(super) fn prefetch(areas: &Areas, item: &StoreItem<FrameToken>) {
+    if let StoreItem::Frame { token, messages, raw, .. } = item {
+        let from = messages.as_ref().filter(|_| !raw).map_or(0, |span| span.offset as usize);
+        prefetch::prefetch(&areas.packet(token)[from..]);
+    }
+}
+
+impl DirectStore for StoreWorker {
+    fn feed_of(&self, link: &LinkSender<StoreItem<FrameToken>>) -> Option<usize> {
+        self.parts.inputs.iter().position(|input| link.leads_to(input))
+    }
+
+    #[inline(always)]
+    fn messages(&mut self, feed: usize, token: &FrameToken, side: Side, span: &MessageSpan, now: i64) {
+        let stream = store_stream(feed, self.parts.streams_max, span.stream);
+        let packet = self.parts.areas.packet(token);
+        let block = &packet[span.offset as usize..(span.offset + span.bytes) as usize];
+        let meta = RecordMeta {
+            kind: RecordKind::Message,
+            side,
+            flags: clock_flag(token.clock) | if span.late_fill { FLAG_LATE_FILL } else { 0 },
+            stream,
+            sequence: span.first,
+            capture_ns: token.capture_ns,
+            send_ns: span.send_ns.unwrap_or(NO_TIME),
+        };
+        self.taken[stream.0 as usize] += u64::from(span.count);
+        let _ = self.writer.append_run(&meta, span.count, span.framing, block, now);
+    }
+
+    fn raw(&mut self, feed: usize, token: &FrameToken, side: Side, now: i64) {
+        let stream = raw_stream(feed, self.parts.streams_max, side);
+        if self.raw_next[feed][side.index()] == 0 {
+            let key = raw_key(&self.parts.feeds[feed], side);
+            self.raw_next[feed][side.index()] = self.files.known_runs().next_raw(&key);
+            self.register(stream, &key);
+        }
+        let next = &mut self.raw_next[feed][side.index()];
+        let wire_bytes = i64::from(token.bytes) + i64::from(token.cut);
+        let (cut, send_ns) = if token.cut > 0 { (FLAG_CUT, wire_bytes) } else { (0, NO_TIME) };
+        let flags = cut | clock_flag(token.clock);
+        let (kind, capture_ns) = (RecordKind::Raw, token.capture_ns);
+        let meta = RecordMeta { kind, side, flags, stream, sequence: *next, capture_ns, send_ns };
+        *next += 1;
+        self.taken[stream.0 as usize] += 1;
+        let _ = self.writer.append(&meta, self.parts.areas.packet(token), now);
+    }
+}
