@@ -82,14 +82,14 @@ class Foreign:
 class Ours:
     """`sluice run`, with the configuration of a stage."""
 
-    def __init__(self, name, record="merged", feed="", idle="nap"):
+    def __init__(self, name, record="merged", feed="", idle=None):
         self.name, self.record, self.feed, self.idle = name, record, feed, idle
 
     def start(self, setting):
         """Starts it."""
         asked = setting.bench.asked
         text = CONFIGURATION.format(
-            cpu=setting.cpu, idle=self.idle, nap='nap = "1ms"' if self.idle == "nap" else "", record=self.record,
+            cpu=setting.cpu, idle=f'idle = "{self.idle}"' if self.idle else "", record=self.record,
             ring=0 if setting.scale == 1 else RING_DEFAULT * setting.scale, feed=self.feed.format(folder=setting.memory),
             group=f"{frames.group(0)}:{frames.PORT}", folder=setting.folder,
             segment_mib=max(8, 1 + (setting.plan.frames * STORED_BYTES[self.record] >> 20)),
@@ -115,13 +115,12 @@ class Ours:
 RING_DEFAULT = 65536
 # Bytes in the store for one frame. A segment holds one trial, so sluice reserves as much memory during the trial as it writes.
 STORED_BYTES = {"merged": 96, "raw": 160, "both": 256}
-# All other sizes are the defaults. Like the other tools, sluice syncs only at the end.
+# All other keys have their defaults. Like the other tools, sluice syncs only at the end.
 CONFIGURATION = """
 [[core]]
 name = "work"
 cpu = {cpu}
-idle = "{idle}"
-{nap}
+{idle}
 [[interface]]
 name = "rx0"
 cores = ["work"]

@@ -61,7 +61,7 @@ fn captures(cells: &[&Cell], controls: &[&Control]) -> String {
     let rate = |cell: &Cell| cell.rate.unwrap_or_default().to_string();
     wrapped(
         "## Capture\n\nFrames of 128 bytes through a veth pair, with one MoldUDP64 message each. sluice finds gaps, and stores the messages \
-         with an index and checksums. The other programs store the frames. \"sluice\" has `idle = \"nap\"`. One CPU sends. The other one \
+         with an index and checksums. The other programs store the frames. \"sluice\" has the default `idle`. One CPU sends. The other one \
          captures, writes to memory and syncs. Loss is counted in the output file.",
     ) + "\n\n"
         + &rows(
