@@ -246,6 +246,7 @@ fn failure(error: HistoryError) -> Failure {
     let code = match &error {
         error if error.is_not_yet() => code::NOT_YET,
         error if error.is_loss() => code::DAMAGED,
+        HistoryError::Ring(error) if error.is_of_part() => code::PART,
         HistoryError::Streams { .. } | HistoryError::Store(StoreError::Unsupported(_)) => code::ARGUMENT,
         HistoryError::Ring(RingError::Kind { .. }) => code::KIND,
         HistoryError::Ring(RingError::Element { .. }) => code::SIZE,

@@ -35,6 +35,7 @@ mod code {
     pub const DAMAGED: c_int = -8;
     pub const ARGUMENT: c_int = -11;
     pub const INTERNAL: c_int = -12;
+    pub const PART: c_int = -13;
 }
 
 thread_local! {

@@ -151,7 +151,7 @@ def feed(
     sequence: int | str | None = None,
     ring_sequence: int | None = None,
 ) -> Feed:
-    """Read a published feed: the file that `publish` names in the configuration.
+    """Read a published feed: the file or directory that `publish` names in the configuration.
 
     start: "oldest" record in the ring, "latest", or "new" (the next one that is published).
     ring_sequence: begin at this record of the ring, as `sluice ring stat` counts them.

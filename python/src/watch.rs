@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use pyo3::prelude::*;
-use sluice::ring::{Producer, RawReader};
+use sluice::ring::feed::follow::FeedFollower;
+use sluice::ring::{ConsumerSettings, Producer, RawReader, StartAt, Wait};
 use sluice::sys::{clock, futex};
 
 use crate::wait::{PART, since};
@@ -19,13 +20,15 @@ pub struct Watch {
     ring: Option<RawReader>,
     /// The ring's head at the end of the last wait.
     seen: u64,
+    /// For a directory with the rings of a feed's parts: a second reader, which only waits.
+    parts: Option<FeedFollower>,
 }
 
 #[pymethods]
 impl Watch {
     #[new]
     fn new(path: PathBuf) -> Watch {
-        Watch { path, ring: None, seen: 0 }
+        Watch { path, ring: None, seen: 0, parts: None }
     }
 
     /// Returns when the ring has more records than at the last return, and after 50 ms at the latest.
@@ -35,7 +38,30 @@ impl Watch {
 }
 
 impl Watch {
+    /// Sleeps until any part has a new record.
+    fn sleep_on_parts(&mut self) {
+        let Some(parts) = &mut self.parts else {
+            let settings = ConsumerSettings { register: false, follow: true, prefault: false, ..Default::default() };
+            self.parts = FeedFollower::open(&self.path, StartAt::Head, &settings).ok();
+            // It returns at once if it has opened the parts: they can have records already.
+            if self.parts.is_none() {
+ clock::sleep(PART);
+}
+return;
+        };
+        // The reader reports each error.
+        if parts.recv(Wait::default(), PART).is_err_and(|error| !error.is_of_part()) {
+            self.parts = None;
+            return clock::sleep(PART);
+        }
+        parts.skip_all();
+    }
+
     fn sleep(&mut self) {
+        if self.parts.is_some() || self.path.is_dir() {
+            self.ring = None;
+            return self.sleep_on_parts();
+        }
         if self.ring.as_mut().is_none_or(|ring| ring.producer(clock::monotonic_ns()) == Producer::Replaced) {
             // The reader reports a ring that cannot be opened.
             self.ring = RawReader::open(&self.path, true).or_else(|_| RawReader::open(&self.path, false)).ok();

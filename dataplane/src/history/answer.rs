@@ -5,10 +5,10 @@ mod runs;
 
 use std::path::Path;
 
+use super::StreamName;
 use super::stored::is_unsealed;
-use super::{StreamName, open_store};
-use crate::store::scan::Damage;
-use crate::store::{QueryResult, Reader, Select, StoreError, parse_key};
+use crate::store::scan::{Damage, ScanMode};
+use crate::store::{QueryResult, Select, StoreError, WholeStore, parse_key};
 use crate::sys::clock;
 use crate::units::NANOS_PER_MILLI;
 use crate::wire::framing::moldudp64::{HEADER_BYTES, Header};
@@ -32,16 +32,20 @@ pub enum Answer {
 
 /// A store, and the damage that the last request has met.
 struct Source {
-    reader: Reader,
+    parts: WholeStore,
+    /// The streams of which two parts have the same messages.
+    doubled: Vec<(String, Damage)>,
     damage: Vec<Damage>,
 }
 
 impl Source {
     /// Notes damage after the last readable record. A session that the store does not show can be in it.
     fn note_damaged_end(&mut self) -> Result<(), StoreError> {
-        let mut query = self.reader.query(Select::Arrival { first: u64::MAX, last: u64::MAX });
-        while let Some(QueryResult::Damage(damage)) = query.step()? {
-            self.damage.extend((damage.records != Some(0)).then_some(*damage));
+        for reader in &mut self.parts.readers {
+            let mut query = reader.query(Select::Arrival { first: u64::MAX, last: u64::MAX });
+            while let Some(QueryResult::Damage(damage)) = query.step()? {
+                self.damage.extend((damage.records != Some(0)).then_some(*damage));
+            }
         }
         Ok(())
     }
@@ -59,13 +63,13 @@ pub struct RequestServer {
 }
 
 impl RequestServer {
-    /// Opens a store. Uses only streams whose key contains `stream`.
+    /// Opens a store, with all its parts. Uses only streams whose key contains `stream`.
     ///
     /// # Errors
-    /// As [`Reader::open`].
+    /// As [`Reader::open`](crate::store::Reader::open).
     pub fn open(store: &Path, stream: &str) -> Result<RequestServer, StoreError> {
-        let reader = open_store(store)?;
-        let (is_live, store) = (reader.is_live(), Source { reader, damage: Vec::new() });
+        let parts = WholeStore::open(store, ScanMode::Index)?;
+        let (is_live, store) = (parts.is_live(), Source { parts, doubled: Vec::new(), damage: Vec::new() });
         Ok(RequestServer { is_live, store, stream: StreamName::new(stream), refresh_ns: 0 })
     }
 
@@ -77,7 +81,7 @@ impl RequestServer {
     /// Whether the store has a stream for answers.
     pub fn has_streams(&self) -> bool {
         let is_mold = |key: &str| parse_key(key).is_some_and(|(session, _)| session.protocol == Protocol::MoldUdp64);
-        self.store.reader.streams().iter().any(|stream| is_mold(&stream.key) && self.stream.matches(&stream.key))
+        self.store.parts.streams.iter().any(|stream| is_mold(&stream.key) && self.stream.matches(&stream.key))
     }
 
     /// Answers one request. Writes the answer to `packet`.
@@ -110,9 +114,10 @@ impl RequestServer {
             count = packet::write(&mut self.store, &streams, session, (first, last), packet)?;
         }
         // The header of a block can be in the file before its records. The client asks again.
-        let is_live = self.store.reader.is_live();
+        let is_live = self.store.parts.is_live();
         self.store.damage.retain(|damage| !is_live || !is_unsealed(damage));
         if count == 0 {
+            self.store.damage.extend_from_slice(&self.store.parts.missing);
             packet.clear();
             return Ok(Answer::Nothing);
         }
@@ -125,8 +130,9 @@ impl RequestServer {
         if now < self.refresh_ns {
             return Ok(());
         }
-        self.store.reader.refresh()?;
-        self.is_live |= self.store.reader.is_live();
+        self.store.parts.refresh()?;
+        self.store.doubled = self.store.parts.doubled();
+        self.is_live |= self.store.parts.is_live();
         // A store of many segments takes long. Most of the time stays for the answers.
         self.refresh_ns = now + REFRESH_NS.max(10 * (clock::monotonic_ns() - now));
         Ok(())

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use self::trail::Trail;
 use super::reader::without_record;
-use super::{Begin, HistoryError, HistoryReader, HistorySettings, Position};
+use super::whole::HistoryReader;
+use super::{Begin, HistoryError, HistorySettings, Position};
 use crate::ring::feed::follow::Followed;
 use crate::ring::{Received, Wait};
 use crate::sys::clock;
@@ -161,6 +162,9 @@ impl CursorReader {
                 (self.returned, self.is_processing) = (self.returned + 1, true);
                 if let Some(trail) = &mut self.trail {
                     trail.add(self.reader.last_move());
+                    if let Some(places) = self.reader.newer_places(&mut trail.edition) {
+                        trail.add_places(places);
+                    }
                 }
             }
             Received::Died if self.file.is_some() => {

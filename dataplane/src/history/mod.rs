@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::ring::RingError;
 use crate::store::segments::summary::StreamTotals;
-use crate::store::{RING_PREFIX, Reader, StoreError, has_parts, is_unplaced, parse_key, some_keys};
+use crate::store::{RING_PREFIX, StoreError, is_unplaced, parse_key, some_keys};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 use crate::wire::tri::{
@@ -19,6 +19,7 @@ pub mod answer;
 mod cursor;
 mod fills;
 mod identity;
+mod parts;
 #[cfg(feature = "capture")]
 mod play;
 mod position;
@@ -27,6 +28,7 @@ mod record;
 mod ring_records;
 mod stored;
 mod streams;
+mod whole;
 
 pub use cursor::{CursorReader, Save};
 #[cfg(feature = "capture")]
@@ -34,8 +36,9 @@ pub use play::{PlaySettings, Played, play};
 #[cfg(feature = "appliance")]
 pub(crate) use play::{late_fills::ReturnedGaps, play_answer};
 pub use position::{Position, StreamPosition};
-pub use reader::{Begin, HistoryReader, HistorySettings};
+pub use reader::{Begin, HistorySettings};
 pub use record::RingRecorder;
+pub use whole::HistoryReader;
 
 /// Messages are captured on several cores, so a later record can have an earlier time by this much.
 const DISORDER_NS: i64 = 10 * NANOS_PER_SECOND;
@@ -134,14 +137,6 @@ impl StreamName {
 
     fn matches(&self, key: &str) -> bool {
         self.key.as_ref().map_or_else(|| key.contains(&self.text), |known| key == known || key == self.text)
-    }
-}
-
-/// Opens a store for a reader that follows its writer. The parts of a store have no common order while they are written.
-fn open_store(path: &Path) -> Result<Reader, StoreError> {
-    match has_parts(path) {
-        true => Err(StoreError::Unsupported(format!("store {} has several parts: give one of them", path.display()))),
-        false => Reader::open(path),
     }
 }
 

@@ -7,12 +7,18 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Largest file: 4,096 streams with keys of 256 bytes.
+use crate::store::parts::PARTS_MAX;
+
+/// Largest file: 5,120 streams with keys of 256 bytes.
 const FILE_BYTES_MAX: u64 = 2 << 20;
 /// Most streams in a position: as many as a ring can have. Only the newest are stored.
 pub(super) const STREAMS_MAX: usize = 4_096;
 /// The version of the file's format. Readers ignore keys that they do not know, so a new key needs no new version.
 const VERSION: u32 = 1;
+/// The version for a feed with parts. A reader of version 1 would continue in one part only, so it must refuse the file.
+const VERSION_PARTS: u32 = 2;
+/// Most ended streams in a position. They matter only while a part's place is before their end, which is about a second.
+pub(super) const ENDED_MAX: usize = 1_024;
 
 /// The position of a reader.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -32,6 +38,40 @@ pub struct Position {
     /// An arrival index before which the reader has returned everything. If retention stops exactly there, nothing is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) arrival: Option<u64>,
+    /// The place in each part of the store. Records after it can have been returned too: the streams show that.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) parts: Vec<PartPosition>,
+    /// With parts: the streams that ended last, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) ended: Vec<StreamPosition>,
+    /// With parts: streams that the position does not have begin at this capture time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) from_ns: Option<i64>,
+}
+
+/// The position of a reader in one part of a store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct PartPosition {
+    /// The number of the part; `None` for the store's own directory.
+    pub part: Option<usize>,
+    /// An arrival index before which the reader has returned everything.
+    pub arrival: u64,
+    /// When the part's newest segment was made. It shows a part that was emptied and written again.
+    pub created_ns: Option<i64>,
+    /// The part had no later record.
+    pub at_end: bool,
+}
+
+impl PartPosition {
+    pub fn of_empty(part: Option<usize>) -> PartPosition {
+        PartPosition { part, arrival: 0, created_ns: None, at_end: true }
+    }
+}
+
+/// What a position has about the parts of a store. It stays right for all later records.
+pub(super) struct Places {
+    pub parts: Vec<PartPosition>,
+    pub from_ns: Option<i64>,
 }
 
 /// The change of a position by one record.
@@ -64,13 +104,35 @@ pub struct StreamPosition {
 
 impl Position {
     pub(super) fn new(stream: String, sequence: u64, capture_ns: i64, streams: Vec<StreamPosition>) -> Position {
-        Position { version: VERSION, stream, sequence, capture_ns, streams, digest: None, arrival: None }
+        Position { version: VERSION, stream, sequence, capture_ns, streams, ..Position::default() }
+    }
+
+    /// The same position in a feed with parts.
+    pub(super) fn in_parts(mut self, places: Places, ended: Vec<StreamPosition>) -> Position {
+        self.set_places(places);
+        Position { ended, ..self }
+    }
+
+    pub(super) fn set_places(&mut self, Places { parts, from_ns }: Places) {
+        (self.version, self.parts, self.from_ns) = (VERSION_PARTS, parts, from_ns);
+    }
+
+    pub(super) fn has_parts(&self) -> bool {
+        self.version == VERSION_PARTS
     }
 
     /// Continues by one record.
     pub(super) fn apply(&mut self, Move { key, next, moved }: &Move) {
         self.arrival = None;
-        match (self.streams.iter().rposition(|stream| stream.key == **key), moved) {
+        let open = self.streams.iter().rposition(|stream| stream.key == **key);
+        if self.has_parts() && (open.is_none() || matches!(moved, Moved::Ended)) {
+            self.ended.retain(|stream| stream.key != **key);
+            if matches!(moved, Moved::Ended) {
+                self.ended.drain(..self.ended.len().saturating_sub(ENDED_MAX - 1));
+                self.ended.push(StreamPosition { key: key.to_string(), next: *next });
+            }
+        }
+        match (open, moved) {
             (Some(place), Moved::Ended) => drop(self.streams.remove(place)),
             (None, Moved::Ended) => {}
             (Some(place), _) => self.streams[place].next = *next,
@@ -101,8 +163,11 @@ impl Position {
         let position: Position = serde_json::from_slice(&bytes)
             .map_err(|error| invalid(format!("is not a cursor file ({error}): choose another name, or delete it")))?;
         match position.version {
-            VERSION => Ok(Some(position)),
-            version => Err(invalid(format!("has version {version}, but this build reads only version {VERSION}"))),
+            _ if position.parts.iter().any(|part| part.part >= Some(PARTS_MAX)) => {
+                Err(invalid(format!("is not a cursor file: a store has at most {PARTS_MAX} parts")))
+            }
+            VERSION | VERSION_PARTS => Ok(Some(position)),
+            version => Err(invalid(format!("has version {version}, but this build reads only versions 1 and 2"))),
         }
     }
 

@@ -1,18 +1,20 @@
-//! Reads a feed from its store and its ring as one stream: every message once, in order.
+//! Reads a feed without parts from its store and its ring as one stream: every message once, in order.
 //!
 //! The reader first reads the store, until this has the oldest record of the ring. Then it reads the ring. If the ring overwrites records
 //! before they are read, the reader goes back to the store. The store can be a second late, and a small ring can overwrite its records in
 //! less time. So the reader copies records of the ring that it will need.
 
-mod begin;
+pub(super) mod begin;
 mod live;
 mod losses;
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub(super) use self::live::ATTACH_EVERY_NS;
 use self::live::Copied;
+pub(super) use self::losses::{deleted_text, gap_part};
 use super::identity::{Sample, digest, protocol_of};
 use super::position::Move;
 use super::stored::{Entry, Stored, StoredRecords};
@@ -20,13 +22,17 @@ use super::streams::{Place, Streams, Verdict};
 use super::{HistoryError, Position, fills, published};
 use crate::ring::feed::follow::{FeedFollower, Followed};
 use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
+use crate::store::without_parts;
 use crate::sys::clock;
+use crate::units::NANOS_PER_MILLI;
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
 /// Pause between two checks for new records in the store.
-const PAUSE: Duration = Duration::from_millis(1);
+pub(super) const PAUSE: Duration = Duration::from_millis(1);
 /// A search through records that are not selected takes this long before a shorter timeout ends it.
-const SEARCH_MIN: Duration = Duration::from_millis(100);
+pub(super) const SEARCH_MIN: Duration = Duration::from_millis(100);
+/// Time between two checks whether the store has got parts.
+const PARTS_EVERY_NS: i64 = 100 * NANOS_PER_MILLI;
 
 /// The beginning of a reader.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,18 +74,27 @@ impl Default for HistorySettings {
 }
 
 /// A record without its body.
-#[derive(Clone, Copy, Debug)]
-struct Head {
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Head {
     /// 0 for a record of the store.
-    ring_sequence: u64,
-    meta: FeedMeta,
-    record: Option<FeedRecord>,
-    gap_last: Option<u64>,
+    pub ring_sequence: u64,
+    pub meta: FeedMeta,
+    pub record: Option<FeedRecord>,
+    pub gap_last: Option<u64>,
 }
 
 impl Head {
+    /// The record as the caller gets it.
+    pub fn followed<'a>(&self, streams: &'a Streams, body: &'a [u8]) -> Received<Followed<'a>> {
+        let Head { ring_sequence, meta, record, gap_last } = *self;
+        let stream = streams.key(meta.stream_index as usize);
+        let body = if record == Some(FeedRecord::Message) { body } else { &[] };
+        let record = Followed { ring_sequence, meta, record, stream, body, gap_last, lapped: 0, skipped: 0 };
+        Received::Record { sequence: ring_sequence, record }
+    }
+
     /// `None` for an unknown kind of record, and for one without a stream.
-    fn place(&self) -> Option<Place> {
+    pub fn place(&self) -> Option<Place> {
         let FeedMeta { stream_index, flags, sequence, capture_ns, .. } = self.meta;
         let (stream, first, last) = (stream_index as usize, sequence, self.gap_last.unwrap_or(sequence));
         let has_stream = stream_index != FeedMeta::NO_STREAM;
@@ -101,7 +116,7 @@ enum Check {
 }
 
 /// The decision about a record.
-enum Offer {
+pub(super) enum Offer {
     /// It is the next one, and is ready to be returned.
     Given,
     /// A gap or a late fill is ready to be returned. The record, or its rest, comes after it.
@@ -113,7 +128,7 @@ enum Offer {
 }
 
 /// The result of one step.
-enum Step {
+pub(super) enum Step {
     /// A record is ready to be returned.
     Record,
     Event(Received<()>),
@@ -122,12 +137,8 @@ enum Step {
     Wait,
 }
 
-/// Reads a feed from its past into the live stream. `stream_index` of a record is the number of its stream in this reader. A
-/// `ring_sequence` of 0 means that the record comes from the store.
-///
-/// Late fills that the store has take the place of their gap. A reader that keeps up with the ring returns the gap, because its late
-/// fills do not exist yet. Side states come only from the ring.
-pub struct HistoryReader {
+/// The reader of a feed without parts. [`HistoryReader`](super::HistoryReader) describes its methods.
+pub(super) struct SingleReader {
     /// `None` while there is no ring.
     ring: Option<FeedFollower>,
     ring_path: PathBuf,
@@ -142,7 +153,7 @@ pub struct HistoryReader {
     protocols: Vec<String>,
     check: Check,
     /// Whether it reads the store now.
-    in_store: bool,
+    pub in_store: bool,
     /// The next record of the ring may come after a gap, because the store does not have the missing records either.
     may_miss: bool,
     copied: VecDeque<Copied>,
@@ -159,7 +170,7 @@ pub struct HistoryReader {
     ring_begin_ns: Option<i64>,
     /// The arrival index of the position that the reader began at. A position does not list ended streams, but the ring can have them.
     resumed_at: Option<u64>,
-    /// See [`HistoryReader::read_to`], for a reader in the ring.
+    /// See [`SingleReader::read_to`], for a reader in the ring.
     read_to: Option<u64>,
     /// Gaps for damage, which come before the next record of the store.
     gaps: VecDeque<Head>,
@@ -169,9 +180,14 @@ pub struct HistoryReader {
     is_in_damage: bool,
     /// A stream that began at a sequence, and its lowest stored one. The store need not have the messages before that.
     before_store: Option<(usize, u64)>,
-    not_held: u64,
-    fills_left_out: u64,
-    warnings: Vec<String>,
+    /// The latest capture time of the ring and the store at the start.
+    past_ns: Option<i64>,
+    /// The time of the next check for parts; 0 after a new ring.
+    parts_check_ns: i64,
+    outdated_ns: Option<i64>,
+    pub not_held: u64,
+    pub fills_left_out: u64,
+    pub warnings: Vec<String>,
     /// The record that is ready to be returned.
     head: Head,
     body: Vec<u8>,
@@ -179,21 +195,8 @@ pub struct HistoryReader {
     ring_body: Vec<u8>,
 }
 
-impl HistoryReader {
-    /// Waits for the next record, at most `timeout`. A gap with [`FeedMeta::FLAG_NOT_HELD`] means messages that neither the ring nor the
-    /// store has.
-    ///
-    /// # Errors
-    /// The ring or the store can no longer be read, or the store is of another feed than a ring that came later. Or the store has lost
-    /// records whose sequences are unknown: see [`HistoryError::is_loss`].
-    pub fn recv(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, HistoryError> {
-        Ok(match self.advance(wait, timeout)? {
-            Received::Record { .. } => self.current(),
-            event => without_record(&event),
-        })
-    }
-
-    /// As [`HistoryReader::recv`]. The record is then in [`HistoryReader::current`].
+impl SingleReader {
+    /// Waits for the next record, at most `timeout`. It is then in [`SingleReader::current`].
     pub(super) fn advance(&mut self, wait: Wait, timeout: Duration) -> Result<Received<()>, HistoryError> {
         let begun = clock::monotonic_ns();
         if self.in_store {
@@ -205,6 +208,10 @@ impl HistoryReader {
             let left = timeout.saturating_sub(passed);
             if let Some(loss) = self.loss.take() {
                 return Err(loss);
+            }
+            if self.outdated_ns.is_some() || self.has_got_parts(now) {
+                self.outdated_ns = Some(begun);
+                return Ok(Received::TimedOut);
             }
             let step = if self.in_store { self.step_store(now)? } else { self.step_ring(wait, left)? };
             match step {
@@ -226,11 +233,7 @@ impl HistoryReader {
 
     /// The last returned record.
     pub(super) fn current(&self) -> Received<Followed<'_>> {
-        let Head { ring_sequence, meta, record, gap_last } = self.head;
-        let stream = self.streams.key(meta.stream_index as usize);
-        let body: &[u8] = if record == Some(FeedRecord::Message) { &self.body } else { &[] };
-        let record = Followed { ring_sequence, meta, record, stream, body, gap_last, lapped: 0, skipped: 0 };
-        Received::Record { sequence: ring_sequence, record }
+        self.head.followed(&self.streams, &self.body)
     }
 
     /// How the last returned record has changed the position.
@@ -256,7 +259,7 @@ impl HistoryReader {
         self.streams.confirmed()
     }
 
-    /// Whether the next record is in memory, so that [`HistoryReader::recv`] neither waits nor reads a file.
+    /// Whether the next record is in memory, so that the reader neither waits nor reads a file.
     pub fn is_at_hand(&self) -> bool {
         if self.in_store { self.store.is_at_hand() } else { !self.copied.is_empty() || self.lag() > 0 }
     }
@@ -266,30 +269,43 @@ impl HistoryReader {
         self.streams.position()
     }
 
-    /// Whether it reads the store now.
-    pub fn is_in_store(&self) -> bool {
-        self.in_store
-    }
-
     /// Whether records of the past remain: the reader searches the store, or waits until the store has written them.
     pub fn is_behind(&self) -> bool {
         self.in_store && (self.store.has_more() || !self.gaps.is_empty() || self.oldest_copied().is_some())
     }
 
-    /// Messages in the returned gaps with [`FeedMeta::FLAG_NOT_HELD`]. Messages before the store's first one do not count if
-    /// [`Begin::Sequence`] asked for them.
-    pub fn not_held(&self) -> u64 {
-        self.not_held
+    /// If the feed has got parts: when the call of [`SingleReader::advance`] began that has found them.
+    pub fn outdated_since(&self) -> Option<i64> {
+        self.outdated_ns
     }
 
-    /// Late fills that the reader has left out, because their gap is before its first record.
-    pub fn late_fills_left_out(&self) -> u64 {
-        self.fills_left_out
+    /// Whether the capture was restarted with several cores. Only a reader in the store, or in a new ring, can meet that.
+    fn has_got_parts(&mut self, now_ns: i64) -> bool {
+        if (self.parts_check_ns != 0 && !self.in_store) || now_ns < self.parts_check_ns {
+            return false;
+        }
+        self.parts_check_ns = now_ns + PARTS_EVERY_NS;
+        (self.settings.ring.follow || self.ring.is_none())
+            && (without_parts(self.store.reader().path()).is_err() || self.ring_path.is_dir())
     }
 
-    /// Arguments of [`HistoryReader::open`] that are probably mistakes, for example a stream that no key contains. One line for each.
-    pub fn warnings(&self) -> &[String] {
-        &self.warnings
+    /// The arguments with which another reader continues for this one.
+    pub fn arguments(&self) -> (&Path, &Path, Begin, HistorySettings) {
+        let begin = match (self.position(), &self.begin) {
+            (Some(position), _) => Begin::After(position),
+            (None, Begin::Ring(_)) => self.past_ns.map_or(Begin::Oldest, |past| Begin::Time(past.saturating_add(1))),
+            (None, begin) => begin.clone(),
+        };
+        (&self.ring_path, self.store.reader().path(), begin, self.settings.clone())
+    }
+
+    pub fn began_in_ring(&self) -> bool {
+        matches!(self.begin, Begin::Ring(_))
+    }
+
+    /// Gives away its streams, and the one that began at a sequence.
+    pub fn take_streams(&mut self) -> (Streams, Option<(usize, u64)>) {
+        (std::mem::take(&mut self.streams), self.before_store)
     }
 
     /// Whether it is attached to a ring.
@@ -467,7 +483,7 @@ impl HistoryReader {
     }
 }
 
-fn note_protocol(protocols: &mut Vec<String>, key: &str) {
+pub(super) fn note_protocol(protocols: &mut Vec<String>, key: &str) {
     let protocol = protocol_of(key);
     if !protocols.iter().any(|known| known == protocol) {
         protocols.push(protocol.into());
@@ -486,7 +502,7 @@ pub(super) fn without_record<T, U>(event: &Received<T>) -> Received<U> {
 }
 
 /// A stored record as in a ring; `None` for records that are no part of the merged stream.
-fn head_of(stored: &Stored) -> Option<Head> {
+pub(super) fn head_of(stored: &Stored) -> Option<Head> {
     // The change to the ring is found by sequences, and side states have none.
     let (meta, record) = published(&stored.header, stored.stamp_source, stored.clock_epoch)?;
     (record != FeedRecord::SideState).then_some(Head { ring_sequence: 0, meta, record: Some(record), gap_last: None })

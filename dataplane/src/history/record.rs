@@ -7,8 +7,11 @@ use super::ring_records::RingRecords;
 use super::streams::{Place, Streams, Verdict};
 use super::{HistoryError, Taken, ring_key, stored_last};
 use crate::ring::feed::follow::FeedFollower;
+use crate::ring::feed::part_files::ring_files;
 use crate::ring::{ConsumerSettings, RawReader, Received, StartAt, Wait};
-use crate::store::{Closed, Reader, RecordKind, RecordMeta, StampSource, StoreError, SyncSettings, SyncStore};
+use crate::store::{
+    Closed, Reader, RecordKind, RecordMeta, StampSource, StoreError, SyncSettings, SyncStore, without_parts,
+};
 use crate::units::{Side, StreamId};
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
 use crate::wire::ring::signature;
@@ -83,7 +86,8 @@ struct FeedRecords {
 }
 
 impl RingRecorder {
-    /// Opens the ring at `ring`, from its oldest record, and the store at `out` for writing.
+    /// Opens the ring at `ring`, from its oldest record, and the store at `out` for writing. All parts of a feed go into
+    /// this one store.
     ///
     /// # Errors
     /// One of them cannot be opened.
@@ -93,7 +97,11 @@ impl RingRecorder {
         attach: &ConsumerSettings,
         settings: SyncSettings,
     ) -> Result<RingRecorder, HistoryError> {
-        let layout = *RawReader::open(ring, false)?.geometry();
+        let layout = *RawReader::open(&ring_files(ring)?[0], false)?.geometry();
+        if without_parts(out).is_err() {
+            let text = format!("store {} has the parts of a capture: record into another directory", out.display());
+            return Err(StoreError::Unsupported(text).into());
+        }
         let mut source = match layout.schema_sig == signature::<FeedMeta>() && layout.has_arena() {
             true => Source::Feed(Box::new(FeedRecords {
                 ring: FeedFollower::open(ring, StartAt::Oldest, attach)?,
@@ -144,7 +152,7 @@ impl RingRecorder {
     /// Waits for one record, at most `timeout`, and writes it.
     ///
     /// # Errors
-    /// The ring can no longer be read, or the store no longer be written.
+    /// The ring can no longer be read, or the store no longer be written. After [`RingError::is_of_part`](crate::ring::RingError::is_of_part) the recorder can continue.
     pub fn step(&mut self, timeout: Duration) -> Result<Received<()>, HistoryError> {
         let received = match &mut self.source {
             Source::Feed(feed) => feed.step(&mut self.store, &mut self.taken, timeout),

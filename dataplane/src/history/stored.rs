@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::fills::{self, Fill};
 use super::ring_key;
-use crate::store::scan::Damage;
+use crate::store::scan::{Damage, ScanMode};
 use crate::store::{FoundRecord, QueryResult, Reader, Select, StoreError, StreamInfo};
 use crate::sys::clock;
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
@@ -80,7 +80,7 @@ pub(super) struct StoredRecords {
 impl StoredRecords {
     pub fn open(path: &Path) -> Result<StoredRecords, StoreError> {
         let mut records = StoredRecords {
-            reader: super::open_store(path)?,
+            reader: Reader::open_part(path, ScanMode::Index, None)?,
             keys: Vec::new(),
             by_ring_key: HashMap::new(),
             first: None,
@@ -184,6 +184,37 @@ impl StoredRecords {
             Some(_) => None,
             None => Some(self.next),
         }
+    }
+
+    /// The arrival index of the next record, also if damage comes before it.
+    pub fn next_arrival(&self) -> u64 {
+        self.next_record().map_or(self.next, |stored| stored.arrival)
+    }
+
+    /// The capture time of the current entry, if it is in memory. Damage has the time of the next record, or the latest one.
+    #[inline]
+    pub fn next_ns(&self) -> Option<i64> {
+        match (self.batch.front()?, self.next_record()) {
+            (Entry::Moved, _) => Some(i64::MIN),
+            (_, Some(stored)) => Some(stored.header.capture_ns),
+            (_, None) if self.next < self.ends.1 => Some(i64::MIN),
+            (_, None) => Some(self.reader.times().map_or(i64::MIN, |(_, latest)| latest)),
+        }
+    }
+
+    #[inline]
+    fn next_record(&self) -> Option<&Stored> {
+        self.batch.iter().find_map(|entry| if let Entry::Record(stored) = entry { Some(stored) } else { None })
+    }
+
+    /// Whether the last complete refresh has found no record.
+    pub fn is_empty(&self) -> bool {
+        self.first.is_none() && !self.is_incomplete
+    }
+
+    /// Whether a writer has finished later blocks before earlier ones.
+    pub fn has_unsettled(&self) -> bool {
+        self.ends.0 < self.ends.1
     }
 
     /// Goes to an arrival index, and returns it.

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use super::position::{Move, Moved, STREAMS_MAX};
+use super::position::{ENDED_MAX, Move, Moved, STREAMS_MAX};
 use super::{Position, StreamName, StreamPosition};
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
@@ -173,6 +173,33 @@ impl Streams {
     /// Notes a record that the reader leaves out, because it is before its beginning.
     pub fn skip(&mut self, record: &Place) {
         self.stream_mut(record.stream).is_skipped |= record.has_sequence();
+    }
+
+    /// Continues a stream after a record that is before the reader's beginning.
+    pub fn leave_out(&mut self, record: &Place) {
+        let stream = self.stream_mut(record.stream);
+        let next = record.has_sequence().then_some(record.last.saturating_add(1));
+        if next > stream.next || !record.has_sequence() {
+            (stream.next, stream.begun, stream.ended) = (stream.next.max(next), true, !record.has_sequence());
+        }
+    }
+
+    /// Makes a stream the newest one.
+    pub fn touch(&mut self, place: usize) {
+        self.uses += 1;
+        self.stream_mut(place).used = self.uses;
+    }
+
+    /// The newest streams that have ended, oldest first. `only_confirmed`: as they were after the last confirmed record.
+    pub fn ended(&self, only_confirmed: bool) -> Vec<StreamPosition> {
+        let state = |stream: &Stream| match stream.confirmed {
+            Confirmed { at, next, ended } if only_confirmed && at == self.confirmations => next.filter(|_| ended),
+            _ => stream.next.filter(|_| stream.ended),
+        };
+        let mut ended: Vec<_> = self.all.values().filter_map(|stream| Some((stream, state(stream)?))).collect();
+        ended.sort_by_key(|(stream, _)| stream.used);
+        let newest = ended[ended.len().saturating_sub(ENDED_MAX)..].iter();
+        newest.map(|(stream, next)| StreamPosition { key: stream.key.to_string(), next: *next }).collect()
     }
 
     /// Whether the reader has neither returned nor left out a sequence of the stream.

@@ -327,6 +327,11 @@ impl SleeperWords {
         wakeup::announce(&*view.head, &*self.futex, &*self.waiting, cursor, barrier)
     }
 
+    /// As [`SleeperWords::announce`], for one of several rings. The caller then issues one barrier, and reads each head again.
+    pub fn announce_one_of_many(&self, view: &MappedRing, cursor: u64) -> Option<u32> {
+        wakeup::announce(&*view.head, &*self.futex, &*self.waiting, cursor, || ())
+    }
+
     pub fn withdraw(&self) {
         wakeup::withdraw(&*self.waiting);
     }

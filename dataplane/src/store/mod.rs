@@ -56,15 +56,19 @@ pub use crate::store::segments::missing::MissingSegments;
 pub use crate::store::segments::scan;
 pub use crate::store::segments::segment::{LazyIndex, LoadedIndex, Segment};
 pub use crate::store::segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
-#[cfg(feature = "ring")]
-pub(crate) use answer::parts::has_parts;
 #[cfg(feature = "appliance")]
 pub(crate) use answer::parts::list as parts_of;
+#[cfg(feature = "ring")]
+pub(crate) use answer::parts::{self, has_parts};
+#[cfg(all(feature = "capture", feature = "ring"))]
+pub(crate) use answer::whole::WholeStore;
 pub use answer::{Answer, Selection};
 pub use error::StoreError;
 #[cfg(feature = "ring")]
 pub(crate) use error::some_keys;
 pub use query::{FoundRecord, Query, QueryCost, QueryResult, Select};
+#[cfg(feature = "ring")]
+pub(crate) use reader::without_parts;
 pub use reader::{Reader, StreamInfo, Wanted};
 #[cfg(feature = "appliance")]
 pub(crate) use store_worker::unplaced;

@@ -1,9 +1,11 @@
 //! Deletes segments on a user's request: first a plan, then the deletion, reported segment by segment.
 
-use std::path::Path;
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::store::StoreError;
+use crate::store::answer::parts;
 use crate::store::retention::delivered::{self, Entry, Label};
 use crate::store::retention::{BOUNDS, Removed, Retention, missing, over_bytes, reachable, remove};
 use crate::store::segments::file_list::{SegmentFile, list};
@@ -17,7 +19,7 @@ use crate::units::counted;
 const FREED_TRIES: u32 = 20;
 const FREED_EVERY: Duration = Duration::from_millis(50);
 
-/// A plan of deletions.
+/// A plan of deletions. The parts of a store have one limit together, and their oldest segments go first.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
     /// Segments to delete, oldest first, each with its bound.
@@ -26,6 +28,8 @@ pub struct Plan {
     pub staying: Vec<SegmentFile>,
     /// Whether a writer holds the directory.
     pub live: bool,
+    /// The directories of the parts.
+    parts: Vec<PathBuf>,
     keeps_last: bool,
     /// The store's destinations, and whether segments that wait for them stay.
     destinations: Destinations,
@@ -34,24 +38,28 @@ pub struct Plan {
     pub(crate) held: Vec<Removed>,
 }
 
-/// The destinations of a store, with the segments that they have.
+/// The destinations of each part of a store, with the segments that they have.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Destinations(Vec<Entry>);
+pub(crate) struct Destinations(Vec<(PathBuf, Entry)>);
 
 impl Destinations {
     /// Without a readable record, every segment waits.
-    fn read(directory: &Path) -> Destinations {
-        let entries = delivered::read(directory).unwrap_or_else(|error| {
-            let mut label = Label::unnamed();
-            label.target = error;
-            vec![Entry { label, in_use: true, has_worked: true, done: Default::default() }]
-        });
-        Destinations(entries.into_iter().filter(|entry| entry.in_use).collect())
+    fn read(parts: &[PathBuf]) -> Destinations {
+        let of_part = |part: &PathBuf| {
+            let entries = delivered::read(part).unwrap_or_else(|error| {
+                let mut label = Label::unnamed();
+                label.target = error;
+                vec![Entry { label, in_use: true, has_worked: true, done: Default::default() }]
+            });
+            entries.into_iter().filter(|entry| entry.in_use).map(|entry| (part.clone(), entry)).collect::<Vec<_>>()
+        };
+        Destinations(parts.iter().flat_map(of_part).collect())
     }
 
     /// The destinations that lack a segment.
     pub(crate) fn lacking<'a>(&'a self, segment: &'a Path) -> impl Iterator<Item = &'a Label> {
-        self.0.iter().filter(move |entry| !entry.done.contains(delivered::name(segment))).map(|entry| &entry.label)
+        let entries = self.0.iter().filter(move |(part, _)| segment.parent() == Some(part)).map(|(_, entry)| entry);
+        entries.filter(move |entry| !entry.done.contains(delivered::name(segment))).map(|entry| &entry.label)
     }
 }
 
@@ -73,10 +81,19 @@ impl Plan {
         keeps_waiting: bool,
     ) -> Result<Plan, StoreError> {
         reachable(directory, retention)?;
-        let live = file::is_locked(directory).map_err(|source| StoreError::io("lock", directory, source))?;
-        let (staying, destinations) = (list(directory)?, Destinations::read(directory));
-        let mut plan =
-            Plan { going: Vec::new(), staying, live, keeps_last: false, destinations, keeps_waiting, held: Vec::new() };
+        let (parts, _) = parts::list(directory)?;
+        let (live, staying, destinations) =
+            (is_live(&parts)?, oldest_first(&parts, utc_ns)?, Destinations::read(&parts));
+        let mut plan = Plan {
+            going: Vec::new(),
+            staying,
+            live,
+            parts,
+            keeps_last: false,
+            destinations,
+            keeps_waiting,
+            held: Vec::new(),
+        };
         plan.choose(retention, missing(directory, retention)?, utc_ns);
         Ok(plan)
     }
@@ -183,7 +200,9 @@ impl Plan {
                     return Ok(all);
                 }
             }
-            file::sync_directory(directory).map_err(|source| StoreError::io("sync", directory, source))?;
+            for part in &self.parts {
+                file::sync_directory(part).map_err(|source| StoreError::io("sync", part, source))?;
+            }
             if for_space && self.held.is_empty() && self.staying.iter().any(|file| file.sealed) {
                 let missing = still_missing(directory, retention)?;
                 if missing > 0 && missing >= before {
@@ -195,12 +214,35 @@ impl Plan {
                 }
             }
         }
-        if self.staying.is_empty() && !all.is_empty() {
-            // There are no more segments for an index.
-            let _ = std::fs::remove_file(directory.join(INDEX_NAME));
+        for part in &self.parts {
+            let is_in = |file: &Path| file.parent() == Some(part);
+            if !self.staying.iter().any(|file| is_in(&file.path)) && all.iter().any(|file| is_in(&file.path)) {
+                // There are no more segments for an index.
+                let _ = std::fs::remove_file(part.join(INDEX_NAME));
+            }
         }
         Ok(all)
     }
+}
+
+/// Whether a writer holds one of the parts.
+fn is_live(parts: &[PathBuf]) -> Result<bool, StoreError> {
+    let is_locked = |part: &PathBuf| file::is_locked(part).map_err(|source| StoreError::io("lock", part, source));
+    parts.iter().try_fold(false, |is_live, part| Ok(is_live || is_locked(part)?))
+}
+
+/// The segments of all parts, by their last write. Those of one part keep their order, whatever their dates are.
+fn oldest_first(parts: &[PathBuf], utc_ns: i64) -> Result<Vec<SegmentFile>, StoreError> {
+    let mut lists: Vec<VecDeque<(i64, SegmentFile)>> = Vec::new();
+    for part in parts {
+        let files = list(part)?;
+        lists.push(written(&files, utc_ns).into_iter().map(|at| at.unwrap_or(i64::MAX)).zip(files).collect());
+    }
+    let oldest = || {
+        let lists = lists.iter_mut().filter(|files| !files.is_empty());
+        lists.min_by_key(|files| files[0].0)?.pop_front().map(|(_, file)| file)
+    };
+    Ok(std::iter::from_fn(oldest).collect())
 }
 
 /// Stops the deletion: a snapshot or a second link still uses the space, so more deletions would lose records for nothing.
@@ -296,7 +338,8 @@ pub struct LimitNotReached {
 /// # Errors
 /// An error of the directory or the file system.
 pub fn unmet(directory: &Path, retention: &Retention, utc_ns: i64) -> Result<Option<LimitNotReached>, StoreError> {
-    let files = list(directory)?;
+    let (parts, _) = parts::list(directory)?;
+    let files = oldest_first(&parts, utc_ns)?;
     if files.iter().any(|file| file.sealed) {
         return Ok(None);
     }
@@ -308,7 +351,7 @@ pub fn unmet(directory: &Path, retention: &Retention, utc_ns: i64) -> Result<Opt
         None => (missing(directory, retention)? > 0).then_some(BOUNDS[2]),
         bound => bound,
     };
-    let live = file::is_locked(directory).map_err(|source| StoreError::io("lock", directory, source))?;
+    let live = is_live(&parts)?;
     Ok(bound.map(|bound| LimitNotReached { bound, segments: files.len(), disk_bytes, live }))
 }
 
@@ -334,6 +377,7 @@ mod tests {
                 going: Vec::new(),
                 staying,
                 live: false,
+                parts: Vec::new(),
                 keeps_last: false,
                 destinations: Destinations::default(),
                 keeps_waiting: true,

@@ -89,7 +89,7 @@ pub struct Reader {
 
 impl Reader {
     /// Opens a store for queries. Reads the footers, and the indexes of blocks in unsealed segments. A query checks the records that it
-    /// reads.
+    /// reads. A store with parts is refused: [`Answer`](crate::store::Answer) reads it.
     pub fn open(path: &Path) -> Result<Reader, StoreError> {
         Reader::open_with(path, ScanMode::Index)
     }
@@ -100,12 +100,17 @@ impl Reader {
     /// # Errors
     /// As [`Reader::open`].
     pub fn open_for(path: &Path, wanted: Wanted) -> Result<Reader, StoreError> {
-        Reader::begin(path, ScanMode::Index, Some(wanted), true)
+        Reader::open_part(without_parts(path)?, ScanMode::Index, Some(wanted))
     }
 
     /// Opens a store. With [`ScanMode::Full`] it reads and checks every byte of unsealed segments.
     pub fn open_with(path: &Path, depth: ScanMode) -> Result<Reader, StoreError> {
-        Reader::begin(path, depth, None, true)
+        Reader::open_part(without_parts(path)?, depth, None)
+    }
+
+    /// Opens the segments of one directory, also if it has parts.
+    pub(crate) fn open_part(path: &Path, depth: ScanMode, wanted: Option<Wanted>) -> Result<Reader, StoreError> {
+        Reader::begin(path, depth, wanted, true)
     }
 
     /// Opens a store without its index file: reads and checks every footer.
@@ -402,6 +407,15 @@ impl Reader {
         }
         Ok(())
     }
+}
+
+/// Refuses a store with parts. The segments of its own directory would look like all of it.
+pub(crate) fn without_parts(path: &Path) -> Result<&Path, StoreError> {
+    if !path.join("part-0").is_dir() && !path.join("parts").is_file() {
+        return Ok(path);
+    }
+    let path = path.display();
+    Err(StoreError::Unsupported(format!("store {path} has several parts: give one of them, such as {path}/part-0")))
 }
 
 /// The only stream whose key contains the text, among those that `is_selected` accepts.

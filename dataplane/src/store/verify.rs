@@ -5,6 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use crate::store::StoreError;
+use crate::store::answer::parts;
 use crate::store::reader::Reader;
 use crate::store::segments::copies::SegmentCopy;
 use crate::store::segments::missing::MissingSegments;
@@ -41,7 +42,7 @@ pub struct Verified {
     pub unread_segments: u64,
 }
 
-/// Reads the complete store. Calls `progress` about once for each block, with the bytes read and the total.
+/// Reads the complete store, with all its parts. Calls `progress` about once for each block, with the bytes read and the total.
 pub fn verify(path: &Path, mut progress: impl FnMut(u64, u64)) -> Result<Verified, StoreError> {
     verify_while(path, |done, total| {
         progress(done, total);
@@ -54,21 +55,43 @@ pub fn verify(path: &Path, mut progress: impl FnMut(u64, u64)) -> Result<Verifie
 /// # Errors
 /// When there is no store, or the host lacks descriptors. A segment that cannot be read is damage, and the others are read.
 pub fn verify_while(path: &Path, mut go_on: impl FnMut(u64, u64) -> bool) -> Result<Verified, StoreError> {
-    let mut reader = Reader::open_segments(path)?;
-    let mut out = Verified {
-        damage: reader.damage().to_vec(),
-        empty: reader.empty().to_vec(),
-        copies: reader.copies().to_vec(),
-        missing: reader.missing().to_vec(),
-        ..Verified::default()
-    };
+    let (paths, missing) = parts::list(path)?;
+    let mut readers = Vec::new();
+    for path in paths {
+        match Reader::open_segments(&path) {
+            Ok(reader) => readers.push(reader),
+            Err(StoreError::NoStore(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    if readers.is_empty() && missing.is_empty() {
+        return Err(StoreError::NoStore(path.into()));
+    }
+    let mut out = Verified { damage: missing, ..Verified::default() };
+    out.damage.extend(parts::doubled(readers.iter()).into_iter().map(|key| parts::doubled_damage(path, key)));
+    let total: u64 = readers.iter().flat_map(Reader::segments).map(|segment| segment.summary.bytes).sum();
+    for reader in readers {
+        verify_part(&mut out, reader, &mut |done| go_on(done, total))?;
+    }
+    Ok(out)
+}
+
+/// Adds the result of one part. After `go_on` has stopped an earlier part, it reads nothing.
+fn verify_part(out: &mut Verified, mut reader: Reader, go_on: &mut impl FnMut(u64) -> bool) -> Result<(), StoreError> {
+    out.damage.extend_from_slice(reader.damage());
+    out.empty.extend_from_slice(reader.empty());
+    out.copies.extend_from_slice(reader.copies());
+    out.missing.extend_from_slice(reader.missing());
     let of_holes = reader.holes.iter().flat_map(|hole| &hole.damage);
     let empty: HashSet<&PathBuf> = reader.empty().iter().collect();
     out.damage.extend(of_holes.filter(|damage| empty.contains(&damage.file)).cloned());
-    let total: u64 = reader.segments().iter().map(|segment| segment.summary.bytes).sum();
+    if out.unread_segments > 0 {
+        out.unread_segments += reader.segments().len() as u64;
+        return Ok(());
+    }
     let mut arrival_next = None;
     for place in 0..reader.segments().len() {
-        match verify_segment(&mut out, &mut reader, place, &mut arrival_next, &mut |done| go_on(done, total)) {
+        match verify_segment(out, &mut reader, place, &mut arrival_next, go_on) {
             Ok(true) => out.segments += 1,
             Ok(false) => {
                 out.unread_segments = (reader.segments().len() - place) as u64;
@@ -91,7 +114,7 @@ pub fn verify_while(path: &Path, mut go_on: impl FnMut(u64, u64) -> bool) -> Res
             }
         }
     }
-    Ok(out)
+    Ok(())
 }
 
 /// Returns false when `go_on` stopped it.

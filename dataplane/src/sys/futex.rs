@@ -15,6 +15,39 @@ pub fn wait(word: &AtomicU32, value: u32, timeout: Duration) {
     unsafe { libc::syscall(libc::SYS_futex, word.as_ptr(), libc::FUTEX_WAIT, value, &raw const timeout, 0, 0) };
 }
 
+/// Most words of [`wait_any`]: `FUTEX_WAITV_MAX` in linux/futex.h.
+#[cfg(feature = "ring")]
+pub(crate) const WORDS_MAX: usize = 128;
+
+/// Sleeps while each word has its value, at most until `until_ns` of the monotonic clock. Also returns when a signal comes.
+/// False if the kernel cannot do it: before Linux 5.16, or under a seccomp filter.
+///
+/// `sys_futex_waitv` in kernel/futex/syscalls.c takes an absolute time, and treats a word without the private flag as shared.
+#[cfg(feature = "ring")]
+pub(crate) fn wait_any<'a>(words: impl Iterator<Item = (&'a AtomicU32, u32)>, until_ns: i64) -> bool {
+    /// `struct futex_waitv` of linux/futex.h.
+    #[derive(Clone, Copy)]
+    #[repr(C)]
+    struct Waiter {
+        value: u64,
+        address: u64,
+        flags: u32,
+        reserved: u32,
+    }
+    const FUTEX_32: u32 = 2;
+    let (mut waiters, mut count) = ([Waiter { value: 0, address: 0, flags: FUTEX_32, reserved: 0 }; WORDS_MAX], 0_u32);
+    for (waiter, (word, value)) in waiters.iter_mut().zip(words) {
+        (waiter.value, waiter.address, count) = (value.into(), word.as_ptr() as u64, count + 1);
+    }
+    let until = libc::timespec { tv_sec: until_ns / 1_000_000_000, tv_nsec: until_ns % 1_000_000_000 };
+    // SAFETY: `waiters` has `count` entries. It, `until` and the borrowed words are live during the call, which only reads them.
+    let result = unsafe {
+        libc::syscall(libc::SYS_futex_waitv, waiters.as_ptr(), count, 0, &raw const until, libc::CLOCK_MONOTONIC)
+    };
+    result >= 0
+        || matches!(std::io::Error::last_os_error().raw_os_error(), Some(libc::EAGAIN | libc::ETIMEDOUT | libc::EINTR))
+}
+
 /// Wakes all that sleep on `word`, in any process; how many.
 pub fn wake_all(word: &AtomicU32) -> usize {
     // SAFETY: `word` is live for the duration of the call, which touches no other memory.

@@ -16,7 +16,7 @@ pub mod ledger;
 pub mod mirror;
 #[cfg(feature = "capture")]
 pub mod packet;
-#[cfg(feature = "runtime")]
+#[cfg(any(feature = "ring", feature = "runtime"))]
 pub(crate) mod parts;
 #[cfg(feature = "capture")]
 pub mod pcap;

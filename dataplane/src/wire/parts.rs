@@ -1,6 +1,7 @@
 //! The names of the parts of a store and of a ring. docs/operating/cores.md describes both directories.
 
 /// The name of a part's directory in a store.
+#[cfg(feature = "runtime")]
 pub(crate) fn store_name(part: usize) -> String {
     format!("part-{part}")
 }
@@ -11,7 +12,7 @@ pub(crate) fn ring_name(part: usize, parts: usize) -> String {
 }
 
 /// The part and the number of parts, if this is a [`ring_name`].
-#[cfg(feature = "appliance")]
+#[cfg(feature = "ring")]
 pub(crate) fn parse_ring_name(name: &str) -> Option<(usize, usize)> {
     let (part, parts) = name.strip_prefix("part-")?.split_once("-of-")?;
     let (part, parts) = (part.parse().ok()?, parts.parse().ok()?);

@@ -14,6 +14,7 @@ use numpy::PyArray1;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use pyo3::types::PyString;
+use sluice::history::HistoryError;
 
 use self::state::{State, Step};
 use crate::message::{Message, Ticket};
@@ -168,6 +169,9 @@ impl Feed {
             match done {
                 Step::Got(result) => return Ok(Some(result)),
                 Step::Loss(text) => self.reports.loss(py, text)?,
+                Step::Failed(HistoryError::Ring(error)) if error.is_of_part() => {
+                    self.reports.loss(py, error.to_string())?;
+                }
                 Step::Failed(error) if error.is_loss() => return Err(self.reports.damage(py, error.to_string())),
                 Step::Failed(error) => return Err(failed(error)),
                 Step::Again => {}

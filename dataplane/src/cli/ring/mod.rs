@@ -2,12 +2,15 @@
 //!
 //! May use: every library module. Never does: more than parse, call and print.
 
+use std::path::Path;
 use std::time::Duration;
 
 use super::path_kind::{Kind, refuse_others};
 use super::{Failure, Outcome, store};
 use crate::history::HistoryError;
 use crate::ring::RingError;
+use crate::ring::feed::part_files::{has_ring_parts, ring_files};
+use crate::ring::inspect::{Inspected, inspect};
 use crate::store::has_parts;
 use crate::values;
 
@@ -48,12 +51,20 @@ pub enum Command {
 }
 
 pub fn run(command: Command) -> Outcome {
-    if let Command::Stat(stat::Args { ring, .. })
-    | Command::Tail(tail::Args { ring, .. })
-    | Command::Record(record::Args { ring, .. })
-    | Command::Serve(serve::Args { ring, .. }) = &command
-    {
-        refuse_others(ring, "a ring", &[Kind::Ring])?;
+    match &command {
+        Command::Tail(tail::Args { ring, hex: true, .. }) | Command::Serve(serve::Args { ring, .. })
+            if has_ring_parts(ring) =>
+        {
+            let first = ring_files(ring).map_err(failure)?.swap_remove(0);
+            let (ring, first) = (ring.display(), first.display());
+            return Err(Failure::usage(format!(
+                "{ring} has a ring for each part of a feed, but this takes one ring: run it for each file, such as {first}"
+            )));
+        }
+        Command::Stat(stat::Args { ring, .. }) | Command::Serve(serve::Args { ring, .. }) => check_ring(ring, false)?,
+        Command::Tail(args) => check_ring(&args.ring, args.follow || args.store.is_some())?,
+        Command::Record(args) => check_ring(&args.ring, args.follow)?,
+        _ => {}
     }
     if let Command::Play(play::Args { store, .. }) = &command
         && !has_parts(store)
@@ -69,6 +80,20 @@ pub fn run(command: Command) -> Outcome {
         Command::Play(args) => play::run(args),
         Command::Stress(args) => stress::run(args),
     }
+}
+
+/// Refuses a path that is neither a ring nor the directory of a feed's rings. That is empty while its writer does not run.
+fn check_ring(path: &Path, may_be_empty: bool) -> Result<(), Failure> {
+    if has_ring_parts(path) || (may_be_empty && ring_files(path).is_err_and(|error| error.is_not_yet())) {
+        return Ok(());
+    }
+    refuse_others(path, "a ring", &[Kind::Ring])
+}
+
+/// The state of a ring. For a feed with parts: of the first one, if all are there.
+fn inspect_first(path: &Path) -> Result<Inspected, RingError> {
+    let all: Result<Vec<Inspected>, RingError> = ring_files(path)?.iter().map(|file| inspect(file)).collect();
+    Ok(all?.swap_remove(0))
 }
 
 fn duration(text: &str) -> Result<Duration, String> {

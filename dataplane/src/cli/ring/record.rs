@@ -27,7 +27,7 @@ const SEGMENT_BYTES: u64 = 256 << 20;
 /// Arguments of `sluice ring record`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The ring: the published one of a feed, or one of any other records.
+    /// The ring: the published one of a feed, or one of any other records. A directory with the rings of a feed's parts also works.
     #[arg(value_parser = path_argument())]
     pub ring: PathBuf,
     /// The store's directory. An existing store is continued; records that it already has are not written again.
@@ -70,7 +70,8 @@ pub fn run(args: Args) -> Outcome {
         SyncSettings { flush_ns: args.flush.nanos(), segment_bytes: SEGMENT_BYTES, ..SyncSettings::default() };
     let signals = take_signals()?;
     let Some(mut recorder) = open(&args, &attach, settings, &signals)? else { return Ok(Exit::Done) };
-    let unread = record(&args, &mut recorder, &signals).map_err(failure)?;
+    let mut faults = 0;
+    let unread = record(&args, &mut recorder, &signals, &mut faults).map_err(failure)?;
     let (taken, short) = (recorder.taken(), recorder.shortfall());
     let what = if recorder.is_feed() { "message" } else { "record" };
     let closed = recorder.close().map_err(failure)?;
@@ -91,6 +92,7 @@ pub fn run(args: Args) -> Outcome {
         // No later message of their streams showed the loss.
         (if taken.missed == 0 { short.lapped } else { 0 }, "record", overwritten),
         (short.unknown, "record", "not stored, because this version does not know their kind"),
+        (faults, "fault", "of the feed's parts, named above"),
         (unread, "record", "of the ring not read before the signal ended the recording"),
     ];
     let lines = losses.iter().filter(|(count, ..)| *count > 0);
@@ -102,21 +104,21 @@ pub fn run(args: Args) -> Outcome {
 }
 
 /// Records until the ring ends or a signal comes. Returns the records that the ring had at the signal, and that are not read.
-fn record(args: &Args, recorder: &mut RingRecorder, signals: &Signals) -> Result<u64, HistoryError> {
+fn record(args: &Args, recorder: &mut RingRecorder, signals: &Signals, faults: &mut u64) -> Result<u64, HistoryError> {
     let (mut looked_at, mut flushed_at) = (0, clock::monotonic_ns());
     loop {
         let now = clock::monotonic_ns();
         if now - looked_at >= LOOK_NS {
             looked_at = now;
             if matches!(signals.wait(Duration::ZERO), Ok(Some(_))) {
-                return read_rest(recorder, now + LAST_NS);
+                return read_rest(recorder, now + LAST_NS, faults);
             }
         }
         if now - flushed_at >= args.flush.nanos() {
             recorder.flush()?;
             flushed_at = now;
         }
-        match recorder.step(WAIT)? {
+        match step(recorder, WAIT, faults)? {
             Received::Died if !args.follow => return Ok(0),
             Received::Replaced { followed: false, .. } => return Ok(0),
             _ => {}
@@ -124,11 +126,23 @@ fn record(args: &Args, recorder: &mut RingRecorder, signals: &Signals) -> Result
     }
 }
 
+/// One step. After the fault of one part, the others are still recorded.
+fn step(recorder: &mut RingRecorder, timeout: Duration, faults: &mut u64) -> Result<Received<()>, HistoryError> {
+    match recorder.step(timeout) {
+        Err(HistoryError::Ring(error)) if error.is_of_part() => {
+            eprintln!("sluice: ring record: {error}");
+            *faults += 1;
+            Ok(Received::TimedOut)
+        }
+        received => received,
+    }
+}
+
 /// Reads the records that the ring has now, until `end_ns`. Returns the number of the others.
-fn read_rest(recorder: &mut RingRecorder, end_ns: i64) -> Result<u64, HistoryError> {
+fn read_rest(recorder: &mut RingRecorder, end_ns: i64, faults: &mut u64) -> Result<u64, HistoryError> {
     let mut unread = recorder.shortfall().unread;
     while unread > 0 && clock::monotonic_ns() < end_ns {
-        let is_record = matches!(recorder.step(Duration::ZERO)?, Received::Record { .. });
+        let is_record = matches!(step(recorder, Duration::ZERO, faults)?, Received::Record { .. });
         unread = (unread - u64::from(is_record)).min(recorder.shortfall().unread);
     }
     Ok(unread)

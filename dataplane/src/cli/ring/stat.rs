@@ -1,20 +1,23 @@
 //! `sluice ring stat`: prints a ring's layout, head, producer and readers.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
 use super::failure;
 use crate::cli::{Exit, Outcome};
+use crate::ring::RingError;
+use crate::ring::feed::part_files::ring_files;
 use crate::ring::inspect::{Inspected, held_records, inspect};
 use crate::ring::producer_liveness::Producer;
+use crate::units::counted;
 use crate::wire::feed_record::FeedMeta;
 use crate::wire::ring::{flag, signature};
 
 /// Arguments of `sluice ring stat`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The ring's file.
+    /// The ring's file, or the directory with the rings of a feed's parts.
     #[arg(value_parser = crate::values::path_argument())]
     pub ring: PathBuf,
     /// One JSON object instead of text.
@@ -24,13 +27,53 @@ pub struct Args {
 
 /// Runs the command. It maps the ring read-only and changes nothing.
 pub fn run(args: Args) -> Outcome {
-    let (oldest, held) = held_records(&args.ring).map_err(failure)?;
-    let status = Inspected { oldest, ..inspect(&args.ring).map_err(failure)? };
+    if args.ring.is_dir() {
+        return of_parts(&args);
+    }
+    let (status, held) = read(&args.ring).map_err(failure)?;
     match args.json {
-        true => println!("{}", as_json(&args, &status, held)),
-        false => as_text(&args, &status, held),
+        true => println!("{}", as_json(&args.ring, &status, held)),
+        false => as_text(&args.ring, &status, held),
     }
     Ok(Exit::Done)
+}
+
+/// The state of a ring, and the number of its records.
+fn read(ring: &Path) -> Result<(Inspected, u64), RingError> {
+    let (oldest, held) = held_records(ring)?;
+    Ok((Inspected { oldest, ..inspect(ring)? }, held))
+}
+
+/// Prints the sums of a feed's parts, and each part. The feed's producer has the state of its worst part.
+fn of_parts(args: &Args) -> Outcome {
+    let files = ring_files(&args.ring).map_err(failure)?;
+    let (mut parts, mut missing) = (Vec::new(), Vec::new());
+    for file in &files {
+        match read(file) {
+            Ok((status, held)) => parts.push((file, status, held)),
+            Err(error) if error.is_not_yet() => missing.push(file),
+            Err(error) => return Err(failure(error)),
+        }
+    }
+    let held: u64 = parts.iter().map(|(.., held)| held).sum();
+    let with = |state| parts.iter().filter(|(_, status, _)| status.producer == state).count();
+    let worst = [Producer::Died, Producer::Replaced, Producer::Stalled].into_iter().find(|state| with(*state) > 0);
+    if args.json {
+        let producer =
+            producer_label(if missing.is_empty() { worst.unwrap_or(Producer::Alive) } else { Producer::Died });
+        let feed = parts.iter().all(|(_, status, _)| is_feed(status));
+        let parts: Vec<Value> = parts.iter().map(|(file, status, held)| as_json(file, status, *held)).collect();
+        let whole = json!({
+            "ring": args.ring, "feed": feed, "held": held, "producer": producer, "parts": parts, "missing": missing,
+        });
+        println!("{whole}");
+    } else {
+        let (ring, count, alive) = (args.ring.display(), counted(files.len() as u64, "part"), with(Producer::Alive));
+        println!("{ring}: a feed in {count}, {alive} alive, {} held", counted(held, "record"));
+        parts.iter().for_each(|(file, status, held)| as_text(file, status, *held));
+    }
+    missing.iter().for_each(|file| eprintln!("sluice: ring stat: {}: this part is missing", file.display()));
+    Ok(if missing.is_empty() { Exit::Done } else { Exit::Damage })
 }
 
 /// The names of the flags that are set.
@@ -60,7 +103,7 @@ fn is_feed(status: &Inspected) -> bool {
     status.header.geometry.schema_sig == signature::<FeedMeta>() && status.header.geometry.has_arena()
 }
 
-fn as_json(args: &Args, status: &Inspected, held: u64) -> Value {
+fn as_json(ring: &Path, status: &Inspected, held: u64) -> Value {
     let geometry = &status.header.geometry;
     let readers: Vec<Value> = status
         .readers
@@ -71,7 +114,7 @@ fn as_json(args: &Args, status: &Inspected, held: u64) -> Value {
         })
         .collect();
     json!({
-        "ring": args.ring, "file_bytes": status.file_bytes, "capacity": geometry.capacity,
+        "ring": ring, "file_bytes": status.file_bytes, "capacity": geometry.capacity,
         "element_size": geometry.element_size, "payload_bytes": geometry.payload_bytes(),
         "slots_straddle_lines": status.slots_straddle_lines(), "flags": flags(geometry.flags),
         "schema_sig": format!("{:#018x}", geometry.schema_sig), "feed": is_feed(status),
@@ -88,11 +131,11 @@ fn lag(status: &Inspected, cursor: u64) -> u64 {
     (status.head + 1).saturating_sub(cursor)
 }
 
-fn as_text(args: &Args, status: &Inspected, held: u64) {
+fn as_text(ring: &Path, status: &Inspected, held: u64) {
     let geometry = &status.header.geometry;
     println!(
         "{}: {} slots of {} bytes (payload {}), {} bytes in all",
-        args.ring.display(),
+        ring.display(),
         geometry.capacity,
         geometry.element_size,
         geometry.payload_bytes(),

@@ -1,6 +1,7 @@
 //! `sluice store info`: shows the segments, streams, and ranges of sequence and time of a store.
 
-use std::path::PathBuf;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
@@ -8,10 +9,9 @@ use super::{failure, missing_text, print_damage, time_text, totals};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::metrics::fields::counted;
 use crate::store::segment_files::uuid_text;
-use crate::store::segments::scan::ScanMode;
+use crate::store::segments::scan::{Damage, ScanMode};
 use crate::store::streams::groups::{self, SideGroups};
-use crate::store::{Reader, SegmentSummary, StreamInfo, is_unplaced};
-use crate::sys::file;
+use crate::store::{Reader, Segment, SegmentSummary, StreamInfo, WholeStore, is_unplaced};
 use crate::values::path_argument;
 
 /// Arguments of `sluice store info`.
@@ -26,36 +26,60 @@ pub struct Args {
 }
 
 pub fn run(args: Args) -> Outcome {
-    // Unsealed segments are not checked completely: they can have gigabytes, and their last records are no damage yet.
-    let depth = if file::is_locked(&args.path).unwrap_or(false) { ScanMode::Index } else { ScanMode::Full };
-    let mut reader = Reader::open_with(&args.path, depth).map_err(failure)?;
-    if let Some(line) = super::empty_text(reader.empty()).filter(|_| reader.segments().is_empty() && !reader.is_live())
-    {
+    let mut store = WholeStore::open(&args.path, ScanMode::Full).map_err(failure)?;
+    let is_empty = segments(&store).next().is_none() && !store.is_live() && store.missing.is_empty();
+    if let Some(line) = super::empty_text(&of_all(&store, Reader::empty)).filter(|_| is_empty) {
         return Err(Failure { message: format!("{}: {line}", args.path.display()), exit: Exit::NothingFound });
     }
-    super::say_left_out(&reader);
-    let groups = groups::of_streams(&mut reader);
-    let streams: Vec<_> = reader.streams().iter().zip(groups).filter(|(stream, _)| !is_unplaced(&stream.key)).collect();
-    if args.json {
-        println!("{}", as_json(&reader, &streams));
-    } else {
-        as_text(&reader, &streams);
+    store.readers.iter().for_each(super::say_left_out);
+    let mut groups: HashMap<String, SideGroups> = HashMap::new();
+    for reader in &mut store.readers {
+        for (found, stream) in groups::of_streams(reader).into_iter().zip(reader.streams()) {
+            groups.entry(stream.key.clone()).or_default().complete(found);
+        }
     }
-    Ok(print_damage(reader.damage(), !args.json))
+    let streams = store.streams.iter().filter(|stream| !is_unplaced(&stream.key));
+    let streams: Vec<_> = streams.map(|stream| (stream, groups[&stream.key])).collect();
+    let mut damage = of_all(&store, Reader::damage);
+    damage.extend(store.missing.iter().cloned().chain(store.doubled().into_iter().map(|(_, damage)| damage)));
+    if args.json {
+        println!("{}", as_json(&args.path, &store, &streams, &damage));
+    } else {
+        as_text(&args.path, &store, &streams);
+    }
+    Ok(print_damage(&damage, !args.json))
 }
 
-fn as_text(reader: &Reader, streams: &[(&StreamInfo, SideGroups)]) {
-    let state = if reader.is_live() { ", being written" } else { "" };
+/// One list from those of all parts.
+fn of_all<T: Clone>(store: &WholeStore, list: impl Fn(&Reader) -> &[T]) -> Vec<T> {
+    store.readers.iter().flat_map(list).cloned().collect()
+}
+
+fn segments(store: &WholeStore) -> impl Iterator<Item = &Segment> {
+    store.readers.iter().flat_map(Reader::segments)
+}
+
+/// The directories of the parts that have segments or a writer.
+fn parts<'a>(path: &Path, store: &'a WholeStore) -> Vec<&'a Path> {
+    store.readers.iter().map(Reader::path).filter(|part| *part != path).collect()
+}
+
+fn as_text(path: &Path, store: &WholeStore, streams: &[(&StreamInfo, SideGroups)]) {
+    let state = if store.is_live() { ", being written" } else { "" };
+    let parts = match parts(path, store).len() {
+        0 => String::new(),
+        parts => format!("{}, ", counted(parts as u64, "part")),
+    };
     println!(
-        "{}: {}, {}{state}",
-        reader.path().display(),
-        counted(reader.segments().len() as u64, "segment"),
+        "{}: {parts}{}, {}{state}",
+        path.display(),
+        counted(segments(store).count() as u64, "segment"),
         counted(streams.len() as u64, "stream")
     );
-    for segment in reader.segments() {
+    for segment in segments(store) {
         let SegmentSummary { blocks, records, bytes, .. } = segment.summary;
-        let name =
-            segment.path.file_name().map_or_else(|| segment.path.display().to_string(), |n| n.to_string_lossy().into());
+        let inside = segment.path.strip_prefix(path).ok().filter(|name| !name.as_os_str().is_empty());
+        let name = inside.or(segment.path.file_name().map(Path::new)).unwrap_or(&segment.path).display();
         let state = if segment.sealed { "sealed" } else { "open" };
         let span = segment
             .summary
@@ -64,7 +88,7 @@ fn as_text(reader: &Reader, streams: &[(&StreamInfo, SideGroups)]) {
         let blocks = counted(blocks.into(), "block");
         println!("  {name}: {state}, {blocks}, {}, {}{span}", counted(records, "record"), counted(bytes, "byte"));
     }
-    for missing in reader.missing() {
+    for missing in store.readers.iter().flat_map(Reader::missing) {
         println!("  {}", missing_text(missing));
     }
     for (stream, groups) in streams {
@@ -78,11 +102,16 @@ fn as_text(reader: &Reader, streams: &[(&StreamInfo, SideGroups)]) {
         let groups = groups.sides().fold(String::new(), |text, (side, group)| format!("{text}, {side} {group}"));
         println!("  {key}: {records} ({late_fills} late), {span}{absent}, {marks}{groups}");
     }
-    totals::print_unplaced(reader);
+    totals::print_unplaced(&store.streams);
 }
 
-fn as_json(reader: &Reader, streams: &[(&StreamInfo, SideGroups)]) -> serde_json::Value {
-    let segments = reader.segments().iter().map(|segment| {
+fn as_json(
+    path: &Path,
+    store: &WholeStore,
+    streams: &[(&StreamInfo, SideGroups)],
+    damage: &[Damage],
+) -> serde_json::Value {
+    let segments = segments(store).map(|segment| {
         let (summary, times) = (&segment.summary, segment.summary.times());
         let last = (summary.blocks > 0).then_some(summary);
         json!({
@@ -106,10 +135,11 @@ fn as_json(reader: &Reader, streams: &[(&StreamInfo, SideGroups)]) -> serde_json
         })
     });
     json!({
-        "path": reader.path(), "live": reader.is_live(), "segments": segments.collect::<Vec<_>>(),
-        "streams": streams.collect::<Vec<_>>(), "unplaced": totals::unplaced(reader), "empty": reader.empty(),
-        "copies": reader.copies().iter().map(super::copy_json).collect::<Vec<_>>(),
-        "missing": reader.missing().iter().map(super::missing_json).collect::<Vec<_>>(),
-        "damage": reader.damage().iter().map(super::damage_json).collect::<Vec<_>>(),
+        "path": path, "live": store.is_live(), "parts": parts(path, store), "segments": segments.collect::<Vec<_>>(),
+        "streams": streams.collect::<Vec<_>>(), "unplaced": totals::unplaced(&store.streams),
+        "empty": of_all(store, Reader::empty),
+        "copies": of_all(store, Reader::copies).iter().map(super::copy_json).collect::<Vec<_>>(),
+        "missing": of_all(store, Reader::missing).iter().map(super::missing_json).collect::<Vec<_>>(),
+        "damage": damage.iter().map(super::damage_json).collect::<Vec<_>>(),
     })
 }

@@ -52,8 +52,7 @@ pub fn run(command: Command) -> Outcome {
         Command::Serve(args) => &args.path,
     };
     // The command itself decides whether another directory is an empty store.
-    let merges_parts = matches!(command, Command::Query(_) | Command::Export(_) | Command::Serve(_));
-    if !(merges_parts && has_parts(path)) {
+    if !has_parts(path) {
         refuse_others(path, "a store", &[Kind::Store, Kind::Directory])?;
     }
     match command {

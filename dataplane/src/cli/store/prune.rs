@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use super::{Interrupt, failure, progress_bar, time_text};
+use super::{Interrupt, failure, print_damage, progress_bar, time_text};
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::metrics::fields::counted;
 use crate::metrics::number_text::{bytes as shown, lasting};
+use crate::store::parts_of;
 use crate::store::prune::{Destinations, LimitNotReached, Plan, unmet};
 use crate::store::retention::{Removed, Retention};
 use crate::sys::clock;
@@ -63,6 +64,12 @@ pub fn run(args: Args) -> Outcome {
             args.path.display()
         )));
     }
+    // The limits hold for the parts that are there.
+    let of_parts = print_damage(&parts_of(&args.path).map_err(failure)?.1, true);
+    prune(args).map(|exit| if exit == Exit::Done { of_parts } else { exit })
+}
+
+fn prune(args: Args) -> Outcome {
     let retention = Retention {
         bytes_max: args.max_bytes.map(|size| size.bytes),
         age_ns_max: args.max_age.map(Span::nanos),

@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use crate::store::{Reader, StreamInfo, is_unplaced};
+use crate::store::{StreamInfo, is_unplaced};
 use crate::units::counted;
 
 /// The number of unplaced packets, by reason.
-pub(super) fn unplaced(reader: &Reader) -> BTreeMap<&str, u64> {
+pub(super) fn unplaced(streams: &[StreamInfo]) -> BTreeMap<&str, u64> {
     let mut reasons = BTreeMap::new();
-    for stream in reader.streams().iter().filter(|stream| is_unplaced(&stream.key)) {
+    for stream in streams.iter().filter(|stream| is_unplaced(&stream.key)) {
         *reasons.entry(stream.key.rsplit('/').next().unwrap_or_default()).or_default() += stream.data_records;
     }
     reasons
 }
 
 /// Prints the line about unplaced packets, if there are any.
-pub(super) fn print_unplaced(reader: &Reader) {
-    let reasons = unplaced(reader);
+pub(super) fn print_unplaced(streams: &[StreamInfo]) {
+    let reasons = unplaced(streams);
     if !reasons.is_empty() {
         let parts: Vec<String> = reasons.iter().map(|(reason, packets)| format!("{packets} {reason}")).collect();
         let packets = counted(reasons.values().sum(), "unplaced packet");

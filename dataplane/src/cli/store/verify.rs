@@ -7,7 +7,8 @@ use serde_json::json;
 use super::{Interrupt, failure, missing_text, print_damage, progress_bar, totals};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::metrics::fields::counted;
-use crate::store::{self, Reader};
+use crate::store::scan::ScanMode;
+use crate::store::{self, WholeStore};
 use crate::values::path_argument;
 
 /// Arguments of `sluice store verify`.
@@ -40,8 +41,12 @@ pub fn run(args: Args) -> Outcome {
     if let Some(line) = super::copies_text(&found.copies) {
         eprintln!("sluice: {line}");
     }
-    let reader = Reader::open(&args.path).map_err(failure)?;
-    let absent = reader.streams().iter().map(totals::absent).fold(0, u64::saturating_add);
+    let streams = match WholeStore::open(&args.path, ScanMode::Index) {
+        // All parts are missing.
+        Err(_) if found.segments == 0 && !found.damage.is_empty() => Vec::new(),
+        store => store.map_err(failure)?.streams,
+    };
+    let absent = streams.iter().map(totals::absent).fold(0, u64::saturating_add);
     if args.json {
         let damage: Vec<_> = found.damage.iter().map(super::damage_json).collect();
         println!(
@@ -50,7 +55,7 @@ pub fn run(args: Args) -> Outcome {
                 "segments": found.segments, "blocks": found.blocks, "records": found.records,
                 "data_records": found.data_records, "bytes": found.bytes, "arrival_holes": found.arrival_holes,
                 "damage": damage, "empty": found.empty, "unread_segments": found.unread_segments,
-                "absent": absent, "unplaced": totals::unplaced(&reader),
+                "absent": absent, "unplaced": totals::unplaced(&streams),
                 "copies": found.copies.iter().map(super::copy_json).collect::<Vec<_>>(),
                 "missing": found.missing.iter().map(super::missing_json).collect::<Vec<_>>(),
             })
@@ -79,7 +84,7 @@ pub fn run(args: Args) -> Outcome {
         if absent > 0 {
             println!("  the streams lack {}: \"sluice store info\" names them", counted(absent, "sequence"));
         }
-        totals::print_unplaced(&reader);
+        totals::print_unplaced(&streams);
     }
     for missing in found.missing.iter().filter(|_| !args.json) {
         eprintln!("sluice: {}", missing_text(missing));

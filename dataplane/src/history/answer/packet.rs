@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Source;
-use crate::store::{QueryResult, RecordKind, Select, StoreError};
+use crate::store::{QueryResult, RecordKind, Select, StoreError, WholeStore};
 use crate::wire::framing::moldudp64::{HEADER_BYTES, Header, write_message};
 
 /// Bytes of an answer: one packet that fits a network without jumbo frames, also through a tunnel.
@@ -20,13 +20,18 @@ pub(super) fn each_message(
     (first, last): (u64, u64),
     mut each: impl FnMut(u64, &[u8]) -> bool,
 ) -> Result<(), StoreError> {
-    for &stream in streams {
-        let mut query = store.reader.query(Select::Sequence { stream, first, last });
+    let Source { parts: WholeStore { readers, streams: all, .. }, doubled, damage: met } = store;
+    let keys = || streams.iter().map(|&stream| &all[stream].key);
+    met.extend(doubled.iter().filter(|(key, _)| keys().any(|own| own == key)).map(|(_, damage)| damage.clone()));
+    let parts = readers.len();
+    for (key, part) in keys().flat_map(|key| (0..parts).map(move |part| (key, part))) {
+        let Some(stream) = readers[part].stream_with_key(key) else { continue };
+        let mut query = readers[part].query(Select::Sequence { stream, first, last });
         while let Some(step) = query.step()? {
             let found = match step {
                 QueryResult::Record(found) => found,
                 QueryResult::Damage(damage) => {
-                    store.damage.extend((damage.records != Some(0)).then_some(*damage));
+                    met.extend((damage.records != Some(0)).then_some(*damage));
                     continue;
                 }
             };

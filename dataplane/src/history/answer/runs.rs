@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::Source;
 use super::packet::each_message;
 use crate::history::StreamName;
-use crate::store::{Reader, StoreError, parse_key, session_key};
+use crate::store::{StoreError, StreamInfo, parse_key, session_key};
 use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
 /// The most runs that are compared for one request.
@@ -26,10 +26,10 @@ struct Run {
 }
 
 /// The runs of a session that `only` names, the newest first.
-fn of_session(reader: &Reader, session: [u8; 10], only: &StreamName) -> Vec<Run> {
+fn of_session(streams: &[StreamInfo], session: [u8; 10], only: &StreamName) -> Vec<Run> {
     let session = SessionId(session);
     let prefix = session_key(&SessionKey { protocol: Protocol::MoldUdp64, protocol_id: 0, channel: 0, session });
-    let named = reader.streams().iter().enumerate().filter(|(_, info)| info.key.starts_with(&prefix));
+    let named = streams.iter().enumerate().filter(|(_, info)| info.key.starts_with(&prefix));
     let runs = named.filter(|(_, info)| only.matches(&info.key)).filter_map(|(stream, info)| {
         let ((channel, number), (first, last)) = (parse_key(&info.key)?, info.sequences?);
         (channel.session == session).then_some(Run { stream, channel, number, first, last })
@@ -49,7 +49,7 @@ pub(super) fn choose(
     is_live: bool,
 ) -> Result<Option<Vec<usize>>, StoreError> {
     let meets = |run: &Run| run.first <= last && first <= run.last;
-    let mut runs = of_session(&store.reader, session, only);
+    let mut runs = of_session(&store.parts.streams, session, only);
     let Some(oldest) = runs.iter().rposition(meets) else {
         // No readable message has these numbers. A query of the newest run shows whether they are in a damaged part.
         return Ok(Some(runs.first().map(|run| run.stream).into_iter().collect()));

@@ -6,9 +6,10 @@ use std::path::Path;
 use std::path::PathBuf;
 
 use crate::history::fills::{self, Fill};
+use crate::store::scan::ScanMode;
 use crate::store::{FoundRecord, Reader, StoreError};
 #[cfg(feature = "appliance")]
-use crate::store::{QueryResult, Select};
+use crate::store::{QueryResult, Select, WholeStore};
 
 impl Fill {
     /// The record as if it had arrived in the place of `gap`.
@@ -32,7 +33,7 @@ impl LateFills {
         for (path, reader) in &mut self.0 {
             let reader = match reader {
                 Some(reader) => reader,
-                none => none.insert(Reader::open(path)?),
+                none => none.insert(Reader::open_part(path, ScanMode::Index, None)?),
             };
             // Retention can have deleted the stream meanwhile. The first reader then reports the damage.
             let Some(stream) = reader.stream_with_key(key) else { continue };
@@ -102,7 +103,16 @@ impl ReturnedGaps {
         if self.gaps.is_empty() {
             return Ok(0);
         }
-        let (mut reader, mut fills) = (Reader::open(store)?, 0);
+        let mut parts = WholeStore::open(store, ScanMode::Index)?.readers.into_iter();
+        parts.try_fold(0, |fills, reader| self.add_late_fills(reader, fills, is_stopped))
+    }
+
+    fn add_late_fills(
+        &self,
+        mut reader: Reader,
+        mut fills: u64,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<u64, StoreError> {
         let filled = reader.streams().iter().enumerate().filter(|(_, info)| info.late_fills > 0);
         let gaps = filled.filter_map(|(stream, info)| Some((stream, self.gaps.get(&super::ring_key(&info.key)?)?)));
         for (stream, gaps) in gaps.collect::<Vec<_>>() {

@@ -1,10 +1,10 @@
-//! Opens a reader: checks that its parts belong together, and finds its place in the store.
+//! Opens a reader: checks that its ring, store and position belong together, and finds its place in the store.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Begin, Check, Head, HistoryReader, HistorySettings};
+use super::{Begin, Check, Head, HistorySettings, SingleReader};
 use crate::history::identity::{Fit, Sample, compare, digest, listed, protocol_of};
 use crate::history::stored::StoredRecords;
 use crate::history::streams::Streams;
@@ -19,9 +19,9 @@ use crate::wire::feed_record::{FeedMeta, FeedRecord};
 /// Most records of the ring that are searched for a message of a selected stream: twice the default capacity.
 const SAMPLE_RECORDS_MAX: usize = 131_072;
 /// How long a store that is being written may lack the ring's stream, while it has others. The default `flush` is 1 s.
-const ABSENT_NS_MAX: i64 = 5 * NANOS_PER_SECOND;
+pub(in crate::history) const ABSENT_NS_MAX: i64 = 5 * NANOS_PER_SECOND;
 /// Time between two comparisons with a store that is being written, and that does not have the ring's stream yet.
-const COMPARE_EVERY_NS: i64 = NANOS_PER_SECOND / 4;
+pub(in crate::history) const COMPARE_EVERY_NS: i64 = NANOS_PER_SECOND / 4;
 
 /// The ring at the start.
 #[derive(Default)]
@@ -32,7 +32,11 @@ struct Seen {
 }
 
 /// A reader that no producer waits for.
-fn unseen(ring: &Path, start: StartAt, settings: &ConsumerSettings) -> Result<FeedFollower, RingError> {
+pub(in crate::history) fn unseen(
+    ring: &Path,
+    start: StartAt,
+    settings: &ConsumerSettings,
+) -> Result<FeedFollower, RingError> {
     FeedFollower::open(ring, start, &ConsumerSettings { register: false, prefault: false, ..settings.clone() })
 }
 
@@ -48,29 +52,48 @@ fn attach(ring: &Path, start: StartAt, settings: &ConsumerSettings) -> Result<(F
     Ok((FeedFollower::open(ring, start, settings)?, Seen { keys, newest_ns }))
 }
 
-fn refused(text: String) -> HistoryError {
+pub(in crate::history) fn refused(text: String) -> HistoryError {
     StoreError::Unsupported(text).into()
 }
 
-fn foreign_position(key: &str, what: &str) -> HistoryError {
+pub(in crate::history) fn foreign_position(key: &str, what: &str) -> HistoryError {
     refused(format!("the cursor is of another feed: it names {key}, but {what}. Give each feed its own cursor file"))
 }
 
-impl HistoryReader {
-    /// Opens the published feed at `ring`, and the store of the same feed.
-    ///
-    /// The ring need not exist. The reader then returns what the store has, and [`Received::Died`] after it. With
-    /// [`ConsumerSettings::follow`] it waits for the ring instead, unless the path is empty.
-    ///
-    /// # Errors
-    /// One of them cannot be read, or it is unclear which stream [`Begin::Sequence`] means. [`StoreError::Unsupported`]: the store or the
-    /// position is of another feed.
+pub(in crate::history) fn foreign_store(store: &Path, ring: &Path, key: &str, what: &str) -> HistoryError {
+    let (store, ring) = (store.display(), ring.display());
+    refused(format!("store {store} is of another feed: ring {ring} has {key}, but the store {what}"))
+}
+
+/// Without a ring, the position or the `stored` protocols must show which feed is meant. An empty result means all streams.
+/// `absent`: the error of a ring that the reader waits for.
+pub(in crate::history) fn protocols_without_ring<'a>(
+    begin: &Begin,
+    stored: impl Iterator<Item = &'a str>,
+    store: &Path,
+    absent: Option<RingError>,
+) -> Result<Vec<String>, HistoryError> {
+    if let Begin::After(position) = begin {
+        let keys = position.streams.iter().map(|stream| &stream.key).chain([&position.stream]);
+        return Ok(keys.map(|key| protocol_of(key).to_owned()).collect::<BTreeSet<_>>().into_iter().collect());
+    }
+    let protocols: BTreeSet<&str> = stored.collect();
+    if protocols.len() < 2 {
+        return Ok(Vec::new());
+    }
+    let (store, protocols) = (store.display(), listed(protocols.into_iter()));
+    let text = format!("store {store} has several feeds, and no ring selects one: give one as the stream: {protocols}");
+    Err(absent.map_or_else(|| refused(text), HistoryError::Ring))
+}
+
+impl SingleReader {
+    /// As [`HistoryReader::open`](crate::history::HistoryReader::open).
     pub fn open(
         ring: &Path,
         store: &Path,
         begin: &Begin,
         settings: HistorySettings,
-    ) -> Result<HistoryReader, HistoryError> {
+    ) -> Result<SingleReader, HistoryError> {
         let start = if let Begin::Ring(start) = begin { *start } else { StartAt::Oldest };
         let is_named = !ring.as_os_str().is_empty();
         let (follower, seen, absent) = match is_named.then(|| attach(ring, start, &settings.ring)) {
@@ -78,7 +101,7 @@ impl HistoryReader {
             Some(Err(error)) if !error.is_not_yet() => return Err(error.into()),
             absent => (None, Seen::default(), absent.and_then(Result::err).filter(|_| settings.ring.follow)),
         };
-        let mut reader = HistoryReader {
+        let mut reader = SingleReader {
             in_store: follower.is_none() || !matches!(begin, Begin::Ring(_)),
             ring: follower,
             ring_path: ring.into(),
@@ -104,10 +127,13 @@ impl HistoryReader {
             loss: None,
             is_in_damage: false,
             before_store: None,
+            past_ns: None,
+            parts_check_ns: 0,
+            outdated_ns: None,
             not_held: 0,
             fills_left_out: 0,
             warnings: Vec::new(),
-            head: Head { ring_sequence: 0, meta: FeedMeta::default(), record: None, gap_last: None },
+            head: Head::default(),
             body: Vec::new(),
             ring_body: Vec::new(),
         };
@@ -120,31 +146,15 @@ impl HistoryReader {
             reader.check_position(position, &seen.keys)?;
         }
         if reader.ring.is_none() {
-            reader.choose_protocols(absent)?;
+            let selected = reader.store.keys().filter(|key| reader.streams.wants(key));
+            reader.protocols = protocols_without_ring(begin, selected.map(protocol_of), store, absent)?;
         }
+        reader.past_ns = seen.newest_ns.max(reader.store.reader().times().map(|(_, latest)| latest));
         reader.begin(begin, &seen.keys)?;
         Ok(reader)
     }
 
-    /// Without a ring, the position or the store must show which feed is meant. `absent`: the error of a ring that the reader waits for.
-    fn choose_protocols(&mut self, absent: Option<RingError>) -> Result<(), HistoryError> {
-        if let Begin::After(position) = &self.begin {
-            let keys = position.streams.iter().map(|stream| &stream.key).chain([&position.stream]);
-            self.protocols = keys.map(|key| protocol_of(key).to_owned()).collect::<BTreeSet<_>>().into_iter().collect();
-            return Ok(());
-        }
-        let selected = self.store.keys().filter(|key| self.streams.wants(key));
-        let protocols: BTreeSet<&str> = selected.map(protocol_of).collect();
-        if protocols.len() < 2 {
-            return Ok(());
-        }
-        let (store, protocols) = (self.store.reader().path().display(), listed(protocols.into_iter()));
-        let text =
-            format!("store {store} has several feeds, and no ring selects one: give one as the stream: {protocols}");
-        Err(absent.map_or_else(|| refused(text), HistoryError::Ring))
-    }
-
-    /// Keeps the oldest message of the ring, for [`HistoryReader::check_store`].
+    /// Keeps the oldest message of the ring, for [`SingleReader::check_store`].
     pub(super) fn take_sample(&mut self) -> Result<(), HistoryError> {
         let mut ring = match unseen(&self.ring_path, StartAt::Oldest, &self.settings.ring) {
             Err(error) if error.is_not_yet() => return Ok(()),
@@ -187,8 +197,7 @@ impl HistoryReader {
             }
             Fit::Absent(what) | Fit::Other(what) => what,
         };
-        let (store, ring, key) = (self.store.reader().path().display(), self.ring_path.display(), &sample.key);
-        Err(refused(format!("store {store} is of another feed: ring {ring} has {key}, but the store {what}")))
+        Err(foreign_store(self.store.reader().path(), &self.ring_path, &sample.key, &what))
     }
 
     /// Refuses a position of another feed.
@@ -333,7 +342,10 @@ impl HistoryReader {
 }
 
 /// Refuses a position if none of the ring's streams has its protocol.
-fn check_protocol<'a>(position: &Position, named: impl Iterator<Item = &'a str>) -> Result<(), HistoryError> {
+pub(in crate::history) fn check_protocol<'a>(
+    position: &Position,
+    named: impl Iterator<Item = &'a str>,
+) -> Result<(), HistoryError> {
     let named: Vec<&str> = named.collect();
     if named.is_empty() || named.iter().any(|key| protocol_of(key) == protocol_of(&position.stream)) {
         return Ok(());

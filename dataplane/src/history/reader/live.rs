@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Head, HistoryReader, Offer, Step, without_record};
+use super::{Head, Offer, SingleReader, Step, without_record};
 use crate::history::HistoryError;
 use crate::history::streams::Place;
 use crate::ring::feed::follow::{FeedFollower, Followed};
@@ -12,7 +12,7 @@ use crate::units::NANOS_PER_MILLI;
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
 /// Pause between two checks for a ring that does not exist yet.
-const ATTACH_EVERY_NS: i64 = 20 * NANOS_PER_MILLI;
+pub(in crate::history) const ATTACH_EVERY_NS: i64 = 20 * NANOS_PER_MILLI;
 
 /// Records that were read from the ring and not returned yet.
 pub(super) enum Copied {
@@ -20,7 +20,7 @@ pub(super) enum Copied {
     Event(Received<()>),
 }
 
-/// The next thing in the ring. The body of a record is in [`HistoryReader::ring_body`].
+/// The next thing in the ring. The body of a record is in [`SingleReader::ring_body`].
 enum Fresh {
     /// A record, and whether others before it were overwritten.
     Record(Head, bool),
@@ -32,7 +32,7 @@ enum Fresh {
     Nothing,
 }
 
-impl HistoryReader {
+impl SingleReader {
     /// Attaches to the ring that the reader waits for, if it exists now.
     pub(super) fn attach(&mut self, now_ns: i64) -> Result<(), HistoryError> {
         if self.attach_at.is_none_or(|at| now_ns < at) {
@@ -40,7 +40,9 @@ impl HistoryReader {
         }
         self.attach_at = Some(clock::monotonic_ns() + ATTACH_EVERY_NS);
         match FeedFollower::open(&self.ring_path, StartAt::Oldest, &self.settings.ring) {
-            Ok(ring) => (self.ring, self.attach_at, self.idle_since) = (Some(ring), None, now_ns),
+            Ok(ring) => {
+                (self.ring, self.attach_at, self.idle_since, self.parts_check_ns) = (Some(ring), None, now_ns, 0);
+            }
             Err(error) if error.is_not_yet() => {}
             Err(error) => return Err(error.into()),
         }
@@ -179,7 +181,7 @@ impl HistoryReader {
             Received::Record { record, .. } => record,
             Received::TimedOut => return Ok(Fresh::Nothing),
             event => {
-                self.last_stream = None;
+                (self.last_stream, self.parts_check_ns) = (None, 0);
                 return Ok(Fresh::Event(without_record(&event)));
             }
         };

@@ -1,42 +1,64 @@
 //! Turns what the store cannot give into gaps, or into an error if no sequence is known. Puts late fills in the place of their gap.
 
-use super::{Head, HistoryReader};
+use super::{Head, SingleReader};
+use crate::history::fills::Fill;
+use crate::history::streams::Streams;
 use crate::history::{HistoryError, published, ring_key};
 use crate::store::scan::{Damage, LostSequences};
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
 impl Head {
     /// A gap for messages that neither the ring nor the store has. `meta` gives its stream and its time.
-    pub(super) fn not_held(meta: FeedMeta, first: u64, last: u64) -> Head {
+    pub fn not_held(meta: FeedMeta, first: u64, last: u64) -> Head {
         let (kind, flags, send_ns) = (FeedRecord::Gap as u8, FeedMeta::FLAG_NOT_HELD, FeedMeta::NO_SEND_TIME);
         let meta = FeedMeta { kind, flags, sequence: first, send_ns, ..meta };
         Head { ring_sequence: 0, meta, record: Some(FeedRecord::Gap), gap_last: Some(last) }
     }
 }
 
-impl HistoryReader {
+/// The part of a gap that begins at `first`: the late `fill`, or the messages before it. The body of a fill goes into `body`.
+///
+/// Also returns the number of its messages that count as not held. Those of the stream in `before_store` below its sequence do not.
+pub(in crate::history) fn gap_part(
+    gap: &Head,
+    first: u64,
+    fill: Option<&Fill>,
+    before_store: Option<(usize, u64)>,
+    body: &mut Vec<u8>,
+) -> (Head, u64) {
+    let stream_index = gap.meta.stream_index;
+    if let Some(fill) = fill.filter(|fill| fill.header.sequence == first)
+        && let Some((meta, record)) = published(&fill.header, fill.stamp_source, fill.clock_epoch)
+    {
+        body.clone_from(&fill.body);
+        let meta = FeedMeta { stream_index, ..meta };
+        return (Head { ring_sequence: 0, meta, record: Some(record), gap_last: None }, 0);
+    }
+    let last = fill.map_or(gap.gap_last.unwrap_or(gap.meta.sequence), |fill| fill.header.sequence.saturating_sub(1));
+    let is_before = before_store.is_some_and(|(stream, lowest)| stream == stream_index as usize && last < lowest);
+    let counts = gap.meta.flags & FeedMeta::FLAG_NOT_HELD != 0 && !is_before;
+    let head = Head { meta: FeedMeta { sequence: first, ..gap.meta }, gap_last: Some(last), ..*gap };
+    (head, if counts { last.saturating_sub(first).saturating_add(1) } else { 0 })
+}
+
+/// The text for records that retention has deleted before they were read.
+pub(in crate::history) fn deleted_text(streams: &Streams) -> String {
+    let place = streams.anchor().map(|(key, sequence, _)| format!(" after message {sequence} of {key}"));
+    format!(
+        "the records{} were deleted before they were read: read on to continue with the oldest stored one",
+        place.unwrap_or_default()
+    )
+}
+
+impl SingleReader {
     /// Makes the next part of a gap ready: a late fill, or the messages before the next one. Returns whether no part remains.
     pub(super) fn give_gap(&mut self, gap: &Head) -> Result<bool, HistoryError> {
         let Some(place) = gap.place() else { return Ok(true) };
         let (first, key) = (self.streams.first_new(&place), self.streams.key(place.stream).unwrap_or_default());
         let fill = self.store.first_fill(key, first, place.last)?;
-        let last = fill.map_or(place.last, |fill| fill.header.sequence.saturating_sub(1));
-        let here = fill.filter(|fill| fill.header.sequence == first);
-        match here.and_then(|fill| Some((fill, published(&fill.header, fill.stamp_source, fill.clock_epoch)?))) {
-            Some((fill, (meta, record))) => {
-                self.body.clone_from(&fill.body);
-                let meta = FeedMeta { stream_index: gap.meta.stream_index, ..meta };
-                self.head = Head { ring_sequence: 0, meta, record: Some(record), gap_last: None };
-            }
-            None => {
-                self.head = Head { meta: FeedMeta { sequence: first, ..gap.meta }, gap_last: Some(last), ..*gap };
-                let is_before =
-                    self.before_store.is_some_and(|(stream, lowest)| stream == place.stream && last < lowest);
-                if place.flags & FeedMeta::FLAG_NOT_HELD != 0 && !is_before {
-                    self.not_held = self.not_held.saturating_add(last.saturating_sub(first)).saturating_add(1);
-                }
-            }
-        }
+        let not_held;
+        (self.head, not_held) = gap_part(gap, first, fill, self.before_store, &mut self.body);
+        self.not_held = self.not_held.saturating_add(not_held);
         let given = self.head.place().unwrap_or(place);
         self.streams.pass(&given);
         Ok(given.last >= place.last)
@@ -110,11 +132,6 @@ impl HistoryReader {
         if has_gap || continues {
             return;
         }
-        let place = self.streams.anchor().map(|(key, sequence, _)| format!(" after message {sequence} of {key}"));
-        let text = format!(
-            "the records{} were deleted before they were read: read on to continue with the oldest stored one",
-            place.unwrap_or_default()
-        );
-        self.loss = Some(HistoryError::loss(self.store.reader().path(), text));
+        self.loss = Some(HistoryError::loss(self.store.reader().path(), deleted_text(&self.streams)));
     }
 }

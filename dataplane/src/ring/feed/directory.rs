@@ -24,10 +24,9 @@ fn old_rings(feed: &Feed, path: &Path) -> Vec<PathBuf> {
     old
 }
 
-/// Whether one ring replaces a directory that has only the rings of parts.
+/// Whether one ring replaces a directory that has only the rings of parts. After a stop, it is empty.
 fn replaces_directory(feed: &Feed, path: &Path) -> bool {
-    let (rings, others) = entries(path);
-    feed.ring_files() == [path] && !path.is_symlink() && !rings.is_empty() && others.is_empty()
+    feed.ring_files() == [path] && path.is_dir() && !path.is_symlink() && entries(path).1.is_empty()
 }
 
 /// The files that the start replaces or removes. Each must be a ring, if it exists.

@@ -1,8 +1,12 @@
 //! Reads the records of a feed's ring, with the names of their streams.
 
+mod parts;
+mod whole;
+
 use std::path::Path;
 use std::time::Duration;
 
+pub use self::whole::FeedFollower;
 use super::keys::StreamKeys;
 use crate::ring::blob::BlobConsumer;
 use crate::ring::consumer::{ConsumerSettings, Received, StartAt};
@@ -19,9 +23,9 @@ const KEY_WAIT_NS: i64 = NANOS_PER_SECOND;
 /// Pause between two searches for it.
 const KEY_PAUSE: Duration = Duration::from_micros(50);
 
-/// Reads the ring of a feed.
+/// Reads one ring of a feed.
 #[derive(Debug)]
-pub struct FeedFollower {
+struct RingFollower {
     consumer: BlobConsumer<FeedMeta>,
     keys: StreamKeys,
     /// Begins with the body of the last record.
@@ -67,12 +71,12 @@ pub struct Followed<'a> {
     pub skipped: u64,
 }
 
-impl FeedFollower {
+impl RingFollower {
     /// Attaches to the ring at `path`.
     ///
     /// # Errors
     /// There is no ring, or it is not the ring of a feed.
-    pub fn open(path: &Path, start: StartAt, settings: &ConsumerSettings) -> Result<FeedFollower, RingError> {
+    pub fn open(path: &Path, start: StartAt, settings: &ConsumerSettings) -> Result<RingFollower, RingError> {
         let mut keys = StreamKeys::default();
         // The search comes before the start is fixed, so that the ring does not overwrite the start meanwhile.
         let unseen = ConsumerSettings { register: false, sleeps: false, follow: false, ..settings.clone() };
@@ -84,7 +88,7 @@ impl FeedFollower {
         } else {
             keys = StreamKeys::default();
         }
-        Ok(FeedFollower { consumer, keys, body: Vec::new(), held: None, gave_up_at: None })
+        Ok(RingFollower { consumer, keys, body: Vec::new(), held: None, gave_up_at: None })
     }
 
     /// Waits for the next record, at most `timeout`. A new ring has its own stream numbers, so the known names are then deleted.

@@ -8,6 +8,7 @@ pub(crate) mod indexes;
 mod keys;
 #[cfg(feature = "capture")]
 pub(crate) mod names;
+pub(crate) mod part_files;
 #[cfg(feature = "capture")]
 pub mod publish;
 #[cfg(feature = "appliance")]

@@ -5,15 +5,16 @@ use std::path::{Path, PathBuf};
 
 pub use self::selection::Selection;
 use crate::store::query::{Next, Search};
-use crate::store::segments::holes::whole_file;
-use crate::store::segments::scan::Damage;
+use crate::store::segments::scan::{Damage, ScanMode};
 use crate::store::segments::stream_totals::{merge, span, stream_place};
 #[cfg(feature = "appliance")]
 use crate::store::{MissingSegments, QueryCost, Select};
-use crate::store::{QueryResult, Reader, StoreError, StreamInfo, parse_key};
+use crate::store::{QueryResult, Reader, StoreError, StreamInfo};
 
-pub(super) mod parts;
+pub(crate) mod parts;
 mod selection;
+#[cfg(all(feature = "capture", feature = "ring"))]
+pub(super) mod whole;
 
 /// The selected records of a store. It is complete if [`Answer::step`] returns no damage and no error.
 ///
@@ -130,22 +131,10 @@ impl Answer {
         }
     }
 
-    /// A selected stream that several parts have, with more messages than sequences. Each part numbers its raw frames by itself.
+    /// A selected stream of which several parts have the same messages.
     fn doubled(&self) -> Option<Damage> {
-        let mut parts = vec![0; self.streams.len()];
-        self.parts.iter().flat_map(|part| &part.places).for_each(|&place| parts[place] += 1);
-        let shared = (0..parts.len()).filter(|&place| parts[place] > 1 && self.stream.is_none_or(|only| only == place));
-        let is_doubled = |stream: &&StreamInfo| {
-            let has_too_many =
-                |(first, last): (u64, u64)| stream.data_records.saturating_sub(1) > last.saturating_sub(first);
-            stream.sequences.is_some_and(has_too_many) && parse_key(&stream.key).is_some()
-        };
-        let stream = shared.map(|place| &self.streams[place]).find(is_doubled)?;
-        Some(whole_file(
-            &self.path,
-            0,
-            format!("several parts have messages of {} with the same sequences", stream.key),
-        ))
+        let is_selected = |key: &&str| self.stream.is_none_or(|only| self.streams[only].key == *key);
+        parts::doubled(self.readers()).into_iter().find(is_selected).map(|key| parts::doubled_damage(&self.path, key))
     }
 
     /// Opens or refreshes the readers. Returns the number of paths that can be parts, and the parts that are missing.
@@ -156,8 +145,7 @@ impl Answer {
         for path in &paths {
             let reader = match known.remove(path).filter(|_| self.has_all) {
                 Some(mut reader) => reader.refresh().map(|()| reader),
-                None if self.has_all => Reader::open(path),
-                None => Reader::open_for(path, selection.wanted()),
+                None => Reader::open_part(path, ScanMode::Index, (!self.has_all).then(|| selection.wanted())),
             };
             match reader {
                 Ok(reader) => self.parts.push(Part { reader, places: Vec::new(), search: None, next: None }),
@@ -166,7 +154,7 @@ impl Answer {
                 Err(error) => return Err(error),
             }
         }
-        if self.parts.is_empty() { Err(StoreError::NoStore(self.path.clone())) } else { Ok((paths.len(), missing)) }
+        if self.parts.is_empty() { Err(parts::nothing_in(&self.path, &missing)) } else { Ok((paths.len(), missing)) }
     }
 
     /// The next record, or selected records that the store cannot give; `None` at the end. The answer continues after damage.
@@ -231,7 +219,7 @@ impl Answer {
     }
 
     /// The reader of each part.
-    pub(crate) fn readers(&self) -> impl Iterator<Item = &Reader> {
+    pub(crate) fn readers(&self) -> impl Iterator<Item = &Reader> + Clone {
         self.parts.iter().map(|part| &part.reader)
     }
 }

@@ -1,16 +1,38 @@
 //! The parts of a store. Each is an ordinary store with its own writer: the directory itself, and `part-0`, `part-1`, … in it.
 
+use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::store::StoreError;
 use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::Damage;
 use crate::store::segments::segment::patiently;
+use crate::store::{RAW_PREFIX, Reader, StoreError, is_unplaced};
+use crate::sys::file;
+use crate::wire::parts::store_name;
+use crate::wire::tri::RangeClass;
 
 const PREFIX: &str = "part-";
+/// The file with the most parts that the store ever had.
+const COUNT_NAME: &str = "parts";
 /// One for each core of a large host.
-const PARTS_MAX: usize = 256;
+pub(crate) const PARTS_MAX: usize = 256;
+
+/// The number in the name of a part's directory.
+pub(crate) fn number_of(part: &Path) -> Option<usize> {
+    let digits = part.file_name()?.to_str()?.strip_prefix(PREFIX)?;
+    digits.parse().ok().filter(|number: &usize| number.to_string() == digits)
+}
+
+/// The directory of a part.
+pub(crate) fn path(store: &Path, number: usize) -> PathBuf {
+    store.join(store_name(number))
+}
+
+/// The damage of a part whose directory does not exist.
+pub(crate) fn missing_damage(part: &Path) -> Damage {
+    whole_file(part, 0, "this part of the store is missing".into())
+}
 
 /// The numbers of the directories with parts, in order.
 fn numbers(store: &Path) -> Result<Vec<usize>, StoreError> {
@@ -20,31 +42,88 @@ fn numbers(store: &Path) -> Result<Vec<usize>, StoreError> {
     let io = |source| StoreError::io("list", store, source);
     let mut numbers = Vec::new();
     for entry in patiently(|| fs::read_dir(store).map_err(io))? {
-        let name = entry.map_err(io)?.file_name();
-        let digits = name.to_str().and_then(|name| name.strip_prefix(PREFIX));
-        let number =
-            digits.and_then(|digits| digits.parse().ok().filter(|number: &usize| number.to_string() == digits));
-        numbers.extend(number.filter(|_| store.join(&name).is_dir()));
+        let path = entry.map_err(io)?.path();
+        numbers.extend(number_of(&path).filter(|_| path.is_dir()));
     }
     numbers.sort_unstable();
     Ok(numbers)
 }
 
-/// Whether a directory has directories with parts.
-#[cfg(feature = "ring")]
-pub(crate) fn has_parts(store: &Path) -> bool {
-    numbers(store).is_ok_and(|numbers| !numbers.is_empty())
+/// The number in the store's file; 0 without the file. `None` if the file is damaged.
+fn noted_count(store: &Path) -> Option<usize> {
+    let path = store.join(COUNT_NAME);
+    if !path.is_file() {
+        return Some(0);
+    }
+    let bytes = file::read_small(&path, 32).ok()?;
+    str::from_utf8(&bytes).ok()?.trim().parse().ok().filter(|count| *count <= PARTS_MAX)
 }
 
-/// The paths that can be parts, and the damage of the parts that are missing before the last one.
+/// Whether a directory has parts, or should have them.
+#[cfg(feature = "ring")]
+pub(crate) fn has_parts(store: &Path) -> bool {
+    store.join(COUNT_NAME).is_file() || numbers(store).is_ok_and(|numbers| !numbers.is_empty())
+}
+
+/// The paths that can be parts, and the damage of the parts that are missing.
 pub(crate) fn list(store: &Path) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
-    let (numbers, path) = (numbers(store)?, |number: usize| store.join(format!("{PREFIX}{number}")));
+    // The number comes first: a writer makes the directories before it raises the number.
+    let noted = noted_count(store);
+    let (numbers, path) = (numbers(store)?, |number| path(store, number));
     let end = numbers.last().copied().unwrap_or(0);
     if end >= PARTS_MAX {
         return Err(StoreError::Unsupported(format!("{}: a store has at most {PARTS_MAX} parts", path(end).display())));
     }
-    let absent = (0..end).filter(|number| !numbers.contains(number));
-    let missing =
-        absent.map(|number| whole_file(&path(number), 0, "this part of the store is missing".into())).collect();
+    let absent = (0..end.max(noted.unwrap_or(0))).filter(|number| !numbers.contains(number));
+    let mut missing: Vec<Damage> = absent.map(|number| missing_damage(&path(number))).collect();
+    if noted.is_none() {
+        let what = "the number of parts cannot be read, so the last parts can be missing: write it into this file";
+        missing.push(whole_file(&store.join(COUNT_NAME), 0, what.into()));
+    }
     Ok((std::iter::once(store.into()).chain(numbers.into_iter().map(path)).collect(), missing))
+}
+
+/// The error for a store in which no part has a segment.
+pub(crate) fn nothing_in(store: &Path, missing: &[Damage]) -> StoreError {
+    match missing.first() {
+        Some(damage) => StoreError::Unsupported(format!("{}; {damage}", StoreError::NoStore(store.into()))),
+        None => StoreError::NoStore(store.into()),
+    }
+}
+
+/// The streams of which two parts have messages with the same sequences. Each part numbers its raw frames by itself.
+///
+/// A stream can move to another part and back. But each start begins new segments, so the ranges of its segments never overlap.
+pub(crate) fn doubled<'a>(readers: impl Iterator<Item = &'a Reader> + Clone) -> Vec<&'a str> {
+    if readers.clone().nth(1).is_none() {
+        return Vec::new();
+    }
+    let is_numbered = |key: &str| key.contains("/r") && !key.starts_with(RAW_PREFIX) && !is_unplaced(key);
+    let mut parts: HashMap<&str, usize> = HashMap::new();
+    for stream in readers.clone().flat_map(Reader::streams).filter(|stream| is_numbered(&stream.key)) {
+        *parts.entry(&stream.key).or_default() += 1;
+    }
+    parts.retain(|_, count| *count > 1);
+    let mut ranges = Vec::new();
+    for (part, reader) in readers.enumerate().filter(|_| !parts.is_empty()) {
+        let totals = reader.segments().iter().flat_map(|segment| &segment.summary.streams);
+        let shared = totals.filter(|totals| parts.contains_key(&*totals.key));
+        ranges.extend(shared.filter_map(|totals| Some((&*totals.key, totals.class(RangeClass::Data).span()?, part))));
+    }
+    ranges.sort_unstable();
+    let overlaps = |ranges: &&[(&str, (u64, u64), usize)]| {
+        // The range that reaches highest so far.
+        let (_, (_, mut end), mut owner) = ranges[0];
+        ranges[1..].iter().any(|&(_, (first, last), part)| {
+            let is_doubled = first <= end && part != owner;
+            (end, owner) = (end, owner).max((last, part));
+            is_doubled
+        })
+    };
+    ranges.chunk_by(|a, b| a.0 == b.0).filter(overlaps).map(|ranges| ranges[0].0).collect()
+}
+
+/// The damage for one of the [`doubled`] streams.
+pub(crate) fn doubled_damage(store: &Path, key: &str) -> Damage {
+    whole_file(store, 0, format!("several parts have messages of {key} with the same sequences"))
 }

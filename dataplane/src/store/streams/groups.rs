@@ -44,7 +44,7 @@ impl SideGroups {
     }
 
     /// Adds the sides that only `other` knows.
-    fn complete(&mut self, other: SideGroups) {
+    pub(crate) fn complete(&mut self, other: SideGroups) {
         self.0.iter_mut().zip(other.0).for_each(|(own, other)| *own = own.or(other));
     }
 }

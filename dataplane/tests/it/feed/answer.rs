@@ -234,3 +234,16 @@ fn a_replay_keeps_the_rest_of_a_gap_and_counts_late_fills_without_a_place() {
     assert_eq!((code, got), (Some(3), ranges(&[("message", far + 1, far + 5)])), "{log}");
     assert!(log.contains("4 late fills left out"), "{log}");
 }
+
+#[test]
+fn one_answer_has_the_messages_of_several_parts() {
+    let folder = tempfile::tempdir().expect("a folder");
+    for (part, numbers) in [("part-1", 1..=5), ("", 6..=9), ("part-0", 10..=12)] {
+        let mut writer = Writer::open(&folder.path().join(part), "r0");
+        writer.messages(numbers, body);
+        writer.close();
+    }
+    let server = Server::start(folder.path(), &[]);
+    assert_eq!(server.ask(4, 8), packet(4, 8, body));
+    assert!(server.stop().starts_with("1 request, 8 messages sent"));
+}

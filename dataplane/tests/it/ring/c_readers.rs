@@ -22,7 +22,7 @@ use crate::support::ring::mirrors::Shm;
 /// What a loaded host needs for what takes milliseconds.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-const C: (&str, &[&str]) = ("cc", &["-std=c11"]);
+pub const C: (&str, &[&str]) = ("cc", &["-std=c11"]);
 const CPP: (&str, &[&str]) = ("c++", &["-x", "c++", "-std=c++17"]);
 const WARNINGS: &[&str] = &["-O2", "-Wall", "-Wextra", "-Wpedantic", "-Werror"];
 const SANITIZERS: [&str; 3] = ["", "-fsanitize=thread", "-fsanitize=address,undefined"];
@@ -32,7 +32,7 @@ fn root() -> PathBuf {
 }
 
 /// Compiles a program three times: plain, and for each sanitizer. `None` without a compiler: the test counts as skipped.
-fn compile(folder: &Path, (compiler, language): (&str, &[&str]), source: &str) -> Option<Vec<PathBuf>> {
+pub fn compile(folder: &Path, (compiler, language): (&str, &[&str]), source: &str) -> Option<Vec<PathBuf>> {
     let name = Path::new(source).file_stem().expect("a file").to_str().expect("ASCII");
     let started: Result<Vec<(PathBuf, Child)>, _> = SANITIZERS
         .iter()
@@ -60,12 +60,12 @@ fn compile(folder: &Path, (compiler, language): (&str, &[&str]), source: &str) -
     Some(compiled.collect())
 }
 
-fn start(program: &Path, words: &[&str]) -> Child {
+pub fn start(program: &Path, words: &[&str]) -> Child {
     Command::new(program).args(words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs")
 }
 
 /// Standard output of a program that must end well. `None` where a sanitizer does not support the host's memory layout.
-fn finish(program: Child) -> Option<String> {
+pub fn finish(program: Child) -> Option<String> {
     let output = program.wait_with_output().expect("it ends");
     let errors = String::from_utf8_lossy(&output.stderr);
     if errors.contains("unexpected memory mapping") {
@@ -78,7 +78,7 @@ fn finish(program: Child) -> Option<String> {
 }
 
 /// Waits until each of the programs has mapped the ring that is at the path now.
-fn wait_for_readers<'a>(ring: &Path, programs: impl IntoIterator<Item = &'a Child>) {
+pub fn wait_for_readers<'a>(ring: &Path, programs: impl IntoIterator<Item = &'a Child>) {
     let (begun, ring) = (Instant::now(), ring.to_str().expect("ASCII"));
     for program in programs {
         // A program that cannot run has no such file: its output has the reason.

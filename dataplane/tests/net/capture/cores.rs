@@ -1,6 +1,6 @@
 //! One feed on two cores, in the real program: users see one feed, one store and one limit, also after a change of the cores.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use crate::appliance::{
 };
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
-use crate::support::ring::mirrors::Shm;
+use crate::support::ring::mirrors::{Shm, Sluice};
 
 const CHANNELS: u8 = 4;
 
@@ -124,6 +124,51 @@ fn streams_continue_and_stay_one_feed_when_the_cores_change() {
         done(directory, &["store", "verify", "store"]);
         fs::remove_dir_all(directory.join("store/part-1")).expect("it is there");
         assert_eq!(output(directory, &["store", "query", "store"]).status.code(), Some(3), "the last part is missing");
+    });
+}
+
+/// The messages and gaps that `ring tail --json` has printed, as first and last sequence, by stream.
+fn printed(lines: &str) -> BTreeMap<String, Vec<(u64, u64)>> {
+    let mut streams: BTreeMap<String, Vec<(u64, u64)>> = BTreeMap::new();
+    for row in lines.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
+        if let (Some("message" | "gap"), Some(first)) = (row["kind"].as_str(), row["sequence"].as_u64()) {
+            let range = (first, row["last"].as_u64().unwrap_or(first));
+            streams.entry(row["stream"].to_string()).or_default().push(range);
+        }
+    }
+    streams
+}
+
+#[test]
+fn readers_get_each_message_once_when_the_cores_change() {
+    netns::run(|| {
+        if !has_two_cpus() {
+            return;
+        }
+        let (folder, mut exchange, ring) = (workspace(), Exchange::new(20), Shm::new("readers"));
+        let (directory, feed) = (folder.path(), format!("publish = \"{}\"", ring.text()));
+        let tail = ["ring", "tail", ring.text(), "--from", "oldest", "--json"];
+        let followers = [&["--follow"][..], &["--follow", "--store", "store"]]
+            .map(|more| Sluice::start_in(directory, &[&tail[..], more].concat()));
+        let (mut with_cursor, mut expected) = (String::new(), Vec::new());
+        let (none, two) = (&[][..], &["rx", "work"][..]);
+        let layouts = [(none, ""), (two, ""), (two, "publish_core = \"work\""), (none, "")];
+        for (first, (cores, more)) in (1..).step_by(23).zip(layouts) {
+            let run = exchange.capture(directory, cores, &format!("{feed}\n{more}"), "segment = \"8MiB\"");
+            exchange.send(10, |channel| channel);
+            run.until("all packets have come", |status| emitted(status) == 80);
+            expected.extend((first > 1).then(|| (first - 3, first - 1)));
+            expected.extend((first..first + 20).map(|sequence| (sequence, sequence)));
+            let is_complete = |lines: &str| printed(lines).into_values().eq([(); 4].map(|()| expected.clone()));
+            for follower in &followers {
+                until("a follower has all messages", || is_complete(&follower.log()).then_some(()));
+            }
+            let more = ["--store", "store", "--cursor", "cursor", "--idle", "100ms"];
+            with_cursor += &done(directory, &[&tail[..], &more].concat());
+            assert!(is_complete(&with_cursor), "{with_cursor}");
+            run.stop();
+            exchange.channels.iter_mut().for_each(|channel| drop(channel.segment(3)));
+        }
     });
 }
 

@@ -61,6 +61,8 @@ pub fn open_output<'a>(
     if let Some(bytes) = sizes.map(|file| Some(file?.len())).sum::<Option<u64>>() {
         settings.segment_bytes = settings.segment_bytes.min(bytes.saturating_mul(4).max(SEGMENT_BYTES_MIN));
     }
+    // The runs of the parts would be unknown, so messages could be stored twice.
+    path.map(crate::store::without_parts).transpose().map_err(store_failure)?;
     let opened = path.map(|path| SyncStore::resume(path, settings)).transpose().map_err(store_failure)?;
     let (store, earlier) = opened.unzip();
     let earlier = earlier.unwrap_or_default();

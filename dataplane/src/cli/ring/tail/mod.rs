@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use super::{duration, failure};
+use super::{duration, failure, inspect_first};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::feed::messages::{Message, Value as Field};
 use crate::ring::feed::follow::{FeedFollower, Followed};
-use crate::ring::inspect::{Inspected, inspect};
+use crate::ring::inspect::Inspected;
 use crate::ring::producer_liveness::Producer;
 use crate::ring::raw::{RawRead, RawReader};
 use crate::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
@@ -35,7 +35,7 @@ const WRITER_EVERY: Duration = Duration::from_millis(20);
 /// Arguments of `sluice ring tail`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The ring's file.
+    /// The ring's file, or the directory with the rings of a feed's parts.
     #[arg(value_parser = values::path_argument())]
     pub ring: PathBuf,
     /// The first record: `latest` (the newest one), `head` (the next one), `oldest`, or a sequence.
@@ -132,7 +132,7 @@ pub fn run(mut args: Args) -> Outcome {
         Some(_) => Box::new(BufWriter::with_capacity(1 << 16, stdout)),
         None => Box::new(stdout),
     };
-    let mut out = Out { out, json: args.json, missed: 0, missing: Vec::new() };
+    let mut out = Out { out, json: args.json, missed: 0, faults: 0, missing: Vec::new() };
     let began = clock::monotonic_ns();
     let told = loop {
         if let Some(store) = &args.store {
@@ -164,7 +164,7 @@ fn is_feed(ring: &Inspected) -> bool {
 fn ring_of(args: &mut Args, began_ns: i64) -> Result<Inspected, Failure> {
     let mut told = false;
     loop {
-        let error = match inspect(&args.ring) {
+        let error = match inspect_first(&args.ring) {
             Ok(found) => return Ok(found),
             Err(error) => error,
         };
@@ -205,6 +205,8 @@ struct Out<'a> {
     json: bool,
     /// Records that the ring had overwritten or never had, after the first printed one.
     missed: u64,
+    /// Errors of single parts of a feed.
+    faults: u64,
     /// Other records that the output lacks: one line for each cause.
     missing: Vec<String>,
 }
@@ -214,6 +216,9 @@ impl Out<'_> {
     fn finish(mut self, partial: bool) -> Outcome {
         if self.missed > 0 {
             self.missing.push(format!("{} of the ring missed", counted(self.missed, "record")));
+        }
+        if self.faults > 0 {
+            self.missing.push(format!("{} of the feed's parts, named above", counted(self.faults, "fault")));
         }
         self.missing.iter().for_each(|line| eprintln!("sluice: ring tail: {line}"));
         if self.missing.is_empty() || partial {
@@ -232,6 +237,13 @@ impl Out<'_> {
             false if details.is_null() => writeln!(self.out, "-- {what}"),
             false => writeln!(self.out, "-- {what} {details}"),
         }
+    }
+
+    /// Reports that one part of a feed has failed. The others continue.
+    fn part_fault(&mut self, error: &RingError) -> std::io::Result<()> {
+        eprintln!("sluice: ring tail: {error}");
+        self.faults += 1;
+        self.marker("a part has failed", json!({"cause": error.to_string()}))
     }
 
     /// Prints a change of the producer. Returns whether more records can come.
@@ -258,7 +270,14 @@ fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
     let mut before = None;
     let mut idle_since = clock::monotonic_ns();
     while args.count.is_none_or(|count| records < count) {
-        match follower.recv(Wait::Futex { spins: SPINS }, WAIT).map_err(|error| Ended::Ring(failure(error)))? {
+        let received = match follower.recv(Wait::Futex { spins: SPINS }, WAIT) {
+            Err(error) if error.is_of_part() => {
+                out.part_fault(&error)?;
+                continue;
+            }
+            received => received.map_err(|error| Ended::Ring(failure(error)))?,
+        };
+        match received {
             Received::Record { record, .. } => {
                 before.get_or_insert(record.lapped);
                 missed(out, &mut losses, (record.lapped, record.skipped))?;

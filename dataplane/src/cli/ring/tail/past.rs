@@ -6,11 +6,11 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::{Args, Ended, First, Out, WRITER_EVERY, is_feed, is_over, print_feed};
-use crate::cli::ring::history_failure;
+use crate::cli::ring::{history_failure, inspect_first};
 use crate::cli::store::interrupt::Interrupt;
 use crate::cli::{Exit, Failure};
 use crate::history::{Begin, CursorReader, HistoryError, HistorySettings, ReturnedGaps, Save};
-use crate::ring::inspect::inspect;
+use crate::ring::feed::part_files::has_ring_parts;
 use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
 use crate::sys::clock;
 use crate::units::{NANOS_PER_SECOND, counted};
@@ -39,13 +39,16 @@ fn failed(error: HistoryError) -> Ended {
 /// Opens the feed. With `--follow`, waits for its store. Then the output begins with its first record.
 fn open(args: &Args, store: &Path) -> Result<CursorReader, Ended> {
     let (path, began) = (args.ring.display(), clock::monotonic_ns());
-    match inspect(&args.ring) {
+    match inspect_first(&args.ring) {
         Ok(found) if !is_feed(&found) => {
             let message = format!("ring tail: {path} is not the ring of a feed: leave out --store");
             return Err(Ended::Ring(Failure::usage(message)));
         }
         Err(error) if error.is_not_yet() && args.follow => {
             eprintln!("sluice: waiting for a writer to make the ring {path}; reading the store meanwhile");
+        }
+        Err(error) if error.is_not_yet() && has_ring_parts(&args.ring) => {
+            eprintln!("sluice: {error}: reading only the store")
         }
         Err(error) if error.is_not_yet() => eprintln!("sluice: there is no ring {path}: reading only the store"),
         _ => {}
@@ -131,6 +134,9 @@ pub(super) fn feed(args: &Args, store: &Path, out: &mut Out<'_>) -> Result<(), E
                 if !out.producer_event(&event, args.follow)? {
                     break;
                 }
+            }
+            Err(HistoryError::Ring(error)) if error.is_of_part() => {
+                out.part_fault(&error)?;
             }
             Err(error) if error.is_loss() => {
                 eprintln!("sluice: ring tail: {error}");

@@ -1,0 +1,110 @@
+//! Turns what the parts cannot give into gaps, or into an error if no sequence is known. Puts late fills in the place of their gap.
+
+use super::PartsReader;
+use crate::history::fills::Fill;
+use crate::history::reader::{Head, deleted_text, gap_part};
+use crate::history::{HistoryError, ring_key};
+use crate::store::scan::{Damage, LostSequences};
+use crate::wire::feed_record::FeedMeta;
+
+impl PartsReader {
+    /// Makes the next part of a gap ready: a late fill, or the messages before the next one. Returns whether no part remains.
+    pub(super) fn give_gap(&mut self, gap: &Head) -> Result<bool, HistoryError> {
+        let Some(place) = gap.place() else { return Ok(true) };
+        let (first, key) = (self.streams.first_new(&place), self.streams.key(place.stream).unwrap_or_default());
+        let mut lowest: Option<&Fill> = None;
+        for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
+            let fill = records.first_fill(key, first, place.last)?;
+            lowest = lowest.into_iter().chain(fill).min_by_key(|fill| fill.header.sequence);
+        }
+        let not_held;
+        (self.head, not_held) = gap_part(gap, first, lowest, self.before_store, &mut self.body);
+        self.not_held = self.not_held.saturating_add(not_held);
+        let given = self.head.place().unwrap_or(place);
+        self.streams.pass(&given);
+        Ok(given.last >= place.last)
+    }
+
+    /// Notes damage at the reader's place in a part.
+    pub(super) fn note_damage(&mut self, place: usize, damage: &Damage, now_ns: i64) -> Result<(), HistoryError> {
+        // The ring may still have the messages.
+        self.copy_all(now_ns)?;
+        let part = &mut self.store.parts[place];
+        // Of several damaged files in a row, the first one has the lost sequences of all.
+        part.is_in_damage |= !damage.lost.is_empty();
+        let (mut is_placed, mut is_named) = (part.is_in_damage, false);
+        for lost in &damage.lost {
+            if let Some(key) = ring_key(&lost.stream).filter(|key| self.is_ours(key)) {
+                (self.before_store, is_named) = (None, true);
+                is_placed &= self.note_lost(&key, lost, now_ns)?;
+            }
+        }
+        // A lost file can also have had streams that its neighbours do not show.
+        if !is_named && !damage.lost.is_empty() && damage.offset == 0 {
+            let open: Vec<(String, u64)> = self.streams.open().map(|(key, next)| (key.into(), next)).collect();
+            is_placed &= self.store.keys().any(|key| self.is_ours(key))
+                && open.iter().all(|(key, next)| self.continues(key, *next));
+        }
+        if !is_placed {
+            self.note_loss(self.store.path.clone(), format!("records are missing: {damage}"));
+        }
+        Ok(())
+    }
+
+    /// Whether a later record of the stream will show which of the messages from `next` on are missing.
+    fn continues(&mut self, key: &str, next: u64) -> bool {
+        self.store.sequences(key).is_some_and(|(_, highest)| highest >= next)
+            || self.live.has_stream(self.streams.place(key))
+    }
+
+    /// Notes the lost sequences of one stream. Returns false if no gap can show the loss.
+    fn note_lost(&mut self, key: &str, lost: &LostSequences, now_ns: i64) -> Result<bool, HistoryError> {
+        let stream = self.streams.place(key);
+        let next = self.streams.next(stream);
+        // 0 stands for an unknown beginning.
+        let first = next.unwrap_or(lost.first.max(1));
+        if let Some(last) = lost.last.filter(|last| *last < first) {
+            // Either the reader has passed these messages, or they are late fills or doubled.
+            return Ok(self.streams.is_below_floor(stream, last));
+        }
+        let end = lost.last.map_or(first, |last| last.saturating_add(1));
+        let is_stored = self.store.sequences(key).is_some_and(|(_, highest)| highest >= end);
+        if !is_stored && lost.last.is_none() && !self.live.has_stream(stream) {
+            return Ok(false);
+        }
+        if next.is_none() {
+            self.streams.begin_at(key, first);
+        }
+        if let Some(last) = lost.last.filter(|_| !is_stored) {
+            self.rescue(stream, (first, last), i64::MAX, now_ns)?;
+            let known_ns = self.streams.anchor().map(|(.., capture_ns)| capture_ns).or(self.from_ns);
+            let capture_ns = known_ns.or_else(|| Some(self.stored_times()?.0)).unwrap_or(0);
+            let meta = FeedMeta { stream_index: stream as u32, capture_ns, ..FeedMeta::default() };
+            self.ready.push_back((Head::not_held(meta, first, last), Vec::new()));
+        }
+        Ok(true)
+    }
+
+    /// Retention has deleted the reader's place in a part. Notes an error, unless the stored sequences show what is missing.
+    /// `was_unread`: the reader knows that the part had more records.
+    #[cold]
+    pub(super) fn note_deleted(&mut self, place: usize, was_unread: bool) {
+        self.before_store = None;
+        let part = &self.store.parts[place];
+        let is_empty = part.segments().next().is_none();
+        let is_own = |key| is_empty || part.records.as_ref().is_some_and(|records| records.stream(key).is_some());
+        let lowest = |key| self.store.sequences(key).map(|(lowest, _)| lowest);
+        let (mut open, ended) = (Vec::from_iter(self.streams.open()), self.streams.ended(false));
+        if open.is_empty() {
+            // A stop ends all streams, and the next start continues them.
+            open.extend(ended.iter().map(|stream| (stream.key.as_str(), stream.next)));
+            open.retain(|&(key, next)| self.store.sequences(key).is_some_and(|(_, highest)| highest >= next));
+        }
+        let has_gap = open.iter().any(|&(key, next)| is_own(key) && lowest(key).is_some_and(|lowest| lowest > next));
+        let continues = open.iter().any(|&(key, _)| is_own(key)) && open.iter().all(|&(key, _)| lowest(key).is_some());
+        // An empty part shows nothing of the streams that it had.
+        if !has_gap && (!continues || (is_empty && was_unread)) {
+            self.note_loss(part.path.clone(), deleted_text(&self.streams));
+        }
+    }
+}

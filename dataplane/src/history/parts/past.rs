@@ -1,0 +1,302 @@
+//! Merges the parts of the store by time, and keeps their places current while the reader is in the ring.
+
+use super::part::{Goal, Part};
+use super::{EDITION_RECORDS, PartsReader};
+use crate::history::reader::{Head, Offer, Step, head_of};
+use crate::history::stored::Entry;
+use crate::history::streams::{Place, Verdict};
+use crate::history::{HistoryError, fills, published};
+use crate::ring::Received;
+use crate::store::{Select, StoreError};
+use crate::units::NANOS_PER_MILLI;
+use crate::wire::feed_record::{FeedMeta, FeedRecord};
+
+/// Each part is checked once in this time. A reader that is twice as much behind the store goes back to it.
+const CHECK_EVERY_NS: i64 = 500 * NANOS_PER_MILLI;
+
+/// A part that is read until a stream has passed a sequence.
+#[derive(Clone, Copy)]
+pub(super) struct Detour {
+    part: usize,
+    stream: usize,
+    last: u64,
+}
+
+impl PartsReader {
+    /// Reads one entry of the store.
+    pub(super) fn step_store(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
+        self.forget_old();
+        self.attach(now_ns)?;
+        self.copy_ahead(now_ns)?;
+        if !self.check_store(now_ns)? {
+            return Ok(Step::Wait);
+        }
+        let earliest = self.earliest(now_ns)?;
+        match earliest {
+            _ if !self.faults.is_empty() => Ok(Step::Again),
+            Some(part) => self.step_part(part, now_ns),
+            None => self.at_end_of_store(now_ns),
+        }
+    }
+
+    /// The part whose entry comes next.
+    fn earliest(&mut self, now_ns: i64) -> Result<Option<usize>, StoreError> {
+        let mut earliest: Option<(usize, i64)> = None;
+        for place in 0..self.store.parts.len() {
+            if self.store.parts[place].has_lost_place() {
+                self.note_deleted(place, true);
+            }
+            if let Some(time) = self.store.parts[place].next_ns(now_ns)? {
+                earliest = earliest.filter(|(_, known)| *known <= time).or(Some((place, time)));
+            }
+        }
+        while let Some(&Detour { part, stream, last }) = self.detours.last() {
+            if self.streams.next(stream).is_none_or(|next| next <= last)
+                && self.store.parts[part].next_ns(now_ns)?.is_some()
+            {
+                return Ok(Some(part));
+            }
+            self.detours.pop();
+        }
+        Ok(earliest.map(|(place, _)| place))
+    }
+
+    fn step_part(&mut self, place: usize, now_ns: i64) -> Result<Step, HistoryError> {
+        let Some(head) = self.next_of(place, now_ns)? else { return Ok(Step::Again) };
+        let Some(record) = head.place() else { return Ok(Step::Again) };
+        let offer = match self.leaves_out(&record) {
+            true => Offer::Known,
+            false if self.finds_earlier(place, &record, now_ns)? => return Ok(Step::Again),
+            false => self.offer(&head)?,
+        };
+        let Some(records) = &mut self.store.parts[place].records else { return Ok(Step::Again) };
+        match offer {
+            Offer::GapFirst => return Ok(Step::Record),
+            Offer::Given => {
+                self.body.clear();
+                self.body.extend_from_slice(records.body());
+            }
+            Offer::Known | Offer::Hole => {}
+        }
+        records.pass();
+        Ok(if matches!(offer, Offer::Given) { Step::Record } else { Step::Again })
+    }
+
+    /// The next entry of a part, if it is a record of the feed. It handles and passes all other entries.
+    fn next_of(&mut self, place: usize, now_ns: i64) -> Result<Option<Head>, HistoryError> {
+        let part = &mut self.store.parts[place];
+        let Some(records) = part.records.as_mut().filter(|records| records.is_at_hand()) else { return Ok(None) };
+        let (head, key, header) = match records.peek()? {
+            None => return Ok(None),
+            Some(Entry::Record(stored)) => (head_of(stored), stored.key.clone(), stored.header),
+            Some(Entry::Damage(damage)) => {
+                let damage = damage.clone();
+                self.note_damage(place, &damage, now_ns)?;
+                self.store.parts[place].records.iter_mut().for_each(|records| records.pass());
+                return Ok(None);
+            }
+            Some(Entry::Moved) => {
+                records.pass();
+                // The part was replaced, so its arrival indexes begin again.
+                if records.next_arrival() > records.end() {
+                    part.seek(0);
+                }
+                return Ok(None);
+            }
+        };
+        let gap_last = header.sequence_last(records.body());
+        part.is_in_damage = false;
+        part.doubt_ns.take_if(|doubt_ns| header.capture_ns > *doubt_ns);
+        let is_ours = self.is_ours(&key);
+        let Some(mut head) = head.filter(|_| is_ours) else {
+            if is_ours && fills::is_late(&header) && self.wants_all_fills {
+                let stream = self.streams.place(&key);
+                self.fills_left_out += u64::from(self.streams.is_before_first(stream, header.sequence));
+            }
+            self.store.parts[place].records.iter_mut().for_each(|records| records.pass());
+            return Ok(None);
+        };
+        head.meta.stream_index = self.streams.place(&key) as u32;
+        head.gap_last = (head.record == Some(FeedRecord::Gap)).then_some(gap_last);
+        Ok(Some(head))
+    }
+
+    /// Whether another part or the ring has messages that must come before this record. They are then read next.
+    fn finds_earlier(&mut self, part: usize, record: &Place, now_ns: i64) -> Result<bool, HistoryError> {
+        let next = self.streams.next(record.stream);
+        let (first, last) = match self.judge(record) {
+            Verdict::Hole { first, last } => (first, last),
+            Verdict::Next if record.kind == FeedRecord::Gap && record.flags & FeedMeta::FLAG_NOT_HELD != 0 => {
+                return self.rescue(record.stream, (record.first, record.last), record.capture_ns, now_ns);
+            }
+            Verdict::Next if next.is_none() && record.first > 1 => (0, record.first - 1),
+            Verdict::Next | Verdict::Known => return Ok(false),
+        };
+        if self.searched.replace((record.stream, first)) == Some((record.stream, first)) {
+            return Ok(false);
+        }
+        if let Some(detour) = self.search_parts(part, record.stream, (first, last), next.is_some())? {
+            self.detours.push(detour);
+            return Ok(true);
+        }
+        Ok(next.is_some() && self.rescue(record.stream, (first, last), record.capture_ns, now_ns)?)
+    }
+
+    /// The part with the lowest of these sequences. The times do not show it if the clock was set between two starts.
+    /// `may_go_back`: also before the reader's place in a part.
+    #[cold]
+    fn search_parts(
+        &mut self,
+        own: usize,
+        stream: usize,
+        (first, last): (u64, u64),
+        may_go_back: bool,
+    ) -> Result<Option<Detour>, StoreError> {
+        // A new segment can be of a new start. The reader may not know yet what the start before it wrote last.
+        if self.store.parts[own].has_new_segment() {
+            self.refresh_parts()?;
+        }
+        let (key, mut lowest) = (self.key(stream), None::<(u64, u64, Detour)>);
+        for (place, part) in self.store.parts.iter_mut().enumerate() {
+            let (at, is_waiting) = (part.place(), place == own || self.detours.iter().any(|other| other.part == place));
+            let Some(records) = &mut part.records else { continue };
+            let Some((index, info)) = records.stream(&key) else { continue };
+            let Some((_, highest)) = info.sequences.filter(|(low, high)| *low <= last && *high >= first) else {
+                continue;
+            };
+            let found = records.find(Select::Sequence { stream: index, first, last }, |found| {
+                let (_, kind) = published(&found.header, found.stamp_source, 0)?;
+                matches!(kind, FeedRecord::Message | FeedRecord::Gap).then_some((found.header.sequence, found.arrival))
+            })?;
+            let can_read = |arrival| if arrival < at { may_go_back } else { !is_waiting && arrival < records.end() };
+            if let Some((sequence, arrival)) = found.filter(|(_, arrival)| can_read(*arrival))
+                && lowest.is_none_or(|(known, ..)| sequence < known)
+            {
+                lowest = Some((sequence, arrival, Detour { part: place, stream, last: last.min(highest) }));
+            }
+        }
+        let Some((_, arrival, detour)) = lowest else { return Ok(None) };
+        if arrival < self.store.parts[detour.part].place() {
+            self.store.parts[detour.part].seek(arrival);
+        }
+        Ok(Some(detour))
+    }
+
+    /// No part has a record now.
+    fn at_end_of_store(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
+        if !self.has_ring() {
+            let ends = !self.live.awaits_ring() && !self.has_ended && !self.store.has_more();
+            self.has_ended |= ends;
+            return Ok(if ends { Step::Event(Received::Died) } else { Step::Wait });
+        }
+        self.in_store = self.must_wait(now_ns)?;
+        Ok(if self.in_store { Step::Wait } else { Step::Again })
+    }
+
+    /// Goes back to the store, as it is now.
+    pub(super) fn join_store(&mut self) -> Result<Step, HistoryError> {
+        self.refresh_parts()?;
+        for place in 0..self.store.parts.len() {
+            self.catch_up(place)?;
+            self.store.parts[place].goal = None;
+        }
+        self.streams.set_floors();
+        self.in_store = true;
+        Ok(Step::Again)
+    }
+
+    /// Afterwards the reader knows all that was written before the segments that it knew until now.
+    fn refresh_parts(&mut self) -> Result<(), StoreError> {
+        let newest: Vec<Option<i64>> = self.store.parts.iter().map(Part::newest_ns).collect();
+        self.store.parts.iter_mut().try_for_each(Part::refresh)?;
+        self.list_parts()?;
+        self.store.parts.iter_mut().zip(newest).for_each(|(part, newest_ns)| part.compared_ns = newest_ns);
+        Ok(())
+    }
+
+    pub(super) fn list_parts(&mut self) -> Result<(), StoreError> {
+        for fault in self.store.list()? {
+            self.note_loss(self.store.path.clone(), fault);
+        }
+        Ok(())
+    }
+
+    /// Checks the next part. One at a time, so that a reader of the ring pauses only for a moment.
+    pub(super) fn check_part(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
+        let (place, count) = (self.store.turn, self.store.parts.len());
+        (self.store.turn, self.store.check_ns) = ((place + 1) % count, now_ns + CHECK_EVERY_NS / count as i64);
+        self.progress += EDITION_RECORDS;
+        if !self.in_store || self.store.parts[place].records.is_none() {
+            self.store.parts[place].refresh()?;
+        }
+        let part = &mut self.store.parts[place];
+        if part.segments().next().is_none() && part.has_lost_place() {
+            self.note_deleted(place, true);
+        }
+        if place == 0 {
+            self.list_parts()?;
+        }
+        let is_current = self.in_store || (self.check_store(now_ns)? && self.catch_up(place)?);
+        if is_current { Ok(Step::Again) } else { self.join_store() }
+    }
+
+    /// Moves the place of a part over the records that came from the ring. False: the part must be read.
+    fn catch_up(&mut self, place: usize) -> Result<bool, StoreError> {
+        let part = &self.store.parts[place];
+        if !part.has_more() {
+            self.store.parts[place].goal = None;
+            return Ok(true);
+        }
+        // Retention can have passed the place, and the totals do not show whether a gap or an end came.
+        let is_passed = part.records.as_ref().is_some_and(|records| records.first() > part.place().max(part.first));
+        if part.doubt_ns.is_some() || part.is_at_hand() || is_passed {
+            return Ok(false);
+        }
+        let (goal, old) = (part.goal_now(|key| self.is_ours(key)), self.store.parts[place].goal.take());
+        if self.has_reached(&goal)? {
+            self.jump(place, &goal);
+            return Ok(true);
+        }
+        if let Some(old) = old {
+            if !self.has_reached(&old)? {
+                return Ok(false);
+            }
+            self.jump(place, &old);
+        }
+        self.store.parts[place].goal = Some(goal);
+        Ok(true)
+    }
+
+    fn jump(&mut self, place: usize, goal: &Goal) {
+        let part = &mut self.store.parts[place];
+        part.seek(goal.end.max(part.place()));
+    }
+
+    fn has_reached(&mut self, goal: &Goal) -> Result<bool, StoreError> {
+        for (key, &(after_data, mark)) in &goal.streams {
+            let stream = self.streams.place(key);
+            self.note_passed(stream)?;
+            if !self.streams.next(stream).map_or(after_data == 0, |next| next >= after_data.max(mark)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Notes the end of an unknown stream, if the store has its last message before the reader's place.
+    pub(super) fn note_passed(&mut self, stream: usize) -> Result<(), StoreError> {
+        if self.streams.next(stream).is_some() {
+            return Ok(());
+        }
+        let key = self.key(stream);
+        let stored = self.store.parts.iter_mut().filter_map(|part| part.records.as_mut());
+        let Some(records) = stored.max_by_key(|records| records.sequences(&key).map(|(_, highest)| highest)) else {
+            return Ok(());
+        };
+        if let Some(next) = records.next_before(&key, records.next_arrival())? {
+            self.streams.ended_at(&key, next);
+            self.early.extend(self.from_ns.map(|_| stream));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,97 @@
+"""A feed that several cores write: a directory of rings, and a store with parts."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import shutil
+from collections.abc import Iterable
+from pathlib import Path
+
+from support import PATIENCE, Case, caught, run, shared, wait_until
+
+import sluice
+
+MESSAGES = 300
+
+
+@functools.cache
+def channel(number: int) -> Path:
+    """Return a store with one stream of its own."""
+    capture, store = shared() / f"channel-{number}.pcap", shared() / f"channel-{number}"
+    words = ("--protocol", "moldudp64", "--messages", str(MESSAGES), "--session", str(number + 1))
+    run("feed", "generate", *words, "--out", capture)
+    run("feed", "arbitrate", capture, capture, "--out", store)
+    return store
+
+
+def by_stream(messages: Iterable[sluice.Message]) -> list[list[int]]:
+    """Return the sequences of each stream."""
+    streams: dict[str | None, list[int]] = {}
+    for message in messages:
+        streams.setdefault(message.stream, []).append(message.sequence)
+    return list(streams.values())
+
+
+BOTH = [list(range(1, MESSAGES + 1))] * 2
+
+
+class Parts(Case):
+    """The calls are those for one core."""
+
+    def play_parts(self, *channels: int) -> Path:
+        """Play a channel into each part. The players begin when a reader is there."""
+        rings = self.folder / "rings"
+        rings.mkdir()
+        files = [rings / f"part-{part}-of-{len(channels)}" for part in range(len(channels))]
+        for number, file in zip(channels, files, strict=True):
+            self.start("ring", "play", channel(number), file, "--arena", "1MiB", "--flat-out")
+
+        def is_ready(path: Path) -> bool:
+            with contextlib.suppress(FileNotFoundError), path.open("rb") as file:
+                return any(file.read(8))
+            return False
+
+        wait_until(lambda: all(map(is_ready, files)))
+        return rings
+
+    def store(self) -> Path:
+        """Return a store with two parts."""
+        for part in range(2):
+            self.copy(channel(part), f"store/part-{part}")
+        (self.folder / "store/parts").write_text("2\n")
+        return self.folder / "store"
+
+    def test_batches_have_one_number_for_each_stream(self) -> None:
+        """Both rings give their stream the index 0."""
+        with sluice.feed(self.play_parts(0, 1)) as feed:
+            indexes = {int(index) for batch in feed.batches() for index in batch.records["stream_index"]}
+            self.assertEqual((indexes, len(set(feed.streams.values()))), ({0, 1}, 2))
+
+    def test_an_event_loop_reads_all_parts(self) -> None:
+        """The loop ends when both parts have ended."""
+
+        async def read() -> list[sluice.Message]:
+            with sluice.feed(self.play_parts(0, 1)) as feed:
+                return [message async for message in feed]
+
+        self.assertEqual(by_stream(asyncio.run(asyncio.wait_for(read(), PATIENCE))), BOTH)
+
+    def test_a_stream_in_two_parts_is_a_warning(self) -> None:
+        """The messages come twice, but not silently."""
+        with caught() as found, sluice.feed(self.play_parts(0, 0)) as feed:
+            self.assertEqual(len(list(feed)), 2 * MESSAGES)
+        self.assertIn("can come twice", str(found[0].message))
+
+    def test_a_cursor_continues_in_each_part(self) -> None:
+        """The second reader begins after the saved message. A missing last part is damage."""
+        store = self.store()
+        with sluice.feed(store=store, cursor=self.cursor, autosave=False) as feed:
+            first = [next(feed) for _ in range(400)][:350]
+            feed.save(first[-1])
+        with sluice.feed(store=store, cursor=self.cursor) as feed:
+            self.assertEqual(by_stream([*first, *feed]), BOTH)
+        shutil.rmtree(store / "part-1")
+        with sluice.feed(store=store) as feed, self.assertRaisesRegex(sluice.DamageError, "part-1"):
+            next(feed)
