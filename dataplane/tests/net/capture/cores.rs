@@ -152,7 +152,7 @@ fn readers_get_each_message_once_when_the_cores_change() {
             .map(|more| Sluice::start_in(directory, &[&tail[..], more].concat()));
         let (mut with_cursor, mut expected) = (String::new(), Vec::new());
         let (none, two) = (&[][..], &["rx", "work"][..]);
-        let layouts = [(none, ""), (two, ""), (two, "publish_core = \"work\""), (none, "")];
+        let layouts = [(none, ""), (two, ""), (two, "publish_core = 'work'"), (none, "")];
         for (first, (cores, more)) in (1..).step_by(23).zip(layouts) {
             let run = exchange.capture(directory, cores, &format!("{feed}\n{more}"), "segment = \"8MiB\"");
             exchange.send(10, |channel| channel);
