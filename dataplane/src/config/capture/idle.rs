@@ -5,6 +5,7 @@ use serde::Deserialize;
 use super::{Core, Feed, Idle, Interface};
 use crate::config::quantity::Span;
 use crate::config::root::Config;
+use crate::config::umem::frames_needed;
 
 /// `hold` and `side_timeout` must be so many naps long. A queue's nap and an arbiter's nap can delay one side, and must cause no gap.
 const NAPS_IN_A_WAIT: u32 = 4;
@@ -29,9 +30,18 @@ impl Config {
         for (place, given) in toml::from_str::<Given>(text)?.core.iter().enumerate() {
             if given.idle.is_none() && self.only_records(&self.cores[place]) {
                 self.cores[place].idle = Idle::Nap(Span::default());
+                if self.lacks_frames(&self.cores[place]) {
+                    self.cores[place].idle = Idle::Park;
+                }
             }
         }
         Ok(())
+    }
+
+    /// Whether a given `frames` is too small for an interface of the core. A nap makes the default `ring` longer.
+    fn lacks_frames(&self, core: &Core) -> bool {
+        let mut interfaces = self.interfaces.iter().filter(|interface| interface.cores.contains(&core.name));
+        interfaces.any(|interface| (1..frames_needed(self, interface)).contains(&u64::from(interface.frames)))
     }
 
     /// A worker on the core that waits for sockets or readers. Nothing of that ends a nap.
@@ -118,6 +128,8 @@ mod tests {
             ("cpu = 1", "cpu = 1, idle = 'park'", "qs"),
             ("cpu = 3", "cpu = 3, idle = 'nap'", "qasx"),
             ("cores = ['q']", "cores = ['q'], ring = 1024", "as"),
+            ("cores = ['q']", "cores = ['q'], frames = 65536", "as"),
+            ("cores = ['q']", "cores = ['q'], frames = 77824", "qas"),
             ("interface = 'eth1'", "source = 'file', file = 'a.pcap'", ""),
         ] {
             assert_eq!(napping(&CAPTURE.replace(old, new)), naps, "{new}");
