@@ -3,7 +3,8 @@
 
 Each tool runs its server and its own client, which verifies the checksum of every ledger.
 Every trial starts both programs, and all its ledgers count. It prints a line `trial {...}`.
-The lines `figure {...}` at the end are about all valid trials. This needs root, ip, tc and zstd. The servers store their ledgers in TMPDIR.
+The lines `figure {...}` at the end are about all valid trials.
+This needs root, ip, tc and zstd. The servers store their ledgers in TMPDIR.
 """
 
 import argparse

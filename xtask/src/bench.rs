@@ -17,11 +17,12 @@ pub struct Args {
     #[command(subcommand)]
     between: Option<Between>,
     /// Run only the benchmarks with this in their name: a file (`packet`, `store`, `ring`, `ring-mirror`), a part of ring-mirror
-    /// (`ring-even-rates`, `ring-parked`, `ring-hub`, `ring-ladder`), or a part of a criterion file. "figures" measures all
+    /// (`ring-even-rates`, `ring-parked`, `ring-hub`, `ring-ladder`, `ring-tcp`, `ring-sleeping`), or a part of a criterion file. "figures" measures all
     /// figures with a target, and writes a record to bench/results if the host is idle.
     name: Option<String>,
     /// With "figures", run only these parts, with commas between them: packet, arbiter, pipeline, replay, xdp, disk, query, live,
-    /// ring, ring-mirror, ledger-targets, ledger-windows, ledger-crowd, ledger-replay, ledger-stretch.
+    /// ring, ring-batches, ring-idle, ring-readers, ring-mirror, ring-tcp, ring-sleeping, ledger-pipe, ledger-targets,
+    /// ledger-windows, ledger-crowd, ledger-replay, ledger-stretch.
     part: Option<String>,
     /// Run each benchmark once with little data, to test it. This measures nothing.
     #[arg(long)]
@@ -69,7 +70,7 @@ pub fn run(args: Args) -> Result<(), String> {
 
 /// The benchmark file for mirrors. Some of its parts have names of their own.
 const RING_MIRROR: &str = "ring-mirror";
-const RING_PARTS: [&str; 4] = ["even-rates", "parked", "hub", "ladder"];
+const RING_PARTS: [&str; 6] = ["even-rates", "parked", "hub", "ladder", "tcp", "sleeping"];
 
 /// The name `ring-ladder` means the part `ladder`.
 fn part_of_ring_mirror(name: &str) -> Option<&str> {

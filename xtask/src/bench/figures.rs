@@ -38,11 +38,15 @@ const PARTS: &[Part] = &[
     ("query", Some("query"), |run| run.program("query", &[], QUERY_REPEATS)),
     ("live", Some("live"), |run| run.program("live", &[], 1)),
     ("ring", Some("ring"), |run| run.program("ring", &[], 1)),
+    ("ring-batches", Some("ring"), |run| run.program("ring", &["batches"], 1)),
     ("ring-idle", Some("ring-idle"), |run| run.program("ring-idle", &[], 1)),
     (READERS, Some(READERS), Run::readers),
     ("ring-mirror", Some("ring-mirror"), |run| {
         run.program("ring-mirror", &["mirror", "even-rates", "parked", "hub", "ladder"], 1)
     }),
+    ("ring-tcp", Some("ring-mirror"), |run| run.program("ring-mirror", &["tcp"], 1)),
+    ("ring-sleeping", Some("ring-mirror"), |run| run.program("ring-mirror", &["sleeping"], 1)),
+    ("ledger-pipe", None, Run::ledger_pipe),
     ("ledger-targets", Some("ledger"), |run| run.program("ledger", &["targets"], 1)),
     ("ledger-windows", Some("ledger"), |run| run.program("ledger", &["windows"], 1)),
     ("ledger-crowd", Some("ledger"), |run| run.program("ledger", &["crowd"], 1)),
@@ -154,6 +158,15 @@ impl Run {
         let mut cargo = bench(&[READERS]);
         cargo.envs(self.python.iter().map(|python| ("SLUICE_PYTHON", python)));
         self.figures_of(&mut cargo)
+    }
+
+    /// 305 ledgers, so that the p99 is not the slowest one.
+    fn ledger_pipe(&mut self) -> Result<(), String> {
+        let mut python = shell::command("python3");
+        python.args(["bench/peers/ledger.py", "--cases=pipe", "--rounds=5", "--ledgers=60", "--interval=200ms"]);
+        self.figures_of(python.arg("--sluice").arg(shell::target_folder().join("release/sluice")))?;
+        let is_valid = self.samples.keys().any(|name| name.starts_with("ledger-pipe/"));
+        if is_valid { Ok(()) } else { Err("no trial was valid".into()) }
     }
 
     fn figures_of(&mut self, command: &mut Command) -> Result<(), String> {
@@ -304,7 +317,10 @@ mod tests {
     #[test]
     fn parts_are_chosen_by_name_or_by_a_piece_of_it() {
         let names = |list| parts(list).map(|parts| parts.iter().map(|part| part.0).collect::<Vec<_>>());
-        assert_eq!(names("replay,ring-").unwrap(), ["replay", "ring-idle", "ring-readers", "ring-mirror"]);
+        assert_eq!(
+            names("replay,ring-").unwrap(),
+            ["replay", "ring-batches", "ring-idle", "ring-readers", "ring-mirror", "ring-tcp", "ring-sleeping"]
+        );
         assert_eq!(names("").unwrap().len(), PARTS.len());
         assert!(names("query,qery").unwrap_err().contains("\"qery\""));
     }

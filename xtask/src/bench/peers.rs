@@ -2,7 +2,7 @@
 //!
 //! Captures use a veth pair (`bench/peers/capture.py`), and rings two processes (`bench/peers`, a workspace of its own). Ledgers use
 //! two namespaces (`bench/peers/ledger.py`). These programs print a line for each trial. This command makes a record
-//! and a page of them.
+//! of them. Each table of the page comes from the newest record that has it.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -19,12 +19,19 @@ mod page;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Run only this part: raw (captures of all programs), stages (sluice with more and more work), rings or ledgers.
-    #[arg(long, value_parser = PARTS)]
-    only: Option<String>,
-    /// Number of trials for each cell of the tables. Publish no result with fewer than 10.
-    #[arg(long, default_value_t = 10)]
-    rounds: usize,
+    /// Run only these parts, with commas between them: raw (captures of all programs), stages (sluice with more and more work),
+    /// rings, ledgers. The page keeps the other tables.
+    #[arg(long, value_parser = PARTS, value_delimiter = ',')]
+    only: Vec<String>,
+    /// Number of trials for each cell of the tables; ledgers get half as many. The page shows the number.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
+    /// Measure this program in captures and ledgers, and do not build one.
+    #[arg(long, value_name = "PROGRAM")]
+    sluice: Option<PathBuf>,
+    /// Captures: leave out the table of other conditions, such as compilers on the same CPUs.
+    #[arg(long)]
+    without_conditions: bool,
     /// Run two short trials of each cell and record nothing, to test this command.
     #[arg(long)]
     short: bool,
@@ -34,41 +41,42 @@ pub struct Args {
     /// The folder with `corestreamd` and `benchrunner` of remote-core-poc. Without it only sluice streams ledgers.
     #[arg(long, value_name = "DIR")]
     ledger_peer: Option<PathBuf>,
-    /// Write the page from this record again, and measure nothing.
-    #[arg(long, value_name = "RECORD")]
-    render: Option<PathBuf>,
+    /// Write the page from the records in bench/results again, and measure nothing.
+    #[arg(long)]
+    render: bool,
 }
 
 const PARTS: [&str; 4] = ["raw", "stages", "rings", "ledgers"];
+/// The name of each record has this after its day and commit.
+const RECORD_MARK: &str = "-peers";
 /// Time limit for the build of Aeron.
 const AERON_PATIENCE: Duration = Duration::from_secs(600);
 /// Time limit for all trials of one program.
 const PATIENCE: Duration = Duration::from_secs(3_600);
 
 pub fn run(args: Args) -> Result<(), String> {
-    if let Some(path) = &args.render {
-        let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
-        let record: Value = serde_json::from_str(&text).map_err(|error| format!("{}: {error}", path.display()))?;
-        return publish(&record, path);
+    if args.render {
+        return publish();
     }
-    let wanted = |part: &str| args.only.as_deref().is_none_or(|only| only == part);
+    let wanted = |part: &str| args.only.is_empty() || args.only.iter().any(|only| only == part);
     let mut record = host::facts();
     let (mut trials, mut about) = (Vec::new(), Vec::new());
     let captures = wanted("raw") || wanted("stages");
     if (captures || wanted("ledgers")) && !shell::is_root() {
         return Err("captures and ledgers need root (namespaces, XDP): run as root, or use --only rings".into());
     }
-    shell::run(&mut shell::cargo(&["build", "--quiet", "--release", "-p", "sluice"]))?;
+    let sluice = if captures || wanted("ledgers") { program(&args, &mut record)? } else { PathBuf::new() };
     let rings = if wanted("rings") { Some(build_rings(!args.without_aeron, &mut about)?) } else { None };
     let measure = || {
         if captures {
             let tables = PARTS[..2].iter().filter(|part| wanted(part)).copied().collect::<Vec<_>>().join(",");
-            read_trials(&mut capture_command(&args, &tables), &mut trials, &mut about)?;
+            read_trials(&mut capture_command(&args, &sluice, &tables), "raw", &mut trials, &mut about)?;
         }
         if wanted("ledgers") {
-            read_trials(&mut ledger_command(&args), &mut trials, &mut about)?;
+            read_trials(&mut ledger_command(&args, &sluice), "ledger", &mut trials, &mut about)?;
         }
-        rings.map_or(Ok(()), |program| read_trials(&mut rings_command(&args, &program), &mut trials, &mut about))
+        rings
+            .map_or(Ok(()), |program| read_trials(&mut rings_command(&args, &program), "ring", &mut trials, &mut about))
     };
     let ((), idleness) = host::measured(!args.short, measure)?;
     record["load_before"] = json!(idleness.load_before);
@@ -77,28 +85,45 @@ pub fn run(args: Args) -> Result<(), String> {
     record["about"] = json!(about);
     record["cells"] = json!(cells::cells(&trials));
     record["controls"] = json!(cells::controls(&trials));
-    if args.short || args.only.is_some() {
-        println!("{}", page::page(&record, "no record")?);
+    if args.short {
+        println!("{}", page::page(&[page::Record::of(record, "no record".into())?]));
         return Ok(());
     }
-    publish(&record, &host::write_record(&record, "cells", "-peers")?)
+    let parts: String = args.only.iter().flat_map(|part| ["-", part]).collect();
+    println!("recorded in {}", host::write_record(&record, "cells", &format!("{RECORD_MARK}{parts}"))?.display());
+    publish()
 }
 
-fn capture_command(args: &Args, tables: &str) -> Command {
+/// The program to measure. The record gets its version, because a given one may be of another commit.
+fn program(args: &Args, record: &mut Value) -> Result<PathBuf, String> {
+    let program = match &args.sluice {
+        Some(given) => std::path::absolute(given).map_err(|error| format!("{}: {error}", given.display()))?,
+        None => {
+            shell::run(&mut shell::cargo(&["build", "--quiet", "--release", "-p", "sluice"]))?;
+            shell::target_folder().join("release/sluice")
+        }
+    };
+    record["program"] = json!(shell::output(shell::command(&program).arg("--version"))?.trim());
+    Ok(program)
+}
+
+fn capture_command(args: &Args, sluice: &Path, tables: &str) -> Command {
     let mut python = shell::command("python3");
-    python.args(["bench/peers/capture.py", "--veth", "--tables", tables, "--sluice"]);
-    python.arg(shell::target_folder().join("release/sluice"));
+    python.args(["bench/peers/capture.py", "--veth", "--tables", tables, "--sluice"]).arg(sluice);
     python.arg("--out").arg(shell::target_folder().join("bench-peers"));
     match args.short {
         true => python.args(["--rates", "10k,20k", "--seconds", "0.2", "--rounds", "2", "--refutations", "1"]),
         false => python.args(["--rounds", &args.rounds.to_string()]),
     };
+    if args.without_conditions {
+        python.args(["--refutations", "0"]);
+    }
     python
 }
 
-fn ledger_command(args: &Args) -> Command {
+fn ledger_command(args: &Args, sluice: &Path) -> Command {
     let mut python = shell::command("python3");
-    python.args(["bench/peers/ledger.py", "--sluice"]).arg(shell::target_folder().join("release/sluice"));
+    python.args(["bench/peers/ledger.py", "--sluice"]).arg(sluice);
     if let Some(folder) = &args.ledger_peer {
         python.arg("--peer").arg(folder);
     }
@@ -131,11 +156,11 @@ fn build_rings(aeron: bool, about: &mut Vec<Value>) -> Result<PathBuf, String> {
             Ok(()) => return Ok(program),
             Err(why) => {
                 eprintln!("peers: without Aeron: {why}");
-                about.push(json!({"lacking": {"aeron": why}}));
+                about.push(json!({"table": "ring", "lacking": {"aeron": why}}));
             }
         }
     } else {
-        about.push(json!({"lacking": {"aeron": "not requested"}}));
+        about.push(json!({"table": "ring", "lacking": {"aeron": "not requested"}}));
     }
     shell::run(&mut cargo(&[]))?;
     Ok(program)
@@ -162,7 +187,12 @@ fn within(command: &mut Command, patience: Duration) -> Result<(), String> {
 }
 
 /// Reads the `trial` and `about` lines of a program.
-fn read_trials(command: &mut Command, trials: &mut Vec<Value>, about: &mut Vec<Value>) -> Result<(), String> {
+fn read_trials(
+    command: &mut Command,
+    table: &str,
+    trials: &mut Vec<Value>,
+    about: &mut Vec<Value>,
+) -> Result<(), String> {
     let line = shell::shown(command);
     eprintln!("$ {line}");
     let spawned = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
@@ -181,7 +211,10 @@ fn read_trials(command: &mut Command, trials: &mut Vec<Value>, about: &mut Vec<V
                 eprintln!("  {}", brief(&value));
                 trials.push(value);
             }
-            "about" => about.push(value),
+            "about" => {
+                value["table"] = json!(table);
+                about.push(value);
+            }
             _ => {}
         }
         if started.elapsed() > PATIENCE {
@@ -212,11 +245,18 @@ fn without_folders(command: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Writes the page of a record.
-fn publish(record: &Value, path: &Path) -> Result<(), String> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let text = page::page(record, &format!("[bench/results/{name}](../../bench/results/{name})"))?;
+/// Writes the page of all records.
+fn publish() -> Result<(), String> {
+    let folder = shell::root().join("bench/results");
+    let mut records = Vec::new();
+    for name in shell::file_names(&folder)?.iter().filter(|name| name.contains(RECORD_MARK)) {
+        let record = serde_json::from_str(&shell::read(&folder.join(name))?).map_err(|error| error.to_string());
+        let source = format!("[{name}](../../bench/results/{name})");
+        let record = record.and_then(|record| page::Record::of(record, source));
+        records.push(record.map_err(|error| format!("bench/results/{name}: {error}"))?);
+    }
+    let text = page::page(&records);
     shell::write(&shell::root().join("docs/benchmarks/peers.md"), &text)?;
-    println!("{text}\nrecorded in {}; the tables are in docs/benchmarks/peers.md", path.display());
+    println!("{text}\nthe tables are in docs/benchmarks/peers.md");
     Ok(())
 }

@@ -100,13 +100,18 @@ fn ring_rows() -> Vec<Row> {
             row(format!("{at}/rtt_of_floor"), what("round trip, times the floor"), "x", AtMost(1.05));
             row(format!("{at}/paced_of_floor"), what("one way, paced, times the floor"), "x", AtMost(1.2));
             row(format!("{at}/single_of_ringfire"), what("single records, times ringfire"), "x", AtLeast(1.0));
-            row(format!("{at}/batch_of_ringfire"), what("batches, times ringfire"), "x", AtLeast(1.2));
             row(format!("{at}/rtt_p50"), "  round trip / 2".into(), "ns", Target::None);
             row(format!("{at}/paced_p50"), "  one way, paced".into(), "ns", Target::None);
             row(format!("{at}/single"), "  single records".into(), "M/s", Target::None);
+            let at = format!("ring-batches/{placement}/{bytes}");
+            row(format!("{at}/sluice/batch_of_ringfire"), what("batches, times ringfire"), "x", AtLeast(1.1));
+            row(format!("{at}/sluice/batch"), "  sluice".into(), "M/s", Target::None);
+            row(format!("{at}/ringfire/batch"), "  ringfire".into(), "M/s", Target::None);
         }
     }
     row("ring-idle/200/cpu".into(), "ring serve with 200 idle mirrors, part of a CPU".into(), "%", AtMost(50.0));
+    let name = "ring-readers/records/rust_of_ringfire";
+    row(name.into(), "reading a waiting record in Rust, times ringfire".into(), "x", AtMost(1.0));
     for reader in READERS {
         row(format!("ring-readers/{reader}"), format!("reading one record from a ring: {reader}"), "ns", Target::None);
     }
@@ -142,6 +147,40 @@ fn ring_rows() -> Vec<Row> {
     }
     rows
 }
+
+/// Mirrors beside ringfire.
+fn mirror_rows() -> Vec<Row> {
+    let mut rows = Vec::new();
+    let mut row = |name, what, unit, target| rows.push(row(name, what, unit, target));
+    for load in ["1k", "10k", "100k", "1m"] {
+        let at = format!("ring-tcp/{load}/tcp");
+        let what = format!("mirror over TCP, {load}/s: p50, times ringfire");
+        row(format!("{at}/sluice/p50_of_ringfire"), what, "x", AtMost(1.0));
+        row(format!("{at}/sluice/p50"), "  sluice".into(), "us", Target::None);
+        row(format!("{at}/ringfire-linger0/p50"), "  ringfire, pacing off".into(), "us", Target::None);
+    }
+    for load in ["1k", "10k", "20k", "100k"] {
+        let at = format!("ring-sleeping/{load}/udp");
+        let what = format!("sleeping mirror over UDP, {load}/s: p99, times ringfire");
+        row(format!("{at}/sluice-parked/p99_of_ringfire"), what, "x", AtMost(1.0));
+        for tool in ["sluice", "ringfire"] {
+            row(format!("{at}/{tool}-parked/p99"), format!("  {tool}: p99"), "us", Target::None);
+            row(format!("{at}/{tool}-parked/p50"), "    p50".into(), "us", Target::None);
+            row(format!("{at}/{tool}-parked/cpu"), "    server and mirror, part of a CPU".into(), "%", Target::None);
+        }
+    }
+    rows
+}
+
+/// Ledgers from a pipe, with default settings.
+const PIPE_ROWS: &[(&str, &str, &str, Target)] = &[
+    ("ledger-pipe/sluice/last_byte_p99", "ledger from a pipe, from the last byte: p99", "ms", AtMost(3.0)),
+    ("ledger-pipe/sluice/last_byte_p50", "  p50", "ms", Target::None),
+    ("ledger-pipe/sluice/first_of_later", "delay of the first ledger, times a later one", "x", AtMost(2.0)),
+    ("ledger-pipe/sluice/first_delay", "  the first one: pipeline minus the 7.5 ms window", "ms", Target::None),
+    ("ledger-pipe/sluice/delay_p50", "  all, p50", "ms", Target::None),
+    ("ledger-pipe/sluice/cpu", "  CPU time of both ends for one ledger", "ms", Target::None),
+];
 
 /// The figures of ledgers.
 fn ledger_rows() -> Vec<Row> {
@@ -202,9 +241,11 @@ fn ledger_rows() -> Vec<Row> {
 
 /// All figures.
 pub fn rows() -> Vec<Row> {
-    let fixed =
-        FIXED_ROWS.iter().map(|(name, what, unit, target)| row(name.to_string(), what.to_string(), unit, *target));
-    fixed.chain(ring_rows()).chain(ledger_rows()).collect()
+    let fixed = FIXED_ROWS
+        .iter()
+        .chain(PIPE_ROWS)
+        .map(|(name, what, unit, target)| row(name.to_string(), what.to_string(), unit, *target));
+    fixed.chain(ring_rows()).chain(mirror_rows()).chain(ledger_rows()).collect()
 }
 
 impl Target {

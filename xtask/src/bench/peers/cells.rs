@@ -8,11 +8,15 @@ use serde_json::Value;
 use crate::bench::stats::{self, Verdict};
 
 /// The figures of a trial that a record keeps.
-const FIGURES: [&str; 16] = [
+const FIGURES: [&str; 20] = [
     "reached",
     "calls_per_1000_frames",
     "delay_p50_ms",
     "delay_p99_ms",
+    "last_byte_p50_ms",
+    LAST_BYTE_P99,
+    "first_delay_ms",
+    "first_of_later",
     "cpu_ms_per_ledger",
     "wire_percent",
     "lost_ppm",
@@ -26,6 +30,8 @@ const FIGURES: [&str; 16] = [
     "longest_ns",
     "records_per_second",
 ];
+/// A trial has too few ledgers for a p99. So this figure is not the median of the trials, but the p99 of all their ledgers.
+const LAST_BYTE_P99: &str = "last_byte_p99_ms";
 /// One program, measured as two tools. A difference between them is an error of the method.
 const CONTROL: [&str; 2] = ["sluice", "sluice again"];
 
@@ -66,6 +72,12 @@ fn samples(trials: &[&Value], figure: &str) -> Vec<f64> {
     trials.iter().filter(|trial| trial["valid"] == true).filter_map(|trial| trial[figure].as_f64()).collect()
 }
 
+fn last_byte_p99(trials: &[&Value]) -> f64 {
+    let lists =
+        trials.iter().filter(|trial| trial["valid"] == true).filter_map(|trial| trial["last_bytes_ms"].as_array());
+    stats::quantile(&lists.flatten().filter_map(Value::as_f64).collect::<Vec<_>>(), 0.99)
+}
+
 /// The cells of these trials, sorted by table, case, rate and tool.
 pub fn cells(trials: &[Value]) -> Vec<Cell> {
     let mut groups = BTreeMap::<_, Vec<&Value>>::new();
@@ -77,7 +89,8 @@ pub fn cells(trials: &[Value]) -> Vec<Cell> {
         let figure = |name: &&str| {
             let samples = samples(&trials, name);
             let [lowest, highest] = [0.0, 1.0].map(|part| stats::quantile(&samples, part));
-            (!samples.is_empty()).then(|| (name.to_string(), [stats::median(&samples), lowest, highest]))
+            let middle = if *name == LAST_BYTE_P99 { last_byte_p99(&trials) } else { stats::median(&samples) };
+            (!samples.is_empty()).then(|| (name.to_string(), [middle, lowest, highest]))
         };
         let valid = trials.iter().filter(|trial| trial["valid"] == true).count();
         let figures = FIGURES.iter().filter_map(figure).collect();
@@ -167,6 +180,16 @@ mod tests {
         assert_eq!((cells.len(), cell.trials, cell.valid, cell.rate), (3, 10, 9, Some(100_000)));
         assert_eq!(cell.figures["cpu_us_per_frame"], [5.0, 1.0, 9.0]);
         assert!(!cell.figures.contains_key("p50_ns"));
+    }
+
+    #[test]
+    fn the_p99_from_the_last_byte_is_that_of_all_valid_ledgers() {
+        let trial = |slowest: f64, valid: bool| {
+            let all = [vec![1.0; 49], vec![slowest]].concat();
+            json!({"table": "ledger", "valid": valid, "last_byte_p99_ms": slowest, "last_bytes_ms": all})
+        };
+        let trials = [trial(2.0, true), trial(3.0, true), trial(4.0, true), trial(5.0, true), trial(9.0, false)];
+        assert_eq!(cells(&trials)[0].figures[LAST_BYTE_P99], [3.0, 2.0, 5.0]);
     }
 
     #[test]
