@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub use self::view::BlobView;
+use self::view::copy_long;
 use super::consumer::{ConsumerSettings, ExpectedRing, Reader, Received, SlotState, StartAt};
 use super::error::RingError;
 use super::flow_control::Blocked;
@@ -23,6 +24,8 @@ use crate::wire::ring::{DESCRIPTOR_BYTES, Descriptor, Geometry, Placed};
 
 /// Words of a descriptor, the last of a slot.
 const DESCRIPTOR_WORDS: usize = DESCRIPTOR_BYTES / 8;
+/// Words of a cache line.
+const LINE_WORDS: usize = 8;
 
 /// Writes a blob into the arena in parts.
 #[derive(Debug)]
@@ -408,6 +411,28 @@ impl<M: Record> BlobConsumer<M> {
         self.reader.pass();
         self.reader.tell();
         Some(Ok((record, result)))
+    }
+
+    /// Copies the next record's blob to the front of `out`, which only grows, and returns its length. `None`: there is no record, or
+    /// [`BlobConsumer::try_recv`] must handle it. A short blob is copied as one complete cache line, so its length needs no branch.
+    #[inline(always)]
+    pub(super) fn copy_next(&mut self, out: &mut Vec<u8>) -> Option<(BlobRecord<M>, usize)> {
+        let (record, descriptor) = self.take_slot()?;
+        let arena = self.reader.view.arena.as_ref()?;
+        let (at, bytes) = (arena.arena.place_of(&descriptor)?, descriptor.len as usize);
+        if self.reader.is_behind() {
+            arena.fetch_ahead(at);
+        }
+        match (arena.data.get(at / 8..)?.first_chunk::<LINE_WORDS>(), out.first_chunk_mut::<{ 8 * LINE_WORDS }>()) {
+            (Some(line), Some(to)) if bytes <= to.len() => slots::copy_words(line, to),
+            _ => copy_long(arena.data.get(at / 8..at / 8 + bytes.div_ceil(8))?, out),
+        }
+        if arena.lapped(descriptor.offset) {
+            return None;
+        }
+        self.reader.pass();
+        self.reader.tell();
+        Some((record, bytes))
     }
 
     /// The record at the cursor and the place of its blob. The cursor does not move.

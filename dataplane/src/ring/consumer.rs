@@ -135,8 +135,7 @@ const POLLS_PER_SEARCH: u32 = 64;
 /// A reader that found this many records without a pause is behind, and prefetches. A reader that keeps up must not prefetch: it would
 /// take cache lines from the producer, which is about to write them.
 const STREAK_MIN: u64 = 32;
-/// How many records ahead it prefetches. A core loads 16 cache lines at once, each in 80 to 140 ns from another core. That is at most
-/// 160 million records of one line a second. Prefetched into the second-level cache 266 million came (24 records ahead: 250).
+/// How many records ahead it prefetches. A line from another core takes 80 to 140 ns, and a record that is in the cache about 3 ns.
 const AHEAD: u64 = 48;
 
 impl Reader {

@@ -299,7 +299,7 @@ impl ArenaView {
     /// Prefetches the blob of a later record, for a reader at byte `at`. Short blobs take one cache line each.
     #[inline(always)]
     pub fn fetch_ahead(&self, at: usize) {
-        const AHEAD_BYTES: usize = 32 * 64;
+        const AHEAD_BYTES: usize = 128 * 64;
         if let Some(word) = self.data.get((at + AHEAD_BYTES) / 8) {
             word.prefetch();
         }

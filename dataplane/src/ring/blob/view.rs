@@ -63,20 +63,11 @@ impl BlobView<'_> {
         out.resize(begin + self.bytes, 0);
         slots::copy_bytes(self.words, &mut out[begin..]);
     }
-
-    /// Copies the blob to the front of `out`, and returns its length. `out` only grows, so a copy calls neither `memset` nor `memcpy`.
-    #[inline(always)]
-    pub(in crate::ring) fn copy_over(&self, out: &mut Vec<u8>) -> usize {
-        if out.len() < size_of_val(self.words) {
-            grow(out, size_of_val(self.words));
-        }
-        slots::copy_words(self.words, out);
-        self.bytes
-    }
 }
 
-#[cold]
+/// Copies words to the front of `out`, which grows to at least a cache line.
 #[inline(never)]
-fn grow(out: &mut Vec<u8>, bytes: usize) {
-    out.resize(bytes, 0);
+pub(super) fn copy_long(words: &[ReadWord], out: &mut Vec<u8>) {
+    out.resize(out.len().max(8 * words.len().max(super::LINE_WORDS)), 0);
+    slots::copy_words(words, out);
 }

@@ -118,7 +118,7 @@ impl RingFollower {
         if self.held.is_some() {
             return None;
         }
-        let (record, body_bytes) = self.consumer.view_next(|_, view| view.copy_over(&mut self.body))?.ok()?;
+        let (record, body_bytes) = self.consumer.copy_next(&mut self.body)?;
         Some(Taken { sequence: record.sequence, meta: record.meta, body_bytes })
     }
 

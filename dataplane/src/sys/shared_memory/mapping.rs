@@ -263,13 +263,13 @@ impl ReadWord {
         self.0.load(order)
     }
 
-    /// Loads the line of this word into the second-level cache.
+    /// Loads the line of this word into the first-level cache.
     #[inline(always)]
     pub fn prefetch(&self) {
         #[cfg(all(target_arch = "x86_64", not(miri)))]
         // SAFETY: reads nothing that the program sees.
         unsafe {
-            std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T1 }>(self.0.as_ptr().cast())
+            std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(self.0.as_ptr().cast())
         };
     }
 
