@@ -13,6 +13,7 @@ use crate::ring::mapping::{Registry, prune};
 use crate::sync::slots;
 use crate::sys::clock::monotonic_coarse_ms;
 use crate::sys::shared_memory::{MapOptions, Mapping, PathState, RingFile, ShmError, WordAt};
+use crate::wire::parts::parse_ring_name;
 use crate::wire::ring::{Geometry, Header, MAGIC, MOVED, MOVING, SERVED_BYTE, offset};
 
 /// Time between two checks of the path. Each check takes two system calls.
@@ -161,6 +162,10 @@ impl Shared {
         // As at the start, only a ring without a producer gives way.
         if lost.path_now() == PathState::Replaced {
             RingFile::create(lost.path(), 0, 0o600, MAGIC)?.unlink();
+        }
+        // The directory of a feed's parts is sluice's own. If this fails, the next step has the error.
+        if lost.path().file_name().and_then(|name| name.to_str()).and_then(parse_ring_name).is_some() {
+            let _ = lost.path().parent().map(std::fs::create_dir);
         }
         // The copy is made under another name, so that the path never has an incomplete ring.
         let mut name = lost.path().as_os_str().to_owned();

@@ -14,7 +14,7 @@ use crate::wire::tri::RangeClass;
 
 const PREFIX: &str = "part-";
 /// The file with the most parts that the store ever had.
-const COUNT_NAME: &str = "parts";
+pub(crate) const COUNT_NAME: &str = "parts";
 /// One for each core of a large host.
 pub(crate) const PARTS_MAX: usize = 256;
 

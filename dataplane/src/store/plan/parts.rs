@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use super::{Opened, StoreParts, open, with_writer};
 use crate::config::Store;
 use crate::feed::arbiter::StoredRuns;
+use crate::store::answer::parts::{COUNT_NAME, number_of};
 use crate::store::handover::Destination;
 use crate::store::retention::shared::Share;
 use crate::store::segment_files::lock_directory;
@@ -20,17 +21,13 @@ use crate::store::store_worker::StoreWorker;
 use crate::store::{StoreError, parts_of};
 use crate::sys::file;
 
-/// The file with the most parts that the store ever had.
-const COUNT_NAME: &str = "parts";
-
 /// The writer of a store or of a part, and the runs of each of its feeds that continues them.
 pub(crate) type Writer = (StoreParts, Vec<Option<StoredRuns>>);
 
 /// The sections of the store's parts that exist on the disk. The first one is the store's own directory.
 pub(crate) fn existing(store: &Store) -> Result<Vec<Store>, StoreError> {
     let (paths, _) = parts_of(&store.path)?;
-    let number = |path: &Path| path.file_name()?.to_str()?.strip_prefix("part-")?.parse().ok();
-    let parts = paths.iter().filter(|path| **path != store.path).filter_map(|path| number(path));
+    let parts = paths.iter().filter(|path| **path != store.path).filter_map(|path| number_of(path));
     Ok(std::iter::once(store.clone()).chain(parts.map(|part| store.part(part))).collect())
 }
 

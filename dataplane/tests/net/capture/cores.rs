@@ -105,6 +105,12 @@ fn streams_continue_and_stay_one_feed_when_the_cores_change() {
             let from_rx = if cores.is_empty() { 80 } else { 40 };
             let line = format!("sluice_capture_handed_over_frames_total{{feed=\"deep\",core=\"work\"}} {from_rx}.0");
             assert!(metrics.contains(&line), "{metrics}");
+            if !cores.is_empty() {
+                fs::remove_dir_all(path).expect("it is there");
+                until("the rings are there again", || {
+                    ["part-0-of-2", "part-1-of-2"].iter().all(|name| ring.join(name).exists()).then_some(())
+                });
+            }
             let live = done(directory, &["ring", "tail", path, "--from", "oldest", "--json", "--idle", "200ms"]);
             assert_eq!(live.matches("\"kind\":\"message\"").count(), 80, "{live}");
             let report = run.stop();
