@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 pub use self::views::{FeedView, QueueView, SideView};
-use super::arbiter_worker::{ArbiterParts, ArbiterWorker, ReportRequest, TimeSource};
+use super::arbiter_worker::{ArbiterParts, ArbiterWorker, Loss, ReportRequest, TimeSource};
 use super::file_worker::{FileSide, FileWorker};
 use super::queue_worker::faults::FrameFaults;
 use super::queue_worker::{Destination, FeedPort, FrameQueue, QueueWorker};
@@ -29,6 +29,9 @@ use crate::wire::framing::segment::Protocol;
 /// Places for lost ranges on their way to the control thread, which reads them only for the status. A range is complete before it is sent.
 /// But two causes that alternate make a range for each change. 640 KiB.
 const LOSSES_CAPACITY: usize = 16_384;
+
+/// The end of that link at the control thread.
+pub(super) type Losses = Mutex<LinkReceiver<Loss>>;
 
 /// The number of receive queues of each interface.
 pub type QueueCounts = BTreeMap<String, u32>;

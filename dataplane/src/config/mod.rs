@@ -4,6 +4,7 @@
 
 pub mod capture;
 mod check;
+mod cores;
 mod diff;
 mod fields;
 mod finding;

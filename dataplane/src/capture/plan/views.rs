@@ -1,12 +1,12 @@
 //! What the control thread reads of the planned workers.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use crate::capture::arbiter_worker::{Loss, ReportRequest};
+use super::Losses;
+use crate::capture::arbiter_worker::ReportRequest;
 use crate::capture::stats::{ArbiterCounter, QueueCounter, SideCounter};
 use crate::metrics::counter::CounterReader;
-use crate::runtime::link::LinkReceiver;
 use crate::units::Side;
 
 /// The status of a running queue.
@@ -54,7 +54,7 @@ pub struct FeedView {
     /// Requests for a report.
     pub desk: Arc<ReportRequest>,
     /// Exact ranges of messages that did not reach the store.
-    pub losses: Mutex<LinkReceiver<Loss>>,
+    pub losses: Losses,
     /// Number of frames in its copy pool.
     pub copy_frames: u32,
 }

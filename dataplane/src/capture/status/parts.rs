@@ -1,23 +1,22 @@
 //! Shows the parts of a feed as one feed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 
 use super::CaptureStatus;
-use crate::capture::arbiter_worker::{Loss, ReportRequest};
-use crate::capture::plan::FeedView;
+use crate::capture::arbiter_worker::ReportRequest;
+use crate::capture::plan::{FeedView, Losses};
 use crate::capture::stats::{ArbiterCounter, SideCounter};
 use crate::metrics::counter::CounterReader;
-use crate::runtime::link::LinkReceiver;
 
 /// What the status keeps of each arbiter of a feed on several cores.
 pub(super) struct Part {
     core: String,
     counters: CounterReader<ArbiterCounter>,
     /// The feed's own view has the link of part 0.
-    pub losses: Option<Mutex<LinkReceiver<Loss>>>,
+    pub losses: Option<Losses>,
 }
 
 /// Joins neighbours with the same name. Returns a view for each feed, and its parts. A feed on one core has none.

@@ -2,8 +2,6 @@
 
 #[cfg(feature = "appliance")]
 pub(crate) mod checked;
-mod idle;
-pub(crate) mod parts;
 pub mod protocols;
 pub mod recover;
 pub(crate) mod side;
@@ -52,6 +50,12 @@ fn plain_words(schema: &mut schemars::Schema) {
     }
 }
 
+/// The default of `idle` depends on the core's workers, so the schema names none.
+#[cfg(feature = "appliance")]
+fn without_default(schema: &mut schemars::Schema) {
+    schema.remove("default");
+}
+
 /// `[[core]]`: one pinned thread.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
 #[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
@@ -63,7 +67,7 @@ pub struct Core {
     pub cpu: usize,
     /// Behaviour without work. Default: `"nap"` if the core only captures and stores, otherwise `"park"`.
     #[serde(default = "Core::idle_default")]
-    #[cfg_attr(feature = "appliance", schemars(transform = idle::without_default))]
+    #[cfg_attr(feature = "appliance", schemars(transform = without_default))]
     pub idle: Idle,
     /// How long it sleeps at a time if it naps.
     #[serde(default = "Core::nap_default")]

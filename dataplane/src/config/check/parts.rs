@@ -1,8 +1,8 @@
 //! The rules of a feed with `cores`, and of its store.
 
 use super::Findings;
-use crate::config::capture::parts::CORES_MAX;
 use crate::config::capture::{Feed, Store};
+use crate::config::cores::parts::CORES_MAX;
 use crate::config::root::Config;
 
 /// Checks `core` and `cores` of a feed.

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::{Core, Feed, Idle, Interface};
+use crate::config::capture::{Core, Feed, Idle, Interface};
 use crate::config::quantity::Span;
 use crate::config::root::Config;
 use crate::config::umem::frames_needed;
@@ -87,12 +87,6 @@ impl Feed {
         let is_long = |wait: Option<Span>| wait.is_none_or(|wait| wait.0 / NAPS_IN_A_WAIT >= nap.0);
         self.publish.is_none() && self.recover.is_none() && is_long(self.hold()) && is_long(self.side_timeout())
     }
-}
-
-/// The default of `idle` depends on the core's workers, so the schema names none.
-#[cfg(feature = "appliance")]
-pub(super) fn without_default(schema: &mut schemars::Schema) {
-    schema.remove("default");
 }
 
 #[cfg(test)]

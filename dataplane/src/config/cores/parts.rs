@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::{Feed, Store};
+use crate::config::capture::{Feed, Store};
 use crate::config::quantity::Bytes;
 use crate::config::root::Config;
 use crate::wire::parts::{ring_name, store_name};
@@ -29,7 +29,7 @@ impl Feed {
     }
 
     /// The most groups that one arbiter takes of a side.
-    pub(super) fn groups_of_an_arbiter(&self) -> usize {
+    pub(in crate::config) fn groups_of_an_arbiter(&self) -> usize {
         self.sides.iter().map(|side| side.groups.len()).max().unwrap_or(0).div_ceil(self.cores.len().max(1))
     }
 

@@ -1,0 +1,4 @@
+//! What follows for the cores from the whole configuration: the parts of a feed, and the behaviour without work.
+
+mod idle;
+pub(crate) mod parts;
