@@ -10,6 +10,7 @@ use crate::wire::parts::{ring_name, store_name};
 /// The most cores of a feed.
 pub(crate) const CORES_MAX: usize = 64;
 /// The least items of a link from a queue to a part: four batches.
+#[cfg(feature = "capture")]
 const PART_LINK_MIN: u32 = 256;
 
 impl Feed {
@@ -19,11 +20,13 @@ impl Feed {
     }
 
     /// The part that takes the group at this position of a side's list.
+    #[cfg(feature = "capture")]
     pub(crate) fn part_of(&self, group_place: usize) -> usize {
         group_place % self.cores.len().max(1)
     }
 
     /// Its number, if it is a part from [`Config::in_parts`].
+    #[cfg(any(test, feature = "capture"))]
     pub(crate) fn part(&self) -> Option<usize> {
         self.cores.iter().position(|core| *core == self.core)
     }
@@ -34,7 +37,7 @@ impl Feed {
     }
 
     /// Items of a link from a queue to an arbiter. The parts share `link`, so a queue needs no more frames than for one core.
-    #[cfg_attr(not(feature = "capture"), expect(dead_code, reason = "only a capture has links"))]
+    #[cfg(feature = "capture")]
     pub(crate) fn queue_link(&self) -> u32 {
         (self.link / self.cores.len().max(1) as u32).max(PART_LINK_MIN).min(self.link)
     }
