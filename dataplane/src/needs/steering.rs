@@ -21,7 +21,8 @@ pub(crate) fn flows<'a>(config: &'a Config, interface: &Interface) -> Vec<Flow<'
     for feed in &config.feeds {
         for side in feed.sides.iter().filter(|side| side.interface.as_ref() == Some(&interface.name)) {
             for (place, text) in side.groups.iter().enumerate() {
-                let core = &feed.arbiter_cores()[feed.part_of(place)];
+                // A wrong file can have both `core` and `cores`.
+                let core = feed.arbiter_cores().get(feed.part_of(place)).unwrap_or(&feed.core);
                 flows.extend(config::group(text).map(|group| Flow { group, feed, core }));
             }
         }

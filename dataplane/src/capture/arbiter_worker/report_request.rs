@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use super::unplaced::FeedFindings;
 use crate::feed::arbiter::findings::Notice;
-use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED};
+use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED, StreamReport};
 use crate::sys::clock;
+use crate::wire::framing::segment::Protocol;
 
 /// A request for an arbiter's report. The arbiter builds the report on its own core.
 #[derive(Default)]
@@ -31,6 +32,8 @@ const REPORT_WAIT_NS: i64 = 200_000_000;
 const REPORT_PAUSE: Duration = Duration::from_millis(1);
 /// Time between two comparisons of the sessions of a feed's parts.
 const COMPARE_EVERY_NS: i64 = 5_000_000_000;
+/// With fewer messages, the other side of a stream may only be late.
+const APART_MESSAGES_MIN: u64 = 100;
 
 impl ReportRequest {
     /// The request for a feed with these parts.
@@ -104,23 +107,19 @@ impl ReportRequest {
         all
     }
 
-    /// A session that two parts have, by their last reports. Asks for new reports from time to time.
+    /// A session whose copies are not merged, by the last reports of the parts. Asks for new reports from time to time.
     fn shared_session(&self) -> Option<Notice> {
         let now = clock::monotonic_ns();
         if now >= self.compare_at.load(Ordering::Relaxed) {
             self.compare_at.store(now + COMPARE_EVERY_NS, Ordering::Relaxed);
             self.parts.iter().for_each(|part| _ = part.ask());
         }
-        let mut owners = BTreeMap::new();
-        for (part, report) in self.parts.iter().enumerate().filter_map(|(part, of)| Some((part, of.newest()?))) {
-            for stream in report.streams.iter().filter(|each| each.stream != SUM_OF_ENDED && each.counts.unique > 0) {
-                let owner = *owners.entry(stream.key).or_insert(part);
-                if owner != part {
-                    return Some(Notice::TwoParts { session: stream.key, parts: [owner, part] });
-                }
-            }
-        }
-        None
+        let reports: Vec<_> = self.parts.iter().map(|part| part.newest()).collect();
+        let streams = reports.iter().enumerate().flat_map(|(part, report)| {
+            report.iter().flat_map(|report| &report.streams).map(move |stream| (part, stream))
+        });
+        let streams = streams.filter(|(_, stream)| stream.stream != SUM_OF_ENDED && stream.counts.unique > 0);
+        in_two_parts(streams.clone()).or_else(|| at_two_places(streams.map(|(_, stream)| stream)))
     }
 
     /// Never waits: returns false while a reader holds the lock. Allocates only for a new notice.
@@ -138,4 +137,32 @@ impl ReportRequest {
         *self.report.lock().expect("another thread panicked while it held this lock") = Some(Arc::new(report));
         self.done.store(true, Ordering::Release);
     }
+}
+
+fn in_two_parts<'a>(mut streams: impl Iterator<Item = (usize, &'a StreamReport)>) -> Option<Notice> {
+    let mut owners = BTreeMap::new();
+    streams.find_map(|(part, stream)| {
+        let owner = *owners.entry(stream.key).or_insert(part);
+        (owner != part).then_some(Notice::TwoParts { session: stream.key, parts: [owner, part] })
+    })
+}
+
+/// The position of a group is a part of a MoldUDP64 stream's name. So sides in different order make two streams of one session.
+/// Channels can also share a session. But then at least one of them has several sides, or all have the same side.
+fn at_two_places<'a>(streams: impl Iterator<Item = &'a StreamReport>) -> Option<Notice> {
+    let mut sessions: BTreeMap<_, Vec<&StreamReport>> = BTreeMap::new();
+    for stream in streams.filter(|stream| stream.key.protocol == Protocol::MoldUdp64) {
+        sessions.entry(stream.key.in_group(0)).or_default().push(stream);
+    }
+    let only_side = |stream: &StreamReport| {
+        let mut heard = stream.sides.iter().filter(|side| side.counts.segments > 0);
+        heard.next().filter(|_| heard.next().is_none()).map(|side| side.side)
+    };
+    let mut apart = sessions.values().filter(|streams| streams.iter().all(|stream| only_side(stream).is_some()));
+    apart.find_map(|streams| {
+        let mut busy = streams.iter().filter(|stream| stream.counts.unique >= APART_MESSAGES_MIN);
+        let first = busy.next()?;
+        let other = busy.find(|other| other.key != first.key && only_side(other) != only_side(first))?;
+        Some(Notice::TwoPlaces { sessions: [first.key, other.key] })
+    })
 }

@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 use crate::capture::metrics::{FEED_GAP, FEED_UNIQUE, NOT_STORED, UNPLACED};
 use crate::capture::plan::FeedView;
 use crate::feed::arbiter::ArbiterReport;
-use crate::feed::arbiter::findings::Notice;
 use crate::feed::arbiter::unplaced::Reason;
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
 use crate::metrics::table::Sample;
@@ -54,8 +53,7 @@ pub(super) fn health(feed: &FeedView, out: &mut Vec<Sign>) {
     }
     if let Some(notice) = findings.found.notices.iter().rfind(|notice| notice.is_fault()) {
         let rule = SignRule::Grows(findings.found.notices.len() as u64 + differing);
-        // Only another configuration ends this one.
-        let lasting = findings.found.notices.iter().find(|notice| matches!(notice, Notice::TwoParts { .. }));
+        let lasting = findings.found.notices.iter().find(|notice| notice.is_lasting());
         let (notice, rule) = lasting.map_or((notice, rule), |lasting| (lasting, SignRule::Holds));
         out.push(Sign::new(HealthReason::CopiesDiffer, rule, name.clone(), format!("feed \"{name}\": {notice}")));
     }

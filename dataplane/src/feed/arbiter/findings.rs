@@ -26,6 +26,8 @@ pub(crate) enum Notice {
     UnknownLoss { session: SessionKey, run: u32, first: u64 },
     /// Two parts of a feed have the same session, so neither can merge all its copies.
     TwoParts { session: SessionKey, parts: [usize; 2] },
+    /// A session has a stream at two positions of the lists of groups, and each stream has other sides.
+    TwoPlaces { sessions: [SessionKey; 2] },
 }
 
 impl Notice {
@@ -33,8 +35,13 @@ impl Notice {
     fn pair(&self) -> Option<[Source; 2]> {
         match self {
             Notice::Differ { sources, .. } | Notice::Apart { sources, .. } => Some(*sources),
-            Notice::WrongRun { .. } | Notice::UnknownLoss { .. } | Notice::TwoParts { .. } => None,
+            _ => None,
         }
+    }
+
+    /// Whether only another configuration ends it.
+    pub fn is_lasting(&self) -> bool {
+        matches!(self, Notice::TwoParts { .. } | Notice::TwoPlaces { .. })
     }
 
     pub fn is_fault(&self) -> bool {
@@ -65,6 +72,10 @@ impl fmt::Display for Notice {
             Notice::UnknownLoss { session, run, first } => write!(
                 f,
                 "{session}/r{run} begins at {first} and does not continue the stored run: the number of messages between them is unknown"
+            ),
+            Notice::TwoPlaces { sessions: [a, b] } => write!(
+                f,
+                "{a} and {b} are one session on different sides, so its copies are not merged: all sides must have the same channels, in the same order"
             ),
             Notice::TwoParts { session, parts: [a, b] } => write!(
                 f,

@@ -339,9 +339,15 @@ fn the_list_of_names_has_every_released_line() {
     let today: std::collections::HashSet<&str> =
         include_str!("../../../../docs/reference/surface.txt").lines().collect();
     let list = std::fs::read_to_string(released.path("surface/surface.txt")).expect("reads");
-    // An argument that has become optional breaks no command line.
-    let is_there =
-        |line: &str| today.contains(line) || line.strip_suffix(": required").is_some_and(|line| today.contains(line));
+    // An argument or a key that has become optional breaks no command line and no file.
+    let is_optional = |line: &str| {
+        let rest = line.strip_suffix(": required").or_else(|| line.strip_suffix(", required"));
+        rest.is_some_and(|line| today.contains(line))
+    };
+    // The one default that has changed on purpose: a core that only records naps. docs/operating/upgrade.md has it.
+    let is_idle =
+        |line: &str| line == "key core[].idle: string, default \"park\"" && today.contains("key core[].idle: string");
+    let is_there = |line: &str| today.contains(line) || is_optional(line) || is_idle(line);
     let missing: Vec<&str> = list.lines().filter(|line| !line.starts_with('#') && !is_there(line)).collect();
     assert_eq!(missing, [""; 0]);
 }

@@ -11,6 +11,7 @@ use crate::appliance::{
     Config, PORT, Publisher, Run, done, emitted, get, output, sluice, stored, streams, until, workspace,
 };
 use crate::support::frames::Udp;
+use crate::support::mold;
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::ring::mirrors::{Shm, Sluice};
 
@@ -20,6 +21,7 @@ const CHANNELS: u8 = 4;
 struct Exchange {
     sides: [Veth; 2],
     channels: Vec<Publisher>,
+    protocol: &'static str,
 }
 
 fn group(channel: u8) -> Ipv4Addr {
@@ -29,7 +31,7 @@ fn group(channel: u8) -> Ipv4Addr {
 impl Exchange {
     fn new(body_bytes: usize) -> Exchange {
         let channels = (0..CHANNELS).map(|channel| Publisher::new(100 + u32::from(channel), body_bytes)).collect();
-        Exchange { sides: ["a", "b"].map(|name| Veth::new(name, 1, 1500)), channels }
+        Exchange { sides: ["a", "b"].map(|name| Veth::new(name, 1, 1500)), channels, protocol: "iex-tp" }
     }
 
     /// Sends packets of two messages on each channel. `of_b` gives the group of a channel on side B.
@@ -50,6 +52,7 @@ impl Exchange {
         let sides = self.sides.iter().map(|side| side.inside.as_str()).collect();
         let mut text =
             Config { sides, groups, feed: &format!("link = 1024\n{feed}"), store, ..Config::default() }.text();
+        text = text.replace("iex-tp", self.protocol);
         if !cores.is_empty() {
             text = text.replacen("core = \"work\"", &format!("cores = {cores:?}"), 1).replace("core = \"work\"\n", "");
         }
@@ -222,4 +225,46 @@ fn a_channel_in_two_parts_is_unhealthy() {
         until("it is unhealthy", || get("/healthz").err());
         assert!(run.log().contains(line), "{}", run.log());
     });
+}
+
+#[test]
+fn a_session_at_two_places_is_unhealthy_and_channels_that_share_one_are_not() {
+    netns::run(|| {
+        if !has_two_cpus() {
+            return;
+        }
+        let exchange = Exchange { protocol: "moldudp64", ..Exchange::new(20) };
+        let senders = exchange.sides.each_ref().map(|side| Raw::sender(&side.outside));
+        // The groups that bring the session on side A, and on side B.
+        for (groups, is_fault) in [([&[0, 1][..], &[0, 1]], false), ([&[0, 1], &[0]], false), ([&[0], &[2]], true)] {
+            let folder = workspace();
+            let run = exchange.capture(folder.path(), &["rx", "work"], "hold = \"1ms\"", "segment = \"8MiB\"");
+            for first in (1..200).step_by(10) {
+                for (sender, groups) in senders.iter().zip(groups) {
+                    let payload = mold::packet(first, 10, mold::body);
+                    groups.iter().for_each(|channel| sender.send(&Udp::to(group(*channel), PORT, &payload).frame()));
+                }
+            }
+            let status = run.until("both streams are complete", |status| emitted(status) == 400);
+            let findings = status["capture"]["feeds"][0]["findings"].to_string();
+            assert_eq!(findings.contains("one session on different sides"), is_fault, "{groups:?}: {findings}");
+            if is_fault {
+                until("it is unhealthy", || get("/healthz").err());
+            }
+            run.stop();
+        }
+    });
+}
+
+#[test]
+fn core_beside_cores_is_a_finding() {
+    let folder = workspace();
+    let groups = (0..CHANNELS).map(|channel| format!("{}:{PORT}", group(channel))).collect();
+    let config = Config { sides: vec!["lo"], groups, feed: "cores = [\"rx\", \"work\"]", ..Config::default() };
+    let file = config.write(folder.path());
+    for command in ["check", "steer", "run"] {
+        let ended = output(folder.path(), &[command, file]);
+        let told = [ended.stdout, ended.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
+        assert!(ended.status.code() == Some(2) && told.contains("is given together with core"), "{command}: {told}");
+    }
 }
