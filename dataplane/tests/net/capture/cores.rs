@@ -262,7 +262,8 @@ fn core_beside_cores_is_a_finding() {
     let groups = (0..CHANNELS).map(|channel| format!("{}:{PORT}", group(channel))).collect();
     let config = Config { sides: vec!["lo"], groups, feed: "cores = [\"rx\", \"work\"]", ..Config::default() };
     let file = config.write(folder.path());
-    for command in ["check", "steer", "run"] {
+    assert_eq!(output(folder.path(), &["steer", file]).status.code(), Some(3), "lo has no rules");
+    for command in ["check", "run"] {
         let ended = output(folder.path(), &[command, file]);
         let told = [ended.stdout, ended.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
         assert!(ended.status.code() == Some(2) && told.contains("is given together with core"), "{command}: {told}");
