@@ -9,17 +9,17 @@ use crate::needs::steering::{self, Flow};
 
 /// CPU time in ns. docs/operating/size.md has the same table, and a test compares the two.
 ///
-/// The first four are for a packet of any side: `cargo xtask bench ab OLD NEW --part capture`, real frames on veth, AMD EPYC.
+/// The first four are for a packet of any side: `cargo xtask bench ab OLD NEW --part capture`, real frames on veth, Intel Xeon.
 /// `STORE` is the difference of `cargo xtask bench pipeline` with and without a store.
 mod cost {
     /// The XDP program.
-    pub const XDP: u32 = 120;
+    pub const XDP: u32 = 72;
     /// Queue, arbiter and store on one core.
-    pub const TOGETHER: u32 = 380;
+    pub const TOGETHER: u32 = 399;
     /// A queue whose arbiter is on another core.
-    pub const QUEUE: u32 = 200;
+    pub const QUEUE: u32 = 276;
     /// That arbiter, with the store on its core.
-    pub const ARBITER: u32 = 406;
+    pub const ARBITER: u32 = 326;
     /// The store's share of `TOGETHER` and of `ARBITER`.
     pub const STORE: u32 = 41;
     /// Publishing, for a message: the difference of `sluice run` on capture files with and without `publish`.
