@@ -21,8 +21,8 @@ pub(super) type Called<'a, 'b> = Option<(&'a mut (dyn DirectStore + 'b), usize)>
 type Spans = [(Side, Option<MessageSpan>)];
 
 impl ArbiterWorker {
-    /// Empties a batch. A packet out of order ends a run and takes the general path; the next run begins behind it. Frames that nobody
-    /// needs any more go to `free`.
+    /// Merges all packets of a batch. A packet out of order ends a run, and takes the general path. The next run begins after it.
+    /// Frames that are no longer in use go to `free`.
     pub(super) fn take_batch(&mut self, batch: &mut Batch, mut store: Called, free: &mut Vec<FrameToken>, now: i64) {
         let (mut tokens, mut headers, mut prints) = (batch.tokens.drain(..), &batch.headers[..], &batch.prints[..]);
         let mut spans = std::mem::take(&mut self.spans);

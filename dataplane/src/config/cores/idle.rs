@@ -1,4 +1,4 @@
-//! The behaviour of a core whose `idle` is not given: it naps if nobody waits for its work, and parks otherwise.
+//! Chooses `idle` for a core that does not set it. A core that only records gets `nap`. All other cores get `park`.
 
 use serde::Deserialize;
 

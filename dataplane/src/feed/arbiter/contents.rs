@@ -39,7 +39,7 @@ pub(super) fn has_usual_kind(segment: &Segment<'_>) -> bool {
     segment.kind == if segment.count == 0 { SegmentKind::Heartbeat } else { SegmentKind::Data }
 }
 
-/// The header of a packet in 64 bytes. Its fingerprints are in a list beside it.
+/// The header of a packet, in 64 bytes. A separate list has the fingerprints of its messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Digest {
     pub first: u64,
