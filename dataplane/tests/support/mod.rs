@@ -31,3 +31,13 @@ pub fn data() -> Option<PathBuf> {
     skip(&format!("{} at {} (set SLUICE_DATA)", skipped::NO_DATA, path.display()), is_named);
     None
 }
+
+/// Repeats a read that a signal has ended. With a time-out, the kernel never restarts it (signal(7)), and each child that ends sends one.
+pub fn uninterrupted<T>(mut read: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {
+    loop {
+        match read() {
+            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}

@@ -35,7 +35,7 @@ pub fn ask(client: &UdpSocket, sequence: u64, count: u16, wait: Duration) -> Opt
     client.set_read_timeout(Some(wait)).expect("a time");
     client.send(&header(SESSION, sequence, count)).expect("sent");
     let mut answer = vec![0; 65_536];
-    let bytes = client.recv(&mut answer).ok()?;
+    let bytes = super::uninterrupted(|| client.recv(&mut answer)).ok()?;
     answer.truncate(bytes);
     Some(answer)
 }

@@ -13,7 +13,6 @@ use crate::store::scan::Damage;
 use crate::sys::clock;
 use crate::sys::net::datagrams::AnsweringSocket;
 use crate::sys::net::tcp;
-use crate::sys::process::cpu;
 use crate::sys::process::signal::Signal;
 use crate::units::counted;
 use crate::values::{self, path_argument};
@@ -120,8 +119,6 @@ pub fn run(args: Args) -> Outcome {
     let mut socket = AnsweringSocket::bind(args.listen, LOOK_EVERY).map_err(failed)?;
     let address = socket.address().map_err(failed)?;
     let signals = take_signals()?;
-    // A capture that writes the store has priority.
-    cpu::lower_priority();
     if !server.as_ref().is_some_and(RequestServer::has_streams) {
         let named =
             if args.stream.is_empty() { String::new() } else { format!(" whose key contains {:?}", args.stream) };

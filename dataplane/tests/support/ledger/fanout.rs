@@ -296,7 +296,7 @@ impl Raw {
         let mut head = Vec::new();
         let mut byte = [0];
         while !head.ends_with(b"\r\n\r\n") {
-            match self.stream.read(&mut byte) {
+            match crate::support::uninterrupted(|| self.stream.read(&mut byte)) {
                 Ok(1) => head.push(byte[0]),
                 _ => break,
             }

@@ -93,7 +93,7 @@ impl Passed {
     /// Moves what can be moved; whether the connection stands.
     fn turn(&mut self, moved: &mut bool) -> bool {
         let mut bytes = [0; 16 << 10];
-        match self.near.read(&mut bytes) {
+        match crate::support::uninterrupted(|| self.near.read(&mut bytes)) {
             Ok(0) => return false,
             Ok(read) => {
                 *moved = true;
@@ -113,7 +113,7 @@ impl Passed {
         }
         let ready = self.tls.as_ref().is_none_or(|tls| !tls.is_handshaking());
         if self.to_near.is_empty() && ready && !self.far_ended {
-            match self.far.read(&mut bytes) {
+            match crate::support::uninterrupted(|| self.far.read(&mut bytes)) {
                 Ok(0) => self.far_ended = true,
                 Ok(read) => {
                     *moved = true;

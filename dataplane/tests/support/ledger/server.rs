@@ -191,7 +191,7 @@ impl Served {
     fn turn(&mut self, publisher: &mut Publisher, moved: &mut bool) -> bool {
         let now = clock::monotonic_ns();
         let mut bytes = [0; 4096];
-        match self.stream.read(&mut bytes) {
+        match crate::support::uninterrupted(|| self.stream.read(&mut bytes)) {
             Ok(0) => self.connection.on_closed(),
             Ok(read) => {
                 let server = Server { run: &publisher.run, subscribers: 1 };

@@ -69,7 +69,7 @@ impl Wire {
 
     fn more(&mut self) -> bool {
         let mut bytes = [0; 64 << 10];
-        match self.stream.read(&mut bytes) {
+        match crate::support::uninterrupted(|| self.stream.read(&mut bytes)) {
             Ok(0) => false,
             Ok(read) => {
                 self.unread.extend_from_slice(&bytes[..read]);

@@ -30,7 +30,7 @@ fn ends(stream: &mut TcpStream) -> bool {
     stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a time-out");
     let mut buffer = [0; 4096];
     loop {
-        match stream.read(&mut buffer) {
+        match crate::support::uninterrupted(|| stream.read(&mut buffer)) {
             Ok(0) => return true,
             Ok(_) => {}
             Err(error) => return error.kind() == std::io::ErrorKind::ConnectionReset,

@@ -122,7 +122,7 @@ fn a_flood_of_naks_is_answered_within_its_rate() {
     socket.set_read_timeout(Some(Duration::from_millis(50))).expect("sets");
     let (begin, mut taken, mut bytes) = (monotonic_ns(), 0, vec![0; 1 << 20]);
     while monotonic_ns() - begin < 2_000_000_000 {
-        match socket.read(&mut bytes) {
+        match crate::support::uninterrupted(|| socket.read(&mut bytes)) {
             Ok(0) => break,
             Ok(count) => taken += count,
             Err(_) => {}

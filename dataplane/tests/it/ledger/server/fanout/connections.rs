@@ -187,7 +187,7 @@ fn the_write_timeout_closes_a_frozen_client_but_not_a_slow_one() {
     let mut taken = Vec::new();
     let mut buffer = vec![0; 256 << 10];
     while taken.len() < bytes.len() {
-        let read = match slow.stream.read(&mut buffer) {
+        let read = match crate::support::uninterrupted(|| slow.stream.read(&mut buffer)) {
             Ok(read @ 1..) => read,
             other => panic!(
                 "a slow reader is not dropped: {other:?} after {} bytes, {} time-outs",
