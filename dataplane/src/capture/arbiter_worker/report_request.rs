@@ -20,7 +20,7 @@ pub struct ReportRequest {
     done: AtomicBool,
     report: Mutex<Option<Arc<ArbiterReport>>>,
     findings: Mutex<FeedFindings>,
-    /// A feed on several cores has no arbiter of its own. It asks those of its parts, and joins their answers.
+    /// The request of a whole feed has no arbiter of its own. It asks those of the feed's parts, and compares and joins their answers.
     parts: Vec<Arc<ReportRequest>>,
     /// When the parts are asked again without a reader, to compare their sessions.
     compare_at: AtomicI64,
@@ -80,6 +80,9 @@ impl ReportRequest {
         if self.parts.is_empty() {
             return self.report.lock().expect("another thread panicked while it held this lock").clone();
         }
+        if let [only] = &self.parts[..] {
+            return only.newest();
+        }
         // A report without one of the parts would look complete.
         let reports: Vec<Arc<ArbiterReport>> = self.parts.iter().map(|part| part.newest()).collect::<Option<_>>()?;
         Some(Arc::new(ArbiterReport::joined(reports.iter().map(Arc::as_ref))))
@@ -109,16 +112,19 @@ impl ReportRequest {
 
     /// A session whose copies are not merged, by the last reports of the parts. Asks for new reports from time to time.
     fn shared_session(&self) -> Option<Notice> {
-        let now = clock::monotonic_ns();
-        if now >= self.compare_at.load(Ordering::Relaxed) {
-            self.compare_at.store(now + COMPARE_EVERY_NS, Ordering::Relaxed);
-            self.parts.iter().for_each(|part| _ = part.ask());
-        }
         let reports: Vec<_> = self.parts.iter().map(|part| part.newest()).collect();
         let streams = reports.iter().enumerate().flat_map(|(part, report)| {
             report.iter().flat_map(|report| &report.streams).map(move |stream| (part, stream))
         });
         let streams = streams.filter(|(_, stream)| stream.stream != SUM_OF_ENDED && stream.counts.unique > 0);
+        // A report costs the core some time. With one part, only MoldUDP64 can show something.
+        let may_show =
+            reports.len() > 1 || streams.clone().all(|(_, stream)| stream.key.protocol == Protocol::MoldUdp64);
+        let now = clock::monotonic_ns();
+        if may_show && now >= self.compare_at.load(Ordering::Relaxed) {
+            self.compare_at.store(now + COMPARE_EVERY_NS, Ordering::Relaxed);
+            self.parts.iter().for_each(|part| _ = part.ask());
+        }
         in_two_parts(streams.clone()).or_else(|| at_two_places(streams.map(|(_, stream)| stream)))
     }
 

@@ -32,11 +32,13 @@ pub(super) fn join(views: Vec<FeedView>) -> (Vec<FeedView>, Vec<Vec<Part>>) {
 }
 
 fn whole(mut views: Vec<FeedView>) -> (FeedView, Vec<Part>) {
+    let desk = Arc::new(ReportRequest::of_parts(views.iter().map(|view| view.desk.clone()).collect()));
     if views.len() == 1 {
-        return (views.remove(0), Vec::new());
+        let view = views.remove(0);
+        let has_copies = view.sides.len() > 1 && !view.from_files;
+        return (if has_copies { FeedView { desk, ..view } } else { view }, Vec::new());
     }
     let counters = CounterReader::joined(views.iter().map(|view| &view.counters), combine);
-    let desk = Arc::new(ReportRequest::of_parts(views.iter().map(|view| view.desk.clone()).collect()));
     let core = views.iter().map(|view| view.core.as_str()).collect::<Vec<_>>().join(", ");
     let copy_frames = views.iter().map(|view| view.copy_frames).sum();
     let first = views.remove(0);

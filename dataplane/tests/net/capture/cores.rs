@@ -236,9 +236,12 @@ fn a_session_at_two_places_is_unhealthy_and_channels_that_share_one_are_not() {
         let exchange = Exchange { protocol: "moldudp64", ..Exchange::new(20) };
         let senders = exchange.sides.each_ref().map(|side| Raw::sender(&side.outside));
         // The groups that bring the session on side A, and on side B.
-        for (groups, is_fault) in [([&[0, 1][..], &[0, 1]], false), ([&[0, 1], &[0]], false), ([&[0], &[2]], true)] {
+        let cases = [([&[0, 1][..], &[0, 1]], false), ([&[0, 1], &[0]], false), ([&[0], &[2]], true)];
+        for (cores, (groups, is_fault)) in
+            [&["rx", "work"][..], &[]].into_iter().flat_map(|on| cases.map(|it| (on, it)))
+        {
             let folder = workspace();
-            let run = exchange.capture(folder.path(), &["rx", "work"], "hold = \"1ms\"", "segment = \"8MiB\"");
+            let run = exchange.capture(folder.path(), cores, "hold = \"1ms\"", "segment = \"8MiB\"");
             for first in (1..200).step_by(10) {
                 for (sender, groups) in senders.iter().zip(groups) {
                     let payload = mold::packet(first, 10, mold::body);
