@@ -83,8 +83,7 @@ impl FrameQueue for AfXdpQueue {
     }
 
     fn recycle_all(&mut self, tokens: std::vec::Drain<'_, FrameToken>) {
-        let queue = self.queue.as_mut().expect("open");
-        tokens.for_each(|token| queue.recycle(token));
+        self.queue.as_mut().expect("open").recycle_all(tokens);
     }
 
     fn refill(&mut self) {

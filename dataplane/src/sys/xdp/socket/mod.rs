@@ -239,6 +239,10 @@ impl XskQueue {
             if self.staged_from == self.staged_to && !self.stage(max - taken) {
                 break;
             }
+            if let usual @ 1.. = self.take_usual(max - taken, tai_offset_ns, &mut take) {
+                taken += usual;
+                continue;
+            }
             if self.settings.frames.multi_buffer && self.jumbo_free.is_empty() && self.needs_slot() {
                 self.counters.jumbo_waits += 1;
                 break;
@@ -251,8 +255,6 @@ impl XskQueue {
                 frame < self.settings.frame_count,
                 "the receive ring named frame {frame}, which is not the kernel's"
             );
-            // `refill` reads it when the frame returns.
-            prefetch(&self.descriptors[frame as usize]);
             if self.assembly.is_none() && !descriptor.has_more_frames() {
                 let Packet { offset, bytes, capture_ns, clock } = self.packet(offset, bytes, tai_offset_ns, &mut now);
                 self.counters.received += 1;
@@ -266,21 +268,52 @@ impl XskQueue {
         taken
     }
 
+    /// The hot path: takes staged packets while each has one buffer and a timestamp. Returns their number.
+    #[inline(always)]
+    fn take_usual(&mut self, max: usize, tai_offset_ns: i64, take: &mut impl FnMut(FrameToken)) -> usize {
+        let XskSettings { area, frame_count, nic_ahead_ns, stamped, .. } = self.settings;
+        if self.assembly.is_some() || !stamped {
+            return 0;
+        }
+        let (memory, shift, returning) = (self.memory, self.frame_shift, &self.descriptors[..frame_count as usize]);
+        let (staged, mut taken) = (&self.staged[self.staged_from..self.staged_to.min(self.staged_from + max)], 0);
+        for descriptor in staged {
+            let (offset, bytes) = (descriptor.addr() as u32, descriptor.lengths().data() as u32);
+            let frame = offset >> shift;
+            let Some(own) = returning.get(frame as usize).filter(|_| !descriptor.has_more_frames()) else { break };
+            let Some((time_ns, clock)) = memory.take_stamp(offset, bytes) else { break };
+            // `refill` reads it when the frame returns.
+            prefetch(own);
+            let capture_ns = time_ns as i64 - if clock == CaptureClock::Nic { nic_ahead_ns } else { tai_offset_ns };
+            let (offset, bytes) = (offset + METADATA_BYTES as u32, bytes - METADATA_BYTES as u32);
+            take(FrameToken { area, cut: 0, frame, offset, bytes, capture_ns, clock });
+            taken += 1;
+        }
+        self.staged_from += taken;
+        self.counters.received += taken as u64;
+        taken
+    }
+
     /// Returns a frame to the pool. It reaches the fill ring at the latest with the next [`XskQueue::receive`].
     #[inline]
     pub fn recycle(&mut self, token: FrameToken) {
-        assert!(token.area == self.settings.area, "a token of another area returned");
-        if token.frame < self.settings.frame_count {
-            self.free.push(token.frame);
-            assert!(self.free.len() <= self.settings.frame_count as usize, "a frame returned twice");
-            // The fill ring is usually full, so do not try it for each frame.
-            if self.free.len().is_multiple_of(BATCH) {
-                self.refill();
-            }
-        } else {
-            self.jumbo_free.push(token.frame);
-            assert!(self.jumbo_free.len() <= self.settings.jumbo_slots as usize, "a jumbo slot returned twice");
+        self.recycle_all([token]);
+        // The fill ring is usually full, so do not try it for each frame.
+        if self.free.len().is_multiple_of(BATCH) {
+            self.refill();
         }
+    }
+
+    /// Returns frames to the pool. They reach the fill ring with the next [`XskQueue::refill`].
+    #[inline]
+    pub(crate) fn recycle_all(&mut self, tokens: impl IntoIterator<Item = FrameToken>) {
+        let XskSettings { area, frame_count, jumbo_slots, .. } = self.settings;
+        for token in tokens {
+            assert!(token.area == area, "a token of another area returned");
+            if token.frame < frame_count { self.free.push(token.frame) } else { self.jumbo_free.push(token.frame) }
+        }
+        assert!(self.free.len() <= frame_count as usize, "a frame returned twice");
+        assert!(self.jumbo_free.len() <= jumbo_slots as usize, "a jumbo slot returned twice");
     }
 
     /// Puts the free frames into the fill ring, as far as it has space. Returns their number.
@@ -521,7 +554,7 @@ fn base_of(umem: &Umem, descriptors: &[FrameDesc]) -> *mut u8 {
 #[doc(hidden)] // For programs of earlier releases.
 impl XskQueue {
     pub fn recycle_batch(&mut self, tokens: impl IntoIterator<Item = FrameToken>) {
-        tokens.into_iter().for_each(|token| self.recycle(token));
+        self.recycle_all(tokens);
         self.refill();
     }
 
