@@ -133,6 +133,8 @@ def measure(program, folder, name):
             cache(folder / word)
     if "out/tenth" in command and not (folder / "out/tenth").exists():
         run(program, folder, "feed arbitrate tenth.pcap tenth.pcap --out out/tenth")
+        for segment in (folder / "out/tenth").iterdir():
+            cache(segment)
     if name == "replay":
         # Parse, decode and gap. The time for loading the file does not count.
         return "ns/packet", json.loads(run(program, folder, command, subprocess.PIPE)[1])["cores"][0]["ns_per_packet"]

@@ -83,6 +83,13 @@ pub struct CopyScanner {
     left_out: u64,
 }
 
+/// Where a scanner counts the packets of one session and route.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Seat {
+    session: usize,
+    route: usize,
+}
+
 #[derive(Debug)]
 struct Scanned {
     key: SessionKey,
@@ -99,12 +106,17 @@ impl CopyScanner {
     }
 
     /// Counts one segment that came by `route`. Returns which of the copies on that route it was given to, from 0.
-    #[inline(always)]
     pub fn on_segment(&mut self, segment: &Segment<'_>, route: &Route, capture_ns: i64) -> usize {
-        if self.sessions.get(self.recent).is_none_or(|session| session.key != segment.session) {
-            let Some(place) = self.place(segment.session) else {
+        self.seat(segment.session, route).map_or(0, |seat| self.on_seated(seat, segment, capture_ns))
+    }
+
+    /// The places of a session and of its route. They never change. Beyond the limit of streams, it counts a segment as left out.
+    #[inline]
+    pub(crate) fn seat(&mut self, key: SessionKey, route: &Route) -> Option<Seat> {
+        if self.sessions.get(self.recent).is_none_or(|session| session.key.words() != key.words()) {
+            let Some(place) = self.place(key) else {
                 self.left_out += 1;
-                return 0;
+                return None;
             };
             self.recent = place;
         }
@@ -112,10 +124,17 @@ impl CopyScanner {
         if session.routes.get(session.recent).is_none_or(|(known, _)| known != route) {
             session.recent = session.place(route, self.settings);
         }
+        Some(Seat { session: self.recent, route: session.recent })
+    }
+
+    /// As [`CopyScanner::on_segment`], for a segment whose seat is known.
+    #[inline(always)]
+    pub(crate) fn on_seated(&mut self, seat: Seat, segment: &Segment<'_>, capture_ns: i64) -> usize {
+        let session = &mut self.sessions[seat.session];
         if let Some(together) = &mut session.together {
             together.on_segment(segment, capture_ns);
         }
-        let Some((_, twins)) = session.routes.get_mut(session.recent) else { return 0 };
+        let Some((_, twins)) = session.routes.get_mut(seat.route) else { return 0 };
         twins.on_segment(segment, capture_ns)
     }
 

@@ -7,6 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The bytes of a piece.
 const PIECE: usize = 16;
+const BYTES_MAX: usize = 3 * PIECE;
 /// Hexadecimal digits of π. Each piece has its own two, so that pieces cannot change places.
 const KEYS: [[u64; 2]; 3] = [
     [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344],
@@ -17,19 +18,19 @@ const KEYS: [[u64; 2]; 3] = [
 /// The fingerprint of a message. It is never 0.
 #[inline(always)]
 pub(crate) fn fingerprint(body: &[u8]) -> u64 {
-    let last = body.len().wrapping_sub(PIECE);
-    if last > 2 * PIECE {
+    let (Some(head), Some(tail), ..=BYTES_MAX) = (body.first_chunk(), body.last_chunk(), body.len()) else {
         return of_any_length(body);
-    }
-    let sum =
-        mixed(body, 0, KEYS[0]).wrapping_add(mixed(body, last / 2, KEYS[1])).wrapping_add(mixed(body, last, KEYS[2]));
+    };
+    let last = body.len() - PIECE;
+    let middle = body[last / 2..].first_chunk().expect("a whole piece");
+    let sum = mixed(head, KEYS[0]).wrapping_add(mixed(middle, KEYS[1])).wrapping_add(mixed(tail, KEYS[2]));
     sum.wrapping_add(2 * last as u64) | 1
 }
 
-/// Multiplies the halves of the piece at byte `at`, and joins the halves of the product.
+/// Multiplies the halves of a piece, and joins the halves of the product.
 #[inline(always)]
-fn mixed(body: &[u8], at: usize, [low, high]: [u64; 2]) -> u64 {
-    let piece = u128::from_le_bytes(*body[at..].first_chunk().expect("a whole piece"));
+fn mixed(piece: &[u8; PIECE], [low, high]: [u64; 2]) -> u64 {
+    let piece = u128::from_le_bytes(*piece);
     let product = u128::from(piece as u64 ^ low) * u128::from((piece >> 64) as u64 ^ high);
     product as u64 ^ (product >> 64) as u64
 }

@@ -127,6 +127,11 @@ impl Intervals {
         }
     }
 
+    /// All sequence numbers from this one on are known to be outside.
+    pub(in crate::feed) fn outside_from(&self) -> u64 {
+        self.ranges.back().map_or(0, |back| back.last.saturating_add(1)).max(self.floor)
+    }
+
     /// The state of the sequence numbers from `at` on, and the end of the range with this state (exclusive, at most `to`).
     #[inline]
     pub fn known(&self, at: u64, to: u64) -> (Known, u64) {

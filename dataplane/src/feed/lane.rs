@@ -21,16 +21,18 @@ pub(super) struct Lane {
     pub last_arrival: u64,
     /// Its capture time.
     pub capture_ns: i64,
+    /// A send time may lie so far ahead of its capture time.
+    ahead_max_ns: i64,
 }
 
 impl Lane {
-    pub fn open(run: SteadyRun) -> Lane {
-        Lane { run: Some(run), ..Lane::default() }
+    pub fn open(run: SteadyRun, ahead_max_ns: i64) -> Lane {
+        Lane { run: Some(run), ahead_max_ns, ..Lane::default() }
     }
 
     /// Takes `segment` if it is the next in order and plausible.
     #[inline(always)]
-    pub fn take(&mut self, segment: &Segment<'_>, capture_ns: i64, skew_max_ns: i64, arrival: u64) -> bool {
+    pub fn take(&mut self, segment: &Segment<'_>, capture_ns: i64, arrival: u64) -> bool {
         let Some(run) = &mut self.run else { return false };
         let (offset, bytes) = match segment.offset {
             Some(offset) => (offset, segment.block.len() as u64),
@@ -42,7 +44,7 @@ impl Lane {
         let next =
             (segment.first == run.end) & (offset == run.end_offset) & (segment.kind != SegmentKind::EndOfSession);
         let later = time_ns >= run.last_ns;
-        let sane = (time_ns.saturating_sub(capture_ns) <= skew_max_ns) | segment.send_ns.is_none();
+        let sane = (time_ns.saturating_sub(capture_ns) <= self.ahead_max_ns) | segment.send_ns.is_none();
         if !(next & later & sane & (segment.send_ns.is_some() == run.sent) & (end | end_offset <= i64::MAX as u64)) {
             return false;
         }

@@ -44,19 +44,19 @@ impl Rows {
     #[inline]
     fn count(&mut self, place: usize) {
         let row = place / SUB;
-        if self.index[row] == 0 {
-            self.add(row);
+        match self.counts.get_mut(usize::from(self.index[row]).wrapping_sub(1)) {
+            Some(counts) => counts[place % SUB] += 1,
+            None => self.count_in_new_row(place),
         }
-        self.counts[usize::from(self.index[row]) - 1][place % SUB] += 1;
     }
 
     #[cold]
-    fn add(&mut self, row: usize) {
+    fn count_in_new_row(&mut self, place: usize) {
         if self.counts.len() == self.counts.capacity() {
             self.counts.reserve_exact(self.index.len() - self.counts.len());
         }
-        self.counts.push([0; SUB]);
-        self.index[row] = self.counts.len() as u8;
+        self.counts.push(std::array::from_fn(|bucket| u64::from(bucket == place % SUB)));
+        self.index[place / SUB] = self.counts.len() as u8;
     }
 }
 

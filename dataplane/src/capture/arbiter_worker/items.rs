@@ -58,13 +58,7 @@ impl ArbiterWorker {
         let Datagram { offset, bytes, side, group } = datagram;
         let packet = self.areas.packet(token);
         let payload = &packet[offset as usize..][..bytes as usize];
-        if protocol.next(payload).is_some() {
-            return None;
-        }
-        let mut segment = protocol.parse_again(payload).ok()?;
-        if protocol.leaves_bytes(payload, &segment) {
-            return None;
-        }
+        let mut segment = protocol.only_header(payload)?;
         segment.session = segment.session.in_group(group);
         self.outlet.in_order(&mut self.arbiter, (token, packet), side, segment, now)
     }

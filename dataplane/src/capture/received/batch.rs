@@ -1,7 +1,7 @@
 //! The frames of one feed from one turn of a queue, with their headers read.
 
 use super::RxItem;
-use crate::feed::arbiter::contents::Digest;
+use crate::feed::arbiter::short_path::contents::Digest;
 use crate::sys::xdp::frame::FrameToken;
 use crate::units::Side;
 use crate::wire::framing::segment::{Framing, Protocol};
@@ -63,13 +63,7 @@ impl Batch {
     /// change, for any other datagram.
     #[inline(always)]
     pub fn read(&mut self, protocol: Protocol, frame: &[u8], payload: &[u8], side: Side, group: u16) -> Option<u32> {
-        if protocol.next(payload).is_some() {
-            return None;
-        }
-        let mut segment = protocol.parse(payload).ok()?;
-        if protocol.leaves_bytes(payload, &segment) {
-            return None;
-        }
+        let mut segment = protocol.only_header(payload)?;
         segment.session = segment.session.in_group(group);
         let digest = Digest::of(&segment, &mut self.prints)?;
         self.headers.push(Header {

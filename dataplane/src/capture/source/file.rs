@@ -50,7 +50,6 @@ pub struct FileSource {
     damage: DamageLog,
     packets: u64,
     /// The place of the last packet in the buffer, and its length.
-    #[cfg_attr(not(feature = "appliance"), allow(dead_code))]
     last: (usize, usize),
     ended: bool,
     trailer: Option<TrailerFormat>,
@@ -226,7 +225,7 @@ impl FileSource {
 
     #[inline(always)]
     fn locate_ordinary(&mut self) -> Option<Located> {
-        self.input.prefetch();
+        self.input.prefetch(self.last.1);
         match &mut self.format {
             _ if self.ended => None,
             Format::Pcap(classic) => classic.ordinary(&mut self.input),

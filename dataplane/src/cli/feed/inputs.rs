@@ -249,10 +249,10 @@ pub struct Merge {
 
 impl Merge {
     /// Reads every packet.
-    pub fn run(mut self, take: &mut dyn FnMut(Packet<'_>)) -> Inputs {
+    pub fn run(mut self, mut take: impl FnMut(Packet<'_>)) -> Inputs {
         while let Some(at) = self.earliest() {
             let alone = self.open.len() == 1 && self.waiting.peek().is_none();
-            if !self.go_on(at, alone, take) {
+            if !self.go_on(at, alone, &mut take) {
                 self.end(at);
             }
         }
@@ -349,12 +349,12 @@ impl Merge {
 
     /// Passes on the next packet, and reads more. If this file is `alone`, it reads to its end.
     /// Returns `false` if the file has ended.
-    fn go_on(&mut self, at: usize, alone: bool, take: &mut dyn FnMut(Packet<'_>)) -> bool {
+    fn go_on(&mut self, at: usize, alone: bool, take: &mut impl FnMut(Packet<'_>)) -> bool {
         let open = &mut self.open[at];
         let (file, lane) = (open.place, open.lane);
         if let Some(head) = open.file.head() {
             open.times.note(&head);
-            take(Packet { packet: head, file, lane });
+            (*take)(Packet { packet: head, file, lane });
         }
         if !alone {
             open.advance();
@@ -367,7 +367,7 @@ impl Merge {
             #[inline(always)]
             |packet| {
                 times.note(&packet);
-                take(Packet { packet, file, lane });
+                (*take)(Packet { packet, file, lane });
             },
         ) {
             self.bar.set_position(self.read + capture.source.progress().0);

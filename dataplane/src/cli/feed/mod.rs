@@ -12,6 +12,7 @@ pub mod gaps;
 pub mod generate;
 pub(crate) mod inputs;
 pub mod interface;
+mod known_paths;
 
 pub mod play;
 pub(crate) mod protocol;

@@ -69,7 +69,7 @@ impl Frames {
     /// bodies are missing.
     ///
     /// Returns why the frame must be kept whole if it went to a group of the feed: it has more than the packets that `take` got.
-    #[inline(always)]
+    #[inline(never)]
     pub fn datagram<'a>(
         &mut self,
         frame: &'a [u8],
@@ -79,32 +79,6 @@ impl Frames {
         mut take: impl FnMut(Segment<'a>, &UdpView<'a>) -> Result<(), &'static str>,
     ) -> Option<Reason> {
         self.read += 1;
-        // The short path: a plain frame with one whole packet. Each protocol has its own copy, so that the fields stay in registers.
-        let taken = match packet::plain(frame, link) {
-            Some(view) if !transport.leaves_out(&view) => match transport.of(view.payload) {
-                Some(Protocol::IexTp) => only_segment(Protocol::IexTp, &view, &mut take),
-                Some(Protocol::MoldUdp64) => only_segment(Protocol::MoldUdp64, &view, &mut take),
-                _ => None,
-            },
-            _ => None,
-        };
-        match taken {
-            Some(Ok(())) => self.matched += 1,
-            Some(Err(reason)) => self.skip(frame, link, reason),
-            None => return self.any_datagram(frame, link, transport, cut, take),
-        }
-        None
-    }
-
-    #[inline(never)]
-    fn any_datagram<'a>(
-        &mut self,
-        frame: &'a [u8],
-        link: LinkType,
-        transport: Transport,
-        cut: bool,
-        mut take: impl FnMut(Segment<'a>, &UdpView<'a>) -> Result<(), &'static str>,
-    ) -> Option<Reason> {
         let mut rest = None;
         let found = match packet::udp(frame, link) {
             Ok(view) => segments_of(&view, transport, &mut take, &mut rest),
@@ -121,6 +95,13 @@ impl Frames {
             Err(reason) => self.skip(frame, link, reason),
         }
         rest
+    }
+
+    /// Counts a frame of a [known path](super::known_paths).
+    #[inline(always)]
+    pub(super) fn add_known(&mut self) {
+        self.read += 1;
+        self.matched += 1;
     }
 
     #[cold]
@@ -202,19 +183,6 @@ pub fn print_left_out(of: &str, left_out: &[LeftOut]) {
             "sluice: {of}{frames} of {} in no stream (--json lists all)",
             counted(more.len() as u64, "more kind")
         );
-    }
-}
-
-/// Calls `take` if the datagram is one packet and nothing else. `protocol` never has several in a datagram.
-#[inline(always)]
-fn only_segment<'a>(
-    protocol: Protocol,
-    view: &UdpView<'a>,
-    take: &mut impl FnMut(Segment<'a>, &UdpView<'a>) -> Result<(), &'static str>,
-) -> Option<Result<(), &'static str>> {
-    match protocol.parse(view.payload) {
-        Ok(segment) if !protocol.leaves_bytes(view.payload, &segment) => Some((*take)(segment, view)),
-        _ => None,
     }
 }
 

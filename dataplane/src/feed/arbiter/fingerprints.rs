@@ -179,8 +179,14 @@ impl Fingerprints {
     }
 
     #[inline(never)]
-    fn note_each(&mut self, owner: u64, cursor: &mut Cursor, numbers: Range<u64>, prints: impl Iterator<Item = u64>) {
-        numbers.zip(prints).for_each(|(sequence, print)| self.set(owner, cursor, sequence, print));
+    fn note_each(
+        &mut self,
+        owner: u64,
+        cursor: &mut Cursor,
+        numbers: Range<u64>,
+        mut prints: impl Iterator<Item = u64>,
+    ) {
+        numbers.for_each(|sequence| self.set(owner, cursor, sequence, prints.next().unwrap_or_default()));
     }
 
     /// Notes the messages of a packet that have no fingerprint yet.
@@ -216,10 +222,10 @@ impl Fingerprints {
         &self,
         owner: u64,
         cursor: &mut Cursor,
-        numbers: Range<u64>,
-        prints: impl Iterator<Item = u64>,
+        mut numbers: Range<u64>,
+        mut prints: impl Iterator<Item = u64>,
     ) -> bool {
-        numbers.zip(prints).all(|(sequence, print)| self.get(owner, cursor, sequence) == print)
+        numbers.all(|sequence| Some(self.get(owner, cursor, sequence)) == prints.next())
     }
 
     pub fn compare(&self, owner: u64, segment: &Segment<'_>) -> Comparison {

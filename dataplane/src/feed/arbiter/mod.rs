@@ -10,7 +10,6 @@
 //! - A message that comes after its gap was declared is a late fill. It never changes the order of the others.
 //! - A message is a duplicate only if it has the fingerprint of its original. A packet with any other message is *unplaced*.
 
-pub(crate) mod contents;
 pub(crate) mod findings;
 mod fingerprints;
 mod memory;
@@ -22,6 +21,7 @@ pub mod reorder_window;
 mod report;
 mod resent;
 mod settings;
+pub(crate) mod short_path;
 mod sides;
 mod stream;
 mod suspects;
@@ -45,11 +45,11 @@ pub(crate) use self::stream::{InOrder, Leads};
 pub use self::stream::{Stream, StreamCounts};
 pub use super::gap::STREAMS_MAX_FILES;
 
-use self::contents::{Contents, has_usual_kind};
 use self::findings::{Findings, Notice};
 use self::fingerprints::Fingerprints;
 use self::places::Places;
 use self::reorder_window::{BODY_BYTES_MAX, SlotPool};
+use self::short_path::Steady;
 use self::stream::{Context, SideSet};
 use self::suspects::Kept;
 use self::unplaced::{Frame, Outbox, Reason, Unplaced};
@@ -147,6 +147,7 @@ struct Live {
     is_over: bool,
     /// Runs from the time before the session had this place.
     earlier_runs: usize,
+    steady: Steady,
 }
 
 impl Live {
@@ -161,6 +162,7 @@ impl Live {
             said_end: SideSet::default(),
             is_over: false,
             earlier_runs: 0,
+            steady: Steady::default(),
         }
     }
 
@@ -193,6 +195,8 @@ pub struct Arbiter {
     ended: SideSet,
     /// The earliest time at which something can be due.
     deadline: i64,
+    /// Grows with each change that is not limited to one session. See [`Steady`].
+    epoch: u64,
     unattributed: Unattributed,
 }
 
@@ -222,6 +226,7 @@ impl Arbiter {
             notices: Vec::new(),
             ended: SideSet::default(),
             deadline: i64::MAX,
+            epoch: 1,
             unattributed: Unattributed::default(),
             doubt: settings.doubt(),
             settings,
@@ -257,7 +262,7 @@ impl Arbiter {
     }
 
     /// Gives out the packets that became unplaced since the last call. Call it after each packet of the general path, and at the end.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take_unplaced(&mut self, take: impl FnMut(Unplaced<'_>)) {
         if let Some(encoded) = self.outbox.encoded.as_mut().filter(|encoded| !encoded.is_empty()) {
             Unplaced::decode(encoded).for_each(take);
@@ -267,6 +272,7 @@ impl Arbiter {
 
     /// Looks for sides that have sent beside each other for some seconds, and have never met.
     pub(crate) fn compare_sides(&mut self) {
+        self.epoch += 1;
         (0..self.sessions.len()).for_each(|at| self.look_for_strangers(at, SIDE_TIMEOUT_NS_LIVE));
     }
 
@@ -324,55 +330,9 @@ impl Arbiter {
     pub(crate) fn on_packet<S: Sink>(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>, now: i64, sink: &mut S) {
         assert!(arrival.side.index() < self.settings.sides, "side {} is not configured", arrival.side);
         // Messages that were not captured have no fingerprint.
-        let found = if is_blank(arrival.segment.block) { None } else { self.in_order(arrival, now) };
-        match found {
-            Some(InOrder::Next(stream)) => {
-                let Segment { first, count, .. } = arrival.segment;
-                sink.set_clock(self.clock);
-                sink.emit_arrival(stream, arrival, first, first + u64::from(count), true, false);
-            }
-            Some(InOrder::NothingNew) => {}
-            None => self.on_any(arrival, frame, now, sink),
+        if is_blank(arrival.segment.block) || self.emit_in_order(arrival, now, sink).is_none() {
+            self.on_any(arrival, frame, now, sink);
         }
-    }
-
-    /// The short path. Nearly every packet continues its side exactly, and is the stream's next one or a proved copy. Such a packet only
-    /// moves counters and fingerprints. For all others this returns `None`, and changes nothing.
-    ///
-    /// All parts are inlined, so that the packet's numbers stay in registers.
-    #[inline(always)]
-    pub(crate) fn in_order(&mut self, arrival: &Arrival<'_>, now: i64) -> Option<InOrder> {
-        let segment = &arrival.segment;
-        let claim = PacketRange::of(segment, arrival.capture_ns).filter(|_| has_usual_kind(segment))?;
-        self.range_in_order(&segment.session, arrival.side, &claim, segment, now)
-    }
-
-    /// As [`Arbiter::in_order`], for a data packet or a heartbeat whose bytes another pass or another core has read.
-    #[inline(always)]
-    pub(crate) fn range_in_order(
-        &mut self,
-        session: &SessionKey,
-        side: Side,
-        claim: &PacketRange,
-        contents: impl Contents,
-        now: i64,
-    ) -> Option<InOrder> {
-        if now >= self.deadline {
-            return None;
-        }
-        let live = &mut self.sessions[self.index.find(session)?];
-        if !(live.live.has(side)
-            && live.returned.is_empty()
-            && live.said_end.is_empty()
-            && live.session.suspects().is_empty())
-        {
-            return None;
-        }
-        let run = live.session.runs.in_order(side, claim, &self.doubt)?;
-        let found = self.streams[run.handle as usize].in_order(side, claim, contents, &mut self.prints)?;
-        live.session.runs.accept_in_order(side, claim);
-        live.heard_ns[side.index()] = now;
-        Some(found)
     }
 
     /// Applies holds and side timeouts that are due at `now`.
@@ -380,7 +340,7 @@ impl Arbiter {
         if now < self.deadline {
             return;
         }
-        self.deadline = i64::MAX;
+        (self.deadline, self.epoch) = (i64::MAX, self.epoch + 1);
         for at in 0..self.sessions.len() {
             self.time_out(at, now, sink);
             self.close_left(at, now, LINGER_NS, sink);
@@ -396,6 +356,7 @@ impl Arbiter {
     /// The end of one side's input: from now on it counts as down.
     pub fn end_side<S: Sink>(&mut self, side: Side, now: i64, sink: &mut S) {
         self.ended.insert(side);
+        self.epoch += 1;
         for at in 0..self.sessions.len() {
             if self.sessions[at].live.has(side) {
                 self.die(at, side, now, sink);

@@ -172,6 +172,7 @@ impl Arbiter {
         if !full && self.places.over < self.places.over_max {
             return true;
         }
+        self.epoch += 1;
         if let Some(at) = own.filter(|&at| self.has_closed_run(at)) {
             self.free_oldest_run(at);
         } else if now >= self.places.search_at {

@@ -48,6 +48,7 @@ impl Arbiter {
         now: i64,
         sink: &mut S,
     ) {
+        self.epoch += 1;
         let segment = &arrival.segment;
         let (Some((at, rank)), Some(claim)) = (place, PacketRange::of(segment, arrival.capture_ns)) else {
             self.unattributed.segments += 1;

@@ -86,17 +86,22 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Notes one packet.
-    #[inline(always)]
-    pub fn note(&mut self, side: Side, origin: Origin, segment: &Segment<'_>, capture_ns: i64) {
+    /// Notes one packet. Returns the index of its origin; `None` beyond the limit.
+    pub fn note(&mut self, side: Side, origin: Origin, segment: &Segment<'_>, capture_ns: i64) -> Option<usize> {
         if self.heard.get(self.recent).is_none_or(|heard| heard.origin != origin) {
-            let Some(at) = self.add(origin) else { return };
-            self.recent = at;
+            self.recent = self.add(origin)?;
         }
+        self.note_at(self.recent, side, segment, capture_ns);
+        Some(self.recent)
+    }
+
+    /// Notes a packet of the origin with this index.
+    #[inline(always)]
+    pub fn note_at(&mut self, at: usize, side: Side, segment: &Segment<'_>, capture_ns: i64) {
         let Some(end) = segment.end() else { return };
-        let heard = &mut self.heard[self.recent];
+        let heard = &mut self.heard[at];
         heard.sides |= 1 << side.0;
-        let is_new = heard.spans.get(heard.recent).is_none_or(|span| span.session != segment.session)
+        let is_new = heard.spans.get(heard.recent).is_none_or(|span| span.session.words() != segment.session.words())
             && heard.enter(segment, capture_ns);
         let span = &mut heard.spans[heard.recent];
         let (jumps, salt) = (is_new || segment.first > span.next, span.salt);
@@ -112,7 +117,7 @@ impl Survey {
         }
         if jumps && heard.jumps < JUMPS_MAX {
             heard.jumps += 1;
-            self.note_jump(segment);
+            self.note_jump(at, segment);
         }
     }
 
@@ -151,10 +156,10 @@ impl Survey {
     }
 
     #[cold]
-    fn note_jump(&mut self, segment: &Segment<'_>) {
-        for (other, heard) in self.heard.iter().enumerate().filter(|(other, _)| *other != self.recent) {
+    fn note_jump(&mut self, at: usize, segment: &Segment<'_>) {
+        for (other, heard) in self.heard.iter().enumerate().filter(|(other, _)| *other != at) {
             if heard.messages > 0 && heard.span(&segment.session).is_some_and(|span| span.next == segment.first) {
-                *self.handovers.entry((other, self.recent)).or_default() += 1;
+                *self.handovers.entry((other, at)).or_default() += 1;
             }
         }
     }

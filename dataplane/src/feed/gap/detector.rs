@@ -99,17 +99,18 @@ impl GapDetector {
         }
     }
 
-    /// Counts a data packet or a heartbeat if it is the next one.
+    /// Whether this sequence is the next one.
+    pub(in crate::feed) fn is_at(&self, sequence: u64) -> bool {
+        self.started && sequence == self.expected
+    }
+
+    /// Counts a data packet or a heartbeat that is the next one.
     #[inline(always)]
-    pub(in crate::feed) fn take_next(&mut self, claim: &PacketRange) -> bool {
-        let next = self.started && claim.first == self.expected;
-        if next {
-            self.counts.segments += 1;
-            self.counts.heartbeats += u64::from(claim.end == claim.first);
-            self.counts.messages += claim.end - claim.first;
-            (self.expected, self.expected_offset) = (claim.end, claim.offset_end);
-        }
-        next
+    pub(in crate::feed) fn take_next(&mut self, claim: &PacketRange) {
+        self.counts.segments += 1;
+        self.counts.heartbeats += u64::from(claim.end == claim.first);
+        self.counts.messages += claim.end - claim.first;
+        (self.expected, self.expected_offset) = (claim.end, claim.offset_end);
     }
 
     /// Counts segments that came in order.

@@ -163,9 +163,8 @@ impl GapScanner {
     #[inline(always)]
     pub fn on_segment(&mut self, segment: &Segment<'_>, capture_ns: i64) {
         self.arrivals += 1;
-        let skew_max_ns = self.settings.doubt.send_skew_max_ns.unwrap_or(i64::MAX);
         let at = self.index.find(&segment.session);
-        if at.is_some_and(|at| self.lanes[at].take(segment, capture_ns, skew_max_ns, self.arrivals)) {
+        if at.is_some_and(|at| self.lanes[at].take(segment, capture_ns, self.arrivals)) {
             return;
         }
         self.on_other(segment, capture_ns);
@@ -213,7 +212,7 @@ impl GapScanner {
         let Some(run) = session.runs.steady(Side::A, claim) else { return };
         let detector = &self.detectors[session.runs.as_slice()[run.rank].handle as usize].detector;
         if detector.expects(run.end, run.end_offset) {
-            self.lanes[at] = Lane::open(run);
+            self.lanes[at] = Lane::open(run, session.runs.ahead_max_ns(&self.settings.doubt));
         }
     }
 

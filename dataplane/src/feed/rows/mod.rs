@@ -3,11 +3,10 @@
 use core::net::SocketAddr;
 use std::mem;
 
-use foldhash::HashMap;
-
 use super::groups::Groups;
 use super::itch::{self, ItchSessions, NewYorkClock};
 use super::messages::{Message, MessageError, Symbol, Value, known_protocol};
+use super::session_runs::SessionIndex;
 use crate::wire::framing::moldudp64;
 use crate::wire::framing::segment::{Protocol, Segment, SegmentError, SegmentKind, SessionKey};
 use crate::wire::packet::{self, LinkType, PacketReason, UdpView};
@@ -273,16 +272,23 @@ fn numbered<'a>(segment: &Segment<'a>) -> impl Iterator<Item = (u64, &'a [u8])> 
 #[derive(Debug, Default)]
 pub struct RunCounter {
     /// Run and highest end so far.
-    sessions: HashMap<SessionKey, (u32, u64)>,
+    sessions: Vec<(u32, u64)>,
+    index: SessionIndex,
 }
 
 impl RunCounter {
     /// The run of `segment`, from 0. Sessions beyond [`SESSIONS_MAX`] stay in run 0.
+    #[inline]
     pub fn run(&mut self, segment: &Segment<'_>) -> u32 {
-        if self.sessions.len() >= SESSIONS_MAX && !self.sessions.contains_key(&segment.session) {
-            return 0;
-        }
-        let (run, highest) = self.sessions.entry(segment.session).or_default();
+        let place = match self.index.find(&segment.session) {
+            Some(place) => place,
+            None if self.sessions.len() >= SESSIONS_MAX => return 0,
+            None => {
+                self.sessions.push((0, 0));
+                self.index.add(&segment.session)
+            }
+        };
+        let (run, highest) = &mut self.sessions[place];
         if segment.first == 1 && segment.offset == Some(0) && *highest > 1 {
             *run += 1;
             *highest = 0;

@@ -4,15 +4,8 @@ use foldhash::HashMap;
 
 use crate::wire::framing::segment::{Protocol, SessionKey};
 
-/// A key as numbers that are compared and hashed in registers.
+/// See [`SessionKey::words`].
 type Words = (u64, u64, Protocol);
-
-#[inline(always)]
-fn words(key: &SessionKey) -> Words {
-    let [head @ .., ninth, tenth] = key.session.0;
-    let tail = u64::from(u16::from_le_bytes([ninth, tenth]));
-    (u64::from_le_bytes(head), tail | u64::from(key.protocol_id) << 16 | u64::from(key.channel) << 32, key.protocol)
-}
 
 /// The places of sessions in their owner's list. The keys come from the network: the hash has a random seed, and the owner limits
 /// their number.
@@ -25,7 +18,7 @@ pub(in crate::feed) struct SessionIndex {
 impl SessionIndex {
     #[inline(always)]
     pub fn find(&mut self, key: &SessionKey) -> Option<usize> {
-        let words = words(key);
+        let words = key.words();
         match self.last {
             Some((last, place)) if last == words => Some(place),
             _ => self.find_other(words.0, words.1, words.2),
@@ -47,11 +40,11 @@ impl SessionIndex {
     }
 
     pub fn put(&mut self, key: &SessionKey, place: usize) {
-        self.places.insert(words(key), place);
+        self.places.insert(key.words(), place);
     }
 
     pub fn remove(&mut self, key: &SessionKey) {
-        self.places.remove(&words(key));
+        self.places.remove(&key.words());
         self.last = None;
     }
 }

@@ -305,12 +305,7 @@ impl RunList {
                 return true;
             }
         }
-        match (claim.send_ns, doubt.send_skew_max_ns) {
-            (Some(send_ns), Some(skew_ns)) => {
-                send_ns.saturating_sub(claim.capture_ns) > skew_ns.saturating_add(self.ahead_ns)
-            }
-            _ => false,
-        }
+        claim.send_ns.is_some_and(|send_ns| send_ns.saturating_sub(claim.capture_ns) > self.ahead_max_ns(doubt))
     }
 
     /// Notes the times of an accepted packet. If the capture clock is far behind, the next packets need no confirmation for that.
@@ -409,18 +404,27 @@ impl RunList {
         self.forgotten
     }
 
-    /// The newest run, if `side` is in it, and `claim` is the side's next packet and needs no confirmation.
-    #[inline(always)]
-    pub(in crate::feed) fn in_order(&self, side: Side, claim: &PacketRange, doubt: &JumpLimits) -> Option<&Run> {
-        let (run, own) = (self.runs.last()?, &self.sides[side.index()]);
-        let rank = self.runs.len() - 1;
-        let next = (own.rank, own.end) == (rank, claim.first)
-            && own.spoke()
-            && claim.stamp().is_none_or(|(send_ns, offset)| own.end_offset == offset && send_ns >= own.last_ns);
-        (next && claim.first <= run.end && !self.doubted(RunMatch::In(rank), claim, doubt)).then_some(run)
+    /// The newest run and the end of `side`, if the side is in this run and not ahead of it.
+    pub(in crate::feed) fn newest_of(&self, side: Side) -> Option<(&Run, u64)> {
+        let ((rank, end), run) = (self.position(side)?, self.runs.last()?);
+        (rank + 1 == self.runs.len() && end <= run.end).then_some((run, end))
     }
 
-    /// Counts a packet that is [in order](RunList::in_order).
+    /// A packet whose send time lies further ahead of its capture time needs a confirmation.
+    pub(in crate::feed) fn ahead_max_ns(&self, doubt: &JumpLimits) -> i64 {
+        doubt.send_skew_max_ns.map_or(i64::MAX, |skew_ns| skew_ns.saturating_add(self.ahead_ns))
+    }
+
+    /// Whether `claim` is the next packet of a side in [the newest run](RunList::newest_of), and needs no confirmation.
+    #[inline(always)]
+    pub(in crate::feed) fn goes_on(&self, side: Side, claim: &PacketRange, ahead_max_ns: i64) -> bool {
+        let own = &self.sides[side.index()];
+        own.end == claim.first
+            && claim.stamp().is_none_or(|(send_ns, offset)| own.end_offset == offset && send_ns >= own.last_ns)
+            && claim.send_ns.is_none_or(|send_ns| send_ns.saturating_sub(claim.capture_ns) <= ahead_max_ns)
+    }
+
+    /// Counts a packet that [goes on](RunList::goes_on).
     #[inline(always)]
     pub(in crate::feed) fn accept_in_order(&mut self, side: Side, claim: &PacketRange) {
         self.runs.last_mut().expect("the packet's run").note(claim);

@@ -58,13 +58,33 @@ impl Protocol {
     }
 
     /// The rest of the datagram after its first segment, if the protocol puts several into one.
-    #[inline]
+    #[inline(always)]
     pub fn next(self, payload: &[u8]) -> Option<&[u8]> {
         match self {
             Protocol::Described(plan) => plan.get().next(payload),
             Protocol::Sola => Some(sola::split(payload).1).filter(|rest| !rest.is_empty()),
             _ => None,
         }
+    }
+
+    /// The segment, if `payload` is one readable segment and nothing else.
+    #[cfg(feature = "appliance")]
+    #[inline(always)]
+    pub(crate) fn only_segment(self, payload: &[u8]) -> Option<Segment<'_>> {
+        self.alone(payload, self.parse(payload).ok()?)
+    }
+
+    /// As [`Protocol::only_segment`], without the checks that [`Protocol::parse_again`] leaves out.
+    #[cfg(feature = "capture")]
+    #[inline(always)]
+    pub(crate) fn only_header(self, payload: &[u8]) -> Option<Segment<'_>> {
+        self.alone(payload, self.parse_again(payload).ok()?)
+    }
+
+    #[cfg(feature = "capture")]
+    #[inline(always)]
+    fn alone<'a>(self, payload: &[u8], segment: Segment<'a>) -> Option<Segment<'a>> {
+        if self.next(payload).is_some() || self.leaves_bytes(payload, &segment) { None } else { Some(segment) }
     }
 
     /// Whether `payload` has bytes that belong neither to the header of its first segment nor to a message. Zeros are padding.

@@ -78,6 +78,16 @@ impl SessionKey {
         self
     }
 
+    /// The key as numbers that are compared and hashed in registers.
+    #[cfg(feature = "capture")]
+    #[inline(always)]
+    pub(crate) fn words(&self) -> (u64, u64, Protocol) {
+        let [head @ .., ninth, tenth] = self.session.0;
+        let tail = u64::from(u16::from_le_bytes([ninth, tenth]));
+        let tail = tail | u64::from(self.protocol_id) << 16 | u64::from(self.channel) << 32;
+        (u64::from_le_bytes(head), tail, self.protocol)
+    }
+
     /// IEX-TP's message protocol id; 0 for other protocols.
     pub fn message_protocol(&self) -> u16 {
         if self.protocol == Protocol::IexTp { self.protocol_id } else { 0 }

@@ -13,6 +13,7 @@ use super::{Args, Layout};
 use crate::capture::source::file::FilePacket;
 use crate::cli::Failure;
 use crate::cli::feed::inputs::{self, Inputs};
+use crate::cli::feed::known_paths::KnownPaths;
 use crate::cli::feed::nothing::Nothing;
 use crate::cli::feed::protocol::Transport;
 use crate::cli::feed::segments::{Frames, LeftOut, STREAMS_MAX};
@@ -23,7 +24,7 @@ use crate::feed::arbiter::{Arbiter, Arrival, STREAMS_MAX_FILES, SUM_OF_ENDED, St
 use crate::feed::channels::Origin;
 use crate::feed::gap::edges::{Edges, GapTimes};
 use crate::units::Side;
-use crate::wire::framing::segment::{Protocol, SessionKey};
+use crate::wire::framing::segment::{Protocol, Segment, SessionKey};
 use crate::wire::packet::LinkType;
 use crate::wire::packet::destination::{Destination, as_ethernet, destination};
 
@@ -91,6 +92,8 @@ pub struct Merge<'a> {
     any_group: bool,
     /// A frame of another link with an Ethernet header.
     ethernet: Vec<u8>,
+    /// For each input, the group in the keys of its paths.
+    paths: [KnownPaths<u16>; 2],
 }
 
 /// The arbiter, and all that a packet changes after it has a side and a channel.
@@ -158,6 +161,7 @@ impl<'a> Merge<'a> {
             any_group: args.protocol == Transport::Auto
                 || args.paths().iter().flatten().any(|file| inputs::is_pipe(file)),
             ethernet: Vec::new(),
+            paths: Default::default(),
         }
     }
 
@@ -206,7 +210,7 @@ impl<'a> Merge<'a> {
         time_ns
     }
 
-    #[inline]
+    #[inline(always)]
     fn store_unplaced(&mut self, inputs: &[Input<'_>]) {
         let (Feeder { arbiter, sink, .. }, protocol) = (&mut self.feeder, self.layout.protocol);
         arbiter.take_unplaced(|packet| match inputs.get(packet.side.index()) {
@@ -226,10 +230,35 @@ impl<'a> Merge<'a> {
         }
     }
 
-    /// Processes a frame of the input `at`.
+    /// Processes a frame of the input `at`. One of a known path that is in order needs no look-up.
     #[inline(always)]
     fn frame(&mut self, at: usize, head: FilePacket<'_>) {
-        let Merge { feeder, layout: Layout { protocol, channels, sides }, frames, ethernet, .. } = self;
+        let Feeder { arbiter, sink, now, .. } = &mut self.feeder;
+        arbiter.set_clock(head.clock);
+        let is_taken = self.paths[at].take(
+            (&head, 0),
+            self.layout.protocol,
+            #[inline(always)]
+            |place, segment| {
+                let segment = Segment { session: segment.session.in_group(place), ..segment };
+                arbiter.emit_in_order(
+                    &Arrival { side: Side(at as u8), capture_ns: head.capture_ns, segment },
+                    *now,
+                    sink,
+                )
+            },
+        );
+        match is_taken {
+            Some(()) => self.frames[at].add_known(),
+            None => self.any_frame(at, head),
+        }
+    }
+
+    #[inline(never)]
+    fn any_frame(&mut self, at: usize, head: FilePacket<'_>) {
+        let Merge { feeder, layout: Layout { protocol, channels, sides }, frames, ethernet, paths, .. } = self;
+        // These need a look at each packet.
+        let may_learn = sides.is_none() && feeder.sink.beginnings.is_none() && self.trailers.0 == TRAILER_FRAMES;
         let (FilePacket { capture_ns, interface, .. }, own) = (head, Side(at as u8));
         let cut = u16::try_from((head.original_bytes as usize).saturating_sub(head.data.len())).unwrap_or(u16::MAX);
         // A store has no place for the link type, and its exports say Ethernet.
@@ -241,27 +270,23 @@ impl<'a> Merge<'a> {
             }
             None => (head.data, head.link),
         };
-        feeder.arbiter.set_clock(head.clock);
         // A message that was not captured cannot be stored. For the report, its number is enough.
         let (headers_do, mut taken) = (feeder.sink.output.store.is_none(), None);
-        let rest = frames[at].datagram(
-            bytes,
-            link,
-            *protocol,
-            headers_do,
-            #[inline(always)]
-            |mut segment, view| {
-                let place = channels.place(own, Origin::Group(view.to()), segment.session.protocol);
-                segment.session = segment.session.in_group(place.number);
-                let copy = match sides {
-                    Some(sides) if !place.is_resent => sides.of(&segment, &route(view, interface, 0), capture_ns),
-                    _ => Some(own),
-                };
-                let arrival = Arrival { side: *taken.insert(copy.unwrap_or(Side::B)), capture_ns, segment };
-                feeder.packet(&arrival, Frame { bytes, cut, to: Some(view.to()) }, place.is_resent || copy.is_none());
-                Ok(())
-            },
-        );
+        let rest = frames[at].datagram(bytes, link, *protocol, headers_do, |segment, view| {
+            let place = channels.place(own, Origin::Group(view.to()), segment.session.protocol);
+            if may_learn && !place.is_resent {
+                paths[at].learn(view, (interface, 0), &segment.session, place.number);
+            }
+            let segment = Segment { session: segment.session.in_group(place.number), ..segment };
+            let mut arrival = Arrival { side: own, capture_ns, segment };
+            let copy = match sides {
+                Some(sides) if !place.is_resent => sides.of(&arrival.segment, &route(view, interface, 0), capture_ns),
+                _ => Some(own),
+            };
+            arrival.side = *taken.insert(copy.unwrap_or(Side::B));
+            feeder.packet(&arrival, Frame { bytes, cut, to: Some(view.to()) }, place.is_resent || copy.is_none());
+            Ok(())
+        });
         if let Some(reason) = rest {
             let to = destination(bytes, link);
             if let Some(reason) = taken.map(|_| reason).or_else(|| channels.unplaced(to, reason, self.any_group)) {

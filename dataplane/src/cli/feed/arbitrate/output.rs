@@ -12,14 +12,17 @@ use crate::store::streams::groups::SideGroups;
 use crate::store::streams::sessions::{StoredSessions, newest_runs};
 use crate::store::unplaced::{UNPLACED_STREAMS, unplaced_key, unplaced_place, unplaced_record};
 use crate::store::{
-    Codec, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, StoreError, SyncSettings, SyncStore, clock_flag,
-    session_key,
+    Codec, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, StoreError, SyncPolicy, SyncSettings, SyncStore,
+    clock_flag, session_key,
 };
 use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::segment::{Segment, SessionKey};
 
 /// Smallest segment of a stored result.
 const SEGMENT_BYTES_MIN: u64 = 16 << 20;
+/// Time between two syncs of the store, and the blocks of 1 MiB that the merge can fill during one.
+const SYNC_EVERY_NS: i64 = 50_000_000;
+const BLOCKS: usize = 32;
 
 /// The destination of the merged messages: a store, or nowhere.
 pub struct Output {
@@ -52,7 +55,9 @@ pub fn open_output<'a>(
     zstd: i32,
     inputs: impl Iterator<Item = &'a String>,
 ) -> Result<Output, Failure> {
-    let mut settings = SyncSettings::default();
+    // The disk works during the merge. Otherwise the last sync would wait for all bytes.
+    let sync = SyncPolicy::Interval(SYNC_EVERY_NS);
+    let mut settings = SyncSettings { direct: true, sync, blocks_in_flight: BLOCKS, ..SyncSettings::default() };
     if zstd > 0 {
         (settings.codec, settings.zstd_level) = (Codec::Zstd, zstd);
     }

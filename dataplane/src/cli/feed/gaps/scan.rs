@@ -10,13 +10,14 @@ use crate::capture::source::file::FilePacket;
 use crate::cli::Failure;
 use crate::cli::feed::inputs::{self, Inputs};
 use crate::cli::feed::interface::{self, LiveEvent, LiveReport};
+use crate::cli::feed::known_paths::KnownPaths;
 use crate::cli::feed::protocol::Transport;
 use crate::cli::feed::segments::{self, Frames, STREAMS_MAX};
 use crate::cli::feed::sides::route;
 use crate::config::Trailer;
 use crate::feed::bursts::Bursts;
 use crate::feed::channels::{Channels, Named, Origin, Survey};
-use crate::feed::copies::CopyScanner;
+use crate::feed::copies::{CopyScanner, Seat};
 use crate::feed::gap::GapSettings;
 use crate::feed::groups::Groups;
 use crate::feed::intervals::Range;
@@ -36,6 +37,17 @@ pub struct Resent {
     pub capture_ns: i64,
 }
 
+/// Where the packets of one path are counted.
+#[derive(Clone, Copy)]
+struct Known {
+    /// The group in their keys.
+    place: u16,
+    seat: Seat,
+    /// Their places in the survey and among the bursts.
+    heard: Option<usize>,
+    load: Option<usize>,
+}
+
 /// Collects the results while the frames are read.
 pub struct Scan<'a> {
     pub scanner: CopyScanner,
@@ -52,6 +64,7 @@ pub struct Scan<'a> {
     /// The first [`RANGES_MAX`] of them.
     pub resent: Vec<Resent>,
     pub bursts: Vec<(SocketAddr, Bursts)>,
+    paths: KnownPaths<Known>,
 }
 
 impl<'a> Scan<'a> {
@@ -59,13 +72,15 @@ impl<'a> Scan<'a> {
         let mut settings = GapSettings { gaps_max: RANGES_MAX, streams_max: STREAMS_MAX, ..GapSettings::default() };
         settings.doubt.jump_max = args.jump_max;
         let (scanner, frames) = (CopyScanner::new(settings), vec![Frames::default(); args.files.len().max(1)]);
-        let (lanes, groups, survey, resent, bursts) = Default::default();
-        Scan { scanner, frames, lanes, protocol, named, known, groups, survey, resent, bursts }
+        let (lanes, groups, survey, resent, bursts, paths) = Default::default();
+        Scan { scanner, frames, lanes, protocol, named, known, groups, survey, resent, bursts, paths }
     }
 
     pub fn read_files(&mut self, args: &Args) -> Result<Inputs, Failure> {
-        let trailer = args.trailer.trailer;
-        inputs::read_timed(&args.files, trailer, &mut |from| self.packet(&from.packet, from.file, from.lane))
+        Ok(inputs::open(&args.files, args.trailer.trailer)?.run(
+            #[inline(always)]
+            |from| self.packet(from.packet, from.file, from.lane),
+        ))
     }
 
     pub fn read_live(&mut self, args: &Args, name: &str) -> Result<LiveReport, Failure> {
@@ -86,46 +101,62 @@ impl<'a> Scan<'a> {
         Ok(report)
     }
 
+    /// Counts a frame. One of a known path needs no look-up.
     #[inline(always)]
-    fn packet(&mut self, packet: &FilePacket<'_>, file: usize, lane: u32) {
-        let Scan { scanner, frames, lanes, named, known, groups, survey, resent, bursts, .. } = self;
-        let (mut messages, mut group, capture_ns) = (0, None, packet.capture_ns);
-        frames[file].datagram(
-            packet.data,
-            packet.link,
-            self.protocol,
-            true,
+    fn packet(&mut self, packet: FilePacket<'_>, file: usize, lane: u32) {
+        let (Scan { scanner, survey, bursts, paths, protocol, .. }, capture_ns) = (&mut *self, packet.capture_ns);
+        let is_known = paths.take(
+            (&packet, lane),
+            *protocol,
             #[inline(always)]
-            |mut segment, view| {
-                let (to, session) = (view.to(), segment.session);
-                messages += segment.count;
-                if packet.stamped {
-                    group = bursts.iter().position(|(known, _)| *known == to).or_else(|| add_bursts(bursts, view.to()));
+            |Known { place, seat, heard, load }, mut segment| {
+                if let Some(at) = heard {
+                    survey.note_at(at, Side::A, &segment, capture_ns);
                 }
-                if lane > 0 || lanes.is_empty() {
-                    lanes.entry(lane).or_insert(file);
+                if let Some(at) = load.filter(|_| packet.stamped) {
+                    bursts[at].1.packet(capture_ns, segment.count, packet.original_bytes);
                 }
-                let place = match known {
-                    Some(channels) => channels.place(Side::A, Origin::Group(to), session.protocol).number,
-                    None => {
-                        survey.note(Side::A, Origin::Group(to), &segment, capture_ns);
-                        groups.place(to)
-                    }
-                };
-                if !named.is_resent(to) {
-                    segment.session = session.in_group(place);
-                    scanner.on_segment(&segment, &route(view, packet.interface, lane), capture_ns);
-                } else if let Some(end) = segment.end().filter(|_| segment.count > 0 && resent.len() < RANGES_MAX) {
-                    resent.push(Resent {
-                        group: to,
-                        session,
-                        range: Range { first: segment.first, last: end - 1 },
-                        capture_ns,
-                    });
-                }
-                Ok(())
+                segment.session = segment.session.in_group(place);
+                scanner.on_seated(seat, &segment, capture_ns);
+                Some(())
             },
         );
+        match is_known {
+            Some(()) => self.frames[file].add_known(),
+            None => self.any_packet(packet, file, lane),
+        }
+    }
+
+    #[inline(never)]
+    fn any_packet(&mut self, packet: FilePacket<'_>, file: usize, lane: u32) {
+        let Scan { scanner, frames, lanes, named, known, groups, survey, resent, bursts, paths, .. } = self;
+        let (mut messages, mut group, capture_ns) = (0, None, packet.capture_ns);
+        frames[file].datagram(packet.data, packet.link, self.protocol, true, |mut segment, view| {
+            let (to, session) = (view.to(), segment.session);
+            messages += segment.count;
+            if packet.stamped {
+                group = bursts.iter().position(|(known, _)| *known == to).or_else(|| add_bursts(bursts, to));
+            }
+            if lane > 0 || lanes.is_empty() {
+                lanes.entry(lane).or_insert(file);
+            }
+            let (heard, place) = match known {
+                Some(channels) => (None, channels.place(Side::A, Origin::Group(to), session.protocol).number),
+                None => (survey.note(Side::A, Origin::Group(to), &segment, capture_ns), groups.place(to)),
+            };
+            segment.session = session.in_group(place);
+            if named.is_resent(to) {
+                let end = segment.end().filter(|_| segment.count > 0 && resent.len() < RANGES_MAX);
+                let range = end.map(|end| Range { first: segment.first, last: end - 1 });
+                resent.extend(range.map(|range| Resent { group: to, session, range, capture_ns }));
+            } else if let Some(seat) = scanner.seat(segment.session, &route(view, packet.interface, lane)) {
+                scanner.on_seated(seat, &segment, capture_ns);
+                if packet.stamped {
+                    paths.learn(view, (packet.interface, lane), &session, Known { place, seat, heard, load: group });
+                }
+            }
+            Ok(())
+        });
         if let Some(group) = group {
             bursts[group].1.packet(capture_ns, messages, packet.original_bytes);
         }
@@ -134,7 +165,7 @@ impl<'a> Scan<'a> {
     fn live(&mut self, data: &[u8], link: LinkType, capture_ns: i64, clock: CaptureClock) {
         let (original_bytes, stamped, interface, section, index) = (data.len() as u32, true, 0, 0, 0);
         let packet = FilePacket { data, original_bytes, capture_ns, clock, stamped, interface, section, link, index };
-        self.packet(&packet, 0, 0);
+        self.packet(packet, 0, 0);
     }
 }
 

@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::thread::Builder;
 
 use super::capture_file::has_cpus;
-use super::inputs::{self, Merge};
+use super::inputs::{self, Merge, Packet};
+use super::known_paths::KnownPaths;
 use super::protocol::Transport;
 use super::segments::Frames;
 use crate::cli::Failure;
@@ -71,20 +72,29 @@ pub fn route(view: &UdpView<'_>, interface: u32, file: u32) -> Route {
 
 /// Reads the captures of one side into a survey. The second reading reports damage.
 pub(super) fn survey(survey: &mut Survey, side: Side, files: Merge, transport: Transport) {
-    let mut frames = Frames::default();
-    files.run(&mut |from| {
-        frames.datagram(
-            from.packet.data,
-            from.packet.link,
-            transport,
-            true,
-            #[inline(always)]
-            |segment, view| {
-                survey.note(side, Origin::Group(view.to()), &segment, from.packet.capture_ns);
-                Ok(())
-            },
-        );
-    });
+    let (mut frames, mut paths) = (Frames::default(), KnownPaths::default());
+    files.run(
+        #[inline(always)]
+        |Packet { packet, .. }| {
+            let is_known = paths.take(
+                (&packet, 0),
+                transport,
+                #[inline(always)]
+                |at, segment| {
+                    survey.note_at(at, side, &segment, packet.capture_ns);
+                    Some(())
+                },
+            );
+            if is_known.is_none() {
+                frames.datagram(packet.data, packet.link, transport, true, |segment, view| {
+                    if let Some(at) = survey.note(side, Origin::Group(view.to()), &segment, packet.capture_ns) {
+                        paths.learn(view, (packet.interface, 0), &segment.session, at);
+                    }
+                    Ok(())
+                });
+            }
+        },
+    );
 }
 
 /// The survey of the captures of side A and side B. Two threads read them at the same time.

@@ -4,6 +4,7 @@ mod choice;
 
 use super::findings::{Notice, tell};
 use super::places::Beginning;
+use super::short_path::Steady;
 use super::stream::{Delivery, SideSet, Speaker, Verdict};
 use super::unplaced::{Frame, Reason};
 use super::{Arbiter, Arrival, LINGER_NS, Packet, SIDE_TIMEOUT_NS_LIVE, Sink, WINDOW_MESSAGES_DEFAULT};
@@ -36,6 +37,7 @@ impl Arbiter {
             },
         };
         let live = &mut self.sessions[at];
+        live.steady = Steady::default();
         live.groups[side.index()] = live.groups[side.index()].or(frame.to);
         let position = live.session.runs.position(side);
         let newest = || live.session.runs.as_slice().last().map_or(0, |run| run.end);

@@ -1,9 +1,8 @@
 //! The short path of a stream that waits for nothing.
 
 use super::Stream;
-use crate::feed::arbiter::contents::Contents;
 use crate::feed::arbiter::fingerprints::Fingerprints;
-use crate::feed::intervals::Known;
+use crate::feed::arbiter::short_path::contents::Contents;
 use crate::feed::session_runs::PacketRange;
 use crate::units::{Side, StreamId};
 
@@ -17,34 +16,32 @@ pub(crate) enum InOrder {
 }
 
 impl Stream {
-    /// Whether all messages of a packet were passed on.
-    #[inline(always)]
-    fn has_passed(&self, claim: &PacketRange) -> bool {
-        let is_below = self.counts.base <= claim.first && claim.end <= self.next;
-        is_below && self.gaps.known(claim.first, claim.end) == (Known::Outside, claim.end)
+    /// The sequence from which all messages below the next one were passed on. `None` if the stream waits for something, or if it does
+    /// not expect `end` from the side.
+    pub(in crate::feed::arbiter) fn passed_from(&self, side: Side, end: u64) -> Option<u64> {
+        let settled =
+            !self.closed && !self.starting && self.calm && self.behind.is_empty() && self.counts.frontier == self.next;
+        let is_steady = settled && self.entered.has(side) && self.sides[side.index()].detector.is_at(end);
+        is_steady.then(|| self.counts.base.max(self.gaps.outside_from()))
     }
 
-    /// Counts a data packet or a heartbeat as [`Stream::deliver`] does. `None`, and no change, if it needs more than counting.
+    /// Counts the next data packet or heartbeat of a side as [`Stream::deliver`] does, while the stream has
+    /// [passed on all from a sequence](Stream::passed_from). `None`, and no change, if it needs more than counting.
     #[inline(always)]
     pub(in crate::feed::arbiter) fn in_order(
         &mut self,
         from: Side,
         claim: &PacketRange,
         contents: impl Contents,
+        passed_from: u64,
         prints: &mut Fingerprints,
     ) -> Option<InOrder> {
-        let settled =
-            !self.closed && !self.starting && self.calm && self.behind.is_empty() && self.counts.frontier == self.next;
-        let is_next = claim.first == self.next;
-        if !(settled && self.entered.has(from) && (is_next || self.has_passed(claim))) {
+        let (side, is_next) = (&mut self.sides[from.index()], claim.first == self.next);
+        let has_passed = passed_from <= claim.first && claim.end <= self.next;
+        if !(is_next || (has_passed && prints.proves(self.owner, &mut side.cursor, claim, contents.prints()))) {
             return None;
         }
-        let side = &mut self.sides[from.index()];
-        if !(is_next || prints.proves(self.owner, &mut side.cursor, claim, contents.prints()))
-            || !side.detector.take_next(claim)
-        {
-            return None;
-        }
+        side.detector.take_next(claim);
         side.note(claim);
         let messages = claim.end - claim.first;
         if messages == 0 {

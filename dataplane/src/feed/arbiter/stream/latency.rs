@@ -2,7 +2,7 @@
 
 use super::Stream;
 use crate::feed::arbiter::Arrival;
-use crate::feed::arbiter::contents::Contents;
+use crate::feed::arbiter::short_path::contents::Contents;
 use crate::units::{SIDES_MAX, Side};
 
 /// Recent first arrivals remembered per stream for the lead histogram, by end sequence: at 1.7 messages a packet some

@@ -2,7 +2,7 @@
 
 use crate::feed::fingerprint::fingerprint;
 use crate::feed::session_runs::PacketRange;
-use crate::wire::framing::segment::{Protocol, Segment, SegmentKind, SessionKey};
+use crate::wire::framing::segment::{Messages, Protocol, Segment, SegmentKind, SessionKey};
 
 /// Where the message time lies in an IEX message body: type u8, flags u8, then i64.
 const MESSAGE_TIME_OFFSET: usize = 2;
@@ -15,14 +15,22 @@ pub(crate) trait Contents: Copy {
     fn age_ns(self) -> Option<i64>;
 }
 
+/// The adapters of the standard library are too large to be inlined here.
+struct Prints<'a>(Messages<'a>);
+
+impl Iterator for Prints<'_> {
+    type Item = u64;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<u64> {
+        Some(fingerprint(self.0.next().unwrap_or_default()))
+    }
+}
+
 impl Contents for &Segment<'_> {
     #[inline(always)]
     fn prints(self) -> impl Iterator<Item = u64> {
-        let mut messages = self.messages();
-        std::iter::repeat_with(
-            #[inline(always)]
-            move || fingerprint(messages.next().unwrap_or_default()),
-        )
+        Prints(self.messages())
     }
 
     #[inline(always)]
@@ -61,6 +69,8 @@ impl Digest {
     pub const MESSAGES_MAX: usize = 128;
 
     /// Reads a packet, and adds its fingerprints to `prints`. `None`, and no change, for a packet that the arbiter must read itself.
+    ///
+    /// It also checks the lengths of the messages, so [a header](Protocol::parse_again) is enough.
     #[inline(always)]
     pub fn of(segment: &Segment<'_>, prints: &mut Vec<u64>) -> Option<Digest> {
         let block_bytes = u16::try_from(segment.block.len()).ok()?;
@@ -68,9 +78,16 @@ impl Digest {
             return None;
         }
         PacketRange::of(segment, 0)?;
-        let mut messages = segment.messages();
+        let (mut messages, before) = (segment.messages(), prints.len());
         for _ in 0..segment.count {
-            prints.push(fingerprint(messages.next().unwrap_or_default()));
+            let Some(body) = messages.next() else { break };
+            prints.push(fingerprint(body));
+        }
+        if prints.len() - before != segment.count as usize
+            || (segment.session.protocol == Protocol::IexTp && !messages.rest().is_empty())
+        {
+            prints.truncate(before);
+            return None;
         }
         let age_ns = segment.age_ns();
         Some(Digest {
