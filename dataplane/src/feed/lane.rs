@@ -95,7 +95,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Loss, copies, packets out of order, silences, restarts and wild numbers, of three sessions at once.
+    /// Loss, copies, packets out of order, silences, restarts, wild numbers and times, of three sessions at once.
     pub fn packets<'a>(random: &mut Pcg64Mcg, protocol: Protocol, block: &'a [u8]) -> Vec<(Segment<'a>, i64)> {
         let source = |session| Source { protocol, session, next: 1, offset: 0, now_ns: 1_000_000_000 };
         let (mut sources, mut packets) = ([source(1), source(2), source(3)], Vec::new());
@@ -110,7 +110,8 @@ pub(super) mod tests {
             if random.random_ratio(1, 50) {
                 segment.first += 5_000_000;
             }
-            let packet = (segment, source.now_ns + 1_000);
+            let behind_ns = if random.random_ratio(1, 200) { 100_000_000_000 } else { 0 };
+            let packet = (segment, source.now_ns + 1_000 - behind_ns);
             match random.random_range(0..40) {
                 0 => {}
                 1 => packets.extend([packet, packet]),

@@ -31,6 +31,12 @@ pub struct Run {
 }
 
 impl Run {
+    /// Whether a packet lies below the run's end. It has nothing new, so its other numbers and times are not checked.
+    #[inline(always)]
+    pub(in crate::feed) fn has_passed(&self, claim: &PacketRange) -> bool {
+        claim.first < self.end && claim.end <= self.end
+    }
+
     /// Notes an accepted packet of any side.
     #[inline(always)]
     fn note(&mut self, claim: &PacketRange) {
@@ -38,8 +44,7 @@ impl Run {
             self.end = self.end.max(claim.end);
             return;
         };
-        // A packet below the end has nothing new. Its other numbers are not checked, so they must not move the run.
-        if claim.first >= self.end || claim.end > self.end {
+        if !self.has_passed(claim) {
             self.end = self.end.max(claim.end);
             self.end_offset = self.end_offset.max(claim.offset_end);
             self.last_ns = self.last_ns.max(send_ns);
@@ -294,7 +299,7 @@ impl RunList {
     pub fn doubted(&self, place: RunMatch, claim: &PacketRange, doubt: &JumpLimits) -> bool {
         let (RunMatch::In(rank) | RunMatch::Back(rank)) = place else { return !self.runs.is_empty() };
         let run = &self.runs[rank];
-        if claim.first < run.end && claim.end <= run.end {
+        if run.has_passed(claim) {
             return false;
         }
         if claim.first > run.end {
@@ -421,7 +426,8 @@ impl RunList {
         let own = &self.sides[side.index()];
         own.end == claim.first
             && claim.stamp().is_none_or(|(send_ns, offset)| own.end_offset == offset && send_ns >= own.last_ns)
-            && claim.send_ns.is_none_or(|send_ns| send_ns.saturating_sub(claim.capture_ns) <= ahead_max_ns)
+            && (claim.send_ns.is_none_or(|send_ns| send_ns.saturating_sub(claim.capture_ns) <= ahead_max_ns)
+                || self.runs.last().is_some_and(|run| run.has_passed(claim)))
     }
 
     /// Counts a packet that [goes on](RunList::goes_on).

@@ -109,10 +109,14 @@ impl Arbiter {
             return self.sessions[at].session.runs.note_side(side, rank, claim);
         };
         let runs = &mut self.sessions[at].session.runs;
-        if !matches!(place, RunMatch::Open(_)) {
+        let opens = matches!(place, RunMatch::Open(_));
+        // One copy with a wrong time must not switch off the check of all later packets.
+        if opens || !runs.as_slice()[rank].has_passed(claim) {
+            runs.note_clock(claim, &self.doubt);
+        }
+        if !opens {
             runs.accept_on(side, place, claim);
         }
-        runs.note_clock(claim, &self.doubt);
         let (stream, mut cx) = self.stream(at, rank, now, sink);
         let enters = stream.enter(side, now);
         let wins = stream.side_wins(side);
