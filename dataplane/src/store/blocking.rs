@@ -12,8 +12,8 @@ use crate::store::segments::scan::Damage;
 #[cfg(feature = "appliance")]
 use crate::store::streams::sessions::{self, StoredSessions};
 use crate::store::{
-    ClockState, Codec, Counters, KnownRuns, LossRange, RecordMeta, StampSource, StoreError, StoreWriter, SyncPolicy,
-    WriterSettings, stream_key,
+    ClockState, Codec, Counters, KnownRuns, LossRange, LostCause, RecordMeta, StampSource, StoreError, StoreWriter,
+    SyncPolicy, WriterSettings, stream_key,
 };
 use crate::sys::clock;
 use crate::sys::file::AlignedBuffer;
@@ -26,6 +26,7 @@ use crate::wire::tri::RECORD_HEADER_BYTES;
 const APPENDS_PER_LOOK: u32 = 256;
 /// Longest wait for the disk at a time. A result of the disk ends it earlier.
 const WAIT: Duration = Duration::from_millis(10);
+const FULL: &str = "the file system is full";
 
 /// Settings of a [`SyncStore`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -329,11 +330,12 @@ impl SyncStore {
         }
         let losses = self.writer.losses();
         if losses.data_records() > 0 {
-            let causes = crate::store::LostCause::ALL.iter().filter(|&&cause| losses.count(cause).data_records > 0);
+            let causes = LostCause::ALL.into_iter().filter(|&cause| losses.count(cause).data_records > 0);
+            let told = |cause: LostCause| if cause == LostCause::NoSpace { FULL } else { cause.label() };
             return Err(StoreError::Lost {
                 path: self.path.clone(),
                 records: losses.data_records(),
-                cause: causes.map(|cause| cause.label()).collect::<Vec<_>>().join(", "),
+                cause: causes.map(told).collect::<Vec<_>>().join(", "),
             });
         }
         if self.writer.counters().failed_seals > 0 {
@@ -361,7 +363,7 @@ impl SyncStore {
             if self.progress() != seen {
                 (seen, since) = (self.progress(), self.now);
             } else if self.now - since > self.patience_ns {
-                let cause = if self.writer.is_full() { "the file system is full" } else { "the disk does not respond" };
+                let cause = if self.writer.is_full() { FULL } else { "the disk does not respond" };
                 let records = self.writer.in_flight_data();
                 return Err(StoreError::Lost { path: self.path.clone(), records, cause: cause.into() });
             }
