@@ -413,7 +413,8 @@ def stages(bench, asked, shuffled):
 def main():
     parser = box.arguments(__doc__.split("\n", maxsplit=1)[0])
     parser.add_argument("--rates", type=box.numbers, default=[100000, 400000], help="frames/s")
-    parser.add_argument("--seconds", type=float, default=1.0, help="sending time of each trial")
+    # The CPU time includes the idle time before and after the frames. So a trial must be much longer than that.
+    parser.add_argument("--seconds", type=float, default=3.0, help="sending time of each trial")
     parser.add_argument("--rounds", type=int, default=10, help="repeats of each measurement")
     parser.add_argument("--refutations", type=int, default=2, help="repeats of each cross-check")
     parser.add_argument("--tables", default="raw,stages", help="the tables: raw, stages")

@@ -3,8 +3,7 @@
 //! The measuring thread takes the part of the NIC. It fills a whole receive ring, which is far larger than a core's caches. Then the cores
 //! take these frames, and only that is measured. The packets are from a real day. Without this data they are generated.
 //!
-//! - `rx_arbiter*`: CPU time of the process without the measuring thread; with `_core`, of the core's thread alone.
-//! - `48_groups*`: elapsed time. The kernel's workers use the CPUs of the cores, so one core gets no help from a second CPU.
+//! `rx_arbiter*` is the CPU time of the process without the measuring thread; with `_core`, of the core's thread alone.
 
 use std::os::fd::RawFd;
 use std::path::Path;
@@ -27,13 +26,13 @@ use sluice::sys::process::cpu;
 use sluice::sys::xdp::frame::{FrameArea, FramePool, FrameToken};
 
 use super::traffic::{ADDRESSES, PORT, Template, Traffic, templates};
-use super::{FRAME_BYTES, PATIENCE, assert_complete, is_test, memory, store_section, thread_cpu};
+use super::{FRAME_BYTES, Medium, PATIENCE, assert_complete, is_test, store_section, thread_cpu};
 
 /// A round begins when at most so many messages are not stored yet. Then the store's blocks have room for the round.
 const UNSTORED_MAX: u64 = 30_000;
 
 /// Frames of a queue: the default ring of a core that naps, 128 MiB.
-fn frames() -> u32 {
+pub fn frames() -> u32 {
     if is_test() { 2_048 } else { 65_536 }
 }
 
@@ -119,43 +118,45 @@ impl Nic {
 }
 
 #[derive(Clone, Copy)]
-struct Layout {
-    cores: usize,
-    sides: usize,
-    groups: u16,
-    has_store: bool,
+pub struct Layout {
+    pub cores: usize,
+    /// So many of the last CPUs stay free.
+    pub free_cpus: usize,
+    pub sides: usize,
+    pub groups: u16,
+    pub store: Option<Medium>,
 }
 
 /// The cores use the last CPUs, because most interrupts use the first.
 fn configuration(layout: Layout, store: &Path) -> Config {
     let names: Vec<String> = (0..layout.cores).map(|core| format!("c{core}")).collect();
-    let cores = names.iter().zip(cpu::allowed().into_iter().rev());
+    let cores = names.iter().zip(cpu::allowed().into_iter().rev().skip(layout.free_cpus));
     let mut text: String = cores.map(|(name, cpu)| format!("[[core]]\nname = {name:?}\ncpu = {cpu}\n")).collect();
     let one = "core = \"c0\"";
     let (of_feed, of_store) = if layout.cores == 1 { (one.into(), one) } else { (format!("cores = {names:?}"), "") };
     text += &format!("[[interface]]\nname = \"memory\"\ncores = {names:?}\n");
     text += &format!("[[feed]]\nname = \"bench\"\nprotocol = \"iex-tp\"\n{of_feed}\n");
-    text += if layout.has_store { "store = \"bench\"\n" } else { "" };
+    text += if layout.store.is_some() { "store = \"bench\"\n" } else { "" };
     for (name, address) in ["A", "B"].iter().zip(ADDRESSES).take(layout.sides) {
         let groups: Vec<String> = (PORT..PORT + layout.groups).map(|port| format!("{address}:{port}")).collect();
         text += &format!("[[feed.side]]\nname = {name:?}\ninterface = \"memory\"\ngroups = {groups:?}\n");
     }
-    if layout.has_store {
-        text += &store_section(store, of_store);
+    if let Some(medium) = layout.store {
+        text += &store_section(store, of_store, medium);
     }
     config::parse(&text).expect("a configuration")
 }
 
 /// The times of some rounds.
 #[derive(Default)]
-struct Times {
-    elapsed: Duration,
+pub struct Times {
+    pub elapsed: Duration,
     process: Duration,
     cores: Duration,
 }
 
 /// Running cores, each with one queue that gets the groups of its part.
-struct Rig {
+pub struct Rig {
     nics: Vec<Nic>,
     launched: Launched,
     stores: Vec<Arc<StoreView>>,
@@ -164,8 +165,8 @@ struct Rig {
 }
 
 impl Rig {
-    fn new(templates: &Arc<[Template]>, layout: Layout) -> Rig {
-        let folder = memory();
+    pub fn new(templates: &Arc<[Template]>, layout: Layout) -> Rig {
+        let folder = layout.store.unwrap_or(Medium::Memory).folder();
         let config = configuration(layout, &folder.path().join("store"));
         let bells = config.cores.iter().map(|core| (core.name.clone(), Doorbell::new().expect("an eventfd")));
         let (bells, mut nics): (std::collections::BTreeMap<_, _>, _) = (bells.collect(), Vec::new());
@@ -214,25 +215,27 @@ impl Rig {
         launched.go();
         let mut rig = Rig { nics, launched, stores, planned, _folder: folder };
         // Not measured: the first segment, the first block, and the start of the streams.
-        rig.run(1);
+        Rig::run(std::slice::from_mut(&mut rig), 1);
         rig
     }
 
-    fn run(&mut self, rounds: u64) -> Times {
+    /// Runs all rigs at the same time. In a round, each core takes a whole ring.
+    pub fn run(rigs: &mut [Rig], rounds: u64) -> Times {
         let (mut times, before) = (Times::default(), others_cpu());
         for _ in 0..rounds {
-            let filled: Vec<_> = self.nics.iter_mut().map(Nic::fill).collect();
+            let mut nics: Vec<&mut Nic> = rigs.iter_mut().flat_map(|rig| &mut rig.nics).collect();
+            let filled: Vec<_> = nics.iter_mut().map(|nic| nic.fill()).collect();
             let began = Instant::now();
-            self.nics.iter().zip(filled).for_each(|(nic, frames)| nic.rounds.send(frames).expect("the queue runs"));
-            self.nics.iter().for_each(|nic| nic.doorbell.event.signal());
+            nics.iter().zip(filled).for_each(|(nic, frames)| nic.rounds.send(frames).expect("the queue runs"));
+            nics.iter().for_each(|nic| nic.doorbell.event.signal());
             let done: Vec<Done> =
-                self.nics.iter().map(|nic| nic.done.recv_timeout(PATIENCE).expect("the frames return")).collect();
+                nics.iter().map(|nic| nic.done.recv_timeout(PATIENCE).expect("the frames return")).collect();
             times.elapsed += done.iter().map(|(.., ended)| *ended - began).max().expect("a core");
-            for (nic, (frames, cpu, _)) in self.nics.iter_mut().zip(done) {
+            for (nic, (frames, cpu, _)) in nics.into_iter().zip(done) {
                 frames.into_iter().rev().for_each(|token| nic.pool.give_back(token));
                 times.cores += cpu;
             }
-            for (nic, store) in self.nics.iter().zip(&self.stores) {
+            for (nic, store) in rigs.iter().flat_map(|rig| rig.nics.iter().zip(&rig.stores)) {
                 while nic.traffic.messages - store.stored() > UNSTORED_MAX {
                     assert!(began.elapsed() < PATIENCE, "the store is behind: {}", store.status());
                     std::thread::sleep(Duration::from_micros(200));
@@ -243,7 +246,7 @@ impl Rig {
     }
 
     /// Stops all workers. Fails if any message was lost.
-    fn finish(self) {
+    pub fn finish(self) {
         assert_eq!(self.launched.fault(), None);
         self.launched.stop(PATIENCE).expect("every worker drains");
         for (nic, store) in self.nics.iter().zip(&self.stores) {
@@ -263,30 +266,25 @@ type Figure = (&'static str, fn(Times) -> Duration);
 
 pub fn pipeline(criterion: &mut Criterion) {
     const CPU: [Figure; 2] = [("", |times| times.process), ("_core", |times| times.cores)];
-    const ELAPSED: [Figure; 1] = [("", |times| times.elapsed)];
     let templates: Arc<[Template]> = templates().into();
     let (messages, bytes) = templates.iter().fold((0, 0), |sum, t| (sum.0 + t.count, sum.1 + t.frame.len()));
     let number = templates.len() as f64;
     println!("packets of {:.2} messages and {:.0} bytes", messages as f64 / number, bytes as f64 / number);
     let mut group = criterion.benchmark_group("pipeline");
     group.sample_size(20).measurement_time(Duration::from_secs(6));
-    for (name, (cores, sides, groups, has_store), figures) in [
-        ("rx_arbiter/two_sides", (1, 2, 1, false), &CPU[..1]),
-        ("rx_arbiter_store/one_side", (1, 1, 1, true), &CPU),
-        ("rx_arbiter_store/two_sides", (1, 2, 1, true), &CPU),
-        ("rx_arbiter_store/500_streams", (1, 2, 500, true), &CPU),
-        ("48_groups/one_core", (1, 2, 48, true), &ELAPSED),
-        ("48_groups/two_cores", (2, 2, 48, true), &ELAPSED),
+    group.throughput(Throughput::Elements(frames().into()));
+    let memory = Some(Medium::Memory);
+    for (name, (sides, groups, store), figures) in [
+        ("rx_arbiter/two_sides", (2, 1, None), &CPU[..1]),
+        ("rx_arbiter_store/one_side", (1, 1, memory), &CPU),
+        ("rx_arbiter_store/two_sides", (2, 1, memory), &CPU),
+        ("rx_arbiter_store/500_streams", (2, 500, memory), &CPU),
     ] {
-        if cores > cpu::allowed().len() {
-            continue;
-        }
-        let mut rig = None;
-        group.throughput(Throughput::Elements(u64::from(frames()) * cores as u64));
+        let (layout, mut rig) = (Layout { cores: 1, free_cpus: 0, sides, groups, store }, None);
         for (end, time) in figures {
             group.bench_function(format!("{name}{end}"), |bencher| {
-                let rig = rig.get_or_insert_with(|| Rig::new(&templates, Layout { cores, sides, groups, has_store }));
-                bencher.iter_custom(|rounds| time(rig.run(rounds)));
+                let rig = rig.get_or_insert_with(|| Rig::new(&templates, layout));
+                bencher.iter_custom(|rounds| time(Rig::run(std::slice::from_mut(rig), rounds)));
             });
         }
         rig.into_iter().for_each(Rig::finish);

@@ -1,7 +1,7 @@
 //! Runs the real workers with packets from memory. Measures queue worker, arbiter worker and store worker together ([`capture`]), and the
 //! speed of a store worker alone with preallocated tmpfs files.
 //!
-//! `store_worker/*` report wall time, or (`core_cpu`) the CPU time of the core's thread.
+//! `store_worker/*` report wall time, or (`core_cpu`) the CPU time of the core's thread. The argument `two-cores` selects [`two_cores`].
 
 // Only benchmarks may read the clock directly; the product uses `sys::clock`.
 #![allow(clippy::disallowed_methods)]
@@ -11,13 +11,14 @@ mod capture;
 mod data_folder;
 mod feeder;
 mod traffic;
+mod two_cores;
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Criterion, Throughput, criterion_group};
 use nix::time::{ClockId, clock_gettime};
 use sluice::config::{self, Idle};
 use sluice::runtime::launch::{CorePlan, Launched, launch};
@@ -56,10 +57,21 @@ fn thread_cpu() -> Duration {
     Duration::from(clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("every kernel has it"))
 }
 
-/// A directory in memory, so that the disk does not change the result.
-fn memory() -> tempfile::TempDir {
-    let shm = Path::new("/dev/shm");
-    if shm.is_dir() { tempfile::tempdir_in(shm) } else { tempfile::tempdir() }.expect("a folder")
+/// Where a store is.
+#[derive(Clone, Copy, PartialEq)]
+enum Medium {
+    /// The disk does not change the result. But the kernel must clear and copy each page.
+    Memory,
+    /// The disk of the target folder, with direct writes.
+    Disk,
+}
+
+impl Medium {
+    fn folder(self) -> tempfile::TempDir {
+        let shm = Path::new("/dev/shm");
+        let is_memory = self == Medium::Memory && shm.is_dir();
+        tempfile::tempdir_in(if is_memory { shm } else { Path::new(env!("CARGO_TARGET_TMPDIR")) }).expect("a folder")
+    }
 }
 
 /// The CPU for the measurement: the last allowed one, because most interrupts use the first.
@@ -142,11 +154,12 @@ impl Source {
     }
 }
 
-/// A store in memory. It has enough blocks for a late write, and a size limit, so that memory does not fill up.
-fn store_section(path: &Path, core: &str) -> String {
+/// A store with enough blocks for a late write, and a size limit, so that its medium does not fill up.
+fn store_section(path: &Path, core: &str, medium: Medium) -> String {
+    let direct = medium == Medium::Disk;
     let (segment, retain) = if is_test() { ("8MiB", "32MiB") } else { ("256MiB", "1GiB") };
     format!(
-        "[[store]]\nname = \"bench\"\npath = {path:?}\n{core}\ndirect = false\nsegment = \"{segment}\"\n\
+        "[[store]]\nname = \"bench\"\npath = {path:?}\n{core}\ndirect = {direct}\nsegment = \"{segment}\"\n\
          retain = \"{retain}\"\nblocks_in_flight = 64\n"
     )
 }
@@ -162,10 +175,10 @@ struct Rig {
 impl Rig {
     /// A store worker behind a source of prepared frames.
     fn store(kind: Kind, body: usize, io_cpus: &[usize]) -> Rig {
-        let folder = memory();
+        let folder = Medium::Memory.folder();
         let config = config::parse(&format!(
             "[[core]]\nname = \"core\"\ncpu = 0\n{}",
-            store_section(&folder.path().join("store"), "core = \"core\"")
+            store_section(&folder.path().join("store"), "core = \"core\"", Medium::Memory)
         ))
         .expect("a configuration");
         let (orders, source) = Orders::new();
@@ -259,4 +272,13 @@ fn store(criterion: &mut Criterion) {
 }
 
 criterion_group!(benches, capture::pipeline, store);
-criterion_main!(benches);
+
+fn main() {
+    if std::env::args().any(|arg| arg == two_cores::NAME) {
+        return two_cores::measure();
+    }
+    benches();
+    if is_test() {
+        two_cores::measure();
+    }
+}

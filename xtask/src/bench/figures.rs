@@ -32,6 +32,7 @@ const PARTS: &[Part] = &[
     ("packet", Some("packet"), |run| run.criterion("packet", &["wire/udp_fast", "wire/udp_general"])),
     ("arbiter", Some("arbiter"), |run| run.criterion("arbiter", &["arbiter/"])),
     ("pipeline", Some("pipeline"), |run| run.criterion("pipeline", &["pipeline/", "store_worker/"])),
+    ("two-cores", Some("pipeline"), |run| run.program("pipeline", &["two-cores"], 1)),
     ("replay", None, Run::replay),
     ("xdp", None, Run::xdp),
     ("disk", Some("disk"), |run| run.program("disk", &[], 1)),
