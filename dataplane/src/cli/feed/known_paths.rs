@@ -97,3 +97,64 @@ impl<T: Copy> KnownPaths<T> {
         Some(known)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use core::net::Ipv4Addr;
+
+    use super::*;
+    use crate::units::CaptureClock;
+    use crate::wire::packet::{UdpHeader, VLAN_NONE};
+
+    /// MoldUDP64 1.00: session, sequence, count, and one message with its length.
+    const PAYLOAD: &[u8] = b"SESSION001\0\0\0\0\0\0\0\x07\0\x01\0\x02hi";
+    const HEADER: UdpHeader = UdpHeader {
+        src_mac: [2; 6],
+        vlan: VLAN_NONE,
+        src: Ipv4Addr::new(10, 0, 0, 1),
+        dst: Ipv4Addr::new(239, 1, 1, 1),
+        src_port: 4000,
+        dst_port: 5000,
+        identification: 0,
+    };
+
+    fn frame(header: UdpHeader, payload: &[u8]) -> Vec<u8> {
+        let mut frame = Vec::new();
+        header.write_frame(payload, &mut frame);
+        frame
+    }
+
+    fn take(paths: &mut KnownPaths<u8>, data: &[u8], (interface, lane): (u32, u32)) -> Option<(u8, u64)> {
+        let (original_bytes, clock, link) = (data.len() as u32, CaptureClock::Recorder, LinkType::Ethernet);
+        let (capture_ns, stamped, section, index) = (0, true, 0, 0);
+        let packet = FilePacket { data, original_bytes, capture_ns, clock, stamped, interface, section, link, index };
+        let mut taken = None;
+        paths.take((&packet, lane), Transport::Is(Protocol::MoldUdp64), |known, segment| {
+            taken = Some((known, segment.first));
+            Some(())
+        })?;
+        taken
+    }
+
+    #[test]
+    fn only_a_whole_packet_with_the_same_path_is_known() {
+        let (mut paths, first) = (KnownPaths::default(), frame(HEADER, PAYLOAD));
+        let session = Protocol::MoldUdp64.parse(PAYLOAD).unwrap().session;
+        paths.learn(&packet::udp(&first, LinkType::Ethernet).unwrap(), (0, 0), &session, 9);
+        let others = [
+            frame(UdpHeader { vlan: 5, ..HEADER }, PAYLOAD),
+            frame(UdpHeader { src: Ipv4Addr::new(10, 0, 0, 2), ..HEADER }, PAYLOAD),
+            frame(UdpHeader { dst: Ipv4Addr::new(239, 1, 1, 2), ..HEADER }, PAYLOAD),
+            frame(UdpHeader { src_port: 123, ..HEADER }, PAYLOAD),
+            frame(UdpHeader { dst_port: 5001, ..HEADER }, PAYLOAD),
+            frame(HEADER, &[b"SESSION002", &PAYLOAD[10..]].concat()),
+            frame(HEADER, &[PAYLOAD, b"more"].concat()),
+            frame(HEADER, &PAYLOAD[..PAYLOAD.len() - 1]),
+        ];
+        for other in others {
+            assert_eq!(take(&mut paths, &first, (0, 0)), Some((9, 7)));
+            assert_eq!(take(&mut paths, &other, (0, 0)), None, "{other:?}");
+        }
+        assert_eq!([(1, 0), (0, 1)].map(|input| take(&mut paths, &first, input)), [None; 2]);
+    }
+}

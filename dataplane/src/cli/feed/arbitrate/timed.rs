@@ -22,7 +22,7 @@ pub struct Timed<'a> {
 }
 
 impl Timed<'_> {
-    #[inline]
+    #[inline(always)]
     fn note(&mut self, stream: StreamId, capture_ns: i64) {
         if let Some(beginnings) = self.beginnings.as_mut().filter(|_| !self.waiting.is_empty()) {
             beginnings.extend(self.waiting.remove(&stream).map(|name| (name, capture_ns)));

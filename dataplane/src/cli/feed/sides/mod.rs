@@ -102,14 +102,18 @@ pub(super) fn survey_both(paths: &[Vec<String>; 2], transport: Transport) -> Res
     let (mut a, mut b) = (inputs::open(&paths[0], None)?, inputs::open(&paths[1], None)?);
     (a.reads_ahead, b.reads_ahead) = (has_cpus(4), has_cpus(4));
     b.hide_progress();
-    let (mut both, mut of_b) = (Survey::default(), Survey::default());
-    let has_b = std::thread::scope(|scope| {
-        let read_b = || survey(&mut of_b, Side::B, b, transport);
-        let has_b = has_cpus(2) && Builder::new().name("sluice-read".into()).spawn_scoped(scope, read_b).is_ok();
+    let mut both = Survey::default();
+    let of_b = std::thread::scope(|scope| {
+        let read_b = move || {
+            let mut own = Survey::default();
+            survey(&mut own, Side::B, b, transport);
+            own
+        };
+        let reader = has_cpus(2).then(|| Builder::new().name("sluice-read".into()).spawn_scoped(scope, read_b));
         survey(&mut both, Side::A, a, transport);
-        has_b
+        reader?.ok()?.join().ok()
     });
-    if !(has_b && both.join(of_b)) {
+    if !of_b.is_some_and(|of_b| both.join(of_b)) {
         survey(&mut both, Side::B, inputs::open(&paths[1], None)?, transport);
     }
     Ok(both)

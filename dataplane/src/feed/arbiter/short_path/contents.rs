@@ -149,3 +149,23 @@ impl Contents for (&Digest, &[u64]) {
         self.0.has_age.then_some(self.0.age_ns)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_digest_needs_messages_that_fill_their_packet() {
+        // IEX-TP 1.25, "Outbound Segment": the payload length is at byte 12, and the count at byte 14.
+        let packet = |count: u8, block: &[u8]| {
+            [&[1, 0, 3, 0x80, 1, 0, 0, 0, 1, 0, 0, 0, block.len() as u8, 0, count, 0][..], &[0; 24], block].concat()
+        };
+        let block = [2, 0, b'a', b'b', 1, 0, b'c'];
+        for (count, bytes) in (0..4).flat_map(|count| (0..=block.len()).map(move |bytes| (count, bytes))) {
+            let (payload, mut prints) = (packet(count, &block[..bytes]), vec![1]);
+            let digest = Digest::of(&Protocol::IexTp.only_header(&payload).unwrap(), &mut prints);
+            let is_whole = [(0, 0), (1, 4), (2, 7)].contains(&(count, bytes));
+            assert_eq!((digest.is_some(), prints.len()), (is_whole, 1 + usize::from(count) * usize::from(is_whole)));
+        }
+    }
+}
