@@ -129,6 +129,7 @@ impl Run {
 
     fn command(&mut self, command: &mut Command) -> Result<String, String> {
         let shown = shell::shown(command).replace(&shell::data_folder().display().to_string(), "$SLUICE_DATA");
+        let shown = shown.replace(&shell::target_folder().display().to_string(), "target");
         if !self.commands.contains(&shown) {
             self.commands.push(shown);
         }

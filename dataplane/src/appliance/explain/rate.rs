@@ -9,21 +9,21 @@ use crate::needs::steering::{self, Flow};
 
 /// CPU time in ns. docs/operating/size.md has the same table, and a test compares the two.
 ///
-/// The first four are for a packet of any side: `cargo xtask bench ab OLD NEW --part capture`, real frames on veth, Intel Xeon.
-/// `STORE` is the difference of `cargo xtask bench pipeline` with and without a store.
+/// The first five are for a packet of any side: `cargo xtask bench ab OLD NEW --part capture`, real frames on veth, Intel Xeon.
+/// `STORE` is the difference of an arbiter's core with and without its store.
 mod cost {
     /// The XDP program.
-    pub const XDP: u32 = 72;
+    pub const XDP: u32 = 68;
     /// Queue, arbiter and store on one core.
-    pub const TOGETHER: u32 = 399;
+    pub const TOGETHER: u32 = 231;
     /// A queue whose arbiter is on another core.
-    pub const QUEUE: u32 = 276;
+    pub const QUEUE: u32 = 161;
     /// That arbiter, with the store on its core.
-    pub const ARBITER: u32 = 326;
+    pub const ARBITER: u32 = 192;
     /// The store's share of `TOGETHER` and of `ARBITER`.
-    pub const STORE: u32 = 41;
+    pub const STORE: u32 = 58;
     /// Publishing, for a message: the difference of `sluice run` on capture files with and without `publish`.
-    pub const PUBLISH: u32 = 88;
+    pub const PUBLISH: u32 = 53;
 }
 
 /// Messages in a packet: IEX's sample of TOPS has 1.7.
