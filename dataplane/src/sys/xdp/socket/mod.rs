@@ -276,8 +276,8 @@ impl XskQueue {
             return 0;
         }
         let (memory, shift, returning) = (self.memory, self.frame_shift, &self.descriptors[..frame_count as usize]);
-        let (staged, mut taken) = (&self.staged[self.staged_from..self.staged_to.min(self.staged_from + max)], 0);
-        for descriptor in staged {
+        let (staged, mut taken) = (&self.staged[self.staged_from..self.staged_to], 0);
+        for descriptor in &staged[..staged.len().min(max)] {
             let (offset, bytes) = (descriptor.addr() as u32, descriptor.lengths().data() as u32);
             let frame = offset >> shift;
             let Some(own) = returning.get(frame as usize).filter(|_| !descriptor.has_more_frames()) else { break };
