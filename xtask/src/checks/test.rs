@@ -9,8 +9,10 @@ use crate::shell;
 /// The arguments of cargo for the lints.
 pub const CLIPPY: [&str; 8] =
     ["clippy", "--quiet", "--workspace", "--all-targets", "--all-features", "--", "-D", "warnings"];
-/// The arguments of `cargo test` for the integration tests. No other tests of this command read the real data.
+/// The arguments of `cargo test` for the integration tests.
 const INTEGRATION: [&str; 4] = ["-p", "sluice", "--test", "it"];
+/// The same for all tests of this command that can read the real data.
+const WITH_DATA: [&str; 6] = ["-p", "sluice", "--test", "it", "--test", "sim"];
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -52,7 +54,7 @@ fn only(tally: &mut Tally, list: &Path) -> Result<(), String> {
     if names.is_empty() {
         return Err(format!("{} names no test", list.display()));
     }
-    cargo_test(tally, &INTEGRATION, &[&["--exact"], &names[..]].concat())?;
+    cargo_test(tally, &WITH_DATA, &[&["--exact"], &names[..]].concat())?;
     match tally.passed as usize + tally.skipped.len() {
         found if found < names.len() => Err(format!("{} names {} tests, but {found} ran", list.display(), names.len())),
         _ => Ok(()),
