@@ -146,14 +146,15 @@ impl Input {
     /// Loads as many bytes as the last packet had, some packets ahead. They may be in the cache of another CPU.
     #[inline(always)]
     pub(super) fn prefetch(&self, packet_bytes: usize) {
+        /// About a dozen small packets.
+        const AHEAD_BYTES: usize = 2048;
         /// Most packets are smaller, and a fixed number of cache lines needs no loop.
         const SMALL_BYTES: usize = 192;
-        let Some(small) = self.buffer.get(self.start + 2048..).and_then(<[u8]>::first_chunk::<SMALL_BYTES>) else {
-            return;
-        };
+        let ahead = self.start + AHEAD_BYTES;
+        let Some(small) = self.buffer.get(ahead..).and_then(<[u8]>::first_chunk::<SMALL_BYTES>) else { return };
         [0, 64, 128].into_iter().for_each(|at| prefetch(&small[at..=at]));
         if packet_bytes > SMALL_BYTES {
-            prefetch(&self.buffer[self.start + 2048 - packet_bytes.min(2048)..self.start + 2048]);
+            prefetch(&self.buffer[ahead - packet_bytes.min(AHEAD_BYTES)..ahead]);
         }
     }
 

@@ -10,7 +10,7 @@ use crate::capture::source::file::FilePacket;
 use crate::wire::framing::segment::{Protocol, Segment, SessionKey};
 use crate::wire::packet::{self, LinkType, UdpView};
 
-/// Most paths that are remembered. The packets of further ones take the general path.
+/// Most paths that are remembered; the largest feeds have some hundred groups. The packets of further ones take the general path.
 const PATHS_MAX: usize = 1 << 14;
 
 /// Where a packet came from, and its session. Only whole words: the CPU stalls if it compares words that it has just written in pieces.

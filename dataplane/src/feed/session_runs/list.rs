@@ -422,7 +422,7 @@ impl RunList {
 
     /// Whether `claim` is the next packet of a side in [the newest run](RunList::newest_of), and needs no confirmation.
     #[inline(always)]
-    pub(in crate::feed) fn goes_on(&self, side: Side, claim: &PacketRange, ahead_max_ns: i64) -> bool {
+    pub(in crate::feed) fn is_next(&self, side: Side, claim: &PacketRange, ahead_max_ns: i64) -> bool {
         let own = &self.sides[side.index()];
         own.end == claim.first
             && claim.stamp().is_none_or(|(send_ns, offset)| own.end_offset == offset && send_ns >= own.last_ns)
@@ -430,7 +430,7 @@ impl RunList {
                 || self.runs.last().is_some_and(|run| run.has_passed(claim)))
     }
 
-    /// Counts a packet that [goes on](RunList::goes_on).
+    /// Counts a packet that is [the next one of its side](RunList::is_next).
     #[inline(always)]
     pub(in crate::feed) fn accept_in_order(&mut self, side: Side, claim: &PacketRange) {
         self.runs.last_mut().expect("the packet's run").note(claim);

@@ -74,7 +74,7 @@ impl Protocol {
         self.alone(payload, self.parse(payload).ok()?)
     }
 
-    /// As [`Protocol::only_segment`], without the checks that [`Protocol::parse_again`] leaves out.
+    /// As [`Protocol::only_segment`], but it may not check the lengths of the messages. The caller does that, or has done it.
     #[cfg(feature = "capture")]
     #[inline(always)]
     pub(crate) fn only_header(self, payload: &[u8]) -> Option<Segment<'_>> {

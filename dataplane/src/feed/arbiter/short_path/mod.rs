@@ -68,7 +68,7 @@ impl Arbiter {
         }
         debug_assert_eq!(self.limits(at, side), Some(self.sessions[at].steady.limits), "a change was not noticed");
         let Live { session, heard_ns, steady: Steady { limits, .. }, .. } = &mut self.sessions[at];
-        if !session.runs.goes_on(side, claim, limits.ahead_ns) {
+        if !session.runs.is_next(side, claim, limits.ahead_ns) {
             return None;
         }
         let stream = &mut self.streams[limits.stream as usize];
