@@ -274,8 +274,8 @@ fn run(name: &str, args: &[String], count: u32, folder: &Path) -> Option<Value> 
     let mut command = Command::new(common::program());
     command.args(["ledger", "bench", "--json", "--count", &count.to_string()]).args(args).env("TMPDIR", folder);
     let output = command.output().expect("the program runs");
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {}: {told}", output.status);
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {}: {message}", output.status);
     let json: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     eprintln!("ledger: {name}: {json}");
     assert_eq!((&json["count"], &json["checksum_failures"]), (&count.into(), &0.into()), "{command:?}");

@@ -85,10 +85,10 @@ pub fn run(contender: &str, transport: Transport, loads: &[Load], part: &str, fo
     let mut reader = role("reader", last).stdout(Stdio::piped()).spawn().expect("a child");
     let lines = BufReader::new(reader.stdout.take().expect("piped")).lines();
     children.0.push(reader);
-    let (told, reports) = std::sync::mpsc::channel();
+    let (reporter, reports) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         for line in lines.map_while(Result::ok) {
-            if told.send(serde_json::from_str::<Value>(&line)).is_err() {
+            if reporter.send(serde_json::from_str::<Value>(&line)).is_err() {
                 return;
             }
         }

@@ -296,8 +296,8 @@ pub fn sluice(opening: &Opening, inline: bool) -> Ends {
     let settings = RingSettings { capacity: CAPACITY, ..RingSettings::default() };
     let producer = RingProducer::<Record>::create(&source, &settings).expect("a ring");
     let serve = serve_settings(&source, opening.transport);
-    let (told, server) = channel();
-    as_sender(opening.cpu, opening.realtime && !inline, move || serve_for_ever(&serve, inline, &told));
+    let (announce, server) = channel();
+    as_sender(opening.cpu, opening.realtime && !inline, move || serve_for_ever(&serve, inline, &announce));
     let (at, sender) = server.recv().expect("a server");
     let mut mirror = Mirror::new(&mirror_settings(at, &copy, opening.transport)).expect("a mirror");
     while !mirror.status().live {
@@ -355,14 +355,14 @@ fn reader_of(copy: &FilePath) -> RingConsumer<Record> {
 }
 
 /// Runs a server in this thread. Sends its address to the caller, and its datagram sender if the caller wants it.
-fn serve_for_ever(serve: &config::Serve, inline: bool, told: &Told) {
+fn serve_for_ever(serve: &config::Serve, inline: bool, announce: &Told) {
     let mut server = Server::new(serve).expect("a server");
     while !server.state().attached {
         server.step().expect("a server");
     }
     let half = inline.then(|| server.inline().expect("the ring again").expect("datagrams"));
     let _ = SERVED_AT.set(server.address());
-    told.send((server.address(), half)).expect("the caller waits");
+    announce.send((server.address(), half)).expect("the caller waits");
     loop {
         if inline {
             server.wait(INLINE_WAIT).expect("a server");

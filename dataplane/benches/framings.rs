@@ -119,7 +119,9 @@ fn main() {
     let plan = Protocol::Described(protocols::plan("moldudp64").expect("a plan"));
     all.push(in_framing(&day, "moldudp64 by its form", plan));
     let mut times = vec![[const { Vec::<f64>::new() }; 2]; all.len()];
-    for _ in 0..ROUNDS {
+    // `cargo test` gives no --bench, and only checks that this program runs.
+    let rounds = if std::env::args().any(|word| word == "--bench") { ROUNDS } else { 1 };
+    for _ in 0..rounds {
         for (payloads, times) in all.iter().zip(&mut times) {
             let pass = payloads.pass();
             times.iter_mut().zip(pass).for_each(|(times, ns)| times.push(ns));

@@ -3,16 +3,20 @@
 //! The library has these modules: `capture`, `feed`, `history`, `ledger`, `ring` and `store`. The other modules are for the program `sluice`.
 //! Only `sys` calls the kernel. Only `sys` and `sync` have unsafe code. `cargo xtask tidy` checks this, and which module may use which.
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// A library for one job does not use all of the shared modules.
+#![cfg_attr(not(feature = "cli"), allow(dead_code))]
 
+#[cfg(feature = "ledger")]
+mod access;
 #[cfg(feature = "capture")]
 pub mod capture;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub mod config;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod doctor;
 #[cfg(feature = "capture")]
@@ -21,7 +25,7 @@ pub mod feed;
 pub mod history;
 #[cfg(feature = "ledger-client")]
 pub mod ledger;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod needs;
 #[cfg(feature = "ring")]
@@ -37,6 +41,8 @@ pub mod sync;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 #[doc(hidden)]
 pub mod sys;
+#[cfg(feature = "tables")]
+mod tables;
 pub mod units;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
@@ -45,7 +51,7 @@ pub mod values;
 #[doc(hidden)]
 pub mod wire;
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod appliance;
 #[cfg(any(feature = "ledger", feature = "store"))]

@@ -556,8 +556,8 @@ groups:
         annotations:
           summary: "store {{ $labels.store }} on {{ $labels.instance }} lost {{ $value | humanize }} undelivered segments"
           description: >-
-            They were deleted before upload or on_seal received them; the log names them. First free some space, then
-            repair the destination.
+            They were damaged or deleted before their destination received them; the log names them and the cause. If they
+            were deleted, first free some space, then repair the destination.
           runbook: /usr/share/doc/sluice/docs/runbooks/undelivered.md
 
   - name: sluice-ring

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from sluice import _native, _values
 from sluice._native import Message
 from sluice._reports import DamageError, loss
+from sluice._table import SchemaFiles, TableStream, schemas_of
 from sluice._values import Numbers, Path, Time
 
 if TYPE_CHECKING:
@@ -150,11 +151,18 @@ class Query:
 class Store:
     """A store: the folder that a capture writes, or one `.tri` file."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, schemas: SchemaFiles = None) -> None:
+        self._schemas = schemas_of(schemas)
         self._shown = os.fspath(path)
         # A copy in another process, or a later query, can have another working directory.
         self._path = os.path.abspath(path)
-        reading = _Selection().open(self._path)
+        try:
+            reading = _Selection().open(self._path)
+        except (OSError, ValueError) as error:
+            if not (os.path.isfile(self._path) and ".pcap" in os.path.basename(self._path)):
+                raise
+            command = f"sluice feed arbitrate {self._shown} --out DIR"
+            raise type(error)(f'{self._shown} is a capture: "{command}" makes a store of it') from error
         self._times = reading.times
         self._streams = [
             Stream(key, messages, *(sequences or (None, None)))
@@ -217,10 +225,59 @@ class Store:
         )
         return Query(self._path, selection, skip_damage, events, columns == "export")
 
+    @property
+    def tables(self) -> list[str]:
+        """The names of the tables that its messages can have."""
+        return _native.TableReading(self._path, asdict(_Selection()), self._schemas, "other", []).tables
+
+    def table(
+        self,
+        name: str,
+        symbol: str | Iterable[str] | None = None,
+        start: Time | None = None,
+        end: Time | None = None,
+        *,
+        time: Time | None = None,
+        stream: str | None = None,
+        skip_damage: bool = False,
+    ) -> Any:  # noqa: ANN401
+        """Return the messages of one type as a `pyarrow.Table`, with the columns of `sluice store tables`.
+
+        name: one of `Store.tables`, such as "trade".
+        symbol: one symbol or several. None: all. A number of an instrument gets its symbol from the definitions.
+        start, end, time, stream, skip_damage: as in `Store.query`.
+
+        Gaps of the feed among the selected records give a `LossWarning`.
+        """
+        return self.scan(name, symbol, start, end, time=time, stream=stream, skip_damage=skip_damage).read_all()
+
+    def scan(
+        self,
+        name: str,
+        symbol: str | Iterable[str] | None = None,
+        start: Time | None = None,
+        end: Time | None = None,
+        *,
+        time: Time | None = None,
+        stream: str | None = None,
+        skip_damage: bool = False,
+    ) -> TableStream:
+        """Return the rows of `Store.table` as an Arrow stream. It needs neither pyarrow nor memory for all rows."""
+        if time is not None and (start, end) != (None, None):
+            raise ValueError("give either a time, or start and end")
+        symbols = [] if symbol is None else [symbol] if isinstance(symbol, str) else list(symbol)
+        if symbol is not None and not (symbols and all(symbols)):
+            raise ValueError(f"symbol = {symbol!r} is empty: give None for all symbols")
+        selection = _Selection(stream, time=_values.times(start, end) if time is None else _values.time_range(time))
+        return TableStream(self._path, asdict(selection), self._schemas, name, symbols, skip_damage)
+
     def __repr__(self) -> str:
         return f"<sluice.Store '{self._shown}'>"
 
 
-def store(path: Path) -> Store:
-    """Open a store to read it. A capture can write to it at the same time."""
-    return Store(path)
+def store(path: Path, schemas: SchemaFiles = None) -> Store:
+    """Open a store to read it. A capture can write to it at the same time.
+
+    schemas: the SBE files of the feed, for `Store.table`. IEX and ITCH 5.0 need none.
+    """
+    return Store(path, schemas)

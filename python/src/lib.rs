@@ -3,6 +3,7 @@
 //! A reader keeps the GIL while records are there, and releases it while it waits. `sluice/*.py` add what is easier in Python.
 
 mod feed;
+mod fields;
 mod message;
 mod records;
 mod reports;
@@ -21,11 +22,13 @@ mod _native {
     #[pymodule_export]
     use crate::feed::Feed;
     #[pymodule_export]
+    use crate::fields::Schemas;
+    #[pymodule_export]
     use crate::message::Message;
     #[pymodule_export]
     use crate::records::Records;
     #[pymodule_export]
-    use crate::store::{Messages, Reading};
+    use crate::store::{Messages, Reading, TableReading};
     #[pymodule_export]
     use crate::values::{number_range, signature, time_range};
     #[pymodule_export]

@@ -1,10 +1,15 @@
 //! One record of a feed or of a query, as a Python object.
 
+use pyo3::exceptions::PyAttributeError;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyString, PyTuple};
+use pyo3::types::{PyBytes, PyDict, PyString, PyTuple};
 use sluice::wire::feed_record::FeedMeta;
 
+use crate::fields::{Schemas, value};
 use crate::wrong;
+
+const NO_FIELDS: &str =
+    "it is not a known message of IEX or ITCH 5.0; sluice.Schemas(FILE).decode(message) reads other feeds";
 
 /// Letters of the sides.
 pub const SIDES: [&str; 4] = ["A", "B", "C", "D"];
@@ -69,16 +74,46 @@ impl Message {
         Ok(Message { kind, stream, sequence, last, side, capture_ns, send_ns, body, live, not_held, late, ticket })
     }
 
+    /// The name of its table, such as "trade". "other" if sluice cannot decode it without a schema; `None` for an event.
+    #[getter]
+    fn table<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyString>>> {
+        let mut name = None;
+        Schemas::built_in().each(py, self, |table, _| name = Some(PyString::new(py, table)))?;
+        Ok(name)
+    }
+
+    /// The fields of a message of IEX or ITCH 5.0, as in its table. An event has none.
+    #[getter]
+    fn fields<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
+        match Schemas::built_in().decode(py, self)?.pop() {
+            Some((table, _)) if table == "other" => Err(wrong(NO_FIELDS)),
+            decoded => Ok(decoded.map_or_else(|| PyDict::new(py), |(_, fields)| fields)),
+        }
+    }
+
+    fn __getattr__<'py>(&self, py: Python<'py>, name: &str) -> PyResult<Bound<'py, PyAny>> {
+        let (mut found, mut why) = (None, None);
+        Schemas::built_in().each(py, self, |table, mut fields| match fields.find(|(own, _)| *own == name) {
+            _ if table == "other" => why = Some(NO_FIELDS.into()),
+            Some((_, field)) => found = Some(value(py, field)),
+            None => why = Some(format!("its table is {table}")),
+        })?;
+        found.unwrap_or_else(|| {
+            let why = why.unwrap_or_else(|| format!("it is a {}", self.kind));
+            Err(PyAttributeError::new_err(format!("the message has no field {name:?}: {why}")))
+        })
+    }
+
     fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyTuple>> {
-        (py.get_type::<Message>(), (self.fields(py)?, self.ticket)).into_pyobject(py)
+        (py.get_type::<Message>(), (self.values(py)?, self.ticket)).into_pyobject(py)
     }
 
     fn __eq__(&self, py: Python<'_>, other: PyRef<'_, Message>) -> PyResult<bool> {
-        self.fields(py)?.as_any().eq(other.fields(py)?)
+        self.values(py)?.as_any().eq(other.values(py)?)
     }
 
     fn __hash__(&self, py: Python<'_>) -> PyResult<isize> {
-        self.fields(py)?.as_any().hash()
+        self.values(py)?.as_any().hash()
     }
 
     fn __repr__(&self, py: Python<'_>) -> String {
@@ -111,7 +146,7 @@ impl Message {
         }
     }
 
-    fn fields<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyTuple>> {
+    fn values<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyTuple>> {
         let Message { kind, sequence, last, side, capture_ns, send_ns, live, not_held, late, .. } = *self;
         let (stream, body) = (self.stream.as_ref().map(|stream| stream.clone_ref(py)), self.body.clone_ref(py));
         let fields: Fields<&str> =

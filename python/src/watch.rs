@@ -45,9 +45,9 @@ impl Watch {
             self.parts = FeedFollower::open(&self.path, StartAt::Head, &settings).ok();
             // It returns at once if it has opened the parts: they can have records already.
             if self.parts.is_none() {
- clock::sleep(PART);
-}
-return;
+                clock::sleep(PART);
+            }
+            return;
         };
         // The reader reports each error.
         if parts.recv(Wait::default(), PART).is_err_and(|error| !error.is_of_part()) {

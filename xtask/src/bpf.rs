@@ -116,11 +116,11 @@ fn check_same(
         toolchain.identity
     );
     if !is_root() {
-        let told = "comparing the verdicts of two builds needs root (BPF_PROG_TEST_RUN)";
+        let message = "comparing the verdicts of two builds needs root (BPF_PROG_TEST_RUN)";
         if std::env::var("CI").is_ok_and(|value| value == "true") {
-            return Err(format!("bpf: this test must run with CI=true: {told}"));
+            return Err(format!("bpf: this test must run with CI=true: {message}"));
         }
-        println!("{}", crate::skipped::line("bpf --check", told));
+        println!("{}", crate::skipped::line("bpf --check", message));
         return Ok(());
     }
     for object in [committed.as_path(), built] {

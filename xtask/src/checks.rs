@@ -2,11 +2,13 @@
 
 pub mod deep;
 pub mod deny;
+pub mod engines;
 pub mod net;
 pub mod page;
 pub mod released;
 pub mod s3;
 pub mod sim;
+pub mod stellar;
 pub mod steps;
 pub mod test;
 pub mod verify;

@@ -29,6 +29,8 @@ const SPEED: &str = "12";
 const SILENCE: &str = "20s..90s";
 /// Longest pause of the whole session, in its own time.
 const SILENCE_MAX: &str = "200ms";
+/// The default address of the status page.
+const PAGE: &str = "127.0.0.1:9480";
 /// Time limit for the start and for the end of sluice.
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -66,13 +68,15 @@ pub fn run(args: Args) -> Result<(), String> {
     if network {
         crate::setup::ensure(&[Group::Network])?;
     }
-    let sluice = match &args.binary {
-        Some(file) => std::fs::canonicalize(file).map_err(|error| format!("--binary {}: {error}", file.display()))?,
+    let (sluice, is_optimised) = match &args.binary {
+        Some(file) => {
+            (std::fs::canonicalize(file).map_err(|error| format!("--binary {}: {error}", file.display()))?, true)
+        }
         None => build()?,
     };
     let folder = shell::target_folder().join("demo");
     shell::empty_folder(&folder)?;
-    let mut demo = Demo { sluice, folder, protocol: args.protocol.clone(), started: Instant::now() };
+    let mut demo = Demo { sluice, is_optimised, folder, protocol: args.protocol.clone(), started: Instant::now() };
     let source = match &args.pcap {
         Some(file) => std::fs::canonicalize(file).map_err(|error| format!("--pcap {}: {error}", file.display()))?,
         None => demo.generate(args.seed)?,
@@ -94,17 +98,25 @@ pub fn run(args: Args) -> Result<(), String> {
     demo.judge(own)
 }
 
-/// The release program. Uses the result of an earlier `cargo build --release`.
-fn build() -> Result<PathBuf, String> {
-    crate::setup::ensure(&[Group::Build])?;
-    if !shell::target_folder().join("release/sluice").exists() {
-        println!("Building sluice, once. This takes some minutes.");
+/// The result of an earlier `cargo build --release`, or else a small build without optimisation. The flag tells the first.
+fn build() -> Result<(PathBuf, bool), String> {
+    let release = shell::target_folder().join("release/sluice");
+    if release.exists() {
+        println!("Using {}. After a change, build it again: cargo build --release", result::shown(&release));
+        return Ok((release, true));
     }
-    shell::built(&mut shell::cargo(&["build", "--release", "-p", "sluice"]))
+    crate::setup::ensure(&[Group::Build])?;
+    if !shell::target_folder().join("demo-build/sluice").exists() {
+        println!("Building sluice without optimisation, once. This takes a few minutes.");
+    }
+    let small = ["build", "--profile", "demo-build", "-p", "sluice", "--no-default-features", "--features", "cli"];
+    Ok((shell::built(&mut shell::cargo(&small))?, false))
 }
 
 struct Demo {
     sluice: PathBuf,
+    /// Only then its speed says something.
+    is_optimised: bool,
     folder: PathBuf,
     /// The protocol of the feed, if it is not IEX-TP.
     protocol: Option<String>,
@@ -123,7 +135,7 @@ impl Demo {
     }
 
     /// Runs sluice and returns its output, or its message after a failure.
-    fn told(&self, args: &[&str]) -> Result<String, String> {
+    fn printed(&self, args: &[&str]) -> Result<String, String> {
         let output = self.sluice(args).output().map_err(|error| format!("{}: {error}", self.sluice.display()))?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         match output.status.success() {
@@ -138,7 +150,7 @@ impl Demo {
         let protocol = self.protocol.as_deref().unwrap_or("deep");
         let args = ["feed", "generate", "--protocol", protocol, "--messages", MESSAGES, "--restarts", "1", "--rate"];
         let more = [SESSION_RATE, "--seed", &seed, "--out", "session.pcapng"];
-        self.told(&[&args[..], &more].concat())?;
+        self.printed(&[&args[..], &more].concat())?;
         Ok(self.folder.join("session.pcapng"))
     }
 
@@ -152,7 +164,7 @@ impl Demo {
             args.extend(["--silence-b", SILENCE]);
         }
         args.extend(self.protocol.as_deref().into_iter().flat_map(|name| ["--protocol", name]));
-        self.told(&args).map(drop)
+        self.printed(&args).map(drop)
     }
 
     /// Makes a virtual network, if this host allows it.
@@ -292,7 +304,24 @@ impl Demo {
         });
         let config = self.file_config()?;
         std::fs::write(self.folder.join("files.toml"), config).map_err(|error| format!("files.toml: {error}"))?;
-        self.told(&["run", "files.toml", "--report", "report.json"]).map(drop)
+        self.printed(&["run", "files.toml", "--report", "report.json"]).map(drop)
+    }
+
+    /// Writes a configuration that reads both copies again, and then keeps running for its status page. Returns its path.
+    fn page_config(&self) -> Result<PathBuf, String> {
+        let mut config: toml::Table = self.file_config()?.parse().map_err(|error| format!("files.toml: {error}"))?;
+        let inside = |name: &str| toml::Value::from(self.folder.join(name).to_string_lossy().into_owned());
+        for side in config["feed"][0]["side"].as_array_mut().into_iter().flatten() {
+            side["file"] = inside(side["file"].as_str().unwrap_or_default());
+        }
+        config["store"][0]["path"] = inside("page-store");
+        config["control"]["listen"] = PAGE.into();
+        // A process with only files ends after them.
+        let mut ledgers = toml::toml! { core = "work" listen = "127.0.0.1:0" retention = 10 segment_bytes = "16MiB" };
+        ledgers.insert("data_dir".into(), inside("page-ledgers"));
+        config.insert("ledger".into(), toml::Table::from_iter([("serve".to_string(), ledgers.into())]).into());
+        let path = self.folder.join("page.toml");
+        shell::write(&path, &toml::to_string(&config).map_err(|error| error.to_string())?).map(|()| path)
     }
 
     /// config/demo.toml with files in place of interfaces, and with a control port that needs no privileges.

@@ -52,7 +52,39 @@ fn pages() -> Result<Vec<(PathBuf, String)>, String> {
         let ending = if name.contains('.') { "" } else { ".md" };
         Ok((PathBuf::from(format!("docs/reference/{name}{ending}")), reference(name)?))
     };
-    reference("--list")?.lines().map(page).collect()
+    let alerts =
+        shell::read(&shell::root().join(ALERTS)).map(|rules| ("docs/reference/alerts.md".into(), alerts_page(&rules)));
+    reference("--list")?.lines().map(page).chain([alerts]).collect()
+}
+
+const ALERTS: &str = "deploy/prometheus/sluice-alerts.yml";
+
+/// One row for each alert rule.
+fn alerts_page(rules: &str) -> String {
+    let mut page = format!(
+        "# Alerts\n\n`cargo xtask docs` writes this page from `{ALERTS}`. *Critical* wakes an operator: data is being\n\
+         lost, or clients get no data. *Warning* can wait until the morning.\n\n| alert | level | when | what to do |\n| --- | --- | --- | --- |\n"
+    );
+    for rule in rules.split("- alert: ").skip(1) {
+        let value = |key: &str| rule.lines().find_map(|line| line.trim().strip_prefix(key)).unwrap_or_default();
+        let (name, level) =
+            (rule.lines().next().unwrap_or_default(), value("labels: {severity: ").trim_end_matches('}'));
+        // A template such as {{ $labels.feed }} becomes FEED.
+        let summary = value("summary: ").trim_matches('"').replace(" on {{ $labels.instance }}", "");
+        let word = |part: &str| match part.split_once("}}") {
+            Some((template, rest)) => {
+                let label = template.trim().strip_prefix("$labels.").and_then(|label| label.split(' ').next());
+                format!("{}{rest}", label.unwrap_or("n").to_uppercase())
+            }
+            None => part.to_string(),
+        };
+        let summary: String = summary.split("{{").map(word).collect();
+        let time =
+            Some(value("for: ")).filter(|time| !time.is_empty()).map_or(String::new(), |time| format!(", for {time}"));
+        let runbook = value("runbook: /usr/share/doc/sluice/docs/");
+        page += &format!("| `{name}` | {level} | {summary}{time} | [{runbook}](../{runbook}) |\n");
+    }
+    page
 }
 
 /// Builds `sluice` with all features, as for the integration tests, and returns its path. So the pages have every option, and

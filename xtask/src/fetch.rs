@@ -103,11 +103,11 @@ fn look_up(index: &str, date: &str, feed: Feed) -> Result<Entry, String> {
         .output()
         .map_err(|error| format!("fetch: cannot start curl: {error}"))?;
     if !output.status.success() {
-        let told = String::from_utf8_lossy(&output.stderr);
+        let message = String::from_utf8_lossy(&output.stderr);
         return Err(format!(
             "fetch: the index of IEX HIST cannot be reached: {}\n  it is {url}\n  from a machine that reaches it, \
              bring the day's file here into data/; a mirror is named by SLUICE_HIST_URL",
-            told.trim()
+            message.trim()
         ));
     }
     let unreadable =
@@ -286,8 +286,8 @@ mod tests {
             return;
         }
         let (server, folder) = (serve(body(), 300_001, 0, true), folder("size"));
-        let told = fetch(&server.index, &folder, "20191224", Feed::Tops).unwrap_err();
-        assert!(told.contains("got 300000 bytes, but the index says 300001"), "{told}");
+        let message = fetch(&server.index, &folder, "20191224", Feed::Tops).unwrap_err();
+        assert!(message.contains("got 300000 bytes, but the index says 300001"), "{message}");
         assert!(!folder.join("20191224_IEXTP1_TOPS1.6.pcap.gz").exists());
         std::fs::remove_dir_all(folder).ok();
     }
@@ -300,12 +300,12 @@ mod tests {
         // A port that no process uses.
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let folder = folder("unreachable");
-        let told = fetch(&format!("http://{address}/hist"), &folder, "20191224", Feed::Deep).unwrap_err();
-        assert!(told.contains("cannot be reached") && told.contains(&address.to_string()), "{told}");
+        let message = fetch(&format!("http://{address}/hist"), &folder, "20191224", Feed::Deep).unwrap_err();
+        assert!(message.contains("cannot be reached") && message.contains(&address.to_string()), "{message}");
         assert!(!folder.exists());
         let server = serve(body(), 300_000, 0, true);
-        let told = fetch(&server.index, &folder, "20191224", Feed::Deep).unwrap_err();
-        assert!(told.contains("has no DEEP for 20191224"), "{told}");
+        let message = fetch(&server.index, &folder, "20191224", Feed::Deep).unwrap_err();
+        assert!(message.contains("has no DEEP for 20191224"), "{message}");
     }
 
     #[test]

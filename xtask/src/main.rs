@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use checks::{deep, deny, net, sim, steps, test, verify};
+use checks::{deep, deny, net, sim, test, verify};
 use release::{dist, install, library, python};
 
 mod bench;
@@ -52,7 +52,7 @@ enum Task {
     Released(checks::released::Args),
     /// Run the other tests: virtual networks, installation on Debian, a real NIC driver, status page in a browser,
     /// dependencies, benchmarks. Needs root.
-    Verify(steps::Args),
+    Verify(verify::Args),
     /// Check the rules that the compiler does not check: module borders, unsafe code, sizes, links, old phrases, generated pages.
     Tidy(tidy::Args),
     /// Run the simulations in release mode: all, or those with NAME in their name.
@@ -80,6 +80,10 @@ enum Task {
     Library,
     /// Make the wheel of the Python package, and test it in a new environment.
     Python,
+    /// Query the tables of two boxes on S3 with DuckDB and ClickHouse. Needs root and micromamba.
+    Engines(checks::engines::Args),
+    /// Let Stellar's SDKs for Python and JavaScript read a ledger server, and check the events of real ledgers.
+    Stellar,
     /// Check the dependencies: licences, sources, duplicates, known vulnerabilities.
     Deny(deny::Args),
     /// Run the tests that take long or need nightly Rust: loom, Miri, 100,000 seeds, fuzzing. Record each run in
@@ -96,6 +100,8 @@ fn main() -> ExitCode {
         Task::Released(args) => checks::released::run(args),
         Task::Verify(args) => verify::run(args),
         Task::Tidy(args) => tidy::run(args),
+        Task::Engines(args) => checks::engines::run(args),
+        Task::Stellar => checks::stellar::run(),
         Task::Sim(args) => sim::run(args),
         Task::Net(args) => net::run(args),
         Task::Bench(args) => bench::run(args),

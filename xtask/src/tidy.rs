@@ -42,6 +42,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("measure", &["units"]),
     ("values", &["sys", "units"]),
     ("config", &["values", "wire", "units"]),
+    ("access", &["config", "sync", "sys", "units"]),
     ("disk", &["values", "sys", "units"]),
     ("feed", &["wire", "measure", "units"]),
     ("metrics", &["config", "measure", "values", "sync", "sys", "units"]),
@@ -50,23 +51,26 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("store", JOB),
     ("ring", JOB),
     ("ledger", JOB),
-    ("history", &["store", "ring", "feed", "wire", "sys", "units"]),
+    ("history", &["store", "tables", "ring", "feed", "wire", "sys", "units"]),
+    ("tables", &["store", "disk", "config", "values", "feed", "wire", "sys", "units"]),
     ("needs", &["capture", "store", "ring", "ledger", "config", "feed", "sys", "units"]),
     ("doctor", &["needs", "config", "values", "sys", "units"]),
     (
         "appliance",
         &[
-            "doctor", "needs", "capture", "store", "ring", "ledger", "runtime", "metrics", "disk", "config", "values",
-            "feed", "wire", "sync", "sys", "units",
+            "doctor", "needs", "tables", "capture", "store", "ring", "ledger", "runtime", "metrics", "disk", "config",
+            "values", "feed", "wire", "sync", "sys", "units",
         ],
     ),
     (
         "cli",
         &[
+            "access",
             "appliance",
             "doctor",
             "needs",
             "history",
+            "tables",
             "capture",
             "store",
             "ring",
@@ -89,10 +93,13 @@ const MAY_USE: &[(&str, &[&str])] = &[
 
 /// What a job may use: everything below, and no other job.
 const JOB: &[&str] =
-    &["runtime", "metrics", "disk", "config", "values", "feed", "measure", "wire", "sync", "sys", "units"];
+    &["runtime", "metrics", "access", "disk", "config", "values", "feed", "measure", "wire", "sync", "sys", "units"];
 
 /// The jobs, in which only `plan.rs` and `*_worker.rs` use the runtime.
 const JOBS: &[&str] = &["capture", "store", "ring", "ledger"];
+
+/// Files of higher modules that belong to the store. As a job, they use no other job.
+const OF_THE_STORE: &[&str] = &["cli/store/", "appliance/hand_over.rs"];
 
 /// Packages that the product promises to use.
 const PACKAGES: &[&str] =
@@ -116,7 +123,8 @@ pub fn run(args: Args) -> Result<(), String> {
     let text = |name: &String| String::from_utf8(std::fs::read(root.join(name)).ok()?).ok();
     let files: Vec<File> =
         names.iter().filter_map(|name| Some(File { name: name.clone(), text: text(name)? })).collect();
-    let listed = [size::check(&files), circles::check(&files), links::check(&files), words::check(&files)].concat();
+    let links = links::check(&files, &names);
+    let listed = [size::check(&files), circles::check(&files), links, words::check(&files)].concat();
     let known_list = files.iter().find(|file| file.name == known::LIST).map_or("", |file| &file.text);
     if args.write_known {
         let list = known::list(&listed);
@@ -305,6 +313,10 @@ fn borders(name: &str, inside: &str, paths: &[source::Path]) -> Findings {
         if !allowed.contains(&other) {
             let list = if allowed.is_empty() { "nothing".into() } else { allowed.join(", ") };
             findings.push(format!("{name}:{line}: \"{module}\" may not use \"{other}\" (it may use {list})"));
+        } else if other == "ledger" && OF_THE_STORE.iter().any(|place| inside.starts_with(place)) {
+            findings.push(format!(
+                "{name}:{line}: the store's code may not use \"ledger\": move the shared part out of it"
+            ));
         } else if other == "runtime" && JOBS.contains(&module) && !runtime_file {
             findings.push(format!("{name}:{line}: in a job only plan.rs and *_worker.rs use \"runtime\""));
         }
@@ -469,6 +481,12 @@ mod tests {
         assert_finds(&check("store/reader.rs", "fn f() { unsafe { g() } }"), "\"unsafe\" may only be in");
         assert_finds(&check("store/reader.rs", "#![allow(unsafe_code)]"), "\"unsafe_code\" may only be in");
         assert_eq!(check("store/reader.rs", "// unsafe\nconst X: &str = \"unsafe\";"), Findings::new());
+    }
+
+    #[test]
+    fn the_commands_of_the_store_use_no_ledger() {
+        assert_finds(&check("cli/store/serve.rs", "use crate::ledger::reload;"), "may not use \"ledger\"");
+        assert_eq!(check("cli/ledger/serve.rs", "use crate::ledger::reload;"), Findings::new());
     }
 
     #[test]

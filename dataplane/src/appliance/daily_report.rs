@@ -172,7 +172,7 @@ impl Shared {
         }
     }
 
-    fn books(&self) -> QualityCounters {
+    fn counts(&self) -> QualityCounters {
         let (feeds, unstamped) = self.capture.quality();
         let view = self.vitals.clock();
         let clock = ClockTerms {
@@ -193,7 +193,7 @@ impl Shared {
     fn report(&self, end: PartEnd) -> FullReport {
         // Under the same lock. Otherwise, counters from before midnight could miss messages with which the next day began.
         let mut recorder = self.recorder.lock().expect("another thread panicked while it held this lock");
-        let day = recorder.report(&self.books(), clock::utc_ns(), end);
+        let day = recorder.report(&self.counts(), clock::utc_ns(), end);
         let lost_here = self.losses().of_day(&self.capture.host_losses());
         FullReport { day, lost_here, unplaced: self.losses().unplaced_of_day(self.capture.unplaced()) }
     }
@@ -201,15 +201,15 @@ impl Shared {
     /// Ends the day: writes its last report, and begins the next day with the same counters.
     fn roll(&self) {
         let mut recorder = self.recorder.lock().expect("another thread panicked while it held this lock");
-        let (books, losses) = (self.books(), self.capture.host_losses());
+        let (counts, losses) = (self.counts(), self.capture.host_losses());
         let (now, old) = (clock::utc_ns(), recorder.day());
         let (lost_here, unplaced) = (self.losses().of_day(&losses), self.capture.unplaced());
         let report = FullReport {
-            day: recorder.report(&books, now, PartEnd::DayOver),
+            day: recorder.report(&counts, now, PartEnd::DayOver),
             lost_here,
             unplaced: self.losses().unplaced_of_day(unplaced.clone()),
         };
-        recorder.begin(books, now);
+        recorder.begin(counts, now);
         self.losses().begin(losses, unplaced);
         self.take_up(&mut recorder);
         tracing::info!(day = %old, next = %recorder.day(), "the day is over: its data-quality report is complete");
@@ -395,8 +395,8 @@ mod tests {
     /// A capture without feeds.
     fn nothing() -> Arc<CaptureStatus> {
         let (queues, sides, feeds, damage) = Default::default();
-        let (programs, books) = (Box::new(Vec::new), Box::new(Vec::new));
-        Arc::new(CaptureStatus::new(queues, sides, feeds, damage, programs, Vec::new(), books))
+        let (programs, counts) = (Box::new(Vec::new), Box::new(Vec::new));
+        Arc::new(CaptureStatus::new(queues, sides, feeds, damage, programs, Vec::new(), counts))
     }
 
     #[test]

@@ -240,10 +240,10 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_is_told_to_change_the_mode_and_others_the_owner() {
-        let told = |user| words(Path::new("/data"), user, 0, 0o555);
-        assert!(told("root").ends_with("run \"sudo chmod u+rwx /data\""), "{}", told("root"));
-        assert!(told("nobody").contains("run \"sudo chown nobody /data\", or run sluice as user root"));
+    fn the_advice_is_chmod_for_the_owner_and_chown_for_other_users() {
+        let message = |user| words(Path::new("/data"), user, 0, 0o555);
+        assert!(message("root").ends_with("run \"sudo chmod u+rwx /data\""), "{}", message("root"));
+        assert!(message("alice").contains("run \"sudo chown alice /data\", or run sluice as user root"));
     }
 
     #[test]
@@ -262,9 +262,9 @@ mod tests {
         let paths = ["new/deep", "file", "file/below/it", "link", "link/below", "."];
         let refused = look(&stores(folder.path(), &paths), None).impossible;
         let here = folder.path().display().to_string();
-        let told: Vec<String> = refused.iter().map(|finding| finding.to_string().replace(&here, "DIR")).collect();
+        let message: Vec<String> = refused.iter().map(|finding| finding.to_string().replace(&here, "DIR")).collect();
         assert_eq!(
-            told,
+            message,
             [
                 "config store \"s1\": path: is \"DIR/file\", which is not a directory: set a directory",
                 "config store \"s2\": path: is \"DIR/file/below/it\", but \"DIR/file\" is not a directory: set a path that sluice can create",
@@ -280,10 +280,10 @@ mod tests {
         let mut config = stores(folder.path(), &["new", "other"]);
         config.stores[0].free_min.0 = 1 << 60;
         config.stores[1].free_min.0 = 1;
-        let told = look(&config, None).too_small;
-        assert_eq!(told.len(), 1, "{told:?}");
-        assert_eq!(told[0].key, "store \"s0\": free_min");
-        assert!(told[0].what.contains(": set a lower value"), "{told:?}");
+        let message = look(&config, None).too_small;
+        assert_eq!(message.len(), 1, "{message:?}");
+        assert_eq!(message[0].key, "store \"s0\": free_min");
+        assert!(message[0].what.contains(": set a lower value"), "{message:?}");
     }
 
     #[test]

@@ -152,6 +152,7 @@ fn ledger_workers(config: &Config, core: &str) -> Vec<String> {
     let Some(serve) = &config.ledger.serve else { return lines };
     if serve.source_core() == core {
         lines.push(match (serve.source, &serve.upstream) {
+            _ if config.serves_only_stored_ledgers() => "ledger source: none, only stored ledgers are served".into(),
             (LedgerSource::Follow, Some(url)) => format!("ledger relay: {url}, sends chunks on as they arrive"),
             (source, _) => {
                 format!("ledger source: {source}, chunks of {}, the last of {}", serve.chunk_size, serve.tail_size())
@@ -174,6 +175,12 @@ fn ledger_workers(config: &Config, core: &str) -> Vec<String> {
             serve.segment_bytes,
             serve.segments_dir().display()
         ));
+        if let Some(listen) = config.rpc.listen {
+            let clients = config.rpc.clients_max;
+            lines.push(format!(
+                "JSON-RPC, on threads outside this core: {listen}, {tls}, {tokens}, at most {clients} clients"
+            ));
+        }
     }
     lines
 }

@@ -1,21 +1,27 @@
-//! The destinations of a store's sealed segments: its `upload`, and its `on_seal` command.
+//! The destinations of a store's sealed segments: its `upload`, its `on_seal` command, and its `tables`.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
-use crate::appliance::exit::Failure;
-use crate::config::{Finding, Store};
-use crate::ledger::transfer::location::Location;
+use crate::appliance::exit::{Exit, Failure};
+use crate::config::capture::protocols::all_to_toml;
+use crate::config::capture::tables::folder_name;
+use crate::config::{Config, Finding, Store};
+use crate::disk::location::Location;
 use crate::store::handover::{Deliver, Destination, Label, command_within};
+use crate::sys::process::host;
+use crate::tables::Schemas;
 
 /// Most links in a path, as in the kernel.
 const LINKS_MAX: u32 = 40;
+/// How `store tables --sealed` ends after a damaged segment. Not 3: an interrupted conversion has that code, and must run again.
+pub(crate) const TABLES_OF_DAMAGE: Exit = Exit::Difference;
 
-/// The destinations of a store.
+/// The destinations of a store, or of its `part`.
 ///
 /// # Errors
-/// The value of `upload` is wrong.
-pub fn destinations(store: &Store) -> Result<Vec<Destination>, Failure> {
+/// The value of `upload` or of `tables` is wrong.
+pub(crate) fn destinations(config: &Config, whole: &Store, store: &Store) -> Result<Vec<Destination>, Failure> {
     let mut destinations = Vec::new();
     if let Some(url) = &store.upload {
         let place = Location::for_files(url);
@@ -25,10 +31,42 @@ pub fn destinations(store: &Store) -> Result<Vec<Destination>, Failure> {
     }
     if let Some(label) = command_label(store) {
         let limit = Some(store.on_seal_timeout.0).filter(|limit| !limit.is_zero());
-        let deliver = command_within(store.on_seal.clone(), limit);
+        let deliver = command_within(store.on_seal.clone(), limit, None);
         destinations.push(Destination { label, deliver, is_command: true, has_time_limit: limit.is_some() });
     }
+    if let Some(url) = &whole.tables {
+        let place = Location::for_files(url);
+        let place = place.map_err(|error| Failure::usage(format!("store \"{}\": {error}", store.name)))?;
+        let (label, deliver) = (tables_label(config, whole, &place), tables(config, whole, url));
+        destinations.push(Destination { label, deliver, is_command: true, has_time_limit: true });
+    }
     Ok(destinations)
+}
+
+fn box_name(store: &Store) -> String {
+    store.tables_box.clone().unwrap_or_else(host::name)
+}
+
+/// A new schema is a new destination, so the segments in the store are converted again.
+pub(crate) fn tables_label(config: &Config, store: &Store, place: &Location) -> Label {
+    let ((target, server), feed) = (place.identity(), config.tables_feed(store));
+    Label::new("tables", &target, &format!("{target}\0{server}\0{feed}\0{}\0{:?}", box_name(store), store.schemas))
+}
+
+/// A process of its own converts each segment, so its memory and its faults are not those of the capture. It has the CPUs of this
+/// thread. A damaged segment counts as missed, and the later ones do not wait for it.
+fn tables(config: &Config, store: &Store, url: &str) -> Deliver {
+    // This name also leads to the program after an upgrade has replaced its file.
+    let mut words: Vec<String> = ["/proc/self/exe", "store", "tables", "--sealed", "--json"].map(String::from).into();
+    let flags = [("out", url.into()), ("feed", config.tables_feed(store).into()), ("box", box_name(store))];
+    let schemas = store.schemas.iter().map(|path| ("schema", path.display().to_string()));
+    let protocols = (!config.protocols.is_empty()).then(|| ("protocols", all_to_toml(&config.protocols)));
+    words.extend(flags.into_iter().chain(schemas).chain(protocols).map(|(flag, value)| format!("--{flag}={value}")));
+    words.push("--".into());
+    let mut convert = command_within(words, None, Some(TABLES_OF_DAMAGE as i32));
+    Box::new(move |segment, patience| {
+        convert(segment, patience).map_err(|error| error.replace("/proc/self/exe", "store tables"))
+    })
 }
 
 pub fn upload_label(place: &Location) -> Label {
@@ -52,13 +90,27 @@ fn upload(place: Location, store: PathBuf) -> Deliver {
     })
 }
 
-/// Why `run` would refuse the value of `upload`.
-pub fn refused(store: &Store) -> Option<Finding> {
-    let error = Location::parse(store.upload.as_deref()?).err()?;
-    Some(Finding {
-        key: format!("store \"{}\": upload", store.name),
-        what: format!("is not a valid destination: {error}"),
-    })
+/// Why `run` would refuse the values of `upload`, `tables` and `schemas`.
+pub(crate) fn refused(store: &Store) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut add =
+        |field: &str, what: String| findings.push(Finding { key: format!("store \"{}\": {field}", store.name), what });
+    for (field, url) in [("upload", &store.upload), ("tables", &store.tables)] {
+        if let Some(Err(error)) = url.as_deref().map(Location::parse) {
+            add(field, format!("is not a valid destination: {error}"));
+        }
+    }
+    if store.tables.is_some() && !cfg!(feature = "parquet") {
+        add("tables", "is set, but this build has no Parquet: build with --features parquet".into());
+    }
+    if store.tables.is_some() && store.tables_box.is_none() && folder_name(&host::name()).is_err() {
+        add("tables_box", "is missing, and the name of this host cannot be that of a folder: set it".into());
+    }
+    let mut schemas = Schemas::default();
+    for error in store.schemas.iter().filter_map(|path| schemas.add_file(path).err()) {
+        add("schemas", format!("cannot be used: {error}"));
+    }
+    findings
 }
 
 /// Whether `inner` is `outer` or below it, also through links and bind mounts. Neither has to exist.

@@ -92,6 +92,16 @@ pub fn unprinted(what: &str) -> Option<Outcome> {
     })
 }
 
+/// Makes unknown text safe for a terminal: removes control characters and characters that change the writing direction.
+pub fn clean(text: &str) -> String {
+    let visible = |c: char| match c {
+        '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}' => '·',
+        c if c.is_control() => '·',
+        c => c,
+    };
+    text.chars().map(visible).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -31,7 +31,7 @@ fn no_output(outcome: Outcome) -> Exit {
 }
 
 fn bug(info: &PanicHookInfo<'_>) -> Exit {
-    say(&told(info));
+    say(&message(info));
     let backtrace = Backtrace::capture();
     match backtrace.status() {
         BacktraceStatus::Captured => say(&backtrace.to_string()),
@@ -45,7 +45,7 @@ fn say(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-fn told(info: &PanicHookInfo<'_>) -> String {
+fn message(info: &PanicHookInfo<'_>) -> String {
     let thread = std::thread::current();
     let place = info.location().map_or_else(String::new, |place| format!(" at {place}"));
     let what = info.payload_as_str().unwrap_or("no message");
@@ -77,11 +77,12 @@ mod tests {
         let own = std::env::current_exe().expect("this test's program");
         let arguments = ["--ignored", "--exact", &name, "--nocapture"];
         let done = std::process::Command::new(own).args(arguments).output().expect("starts");
-        let told = String::from_utf8_lossy(&done.stderr);
-        assert_eq!(done.status.code(), Some(Exit::Internal as i32), "{told}");
+        let message = String::from_utf8_lossy(&done.stderr);
+        assert_eq!(done.status.code(), Some(Exit::Internal as i32), "{message}");
         assert!(
-            told.contains("internal error in thread \"sluice-rx\" at ") && told.contains("frame 7 came back twice"),
-            "{told}"
+            message.contains("internal error in thread \"sluice-rx\" at ")
+                && message.contains("frame 7 came back twice"),
+            "{message}"
         );
     }
 }

@@ -60,7 +60,7 @@ fn refused(all: Vec<(&Finding, Exit)>) -> Option<Failure> {
 
 /// Checks everything that needs no privileges. Changes nothing.
 pub fn look(config: &Config, before: Before) -> Checked {
-    look_for(config, &Start::Caller, before).checked
+    check_for(config, &Start::Caller, before).checked
 }
 
 /// The problems of one start, with the two parts that the doctor shows as warnings.
@@ -74,17 +74,17 @@ pub(crate) struct Judged {
 
 /// The answer of `check` and `doctor` for a start with the file `path`.
 pub(crate) fn judge(path: &Path, config: &Config, start: &Start) -> Judged {
-    let mut judged = look_for(config, start, Before::Answer);
+    let mut judged = check_for(config, start, Before::Answer);
     if let Some(what) = start.service().and_then(|service| service.refuses_config(path)) {
         judged.checked.here.insert(0, (Finding { key: format!("{UNIT}: its configuration"), what }, Exit::Usage));
     }
     judged
 }
 
-fn look_for(config: &Config, start: &Start, before: Before) -> Judged {
+fn check_for(config: &Config, start: &Start, before: Before) -> Judged {
     let cpus = start.cpus();
-    let mut checked = look_at_file_for(config, start.service(), &cpus);
-    let seen = host_check::look_for(config, start, &cpus, before);
+    let mut checked = check_file_for(config, start.service(), &cpus);
+    let seen = host_check::check_for(config, start, &cpus, before);
     checked.here.extend(seen.stops);
     checked.expected.extend(seen.expected);
     checked.warnings.extend(seen.warnings);
@@ -92,17 +92,17 @@ fn look_for(config: &Config, start: &Start, before: Before) -> Judged {
 }
 
 /// Checks the file and the files that it names, but not this host.
-pub fn look_at_file(config: &Config) -> Checked {
-    look_at_file_for(config, None, &cpu::allowed())
+pub(crate) fn look_at_file(config: &Config) -> Checked {
+    check_file_for(config, None, &cpu::allowed())
 }
 
-fn look_at_file_for(config: &Config, service: Option<&Service>, cpus: &[usize]) -> Checked {
+fn check_file_for(config: &Config, service: Option<&Service>, cpus: &[usize]) -> Checked {
     let mut checked = Checked { findings: config::check(config), ..Checked::default() };
     checked.findings.extend(capture::plan::check_files(config));
     checked.findings.extend(ring::replication::plan::check_files(config));
     checked.findings.extend(ledger::preflight::check_files(config));
-    checked.findings.extend(config.stores.iter().filter_map(hand_over::refused));
-    look_at_places(config, service, &mut checked);
+    checked.findings.extend(config.stores.iter().flat_map(hand_over::refused));
+    check_places(config, service, &mut checked);
     checked.warnings.extend(config::warn(config, cpus.len()));
     checked.warnings.extend(config::warn_whole(config, cpus));
     checked.warnings.extend(ring::replication::plan::warn_files(config));
@@ -110,7 +110,7 @@ fn look_at_file_for(config: &Config, service: Option<&Service>, cpus: &[usize]) 
     checked
 }
 
-fn look_at_places(config: &Config, service: Option<&Service>, checked: &mut Checked) {
+fn check_places(config: &Config, service: Option<&Service>, checked: &mut Checked) {
     let process = &config.process;
     // A missing file is reported for this host.
     let user = process.user.as_deref().and_then(|user| privilege::identity(user, process.group.as_deref()).ok());
@@ -121,7 +121,7 @@ fn look_at_places(config: &Config, service: Option<&Service>, checked: &mut Chec
     made.retain(|place| !place.directory.exists() && service.is_some_and(|service| service.makes(&place.directory)));
     for finding in impossible {
         if made.iter().all(|place| place.key != finding.key)
-            && checked.findings.iter().all(|told| told.key != finding.key)
+            && checked.findings.iter().all(|earlier| earlier.key != finding.key)
         {
             checked.findings.push(finding);
         }

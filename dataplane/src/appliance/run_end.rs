@@ -113,7 +113,7 @@ fn losses(status: &Value) -> Vec<String> {
 }
 
 /// The rows with a number above 0, as text.
-fn told(rows: impl IntoIterator<Item = (u64, String)>) -> Vec<String> {
+fn text(rows: impl IntoIterator<Item = (u64, String)>) -> Vec<String> {
     let rows = rows.into_iter().filter(|(count, _)| *count > 0);
     rows.map(|(count, what)| format!("{} {what}", grouped(count))).collect()
 }
@@ -121,7 +121,7 @@ fn told(rows: impl IntoIterator<Item = (u64, String)>) -> Vec<String> {
 fn feed_losses(feed: &Value) -> Vec<String> {
     let name = word(&feed["feed"]);
     let get = |key: &str| number(&feed[key]);
-    told([
+    text([
         (
             get("lost_link_full") + get("lost_raw"),
             format!(
@@ -155,7 +155,7 @@ fn store_losses(store: &Value) -> Vec<String> {
     let records = format!("records are not in store \"{name}\"");
     // Lost marks have no number for each cause.
     let marks = if number(&store["lost"]) == 0 { number(&store["lost_marks"]) } else { 0 };
-    told([
+    text([
         (
             cause("no_space"),
             format!("{records}: the file system of {path} is full: free some space, or set another path"),
@@ -173,13 +173,17 @@ fn store_losses(store: &Value) -> Vec<String> {
         ),
         (marks, format!("marks of gaps, beginnings and ends are not in store \"{name}\": check the log and {path}")),
         (
+            number(&store["deleted_open_segments"]),
+            format!("open segments of store \"{name}\" were deleted by another program: their records are lost"),
+        ),
+        (
             number(&store["failed_syncs"]),
             format!("syncs of store \"{name}\" failed: a power failure can destroy the last records"),
         ),
     ])
 }
 
-/// The segments that wait for a destination, and those that were deleted before it received them.
+/// The segments that wait for a destination, and those that were damaged or deleted before it received them.
 fn undelivered(status: &Value) -> Vec<String> {
     let mut lines = Vec::new();
     for store in items(&status["stores"]) {
@@ -188,8 +192,8 @@ fn undelivered(status: &Value) -> Vec<String> {
                 format!("store \"{}\": {} ({})", word(&store["store"]), word(&to["destination"]), word(&to["target"]));
             let (missed, waiting) = (number(&to["missed_segments"]), number(&to["waiting_segments"]));
             if missed > 0 {
-                lines
-                    .push(format!("{name} will never get {}: deleted before the delivery", counted(missed, "segment")));
+                let missed = counted(missed, "segment");
+                lines.push(format!("{name} will never get all of {missed}: damaged or deleted before the delivery"));
             }
             if waiting > 0 {
                 let why = to["error"].as_str().map_or(String::new(), |error| format!(" (last try: {error})"));
@@ -218,11 +222,11 @@ const DAMAGE_LINES_MAX: usize = 3;
 
 fn damage(status: &Value) -> Vec<String> {
     let lines = items(&status["capture"]["damage"]);
-    let mut told: Vec<String> = lines.iter().take(DAMAGE_LINES_MAX).map(|line| word(line).to_string()).collect();
+    let mut text: Vec<String> = lines.iter().take(DAMAGE_LINES_MAX).map(|line| word(line).to_string()).collect();
     if lines.len() > DAMAGE_LINES_MAX {
-        told.push(format!("and {} more (see damage in the status)", lines.len() - DAMAGE_LINES_MAX));
+        text.push(format!("and {} more (see damage in the status)", lines.len() - DAMAGE_LINES_MAX));
     }
-    told
+    text
 }
 
 /// The message for a feed whose files have no packet of it.
@@ -241,7 +245,7 @@ fn nothing_found(status: &Value, asked: &FileFeed) -> Option<String> {
         return Some(format!("feed \"{name}\": {file} has no frame: check the recording"));
     }
     let reasons = queue["raw_only"].as_object().into_iter().flatten();
-    let reasons = told(reasons.map(|(reason, count)| (number(count), reason.clone()))).join(", ");
+    let reasons = text(reasons.map(|(reason, count)| (number(count), reason.clone()))).join(", ");
     Some(format!(
         "feed \"{name}\": none of its {} frames is a packet of this feed ({reasons}): compare protocol and groups with the file; \"sluice feed gaps {file}\" shows its feeds",
         grouped(received)
@@ -308,6 +312,8 @@ mod tests {
             let (exit, message) = ends(&status(&json!({"capture": {"feeds": [{counter: 1_234}]}})), &ended, true);
             assert!(exit == Exit::Host && message.contains("1,234 "), "{counter}: {message}");
         }
+        let deleted = json!({"stores": [{"store": "main", "deleted_open_segments": 1}]});
+        assert_eq!(ends(&status(&deleted), &ended, true).0, Exit::Host);
         let marks = json!({"stores": [{"store": "main", "path": "/s", "lost": 0, "lost_marks": 2}]});
         assert_eq!(ends(&status(&marks), &ended, true).0, Exit::Host);
         // A live capture that was stopped has not failed.
@@ -320,8 +326,8 @@ mod tests {
     #[test]
     fn a_file_that_was_not_read_whole_is_told() {
         let cut = status(&json!({"capture": {"queues": [{"ended": false}]}}));
-        let told = "incomplete: files of deep: stopped after 10 frames, before their end";
-        assert_eq!(ends(&cut, &Ending::Signal, true), (Exit::Damage, told.into()));
+        let text = "incomplete: files of deep: stopped after 10 frames, before their end";
+        assert_eq!(ends(&cut, &Ending::Signal, true), (Exit::Damage, text.into()));
         let lines: Vec<String> = (0..5).map(|at| format!("day.pcap: offset {at}: cut")).collect();
         let (exit, message) = ends(&status(&json!({"capture": {"damage": lines}})), &Ending::EndOfInput, true);
         assert!(

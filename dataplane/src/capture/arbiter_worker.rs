@@ -4,6 +4,7 @@ mod batches;
 pub(super) mod direct;
 pub(crate) mod header_link;
 mod items;
+mod recent_gaps;
 mod report_request;
 mod sink;
 mod store_link;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use self::header_link::HeaderReceiver;
+use self::recent_gaps::RecentGaps;
 pub use self::report_request::ReportRequest;
 pub use self::sink::{COPY_FRAME_BYTES, Loss};
 use self::sink::{Packing, Staged, events_max, staged_max};
@@ -37,7 +39,7 @@ use crate::runtime::rota::Rota;
 use crate::runtime::worker::{Turn, Worker};
 use crate::sys::xdp::frame::{Areas, FramePool, FrameToken};
 use crate::units::{AreaId, CaptureClock, NANOS_PER_SECOND, SIDES_MAX, Side};
-use crate::wire::framing::segment::Protocol;
+use crate::wire::framing::segment::{Protocol, SessionKey};
 
 /// Items taken from each link in a turn: as many as a queue worker sends in a turn.
 const BATCH_ITEMS: usize = 64;
@@ -114,7 +116,7 @@ pub struct ArbiterWorker {
     spans: Vec<(Side, Option<MessageSpan>)>,
     free: Vec<FrameToken>,
     outlet: Outlet,
-    desk: Arc<ReportRequest>,
+    reports: Arc<ReportRequest>,
     report_at: i64,
     sides_at: i64,
     findings: FeedFindings,
@@ -150,6 +152,9 @@ struct Outlet {
     /// For each stream, the range that it is losing now.
     open_losses: Vec<Option<Loss>>,
     losing: bool,
+    /// For each stream, its session and run.
+    runs: Vec<Option<(SessionKey, u32)>>,
+    gaps: RecentGaps,
     /// The time of the current packet, where packets are the clock (files). Gaps get this time.
     packet_time: Option<i64>,
     /// The clock of the current messages' capture time.
@@ -224,6 +229,8 @@ impl ArbiterWorker {
             packing: Packing { bytes: Vec::with_capacity(COPY_FRAME_BYTES as usize), messages: 0 },
             publisher: parts.publisher,
             recover: None,
+            runs: vec![None; parts.arbiter.settings().streams_max],
+            gaps: RecentGaps::default(),
             keeper: Keeper::new(),
             has_sent: false,
         };
@@ -241,7 +248,7 @@ impl ArbiterWorker {
             free: Vec::with_capacity(BATCH_ITEMS),
             inputs: parts.inputs,
             outlet,
-            desk: parts.desk,
+            reports: parts.desk,
             report_at: 0,
             sides_at: 0,
             findings: FeedFindings::default(),
@@ -339,7 +346,7 @@ impl ArbiterWorker {
         if !self.show_findings() {
             return;
         }
-        self.desk.put_last(self.report());
+        self.reports.put_last(self.report());
         self.finished = true;
     }
 
@@ -369,17 +376,18 @@ impl ArbiterWorker {
             }
         }
         self.findings.not_stored = self.outlet.keeper.not_stored;
-        self.desk.put_findings(&self.findings)
+        self.findings.gaps = self.outlet.gaps;
+        self.reports.put_findings(&self.findings)
     }
 
     fn report_if_wanted(&mut self, now: i64) {
-        if now < self.report_at || !self.desk.wanted.load(Ordering::Acquire) {
+        if now < self.report_at || !self.reports.wanted.load(Ordering::Acquire) {
             return;
         }
         self.report_at = now + REPORT_EVERY_NS;
-        self.desk.wanted.store(false, Ordering::Relaxed);
-        if !(self.show_findings() && self.desk.put(self.report())) {
-            self.desk.wanted.store(true, Ordering::Relaxed);
+        self.reports.wanted.store(false, Ordering::Relaxed);
+        if !(self.show_findings() && self.reports.put(self.report())) {
+            self.reports.wanted.store(true, Ordering::Relaxed);
         }
     }
 }
@@ -404,7 +412,7 @@ impl Worker for ArbiterWorker {
     }
 
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
-        let mut work = self.outlet.take_home();
+        let mut work = self.outlet.take_returned();
         self.room_at = None;
         let (mut rota, was_called) = (std::mem::take(&mut self.rota), std::mem::take(&mut self.was_called));
         work += rota.visit(self.inputs.len(), turn.now, was_called, |input| self.take(input, turn.now));

@@ -35,7 +35,7 @@ const FRAME_BYTES: u32 = 66 << 10;
 const FRAMES: u32 = 256;
 
 /// The most kinds of other traffic that the log names for a file.
-const OTHERS_TOLD: usize = 64;
+const OTHERS_SHOWN: usize = 64;
 
 /// One side's file.
 pub struct FileSide {
@@ -244,24 +244,24 @@ impl FileWorker {
         None
     }
 
-    fn take_home(&mut self) -> usize {
+    fn take_returned(&mut self) -> usize {
         let pool = self.pool.as_mut().expect("started");
-        let mut home = 0;
+        let mut freed = 0;
         for link in &mut self.returns {
             while let Some(token) = link.pop() {
                 pool.give_back(token);
-                home += 1;
+                freed += 1;
             }
         }
-        home
+        freed
     }
 
     /// Frames that this worker still has: read ahead, or waiting for the link.
-    fn tell_home(&mut self) {
+    fn count_free(&mut self) {
         let ahead = self.sides.iter().filter(|open| open.next.is_some()).count();
         let waiting = usize::from(matches!(self.waiting, Some(RxItem::Frame { .. })));
-        let home = self.pool.as_ref().map_or(0, FramePool::free) + ahead + waiting;
-        self.counters.set(QueueCounter::FramesHome, home as u64);
+        let freed = self.pool.as_ref().map_or(0, FramePool::free) + ahead + waiting;
+        self.counters.set(QueueCounter::FramesHome, freed as u64);
     }
 
     fn ended(&self) -> bool {
@@ -322,7 +322,7 @@ impl OpenSide {
         if let Some(line) = self.times.line() {
             tracing::warn!("{path}: {line}");
         }
-        for line in self.others.lines(OTHERS_TOLD) {
+        for line in self.others.lines(OTHERS_SHOWN) {
             tracing::info!("{path}: not of the feed: {line}");
         }
         let mut lines = damage.lock().expect("another thread panicked while it held this lock");
@@ -368,10 +368,10 @@ impl Worker for FileWorker {
                 (self.channels, self.was_read) = (reading.channels(sides(), self.protocol), true);
                 self.channels.notes.iter().for_each(|note| tracing::info!(worker = self.name, "{note}"));
             }
-            self.tell_home();
+            self.count_free();
             return 1;
         }
-        let mut work = self.take_home();
+        let mut work = self.take_returned();
         for _ in 0..BATCH_FRAMES {
             let item = match self.waiting.take() {
                 Some(item) => item,
@@ -409,7 +409,7 @@ impl Worker for FileWorker {
         let ended = self.waiting.is_none() && self.sides.iter().all(|open| open.ended && open.source.is_none());
         self.counters.set(QueueCounter::Ended, u64::from(ended));
         self.link.flush();
-        self.tell_home();
+        self.count_free();
         work
     }
 
@@ -422,7 +422,7 @@ impl Worker for FileWorker {
     }
 
     fn finish(&mut self) {
-        self.take_home();
-        self.tell_home();
+        self.take_returned();
+        self.count_free();
     }
 }

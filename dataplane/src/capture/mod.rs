@@ -20,8 +20,6 @@ pub mod source;
 pub mod stats;
 pub mod status;
 
-// Paths of earlier releases.
+mod old_paths;
 #[doc(hidden)]
-pub use self::link_state as links;
-#[doc(hidden)]
-pub use self::received as items;
+pub use old_paths::*;

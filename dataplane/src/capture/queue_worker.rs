@@ -189,20 +189,20 @@ impl QueueWorker {
     }
 
     /// Takes the frames that other workers return.
-    fn take_home(&mut self, now: i64, is_busy: bool) -> usize {
+    fn take_returned(&mut self, now: i64, is_busy: bool) -> usize {
         self.rota.visit(self.returns.len(), now, is_busy, |link| {
-            let (link, mut home) = (&mut self.returns[link], 0);
+            let (link, mut freed) = (&mut self.returns[link], 0);
             while let count @ 1.. = link.len().min(BATCH_FRAMES) {
                 self.free.extend(link.take(count));
                 self.queue.recycle_all(self.free.drain(..));
-                home += count;
+                freed += count;
             }
-            self.tokens_out -= home as u32;
-            home
+            self.tokens_out -= freed as u32;
+            freed
         })
     }
 
-    fn tell_home(&mut self) {
+    fn count_free(&mut self) {
         self.counters.set(QueueCounter::FramesHome, u64::from(self.queue.tokens_max() - self.tokens_out));
     }
 
@@ -460,7 +460,7 @@ impl Worker for QueueWorker {
         if !std::mem::replace(&mut self.has_routes, true) {
             self.ports.iter_mut().for_each(|port| port.find_route(turn.later));
         }
-        let home = self.take_home(turn.now, self.empty_turns == 0);
+        let freed = self.take_returned(turn.now, self.empty_turns == 0);
         let mut batch = std::mem::take(&mut self.batch);
         if batch.is_empty() {
             self.tokens_out += self.queue.receive(&mut batch, BATCH_FRAMES) as u32;
@@ -475,7 +475,7 @@ impl Worker for QueueWorker {
             self.deliver(turn);
         }
         self.queue.refill();
-        self.tell_home();
+        self.count_free();
         if turn.now >= self.losses_at {
             self.losses_at = turn.now + LOSSES_EVERY_NS;
             self.read_losses();
@@ -485,7 +485,7 @@ impl Worker for QueueWorker {
         if taken > 0 {
             self.busy_ns = turn.now;
         }
-        passed + home
+        passed + freed
     }
 
     fn deadline(&self) -> Option<i64> {
@@ -510,8 +510,8 @@ impl Worker for QueueWorker {
 
     fn finish(&mut self) {
         self.rota = Rota::new(self.returns.len());
-        self.take_home(0, false);
-        self.tell_home();
+        self.take_returned(0, false);
+        self.count_free();
         self.read_losses();
         self.queue.close();
     }

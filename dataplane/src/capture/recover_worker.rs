@@ -5,11 +5,11 @@
 
 mod requests;
 mod round_trip;
-#[cfg_attr(not(feature = "appliance"), allow(dead_code, reason = "only the program shows it"))]
+#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the program shows it"))]
 pub(crate) mod server_status;
 #[cfg(test)]
 mod tests;
-#[cfg_attr(not(feature = "appliance"), allow(dead_code, reason = "only the program shows it"))]
+#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the program shows it"))]
 mod trouble;
 
 use std::io;
@@ -154,17 +154,17 @@ impl RecoverWorker {
         ServerView { server: self.parts.server.clone(), counters: self.server.reader() }
     }
 
-    fn take_home(&mut self) -> usize {
+    fn take_returned(&mut self) -> usize {
         let pool = self.pool.as_mut().expect("started");
-        let mut home = 0;
+        let mut freed = 0;
         for link in &mut self.parts.returns {
             while let Some(token) = link.pop() {
                 pool.give_back(token);
-                home += 1;
+                freed += 1;
             }
         }
         self.parts.received.set(QueueCounter::FramesHome, pool.free() as u64);
-        home
+        freed
     }
 
     /// Resolves the server's name at the start, and while the server does not help: it can have another address now.
@@ -384,7 +384,7 @@ impl Worker for RecoverWorker {
     }
 
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
-        let mut work = self.take_home();
+        let mut work = self.take_returned();
         work += self.take_missing(turn.now);
         if work == 0 && self.requests.is_empty() && turn.now < self.look_ns {
             return 0;
@@ -414,6 +414,6 @@ impl Worker for RecoverWorker {
     }
 
     fn finish(&mut self) {
-        self.take_home();
+        self.take_returned();
     }
 }

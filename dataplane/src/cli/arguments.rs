@@ -41,7 +41,7 @@ fn parsed(given: &[OsString], version: &'static str) -> Result<(Option<Cli>, Arg
     }
     let mut command = in_any_case(Cli::command().version(version));
     let matches = command.try_get_matches_from_mut(given)?;
-    let cli = super::ledger::gaps::given(&matches).is_none().then(|| Cli::from_arg_matches(&matches));
+    let cli = super::ledger::newer_verb(&matches).is_none().then(|| Cli::from_arg_matches(&matches));
     let mut cli = cli.transpose().map_err(|error| error.format(&mut command))?;
     if let Some(Cli { command: super::Command::Ledger(command) }) = &mut cli {
         super::ledger::join_servers(command, &matches);

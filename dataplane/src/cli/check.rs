@@ -64,22 +64,22 @@ pub(super) fn run_as(args: Args, given: Option<As>) -> Outcome {
     // A plain check of a file without a unit has no choice to report.
     let judged = if args.here || given.is_some() || start.service().is_some() { start.line() } else { String::new() };
     let explained = if args.explain { explain::explain(&config) } else { String::new() };
-    let told = match args.json {
+    let message = match args.json {
         true => format!("{}\n", as_json(&config, &checked, &start)),
-        false => judged + &told(&path, &config, &checked, args.here),
+        false => judged + &message(&path, &config, &checked, args.here),
     };
-    output::print(&(explained + &told))?;
+    output::print(&(explained + &message))?;
     let refused = checked.wrong().next().is_some() || (args.here && checked.of_host().next().is_some());
     Ok(if refused { Exit::Usage } else { Exit::Done })
 }
 
 /// Reports a file that is not a configuration.
 fn mistaken(path: &Path, mistakes: &[Finding], json: bool) -> Outcome {
-    let told = match json {
+    let message = match json {
         true => json!({"findings": rows(mistakes), "here": [], "warnings": [], "frames": []}).to_string(),
         false => lines("", mistakes) + &format!("{}: {}", path.display(), counted(mistakes.len() as u64, "finding")),
     };
-    output::print(&(told + "\n"))?;
+    output::print(&(message + "\n"))?;
     Ok(Exit::Usage)
 }
 
@@ -117,7 +117,7 @@ fn as_json(config: &Config, checked: &Checked, start: &Start) -> Value {
 }
 
 /// All lines on one stream, so that a pipe keeps their order.
-fn told(path: &Path, config: &Config, checked: &Checked, for_here: bool) -> String {
+fn message(path: &Path, config: &Config, checked: &Checked, for_here: bool) -> String {
     let verdict = verdict(checked.wrong().count() as u64, checked.of_host().count() as u64, for_here);
     [
         lines("", checked.wrong()),

@@ -21,65 +21,16 @@ pub mod reference;
 pub mod report;
 pub mod ring;
 pub mod run;
+mod shown;
 mod start_flag;
 pub mod stat;
 pub mod steer;
 pub mod store;
 pub mod top;
 
-// Paths of earlier releases.
+mod old_paths;
 #[doc(hidden)]
-pub use crate::appliance;
-#[doc(hidden)]
-pub use crate::appliance::daily_report as quality;
-#[doc(hidden)]
-pub use crate::appliance::directories as places;
-#[doc(hidden)]
-pub use crate::appliance::explain;
-#[doc(hidden)]
-pub use crate::appliance::log;
-#[doc(hidden)]
-pub use crate::appliance::panic as panics;
-#[doc(hidden)]
-pub use crate::appliance::privileges;
-#[doc(hidden)]
-pub use crate::appliance::reload;
-#[doc(hidden)]
-pub use crate::appliance::resources as sums;
-#[doc(hidden)]
-pub use crate::appliance::topology;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use crate::metrics::rates;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use crate::metrics::tables;
-#[doc(hidden)]
-pub use reference::config_page;
-#[doc(hidden)]
-pub use reference::metrics_page as metrics;
-#[doc(hidden)]
-pub use reference::pages;
-#[doc(hidden)]
-pub use top::view as top_view;
-
-#[doc(hidden)]
-pub mod here {
-    pub use crate::appliance::host_check::*;
-
-    pub fn look(config: &crate::config::Config, cpus: &[usize]) -> HostProblems {
-        crate::appliance::host_check::look(config, cpus, Before::Answer)
-    }
-}
-
-#[doc(hidden)]
-pub mod findings {
-    pub use crate::appliance::preflight::*;
-
-    pub fn look(config: &crate::config::Config) -> Checked {
-        crate::appliance::preflight::look(config, crate::appliance::host_check::Before::Answer)
-    }
-}
+pub use old_paths::*;
 
 /// sluice: capture, ring and ledger dataplane on pinned cores.
 #[derive(Parser, Debug)]
@@ -110,7 +61,7 @@ pub enum Command {
     /// Check, merge, decode and replay captures of data feeds.
     #[command(subcommand)]
     Feed(feed::Command),
-    /// Show, search, verify, export and prune a store.
+    /// Show, search, verify, export and prune a store, and write its tables.
     #[command(subcommand)]
     Store(store::Command),
     /// Serve, mirror, show and test shared-memory rings.
@@ -139,7 +90,7 @@ pub fn main_with_version(version: &'static str) -> ExitCode {
     });
     let outcome = match cli {
         Some(cli) => run_command(cli.command, &matches),
-        None => ledger::gaps::run(&matches),
+        None => ledger::run_newer_verb(&matches),
     };
     crate::appliance::log::flush();
     match outcome {

@@ -44,7 +44,7 @@ impl Kind {
     }
 
     /// The name of the kind, and the right command.
-    fn told(&self, path: &Path) -> (&'static str, String) {
+    fn message(&self, path: &Path) -> (&'static str, String) {
         let shown = path.display();
         match self {
             Kind::Capture => (
@@ -66,9 +66,9 @@ impl Kind {
 }
 
 /// Refuses a path of a known kind that is not in `right`.
-pub fn refuse_others(path: &Path, wanted: &str, right: &[Kind]) -> Result<(), Failure> {
+pub(crate) fn refuse_others(path: &Path, wanted: &str, right: &[Kind]) -> Result<(), Failure> {
     let Some(kind) = Kind::of(path).filter(|kind| !right.contains(kind)) else { return Ok(()) };
-    let (what, next) = kind.told(path);
+    let (what, next) = kind.message(path);
     Err(Failure::usage(format!("{} is {what}, not {wanted}: {next}", path.display())))
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::{Exit, Failure, Outcome};
 use crate::appliance::output;
 use crate::config;
+use crate::metrics::overview::text as overview;
 use crate::metrics::tables;
 use crate::sys::clock;
 use crate::values;
@@ -101,7 +102,7 @@ fn print_status(body: &str, from: &str, args: &Args) -> Outcome {
     if !args.check && !args.ready {
         // A status in a file is from the end of a process, so its health has no meaning.
         if args.from.is_none() {
-            print!("{}", tables::health(&status));
+            print!("{}", summary(&status));
         }
         print!("{}", tables::status(&status));
         return Ok(Exit::Done);
@@ -112,6 +113,14 @@ fn print_status(body: &str, from: &str, args: &Args) -> Outcome {
         .ok_or_else(|| Failure::usage(format!("{from}: this status has no health: it is from an older version")))?;
     output::print(&tables::health(&status))?;
     Ok(if well { Exit::Done } else { Exit::Difference })
+}
+
+/// The verdict, the health, and the answers to an operator's questions.
+fn summary(status: &serde_json::Value) -> String {
+    let line = |line: overview::Line<'_>| format!("{}{}\n", " ".repeat(line.indent), output::clean(&line.text));
+    let Some(verdict) = overview::verdict(status) else { return tables::health(status) };
+    let answers: String = overview::answers(status).into_iter().map(line).collect();
+    format!("{}{}\n{answers}\n", line(verdict), tables::health(status))
 }
 
 /// Sends one GET request. Returns the body.

@@ -69,7 +69,7 @@ fn compare_named(path: &str, from: &Value, to: &Value, changes: &mut Vec<Change>
     let find = |rows: &[Value], name: &Value| rows.iter().find(|row| row["name"] == *name).cloned();
     let (before, after) = (rows(from), rows(to));
     let gone = before.iter().filter(|row| find(&after, &row["name"]).is_none());
-    let mut told = changes.len();
+    let mut reported = changes.len();
     for row in after.iter().chain(gone) {
         let section = format!("{path} {}", row["name"]);
         match (find(&before, &row["name"]), find(&after, &row["name"])) {
@@ -81,8 +81,8 @@ fn compare_named(path: &str, from: &Value, to: &Value, changes: &mut Vec<Change>
         }
     }
     // The same sections in another order. This matters, because workers run in the order of the file.
-    told = changes.len() - told;
-    if told == 0 {
+    reported = changes.len() - reported;
+    if reported == 0 {
         changes.push(Change { section: path.into(), key: "order".into(), from: names(&before), to: names(&after) });
     }
 }
@@ -113,7 +113,7 @@ mod tests {
         source = "synthetic"
     "#;
 
-    fn told(edit: impl Fn(&str) -> String) -> Vec<String> {
+    fn reported(edit: impl Fn(&str) -> String) -> Vec<String> {
         let from = parse(FILE).expect("parses");
         let to = parse(&edit(FILE)).expect("parses");
         changes(&from, &to).iter().map(ToString::to_string).collect()
@@ -121,15 +121,18 @@ mod tests {
 
     #[test]
     fn each_change_is_named_by_its_section_and_key() {
-        assert_eq!(told(str::to_string), [""; 0]);
-        assert_eq!(told(|file| file.replace("1GiB", "2GiB")), ["store \"main\": retain = \"2GiB\" (before: \"1GiB\")"]);
-        assert_eq!(told(|file| file.replace("cpu = 1", "cpu = 3")), ["core \"disk\": cpu = 3 (before: 1)"]);
+        assert_eq!(reported(str::to_string), [""; 0]);
         assert_eq!(
-            told(|file| format!("{file}retention = 7\n[control]\ndrain = \"1s\"")),
+            reported(|file| file.replace("1GiB", "2GiB")),
+            ["store \"main\": retain = \"2GiB\" (before: \"1GiB\")"]
+        );
+        assert_eq!(reported(|file| file.replace("cpu = 1", "cpu = 3")), ["core \"disk\": cpu = 3 (before: 1)"]);
+        assert_eq!(
+            reported(|file| format!("{file}retention = 7\n[control]\ndrain = \"1s\"")),
             ["control: drain = \"1s\" (before: \"10s\")", "ledger.serve: retention = 7 (before: 10000)"]
         );
         assert_eq!(
-            told(|file| file.replace("\"main\"", "\"other\"")),
+            reported(|file| file.replace("\"main\"", "\"other\"")),
             ["store \"other\": is new", "store \"main\": was removed or replaced"]
         );
         let swapped = |file: &str| {
@@ -137,12 +140,12 @@ mod tests {
                 .replace("\"disk\"\n        cpu = 1", "\"rx\"\n        cpu = 0")
                 .replace('X', "\"disk\"\n        cpu = 1")
         };
-        assert_eq!(told(swapped), ["core: order = \"disk\", \"rx\" (before: \"rx\", \"disk\")"]);
+        assert_eq!(reported(swapped), ["core: order = \"disk\", \"rx\" (before: \"rx\", \"disk\")"]);
         assert_eq!(
-            told(|file| format!("{file}tokens = \"/etc/t\"")),
+            reported(|file| format!("{file}tokens = \"/etc/t\"")),
             ["ledger.serve: tokens = \"/etc/t\" (before: null)"]
         );
         let without: fn(&str) -> String = |file| file[..file.find("[ledger").expect("there")].to_string();
-        assert_eq!(told(without), ["ledger: was removed or replaced"]);
+        assert_eq!(reported(without), ["ledger: was removed or replaced"]);
     }
 }

@@ -24,6 +24,15 @@ impl KeyNames {
         }
     }
 
+    /// The name of a key with its section: `ledger.serve: chunk_size` or `--chunk-size`.
+    pub(crate) fn key_of(self, whole: &str) -> String {
+        match (self, whole.rsplit_once(": ")) {
+            (KeyNames::Flags(others), _) if others.iter().any(|(toml, _)| *toml == whole) => self.key(whole),
+            (KeyNames::Flags(_), Some((_, key))) => self.key(key),
+            _ => whole.into(),
+        }
+    }
+
     /// A key with text as its value: `source = "pipe"` or `--source pipe`.
     pub fn with(self, key: &str, value: impl fmt::Display) -> String {
         match self {
@@ -53,10 +62,7 @@ pub struct Finding {
 impl Finding {
     /// The line of a command: it begins with the flag, or with the key and its section.
     pub fn text(&self, names: KeyNames) -> String {
-        match (names, self.key.rsplit_once(": ")) {
-            (KeyNames::Flags(_), Some((_, key))) => format!("{}: {}", names.key(key), self.what),
-            _ => format!("{}: {}", self.key, self.what),
-        }
+        format!("{}: {}", names.key_of(&self.key), self.what)
     }
 }
 

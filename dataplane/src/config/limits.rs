@@ -269,6 +269,10 @@ pub const LIMITS: &[Limit] = &[
     at_most("ledger.serve", "drain", Amount::Time(Span(HOUR)), ""),
     rule("ledger.serve", "listen", "for other hosts it needs `cert`, `key` and `tokens`, or `insecure`"),
     rule("ledger.serve", "data_dir", "a separate directory, not inside another one"),
+    rule("rpc", "listen", "for other hosts it needs `cert`, `key` and `tokens` of `[ledger.serve]`, or `insecure`"),
+    // Each client has a thread, and the memory for one ledger.
+    count("rpc", "clients_max", 1, 1_024, ""),
+    at_most("rpc", "latency_max", Amount::Time(Span(Duration::from_secs(7 * 86_400))), ""),
     // Thirty years.
     count("report", "keep", 1, 11_000, ""),
     rule("report", "dir", "a separate directory, not inside another one"),

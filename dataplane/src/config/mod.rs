@@ -18,7 +18,7 @@ mod ready;
 mod report;
 mod ring;
 mod root;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub mod schema;
 mod sockets;
 mod umem;
@@ -36,11 +36,15 @@ pub use capture::{
 pub use check::{WINDOW_BYTES_PER_MESSAGE, check};
 pub use diff::{Change, changes};
 pub use finding::{Finding, KeyNames};
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub use ledger::flags::AccessFlags;
+#[cfg(feature = "cli")]
+pub(crate) use ledger::rpc::Rpc;
 pub use ledger::{Compress, Ledger, LedgerServe, LedgerSource, LedgerSpin, LedgerSync, LedgerTrial};
 pub use limits::UMEM_BYTES_MAX;
 pub use listen::Listen;
+#[cfg(feature = "ledger")]
+pub(crate) use listen::access::AccessKeys;
 pub use process::Process;
 pub use quantity::{Bytes, Span, parse_bytes, parse_duration, parse_rate};
 pub use report::{LogFormat, Report, TimeOfDay};

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// `[process]`: the process itself.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Process {
     /// If sluice starts as root, it changes to this user. Without it, it stays root, without capabilities.

@@ -6,7 +6,7 @@ use super::quantity::Span;
 
 /// `[ready]`: more conditions for `/readyz`.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Ready {
     /// The process is not ready while the network closed the latest ledger longer ago than this; "0s": no limit.

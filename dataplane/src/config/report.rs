@@ -10,7 +10,7 @@ use super::fields;
 
 /// The format of the log lines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 #[repr(u8)]
 pub enum LogFormat {
@@ -67,7 +67,7 @@ impl Serialize for TimeOfDay {
 
 /// `[report]`: the data-quality report per feed and day.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Report {
     /// The directory for the report of each day. Without it only `sluice report` shows the current day.

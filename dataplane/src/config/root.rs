@@ -10,6 +10,7 @@ use super::capture::side::Side;
 use super::capture::{Control, Core, Feed, Interface, Store};
 use super::finding::KeyNames;
 use super::ledger::Ledger;
+use super::ledger::rpc::Rpc;
 use super::process::Process;
 use super::ready::Ready;
 use super::report::Report;
@@ -22,7 +23,7 @@ use crate::wire::framing::segment::Protocol;
 
 /// The complete configuration.
 #[derive(Clone, PartialEq, Debug, Default, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Config {
     /// Pinned threads.
@@ -46,6 +47,9 @@ pub struct Config {
     /// The server of ledgers.
     #[serde(default, skip_serializing_if = "Ledger::is_empty")]
     pub ledger: Ledger,
+    /// JSON-RPC for Stellar's programs.
+    #[serde(default)]
+    pub rpc: Rpc,
     /// The control thread.
     #[serde(default)]
     pub control: Control,
@@ -65,6 +69,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Whether the ledger server has no source.
+    pub(crate) fn serves_only_stored_ledgers(&self) -> bool {
+        self.ledger.serve.as_ref().is_some_and(|serve| self.rpc.turns_off(serve.source))
+    }
+
     /// Whether another side has the same group on the same interface. Then the VLAN decides which side a frame belongs to.
     pub fn shares_a_group(&self, side: &Side) -> bool {
         if side.interface.is_none() {

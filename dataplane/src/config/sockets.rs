@@ -87,6 +87,7 @@ pub fn sockets(config: &Config) -> Vec<Socket> {
     if let Some(serve) = &config.ledger.serve {
         let proof = serve.tokens.is_some().then_some("a bearer token");
         sockets.push(tcp("ledger.serve: listen".into(), "ledger.serve".into(), serve.listen, proof));
+        sockets.extend(config.rpc.listen.map(|listen| tcp("rpc: listen".into(), "[rpc]".into(), listen, proof)));
     }
     sockets
 }

@@ -1,4 +1,5 @@
-//! Files that commands and jobs write: complete under their name, or not there. And threads for work that waits for a disk.
+//! Files that commands and jobs write: complete under their name, or not there. Also buckets, compressed
+//! input, and threads for work that waits for a disk.
 //!
 //! May use: `sys`, `values`, `units`. Never does: replace a file that sluice did not write.
 
@@ -8,6 +9,8 @@ pub mod durable;
 pub(crate) mod ending;
 #[cfg(feature = "capture")]
 mod error;
+#[cfg(feature = "ledger")]
+pub mod location;
 #[cfg(feature = "capture")]
 pub(crate) mod mark;
 #[cfg(feature = "capture")]
@@ -16,3 +19,5 @@ pub mod output;
 pub(crate) mod place;
 #[cfg(feature = "ledger")]
 pub mod threads;
+#[cfg(any(feature = "capture", feature = "ledger"))]
+pub(crate) mod unpack;

@@ -24,7 +24,7 @@ const BUFFER_BYTES: usize = 256 * 1024;
 const ZSTD_LEVEL: i32 = 3;
 
 /// Whether a file's content is an output of an old release, which set no marks.
-pub type Recognise<'a> = &'a dyn Fn(&Path) -> bool;
+pub(crate) type Recognise<'a> = &'a dyn Fn(&Path) -> bool;
 
 /// A command that writes files.
 #[derive(Clone)]
@@ -194,7 +194,7 @@ fn open_partials() -> MutexGuard<'static, Vec<PathBuf>> {
 
 /// Removes all incomplete outputs before the process ends, and returns their names. From then on no output can be opened or
 /// finished: such a call blocks until the process has ended.
-pub fn abandon() -> Vec<PathBuf> {
+pub(crate) fn abandon() -> Vec<PathBuf> {
     let mut open = open_partials();
     open.iter().for_each(|path| drop(std::fs::remove_file(path)));
     let names = std::mem::take(&mut *open);

@@ -16,7 +16,7 @@ use crate::sys::process::{privilege, signal};
 type Job<T> = Box<dyn FnOnce() -> T + Send>;
 
 /// Runs jobs and returns their results. When dropped, it waits until every job has ended.
-pub struct DiskThreads<T> {
+pub(crate) struct DiskThreads<T> {
     /// `None` once no more jobs come.
     jobs: Option<Sender<Job<T>>>,
     results: Receiver<thread::Result<T>>,

@@ -12,22 +12,12 @@ pub mod snapshot;
 pub mod syscalls;
 pub mod text;
 
-// Paths of earlier releases.
+mod old_paths;
 #[doc(hidden)]
-pub use self::collect as read;
-#[doc(hidden)]
-pub use self::cpu_list as lists;
-#[doc(hidden)]
-pub use self::snapshot as tree;
-#[doc(hidden)]
-pub use self::syscalls as calls;
+pub use old_paths::*;
 
 pub use crate::doctor::collect::read;
 pub use crate::doctor::snapshot::HostSnapshot;
-#[doc(hidden)]
-pub use crate::doctor::snapshot::Tree;
-#[doc(hidden)]
-pub use crate::doctor::syscalls::{Asked, Calls};
 pub use crate::doctor::syscalls::{HostRequests, SyscallData};
 pub use findings::{Finding, Level, judge, judge_of};
 pub use host::HostState;

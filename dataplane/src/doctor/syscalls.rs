@@ -256,7 +256,7 @@ fn trial_bind(interface: &Interface, forced: bool) -> Trial {
 }
 
 /// Loads the XDP program as a test, without attaching it, and removes it.
-pub fn load_program() -> Reading<ProgramTrial> {
+pub(crate) fn load_program() -> Reading<ProgramTrial> {
     let loopback = Interface::find("lo").map_err(|_| ReadError::Absent)?;
     // The program needs a destination, but never receives a frame.
     let destinations = vec![Destination { address: Ipv4Addr::LOCALHOST.into(), port: 1 }];

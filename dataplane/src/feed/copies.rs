@@ -57,7 +57,7 @@ pub struct CopyGaps {
 }
 
 /// A session with all groups of its channel.
-#[cfg_attr(not(feature = "appliance"), allow(dead_code))]
+#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub(crate) struct Joined<'a> {
     pub key: SessionKey,
     pub gaps: SessionGaps,

@@ -65,7 +65,7 @@ impl Groups {
     }
 
     /// Each group with its place.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn places(&self) -> impl Iterator<Item = (SocketAddr, u16)> {
         self.places.iter().map(|(to, place)| (*to, *place))
     }

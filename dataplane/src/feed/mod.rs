@@ -5,7 +5,7 @@
 
 pub mod arbiter;
 pub mod bursts;
-#[cfg_attr(not(feature = "appliance"), allow(dead_code))]
+#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub(crate) mod channels;
 pub mod copies;
 pub(crate) mod fingerprint;
@@ -24,14 +24,6 @@ pub mod split;
 pub mod truth;
 pub mod twins;
 
-// Paths of earlier releases.
+mod old_paths;
 #[doc(hidden)]
-pub use self::session_runs as runs;
-#[doc(hidden)]
-pub use crate::measure::histogram;
-#[doc(hidden)]
-pub use arbiter::output as handoff;
-#[doc(hidden)]
-pub use arbiter::publish;
-#[doc(hidden)]
-pub use arbiter::reorder_window as window;
+pub use old_paths::*;

@@ -110,11 +110,11 @@ fn fit_groups(protocol: Protocol, groups: &BTreeMap<SocketAddr, Vec<&Sample>>) -
 fn fit(protocol: Protocol, group: SocketAddr, samples: &[&Sample]) -> Option<Fit> {
     let (evidence, reads) = examine(protocol, samples);
     let points = evidence.points()?;
-    Some(Fit { protocol, why: evidence.told(), points, groups: vec![group], reads })
+    Some(Fit { protocol, why: evidence.message(), points, groups: vec![group], reads })
 }
 
 /// Whether a group may have a protocol that another group has shown. Losses, jumps and some foreign packets do not speak against it.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) fn admits(protocol: Protocol, group: SocketAddr, samples: &[Sample]) -> bool {
     let samples: Vec<&Sample> = samples.iter().filter(|sample| sample.to == group).collect();
     let (found, _) = examine(protocol, &samples);
@@ -170,7 +170,7 @@ fn examine(protocol: Protocol, samples: &[&Sample]) -> (Evidence, Vec<(SegmentKi
 struct Evidence {
     read: u32,
     broken: u32,
-    #[cfg_attr(not(feature = "appliance"), allow(dead_code))]
+    #[cfg_attr(not(feature = "cli"), allow(dead_code))]
     unnumbered: u32,
     /// Messages with lengths of their own fill the packet exactly, or not.
     filled: u32,
@@ -259,7 +259,7 @@ impl Evidence {
         (self.read > 0 && points >= POINTS_MIN).then_some(points)
     }
 
-    fn told(&self) -> String {
+    fn message(&self) -> String {
         let reasons = [
             (self.continues > 1, "the numbers continue from packet to packet"),
             (self.in_time > 0, "the send times match the capture"),

@@ -327,10 +327,10 @@ impl Splitter {
             runs.accept(place, claim);
         }
         let stream = runs.as_slice()[place.rank()].handle as usize;
-        let books = &mut self.streams[stream];
-        books.source.add(claim.first, claim.end);
-        books.first = books.first.min(claim.first);
-        books.last = books.last.max(claim.end.saturating_sub(1));
+        let counts = &mut self.streams[stream];
+        counts.source.add(claim.first, claim.end);
+        counts.first = counts.first.min(claim.first);
+        counts.last = counts.last.max(claim.end.saturating_sub(1));
         Some(stream)
     }
 }

@@ -112,7 +112,7 @@ fn compare_stream(truth: &StreamTruth, report: &StreamReport, comparison: &mut C
         let (only_wanted, only_got) = (intervals::difference(&wanted, &got), intervals::difference(&got, &wanted));
         if !only_wanted.is_empty() || !only_got.is_empty() {
             let found =
-                format!("missing in the report: {}; only in the report: {}", told(&only_wanted), told(&only_got));
+                format!("missing in the report: {}; only in the report: {}", message(&only_wanted), message(&only_got));
             comparison.differences.push(format!("{name}: {found}"));
         }
     };
@@ -125,12 +125,12 @@ fn compare_stream(truth: &StreamTruth, report: &StreamReport, comparison: &mut C
 }
 
 /// At most five ranges in words.
-fn told(ranges: &[Range]) -> String {
-    const TOLD_MAX: usize = 5;
-    let listed: Vec<String> = ranges.iter().take(TOLD_MAX).map(|r| format!("{}..={}", r.first, r.last)).collect();
+fn message(ranges: &[Range]) -> String {
+    const SHOWN_MAX: usize = 5;
+    let listed: Vec<String> = ranges.iter().take(SHOWN_MAX).map(|r| format!("{}..={}", r.first, r.last)).collect();
     match ranges.len() {
         0 => "nothing".to_string(),
-        n if n > TOLD_MAX => format!("{} and {}", listed.join(", "), counted((n - TOLD_MAX) as u64, "more range")),
+        n if n > SHOWN_MAX => format!("{} and {}", listed.join(", "), counted((n - SHOWN_MAX) as u64, "more range")),
         _ => listed.join(", "),
     }
 }

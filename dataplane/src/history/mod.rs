@@ -1,6 +1,6 @@
 //! The past and the present of a feed as one stream: first its store, then its ring.
 //!
-//! May use: the jobs `store` and `ring`, and the modules that they use. Never does: write to its store or ring.
+//! May use: the jobs `store` and `ring`, the modules that they use, and `tables`. Never does: write to its store or ring.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,10 +30,12 @@ mod stored;
 mod streams;
 mod whole;
 
+#[cfg(feature = "tables")]
+pub use crate::tables::{Decoder, Entries, Fields, Schemas, TableAnswer, Value};
 pub use cursor::{CursorReader, Save};
 #[cfg(feature = "capture")]
 pub use play::{PlaySettings, Played, play};
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) use play::{late_fills::ReturnedGaps, play_answer};
 pub use position::{Position, StreamPosition};
 pub use reader::{Begin, HistorySettings};

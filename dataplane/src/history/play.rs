@@ -17,7 +17,7 @@ use super::{HistoryError, published, ring_key};
 use crate::ring::inspect::inspect;
 use crate::ring::producer::READERS_DEFAULT;
 use crate::ring::{BytesProducer, RecordLayout, RingError, RingSettings};
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 use crate::store::Answer;
 use crate::store::scan::Damage;
 use crate::store::{FoundRecord, NO_TIME, Query, QueryResult, Reader, RecordKind, Select, StoreError, StreamInfo};
@@ -93,7 +93,7 @@ impl Results for Query<'_> {
     }
 }
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 impl Results for Answer {
     fn next(&mut self) -> Result<Option<QueryResult<'_>>, StoreError> {
         self.step()
@@ -201,7 +201,7 @@ pub fn play(
 }
 
 /// As [`play`], for the answer to a user's query. `sequences` and `is_by_time` describe its selection.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) fn play_answer(
     answer: &mut Answer,
     (sequences, is_by_time): (Option<(u64, u64)>, bool),

@@ -309,13 +309,13 @@ impl SingleReader {
     }
 
     /// Whether it is attached to a ring.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn has_ring(&self) -> bool {
         self.ring.is_some()
     }
 
     /// The earliest and the latest capture time in the store, UTC ns.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn stored_times(&self) -> Option<(i64, i64)> {
         self.store.reader().times()
     }

@@ -39,7 +39,7 @@ pub struct RingRecorder {
 }
 
 /// The counters of a recorder that [`Taken`] does not have.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shortfall {
     /// Records of the ring that were gone before they were read. Of a feed, not all of them are messages of a known stream.
@@ -173,7 +173,7 @@ impl RingRecorder {
     }
 
     /// The counters that show whether the store is complete.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn shortfall(&self) -> Shortfall {
         let (unknown, unnamed) = match &self.source {
             Source::Feed(feed) => (feed.unknown, feed.unnamed),

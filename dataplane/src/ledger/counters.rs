@@ -115,6 +115,12 @@ pub(super) trait HistoryView: Send + Sync {
     fn close_time(&self) -> Option<u64>;
 }
 
+/// The JSON-RPC server, as metrics show it.
+pub(super) trait RpcView: Send + Sync {
+    fn samples(&self, out: &mut Vec<crate::metrics::table::Sample>);
+    fn status(&self) -> serde_json::Value;
+}
+
 /// How the server's work ended.
 pub type Ending = Result<(), String>;
 
@@ -144,6 +150,12 @@ pub struct FanoutView {
     pub(super) ready_age_ns: i64,
     /// A relay's choice among its upstreams, and their addresses without secrets.
     pub(super) upstreams: Option<(CounterReader<UpstreamCounter>, Vec<String>)>,
+    /// The server has no source.
+    pub(super) only_stored: bool,
+    /// Where the ledgers are stored.
+    pub(super) data_dir: Option<std::path::PathBuf>,
+    /// It runs as long as this view exists.
+    pub(super) rpc: Option<Box<dyn RpcView>>,
 }
 
 /// Both ends of a fan-out's counters.
@@ -160,7 +172,20 @@ pub fn fanout_metrics(core: String, source: String) -> (FanoutMetricsWriter, Fan
     };
     (
         writer,
-        FanoutView { core, source, address, end, run, counters: reader, history, ready_age_ns: 0, upstreams: None },
+        FanoutView {
+            core,
+            source,
+            address,
+            end,
+            run,
+            counters: reader,
+            history,
+            ready_age_ns: 0,
+            upstreams: None,
+            only_stored: false,
+            data_dir: None,
+            rpc: None,
+        },
     )
 }
 

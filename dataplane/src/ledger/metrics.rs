@@ -15,7 +15,7 @@ use crate::metrics::counter_table::{self, add_json, samples, to_json};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
 use crate::metrics::table::{Metric, Sample, Source};
 use crate::sync::latest::Latest;
-use crate::sys::clock;
+use crate::sys::{clock, file};
 use crate::units::NANOS_PER_SECOND;
 
 /// The ledger job's source of metrics and status.
@@ -69,6 +69,8 @@ pub fn metrics() -> Vec<Metric> {
         counter_table::metrics(RelayCounter::FIELDS),
         counter_table::metrics(UpstreamCounter::FIELDS),
         counter_table::metrics(EncodeCounter::FIELDS),
+        #[cfg(feature = "appliance")]
+        counter_table::metrics(super::json_rpc::Counters::FIELDS),
     ]
     .concat()
 }
@@ -95,6 +97,7 @@ impl Source for LedgerStatus {
         for (index, counters) in self.encoders.iter().enumerate() {
             samples(EncodeCounter::FIELDS, counters, &[&index.to_string()], out);
         }
+        self.fanout.rpc.iter().for_each(|rpc| rpc.samples(out));
     }
 
     fn status(&self) -> (&'static str, Value) {
@@ -109,6 +112,7 @@ impl Source for LedgerStatus {
             "gaps": gaps.iter().take(GAPS_SHOWN_MAX).map(|gap| json!({"first": gap.0, "last": gap.1})).collect::<Value>(),
             "missing_ledgers": missing(&gaps),
             "latest_close_time": self.close_time(),
+            "free_bytes": view.data_dir.as_ref().and_then(|path| Some(file::space(path).ok()?.available_bytes)),
         });
         add_json(FanoutCounter::FIELDS, &view.counters, &mut status);
         if let Some(counters) = &self.source {
@@ -122,6 +126,9 @@ impl Source for LedgerStatus {
             status["relay"]["upstreams"] = json!(urls);
         }
         status["encoders"] = self.encoders.iter().map(|counters| to_json(EncodeCounter::FIELDS, counters)).collect();
+        if let Some(rpc) = &view.rpc {
+            status["rpc"] = rpc.status();
+        }
         if let Some(bounds) = &self.bounds {
             let bounds = **bounds.clone().look();
             status["bounds"] = json!({
@@ -155,6 +162,7 @@ impl Source for LedgerStatus {
                 out.push(sign(HealthReason::LedgerFailed, SignRule::Holds, &format!("the source failed: {why}")));
             }
             Some(Ok(())) => out.push(sign(HealthReason::LedgerEnded, SignRule::Holds, "the source has ended")),
+            None if self.fanout.only_stored => {}
             None => self.progress(&sign, out),
         }
     }
@@ -234,10 +242,10 @@ mod tests {
 
     #[test]
     fn metrics_have_their_labels() {
-        let (mut books, fanout) = fanout_metrics("main".into(), "synthetic".into());
+        let (mut writer, fanout) = fanout_metrics("main".into(), "synthetic".into());
         let counted =
             FanoutCounters { refused_token: 3, raw_bytes: 100, packed_bytes: 50, ..FanoutCounters::default() };
-        FanoutCounter::write(&mut books.counters, &counted);
+        FanoutCounter::write(&mut writer.counters, &counted);
         let (mut encoder, reader) = counters();
         EncodeCounter::write(&mut encoder, &EncodeCounters { chunks: 7, ..EncodeCounters::default() });
         let (mut source, source_reader) = counters();

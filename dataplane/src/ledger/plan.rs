@@ -28,6 +28,7 @@ use super::server::fanout_worker::{
     ConnectionSettings, FanoutParts, FanoutSettings, FanoutWorker, SubscriberLimits, TokenCheck,
 };
 use super::server::subscriber::TimeLimits;
+use super::source::absent;
 use super::source::captive::{self, CaptiveSettings};
 use super::source::file::{self, FileSettings};
 use super::source::generator::PayloadKind;
@@ -84,9 +85,7 @@ struct ServerLinks {
 /// One line for the user.
 pub fn plan(config: &Config, doorbells: &BTreeMap<String, Arc<Doorbell>>) -> Result<Option<LedgerPlan>, String> {
     let Some(serve) = &config.ledger.serve else { return Ok(None) };
-    serve_plan(serve, config.ready.ledger_age_max.nanos(), doorbells)
-        .map(Some)
-        .map_err(|what| format!("ledger.serve: {what}"))
+    serve_plan(config, serve, doorbells).map(Some).map_err(|what| format!("ledger.serve: {what}"))
 }
 
 /// After this time without a new ledger the source is silent. This is the time of twelve ledgers at one every 5 s, or of ten at a slower
@@ -101,11 +100,12 @@ fn silent_ns(serve: &LedgerServe) -> i64 {
 }
 
 fn serve_plan(
+    config: &Config,
     serve: &LedgerServe,
-    ready_age_ns: i64,
     doorbells: &BTreeMap<String, Arc<Doorbell>>,
 ) -> Result<LedgerPlan, String> {
-    let serve = &continuing(serve);
+    let only_stored = config.serves_only_stored_ledgers();
+    let serve = &if only_stored { absent::settings(serve) } else { continuing(serve) };
     let mut reload =
         Reload::load(serve).map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;
     let bell = |core: &str| doorbells.get(core).cloned().ok_or_else(|| format!("there is no core \"{core}\""));
@@ -114,17 +114,24 @@ fn serve_plan(
     let pool = Pool::new(cut.buffer_bytes(), (POOL_BYTES / cut.buffer_bytes()).max(1));
     let ways = ways(serve, &bell(&serve.core)?, order_capacity(serve));
     let source = match serve.source {
+        _ if only_stored => Some(absent::source(serve)),
         LedgerSource::Follow => None,
         _ => Some(source(serve, ChunkLayout { cut, pool: pool.clone() })?),
     };
     let description = source.as_ref().map_or_else(|| followed(serve), |source| source.description());
     let network = source.as_ref().map_or_else(|| network_of(None), |s| s.network());
     let (archive, opened) = archive(serve, description.clone(), network)?;
-    reload.bounds = Some(archive.bounds());
+    reload.bounds = (!only_stored).then(|| archive.bounds());
     let run = archive.run().to_string();
     let latest = opened.stored.last().map(|stored| stored.sequence);
     let (books, mut view) = fanout_metrics(serve.core.clone(), description);
-    view.ready_age_ns = ready_age_ns;
+    view.ready_age_ns = config.ready.ledger_age_max.nanos();
+    view.only_stored = only_stored;
+    view.data_dir = Some(serve.data_dir.clone());
+    #[cfg(feature = "appliance")]
+    if let Some(server) = super::json_rpc::RpcServer::start(config, &archive, passphrase(serve), &reload)? {
+        view.rpc = Some(Box::new(server));
+    }
     let fanout_bell = bell(&serve.core)?;
     archive.history().wake_with(move || fanout_bell.event.signal());
     if let Some(gap) = archive.history().latest().and_then(|latest| gap_before_start(serve, latest.sequence)) {
@@ -543,12 +550,12 @@ mod tests {
 
     #[test]
     fn a_node_continues_after_the_stored_ledgers() {
-        let home = tempfile::tempdir().expect("a directory");
+        let folder = tempfile::tempdir().expect("a directory");
         let asked = |start_ledger, reset| LedgerServe {
             source: LedgerSource::Captive,
             start_ledger,
             reset,
-            data_dir: home.path().into(),
+            data_dir: folder.path().into(),
             ..LedgerServe::default()
         };
         let starts = |serve: LedgerServe| continuing(&serve).start_ledger;

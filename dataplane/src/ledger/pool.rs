@@ -12,12 +12,12 @@ use crossbeam_queue::ArrayQueue;
 #[derive(Debug, Default)]
 pub struct Buffer {
     bytes: Vec<u8>,
-    home: Option<Arc<ArrayQueue<Vec<u8>>>>,
+    free: Option<Arc<ArrayQueue<Vec<u8>>>>,
 }
 
 impl From<Vec<u8>> for Buffer {
     fn from(bytes: Vec<u8>) -> Buffer {
-        Buffer { bytes, home: None }
+        Buffer { bytes, free: None }
     }
 }
 
@@ -37,9 +37,9 @@ impl DerefMut for Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        if let Some(home) = &self.home {
+        if let Some(free) = &self.free {
             // If the pool is full, the buffer is freed.
-            let _ = home.push(std::mem::take(&mut self.bytes));
+            let _ = free.push(std::mem::take(&mut self.bytes));
         }
     }
 }
@@ -47,7 +47,7 @@ impl Drop for Buffer {
 /// A pool of buffers of one size. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Pool {
-    home: Arc<ArrayQueue<Vec<u8>>>,
+    free: Arc<ArrayQueue<Vec<u8>>>,
     buffer_bytes: usize,
 }
 
@@ -55,7 +55,7 @@ impl Pool {
     /// An empty pool for at most `buffers_max` unused buffers of `buffer_bytes`. Panics if one of them is 0.
     pub fn new(buffer_bytes: usize, buffers_max: usize) -> Pool {
         assert!(buffer_bytes > 0 && buffers_max > 0, "a pool of buffers");
-        Pool { home: Arc::new(ArrayQueue::new(buffers_max)), buffer_bytes }
+        Pool { free: Arc::new(ArrayQueue::new(buffers_max)), buffer_bytes }
     }
 
     /// Allocates buffers with all their pages, so that the first ledger causes no page faults. Stops when the pool is full.
@@ -64,7 +64,7 @@ impl Pool {
             // Written, because the kernel provides a page only at the first write.
             let mut bytes = vec![1; self.buffer_bytes];
             bytes.fill(0);
-            if self.home.push(bytes).is_err() {
+            if self.free.push(bytes).is_err() {
                 return;
             }
         }
@@ -72,8 +72,8 @@ impl Pool {
 
     /// A buffer of the pool's size, with old content.
     pub fn take(&self) -> Buffer {
-        let bytes = self.home.pop().unwrap_or_else(|| vec![0; self.buffer_bytes]);
-        Buffer { bytes, home: Some(self.home.clone()) }
+        let bytes = self.free.pop().unwrap_or_else(|| vec![0; self.buffer_bytes]);
+        Buffer { bytes, free: Some(self.free.clone()) }
     }
 
     /// Bytes of each buffer.
@@ -83,7 +83,7 @@ impl Pool {
 
     /// Unused buffers.
     pub fn spare(&self) -> usize {
-        self.home.len()
+        self.free.len()
     }
 }
 

@@ -5,18 +5,20 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use super::archive;
+use super::archive::format::network_of;
 use super::client::files;
 use super::client::socket::tls::ClientTls;
 use super::client::token;
 use super::client::url::Url;
 use super::plan;
 use super::ranges::RangesText;
-use super::reload::{Reload, ReloadError, open_secret};
+use super::reload::{Reload, ReloadError};
 use super::source::captive::{self, CaptiveSettings};
 use super::source::file;
-use super::transfer::location::is_same;
 use super::transfer::names;
-use crate::config::{self, Config, Finding, LedgerServe, LedgerSource};
+use crate::access::open_secret;
+use crate::config::{self, Config, Finding, KeyNames, LedgerServe, LedgerSource};
+use crate::disk::location::is_same;
 use crate::sys::file::unread;
 
 /// All errors in the files that `[ledger.serve]` names.
@@ -47,6 +49,21 @@ pub fn check_files(config: &Config) -> Vec<Finding> {
         LedgerSource::Synthetic | LedgerSource::Pipe => {}
     }
     findings
+}
+
+/// A server without a source needs real ledgers of its network.
+fn check_only_stored(serve: &LedgerServe, names: KeyNames) -> Option<String> {
+    let reader = archive::Reader::open(&serve.segments_dir()).ok().filter(|reader| reader.latest().is_some());
+    let Some(found) = reader.as_ref().and_then(|reader| Some(reader.run()?.network)) else {
+        return Some(format!(
+            "is \"{}\", which has no real ledgers, but JSON-RPC needs them: import some with \"sluice ledger import\", or name a {} of real ledgers",
+            serve.data_dir.display(),
+            names.key("source")
+        ));
+    };
+    let asked = serve.network_passphrase.as_deref().map(|passphrase| network_of(Some(passphrase)));
+    (found != [0; 8] && asked.is_some_and(|asked| asked != found))
+        .then(|| format!("has ledgers of another network than {}", names.key("network_passphrase")))
 }
 
 /// Finds ledgers of `remote-core-poc`, which has one plain file for each. This server would not send them.
@@ -80,6 +97,9 @@ fn of_secret(error: &ReloadError) -> Finding {
 /// An error if the source cannot add to the stored ledgers.
 pub fn check_kept(config: &Config) -> Vec<Finding> {
     let Some(serve) = config.ledger.serve.as_ref().filter(|serve| !serve.reset) else { return Vec::new() };
+    if config.serves_only_stored_ledgers() {
+        return check_only_stored(serve, config.names).into_iter().map(|what| finding("data_dir", what)).collect();
+    }
     // A source that cannot be opened is another finding.
     let Some((source, network)) = plan::source_of(serve) else { return Vec::new() };
     let Err(what) = archive::would_accept(&serve.segments_dir(), &source, &network, plan::numbering(serve)) else {
@@ -124,7 +144,7 @@ pub fn warn_files(config: &Config) -> Vec<Finding> {
 #[cfg(feature = "ledger-tls")]
 fn validity(path: &Path) -> Option<String> {
     let now = std::time::UNIX_EPOCH + std::time::Duration::from_nanos(crate::sys::clock::utc_ns().max(0) as u64);
-    crate::ledger::server::tls::validity::warning(path, now)
+    crate::access::tls::validity::warning(path, now)
 }
 
 /// A build without TLS reads no certificates.

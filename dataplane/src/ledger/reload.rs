@@ -2,44 +2,14 @@
 //!
 //! The control thread has a [`Reload`], and the server has clones of its parts. New connections use the new values.
 
-use std::path::Path;
-
 use super::archive::format::Bounds;
+use crate::access::Access;
+pub use crate::access::ReloadError;
 #[cfg(feature = "ledger-tls")]
-use super::server::tls::{TlsLoadError, TlsServer};
-use super::server::tokens::{Tokens, TokensError};
+use crate::access::tls::TlsServer;
+use crate::access::tokens::Tokens;
 use crate::config::LedgerServe;
 use crate::sync::latest::Latest;
-use crate::sys::file::open_to_all;
-
-/// Why a part cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum ReloadError {
-    /// The tokens.
-    #[error(transparent)]
-    Tokens(#[from] TokensError),
-    /// The certificate or its key.
-    #[cfg(feature = "ledger-tls")]
-    #[error(transparent)]
-    Tls(#[from] TlsLoadError),
-    /// This build has no TLS.
-    #[error("cert is given, but this build has no TLS: build it with the feature ledger-tls, or remove cert and key")]
-    NoTls,
-}
-
-impl ReloadError {
-    /// The configuration's key for this part.
-    pub fn key(&self) -> &'static str {
-        match self {
-            ReloadError::Tokens(_) => "tokens",
-            #[cfg(feature = "ledger-tls")]
-            ReloadError::Tls(TlsLoadError::Key { .. } | TlsLoadError::Read { what: "key", .. }) => "key",
-            #[cfg(feature = "ledger-tls")]
-            ReloadError::Tls(_) => "cert",
-            ReloadError::NoTls => "cert",
-        }
-    }
-}
 
 /// See the module's documentation. Clones share the same values.
 #[derive(Clone, Default)]
@@ -59,26 +29,13 @@ impl Reload {
     /// # Errors
     /// All errors.
     pub fn load(serve: &LedgerServe) -> Result<Reload, Vec<ReloadError>> {
-        let mut reload = Reload::default();
-        let mut errors = Vec::new();
-        if let (Some(cert), Some(key)) = (&serve.cert, &serve.key) {
+        let access = Access::load(&serve.access_keys())?;
+        Ok(Reload {
             #[cfg(feature = "ledger-tls")]
-            match TlsServer::load(cert, key) {
-                Ok(tls) => reload.tls = Some(tls),
-                Err(error) => errors.push(error.into()),
-            }
-            #[cfg(not(feature = "ledger-tls"))]
-            {
-                let _ = (cert, key);
-                errors.push(ReloadError::NoTls);
-            }
-        }
-        match serve.tokens.as_deref().map(Tokens::load) {
-            Some(Ok(tokens)) => reload.tokens = Some(tokens),
-            Some(Err(error)) => errors.push(error.into()),
-            None => {}
-        }
-        if errors.is_empty() { Ok(reload) } else { Err(errors) }
+            tls: access.tls,
+            tokens: access.tokens,
+            bounds: None,
+        })
     }
 
     /// Changes the archive's limits. They take effect with its next turn.
@@ -90,48 +47,21 @@ impl Reload {
 
     /// Reads everything again, and logs each result. A part that cannot be read stays as it was.
     pub fn reload(&self) {
-        #[cfg(feature = "ledger-tls")]
-        if let Some(tls) = &self.tls {
-            match tls.reload() {
-                Ok(()) => tracing::info!(cert = %tls.cert().display(), "certificate read again, for new connections"),
-                Err(error) => tracing::error!("{error}; the old certificate stays in use"),
-            }
-        }
-        if let Some(tokens) = &self.tokens {
-            match tokens.reload() {
-                Ok(count) => {
-                    tracing::info!(tokens = %tokens.path().display(), count, "tokens read again, for new connections");
-                }
-                Err(error) => tracing::error!("{error}; the old tokens stay valid"),
-            }
-        }
-        self.warn();
+        self.access().reload();
     }
 
     /// Warns of secrets that every user of the host may read or write.
     pub fn warn(&self) {
-        for warning in self.warnings() {
-            tracing::warn!("{warning}");
+        self.access().warn();
+    }
+
+    pub(crate) fn access(&self) -> Access {
+        Access {
+            #[cfg(feature = "ledger-tls")]
+            tls: self.tls.clone(),
+            tokens: self.tokens.clone(),
         }
     }
-
-    fn warnings(&self) -> Vec<String> {
-        #[cfg(feature = "ledger-tls")]
-        let key = self.tls.as_ref().map(TlsServer::key);
-        #[cfg(not(feature = "ledger-tls"))]
-        let key: Option<&Path> = None;
-        let tokens = self.tokens.as_ref().map(Tokens::path);
-        let secrets = [("key", key), ("tokens", tokens)];
-        let warning_of = |(what, path): (&str, Option<&Path>)| Some(format!("{what} {}", open_secret(path?)?));
-        secrets.into_iter().filter_map(warning_of).collect()
-    }
-}
-
-/// A warning if every user of the host may read or write a secret's file.
-pub(super) fn open_secret(path: &Path) -> Option<String> {
-    let mode = open_to_all(path)?;
-    let path = path.display();
-    Some(format!("\"{path}\": has mode {mode:03o}: every user of this host may use it; chmod 600 \"{path}\""))
 }
 
 #[cfg(test)]
@@ -161,10 +91,10 @@ mod tests {
         let Ok(reload) = Reload::load(&serve) else { panic!("loads") };
         for (mode, warning_of) in [(0o600, false), (0o640, false), (0o644, true), (0o602, true)] {
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).expect("sets");
-            let warnings = reload.warnings();
+            let warnings = reload.access().warnings();
             assert_eq!(warnings.len(), usize::from(warning_of), "{mode:o}: {warnings:?}");
         }
-        let warning = reload.warnings().remove(0).replace(&path.display().to_string(), "FILE");
+        let warning = reload.access().warnings().remove(0).replace(&path.display().to_string(), "FILE");
         assert_eq!(warning, "tokens \"FILE\": has mode 602: every user of this host may use it; chmod 600 \"FILE\"");
     }
 

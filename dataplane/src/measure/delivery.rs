@@ -68,14 +68,14 @@ impl Delivery {
 
 /// Missed records that the source has reported to this reader so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct MissedRecords {
+pub(crate) struct MissedRecords {
     pub lapped: u64,
     pub skipped: u64,
 }
 
 /// Checks the record numbers that one reader gets.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct DeliveryCheck {
+pub(crate) struct DeliveryCheck {
     pub counts: Counts,
     /// Reported before the first record: history.
     before: MissedRecords,

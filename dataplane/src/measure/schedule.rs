@@ -2,7 +2,7 @@
 
 /// When each record is due. A late record does not move the ones after it.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     start_ns: i64,
     interval_ns: f64,
 }

@@ -2,12 +2,15 @@
 //!
 //! So health does not flap: a sign must last for its reason's own time, and a reason stays for a while after its last sign.
 
+mod growth;
+
 use std::fmt::Write;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use self::growth::GrownCounts;
 use crate::metrics::health_sign::{HealthReason, Level, Sign, SignRule};
 use crate::metrics::loop_counter::LoopCounter;
 use crate::metrics::table::{Metric, Sample, Source, Sources};
@@ -100,7 +103,7 @@ struct Watched {
     since_ns: i64,
     /// Whether the last check found it.
     there: bool,
-    told: Option<ActiveReason>,
+    reported: Option<ActiveReason>,
 }
 
 /// A sign that is a reason now.
@@ -113,7 +116,7 @@ struct ActiveReason {
 impl Watched {
     fn new(sign: Sign, now: i64) -> Watched {
         let mark = if let SignRule::Still(number) = sign.shape { number } else { 0 };
-        Watched { sign, mark, since_ns: now, there: false, told: None }
+        Watched { sign, mark, since_ns: now, there: false, reported: None }
     }
 
     /// A check at `now` found the sign.
@@ -137,9 +140,9 @@ impl Watched {
         let so = if matches!(sign.shape, SignRule::Grows(_)) { grown > 0 } else { lasts };
         if so {
             let since_ns = if grown > 0 { now } else { self.since_ns };
-            let told = self.told.get_or_insert(ActiveReason { since_ns, last_ns: now, grown: 0 });
-            told.last_ns = now;
-            told.grown += grown;
+            let reported = self.reported.get_or_insert(ActiveReason { since_ns, last_ns: now, grown: 0 });
+            reported.last_ns = now;
+            reported.grown += grown;
         }
         (self.sign, self.there) = (sign, true);
     }
@@ -190,23 +193,23 @@ impl HealthMonitor {
             let watched = &mut self.watched[at];
             // A reason that gains a part, such as its cause, is reported again.
             let gains = sign.what.strip_prefix(watched.sign.what.as_str()).is_some_and(|part| part.starts_with("; "));
-            let before = watched.told.is_some() && !gains;
+            let before = watched.reported.is_some() && !gains;
             watched.see(sign, now);
-            if !before && watched.told.is_some() {
+            if !before && watched.reported.is_some() {
                 changes.began.extend(reason_of(watched, now));
             }
         }
         for (watched, seen) in self.watched.iter_mut().zip(&seen) {
             watched.there = *seen;
-            let calm = |told: &ActiveReason| told.last_ns < now && now - told.last_ns >= watched.calm_ns();
-            if watched.told.as_ref().is_some_and(calm) {
+            let calm = |reported: &ActiveReason| reported.last_ns < now && now - reported.last_ns >= watched.calm_ns();
+            if watched.reported.as_ref().is_some_and(calm) {
                 changes.ended.extend(reason_of(watched, now));
-                watched.told = None;
+                watched.reported = None;
             }
         }
         // A count stays in the list, because only its growth is a reason.
         self.watched.retain(|watched| {
-            watched.there || watched.told.is_some() || matches!(watched.sign.shape, SignRule::Grows(_))
+            watched.there || watched.reported.is_some() || matches!(watched.sign.shape, SignRule::Grows(_))
         });
         changes
     }
@@ -216,10 +219,10 @@ impl HealthMonitor {
         let reason = |watched: &Watched| {
             let mut reason = reason_of(watched, self.awake_ns)?;
             // A state that has ended stays a reason for a while, and its text must show that it has ended.
-            if let (None, Some(told)) = (reason.count, &watched.told)
-                && told.last_ns < self.awake_ns
+            if let (None, Some(reported)) = (reason.count, &watched.reported)
+                && reported.last_ns < self.awake_ns
             {
-                let _ = write!(reason.what, " (ended {} s ago)", (self.awake_ns - told.last_ns) / SECOND);
+                let _ = write!(reason.what, " (ended {} s ago)", (self.awake_ns - reported.last_ns) / SECOND);
             }
             Some(reason)
         };
@@ -230,13 +233,13 @@ impl HealthMonitor {
 }
 
 fn reason_of(watched: &Watched, now: i64) -> Option<Reason> {
-    let told = watched.told.as_ref()?;
+    let reported = watched.reported.as_ref()?;
     Some(Reason {
         reason: watched.sign.reason,
         subject: watched.sign.subject.clone(),
         what: watched.sign.what.clone(),
-        count: matches!(watched.sign.shape, SignRule::Grows(_)).then_some(told.grown),
-        for_ns: now - told.since_ns,
+        count: matches!(watched.sign.shape, SignRule::Grows(_)).then_some(reported.grown),
+        for_ns: now - reported.since_ns,
     })
 }
 
@@ -289,6 +292,7 @@ struct Board {
     stage: Stage,
     stage_since_ns: i64,
     keeper: HealthMonitor,
+    grown: GrownCounts,
 }
 
 /// The health of the process. The control thread writes it, the HTTP server reads it.
@@ -296,8 +300,12 @@ pub struct HealthBoard(Mutex<Board>);
 
 impl Default for HealthBoard {
     fn default() -> Self {
-        let held =
-            Board { stage: Stage::Starting, stage_since_ns: clock::monotonic_ns(), keeper: HealthMonitor::default() };
+        let held = Board {
+            stage: Stage::Starting,
+            stage_since_ns: clock::monotonic_ns(),
+            keeper: HealthMonitor::default(),
+            grown: GrownCounts::default(),
+        };
         HealthBoard(Mutex::new(held))
     }
 }
@@ -332,6 +340,7 @@ impl HealthBoard {
             return;
         }
         let signs = sources.health(now);
+        self.held().grown.update(&signs, clock::utc_ns());
         let changes = self.held().keeper.look(signs, now);
         tell(&changes);
     }
@@ -377,6 +386,7 @@ impl Source for HealthBoard {
             "healthy": verdict.unhealthy().next().is_none(),
             "ready": verdict.not_ready().next().is_none(),
             "reasons": verdict.reasons.iter().map(Reason::json).collect::<Vec<_>>(),
+            "grown": self.held().grown.json(),
         });
         ("health", value)
     }
@@ -410,13 +420,13 @@ mod tests {
     /// quarters of a second.
     fn changes(seconds: i64, shape: impl Fn(i64) -> Option<SignRule>) -> Vec<(i64, &'static str)> {
         let mut keeper = HealthMonitor::default();
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         for tick in 0..seconds * 4 {
             let changes = keeper.look(shape(tick).map(sign).into_iter().collect(), 7 * SECOND + tick * TICK);
-            told.extend(changes.began.iter().map(|_| (tick, "began")));
-            told.extend(changes.ended.iter().map(|_| (tick, "ended")));
+            reported.extend(changes.began.iter().map(|_| (tick, "began")));
+            reported.extend(changes.ended.iter().map(|_| (tick, "ended")));
         }
-        told
+        reported
     }
 
     #[test]

@@ -135,7 +135,7 @@ struct ClockWatch {
     view: ClockView,
     steps: StepWatch,
     look_at: i64,
-    told: Tai,
+    reported: Tai,
 }
 
 struct Core {
@@ -170,11 +170,11 @@ impl ProcessMetrics {
                 view: ClockView::default(),
                 steps: StepWatch::default(),
                 look_at: i64::MIN,
-                told: Tai::Known,
+                reported: Tai::Known,
             }),
             log,
         };
-        vitals.look_at_clock(clock::monotonic_ns());
+        vitals.check_clock(clock::monotonic_ns());
         vitals
     }
 
@@ -194,10 +194,10 @@ impl ProcessMetrics {
             core.age_ns.store(age_ns, Ordering::Relaxed);
         }
         self.looked_ns.store(now_ns, Ordering::Relaxed);
-        self.look_at_clock(now_ns);
+        self.check_clock(now_ns);
     }
 
-    fn look_at_clock(&self, now_ns: i64) {
+    fn check_clock(&self, now_ns: i64) {
         let mut watch = self.clock.lock().expect("another thread panicked while it held this lock");
         if now_ns >= watch.look_at {
             watch.look_at = now_ns + CLOCK_EVERY_NS;
@@ -238,7 +238,7 @@ impl ClockWatch {
             Ok(_) if tai_offset_s == 0 => Tai::Unset,
             Ok(_) => Tai::Known,
         };
-        if std::mem::replace(&mut self.told, known) == known {
+        if std::mem::replace(&mut self.reported, known) == known {
             return;
         }
         match discipline {
@@ -370,7 +370,7 @@ mod tests {
             watch.note(Ok(kept), 37, 0, true);
             watch.note(Ok(kept), 37, -2_000_000_000, true);
             watch.note(Err(io::Error::from_raw_os_error(1)), 37, 500_000_000, true);
-            assert_eq!(watch.told, Tai::Refused);
+            assert_eq!(watch.reported, Tai::Refused);
         }
         let view = vitals.clock();
         assert_eq!((view.steps, view.last_step_ns, view.stepped_ns), (2, 500_000_000, 2_500_000_000));

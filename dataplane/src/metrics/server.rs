@@ -59,7 +59,7 @@ impl ControlServer {
         let mut first = Sources::default();
         first.add(board.clone());
         let sources = Arc::new(Mutex::new(first));
-        let desk = RequestHandler {
+        let handler = RequestHandler {
             sources: sources.clone(),
             board,
             status: Fresh::default(),
@@ -77,7 +77,7 @@ impl ControlServer {
                     let may_answer = renounced.is_ok();
                     let _ = began.send(renounced);
                     if may_answer {
-                        control_loop(server, desk, &stop);
+                        control_loop(server, handler, &stop);
                     }
                 }
             })
@@ -109,15 +109,15 @@ impl Drop for ControlServer {
     }
 }
 
-fn control_loop(mut server: HttpServer, mut desk: RequestHandler, stop: &AtomicBool) {
+fn control_loop(mut server: HttpServer, mut handler: RequestHandler, stop: &AtomicBool) {
     let mut look_ns = 0;
     while !stop.load(Ordering::Relaxed) {
-        server.turn(TURN_WAIT, &mut |request| desk.answer(request));
+        server.turn(TURN_WAIT, &mut |request| handler.answer(request));
         let now = clock::monotonic_ns();
         if now >= look_ns {
             look_ns = now + health::LOOK_EVERY.as_nanos() as i64;
-            let sources = desk.sources();
-            desk.board.look(&sources, now);
+            let sources = handler.sources();
+            handler.board.look(&sources, now);
         }
     }
 }
@@ -222,7 +222,7 @@ fn name_of(host: &str) -> &str {
 
 /// Whether the host of a request is an address, `localhost` or one of this host's own names. Another name can be an attack: a web page in the
 /// browser of a user who can reach this server reads the answers under its own name (DNS rebinding).
-pub fn is_own(host: &str, own_names: &[String]) -> bool {
+pub(crate) fn is_own(host: &str, own_names: &[String]) -> bool {
     let name = name_of(host);
     let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).map_or_else(
         || name.parse::<Ipv4Addr>().is_ok(),
@@ -438,9 +438,9 @@ mod tests {
 
     #[test]
     fn row_49_a_refused_name_is_told_with_the_key_to_add_it_to() {
-        let told = misdirected("ops.example.net:8443");
-        assert!(told.contains("is for host \"ops.example.net\""), "{told}");
-        assert!(told.contains("\n[control]\nhosts = [\"ops.example.net\"]\n"), "{told}");
+        let message = misdirected("ops.example.net:8443");
+        assert!(message.contains("is for host \"ops.example.net\""), "{message}");
+        assert!(message.contains("\n[control]\nhosts = [\"ops.example.net\"]\n"), "{message}");
         let long = misdirected(&"x\u{1b}".repeat(5_000));
         assert!(long.len() < 4_000 && !long.contains('\u{1b}'), "{long}");
     }
@@ -490,10 +490,10 @@ mod tests {
     #[test]
     fn a_taken_address_is_named() {
         let Running { server, .. } = running();
-        let told = ControlServer::start(server.address(), &[], Arc::default()).err().expect("it is taken");
+        let message = ControlServer::start(server.address(), &[], Arc::default()).err().expect("it is taken");
         assert!(
-            told.contains(&format!("control.listen = \"{}\"", server.address())) && told.contains("port 0"),
-            "{told}"
+            message.contains(&format!("control.listen = \"{}\"", server.address())) && message.contains("port 0"),
+            "{message}"
         );
     }
 }

@@ -156,7 +156,14 @@ impl Sources {
 
     /// The parts of `/status`.
     pub fn status(&self) -> serde_json::Map<String, serde_json::Value> {
-        self.0.iter().map(|source| source.status()).map(|(key, value)| (key.to_string(), value)).collect()
+        let parts = self.0.iter().map(|source| source.status()).map(|(key, value)| (key.to_string(), value));
+        #[cfg(feature = "cli")]
+        let parts = {
+            let mut status: serde_json::Value = parts.collect();
+            status["overview"] = super::overview::of(&status, crate::sys::clock::utc_ns());
+            status.as_object_mut().map(std::mem::take).into_iter().flatten()
+        };
+        parts.collect()
     }
 
     /// The answer to `/report`, where a source has one.

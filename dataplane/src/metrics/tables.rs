@@ -241,7 +241,7 @@ fn feed(feed: &Value, text: &mut String) {
         }
     }
     let streams = items(&feed["report"]["streams"]);
-    if streams.len() > STREAMS_TOLD {
+    if streams.len() > STREAMS_SHOWN {
         return many_streams(streams, text);
     }
     for stream in streams {
@@ -298,7 +298,7 @@ fn recover(requests: &Value, text: &mut String) {
 }
 
 /// Most streams with a line of their own. If there are more, those with the most lost messages have one.
-const STREAMS_TOLD: usize = 12;
+const STREAMS_SHOWN: usize = 12;
 
 /// One line for all streams, and one for each that lost most.
 fn many_streams(streams: &[Value], text: &mut String) {
@@ -316,7 +316,7 @@ fn many_streams(streams: &[Value], text: &mut String) {
         counted((streams.len() - most.len()) as u64, "stream")
     );
     most.sort_by_key(|stream| std::cmp::Reverse((number(&stream["gap"]), of_sides(stream).iter().sum::<u64>())));
-    for stream in most.into_iter().take(STREAMS_TOLD) {
+    for stream in most.into_iter().take(STREAMS_SHOWN) {
         let sides = of_sides(stream).iter().map(u64::to_string).collect::<Vec<_>>().join(" / ");
         let (name, run, gap) = (word(&stream["stream"]), &stream["run"], &stream["gap"]);
         let _ = writeln!(text, "  {name} (run {run}): {gap} lost on every side; on each side {sides}");
@@ -407,7 +407,7 @@ mod tests {
 
     #[test]
     fn bounds_lags_and_the_process_are_shown() {
-        let told = status(&serde_json::json!({
+        let message = status(&serde_json::json!({
             "stores": [{"store": "main", "kept_bytes": 3 << 20, "bounds": {"bytes_max": 64 << 20}}],
             "ring": {"published": [{"ring": "/r", "readers": 1, "slowest_reader_lag": 4}]},
             "ledger": {"p99_lag": 3, "bounds": {"ledgers_max": 40}},
@@ -422,7 +422,7 @@ mod tests {
             "\nprocess 7 of user 998, ",
             "stepped 1 time, last by 2.5 s\n",
         ] {
-            assert!(told.contains(part), "{part:?} is not in\n{told}");
+            assert!(message.contains(part), "{part:?} is not in\n{message}");
         }
     }
 }

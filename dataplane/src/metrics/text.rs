@@ -101,7 +101,7 @@ pub(crate) fn destination(destination: &Value) -> String {
         line += &format!(" ({size} from {first}, the oldest for {})", lasting(get("oldest_waiting_seconds")));
     }
     if get("missed_segments") > 0 {
-        line += &format!(", {} deleted before their delivery", grouped(get("missed_segments")));
+        line += &format!(", {} damaged or deleted before their delivery", grouped(get("missed_segments")));
     }
     if let Some(error) = destination["error"].as_str() {
         line += &format!("; last try: {error}");
@@ -202,25 +202,26 @@ mod tests {
         let store = json!({"bounds": {"bytes_max": 64 << 20, "age_seconds_max": null, "free_bytes_min": 1 << 30}});
         assert_eq!(store_bounds(&store).as_deref(), Some("limits: retain 64 MiB, retain_age none, free_min 1.0 GiB"));
         let ledger = json!({"bounds": {"ledgers_max": 10_000, "bytes_max": null, "age_seconds_max": 172_800.0}});
-        let told = "limits: retention 10,000, retention_bytes none, retention_age 2 days";
-        assert_eq!(ledger_bounds(&ledger).as_deref(), Some(told));
+        let message = "limits: retention 10,000, retention_bytes none, retention_age 2 days";
+        assert_eq!(ledger_bounds(&ledger).as_deref(), Some(message));
         assert_eq!((store_bounds(&json!({})), kept(&json!({}))), (None, None), "another version's status");
     }
 
     #[test]
     fn a_clock_that_cannot_be_read_is_not_called_good() {
-        let clock_of = |told: Value| clock(&json!({"process": {"clock": told}}));
+        let clock_of = |message: Value| clock(&json!({"process": {"clock": message}}));
         let good = json!({"steps": 0, "synchronized": true, "tai_offset_known": true, "tai_offset_seconds": 37,
             "estimated_error_seconds": 0.000_012, "maximum_error_seconds": 0.25});
-        let told = "clock synchronised, off by 12.0 µs, at most 250.0 ms; TAI - UTC 37 s; never stepped";
-        assert_eq!(clock_of(good), Some((told.into(), true)));
+        let message = "clock synchronised, off by 12.0 µs, at most 250.0 ms; TAI - UTC 37 s; never stepped";
+        assert_eq!(clock_of(good), Some((message.into(), true)));
         let alone = json!({"steps": 0, "synchronized": false, "tai_offset_known": false,
             "estimated_error_seconds": 16.0, "maximum_error_seconds": 16.0});
-        let told = "clock NOT SYNCHRONISED; TAI - UTC not set; never stepped";
-        assert_eq!(clock_of(alone), Some((told.into(), false)));
+        let message = "clock NOT SYNCHRONISED; TAI - UTC not set; never stepped";
+        assert_eq!(clock_of(alone), Some((message.into(), false)));
         let refused = json!({"steps": 2, "last_step_seconds": -1.5, "synchronized": null, "tai_offset_known": false});
-        let told = "clock state unknown (adjtimex is not allowed); TAI - UTC not set; stepped 2 times, last by -1.5 s";
-        assert_eq!(clock_of(refused), Some((told.into(), false)));
+        let message =
+            "clock state unknown (adjtimex is not allowed); TAI - UTC not set; stepped 2 times, last by -1.5 s";
+        assert_eq!(clock_of(refused), Some((message.into(), false)));
         assert_eq!(clock(&json!({})), None);
     }
 
@@ -232,11 +233,11 @@ mod tests {
             ],
             "mirror": [{"ring": "/dev/shm/b", "readers": 0, "slowest_reader_lag": 0}],
         }});
-        let told = [
+        let message = [
             ("/dev/shm/a", "2 registered readers, the slowest 1,500 records behind".to_string()),
             ("/dev/shm/b", "0 registered readers".to_string()),
         ];
-        assert_eq!(reader_lags(&status), told);
+        assert_eq!(reader_lags(&status), message);
         let ledger = json!({"median_lag": 0, "p99_lag": 3, "slowest_lag": 1_200});
         assert_eq!(subscriber_lag(&ledger), "lag of subscribers: median 0, p99 3, slowest 1,200 ledgers");
     }

@@ -20,7 +20,9 @@ const DESCRIPTORS_OF_A_DESTINATION: u64 = 12;
 const DESCRIPTORS_OF_A_RING: u64 = 8;
 /// Of the ledger job beside its connections: the listener, the lock, segments that are written, sealed or read, a child's pipes.
 const DESCRIPTORS_OF_LEDGERS: u64 = 64;
-/// Connections without a subscriber: health checks, and handshakes (`ledger::fanout::gate`).
+/// Of JSON-RPC beside the clients that read ledgers: the listener, a segment, and 64 other connections.
+const DESCRIPTORS_OF_RPC: u64 = 66;
+/// Connections without a subscriber: health checks, and handshakes (`ledger::server::limits`).
 const DESCRIPTORS_OF_STRANGERS: u64 = 512;
 
 /// The most descriptors, by purpose.
@@ -59,6 +61,11 @@ pub fn descriptors(config: &Config, links: &Links) -> Vec<(String, u64)> {
             + watched_upstreams(serve) as u64;
         rows.push((format!("ledger server, subscribers_max {}", serve.subscribers_max), count));
     }
+    if config.rpc.listen.is_some() {
+        // A client that reads ledgers has a connection and a segment.
+        let clients = config.rpc.clients_max;
+        rows.push((format!("JSON-RPC, clients_max {clients}"), DESCRIPTORS_OF_RPC + 2 * u64::from(clients)));
+    }
     rows
 }
 
@@ -66,7 +73,11 @@ pub fn descriptors(config: &Config, links: &Links) -> Vec<(String, u64)> {
 fn destinations(config: &Config) -> impl Iterator<Item = String> {
     config.stores.iter().flat_map(|store| {
         let kinds = [store.upload.is_some().then_some("upload"), (!store.on_seal.is_empty()).then_some("on_seal")];
-        kinds.into_iter().flatten().map(|kind| format!("{kind} of store {}", store.name))
+        kinds
+            .into_iter()
+            .chain([store.tables.is_some().then_some("tables")])
+            .flatten()
+            .map(|kind| format!("{kind} of store {}", store.name))
     })
 }
 
@@ -117,5 +128,6 @@ pub fn threads(config: &Config) -> Vec<String> {
         !matches!(serve.source, LedgerSource::Synthetic | LedgerSource::Follow) && !serve.renumber()
     };
     threads.extend(config.ledger.serve.iter().filter(is_gated).map(|_| "referee of ledgers".to_string()));
+    threads.extend(config.rpc.listen.map(|_| "JSON-RPC, and one more for each of its clients".to_string()));
     threads
 }

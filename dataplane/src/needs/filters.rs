@@ -73,7 +73,7 @@ mod tests {
     const GROUP: &str = "groups = [\"239.1.1.1:1\"]";
 
     /// Cause and remedy for a side on an igb with the address 192.0.2.10.
-    fn told(interface: &str, side: &str, change: impl FnOnce(&mut Admitted, &mut bool)) -> Vec<String> {
+    fn message(interface: &str, side: &str, change: impl FnOnce(&mut Admitted, &mut bool)) -> Vec<String> {
         let text = format!(
             "[[core]]\nname = \"c\"\ncpu = 0\n[[interface]]\nname = \"eth1\"\ncores = [\"c\"]\n{interface}\n\
              [[feed]]\nname = \"x\"\nprotocol = \"iex-tp\"\ncore = \"c\"\n\
@@ -93,14 +93,14 @@ mod tests {
         let side = &format!("{GROUP}\nvlan = 100");
         let expected = "the NIC's VLAN filter drops VLAN 100, because eth1 has no interface for this VLAN: \
             set promiscuous = \"on\" in [[interface]] \"eth1\", or run \"ip link add link eth1 name vlan100 up type vlan id 100\"";
-        assert_eq!(told("", side, |_, _| ()), [expected]);
-        assert_eq!(told("promiscuous = \"all_multicast\"", side, |host, _| host.vlans = vec![200]), [expected]);
-        assert_eq!(told("promiscuous = \"on\"", side, |_, _| ()), [""; 0]);
-        assert_eq!(told("", side, |host, _| host.vlans = vec![100]), [""; 0]);
-        assert_eq!(told("", side, |host, _| host.promiscuous = true), [""; 0]);
-        assert_eq!(told("", side, |_, filters_vlans| *filters_vlans = false), [""; 0]);
-        assert_eq!(told("", &format!("{GROUP}\nvlan = 0"), |_, _| ()), [""; 0]);
-        let both = told("", &format!("{side}\njoin = \"off\""), |_, _| ());
+        assert_eq!(message("", side, |_, _| ()), [expected]);
+        assert_eq!(message("promiscuous = \"all_multicast\"", side, |host, _| host.vlans = vec![200]), [expected]);
+        assert_eq!(message("promiscuous = \"on\"", side, |_, _| ()), [""; 0]);
+        assert_eq!(message("", side, |host, _| host.vlans = vec![100]), [""; 0]);
+        assert_eq!(message("", side, |host, _| host.promiscuous = true), [""; 0]);
+        assert_eq!(message("", side, |_, filters_vlans| *filters_vlans = false), [""; 0]);
+        assert_eq!(message("", &format!("{GROUP}\nvlan = 0"), |_, _| ()), [""; 0]);
+        let both = message("", &format!("{side}\njoin = \"off\""), |_, _| ());
         assert!(both[0].ends_with("\"on\" in [[interface]] \"eth1\""), "a VLAN interface is not enough: {both:?}");
     }
 
@@ -109,18 +109,18 @@ mod tests {
         let side = &format!("{GROUP}\njoin = \"off\"");
         let expected = "the NIC's filter drops the group 239.1.1.1, because join = \"off\": \
             set promiscuous = \"all_multicast\" in [[interface]] \"eth1\"";
-        assert_eq!(told("", side, |_, _| ()), [expected]);
-        assert_eq!(told("", GROUP, |_, _| ()), [""; 0]);
-        assert_eq!(told("promiscuous = \"all_multicast\"", side, |_, _| ()), [""; 0]);
-        assert_eq!(told("", side, |host, _| host.all_multicast = true), [""; 0]);
+        assert_eq!(message("", side, |_, _| ()), [expected]);
+        assert_eq!(message("", GROUP, |_, _| ()), [""; 0]);
+        assert_eq!(message("promiscuous = \"all_multicast\"", side, |_, _| ()), [""; 0]);
+        assert_eq!(message("", side, |host, _| host.all_multicast = true), [""; 0]);
         let other = "[[feed.side]]\nname = \"B\"\ninterface = \"eth1\"\ngroups = [\"239.1.1.1:2\"]";
-        assert_eq!(told("", &format!("{side}\n{other}"), |_, _| ()), [""; 0], "the other side joins the address");
+        assert_eq!(message("", &format!("{side}\n{other}"), |_, _| ()), [""; 0], "the other side joins the address");
     }
 
     #[test]
     fn the_address_of_another_host_needs_promiscuous_mode() {
-        let foreign = told("promiscuous = \"all_multicast\"", "groups = [\"192.0.2.11:1\"]", |_, _| ());
+        let foreign = message("promiscuous = \"all_multicast\"", "groups = [\"192.0.2.11:1\"]", |_, _| ());
         assert!(foreign[0].starts_with("the NIC drops frames for 192.0.2.11, which is not its address"), "{foreign:?}");
-        assert_eq!(told("", "groups = [\"192.0.2.10:1\"]", |_, _| ()), [""; 0]);
+        assert_eq!(message("", "groups = [\"192.0.2.10:1\"]", |_, _| ()), [""; 0]);
     }
 }

@@ -31,7 +31,7 @@ use crate::sys::xdp::frame_size::{CHUNK_BYTES, FRAME_OVERHEAD_BYTES, USUAL_MTU, 
 const QUEUES_MAX: u32 = 1 << 16;
 
 /// The largest MTU whose frames fit the smaller chunk.
-pub const SMALL_MTU_MAX: u32 = frame_bytes_max(CHUNK_BYTES[0]) - FRAME_OVERHEAD_BYTES;
+pub(crate) const SMALL_MTU_MAX: u32 = frame_bytes_max(CHUNK_BYTES[0]) - FRAME_OVERHEAD_BYTES;
 
 /// The facts about one interface that the sums need.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

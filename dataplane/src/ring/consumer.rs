@@ -312,7 +312,7 @@ impl Reader {
         }
         if self.has_more() {
             // Return the rest of the records first, then the new state.
-            self.watch.look_again();
+            self.watch.make_due();
             return Ok(None);
         }
         if found == Producer::Replaced && self.settings.follow {

@@ -88,11 +88,8 @@ pub fn inspect(path: &Path) -> Result<Inspected, RingError> {
 
 /// The first record that a reader can get, and the number of such records. Sequences that a mirror never had do not count, nor do
 /// records whose blob is overwritten. For such rings it reads every slot.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) fn held_records(path: &Path) -> Result<(u64, u64), RingError> {
-    use crate::sync::slots::{self, SlotRead};
-    use crate::wire::ring::{DESCRIPTOR_BYTES, Descriptor};
-
     let view = MappedRing::open(path, WritablePart::ReadOnly, false)?;
     let head = view.head();
     let oldest = view.geometry.oldest(head);
@@ -101,18 +98,43 @@ pub(crate) fn held_records(path: &Path) -> Result<(u64, u64), RingError> {
     if !has_pages || !(view.geometry.is_sparse() || view.geometry.has_arena()) {
         return Ok((oldest, head + 1 - oldest));
     }
-    let is_held = |sequence: &u64| {
-        let read = slots::read_with(view.slot(*sequence), *sequence, |words| {
-            let mut end = [0; DESCRIPTOR_BYTES];
-            slots::copy_bytes(&words[words.len().saturating_sub(DESCRIPTOR_BYTES / 8)..], &mut end);
-            Descriptor::of_payload(&end).unwrap_or_default()
-        });
-        let is_lapped =
-            |blob: Descriptor| blob.len > 0 && view.arena.as_ref().is_some_and(|arena| arena.lapped(blob.offset));
-        matches!(read, SlotRead::Record(blob) if !is_lapped(blob))
-    };
-    let mut held = (oldest..=head).filter(is_held);
+    let mut held = (oldest..=head).filter(|sequence| is_held(&view, *sequence));
     Ok(held.next().map_or((head + 1, 0), |first| (first, 1 + held.count() as u64)))
+}
+
+/// Whether the ring has the record, and its blob.
+#[cfg(feature = "cli")]
+fn is_held(view: &MappedRing, sequence: u64) -> bool {
+    use crate::sync::slots::{self, SlotRead};
+    use crate::wire::ring::{DESCRIPTOR_BYTES, Descriptor};
+
+    let read = slots::read_with(view.slot(sequence), sequence, |words| {
+        let mut end = [0; DESCRIPTOR_BYTES];
+        slots::copy_bytes(&words[words.len().saturating_sub(DESCRIPTOR_BYTES / 8)..], &mut end);
+        Descriptor::of_payload(&end).unwrap_or_default()
+    });
+    let is_lapped =
+        |blob: Descriptor| blob.len > 0 && view.arena.as_ref().is_some_and(|arena| arena.lapped(blob.offset));
+    matches!(read, SlotRead::Record(blob) if !is_lapped(blob))
+}
+
+/// The sequence below which a reader at `cursor` can read nothing any more. Blobs can be overwritten before their slots.
+#[cfg(feature = "cli")]
+pub(crate) fn first_readable(path: &Path, ring: &Inspected, cursor: u64) -> u64 {
+    let (mut low, mut high) = (cursor.max(ring.oldest), ring.head + 1);
+    // A sparse ring also lacks records that it never had.
+    if low >= high || !ring.header.geometry.has_arena() || ring.header.geometry.is_sparse() {
+        return ring.oldest;
+    }
+    let Ok(view) = MappedRing::open(path, WritablePart::ReadOnly, false) else { return ring.oldest };
+    if view.geometry != ring.header.geometry || view.head() < ring.head || is_held(&view, low) {
+        return ring.oldest;
+    }
+    while low < high {
+        let middle = low + (high - low) / 2;
+        (low, high) = if is_held(&view, middle) { (low, middle) } else { (middle + 1, high) };
+    }
+    low
 }
 
 /// Whether a producer with a heartbeat of this age has stalled. More than half of the counter means that the heartbeat is in the

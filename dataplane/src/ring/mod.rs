@@ -26,26 +26,9 @@ pub mod stress;
 pub mod wait;
 mod writer;
 
-// Paths of earlier releases.
+mod old_paths;
 #[doc(hidden)]
-pub use self::producer_liveness as liveness;
-#[doc(hidden)]
-pub use feed::follow;
-#[cfg(feature = "capture")]
-#[doc(hidden)]
-pub use feed::publish;
-#[cfg(feature = "mirror")]
-#[doc(hidden)]
-pub use replication::inline;
-#[cfg(feature = "mirror")]
-#[doc(hidden)]
-pub use replication::metrics as stats;
-#[cfg(feature = "mirror")]
-#[doc(hidden)]
-pub use replication::plan;
-#[cfg(feature = "mirror")]
-#[doc(hidden)]
-pub use replication::step;
+pub use old_paths::*;
 
 pub use crate::ring::producer_liveness::Producer;
 pub use blob::{BlobConsumer, BlobProducer, BlobRecord, BlobView};

@@ -92,7 +92,7 @@ impl ProducerWatch {
     }
 
     /// Makes the next check due at once.
-    pub(super) fn look_again(&mut self) {
+    pub(super) fn make_due(&mut self) {
         self.due_ns = i64::MIN;
     }
 

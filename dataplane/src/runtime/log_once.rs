@@ -14,7 +14,7 @@ pub(crate) struct ErrorLogLimiter {
 impl ErrorLogLimiter {
     /// Whether to log `reason` now. If so: how many attempts failed without a line since the last one.
     pub(crate) fn take(&mut self, reason: &str) -> Option<u64> {
-        if self.reasons.len() >= REASONS_MAX || self.reasons.iter().any(|told| told == reason) {
+        if self.reasons.len() >= REASONS_MAX || self.reasons.iter().any(|logged| logged == reason) {
             self.unsaid += 1;
             return None;
         }
@@ -35,19 +35,19 @@ mod tests {
 
     #[test]
     fn a_reason_is_said_once_and_the_rest_is_counted() {
-        let mut told = ErrorLogLimiter::default();
-        assert_eq!(told.take("refused"), Some(0));
-        assert_eq!((0..1_000).filter_map(|_| told.take("refused")).count(), 0);
-        assert_eq!(told.take("wrong key"), Some(1_000), "the next change says how often it was so");
-        assert_eq!((told.take("refused"), told.take("wrong key")), (None, None), "taking turns is no change");
-        assert_eq!(told.clear(), 2);
-        assert_eq!((told.take("refused"), told.clear()), (Some(0), 0), "news again");
+        let mut logged = ErrorLogLimiter::default();
+        assert_eq!(logged.take("refused"), Some(0));
+        assert_eq!((0..1_000).filter_map(|_| logged.take("refused")).count(), 0);
+        assert_eq!(logged.take("wrong key"), Some(1_000), "the next change says how often it was so");
+        assert_eq!((logged.take("refused"), logged.take("wrong key")), (None, None), "taking turns is no change");
+        assert_eq!(logged.clear(), 2);
+        assert_eq!((logged.take("refused"), logged.clear()), (Some(0), 0), "news again");
     }
 
     #[test]
     fn reasons_without_end_are_bounded() {
-        let mut told = ErrorLogLimiter::default();
-        assert_eq!((0..1_000).filter(|n| told.take(&format!("reason {n}")).is_some()).count(), REASONS_MAX);
-        assert_eq!(told.clear(), 1_000 - REASONS_MAX as u64);
+        let mut logged = ErrorLogLimiter::default();
+        assert_eq!((0..1_000).filter(|n| logged.take(&format!("reason {n}")).is_some()).count(), REASONS_MAX);
+        assert_eq!(logged.clear(), 1_000 - REASONS_MAX as u64);
     }
 }

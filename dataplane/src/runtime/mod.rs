@@ -13,12 +13,6 @@ pub(crate) mod log_once;
 pub(crate) mod rota;
 pub mod worker;
 
-// Paths of earlier releases.
+mod old_paths;
 #[doc(hidden)]
-pub use crate::metrics::health;
-#[doc(hidden)]
-pub use crate::metrics::http;
-#[doc(hidden)]
-pub use crate::metrics::process as vitals;
-#[doc(hidden)]
-pub use crate::metrics::server as control;
+pub use old_paths::*;

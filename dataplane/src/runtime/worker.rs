@@ -6,7 +6,7 @@ use std::os::fd::RawFd;
 use crate::sys::io_uring::CoreRing;
 
 /// Most items of one turn if more may wait. A worker that moved this many gets its next turn before the core sleeps.
-pub const TURN_ITEMS: usize = 64;
+pub(crate) const TURN_ITEMS: usize = 64;
 
 /// Bits of a completion's `user_data` that belong to the worker. Above them is the worker's place on its core.
 pub const TAG_BITS: u32 = 48;

@@ -9,7 +9,7 @@ use crate::store::retention::Retention;
 use crate::store::segment_files::{Files, FilesReport, FilesSettings};
 use crate::store::segments::file_list::SEALED_SUFFIX;
 use crate::store::segments::scan::Damage;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 use crate::store::streams::sessions::{self, StoredSessions};
 use crate::store::{
     ClockState, Codec, Counters, KnownRuns, LossRange, LostCause, RecordMeta, StampSource, StoreError, StoreWriter,
@@ -23,7 +23,7 @@ use crate::wire::framing::segment::{Framing, Messages, SessionKey};
 use crate::wire::tri::RECORD_HEADER_BYTES;
 
 /// Appends between two readings of the clock: a reading takes about 30 ns, an append 20 ns.
-const APPENDS_PER_LOOK: u32 = 256;
+const APPENDS_PER_TICK: u32 = 256;
 /// Longest wait for the disk at a time. A result of the disk ends it earlier.
 const WAIT: Duration = Duration::from_millis(10);
 const FULL: &str = "the file system is full";
@@ -103,7 +103,7 @@ pub struct SyncStore {
     io: StoreIo,
     ring: Option<CoreRing>,
     now: i64,
-    until_look: u32,
+    until_tick: u32,
     patience_ns: i64,
     zstd: bool,
     sealed: Vec<PathBuf>,
@@ -120,7 +120,7 @@ impl SyncStore {
     }
 
     /// As [`SyncStore::create`]. Also returns the sessions that the store has, so that an arbiter can continue their runs.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn resume(path: &Path, settings: SyncSettings) -> Result<(SyncStore, StoredSessions), StoreError> {
         let mut stored = StoredSessions::new();
         let store = SyncStore::create_after(path, settings, |files| stored = sessions::read(path, files))?;
@@ -167,7 +167,7 @@ impl SyncStore {
             io: StoreIo::new(files),
             ring,
             now,
-            until_look: APPENDS_PER_LOOK,
+            until_tick: APPENDS_PER_TICK,
             patience_ns: settings.patience.as_nanos() as i64,
             zstd: settings.codec == Codec::Zstd,
             sealed: Vec::new(),
@@ -228,9 +228,9 @@ impl SyncStore {
             self.wait_for(|writer| writer.has_room(body.len()))?;
         }
         let _counted = self.writer.append(meta, body, self.now);
-        self.until_look = self.until_look.saturating_sub(1);
-        if self.until_look == 0 || self.writer.has_ops() {
-            self.look()?;
+        self.until_tick = self.until_tick.saturating_sub(1);
+        if self.until_tick == 0 || self.writer.has_ops() {
+            self.tick()?;
         }
         Ok(())
     }
@@ -255,9 +255,9 @@ impl SyncStore {
             self.wait_for(|writer| writer.free_blocks() >= blocks)?;
         }
         let _counted = self.writer.append_run(meta, count, framing, block, self.now);
-        self.until_look = self.until_look.saturating_sub(1);
-        if self.until_look == 0 || self.writer.has_ops() {
-            self.look()?;
+        self.until_tick = self.until_tick.saturating_sub(1);
+        if self.until_tick == 0 || self.writer.has_ops() {
+            self.tick()?;
         }
         Ok(())
     }
@@ -274,8 +274,8 @@ impl SyncStore {
         self.writer.body_bytes_max()
     }
 
-    fn look(&mut self) -> Result<(), StoreError> {
-        self.until_look = APPENDS_PER_LOOK;
+    fn tick(&mut self) -> Result<(), StoreError> {
+        self.until_tick = APPENDS_PER_TICK;
         self.now = clock::monotonic_ns();
         self.writer.on_tick(self.now);
         self.drive()
@@ -331,11 +331,11 @@ impl SyncStore {
         let losses = self.writer.losses();
         if losses.data_records() > 0 {
             let causes = LostCause::ALL.into_iter().filter(|&cause| losses.count(cause).data_records > 0);
-            let told = |cause: LostCause| if cause == LostCause::NoSpace { FULL } else { cause.label() };
+            let message = |cause: LostCause| if cause == LostCause::NoSpace { FULL } else { cause.label() };
             return Err(StoreError::Lost {
                 path: self.path.clone(),
                 records: losses.data_records(),
-                cause: causes.map(told).collect::<Vec<_>>().join(", "),
+                cause: causes.map(message).collect::<Vec<_>>().join(", "),
             });
         }
         if self.writer.counters().failed_seals > 0 {
@@ -469,8 +469,8 @@ enum FileEvent {
 
 fn file_event(report: &FilesReport) -> Option<FileEvent> {
     match report {
-        FilesReport::Sealed { result: Ok(()), told, .. } => Some(FileEvent::Sealed(told.into())),
-        FilesReport::Sealed { told, .. } => Some(FileEvent::Trouble(told.clone())),
+        FilesReport::Sealed { result: Ok(()), told: description, .. } => Some(FileEvent::Sealed(description.into())),
+        FilesReport::Sealed { told: description, .. } => Some(FileEvent::Trouble(description.clone())),
         FilesReport::Recovered { damage, .. } => Some(FileEvent::Damage(damage.clone())),
         FilesReport::Failed { error, .. } => Some(FileEvent::Trouble(error.clone())),
         FilesReport::Trouble(text) => Some(FileEvent::Trouble(text.clone())),

@@ -61,10 +61,10 @@ impl StoreIo {
         writer: &mut StoreWriter<B>,
         disk: &mut Disk<'_>,
         now: i64,
-        told: &mut impl FnMut(&FilesReport),
+        on_report: &mut impl FnMut(&FilesReport),
     ) -> io::Result<usize> {
         while let Some(report) = self.files.try_report() {
-            self.take(writer, report, now, told);
+            self.take(writer, report, now, on_report);
         }
         let mut count = 0;
         while let Some(op) = writer.next_op() {
@@ -80,9 +80,9 @@ impl StoreIo {
         writer: &mut StoreWriter<B>,
         report: FilesReport,
         now: i64,
-        told: &mut impl FnMut(&FilesReport),
+        on_report: &mut impl FnMut(&FilesReport),
     ) {
-        told(&report);
+        on_report(&report);
         match report {
             FilesReport::Ready { grant, file, .. } => {
                 self.open.push((grant.info.number, file));

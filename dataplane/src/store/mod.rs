@@ -35,13 +35,9 @@ mod store_worker;
 pub(crate) mod streams;
 mod verify;
 
-// Paths of earlier releases.
+mod old_paths;
 #[doc(hidden)]
-pub use self::disk_io as io;
-#[doc(hidden)]
-pub use self::segment_files as files;
-#[doc(hidden)]
-pub use self::{DiskError as Fault, FoundRecord as Found, QueryResult as Step};
+pub use old_paths::*;
 
 pub use crate::store::block::block_fill::ClockState;
 pub use crate::store::block::block_loss::{LOSS_RANGES_MAX, LossCount, LossLog, LossRange, LostCause};
@@ -56,7 +52,7 @@ pub use crate::store::segments::missing::MissingSegments;
 pub use crate::store::segments::scan;
 pub use crate::store::segments::segment::{LazyIndex, LoadedIndex, Segment};
 pub use crate::store::segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) use answer::parts::list as parts_of;
 #[cfg(feature = "ring")]
 pub(crate) use answer::parts::{self, has_parts};
@@ -70,7 +66,7 @@ pub use query::{FoundRecord, Query, QueryCost, QueryResult, Select};
 #[cfg(feature = "ring")]
 pub(crate) use reader::without_parts;
 pub use reader::{Reader, StreamInfo, Wanted};
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) use store_worker::unplaced;
 pub use verify::{Verified, verify, verify_while};
 

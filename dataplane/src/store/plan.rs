@@ -1,6 +1,6 @@
 //! Creates a store's worker, its thread for files and its status from the configuration.
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) mod parts;
 
 use std::collections::BTreeMap;

@@ -65,7 +65,7 @@ impl Destinations {
 
 impl Plan {
     /// Selects the oldest sealed segments until every limit is kept or none is left. Deletes nothing. `utc_ns` is the current time.
-    /// Unsealed files count unless a writer holds the directory. A segment that waits for `upload` or `on_seal` stays, and so do all newer ones.
+    /// Unsealed files count unless a writer holds the directory. A segment that waits for `upload`, `on_seal` or `tables` stays, and so do all newer ones.
     ///
     /// # Errors
     /// A limit is impossible, or the directory or the file system returns an error.
@@ -135,7 +135,7 @@ impl Plan {
         self.staying = staying;
     }
 
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn destinations(&self) -> &Destinations {
         &self.destinations
     }
@@ -304,7 +304,7 @@ fn times(path: &Path) -> Option<(i64, i64)> {
 /// running store uses a [`crate::store::retention::RetentionTask`] instead.
 ///
 /// # Errors
-/// As [`Plan::new`] and [`Plan::carry_out`]. Also when a limit is not kept because a segment waits for `upload` or `on_seal`.
+/// As [`Plan::new`] and [`Plan::carry_out`]. Also when a limit is not kept because a segment waits for `upload`, `on_seal` or `tables`.
 pub fn enforce(directory: &Path, retention: &Retention, utc_ns: i64) -> Result<Vec<Removed>, StoreError> {
     if !retention.is_bounded() {
         return Ok(Vec::new());

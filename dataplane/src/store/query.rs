@@ -177,6 +177,34 @@ impl Query<'_> {
         Ok(self.search.next(self.reader)?.map(|next| self.search.result(next)))
     }
 
+    /// Calls `each` with the next records that are in memory, as [`Query::step`] would return them. It is faster, because it moves no
+    /// results. Damage is left for the next step.
+    #[cfg(all(feature = "cli", feature = "parquet"))]
+    #[inline(always)]
+    pub(crate) fn rest_of_chunk(
+        &mut self,
+        mut each: impl FnMut(&FoundRecord<'_>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let Search { block: Some(block), bytes, select, .. } = &mut self.search else { return Ok(()) };
+        let (segment, (BlockHeader { stamp_source, clock_epoch, .. }, index)) =
+            (&self.reader.segments()[block.segment], &*block.index);
+        let (stamp_source, clock_epoch) = (*stamp_source, *clock_epoch);
+        let mut records = Records::from(bytes.get(..block.end).unwrap_or_default(), block.at);
+        while block.at < block.end
+            && let Some(Ok((header, body))) = records.next()
+        {
+            let arrival = block.arrival;
+            (block.at, block.arrival) = (records.position(), arrival + 1);
+            let stream = index.streams.get(usize::from(header.local)).and_then(|(id, _)| segment.stream_of(*id));
+            if let Some(stream) =
+                stream.filter(|stream| is_wanted(self.reader, select, *stream, arrival, &header, body))
+            {
+                each(&FoundRecord { stream, arrival, header, body, stamp_source, clock_epoch })?;
+            }
+        }
+        Ok(())
+    }
+
     /// The work so far.
     pub fn cost(&self) -> QueryCost {
         self.search.cost
@@ -417,7 +445,6 @@ enum Advance {
 #[inline(always)]
 fn walk(block: &mut OpenBlock, bytes: &[u8], reader: &Reader, select: &Select) -> Advance {
     let segment = &reader.segments()[block.segment];
-    let is_named = matches!(select, Select::Sequence { .. } | Select::Time { stream: Some(_), .. });
     let (header, index) = &*block.index;
     let mut records = Records::from(&bytes[..block.end], block.at);
     while let Some(record) = records.next() {
@@ -432,12 +459,25 @@ fn walk(block: &mut OpenBlock, bytes: &[u8], reader: &Reader, select: &Select) -
         block.at = records.position();
         let stream = index.streams.get(usize::from(record.local)).and_then(|(id, _)| segment.stream_of(*id));
         let Some(stream) = stream else { continue };
-        if selected(select, stream, arrival, &record, body) && (is_named || reader.is_selected(stream)) {
+        if is_wanted(reader, select, stream, arrival, &record, body) {
             return Advance::Found(Located { stream, arrival, header: record, body: block.at - body.len()..block.at });
         }
     }
     block.at = block.end;
     Advance::Nothing
+}
+
+#[inline(always)]
+fn is_wanted(
+    reader: &Reader,
+    select: &Select,
+    stream: usize,
+    arrival: u64,
+    record: &RecordHeader,
+    body: &[u8],
+) -> bool {
+    let is_named = matches!(select, Select::Sequence { .. } | Select::Time { stream: Some(_), .. });
+    selected(select, stream, arrival, record, body) && (is_named || reader.is_selected(stream))
 }
 
 #[inline(always)]

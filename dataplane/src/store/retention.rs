@@ -334,6 +334,10 @@ pub(crate) struct Coverage {
     pub(crate) covered_ns: AtomicU64,
     /// The limit on free space deletes segments soon after their seal, or has deleted all.
     pub(crate) is_short: AtomicBool,
+    /// Another program has deleted an open segment. Its number is below this one.
+    pub(crate) deleted_below: AtomicU64,
+    /// Such segments that had records.
+    pub(crate) deleted_open: AtomicU64,
 }
 
 /// Disk space of a store, and what retention has deleted so far. Only the thread for files writes it.
@@ -364,7 +368,7 @@ impl Room {
     }
 
     /// After an error the values stay the same. Retention reports the error.
-    pub(crate) fn look(&self, directory: &Path, inventory: &Inventory) {
+    pub(crate) fn measure(&self, directory: &Path, inventory: &Inventory) {
         self.kept_bytes.store(inventory.disk_bytes(), Ordering::Relaxed);
         self.kept_segments.store(inventory.len() as u64, Ordering::Relaxed);
         if let Ok(space) = file::space(directory) {

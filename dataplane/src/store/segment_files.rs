@@ -8,8 +8,10 @@ mod retain;
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -172,7 +174,7 @@ impl Files {
         read: impl FnOnce(&KnownFiles),
         deliveries: impl FnOnce(Option<Arc<file::Lock>>) -> Result<Option<Arc<dyn Deliveries>>, StoreError>,
     ) -> Result<(Files, u64), StoreError> {
-        let mut told = Vec::new();
+        let mut start_lines = Vec::new();
         let (lock, next_number, known, files) = match &settings.single {
             Some(path) => {
                 refuse_existing(path)?;
@@ -186,7 +188,7 @@ impl Files {
                 let mut files = file_list::list(directory)?;
                 let next = files.iter().filter_map(|file| file.number).max().unwrap_or(0).saturating_add(1);
                 let known = known_streams::of_files(&files, IndexedSegments::read(directory));
-                told = set_aside(&mut files, &known.unreadable)?;
+                start_lines = set_aside(&mut files, &known.unreadable)?;
                 (Some(Arc::new(lock)), next, known, files)
             }
         };
@@ -226,7 +228,7 @@ impl Files {
             _lock: lock,
             retention_at,
             retry_at: 0,
-            told,
+            start_lines,
         };
         let thread = std::thread::Builder::new()
             .name("store-files".into())
@@ -314,6 +316,13 @@ struct OpenSegment {
     _lock: Option<file::Lock>,
 }
 
+impl OpenSegment {
+    /// Writes to a deleted file still succeed. It has no links (unlink(2)).
+    fn is_deleted(&self) -> bool {
+        self.file.metadata().is_ok_and(|metadata| metadata.nlink() == 0) && !self.path.exists()
+    }
+}
+
 struct Worker {
     settings: FilesSettings,
     next_number: u64,
@@ -335,15 +344,15 @@ struct Worker {
     /// The last error of retention. It is logged once, although retention tries again every 5 s.
     trouble: Option<String>,
     /// Log lines from the start.
-    told: Vec<String>,
+    start_lines: Vec<String>,
     room: Arc<Room>,
     coverage: Arc<Coverage>,
 }
 
 impl Worker {
     fn run(&mut self, inbox: &Receiver<FilesRequest>) {
-        self.look();
-        std::mem::take(&mut self.told).into_iter().for_each(|line| self.tell(FilesReport::Trouble(line)));
+        self.measure_room();
+        std::mem::take(&mut self.start_lines).into_iter().for_each(|line| self.tell(FilesReport::Trouble(line)));
         // The first segment comes before recovery, because the capture waits for it.
         let mut wait = RETRY;
         loop {
@@ -461,7 +470,7 @@ impl Worker {
             None => None,
         };
         self.next_number += 1;
-        self.inventory.look(&path, clock::monotonic_ns(), false);
+        self.inventory.update_file(&path, clock::monotonic_ns(), false);
         let file = Arc::new(made.file);
         let (direct, preallocated) = (made.direct, made.preallocated_bytes > 0);
         self.open.push(OpenSegment { info, file: file.clone(), path: path.clone(), sealed_path, _lock: lock });
@@ -486,12 +495,15 @@ impl Worker {
             return self.tell(FilesReport::Trouble(format!("segment {number} is not open")));
         };
         let segment = self.open.swap_remove(at);
+        if end > SECTOR_BYTES as u64 && segment.is_deleted() {
+            self.coverage.deleted_open.fetch_add(1, Ordering::Relaxed);
+        }
         let sealed_path = segment.sealed_path.clone();
         let result = seal(&segment.file, &segment.path, &sealed_path, footer, end);
         let now = clock::monotonic_ns();
-        self.inventory.look(&segment.path, now, false);
-        self.inventory.look(&sealed_path, now, true);
-        let (result, told) = match result {
+        self.inventory.update_file(&segment.path, now, false);
+        self.inventory.update_file(&sealed_path, now, true);
+        let (result, description) = match result {
             Ok(()) => (Ok(()), sealed_path.display().to_string()),
             // The writer asks again.
             Err(error) => {
@@ -503,11 +515,22 @@ impl Worker {
             }
         };
         let sealed = result.is_ok();
-        self.tell(FilesReport::Sealed { segment: number, result, told });
+        self.tell(FilesReport::Sealed { segment: number, result, told: description });
         if sealed {
             self.note_sealed(&sealed_path);
         }
         self.retention_at = now;
+    }
+
+    /// Reports open segments that another program has deleted, so that the writer leaves them.
+    fn check_open(&self) {
+        for segment in self.open.iter().filter(|segment| segment.is_deleted()) {
+            let number = segment.info.number;
+            if self.coverage.deleted_below.fetch_max(number + 1, Ordering::Relaxed) <= number {
+                let path = segment.path.display();
+                self.tell(FilesReport::Trouble(format!("another program has deleted the open segment {path}")));
+            }
+        }
     }
 
     /// Adds a sealed segment to the files that describe the whole store.
@@ -529,7 +552,7 @@ impl Worker {
             if let Err(error) = fs::remove_file(&segment.path) {
                 self.tell(FilesReport::Trouble(format!("cannot delete {}: {error}", segment.path.display())));
             }
-            self.inventory.look(&segment.path, clock::monotonic_ns(), false);
+            self.inventory.update_file(&segment.path, clock::monotonic_ns(), false);
         }
     }
 
@@ -537,7 +560,7 @@ impl Worker {
         let segment = self.leftovers.remove(0);
         let report = match recover(&segment.path) {
             Ok((path, records, damage)) => {
-                self.inventory.look(&path, clock::monotonic_ns(), false);
+                self.inventory.update_file(&path, clock::monotonic_ns(), false);
                 if records > 0 {
                     self.note_sealed(&path);
                 }
@@ -545,7 +568,7 @@ impl Worker {
             }
             Err(error) => FilesReport::Trouble(error.to_string()),
         };
-        self.inventory.look(&segment.path, clock::monotonic_ns(), false);
+        self.inventory.update_file(&segment.path, clock::monotonic_ns(), false);
         self.tell(report);
     }
 }

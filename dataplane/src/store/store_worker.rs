@@ -9,6 +9,7 @@ pub(crate) mod unplaced;
 
 use std::fs::File;
 use std::os::fd::{AsFd, RawFd};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use self::begin::FeedStart;
@@ -297,6 +298,7 @@ impl StoreWorker {
             count += 1;
             self.report(report, now);
         }
+        self.writer.leave_below(self.files.coverage.deleted_below.load(Ordering::Relaxed), now);
         count
     }
 
@@ -322,10 +324,10 @@ impl StoreWorker {
                 }
                 self.shortage.failed(error, now);
                 self.writer.segment_failed(fault);
-                self.look_at_space(now);
+                self.check_space(now);
             }
-            FilesReport::Sealed { segment, result, told } => {
-                tracing::info!(store = self.parts.settings.name, segment = told, ok = result.is_ok(), "sealed");
+            FilesReport::Sealed { segment, result, told: description } => {
+                tracing::info!(store = self.parts.settings.name, segment = description, ok = result.is_ok(), "sealed");
                 self.writer.on_sealed(segment, result, now);
                 self.segments.retain(|open| open.number != segment);
             }
@@ -334,10 +336,10 @@ impl StoreWorker {
     }
 
     /// Logs when the disk becomes full, and when it has space again.
-    fn look_at_space(&mut self, now: i64) {
+    fn check_space(&mut self, now: i64) {
         let store = &self.parts.settings.name;
         let lost = self.writer.losses().count(LostCause::NoSpace).data_records;
-        match self.shortage.look(self.writer.is_short_of_space(), now) {
+        match self.shortage.update(self.writer.is_short_of_space(), now) {
             Some(Ok(())) => {
                 let error = &self.shortage.error;
                 tracing::error!(
@@ -396,7 +398,7 @@ impl StoreWorker {
     }
 
     /// Reports the clock's state to the writer.
-    fn look_at_clock(&mut self, now: i64) {
+    fn check_clock(&mut self, now: i64) {
         if now < self.clock_at {
             return;
         }
@@ -455,7 +457,7 @@ impl Worker for StoreWorker {
     }
 
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
-        self.look_at_clock(turn.now);
+        self.check_clock(turn.now);
         let mut work = self.reports(turn.now);
         let mut inputs = std::mem::take(&mut self.parts.inputs);
         for (feed, link) in inputs.iter_mut().enumerate() {

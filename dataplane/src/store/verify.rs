@@ -159,11 +159,12 @@ fn damage(path: &Path, entry: &BlockEntry, what: String) -> Damage {
 
 /// Each block in the footer must be there, unless the scan has already reported its damage. A block that only the scan finds is no damage:
 /// its write reached the disk after an error, and it counted as lost.
-fn compare(path: &Path, stated: &SegmentIndex, found: &SegmentIndex, told: &[Damage]) -> Option<Damage> {
+fn compare(path: &Path, stated: &SegmentIndex, found: &SegmentIndex, faults: &[Damage]) -> Option<Damage> {
     let missing = stated.blocks.iter().find(|block| {
         let end = block.offset + block.padded_bytes();
-        let is_told = told.iter().any(|damage| damage.offset < end && damage.offset + damage.bytes > block.offset);
-        !found.blocks.contains(block) && !is_told
+        let is_reported =
+            faults.iter().any(|damage| damage.offset < end && damage.offset + damage.bytes > block.offset);
+        !found.blocks.contains(block) && !is_reported
     });
     missing.map(|block| damage(path, block, "a block of the footer is missing".into()))
 }

@@ -19,19 +19,6 @@ pub mod wakeup;
 #[cfg(feature = "ring")]
 pub mod word;
 
-// Paths of earlier releases.
-#[cfg(feature = "ring")]
+mod old_paths;
 #[doc(hidden)]
-pub use self::reader_registry as registry;
-#[cfg(feature = "ring")]
-#[doc(hidden)]
-pub use self::wakeup as gate;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use crate::metrics::counter as counters;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use crate::metrics::health_sign as health;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use crate::metrics::table as metrics;
+pub use old_paths::*;

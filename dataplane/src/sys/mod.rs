@@ -30,54 +30,6 @@ pub mod shared_memory;
 pub mod wait;
 pub mod xdp;
 
-// Paths of earlier releases.
-#[cfg(feature = "runtime")]
+mod old_paths;
 #[doc(hidden)]
-pub use self::io_uring as uring;
-#[cfg(feature = "ring")]
-#[doc(hidden)]
-pub use self::shared_memory as shm;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use net::dns as resolve;
-#[cfg(feature = "capture")]
-#[doc(hidden)]
-pub use net::ethtool;
-#[cfg(feature = "capture")]
-#[doc(hidden)]
-pub use net::interface as nic;
-#[cfg(feature = "capture")]
-#[doc(hidden)]
-pub use net::multicast as socket;
-#[cfg(feature = "ledger")]
-#[doc(hidden)]
-pub use net::namespace as netns;
-#[cfg(feature = "capture")]
-#[doc(hidden)]
-pub use net::packet_socket as packet_tx;
-#[cfg(any(feature = "runtime", feature = "ledger-client"))]
-#[doc(hidden)]
-pub use net::tcp;
-#[cfg(feature = "mirror")]
-#[doc(hidden)]
-pub use net::udp;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use process::cpu;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use process::host;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use process::privilege;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use process::signal;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use process::usage as own;
-#[doc(hidden)]
-pub use xdp::frame as frames;
-#[cfg(feature = "capture")]
-#[doc(hidden)]
-pub use xdp::socket as xsk;
+pub use old_paths::*;

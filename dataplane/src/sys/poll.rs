@@ -57,6 +57,17 @@ pub fn wait<'a>(
     Ok(set.fold(0, |bits, (index, _)| bits | 1 << index))
 }
 
+/// The bytes in a pipe that no process has read yet. It works on both ends (pipe(7), FIONREAD).
+#[cfg(feature = "appliance")]
+pub(crate) fn unread_bytes(pipe: BorrowedFd<'_>) -> io::Result<usize> {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: FIONREAD writes one int, and `bytes` is one.
+    match unsafe { libc::ioctl(pipe.as_raw_fd(), libc::FIONREAD, &raw mut bytes) } {
+        0 => Ok(bytes.unsigned_abs() as usize),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
 /// Makes a socket readable only when it has this many bytes (or has ended), so that an incomplete message does not wake the reader.
 /// The kernel limits the value to the size of the socket's buffer.
 ///

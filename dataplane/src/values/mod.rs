@@ -20,9 +20,9 @@ pub use count::count;
 pub use duration::{Span, duration, duration_range, nanos};
 pub(crate) use near::near;
 pub use path::path;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub use path::path_argument;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) use path::with_variables;
 pub use range::{TimeRange, range, time_range};
 pub use rate::rate;

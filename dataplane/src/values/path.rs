@@ -26,7 +26,7 @@ pub fn path(text: &str) -> Result<PathBuf, String> {
 }
 
 /// While `read` runs, [`path()`] uses these variables instead of those of this process.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) fn with_variables<T>(variables: BTreeMap<String, String>, read: impl FnOnce() -> T) -> T {
     let before = VARIABLES.replace(Some(variables));
     let result = read();
@@ -35,7 +35,7 @@ pub(crate) fn with_variables<T>(variables: BTreeMap<String, String>, read: impl 
 }
 
 /// [`path()`] for a flag. Also accepts file names that are not UTF-8.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub fn path_argument() -> impl clap::builder::TypedValueParser<Value = PathBuf> {
     use clap::builder::TypedValueParser;
     clap::builder::OsStringValueParser::new().try_map(|text| expand(&text, &|name| env::var_os(name)))
@@ -44,15 +44,15 @@ pub fn path_argument() -> impl clap::builder::TypedValueParser<Value = PathBuf> 
 fn expand(text: &OsStr, variable: &dyn Fn(&str) -> Option<OsString>) -> Result<PathBuf, String> {
     let as_written = Path::new(text);
     let there = || as_written.symlink_metadata().is_ok();
-    let told = || shown(&text.to_string_lossy());
+    let message = || shown(&text.to_string_lossy());
     match expanded(text.as_bytes(), variable) {
         Ok(None) => Ok(as_written.into()),
         // The name of this file only looks like a variable.
         Err(_) if there() => Ok(as_written.into()),
-        Err(why) => Err(format!("path {}: {why}", told())),
+        Err(why) => Err(format!("path {}: {why}", message())),
         Ok(Some(path)) if there() => Err(format!(
             "path {}: a file with exactly this name exists, but {}: write the path in full, or \"./{}\" for that file",
-            told(),
+            message(),
             path.display(),
             as_written.display()
         )),

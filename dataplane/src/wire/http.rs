@@ -66,7 +66,7 @@ impl<'a> Request<'a> {
     }
 
     /// Whether the client understands an answer in chunks (RFC 9112, 6.1).
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn takes_chunks(&self) -> bool {
         self.minor_version >= 1
     }
@@ -299,6 +299,8 @@ pub(crate) fn reason(status: u16) -> &'static str {
         405 => "Method Not Allowed",
         409 => "Conflict",
         412 => "Precondition Failed",
+        413 => "Content Too Large",
+        415 => "Unsupported Media Type",
         416 => "Range Not Satisfiable",
         421 => "Misdirected Request",
         426 => "Upgrade Required",

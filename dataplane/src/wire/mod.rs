@@ -20,6 +20,8 @@ pub mod packet;
 pub(crate) mod parts;
 #[cfg(feature = "capture")]
 pub mod pcap;
+#[cfg(feature = "ledger-client")]
+pub(crate) mod query;
 #[cfg(feature = "ring")]
 pub mod ring;
 #[cfg(feature = "store")]
@@ -29,19 +31,7 @@ pub(crate) mod url_list;
 #[cfg(feature = "ledger-client")]
 pub mod websocket;
 
-// Paths of earlier releases.
-#[cfg(feature = "ring")]
+mod old_paths;
+#[allow(unused_imports)] // Some features have no old path.
 #[doc(hidden)]
-pub use self::feed_record as feed_meta;
-#[cfg(feature = "store")]
-#[doc(hidden)]
-pub use self::tri as block;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use framing::iextp;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use framing::moldudp64;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use framing::segment;
+pub use old_paths::*;

@@ -12,3 +12,4 @@ mod feed;
 mod ledger;
 mod ring;
 mod store;
+mod tables;

@@ -1,4 +1,4 @@
-//! `sluice run` with every job: a feed from two files with losses, its store, its ring, a server of that ring, a mirror of it, and
+//! `sluice run` with every job: a feed from two files with losses, its store and upload, its ring, a server of that ring, a mirror of it, and
 //! a server of endless ledgers.
 
 use std::net::SocketAddr;
@@ -41,6 +41,7 @@ impl Appliance {
         );
         let losses = ["--loss-a", "0.03", "--loss-b", "0.03", "--seed", "7"];
         done(path, &[&["feed", "split", "s.pcapng", "--out-dir", "."][..], &losses].concat());
+        std::fs::create_dir(path.join("uploaded")).expect("a directory");
         let rings = [Shm::new("page-feed"), Shm::new("page-copy")];
         let (control, search) = (tcp_address(), tcp_address());
         let text = config(path, &rings, &control, &search);
@@ -86,7 +87,7 @@ fn config(folder: &Path, [feed, copy]: &[Shm; 2], control: &str, search: &str) -
     format!(
         "core = [{{ name = \"one\", cpu = {cpu} }}]\n\
          [[feed]]\nname = \"{NAME}\"\nprotocol = \"iex-tp\"\ncore = \"one\"\nstore = \"main\"\npublish = \"{feed}\"\nside = [{sides}]\n\
-         [[store]]\nname = \"main\"\npath = \"{folder}/store\"\ncore = \"one\"\nsegment = \"16MiB\"\nflush = \"50ms\"\nretain = \"64MiB\"\nretain_age = \"90min\"\nfree_min = \"1MiB\"\nsearch = \"http://{search}\"\n\
+         [[store]]\nname = \"main\"\npath = \"{folder}/store\"\ncore = \"one\"\nsegment = \"16MiB\"\nflush = \"50ms\"\nretain = \"64MiB\"\nretain_age = \"90min\"\nfree_min = \"1MiB\"\nupload = \"{folder}/uploaded\"\nsearch = \"http://{search}\"\n\
          [[ring.serve]]\nname = \"out\"\ncore = \"one\"\nring = \"{feed}\"\nbind = \"{bind}\"\n\
          [[ring.mirror]]\nname = \"copy\"\ncore = \"one\"\nsource = \"{bind}\"\nring = \"{copy}\"\nfrom = \"oldest\"\nreconnect = \"10ms\"\n\
          [ledger.serve]\ncore = \"one\"\nlisten = \"{ledger}\"\nsynthetic_interval = \"200ms\"\nsynthetic_size = \"20KiB\"\nretention = 500\nretention_bytes = 0\ndata_dir = \"{folder}/ledgers\"\n\

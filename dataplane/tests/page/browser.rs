@@ -1,9 +1,15 @@
 //! The status page in Debian's Chromium, driven through playwright-core (`drive.cjs` has the assertions).
 
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+use sluice::cli::stat::get;
+use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
 
 use super::appliance::{Appliance, NAME};
+use crate::support::ring::mirrors::{Shm, Sluice, Tick, serve, tcp_address, tick, until};
 use crate::support::skip;
 
 /// Where `cargo xtask setup` puts the script's packages.
@@ -36,20 +42,63 @@ fn browser() -> Option<PathBuf> {
     }
 }
 
+/// Runs a part of the script on the page of a process, and calls `passed` with the name of each step. Returns their number.
+fn drive(chromium: PathBuf, part: &str, (url, process): (&str, u32), mut passed: impl FnMut(&str)) -> usize {
+    let mut node = Command::new("node")
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/drive.cjs"))
+        .args([modules(), chromium])
+        .args([part, url, &process.to_string(), NAME, env!("CARGO_TARGET_TMPDIR"), env!("CARGO_BIN_EXE_sluice")])
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("node runs");
+    let lines = BufReader::new(node.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
+    let steps = lines.filter(|line| line.strip_prefix("ok ").map(&mut passed).is_some()).count();
+    assert!(node.wait().expect("node ends").success(), "the script failed after {steps} steps");
+    steps
+}
+
 #[test]
 fn the_page_shows_the_status_on_a_desk_and_on_a_phone() {
     let Some(chromium) = browser() else { return };
     let appliance = Appliance::start();
-    let shots = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let output = Command::new("node")
-        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/drive.cjs"))
-        .args([modules(), chromium])
-        .args([appliance.url(), appliance.sluice.pid().to_string(), NAME.to_string()])
-        .arg(shots)
-        .output()
-        .expect("node runs");
-    let (told, failed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{told}{failed}");
-    let passed = told.lines().filter(|line| line.starts_with("ok ")).count();
-    assert_eq!(passed, 8, "the script has fewer or more parts than the test knows:\n{told}");
+    assert_eq!(drive(chromium, "appliance", (&appliance.url(), appliance.sluice.pid()), |_| ()), 10);
+}
+
+#[test]
+fn the_page_marks_a_reader_that_loses_records() {
+    const CAPACITY: u64 = 1_024;
+    let Some(chromium) = browser() else { return };
+    let (ring, copy, source, control) = (Shm::new("page-source"), Shm::new("page-read"), tcp_address(), tcp_address());
+    let settings = RingSettings { capacity: CAPACITY, readers_max: Some(4), ..RingSettings::default() };
+    let mut producer = RingProducer::<Tick>::create(&ring, &settings).expect("makes the ring");
+    let _server = serve(&ring, &source, &[]);
+    let (folder, cpu) = (tempfile::tempdir().expect("a directory"), sluice::sys::process::cpu::allowed()[0]);
+    let text = format!(
+        "core = [{{ name = \"one\", cpu = {cpu} }}]\n\
+         [[ring.mirror]]\nname = \"book\"\ncore = \"one\"\nsource = \"{source}\"\nring = \"{}\"\nfrom = \"oldest\"\nreconnect = \"10ms\"\n\
+         [control]\nlisten = \"{control}\"\n",
+        copy.text()
+    );
+    let config = folder.path().join("mirror.toml");
+    std::fs::write(&config, text).expect("writable");
+    let mirror = Sluice::start(&["run", config.to_str().expect("text")]);
+    // A quarter of the ring at a time, so that the mirror itself loses nothing.
+    let mut push_quarter = || {
+        for _ in 0..CAPACITY / 4 {
+            producer.push(&tick(1, producer.sequence() + 1));
+        }
+        until("the mirror has all records", || {
+            let status: Value = serde_json::from_str(&get(control.parse().ok()?, "/status").ok()?).ok()?;
+            (status["ring"]["mirror"][0]["next"] == producer.sequence() + 1).then_some(())
+        });
+    };
+    push_quarter();
+    let named = ConsumerSettings { name: "<b>risk</b>".into(), ..ConsumerSettings::default() };
+    let _reader = RingConsumer::<Tick>::open(&copy, StartAt::Oldest, &named).expect("the mirror's ring");
+    let steps = drive(chromium, "reader", (&format!("http://{control}/"), mirror.pid()), |step| {
+        if step == "keeps up" {
+            (0..4).for_each(|_| push_quarter());
+        }
+    });
+    assert_eq!(steps, 2);
 }

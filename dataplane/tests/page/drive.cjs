@@ -1,12 +1,13 @@
 // Opens the status page of a running appliance and asserts what a person would see. Each part prints "ok NAME".
-// node drive.cjs MODULES CHROMIUM URL PROCESS NAME SHOTS
+// node drive.cjs MODULES CHROMIUM PART URL PROCESS NAME SHOTS SLUICE
 "use strict";
 const assert = require("node:assert/strict");
+const { execFileSync } = require("node:child_process");
 const fs = require("node:fs");
 const path = require("node:path");
 const { createRequire } = require("node:module");
 
-const [modules, chromiumPath, url, processText, feedName, shots] = process.argv.slice(2);
+const [modules, chromiumPath, part, url, processText, feedName, shots, sluice] = process.argv.slice(2);
 const { chromium } = createRequire(path.join(modules, "package.json"))("playwright-core");
 const appliance = Number(processText);
 
@@ -27,9 +28,25 @@ async function until(what, look) {
   }
 }
 
+// Runs in the page: reading a key that the status does not have is an error. Only the jobs and a store's search are optional.
+function strictStatus() {
+  const optional = /^status(\.(then|appliance|capture|stores|ring|ledger)|\.stores\.\d+\.search)$/;
+  const strict = (value, place) => (value === null || typeof value !== "object" ? value : new Proxy(value, {
+    get(target, key) {
+      if (typeof key === "symbol") return target[key];
+      if (!(key in target) && !optional.test(`${place}.${key}`)) console.error(`no such key: ${place}.${key}`);
+      return strict(target[key], `${place}.${key}`);
+    },
+  }));
+  const { json } = Response.prototype;
+  Response.prototype.json = async function () {
+    return strict(await json.call(this), "status");
+  };
+}
+
 // A page that remembers everything that must not happen.
 async function open(browser, width, colorScheme, answer) {
-  const context = await browser.newContext({ viewport: { width, height: 800 }, colorScheme });
+  const context = await browser.newContext({ viewport: { width, height: 900 }, colorScheme });
   const page = await context.newPage();
   const wrong = [];
   page.on("console", (message) => ["error", "warning"].includes(message.type()) && wrong.push(`console: ${message.text()}`));
@@ -40,6 +57,7 @@ async function open(browser, width, colorScheme, answer) {
   });
   page.on("request", (request) => request.url().startsWith(url) || wrong.push(`request to ${request.url()}`));
   await page.addInitScript(() => addEventListener("securitypolicyviolation", (event) => console.error(`policy: ${event.violatedDirective}`)));
+  await page.addInitScript(strictStatus);
   if (answer) await page.route("**/status", (route) => route.fulfill({ json: answer }));
   await page.goto(url);
   return { context, page, wrong };
@@ -66,11 +84,6 @@ function expected(status) {
     fields.set(`mirror/${mirror.name}/next`, mirror.next);
     fields.set(`mirror/${mirror.name}/lag`, mirror.lag);
   }
-  for (const of of [...status.ring.published, ...status.ring.mirror]) {
-    fields.set(`readers/${of.ring}/count`, of.readers);
-    fields.set(`readers/${of.ring}/slowest_lag`, of.slowest_reader_lag);
-  }
-  for (const lag of ["median_lag", "p99_lag", "slowest_lag"]) fields.set(`ledger/${lag}`, status.ledger[lag]);
   for (const serve of status.ring.serve) fields.set(`serve/${serve.name}/head`, serve.head);
   return fields;
 }
@@ -85,8 +98,23 @@ async function shows(page) {
       assert.deepEqual(shown.get(field), [String(value), value.toLocaleString("en-US")], field);
     }
     assert.ok(Number(shown.get("ledger/latest")[0]) > 1);
-    assert.equal(Number(shown.get("process/pid")[0]), appliance);
+    assert.ok((await page.textContent("#about")).includes(`process ${appliance},`));
     return status;
+  });
+}
+
+const unfold = (page) => page.$$eval("details", (all) => all.forEach((details) => details.setAttribute("open", "")));
+const visibleSections = (page) => page.$$eval("section:not([hidden]), details:not([hidden])", (all) => all.map((node) => node.id));
+
+// The page and "sluice stat" have the same verdict, and the same answers in the same order.
+function agreesWithStat(page) {
+  return until("the page and stat agree", async () => {
+    const lines = execFileSync(sluice, ["stat", "--control", new URL(url).host], { encoding: "utf8" }).split("\n");
+    assert.equal(await page.textContent("#verdict"), lines[0]);
+    const answers = await page.$$eval(".answer", (all) => all.map((node) => `${node.previousSibling.textContent} ${node.textContent}`));
+    assert.deepEqual(answers, lines.filter((line) => /^(Is|Do|How) .*\? /.test(line)));
+    const clock = await page.textContent("#process p:nth-child(2)");
+    assert.ok(lines.some((line) => line.split(/[,;]/)[0] === clock.split(/[,;]/)[0]), clock);
   });
 }
 
@@ -123,9 +151,25 @@ async function readable(page) {
 
 async function looks(browser) {
   const grounds = new Set();
-  for (const [width, scheme] of [[1280, "light"], [1280, "dark"], [360, "light"], [360, "dark"]]) {
+  for (const [width, scheme] of [[1440, "light"], [1440, "dark"], [360, "light"], [360, "dark"]]) {
     const { context, page, wrong } = await open(browser, width, scheme);
     const status = await shows(page);
+    // The files have gaps. That is no reason to be unhealthy, but it is the first thing on the page.
+    const lost = status.capture.feeds[0].report.streams[0].gap;
+    assert.equal(await page.textContent("#verdict"), `Data was lost: feed ${feedName}: ${lost} messages lost on every side.`);
+    assert.match(await page.textContent("#losses li"), /since 2024-03-15 13:\d\d:\d\d UTC/);
+    assert.equal(await page.locator("#gaps a").count(), 6);
+    assert.equal(await page.locator("details[open]").count(), 0);
+    for (const words of ["upload of main", "mirror copy", "ring server out", "subscribers"]) assert.ok((await page.textContent("#followers")).includes(words), words);
+    if (width === 1440 && scheme === "light") {
+      await agreesWithStat(page);
+      const [gap] = status.overview.gaps;
+      await until("the gap's command finds it", async () => {
+        const found = execFileSync("sh", ["-c", gap.command.replace("sluice", '"$0"'), sluice], { encoding: "utf8" });
+        assert.match(found, new RegExp(`gap.*\\b${gap.first}\\b`));
+      });
+    }
+    await unfold(page);
     grounds.add(await readable(page));
     await until("it is healthy", async () => assert.equal(await page.textContent("#state"), "healthy"));
     await until("the ledgers have a rate", async () => {
@@ -133,15 +177,17 @@ async function looks(browser) {
     });
     const nodes = await page.$$eval("[data-node]", (all) => all.map((node) => node.dataset.node));
     assert.deepEqual(new Set(nodes), new Set(status.appliance.nodes.map((node) => node.id)));
-    const lines = await page.$$eval("#lines path", (all) => all.length);
-    assert.equal(lines, status.appliance.edges.length);
-    assert.ok((await page.$$("#latency rect")).length > 10, "histograms");
-    assert.equal(await page.locator("#identities tbody tr").count(), status.capture.conservation.length);
-    for (const [section, words] of [["#stores", "bounds: retain 64 MiB, retain_age 90 min, free_min 1.0 MiB"], ["#ledger", "retention 500, retention_bytes none"], ["#process", status.process.user], ["#process", "TAI − UTC"]]) {
+    assert.equal(await page.locator("#lines path").count(), status.appliance.edges.length);
+    assert.equal(await page.locator(".chart").count(), 5);
+    const labels = await page.$$eval(".chart", (all) => all.map((chart) => [".x", ".y"].map((axis) => chart.querySelectorAll(axis).length)));
+    assert.ok(labels.flat().every((count) => count >= 2), `axes: ${labels}`);
+    assert.doesNotMatch(await page.innerHTML("main"), /NaN|undefined|Infinity/);
+    assert.equal(await page.locator("#equations tbody tr").count(), status.capture.conservation.length);
+    for (const [section, words] of [["#counters", "retain 64 MiB, retain_age 90 min, free_min 1 MiB"], ["#disk", "retention 500, retention_bytes none"], ["#process", status.process.user], ["#process", "TAI - UTC"]]) {
       assert.ok((await page.textContent(section)).includes(words), `${section}: ${words}: ${await page.textContent(section)}`);
     }
     // The feed's name is markup, and is shown as the text that it is.
-    assert.ok((await page.textContent("#feeds h3")).includes(feedName));
+    assert.ok((await page.textContent("#stream-rows")).includes(feedName));
     assert.equal(await page.evaluate(() => document.images.length), 0);
     assert.deepEqual(wrong, []);
     await page.screenshot({ path: path.join(shots, `page-${width}-${scheme}.png`), fullPage: true });
@@ -155,7 +201,7 @@ async function looks(browser) {
 async function hostile(browser) {
   const markup = '<img src=x onerror="window.hurt = 1"><script>window.hurt = 2</script>';
   const hurt = (value, key) => {
-    if (typeof value === "string") return ["level", "stage", "kind"].includes(key) ? value : `${markup}${value}`;
+    if (typeof value === "string") return ["level", "stage", "kind", "topic"].includes(key) ? value : `${markup}${value}`;
     if (Array.isArray(value)) return value.map((part) => hurt(part));
     return value && typeof value === "object" ? Object.fromEntries(Object.entries(value).map(([name, part]) => [name, hurt(part, name)])) : value;
   };
@@ -163,10 +209,16 @@ async function hostile(browser) {
   status.health = { healthy: false, ready: false, stage: "running", reasons: [{ level: "unhealthy", reason: "x", what: "y", count: 1, for_seconds: 5 }] };
   const { context, page, wrong } = await open(browser, 360, "dark", hurt(status));
   await until("the status is shown", async () => assert.ok((await page.textContent("#reasons")).includes("<img src=x onerror")));
-  for (const section of ["#columns", "#feeds", "#stores", "#mirrors", "#serves", "#ledger", "#process", "#cores", "#latency", "#identities"]) {
+  for (const section of ["#verdict", "#losses", "#gaps", "#sides", "#followers", "#disk", "#charts", "#streams", "#columns", "#counters", "#process", "#equations"]) {
     assert.ok((await page.textContent(section)).includes("<img src=x onerror"), section);
   }
   assert.equal(await page.textContent("#state"), "unhealthy");
+  // An address that is no URL of a server becomes no link. Then the gaps have their command.
+  assert.equal(await page.locator("#gaps a").count(), 0);
+  assert.ok((await page.textContent("#gaps code")).endsWith(status.overview.gaps[0].command));
+  await page.click("#gaps tbody tr:nth-child(2) button");
+  assert.ok((await page.textContent("#gaps code")).endsWith(status.overview.gaps[1].command));
+  await unfold(page);
   assert.equal(await page.evaluate(() => window.hurt), undefined);
   assert.equal(await page.evaluate(() => document.images.length + document.querySelectorAll("main script").length), 0);
   await readable(page);
@@ -175,22 +227,90 @@ async function hostile(browser) {
   console.log("ok hostile text");
 }
 
-async function empty(browser) {
-  const { context, page, wrong } = await open(browser, 360, "light", { health: { stage: "starting", healthy: true, ready: false, reasons: [] }, capture: { feeds: [], conservation: [] } });
+async function starting(browser) {
+  const { context, page, wrong } = await open(browser, 360, "light", {
+    health: { stage: "starting", healthy: true, ready: false, reasons: [] },
+    overview: { level: "warn", verdict: "the process is starting.", answers: [], gaps: [], counts: [], process: [] },
+  });
   await until("the status is shown", async () => assert.equal(await page.textContent("#state"), "starting"));
-  for (const [section, words] of [["#feeds", "captures no feed"], ["#stores", "keeps no store"], ["#mirrors", "mirrors no ring"], ["#serves", "serves no ring"], ["#ledger", "serves no ledgers"]]) {
-    assert.ok((await page.textContent(section)).includes(words), section);
-  }
+  assert.deepEqual(await visibleSections(page), []);
   await readable(page);
   assert.deepEqual(wrong, []);
   await context.close();
   console.log("ok nothing of any job");
 }
 
+// One feed fits on one screen. With 100 streams the page is hardly longer, and the losing streams come first.
+async function manyStreams(browser) {
+  const status = await (await fetch(`${url}status`)).json();
+  const { report } = status.capture.feeds[0];
+  delete status.ledger;
+  const { context, page, wrong } = await open(browser, 1440, "light", status);
+  const rows = (count) => until(`${count} streams`, async () => assert.equal(await page.locator("#stream-rows tbody tr").count(), count));
+  const height = () => page.evaluate(() => document.documentElement.scrollHeight);
+  await rows(1);
+  assert.equal(await height(), 900);
+  report.streams = Array.from({ length: 100 }, (_, index) => ({ ...report.streams[0], stream: `channel-${index}`, gap: index === 70 ? 3 : 0 }));
+  await rows(100);
+  assert.equal(await page.textContent("#stream-count"), "100 streams, 1 with losses");
+  assert.equal(await page.textContent("#stream-rows tbody td:nth-child(2)"), "channel-70");
+  assert.ok((await height()) < 1200, `${await height()} pixels`);
+  await page.fill("#filter", "channel-4");
+  await rows(11);
+  assert.deepEqual(wrong, []);
+  await context.close();
+  console.log("ok 100 streams");
+}
+
+// From a gap to the records around it, and to all gaps of its stream.
+async function gapLink(browser) {
+  const { context, page } = await open(browser, 1440, "light");
+  const status = await shows(page);
+  const [stream] = status.capture.feeds[0].report.streams;
+  const [first, last] = stream.gaps.at(-1);
+  const [found] = await Promise.all([context.waitForEvent("page"), page.click("#gaps a")]);
+  const column = (index) => found.locator(`#rows tbody td:nth-child(${index})`).allTextContents();
+  await until("the gap is between its neighbours", async () => {
+    const [kinds, sequences] = [await column(4), await column(6)];
+    const gap = kinds.lastIndexOf("gap");
+    assert.deepEqual(sequences.slice(gap - 1, gap + 2), [`${first - 1}`, `${first}..${last}`, `${last + 1}`]);
+  });
+  await until("the store is described", async () => assert.match(await found.textContent("#held"), /^The store has 1 stream, from 2024-03-15 13:29:50 to /));
+  await found.click("#streams td:last-child a");
+  await until("only the gaps are shown", async () => assert.deepEqual(await column(6), stream.gaps.map((range) => range.join(".."))));
+  assert.ok(await found.isChecked("[name=gaps]"));
+  await found.screenshot({ path: path.join(shots, "page-search.png") });
+  await context.close();
+  console.log("ok link of a gap");
+}
+
+// A process with only a mirror. Its reader reads nothing, and the test overwrites 256 of its records after the first step.
+async function reader(browser) {
+  const { context, page, wrong } = await open(browser, 1440, "light");
+  const row = page.locator("#followers li", { hasText: 'reader "<b>risk</b>"' });
+  await until("all is well", async () => {
+    assert.equal(await page.textContent("#verdict"), "Nothing is lost, and nothing is wrong.");
+    assert.match(await row.textContent(), /keeps up lag 256 in a ring of 1,024, no loss seen/);
+  });
+  assert.deepEqual(await visibleSections(page), ["losses", "followers", "charts", "topology", "counters", "host"]);
+  console.log("ok keeps up");
+  await until("the loss is shown", async () => {
+    assert.equal(await page.textContent("#verdict"), 'Losing data: reader "<b>risk</b>": at least 256 records overwritten unread.');
+    assert.match(await row.textContent(), /loses records lag 1,280 in a ring of 1,024, lost at least 256;/);
+  });
+  assert.equal(await row.getAttribute("data-level"), "bad");
+  await agreesWithStat(page);
+  await readable(page);
+  assert.deepEqual(wrong, []);
+  await context.close();
+  console.log("ok loses");
+}
+
 // From the box of the status page to the records, and what is wrong is shown as the text that it is.
 async function searches(browser) {
   for (const width of [1280, 360]) {
     const { context, page, wrong } = await open(browser, width, "light");
+    await page.click("#search summary");
     await page.fill("#searches [name=sequence]", "5..900");
     await page.fill("#searches [name=limit]", "20");
     const [found] = await Promise.all([context.waitForEvent("page"), page.click("#searches button")]);
@@ -205,6 +325,15 @@ async function searches(browser) {
     assert.equal(file.suggestedFilename(), "records.csv");
     const all = await (await fetch(new URL("records?sequence=5..900", found.url()))).text();
     assert.ok(all.length > 10000 && fs.readFileSync(await file.path(), "utf8") === all);
+    assert.match(await found.textContent("#rows tbody"), /[a-z_]+: .*timestamp_ns=[0-9]{19} symbol=[A-Z]/);
+    await found.fill("[name=sequence]", "");
+    await found.fill("[name=table]", "trade");
+    await found.click("button");
+    await until("a table is shown", async () => assert.equal(await found.textContent("#told"), "The first 20 rows"));
+    const names = await found.locator("#rows th").allTextContents();
+    assert.deepEqual(names, ["captured", "stream", "sequence", "flags", "timestamp_ns", "symbol", "size", "price", "trade_id"]);
+    assert.match(await found.textContent("#rows tbody tr:first-child td:nth-child(8)"), /^[0-9]+\.[0-9]{4}$/);
+    await readable(found);
     await found.fill("[name=stream]", '<img src=x onerror="window.hurt = 1">');
     await found.click("button");
     await until("the reason is shown", async () => assert.ok((await found.textContent("#told")).includes("<img src=x onerror")));
@@ -225,13 +354,14 @@ async function silent(browser) {
     assert.ok((await page.textContent("#silent")).includes(words), await page.textContent("#silent"));
     assert.equal(await page.textContent("#state"), "no answer");
     assert.equal(await page.title(), "sluice: no answer");
+    assert.equal(await page.textContent("#verdict"), "The present state is unknown.");
   });
   process.kill(appliance, "SIGSTOP");
   await tells("no answer within 4 s");
   process.kill(appliance, "SIGCONT");
   await until("the page continues", async () => assert.ok(!(await page.isVisible("#silent"))));
   process.kill(appliance, "SIGKILL");
-  await tells("The appliance does not answer (Failed to fetch). Its last answer came");
+  await tells("sluice does not answer (Failed to fetch). Its last answer came");
   await readable(page);
   await context.close();
   console.log("ok silence");
@@ -240,11 +370,8 @@ async function silent(browser) {
 (async () => {
   const browser = await chromium.launch({ executablePath: chromiumPath, args: ["--no-sandbox"] });
   try {
-    await looks(browser);
-    await hostile(browser);
-    await empty(browser);
-    await searches(browser);
-    await silent(browser);
+    const steps = { appliance: [looks, hostile, starting, manyStreams, gapLink, searches, silent], reader: [reader] };
+    for (const step of steps[part]) await step(browser);
   } finally {
     await browser.close();
   }

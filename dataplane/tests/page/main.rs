@@ -9,4 +9,5 @@ mod support;
 mod appliance;
 mod browser;
 mod health;
+mod keys;
 mod terminal;

@@ -108,14 +108,18 @@ fn top_shows_the_status_and_leaves_the_terminal_as_it_was() {
 
     // It starts, its foot is on the last line, and its numbers are the status's.
     terminal.type_line(&top);
-    let screen = terminal.until("top", |text| text.starts_with("sluice ") && text.contains("FLOW"));
+    let screen = terminal.until("top", |text| text.starts_with("sluice ") && text.contains("Is anything lost?"));
     assert!(screen.lines().last().is_some_and(|line| line.starts_with("q quit  p pause")), "{screen}");
     let status = appliance.status().expect("it answers");
     let received = status["capture"]["queues"][0]["received"].as_u64().expect("a count");
     let stored = status["stores"][0]["stored"].as_u64().expect("a count");
     assert!(received > 1_000 && stored > 10_000);
+    let verdict = status["overview"]["verdict"].as_str().expect("a verdict");
+    assert!(verdict.starts_with("Data was lost: "), "{verdict}");
+    terminal.until("the verdict", |text| text.replace('\n', " ").contains(verdict));
+    terminal.tmux(&["resize-window", "-x", "80", "-y", "100"]);
     for part in [
-        "healthy".to_string(),
+        "healthy, but DATA WAS LOST".to_string(),
         format!("{} packets", grouped(received)),
         format!("{} records", grouped(stored)),
         format!("process {}", appliance.sluice.pid()),
@@ -126,6 +130,8 @@ fn top_shows_the_status_and_leaves_the_terminal_as_it_was() {
         text.lines().any(|line| line.starts_with("source synthetic") && line.contains("KiB/s"))
     });
     assert!(terminal.colours().contains("38;5;2m"), "green");
+    terminal.tmux(&["resize-window", "-x", "80", "-y", "24"]);
+    terminal.until("the first size", |text| text.lines().last().is_some_and(|line| line.contains("lines 1 to 22 of")));
 
     // It scrolls to its end, pauses, and takes a new size.
     terminal.keys(&["End"]);
@@ -134,9 +140,9 @@ fn top_shows_the_status_and_leaves_the_terminal_as_it_was() {
     terminal.keys(&["Home", "PageDown", "PageUp", "p"]);
     terminal.until("a pause", |text| text.contains("PAUSED: p continues") && text.contains("lines 1 to"));
     terminal.keys(&["p"]);
-    terminal.tmux(&["resize-window", "-x", "132", "-y", "50"]);
+    terminal.tmux(&["resize-window", "-x", "132", "-y", "80"]);
     terminal.until("the new size", |text| {
-        text.lines().count() == 50
+        text.lines().count() == 80
             && text.lines().last().is_some_and(|line| line.starts_with("q quit"))
             && text.lines().any(|line| line.starts_with("source synthetic") && line.trim_end().chars().count() > 120)
     });
@@ -150,7 +156,7 @@ fn top_shows_the_status_and_leaves_the_terminal_as_it_was() {
     terminal.sane(folder);
     for signal in ["TERM", "INT", "HUP"] {
         terminal.type_line(&format!("sh -c 'echo $$ > pid; exec {top}'; echo ended $?"));
-        terminal.until("top", |text| text.starts_with("sluice ") && text.contains("FLOW"));
+        terminal.until("top", |text| text.starts_with("sluice ") && text.contains("Is anything lost?"));
         let process = std::fs::read_to_string(folder.join("pid")).expect("its number");
         let ended = Command::new("kill").arg(format!("-{signal}")).arg(process.trim()).status().expect("kill runs");
         assert!(ended.success());
@@ -160,7 +166,7 @@ fn top_shows_the_status_and_leaves_the_terminal_as_it_was() {
 
     // Without colour.
     terminal.type_line(&format!("NO_COLOR=1 {top}"));
-    terminal.until("top", |text| text.starts_with("sluice ") && text.contains("FLOW"));
+    terminal.until("top", |text| text.starts_with("sluice ") && text.contains("Is anything lost?"));
     let plain = terminal.colours();
     assert!(!plain.contains("38;5;") && plain.contains("\u{1b}[1m"), "bold, and no colour:\n{plain}");
 

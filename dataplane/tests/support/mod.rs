@@ -14,6 +14,7 @@ pub mod netns;
 pub mod pipeline;
 pub mod ring;
 pub mod skipped;
+pub mod status_keys;
 
 use std::path::PathBuf;
 

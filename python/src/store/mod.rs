@@ -4,6 +4,7 @@ mod arrow;
 mod messages;
 mod parts;
 mod rows;
+mod table;
 
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
@@ -19,6 +20,7 @@ use self::arrow::Batches;
 pub use self::messages::Messages;
 use self::parts::{DamageList, Parts};
 use self::rows::Table;
+pub use self::table::TableReading;
 use crate::reports::Reports;
 use crate::wait::in_thread;
 use crate::{failed, wrong};
@@ -31,12 +33,40 @@ type Damaged = (String, PathBuf, Option<u64>, Vec<(String, u64, Option<u64>)>);
 /// The records that a query asks for.
 #[derive(FromPyObject)]
 #[pyo3(from_item_all)]
-struct Asked {
+pub struct Asked {
     stream: Option<String>,
     sequence: Option<(u64, u64)>,
     time: Option<(i64, i64)>,
     arrival: Option<(u64, u64)>,
     unplaced: bool,
+}
+
+impl Asked {
+    fn selection(&self) -> Selection {
+        let mut selection = Selection::default();
+        (selection.stream, selection.sequence, selection.time) = (self.stream.clone(), self.sequence, self.time);
+        (selection.arrival, selection.unplaced) = (self.arrival, self.unplaced);
+        selection
+    }
+
+    /// The exception for an answer that cannot be opened.
+    fn refused(&self, error: StoreError) -> PyErr {
+        match error {
+            StoreError::Stream { candidates, .. } if self.sequence.is_some() && self.stream.is_none() => {
+                wrong(format!("sequences belong to a stream: give stream = one of {}", candidates.join(", ")))
+            }
+            StoreError::Stream { .. } | StoreError::Unsupported(_) => wrong(error),
+            error => failed(error),
+        }
+    }
+}
+
+fn damaged(list: &DamageList) -> Vec<Damaged> {
+    let damaged = |damage: &Damage| {
+        let lost = damage.lost.iter().map(|lost| (lost.stream.clone(), lost.first, lost.last));
+        (damage.to_string(), damage.file.clone(), damage.records, lost.collect())
+    };
+    list.lock().unwrap_or_else(PoisonError::into_inner).iter().map(damaged).collect()
 }
 
 /// The answer to a query. It can be read once.
@@ -55,21 +85,8 @@ pub struct Reading {
 impl Reading {
     #[new]
     fn new(py: Python<'_>, path: PathBuf, asked: Asked) -> PyResult<Reading> {
-        let mut selection = Selection::default();
-        (selection.stream, selection.sequence, selection.time) = (asked.stream, asked.sequence, asked.time);
-        (selection.arrival, selection.unplaced) = (asked.arrival, asked.unplaced);
-        let lacks_stream = selection.sequence.is_some() && selection.stream.is_none();
-        let answer = match in_thread(py, move || Answer::open(&path, &selection))? {
-            Ok(answer) => answer,
-            Err(StoreError::Stream { candidates, .. }) if lacks_stream => {
-                return Err(wrong(format!(
-                    "sequences belong to a stream: give stream = one of {}",
-                    candidates.join(", ")
-                )));
-            }
-            Err(error @ (StoreError::Stream { .. } | StoreError::Unsupported(_))) => return Err(wrong(error)),
-            Err(error) => return Err(failed(error)),
-        };
+        let selection = asked.selection();
+        let answer = in_thread(py, move || Answer::open(&path, &selection))?.map_err(|error| asked.refused(error))?;
         let stream = |info: &StreamInfo| (info.key.clone(), info.data_records, info.sequences);
         let (streams, times) = (answer.streams().iter().map(stream).collect(), answer.times());
         Ok(Reading { answer: Mutex::new(Some(answer)), streams, times, damage: DamageList::default() })
@@ -78,11 +95,7 @@ impl Reading {
     /// The damaged parts that the program has reached so far.
     #[getter]
     fn damage(&self) -> Vec<Damaged> {
-        let damaged = |damage: &Damage| {
-            let lost = damage.lost.iter().map(|lost| (lost.stream.clone(), lost.first, lost.last));
-            (damage.to_string(), damage.file.clone(), damage.records, lost.collect())
-        };
-        self.damage.lock().unwrap_or_else(PoisonError::into_inner).iter().map(damaged).collect()
+        damaged(&self.damage)
     }
 
     /// The result as a capsule of Arrow's PyCapsule interface.

@@ -1,6 +1,6 @@
 //! Reads an answer in a thread, a little ahead of the program. So Ctrl-C never waits for the disk.
 
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pyo3::prelude::*;
@@ -50,13 +50,33 @@ pub struct Parts<T> {
 impl<T: Send + 'static> Parts<T> {
     /// Starts the thread. It passes each batch through `convert`.
     pub fn start(
-        answer: Answer,
+        mut answer: Answer,
         skip_damage: bool,
         damage: DamageList,
         convert: impl Fn(Rows) -> T + Send + 'static,
     ) -> PyResult<Parts<T>> {
+        let mut after_rows = None;
+        Parts::of(
+            move || after_rows.take().unwrap_or_else(|| read(&mut answer, &convert, &mut after_rows)),
+            skip_damage,
+            damage,
+        )
+    }
+
+    /// Starts the thread, which calls `next` until the answer ends.
+    pub fn of(
+        mut next: impl FnMut() -> Part<T> + Send + 'static,
+        skip_damage: bool,
+        damage: DamageList,
+    ) -> PyResult<Parts<T>> {
         let (sender, receiver) = sync_channel(BATCHES_AHEAD);
-        let work = move || _ = read(answer, skip_damage, &convert, &sender);
+        let work = move || loop {
+            let part = next();
+            let continues = matches!(part, Part::Rows(_)) || skip_damage && matches!(part, Part::Skipped(_));
+            if sender.send(part).is_err() || !continues {
+                return;
+            }
+        };
         std::thread::Builder::new().name("sluice-query".into()).spawn(work).map_err(failed)?;
         Ok(Parts { receiver, damage, skip_damage, end: None, pid: std::process::id() })
     }
@@ -101,31 +121,22 @@ impl<T: Send + 'static> Parts<T> {
     }
 }
 
-/// Sends the parts of an answer in their order. `None`: the receiver is closed.
-fn read<T>(
-    mut answer: Answer,
-    skip_damage: bool,
-    convert: &impl Fn(Rows) -> T,
-    out: &SyncSender<Part<T>>,
-) -> Option<()> {
+/// The next part of an answer. What has ended a batch is left in `after_rows`.
+fn read<T>(answer: &mut Answer, convert: &impl Fn(Rows) -> T, after_rows: &mut Option<Part<T>>) -> Part<T> {
     let mut rows = Rows::default();
-    loop {
-        let after_rows = match answer.step() {
-            Ok(Some(QueryResult::Record(found))) if rows.push(&found) => None,
-            Ok(Some(QueryResult::Record(_))) => continue,
-            Ok(Some(QueryResult::Damage(damage))) if damage.records == Some(0) => continue,
-            Ok(Some(QueryResult::Damage(damage))) => Some(Part::Skipped(damage)),
-            Ok(None) => Some(Part::End),
-            Err(error) => Some(Part::Failed(Failure::Host(error.to_string()))),
-        };
-        if !rows.rows.is_empty() {
-            out.send(Part::Rows(convert(std::mem::take(&mut rows)))).ok()?;
+    let end = loop {
+        match answer.step() {
+            Ok(Some(QueryResult::Record(found))) if rows.push(&found) => return Part::Rows(convert(rows)),
+            Ok(Some(QueryResult::Record(_))) => {}
+            Ok(Some(QueryResult::Damage(damage))) if damage.records == Some(0) => {}
+            Ok(Some(QueryResult::Damage(damage))) => break Part::Skipped(damage),
+            Ok(None) => break Part::End,
+            Err(error) => break Part::Failed(Failure::Host(error.to_string())),
         }
-        let Some(part) = after_rows else { continue };
-        let continues = skip_damage && matches!(part, Part::Skipped(_));
-        out.send(part).ok()?;
-        if !continues {
-            return Some(());
-        }
+    };
+    if rows.rows.is_empty() {
+        return end;
     }
+    *after_rows = Some(end);
+    Part::Rows(convert(rows))
 }

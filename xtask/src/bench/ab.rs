@@ -248,8 +248,8 @@ impl Worktree {
         let text = shell::output(&mut cargo)?;
         let built = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let mut found = built
-            .filter(|told| told["target"]["name"] == part)
-            .filter_map(|told| Some(PathBuf::from(told["executable"].as_str()?)));
+            .filter(|artifact| artifact["target"]["name"] == part)
+            .filter_map(|artifact| Some(PathBuf::from(artifact["executable"].as_str()?)));
         found.next_back().ok_or_else(|| format!("cargo built no program for the benchmark {part}"))
     }
 }

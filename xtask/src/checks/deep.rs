@@ -135,10 +135,10 @@ fn need_nightly(what: &str, probe: &[&str], install: &str) -> Result<(), String>
 
 fn tests(cargo: &mut Command) -> Result<String, String> {
     let tally = crate::checks::steps::stream(cargo, true)?;
-    let told = format!("{} passed, {} failed", tally.passed, tally.failed);
+    let message = format!("{} passed, {} failed", tally.passed, tally.failed);
     match tally.success && tally.passed > 0 {
-        true => Ok(told),
-        false => Err(told),
+        true => Ok(message),
+        false => Err(message),
     }
 }
 

@@ -23,25 +23,41 @@ pub struct Args {
 }
 
 pub fn run(args: Args) -> Result<(), String> {
-    let folder = std::path::absolute(&args.folder).map_err(|error| format!("{}: {error}", args.folder.display()))?;
     let mut steps = Steps::begin();
+    library(&mut steps, &args.folder);
+    steps.step("names", |tally| names(tally, &args.folder));
+    steps.end(&args.steps)
+}
+
+/// The steps that compare the Rust items.
+pub fn library(steps: &mut Steps, folder: &Path) {
+    let folder = std::path::absolute(folder).unwrap_or(folder.into());
     let mut described = None;
     steps.step("rustdoc", |_| rustdoc::describe().map(|files| described = Some(files)));
     if let Some([first, second, now]) = described {
-        let mut report = String::new();
-        steps.step(SECOND, |tally| compare(tally, &folder, [&second, &now], &["--documented"], &mut report));
-        steps.step(FIRST, |tally| {
-            let known = known_breaks(&folder, &now.with_file_name("known.tsv"))?;
-            compare(tally, &folder, [&first, &now], &["--known", &known], &mut String::new())
-        });
-        steps.step("public items", |tally| public::check(&report, &second, &now).map(|()| tally.passed += 1));
+        // Each of these steps uses one CPU.
+        steps.both(
+            |steps| {
+                let mut report = String::new();
+                steps.step(SECOND, |tally| compare(tally, &folder, [&second, &now], &["--documented"], &mut report));
+                steps.step("public items", |tally| public::check(&report, &second, &now).map(|()| tally.passed += 1));
+            },
+            |steps| {
+                steps.step(FIRST, |tally| {
+                    let known = known_breaks(&folder, &now.with_file_name("known.tsv"))?;
+                    compare(tally, &folder, [&first, &now], &["--known", &known], &mut String::new())
+                });
+            },
+        );
     }
-    steps.step("names", |tally| {
-        let mut tool = shell::command("python3");
-        tool.arg(folder.join("tools/check-released")).arg(crate::docs::binary()?).arg(shell::root());
-        shell::run(&mut tool).map(|()| tally.passed += 1)
-    });
-    steps.end(&args.steps)
+}
+
+/// Checks that the program has the flags, keys and metrics of the releases.
+pub fn names(tally: &mut Tally, folder: &Path) -> Result<(), String> {
+    let folder = std::path::absolute(folder).unwrap_or(folder.into());
+    let mut tool = shell::command("python3");
+    tool.arg(folder.join("tools/check-released")).arg(crate::docs::binary()?).arg(shell::root());
+    shell::run(&mut tool).map(|()| tally.passed += 1)
 }
 
 /// Compares the library of a release with today's, and prints each break. `report` gets the complete output.

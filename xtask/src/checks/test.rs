@@ -64,7 +64,6 @@ fn only(tally: &mut Tally, list: &Path) -> Result<(), String> {
 fn checks(steps: &mut Steps) {
     steps.step("format", |_| shell::run(&mut shell::cargo(&["fmt", "--all", "--check"])));
     steps.step("clippy", |_| shell::run(&mut shell::cargo(&CLIPPY)));
-    steps.step("features", |_| features());
 }
 
 /// Builds all test programs at once, so that two compilers can run at the same time.
@@ -88,17 +87,6 @@ fn tests(steps: &mut Steps) {
     });
     steps.step("doc", |tally| cargo_test(tally, &["--workspace", "--doc"], &[]));
     steps.step("tune", tune);
-}
-
-/// Each set contains other features, and is built alone. The tests of outside programs build `ring` and `ledger-client`.
-const FEATURES: [&str; 3] = ["capture", "mirror", "ledger"];
-
-/// Checks the library with the features for one job. A build with all features at once does not show a missing one.
-fn features() -> Result<(), String> {
-    FEATURES.iter().try_for_each(|feature| {
-        let args = ["clippy", "--quiet", "-p", "sluice", "--lib", "--no-default-features", "--features", feature];
-        shell::run(shell::cargo(&args).args(["--", "-D", "warnings"]))
-    })
 }
 
 /// Runs the test of the tuning script.

@@ -1,26 +1,39 @@
 //! `cargo xtask verify`: runs the tests that need more than the build: root for virtual networks and an installation on a minimal
 //! Debian, an emulated host for a real NIC driver, a browser for the status page, a second compiler for the XDP program, packages
-//! for Python, and other programs.
+//! for Python, SQL engines, and other programs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use crate::checks::steps::{Args, Steps, Tally, cargo_test, stream};
+use crate::checks::steps::{self, Steps, Tally, cargo_test, stream};
 use crate::{bench, setup, shell};
+
+/// Time for cargo to start the tests on virtual networks. A build that started before them would hold its lock.
+const HEAD_START: Duration = Duration::from_secs(5);
+
+#[derive(clap::Args)]
+pub struct Args {
+    /// Also compare with the releases, as `cargo xtask released FOLDER` does.
+    #[arg(long, value_name = "FOLDER")]
+    released: Option<PathBuf>,
+    #[command(flatten)]
+    steps: steps::Args,
+}
 
 pub fn run(args: Args) -> Result<(), String> {
     let mut steps = Steps::begin();
     if steps.step("setup", |_| setup::ensure(setup::VERIFY)) {
         let (root, python) = (crate::release::install::ahead(), crate::release::python::ahead());
         let built = steps.step("build", |_| build());
-        // Wait for both threads, because nothing may run at the same time as the tests that count packets.
+        // Wait for both threads, because they would take CPU time from the tests that count packets.
         let panicked = |_| "the thread panicked".to_string();
         steps.step("bare root", |_| root.join().map_err(panicked));
         let python = python.join().map_err(panicked).flatten();
         if built {
-            tests(&mut steps, python);
+            tests(&mut steps, python, args.released.as_deref());
         }
     }
-    steps.end(&args)
+    steps.end(&args.steps)
 }
 
 /// Builds test programs and benchmarks at once, so that two compilers can run at the same time.
@@ -29,10 +42,10 @@ fn build() -> Result<(), String> {
     shell::run(shell::cargo(&["test", "-p", "sluice", "--all-features", "--no-run"]).args(tests))
 }
 
-fn tests(steps: &mut Steps, python: Result<PathBuf, String>) {
+fn tests(steps: &mut Steps, python: Result<PathBuf, String>, released: Option<&Path>) {
     steps.step("page", |tally| cargo_test(tally, &["-p", "sluice", "--test", "page"], &["--test-threads=1"]));
     steps.step("foreign", |tally| cargo_test(tally, &["-p", "sluice", "--test", "it"], &["foreign_reader"]));
-    steps.step("net", net);
+    steps.both(|steps| _ = steps.step("net", net), |steps| in_idle_time(steps, python.as_deref().ok(), released));
     // Each of these steps uses about one CPU.
     steps.both(
         |steps| {
@@ -40,16 +53,55 @@ fn tests(steps: &mut Steps, python: Result<PathBuf, String>) {
             steps.step("vm", crate::vm::step);
         },
         |steps| {
+            if let Some(folder) = released {
+                steps.step("names", |tally| crate::checks::released::names(tally, folder));
+            }
             steps.step("bpf --check", bpf_check);
             steps.step("deny", crate::checks::deny::step);
             steps.step("library", crate::release::library::step);
             steps.step("python", |tally| crate::release::python::step(tally, python));
+            steps.step("engines", crate::checks::engines::step);
+            steps.step("stellar", crate::checks::stellar::step);
         },
     );
     steps.step("bench smoke", |_| match bench::targets()?.is_empty() {
         true => Ok(()),
         false => shell::run(&mut shell::cargo(&["test", "--quiet", "-p", "sluice", "--all-features", "--benches"])),
     });
+}
+
+/// Steps that only compute, beside the tests on virtual networks. Those tests mostly wait, but must get a CPU at once.
+fn in_idle_time(steps: &mut Steps, python: Option<&Path>, released: Option<&Path>) {
+    if !steps.step("idle priority", |_| take_only_idle_time()) {
+        return;
+    }
+    std::thread::sleep(HEAD_START);
+    steps.both(
+        |steps| released.into_iter().for_each(|folder| crate::checks::released::library(steps, folder)),
+        |steps| {
+            steps.step("features", |_| features());
+            if let Some(programs) = python {
+                steps.step("wheel", |_| crate::release::python::wheel(programs, "dev").map(drop));
+            }
+        },
+    );
+}
+
+/// Gives this thread the policy SCHED_IDLE. Its new threads and processes inherit it (sched(7)).
+fn take_only_idle_time() -> Result<(), String> {
+    let thread = std::fs::read_link("/proc/thread-self").map_err(|error| format!("/proc/thread-self: {error}"))?;
+    shell::run(shell::command("chrt").args(["--idle", "--pid", "0"]).arg(thread.file_name().unwrap_or_default()))
+}
+
+/// Each set contains other features, and is built alone. The tests of outside programs build `ring` and `ledger-client`.
+const FEATURES: [&str; 4] = ["capture", "mirror", "ledger", "cli"];
+
+/// Checks the library with the features for one job. A build with all features at once does not show a missing one.
+fn features() -> Result<(), String> {
+    FEATURES.iter().try_for_each(|feature| {
+        let args = ["clippy", "--quiet", "-p", "sluice", "--lib", "--no-default-features", "--features", feature];
+        shell::run(shell::cargo(&args).args(["--", "-D", "warnings"]))
+    })
 }
 
 /// The tests that need root. For other users each one counts as skipped, and in CI this is an error.

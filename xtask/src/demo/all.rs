@@ -90,14 +90,15 @@ impl Demo {
         args.extend(["--interface", "tx-a", "--interface", "tx-b"]);
         let mut command = space.command(self, &args);
         let output = command.env("SLUICE_LOG", "warn").output().map_err(|error| format!("feed play: {error}"))?;
-        let told = String::from_utf8_lossy(&output.stdout);
+        let printed = String::from_utf8_lossy(&output.stdout);
         if !output.status.success() {
             return Err(format!(
                 "\"sluice feed play\" failed: {}",
                 last_line(&String::from_utf8_lossy(&output.stderr))
             ));
         }
-        let report: Value = serde_json::from_str(told.trim()).map_err(|error| format!("feed play: {error}: {told}"))?;
+        let report: Value =
+            serde_json::from_str(printed.trim()).map_err(|error| format!("feed play: {error}: {printed}"))?;
         report["sent"].as_u64().ok_or_else(|| format!("feed play: no count in {report}"))
     }
 
@@ -124,7 +125,7 @@ impl Demo {
 
     fn judge_all(&self, sent: u64, dropped: u64) -> Result<(), String> {
         let (status, mirror, truth) = (self.json("report.json")?, self.json("mirror.json")?, self.json("truth.json")?);
-        let mut tables = self.told(&["stat", "--from", "report.json"])?;
+        let mut tables = self.printed(&["stat", "--from", "report.json"])?;
         let mut faults = compare(&status, &truth);
         let rows = self.rows(&status, &mirror, sent, dropped)?;
         tables.push_str("\nfrom the wire to the mirror's reader:\n");
@@ -274,9 +275,10 @@ fn join(source: &Namespace, site: &Namespace) -> Result<(), String> {
 fn dropped(space: &Namespace) -> Result<u64, String> {
     let mut total = 0;
     for link in ["tx-a", "tx-b"] {
-        let told = shell::output(&mut space.host(&["ip", "-s", "-j", "link", "show", link]))?;
-        let told: Value = serde_json::from_str(&told).map_err(|error| format!("ip -s -j link show {link}: {error}"))?;
-        let count = told[0]["stats64"]["tx"]["dropped"].as_u64();
+        let printed = shell::output(&mut space.host(&["ip", "-s", "-j", "link", "show", link]))?;
+        let printed: Value =
+            serde_json::from_str(&printed).map_err(|error| format!("ip -s -j link show {link}: {error}"))?;
+        let count = printed[0]["stats64"]["tx"]["dropped"].as_u64();
         total += count.ok_or_else(|| format!("ip -s -j link show {link}: no count of dropped frames"))?;
     }
     Ok(total)

@@ -16,7 +16,7 @@ impl Demo {
     /// Compares, writes the tables and prints the result.
     pub fn judge(&self, own: bool) -> Result<(), String> {
         let (status, truth) = (self.json("report.json")?, self.json("truth.json")?);
-        let tables = self.told(&["stat", "--from", "report.json"])?;
+        let tables = self.printed(&["stat", "--from", "report.json"])?;
         self.verdict(&status, &truth, tables, compare(&status, &truth), own, &[])
     }
 
@@ -45,13 +45,20 @@ impl Demo {
         println!("\n{}", totals.table());
         println!("Stored: {} messages, each exactly once. All counters match what was sent.", grouped(totals.stored));
         more.iter().for_each(|line| println!("{line}"));
-        if own {
+        if own && self.is_optimised {
             println!("Speed: one CPU core of this host merges {} packets a second.", self.speed()?);
         }
-        println!("Data: {}", shown(&self.folder.join("store")));
-        println!("All tables: {all_tables}");
-        println!("To see the first stored messages, type:");
-        println!("  {} store query {} --limit 5", program(&self.sluice), shown(&self.folder.join("store")));
+        println!("All counters: {all_tables}");
+        let (sluice, store) = (program(&self.sluice), shown(&self.folder.join("store")));
+        // Other protocols have no such table without their schema.
+        let trades = self.printed(&["store", "query", "store", "--table", "trade", "--limit", "3"]).ok();
+        let (table, rows) = match trades.filter(|rows| rows.lines().count() > 1) {
+            Some(rows) => (" --table trade", rows),
+            None => ("", self.printed(&["store", "query", "store", "--limit", "3"])?),
+        };
+        println!("\n$ {sluice} store query {store}{table} --limit 3\n{}", rows.trim_end());
+        println!("\nTo see the status page, start this, and open http://{}/ in a browser:", super::PAGE);
+        println!("  {sluice} run {}", shown(&self.page_config()?));
         Ok(())
     }
 
@@ -60,8 +67,8 @@ impl Demo {
         let protocol = self.protocol.as_deref().unwrap_or("iex-tp");
         let args =
             ["feed", "replay", "session.pcapng", "--arbiter", "--json", "--loops", LOOPS, "--protocol", protocol];
-        let told = self.told(&args)?;
-        let replay: Value = serde_json::from_str(&told).map_err(|error| format!("feed replay: {error}"))?;
+        let printed = self.printed(&args)?;
+        let replay: Value = serde_json::from_str(&printed).map_err(|error| format!("feed replay: {error}"))?;
         let rate = replay["cores"][0]["packets_per_second"].as_f64().ok_or("feed replay: no rate")?;
         Ok(format!("{:.1} million", rate / 1e6))
     }
@@ -69,11 +76,11 @@ impl Demo {
     /// Reads the store again. It must have all written messages, complete, and find them by sequence and by time.
     fn store(&self, status: &Value, tables: &mut String, faults: &mut Vec<String>) -> Result<(), String> {
         let stored = status["stores"][0]["stored"].as_u64().unwrap_or(0);
-        match self.told(&["store", "verify", "store"]) {
-            Ok(told) => tables.push_str(&format!("\nstore verify: {told}")),
+        match self.printed(&["store", "verify", "store"]) {
+            Ok(printed) => tables.push_str(&format!("\nstore verify: {printed}")),
             Err(reason) => faults.push(reason),
         }
-        let info = self.told(&["store", "info", "store", "--json"])?;
+        let info = self.printed(&["store", "info", "store", "--json"])?;
         let info: Value = serde_json::from_str(&info).map_err(|error| format!("store info: {error}"))?;
         let streams = info["streams"].as_array().map_or(&[][..], Vec::as_slice);
         let read: u64 = streams.iter().filter_map(|stream| stream["data_records"].as_u64()).sum();
@@ -95,7 +102,7 @@ impl Demo {
         // If the message was lost on both sides, takes the next one.
         let from = format!("{sequence}..");
         let args = ["store", "query", "store", "--format", "jsonl", "--limit", "1", "--stream", stream, "--sequence"];
-        let line = self.told(&[&args[..], &[&from]].concat())?;
+        let line = self.printed(&[&args[..], &[&from]].concat())?;
         let record: Value = serde_json::from_str(line.trim()).map_err(|error| format!("store query: {error}"))?;
         record["capture_ns"].as_i64().ok_or_else(|| "store query: a record without capture_ns".into())
     }
@@ -103,12 +110,12 @@ impl Demo {
     fn query(&self, select: &[&str]) -> Result<String, String> {
         let mut command = self.sluice(&["store", "query", "store", "--stats", "--limit", "100"]);
         let output = command.args(select).output().map_err(|error| error.to_string())?;
-        let told = String::from_utf8_lossy(&output.stderr);
+        let printed = String::from_utf8_lossy(&output.stderr);
         if !output.status.success() {
-            return Err(format!("store query {}: {told}", select.join(" ")));
+            return Err(format!("store query {}: {printed}", select.join(" ")));
         }
         let rows = String::from_utf8_lossy(&output.stdout).lines().count().saturating_sub(1);
-        Ok(format!("store query {}: {rows} records; {}\n", select.join(" "), told.trim()))
+        Ok(format!("store query {}: {rows} records; {}\n", select.join(" "), printed.trim()))
     }
 }
 

@@ -14,9 +14,13 @@ pub fn suite() -> Result<String, String> {
 /// The Debian mirror of this host's apt.
 pub fn mirror(suite: &str) -> Result<String, String> {
     let mut apt = shell::command("apt-get");
-    let told = shell::output(apt.args(["indextargets", "--format", "$(RELEASE) $(REPO_URI)", "Created-By: Packages"]))?;
+    let printed =
+        shell::output(apt.args(["indextargets", "--format", "$(RELEASE) $(REPO_URI)", "Created-By: Packages"]))?;
     let of_suite = |line: &str| Some(line.strip_prefix(suite)?.strip_prefix(' ')?.to_string());
-    told.lines().find_map(of_suite).ok_or_else(|| format!("apt has no source for \"{suite}\": run \"apt-get update\""))
+    printed
+        .lines()
+        .find_map(of_suite)
+        .ok_or_else(|| format!("apt has no source for \"{suite}\": run \"apt-get update\""))
 }
 
 /// The project's folder in the user's cache.

@@ -203,13 +203,15 @@ fn sums<'a>(out: &Path, made: impl Iterator<Item = &'a PathBuf>) -> Result<(), S
 
 /// The timestamp of all files in a release, in seconds since 1970.
 fn source_date_epoch() -> Result<u64, String> {
-    let told = match std::env::var("SOURCE_DATE_EPOCH") {
-        Ok(told) => told,
+    let printed = match std::env::var("SOURCE_DATE_EPOCH") {
+        Ok(printed) => printed,
         Err(_) => shell::output(shell::command("git").args(["log", "-1", "--format=%ct"]))
             .map_err(|error| format!("{error}: without git, set SOURCE_DATE_EPOCH"))?,
     };
-    let told = told.trim();
-    told.parse().map_err(|_| format!("SOURCE_DATE_EPOCH is \"{told}\": it must be a number of seconds since 1970"))
+    let printed = printed.trim();
+    printed
+        .parse()
+        .map_err(|_| format!("SOURCE_DATE_EPOCH is \"{printed}\": it must be a number of seconds since 1970"))
 }
 
 /// Runs lintian, Debian's check for packages, if it is installed. Errors and warnings count as a failure. Accepted ones are in

@@ -114,12 +114,12 @@ impl Bench {
                 examples.extend(example);
                 tests.extend(test);
             }
-            let Some(told) = self.start(&programs[2], &[&self.ring, &self.store.display().to_string()])? else {
+            let Some(printed) = self.start(&programs[2], &[&self.ring, &self.store.display().to_string()])? else {
                 tally.skip("library -fsanitize=thread", "it needs vm.mmap_rnd_bits = 28 on this host");
                 continue;
             };
-            if !told.is_empty() {
-                return Err(format!("{build:?}: {told}"));
+            if !printed.is_empty() {
+                return Err(format!("{build:?}: {printed}"));
             }
             self.start(&programs[0], &[&self.ring, &TICKS.to_string()])?;
             self.has_ticks(&program).map_err(|error| format!("{build:?}: {error}"))?;

@@ -13,7 +13,7 @@ use crate::checks::steps::Tally;
 use crate::shell;
 
 /// Options of each `pip install`. Packages that are not imported need no compiling.
-const PIP: [&str; 6] = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"];
+pub const PIP: [&str; 6] = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"];
 
 /// DuckDB 1.x cuts times with a zone to microseconds, so the tests also run with it. It has a folder beside the environment's programs.
 const DUCKDB_1: (&str, &str) = ("duckdb==1.5.5", "../duckdb-1");
@@ -88,6 +88,11 @@ pub fn release() -> Result<PathBuf, String> {
 
 /// Builds the wheel, and installs it without the package index.
 fn install(programs: &Path, profile: &str) -> Result<(), String> {
+    shell::run(shell::command(programs.join("python")).args(PIP).arg("--no-deps").arg(wheel(programs, profile)?))
+}
+
+/// Builds the wheel, and returns its path.
+pub fn wheel(programs: &Path, profile: &str) -> Result<PathBuf, String> {
     let wheels = shell::target_folder().join("python/wheels");
     shell::empty_folder(&wheels)?;
     // In the target folder of the program, so that common dependencies are built once. Without --locked, because the lock file
@@ -95,8 +100,7 @@ fn install(programs: &Path, profile: &str) -> Result<(), String> {
     let mut maturin = shell::command(programs.join("maturin"));
     maturin.args(["build", "--quiet", "--profile", profile, "--manifest-path", "python/Cargo.toml", "--out"]);
     shell::run(maturin.arg(&wheels).env("CARGO_TARGET_DIR", shell::target_folder()))?;
-    let wheel = shell::file_names(&wheels)?.pop().ok_or("maturin made no wheel")?;
-    shell::run(shell::command(programs.join("python")).args(PIP).arg("--no-deps").arg(wheels.join(wheel)))
+    Ok(wheels.join(shell::file_names(&wheels)?.pop().ok_or("maturin made no wheel")?))
 }
 
 /// Builds the wheel, installs it without the package index, and runs the tests and the checks of types and style.

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::File;
 use super::known::{self, Finding};
 
-/// Links that lead nowhere.
-pub fn check(files: &[File]) -> Vec<Finding> {
+/// Links that lead nowhere. `names` has all files, also pictures and others that are no text.
+pub fn check(files: &[File], names: &[String]) -> Vec<Finding> {
     let pages: BTreeMap<&str, BTreeSet<String>> =
         files.iter().filter(|file| file.name.ends_with(".md")).map(|file| (&*file.name, anchors(&file.text))).collect();
-    let mut places: BTreeSet<&str> = files.iter().map(|file| &*file.name).collect();
+    let mut places: BTreeSet<&str> = files.iter().map(|file| &file.name).chain(names).map(String::as_str).collect();
     for file in files {
         places.extend(file.name.match_indices('/').map(|(at, _)| &file.name[..at]));
     }
@@ -149,13 +149,13 @@ mod tests {
         let page = "# Install `it`\n```\n# no heading\n```\n## A [b](c.md) & c_d, e-f\n## Twice\n## Twice\n";
         let files = [("docs/a/page.md", page), ("config/x.toml", ""), ("docs/a/c.md", ""), (name, text)];
         let files = files.map(|(name, text)| File { name: name.into(), text: text.into() });
-        check(&files).into_iter().map(|finding| finding.text).collect()
+        check(&files, &["docs/picture.png".into()]).into_iter().map(|finding| finding.text).collect()
     }
 
     #[test]
     fn links_of_documents_resolve() {
         let good = "[a](a/page.md#install-it) [b](a/page.md#a-b--c_d-e-f) [c](a/page.md#twice-1)\n[d](../config/x.toml) [e](a)\n\
-                    [f](https://a.b/c) `[g](no.md)` [h](#here)\n# Here\n";
+                    [f](https://a.b/c) `[g](no.md)` [h](#here) ![i](picture.png)\n# Here\n";
         assert_eq!(texts("docs/b.md", good), Vec::<String>::new());
         let bad = "[a](page.md)\n[b](a/page.md#no-heading)\n[c](#there)\n[d](../../x)";
         let lack = [

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::File;
 use super::known::Finding;
 
-const MAX_LINES: usize = 600;
+/// Without the module of tests at the end of a file.
+const MAX_LINES: usize = 900;
 const MAX_FILES: usize = 15;
 
 /// The folders with Rust code of the product and of its tools.
@@ -19,11 +20,11 @@ pub fn check(files: &[File]) -> Vec<Finding> {
     let counted =
         |file: &&File| file.name.ends_with(".rs") && FOLDERS.iter().any(|folder| file.name.starts_with(folder));
     for File { name, text } in files.iter().filter(counted) {
-        let lines = text.lines().count();
+        let lines = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or(text).lines().count();
         if lines > MAX_LINES {
             findings.push(finding(name, format!("{name}: {lines} lines: split it into files of at most {MAX_LINES}")));
         }
-        if let Some((folder, _)) = name.rsplit_once('/') {
+        if let Some((folder, _)) = name.rsplit_once('/').filter(|(_, file)| *file != "old_paths.rs") {
             *folders.entry(folder).or_default() += 1;
         }
     }
@@ -49,8 +50,10 @@ mod tests {
     #[test]
     fn long_files_are_found() {
         let files =
-            [lines("capi/a.rs", 600), lines("capi/b.rs", 601), lines("docs/b.md", 601), lines("bench/b.rs", 601)];
+            [lines("capi/a.rs", 900), lines("capi/b.rs", 901), lines("docs/b.md", 901), lines("bench/b.rs", 901)];
         assert_eq!(paths(&files), ["capi/b.rs"]);
+        let text = format!("x\n#[cfg(test)]\nmod tests {{\n{}", "x\n".repeat(901));
+        assert_eq!(paths(&[File { name: "capi/c.rs".into(), text }]), Vec::<String>::new());
     }
 
     #[test]

@@ -13,11 +13,11 @@ use super::{Before, HostProblems, Writer, files};
 use crate::appliance::directories::{self, OutputDirectory};
 use crate::appliance::exit::Exit;
 use crate::appliance::hand_over;
-use crate::config::{Config, Store};
-use crate::ledger::transfer::location::Location;
+use crate::config::{Config, SourceKind, Store};
+use crate::disk::location::Location;
 use crate::store::handover::has_worked;
 use crate::store::plan::parts::existing;
-use crate::sys::process::{privilege, signal};
+use crate::sys::process::{cpu, privilege, signal};
 
 /// Time for the answer of a new destination.
 const ANSWER: Duration = Duration::from_secs(3);
@@ -33,17 +33,22 @@ struct Judge<'a> {
     before: Before,
 }
 
-pub(super) fn look(config: &Config, start: &Start, writer: &Writer, before: Before, problems: &mut HostProblems) {
+pub(super) fn check(config: &Config, start: &Start, writer: &Writer, before: Before, problems: &mut HostProblems) {
     let judge = Judge { config, start, writer, before };
-    for store in config.stores.iter().filter(|store| store.upload.is_some() || !store.on_seal.is_empty()) {
+    let delivers = |store: &&Store| store.upload.is_some() || store.tables.is_some() || !store.on_seal.is_empty();
+    for store in config.stores.iter().filter(delivers) {
         // The check of the file reports a wrong URL.
         let Ok(place) = store.upload.as_deref().map(Location::for_files).transpose() else { continue };
+        let Ok(lake) = store.tables.as_deref().map(Location::for_files).transpose() else { continue };
         // Each part has its own record, and its own directory in the destination.
-        let mut worked = vec![false; usize::from(place.is_some()) + usize::from(!store.on_seal.is_empty())];
+        let (command, tables) =
+            (usize::from(place.is_some()), usize::from(place.is_some()) + usize::from(!store.on_seal.is_empty()));
+        let mut worked = vec![false; tables + usize::from(lake.is_some())];
         for part in existing(store).unwrap_or_else(|_| vec![store.clone()]) {
             let place = part.upload.as_deref().and_then(|url| Location::for_files(url).ok());
+            let labels = place.iter().map(hand_over::upload_label).chain(hand_over::command_label(&part));
             let labels: Vec<_> =
-                place.iter().map(hand_over::upload_label).chain(hand_over::command_label(&part)).collect();
+                labels.chain(lake.iter().map(|lake| hand_over::tables_label(config, store, lake))).collect();
             worked.iter_mut().zip(has_worked(&part.path, &labels)).for_each(|(any, one)| *any |= one);
         }
         let mut report = |kind: &str, problem: Option<(String, Exit)>, has_worked: bool| {
@@ -56,14 +61,34 @@ pub(super) fn look(config: &Config, start: &Start, writer: &Writer, before: Befo
                 None => {}
             }
         };
-        if let Some(place) = place {
-            report("upload", judge.upload(store, place, worked[0]), worked[0]);
+        if let Some((url, place)) = store.upload.as_deref().zip(place) {
+            report("upload", judge.place(url, place, worked[0]), worked[0]);
+        }
+        if let Some((url, lake)) = store.tables.as_deref().zip(lake) {
+            report("tables", judge.place(url, lake, worked[tables]), worked[tables]);
+            report("tables", no_cpu_for_tables(config).map(|what| (what, Exit::Usage)), false);
+            for schema in &store.schemas {
+                // The conversion reads them after the process has given up its privileges.
+                report(
+                    "schemas",
+                    files::refused(schema, Use::Read, start, writer).map(|what| (what, Exit::Host)),
+                    false,
+                );
+            }
         }
         if let Some(program) = store.on_seal.first().map(Path::new).filter(|program| program.is_absolute()) {
-            let has_worked = worked[worked.len() - 1];
+            let has_worked = worked[command];
             report("on_seal", judge.program(program, has_worked).map(|what| (what, Exit::Host)), has_worked);
         }
     }
+}
+
+/// Decoding must not take time from a core that receives packets. Capture files can wait.
+fn no_cpu_for_tables(config: &Config) -> Option<String> {
+    let is_live = config.feeds.iter().flat_map(|feed| &feed.sides).any(|side| side.source != SourceKind::File);
+    let has_cpu = cpu::allowed().iter().any(|cpu| config.cores.iter().all(|core| core.cpu != *cpu));
+    let what = "needs a CPU without a [[core]]: leave one free, or run \"sluice store tables\" on another host";
+    (is_live && !has_cpu).then(|| what.into())
 }
 
 impl Judge<'_> {
@@ -76,12 +101,12 @@ impl Judge<'_> {
         answered.recv_timeout(if is_restart { ANSWER_AT_RESTART } else { ANSWER }).ok()
     }
 
-    fn upload(&self, store: &Store, place: Location, has_worked: bool) -> Option<(String, Exit)> {
+    fn place(&self, url: &str, place: Location, has_worked: bool) -> Option<(String, Exit)> {
         let Some(directory) = place.directory().map(Path::to_path_buf) else {
             // The service has other credentials than this process.
             let asks = self.start.service().is_none() && !(has_worked && self.before == Before::Start);
             let refusal = asks.then(|| self.in_time(has_worked, move || place.refusal())).flatten().flatten()?;
-            return Some((format!("is \"{}\", but {refusal}", store.upload.as_deref()?), Exit::Host));
+            return Some((format!("is \"{url}\", but {refusal}"), Exit::Host));
         };
         let (inner, stores) = (directory.clone(), self.config.stores.clone());
         let around = move || stores.into_iter().find(|other| hand_over::is_within(&inner, &other.path));

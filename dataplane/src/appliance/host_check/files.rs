@@ -18,7 +18,7 @@ use crate::sys::process::privilege;
 const ENTRIES_MAX: usize = 100_000;
 
 /// Checks who can read each file, and who uses each directory.
-pub(super) fn look(config: &Config, start: &Start, writer: &Writer, problems: &mut HostProblems) {
+pub(super) fn check(config: &Config, start: &Start, writer: &Writer, problems: &mut HostProblems) {
     for (key, path) in read(config) {
         if let Some(what) = refused(&path, Use::Read, start, writer) {
             problems.stop(key, what, Exit::Host);

@@ -20,7 +20,7 @@ use crate::sys::xdp::program::{is_own_program, lacking_capabilities};
 /// Entries of the io_uring that is created as a test.
 const TRIAL_ENTRIES: u32 = 8;
 
-pub(super) fn look(config: &Config, start: &Start, writer: &Writer, before: Before, problems: &mut HostProblems) {
+pub(super) fn check(config: &Config, start: &Start, writer: &Writer, before: Before, problems: &mut HostProblems) {
     let links = Links::here(config);
     program(config, start, writer, before, problems);
     if let Err(error) = CoreRing::new(TRIAL_ENTRIES) {

@@ -149,21 +149,21 @@ pub enum Before {
 
 /// Checks this host. `cpus` are the CPUs that this process may use.
 pub fn look(config: &Config, cpus: &[usize], before: Before) -> HostProblems {
-    look_for(config, &Start::Caller, cpus, before)
+    check_for(config, &Start::Caller, cpus, before)
 }
 
 /// Checks this host for a start, which may use `cpus`.
-pub(crate) fn look_for(config: &Config, start: &Start, cpus: &[usize], before: Before) -> HostProblems {
+pub(crate) fn check_for(config: &Config, start: &Start, cpus: &[usize], before: Before) -> HostProblems {
     let mut problems = HostProblems::default();
     let writer = Writer::of(config, start);
     if let Some(service) = start.service() {
-        service.look(config, &mut problems);
+        service.check(config, &mut problems);
     }
     cores(config, start, cpus, &mut problems);
     user(config, start, &writer, &mut problems);
     nodes(config, &mut problems);
     for interface in &config.interfaces {
-        if let Err(error) = look_at(config, interface, &mut problems) {
+        if let Err(error) = check_interface(config, interface, &mut problems) {
             refused(interface, &error, &mut problems);
         }
     }
@@ -171,21 +171,21 @@ pub(crate) fn look_for(config: &Config, start: &Start, cpus: &[usize], before: B
     if let Err(finding) = vlans::numbered(config) {
         problems.stops.push((finding, Exit::Usage));
     }
-    files::look(config, start, &writer, &mut problems);
+    files::check(config, start, &writer, &mut problems);
     if before == Before::Answer {
-        destinations::look(config, start, &writer, before, &mut problems);
+        destinations::check(config, start, &writer, before, &mut problems);
     }
-    rings::look(config, start, &writer, &mut problems);
-    sockets::look(config, start, &mut problems);
-    limits::look(config, start, &writer, before, &mut problems);
+    rings::check(config, start, &writer, &mut problems);
+    sockets::check(config, start, &mut problems);
+    limits::check(config, start, &writer, before, &mut problems);
     problems.gather(start);
     problems
 }
 
 /// Checks the destinations of the stores for `run`. This starts threads, so the process must have changed its user.
-pub(crate) fn look_at_destinations(config: &Config) -> Result<(), Failure> {
+pub(crate) fn check_destinations(config: &Config) -> Result<(), Failure> {
     let mut problems = HostProblems::default();
-    destinations::look(config, &Start::Caller, &Writer::Own, Before::Start, &mut problems);
+    destinations::check(config, &Start::Caller, &Writer::Own, Before::Start, &mut problems);
     problems.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let Some(exit) = problems.stops.iter().map(|(_, exit)| *exit).min_by_key(|exit| *exit as u8) else { return Ok(()) };
     let lines: Vec<String> = problems.stops.iter().map(|(finding, _)| finding.to_string()).collect();
@@ -288,14 +288,14 @@ fn joins(config: &Config, problems: &mut HostProblems) {
 }
 
 fn refused(interface: &config::Interface, error: &NicError, problems: &mut HostProblems) {
-    let told = error.to_string();
+    let reported = error.to_string();
     // The text begins with the interface, but here the key shows it.
-    let what = told.strip_prefix(&format!("interface {:?}", interface.name)).unwrap_or(&told);
+    let what = reported.strip_prefix(&format!("interface {:?}", interface.name)).unwrap_or(&reported);
     problems.stop(format!("interface \"{}\"", interface.name), what.trim_start_matches([':', ' ']), Exit::Host);
 }
 
 /// Checks an interface as `run` does.
-fn look_at(config: &Config, settings: &config::Interface, problems: &mut HostProblems) -> Result<(), NicError> {
+fn check_interface(config: &Config, settings: &config::Interface, problems: &mut HostProblems) -> Result<(), NicError> {
     let interface = Interface::find(&settings.name)?;
     interface.check_not_default_route(settings.force)?;
     problems.warnings.extend(super::interface::filters::warnings(config, settings, &interface));
@@ -325,10 +325,10 @@ mod tests {
         let mut problems = HostProblems::default();
         cores(&config, &Start::Caller, &[0], &mut problems);
         assert_eq!(problems.stops.len(), 1, "{:?}", problems.stops);
-        let told = problems.stops[0].0.to_string();
+        let reported = problems.stops[0].0.to_string();
         let working = config.cores.iter().filter(|core| core.cpu != 0 && config::has_work(&config, &core.name));
         assert!(working.clone().count() > 10);
-        working.for_each(|core| assert!(told.contains(&format!("\"{}\"", core.name)), "{told}"));
+        working.for_each(|core| assert!(reported.contains(&format!("\"{}\"", core.name)), "{reported}"));
         let text =
             "[[ring.mirror]]\nname = \"m\"\ncore = \"c\"\nsource = \"h:1\"\nring = \"/dev/shm/m\"\nnuma_node = 700\n";
         let mut problems = HostProblems::default();

@@ -16,7 +16,7 @@ use crate::sys::process::privilege::Rights;
 use crate::sys::shared_memory::RingFile;
 
 /// Checks who can write or read each ring's file.
-pub(super) fn look(config: &Config, start: &Start, writer: &Writer, problems: &mut HostProblems) {
+pub(super) fn check(config: &Config, start: &Start, writer: &Writer, problems: &mut HostProblems) {
     for feed in &config.feeds {
         let Some(path) = &feed.publish else { continue };
         let key = format!("feed \"{}\": publish", feed.name);

@@ -10,7 +10,7 @@ use crate::config::{self, Config, Finding, Socket, Transport};
 use crate::sys::net::tcp;
 
 /// Tries to bind each address, without listening. So clients see no difference.
-pub(super) fn look(config: &Config, start: &Start, problems: &mut HostProblems) {
+pub(super) fn check(config: &Config, start: &Start, problems: &mut HostProblems) {
     interfaces(config, problems);
     let may_bind_low = start.service().map(|service| service.has("CAP_NET_BIND_SERVICE"));
     for socket in config::sockets(config) {

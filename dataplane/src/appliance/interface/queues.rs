@@ -104,8 +104,8 @@ mod tests {
             (2, Some(&both[..1]), ["no steering rule sends 239.1.1.2:9000 to", "\"sluice steer FILE | sudo sh\"", ""]),
             (1, Some(&both[..]), ["rule 2 sends it to queue 1", "\"sudo ethtool -N eth1 delete 2\"", "sluice steer"]),
         ] {
-            let told = of(queues, rules).expect_err("a group without a socket");
-            parts.iter().for_each(|part| assert!(told.contains(part), "{part}: {told}"));
+            let message = of(queues, rules).expect_err("a group without a socket");
+            parts.iter().for_each(|part| assert!(message.contains(part), "{part}: {message}"));
         }
     }
 

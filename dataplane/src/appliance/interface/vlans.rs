@@ -13,12 +13,12 @@ pub fn numbered(config: &Config) -> Result<Config, Finding> {
 
 fn numbered_by(config: &Config, number: impl Fn(&str) -> Option<u16>) -> Result<Config, Finding> {
     let mut numbered = config.clone();
-    for (feed, told) in numbered.feeds.iter_mut().zip(&config.feeds) {
-        for (side, told) in feed.sides.iter_mut().zip(&told.sides) {
-            if told.vlan.is_some() || !config.shares_a_group(told) {
+    for (feed, written) in numbered.feeds.iter_mut().zip(&config.feeds) {
+        for (side, written) in feed.sides.iter_mut().zip(&written.sides) {
+            if written.vlan.is_some() || !config.shares_a_group(written) {
                 continue;
             }
-            let join = told.join.as_deref().unwrap_or_default();
+            let join = written.join.as_deref().unwrap_or_default();
             side.vlan = number(join);
             if side.vlan.is_none() {
                 let key = format!("feed \"{}\" side \"{}\": vlan", feed.name, side.name);
@@ -96,9 +96,12 @@ mod tests {
 
     #[test]
     fn a_number_that_is_missing_or_there_twice_is_told() {
-        let told = vlans(TWO, |_| None).expect_err("no VLAN interface");
-        assert!(told.contains("side \"A\": vlan: is missing") && told.contains("join = \"feed-a\""), "{told}");
-        let told = vlans(TWO, |_| Some(100)).expect_err("the same VLAN");
-        assert!(told.contains("side \"B\": groups: feed \"x\" side \"A\" already uses 239.1.1.1:1 on eth1"), "{told}");
+        let written = vlans(TWO, |_| None).expect_err("no VLAN interface");
+        assert!(written.contains("side \"A\": vlan: is missing") && written.contains("join = \"feed-a\""), "{written}");
+        let written = vlans(TWO, |_| Some(100)).expect_err("the same VLAN");
+        assert!(
+            written.contains("side \"B\": groups: feed \"x\" side \"A\" already uses 239.1.1.1:1 on eth1"),
+            "{written}"
+        );
     }
 }

@@ -114,7 +114,7 @@ fn plan_stores(
     let streams_max = config.feeds.iter().map(|feed| feed.streams_max()).max().unwrap_or(1);
     for store in &config.stores {
         // A wrong value is a mistake in the configuration, not a fault of the host.
-        hand_over::destinations(store)?;
+        hand_over::destinations(config, store, store)?;
         let writes = |feed: &&config::Feed| feed.store.as_ref() == Some(&store.name);
         let files = config.feeds.iter().filter(writes).flat_map(|f| &f.sides).any(|s| s.source == SourceKind::File);
         let (cores, mut writers) = (config.writer_cores(store), Vec::new());
@@ -136,7 +136,7 @@ fn plan_stores(
             writers.push((parts, stored));
         }
         let destinations = |part: &config::Store| {
-            hand_over::destinations(part).map_err(|wrong| StoreError::Unsupported(wrong.message))
+            hand_over::destinations(config, store, part).map_err(|wrong| StoreError::Unsupported(wrong.message))
         };
         let (writers, parts) =
             open_store(store, writers, destinations).map_err(|error| Failure::host(error.to_string()))?;

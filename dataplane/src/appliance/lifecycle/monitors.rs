@@ -17,6 +17,7 @@ use crate::metrics::process::{LogReader, ProcessMetrics};
 use crate::metrics::table::Sources;
 use crate::needs::filters::FilteredSide;
 use crate::ring::replication::metrics::RingStatus;
+use crate::ring::replication::readers::RingsWithReaders;
 use crate::store::plan::{StoreView, store_books};
 use crate::store::status::whole::Stores;
 use crate::sys::xdp::program::{Reason, XdpProgram};
@@ -128,7 +129,7 @@ pub fn status(
     sources.add(capture.clone());
     sources.add(Arc::new(Stores(stores.to_vec())));
     if !rings.is_empty() {
-        sources.add(Arc::new(rings));
+        sources.add(Arc::new(RingsWithReaders::new(rings)));
     }
     if !planned.requests.0.is_empty() {
         sources.add(Arc::new(RequestServers(planned.requests, servers)));

@@ -29,7 +29,7 @@ impl Appliance {
         // First, because every other thread would inherit them.
         let mut kept = KeptLinks::received();
         privileges::prepare(config)?;
-        host_check::look_at_destinations(config)?;
+        host_check::check_destinations(config)?;
         let config = &vlans::numbered(config).map_err(|finding| Failure::usage(finding.to_string()))?;
         // Later threads inherit this, and the threads of the cores then choose their own CPU. If no CPU is left (two cores on two CPUs),
         // the scheduler decides.

@@ -56,11 +56,11 @@ impl Limiter {
     /// The lines that were left out in past windows (`all`: also in the current one), by place. Each is returned once.
     pub fn left_out(&self, now_ms: i64, all: bool) -> Vec<(LogCallSite, u64)> {
         let over = |slot: &&Slot| all || now_ms - slot.begun_ms.load(Ordering::Relaxed) >= WINDOW_MS;
-        let told = |slot: &Slot| {
+        let summary = |slot: &Slot| {
             let lines = slot.left_out.swap(0, Ordering::Relaxed);
             (lines > 0).then(|| slot.place.get().map(|place| (*place, lines))).flatten()
         };
-        self.slots.iter().filter(over).filter_map(told).collect()
+        self.slots.iter().filter(over).filter_map(summary).collect()
     }
 
     fn slot(&self, place: LogCallSite) -> Option<&Slot> {

@@ -134,9 +134,9 @@ where
 /// Whether standard error is the journal stream that systemd opened for this process. `JOURNAL_STREAM` has its device and inode
 /// (systemd.exec(5)). A child process with another standard error also has this variable.
 fn goes_to_journal() -> bool {
-    let told = std::env::var("JOURNAL_STREAM").unwrap_or_default();
+    let journal_stream = std::env::var("JOURNAL_STREAM").unwrap_or_default();
     let own = io::stderr().as_fd().try_clone_to_owned().and_then(|stderr| File::from(stderr).metadata());
-    own.is_ok_and(|own| told == format!("{}:{}", own.dev(), own.ino()))
+    own.is_ok_and(|own| journal_stream == format!("{}:{}", own.dev(), own.ino()))
 }
 
 /// The number of the level in syslog.
@@ -218,7 +218,7 @@ pub fn configure(control: &Control) -> Result<(), String> {
 }
 
 fn write_lines(inbox: &Receiver<LogLine>) {
-    let (mut dropped_told, mut given_up) = (0, false);
+    let (mut dropped_reported, mut given_up) = (0, false);
     loop {
         let line = inbox.recv_timeout(TELL_EVERY);
         // Not at the start, because all threads must change the user together. If this is refused, the thread continues to write.
@@ -229,17 +229,17 @@ fn write_lines(inbox: &Receiver<LogLine>) {
         match line {
             Ok(LogLine::Text(text)) => write_line(&text),
             Ok(LogLine::Flush(done)) => {
-                tell(&mut dropped_told, true);
+                tell(&mut dropped_reported, true);
                 while let Ok(LogLine::Text(text)) = inbox.try_recv() {
                     write_line(&text);
                 }
                 let _ = done.send(());
             }
-            Err(RecvTimeoutError::Timeout) => tell(&mut dropped_told, false),
+            Err(RecvTimeoutError::Timeout) => tell(&mut dropped_reported, false),
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        if DROPPED.load(Ordering::Relaxed) != dropped_told {
-            tell(&mut dropped_told, false);
+        if DROPPED.load(Ordering::Relaxed) != dropped_reported {
+            tell(&mut dropped_reported, false);
         }
     }
 }
@@ -249,13 +249,13 @@ fn write_line(text: &[u8]) {
 }
 
 /// Reports dropped lines as usual log lines, which the thread writes next.
-fn tell(dropped_told: &mut u64, all: bool) {
+fn tell(dropped_reported: &mut u64, all: bool) {
     for (place, lines) in LIMITER.left_out(clock::monotonic_coarse_ms(), all) {
         let (file, line, seconds) = (place.file, place.line, WINDOW_MS / 1_000);
         tracing::warn!(lines, file, line, "left out log lines: one place in the code logged too often in {seconds} s");
     }
     let dropped = DROPPED.load(Ordering::Relaxed);
-    let lines = dropped - std::mem::replace(dropped_told, dropped);
+    let lines = dropped - std::mem::replace(dropped_reported, dropped);
     if lines > 0 {
         tracing::warn!(lines, total = dropped, "dropped log lines: standard error was too slow");
     }

@@ -11,7 +11,7 @@ use crate::runtime::link::{LinkReceiver, LinkSender};
 const PRINTS_PER_ITEM: usize = 4;
 
 /// Bytes for each place of the link.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) const HEADER_LINK_BYTES: usize = size_of::<Header>() + PRINTS_PER_ITEM * size_of::<u64>();
 
 pub(in crate::capture) struct HeaderSender {

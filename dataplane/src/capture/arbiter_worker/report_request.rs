@@ -106,6 +106,7 @@ impl ReportRequest {
         for part in self.parts.iter().map(|part| part.findings()) {
             all.found.add(&part.found);
             all.not_stored += part.not_stored;
+            all.gaps.add(&part.gaps);
         }
         all
     }
@@ -134,7 +135,7 @@ impl ReportRequest {
         let known = shown.found.notices.len();
         shown.found.notices.extend_from_slice(&new.found.notices[known..]);
         (shown.found.unplaced, shown.found.summed) = (new.found.unplaced, new.found.summed);
-        shown.not_stored = new.not_stored;
+        (shown.not_stored, shown.gaps) = (new.not_stored, new.gaps);
         true
     }
 

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use super::Outlet;
+use super::recent_gaps::TimedGap;
 use crate::capture::received::MissingMessages;
 use crate::capture::stats::ArbiterCounter;
 use crate::feed::arbiter::output::{Copied, CopiedRecord, MessageSpan, StoreItem};
@@ -134,6 +135,9 @@ impl Sink for Outlet {
     }
 
     fn stream_begin(&mut self, stream: StreamId, key: &SessionKey, run: u32, base: u64) {
+        if let Some(known) = self.runs.get_mut(stream.0 as usize) {
+            *known = Some((*key, run));
+        }
         let capture_ns = self.event_ns();
         if let Some(publisher) = &mut self.publisher {
             publisher.stream_begin(stream, key, run, base, capture_ns);
@@ -216,6 +220,9 @@ impl Sink for Outlet {
         let capture_ns = self.event_ns();
         if let Some(publisher) = &mut self.publisher {
             publisher.gap(stream, first, last, capture_ns);
+        }
+        if let Some(&Some((session, run))) = self.runs.get(stream.0 as usize) {
+            self.gaps.push(TimedGap { session, run, first, last, time_ns: capture_ns });
         }
         self.pack(CopiedRecord { stream, sequence: first, kind: Copied::Gap { last, capture_ns } });
     }

@@ -40,15 +40,15 @@ impl Outlet {
         self.staged.push(emission);
     }
 
-    pub fn take_home(&mut self) -> usize {
-        let mut home = 0;
+    pub fn take_returned(&mut self) -> usize {
+        let mut freed = 0;
         let pool = self.pool.as_mut().expect("started");
         while let Some(token) = self.copy_returns.pop() {
             pool.give_back(token);
-            home += 1;
+            freed += 1;
         }
         self.counters.set(ArbiterCounter::CopyFramesHome, pool.free() as u64);
-        home
+        freed
     }
 
     /// Returns a frame to its area. The link has a place for each frame of the area, so it is never full.

@@ -1,6 +1,7 @@
 //! Sends unplaced packets to the store. Live, they have a budget of their own, so they never displace messages.
 
 use super::Outlet;
+use super::recent_gaps::RecentGaps;
 use super::sink::COPY_FRAME_BYTES;
 use crate::feed::arbiter::findings::Findings;
 use crate::feed::arbiter::output::{MessageSpan, StoreItem};
@@ -17,6 +18,7 @@ pub(crate) struct FeedFindings {
     pub found: Findings,
     /// Unplaced packets that the store did not get.
     pub not_stored: u64,
+    pub gaps: RecentGaps,
 }
 
 /// The unplaced packets for the next frame to the store.

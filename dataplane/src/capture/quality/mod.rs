@@ -11,7 +11,7 @@ use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED};
 use crate::metrics::table::StoredCounts;
 use crate::units::Side;
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) mod lost_here;
 mod text;
 pub(crate) mod unplaced;

@@ -90,7 +90,7 @@ impl FrameFaults {
         }
     }
 
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub fn set_nic_removes_tags(&self, removes: bool) {
         self.nic_removes_tags.store(removes, Ordering::Relaxed);
     }

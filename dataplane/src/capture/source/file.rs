@@ -119,14 +119,14 @@ impl FileSource {
     }
 
     /// Lets a second thread read and decompress the rest of a large file. A pipe gets none: a packet must not wait for the next ones.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn read_ahead(&mut self) {
         self.input.wants_thread = self.input.is_file();
     }
 
     /// The short path of [`FileSource::next`]. Nearly every packet is in the buffer already, and needs nothing but its header. For all
     /// others this returns `None`, and changes nothing.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     #[inline(always)]
     pub(crate) fn next_ordinary(&mut self) -> Option<FilePacket<'_>> {
         if self.trailer.is_some() {
@@ -136,7 +136,7 @@ impl FileSource {
     }
 
     /// The bytes of the packet that came last.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     #[inline(always)]
     pub(crate) fn last_frame(&self) -> &[u8] {
         self.input.bytes(self.last.0, self.last.1)

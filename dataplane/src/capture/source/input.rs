@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use self::ahead::Ahead;
 use super::errors::SourceError;
-use super::packed::{self, MAGIC_BYTES, Packing, Peeked, Unpacker};
+use crate::disk::unpack::{self, MAGIC_BYTES, Packing, Peeked, Unpacker};
 use crate::sync::prefetch::prefetch;
 
 /// First size of the buffer. One read call then covers some thousand packets.
@@ -27,7 +27,7 @@ const PACKINGS_MAX: usize = 64;
 /// The uncompressed stream.
 pub(super) struct Input {
     pub(super) name: String,
-    reader: Peeked,
+    reader: Peeked<'static>,
     /// A second thread that has the reader.
     ahead: Option<Ahead>,
     /// Such a thread may start.
@@ -75,7 +75,7 @@ impl Input {
         Ok(input)
     }
 
-    fn take_reader(&mut self) -> Peeked {
+    fn take_reader(&mut self) -> Peeked<'static> {
         match self.ahead.take() {
             Some(ahead) => Peeked::new(Box::new(ahead)),
             None => std::mem::replace(&mut self.reader, Peeked::new(Box::new(io::empty()))),
@@ -88,7 +88,7 @@ impl Input {
             let what = format!("compressed more than {PACKINGS_MAX} times: decompress it first");
             return Err(SourceError::Format { name: self.name.clone(), what });
         }
-        let unpacker = Unpacker::new(self.take_reader()).map_err(|source| SourceError::Read {
+        let unpacker = Unpacker::new(self.take_reader(), is_capture).map_err(|source| SourceError::Read {
             name: self.name.clone(),
             offset: self.end_offset(),
             source,
@@ -114,7 +114,7 @@ impl Input {
 
     /// The compressions: `gzip`, `xz in gzip`; empty if there is none.
     pub(super) fn packings(&self) -> String {
-        packed::names(&self.packings)
+        unpack::names(&self.packings)
     }
 
     /// Compressed bytes read so far, and the total if it is known.
@@ -256,4 +256,11 @@ impl Read for Counted {
         self.bytes.fetch_add(read as u64, Ordering::Relaxed);
         Ok(read)
     }
+}
+
+/// Whether a capture begins with these bytes.
+fn is_capture(bytes: &[u8]) -> bool {
+    bytes
+        .first_chunk()
+        .is_some_and(|magic| crate::wire::pcap::file_kind(*magic) != crate::wire::pcap::FileKind::Unknown)
 }

@@ -4,8 +4,8 @@ use core::ops::Range;
 
 use super::errors::{DamageLog, SourceError};
 use super::input::Input;
-use super::packed::Packing;
 use super::pcap_header;
+use crate::disk::unpack::Packing;
 use crate::wire::packet::LinkType;
 use crate::wire::pcap::{self, FileKind, PCAP_HEADER_BYTES};
 

@@ -32,7 +32,7 @@ struct Wrapping {
 }
 
 impl Wrapping {
-    fn look(&mut self, now: u32) -> u64 {
+    fn update(&mut self, now: u32) -> u64 {
         self.total += u64::from(now.wrapping_sub(std::mem::replace(&mut self.seen, now)));
         self.total
     }
@@ -128,7 +128,7 @@ impl FrameQueue for LibpcapQueue {
         if let Some((source, _)) = &mut self.open
             && let Ok(counts) = source.counts()
         {
-            self.lost.look(counts.dropped);
+            self.lost.update(counts.dropped);
         }
         [self.oversize, self.lost.total, 0, 0]
     }

@@ -14,7 +14,6 @@ mod joined;
 pub mod libpcap;
 #[cfg(feature = "libpcap")]
 pub mod live;
-mod packed;
 mod pcap_header;
 mod pcapng;
 pub(crate) mod times;

@@ -27,7 +27,7 @@ impl WrongTimes {
     }
 
     /// Adds those of another file.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub fn join(&mut self, other: WrongTimes) {
         (self.back, self.zero) = (self.back + other.back, self.zero + other.zero);
     }

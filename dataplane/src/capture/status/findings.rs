@@ -1,10 +1,11 @@
-//! Unplaced packets and copies that differ, in the status, the metrics and the health.
+//! Unplaced packets, copies that differ and the last gaps, in the status, the metrics and the health.
 
 use serde_json::{Value, json};
 
 use crate::capture::metrics::{FEED_GAP, FEED_UNIQUE, NOT_STORED, UNPLACED};
 use crate::capture::plan::FeedView;
 use crate::feed::arbiter::ArbiterReport;
+use crate::feed::arbiter::findings::Notice;
 use crate::feed::arbiter::unplaced::Reason;
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
 use crate::metrics::table::Sample;
@@ -33,8 +34,17 @@ pub(super) fn add_json(feed: &FeedView, json: &mut Value) {
         findings.found.unplaced.reasons().map(|(reason, packets)| (reason.label().to_string(), json!(packets)));
     json["unplaced"] = Value::Object(counts.collect());
     json["lost_unplaced"] = json!(findings.not_stored);
-    let lines = findings.found.lines().into_iter();
-    json["findings"] = lines.map(|(line, fault)| json!({"line": line, "fault": fault})).collect();
+    // The lines of the notices come first, then one for each reason.
+    let is_loss = |at: usize| matches!(findings.found.notices.get(at), Some(Notice::UnknownLoss { .. }));
+    let reasons: Vec<_> = findings.found.unplaced.reasons().filter(|(_, packets)| *packets > 0).collect();
+    let reason = |at: usize| Some(reasons.get(at.checked_sub(findings.found.notices.len())?)?.0.label());
+    let row = |(at, (line, fault)): (usize, (String, bool))| json!({"line": line, "fault": fault, "unknown_loss": is_loss(at), "reason": reason(at)});
+    json["findings"] = findings.found.lines().into_iter().enumerate().map(row).collect();
+    let gaps = findings.gaps.iter().rev().map(|gap| {
+        let stream = format!("{}/r{}", gap.session, gap.run);
+        json!({"stream": stream, "first": gap.first, "last": gap.last, "time_ns": gap.time_ns})
+    });
+    (json["last_gaps"], json["first_gap_ns"]) = (gaps.collect(), json!(findings.gaps.first_ns));
 }
 
 pub(super) fn health(feed: &FeedView, out: &mut Vec<Sign>) {

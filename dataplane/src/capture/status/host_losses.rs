@@ -10,7 +10,7 @@ use crate::capture::queue_worker::faults::FrameFaults;
 use crate::capture::stats::{ArbiterCounter, QueueCounter, SideCounter};
 use crate::metrics::table::Sample;
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 impl CaptureStatus {
     /// Adds the second table of each queue's counters, by the queue's place in the plan.
     pub(crate) fn with_faults(self, faults: Vec<Arc<FrameFaults>>) -> CaptureStatus {

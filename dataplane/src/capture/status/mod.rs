@@ -139,7 +139,7 @@ impl CaptureStatus {
     }
 
     /// The unplaced packets since the start.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn unplaced(&self) -> quality::unplaced::UnplacedPackets {
         let mut all = quality::unplaced::UnplacedPackets::default();
         for feed in &self.feeds {

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::cli::store::failure;
+use crate::cli::shown::failure;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::history::answer::{Answer, RequestServer};
 use crate::store::StoreError;

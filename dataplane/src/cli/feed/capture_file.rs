@@ -130,12 +130,12 @@ pub struct FileDamage {
 
 pub fn damage_of(source: &FileSource) -> Vec<FileDamage> {
     let file = source.name();
-    let told = source.damage().iter();
+    let damaged = source.damage().iter();
     let mut list: Vec<FileDamage> =
-        told.map(|d| FileDamage { file: file.to_string(), offset: d.offset, what: d.what.clone() }).collect();
-    let untold = source.damage_count() - list.len() as u64;
-    if let (true, Some(last)) = (untold > 0, list.last()) {
-        let what = format!("{untold} more damaged places after this one");
+        damaged.map(|d| FileDamage { file: file.to_string(), offset: d.offset, what: d.what.clone() }).collect();
+    let unreported = source.damage_count() - list.len() as u64;
+    if let (true, Some(last)) = (unreported > 0, list.last()) {
+        let what = format!("{unreported} more damaged places after this one");
         list.push(FileDamage { file: file.to_string(), offset: last.offset, what });
     }
     list

@@ -350,10 +350,10 @@ mod tests {
     fn a_count_is_refused_as_a_count_with_its_least() {
         assert_eq!((messages("1.5k"), rate("20k")), (Ok(1_500), Ok(20_000)));
         for wrong in ["1x", "0", ""] {
-            let told = messages(wrong).expect_err("no count");
+            let message = messages(wrong).expect_err("no count");
             assert!(
-                told.starts_with(&format!("\"{wrong}\" is not a count; write how many, at least 100 a run")),
-                "{told}"
+                message.starts_with(&format!("\"{wrong}\" is not a count; write how many, at least 100 a run")),
+                "{message}"
             );
         }
         assert_eq!(messages("1.5"), Err("\"1.5\" is not a whole number".into()));

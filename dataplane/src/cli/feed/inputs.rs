@@ -358,7 +358,7 @@ impl Merge {
         }
         if !alone {
             open.advance();
-            self.look(at);
+            self.show_progress(at);
             return self.open[at].file.head().is_some() && !self.inputs.interrupted;
         }
         let Open { file: capture, times, .. } = open;
@@ -380,7 +380,7 @@ impl Merge {
     }
 
     /// From time to time: updates the progress bar, and checks for a signal.
-    fn look(&mut self, at: usize) {
+    fn show_progress(&mut self, at: usize) {
         let CaptureFile { source, pipe, .. } = &self.open[at].file;
         if source.packets().is_multiple_of(PROGRESS_PACKETS) {
             self.bar.set_position(self.read + source.progress().0);

@@ -154,8 +154,8 @@ pub fn look(args: &LiveArgs, take: &mut dyn FnMut(LiveEvent<'_>) -> ControlFlow<
     };
     watch.announcements.begin(now_ns);
     match args.source {
-        LiveSourceKind::AfXdp => look_af_xdp(args, &interface, &mut watch, take),
-        LiveSourceKind::Libpcap => look_libpcap(args, name, &mut watch, take),
+        LiveSourceKind::AfXdp => read_af_xdp(args, &interface, &mut watch, take),
+        LiveSourceKind::Libpcap => read_libpcap(args, name, &mut watch, take),
     }
 }
 
@@ -188,7 +188,7 @@ impl Watch {
     }
 }
 
-fn look_af_xdp(
+fn read_af_xdp(
     args: &LiveArgs,
     interface: &Interface,
     watch: &mut Watch,
@@ -349,7 +349,7 @@ impl Rig {
 }
 
 #[cfg(feature = "libpcap")]
-fn look_libpcap(
+fn read_libpcap(
     args: &LiveArgs,
     name: &str,
     watch: &mut Watch,
@@ -400,10 +400,10 @@ fn filter(groups: &[SocketAddr]) -> String {
 }
 
 #[cfg(not(feature = "libpcap"))]
-fn look_libpcap(
+fn read_libpcap(
     _: &LiveArgs,
     name: &str,
-    _: &Watch,
+    _: &mut Watch,
     _: &mut dyn FnMut(LiveEvent<'_>) -> ControlFlow<()>,
 ) -> Result<LiveReport, Failure> {
     Err(Failure::usage(format!(

@@ -19,12 +19,12 @@ const FRAMES_BYTES_MAX: u64 = 16 << 30;
 /// Time between two checks for signals, and two updates of the progress bar.
 const LOOK_NS: i64 = 50 * NANOS_PER_MILLI;
 /// A pause of at least this length is announced, so that the user knows why no frame comes.
-const SILENCE_TOLD_NS: i64 = 5 * NANOS_PER_SECOND;
+const SILENCE_REPORTED_NS: i64 = 5 * NANOS_PER_SECOND;
 
 /// Arguments of `sluice feed play`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Captures to play: pcap or pcapng, plain, gzip or zstd; `-` reads standard input. Several are merged by timestamp.
+    /// Captures to play: pcap or pcapng, plain or compressed; `-` reads standard input. Several are merged by timestamp.
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<String>,
     /// Interface to send from. With one interface all frames leave there. With several, each file has its own; for a single file, the
@@ -215,10 +215,10 @@ fn send(frames: &Frames, lanes: &mut [PacketSender], pace: Pace) -> Result<(Play
     let signals = Signals::take().map_err(|error| Failure::host(format!("feed play: signalfd: {error}")))?;
     let bar = styled_bar(frames.len() as u64, "{bar:40} {pos}/{len} frames, {per_sec}, {eta} left");
     let (mut finished, mut looked_ns) = (true, clock::monotonic_ns());
-    let mut told = 0;
+    let mut reported = 0;
     let played = play(frames, lanes, pace, &mut |done| {
-        if let Some(silence) = silence(frames, pace, done as usize).filter(|_| done > told) {
-            told = done;
+        if let Some(silence) = silence(frames, pace, done as usize).filter(|_| done > reported) {
+            reported = done;
             bar.suspend(|| {
                 eprintln!(
                     "sluice: feed play: pause of {silence}, as in the capture; --silence-max 1s shortens such pauses"
@@ -241,7 +241,7 @@ fn send(frames: &Frames, lanes: &mut [PacketSender], pace: Pace) -> Result<(Play
 fn silence(frames: &Frames, pace: Pace, next: usize) -> Option<Span> {
     let Pace::Stamps { speed } = pace else { return None };
     let silence_ns = (frames.silence_ns(next) as f64 / speed) as i64;
-    (silence_ns >= SILENCE_TOLD_NS).then(|| Span(Duration::from_secs((silence_ns / NANOS_PER_SECOND) as u64)))
+    (silence_ns >= SILENCE_REPORTED_NS).then(|| Span(Duration::from_secs((silence_ns / NANOS_PER_SECOND) as u64)))
 }
 
 /// Frames that each interface has dropped since it exists.

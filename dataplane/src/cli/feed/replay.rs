@@ -58,7 +58,7 @@ pub fn run(args: Args) -> Outcome {
     protocol::print_others(settled);
     let mut image = load(settled.fixed().unwrap_or(Protocol::IexTp))?;
     if image.packets() == 0 {
-        let Some(found) = look(&args, settled)? else { return Ok(Exit::NothingFound) };
+        let Some(found) = find_protocol(&args, settled)? else { return Ok(Exit::NothingFound) };
         image = load(found)?;
     }
     // Until here there is nothing to report, and a signal ends the process.
@@ -100,7 +100,7 @@ pub fn run(args: Args) -> Outcome {
 }
 
 /// Finds the protocol of a file without known packets. If there is none, explains what the file contains.
-fn look(args: &Args, transport: Transport) -> Result<Option<Protocol>, Failure> {
+fn find_protocol(args: &Args, transport: Transport) -> Result<Option<Protocol>, Failure> {
     if inputs::is_pipe(&args.file) {
         let what = "no packet of this protocol: give --protocol, or use a file instead of a pipe";
         return Err(Failure { message: format!("{}: {what}", args.file), exit: Exit::NothingFound });

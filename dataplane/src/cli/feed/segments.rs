@@ -166,13 +166,13 @@ pub struct LeftOut {
 }
 
 /// Most lines about other traffic. Each multicast group has a line in any case.
-const OTHERS_TOLD: usize = 12;
+const OTHERS_SHOWN: usize = 12;
 
 /// Prints the lines on standard error. `of` names the input, and ends with a space.
 pub fn print_left_out(of: &str, left_out: &[LeftOut]) {
     let is_group = |line: &&LeftOut| line.group.is_some_and(|group| is_routed_group(group.ip()));
     let (groups, others): (Vec<&LeftOut>, Vec<&LeftOut>) = left_out.iter().partition(is_group);
-    let (others, more) = others.split_at(others.len().min(OTHERS_TOLD));
+    let (others, more) = others.split_at(others.len().min(OTHERS_SHOWN));
     for LeftOut { group, frames, why } in groups.iter().chain(others) {
         let to = group.map_or(String::new(), |group| format!(" to {group}"));
         eprintln!("sluice: {of}{}{to} in no stream: {why}", counted(*frames, "frame"));

@@ -37,7 +37,7 @@ const TRUTH: &str = "truth.json";
 /// Arguments of `sluice feed split`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// The capture: pcap or pcapng, plain, gzip or zstd; `-` reads standard input.
+    /// The capture: pcap or pcapng, plain or compressed; `-` reads standard input.
     pub file: String,
     /// The directory for a.pcap, b.pcap and truth.json. It is created if necessary. Earlier files of this command are replaced.
     #[arg(long, value_parser = values::path_argument())]

@@ -8,14 +8,14 @@ use serde_json::json;
 use super::{check_directory_name, gaps, progress_bar};
 use crate::appliance::output::remove_when_interrupted;
 use crate::cli::{Exit, Failure, Outcome};
+use crate::disk::location::is_same;
+use crate::disk::location::{Location, LocationError};
 use crate::disk::output::Writer;
 use crate::ledger::archive::{ReadError, Reader, Watch, directory_of};
 use crate::ledger::transfer::export::{
     ExportError, Exported, Form, Refusal, Replace, Report, Selection, Settings, follow, to_place, to_stream,
 };
 use crate::ledger::transfer::galexie::{Layout, Manifest};
-use crate::ledger::transfer::location::is_same;
-use crate::ledger::transfer::location::{Location, LocationError};
 use crate::ledger::transfer::names;
 use crate::units::counted;
 use crate::values;

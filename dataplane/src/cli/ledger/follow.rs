@@ -20,6 +20,7 @@ use crate::ledger::client::query::Range;
 use crate::ledger::client::socket::tls::TlsError;
 use crate::ledger::client::token as bearer;
 use crate::ledger::meta_stream;
+#[cfg(feature = "check-xdr")]
 use crate::ledger::meta_stream::chain::Link;
 use crate::values;
 
@@ -143,12 +144,7 @@ pub fn run(mut args: Args) -> Outcome {
 }
 
 fn follower(args: &Args, range: Range, resume: Option<&Resume>) -> Result<Follower<fn(Notice<'_>)>, Failure> {
-    let mut follower =
-        Follower::with_notice(&args.url, range, settings(args)?, log as fn(Notice<'_>)).map_err(failure)?;
-    follower.tell_waiting(|wanted, next| {
-        tracing::info!("waiting for ledger {wanted}: the server's next one is {next}");
-    });
-    follower.tell_connected(|url, run| tracing::info!(server = %url, run = run.unwrap_or("unnamed"), "connected"));
+    let mut follower = logging_follower(&args.url, range, settings(args)?)?;
     if args.check_xdr {
         follower.check_each();
     }
@@ -157,6 +153,16 @@ fn follower(args: &Args, range: Range, resume: Option<&Resume>) -> Result<Follow
         Some((None, Some(run))) => follower.expect_run(run),
         _ => {}
     }
+    Ok(follower)
+}
+
+/// A follower that logs its connections and their errors.
+pub(super) fn logging_follower(url: &str, range: Range, settings: FollowSettings) -> Result<Follower, Failure> {
+    let mut follower = Follower::with_notice(url, range, settings, log as fn(Notice<'_>)).map_err(failure)?;
+    follower.tell_waiting(|wanted, next| {
+        tracing::info!("waiting for ledger {wanted}: the server's next one is {next}");
+    });
+    follower.tell_connected(|url, run| tracing::info!(server = %url, run = run.unwrap_or("unnamed"), "connected"));
     Ok(follower)
 }
 
@@ -227,7 +233,7 @@ fn follow(
             Ok(None) => return Ok(Exit::Done),
             Err(error) => return Err(failure_of(error, follower, files.as_ref().map(|(_, resume)| &**resume))),
         };
-        LOGGED.with_borrow_mut(Vec::clear);
+        forget_errors();
         check(args, &received.ledger, &mut newer)?;
         if let Some((dump, resume)) = &files {
             let ledger = &received.ledger;
@@ -292,7 +298,7 @@ fn parse_limit(text: &str) -> Result<i64, String> {
     }
 }
 
-fn parse_retry(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_retry(text: &str) -> Result<Duration, String> {
     values::duration(text).map(|span| span.0)
 }
 
@@ -341,6 +347,11 @@ thread_local! {
     static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
+/// A ledger has come: the next error is logged again.
+pub(super) fn forget_errors() {
+    LOGGED.with_borrow_mut(Vec::clear);
+}
+
 /// Logs each connection error once, until a ledger comes.
 fn log(notice: Notice<'_>) {
     let Notice::Retrying { error, wait_ns } = notice else { return };
@@ -356,7 +367,7 @@ fn log(notice: Notice<'_>) {
 }
 
 /// As [`failure`], with the hashes of another history, and with advice for missing ledgers.
-fn failure_of(error: FollowError, follower: &Follower, resume: Option<&Resume>) -> Failure {
+pub(super) fn failure_of(error: FollowError, follower: &Follower, resume: Option<&Resume>) -> Failure {
     if let Some(foreign) = follower.foreign() {
         let before = resume.filter(|_| follower.last().is_none());
         let message = before.map_or_else(|| foreign.to_string(), |resume| resume.refusal(&foreign.0));

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 use super::progress_bar;
 use crate::cli::{Exit, Failure, Outcome};
+use crate::disk::location::{Location, LocationError};
 use crate::ledger::archive::Reader;
 use crate::ledger::client::files;
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::transfer::import::{self, ImportError};
 use crate::ledger::transfer::listing::{self, Listing};
-use crate::ledger::transfer::location::{Location, LocationError};
 use crate::ledger::transfer::names;
 use crate::ledger::transfer::ranges::Ranges;
 use crate::units::counted;
@@ -56,15 +56,8 @@ pub(super) fn command() -> clap::Command {
     <Args as clap::Args>::augment_args(clap::Command::new(NAME)).about(about).display_order(100)
 }
 
-/// Its arguments, if the program was called with this verb.
-pub(in crate::cli) fn given(matches: &ArgMatches) -> Option<&ArgMatches> {
-    let (noun, verbs) = matches.subcommand()?;
-    verbs.subcommand().filter(|(verb, _)| (noun, *verb) == ("ledger", NAME)).map(|(_, flags)| flags)
-}
-
-pub(in crate::cli) fn run(matches: &ArgMatches) -> Outcome {
-    let args = Args::from_arg_matches(given(matches).expect("the only verb without a variant"));
-    let args = args.map_err(|error| Failure::usage(error.to_string()))?;
+pub(super) fn run(flags: &ArgMatches) -> Outcome {
+    let args = Args::from_arg_matches(flags).map_err(|error| Failure::usage(error.to_string()))?;
     let (start, end) = (args.start.unwrap_or(0), args.end.unwrap_or(SEQUENCE_MAX));
     if start > end {
         return Err(Failure::usage(format!("ledgers {start} to {end}: the end is before the start")));

@@ -7,6 +7,8 @@ use serde_json::json;
 
 use super::{gaps, progress_bar};
 use crate::cli::{Exit, Failure, Outcome};
+use crate::disk::location::Location;
+use crate::disk::location::is_same;
 use crate::ledger::archive::format::Bounds;
 use crate::ledger::archive::writer::WriterSettings;
 use crate::ledger::archive::{
@@ -16,8 +18,6 @@ use crate::ledger::source::network_of;
 use crate::ledger::transfer::galexie;
 use crate::ledger::transfer::import;
 use crate::ledger::transfer::import::{ImportError, ImportSettings, Imported, UnreadRest};
-use crate::ledger::transfer::location::Location;
-use crate::ledger::transfer::location::is_same;
 use crate::ledger::transfer::names;
 use crate::ledger::transfer::ranges::Ranges;
 use crate::values;
@@ -33,7 +33,7 @@ pub struct Args {
     /// The source: a directory, a file, s3://, gs://, az:// (credentials from the environment), or `-` for standard input.
     ///
     /// A directory can have ledger-<sequence>.xdr files, a Galexie data lake, meta streams, or the ledgers of another server or import. A
-    /// file can be a meta stream, a single LedgerCloseMeta, or an object of a data lake. Files can be compressed with gzip or zstd.
+    /// file can be a meta stream, a single LedgerCloseMeta, or an object of a data lake. Files can be compressed with gzip, zstd, xz, bzip2 or lz4.
     pub source: String,
     /// The data directory for the ledgers.
     #[arg(long, value_name = "DIR", value_parser = values::path_argument())]

@@ -1,4 +1,4 @@
-//! `sluice ledger`: serve and follow a stream of ledgers, measure it, export and import ledgers.
+//! `sluice ledger`: serve and follow a stream of ledgers, print its events, measure it, export and import ledgers.
 //!
 //! May use: every library module. Never does: more than parse, call and print.
 
@@ -8,10 +8,12 @@ use super::{Failure, Outcome};
 use crate::disk::output;
 
 pub mod bench;
+#[cfg(feature = "appliance")]
+mod events;
 mod exec;
 pub mod export;
 pub mod follow;
-pub(super) mod gaps;
+mod gaps;
 pub mod import;
 mod old_args;
 pub mod serve;
@@ -19,8 +21,8 @@ pub(super) mod server;
 
 /// The verbs of `sluice ledger`.
 #[derive(clap::Subcommand, Debug)]
-// This enum is released, so `gaps` is no variant of it.
-#[command(subcommands = [gaps::command()])]
+// This enum is released, so `gaps` and `events` are no variants of it.
+#[command(subcommands = newer_verbs())]
 pub enum Command {
     /// Stream ledgers from a source to subscribers while the ledgers are being written, and store them.
     Serve(Box<serve::Args>),
@@ -55,6 +57,29 @@ pub(super) fn join_servers(command: &mut Command, matches: &clap::ArgMatches) ->
         _ => {}
     }
     Some(())
+}
+
+/// The verbs that are no variants of [`Command`].
+fn newer_verbs() -> Vec<clap::Command> {
+    vec![
+        gaps::command(),
+        #[cfg(feature = "appliance")]
+        events::command(),
+    ]
+}
+
+/// The verb and its flags, if the program was called with such a verb.
+pub(super) fn newer_verb(matches: &clap::ArgMatches) -> Option<(&str, &clap::ArgMatches)> {
+    let (_, verbs) = matches.subcommand().filter(|(noun, _)| *noun == "ledger")?;
+    verbs.subcommand().filter(|(verb, _)| !<Command as clap::Subcommand>::has_subcommand(verb))
+}
+
+pub(super) fn run_newer_verb(matches: &clap::ArgMatches) -> Outcome {
+    match newer_verb(matches).expect("each other verb is a variant") {
+        #[cfg(feature = "appliance")]
+        (events::NAME, flags) => events::run(flags),
+        (_, flags) => gaps::run(flags),
+    }
 }
 
 pub fn run(command: Command) -> Outcome {

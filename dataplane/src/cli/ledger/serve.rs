@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use super::server::Running;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
-use crate::config::{self, Compress, Config, Control, Core, KeyNames, Ledger, LedgerServe, LedgerSource, LedgerSpin};
+use crate::config::Rpc;
+use crate::config::{
+    self, Compress, Config, Control, Core, KeyNames, Ledger, LedgerServe, LedgerSource, LedgerSpin, Listen, Span,
+};
 use crate::ledger::metrics::FanoutCounter;
 use crate::ledger::preflight;
 use crate::sys::process::cpu;
@@ -19,7 +22,12 @@ const CHECK_EVERY: Duration = Duration::from_millis(20);
 /// With so few CPUs, a thread that spins takes its CPU from the node or from an encoder.
 const FEW_CPUS: usize = 2;
 /// Problems name the flags of this command.
-const NAMES: KeyNames = KeyNames::Flags(&[("cpu", "--core, --source-core or --encoder-cores")]);
+const NAMES: KeyNames = KeyNames::Flags(&[
+    ("cpu", "--core, --source-core or --encoder-cores"),
+    ("rpc: listen", "--rpc"),
+    ("rpc: clients_max", "--rpc-clients-max"),
+    ("rpc: latency_max", "--rpc-latency-max"),
+]);
 
 /// Arguments of `sluice ledger serve`.
 ///
@@ -42,6 +50,17 @@ pub struct Args {
     /// The CPUs of the encoders, in turn [default with --core: the source's].
     #[arg(long, value_name = "CPU,CPU", value_delimiter = ',', requires = "core", help_heading = "Cores")]
     pub encoder_cores: Vec<usize>,
+    /// Also answer getHealth, getNetwork, getLatestLedger and getLedgers at this address, as stellar-rpc does.
+    ///
+    /// TLS and tokens are those of the stream. Without --source, the server has only the ledgers in --data-dir, and deletes none.
+    #[arg(long, value_name = "ADDRESS", help_heading = "JSON-RPC")]
+    pub rpc: Option<Listen>,
+    /// The most clients that read ledgers at the same time.
+    #[arg(long, value_name = "N", default_value_t = Rpc::default().clients_max, requires = "rpc", help_heading = "JSON-RPC")]
+    pub rpc_clients_max: u32,
+    /// getHealth fails while the latest ledger is older than this; 0s: never [default: 30s; without --source: never].
+    #[arg(long, value_name = "TIME", requires = "rpc", allow_hyphen_values = true, help_heading = "JSON-RPC")]
+    pub rpc_latency_max: Option<Span>,
 }
 
 /// The configuration of the server.
@@ -132,9 +151,13 @@ pub fn settings(args: &Args) -> Result<Settings, Failure> {
     let cpus = cpu::allowed().len();
     let (cores, serve) = args.server(cpus);
     let ledger = Ledger { serve: Some(serve) };
-    let config = Config { cores, ledger, control: Control::none(), names: NAMES, ..Config::default() };
+    let rpc = Rpc { listen: args.rpc, clients_max: args.rpc_clients_max, latency_max: args.rpc_latency_max };
+    let config = Config { cores, ledger, rpc, control: Control::none(), names: NAMES, ..Config::default() };
     let mut findings = config::check(&config);
     findings.extend(preflight::check_files(&config));
+    if config.serves_only_stored_ledgers() {
+        findings.extend(preflight::check_kept(&config));
+    }
     if !findings.is_empty() {
         let lines: Vec<String> = findings.iter().map(|finding| finding.text(NAMES)).collect();
         return Err(Failure::usage(lines.join("\nsluice: ")));
@@ -201,7 +224,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::config::{Bytes, LedgerSync, Listen, Span};
+    use crate::config::{Bytes, LedgerSync};
 
     #[derive(Parser, Debug)]
     struct Line {
@@ -319,7 +342,7 @@ mod tests {
                 keys += 1;
             }
         }
-        assert_eq!(keys + 1, flags.len(), "--log-level is no key; {flags:?}");
+        assert_eq!(keys + 4, flags.len(), "--log-level is no key, and three flags are keys of [rpc]; {flags:?}");
     }
 
     #[test]

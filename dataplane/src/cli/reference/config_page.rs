@@ -101,14 +101,14 @@ fn words(definition: &Value) -> (String, String) {
     let choices = definition["oneOf"].as_array().map_or(&[][..], Vec::as_slice);
     let word = |choice: &Value| choice["const"].as_str().or_else(|| choice["enum"][0].as_str()).map(String::from);
     let names: Vec<String> = choices.iter().filter_map(word).map(|word| format!("`\"{word}\"`")).collect();
-    let told: Vec<String> = choices
+    let listed: Vec<String> = choices
         .iter()
         .filter_map(|choice| Some(format!("`\"{}\"`: {}", word(choice)?, sentence(&meaning(choice)))))
         .collect();
     match names.is_empty() {
         // An address: the default shows its format.
         true => ("text".into(), String::new()),
-        false => (names.join(", "), told.join(" ")),
+        false => (names.join(", "), listed.join(" ")),
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::path_kind::{Kind, refuse_others};
-use super::{Failure, Outcome, store};
+use super::{Failure, Outcome, shown};
 use crate::history::HistoryError;
 use crate::ring::RingError;
 use crate::ring::feed::part_files::{has_ring_parts, ring_files};
@@ -123,7 +123,7 @@ fn history_failure(error: HistoryError) -> Failure {
     match error {
         error if error.is_loss() => Failure { message: error.to_string(), exit: super::Exit::Damage },
         HistoryError::Ring(error) => failure(error),
-        HistoryError::Store(error) => store::failure(error),
+        HistoryError::Store(error) => shown::failure(error),
         HistoryError::Cursor { path, source } => Failure::host(format!("--cursor {}: {source}", path.display())),
         error @ HistoryError::Rings(_) => Failure::usage(format!("ring play: {error}")),
         error @ HistoryError::Streams { .. } => Failure::usage(format!("ring tail: --stream is missing: {error}")),

@@ -48,13 +48,13 @@ fn open(
     settings: SyncSettings,
     signals: &Signals,
 ) -> Result<Option<RingRecorder>, Failure> {
-    let mut told = false;
+    let mut reported = false;
     loop {
         match RingRecorder::open(&args.ring, &args.out, attach, settings) {
             Err(HistoryError::Ring(error)) if args.follow && error.is_not_yet() => {}
             opened => return opened.map(Some).map_err(failure),
         }
-        if !std::mem::replace(&mut told, true) {
+        if !std::mem::replace(&mut reported, true) {
             eprintln!("sluice: waiting for a writer to make the ring {}", args.ring.display());
         }
         if matches!(signals.wait(WAIT), Ok(Some(_))) {

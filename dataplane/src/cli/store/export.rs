@@ -1,5 +1,6 @@
 //! `sluice store export`: writes a store as pcapng, pcap, CSV, Parquet or Arrow.
 
+use std::convert::Infallible;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
@@ -7,16 +8,21 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use clap::ValueEnum;
+use indicatif::ProgressBar;
 use serde_json::json;
 
+use super::messages::{Messages, Stopped, say_lost, write_table};
 use super::select::{Records, refused};
+use super::source::{Decoding, Source};
 use super::{failure, judge, progress_bar};
 use crate::appliance::output::remove_when_interrupted;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::disk::output::{Packing, Writer, kind, packing};
-use crate::store::export::{Export, Format};
+use crate::store::export::{Export, Exported, Format};
 use crate::store::retention::list;
-use crate::store::{StoreError, parts_of};
+use crate::store::{Answer, QueryResult, StoreError, parts_of};
+use crate::tables::formats::output::TableFormat;
+use crate::tables::{Schemas, TableAnswer};
 use crate::units::counted;
 use crate::values::path_argument;
 
@@ -85,7 +91,7 @@ fn format(asked: Option<FormatName>, out: &Path) -> Result<Format, Failure> {
 /// Arguments of `sluice store export`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// A store's directory, or one .tri file.
+    /// A store's directory, one .tri file, or a capture file.
     #[arg(value_parser = path_argument())]
     pub path: PathBuf,
     /// The format [default: the one that the output's name ends in].
@@ -100,6 +106,10 @@ pub struct Args {
     /// Which records to export.
     #[command(flatten)]
     pub records: Records,
+    #[command(flatten)]
+    pub(crate) messages: Messages,
+    #[command(flatten)]
+    pub(crate) decoding: Decoding,
     /// One JSON object instead of text.
     #[arg(long)]
     pub json: bool,
@@ -160,61 +170,150 @@ pub fn run(args: Args) -> Outcome {
     }
     let writer = Writer::new(COMMAND).input(&args.path).force(args.force);
     writer.check(&args.out)?;
+    let schemas = args.decoding.schemas()?;
+    let source = match Source::open(&args.path, &args.decoding)? {
+        Ok(source) => source,
+        Err(exit) => return Ok(exit),
+    };
     remove_when_interrupted(COMMAND)?;
-    let mut answer = args.records.open(&args.path).map_err(refused)?;
-    answer.readers().for_each(super::say_left_out);
-    if answer.is_at_end().map_err(failure)? {
-        return Err(args.records.nothing_in(&answer));
-    }
-    let bar = progress_bar(false);
-    bar.set_length(answer.readers().flat_map(|reader| reader.segments()).map(|segment| segment.summary.records).sum());
-    let output = Arc::new(Mutex::new(writer.open(&args.out)?));
-    let shared = Box::new(Shared(Arc::clone(&output)));
-    let exported = Export::of(&mut answer, format, shared, &args.out).and_then(|mut export| {
-        while let Some(result) = answer.step()? {
-            export.put(result, |done| bar.set_position(done))?;
-        }
-        export.finish()
-    });
-    bar.finish_and_clear();
-    let mut exported = match exported {
-        // The reader of the pipe has stopped reading.
-        Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe => return Ok(Exit::Done),
-        exported => exported.map_err(failure)?,
+    let job = Job { args: &args, source: &source, writer, format, packing };
+    let table = match table_format(format) {
+        Some(rows) => args.messages.open_table(&source.path, &args.records, &schemas).map_err(refused)?.zip(Some(rows)),
+        None => None,
     };
-    let output = Arc::into_inner(output).expect("the format's writer is gone");
-    let mut is_file = false;
-    output.into_inner().unwrap_or_else(PoisonError::into_inner).finish_checked(|partial| {
-        is_file = true;
-        exported.read_back(format, partial, packing).map_err(failure)
-    })?;
-    let damage: Vec<_> = exported.damage.iter().map(super::damage_json).collect();
-    let missing: Vec<_> = answer.missing().into_iter().map(super::missing_json).collect();
-    let mut told = match args.json {
-        true => json!({
-            "out": args.out, "records": exported.records, "read_back": exported.read_back,
-            "skipped": exported.skipped, "sides": exported.sides, "damage": damage, "missing": missing,
-        })
-        .to_string(),
-        false if is_file => {
-            format!(
-                "{}: {} written, {} read back",
-                args.out.display(),
-                counted(exported.records, "record"),
-                exported.read_back
-            )
-        }
-        false => format!("{}: {} written", args.out.display(), counted(exported.records, "record")),
+    let outcome = match table {
+        Some((table, rows)) => job.export_table(table, rows),
+        None => job.export_records(&schemas),
     };
-    if exported.skipped > 0 && !args.json {
-        let skipped = counted(exported.skipped, "record");
-        told += &format!("\n  left out {skipped}: this format has only messages and captured frames");
+    source.judge(outcome, args.partial)
+}
+
+/// The format for the rows of a table. A capture file has records.
+fn table_format(format: Format) -> Option<TableFormat> {
+    match format {
+        Format::Pcapng | Format::Pcap => None,
+        Format::Csv => Some(TableFormat::Csv),
+        Format::Parquet => Some(TableFormat::Parquet),
+        Format::Arrow => Some(TableFormat::Arrow),
+        Format::ArrowFile => Some(TableFormat::ArrowFile),
     }
-    // The export itself may use standard output.
-    if is_file {
-        println!("{told}")
-    } else {
-        eprintln!("{told}")
+}
+
+struct Job<'a> {
+    args: &'a Args,
+    source: &'a Source,
+    writer: Writer<'a>,
+    format: Format,
+    packing: Packing,
+}
+
+impl Job<'_> {
+    /// Names the files that are left out, and refuses an empty selection.
+    fn begin(&self, answer: &mut Answer) -> Result<ProgressBar, Failure> {
+        answer.readers().for_each(super::say_left_out);
+        if answer.is_at_end().map_err(failure)? {
+            return Err(self.args.records.nothing_in(answer));
+        }
+        let bar = progress_bar(false);
+        bar.set_length(
+            answer.readers().flat_map(|reader| reader.segments()).map(|segment| segment.summary.records).sum(),
+        );
+        Ok(bar)
     }
-    Ok(judge(&answer, &exported.damage, args.partial, !args.json))
+
+    fn export_records(&self, schemas: &Schemas) -> Outcome {
+        let (args, store) = (self.args, &self.source.path);
+        let mut answer = args.records.open(store).map_err(refused)?;
+        let mut kept = args.messages.filter(store, &args.records, &answer, schemas).map_err(refused)?;
+        let bar = self.begin(&mut answer)?;
+        let output = Arc::new(Mutex::new(self.writer.open(&args.out)?));
+        let (shared, mut has_others) = (Box::new(Shared(Arc::clone(&output))), false);
+        let exported = Export::of(&mut answer, self.format, shared, &args.out).and_then(|mut export| {
+            while let Some(result) = answer.step()? {
+                match result {
+                    QueryResult::Record(found) if !kept.keeps(&found)? => has_others = true,
+                    result => export.put(result, |done| bar.set_position(done))?,
+                }
+            }
+            export.finish()
+        });
+        bar.finish_and_clear();
+        let mut exported = match exported {
+            // The reader of the pipe has stopped reading.
+            Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe => return Ok(Exit::Done),
+            exported => exported.map_err(failure)?,
+        };
+        exported.damage.extend(kept.doubts());
+        if has_others && exported.records == 0 && exported.damage.is_empty() {
+            return Err(args.messages.nothing_in(&args.records, &answer, true));
+        }
+        let output = Arc::into_inner(output).expect("the format's writer is gone");
+        let mut is_file = false;
+        output.into_inner().unwrap_or_else(PoisonError::into_inner).finish_checked(|partial| {
+            is_file = true;
+            exported.read_back(self.format, partial, self.packing).map_err(failure)
+        })?;
+        Ok(self.report(&answer, exported, is_file, "record"))
+    }
+
+    fn export_table(&self, mut table: TableAnswer, format: TableFormat) -> Outcome {
+        let (args, bar) = (self.args, self.begin(table.source())?);
+        let (mut output, mut exported) = (self.writer.open(&args.out)?, Exported::default());
+        let written = write_table(&mut table, format, &mut output, |records, damage| {
+            bar.set_position(records);
+            exported.damage.extend(damage);
+            Ok::<(), Infallible>(())
+        });
+        bar.finish_and_clear();
+        exported.records = match written {
+            Ok(rows) => rows,
+            Err(Stopped::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Exit::Done),
+            Err(Stopped::Output(source)) => return Err(failure(StoreError::io("write", &args.out, source))),
+            Err(Stopped::Store(error)) => return Err(failure(error)),
+        };
+        say_lost(&table);
+        if exported.records == 0 && exported.damage.is_empty() {
+            return Err(args.messages.nothing_in(&args.records, table.source(), true));
+        }
+        let mut is_file = false;
+        output.finish_checked(|partial| {
+            is_file = true;
+            exported.read_back_rows(self.format, partial, self.packing).map_err(failure)
+        })?;
+        Ok(self.report(table.source(), exported, is_file, "row"))
+    }
+
+    fn report(&self, answer: &Answer, mut exported: Exported, is_file: bool, unit: &str) -> Exit {
+        let args = self.args;
+        exported.damage = exported.damage.drain(..).map(|damage| self.source.shown(damage)).collect();
+        let damage: Vec<_> = exported.damage.iter().map(super::damage_json).collect();
+        let missing: Vec<_> = answer.missing().into_iter().map(super::missing_json).collect();
+        let mut message = match args.json {
+            true => json!({
+                "out": args.out, "records": exported.records, "read_back": exported.read_back,
+                "skipped": exported.skipped, "sides": exported.sides, "damage": damage, "missing": missing,
+            })
+            .to_string(),
+            false if is_file => {
+                format!(
+                    "{}: {} written, {} read back",
+                    args.out.display(),
+                    counted(exported.records, unit),
+                    exported.read_back
+                )
+            }
+            false => format!("{}: {} written", args.out.display(), counted(exported.records, unit)),
+        };
+        if exported.skipped > 0 && !args.json {
+            let skipped = counted(exported.skipped, "record");
+            message += &format!("\n  left out {skipped}: this format has only messages and captured frames");
+        }
+        // The export itself may use standard output.
+        if is_file {
+            println!("{message}")
+        } else {
+            eprintln!("{message}")
+        }
+        judge(answer, &exported.damage, args.partial, !args.json)
+    }
 }

@@ -1,27 +1,30 @@
-//! `sluice store`: show, search, verify, export and prune a store.
+//! `sluice store`: show, search, verify, export and prune a store, and write its tables.
 //!
 //! May use: every library module. Never does: more than parse, call and print.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde_json::json;
 
 use self::interrupt::Interrupt;
 use super::path_kind::{Kind, refuse_others};
-use super::{Exit, Failure, Outcome};
+use super::shown::{failure, time_text};
+use super::{Exit, Outcome};
 use crate::store::segments::scan::{Damage, LostSequences};
-use crate::store::{Answer, MissingSegments, Reader, SegmentCopy, StoreError, has_parts};
-use crate::sys::process::privilege::{Rights, user_name};
+use crate::store::{Answer, MissingSegments, Reader, SegmentCopy, has_parts};
 use crate::units::counted;
 
 pub mod export;
 pub mod info;
 pub(super) mod interrupt;
 pub mod jsonl;
+mod messages;
 pub mod prune;
 pub mod query;
 pub mod select;
 pub mod serve;
+mod source;
+mod tables;
 mod totals;
 pub mod verify;
 
@@ -36,6 +39,10 @@ pub enum Command {
     Verify(verify::Args),
     /// Write a store as pcapng, pcap, CSV, Parquet or Arrow.
     Export(export::Args),
+    /// Write a Parquet table for each message type, to a directory or a bucket.
+    Tables(tables::Args),
+    /// Print the SQL that declares these tables in DuckDB, ClickHouse, Spark or Trino.
+    Sql(tables::SqlArgs),
     /// Delete the oldest segments until the store is within the limits.
     Prune(prune::Args),
     /// Answer queries and exports over HTTP.
@@ -43,59 +50,31 @@ pub enum Command {
 }
 
 pub fn run(command: Command) -> Outcome {
-    let path = match &command {
-        Command::Info(args) => &args.path,
-        Command::Query(args) => &args.path,
-        Command::Verify(args) => &args.path,
-        Command::Export(args) => &args.path,
-        Command::Prune(args) => &args.path,
-        Command::Serve(args) => &args.path,
+    let (path, takes_capture) = match &command {
+        Command::Info(args) => (&args.path, false),
+        Command::Query(args) => (&args.path, true),
+        Command::Verify(args) => (&args.path, false),
+        Command::Export(args) => (&args.path, true),
+        Command::Tables(args) => (&args.path, true),
+        Command::Sql(args) => return tables::print_sql(args),
+        Command::Prune(args) => (&args.path, false),
+        Command::Serve(args) => (&args.path, false),
     };
     // The command itself decides whether another directory is an empty store.
     if !has_parts(path) {
-        refuse_others(path, "a store", &[Kind::Store, Kind::Directory])?;
+        let right = [Kind::Store, Kind::Directory, Kind::Capture];
+        refuse_others(path, "a store", &right[..2 + usize::from(takes_capture)])?;
     }
     match command {
         Command::Info(args) => info::run(args),
         Command::Query(args) => query::run(args),
         Command::Verify(args) => verify::run(args),
         Command::Export(args) => export::run(args),
+        Command::Tables(args) => tables::run(args),
+        Command::Sql(args) => tables::print_sql(&args),
         Command::Prune(args) => prune::run(args),
         Command::Serve(args) => serve::run(args),
     }
-}
-
-/// The failure of a command, with its exit code.
-pub(crate) fn failure(error: StoreError) -> Failure {
-    let exit = match &error {
-        StoreError::Export { .. } => Exit::Difference,
-        StoreError::Stream { .. } | StoreError::NoStore(_) | StoreError::Exists(_) | StoreError::Unsupported(_) => {
-            Exit::Usage
-        }
-        StoreError::Unreachable { .. } => Exit::Usage,
-        StoreError::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound => Exit::Usage,
-        StoreError::Format { .. } | StoreError::Kept { .. } => Exit::Damage,
-        StoreError::Io { .. } | StoreError::Locked(_) | StoreError::Ring(_) | StoreError::Lost { .. } => Exit::Host,
-    };
-    let owner = match &error {
-        StoreError::Io { path, source, .. } if source.kind() == std::io::ErrorKind::PermissionDenied => owner(path),
-        _ => None,
-    };
-    Failure { message: format!("{error}{}", owner.unwrap_or_default()), exit }
-}
-
-/// Names the owner of files that this user may not read or change.
-fn owner(path: &Path) -> Option<String> {
-    let rights = Rights::own();
-    let directory = path.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let (path, owner, mode) = match (rights.may_read(path), rights.may_write(directory)) {
-        (Err(barrier), _) => (barrier.path, barrier.owner, barrier.mode),
-        (_, Err((owner, mode))) => (directory.to_path_buf(), owner, mode),
-        _ => return None,
-    };
-    let who = user_name(owner);
-    let run_as = if owner == 0 { "root".into() } else { format!("{who} or as root") };
-    Some(format!("; {} belongs to user {who} (mode {mode:o}): run the command as {run_as}", path.display()))
 }
 
 /// Prints each damage on standard error if `aloud` is set. Returns the exit code.
@@ -201,15 +180,4 @@ fn missing_json(missing: &MissingSegments) -> serde_json::Value {
 
 fn lost_json(lost: &[LostSequences]) -> Vec<serde_json::Value> {
     lost.iter().map(|lost| json!({ "stream": lost.stream, "first": lost.first, "last": lost.last })).collect()
-}
-
-/// A capture time as RFC 3339 with nanoseconds; before 1970 as the number.
-pub(crate) fn time_text(ns: i64) -> String {
-    match u64::try_from(ns) {
-        Ok(ns) => {
-            let time = std::time::UNIX_EPOCH + std::time::Duration::from_nanos(ns);
-            humantime::format_rfc3339_nanos(time).to_string()
-        }
-        Err(_) => ns.to_string(),
-    }
 }

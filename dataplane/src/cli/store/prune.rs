@@ -38,7 +38,7 @@ pub struct Args {
     /// Delete the segments even if no sealed segment with records is left.
     #[arg(long)]
     pub force: bool,
-    /// Also delete segments that wait for `upload` or `on_seal`. Without this they stay, and the exit code is 3.
+    /// Also delete segments that wait for `upload`, `on_seal` or `tables`. Without this they stay, and the exit code is 3.
     #[arg(long)]
     pub undelivered: bool,
     /// One JSON object instead of text.
@@ -134,7 +134,7 @@ fn prune(args: Args) -> Outcome {
     } else {
         line(&format!("{} deleted, {}", counted(removed.len() as u64, "segment"), counted(bytes, "byte")))?;
         if let Some(unmet) = unmet {
-            line(&told(unmet))?;
+            line(&unmet_line(unmet))?;
         }
     }
     if interrupt.came() && removed.len() < going.len() {
@@ -221,7 +221,7 @@ fn line(text: &str) -> Result<(), Failure> {
 }
 
 /// The limit that was not reached, and the reason why nothing more is deleted.
-fn told(unmet: LimitNotReached) -> String {
+fn unmet_line(unmet: LimitNotReached) -> String {
     let why = match (unmet.segments, unmet.live) {
         (0, _) => "the store has no more segments",
         (_, true) => "a running process still writes the other segments",

@@ -4,13 +4,17 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use super::jsonl::{Lines, Numbers};
+use super::messages::{Messages, Stopped, add_fields, say_lost, write_table};
 use super::select::{Records, refused};
+use super::source::{Decoding, Source};
 use super::{Interrupt, failure, judge};
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::store::export::csv;
 use crate::store::{FoundRecord, QueryResult};
 use crate::sys::clock;
+use crate::tables::formats::output::TableFormat;
+use crate::tables::{Decoder, Schemas, TableAnswer};
 use crate::units::counted;
 use crate::values::path_argument;
 
@@ -31,19 +35,26 @@ pub enum Format {
 /// Arguments of `sluice store query`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// A store's directory, or one .tri file.
+    /// A store's directory, one .tri file, or a capture file.
     #[arg(value_parser = path_argument())]
     pub path: PathBuf,
     /// Which records to print.
     #[command(flatten)]
     pub records: Records,
+    #[command(flatten)]
+    pub(crate) messages: Messages,
+    #[command(flatten)]
+    pub(crate) decoding: Decoding,
     /// The format of the records.
     #[arg(long, value_enum, default_value = "csv")]
     pub format: Format,
     /// Format of 64-bit integers, such as capture_ns, in jsonl.
     #[arg(long, value_enum, default_value = "plain")]
     pub numbers: Numbers,
-    /// Stop after this many records.
+    /// With --format jsonl: add the decoded messages of each record, under the key `messages`.
+    #[arg(long, conflicts_with = "table")]
+    pub(crate) fields: bool,
+    /// Stop after this many records, or rows of a table.
     #[arg(long, value_name = "N")]
     pub limit: Option<u64>,
     /// Print on standard error how long the query took, and how much it has read.
@@ -55,8 +66,61 @@ pub struct Args {
 }
 
 pub fn run(args: Args) -> Outcome {
+    if args.fields && args.format != Format::Jsonl {
+        return Err(Failure::usage("--fields needs --format jsonl; for columns in CSV, give --table"));
+    }
+    let schemas = args.decoding.schemas()?;
+    let source = match Source::open(&args.path, &args.decoding)? {
+        Ok(source) => source,
+        Err(exit) => return Ok(exit),
+    };
     let opened_at = clock::monotonic_ns();
-    let mut answer = args.records.open(&args.path).map_err(refused)?;
+    let table = match args.format {
+        Format::Hex => None,
+        _ => args.messages.open_table(&source.path, &args.records, &schemas).map_err(refused)?,
+    };
+    let outcome = match table {
+        Some(table) => print_table(&args, &source, table, opened_at),
+        None => print_records(&args, &source, schemas, opened_at),
+    };
+    source.judge(outcome, args.partial)
+}
+
+fn print_table(args: &Args, source: &Source, mut table: TableAnswer, opened_at: i64) -> Outcome {
+    table.source().readers().for_each(super::say_left_out);
+    table.limit(args.limit);
+    let format = match args.format {
+        Format::Jsonl => TableFormat::Jsonl { as_text: args.numbers == Numbers::Text },
+        _ => TableFormat::Csv,
+    };
+    let (interrupt, mut damage) = (Interrupt::watch()?, Vec::new());
+    let written = write_table(&mut table, format, std::io::stdout(), |_, found| {
+        damage.extend(found.map(|found| source.shown(found)));
+        if interrupt.came() { Err(()) } else { Ok(()) }
+    });
+    let rows = match written {
+        Ok(rows) => Some(rows),
+        Err(Stopped::Store(error)) => return Err(failure(error)),
+        Err(Stopped::Output(error)) => output::written(Err(error)).map(|_| None)?,
+        Err(Stopped::Caller(())) => return Err(Failure { message: "interrupted".into(), exit: Exit::Damage }),
+    };
+    if args.stats {
+        let (micros, cost) = ((clock::monotonic_ns() - opened_at) as f64 / 1000.0, table.source().cost());
+        let (rows, records) = (counted(rows.unwrap_or(0), "row"), counted(table.records(), "record"));
+        eprintln!("{rows} of {records} in {micros:.1} us; {} read", counted(cost.bytes, "byte"));
+    }
+    say_lost(&table);
+    if rows == Some(0) && args.limit != Some(0) && damage.is_empty() {
+        let has_records = table.records() > 0;
+        return Err(args.messages.nothing_in(&args.records, table.source(), has_records));
+    }
+    Ok(judge(table.source(), &damage, args.partial, true))
+}
+
+fn print_records(args: &Args, source: &Source, schemas: Schemas, opened_at: i64) -> Outcome {
+    let mut answer = args.records.open(&source.path).map_err(refused)?;
+    let mut kept = args.messages.filter(&source.path, &args.records, &answer, &schemas).map_err(refused)?;
+    let (mut decoder, mut has_others) = (args.fields.then(|| Decoder::new(schemas)), false);
     answer.readers().for_each(super::say_left_out);
     let mut damage = Vec::new();
     let (mut out, mut lines) = (std::io::stdout().lock(), Lines::new(args.numbers));
@@ -72,6 +136,7 @@ pub fn run(args: Args) -> Outcome {
         // The rows before an error are written too.
         let Some(step) = answer.step().map_err(failure).inspect_err(|_| drop(out.write_all(&rows)))? else { break };
         match step {
+            QueryResult::Record(found) if !kept.keeps(&found).map_err(failure)? => has_others = true,
             QueryResult::Record(found) => {
                 first_at.get_or_insert_with(clock::monotonic_ns);
                 let key = &keys[found.stream];
@@ -80,14 +145,18 @@ pub fn run(args: Args) -> Outcome {
                     Format::Jsonl => lines.push(&mut rows, key, &found),
                     Format::Hex => hex_dump(&mut rows, key, &found),
                 }
+                if let Some(decoder) = &mut decoder {
+                    add_fields(&mut rows, decoder, key, &found, args.numbers == Numbers::Text);
+                }
                 records += 1;
             }
-            QueryResult::Damage(found) => damage.push(*found),
+            QueryResult::Damage(found) => damage.push(source.shown(*found)),
         }
         if rows.len() >= OUTPUT_BYTES && !write(&mut out, &mut rows)? {
             return Ok(judge(&answer, &damage, args.partial, true));
         }
     }
+    damage.extend(kept.doubts().map(|doubt| source.shown(doubt)));
     let (ended_at, cost) = (clock::monotonic_ns(), answer.cost());
     if !write(&mut out, &mut rows)? || !output::written(out.flush())? {
         return Ok(judge(&answer, &damage, args.partial, true));
@@ -113,7 +182,7 @@ pub fn run(args: Args) -> Outcome {
         });
     }
     if records == 0 && args.limit != Some(0) && damage.is_empty() {
-        return Err(args.records.nothing_in(&answer));
+        return Err(args.messages.nothing_in(&args.records, &answer, has_others));
     }
     Ok(exit)
 }

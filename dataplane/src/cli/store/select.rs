@@ -38,7 +38,7 @@ pub struct Records {
 }
 
 impl Records {
-    fn selection(&self) -> Selection {
+    pub(super) fn selection(&self) -> Selection {
         let Records { sequence, arrival, unplaced, .. } = *self;
         let time = self.time.map(|time| (time.first, time.last));
         Selection { stream: self.stream.clone(), sequence, time, arrival, unplaced }

@@ -6,22 +6,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::clients::{Connections, Places};
 use self::connection::Connection;
 use self::spool::Spool;
+use super::source::Decoding;
+use crate::access::Access;
+use crate::access::clients::{Connections, Places};
 use crate::cli::{Exit, Failure, Outcome, take_signals};
-use crate::config::{self, AccessFlags, Bytes, Config, Control, Core, KeyNames, Ledger, LedgerServe, Listen};
-use crate::ledger::reload::Reload;
+use crate::config::{AccessFlags, Bytes, KeyNames, Listen};
 use crate::store::{Answer, Selection, StoreError};
 use crate::sys::clock;
 use crate::sys::net::tcp;
 use crate::sys::process::signal::Signal;
 use crate::sys::process::{cpu, host};
+use crate::tables::Schemas;
 use crate::values::path_argument;
 
 mod answer;
 mod asked;
-mod clients;
 mod connection;
 mod ranges;
 mod records;
@@ -34,7 +35,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 ///
 /// `GET /records` takes the arguments of `store query` and `store export` as its query, for example
 /// `/records?format=jsonl&time=2024-03-15`. An answer that was cut off is continued with `arrival=N..`, where N is one more than the last
-/// `arrival` received. `GET /streams` lists the streams and times. `GET /` is a search page for a browser.
+/// `arrival` received. With `gaps=1` it has only the records of gaps. `GET /streams` lists the streams, times and tables. `GET /` is a search page for a browser.
 ///
 /// An answer that lacks records gets status 500, or is cut off. With `partial=1` it has what there is.
 #[derive(clap::Args, Debug)]
@@ -42,6 +43,8 @@ pub struct Args {
     /// A store's directory, or one .tri file.
     #[arg(value_parser = path_argument())]
     pub path: PathBuf,
+    #[command(flatten)]
+    pub(crate) decoding: Decoding,
     /// The address for clients. For other hosts it needs --cert, --key and --tokens, or --insecure.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8463")]
     pub listen: Listen,
@@ -59,17 +62,13 @@ pub struct Args {
 }
 
 /// Reads the certificate and the tokens, by the rules of `ledger serve`.
-fn access(args: &Args) -> Result<Reload, Failure> {
-    let serve = LedgerServe { listen: args.listen, ..LedgerServe::clone(&args.access.0) };
-    let loaded = Reload::load(&serve);
-    let (cores, ledger) = (vec![Core::new(serve.core.clone(), 0)], Ledger { serve: Some(serve) });
-    let names = KeyNames::Flags(&[]);
-    let config = Config { cores, ledger, control: Control::none(), names, ..Config::default() };
-    let findings: Vec<String> = config::check(&config).iter().map(|finding| finding.text(names)).collect();
+fn access(args: &Args) -> Result<Access, Failure> {
+    let (keys, names) = (args.access.0.access_keys(), KeyNames::Flags(&[]));
+    let findings: Vec<String> = keys.check("serve", args.listen, names).iter().map(|found| found.text(names)).collect();
     if !findings.is_empty() {
         return Err(Failure::usage(findings.join("\nsluice: ")));
     }
-    loaded.map_err(|errors| {
+    Access::load(&keys).map_err(|errors| {
         let lines: Vec<String> = errors.iter().map(|error| format!("--{}: {error}", error.key())).collect();
         Failure::usage(lines.join("\nsluice: "))
     })
@@ -89,7 +88,8 @@ fn bind(listen: Listen) -> Result<TcpListener, Failure> {
 /// Shared by all answers.
 struct Served {
     store: PathBuf,
-    access: Reload,
+    schemas: Schemas,
+    access: Access,
     own_names: Vec<String>,
     /// For answers that read the store. The search page takes no place.
     places: Places,
@@ -103,7 +103,7 @@ fn is_not_yet(error: &StoreError) -> bool {
 
 /// Runs the command until a signal ends it.
 pub fn run(args: Args) -> Outcome {
-    let access = access(&args)?;
+    let (access, schemas) = (access(&args)?, args.decoding.schemas()?);
     // Fail now if the store cannot be read, not for each client.
     match Answer::open(&args.path, &Selection::default()) {
         Err(error) if is_not_yet(&error) => eprintln!("sluice: {error}: waiting for the first segment"),
@@ -121,12 +121,13 @@ pub fn run(args: Args) -> Outcome {
     io::stdout().flush().map_err(|error| Failure::host(format!("stdout: {error}")))?;
     let served = Arc::new(Served {
         store: args.path.clone(),
+        schemas,
         access: access.clone(),
         own_names: vec![host::name()],
         places: Places::new(args.clients.into()),
         spool: Spool::new(args.spool.0),
     });
-    let (connections, shared) = (Connections::new(args.clients.into()), Arc::clone(&served));
+    let (connections, shared) = (Connections::new(args.clients.into(), spool::FILES_MAX), Arc::clone(&served));
     let accepting = std::thread::Builder::new().name("sluice-accept".into());
     accepting.spawn(move || accept(&listener, &connections, &shared)).map_err(failed)?;
     loop {

@@ -427,7 +427,7 @@ mod tests {
         assert!(!top.take(Err("gone".into())) && top.failure.is_none());
         top.obey(Wish::Pause);
         assert!(top.take(Err("gone".into())));
-        let told: String = top.heads()[1].iter().map(|(text, _)| text.as_str()).collect();
-        assert!(told.starts_with("NO ANSWER from 127.0.0.1:1: gone; the numbers are 0 s old"), "{told}");
+        let message: String = top.heads()[1].iter().map(|(text, _)| text.as_str()).collect();
+        assert!(message.starts_with("NO ANSWER from 127.0.0.1:1: gone; the numbers are 0 s old"), "{message}");
     }
 }

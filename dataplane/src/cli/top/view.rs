@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 #[doc(hidden)]
+pub use crate::appliance::output::clean;
+#[doc(hidden)]
 pub use crate::metrics::number_text::grouped;
 use crate::metrics::number_text::{bytes, lasting, scaled};
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use crate::metrics::fields::{items, number, word};
+use crate::metrics::overview::text as overview;
 use crate::metrics::rates::{Rates, emitted};
 use crate::metrics::tables::bucketed;
 use crate::metrics::text as lines;
@@ -40,16 +43,6 @@ pub enum Tone {
 
 /// One line: pieces of text.
 pub type StyledLine = Vec<(String, Tone)>;
-
-/// Makes unknown text safe for a terminal: removes control characters and characters that change the writing direction.
-pub fn clean(text: &str) -> String {
-    let visible = |c: char| match c {
-        '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}' => '·',
-        c if c.is_control() => '·',
-        c => c,
-    };
-    text.chars().map(visible).collect()
-}
 
 /// `text` with exactly `columns` characters: cut with "…", or filled with spaces.
 fn fit(text: &str, columns: usize, right: bool) -> String {
@@ -93,7 +86,9 @@ pub struct View<'a> {
 
 pub fn head(status: &Value) -> StyledLine {
     let (health, about) = (&status["health"], &status["appliance"]);
+    let has_loss = status["overview"]["answers"][0]["level"].as_str().is_some_and(|level| level != "good");
     let state = match (health["healthy"].as_bool(), health["ready"].as_bool()) {
+        (Some(true), Some(true)) if has_loss => ("healthy, but DATA WAS LOST".to_string(), Tone::Warn),
         (Some(true), Some(true)) => ("healthy".to_string(), Tone::Good),
         (Some(false), _) => ("UNHEALTHY".into(), Tone::Bad),
         (Some(true), _) => (clean(word(&health["stage"])), Tone::Warn),
@@ -106,7 +101,9 @@ pub fn head(status: &Value) -> StyledLine {
 /// Every line below the head, for a terminal of `columns`.
 pub fn lines(status: &Value, rates: &Rates, columns: usize) -> Vec<StyledLine> {
     let mut view = View { status, rates, columns, lines: Vec::new() };
+    view.overview(overview::verdict(status));
     view.reasons();
+    view.overview(overview::answers(status));
     view.flow();
     view.feeds();
     view.conservation();
@@ -169,6 +166,18 @@ impl View<'_> {
             line.push_str(word);
         }
         self.lines.push(vec![(" ".repeat(indent) + &line, tone)]);
+    }
+
+    fn overview<'a>(&mut self, lines: impl IntoIterator<Item = overview::Line<'a>>) {
+        for line in lines {
+            let tone = match line.level {
+                Some("good") => Tone::Good,
+                Some("warn") => Tone::Warn,
+                Some(_) => Tone::Bad,
+                None => Tone::Plain,
+            };
+            self.wrapped(&line.text, line.indent, tone);
+        }
     }
 
     fn reasons(&mut self) {

@@ -1,11 +1,12 @@
 //! The sections of the capture job.
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) mod checked;
 pub mod protocols;
 pub mod recover;
 pub(crate) mod side;
 mod store;
+pub(crate) mod tables;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -24,8 +25,8 @@ pub const COPY_FRAME_BYTES: u32 = 66 << 10;
 
 /// Behaviour of a core without work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "appliance", schemars(transform = plain_words))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", schemars(transform = plain_words))]
 #[serde(rename_all = "lowercase")]
 pub enum Idle {
     /// Always polls: lowest latency, but one full CPU.
@@ -40,7 +41,7 @@ pub enum Idle {
 }
 
 /// The schema of an enum of plain words. One word may have a field that another key sets, such as `idle = "nap"`.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 fn plain_words(schema: &mut schemars::Schema) {
     for word in schema.get_mut("oneOf").and_then(serde_json::Value::as_array_mut).into_iter().flatten() {
         let name = word["properties"].as_object().and_then(|fields| fields.keys().next().cloned());
@@ -51,14 +52,14 @@ fn plain_words(schema: &mut schemars::Schema) {
 }
 
 /// The default of `idle` depends on the core's workers, so the schema names none.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 fn without_default(schema: &mut schemars::Schema) {
     schema.remove("default");
 }
 
 /// `[[core]]`: one pinned thread.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Core {
     /// The name that workers refer to.
@@ -67,7 +68,7 @@ pub struct Core {
     pub cpu: usize,
     /// Behaviour without work. Default: `"nap"` if the core only captures and stores, otherwise `"park"`.
     #[serde(default = "Core::idle_default")]
-    #[cfg_attr(feature = "appliance", schemars(transform = without_default))]
+    #[cfg_attr(feature = "cli", schemars(transform = without_default))]
     pub idle: Idle,
     /// How long it sleeps at a time if it naps.
     #[serde(default = "Core::nap_default")]
@@ -98,7 +99,7 @@ impl Core {
 
 /// Whether an AF_XDP socket must, may or must not run in zero-copy mode.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ZeroCopy {
     /// The start fails if the driver cannot do this.
@@ -111,7 +112,7 @@ pub enum ZeroCopy {
 
 /// Where the XDP program is attached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum AttachMode {
     /// In the driver; the start fails if the driver cannot do this.
@@ -124,7 +125,7 @@ pub enum AttachMode {
 
 /// The source of capture times.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Stamp {
     /// The XDP program reads the kernel's TAI clock.
@@ -135,7 +136,7 @@ pub enum Stamp {
 
 /// A tap or a switch that writes its own time into the frames.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema, clap::ValueEnum))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema, clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 pub enum Trailer {
     /// Arista 7130 with MetaWatch (Metamako).
@@ -163,7 +164,7 @@ impl Trailer {
 
 /// The frames that the NIC accepts in addition to its own address and joined groups.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Promiscuous {
     /// Only the joined groups.
@@ -176,7 +177,7 @@ pub enum Promiscuous {
 
 /// How an interface is captured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Through {
     /// AF_XDP sockets, one per receive queue.
@@ -187,7 +188,7 @@ pub enum Through {
 
 /// `[[interface]]`: a NIC that is captured. It has one XDP program. Each receive queue has its own socket, UMEM and worker.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Interface {
     /// The interface's name or altname.
@@ -287,7 +288,7 @@ impl Interface {
 
 /// Where a session begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum StartAt {
     /// At the first segment seen.
@@ -298,7 +299,7 @@ pub enum StartAt {
 
 /// Which data of a feed is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Record {
     /// The arbitrated messages.
@@ -311,7 +312,7 @@ pub enum Record {
 
 /// `[[feed]]`: one sequenced feed, its sides and its arbiter.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Feed {
     /// Its name in metrics and reports.
@@ -473,7 +474,7 @@ impl Feed {
 
 /// `[control]`: the control thread's HTTP server.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Control {
     /// Where `/status`, `/metrics` and `/healthz` answer.

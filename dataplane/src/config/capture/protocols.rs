@@ -102,7 +102,7 @@ pub fn built_in() -> &'static [Form] {
 }
 
 /// The built-in protocol with this name. Also accepts Databento's names, with small or capital letters.
-pub fn about_name(name: &str) -> Option<&'static About> {
+pub(crate) fn about_name(name: &str) -> Option<&'static About> {
     let is = |about: &&About| {
         about.name.eq_ignore_ascii_case(name) || about.datasets.iter().any(|dataset| dataset.eq_ignore_ascii_case(name))
     };
@@ -110,7 +110,7 @@ pub fn about_name(name: &str) -> Option<&'static About> {
 }
 
 /// Suggestions for an unknown name: names that contain it, protocols of a market with this name, or the most similar name.
-pub fn nearest(name: &str) -> Option<String> {
+pub(crate) fn nearest(name: &str) -> Option<String> {
     let lower = name.to_lowercase();
     let holds = |text: &str| lower.len() > 2 && text.to_lowercase().contains(&lower);
     let of_market = |about: &&About| holds(about.markets) || about.datasets.iter().any(|dataset| holds(dataset));
@@ -127,6 +127,22 @@ pub fn nearest(name: &str) -> Option<String> {
 /// A description as TOML for a configuration.
 pub fn to_toml(form: &Form) -> String {
     toml::to_string(&File { protocols: vec![form.clone()] }).expect("a form is plain data")
+}
+
+/// Several descriptions as TOML, for [`know_all`] in another process.
+#[cfg(feature = "cli")]
+pub(crate) fn all_to_toml(forms: &[Form]) -> String {
+    toml::to_string(&File { protocols: forms.into() }).expect("a form is plain data")
+}
+
+/// Makes the protocols of [`all_to_toml`] known to this process.
+#[cfg(all(feature = "cli", feature = "parquet"))]
+pub(crate) fn know_all(text: &str) -> Result<(), String> {
+    let file: File = toml::from_str(text).map_err(|error| error.to_string())?;
+    file.protocols
+        .iter()
+        .try_for_each(|form| Plan::new(form).and_then(known::know).map(drop))
+        .map_err(|error| error.to_string())
 }
 
 /// The built-in protocol with this name, ready for packets.
@@ -228,7 +244,7 @@ impl Serialize for FeedProtocol {
 }
 
 /// The names for a feed's `protocol`, without those of `[[protocol]]`.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 impl schemars::JsonSchema for FeedProtocol {
     fn schema_name() -> Cow<'static, str> {
         "FeedProtocol".into()

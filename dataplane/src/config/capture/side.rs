@@ -10,7 +10,7 @@ use crate::config::fields;
 
 /// Where a side's frames come from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum SourceKind {
     /// An AF_XDP interface (`interface`).
@@ -21,7 +21,7 @@ pub enum SourceKind {
 
 /// `[[feed.side]]`: one copy of the feed.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Side {
     /// Its name; sides are A, B, … in the order of the file.

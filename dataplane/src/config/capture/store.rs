@@ -9,7 +9,7 @@ use crate::config::quantity::{Bytes, Span};
 
 /// When a store makes written data durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Fsync {
     /// Only when a segment is sealed.
@@ -22,7 +22,7 @@ pub enum Fsync {
 
 /// `[[store]]`: a directory of `.tri` segments.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Store {
     /// The name that feeds refer to.
@@ -78,7 +78,19 @@ pub struct Store {
     /// Kill the command of `on_seal` after this long, and try again; `"0s"`: never.
     #[serde(default = "Store::zero_span")]
     pub on_seal_timeout: Span,
-    /// The process is unhealthy when a sealed segment has waited this long for `upload` or `on_seal`; `"0s"`: no limit.
+    /// Convert each sealed segment to Parquet tables there: a directory, or `s3://BUCKET/PREFIX`, `gs://…`, `az://…`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tables: Option<String>,
+    /// The feed's name in the tables. Without it: the name of the store's only feed, or else that of the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tables_feed: Option<String>,
+    /// This host's name in the tables. Without it: the host name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tables_box: Option<String>,
+    /// The SBE schemas (XML files) for the tables. IEX and ITCH 5.0 need none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schemas: Vec<PathBuf>,
+    /// The process is unhealthy when a sealed segment has waited this long for `upload`, `on_seal` or `tables`; `"0s"`: no limit.
     #[serde(default = "Store::deliver_within_default")]
     pub deliver_within: Span,
     /// The URL of a `sluice store serve` for this store. The status page then has a search box that leads there.

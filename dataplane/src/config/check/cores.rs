@@ -80,8 +80,8 @@ mod tests {
     fn a_nap_has_limits() {
         for (nap, refused) in [("10us", false), ("10ms", false), ("9us", true), ("11ms", true)] {
             let found = found(&format!("{NAPS}nap = \"{nap}\""));
-            let told = "config core \"c\": nap: is ";
-            assert_eq!(found.iter().any(|line| line.starts_with(told)), refused, "{nap}: {found:#?}");
+            let message = "config core \"c\": nap: is ";
+            assert_eq!(found.iter().any(|line| line.starts_with(message)), refused, "{nap}: {found:#?}");
         }
     }
 
@@ -96,8 +96,8 @@ mod tests {
             ("[ledger.serve]\ncore = \"c\"", "ledger.serve"),
         ] {
             let found = found(&format!("{NAPS}{section}"));
-            let told = format!("config core \"c\": idle: is \"nap\", but {worker} runs on it");
-            assert!(found.iter().any(|line| line.starts_with(&told)), "{worker}: {found:#?}");
+            let message = format!("config core \"c\": idle: is \"nap\", but {worker} runs on it");
+            assert!(found.iter().any(|line| line.starts_with(&message)), "{worker}: {found:#?}");
         }
     }
 }

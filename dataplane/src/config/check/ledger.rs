@@ -11,11 +11,14 @@ use crate::config::quantity::Bytes;
 use crate::config::root::Config;
 use crate::wire::url_list;
 
+mod rpc;
+
 pub(super) fn check_ledger(config: &Config, findings: &mut Findings) {
+    rpc::check_rpc(config, findings);
     let Some(serve) = &config.ledger.serve else { return };
     check_limits(serve, findings);
     check_cores(config, serve, findings);
-    check_access(serve, findings);
+    findings.found.extend(serve.access_keys().check(SECTION, serve.listen, findings.names));
     check_retention(serve, findings);
     check_sizes(serve, findings);
     check_pace(serve, findings);
@@ -85,45 +88,6 @@ fn check_cores(config: &Config, serve: &LedgerServe, findings: &mut Findings) {
             format!("names {}, but there are at most {WORKERS_MAX} encoders", serve.encoder_cores.len()),
         );
     }
-}
-
-/// Checks who can connect.
-fn check_access(serve: &LedgerServe, findings: &mut Findings) {
-    let names = findings.names;
-    match (&serve.cert, &serve.key) {
-        (Some(_), None) => {
-            let what = "is given: name the file with the certificate's key";
-            findings.add(key("key"), format!("is missing, but {} {what}", names.key("cert")));
-        }
-        (None, Some(_)) => {
-            let what = "is given: name the file with the certificate chain";
-            findings.add(key("cert"), format!("is missing, but {} {what}", names.key("key")));
-        }
-        _ => {}
-    }
-    let missing = missing_for_the_public(serve, names);
-    if !missing.is_empty() && !serve.insecure {
-        findings.add(
-            key("listen"),
-            format!(
-                "is \"{}\", which other hosts reach, without {}: give them, listen on \"127.0.0.1:{}\" only, or set {}",
-                serve.listen,
-                missing.join(" and "),
-                serve.listen.port(),
-                names.on("insecure")
-            ),
-        );
-    }
-}
-
-/// The missing protection of a server that other hosts can reach.
-fn missing_for_the_public(serve: &LedgerServe, names: KeyNames) -> Vec<String> {
-    if serve.listen.is_loopback() {
-        return Vec::new();
-    }
-    let tls = (serve.cert.is_none() && serve.key.is_none())
-        .then(|| format!("TLS ({} and {})", names.key("cert"), names.key("key")));
-    tls.into_iter().chain(serve.tokens.is_none().then(|| "tokens".into())).collect()
 }
 
 fn check_retention(serve: &LedgerServe, findings: &mut Findings) {
@@ -311,10 +275,12 @@ fn is_blank(path: Option<&Path>) -> bool {
 pub(crate) fn warn_ledger(config: &Config, cpus: usize) -> Vec<Finding> {
     let names = config.names;
     let mut warnings = Findings { names, ..Findings::default() };
+    rpc::warn_rpc(config, &mut warnings);
     let Some(serve) = &config.ledger.serve else { return warnings.found };
-    warn_unused(serve, &mut warnings);
-    let missing = missing_for_the_public(serve, names);
-    if serve.insecure && missing.is_empty() {
+    warn_unused(serve, config.rpc.listen.is_some(), &mut warnings);
+    let addresses = || config.rpc.listen.into_iter().chain([serve.listen]);
+    if serve.insecure && addresses().all(|listen| serve.access_keys().missing_for_the_public(listen, names).is_empty())
+    {
         warnings.add(
             key("insecure"),
             format!(
@@ -323,13 +289,13 @@ pub(crate) fn warn_ledger(config: &Config, cpus: usize) -> Vec<Finding> {
             ),
         );
     }
-    if serve.tokens.is_some() && serve.cert.is_none() && !serve.listen.is_loopback() {
+    if serve.tokens.is_some() && serve.cert.is_none() && addresses().any(|listen| !listen.is_loopback()) {
         let (cert, tls_key) = (names.key("cert"), names.key("key"));
         let what = "are sent without encryption, and every reader of the network can use them";
         warnings.add(key("tokens"), format!("{what}: give {cert} and {tls_key}"));
     }
     // On two CPUs, the subscribers and their programs need the other one.
-    if cpus > 2 && serve.source_core() == serve.core {
+    if cpus > 2 && serve.source_core() == serve.core && !config.serves_only_stored_ledgers() {
         warnings.add(
             key("source_core"),
             format!(
@@ -352,7 +318,7 @@ pub(crate) fn warn_ledger(config: &Config, cpus: usize) -> Vec<Finding> {
 }
 
 /// Keys that the selected source does not use.
-fn warn_unused(serve: &LedgerServe, warnings: &mut Findings) {
+fn warn_unused(serve: &LedgerServe, has_rpc: bool, warnings: &mut Findings) {
     use LedgerSource::{Captive, File, Follow, Pipe};
     let keys: [(&str, bool, &[LedgerSource]); 10] = [
         ("core_binary", serve.core_binary.is_some(), &[Captive]),
@@ -364,7 +330,7 @@ fn warn_unused(serve: &LedgerServe, warnings: &mut Findings) {
         ("upstream", serve.upstream.is_some(), &[Follow]),
         ("upstream_token_file", serve.upstream_token_file.is_some(), &[Follow]),
         ("upstream_ca", serve.upstream_ca.is_some(), &[Follow]),
-        ("network_passphrase", serve.network_passphrase.is_some(), &[Captive, File, Pipe]),
+        ("network_passphrase", serve.network_passphrase.is_some() && !has_rpc, &[Captive, File, Pipe]),
     ];
     for (name, _, of) in keys.iter().filter(|(_, given, of)| *given && !of.contains(&serve.source)) {
         let names = warnings.names;

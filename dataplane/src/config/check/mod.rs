@@ -304,6 +304,7 @@ fn check_store(config: &Config, store: &Store, findings: &mut Findings) {
     }
     check_store_feeds(config, store, findings);
     check_on_seal(store, findings);
+    check_tables(config, store, findings);
     if let Some(url) = store.search.as_deref().filter(|url| !is_web_address(url)) {
         findings.add(
             key("search"),
@@ -332,6 +333,26 @@ fn check_on_seal(store: &Store, findings: &mut Findings) {
             "begins with \"{program}\", but must begin with the program's absolute path: [\"/usr/local/bin/archive\"]"
         );
         findings.add(key, what);
+    }
+}
+
+/// Checks the keys for the tables. The program itself reads the schemas.
+fn check_tables(config: &Config, store: &Store, findings: &mut Findings) {
+    let key = |field: &str| format!("store \"{}\": {field}", store.name);
+    if store.tables.is_none() {
+        let others = [("tables_feed", store.tables_feed.is_some()), ("tables_box", store.tables_box.is_some())];
+        for (field, _) in
+            others.into_iter().chain([("schemas", !store.schemas.is_empty())]).filter(|(_, is_set)| *is_set)
+        {
+            findings.add(key(field), "is set, but tables is missing: name a directory or a bucket there");
+        }
+        return;
+    }
+    for (field, name) in [("tables_feed", Some(config.tables_feed(store))), ("tables_box", store.tables_box.as_deref())]
+    {
+        if let Some((name, Err(what))) = name.map(|name| (name, super::capture::tables::folder_name(name))) {
+            findings.add(key(field), format!("is \"{name}\": {what}"));
+        }
     }
 }
 

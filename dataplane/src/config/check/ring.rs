@@ -301,10 +301,10 @@ mod tests {
     #[test]
     fn workers_that_spin_are_told_what_they_lack() {
         let spin = GOOD.replace("cpu = 0", "cpu = 0\nidle = \"spin\"");
-        let told = warn(&parse(&spin).expect("parses"), 8);
-        assert!(told.len() == 1 && told[0].what.contains("3 ring workers"), "{told:?}");
-        let told = warn(&parse(&spin).expect("parses"), 1);
-        assert!(told.iter().any(|w| w.key == "ring.mirror \"book\": core"), "{told:?}");
+        let message = warn(&parse(&spin).expect("parses"), 8);
+        assert!(message.len() == 1 && message[0].what.contains("3 ring workers"), "{message:?}");
+        let message = warn(&parse(&spin).expect("parses"), 1);
+        assert!(message.iter().any(|w| w.key == "ring.mirror \"book\": core"), "{message:?}");
         let twice = GOOD.replace("/dev/shm/bars", "/dev/shm/ticks");
         assert!(warn(&parse(&twice).expect("parses"), 8).iter().any(|w| w.key == "ring.serve \"bars\": ring"));
     }

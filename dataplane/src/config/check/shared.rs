@@ -123,9 +123,11 @@ fn check_directories(config: &Config, findings: &mut Findings) {
 
 /// A copy inside a store is no copy: retention deletes it, or the disk fails with both. The check of the host follows links.
 fn check_uploads(config: &Config, written: &[Written], findings: &mut Findings) {
-    for store in &config.stores {
-        let Some(upload) = store.upload.as_deref() else { continue };
-        let key = format!("store \"{}\": upload", store.name);
+    let places =
+        config.stores.iter().flat_map(|store| [(store, "upload", &store.upload), (store, "tables", &store.tables)]);
+    for (store, field, place) in places {
+        let Some(upload) = place.as_deref() else { continue };
+        let key = format!("store \"{}\": {field}", store.name);
         let directory = lexical(Path::new(upload.strip_prefix("file://").unwrap_or(upload)));
         let is_around = |other: &&Written| other.path.file_name().is_some() && directory.starts_with(&other.path);
         if upload.trim().is_empty() {
@@ -244,7 +246,7 @@ mod tests {
         assert_eq!(check(&parse(ALL).expect("parses")), []);
         let named = ALL.replace("[control]", "[control]\nhosts = [\"box7.example.net\", \"box_7.\"]");
         assert_eq!(check(&parse(&named).expect("parses")), []);
-        for (from, to, told) in [
+        for (from, to, expected) in [
             ("127.0.0.1:9480", "0.0.0.0:9480", "control: listen: is \"0.0.0.0:9480\", which other hosts reach"),
             (
                 "[control]",
@@ -304,7 +306,7 @@ mod tests {
             assert!(ALL.contains(from), "{from}");
             let findings = check(&parse(&ALL.replace(from, to)).expect("parses"));
             let texts: Vec<String> = findings.iter().map(ToString::to_string).collect();
-            assert!(texts.len() == 1 && texts[0].contains(told), "{to}: {told}: {texts:#?}");
+            assert!(texts.len() == 1 && texts[0].contains(expected), "{to}: {expected}: {texts:#?}");
         }
     }
 

@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn two_sides_have_one_group_if_their_vlans_differ() {
-        let told = |a: &str, b: &str| {
+        let message = |a: &str, b: &str| {
             let config = sides(&format!("{GROUP}\n{a}"), &format!("{GROUP}\n{b}"));
             assert!(config.needs_tags("eth1") && !config.needs_tags("eth2"));
             check(&config).iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
@@ -176,7 +176,7 @@ mod tests {
             ("join = \"eth1.100\"", "join = \"eth1.200\""),
             ("vlan = 100", "join = \"eth1.200\""),
         ] {
-            assert_eq!(told(a, b), "", "{a}, {b}");
+            assert_eq!(message(a, b), "", "{a}, {b}");
         }
         for (a, b) in [
             ("", ""),
@@ -185,13 +185,13 @@ mod tests {
             ("join = \"eth1.100\"", "join = \"eth1.100\""),
             ("join = \"eth1.100\"", "join = \"off\""),
         ] {
-            let told = told(a, b);
+            let message = message(a, b);
             assert!(
-                told.contains("side \"B\": groups: feed \"x\" side \"A\" already uses 239.1.1.1:1 on eth1"),
-                "{a}, {b}: {told}"
+                message.contains("side \"B\": groups: feed \"x\" side \"A\" already uses 239.1.1.1:1 on eth1"),
+                "{a}, {b}: {message}"
             );
         }
-        assert!(told("vlan = 4095", "vlan = 1").contains("side \"A\": vlan: is 4095, but must be at most 4094"));
+        assert!(message("vlan = 4095", "vlan = 1").contains("side \"A\": vlan: is 4095, but must be at most 4094"));
     }
 
     #[test]

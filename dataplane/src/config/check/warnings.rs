@@ -16,6 +16,12 @@ pub fn warn_whole(config: &Config, cpus: &[usize]) -> Vec<Finding> {
     warn_cores(config, cpus, &mut warnings);
     warn_capture(config, &mut warnings);
     warn_groups(config, &mut warnings);
+    if config.rpc.listen.is_some() && cpus.iter().all(|cpu| config.cores.iter().any(|core| core.cpu == *cpu)) {
+        warnings.add(
+            "rpc: listen",
+            "is given, but each CPU has a core: JSON-RPC is slow and can delay them; leave one CPU free",
+        );
+    }
     if config.process.group.is_some() && config.process.user.is_none() {
         warnings.add("process: group", "has no effect without user: set the user, or remove it");
     }
@@ -204,7 +210,7 @@ mod tests {
         let cpus = [0, 1, 2];
         assert_eq!(warn_whole(&parse(GOOD).expect("parses"), &cpus), []);
         let more = |text: &str| format!("{GOOD}\n{text}");
-        for (text, told) in [
+        for (text, message) in [
             (more("[[core]]\nname = \"e\"\ncpu = 2"), "core \"e\": has no worker"),
             (more("[[store]]\nname = \"two\"\npath = \"/t\"\ncore = \"c\""), "store \"two\": no feed writes to it"),
             (
@@ -232,17 +238,17 @@ mod tests {
             ),
         ] {
             let config = parse(&text).expect("parses");
-            assert_eq!(check(&config), [], "{told}");
+            assert_eq!(check(&config), [], "{message}");
             let warnings: Vec<String> = warn_whole(&config, &cpus).iter().map(ToString::to_string).collect();
-            assert!(warnings.iter().any(|warning| warning.contains(told)), "{told}: {warnings:#?}");
+            assert!(warnings.iter().any(|warning| warning.contains(message)), "{message}: {warnings:#?}");
         }
     }
 
     #[test]
     fn a_core_that_spins_leaves_a_cpu_to_the_rest() {
         let spin = GOOD.replace("cpu = 0", "cpu = 0\nidle = \"spin\"");
-        let told = |cpus: &[usize]| warn_whole(&parse(&spin).expect("parses"), cpus).len();
-        assert_eq!((told(&[0, 1, 2]), told(&[0, 1])), (0, 1));
+        let message = |cpus: &[usize]| warn_whole(&parse(&spin).expect("parses"), cpus).len();
+        assert_eq!((message(&[0, 1, 2]), message(&[0, 1])), (0, 1));
     }
 
     #[test]
@@ -253,7 +259,7 @@ mod tests {
         );
         let config = parse(&two).expect("parses");
         assert_eq!(check(&config), []);
-        let told = warn_whole(&config, &[0, 1, 2]);
-        assert!(told.len() == 1 && told[0].what.contains("feed \"x\" also has"), "{told:?}");
+        let message = warn_whole(&config, &[0, 1, 2]);
+        assert!(message.len() == 1 && message[0].what.contains("feed \"x\" also has"), "{message:?}");
     }
 }

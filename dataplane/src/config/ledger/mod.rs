@@ -1,7 +1,8 @@
 //! The section of the ledger job.
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(super) mod flags;
+pub(super) mod rpc;
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,11 +14,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::fields::{self, as_text};
 use crate::config::listen::Listen;
+use crate::config::listen::access::AccessKeys;
 use crate::config::quantity::{Bytes, Span};
 
 /// `[ledger.serve]`.
 #[derive(Clone, PartialEq, Debug, Default, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Ledger {
     /// The server of ledgers; a process has at most one.
@@ -34,7 +36,7 @@ impl Ledger {
 
 /// Where the ledgers come from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum LedgerSource {
     /// A generator.
@@ -113,7 +115,7 @@ impl FromStr for LedgerSync {
 
 /// When chunks are compressed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Compress {
     /// Unless the encoders are too slow, or the link has spare capacity.
@@ -149,7 +151,7 @@ impl FromStr for Compress {
 
 /// When a core with `idle = "park"` polls instead of sleeping.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum LedgerSpin {
     /// While a ledger is open.
@@ -185,20 +187,20 @@ as_text!(LedgerSync);
 ///
 /// Its workers are the source (or the relay), the encoders and the fan-out. The flags of `sluice ledger serve` are these keys.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema, clap::Args))]
-#[cfg_attr(feature = "appliance", command(mut_args = flags::flag_of_key()))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema, clap::Args))]
+#[cfg_attr(feature = "cli", command(mut_args = flags::flag_of_key()))]
 #[serde(deny_unknown_fields, default)]
 pub struct LedgerServe {
     /// The core of the fan-out, which sends to the subscribers.
-    #[cfg_attr(feature = "appliance", arg(skip))]
+    #[cfg_attr(feature = "cli", arg(skip))]
     pub core: String,
     /// The core of the source. Without it the source runs on `core`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "appliance", arg(skip))]
+    #[cfg_attr(feature = "cli", arg(skip))]
     pub source_core: Option<String>,
     /// The cores of the encoders, in turn. Without them the encoders run on the source's core.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "appliance", arg(skip))]
+    #[cfg_attr(feature = "cli", arg(skip))]
     pub encoder_cores: Vec<String>,
     /// The address and port for subscribers; ":8462" is every address.
     pub listen: Listen,
@@ -242,7 +244,7 @@ pub struct LedgerServe {
     pub core_config: Option<PathBuf>,
     /// captive: the URLs of history archives.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[cfg_attr(feature = "appliance", arg(value_delimiter = ',', num_args = 1))]
+    #[cfg_attr(feature = "cli", arg(value_delimiter = ',', num_args = 1))]
     pub history_archive_urls: Vec<String>,
     /// captive: the directory of the node. Without it captive-core in `data_dir`.
     #[serde(deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
@@ -270,7 +272,7 @@ pub struct LedgerServe {
     pub synthetic_count: u32,
     /// follow: the URL of the server whose ledgers are sent on. Give up to 8, with commas between them, to use the next when one fails.
     #[serde(deserialize_with = "fields::some_list", skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(feature = "appliance", arg(action = clap::ArgAction::Append))]
+    #[cfg_attr(feature = "cli", arg(action = clap::ArgAction::Append))]
     pub upstream: Option<String>,
     /// follow: a file with the bearer token.
     #[serde(deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
@@ -286,7 +288,7 @@ pub struct LedgerServe {
     /// Bytes of the last chunks of a ledger. Small ones arrive sooner.
     pub tail_size: Bytes,
     /// When chunks are compressed: auto (unless the link has spare capacity), always or never.
-    #[cfg_attr(feature = "appliance", arg(num_args = 0..=1, default_missing_value = "always"))]
+    #[cfg_attr(feature = "cli", arg(num_args = 0..=1, default_missing_value = "always"))]
     pub compress: Compress,
     /// The zstd level. Under load a lower one is used.
     pub compress_level: i32,
@@ -317,7 +319,7 @@ pub struct LedgerServe {
 
     /// Settings for a measurement. They are not keys of the TOML.
     #[serde(skip)]
-    #[cfg_attr(feature = "appliance", arg(skip))]
+    #[cfg_attr(feature = "cli", arg(skip))]
     pub trial: LedgerTrial,
 }
 
@@ -400,6 +402,11 @@ impl LedgerServe {
     /// A server with every default.
     pub fn new(core: impl Into<String>) -> LedgerServe {
         LedgerServe { core: core.into(), ..LedgerServe::default() }
+    }
+
+    pub(crate) fn access_keys(&self) -> AccessKeys<'_> {
+        let (cert, key, tokens) = (self.cert.as_deref(), self.key.as_deref(), self.tokens.as_deref());
+        AccessKeys { cert, key, tokens, insecure: self.insecure }
     }
 
     /// The core of the source's worker.

@@ -88,7 +88,7 @@ mod tests {
             ("{\"a\": 1}", "JSON"),
             ("```toml", "Markdown"),
         ] {
-            assert!(habit(line).is_some_and(|told| told.contains(part)), "{line}: {:?}", habit(line));
+            assert!(habit(line).is_some_and(|message| message.contains(part)), "{line}: {:?}", habit(line));
         }
         for line in ["", "[control", "drain \"1s\"", "a = [1,", "= 5", "ü = 1", "cpu = 99999999999999999999"] {
             assert_eq!(habit(line), None, "{line}");

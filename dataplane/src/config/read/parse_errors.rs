@@ -38,13 +38,13 @@ pub fn mistakes(text: &str) -> Vec<Finding> {
         let foreign = foreign(text);
         let line_of = |at: usize| line(text, &(at..at));
         let lines: Vec<usize> = foreign.iter().map(|(at, _)| line_of(*at)).collect();
-        let told = |error: &Error| {
+        let reported = |error: &Error| {
             let (at, mut mistake) = (error.span().map_or(0, |span| span.start), plain(text, error));
             let of_line = text.lines().nth(line_of(at) - 1).filter(|_| mistake.what == error.message());
             mistake.what = of_line.and_then(habit).unwrap_or(mistake.what);
             (at, mistake)
         };
-        let others = syntax.into_iter().map(told);
+        let others = syntax.into_iter().map(reported);
         let mut all: Vec<_> = others.filter(|(at, _)| !lines.contains(&line_of(*at))).chain(foreign).collect();
         all.sort_by_key(|(at, _)| *at);
         // One finding for each line: after an error the parser continues in the middle of it.
@@ -54,7 +54,7 @@ pub fn mistakes(text: &str) -> Vec<Finding> {
     let mut found = Found { text, mistakes: Vec::new(), taken: Vec::new() };
     for _ in 0..MISTAKES_MAX {
         let Err(error) = Config::deserialize(Deserializer::from(table.clone())) else { break };
-        let Some(path) = found.look(&table, &error) else {
+        let Some(path) = found.record(&table, &error) else {
             found.mistakes.push((error.span().map_or(0, |span| span.start), plain(text, &error)));
             break;
         };
@@ -101,7 +101,7 @@ struct Found<'a> {
 
 impl Found<'_> {
     /// Records an error. Returns the part to remove, or `None` if its position is unknown.
-    fn look(&mut self, table: &Spanned<DeTable<'_>>, error: &Error) -> Option<Vec<Step>> {
+    fn record(&mut self, table: &Spanned<DeTable<'_>>, error: &Error) -> Option<Vec<Step>> {
         let (span, message) = (error.span()?, error.message());
         let mut path = Vec::new();
         if let Some(key) = message.strip_prefix("missing field `").and_then(|rest| rest.split('`').next()) {
@@ -334,18 +334,18 @@ fn take_out_of(value: &mut DeValue<'_>, path: &[Step]) {
 mod tests {
     use super::*;
 
-    fn told(text: &str) -> Vec<String> {
+    fn reported(text: &str) -> Vec<String> {
         mistakes(text).iter().map(ToString::to_string).collect()
     }
 
     #[test]
     fn a_key_that_is_there_twice_is_named_with_its_section() {
         let text = "[[core]]\nname = \"rx\"\ncpu = 1\n  cpu = 2\n";
-        assert_eq!(told(text), ["config line 4: key \"cpu\" is there twice in [[core]]: keep one"]);
+        assert_eq!(reported(text), ["config line 4: key \"cpu\" is there twice in [[core]]: keep one"]);
         let text = "[process]\nuser = \"x\"\n[control]\n[process]\n";
-        assert_eq!(told(text), ["config line 4: section \"process\" is there twice: join the two"]);
+        assert_eq!(reported(text), ["config line 4: section \"process\" is there twice: join the two"]);
         assert_eq!(
-            told("a = 1\na = 2\n"),
+            reported("a = 1\na = 2\n"),
             ["config line 2: key \"a\" is there twice before the first section: keep one"]
         );
     }
@@ -381,7 +381,7 @@ insecure = "yes"
 listen = "here"
 "#;
         assert_eq!(
-            told(text),
+            reported(text),
             [
                 "config core \"rx\": cpu: line 4: is \"0\", but must be a whole number, 0 or more, without quotes (0 to 1023; one `[[core]]` for each CPU)",
                 "config core \"rx\": colour: line 5: unknown key: remove it, or write one of \"name\", \"cpu\", \"idle\", \"nap\"",
@@ -402,7 +402,7 @@ listen = "here"
     #[test]
     fn a_section_in_the_wrong_form_is_told() {
         assert_eq!(
-            told("[core]\nname = \"a\"\ncpu = 0\n"),
+            reported("[core]\nname = \"a\"\ncpu = 0\n"),
             ["config core: line 1: is [core]: write [[core]], because there may be several"]
         );
     }
@@ -418,20 +418,23 @@ listen = "here"
             ("retain_age = \"7\"", "the unit is missing; write for example \"7ms\", \"7s\" or \"7days\""),
             ("zstd = \"3\"", "without quotes"),
         ] {
-            let told = told(&format!("[[store]]\nname = \"s\"\npath = \"/s\"\ncore = \"c\"\n{line}\n"));
-            assert!(told.len() == 1 && told[0].contains(part), "{line}: {told:?}");
+            let reported = reported(&format!("[[store]]\nname = \"s\"\npath = \"/s\"\ncore = \"c\"\n{line}\n"));
+            assert!(reported.len() == 1 && reported[0].contains(part), "{line}: {reported:?}");
         }
     }
 
     #[test]
     fn every_error_of_the_syntax_is_told_with_its_line() {
-        let told = told("[[core]]\nname = \"a\ncpu = 0\n[control\nlog = 5\n");
-        assert!(told.len() >= 2, "{told:?}");
-        assert!(told[0].starts_with("config line 2: ") && told.iter().any(|line| line.contains("line 4")), "{told:?}");
+        let reported = reported("[[core]]\nname = \"a\ncpu = 0\n[control\nlog = 5\n");
+        assert!(reported.len() >= 2, "{reported:?}");
+        assert!(
+            reported[0].starts_with("config line 2: ") && reported.iter().any(|line| line.contains("line 4")),
+            "{reported:?}"
+        );
     }
 
     #[test]
     fn what_is_right_has_none() {
-        assert_eq!(told(include_str!("../../../../config/default.toml")), Vec::<String>::new());
+        assert_eq!(reported(include_str!("../../../../config/default.toml")), Vec::<String>::new());
     }
 }

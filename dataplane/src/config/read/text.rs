@@ -102,7 +102,7 @@ fn place(text: &str, at: usize) -> String {
 /// Wrong characters outside of quotes and comments, at most one in each line, with their positions.
 pub(crate) fn foreign(text: &str) -> Vec<(usize, Finding)> {
     let mut found: Vec<(usize, Finding)> = Vec::new();
-    let mut told_line = None;
+    let mut reported_line = None;
     let (mut at, mut line) = (0, 0);
     while let Some(character) = text[at..].chars().next() {
         let rest = &text[at..];
@@ -116,7 +116,7 @@ pub(crate) fn foreign(text: &str) -> Vec<(usize, Finding)> {
             }
             _ if character.is_ascii() => 1,
             _ => {
-                if told_line.replace(line) != Some(line) {
+                if reported_line.replace(line) != Some(line) {
                     found.push((at, Finding { key: place(text, at), what: named(character) }));
                 }
                 character.len_utf8()
@@ -191,16 +191,16 @@ fn named(character: char) -> String {
 mod tests {
     use super::*;
 
-    fn told(text: &str) -> Vec<String> {
+    fn message(text: &str) -> Vec<String> {
         foreign(text).iter().map(|(_, finding)| finding.to_string()).collect()
     }
 
     #[test]
     fn only_what_stands_outside_of_quotes_and_comments_is_foreign() {
         let text = "# für\nname = \"ü\\\"ü\" # ü\nother = '''ü\nü''' \nthird = 'ü'\n";
-        assert_eq!(told(text), Vec::<String>::new());
+        assert_eq!(message(text), Vec::<String>::new());
         assert_eq!(
-            told("a = 1\r\nb =\u{a0}2\n\t“c” = „d“\ne = –5\nü = 1\nf ＝ 1\n\u{200b}g = 1\n"),
+            message("a = 1\r\nb =\u{a0}2\n\t“c” = „d“\ne = –5\nü = 1\nf ＝ 1\n\u{200b}g = 1\n"),
             [
                 "config line 2, column 4: there is a no-break space or another special space (U+00A0): write a plain space",
                 "config line 3, column 2: “ (U+201C) is a typographic quote: write \"",
@@ -210,11 +210,11 @@ mod tests {
                 "config line 7, column 1: there is an invisible character (U+200B): remove it",
             ]
         );
-        assert!(told("# a\rb = 2\r")[0].contains("line 1, column 4: the line ends with a carriage return only"));
-        assert_eq!(told("# a\r\nb = 2 # b\r\n"), Vec::<String>::new());
-        assert!(told("a = 1\rb = 2\r")[0].contains("line 1, column 6: the line ends with a carriage return only"));
-        assert_eq!(told("a = \"open\nb = ü\n").len(), 1);
-        assert_eq!(told(&"ü\n".repeat(100)).len(), FOREIGN_MAX);
+        assert!(message("# a\rb = 2\r")[0].contains("line 1, column 4: the line ends with a carriage return only"));
+        assert_eq!(message("# a\r\nb = 2 # b\r\n"), Vec::<String>::new());
+        assert!(message("a = 1\rb = 2\r")[0].contains("line 1, column 6: the line ends with a carriage return only"));
+        assert_eq!(message("a = \"open\nb = ü\n").len(), 1);
+        assert_eq!(message(&"ü\n".repeat(100)).len(), FOREIGN_MAX);
     }
 
     #[test]

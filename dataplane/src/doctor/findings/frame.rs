@@ -101,16 +101,16 @@ fn ring(report: &mut Report<'_>, interface: &Captured<'_>) {
 
 fn coalescing(report: &mut Report<'_>, interface: &Captured<'_>) {
     let name = interface.name();
-    let told = &interface.nic.told.coalescing;
+    let moderation = &interface.nic.told.coalescing;
     let absent = "the driver has no interrupt moderation";
-    let Some(told) = report.known_or(&COALESCING, name, "its moderation", told, absent) else { return };
-    let usecs = told.rx_usecs;
-    if told.adaptive_rx {
+    let Some(moderation) = report.known_or(&COALESCING, name, "its moderation", moderation, absent) else { return };
+    let usecs = moderation.rx_usecs;
+    if moderation.adaptive_rx {
         let seen = format!("adaptive, now {usecs} µs");
         report.warn(&COALESCING, name, seen, format!("ethtool -C {name} adaptive-rx off rx-usecs 20"));
     } else if usecs > DELAY_US_MAX {
         report.warn(&COALESCING, name, format!("{usecs} µs"), format!("ethtool -C {name} rx-usecs 20"));
     } else {
-        report.ok(&COALESCING, name, format!("at most {usecs} µs, {}", counted(told.rx_frames.into(), "frame")));
+        report.ok(&COALESCING, name, format!("at most {usecs} µs, {}", counted(moderation.rx_frames.into(), "frame")));
     }
 }

@@ -71,7 +71,7 @@ fn native(report: &mut Report<'_>, interface: &Captured<'_>) {
     let (name, driver) = (interface.name(), interface.driver());
     match (interface.section.mode, &interface.nic.told.xdp) {
         (AttachMode::Generic, _) => report.ok(&NATIVE, name, "mode = \"generic\" in the configuration"),
-        (_, Ok(told)) if told.native => report.ok(&NATIVE, name, format!("{driver} runs XDP programs")),
+        (_, Ok(reported)) if reported.native => report.ok(&NATIVE, name, format!("{driver} runs XDP programs")),
         // This driver lacks XDP only in its safe mode.
         (mode, Ok(_)) if driver == "ice" => {
             let level = if mode == AttachMode::Native { Level::Fail } else { Level::Warn };
@@ -124,7 +124,7 @@ fn zero_copy(report: &mut Report<'_>, interface: &Captured<'_>, kernel: Option<R
         Some(Trial::LeftAlone(_)) | None => {}
     }
     let able = can_zero_copy(interface, kernel);
-    let told = match able {
+    let reported = match able {
         Some(true) => format!("{driver} reports zero-copy"),
         Some(false) => match drivers::note_of(driver).and_then(|note| note.zero_copy_since) {
             Some(since @ (major, minor)) if kernel.is_some_and(|kernel| kernel < since) => {
@@ -135,22 +135,22 @@ fn zero_copy(report: &mut Report<'_>, interface: &Captured<'_>, kernel: Option<R
         None => format!("it is unknown whether {driver} has zero-copy"),
     };
     match (&interface.nic.told.trial, able) {
-        (_, Some(false)) => report.add(&ZERO_COPY, level, name, told, mend),
+        (_, Some(false)) => report.add(&ZERO_COPY, level, name, reported, mend),
         (Some(Trial::LeftAlone(why)), _) => {
             let command = report.doctor_command(" --trial-bind   # while no program uses the interface");
-            report.warn(&ZERO_COPY, name, format!("{told}; not tested: {why}"), command);
+            report.warn(&ZERO_COPY, name, format!("{reported}; not tested: {why}"), command);
         }
         _ => {
             let command = report.doctor_command(" --trial-bind   # not during a session: some drivers reset the queue");
-            report.warn(&ZERO_COPY, name, format!("{told}; not tested"), command);
+            report.warn(&ZERO_COPY, name, format!("{reported}; not tested"), command);
         }
     }
 }
 
 /// From the data of the driver, or else from the list of known drivers.
 fn can_zero_copy(interface: &Captured<'_>, kernel: Option<Release>) -> Option<bool> {
-    if let Ok(told) = interface.nic.told.xdp {
-        return Some(told.zero_copy);
+    if let Ok(reported) = interface.nic.told.xdp {
+        return Some(reported.zero_copy);
     }
     let note = drivers::note_of(interface.driver())?;
     match (note.zero_copy_since, interface.nic.out_of_tree) {
@@ -208,7 +208,7 @@ fn origin(report: &mut Report<'_>, interface: &Captured<'_>) {
     let fact = interface.nic.out_of_tree;
     match report.known_or(&ORIGIN, name, "the driver's origin", &fact, &absent) {
         Some(true) => {
-            let version = interface.nic.told.driver.as_ref().map_or("?", |told| told.version.as_str());
+            let version = interface.nic.told.driver.as_ref().map_or("?", |reported| reported.version.as_str());
             let seen = format!("{driver} {version} is not the kernel's own driver");
             report.warn(
                 &ORIGIN,
@@ -265,7 +265,7 @@ fn mtu(report: &mut Report<'_>, interface: &Captured<'_>) {
     if let Some((seen, change)) = needs::frames_risk(&interface.section, &interface.facts) {
         return report.warn(&MTU, name, seen, set(report, change));
     }
-    let has_no_xdp = interface.facts.features.is_some_and(|told| !told.native);
+    let has_no_xdp = interface.facts.features.is_some_and(|reported| !reported.native);
     let problem = match choice.multi_buffer {
         // The limits of the driver count only if it runs the program.
         _ if interface.section.mode == AttachMode::Generic || has_no_xdp => None,
@@ -318,7 +318,7 @@ fn multi_buffer_problem(interface: &Captured<'_>, choice: FrameChoice) -> Option
     let (driver, mtu, facts) = (interface.driver(), interface.nic.link.mtu, &interface.facts);
     let several = format!("MTU {mtu} needs several buffers for a frame");
     let takes = match (facts.features, drivers::note_of(driver)) {
-        (Some(told), _) => told.multi_buffer,
+        (Some(reported), _) => reported.multi_buffer,
         (None, Some(note)) => note.multi_buffer_since.is_some_and(|since| facts.kernel >= Some(since)),
         (None, None) => return Some((Level::Warn, format!("{several}; it is unknown whether {driver} supports this"))),
     };
@@ -326,8 +326,10 @@ fn multi_buffer_problem(interface: &Captured<'_>, choice: FrameChoice) -> Option
         return Some(refused(interface, format!("{several}, but {driver} does not support this")));
     }
     let buffers = buffers(choice);
-    let max =
-        facts.features.filter(|told| told.zero_copy && told.zero_copy_buffers_max < buffers)?.zero_copy_buffers_max;
+    let max = facts
+        .features
+        .filter(|reported| reported.zero_copy && reported.zero_copy_buffers_max < buffers)?
+        .zero_copy_buffers_max;
     let seen = format!("MTU {mtu} needs {buffers} buffers for a frame, but {driver} allows {max} in zero-copy mode");
     match interface.section.zero_copy {
         ZeroCopy::Require => Some((Level::Fail, seen)),

@@ -250,7 +250,7 @@ impl Arbiter {
     }
 
     /// Reports list up to `most` streams that have lost their place, if they pass the test. The others are summed up.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn keep_reports(&mut self, most: usize, is_kept: fn(&StreamReport) -> bool) {
         (self.places.reports_max, self.places.is_kept) = (most, is_kept);
     }
@@ -273,7 +273,7 @@ impl Arbiter {
     /// Looks for sides that have sent beside each other for some seconds, and have never met.
     pub(crate) fn compare_sides(&mut self) {
         self.epoch += 1;
-        (0..self.sessions.len()).for_each(|at| self.look_for_strangers(at, SIDE_TIMEOUT_NS_LIVE));
+        (0..self.sessions.len()).for_each(|at| self.check_strangers(at, SIDE_TIMEOUT_NS_LIVE));
     }
 
     /// Writes the findings to `out`. Allocates only for a new notice.
@@ -368,7 +368,7 @@ impl Arbiter {
     pub fn finish<S: Sink>(&mut self, now: i64, sink: &mut S) {
         for at in 0..self.sessions.len() {
             self.settle_all(at, now, sink);
-            self.look_for_strangers(at, 0);
+            self.check_strangers(at, 0);
         }
         for side in 0..self.settings.sides {
             self.end_side(Side(side as u8), now, sink);

@@ -232,7 +232,7 @@ impl Arbiter {
         while let Some(suspect) = self.sessions[at].session.take_suspect(|_, _| true) {
             self.reject(at, &suspect);
         }
-        self.look_for_strangers(at, 0);
+        self.check_strangers(at, 0);
         let runs = self.sessions[at].session.runs.as_slice().len();
         (0..runs).for_each(|rank| self.close(at, rank, now, sink));
         let live = &self.sessions[at];

@@ -130,7 +130,7 @@ impl Arbiter {
     }
 
     /// The leads of each channel, if [reports are kept](Arbiter::keep_reports).
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn leads(&self) -> super::Leads {
         let mut leads = self.places.leads.clone();
         for live in &self.sessions {

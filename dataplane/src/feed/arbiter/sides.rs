@@ -30,12 +30,12 @@ impl Arbiter {
             session.live.insert(side);
             session.returned.insert(side);
         }
-        let mut told = session.live;
+        let mut reported = session.live;
         if !all_dead {
-            told = SideSet::default();
-            told.insert(side);
+            reported = SideSet::default();
+            reported.insert(side);
         }
-        told.iter().for_each(|side| sink.side_state(&key, side, true));
+        reported.iter().for_each(|side| sink.side_state(&key, side, true));
         for run in self.sessions[at].session.runs.as_slice() {
             let stream = &mut self.streams[run.handle as usize];
             if all_dead {

@@ -104,7 +104,7 @@ impl Channels {
     }
 
     /// For an input in which each group got a place of its own in `groups`: the place of its channel. Other places stay.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub fn of_places(
         &mut self,
         groups: &super::groups::Groups,

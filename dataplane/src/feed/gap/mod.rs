@@ -4,7 +4,7 @@
 //! runs, unconfirmed packets and a detector for each run, as `feed gaps` prints them.
 
 mod detector;
-#[cfg_attr(not(feature = "appliance"), allow(dead_code))]
+#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub(crate) mod edges;
 mod first_messages;
 
@@ -301,7 +301,7 @@ impl GapScanner {
     }
 
     /// The edges of each of [`GapScanner::streams`], after [`GapScanner::finish`].
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn edges(&self) -> Vec<&Edges> {
         let runs = self.sessions.iter().flat_map(|session| session.runs.as_slice());
         runs.map(|run| &self.detectors[run.handle as usize].edges).collect()

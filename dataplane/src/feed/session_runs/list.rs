@@ -304,8 +304,8 @@ impl RunList {
         }
         if claim.first > run.end {
             // Some publishers write the same offset into every segment: it speaks neither for nor against one.
-            let told = claim.offset != Some(run.opening_offset);
-            let fits = !told || spans_fit(claim.first, run.end, claim.offset, run.end_offset);
+            let has_own_offset = claim.offset != Some(run.opening_offset);
+            let fits = !has_own_offset || spans_fit(claim.first, run.end, claim.offset, run.end_offset);
             if claim.first - run.end > doubt.jump_max || !fits {
                 return true;
             }

@@ -1,14 +1,14 @@
 //! Late fills in a replay: finds them ahead of the player, and counts those without a place.
 
 use std::collections::BTreeMap;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 use std::path::Path;
 use std::path::PathBuf;
 
 use crate::history::fills::{self, Fill};
 use crate::store::scan::ScanMode;
 use crate::store::{FoundRecord, Reader, StoreError};
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 use crate::store::{QueryResult, Select, WholeStore};
 
 impl Fill {
@@ -74,14 +74,14 @@ impl FilledGaps {
 }
 
 /// Gaps that a reader has returned, by their streams' keys in a ring. Their late fills came later.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 #[derive(Default)]
 pub(crate) struct ReturnedGaps {
     gaps: BTreeMap<String, Vec<(u64, u64)>>,
     count: usize,
 }
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 impl ReturnedGaps {
     /// The most separate ranges. Then the last range of a stream grows: all gaps inside it were returned too.
     const RANGES_MAX: usize = 65_536;

@@ -37,7 +37,7 @@ pub use directory::{
 use disk::{Disk, DiskResult};
 pub use frames::{READ_BYTES, StoredFrames};
 use history::History;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) use reader::watch::Watch;
 pub use reader::{ReadError, Reader};
 use reads::Reads;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::directory::{
     DirectoryContents, DirectoryError, FileBytes, FoundSegment, IncompleteRecord, OpenMode, UnreadableFile,
@@ -17,7 +18,7 @@ use crate::ledger::client::query::Range;
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::ranges::Ranges;
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(super) mod watch;
 
 /// Why a stored ledger cannot be read.
@@ -45,15 +46,23 @@ pub enum ReadError {
         /// The damage.
         what: String,
     },
-    /// No memory for zstd.
+    /// No memory for zstd, or a segment cannot be opened.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
 
+#[derive(Clone)]
 struct OpenSegment {
     path: PathBuf,
-    file: File,
+    /// `None`: it is opened for each read.
+    file: Option<Arc<File>>,
     bytes: u64,
+}
+
+impl OpenSegment {
+    fn file(&self) -> std::io::Result<Arc<File>> {
+        self.file.clone().map_or_else(|| File::open(&self.path).map(Arc::new), Ok)
+    }
 }
 
 /// A directory's ledgers. Real ledgers may have gaps between them.
@@ -80,7 +89,7 @@ impl Reader {
         let ranges = records.iter().map(|record| record.stored.sequence).collect();
         let of_run = found.into_iter().filter(|found| Some(&found.segment.header.run) == run.as_ref());
         let open = |FoundSegment { path, file, bytes, segment }: FoundSegment| {
-            (segment.header.number, OpenSegment { path, file, bytes })
+            (segment.header.number, OpenSegment { path, file: Some(Arc::new(file)), bytes })
         };
         let segments = of_run.map(open).collect();
         Ok(Reader { segments, records, ranges, latest, run, torn, unreadable, assembler: None, frames: Vec::new() })
@@ -105,7 +114,7 @@ impl Reader {
     pub(crate) fn link(&self, sequence: u32) -> Option<Link> {
         let record = self.record(sequence)?;
         let open = self.segments.get(&record.stored.segment)?;
-        stock::read_link(&FileBytes { file: &open.file, bytes: open.bytes }, record).ok()?
+        stock::read_link(&FileBytes { file: &*open.file().ok()?, bytes: open.bytes }, record).ok()?
     }
 
     /// The run of the ledgers.
@@ -155,7 +164,8 @@ impl Reader {
             self.assembler = Some(Assembler::new(range, Limits::default())?);
         }
         let Some(open) = self.segments.get(&record.stored.segment) else { return Ok(Err("no segment".into())) };
-        let bytes = FileBytes { file: &open.file, bytes: open.bytes };
+        let file = open.file()?;
+        let bytes = FileBytes { file: &file, bytes: open.bytes };
         let found = match format::read_record(&bytes, record.stored.segment, record.stored.offset) {
             Ok(Ok(found)) => found,
             Ok(Err(what)) => return Ok(Err(what.into())),

@@ -16,7 +16,7 @@ const SHOWN: [Percent; 4] = [Percent::P50, Percent::P90, Percent::P99, Percent::
 
 /// The source of the ledgers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[cfg_attr(feature = "appliance", derive(clap::ValueEnum), value(rename_all = "lower"))]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum), value(rename_all = "lower"))]
 pub enum Mode {
     /// A server in this process.
     Loopback,

@@ -40,11 +40,11 @@ pub struct OwnedLedger {
     pub discarded_partials: u32,
     buffer: Vec<u8>,
     length: usize,
-    home: Weak<Shared>,
+    owner: Weak<Shared>,
 }
 
 impl OwnedLedger {
-    fn new(received: &Received<'_>, home: Weak<Shared>) -> OwnedLedger {
+    fn new(received: &Received<'_>, owner: Weak<Shared>) -> OwnedLedger {
         let ledger = &received.ledger;
         OwnedLedger {
             sequence: ledger.sequence,
@@ -57,7 +57,7 @@ impl OwnedLedger {
             discarded_partials: ledger.discarded_partials,
             buffer: Vec::new(),
             length: ledger.bytes.len(),
-            home,
+            owner,
         }
     }
 
@@ -86,8 +86,8 @@ impl fmt::Debug for OwnedLedger {
 
 impl Drop for OwnedLedger {
     fn drop(&mut self) {
-        if let Some(home) = self.home.upgrade() {
-            let mut inner = home.lock();
+        if let Some(owner) = self.owner.upgrade() {
+            let mut inner = owner.lock();
             if inner.spare.len() < SPARE_MAX && self.buffer.capacity() > 0 {
                 inner.spare.push(std::mem::take(&mut self.buffer));
             }

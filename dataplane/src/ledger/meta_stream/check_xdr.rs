@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use stellar_xdr::{Error, LedgerCloseMeta, Limits, ReadXdr};
+use stellar_xdr::{Error, LedgerCloseMeta, LedgerHeaderHistoryEntry, Limits, ReadXdr};
 
 use super::newer::{self, NEWER};
 
@@ -57,40 +57,44 @@ pub enum XdrError {
 /// # Errors
 /// See [`XdrError`]. [`XdrError::Newer`] does not mean that the ledger is wrong.
 pub fn check(sequence: u32, ledger: &[u8]) -> Result<(), XdrError> {
-    match decoded(ledger, sequence_of) {
+    match decoded(ledger, |meta| history_entry(meta).header.ledger_seq) {
         Ok(found) if found == sequence => Ok(()),
         Ok(found) => Err(XdrError::Sequence { sequence, found }),
-        Err(error) => {
-            // A protocol can add values and lengths. Missing bytes are an error in every protocol.
-            let may_be_new = matches!(error, Error::Invalid | Error::Unsupported | Error::LengthExceedsMax);
-            let bytes = ledger.len();
-            match newer_protocol(ledger).filter(|_| may_be_new) {
-                Some(protocol) => Err(XdrError::Newer { sequence, protocol }),
-                None if is_early_end(&error) => Err(XdrError::Cut { sequence, bytes }),
-                None => Err(XdrError::Decode { sequence, bytes, what: error.to_string() }),
-            }
-        }
+        Err(error) => Err(refusal(sequence, ledger, &error)),
     }
 }
 
-/// Decodes a ledger and calls `read` with it, on a stack that is deep enough.
-pub(super) fn decoded<T: Send>(ledger: &[u8], read: impl Fn(&LedgerCloseMeta) -> T + Sync) -> Result<T, Error> {
-    let decode = |depth| LedgerCloseMeta::from_xdr(ledger, Limits { depth, len: ledger.len() }).map(|meta| read(&meta));
+/// What an error of the decoder means for this ledger.
+pub(crate) fn refusal(sequence: u32, ledger: &[u8], error: &Error) -> XdrError {
+    // A protocol can add values and lengths. Missing bytes are an error in every protocol.
+    let may_be_new = matches!(error, Error::Invalid | Error::Unsupported | Error::LengthExceedsMax);
+    let bytes = ledger.len();
+    match newer_protocol(ledger).filter(|_| may_be_new) {
+        Some(protocol) => XdrError::Newer { sequence, protocol },
+        None if is_early_end(error) => XdrError::Cut { sequence, bytes },
+        None => XdrError::Decode { sequence, bytes, what: error.to_string() },
+    }
+}
+
+/// Decodes a ledger or a part of one, and calls `read` with it, on a stack that is deep enough.
+pub(crate) fn decoded<X: ReadXdr, T: Send>(xdr: &[u8], read: impl FnOnce(&X) -> T + Send) -> Result<T, Error> {
+    let decode = |depth| X::from_xdr(xdr, Limits { depth, len: xdr.len() });
     match decode(DEPTH_OF_A_CALLER) {
         Err(Error::DepthLimitExceeded) => thread::scope(|scope| {
             let deep = thread::Builder::new().name("sluice-xdr".into()).stack_size(STACK_BYTES);
-            let thread = deep.spawn_scoped(scope, || decode(DEPTH_MAX)).map_err(Error::Io)?;
+            let thread = deep.spawn_scoped(scope, || decode(DEPTH_MAX).map(|value| read(&value))).map_err(Error::Io)?;
             thread.join().unwrap_or(Err(Error::DepthLimitExceeded))
         }),
-        found => found,
+        found => found.map(|value| read(&value)),
     }
 }
 
-fn sequence_of(meta: &LedgerCloseMeta) -> u32 {
+/// The header of a ledger, with its hash.
+pub(crate) fn history_entry(meta: &LedgerCloseMeta) -> &LedgerHeaderHistoryEntry {
     match meta {
-        LedgerCloseMeta::V0(meta) => meta.ledger_header.header.ledger_seq,
-        LedgerCloseMeta::V1(meta) => meta.ledger_header.header.ledger_seq,
-        LedgerCloseMeta::V2(meta) => meta.ledger_header.header.ledger_seq,
+        LedgerCloseMeta::V0(meta) => &meta.ledger_header,
+        LedgerCloseMeta::V1(meta) => &meta.ledger_header,
+        LedgerCloseMeta::V2(meta) => &meta.ledger_header,
     }
 }
 

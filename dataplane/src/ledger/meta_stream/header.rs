@@ -42,6 +42,15 @@ pub(super) fn read_known(meta: &[u8]) -> Result<Option<Header>, MetaError> {
     Ok(find(meta).transpose()?.map(|(header, _)| header))
 }
 
+/// Where the LedgerHeader of a meta begins and ends, also for a newer protocol.
+#[cfg(feature = "appliance")]
+pub(crate) fn place(meta: &[u8]) -> Option<(usize, usize)> {
+    match find(meta)? {
+        Ok((_, end)) => Some((hash_at(meta)? + HASH_BYTES, end)),
+        Err(_) => newer::locate(meta).map(|located| (located.hash_at + HASH_BYTES, located.end)),
+    }
+}
+
 /// The content of a header that was found by its hash.
 fn found_by_hash(meta: &[u8], located: HashedHeader, error: MetaError) -> Option<Header> {
     let hash: [u8; HASH_BYTES] = *meta.get(located.hash_at..)?.first_chunk()?;

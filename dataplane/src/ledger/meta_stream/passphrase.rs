@@ -5,7 +5,7 @@
 use sha2::{Digest, Sha256};
 
 /// Passphrases of the public networks. An error names the one that fits.
-const KNOWN: [&str; 4] = [
+pub(crate) const KNOWN: [&str; 4] = [
     "Public Global Stellar Network ; September 2015",
     "Test SDF Network ; September 2015",
     "Test SDF Future Network ; October 2022",
@@ -67,7 +67,7 @@ impl PassphraseCheck {
 /// The index of the network for which the ledger's transactions were signed. The outer `None`: the ledger decides nothing.
 #[cfg(feature = "check-xdr")]
 fn network_among(ledger: &[u8], networks: &[[u8; 32]]) -> Option<Option<usize>> {
-    let found = super::check_xdr::decoded(ledger, |meta| {
+    let found = super::check_xdr::decoded(ledger, |meta: &stellar_xdr::LedgerCloseMeta| {
         let (envelopes, hashes) = transactions::of(meta);
         let fits = |network: &[u8; 32]| {
             envelopes.iter().any(|envelope| envelope.hash(*network).is_ok_and(|hash| hashes.contains(&hash)))

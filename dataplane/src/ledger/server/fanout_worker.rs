@@ -74,7 +74,7 @@ pub struct FanoutParts {
     pub tokens: Option<TokenCheck>,
     /// The certificate; `None`: connections are not encrypted.
     #[cfg(feature = "ledger-tls")]
-    pub tls: Option<super::tls::TlsServer>,
+    pub tls: Option<crate::access::tls::TlsServer>,
     /// The subscribers' load, for the encoders.
     pub load: Arc<SubscriberLoad>,
     /// Writes the counters.

@@ -12,10 +12,10 @@ pub(crate) mod intake;
 pub(crate) mod limits;
 #[cfg(feature = "ledger")]
 pub mod subscriber;
-#[cfg(all(feature = "ledger", feature = "ledger-tls"))]
-pub mod tls;
-#[cfg(feature = "ledger")]
-pub mod tokens;
+
+#[cfg(feature = "ledger-tls")]
+pub use crate::access::tls;
+pub use crate::access::tokens;
 
 // Moved modules.
 #[cfg(feature = "ledger")]

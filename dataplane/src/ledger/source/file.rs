@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use super::paced::PacedSource;
 use super::read_ahead::{ChunkedLedger, LedgerMaker, ReadAhead};
 use super::{Source, SourceError, described, network_of};
+use crate::disk::location::{Location, is_same};
 use crate::ledger::archive::Reader;
 use crate::ledger::client::files as dump;
 use crate::ledger::encode::chunker::ChunkLayout;
 use crate::ledger::transfer::input;
 use crate::ledger::transfer::input::{InputError, LedgerFile};
-use crate::ledger::transfer::location::{Location, is_same};
 use crate::ledger::transfer::names;
 use crate::ledger::transfer::names::Names;
 

@@ -2,6 +2,7 @@
 //!
 //! May use: `sys`, and the parts of `ledger` without I/O. Never does: wait, or know the receivers.
 
+pub(super) mod absent;
 pub mod captive;
 pub mod file;
 pub(crate) mod gate;

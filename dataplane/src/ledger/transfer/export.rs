@@ -1,19 +1,19 @@
 //! Exports stored ledgers: one file for each, or the layout of a Galexie data lake.
 
 use super::galexie::{Batch, LayoutError, Manifest};
-use super::location::{Location, LocationError};
 use super::ranges::Ranges;
+use crate::disk::location::{Location, LocationError};
 use crate::ledger::archive::{ReadError, Reader};
 use crate::ledger::meta_stream::chain::OtherHistory;
 use crate::ledger::meta_stream::passphrase::WrongPassphrase;
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 mod follow;
 mod lake;
 mod plain;
 mod stored;
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) use self::follow::follow;
 use self::stored::Stored;
 
@@ -152,7 +152,7 @@ pub(crate) struct Settings {
 pub(crate) struct Report {
     pub(crate) exported: Exported,
     /// Ledgers that the data lake had already.
-    #[cfg_attr(not(feature = "appliance"), expect(dead_code, reason = "only the program prints it"))]
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the program prints it"))]
     pub(crate) present: u64,
     /// Ledgers that the location lacks.
     pub(crate) gaps: Ranges,

@@ -2,8 +2,8 @@
 
 use super::at_once;
 use super::galexie::{self, Batch, Layout};
-use super::location::{Location, LocationError};
 use super::ranges::Ranges;
+use crate::disk::location::{Location, LocationError};
 use crate::ledger::client::files;
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::meta_stream::passphrase::PassphraseCheck;
@@ -183,7 +183,7 @@ fn ends_of(object: &[u8], batch: Batch, passphrase: Option<&str>) -> Result<Ends
 }
 
 /// Reads the objects of some ledgers. Returns the keys of those that are damaged, of another network or of another history.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) fn verify(
     place: &Location,
     listing: &Listing,

@@ -8,15 +8,18 @@ pub mod export;
 pub mod galexie;
 #[cfg(feature = "ledger")]
 pub mod import;
+#[cfg(feature = "appliance")]
+pub(crate) mod in_order;
 #[cfg(feature = "ledger")]
 pub mod input;
 #[cfg(feature = "ledger")]
 pub(crate) mod listing;
-#[cfg(feature = "ledger")]
-pub mod location;
 #[cfg(feature = "ledger")]
 pub mod names;
 #[cfg(feature = "ledger")]
 pub(crate) mod ranges;
 #[cfg(feature = "ledger")]
 pub mod recorder;
+
+#[cfg(feature = "ledger")]
+pub use crate::disk::location;

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::galexie::{self, Batch, MANIFEST};
-use super::location::Location;
+use crate::disk::location::Location;
 use crate::ledger::archive;
 use crate::ledger::client::files;
 
 /// Endings of XDR files, uncompressed and compressed.
-const XDR_ENDINGS: [&str; 5] = [".xdr", ".xdr.gz", ".xdr.gzip", ".xdr.zst", ".xdr.zstd"];
+const XDR_ENDINGS: [&str; 8] =
+    [".xdr", ".xdr.gz", ".xdr.gzip", ".xdr.zst", ".xdr.zstd", ".xdr.xz", ".xdr.bz2", ".xdr.lz4"];
 
 /// The keys of a location, by kind.
 #[derive(Default, Debug)]

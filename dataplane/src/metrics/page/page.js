@@ -1,74 +1,79 @@
-// The status page: polls /status once a second and shows it. Whatever comes from outside (names, session ids, addresses)
-// is put in as text, never as markup.
+// The status page: polls /status once a second and shows it. The verdict and the answers come from its part "overview".
+// Whatever comes from outside (names, session ids, addresses) is put in as text, never as markup.
 "use strict";
 (() => {
   const POLL_MS = 1000;
-  // An answer may wait 0.2 s for the arbiters; beyond this the appliance does not answer.
+  // An answer may wait 0.2 s for the arbiters; beyond this sluice does not answer.
   const ANSWER_MS_MAX = 4000;
-  // Rates are means over so many samples, and the small curves show so many.
+  // A rate in the topology is the mean over so many samples.
   const RATE_SAMPLES = 5;
-  const CURVE_SAMPLES = 60;
-  // Older streams are left to /status.
-  const STREAMS_MAX = 16;
-  const BARS_MAX = 48;
+  const CHART_SECONDS = 60;
+  // The number of colours. More lines in one chart are shown as their sum.
+  const LINES_MAX = 4;
+  const STREAMS_MAX = 1000;
+  // From so many streams on there is a filter.
+  const FILTER_FROM = 9;
+  const TOPICS = ["losses", "sides", "followers", "disk"];
 
+  // The last samples: their time, process, the count of each node, and the lost messages of each feed.
   const history = [];
-  const curves = new Map();
+  let latest = null;
   let answered = null;
   let failure = null;
   let asking = false;
+  let chosenCommand = null;
   let edges = [];
   let served = "[]";
 
   // --- building ------------------------------------------------------------------------------------------------------
 
+  const at = (id) => document.getElementById(id);
+
+  // Replaces the content, unless it is the same or the user has selected text in it.
   function fill(id, ...children) {
-    document.getElementById(id).replaceChildren(...children);
+    const [node, next] = [at(id), make("div", {}, ...children)];
+    const selection = getSelection();
+    if (!selection.isCollapsed && node.contains(selection.anchorNode) && node.tagName === "SECTION") return;
+    const same = node.childNodes.length === next.childNodes.length && [...node.childNodes].every((old, index) => old.isEqualNode(next.childNodes[index]));
+    if (same) return;
+    const scrolled = node.querySelector(".rows")?.scrollTop;
+    node.replaceChildren(...next.childNodes);
+    if (scrolled) node.querySelector(".rows")?.scrollTo(0, scrolled);
   }
 
-  function nothing(text) {
-    return make("p", { class: "dim" }, text);
+  // Fills a part of the page. Without content its section is left out.
+  function section(id, children, inner = id) {
+    at(id).hidden = !children.length;
+    fill(inner, ...children);
   }
 
   // --- words ---------------------------------------------------------------------------------------------------------
 
   const count = (value) => (Number.isFinite(value) ? value.toLocaleString("en-US") : "–");
   const list = (value) => (Array.isArray(value) ? value : []);
+  const sum = (items, of) => items.reduce((total, item) => total + of(item), 0);
   const field = (name, value, more = {}) => [count(value), { "data-field": name, "data-value": String(value), ...more }];
-  const told = (name, value) => make("span", { "data-field": name, "data-value": String(value) }, count(value));
-  const wrong = (name, value) => field(name, value, value > 0 ? { class: "bad" } : {});
+  const loss = (name, value) => field(name, value, value > 0 ? { class: "bad" } : {});
+  const digits = (value) => String(Number(value.toPrecision(3)));
 
   function scaled(value, units, step) {
-    let at = 0;
-    while (Math.abs(value) >= step && at < units.length - 1) {
+    let unit = 0;
+    while (Math.abs(value) >= step && unit < units.length - 1) {
       value /= step;
-      at += 1;
+      unit += 1;
     }
-    return `${value < 10 && at > 0 ? value.toFixed(1) : Math.round(value)} ${units[at]}`.trim();
+    return `${digits(value)} ${units[unit]}`.trim();
   }
 
   const bytes = (value) => (Number.isFinite(value) ? scaled(value, ["B", "KiB", "MiB", "GiB", "TiB", "PiB"], 1024) : "–");
   const short = (value) => scaled(value, ["", "k", "M", "G"], 1000);
+  const nanos = (value) => (value === 0 ? "0" : scaled(value, ["ns", "µs", "ms", "s"], 1000));
 
-  function nanos(value) {
-    const size = Math.abs(value);
-    if (size < 1e4) return `${value} ns`;
-    if (size < 1e7) return `${(value / 1e3).toFixed(1)} µs`;
-    if (size < 1e10) return `${(value / 1e6).toFixed(1)} ms`;
-    return size < 7.2e12 ? `${(value / 1e9).toFixed(1)} s` : `${(value / 3.6e12).toFixed(1)} h`;
-  }
-
-  // A percentile or an edge of a histogram: from 2^42 ns on all share the last bucket (feed/histogram.rs).
+  // A percentile of a histogram: from 2^42 ns on all share the last bucket (measure/histogram.rs).
   const LONGEST_NS = 2 ** 42;
-  function bucketed(value) {
-    if (Math.abs(value) < 1e3) return nanos(value);
-    if (Math.abs(value) < LONGEST_NS) {
-      // A bucket knows three digits.
-      const size = Math.abs(Number(value.toPrecision(3)));
-      const [unit, name] = size < 1e6 ? [1e3, "µs"] : size < 1e9 ? [1e6, "ms"] : [1e9, "s"];
-      return `${value < 0 ? "-" : ""}${size < 1e12 ? (size / unit).toPrecision(3) : size / unit} ${name}`;
-    }
-    return value > 0 ? `> ${nanos(LONGEST_NS)}` : `< ${nanos(-LONGEST_NS)}`;
+  function percentile(summary, value) {
+    if (!summary.samples) return "–";
+    return Math.abs(value) < LONGEST_NS ? nanos(value) : `${value > 0 ? "> " : "< -"}${nanos(LONGEST_NS)}`;
   }
 
   function lasting(seconds) {
@@ -81,93 +86,197 @@
   // A store or a ledger archive can have no limits.
   const bound = (value, words) => (Number.isFinite(value) ? words(value) : "none");
 
-  // --- numbers of the nodes ------------------------------------------------------------------------------------------
+  const feedsOf = (status) => list(status.capture?.feeds);
+  const streamsOf = (feed) => list(feed.report?.streams);
 
-  const streams = (feed) => list(feed.report && feed.report.streams);
-  const emitted = (feed) => streams(feed).reduce((sum, stream) => sum + stream.unique + stream.late_fill, 0);
+  // --- the verdict and the answers -----------------------------------------------------------------------------------
 
-  // The counters of each node: id -> [count, unit, whether bytes].
-  function counted(status) {
-    const counts = new Map();
-    const capture = status.capture || {};
-    for (const queue of list(capture.queues)) {
-      counts.set(`queue ${queue.source} ${queue.queue}`, [queue.received, "frames"]);
-      if (queue.source.startsWith("files of ")) counts.set(`files ${queue.source.slice(9)}`, [queue.received, "packets"]);
-    }
-    for (const feed of list(capture.feeds)) {
-      counts.set(`feed ${feed.feed}`, [emitted(feed), "messages"]);
-      if (feed.publish) counts.set(`ring ${feed.publish}`, [feed.published + feed.published_marks, "records"]);
-    }
-    for (const store of list(status.stores)) counts.set(`store ${store.store}`, [store.stored, "records"]);
-    const ring = status.ring || {};
-    for (const mirror of list(ring.mirror)) {
-      counts.set(`mirror ${mirror.name}`, [mirror.records, "records"]);
-      counts.set(`peer ${mirror.source}`, [mirror.bytes, "", true]);
-      counts.set(`ring ${mirror.ring}`, [mirror.records, "records"]);
-    }
-    for (const serve of list(ring.serve)) {
-      counts.set(`serve ${serve.name}`, [serve.datagram_records + serve.stream_records, "records"]);
-      if (!counts.has(`ring ${serve.ring}`)) counts.set(`ring ${serve.ring}`, [serve.head, "records"]);
-    }
-    if (status.ledger) {
-      const source = status.ledger.from || status.ledger.relay || {};
-      counts.set("ledger source", [source.bytes, "", true]);
-      counts.set("ledger", [status.ledger.sent_bytes, "", true]);
-    }
-    return counts;
-  }
-
-  // Per second, over the last samples; null before there are two.
-  function rate(id) {
-    const last = history[history.length - 1];
-    const first = history[Math.max(0, history.length - 1 - RATE_SAMPLES)];
-    const [now, before] = [last.counts.get(id), first.counts.get(id)];
-    const seconds = (last.at - first.at) / 1000;
-    if (!now || !before || seconds <= 0 || now[0] < before[0]) return null;
-    return (now[0] - before[0]) / seconds;
-  }
-
-  function rateText(id) {
-    const [value, unit, inBytes] = history[history.length - 1].counts.get(id) || [];
-    if (!Number.isFinite(value)) return ["–", "nothing counted yet"];
-    const now = rate(id);
-    const total = inBytes ? bytes(value) : `${count(value)} ${unit}`;
-    if (now === null) return ["…", total];
-    return [inBytes ? `${bytes(now)}/s` : `${short(now)} ${unit}/s`, total];
-  }
-
-  // --- sections ------------------------------------------------------------------------------------------------------
-
-  function head(status) {
-    const health = status.health || {};
-    const reasons = list(health.reasons);
-    const state = document.getElementById("state");
-    const good = health.healthy && health.ready;
+  function summary(status) {
+    const { health, overview, appliance } = status;
+    const state = at("state");
     state.textContent = !health.healthy ? "unhealthy" : health.ready ? "healthy" : health.stage === "running" ? "not ready" : health.stage;
-    state.className = `badge ${good ? "good" : health.healthy ? "warn" : "bad"}`;
-    const about = status.appliance || {};
-    fill("about", about.version
-      ? `version ${about.version}, process ${about.pid}, up ${lasting(about.uptime_seconds)} since ${new Date(about.started_utc_ms).toISOString().slice(0, 19)}Z`
-      : "being started");
-    const classes = { unhealthy: "bad", not_ready: "warn", shown: "dim" };
-    const line = (reason) => {
+    state.className = `badge ${health.healthy ? "warn" : "bad"}`;
+    // A healthy process can lose messages, so only the verdict may say that all is well.
+    state.hidden = health.healthy && health.ready;
+    fill("about", appliance ? `version ${appliance.version}, process ${appliance.pid}, up ${lasting(appliance.uptime_seconds)}` : "");
+    fill("verdict", overview.verdict);
+    at("summary").className = overview.level;
+    document.title = overview.level === "good" ? "sluice" : `sluice: ${overview.verdict}`;
+    fill("reasons", ...list(health.reasons).map((reason) => {
       const grown = Number.isFinite(reason.count) ? ` (${count(reason.count)} since it began)` : "";
-      return make("li", { class: classes[reason.level] || "dim", "data-reason": reason.reason }, `${reason.what}${grown}, for ${lasting(reason.for_seconds)}`);
+      return make("li", { "data-reason": reason.reason }, `${reason.what}${grown}, for ${lasting(reason.for_seconds)}`);
+    }));
+  }
+
+  function answers(overview) {
+    const row = ({ level, subject, state, detail }) => make("li", { "data-level": level },
+      make("strong", {}, subject), " ", make("span", { class: `state ${level}` }, state), " ", make("span", { class: "detail dim" }, detail));
+    for (const topic of TOPICS) {
+      const found = list(overview.answers).find((answer) => answer.topic === topic);
+      at(topic).dataset.level = found ? found.level : "";
+      section(topic, found ? [
+        make("h2", {}, found.question), make("p", { class: `answer ${found.level}` }, found.answer), make("ul", { class: "rows" }, ...list(found.rows).map(row)),
+      ] : []);
+    }
+  }
+
+  function gaps(all) {
+    const today = new Date().toISOString().slice(0, 10);
+    const time = (text) => `${text.startsWith(today) ? "" : `${text.slice(0, 10)} `}${text.slice(11, 23)}`;
+    const isLinked = (gap) => /^https?:\/\//.test(gap.search);
+    // Without a search page, a gap leads to the command that shows it.
+    const sequences = (gap) => {
+      const text = gap.first === gap.last ? String(gap.first) : `${gap.first}..${gap.last}`;
+      if (isLinked(gap)) return make("a", { href: gap.search, target: "_blank", rel: "noopener", title: "Search the store" }, text);
+      return gap.command ? make("button", { class: "link", value: gap.command, title: "Show the command for this gap" }, text) : text;
     };
-    fill("reasons", ...(reasons.length ? reasons.map(line) : [make("li", { class: "good" }, "Nothing is wrong.")]));
+    const hasFeeds = feedsOf(latest).length > 1;
+    const rows = all.map((gap) => [time(gap.time), hasFeeds ? `${gap.feed}: ${gap.stream}` : gap.stream, sequences(gap), count(gap.messages)]);
+    const command = chosenCommand ?? all.find((gap) => !isLinked(gap))?.command;
+    section("gaps", all.length ? [
+      make("h2", {}, "Last gaps"), table(["time (UTC)", "stream", "#sequences", "#messages"], rows),
+      command ? make("p", { class: "command" }, make("code", {}, command)) : "",
+    ] : []);
   }
 
-  function curve(id) {
-    const values = curves.get(id) || [];
-    const highest = Math.max(1, ...values);
-    const points = values.map((value, at) => `${(at / (CURVE_SAMPLES - 1)) * 100},${19 - (value / highest) * 18}`);
-    return make("svg", { viewBox: "0 0 100 20", preserveAspectRatio: "none" }, make("polyline", { points: points.join(" ") }));
+  // --- charts --------------------------------------------------------------------------------------------------------
+
+  // Round values that enclose the range.
+  function ticks(low, high, base = 1) {
+    const rough = Math.max(high - low, 2) / 3 / base;
+    const power = 10 ** Math.floor(Math.log10(rough));
+    const step = base * power * [1, 2, 5, 10].find((factor) => factor * power >= rough);
+    const [first, last] = [Math.floor(low / step), Math.ceil(Math.max(high, low + 1) / step)];
+    return Array.from({ length: last - first + 1 }, (_, index) => (first + index) * step);
   }
 
-  function flow(status) {
-    const about = status.appliance || {};
-    const nodes = list(about.nodes);
-    edges = list(about.edges);
+  // At most five powers of ten that enclose the range.
+  function decades(low, high) {
+    const [first, last] = [Math.floor(Math.log10(low)), Math.ceil(Math.log10(high))];
+    const step = Math.ceil((last - first) / 4);
+    return Array.from({ length: Math.ceil((last - first) / step) + 1 }, (_, index) => 10 ** (first + index * step));
+  }
+
+  // lines: [name, points], each point [x from 0 to 1, value]. marks: [x, label]. words: the text of a value.
+  function chart(title, lines, marks, words, kind = "") {
+    const [left, right, top, bottom] = [54, 312, 8, 98];
+    const values = lines.flatMap(([, points]) => points.map(([, value]) => value));
+    const highest = Math.max(0, ...values);
+    const lowest = Math.min(...values);
+    const isLogarithmic = kind === "latency" && lowest > 0 && highest > 30 * lowest;
+    const scale = isLogarithmic ? decades(lowest, highest) : ticks(Math.min(0, lowest), highest, words === bytes ? 1024 ** Math.floor(Math.log2(highest + 1) / 10) : 1);
+    const place = isLogarithmic ? Math.log10 : Number;
+    const [low, high] = [place(scale[0]), place(scale.at(-1))];
+    const x = (share) => (left + share * (right - left)).toFixed(1);
+    const y = (value) => (bottom - ((place(value) - low) / (high - low)) * (bottom - top)).toFixed(1);
+    const svg = make("svg", { viewBox: "0 0 330 118", role: "img", "aria-label": title },
+      ...scale.flatMap((value) => [
+        make("path", { class: value === 0 ? "axis" : "grid", d: `M${left} ${y(value)}H${right}` }),
+        make("text", { class: "y", x: left - 6, y: y(value) }, words(value)),
+      ]),
+      make("path", { class: "axis", d: `M${left} ${top}V${bottom}` }),
+      ...marks.flatMap(([share, label]) => [
+        make("path", { class: "axis", d: `M${x(share)} ${bottom}v4` }), make("text", { class: "x", x: x(share), y: bottom + 16 }, label),
+      ]),
+      ...lines.map(([, points], index) =>
+        make("polyline", { class: `line${index}`, points: points.map(([share, value]) => `${x(share)},${y(value)}`).join(" ") })));
+    const legend = lines.length > 1 ? lines.map(([name], index) => make("span", { class: `key line${index}` }, name)) : [];
+    return make("figure", { class: `chart ${kind}` }, make("figcaption", {}, title, ...legend), svg);
+  }
+
+  // A chart of the growth a second. counters: [name, function from a sample to a count].
+  function overTime(title, counters, words, kind) {
+    const shown = counters.length > LINES_MAX ? [["all", (sample) => sum(counters, ([, of]) => of(sample))]] : counters;
+    const now = history.at(-1).at;
+    const points = (of) => history.slice(1).map((sample, index) => [
+      1 - (now - sample.at) / 1000 / CHART_SECONDS, Math.max(0, of(sample) - of(history[index])) / (Math.max(POLL_MS, sample.at - history[index].at) / 1000),
+    ]).filter(([share, value]) => share >= 0 && Number.isFinite(value));
+    const marks = [[0, `-${CHART_SECONDS} s`], [0.5, `-${CHART_SECONDS / 2} s`], [1, "now"]];
+    return chart(title, shown.map(([name, of]) => [name, points(of)]), marks, words, kind);
+  }
+
+  // The percentiles of some histograms together. share: from x to the share of the samples.
+  function percentiles(histograms, share) {
+    const buckets = histograms.flatMap(list).sort((a, b) => a[0] - b[0]);
+    const total = sum(buckets, ([, samples]) => samples);
+    let [index, seen] = [0, 0];
+    return Array.from({ length: total ? 61 : 0 }, (_, step) => {
+      while (index < buckets.length - 1 && seen + buckets[index][1] < share(step / 60) * total) seen += buckets[index++][1];
+      return [step / 60, buckets[index][0]];
+    }).filter(([, value]) => Math.abs(value) < LONGEST_NS);
+  }
+
+  function latencyCharts(feed, prefix) {
+    const [streams, sides] = [streamsOf(feed), list(feed.sides)];
+    const ofSide = (index) => percentiles(streams.map((stream) => stream.sides[index]?.capture_minus_send_buckets), (x) => 1 - 10 ** (-3 * x));
+    const lines = sides.slice(0, LINES_MAX).map((name, index) => [name, ofSide(index)]).filter(([, points]) => points.length);
+    const lead = percentiles(streams.map((stream) => stream.lead_buckets), (x) => 0.05 + 0.9 * x);
+    return [
+      lines.length && chart(`${prefix}Capture − send time`, lines, [[0.1, "p50"], [1 / 3, "p90"], [2 / 3, "p99"], [1, "p99.9"]], nanos, "latency"),
+      lead.length && chart(`${prefix}Lead of ${sides[0]} over ${sides[1]}`, [["", lead]], [[0, "p5"], [2 / 9, "p25"], [0.5, "p50"], [7 / 9, "p75"], [1, "p95"]], nanos),
+    ];
+  }
+
+  function charts(status) {
+    const [feeds, mirrors] = [feedsOf(status), list(status.ring?.mirror)];
+    const node = (name, id) => [name, (sample) => sample.counts.get(id)?.count];
+    const hasLoss = sum([...history.at(-1).lost.values()], Number) > 0;
+    const all = [
+      feeds.length && overTime("Messages a second", feeds.map(({ feed }) => node(feed, `feed ${feed}`)), short),
+      feeds.length && overTime("Lost messages a second", feeds.map(({ feed }) => [feed, (sample) => sample.lost.get(feed)]), short, hasLoss ? "loss" : ""),
+      ...feeds.flatMap((feed) => latencyCharts(feed, feeds.length > 1 ? `${feed.feed}: ` : "")),
+      !feeds.length && mirrors.length && overTime("Mirrored records a second", mirrors.map(({ name }) => node(name, `mirror ${name}`)), short),
+      status.ledger && overTime("Ledger bytes a second", [node("received", "ledger source"), node("sent", "ledger")], bytes),
+    ];
+    section("charts", all.filter(Boolean));
+  }
+
+  // --- streams -------------------------------------------------------------------------------------------------------
+
+  const byName = new Intl.Collator("en", { numeric: true });
+
+  // One row for each stream. Those that lost most come first.
+  function streams(feeds) {
+    const all = feeds.flatMap((feed) => streamsOf(feed).map((stream) => ({ feed, stream })));
+    all.sort((a, b) => b.stream.gap - a.stream.gap || a.stream.closed - b.stream.closed || byName.compare(a.stream.stream, b.stream.stream));
+    const wanted = at("filter").value.trim();
+    const shown = all.filter(({ feed, stream }) => `${feed.feed} ${stream.stream}`.includes(wanted));
+    const letters = Array.from({ length: Math.max(0, ...feeds.map((feed) => list(feed.sides).length)) }, (_, index) => String.fromCharCode(65 + index));
+    const row = ({ feed, stream }) => {
+      const name = `stream/${stream.stream}`;
+      const ofSides = (cell) => letters.map((letter, index) => (index < feed.sides.length && stream.sides[index] ? cell(stream.sides[index], letter) : "–"));
+      return [
+        feed.feed, `${stream.stream}${stream.closed ? " (closed)" : ""}`, field(`${name}/emitted`, stream.unique + stream.late_fill),
+        loss(`${name}/gap`, stream.gap), `${count(list(stream.gaps).length)}${stream.truncated ? "+" : ""}`,
+        ...ofSides((side, letter) => field(`${name}/${letter}/lost`, side.lost)), count(stream.late),
+        percentile(stream.lead_a_over_b, stream.lead_a_over_b.p50_ns),
+        ...ofSides((side) => percentile(side.capture_minus_send, side.capture_minus_send.p99_ns)),
+      ];
+    };
+    const columns = ["feed", "stream", "#messages", "#lost on every side", "#gaps", ...letters.map((letter) => `#${letter} lacks`), "#late",
+      "#A before B, p50", ...letters.map((letter) => `#${letter} latency, p99`)];
+    const losing = all.filter(({ stream }) => stream.gap > 0).length;
+    fill("stream-count", `${count(all.length)} stream${all.length === 1 ? "" : "s"}${losing && all.length > 1 ? `, ${count(losing)} with losses` : ""}`);
+    at("filter").hidden = all.length < FILTER_FROM && !wanted;
+    section("streams", all.length ? [table(columns, shown.map(row), STREAMS_MAX)] : [], "stream-rows");
+  }
+
+  // --- folded parts --------------------------------------------------------------------------------------------------
+
+  // The rate and the total of a node.
+  function rateText(id) {
+    const [first, last] = [history[Math.max(0, history.length - 1 - RATE_SAMPLES)], history.at(-1)];
+    const [before, now] = [first.counts.get(id), last.counts.get(id)];
+    if (!now) return ["–", "nothing counted yet"];
+    const total = now.unit === "B" ? bytes(now.count) : `${count(now.count)} ${now.unit}`;
+    if (!before || first === last || now.count < before.count) return ["…", total];
+    const rate = (now.count - before.count) / ((last.at - first.at) / 1000);
+    return [now.unit === "B" ? `${bytes(rate)}/s` : `${short(rate)} ${now.unit}/s`, total];
+  }
+
+  function topology(appliance) {
+    const nodes = list(appliance?.nodes);
+    edges = list(appliance?.edges);
     const names = new Map(nodes.map((node) => [node.id, node.name]));
     const columns = [0, 1, 2, 3].map((column) => make("div", { class: "column" }, ...nodes
       .filter((node) => node.column === column)
@@ -176,17 +285,17 @@
         const to = edges.filter(([from]) => from === node.id).map(([, end]) => names.get(end) || end);
         const card = make("div", { class: "node", "data-node": node.id },
           make("div", { class: "kind" }, node.core ? `${node.kind}, core ${node.core}` : node.kind),
-          make("div", {}, node.name), make("div", { class: "rate" }, now), make("div", { class: "dim" }, total), curve(node.id));
+          make("div", {}, node.name), make("div", { class: "rate" }, now), make("div", { class: "dim" }, total));
         if (to.length) card.append(make("div", { class: "to" }, `→ ${to.join(", ")}`));
         return card;
       })));
-    fill("columns", ...(nodes.length ? columns : [nothing("Nothing is started yet.")]));
+    section("topology", nodes.length ? columns : [], "columns");
     draw();
   }
 
   // The lines between the cards, where they stand beside one another.
   function draw() {
-    const around = document.getElementById("flow").getBoundingClientRect();
+    const around = at("flow").getBoundingClientRect();
     const cards = new Map([...document.querySelectorAll("[data-node]")].map((card) => [card.dataset.node, card.getBoundingClientRect()]));
     const lines = edges.map(([from, to]) => {
       const [a, b] = [cards.get(from), cards.get(to)];
@@ -199,102 +308,15 @@
     fill("lines", ...lines.filter(Boolean));
   }
 
-  function books(capture) {
-    const identities = list(capture.conservation);
-    if (!list(capture.feeds).length) {
-      fill("residue", "This process captures no feed.");
-      fill("identities");
-      return;
-    }
-    const residue = make("strong", { class: capture.residue ? "warn" : "good", "data-field": "residue", "data-value": capture.residue }, count(capture.residue));
-    fill("residue", "Residue in all: ", residue, make("span", { class: "dim" }, " (in flight while messages come; 0 at rest)"));
+  function balance(capture) {
+    const equations = list(capture?.conservation);
+    if (!equations.length) return section("balance", [], "equations");
     const terms = (pairs) => pairs.map(([name, value]) => `${name} ${count(value)}`).join(" + ");
-    fill("identities", table(["of", "identity", "left", "right", "#residue"], identities.map((identity) => [
-      identity.of, identity.name, terms([identity.left]), terms(identity.right),
-      [count(identity.residue), { class: identity.residue ? "warn" : "" }],
-    ])));
-  }
-
-  function feeds(capture) {
-    const all = list(capture.feeds).map((feed) => {
-      const name = feed.feed;
-      const live = list(feed.sides_live);
-      // The end of a file is no silence.
-      const [state, look] = feed.from_files ? ["at its end", "dim"] : ["silent", "bad"];
-      const sides = list(feed.sides).map((side, at) => make("span", { class: live[at] ? "good" : look }, ` ${side} ${live[at] ? "live" : state} `));
-      const lost = feed.lost_link_full + feed.lost_copy_pool;
-      const shown = streams(feed).slice(-STREAMS_MAX);
-      const left = streams(feed).length - shown.length;
-      const numbers = table(["stream", "#messages", "#lost on every side", "#in gaps", "#duplicates", "#late", "#held"], shown.map((stream) => [
-        `${stream.stream} (run ${stream.run}${stream.closed ? ", closed" : ""})`, field(`stream/${stream.stream}/emitted`, stream.unique + stream.late_fill),
-        wrong(`stream/${stream.stream}/gap`, stream.gap), count(list(stream.gaps).length), count(stream.duplicate), count(stream.late), count(stream.held),
-      ]));
-      const bySide = table(["stream", "side", "#lost", "#gaps", "#recovered", "#reordered", "#first"], shown.flatMap((stream) => list(stream.sides).map((side) => [
-        stream.stream, side.side, field(`stream/${stream.stream}/${side.side}/lost`, side.lost), count(list(side.gaps).length), count(side.recovered), count(side.reordered), count(side.wins),
-      ])));
-      return make("div", {}, make("h3", {}, name, ...sides),
-        make("p", {}, make("strong", { "data-field": `feed/${name}/emitted`, "data-value": String(emitted(feed)) }, count(emitted(feed))), " messages emitted, ",
-          make("span", { class: lost ? "bad" : "" }, `${count(lost)} not handed to the store`),
-          feed.publish ? `, ${count(feed.published)} published, ${count(feed.publish_refused)} refused by the ring` : ""),
-        ...list(capture.lost_here).filter((loss) => list(loss.feeds).includes(name)).map((loss) => make("p", { class: "bad" }, `Lost on this host: ${loss.line}`)),
-        ...list(feed.findings).map((finding) => make("p", { class: finding.fault ? "bad" : "" }, finding.line)),
-        shown.length ? numbers : nothing("No stream yet."), shown.length ? bySide : "",
-        left > 0 ? nothing(`and ${left} older streams: see /status`) : "");
-    });
-    fill("feeds", ...(all.length ? all : [nothing("This process captures no feed.")]));
-  }
-
-  // Neighbouring buckets joined to at most BARS_MAX bars.
-  function bars(buckets) {
-    const joined = Math.max(1, Math.ceil(buckets.length / BARS_MAX));
-    const result = [];
-    for (let at = 0; at < buckets.length; at += joined) {
-      const part = buckets.slice(at, at + joined);
-      result.push([part[0][0], part[part.length - 1][0], part.reduce((sum, [, value]) => sum + value, 0)]);
-    }
-    return result;
-  }
-
-  function chart(name, summary, buckets) {
-    const shown = bars(buckets);
-    const highest = Math.max(1, ...shown.map(([, , value]) => value));
-    const width = 100 / Math.max(1, shown.length);
-    const rects = shown.map(([from, to, value], at) => {
-      const height = (value / highest) * 56;
-      return make("rect", { x: at * width, y: 58 - height, width: width * 0.9, height },
-        make("title", {}, `${bucketed(from)} to ${bucketed(to)}: ${count(value)}`));
-    });
-    const words = `p50 ${bucketed(summary.p50_ns)}, p99 ${bucketed(summary.p99_ns)}, p99.9 ${bucketed(summary.p999_ns)}, from ${nanos(summary.min_ns)} to ${nanos(summary.max_ns)}, ${count(summary.samples)} samples`;
-    return make("figure", { class: "chart" }, make("h3", {}, name), make("svg", { viewBox: "0 0 100 60", preserveAspectRatio: "none", role: "img", "aria-label": words }, ...rects), make("figcaption", {}, words));
-  }
-
-  function latency(capture) {
-    const charts = list(capture.feeds).flatMap((feed) => streams(feed).slice(-4).flatMap((stream) => {
-      const of = `${feed.feed}: ${stream.stream}`;
-      const own = list(stream.sides).filter((side) => side.capture_minus_send.samples)
-        .map((side) => chart(`${of}, side ${side.side}: capture − send`, side.capture_minus_send, list(side.capture_minus_send_buckets)));
-      const lead = stream.lead_a_over_b.samples ? [chart(`${of}: A before B by`, stream.lead_a_over_b, list(stream.lead_buckets))] : [];
-      return [...own, ...lead];
-    }));
-    fill("latency", charts.length ? make("div", { class: "charts" }, ...charts) : nothing("No latency has been measured."));
-  }
-
-  function stores(all) {
-    if (!all.length) return fill("stores", nothing("This process keeps no store."));
-    const rows = all.map((store) => [
-      store.store, store.path, field(`store/${store.store}/stored`, store.stored), wrong(`store/${store.store}/lost`, store.lost), count(store.in_flight),
-      bytes(store.written_bytes), count(store.sealed_segments), count(store.durable_arrival),
-      [store.full ? "full" : "no", { class: store.full ? "bad" : "" }],
-      wrong(`store/${store.store}/failed`, store.failed_blocks + store.failed_syncs + store.failed_seals),
-    ]);
-    const words = all.flatMap((store) => list(store.told).slice(-5).map((line) => make("li", {}, `${store.store}: ${line}`)));
-    const lost = all.flatMap((store) => list(store.losses).slice(-5).map((loss) => make("li", { class: "bad" }, `${store.store}: lost (${loss.cause}) ${loss.stream} ${loss.first}..${loss.last}`)));
-    const deliveries = all.flatMap((store) => list(store.destinations).map((to) => make("li", { class: to.failing || to.late ? "bad" : "" },
-      `${store.store}: ${to.destination} (${to.target}): ${count(to.delivered_segments)} delivered, ${count(to.waiting_segments)} waiting`
-      + (to.waiting_segments ? `, the oldest for ${lasting(to.oldest_waiting_seconds)}` : "") + (to.error ? `; last try: ${to.error}` : ""))));
-    fill("stores", table(["store", "path", "#stored", "#lost", "#in flight", "#written", "#sealed segments", "#durable up to", "full", "#failed"], rows),
-      make("p", {}, "Retention: ", ...all.map((store) => make("span", {}, retained(store)))), make("ul", {}, ...deliveries, ...lost, ...words));
-    return undefined;
+    const total = make("strong", { "data-field": "residue", "data-value": capture.residue }, count(capture.residue));
+    return section("balance", [
+      make("p", {}, "Difference in total: ", total, ". It must be 0 when no message is on its way."),
+      table(["of", "equation", "left", "right", "#difference"], equations.map(({ of, name, left, right, residue }) => [of, name, terms([left]), terms(right), count(residue)])),
+    ], "equations");
   }
 
   // A search box for each store whose server is known. It is made once: a user may be writing in it.
@@ -302,145 +324,100 @@
     const servers = all.filter((store) => store.search).map((store) => [store.store, store.search]);
     if (JSON.stringify(servers) === served) return;
     served = JSON.stringify(servers);
+    at("search").hidden = !servers.length;
     fill("searches", ...servers.map(([name, server]) => make("div", {}, make("h3", {}, `Search in ${name}`),
       searchBox(new URLSearchParams(), (asked) => window.open(new URL(`?${asked}`, server), "_blank", "noopener")))));
   }
 
-  // The size of a store. An older version does not report it.
-  function retained(store) {
-    const known = (value) => Number.isFinite(value);
-    const parts = [
-      known(store.kept_segments) ? `${count(store.kept_segments)} segments kept` : "",
-      known(store.kept_bytes) ? `${bytes(store.kept_bytes)} on the disk` : "",
-      known(store.free_bytes) ? `${bytes(store.free_bytes)} of ${bytes(store.total_bytes)} free` : "",
-      known(store.deleted_bytes) ? `${bytes(store.deleted_bytes)} deleted by retention` : "",
-      store.bounds ? `bounds: retain ${bound(store.bounds.bytes_max, bytes)}, retain_age ${bound(store.bounds.age_seconds_max, lasting)}, free_min ${bound(store.bounds.free_bytes_min, bytes)}` : "",
-    ].filter(Boolean);
-    return parts.length ? `${store.store}: ${parts.join(", ")}. ` : `${store.store}: records up to ${count(store.next_arrival)}. `;
-  }
-
-  function rings(ring) {
+  function counters(status) {
+    const { ring, ledger } = status;
+    const [feeds, stores] = [feedsOf(status), list(status.stores)];
     const age = (seconds) => (Number.isFinite(seconds) ? `${seconds.toFixed(1)} s` : "never");
-    const state = (mirror) => (!mirror.live ? "not connected" : mirror.silent ? "source silent" : mirror.producer_gone ? "producer gone" : `live, ${mirror.transport}`);
-    const mirrors = list(ring.mirror).map((mirror) => [
-      mirror.name, mirror.source, [state(mirror), { class: mirror.live && !mirror.silent && !mirror.producer_gone ? "good" : "bad" }],
-      field(`mirror/${mirror.name}/next`, mirror.next), field(`mirror/${mirror.name}/lag`, mirror.lag), wrong(`mirror/${mirror.name}/gap_records`, mirror.gap_records),
-      count(mirror.naks), count(mirror.repaired_records), age(mirror.heartbeat_age_seconds),
-    ]);
-    fill("mirrors", mirrors.length
-      ? table(["mirror", "source", "state", "#next", "#lag", "#records left out", "#naks", "#repaired", "#last heard"], mirrors)
-      : nothing("This process mirrors no ring."));
-    const serves = list(ring.serve);
-    const producer = (serve) => (!serve.attached ? "no ring" : serve.producer_stalled ? "producer stalls" : serve.producer_alive ? "producer lives" : "producer not known to live");
-    const rows = serves.map((serve) => [
-      serve.name, serve.ring, serve.address || "–", [producer(serve), { class: serve.attached && serve.producer_alive ? "good" : "warn" }],
-      field(`serve/${serve.name}/head`, serve.head), count(serve.connections), count(serve.naks), count(serve.gaps),
-    ]);
-    const sessions = serves.flatMap((serve) => list(serve.sessions).map((session) => [
-      serve.name, session.peer, session.delivery || "handshake", count(session.next), count(Math.max(0, serve.head + 1 - session.next)),
-    ]));
-    fill("serves", rows.length ? table(["server", "ring", "address", "state", "#head", "#connections", "#naks", "#gaps"], rows) : nothing("This process serves no ring."),
-      sessions.length ? table(["server", "mirror", "by", "#next", "#lag"], sessions) : "");
-    // Readers that do not register are not seen.
-    const readers = [...list(ring.published), ...list(ring.mirror)].filter((of) => Number.isFinite(of.readers)).map((of) => [
-      of.ring, field(`readers/${of.ring}/count`, of.readers), field(`readers/${of.ring}/slowest_lag`, of.slowest_reader_lag),
-    ]);
-    fill("readers", readers.length ? table(["ring", "#registered readers", "#lag of the slowest, records"], readers) : "");
-  }
-
-  function ledger(status) {
-    if (!status) return fill("ledger", nothing("This process serves no ledgers."));
-    const failed = status.no_space + status.disk_failed + status.unwritten_dropped + status.lost_ledgers;
-    const pairs = [
-      ["source", status.source], ["address", status.address || "–"], ["run", status.run], ["state", status.ended || "running"],
-      ["ledgers kept", `${count(status.oldest)} to ${count(status.latest)}`, { "data-field": "ledger/latest", "data-value": String(status.latest) }],
-      ["durable up to", count(status.durable)], ["published", count(status.ledgers)],
-      ["compression", status.compression_ratio ? `${status.compression_ratio.toFixed(2)} : 1` : "–"],
-      ["subscribers", `${count(status.subscribers)}, ${count(status.live)} live`], ["slowest live subscriber", status.slowest ? `${bytes(status.slowest)}/s` : "–"],
-      ["lag of subscribers: median, p99, slowest", make("span", {}, told("ledger/median_lag", status.median_lag), ", ", told("ledger/p99_lag", status.p99_lag), ", ", told("ledger/slowest_lag", status.slowest_lag), " ledgers")],
-      ["on its way to subscribers", bytes(status.sending_bytes)], ["given up as too slow", count(status.live_abandons + status.write_timeouts)],
-      ["failed writes and lost ledgers", count(failed), failed ? { class: "bad" } : {}],
+    const limits = ({ bytes_max, age_seconds_max, free_bytes_min }) =>
+      `retain ${bound(bytes_max, bytes)}, retain_age ${bound(age_seconds_max, lasting)}, free_min ${bound(free_bytes_min, bytes)}`;
+    const tables = [
+      [["feed", "#merged", "#duplicates", "#held", "#published"], feeds.map((feed) => [
+        feed.feed, field(`feed/${feed.feed}/emitted`, sum(streamsOf(feed), (stream) => stream.unique + stream.late_fill)),
+        count(sum(streamsOf(feed), (stream) => stream.duplicate)), count(sum(streamsOf(feed), (stream) => stream.held)), count(feed.published),
+      ])],
+      [["store", "#stored", "#lost", "#in flight", "#durable up to", "#written", "#segments", "#on the disk", "#deleted", "limits"], stores.map((store) => [
+        store.store, field(`store/${store.store}/stored`, store.stored), loss(`store/${store.store}/lost`, store.lost), count(store.in_flight),
+        count(store.durable_arrival), bytes(store.written_bytes), count(store.kept_segments), bytes(store.kept_bytes), bytes(store.deleted_bytes), limits(store.bounds),
+      ])],
+      [["store", "lost", "cause"], stores.flatMap((store) => list(store.losses).slice(-5).map(({ stream, first, last, cause }) => [store.store, `${stream} ${first}..${last}`, cause]))],
+      [["of", "note"], [
+        ...feeds.flatMap((feed) => list(feed.findings).map((finding) => [`feed ${feed.feed}`, finding.line])),
+        ...stores.flatMap((store) => list(store.told).slice(-5).map((line) => [`store ${store.store}`, line])),
+      ]],
+      [["mirror", "by", "#next", "#lag", "#naks", "#repaired", "#last heard"], list(ring?.mirror).map((mirror) => [
+        mirror.name, mirror.transport, field(`mirror/${mirror.name}/next`, mirror.next), field(`mirror/${mirror.name}/lag`, mirror.lag),
+        count(mirror.naks), count(mirror.repaired_records), age(mirror.heartbeat_age_seconds),
+      ])],
+      [["ring server", "ring", "address", "#head", "#connections", "#naks", "#gaps"], list(ring?.serve).map((serve) => [
+        serve.name, serve.ring, serve.address ?? "–", field(`serve/${serve.name}/head`, serve.head), count(serve.connections), count(serve.naks), count(serve.gaps),
+      ])],
+      [["ring server", "mirror", "by", "#next"], list(ring?.serve).flatMap((serve) => list(serve.sessions).map((session) => [
+        serve.name, session.peer, session.delivery ?? "handshake", count(session.next),
+      ]))],
+      [["ledgers on", "run", "#oldest", "#latest", "#durable up to", "#compression", "#sent", "#on its way"], ledger ? [[
+        ledger.address ?? "–", ledger.run, count(ledger.oldest), field("ledger/latest", ledger.latest), count(ledger.durable),
+        ledger.compression_ratio ? `${ledger.compression_ratio.toFixed(2)} : 1` : "–", bytes(ledger.sent_bytes), bytes(ledger.sending_bytes),
+      ]] : []],
     ];
-    const bounds = status.bounds;
-    if (bounds) pairs.push(["bounds", `retention ${count(bounds.ledgers_max)}, retention_bytes ${bound(bounds.bytes_max, bytes)}, retention_age ${bound(bounds.age_seconds_max, lasting)}`]);
-    if (status.from) pairs.push(["last ledger written in", nanos(status.from.emission_ns)]);
-    if (status.relay) pairs.push(["upstream", status.relay.connected ? "connected" : "not connected", status.relay.connected ? {} : { class: "bad" }]);
-    fill("ledger", table(["what", "now"], pairs.map(([name, text, attributes = {}]) => [name, [text, attributes]])));
-    return undefined;
+    section("counters", tables.filter(([, rows]) => rows.length).map(([columns, rows]) => table(columns, rows)), "counter-tables");
   }
 
-  function vitals(process, about) {
-    if (!process) return fill("process", nothing("Nothing is known of the process yet."));
-    const clock = process.clock || {};
-    const seconds = (value) => (Number.isFinite(value) ? nanos(value * 1e9) : "not known");
-    const state = clock.synchronized === true ? ["synchronised", { class: "good" }]
-      : [clock.readable ? "not synchronised" : "not known: adjtimex is refused", { class: "warn" }];
-    const rows = [
-      ["version", process.version], ["process", make("span", { "data-field": "process/pid", "data-value": String(process.pid) }, String(process.pid))],
-      ["user", process.user || process.user_id], ["up", lasting(about.uptime_seconds)],
-      ["memory", `${bytes(process.resident_bytes)} resident`], ["threads", count(process.threads)],
-      ["descriptors", `${count(process.descriptors)} of ${count(process.descriptors_max)}`],
-      ["clock", state], ["clock is off by", `${seconds(clock.estimated_error_seconds)}, at most ${seconds(clock.maximum_error_seconds)}`],
-      ["TAI − UTC", clock.tai_offset_known ? [`${clock.tai_offset_seconds} s`, {}] : ["not set", { class: "warn" }]],
-      ["clock was stepped", clock.steps ? `${count(clock.steps)} times, last by ${clock.last_step_seconds} s` : "never"],
-    ];
-    fill("process", table(["what", "now"], rows));
-    return undefined;
-  }
-
-  function cores(about) {
-    const rows = list(about.cores).map((core) => [core.name, core.cpu, core.idle, list(core.workers).join(", ") || "no worker"]);
-    fill("cores", rows.length ? table(["core", "#cpu", "idle", "workers"], rows) : nothing("No core is started."));
+  function host({ overview, appliance }) {
+    const cores = list(appliance?.cores).map((core) => [core.name, core.cpu, core.idle, list(core.workers).join(", ") || "no worker"]);
+    const lines = list(overview.process).map((line) => make("p", {}, line));
+    section("host", [...lines, ...(cores.length ? [table(["core", "#cpu", "idle", "workers"], cores)] : [])], "process");
   }
 
   function show(status) {
-    head(status);
-    flow(status);
-    books(status.capture || {});
-    feeds(status.capture || {});
-    latency(status.capture || {});
-    stores(list(status.stores));
+    summary(status);
+    answers(status.overview);
+    gaps(list(status.overview.gaps));
+    charts(status);
+    streams(feedsOf(status));
     searches(list(status.stores));
-    rings(status.ring || {});
-    ledger(status.ledger);
-    vitals(status.process, status.appliance || {});
-    cores(status.appliance || {});
+    topology(status.appliance);
+    counters(status);
+    balance(status.capture);
+    host(status);
   }
 
   // --- polling -------------------------------------------------------------------------------------------------------
 
   function remember(status) {
-    const process = status.appliance ? status.appliance.pid : null;
-    if (history.length && history[history.length - 1].process !== process) {
-      history.length = 0;
-      curves.clear();
-    }
-    history.push({ at: performance.now(), process, counts: counted(status) });
-    if (history.length > RATE_SAMPLES + 1) history.shift();
-    for (const id of history[history.length - 1].counts.keys()) {
-      const values = curves.get(id) || [];
-      values.push(rate(id) || 0);
-      curves.set(id, values.slice(-CURVE_SAMPLES));
-    }
+    const process = status.appliance?.pid;
+    if (history.length && history.at(-1).process !== process) history.length = 0;
+    const counts = new Map(list(status.overview.counts).map(({ id, count, unit }) => [id, { count, unit }]));
+    const lost = new Map(feedsOf(status).map((feed) => [feed.feed, sum(streamsOf(feed), (stream) => stream.gap)]));
+    history.push({ at: performance.now(), process, counts, lost });
+    if (history.length > CHART_SECONDS + 2) history.shift();
+    latest = status;
   }
 
   // Shows a message while the process does not answer.
-  function tellSilence() {
-    const silent = document.getElementById("silent");
+  function showSilence() {
+    const silent = at("silent");
     silent.hidden = failure === null;
     document.body.classList.toggle("stale", failure !== null);
-    document.title = failure === null ? "sluice" : "sluice: no answer";
     if (failure === null) return;
+    document.title = "sluice: no answer";
+    at("summary").className = "";
+    fill("verdict", "The present state is unknown.");
     const since = answered === null ? "It has not answered yet." : `Its last answer came ${lasting((Date.now() - answered) / 1000)} ago; the numbers below are that old.`;
-    silent.textContent = `The appliance does not answer (${failure}). ${since}`;
-    const state = document.getElementById("state");
+    silent.textContent = `sluice does not answer (${failure}). ${since}`;
+    const state = at("state");
     state.textContent = "no answer";
     state.className = "badge bad";
+    state.hidden = false;
   }
 
   async function poll() {
     const stop = new AbortController();
-    const bound = setTimeout(() => stop.abort(), ANSWER_MS_MAX);
+    const timer = setTimeout(() => stop.abort(), ANSWER_MS_MAX);
     try {
       const answer = await fetch("status", { signal: stop.signal, cache: "no-store" });
       if (!answer.ok) throw new Error(`status ${answer.status}`);
@@ -451,8 +428,8 @@
       failure = error.name === "AbortError" ? `no answer within ${ANSWER_MS_MAX / 1000} s` : error.message;
       return null;
     } finally {
-      clearTimeout(bound);
-      tellSilence();
+      clearTimeout(timer);
+      showSilence();
     }
   }
 
@@ -469,6 +446,14 @@
   }
 
   addEventListener("resize", draw);
+  at("topology").addEventListener("toggle", draw);
+  at("gaps").addEventListener("click", ({ target }) => {
+    if (target.tagName !== "BUTTON") return;
+    chosenCommand = target.value;
+    getSelection().removeAllRanges();
+    gaps(list(latest.overview.gaps));
+  });
+  at("filter").addEventListener("input", () => streams(feedsOf(latest)));
   document.addEventListener("visibilitychange", () => {
     if (!document.hidden) history.length = 0;
   });

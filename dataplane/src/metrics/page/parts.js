@@ -1,7 +1,7 @@
 // What the pages are built from. Whatever comes from outside is put in as text, never as markup.
 "use strict";
 
-const SVG_TAGS = ["svg", "path", "polyline", "rect", "title"];
+const SVG_TAGS = ["svg", "path", "polyline", "text"];
 
 function make(tag, attributes = {}, ...children) {
   const node = SVG_TAGS.includes(tag) ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
@@ -35,7 +35,10 @@ function searchBox(values, search) {
     field("stream", "Stream", { placeholder: "its key or a part of it" }),
     field("sequence", "Sequences", { placeholder: "5..900" }),
     field("time", "Capture times", { placeholder: "2024-03-15T13:30..13:31" }),
+    field("table", "Table", { placeholder: "trade", list: "tables" }),
+    field("symbol", "Symbol", {}),
     field("limit", "Rows", { type: "number", min: 1, max: 1000, placeholder: "100" }),
+    make("label", { class: "choice" }, make("input", { name: "gaps", type: "checkbox", value: "1", ...(values.get("gaps") === "1" ? { checked: "" } : {}) }), "Only gaps"),
     make("button", {}, "Search"));
   form.addEventListener("submit", (event) => {
     event.preventDefault();

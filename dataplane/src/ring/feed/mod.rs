@@ -1,6 +1,6 @@
 //! A feed in a ring: the publisher, and the reader that decodes its records.
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) mod directory;
 pub mod follow;
 #[cfg(feature = "capture")]
@@ -11,5 +11,5 @@ pub(crate) mod names;
 pub(crate) mod part_files;
 #[cfg(feature = "capture")]
 pub mod publish;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) mod publish_worker;

@@ -71,7 +71,7 @@ pub(crate) fn ring_files(path: &Path) -> Result<Vec<PathBuf>, RingError> {
 }
 
 /// Whether the path is a directory with rings of parts.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) fn has_ring_parts(path: &Path) -> bool {
     let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
     entries.any(|entry| entry.file_name().to_str().and_then(count_in).is_some())

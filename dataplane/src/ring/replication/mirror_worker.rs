@@ -56,7 +56,7 @@ pub(crate) struct MirrorParts {
     pub(crate) refusal_ends: bool,
     pub(crate) seed: [u8; 32],
     pub(crate) resolver: Resolver,
-    pub(crate) books: MirrorMetricsWriter,
+    pub(crate) metrics: MirrorMetricsWriter,
     /// Set when the worker ends by itself.
     pub(crate) end: Arc<OnceLock<Result<(), String>>>,
 }
@@ -422,7 +422,7 @@ impl MirrorWorker {
         let mut state = MirrorState::of(&self.receiver.status(now), now);
         state.connect_failures = self.connect_failures;
         state.ended = self.link == ConnectionState::Ended;
-        self.parts.books.write(&state, self.receiver.counters());
+        self.parts.metrics.write(&state, self.receiver.counters());
     }
 }
 

@@ -12,6 +12,8 @@ pub mod metrics;
 pub(crate) mod mirror_worker;
 #[cfg(feature = "mirror")]
 pub mod plan;
+#[cfg(feature = "cli")]
+pub(crate) mod readers;
 #[cfg(feature = "mirror")]
 pub(crate) mod serve_worker;
 #[cfg(feature = "mirror")]

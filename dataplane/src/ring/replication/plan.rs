@@ -110,7 +110,7 @@ pub(crate) fn serve_worker(serve: &config::Serve, once: bool) -> Result<(ServeWo
         dead_after: serve.dead_after.0,
         once,
         seed: seed()?,
-        books: ServeMetricsWriter { state, machine, sessions },
+        metrics: ServeMetricsWriter { state, machine, sessions },
         address,
     });
     Ok((worker, view))
@@ -161,7 +161,7 @@ pub(crate) fn mirror_worker(
         refusal_ends,
         seed: seed()?,
         resolver: Resolver::new(&mirror.source)?,
-        books: MirrorMetricsWriter { state, machine },
+        metrics: MirrorMetricsWriter { state, machine },
         end,
         name,
     };
@@ -249,9 +249,9 @@ pub fn check_files(config: &Config) -> Vec<Finding> {
 
 /// The files that become rings, with the keys that name them.
 fn ring_files(config: &Config) -> impl Iterator<Item = (String, std::path::PathBuf)> {
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     let files = crate::ring::feed::directory::replaced;
-    #[cfg(not(feature = "appliance"))]
+    #[cfg(not(feature = "cli"))]
     let files = config::Feed::ring_files;
     let feeds = config
         .feeds

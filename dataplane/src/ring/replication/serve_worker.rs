@@ -62,7 +62,7 @@ pub(crate) struct ServeParts {
     pub(crate) dead_after: Duration,
     pub(crate) once: bool,
     pub(crate) seed: [u8; 32],
-    pub(crate) books: ServeMetricsWriter,
+    pub(crate) metrics: ServeMetricsWriter,
     pub(crate) address: Arc<OnceLock<SocketAddr>>,
 }
 
@@ -98,7 +98,7 @@ pub(crate) struct ServeWorker {
     futex_number: u64,
     futex_known: bool,
     announced: bool,
-    missing_told: bool,
+    missing_reported: bool,
     served_one: bool,
     inline: Option<Arc<InlineShared>>,
     inline_check_at: i64,
@@ -134,7 +134,7 @@ impl ServeWorker {
             futex_number: 0,
             futex_known: false,
             announced: false,
-            missing_told: false,
+            missing_reported: false,
             served_one: false,
             inline: None,
             inline_check_at: 0,
@@ -183,7 +183,7 @@ impl ServeWorker {
             Ok(ring) => self.attach(turn, ring),
             Err(error) => {
                 self.state.open_failures += u64::from(self.parts.ring.exists());
-                if !std::mem::replace(&mut self.missing_told, true) {
+                if !std::mem::replace(&mut self.missing_reported, true) {
                     tracing::warn!(serve = self.parts.name, %error, "no ring to serve yet");
                 }
             }
@@ -205,7 +205,7 @@ impl ServeWorker {
             incarnation = format!("{:016x}", ring.incarnation()),
             "serving"
         );
-        (self.state.attached, self.missing_told) = (true, false);
+        (self.state.attached, self.missing_reported) = (true, false);
         // A producer's own sender stays with its ring. This worker sends the new ring's datagrams until that sender is
         // taken too.
         self.inline = None;
@@ -435,9 +435,9 @@ impl ServeWorker {
             (self.state.head, self.state.incarnation) = (ring.head(), ring.incarnation());
         }
         self.state.machine = *self.sender.counters();
-        self.parts.books.write(&self.state);
+        self.parts.metrics.write(&self.state);
         if turn.now >= self.sessions_check_at
-            && let Ok(mut shown) = self.parts.books.sessions.try_lock()
+            && let Ok(mut shown) = self.parts.metrics.sessions.try_lock()
         {
             self.sessions_check_at = turn.now + SESSIONS_CHECK_NS;
             shown.clear();
@@ -564,6 +564,6 @@ impl Worker for ServeWorker {
             self.close(at, None);
         }
         self.state.machine = *self.sender.counters();
-        self.parts.books.write(&self.state);
+        self.parts.metrics.write(&self.state);
     }
 }

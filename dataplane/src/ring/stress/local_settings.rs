@@ -13,7 +13,7 @@ const ROLES: usize = 4;
 
 /// How a mirror gets its records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[cfg_attr(feature = "appliance", derive(clap::ValueEnum))]
+#[cfg_attr(feature = "cli", derive(clap::ValueEnum))]
 pub enum Transport {
     /// On its TCP connection.
     Tcp,

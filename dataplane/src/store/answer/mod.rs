@@ -7,7 +7,7 @@ pub use self::selection::Selection;
 use crate::store::query::{Next, Search};
 use crate::store::segments::scan::{Damage, ScanMode};
 use crate::store::segments::stream_totals::{merge, span, stream_place};
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 use crate::store::{MissingSegments, QueryCost, Select};
 use crate::store::{QueryResult, Reader, StoreError, StreamInfo};
 
@@ -224,7 +224,7 @@ impl Answer {
     }
 }
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 impl Answer {
     /// Whether [`Answer::step`] has nothing more to return.
     pub(crate) fn is_at_end(&mut self) -> Result<bool, StoreError> {

@@ -23,7 +23,7 @@ mod csv_rows;
 /// The CSV line of a record, also for other commands.
 pub mod csv {
     pub use super::csv_rows::{COLUMNS, hex, line};
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) use super::csv_rows::{head, row};
 }
 #[cfg(feature = "parquet")]
@@ -155,7 +155,7 @@ impl Export {
     }
 
     /// Begins to write the records of an answer. Errors name `path`.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn of(
         answer: &mut crate::store::Answer,
         format: Format,
@@ -245,6 +245,20 @@ impl Exported {
             return Err(StoreError::Export { path: path.into(), written: self.records, found });
         }
         Ok(())
+    }
+
+    /// The same for the rows of a table. Their CSV has other columns, and one line for each row.
+    #[cfg(feature = "cli")]
+    pub(crate) fn read_back_rows(&mut self, format: Format, path: &Path, packing: Packing) -> Result<(), StoreError> {
+        if format != Format::Csv {
+            return self.read_back(format, path, packing);
+        }
+        let lines = std::io::BufRead::split(unpacked(path, packing)?, b'\n').skip(1).map(|line| line.map(|_| 1));
+        self.read_back = lines.sum::<Result<u64, _>>().map_err(|source| StoreError::io("read back", path, source))?;
+        match self.read_back == self.records {
+            true => Ok(()),
+            false => Err(StoreError::Export { path: path.into(), written: self.records, found: self.read_back }),
+        }
     }
 }
 

@@ -35,6 +35,8 @@ pub(super) enum Next {
 pub(super) enum Outcome {
     Delivered,
     Failed(String),
+    /// The destination has only what could be read. That is a loss, but the later segments must not wait for it.
+    Damaged,
     /// The segment was deleted.
     Gone,
 }
@@ -242,7 +244,7 @@ impl Backlog {
     }
 
     /// Lets the input continue, because the workers must finish their data.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn release_input(&self) {
         self.change(|state| state.is_released = true);
     }
@@ -288,21 +290,23 @@ impl Backlog {
                 lane.retry_ns = RETRY_NS;
             }
             match outcome {
-                Outcome::Delivered => self.delivered(state, index, name),
+                Outcome::Delivered => self.delivered(state, index, name, true),
+                Outcome::Damaged => self.delivered(state, index, name, false),
                 Outcome::Failed(error) => self.failed(state, index, name, error),
                 Outcome::Gone => self.forget(state, name, self.settings.is_watched),
             }
         });
     }
 
-    fn delivered(&self, state: &mut State, index: usize, name: &str) {
+    fn delivered(&self, state: &mut State, index: usize, name: &str, is_whole: bool) {
         let lane = &mut state.lanes[index];
         (lane.error, lane.retry_ns, lane.failures) = (None, RETRY_NS, 0);
-        lane.delivered += 1;
+        *if is_whole { &mut lane.delivered } else { &mut lane.missed } += 1;
+        self.counts.missed.fetch_add(u64::from(!is_whole), Relaxed);
         if state.take(index, name) && state.lanes.iter().all(|lane| !lane.todo.contains(name)) {
             state.waiting.remove(name);
             state.delivered.insert(name.into());
-            self.counts.segments.fetch_add(1, Relaxed);
+            self.counts.segments.fetch_add(u64::from(is_whole), Relaxed);
         }
     }
 

@@ -17,10 +17,10 @@ use std::time::Duration;
 
 pub(crate) use self::backlog::{Backlog, DestinationStatus};
 use self::backlog::{Next, Outcome};
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) use self::command::command_within;
 use self::journal::Journal;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) use self::journal::has_worked;
 pub(crate) use self::journal::retire;
 use crate::store::StoreError;
@@ -47,11 +47,13 @@ pub struct Patience {
     until_ns: AtomicI64,
     /// The destination has accepted a part of the segment in this try.
     has_progress: AtomicBool,
+    /// This try has delivered all that it can, but the segment is damaged.
+    met_damage: AtomicBool,
 }
 
 impl Default for Patience {
     fn default() -> Patience {
-        Patience { until_ns: AtomicI64::new(i64::MAX), has_progress: AtomicBool::new(false) }
+        Patience { until_ns: AtomicI64::new(i64::MAX), has_progress: false.into(), met_damage: false.into() }
     }
 }
 
@@ -66,7 +68,7 @@ impl Patience {
     }
 
     /// Reports that the destination has accepted a part. So it no longer counts as failing.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn progress(&self) {
         self.has_progress.store(true, Ordering::Relaxed);
     }
@@ -81,7 +83,7 @@ pub struct HandedOver {
     pub waiting: AtomicU64,
     /// Failed tries.
     pub failed: AtomicU64,
-    /// Segments that were deleted before their delivery.
+    /// Segments that were deleted or damaged before their delivery.
     pub missed: AtomicU64,
 }
 
@@ -121,7 +123,7 @@ pub(crate) enum Stop {
     /// For 30 s, or until a try fails.
     Soon,
     /// As long as they succeed: all input is read, so no data is lost meanwhile.
-    #[cfg_attr(not(feature = "appliance"), expect(dead_code, reason = "only the program knows the end of its input"))]
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the program knows the end of its input"))]
     WhenDone,
 }
 
@@ -270,11 +272,17 @@ impl Courier {
         if let Ok(false) = path.try_exists() {
             return Outcome::Gone;
         }
-        if let Err(error) = (self.deliver)(&path, &self.backlog.patience(self.index)) {
+        let patience = self.backlog.patience(self.index);
+        if let Err(error) = (self.deliver)(&path, &patience) {
             return Outcome::Failed(error);
         }
         self.journal().note(self.index, name);
         let (store, destination) = (self.backlog.store.as_str(), self.label.kind.as_str());
+        if patience.met_damage.swap(false, Ordering::Relaxed) {
+            let what = "the segment is damaged: the destination may lack some of its messages";
+            tracing::error!(store, destination, segment = %path.display(), "{what}");
+            return Outcome::Damaged;
+        }
         let seconds = (clock::monotonic_ns() - begun) / NANOS_PER_SECOND;
         tracing::info!(store, destination, segment = %path.display(), seconds, "delivered the segment");
         Outcome::Delivered
@@ -283,5 +291,5 @@ impl Courier {
 
 /// Runs a command for each segment, with the segment's path as last argument. Its output goes to the log of the process.
 pub fn command(words: Vec<String>) -> Deliver {
-    command::command_within(words, None)
+    command::command_within(words, None, None)
 }

@@ -87,12 +87,12 @@ fn a_command_gets_the_path_and_its_failure_is_told() {
     let mut copying = command(words(&format!("cp \"$1\" '{}'", copy.display())));
     copying(&path, &Patience::default()).expect("copied");
     assert_eq!(fs::read_to_string(copy).expect("copied"), "7");
-    let told = |words, patience| command(words)(&path, &patience).expect_err("it fails");
-    assert_eq!(told(words("exit 3"), Patience::default()), "sh ended with exit code 3");
-    assert!(told(vec!["/nowhere/x".into()], Patience::default()).starts_with("cannot start /nowhere/x"));
+    let message = |words, patience| command(words)(&path, &patience).expect_err("it fails");
+    assert_eq!(message(words("exit 3"), Patience::default()), "sh ended with exit code 3");
+    assert!(message(vec!["/nowhere/x".into()], Patience::default()).starts_with("cannot start /nowhere/x"));
     let over = Patience::default();
     over.end_at(0);
-    assert!(told(words("exec sleep 1000"), over).contains("because sluice stops"));
+    assert!(message(words("exec sleep 1000"), over).contains("because sluice stops"));
 }
 
 fn destination(kind: &str, target: &str, deliver: Deliver) -> Destination {

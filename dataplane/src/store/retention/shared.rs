@@ -43,7 +43,7 @@ pub(crate) struct Share {
 
 impl Share {
     /// A place for each of so many parts.
-    #[cfg(any(test, feature = "appliance"))]
+    #[cfg(any(test, feature = "cli"))]
     pub(crate) fn of(parts: usize, writers: u64) -> Vec<Share> {
         let board = Arc::new(Mutex::new(Board { parts: vec![None; parts], missing: 0, free_again: i64::MIN }));
         (0..parts).map(|place| Share { board: board.clone(), place, writers }).collect()

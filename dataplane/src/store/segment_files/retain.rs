@@ -18,10 +18,11 @@ impl Worker {
         if self.settings.single.is_some() {
             return false;
         }
+        self.check_open();
         self.sweeper.set(**self.retention.look());
         let open: Vec<&Path> = self.open.iter().map(|segment| segment.path.as_path()).collect();
         // Open segments grow on file systems without preallocation.
-        open.iter().for_each(|path| self.inventory.look(path, now, false));
+        open.iter().for_each(|path| self.inventory.update_file(path, now, false));
         let mut sweep = RetentionRun::default();
         let (clocks, over) = ((clock::utc_ns(), now), || clock::monotonic_ns() - now >= TURN_NS);
         let turn = self.sweeper.turn(&mut self.inventory, &self.settings.directory, &open, clocks, &mut sweep, over);
@@ -53,16 +54,16 @@ impl Worker {
         }
         let removed = !sweep.removed.is_empty();
         self.room.count(&sweep.removed);
-        self.look();
+        self.measure_room();
         if removed {
             self.tell(FilesReport::Removed(sweep.removed));
         }
         removed
     }
 
-    pub(super) fn look(&self) {
+    pub(super) fn measure_room(&self) {
         if self.settings.single.is_none() {
-            self.room.look(&self.settings.directory, &self.inventory);
+            self.room.measure(&self.settings.directory, &self.inventory);
             self.sweeper.show(&self.inventory, &self.coverage);
         }
     }

@@ -91,7 +91,7 @@ impl Inventory {
     }
 
     /// Reads the metadata of one file and updates its entry. `sealed_now`: this process has just sealed it.
-    pub(crate) fn look(&mut self, path: &Path, now: i64, sealed_now: bool) {
+    pub(crate) fn update_file(&mut self, path: &Path, now: i64, sealed_now: bool) {
         match read_metadata(path) {
             Some(file) => self.put(file, now, sealed_now),
             None => drop(self.forget(path)),
@@ -192,7 +192,7 @@ impl Inventory {
                 self.drop_unseen();
                 return Ok(false);
             };
-            self.look(&path, now, false);
+            self.update_file(&path, now, false);
             time = clock();
         }
         check.worked_ns += time - now;
@@ -267,7 +267,7 @@ mod tests {
             at += 10;
             // Sealed in the middle of a check, behind the names that it has read: it stays.
             if turns == 3 {
-                inventory.look(&write(61), at, true);
+                inventory.update_file(&write(61), at, true);
             }
         }
         assert!(turns > 5, "{turns}");

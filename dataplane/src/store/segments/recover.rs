@@ -103,7 +103,7 @@ pub(crate) fn holds_records(path: &Path) -> Result<bool, StoreError> {
 
 /// Renames sealed files without records, so that no command reads them again. Their names still show the loss. Returns a log line for each.
 pub(crate) fn set_aside(files: &mut Vec<SegmentFile>, unreadable: &[PathBuf]) -> Result<Vec<String>, StoreError> {
-    let mut told = Vec::new();
+    let mut messages = Vec::new();
     for path in unreadable {
         let Ok(file) = File::open(path) else { continue };
         if !holds_nothing(&file, path)? {
@@ -113,11 +113,11 @@ pub(crate) fn set_aside(files: &mut Vec<SegmentFile>, unreadable: &[PathBuf]) ->
         name.push(EMPTY_SUFFIX);
         fs::rename(path, &name).map_err(|source| StoreError::io("rename", path, source))?;
         files.retain(|file| file.path != *path);
-        told.push(format!(
+        messages.push(format!(
             "{} is empty (a power failure can leave such files): renamed it to {}",
             path.display(),
             Path::new(&name).display()
         ));
     }
-    Ok(told)
+    Ok(messages)
 }

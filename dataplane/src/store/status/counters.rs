@@ -114,27 +114,27 @@ pub(super) const COVERAGE: [Field<Coverage>; 2] = [
     ),
 ];
 
-/// Upload and `on_seal`.
+/// Deliveries to the destinations.
 pub(super) const HANDOVER: [OfHandover; 4] = [
     OfHandover::counter("handed_segments", |handed| load(&handed.segments)).metric(
         "sluice_store_handed_segments",
         STORE,
-        "Sealed segments that every destination (upload, on_seal) has received",
+        "Sealed segments that every destination (upload, on_seal, tables) has received",
     ),
     OfHandover::gauge("waiting_segments", |handed| load(&handed.waiting)).metric(
         "sluice_store_waiting_segments",
         STORE,
-        "Sealed segments that wait for upload or on_seal",
+        "Sealed segments that wait for upload, on_seal or tables",
     ),
     OfHandover::counter("failed_handovers", |handed| load(&handed.failed)).metric(
         "sluice_store_failed_handovers",
         STORE,
-        "Failed tries of upload or on_seal",
+        "Failed tries of upload, on_seal or tables",
     ),
     OfHandover::counter("missed_segments", |handed| load(&handed.missed)).metric(
         "sluice_store_missed_segments",
         STORE,
-        "Segments that were deleted before upload or on_seal received them",
+        "Segments that were damaged or deleted before upload, on_seal or tables received them",
     ),
 ];
 

@@ -15,12 +15,12 @@ const LABELS: &[&str] = &["store", "destination"];
 
 type Of = Field<DestinationStatus>;
 
-/// The numbers of one destination: `upload` or `on_seal`.
+/// The numbers of one destination: `upload`, `on_seal` or `tables`.
 pub(super) const DESTINATION: [Of; 8] = [
     Of::counter("delivered_segments", |of| of.delivered).metric(
         "sluice_store_destination_delivered_segments",
         LABELS,
-        "Segments that this destination has received: \"upload\" or \"on_seal\"",
+        "Segments that this destination has received: \"upload\", \"on_seal\" or \"tables\"",
     ),
     Of::gauge("waiting_segments", |of| of.waiting).metric(
         "sluice_store_destination_waiting_segments",
@@ -55,7 +55,7 @@ pub(super) const DESTINATION: [Of; 8] = [
     Of::counter("missed_segments", |of| of.missed).metric(
         "sluice_store_destination_missed_segments",
         LABELS,
-        "Segments that were deleted before this destination received them",
+        "Segments that were damaged or deleted before this destination received them",
     ),
 ];
 
@@ -96,7 +96,9 @@ impl StoreView {
         let Some(handover) = &self.handover else { return };
         let (store, late_ns) = (&self.name, handover.backlog().settings.late_ns);
         let missed = SignRule::Grows(self.handed.missed.load(Ordering::Relaxed));
-        let what = format!("store \"{store}\": segments were deleted before upload or on_seal received them");
+        let what = format!(
+            "store \"{store}\": segments were damaged or deleted before upload, on_seal or tables received them"
+        );
         out.push(Sign::new(HealthReason::StoreFailing, missed, format!("{store} deliveries"), what));
         for of in handover.destinations() {
             let sign = |reason: HealthReason, why: &str| {
@@ -111,7 +113,7 @@ impl StoreView {
     }
 
     /// Keeps the limits after the last delivery. Segments that still wait stay. Returns the number of deleted segments.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(super) fn retain_at_end(&self) -> usize {
         use crate::store::retention::RetentionTask;
         use crate::store::retention::waiting::Guard;
@@ -126,7 +128,7 @@ impl StoreView {
         (task.guard, task.share) = (Some(Guard::new(backlog, 0)), self.share.clone());
         let swept = task.sweep(&directory, &[], clock::utc_ns(), now).and_then(|sweep| {
             self.room.count(&sweep.removed);
-            self.room.look(&directory, &Inventory::new(&directory, list(&directory)?, now));
+            self.room.measure(&directory, &Inventory::new(&directory, list(&directory)?, now));
             Ok(sweep.removed.len())
         });
         match &swept {

@@ -24,7 +24,7 @@ use crate::units::{NANOS_PER_SECOND, StreamId};
 
 pub mod counters;
 mod deliveries;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) mod whole;
 
 /// Every metric of the job.
@@ -60,7 +60,7 @@ pub struct StoreView {
     pub(super) handed: Arc<HandedOver>,
     pub(crate) handover: Option<Arc<Handover>>,
     pub(super) search: Option<String>,
-    #[cfg_attr(not(feature = "appliance"), expect(dead_code, reason = "only the program has parts"))]
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the program has parts"))]
     pub(super) share: Option<Share>,
     /// The thread for files of a part without a writer.
     pub(super) _resting: Option<Mutex<Files>>,
@@ -70,17 +70,17 @@ pub struct StoreView {
 
 /// The counters of every feed, over all stores. Raw frames are no messages and do not count.
 pub fn store_books(views: &[Arc<StoreView>]) -> Vec<StoredCounts> {
-    let mut books: Vec<StoredCounts> = Vec::new();
+    let mut totals: Vec<StoredCounts> = Vec::new();
     for part in views.iter().flat_map(|view| view.stored_counts()) {
-        match books.iter_mut().find(|book| book.feed == part.feed) {
-            Some(book) => {
-                (book.taken, book.stored) = (book.taken + part.taken, book.stored + part.stored);
-                (book.lost, book.in_flight) = (book.lost + part.lost, book.in_flight + part.in_flight);
+        match totals.iter_mut().find(|known| known.feed == part.feed) {
+            Some(known) => {
+                (known.taken, known.stored) = (known.taken + part.taken, known.stored + part.stored);
+                (known.lost, known.in_flight) = (known.lost + part.lost, known.in_flight + part.in_flight);
             }
-            None => books.push(part),
+            None => totals.push(part),
         }
     }
-    books
+    totals
 }
 
 impl StoreView {
@@ -173,7 +173,7 @@ impl StoreView {
     /// The store's part of `/status`.
     pub fn status(&self) -> Value {
         // One lock at a time, as in the worker.
-        let (losses, told, truncated) = {
+        let (losses, lines_shown, truncated) = {
             let log = self.log.lock().expect("another thread panicked while it held this lock");
             (log.losses.clone(), log.lines.clone(), log.losses_truncated)
         };
@@ -202,7 +202,8 @@ impl StoreView {
                 "bytes_max": bounds.bytes_max, "age_seconds_max": bounds.age_ns_max.map(|age| age as f64 / 1e9),
                 "free_bytes_min": bounds.free_bytes_min,
             },
-            "streams": streams, "losses": losses, "losses_truncated": truncated, "told": told,
+            "streams": streams, "losses": losses, "losses_truncated": truncated, "told": lines_shown,
+            "deleted_open_segments": self.coverage.deleted_open.load(Ordering::Relaxed),
             "covered_seconds": self.covered_seconds(), "destinations": self.delivery_status(),
         });
         if let Some(search) = &self.search {

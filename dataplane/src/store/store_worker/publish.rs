@@ -10,7 +10,7 @@ const LINES_MAX: usize = 64;
 impl StoreWorker {
     /// Publishes the counters and the lost ranges.
     pub(super) fn publish(&mut self, now: i64) {
-        self.look_at_space(now);
+        self.check_space(now);
         let counts = self.writer.counters();
         let counters = &mut self.counters;
         counters.set(StoreCounter::Appended, counts.appended_data);
@@ -60,8 +60,8 @@ impl StoreWorker {
             self.has_new_names = false;
         }
         let losses = self.writer.losses();
-        let (lost, told) = (losses.data_records(), self.own_lines.len());
-        if lost == self.lost_published && told == 0 {
+        let (lost, line_count) = (losses.data_records(), self.own_lines.len());
+        if lost == self.lost_published && line_count == 0 {
             return true;
         }
         let Ok(mut log) = self.log.try_lock() else { return false };

@@ -32,7 +32,7 @@ impl Shortage {
     }
 
     /// Takes the state of the disk. Returns `Some` if the disk became full, or has space again after this many ns.
-    pub fn look(&mut self, short: bool, now: i64) -> Option<Result<(), i64>> {
+    pub fn update(&mut self, short: bool, now: i64) -> Option<Result<(), i64>> {
         if short {
             self.full_seen = now;
             self.full_times += u64::from(self.full_since.is_none());
@@ -52,7 +52,7 @@ mod tests {
     #[test]
     fn a_full_disk_is_one_event_however_often_it_is_tried() {
         let mut shortage = Shortage::default();
-        let (second, mut told) = (1_000_000_000, Vec::new());
+        let (second, mut changes) = (1_000_000_000, Vec::new());
         // The disk is full from 10 s to 20 s, except for a moment in each second. There are 5 tries in a second.
         for fifth in 0..150_i64 {
             let now = fifth * second / 5;
@@ -60,9 +60,9 @@ mod tests {
             if short {
                 shortage.failed("no space".into(), now);
             }
-            told.extend(shortage.look(short, now).map(|event| (now / second, event)));
+            changes.extend(shortage.update(short, now).map(|event| (now / second, event)));
         }
-        assert_eq!(told, [(10, Ok(())), (20, Err(9_600_000_000))]);
+        assert_eq!(changes, [(10, Ok(())), (20, Err(9_600_000_000))]);
         assert_eq!((shortage.full_times, shortage.failed), (1, 40));
         assert_eq!(shortage.made(31 * second), Some((40, 21 * second)), "from the first failed try on");
         assert_eq!(shortage.made(31 * second), None);

@@ -69,7 +69,7 @@ pub(crate) fn of_streams(reader: &mut Reader) -> Vec<SideGroups> {
 }
 
 /// The groups of each stream of an answer.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) fn of_answer(answer: &mut crate::store::Answer) -> Vec<SideGroups> {
     let mut groups = vec![SideGroups::default(); answer.streams().len()];
     answer.each_part(|reader, places| {

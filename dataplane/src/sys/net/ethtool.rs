@@ -271,7 +271,7 @@ mod tests {
         let all = XdpFeatures { native: true, zero_copy: true, multi_buffer: true, zero_copy_buffers_max: 18 };
         assert_eq!(decode_xdp_features(&body), Some(all));
         for cut in 0..body.len() {
-            assert!(decode_xdp_features(&body[..cut]).is_none_or(|told| told.native), "cut at {cut}");
+            assert!(decode_xdp_features(&body[..cut]).is_none_or(|reported| reported.native), "cut at {cut}");
         }
     }
 

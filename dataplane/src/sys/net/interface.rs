@@ -419,8 +419,8 @@ mod tests {
 
     #[test]
     fn a_missing_queue_names_the_command() {
-        let told = NicError::QueueCount { name: "eth1".into(), queue: 8, queues: 8 }.to_string();
-        assert!(told.contains("\"ethtool -L eth1 combined 9\""), "{told}");
+        let reported = NicError::QueueCount { name: "eth1".into(), queue: 8, queues: 8 }.to_string();
+        assert!(reported.contains("\"ethtool -L eth1 combined 9\""), "{reported}");
     }
 
     #[test]

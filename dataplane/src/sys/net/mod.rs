@@ -1,6 +1,6 @@
 //! Sockets, interfaces and names of the network.
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) mod admitted;
 #[cfg(feature = "capture")]
 pub(crate) mod datagrams;
@@ -20,7 +20,7 @@ pub(crate) mod netlink;
 pub mod nic_time;
 #[cfg(feature = "capture")]
 pub mod packet_socket;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) mod receive_drops;
 pub(crate) mod socket_calls;
 #[cfg(feature = "capture")]

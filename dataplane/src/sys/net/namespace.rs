@@ -29,9 +29,9 @@ impl Namespace {
     /// Errors of `unshare(2)`, which needs CAP_SYS_ADMIN.
     pub fn new() -> io::Result<Namespace> {
         let (spawns, asked) = channel();
-        let (tell, told) = channel();
+        let (tell, receiver) = channel();
         let holder = std::thread::Builder::new().name("namespace".into()).spawn(move || hold(&tell, &asked))?;
-        let (file, thread) = told.recv().map_err(|_| io::Error::other("the namespace's thread ended"))??;
+        let (file, thread) = receiver.recv().map_err(|_| io::Error::other("the namespace's thread ended"))??;
         Ok(Namespace { file, thread, spawns: Some(spawns), holder: Some(holder) })
     }
 

@@ -27,7 +27,7 @@ struct Config {
 
 /// A NIC that timestamps every received frame. Dropping it restores the old setting, if this process still has the right.
 #[derive(Debug)]
-pub struct NicTime {
+pub(crate) struct NicTime {
     interface: Interface,
     device: File,
     ahead_ns: i64,
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn a_link_without_a_nic_is_refused_with_its_driver_and_the_way_out() {
         let loopback = Interface::find("lo").expect("there is always one");
-        let told = NicTime::switch_on(&loopback).expect_err("it has no clock");
-        assert!(told.contains("interface \"lo\"") && told.ends_with("set stamp = \"software\""), "{told}");
+        let text = NicTime::switch_on(&loopback).expect_err("it has no clock");
+        assert!(text.contains("interface \"lo\"") && text.ends_with("set stamp = \"software\""), "{text}");
     }
 }

@@ -77,7 +77,7 @@ impl FlowRule {
 
 /// Why frames of a group can arrive on a queue without a socket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Astray {
+pub(crate) enum Astray {
     /// No rule matches all of them: the NIC chooses the queue.
     NoRule,
     /// This rule drops them, or leads them to such a queue.
@@ -85,7 +85,7 @@ pub enum Astray {
 }
 
 /// Whether the rules lead every frame of the group to one of the first `queues` queues; if not, why.
-pub fn astray(rules: &[FlowRule], group: SocketAddr, queues: u32) -> Option<Astray> {
+pub(crate) fn astray(rules: &[FlowRule], group: SocketAddr, queues: u32) -> Option<Astray> {
     astray_from(rules, group, |queue| queue < queues)
 }
 
@@ -105,11 +105,11 @@ pub(crate) fn astray_from(rules: &[FlowRule], group: SocketAddr, is_right: impl 
 }
 
 /// The reason why an interface cannot steer any group.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) const NO_RULES: &str = "the driver has no steering rules";
 
 /// The field by which a driver can steer a group, as the sources of Linux 6.12 have it.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum RuleKind {
     /// ice, i40e, ixgbe, mlx5, bnxt and sfc, and every unknown driver.
@@ -118,7 +118,7 @@ pub(crate) enum RuleKind {
     Mac,
 }
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 impl RuleKind {
     /// igc has 16 places for addresses (`IGC_RAR_ENTRIES`), and its own address takes one.
     pub const MACS_MAX: usize = 15;
@@ -142,7 +142,7 @@ impl RuleKind {
 
 impl Interface {
     /// The size of its table of rules; `None` if the driver does not report it.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn flow_rules_max(&self) -> Option<u32> {
         read_rules_max(|words| self.ethtool(words.as_mut_ptr().cast()))
     }
@@ -177,7 +177,7 @@ fn read_rules(ask: impl Fn(&mut [u32]) -> io::Result<()>) -> io::Result<Vec<Flow
 }
 
 /// ice, i40e, bnxt and sfc report the size with the number of rules. ixgbe, igc and mlx5 report it only with the list.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 fn read_rules_max(ask: impl Fn(&mut [u32]) -> io::Result<()>) -> Option<u32> {
     /// A flag in the size: the driver can choose the location of a rule.
     const RX_CLS_LOC_SPECIAL: u32 = 0x8000_0000;
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     fn the_size_of_the_table_comes_with_the_count_or_with_the_list() {
         assert_eq!(read_rules_max(driver(&[udp("239.1.1.1:9000", 3, 7)])), Some(1_024));
         let with_flag = |words: &mut [u32]| {

@@ -20,7 +20,7 @@ pub fn pin(cpu: usize) -> bool {
 
 /// Gives the calling thread and its future children the lowest priority for CPU and disks. If the kernel refuses, the
 /// priority stays as it is.
-pub fn lower_priority() {
+pub(crate) fn lower_priority() {
     const IOPRIO_WHO_PROCESS: libc::c_int = 1;
     const IOPRIO_CLASS_IDLE: libc::c_int = 3 << 13;
     // SAFETY: both calls take numbers only; 0 is the calling thread.

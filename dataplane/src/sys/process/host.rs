@@ -31,7 +31,7 @@ pub fn kernel() -> Option<(u32, u32)> {
 
 /// Bytes that this process can have without swapping: of the host (`MemAvailable`), or of a container or unit that has a limit.
 /// `None` if the host does not report it.
-pub fn available_memory() -> Option<u64> {
+pub(crate) fn available_memory() -> Option<u64> {
     Some(host_memory()?.min(group_memory().unwrap_or(u64::MAX)))
 }
 
@@ -141,7 +141,7 @@ pub fn nic_clock(index: u32) -> io::Result<NicClock> {
 }
 
 /// How far an open `/dev/ptpN` is ahead of CLOCK_REALTIME, ns.
-pub fn minus_utc_ns(device: &std::fs::File) -> io::Result<i64> {
+pub(crate) fn minus_utc_ns(device: &std::fs::File) -> io::Result<i64> {
     let (time, at) = read_between(clock_id(device))?;
     Ok(time - at - (clock::utc_ns() - clock::monotonic_ns()))
 }
@@ -170,16 +170,16 @@ fn read_between(clock: libc::clockid_t) -> io::Result<(i64, i64)> {
 pub fn direct_alignment(file: &Path) -> io::Result<Option<u32>> {
     use std::os::unix::ffi::OsStrExt;
     let path = std::ffi::CString::new(file.as_os_str().as_bytes())?;
-    let mut told = MaybeUninit::<libc::statx>::zeroed();
+    let mut answer = MaybeUninit::<libc::statx>::zeroed();
     // SAFETY: `path` is a terminated string and `told` room for one statx, both for the duration of the call.
-    let result = unsafe { libc::statx(libc::AT_FDCWD, path.as_ptr(), 0, libc::STATX_DIOALIGN, told.as_mut_ptr()) };
+    let result = unsafe { libc::statx(libc::AT_FDCWD, path.as_ptr(), 0, libc::STATX_DIOALIGN, answer.as_mut_ptr()) };
     if result != 0 {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: zeroed before, and filled by the call that succeeded.
-    let told = unsafe { told.assume_init() };
-    let has = told.stx_mask & libc::STATX_DIOALIGN != 0;
-    Ok((has && told.stx_dio_offset_align != 0).then(|| told.stx_dio_mem_align.max(told.stx_dio_offset_align)))
+    let answer = unsafe { answer.assume_init() };
+    let has = answer.stx_mask & libc::STATX_DIOALIGN != 0;
+    Ok((has && answer.stx_dio_offset_align != 0).then(|| answer.stx_dio_mem_align.max(answer.stx_dio_offset_align)))
 }
 
 /// Addresses of an interface of the calling thread's namespace.
@@ -231,8 +231,8 @@ mod tests {
     #[test]
     fn direct_io_is_asked_of_a_file() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
-        let told = direct_alignment(file.path()).expect("asked");
-        assert!(told.is_none_or(u32::is_power_of_two), "{told:?}");
+        let answer = direct_alignment(file.path()).expect("asked");
+        assert!(answer.is_none_or(u32::is_power_of_two), "{answer:?}");
         assert!(direct_alignment(Path::new("/no-such-file")).is_err());
     }
 }

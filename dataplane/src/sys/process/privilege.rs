@@ -251,13 +251,13 @@ pub struct Barrier {
 }
 
 /// A user's name, or its number where it has none.
-pub fn user_name(user: u32) -> String {
+pub(crate) fn user_name(user: u32) -> String {
     let known = User::from_uid(Uid::from_raw(user)).ok().flatten();
     known.map_or_else(|| user.to_string(), |known| known.name)
 }
 
 /// A user's home directory.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) fn home(identity: &Identity) -> Option<PathBuf> {
     Some(User::from_uid(identity.user).ok()??.dir)
 }
@@ -285,13 +285,13 @@ impl Rights {
     }
 
     /// The same user with more groups.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn with_groups(mut self, groups: Vec<u32>) -> Rights {
         self.groups.extend(groups);
         self
     }
 
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn groups(&self) -> &[u32] {
         &self.groups
     }
@@ -307,7 +307,7 @@ impl Rights {
     }
 
     /// Whether it may run a program or enter a directory; if not, the obstacle.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub(crate) fn may_run(&self, path: &Path) -> Result<(), Barrier> {
         self.reaches(path, 0o1)
     }

@@ -184,13 +184,13 @@ mod tests {
 
     #[test]
     fn the_manual_has_every_row() {
-        let page = include_str!("../../../../docs/operating/capture.md");
+        let page = include_str!("../../../../docs/operating/doctor.md");
         for row in &DRIVERS {
             let (name, mtu) = (row.note.name, working_mtu(row.note.name));
             let safe = DriverFacts { name: name.into(), ..DriverFacts::default() }.is_safe_with_small_chunks();
             let (bytes, thousands, rest) = (if safe { "2,048" } else { "4,096" }, mtu / 1_000, mtu % 1_000);
             let line = format!("| `{name}` | {bytes} | {thousands},{rest:03} | `{}` |", row.function);
-            assert!(page.contains(&line), "capture.md lacks {line}");
+            assert!(page.contains(&line), "doctor.md lacks {line}");
         }
     }
 }

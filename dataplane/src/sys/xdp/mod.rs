@@ -1,9 +1,9 @@
 //! The XDP program, AF_XDP sockets and their frames.
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) mod added_queues;
 #[cfg(feature = "capture")]
-#[cfg_attr(not(feature = "appliance"), allow(dead_code))]
+#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub(crate) mod drivers;
 pub mod frame;
 #[cfg(feature = "capture")]

@@ -3,17 +3,17 @@
 use super::form::ByteOrder;
 
 /// The last byte that a field may reach. The headers of all known feeds end far before it.
-pub const REACH_MAX: usize = 248;
-pub const RANGES_MAX: usize = 4;
+pub(crate) const REACH_MAX: usize = 248;
+pub(crate) const RANGES_MAX: usize = 4;
 /// Bytes that are read at once.
 const WORD: usize = 8;
 
 /// Fields of the lowest byte first.
-pub const LITTLE: u8 = 0;
+pub(crate) const LITTLE: u8 = 0;
 /// Fields of the highest byte first.
-pub const BIG: u8 = 1;
+pub(crate) const BIG: u8 = 1;
 /// Fields of any kind.
-pub const ANY: u8 = 2;
+pub(crate) const ANY: u8 = 2;
 
 /// A number in the payload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -211,7 +211,7 @@ impl Part {
 }
 
 /// Reads a field that must be a number.
-pub fn parse_field(text: &str, order: ByteOrder) -> Result<Field, String> {
+pub(crate) fn parse_field(text: &str, order: ByteOrder) -> Result<Field, String> {
     match Part::parse(text, order)? {
         Part::Number(field) => Ok(field),
         Part::Characters(_) => Err(format!("\"{text}\" is text, but a number is needed: write for example \"u32@4\"")),
@@ -446,8 +446,8 @@ mod tests {
             ("u8@18446744073709551615", "is after byte 248"),
             ("a4@0 +1", "cannot add to characters"),
         ] {
-            let told = Part::parse(text, LITTLE).expect_err(text);
-            assert!(told.contains(cause), "{text}: {told}");
+            let message = Part::parse(text, LITTLE).expect_err(text);
+            assert!(message.contains(cause), "{text}: {message}");
         }
         for (text, cause) in [
             ("u8@2", "not a test"),
@@ -456,13 +456,13 @@ mod tests {
             ("u8@2 & 0", "has no bits"),
             ("a2@0 = 1", "is text"),
         ] {
-            let told = Test::parse(text, LITTLE).expect_err(text);
-            assert!(told.contains(cause), "{text}: {told}");
+            let message = Test::parse(text, LITTLE).expect_err(text);
+            assert!(message.contains(cause), "{text}: {message}");
         }
         for (text, cause) in [("u64@4", "no unit"), ("u64@4 h", "ns, us, ms, s"), ("u8@0 s + u8@1 ms + u8@2 us", "two")]
         {
-            let told = Time::parse(text, LITTLE).expect_err(text);
-            assert!(told.contains(cause), "{text}: {told}");
+            let message = Time::parse(text, LITTLE).expect_err(text);
+            assert!(message.contains(cause), "{text}: {message}");
         }
     }
 

@@ -8,7 +8,7 @@ use std::fmt;
 /// The order of the bytes of a number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "runtime", derive(serde::Deserialize, serde::Serialize))]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "runtime", serde(rename_all = "lowercase"))]
 pub enum ByteOrder {
     /// The lowest byte first.
@@ -22,7 +22,7 @@ pub enum ByteOrder {
 /// One field or several.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[cfg_attr(feature = "runtime", derive(serde::Deserialize, serde::Serialize))]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "runtime", serde(untagged))]
 pub enum Fields {
     /// None.
@@ -56,7 +56,7 @@ impl Fields {
 /// `+N` adds to the value. A test is `FIELD = 1,2,5..7`, or `FIELD & 6`: any of these bits is set. `and` joins two tests.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "runtime", derive(serde::Deserialize, serde::Serialize))]
-#[cfg_attr(feature = "appliance", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "runtime", serde(deny_unknown_fields))]
 pub struct Form {
     /// Its name. A feed refers to it with `protocol`.
@@ -120,6 +120,9 @@ pub struct Form {
     /// The type of a message; positions count from the start of the message.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub message_type: Option<String>,
+    /// Bytes of a message before the header of its SBE schema, such as its length.
+    #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "is_zero"))]
+    pub(crate) schema_offset: u16,
     /// How many messages a packet has, if that is not `count`. Exports and generated packets have it.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub message_count: Option<String>,

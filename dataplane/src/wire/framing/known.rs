@@ -7,7 +7,7 @@ use super::plan::Plan;
 use super::segment::{PlanId, Protocol};
 
 /// Described protocols of one process. There are some thirty built-in ones; a reload that changes a form adds one.
-pub const PLANS_MAX: usize = 250;
+pub(crate) const PLANS_MAX: usize = 250;
 
 static PLANS: [OnceLock<Plan>; PLANS_MAX] = [const { OnceLock::new() }; PLANS_MAX];
 /// The number of plans. Locked while one is added.

@@ -68,7 +68,7 @@ impl Protocol {
     }
 
     /// The segment, if `payload` is one readable segment and nothing else.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     #[inline(always)]
     pub(crate) fn only_segment(self, payload: &[u8]) -> Option<Segment<'_>> {
         self.alone(payload, self.parse(payload).ok()?)

@@ -111,9 +111,9 @@ pub enum Framing {
 }
 
 /// The byte before a message with [`Framing::Marked`].
-pub const MESSAGE_START: u8 = 0x02;
+pub(crate) const MESSAGE_START: u8 = 0x02;
 /// The byte after a message with [`Framing::Marked`].
-pub const MESSAGE_END: u8 = 0x03;
+pub(crate) const MESSAGE_END: u8 = 0x03;
 
 /// Position and size of a message's length.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -25,9 +25,9 @@
 use super::segment::{Framing, MESSAGE_END as END, MESSAGE_START as START, Messages, Numbered, SegmentError};
 
 /// Digits of a message number at Montréal.
-pub const MONTREAL_DIGITS: usize = 10;
+pub(crate) const MONTREAL_DIGITS: usize = 10;
 /// Digits of a message number at BOX.
-pub const BOX_DIGITS: usize = 9;
+pub(crate) const BOX_DIGITS: usize = 9;
 
 /// Sent when a line is silent.
 const CIRCUIT_ASSURANCE: [u8; 2] = *b"V ";
@@ -111,7 +111,7 @@ impl Head {
 }
 
 /// Appends the type of a message, which follows its number.
-pub fn message_type(message: &[u8], out: &mut Vec<u8>) -> bool {
+pub(crate) fn message_type(message: &[u8], out: &mut Vec<u8>) -> bool {
     let head = Head::read(message);
     head.is_ok_and(|head| {
         out.extend_from_slice(head.kind.trim_ascii_end());

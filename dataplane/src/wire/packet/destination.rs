@@ -60,7 +60,7 @@ pub fn outer(frame: &[u8], link: LinkType) -> Destination {
 
 /// Whether the frame can belong to this VLAN (0: none), by its outer tag. Also true if the frame ends before its tag.
 #[cold]
-pub fn may_be_on(vlan: u16, frame: &[u8], link: LinkType) -> bool {
+pub(crate) fn may_be_on(vlan: u16, frame: &[u8], link: LinkType) -> bool {
     network(frame, link).map_or(true, |network| network.vlan == vlan)
 }
 

@@ -17,7 +17,7 @@ use super::{
 
 /// Most headers inside one another, each tag and each label stack counted as one. A mirrored packet of a tunnel has
 /// about twelve.
-pub const HEADERS_MAX: usize = 32;
+pub(crate) const HEADERS_MAX: usize = 32;
 /// Most VLAN tags of one Ethernet header: two of the provider's, and those that mirror ports add.
 const TAGS_WALKED_MAX: usize = 8;
 /// Most extension headers of an IPv6 packet: RFC 8200 §4.1 recommends at most seven.

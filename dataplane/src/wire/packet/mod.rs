@@ -25,7 +25,7 @@ pub const ETHERNET_BYTES: usize = 14;
 /// Bytes of an IPv4 header without options.
 pub const IPV4_BYTES: usize = 20;
 /// Bytes of an IPv6 header without extension headers.
-pub const IPV6_BYTES: usize = 40;
+pub(crate) const IPV6_BYTES: usize = 40;
 /// Bytes of a UDP header.
 pub const UDP_BYTES: usize = 8;
 /// Bytes of one VLAN tag.
@@ -283,7 +283,7 @@ pub fn udp(frame: &[u8], link: LinkType) -> Result<UdpView<'_>, PacketReason> {
 
 /// As [`udp`], and gives the datagram to `read`. Each path has its own call, so on the fast path the view stays in registers.
 #[inline(always)]
-pub fn udp_with<'a, R>(
+pub(crate) fn udp_with<'a, R>(
     frame: &'a [u8],
     link: LinkType,
     read: impl FnOnce(UdpView<'a>) -> R,
@@ -446,7 +446,7 @@ pub fn multicast_mac(group: impl Into<IpAddr>) -> [u8; 6] {
 }
 
 /// The last four bytes of an address: an IPv4 address is all of them.
-pub fn last_bytes(address: IpAddr) -> [u8; 4] {
+pub(crate) fn last_bytes(address: IpAddr) -> [u8; 4] {
     match address {
         IpAddr::V4(address) => address.octets(),
         IpAddr::V6(address) => (address.to_bits() as u32).to_be_bytes(),

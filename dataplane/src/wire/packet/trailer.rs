@@ -86,7 +86,7 @@ impl TrailerFaults {
 }
 
 /// Largest allowed difference between the device's and the recorder's time. A host without PTP and the buffer of a tap cause it.
-pub const APART_NS_MAX: i64 = 10 * NANOS_PER_SECOND;
+pub(crate) const APART_NS_MAX: i64 = 10 * NANOS_PER_SECOND;
 /// As [`APART_NS_MAX`], for Arista's header: some versions of it are 4 s late for a moment every 4 s.
 const APART_NS_MAX_ARISTA: i64 = 2 * NANOS_PER_SECOND;
 /// Bytes of a frame check sequence.

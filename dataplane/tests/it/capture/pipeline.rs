@@ -115,7 +115,7 @@ fn nothing_lost() -> BTreeMap<u32, Vec<Range>> {
 }
 
 /// What the store and the arbiter say that was lost on the way to the disk, by run; the counts must agree with it.
-fn told_lost(finished: &Finished) -> BTreeMap<u32, Vec<Range>> {
+fn reported_lost(finished: &Finished) -> BTreeMap<u32, Vec<Range>> {
     let mut lost: BTreeMap<u32, Vec<Range>> = BTreeMap::new();
     let range = |value: &serde_json::Value| Range { first: number(&value["first"]), last: number(&value["last"]) };
     let mut by_store = 0;
@@ -193,7 +193,7 @@ fn a_file_waits_for_the_disk_and_for_the_links() {
     running.wait_for_files();
     let finished = running.stop();
     finished.balanced();
-    assert_eq!(told_lost(&finished), nothing_lost());
+    assert_eq!(reported_lost(&finished), nothing_lost());
     assert!(compare(&sides.truth, &finished.report).equal());
     holds_the_truth(&reread(&directory.path().join("store")), &sides, &finished.report, &nothing_lost(), true);
 }
@@ -230,7 +230,7 @@ fn conservation_with_every_kind_of_loss() {
     assert!(finished.queues("rx_ring_full") > 0 && finished.queues("rx_dropped") > 0);
     assert!(finished.queues("link_full") > 0);
     assert!(finished.feed("lost_link_full") > 0 && finished.feed("lost_copy_pool") > 0);
-    let lost = told_lost(&finished);
+    let lost = reported_lost(&finished);
     assert!(!lost.is_empty());
     holds_the_truth(&reread(directory.path()), &sides, &finished.report, &lost, false);
 }
@@ -253,7 +253,7 @@ fn two_queues_a_side_recover_what_the_other_side_lost() {
     running.wait_for(&facts);
     let finished = running.stop();
     finished.balanced();
-    assert_eq!((finished.queues("link_full"), told_lost(&finished)), (0, nothing_lost()));
+    assert_eq!((finished.queues("link_full"), reported_lost(&finished)), (0, nothing_lost()));
     let comparison = compare(&sides.truth, &finished.report);
     assert!(comparison.equal() && comparison.residual > 0, "{comparison:?}");
     holds_the_truth(&reread(directory.path()), &sides, &finished.report, &nothing_lost(), false);
@@ -339,7 +339,7 @@ fn the_window_holds_no_frames() {
     running.wait_for(&facts);
     let finished = running.stop();
     finished.balanced();
-    assert_eq!(told_lost(&finished), nothing_lost());
+    assert_eq!(reported_lost(&finished), nothing_lost());
     holds_the_truth(&reread(directory.path()), &sides, &finished.report, &nothing_lost(), false);
 }
 
@@ -386,7 +386,7 @@ fn stalled(feed: &str, store: &str, tampering: &Tampering, stalls: &AtomicBool) 
     }
     let rings = ["rx_ring_full", "rx_dropped", "link_full"].map(|term| finished.queues(term));
     assert_eq!(rings, [0, 0, 0], "ring full, dropped, link full");
-    let lost = told_lost(&finished);
+    let lost = reported_lost(&finished);
     assert!(!lost.is_empty(), "nothing was lost: the stall proves nothing");
     holds_the_truth(&reread(directory.path()), &sides, &finished.report, &lost, false);
 }

@@ -230,7 +230,7 @@ fn the_table_of_alerts_is_the_rules() {
         (alert.name.clone(), level.to_string(), value("runbook").trim_start_matches(INSTALLED).to_string())
     };
     let rules: BTreeSet<_> = alerts(&read("deploy/prometheus/sluice-alerts.yml")).iter().map(rule).collect();
-    let rows = rows(&read("docs/operating/monitor.md"));
+    let rows = rows(&read("docs/reference/alerts.md"));
     let (missing, unknown) = (rules.difference(&rows), rows.difference(&rules));
     let (missing, unknown): (Vec<_>, Vec<_>) = (missing.collect(), unknown.collect());
     assert!(missing.is_empty() && unknown.is_empty(), "not in the table: {missing:#?}; not in the rules: {unknown:#?}");

@@ -88,9 +88,11 @@ fn everything(folder: &Path, control: &str, ledgers: &str, rings: [&Shm; 2]) -> 
 fn relay(folder: &Path, control: &str, ledgers: &str) -> String {
     format!(
         "[[core]]\nname = \"all\"\ncpu = 0\n[control]\nlisten = \"{control}\"\n[ledger.serve]\ncore = \"all\"\n\
-         listen = \"{}\"\nsource = \"follow\"\nupstream = \"ws://{ledgers}\"\ndata_dir = \"{}/relayed\"\nsegment_bytes = \"16MiB\"\n",
+         listen = \"{}\"\nsource = \"follow\"\nupstream = \"ws://{ledgers}\"\ndata_dir = \"{}/relayed\"\nsegment_bytes = \"16MiB\"\n\
+         [rpc]\nlisten = \"{}\"\n",
         tcp_address(),
-        folder.display()
+        folder.display(),
+        tcp_address()
     )
 }
 

@@ -1,7 +1,6 @@
 //! What all commands share: arguments, output files, logs and metrics.
 
 pub mod deploy;
-pub mod docs_sizing;
 pub mod doctor;
 pub mod interrupt;
 pub mod log;

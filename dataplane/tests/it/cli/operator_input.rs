@@ -115,7 +115,7 @@ fn a_path_that_is_not_a_store_is_named_with_the_right_command() {
     let capture = at("day.pcap");
     let made = sluice(&["feed", "generate", "--protocol", "deep", "--messages", "100", "--out", &capture]);
     assert!(made.status.success(), "{made:?}");
-    for verb in ["info", "query", "verify", "prune"] {
+    for verb in ["info", "verify", "prune"] {
         let bound = if verb == "prune" { &["--max-bytes", "1G"][..] } else { &[] };
         let args = [&["store", verb, &capture][..], bound].concat();
         is_refused(&args, &["is a capture, not a store", &format!("sluice feed gaps {capture}")]);

@@ -148,7 +148,7 @@ fn outside_programs_of_each_feature_compile() {
         ("libpcap", LIBPCAP),
     ];
     let library = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    // The workspace's own target folder: `cargo xtask test` has checked the same dependencies with the same features there.
+    // The workspace's own target folder: `cargo xtask verify` checks the same dependencies with the same features there.
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("a folder in the target folder");
     for (feature, program) in programs {
         // The same folder each time: cargo keeps results for each path.

@@ -8,3 +8,4 @@ pub mod nodes;
 pub mod operation;
 pub mod server;
 pub mod source;
+pub mod stellar;

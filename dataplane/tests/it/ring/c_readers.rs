@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::unistd::Pid;
 use sluice::feed::arbiter::publish::{PublishedMessage, Publisher};
 use sluice::ring::feed::follow::FeedFollower;
 use sluice::ring::feed::publish::{FeedPublisher, PublishSettings};
@@ -232,6 +235,18 @@ fn counted(text: &str, event: &str) -> [u64; 3] {
     std::array::from_fn(|_| numbers.next().expect("three numbers"))
 }
 
+fn signal(program: &Child, signal: Signal) {
+    kill(Pid::from_raw(program.id() as i32), signal).expect("a child of ours");
+}
+
+/// Stops a program, and waits until it has stopped or ended. Its exit status stays for `finish`.
+fn halt(program: &Child) {
+    signal(program, Signal::SIGSTOP);
+    let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
+    support::uninterrupted(|| Ok(waitid(Id::Pid(Pid::from_raw(program.id() as i32)), flags)?))
+        .expect("a child of ours");
+}
+
 /// Rings of 8 records are overwritten under the readers, at full speed, then replaced by a restarted producer. Every record is whole
 /// or counted.
 #[test]
@@ -242,14 +257,16 @@ fn c_readers_count_lost_records_and_follow_a_restarted_producer() {
     let Some(as_cpp) = compile(folder.path(), CPP, "dataplane/tests/c/check_ring.c") else { return };
     programs.extend(as_cpp);
     let (records, bodies) = (Shm::new("c-records"), Shm::new("c-bodies"));
-    let mut running = Vec::new();
+    let mut running = Vec::<(&str, Child)>::new();
     let (mut of_records, mut of_bodies) = (None::<RingProducer<Line>>, None::<BlobProducer<u64>>);
     for life in 0..2 {
-        // Each ring is made again at once. A reader that finds no producer ends.
+        // A reader that finds no producer ends, so the readers do not run during the restart.
+        running.iter().for_each(|(_, program)| halt(program));
         drop(of_records.take());
         let fixed = of_records.insert(RingProducer::create(&records, &small(8)).expect("made"));
         drop(of_bodies.take());
         let blobs = of_bodies.insert(BlobProducer::create(&bodies, &small(8), 512).expect("made"));
+        running.iter().for_each(|(_, program)| signal(program, Signal::SIGCONT));
         if life == 0 {
             running = programs
                 .iter()

@@ -24,14 +24,14 @@ use crate::support::memory_queue::{Faults, MemoryQueue, Pace};
 use crate::support::pipeline::{Lines, PATIENT, SMALL_STORE, Tampering, live_config, number, sides, start};
 
 /// A running `store serve`.
-pub(super) struct Server {
+pub(crate) struct Server {
     child: Child,
     url: String,
     log: tempfile::NamedTempFile,
 }
 
 impl Server {
-    pub(super) fn start(store: &Path, arguments: &[&str]) -> Server {
+    pub(crate) fn start(store: &Path, arguments: &[&str]) -> Server {
         Server::start_with(Command::new(env!("CARGO_BIN_EXE_sluice")), store, arguments)
     }
 
@@ -62,7 +62,7 @@ impl Server {
     }
 
     /// The exit code of curl, the status, and the body.
-    pub(super) fn curl(&self, query: &str, arguments: &[&str]) -> (Option<i32>, u16, Vec<u8>) {
+    pub(crate) fn curl(&self, query: &str, arguments: &[&str]) -> (Option<i32>, u16, Vec<u8>) {
         let mut command = Command::new("curl");
         command.args(["--silent", "--max-time", "60", "--write-out", "%{stderr}%{http_code}"]).args(arguments);
         let done = command.arg(format!("{}{query}", self.url)).output().expect("curl runs");

@@ -89,7 +89,7 @@ fn a_failing_destination_is_unhealthy_and_loses_segments_only_to_a_full_disk() {
         });
         assert_eq!(live.run.status()["stores"][0]["deleted_segments"], 0);
         live.seal(12);
-        assert!(live.unhealthy("store_failing").contains("deleted before upload or on_seal"));
+        assert!(live.unhealthy("store_failing").contains("deleted before upload, on_seal or tables"));
         let (log, report) = (path.join("run.log"), live.run.stop());
         let (store, log) = (&report["stores"][0], fs::read_to_string(log).expect("the log"));
         assert_eq!((&store["lost"], &store["missed_segments"]), (&0.into(), &store["deleted_segments"]));

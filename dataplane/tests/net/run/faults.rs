@@ -8,15 +8,15 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use sluice::sys::clock;
 
 use crate::appliance::{
-    Config, Publisher, Run, check_store, done, emitted, get, number, output, queues, sluice, stored, streams, until,
-    workspace,
+    Config, PATIENCE, Publisher, Run, check_store, done, emitted, get, number, output, queues, sluice, stored, streams,
+    until, workspace,
 };
 use crate::capture::job::SmallDisk;
 use crate::support::netns::{self, Raw, Veth, ip};
@@ -169,6 +169,42 @@ fn rounds_of_faults(
     (resident, open)
 }
 
+/// Starts a mirror from the oldest record, and waits until `copy` has the head of `ring`.
+///
+/// That head moves without messages too: the feed repeats the keys of its streams, and marks silent sides as down. So each look
+/// reads both heads.
+fn complete_mirror(run: &Run, directory: &Path, ring: &Shm, copy: &Shm) -> Other {
+    let log = directory.join("mirror.log");
+    let mut command = sluice(directory, &["ring", "mirror", MIRRORED, copy.text(), "--from", "oldest"]);
+    command.env("SLUICE_LOG", "debug").stdout(Stdio::null()).stderr(std::fs::File::create(&log).expect("writable"));
+    let mut mirror = Other(command.spawn().expect("starts"));
+    let stat = |ring: &Shm| -> Value {
+        serde_json::from_slice(&output(directory, &["ring", "stat", ring.text(), "--json"]).stdout).unwrap_or_default()
+    };
+    let started = Instant::now();
+    loop {
+        // The copy comes first, so equal heads mean that it lacked nothing.
+        let (copied, published) = (stat(copy), stat(ring));
+        let head = published["head"].as_u64().expect("the ring is there");
+        if copied["head"] == head {
+            return mirror;
+        }
+        let ended = mirror.0.try_wait().expect("a child of ours");
+        assert!(
+            ended.is_none() && started.elapsed() < PATIENCE,
+            "the last mirror is at {} of {head} after {:?}, and {}\ncopy: {copied}\nring: {published}\n\
+             log of the mirror:\n{}\nlog of the server:\n{}\nstatus of the server: {}",
+            copied["head"],
+            started.elapsed(),
+            ended.map_or("runs".into(), |status| format!("has ended ({status})")),
+            std::fs::read_to_string(&log).unwrap_or_default(),
+            run.log(),
+            run.status()
+        );
+        clock::sleep(Duration::from_millis(10));
+    }
+}
+
 #[test]
 fn under_load_and_faults_nothing_is_lost_uncounted_and_nothing_leaks() {
     netns::run(|| {
@@ -188,15 +224,10 @@ fn under_load_and_faults_nothing_is_lost_uncounted_and_nothing_leaks() {
         let (resident, open) = rounds_of_faults(&run, directory, [&a, &b], &copy, 3);
         assert!(open[2] <= open[1] + DESCRIPTORS_MORE_MAX, "descriptors after each round: {open:?}");
         assert!(resident[2] <= resident[1] + GROWTH_KIB_MAX, "KiB after each round: {resident:?}");
-        run.until("what is in flight arrives", |status| residue(status) == 0);
-        // The last reader gets all records, as they were published.
-        let mirror = Other::start(directory, &format!("ring mirror {MIRRORED} {} --from oldest", last.text()));
-        let head = |path: &str| -> Option<u64> {
-            let told = output(directory, &["ring", "stat", path, "--json"]);
-            serde_json::from_slice::<Value>(&told.stdout).ok()?["head"].as_u64()
-        };
-        let published = head(ring.text()).expect("the ring is there");
-        until("the last mirror has everything", || (head(last.text()) == Some(published)).then_some(()));
+        // The balance also holds while messages wait behind a gap.
+        let waits = |status: &Value| streams(status).iter().any(|stream| number(stream, "held") > 0);
+        run.until("what is in flight arrives", |status| residue(status) == 0 && !waits(status));
+        let mirror = complete_mirror(&run, directory, &ring, &last);
         let status = run.status();
         let latest = status["ledger"]["latest"].as_u64().expect("ledgers were served");
         let follow = format!("ledger follow ws://{LEDGERS} --start {latest} --end {}", latest + 20);

@@ -131,6 +131,33 @@ fn a_full_disk_is_reported_until_there_is_space() {
     });
 }
 
+/// Writes to a deleted file succeed, so no error shows this loss.
+#[test]
+fn a_deleted_open_segment_is_reported_and_later_messages_are_stored() {
+    netns::run(|| {
+        let folder = workspace();
+        let (directory, veth) = (folder.path(), Veth::new("v", 1, 1500));
+        let store = "segment = \"4MiB\"\nblock = \"128KiB\"\nblocks_in_flight = 8\nflush = \"50ms\"";
+        let run = Run::start(directory, &Config { sides: vec![&veth.inside], store, ..Config::default() });
+        let (sender, mut publisher) = (Raw::sender(&veth.outside), Publisher::new(7, 120));
+        let mut store_ten = |total: u64| {
+            (0..10).for_each(|_| sender.send(&publisher.frame(1)));
+            run.until("stored", |status| status["stores"][0]["stored"] == total);
+        };
+        store_ten(10);
+        let files = std::fs::read_dir(directory.join("store")).expect("there").map(|file| file.expect("a file").path());
+        let open = files.filter(|file| file.to_string_lossy().ends_with(".partial")).min().expect("an open segment");
+        std::fs::remove_file(open).expect("there");
+        unhealthy("store_failing: ");
+        let losses = run.status()["overview"]["answers"][0]["rows"].to_string();
+        assert!(losses.contains("1 open segment deleted by another program"), "{losses}");
+        store_ten(20);
+        run.stop();
+        let rows = output(directory, &["store", "query", "store", "--sequence", "11..20"]).stdout;
+        assert_eq!(String::from_utf8_lossy(&rows).matches(",message,").count(), 10);
+    });
+}
+
 #[test]
 fn messages_that_a_stopped_store_loses_are_reported() {
     netns::run(|| {

@@ -12,6 +12,7 @@ use crate::appliance::{
 };
 use crate::support::frames::{Udp, VLAN};
 use crate::support::netns::{self, Raw, Veth, command, ip};
+use crate::support::status_keys;
 
 const REPORTS: &str = "[report]\ndir = \"reports\"";
 const LIBPCAP: &str = "ring = 1024\nframes = 8192\nthrough = \"libpcap\"";
@@ -52,7 +53,7 @@ fn has_line(what: &str, text: &str, parts: &[&str]) {
 
 /// Waits for the health reason and the log line, then stops the process and reads every report. Returns the last status.
 #[track_caller]
-fn told_everywhere(run: Run, directory: &Path, health: &str, [reason, cause]: [&str; 2]) -> Value {
+fn reported_everywhere(run: Run, directory: &Path, health: &str, [reason, cause]: [&str; 2]) -> Value {
     run.until("the health names the cause", |status| {
         let mut reasons = status["health"]["reasons"].as_array().expect("a list").iter();
         let named = |told: &Value| told["reason"] == health && told["what"].as_str().expect("text").contains(cause);
@@ -71,6 +72,8 @@ fn told_everywhere(run: Run, directory: &Path, health: &str, [reason, cause]: [&
     has_line("the report", &today, &["lost on every side; this host lost frames"]);
     let metrics = get("/metrics").expect("it answers");
     let status = run.stop();
+    status_keys::assert_has(&status, status_keys::OF_HOST_LOSS);
+    assert!(status["overview"]["answers"][0]["rows"].to_string().contains("dropped by this host"), "{status}");
     let frames = lost(&status, reason);
     if health == "frames_lost" {
         let sample = format!("reason=\"{reason}\"}} {frames}");
@@ -107,7 +110,7 @@ fn a_real_feed_that_arrives_cut_is_a_loss_of_this_host() {
         let status = run.status();
         assert!(lost_here(&status)[0]["cause"].as_str().expect("text").ends_with(&cause), "{status:#}");
         let status =
-            told_everywhere(run, folder.path(), "frames_lost", ["cut", "frames arrive cut: one has 1024 bytes"]);
+            reported_everywhere(run, folder.path(), "frames_lost", ["cut", "frames arrive cut: one has 1024 bytes"]);
         assert_eq!((lost_here(&status).len(), lost(&status, "cut")), (1, 786));
         assert_eq!((emitted(&status), streams(&status)[0]["gap"].as_u64()), (57_674 - 36_887, Some(36_887)));
     });
@@ -130,7 +133,7 @@ fn a_single_cut_frame_is_enough_and_a_second_process_adds_to_the_day() {
                 assert_eq!(lost_here(&status), [Value::Null; 0], "the frame of another group does not count");
                 sender.send(&publisher.frame(1)[..PIECE_BYTES]);
                 let cause = "frames arrive cut: one has 1024 bytes, but 1484 by its IP header: check the tap";
-                assert_eq!(lost(&told_everywhere(run, folder.path(), "frames_lost", ["cut", cause]), "cut"), 1);
+                assert_eq!(lost(&reported_everywhere(run, folder.path(), "frames_lost", ["cut", cause]), "cut"), 1);
                 let text = std::fs::read_dir(folder.path().join("reports"))
                     .expect("there")
                     .map(|file| file.expect("a file").path());
@@ -169,7 +172,8 @@ fn fragments_of_a_feed_are_a_loss_of_this_host() {
                 sender.send(&Udp { fragment, ..Udp::to(group, PORT, &[0; 792]) }.frame());
             }
             run.until("both fragments", |status| lost(status, "fragment") >= 2);
-            let status = told_everywhere(run, folder.path(), "frames_lost", ["fragment", "does not capture fragments"]);
+            let status =
+                reported_everywhere(run, folder.path(), "frames_lost", ["fragment", "does not capture fragments"]);
             assert_eq!(lost(&status, "fragment"), 2);
         });
     }
@@ -186,7 +190,7 @@ fn frames_above_the_mtu_of_the_start_are_a_loss_of_this_host() {
             Raw::sender(&veth.outside).send(&Publisher::new(7, 2_500).frame(1));
             let cause = "frames are longer than their buffer, whose size follows the MTU at the start";
             assert_eq!(
-                lost(&told_everywhere(run, folder.path(), "frames_lost", ["rx_dropped", cause]), "rx_dropped"),
+                lost(&reported_everywhere(run, folder.path(), "frames_lost", ["rx_dropped", cause]), "rx_dropped"),
                 1
             );
         });
@@ -211,7 +215,7 @@ fn a_full_receive_ring_is_a_loss_of_this_host() {
             0 => ["rx_dropped", "no buffer was free"],
             _ => ["rx_ring_full", "the receive ring was full"],
         };
-        told_everywhere(run, folder.path(), "frames_lost", told);
+        reported_everywhere(run, folder.path(), "frames_lost", told);
     });
 }
 
@@ -226,7 +230,7 @@ fn a_frame_without_its_tag_is_a_loss_if_the_nic_removes_tags() {
         let run = Run::start(folder.path(), &config);
         sender.send(&publisher.frame(1));
         let cause = "the NIC removes the VLAN tag, so the frames fit no side: run \"ethtool -K vi rxvlan off rx-vlan-stag-hw-parse off\"";
-        let status = told_everywhere(run, folder.path(), "frames_lost", ["vlan_removed", cause]);
+        let status = reported_everywhere(run, folder.path(), "frames_lost", ["vlan_removed", cause]);
         assert_eq!(lost(&status, "vlan_removed"), 1);
 
         command("ethtool", "-K vi rxvlan off rx-vlan-stag-hw-parse off");
@@ -247,7 +251,12 @@ fn a_side_whose_frames_come_on_another_vlan_is_told_why_it_is_silent() {
         run.until("the silence begins without a cause", |status| status["health"]["healthy"] == false);
         let datagram = Udp::to(GROUP, PORT, &Publisher::new(7, 120).segment(1));
         Raw::sender(&veth.outside).send(&Udp { tags: vec![(VLAN, 300)], ..datagram }.frame());
-        told_everywhere(run, folder.path(), "sides_silent", ["other_vlan", "frames for its groups arrive on VLAN 300"]);
+        reported_everywhere(
+            run,
+            folder.path(),
+            "sides_silent",
+            ["other_vlan", "frames for its groups arrive on VLAN 300"],
+        );
     });
 }
 
@@ -295,7 +304,7 @@ fn a_group_that_is_not_joined_is_named_as_filtered() {
         let run = Run::start(directory, &filtered);
         has_line("the start", &run.log().replace("\\\"", "\""), &["WARN", cause, remedy]);
         sender.send(&publisher.frame(1));
-        assert_eq!(emitted(&told_everywhere(run, directory, "sides_silent", ["nic_filter", cause])), 0);
+        assert_eq!(emitted(&reported_everywhere(run, directory, "sides_silent", ["nic_filter", cause])), 0);
 
         let interface = format!("{}\npromiscuous = \"all_multicast\"", filtered.interface);
         let open = Config { interface: &interface, ..filtered.clone() };

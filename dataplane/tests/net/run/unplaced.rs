@@ -5,6 +5,7 @@ use serde_json::Value;
 use crate::appliance::{CONTROL, Config, GROUP, PORT, Publisher, Run, done, emitted, get, output, until, workspace};
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
+use crate::support::status_keys;
 
 fn feed(status: &Value) -> &Value {
     &status["capture"]["feeds"][0]
@@ -40,6 +41,7 @@ fn sides_that_differ_are_named_everywhere_and_stored() {
             has_reason(status, "copies_differ") && has_reason(status, "unplaced")
         });
         assert_eq!(status["health"]["healthy"], false);
+        status_keys::assert_has(&status, status_keys::OF_FINDINGS);
         run.until("all are counted", |status| feed(status)["unplaced"]["differs"] == 12);
         let line = format!("{GROUP}:{PORT} (side A) and {GROUP}:{PORT} (side B) differ in message 1");
         until("the log names both sides", || run.log().contains(&line).then_some(()));

@@ -162,9 +162,10 @@ impl Subscriber {
             ClientError::TooFarBehind { requested, .. } => {
                 let run = self.peer.client.run();
                 let told_by_another = run != Some(&node.announced);
-                let told_before = run.and_then(|run| node.floor.before.get(run)).is_some_and(|floor| requested < floor);
+                let reported_before =
+                    run.and_then(|run| node.floor.before.get(run)).is_some_and(|floor| requested < floor);
                 told_by_another
-                    || told_before
+                    || reported_before
                     || *requested < node.floor.now.max(oldest) && node.hub.kept(*requested).is_none()
             }
             ClientError::RunChanged { now: Some(now), .. } => {

@@ -60,13 +60,27 @@ fn read(file: &Path) -> Result<Value, String> {
 
 /// The names of the documented items that have an example which `cargo test` runs.
 fn with_example(library: &Value) -> BTreeSet<String> {
+    let exported = exported(library);
     let is_offered = |(id, item): &(&String, &Value)| {
         let module = library["paths"][id]["path"][1].as_str().unwrap_or_default();
-        item["crate_id"] == 0 && MODULES.contains(&module) && !item["attrs"].to_string().contains("hidden")
+        item["crate_id"] == 0
+            && (MODULES.contains(&module) || exported.contains(&&item["id"]))
+            && !item["attrs"].to_string().contains("hidden")
     };
     let items = library["index"].as_object().into_iter().flatten().filter(is_offered).map(|(_, item)| item);
     let items = items.filter(|item| item["docs"].as_str().is_some_and(has_example));
     items.filter_map(|item| item["name"].as_str().map(String::from)).collect()
+}
+
+/// The ids of the items that one of [`MODULES`] exports at its top with `pub use`. A private module can define them.
+fn exported(library: &Value) -> Vec<&Value> {
+    let inside = |module: &Value| {
+        let ids = module["inner"]["module"]["items"].as_array().into_iter().flatten();
+        ids.map(|id| &library["index"][id.to_string()]).collect::<Vec<_>>()
+    };
+    let top = inside(&library["index"][library["root"].to_string()]).into_iter();
+    let modules = top.filter(|module| MODULES.iter().any(|name| module["name"] == *name));
+    modules.flat_map(inside).map(|item| &item["inner"]["use"]["id"]).filter(|id| !id.is_null()).collect()
 }
 
 fn has_example(docs: &str) -> bool {

@@ -8,8 +8,16 @@ use crate::shell;
 /// The folder of the documents.
 pub const FOLDER: &str = "usr/share/doc/sluice";
 
-/// Pages outside of docs/ that documents link to.
-const PAGES: [&str; 4] = ["README.md", "deploy/README.md", "bench/README.md", "bench/nic/README.md"];
+/// Files outside of docs/ that documents link to.
+const PAGES: [&str; 7] = [
+    "README.md",
+    "CHANGELOG.md",
+    "deploy/README.md",
+    "bench/README.md",
+    "bench/nic/README.md",
+    "dataplane/src/tables/schema/iex.xml",
+    "dataplane/src/tables/schema/itch.xml",
+];
 
 /// Folders that are packed completely: documents, benchmark records and example programs.
 const FOLDERS: [&str; 3] = ["docs", "bench/results", "examples"];
@@ -61,8 +69,8 @@ fn links(text: &str) -> impl Iterator<Item = &str> {
 
 /// All files below a folder, sorted. Does not follow symbolic links.
 fn files_below(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), String> {
-    let told = |error: std::io::Error| format!("{}: {error}", folder.display());
-    let entries = std::fs::read_dir(folder).map_err(told)?.collect::<Result<Vec<_>, _>>().map_err(told)?;
+    let message = |error: std::io::Error| format!("{}: {error}", folder.display());
+    let entries = std::fs::read_dir(folder).map_err(message)?.collect::<Result<Vec<_>, _>>().map_err(message)?;
     let mut paths: Vec<PathBuf> = entries.into_iter().map(|entry| entry.path()).collect();
     paths.sort();
     for path in paths.into_iter().filter(|path| !path.is_symlink()) {
@@ -110,7 +118,7 @@ mod tests {
     fn a_link_that_leads_nowhere_is_told_with_its_page() {
         let (_folder, tree) = tree();
         tree.write(&format!("{FOLDER}/docs/a.md"), "[b](b.md) [c](../c.md#d) [a](a.md)", 0o644).expect("writes");
-        let told = check(&tree).expect_err("two of them");
-        assert!(told.ends_with("docs/a.md: b.md; docs/a.md: ../c.md"), "{told}");
+        let message = check(&tree).expect_err("two of them");
+        assert!(message.ends_with("docs/a.md: b.md; docs/a.md: ../c.md"), "{message}");
     }
 }

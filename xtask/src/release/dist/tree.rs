@@ -10,7 +10,7 @@ pub struct Tree {
     root: PathBuf,
 }
 
-fn told(path: &Path) -> impl Fn(std::io::Error) -> String + '_ {
+fn error_at(path: &Path) -> impl Fn(std::io::Error) -> String + '_ {
     move |error| format!("{}: {error}", path.display())
 }
 
@@ -30,7 +30,7 @@ impl Tree {
     }
 
     pub fn put(&self, source: &Path, inside: &str, mode: u32) -> Result<(), String> {
-        let bytes = std::fs::read(source).map_err(told(source))?;
+        let bytes = std::fs::read(source).map_err(error_at(source))?;
         self.write_bytes(inside, &bytes, mode)
     }
 
@@ -41,24 +41,24 @@ impl Tree {
     fn write_bytes(&self, inside: &str, bytes: &[u8], mode: u32) -> Result<(), String> {
         let path = self.path(inside);
         if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder).map_err(told(folder))?;
+            std::fs::create_dir_all(folder).map_err(error_at(folder))?;
         }
-        std::fs::write(&path, bytes).map_err(told(&path))?;
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).map_err(told(&path))
+        std::fs::write(&path, bytes).map_err(error_at(&path))?;
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).map_err(error_at(&path))
     }
 
     pub fn link(&self, target: &str, inside: &str) -> Result<(), String> {
         let path = self.path(inside);
         if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder).map_err(told(folder))?;
+            std::fs::create_dir_all(folder).map_err(error_at(folder))?;
         }
-        std::os::unix::fs::symlink(target, &path).map_err(told(&path))
+        std::os::unix::fs::symlink(target, &path).map_err(error_at(&path))
     }
 
     /// Compresses a file, without its name and time.
     pub fn compress(&self, inside: &str) -> Result<(), String> {
         let path = self.path(inside);
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).map_err(told(&path))?;
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).map_err(error_at(&path))?;
         shell::output(shell::command("gzip").args(["-9n"]).arg(path)).map(drop)
     }
 
@@ -78,16 +78,16 @@ impl Tree {
         let mut files = Vec::new();
         let mut folders = vec![self.root.clone()];
         while let Some(folder) = folders.pop() {
-            std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o755)).map_err(told(&folder))?;
-            for entry in std::fs::read_dir(&folder).map_err(told(&folder))? {
-                let path = entry.map_err(told(&folder))?.path();
+            std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o755)).map_err(error_at(&folder))?;
+            for entry in std::fs::read_dir(&folder).map_err(error_at(&folder))? {
+                let path = entry.map_err(error_at(&folder))?.path();
                 let inside = path.strip_prefix(&self.root).unwrap_or(&path).to_string_lossy().into_owned();
                 if path.is_symlink() {
                     continue;
                 }
                 match path.is_dir() {
                     true => folders.push(path),
-                    false => files.push((inside, path.metadata().map_err(told(&path))?.len())),
+                    false => files.push((inside, path.metadata().map_err(error_at(&path))?.len())),
                 }
             }
         }

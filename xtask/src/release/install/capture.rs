@@ -94,7 +94,7 @@ fn same_link(root: &Root, first: &Attached, after: &str) -> Result<(), String> {
 
 /// The ID of the program on the interface.
 fn program() -> Result<Option<String>, String> {
-    let told = shell::output(shell::command("ip").args(["link", "show", "dev", INTERFACES[0]]))?;
-    let behind = told.split("prog/xdp id ").nth(1).and_then(|rest| rest.split_whitespace().next());
+    let printed = shell::output(shell::command("ip").args(["link", "show", "dev", INTERFACES[0]]))?;
+    let behind = printed.split("prog/xdp id ").nth(1).and_then(|rest| rest.split_whitespace().next());
     Ok(behind.map(str::to_string))
 }

@@ -227,7 +227,7 @@ impl Service {
     }
 
     /// Checks the unit itself, and the rights that it gives.
-    pub(super) fn look(&self, config: &Config, problems: &mut HostProblems) {
+    pub(super) fn check(&self, config: &Config, problems: &mut HostProblems) {
         let mut stop = |key: &str, what: String| problems.stop(format!("{UNIT}{key}"), what, Exit::Host);
         match self.unit.value("LoadState") {
             None | Some("loaded") => {}

@@ -33,7 +33,7 @@ const GROUPS_NAMED: usize = 8;
 /// So many frames of the feed are searched for the time of a tap or a switch.
 const TRAILER_FRAMES: u32 = 64;
 /// The most sessions of an input that a message names.
-const SESSIONS_TOLD: usize = 12;
+const SESSIONS_SHOWN: usize = 12;
 
 /// The packets of one side, or of both.
 pub enum Input<'a> {
@@ -171,6 +171,10 @@ impl<'a> Merge<'a> {
         if let [Input::Captures(_), Input::Captures(files)] = &mut inputs[..] {
             files.hide_progress();
         }
+        // No message may wait for a side that does not exist.
+        if self.layout.sides.as_ref().is_some_and(|sides| sides.has_one) {
+            self.feeder.arbiter.end_side(Side::B, self.feeder.now, &mut self.feeder.sink);
+        }
         let mut times = [0, 1].map(|at| if at < inputs.len() { self.advance(&mut inputs, at) } else { None });
         while self.feeder.sink.output.error.is_none() {
             let (time_ns, at) = match times {
@@ -301,12 +305,12 @@ impl<'a> Merge<'a> {
         }
         if let Some(side) = taken {
             self.of_side[side.index()] += 1;
-            self.look_for_trailer(&head);
+            self.detect_trailer(&head);
         }
     }
 
     #[inline]
-    fn look_for_trailer(&mut self, head: &FilePacket<'_>) {
+    fn detect_trailer(&mut self, head: &FilePacket<'_>) {
         let (searched, found) = &mut self.trailers;
         if *searched < TRAILER_FRAMES {
             *searched += 1;
@@ -389,8 +393,8 @@ impl Found {
             let sessions = self.sessions.iter().filter(|(_, sources)| sources.has_sent[side]);
             let mut names: Vec<String> = sessions.map(|(session, _)| session.to_string()).collect();
             names.sort();
-            let more = if names.len() > SESSIONS_TOLD { " and more" } else { "" };
-            names.truncate(SESSIONS_TOLD);
+            let more = if names.len() > SESSIONS_SHOWN { " and more" } else { "" };
+            names.truncate(SESSIONS_SHOWN);
             format!("{} has {}{more}", paths[side][0], names.join(", "))
         });
         Err(Failure::usage(format!(

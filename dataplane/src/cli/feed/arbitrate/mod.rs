@@ -8,6 +8,7 @@ mod stored;
 mod timed;
 
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use self::merge::{Input, Merge};
@@ -48,7 +49,7 @@ pub struct Args {
     /// The exit code is 1 if --truth differs, 3 if a part of the input was not read or not stored, and 6 if an input has no feed.
     #[arg(required_unless_present = "side_a", default_value = "", hide_default_value = true)]
     pub a: String,
-    /// Side B's capture or store. Without it, A has both sides.
+    /// Side B's capture or store. Without it, A has both sides; with --out, one side is enough.
     pub b: Option<String>,
     /// Several captures of side A, instead of A. They are read as one, in the order of their first timestamps.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["a", "b"])]
@@ -139,11 +140,34 @@ struct Layout {
 }
 
 pub fn run(args: Args) -> Outcome {
+    merge_and_report(args, None)
+}
+
+/// Stores the messages of one capture in the file `out`, for another command. It reports only on standard error.
+///
+/// The groups in `places` keep these places in the keys.
+pub(crate) fn store_capture(
+    capture: &Path,
+    out: &Path,
+    protocol: Transport,
+    places: Vec<(SocketAddr, u16)>,
+) -> Outcome {
+    let words = ["arbitrate".as_ref(), "--out".as_ref(), out, "--".as_ref(), capture];
+    let matches = <Args as clap::Args>::augment_args(clap::Command::new("arbitrate")).try_get_matches_from(words);
+    let args = matches.and_then(|matches| <Args as clap::FromArgMatches>::from_arg_matches(&matches));
+    let outcome =
+        merge_and_report(Args { protocol, ..args.map_err(|error| Failure::usage(error.to_string()))? }, Some(places));
+    if stop::asked() { Err(Failure { message: "interrupted".into(), exit: Exit::Damage }) } else { outcome }
+}
+
+/// `places` are those of [`store_capture`].
+fn merge_and_report(args: Args, places: Option<Vec<(SocketAddr, u16)>>) -> Outcome {
+    let prints_report = places.is_none();
     let truth = args.truth.as_deref().map(read_truth).transpose()?;
     crate::cli::listen_for_stop()?;
     let paths = args.paths();
     let mut stores = [Store::open(Side::A, &paths[0], &args)?, Store::open(Side::B, &paths[1], &args)?];
-    let layout = match layout(&args, &paths, &mut stores)? {
+    let layout = match layout(&args, &paths, &mut stores, places)? {
         Ok(layout) => layout,
         Err(nothing) => return nothing_found(&args, vec![*nothing]),
     };
@@ -202,13 +226,13 @@ pub fn run(args: Args) -> Outcome {
         println!("{}", serde_json::to_string(&report).expect("a report is plain data"));
     } else if args.csv {
         is_whole &= gap_list::print(&report.streams, &found)?;
-    } else {
+    } else if prints_report {
         print_report(&report, args.out.as_deref(), &stores);
     }
     for (side, left_out) in ["side A: ", "side B: "].into_iter().zip(&report.left_out) {
         print_left_out(if paths[1].is_empty() { "" } else { side }, left_out);
     }
-    found.notes(!args.json && !args.csv).iter().for_each(|note| eprintln!("sluice: {note}"));
+    found.notes(prints_report && !args.json && !args.csv).iter().for_each(|note| eprintln!("sluice: {note}"));
     read.iter().for_each(Inputs::report_files);
     let covered = print_missing(&report, stored.as_ref().err());
     if let Some(residue) = arbiter.check_conservation().first() {
@@ -229,6 +253,7 @@ fn layout(
     args: &Args,
     paths: &[Vec<String>; 2],
     stores: &mut [Option<Store>; 2],
+    places: Option<Vec<(SocketAddr, u16)>>,
 ) -> Result<Result<Layout, Box<Nothing>>, Failure> {
     let mut named = args.named.checked()?;
     let captures = paths.iter().zip(&*stores).filter(|(_, store)| store.is_none());
@@ -237,7 +262,7 @@ fn layout(
     let protocol = protocol::settled(args.protocol, &sampled)?;
     // A truth file has the places of its own source.
     if let Some(out) = args.out.as_deref().filter(|_| args.truth.is_none()) {
-        named.places = stored::places(out, protocol.fixed());
+        named.places = places.unwrap_or_else(|| stored::places(out, protocol.fixed()));
     }
     if paths[1].is_empty() {
         if stores[0].is_some() {
@@ -246,7 +271,7 @@ fn layout(
                 paths[0][0]
             )));
         }
-        let found = one_file::find(&paths[0], protocol, args.trailer.trailer, &named)?;
+        let found = one_file::find(&paths[0], protocol, args.trailer.trailer, &named, args.out.is_some())?;
         return Ok(found.map(|(sides, channels)| Layout { protocol, channels, sides: Some(sides) }));
     }
     let mut survey = Survey::default();

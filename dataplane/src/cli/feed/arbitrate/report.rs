@@ -21,10 +21,10 @@ use crate::metrics::fields::counted;
 use crate::metrics::number_text::bucketed;
 
 /// Most differences from the truth in the text; `--json` shows all.
-const DIFFERENCES_TOLD: usize = 20;
+const DIFFERENCES_SHOWN: usize = 20;
 
 /// Most streams with their own text. If there are more, a table shows those with the most losses.
-const STREAMS_TOLD: usize = 12;
+const STREAMS_SHOWN: usize = 12;
 
 /// The JSON report.
 #[derive(Serialize)]
@@ -117,7 +117,7 @@ pub fn print_missing(report: &Report, store_error: Option<&Failure>) -> bool {
 
 pub fn print_report(report: &Report, out: Option<&Path>, stores: &[Option<Store>; 2]) {
     match &report.streams[..] {
-        streams if streams.len() > STREAMS_TOLD || report.ended_streams > 0 => {
+        streams if streams.len() > STREAMS_SHOWN || report.ended_streams > 0 => {
             print_streams(streams, report.ended_streams)
         }
         streams => streams.iter().for_each(print_stream),
@@ -150,8 +150,8 @@ pub fn print_report(report: &Report, out: Option<&Path>, stores: &[Option<Store>
         return;
     }
     println!("truth: {}{unseen}", counted(truth.differences.len() as u64, "difference"));
-    truth.differences.iter().take(DIFFERENCES_TOLD).for_each(|difference| println!("  {difference}"));
-    if truth.differences.len() > DIFFERENCES_TOLD {
+    truth.differences.iter().take(DIFFERENCES_SHOWN).for_each(|difference| println!("  {difference}"));
+    if truth.differences.len() > DIFFERENCES_SHOWN {
         println!("  and more (--json lists all)");
     }
 }
@@ -185,12 +185,12 @@ fn print_streams(streams: &[NamedStream], ended: u64) {
         [&[stream.stream.clone()][..], &numbers, &[stream.counts.gap.to_string(), listed(groups.iter().flatten())]]
             .concat()
     };
-    let (told, mut rows) = (&most[..most.len().min(STREAMS_TOLD)], vec![heads.to_vec()]);
-    rows.extend(told.iter().copied().map(row));
-    if !told.is_empty() {
+    let (first_streams, mut rows) = (&most[..most.len().min(STREAMS_SHOWN)], vec![heads.to_vec()]);
+    rows.extend(first_streams.iter().copied().map(row));
+    if !first_streams.is_empty() {
         segments::print_rows(&rows);
     }
-    for NamedStream { stream, .. } in told.iter().filter(|named| !named.stream.gaps.is_empty()) {
+    for NamedStream { stream, .. } in first_streams.iter().filter(|named| !named.stream.gaps.is_empty()) {
         println!("{}: lost on both: {}", stream.stream, gaps(&stream.gaps));
     }
     let total =

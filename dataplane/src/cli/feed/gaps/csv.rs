@@ -3,7 +3,7 @@
 use std::io::{self, BufWriter, StdoutLock, Write};
 
 use crate::cli::Failure;
-use crate::cli::store::time_text;
+use crate::cli::shown::time_text;
 use crate::feed::intervals::Range;
 
 /// The side of a gap that no side could fill.

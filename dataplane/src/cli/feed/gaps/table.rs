@@ -12,25 +12,25 @@ use crate::metrics::text;
 use crate::units::counted;
 
 /// Most gap ranges of a stream in the text.
-const RANGES_TOLD: usize = 5;
+const RANGES_SHOWN: usize = 5;
 /// Most streams with a row of their own. If there are more, each group has a row with the sums of its streams.
-const STREAMS_TOLD: usize = 20;
+const STREAMS_SHOWN: usize = 20;
 
 pub(super) fn print(report: &Report) {
     let mut lossy: Vec<&Stream> = report.streams.iter().filter(|stream| !stream.gaps.gaps.is_empty()).collect();
-    if report.streams.len() > STREAMS_TOLD {
+    if report.streams.len() > STREAMS_SHOWN {
         print_sums(&report.streams);
         lossy.sort_by_key(|stream| std::cmp::Reverse(stream.gaps.lost()));
     } else {
         print_streams(&report.streams);
     }
-    for stream in lossy.iter().take(STREAMS_TOLD) {
+    for stream in lossy.iter().take(STREAMS_SHOWN) {
         let (StreamGaps { name, run, gaps, truncated, .. }, count) = (&stream.gaps, stream.gaps.gap_count());
         let at = stream.copy.as_ref().map_or(String::new(), |copy| format!(" at {copy}"));
         println!("{name} run {run}{at}: lost {}", ranges(gaps, count, *truncated));
     }
-    if lossy.len() > STREAMS_TOLD {
-        println!("and gaps in {} (--csv lists all)", counted((lossy.len() - STREAMS_TOLD) as u64, "more stream"));
+    if lossy.len() > STREAMS_SHOWN {
+        println!("and gaps in {} (--csv lists all)", counted((lossy.len() - STREAMS_SHOWN) as u64, "more stream"));
     }
     print_copies(report);
     for repairs in &report.resent {
@@ -107,11 +107,11 @@ fn print_sums(streams: &[Stream]) {
 
 fn print_copies(report: &Report) {
     let mut sessions: Vec<_> = report.copies.iter().collect();
-    if sessions.len() > STREAMS_TOLD {
+    if sessions.len() > STREAMS_SHOWN {
         sessions.sort_by_key(|copies| std::cmp::Reverse(copies.lost_on_all));
     }
-    let (told, others) = sessions.split_at(sessions.len().min(STREAMS_TOLD));
-    for copies in told {
+    let (first_sessions, others) = sessions.split_at(sessions.len().min(STREAMS_SHOWN));
+    for copies in first_sessions {
         let (session, count, lost) = (&copies.session, copies.copies.len(), counted(copies.lost_on_all, "message"));
         println!("{session}: the input has {count} copies, each with its own line; {lost} lost on all of them");
     }
@@ -127,7 +127,7 @@ pub fn ranges(gaps: &[Range], count: u64, truncated: bool) -> String {
         true => range.first.to_string(),
         false => format!("{}–{}", range.first, range.last),
     };
-    let listed: Vec<String> = gaps.iter().take(RANGES_TOLD).map(range).collect();
+    let listed: Vec<String> = gaps.iter().take(RANGES_SHOWN).map(range).collect();
     let (listed, more) = (listed.join(", "), count - listed.len() as u64);
     match (more, truncated) {
         (0, _) => listed,

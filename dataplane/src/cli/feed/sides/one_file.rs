@@ -26,6 +26,8 @@ pub struct Sides {
     groups: HashMap<SocketAddr, Option<Side>>,
     /// The state that separates copies with the same path, if there are any.
     twins: Option<CopyScanner>,
+    /// The capture has no side B.
+    pub has_one: bool,
 }
 
 /// The capture times and the numbers of a copy.
@@ -99,6 +101,7 @@ pub fn find(
     transport: Transport,
     trailer: Option<Trailer>,
     named: &Named,
+    takes_one_side: bool,
 ) -> Result<Result<(Sides, Channels), Box<Nothing>>, Failure> {
     if let Some(pipe) = files.iter().find(|file| inputs::is_pipe(file)) {
         let what = "a capture with both sides must be read twice, but a pipe can be read only once";
@@ -120,10 +123,11 @@ pub fn find(
     }
     copies.finish();
     let mut channels = super::channels(survey, named, transport)?;
-    let mut sides = Sides { copies: HashMap::default(), groups: HashMap::default(), twins: None };
+    let mut sides = Sides { copies: HashMap::default(), groups: HashMap::default(), twins: None, has_one: false };
     copies.joined(channels.of_places(&groups, transport.fixed())).iter().for_each(|session| sides.add(session, named));
-    if named.resent.is_empty() && !sides.copies.values().any(|side| *side == Some(Side::B)) {
-        let remedy = "give the other side's capture as the second file, or name the groups of both sides with --pair";
+    sides.has_one = named.resent.is_empty() && !sides.copies.values().any(|side| *side == Some(Side::B));
+    if sides.has_one && !takes_one_side {
+        let remedy = "give the other side's capture as the second file, or name the groups of both sides with --pair; --out stores this copy";
         return Err(Failure::usage(format!("{file}: it has one copy of the feed: {remedy}")));
     }
     let further = sides.copies.iter().filter(|(_, side)| side.is_none()).map(|((route, _), _)| route.to());

@@ -134,20 +134,20 @@ pub fn run(mut args: Args) -> Outcome {
     };
     let mut out = Out { out, json: args.json, missed: 0, faults: 0, missing: Vec::new() };
     let began = clock::monotonic_ns();
-    let told = loop {
+    let result = loop {
         if let Some(store) = &args.store {
             break past::feed(&args, store, &mut out);
         }
-        let told = match is_feed(&ring_of(&mut args, began)?) && !args.hex {
+        let result = match is_feed(&ring_of(&mut args, began)?) && !args.hex {
             true => feed(&args, args.start()?, &mut out),
             false => bytes(&args, args.start()?, &mut out),
         };
         // The ring was deleted before it was opened.
-        if !matches!(told, Err(Ended::NotYet)) {
-            break told;
+        if !matches!(result, Err(Ended::NotYet)) {
+            break result;
         }
     };
-    match told {
+    match result {
         // The reader has closed the pipe.
         Err(Ended::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(Exit::Done),
         Err(Ended::Output(error)) => Err(Failure::host(format!("stdout: {error}"))),
@@ -162,7 +162,7 @@ fn is_feed(ring: &Inspected) -> bool {
 
 /// The ring at the path. With `--follow`, waits for its writer. Then the output begins with its first record.
 fn ring_of(args: &mut Args, began_ns: i64) -> Result<Inspected, Failure> {
-    let mut told = false;
+    let mut reported = false;
     loop {
         let error = match inspect_first(&args.ring) {
             Ok(found) => return Ok(found),
@@ -171,7 +171,7 @@ fn ring_of(args: &mut Args, began_ns: i64) -> Result<Inspected, Failure> {
         if !args.follow || !error.is_not_yet() || is_over(args.idle, began_ns) {
             return Err(failure(error));
         }
-        if !std::mem::replace(&mut told, true) {
+        if !std::mem::replace(&mut reported, true) {
             eprintln!("sluice: waiting for a writer to make the ring {}", args.ring.display());
         }
         if matches!(args.from, First::At(StartAt::Latest | StartAt::Head)) {

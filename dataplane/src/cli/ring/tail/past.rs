@@ -85,7 +85,7 @@ fn warn(args: &Args, reader: &CursorReader) {
         && time.last >= earliest.saturating_sub(NEAR_NS)
         && time.first <= latest.saturating_add(NEAR_NS)
     {
-        let time = crate::cli::store::time_text(time.first);
+        let time = crate::cli::shown::time_text(time.first);
         eprintln!("sluice: ring tail: --from {sequence} is a sequence: for the time, write {time}");
     }
 }

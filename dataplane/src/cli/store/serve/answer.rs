@@ -5,17 +5,18 @@ use std::io;
 use serde_json::json;
 
 use super::asked::{Asked, TOKEN};
-use super::clients::Place;
 use super::connection::Connection;
 use super::{Served, is_not_yet};
+use crate::access::clients::Place;
 use crate::cli::Exit;
 use crate::cli::store::select::refused;
 use crate::cli::store::{damage_json, time_text, totals};
-use crate::ledger::client::query::first_value;
 use crate::metrics::page::{self, PageFile};
 use crate::metrics::server::is_own;
 use crate::store::{Answer, Selection, StoreError, is_unplaced};
+use crate::tables::filter::table_names;
 use crate::wire::http::{self, Refusal, Request};
+use crate::wire::query::first_value;
 
 /// The path of the list of streams.
 const STREAMS: &str = "/streams";
@@ -104,6 +105,7 @@ impl Served {
         });
         let store = json!({
             "live": answer.readers().any(|reader| reader.is_live()), "streams": streams.collect::<Vec<_>>(),
+            "tables": table_names(&self.schemas, answer.streams()),
             "damage": answer.known_damage().iter().map(damage_json).collect::<Vec<_>>(),
         });
         Ok(with_times(store, answer.times()))

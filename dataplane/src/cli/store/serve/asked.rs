@@ -3,9 +3,10 @@
 use clap::{Parser, ValueEnum};
 
 use crate::cli::store::jsonl::Numbers;
+use crate::cli::store::messages::Messages;
 use crate::cli::store::select::Records;
-use crate::ledger::client::query::decode;
 use crate::wire::http::Refusal;
+use crate::wire::query::decode;
 
 /// The parameter of a token, for clients that cannot send the field `Authorization`.
 pub(super) const TOKEN: &str = "token";
@@ -41,12 +42,19 @@ impl Format {
 pub(super) struct Asked {
     #[command(flatten)]
     pub(super) records: Records,
+    #[command(flatten)]
+    pub(super) messages: Messages,
+    #[arg(long, conflicts_with = "table")]
+    pub(super) fields: bool,
     #[arg(long, value_enum, default_value = "csv")]
     pub(super) format: Format,
     #[arg(long, value_enum, default_value = "plain")]
     pub(super) numbers: Numbers,
     #[arg(long)]
     pub(super) limit: Option<u64>,
+    /// Only the records of gaps, and of messages that the store had to drop.
+    #[arg(long, conflicts_with_all = ["table", "symbol"])]
+    pub(super) gaps: bool,
     /// The client accepts what there is.
     #[arg(long)]
     pub(super) partial: bool,
@@ -62,8 +70,8 @@ impl Asked {
                 return Err(Refusal::new(400, format!("\"{pair}\": write % as %25")));
             };
             match (&*name, &*value) {
-                (TOKEN, _) | ("unplaced" | "partial", "false" | "0") => {}
-                ("unplaced" | "partial", "" | "true" | "1") => flags.push(format!("--{name}")),
+                (TOKEN, _) | ("unplaced" | "partial" | "fields" | "gaps", "false" | "0") => {}
+                ("unplaced" | "partial" | "fields" | "gaps", "" | "true" | "1") => flags.push(format!("--{name}")),
                 _ => flags.push(format!("--{name}={value}")),
             }
         }
@@ -74,7 +82,11 @@ impl Asked {
             Refusal::new(400, line.join(" ").replace("--", ""))
         })?;
         let problem = match asked.format {
+            format if asked.fields && format != Format::Jsonl => {
+                "fields needs the format jsonl; for columns, give a table"
+            }
             Format::Csv | Format::Jsonl => return Ok(asked),
+            _ if asked.gaps => "gaps works only with the formats csv and jsonl",
             _ if asked.limit.is_some() => "limit works only with the formats csv and jsonl",
             Format::Parquet | Format::Arrow if !cfg!(feature = "parquet") => {
                 "this build has no Parquet and no Arrow: take csv, or a build with the feature parquet"

@@ -1,18 +1,15 @@
 //! The connection of one client: with or without TLS, the head of the request, and an answer in chunks.
 
-use std::io::{self, ErrorKind, Read, Write};
-use std::net::{IpAddr, Shutdown};
-use std::time::Duration;
+use std::io::{self, Write};
+use std::net::IpAddr;
 
-use super::clients::Admitted;
-use crate::ledger::reload::Reload;
-use crate::ledger::server::tls::TlsSession;
+use crate::access::Access;
+use crate::access::blocking::{BlockingConnection, SILENCE_MAX};
+use crate::access::clients::Admitted;
 use crate::metrics::page::{self, PageFile};
 use crate::sys::clock;
 use crate::wire::http::{self, Refusal};
 
-/// Time limit for a complete request, and for a client that reads nothing of its answer.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Bytes of a chunk of the answer, and of a read.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
@@ -20,43 +17,19 @@ pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 const FIELDS: &str = "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nConnection: close\r\n";
 
 pub(super) struct Connection {
-    admitted: Admitted,
+    wire: BlockingConnection,
     /// The client has asked with HEAD: an answer has no content.
     pub is_head: bool,
-    tls: Option<TlsSession>,
-    cipher: Vec<u8>,
 }
 
 impl Connection {
-    pub fn accept(admitted: Admitted, access: &Reload) -> io::Result<Connection> {
-        let stream = admitted.stream();
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(SILENCE_MAX))?;
-        stream.set_write_timeout(Some(SILENCE_MAX))?;
-        let tls = access.tls.clone().map(|mut tls| tls.session()).transpose().map_err(io::Error::other)?;
-        Ok(Connection { admitted, is_head: false, tls, cipher: Vec::new() })
+    pub fn accept(admitted: Admitted, access: &Access) -> io::Result<Connection> {
+        Ok(Connection { wire: BlockingConnection::accept(admitted, access.tls.as_ref())?, is_head: false })
     }
 
     /// The address of the client's host.
     pub fn peer(&self) -> io::Result<IpAddr> {
-        self.admitted.stream().peer_addr().map(|address| address.ip())
-    }
-
-    /// Appends what the client has sent; returns `false` at its end.
-    fn receive(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
-        let mut bytes = [0; 4_096];
-        let count = self.admitted.stream().read(&mut bytes)?;
-        let Some(tls) = &mut self.tls else {
-            out.extend_from_slice(&bytes[..count]);
-            return Ok(count > 0);
-        };
-        let taken = tls.on_bytes(&bytes[..count]);
-        tls.read_plain(out);
-        self.cipher.clear();
-        tls.take_cipher(&mut self.cipher);
-        self.admitted.stream().write_all(&self.cipher)?;
-        taken.map_err(io::Error::other)?;
-        Ok(count > 0)
+        self.wire.admitted.stream().peer_addr().map(|address| address.ip())
     }
 
     /// The bytes of a request's head. `None` if it is not complete or not HTTP.
@@ -65,8 +38,8 @@ impl Connection {
         while clock::monotonic_ns() - begun < SILENCE_MAX.as_nanos() as i64 {
             let whole = http::parse_request(&head).map(|request| request.is_some()).map_err(|error| error.to_string());
             match whole {
-                Ok(true) => return Ok(self.admitted.has_asked().then_some(head)),
-                Ok(false) if self.receive(&mut head)? => {}
+                Ok(true) => return Ok(self.wire.admitted.has_asked().then_some(head)),
+                Ok(false) if self.wire.receive(&mut head)? => {}
                 Ok(false) => return Ok(None),
                 Err(error) => {
                     self.refuse(&Refusal::new(400, error))?;
@@ -78,10 +51,7 @@ impl Connection {
     }
 
     pub fn send(&mut self, plain: &[u8]) -> io::Result<()> {
-        let Some(tls) = &mut self.tls else { return self.admitted.stream().write_all(plain) };
-        self.cipher.clear();
-        tls.encrypt(plain, &mut self.cipher).map_err(io::Error::other)?;
-        self.admitted.stream().write_all(&self.cipher)
+        self.wire.send(plain)
     }
 
     /// Sends the head of an answer. Each of the fields ends with a line break.
@@ -114,25 +84,8 @@ impl Connection {
         self.send_text(200, kind, page::POLICY, content)
     }
 
-    /// Says that nothing more comes, and reads what the client still sends: else it could lose the end of its answer.
     pub fn end(&mut self) -> io::Result<()> {
-        if let Some(tls) = &mut self.tls {
-            tls.close();
-            self.cipher.clear();
-            tls.take_cipher(&mut self.cipher);
-            self.admitted.stream().write_all(&self.cipher)?;
-        }
-        self.admitted.stream().shutdown(Shutdown::Write)?;
-        self.admitted.stream().set_read_timeout(Some(Duration::from_millis(500)))?;
-        let mut bytes = [0; 4_096];
-        for _ in 0..16 {
-            match self.admitted.stream().read(&mut bytes) {
-                Ok(0) => break,
-                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => break,
-                read => drop(read?),
-            }
-        }
-        Ok(())
+        self.wire.end()
     }
 }
 

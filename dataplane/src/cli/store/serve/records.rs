@@ -9,16 +9,19 @@ use xxhash_rust::xxh3::Xxh3;
 use super::Served;
 use super::answer::{logged, refusal};
 use super::asked::{Asked, Format};
-use super::clients::Place;
 use super::connection::{CHUNK_BYTES, Chunks, Connection, TEXT};
 use super::ranges::ByteRange;
 use super::spool::{Key, Spooled};
+use crate::access::clients::Place;
 use crate::cli::store::export::{FormatName, Shared};
-use crate::cli::store::jsonl;
+use crate::cli::store::jsonl::{self, Numbers};
+use crate::cli::store::messages::{Kept, Stopped, add_fields, write_table};
 use crate::store::export::{Export, csv};
 use crate::store::scan::Damage;
-use crate::store::{Answer, QueryResult, StoreError};
+use crate::store::{Answer, FoundRecord, QueryResult, RecordKind, StoreError};
 use crate::sys::file::read_at;
+use crate::tables::formats::output::TableFormat;
+use crate::tables::{Decoder, Schemas, TableAnswer};
 use crate::wire::http::{Refusal, Request};
 
 /// Most characters of the field `Sluice-Note`. Proxies limit the size of a head.
@@ -49,12 +52,47 @@ fn incomplete(damage: &Damage) -> Refusal {
     Refusal::new(500, format!("the answer would be incomplete: {damage}; add partial=1 for what there is"))
 }
 
+enum Selected {
+    Records(Box<Answer>, Kept),
+    Table(Box<TableAnswer>, TableFormat),
+}
+
+impl Selected {
+    fn open(store: &Path, asked: &Asked, schemas: &Schemas) -> Result<Selected, StoreError> {
+        let format = match asked.format {
+            Format::Pcapng | Format::Pcap => None,
+            Format::Csv => Some(TableFormat::Csv),
+            Format::Jsonl => Some(TableFormat::Jsonl { as_text: asked.numbers == Numbers::Text }),
+            Format::Parquet => Some(TableFormat::Parquet),
+            Format::Arrow => Some(TableFormat::Arrow),
+        };
+        if let Some(format) = format
+            && let Some(mut table) = asked.messages.open_table(store, &asked.records, schemas)?
+        {
+            table.limit(asked.limit);
+            return Ok(Selected::Table(Box::new(table), format));
+        }
+        let answer = asked.records.open(store)?;
+        let kept = asked.messages.filter(store, &asked.records, &answer, schemas)?;
+        Ok(Selected::Records(Box::new(answer), kept))
+    }
+
+    fn answer(&mut self) -> &mut Answer {
+        match self {
+            Selected::Records(answer, _) => answer,
+            Selected::Table(table, _) => table.source(),
+        }
+    }
+}
+
 /// The selected records, before the first one is written.
 struct Opened<'a> {
     _place: Place<'a>,
     store: &'a Path,
     asked: &'a Asked,
-    answer: Answer,
+    selected: Selected,
+    /// For the parameter `fields`.
+    decoder: Option<Decoder>,
     /// The fields of the head.
     fields: String,
     records: u64,
@@ -105,13 +143,14 @@ impl Served {
     /// Opens the selected segments. Refuses an answer that is known to be incomplete.
     fn open<'a>(&'a self, asked: &'a Asked) -> Result<Opened<'a>, Refusal> {
         let place = self.place()?;
-        let mut answer = asked.records.open(&self.store).map_err(refusal)?;
+        let mut selected = Selected::open(&self.store, asked, &self.schemas).map_err(refusal)?;
+        let answer = selected.answer();
         let is_empty = answer.is_at_end().map_err(refusal)?;
         let note = match answer.known_damage().first() {
             Some(damage) if asked.partial => Some(format!("The answer is incomplete: {damage}")),
             // With a limit, the answer can end before the damage.
             Some(damage) if asked.limit.is_none() => return Err(incomplete(damage)),
-            _ => is_empty.then(|| asked.records.nothing_in(&answer).message),
+            _ => is_empty.then(|| asked.records.nothing_in(answer).message),
         };
         let (kind, file) = asked.format.kind();
         let mut fields = format!("Content-Type: {kind}\r\nContent-Disposition: inline; filename=\"{file}\"\r\n");
@@ -119,7 +158,8 @@ impl Served {
             let visible = note.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' });
             fields += &format!("Sluice-Note: {}\r\n", visible.take(NOTE_CHARACTERS_MAX).collect::<String>());
         }
-        Ok(Opened { _place: place, store: &self.store, asked, answer, fields, records: 0, damage: 0 })
+        let decoder = asked.fields.then(|| Decoder::new(self.schemas.clone()));
+        Ok(Opened { _place: place, store: &self.store, asked, selected, decoder, fields, records: 0, damage: 0 })
     }
 
     /// The present answer in a file. Writes it, unless the last file for this key has it.
@@ -141,11 +181,11 @@ impl Served {
 
 impl Opened<'_> {
     /// A value of `ETag` that changes with the segments that the answer can come from.
-    fn version(&self) -> String {
+    fn version(&mut self) -> String {
         let mut hash = Xxh3::new();
         hash.update(format!("{:?}{}", self.asked, self.fields).as_bytes());
         let time = self.asked.records.time.map_or((i64::MIN, i64::MAX), |time| (time.first, time.last));
-        let segments = self.answer.readers().flat_map(|reader| reader.segments());
+        let segments = self.selected.answer().readers().flat_map(|reader| reader.segments());
         for segment in segments.filter(|segment| segment.summary.meets_time(time.0, time.1)) {
             hash.update(&segment.info.uuid);
             hash.update(&segment.summary.records.to_le_bytes());
@@ -155,6 +195,18 @@ impl Opened<'_> {
 
     /// Writes the answer, and returns the output.
     fn write<W: Write + Send + 'static>(&mut self, mut out: W) -> (W, Result<(), Stop>) {
+        if let Selected::Table(table, format) = &mut self.selected {
+            let written = write_table(table, *format, &mut out, |_, damage| {
+                self.damage += damage.map_or(Ok(0), |damage| accepted(self.asked, &damage, self.damage))?;
+                Ok(())
+            });
+            let written = written.map(|rows| self.records = rows).map_err(|stopped| match stopped {
+                Stopped::Store(error) => Stop::Refused(refusal(error)),
+                Stopped::Output(error) => Stop::Output(error),
+                Stopped::Caller(refusal) => Stop::Refused(refusal),
+            });
+            return (out, written);
+        }
         let format = match self.asked.format {
             Format::Csv | Format::Jsonl => {
                 let written = self.write_lines(&mut out);
@@ -172,38 +224,50 @@ impl Opened<'_> {
     }
 
     fn export(&mut self, format: FormatName, out: Box<dyn Write + Send>) -> Result<(), Stop> {
-        let mut export = Export::of(&mut self.answer, format.of().0, out, self.store).map_err(unwritten)?;
-        while let Some(result) = self.answer.step().map_err(refusal)? {
-            match result {
-                QueryResult::Damage(damage) => self.damage += accepted(self.asked, &damage, self.damage)?,
-                record => export.put(record, |_| ()).map_err(unwritten)?,
-            }
-        }
+        let mut export = Export::of(self.selected.answer(), format.of().0, out, self.store).map_err(unwritten)?;
+        self.each_record(|found| export.put(QueryResult::Record(*found), |_| ()).map_err(unwritten))?;
         self.records = export.finish().map_err(unwritten)?.records;
         Ok(())
     }
 
     fn write_lines(&mut self, out: &mut impl Write) -> Result<(), Stop> {
-        let Asked { format, numbers, limit, .. } = *self.asked;
+        let Asked { format, numbers, .. } = *self.asked;
         if format == Format::Csv {
             out.write_all(csv::head().as_bytes()).map_err(Stop::Output)?;
         }
-        let keys: Vec<String> = self.answer.streams().iter().map(|stream| stream.key.clone()).collect();
-        let (mut line, mut lines) = (Vec::new(), jsonl::Lines::new(numbers));
-        while limit.is_none_or(|limit| self.records < limit) {
-            match self.answer.step().map_err(refusal)? {
+        let keys: Vec<String> = self.selected.answer().streams().iter().map(|stream| stream.key.clone()).collect();
+        let (mut line, mut lines, mut decoder) = (Vec::new(), jsonl::Lines::new(numbers), self.decoder.take());
+        self.each_record(|found| {
+            line.clear();
+            match format {
+                Format::Csv => csv::row(&mut line, &keys[found.stream], found),
+                _ => lines.push(&mut line, &keys[found.stream], found),
+            }
+            if let Some(decoder) = &mut decoder {
+                add_fields(&mut line, decoder, &keys[found.stream], found, numbers == Numbers::Text);
+            }
+            out.write_all(&line).map_err(Stop::Output)
+        })
+    }
+
+    /// Calls `write` with the selected records, up to the limit.
+    fn each_record(&mut self, mut write: impl FnMut(&FoundRecord<'_>) -> Result<(), Stop>) -> Result<(), Stop> {
+        let Selected::Records(answer, kept) = &mut self.selected else { unreachable!("a table has rows") };
+        while self.asked.limit.is_none_or(|limit| self.records < limit) {
+            match answer.step().map_err(refusal)? {
                 None => break,
                 Some(QueryResult::Damage(damage)) => self.damage += accepted(self.asked, &damage, self.damage)?,
-                Some(QueryResult::Record(found)) => {
-                    line.clear();
-                    match format {
-                        Format::Csv => csv::row(&mut line, &keys[found.stream], &found),
-                        _ => lines.push(&mut line, &keys[found.stream], &found),
-                    }
-                    out.write_all(&line).map_err(Stop::Output)?;
+                Some(QueryResult::Record(found))
+                    if self.asked.gaps && !matches!(found.header.kind, RecordKind::Gap | RecordKind::Lost) => {}
+                Some(QueryResult::Record(found)) if kept.keeps(&found).map_err(refusal)? => {
+                    write(&found)?;
                     self.records += 1;
                 }
+                Some(QueryResult::Record(_)) => {}
             }
+        }
+        for doubt in kept.doubts() {
+            self.damage += accepted(self.asked, &doubt, self.damage)?;
         }
         Ok(())
     }

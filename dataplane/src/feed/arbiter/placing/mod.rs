@@ -298,7 +298,7 @@ impl Arbiter {
     }
 
     /// Names two sides of the newest run that have sent beside each other for longer than `overlap_ns`, and have never met.
-    pub(super) fn look_for_strangers(&mut self, at: usize, overlap_ns: i64) {
+    pub(super) fn check_strangers(&mut self, at: usize, overlap_ns: i64) {
         let live = &self.sessions[at];
         let Some(stream) = live.session.runs.as_slice().last().map(|run| &self.streams[run.handle as usize]) else {
             return;

@@ -4,7 +4,7 @@ mod agreement;
 mod gap_rule;
 mod in_order;
 mod latency;
-#[cfg_attr(not(feature = "appliance"), allow(dead_code))]
+#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 mod leads;
 mod recovery;
 mod side_set;

@@ -64,6 +64,41 @@ impl Watch {
     }
 }
 
+/// For a server that reads its own directory. It must not keep a deleted segment open.
+#[cfg(feature = "appliance")]
+impl Reader {
+    /// A reader without ledgers, for [`Watch::refresh`].
+    pub(crate) fn empty() -> Reader {
+        Reader {
+            segments: BTreeMap::new(),
+            records: Vec::new(),
+            ranges: Default::default(),
+            latest: None,
+            run: None,
+            torn: Vec::new(),
+            unreadable: Vec::new(),
+            assembler: None,
+            frames: Vec::new(),
+        }
+    }
+
+    /// From now on each read opens its segment. It fails if the segment is deleted.
+    pub(crate) fn close_files(&mut self) {
+        self.segments.values_mut().for_each(|open| open.file = None);
+    }
+
+    /// Another reader of the ledgers `first` to `last`.
+    pub(crate) fn excerpt(&self, first: u32, last: u32) -> Reader {
+        let from = &self.records[self.records.partition_point(|record| record.stored.sequence < first)..];
+        let records = from[..from.partition_point(|record| record.stored.sequence <= last)].to_vec();
+        let segment =
+            |record: &format::Record| Some((record.stored.segment, self.segments.get(&record.stored.segment)?.clone()));
+        let segments = records.iter().filter_map(segment).collect();
+        let ranges = records.iter().map(|record| record.stored.sequence).collect();
+        Reader { segments, records, ranges, ..Reader::empty() }
+    }
+}
+
 /// Adds the records after the latest ledger. False: the segment has changed in another way.
 fn append(reader: &mut Reader, number: u64, bytes: u64) -> io::Result<bool> {
     let Some(mut latest) = reader.records.last().copied().filter(|latest| latest.stored.segment == number) else {
@@ -71,7 +106,8 @@ fn append(reader: &mut Reader, number: u64, bytes: u64) -> io::Result<bool> {
     };
     let Some(open) = reader.segments.get_mut(&number) else { return Ok(false) };
     open.bytes = open.bytes.max(bytes);
-    let file = FileBytes { file: &open.file, bytes: open.bytes };
+    let Ok(file) = open.file() else { return Ok(false) };
+    let file = FileBytes { file: &file, bytes: open.bytes };
     loop {
         // An incomplete record is tried again after the next change. A seal's table is no record.
         let Ok(Ok((record, checks))) = format::read_record(&file, number, latest.stored.offset + latest.bytes()) else {

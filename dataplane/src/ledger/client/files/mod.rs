@@ -61,7 +61,7 @@ pub fn sequence_of(name: &str) -> Option<u32> {
 
 /// As [`sequence_of`], also for a compressed file: `ledger-7.xdr.gz`.
 pub fn sequence_of_packed(name: &str) -> Option<u32> {
-    let endings = [".gz", ".gzip", ".zst", ".zstd"];
+    let endings = [".gz", ".gzip", ".zst", ".zstd", ".xz", ".bz2", ".lz4"];
     sequence_of(endings.iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name))
 }
 

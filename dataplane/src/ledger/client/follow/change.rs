@@ -64,7 +64,7 @@ pub(super) struct Servers {
     /// See [`Answered::Unknown`].
     ask_again_ns: Option<i64>,
     /// The hashes of the error that ended the follower.
-    #[cfg_attr(not(feature = "appliance"), allow(dead_code))]
+    #[cfg_attr(not(feature = "cli"), allow(dead_code))]
     foreign: Option<Foreign>,
     /// Give up after one round, also if a server did not answer.
     one_round: bool,
@@ -98,7 +98,7 @@ impl Servers {
 }
 
 /// For `sluice ledger follow`.
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 impl<F: FnMut(Notice<'_>)> Follower<F> {
     /// Checks that each real ledger has the hash of the one before it. Otherwise only the first of each connection is checked.
     pub(crate) fn check_each(&mut self) {

@@ -1,7 +1,7 @@
 //! TLS between a connection's socket and its state machine. A build without TLS has empty types here.
 
 #[cfg(feature = "ledger-tls")]
-pub use super::super::tls::{TlsServer, TlsSession};
+pub use crate::access::tls::{TlsServer, TlsSession};
 
 /// The certificate in a build without TLS. No value exists.
 #[cfg(not(feature = "ledger-tls"))]

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use super::stored::Stored;
 use super::{ExportError, Exported, Refusal, Replace, Report, Settings, interrupted};
+use crate::disk::location::Location;
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::meta_stream::header;
 use crate::ledger::meta_stream::passphrase::PassphraseCheck;
 use crate::ledger::transfer::at_once;
 use crate::ledger::transfer::galexie::{self, Batch, Layout, MANIFEST, Manifest};
 use crate::ledger::transfer::listing::{self, Ends, Fault, Listing, batches};
-use crate::ledger::transfer::location::Location;
 use crate::ledger::transfer::ranges::Ranges;
 use crate::sys::process::stop;
 
@@ -22,7 +22,7 @@ const KNOWN_MAX: usize = 1024;
 pub(super) enum Compare {
     All,
     /// The last of each range. Its hash covers the headers before it.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     Last,
 }
 
@@ -175,7 +175,7 @@ impl<'a> Lake<'a> {
         let (shared, staying) = (chosen.minus(&new), self.held().minus(&new));
         let shared = match compare {
             Compare::All => shared,
-            #[cfg(feature = "appliance")]
+            #[cfg(feature = "cli")]
             Compare::Last => shared.iter().map(|(_, last)| (layout.batch(last).begins(), last)).collect(),
         };
         self.judge(stored, batches(layout, &shared).map(|batch| (batch.last, batch)), None)?;

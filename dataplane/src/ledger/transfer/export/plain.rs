@@ -4,12 +4,12 @@ use std::io::Write;
 
 use super::stored::Stored;
 use super::{ExportError, Exported, Refusal, Replace, Report, interrupted};
+use crate::disk::location::Location;
 use crate::ledger::client::files;
 use crate::ledger::meta_stream;
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::transfer::at_once;
 use crate::ledger::transfer::galexie::{self, MANIFEST};
-use crate::ledger::transfer::location::Location;
 use crate::ledger::transfer::ranges::Ranges;
 use crate::sys::process::stop;
 

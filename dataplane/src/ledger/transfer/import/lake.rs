@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::super::galexie::{self, Batch, BatchError, Layout};
 use super::known::Ledgers;
 use super::{ImportError, Importer, gotten};
-use crate::ledger::transfer::location::Location;
+use crate::disk::location::Location;
 use crate::wire::ledger::SEQUENCE_MAX;
 
 /// How many objects are fetched ahead. After a missing batch this many more are checked: a longer gap counts as the end.

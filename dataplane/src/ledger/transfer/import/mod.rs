@@ -11,9 +11,9 @@ use std::path::Path;
 
 use super::galexie::{self, MANIFEST, Manifest};
 use super::input::{self, InputError, LedgerFile};
-use super::location::{Location, LocationError};
 use super::names::Names;
 use super::ranges::Ranges;
+use crate::disk::location::{Location, LocationError};
 use crate::ledger::archive::{Reader, RecordError, Recorder};
 use crate::ledger::client::files;
 use crate::ledger::meta_stream::packed;

@@ -448,9 +448,9 @@ impl<R: SourceRing> Sender<R> {
         }
         let (id, token) = (session.id, session.token);
         session.punched = None;
-        let was_told = core::mem::take(&mut session.in_live);
+        let was_reported = core::mem::take(&mut session.in_live);
         self.tokens.remove(&token);
-        if was_told {
+        if was_reported {
             self.update_live(id, None);
         }
     }

@@ -59,6 +59,6 @@ impl ServeWorker {
     /// Whether the path of a stopped producer leads to a new ring already.
     pub(super) fn replaced_by_now(&self, producer: Producer) -> bool {
         producer == Producer::Died
-            && self.sender.ring().and_then(RawReader::path_now) == Some(crate::sys::shared_memory::PathNow::Replaced)
+            && self.sender.ring().and_then(RawReader::path_now) == Some(crate::sys::shared_memory::PathState::Replaced)
     }
 }

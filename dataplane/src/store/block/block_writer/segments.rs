@@ -328,6 +328,14 @@ impl<B: BlockBuffer> StoreWriter<B> {
         true
     }
 
+    /// Ends the active segment if its number is below `number`. The next block goes to another one.
+    pub(crate) fn leave_below(&mut self, number: u64, now: i64) {
+        if self.active_segment().is_some_and(|active| active < number) {
+            self.rotate(now);
+            self.issue(now);
+        }
+    }
+
     fn rotate(&mut self, now: i64) {
         if let Some(mut segment) = self.active.take() {
             segment.closing = true;

@@ -2,10 +2,10 @@
 //!
 //! May use: `nix`, and the standard library's sockets. Never does: interpret the bytes.
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 mod answering;
 mod asking;
 
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 pub(crate) use answering::AnsweringSocket;
 pub(crate) use asking::AskingSocket;

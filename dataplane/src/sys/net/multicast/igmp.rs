@@ -26,11 +26,11 @@ const CHANGE_TO_EXCLUDE: u8 = 4;
 const ALLOW_NEW_SOURCES: u8 = 5;
 
 /// A group, and the one source that it is joined from.
-pub type Membership = (Ipv4Addr, Option<Ipv4Addr>);
+pub(crate) type Membership = (Ipv4Addr, Option<Ipv4Addr>);
 
 /// Sends reports. Only opening it needs CAP_NET_RAW.
 #[derive(Debug)]
-pub struct Announcer {
+pub(crate) struct Announcer {
     fd: OwnedFd,
 }
 

@@ -23,11 +23,11 @@ const ROUTER_ALERT: [u8; 8] = [0, 0, 5, 2, 0, 0, 1, 0];
 const ICMPV6_FILTER: libc::c_int = 1;
 
 /// A group, and the one source that it is joined from.
-pub type Membership = (Ipv6Addr, Option<Ipv6Addr>);
+pub(crate) type Membership = (Ipv6Addr, Option<Ipv6Addr>);
 
 /// Sends reports. Only opening it needs CAP_NET_RAW.
 #[derive(Debug)]
-pub struct Announcer {
+pub(crate) struct Announcer {
     fd: OwnedFd,
 }
 

@@ -310,9 +310,9 @@ mod tests {
     #[test]
     fn a_unicast_address_is_no_group() {
         for address in ["10.0.0.1", "2001:db8::1"] {
-            let told = Memberships::new().join(address.parse::<IpAddr>().expect("an address"), 1, None);
-            let told = told.expect_err("unicast").to_string();
-            assert!(told.contains(&format!("{address} is not a multicast group")), "{told}");
+            let text = Memberships::new().join(address.parse::<IpAddr>().expect("an address"), 1, None);
+            let text = text.expect_err("unicast").to_string();
+            assert!(text.contains(&format!("{address} is not a multicast group")), "{text}");
         }
     }
 

@@ -25,7 +25,7 @@ pub const FRAME_BUFFERS_MAX: u32 = 18;
 
 /// Longest frame for a chunk of `chunk_bytes`. The kernel also counts the timestamp that the XDP program puts before the
 /// frame (`xsk_rcv_check`, net/xdp/xsk.c).
-pub const fn frame_bytes_max(chunk_bytes: u32) -> u32 {
+pub(crate) const fn frame_bytes_max(chunk_bytes: u32) -> u32 {
     chunk_bytes - CHUNK_HEADROOM_BYTES - METADATA_BYTES as u32
 }
 
@@ -42,7 +42,7 @@ pub struct FrameChoice {
 
 /// The settings that the choice depends on. The default leaves everything open.
 #[derive(Clone, Copy, Debug, Default)]
-#[cfg_attr(not(feature = "appliance"), allow(dead_code))]
+#[cfg_attr(not(feature = "cli"), allow(dead_code))]
 pub(crate) struct FrameRequest {
     pub frame_bytes: Option<u32>,
     pub multi_buffer: Option<bool>,
@@ -86,7 +86,7 @@ impl FrameRefusal {
     }
 
     /// The same, with the interface in front.
-    #[cfg(feature = "appliance")]
+    #[cfg(feature = "cli")]
     pub fn message(&self, interface: &str) -> String {
         format!("interface {interface:?}: {}", self.what(interface))
     }
@@ -100,7 +100,7 @@ pub(crate) fn working_mtu(driver: &str) -> u32 {
 /// The refusal of `zero_copy = "require"` for frames of several buffers, if the driver has zero-copy only for frames of one
 /// (`xp_assign_dev`, net/xdp/xsk_buff_pool.c).
 pub(crate) fn zero_copy_refusal(driver: &DriverFacts, mtu: u32, frames: FrameChoice) -> Option<FrameRefusal> {
-    let only_single = driver.features.is_some_and(|told| told.zero_copy && told.zero_copy_buffers_max <= 1);
+    let only_single = driver.features.is_some_and(|known| known.zero_copy && known.zero_copy_buffers_max <= 1);
     (frames.multi_buffer && only_single).then(|| {
         let (name, mtu_max) = (&driver.name, working_mtu(&driver.name));
         let why = match driver.row() {
@@ -134,7 +134,7 @@ pub fn choose_frames(
 
 impl FrameRequest {
     /// The frames for AF_XDP sockets. Refuses settings with which the start would fail, or the driver would lose frames.
-    #[cfg(any(feature = "appliance", test))]
+    #[cfg(any(feature = "cli", test))]
     pub fn choose(&self, driver: &DriverFacts, mtu: u32) -> Result<FrameChoice, FrameRefusal> {
         let frames = self.sizes(driver, mtu)?;
         let name = &driver.name;

@@ -121,8 +121,8 @@ fn a_refusal_names_the_limit_and_a_key_or_an_mtu() {
         (AUTO, old("virtio_net"), 3498, "drops the longest frames: run \"ip link set dev eth1 mtu 3474\""),
         (AUTO, DriverFacts { timestamps: true, ..driver("igb") }, 3046, "timestamps are on: run"),
     ] {
-        let told = chosen(request, &driver, mtu).expect_err(expected);
-        assert!(told.contains(expected), "{told}");
+        let message = chosen(request, &driver, mtu).expect_err(expected);
+        assert!(message.contains(expected), "{message}");
     }
 }
 

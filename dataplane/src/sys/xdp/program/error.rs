@@ -203,13 +203,13 @@ fn last_words(verifier_log: &str) -> Option<String> {
 }
 
 fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut told = error.to_string();
+    let mut message = error.to_string();
     let mut next = error.source();
     while let Some(error) = next {
-        told = format!("{told}: {error}");
+        message = format!("{message}: {error}");
         next = error.source();
     }
-    told
+    message
 }
 
 // linux/capability.h

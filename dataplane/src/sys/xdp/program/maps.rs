@@ -42,10 +42,10 @@ pub(super) fn group_entries(destinations: &[Destination]) -> Result<GroupEntries
     }
     for (family, count) in [("IPv4", entries.v4.len()), ("IPv6", entries.v6.len())] {
         if count > GROUPS_MAX as usize {
-            let told = format!(
+            let message = format!(
                 "{count} entries for {family} (each address takes one more), but the program has room for {GROUPS_MAX}"
             );
-            return Err(BpfError::Destinations(told));
+            return Err(BpfError::Destinations(message));
         }
     }
     Ok(entries)
@@ -203,8 +203,8 @@ mod tests {
             assert!(group_entries(&[destination(&format!("{group}:0"))]).is_err());
             let many: Vec<Destination> =
                 (1..=GROUPS_MAX as u16).map(|port| destination(&format!("{group}:{port}"))).collect();
-            let told = group_entries(&many).expect_err("one too many").to_string();
-            assert!(told.contains(&format!("4097 entries for {family}")), "{told}");
+            let message = group_entries(&many).expect_err("one too many").to_string();
+            assert!(message.contains(&format!("4097 entries for {family}")), "{message}");
             assert!(group_entries(&many[1..]).is_ok());
         }
         for unspecified in ["0.0.0.0:1", "[::]:1"] {

@@ -6,7 +6,7 @@
 //! keeps the link ([`KeptLinks`]).
 
 mod bound;
-#[cfg(feature = "appliance")]
+#[cfg(feature = "cli")]
 mod early;
 mod error;
 mod kept;

@@ -77,8 +77,11 @@ mod tests {
             ("XDP expects number of rx queues not less than peer tx queues", "to the number that eth1 has"),
             ("the Rx/Tx channel count should be at most half of the maximum", "ethtool -L eth1 combined 4"),
         ] {
-            let told = eth1.remedy(Some(reason));
-            assert!(told.starts_with(&format!("the driver says \"{reason}\": ")) && told.contains(command), "{told}");
+            let message = eth1.remedy(Some(reason));
+            assert!(
+                message.starts_with(&format!("the driver says \"{reason}\": ")) && message.contains(command),
+                "{message}"
+            );
         }
     }
 
@@ -92,8 +95,8 @@ mod tests {
             ("other", 9_000, "MTU too large", 1_500),
         ] {
             let refusal = NativeRefusal { interface: "eth1", driver, mtu, queues: 8, virtual_functions: 0 };
-            let told = refusal.remedy(Some(reason));
-            assert!(told.contains(&format!("\"ip link set dev eth1 mtu {advised}\"")), "{told}");
+            let message = refusal.remedy(Some(reason));
+            assert!(message.contains(&format!("\"ip link set dev eth1 mtu {advised}\"")), "{message}");
         }
     }
 

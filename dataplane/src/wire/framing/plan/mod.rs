@@ -3,7 +3,7 @@
 //! A plan is made once, from the configuration. Reading a packet needs no allocation.
 
 mod names;
-#[cfg(feature = "capture")]
+#[cfg(any(feature = "capture", feature = "tables"))]
 mod unpack;
 
 use std::io::Write;
@@ -19,7 +19,7 @@ const SESSION_BYTES: usize = 10;
 /// Fields of a channel, or of a session.
 const PARTS_MAX: usize = 4;
 /// Most bytes after the last message: CTA fills a packet up to an even length, and no known feed to more than eight bytes.
-pub const FILL_BYTES_MAX: usize = 7;
+pub(crate) const FILL_BYTES_MAX: usize = 7;
 /// The longest payload that [`Plan::parse`] pads: fields are read eight bytes at a time.
 const PADDED_BYTES: usize = REACH_MAX + 8;
 

@@ -29,7 +29,7 @@ fn gunzip(path: &Path) -> String {
 }
 
 /// The IEX captures of the manifest: file and what must come out.
-fn captures(data: &Path) -> Vec<(PathBuf, String)> {
+pub fn captures(data: &Path) -> Vec<(PathBuf, String)> {
     let text = std::fs::read_to_string(data.join("MANIFEST.tsv")).expect("a manifest");
     let rows: Vec<Vec<&str>> = text.lines().map(|line| line.split('\t').collect()).collect();
     let rows = rows.iter().filter(|row| row[0].starts_with("iex/") && row[7].contains("messages.csv"));
@@ -37,7 +37,7 @@ fn captures(data: &Path) -> Vec<(PathBuf, String)> {
 }
 
 /// The golden beside a capture: `golden/NAME.KIND.csv.gz`, NAME without `.gz`.
-fn golden(capture: &Path, kind: &str) -> String {
+pub fn golden(capture: &Path, kind: &str) -> String {
     let name = capture.file_name().and_then(|name| name.to_str()).expect("UTF-8");
     let name = name.strip_suffix(".gz").unwrap_or(name);
     gunzip(&capture.parent().expect("a folder").join("golden").join(format!("{name}.{kind}.csv.gz")))

@@ -63,7 +63,7 @@ fn plain_row(body: &[u8]) -> String {
 }
 
 /// Every type: its bytes, and its row from the type on without what all rows have.
-fn every_type() -> Vec<(Vec<u8>, &'static str, &'static str)> {
+pub fn every_type() -> Vec<(Vec<u8>, &'static str, &'static str)> {
     let stock: &[u8] = b"AAPL    ";
     let (buy, sell): (&[u8], &[u8]) = (b"B", b"S");
     vec![

@@ -265,7 +265,7 @@ fn files_without_ledgers_are_named_in_one_line() {
         ("zeros.xdr", &[0; 9000], "zeros only"),
         ("image.png", b"\x89PNG\r\n\x1a\n\0\0\0\x0dIHDR", "it has no ledgers: it begins with 89 50"),
         ("ledger-0000003f.xdr", &archive, "history archive"),
-        ("day.xdr.xz", b"\xfd7zXZ\0\0\0", "xz -dc"),
+        ("day.zip", b"PK\x03\x04\x14\0\0\0", "unzip -p"),
     ] {
         let path = home.path().join(name);
         fs::write(&path, bytes).expect("written");
@@ -405,4 +405,23 @@ fn the_rows_of_a_measurement_replace_no_file_of_another_program() {
     bench(0, &["--force"]);
     bench(0, &[]);
     assert_eq!(fs::read_to_string(&rows).expect("there").lines().count(), 4);
+}
+
+#[test]
+fn ledgers_come_in_each_format_that_captures_come_in() {
+    let Some(data) = crate::support::data().filter(|_| crate::support::ledger::command::has_io_uring()) else { return };
+    let folder = tempfile::tempdir().expect("a directory");
+    let history = data.join("stellar").join(crate::ledger::history::site::HISTORY);
+    let plain = fs::read(&history).expect("real data");
+    let (mut xz, mut bzip2) = (Vec::new(), Vec::new());
+    std::io::copy(&mut liblzma::read::XzEncoder::new(&plain[..], 1), &mut xz).expect("compressed");
+    std::io::copy(&mut bzip2::read::BzEncoder::new(&plain[..], bzip2::Compression::fast()), &mut bzip2)
+        .expect("compressed");
+    for (name, bytes) in [("day.xdr.xz", &xz[..]), ("day.xdr.bz2", &bzip2), ("cut.xdr.xz", &xz[..xz.len() - 9])] {
+        let (file, data_dir) = (folder.path().join(name), folder.path().join(format!("{name}-data")));
+        fs::write(&file, bytes).expect("written");
+        let code = if name.starts_with("cut") { 3 } else { 0 };
+        crate::support::ledger::command::import_of(crate::ledger::history::site::NETWORK, code, &file, &data_dir, &[]);
+        assert_eq!(crate::support::ledger::command::stored(&data_dir), (2, 29), "{name}");
+    }
 }

@@ -4,4 +4,4 @@
 mod disk;
 mod gaps;
 mod restarts;
-mod site;
+pub(super) mod site;

@@ -283,8 +283,8 @@ fn a_source_that_ends_every_connection_is_logged_once() {
     until("the log line", || told("no connection to the source"));
     // The line of a second reason has the count up to there.
     let log = mirrored.log();
-    let untold = |line| serde_json::from_str::<serde_json::Value>(line).expect("JSON")["fields"]["untold"].as_u64();
-    assert!(log.lines().filter_map(untold).sum::<u64>() >= 20, "{log}");
+    let unreported = |line| serde_json::from_str::<serde_json::Value>(line).expect("JSON")["fields"]["untold"].as_u64();
+    assert!(log.lines().filter_map(unreported).sum::<u64>() >= 20, "{log}");
     // A source that delivers ends the silence.
     let ring = Shm::new("source");
     let mut own = Source::create(&ring, 1 << 14, 36);

@@ -20,6 +20,7 @@ use crate::support::frames::Udp;
 use crate::support::mold::{self, SESSION, body, header, packet};
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::ring::mirrors::Shm;
+use crate::support::status_keys;
 
 const SERVER: &str = "127.0.0.1:17000";
 /// With the default sizes, a debug build takes a second to start.
@@ -113,6 +114,7 @@ fn messages_that_were_not_requested_are_left_out_and_counted() {
         let (metrics, stat) = (get("/metrics").expect("answers"), done(folder.path(), &["stat", "config.toml"]));
         let report = run.stop();
         assert_stored(folder.path(), 205);
+        status_keys::assert_has(&report, status_keys::OF_RECOVERY);
         let requests = &report["recover"][0];
         assert_eq!(number(requests, "messages"), 100);
         assert!(number(requests, "unrequested") >= 20 * 202, "{requests}");

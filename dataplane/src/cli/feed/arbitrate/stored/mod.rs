@@ -30,7 +30,7 @@ const LATE_BYTES_MAX: usize = 256 << 20;
 /// Records between two checks for a signal.
 const RECORDS_PER_CHECK: u64 = 4096;
 /// The most damaged places that are named.
-const DAMAGE_TOLD: usize = 16;
+const DAMAGE_SHOWN: usize = 16;
 /// Two stores begin the same run within so many numbers, also if one has lost its first packets.
 const RAISE_NUMBERS: u64 = 1024;
 
@@ -247,8 +247,9 @@ impl Store {
     /// Lines about the parts that were not merged, and whether each makes the result incomplete.
     pub fn lines(&self) -> Vec<(String, bool)> {
         let Contents { path, streams, damage, .. } = &self.contents;
-        let mut lines: Vec<(String, bool)> = damage.iter().take(DAMAGE_TOLD).map(|line| (line.clone(), true)).collect();
-        if damage.len() > DAMAGE_TOLD {
+        let mut lines: Vec<(String, bool)> =
+            damage.iter().take(DAMAGE_SHOWN).map(|line| (line.clone(), true)).collect();
+        if damage.len() > DAMAGE_SHOWN {
             lines.push((format!("{path} has more damage: \"sluice store verify\" lists it"), true));
         }
         let others =

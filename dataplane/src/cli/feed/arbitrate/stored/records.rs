@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use super::{Content, Contents, DAMAGE_TOLD, Newest, RECORDS_PER_CHECK, segment};
+use super::{Content, Contents, DAMAGE_SHOWN, Newest, RECORDS_PER_CHECK, segment};
 use crate::cli::feed::arbitrate::output::Output;
 use crate::feed::arbiter::Arrival;
 use crate::feed::arbiter::unplaced::{Frame, Unplaced};
@@ -150,7 +150,7 @@ impl<'a> Records<'a> {
 
 impl Queue<'_> {
     fn note_damage(&mut self, line: String) {
-        if self.contents.damage.len() <= DAMAGE_TOLD && !self.contents.damage.contains(&line) {
+        if self.contents.damage.len() <= DAMAGE_SHOWN && !self.contents.damage.contains(&line) {
             self.contents.damage.push(line);
         }
     }

@@ -6,7 +6,9 @@
   // More of a body is left to the files.
   const BODY_DIGITS_MAX = 128;
   const FORMATS = [["CSV", "csv"], ["JSON lines", "jsonl"], ["pcapng", "pcapng"], ["pcap", "pcap"], ["Parquet", "parquet"], ["Arrow", "arrow"]];
-  const COLUMNS = ["#arrival", "captured", "stream", "kind", "side", "#sequence", "#bytes", "body"];
+  const COLUMNS = ["#arrival", "captured", "stream", "kind", "side", "#sequence", "#bytes", "message"];
+  // The own columns of a table that the page shows. The files have all.
+  const OWN = { _time: "captured", _stream: "stream", _sequence: "sequence" };
 
   const at = (id) => document.getElementById(id);
   let running = new AbortController();
@@ -16,10 +18,57 @@
     at("told").className = isWrong ? "bad" : "";
   }
 
-  function row(record) {
-    const body = record.body.length > BODY_DIGITS_MAX ? `${record.body.slice(0, BODY_DIGITS_MAX)}…` : record.body;
-    const sequence = record.last ? `${record.sequence}..${record.last}` : record.sequence;
-    return [record.arrival, record.capture_time, record.stream, record.kind, record.side, sequence, record.bytes, body];
+  const shown = (value) => (value !== null && typeof value === "object" ? JSON.stringify(value) : String(value ?? ""));
+  const cut = (digits) => (digits.length > BODY_DIGITS_MAX ? `${digits.slice(0, BODY_DIGITS_MAX)}…` : digits);
+
+  // A decoded message as "trade: symbol=AWP price=6.6400". Other bytes are hexadecimal.
+  function message({ table: name, fields }) {
+    if (name === "other") return cut(fields.body);
+    const pairs = Object.entries(fields).filter(([, value]) => value !== null).map(([field, value]) => `${field}=${shown(value)}`);
+    return `${name}: ${pairs.join(" ")}`;
+  }
+
+  function ofRecords(records) {
+    const row = (record) => {
+      const lost = record.last ? `${BigInt(record.last) - BigInt(record.sequence) + 1n} missing` : "";
+      const content = lost ? [lost, { class: "bad" }] : record.messages.map(message).join("; ") || cut(record.body);
+      const sequence = record.last ? `${record.sequence}..${record.last}` : record.sequence;
+      return [record.arrival, record.capture_time, record.stream, record.kind, record.side, sequence, record.bytes, content];
+    };
+    return table(COLUMNS, records.map(row), ROWS_MAX);
+  }
+
+  function ofTable(rows) {
+    const names = [...Object.keys(OWN), ...Object.keys(rows[0] ?? {}).filter((name) => !name.startsWith("_"))];
+    const isNumber = (name) => rows.every((row) => /^(-?[0-9.]+)?$/.test(shown(row[name])));
+    const columns = names.map((name) => (isNumber(name) ? "#" : "") + (Object.hasOwn(OWN, name) ? OWN[name] : name));
+    return table(columns, rows.map((row) => names.map((name) => shown(row[name]))), ROWS_MAX);
+  }
+
+  // The streams, times and tables of the store. A search works without them, so a failure needs no message.
+  async function describeStore(headers) {
+    const store = await fetch("streams", { headers }).then((answer) => answer.json()).catch(() => ({}));
+    at("tables").replaceChildren(...(store.tables ?? []).map((name) => make("option", { value: name })));
+    if (!store.streams) return;
+    const time = (text) => (text ? `${text.slice(0, 10)} ${text.slice(11, 19)}` : "–");
+    const count = (value) => value.toLocaleString("en-US");
+    const link = (text, asked) => {
+      const node = make("a", { href: `?${new URLSearchParams(asked)}` }, text);
+      // A new page would lose the token.
+      node.addEventListener("click", (event) => {
+        event.preventDefault();
+        begin(new URLSearchParams(asked));
+      });
+      return node;
+    };
+    const row = (stream) => [
+      link(stream.key, { stream: stream.key }), time(stream.time_min), time(stream.time_max),
+      stream.first_sequence === null ? "–" : `${stream.first_sequence}..${stream.last_sequence}`, count(stream.data_records),
+      stream.absent ? link(count(stream.absent), { stream: stream.key, gaps: 1 }) : "0",
+    ];
+    at("held").textContent = `The store has ${store.streams.length} stream${store.streams.length === 1 ? "" : "s"}, from ${time(store.time_min)} to ${time(store.time_max)} UTC`;
+    at("streams").replaceChildren(table(["stream", "from", "to", "#sequences", "#messages", "#missing"], store.streams.map(row), ROWS_MAX));
+    at("store").hidden = false;
   }
 
   // Calls `take` with each line of an answer as it comes.
@@ -58,40 +107,47 @@
     const limit = Math.min(Number(asked.get("limit")) || ROWS, ROWS_MAX);
     const selection = new URLSearchParams([...asked].filter(([name]) => name !== "limit"));
     const token = at("token").value;
-    const found = [];
+    const headers = token ? { Authorization: `Bearer ${token}` } : {};
+    const [found, isTable] = [[], asked.has("table")];
+    const show = () => at("rows").replaceChildren(isTable ? ofTable(found) : ofRecords(found));
+    const unit = isTable ? "rows" : "records";
     tell("Searching…");
     at("files").replaceChildren();
     at("rows").replaceChildren();
     try {
-      const query = new URLSearchParams([...selection, ["format", "jsonl"], ["numbers", "text"], ["limit", limit]]);
-      const answer = await fetch(`records?${query}`, { signal, cache: "no-store", headers: token ? { Authorization: `Bearer ${token}` } : {} });
+      const query = new URLSearchParams([...selection, ["format", "jsonl"], ["numbers", "text"], ["limit", limit], ["fields", !isTable]]);
+      const answer = await fetch(`records?${query}`, { signal, cache: "no-store", headers });
       if (answer.status === 401) {
         at("access").hidden = false;
         return tell("Enter a token of this server, then search again.", true);
       }
+      if (at("store").hidden) describeStore(headers);
       if (!answer.ok) {
         tell((await answer.text()).trim(), true);
         return answer.status === 500 ? offerPartial(asked) : undefined;
       }
-      await eachLine(answer, (line) => found.push(row(JSON.parse(line))));
-      const count = found.length < limit ? `${found.length} records` : `The first ${found.length} records`;
+      await eachLine(answer, (line) => found.push(JSON.parse(line)));
+      const count = found.length < limit ? `${found.length} ${unit}` : `The first ${found.length} ${unit}`;
       const note = answer.headers.get("Sluice-Note");
       if (asked.has("partial")) tell(`${count}, as far as the store has them. ${note ?? ""}`.trim(), true);
       else tell(note ?? count, Boolean(note));
     } catch (error) {
       if (signal.aborted) return undefined;
-      tell(found.length ? `The answer was cut off after ${found.length} records.` : `The server does not answer (${error.message}).`, true);
+      tell(found.length ? `The answer was cut off after ${found.length} ${unit}.` : `The server does not answer (${error.message}).`, true);
       if (found.length) {
-        at("rows").replaceChildren(table(COLUMNS, found, ROWS_MAX));
+        show();
         return offerPartial(asked);
       }
     }
     files(selection, token);
-    at("rows").replaceChildren(table(COLUMNS, found, ROWS_MAX));
+    show();
     return undefined;
   }
 
-  const asked = new URLSearchParams(location.search);
-  at("box").replaceChildren(searchBox(asked, search));
-  search(asked);
+  function begin(asked) {
+    at("box").replaceChildren(searchBox(asked, search));
+    search(asked);
+  }
+
+  begin(new URLSearchParams(location.search));
 })();

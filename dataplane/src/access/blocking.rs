@@ -1,0 +1,81 @@
+//! The connection of a client that has a thread of its own, with or without TLS.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::Shutdown;
+use std::time::Duration;
+
+use super::tls::{TlsServer, TlsSession};
+use crate::access::clients::Admitted;
+
+/// Time limit for a complete request, and for a client that reads nothing of its answer.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
+const READ_BYTES: usize = 4 << 10;
+/// Most bytes that are read and dropped at the end: more than the largest request.
+const UNREAD_BYTES_MAX: usize = 4 << 20;
+/// Time limit for these bytes.
+const UNREAD_TIME: Duration = Duration::from_millis(500);
+
+pub(crate) struct BlockingConnection {
+    pub(crate) admitted: Admitted,
+    tls: Option<TlsSession>,
+    cipher: Vec<u8>,
+}
+
+impl BlockingConnection {
+    pub(crate) fn accept(admitted: Admitted, tls: Option<&TlsServer>) -> io::Result<BlockingConnection> {
+        let stream = admitted.stream();
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(SILENCE_MAX))?;
+        stream.set_write_timeout(Some(SILENCE_MAX))?;
+        let tls = tls.cloned().map(|mut tls| tls.session()).transpose().map_err(io::Error::other)?;
+        Ok(BlockingConnection { admitted, tls, cipher: Vec::new() })
+    }
+
+    /// Appends what the client has sent; returns `false` at its end.
+    pub(crate) fn receive(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
+        let mut bytes = [0; READ_BYTES];
+        let count = self.admitted.stream().read(&mut bytes)?;
+        let Some(tls) = &mut self.tls else {
+            out.extend_from_slice(&bytes[..count]);
+            return Ok(count > 0);
+        };
+        let taken = tls.on_bytes(&bytes[..count]);
+        tls.read_plain(out);
+        self.cipher.clear();
+        tls.take_cipher(&mut self.cipher);
+        self.admitted.stream().write_all(&self.cipher)?;
+        taken.map_err(io::Error::other)?;
+        Ok(count > 0)
+    }
+
+    pub(crate) fn send(&mut self, plain: &[u8]) -> io::Result<()> {
+        let Some(tls) = &mut self.tls else { return self.admitted.stream().write_all(plain) };
+        self.cipher.clear();
+        tls.encrypt(plain, &mut self.cipher).map_err(io::Error::other)?;
+        self.admitted.stream().write_all(&self.cipher)
+    }
+
+    /// Says that nothing more comes, and reads what the client still sends: else it could lose the end of its answer.
+    pub(crate) fn end(&mut self) -> io::Result<()> {
+        if let Some(tls) = &mut self.tls {
+            tls.close();
+            self.cipher.clear();
+            tls.take_cipher(&mut self.cipher);
+            self.admitted.stream().write_all(&self.cipher)?;
+        }
+        self.admitted.stream().shutdown(Shutdown::Write)?;
+        self.admitted.stream().set_read_timeout(Some(UNREAD_TIME))?;
+        let (mut bytes, begun) = ([0; READ_BYTES], crate::sys::clock::monotonic_ns());
+        for _ in 0..UNREAD_BYTES_MAX / READ_BYTES {
+            match self.admitted.stream().read(&mut bytes) {
+                Ok(0) => break,
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => break,
+                read => drop(read?),
+            }
+            if crate::sys::clock::monotonic_ns() - begun > UNREAD_TIME.as_nanos() as i64 {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

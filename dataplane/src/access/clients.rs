@@ -1,0 +1,167 @@
+//! Limits the connections and the answers of a server with a thread for each client. Clients that send nothing cannot lock others out.
+
+use std::collections::BTreeMap;
+use std::net::{Shutdown, TcpStream};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::sys::clock;
+use crate::sys::process::usage::usage;
+use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
+
+/// Connections besides those that read files: short answers, and clients that wait.
+const OTHERS_MAX: usize = 64;
+/// Descriptors of the process itself.
+const OWN_DESCRIPTORS: usize = 8;
+/// A client has this time for its request before a new client can replace it.
+const REQUEST_NS: i64 = 250 * NANOS_PER_MILLI;
+/// Pause between two log lines about replaced clients.
+const LOG_EVERY_NS: i64 = 60 * NANOS_PER_SECOND;
+/// A client waits for a place until no answer has ended for this long.
+const STANDSTILL: Duration = Duration::from_secs(3);
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The open connections.
+pub(crate) struct Connections {
+    most: usize,
+    state: Mutex<Open>,
+    closed: Condvar,
+}
+
+#[derive(Default)]
+struct Open {
+    count: usize,
+    admitted: u64,
+    /// The connections without a complete request, oldest first, and since when they are open.
+    silent: BTreeMap<u64, (Arc<TcpStream>, i64)>,
+    logged_at: Option<i64>,
+}
+
+/// A connection that counts as long as it exists.
+pub(crate) struct Admitted {
+    connections: Arc<Connections>,
+    number: u64,
+    stream: Arc<TcpStream>,
+}
+
+impl Connections {
+    /// Leaves descriptors for the files that the answers read, and for `files` more.
+    pub(crate) fn new(answers: usize, files: usize) -> Arc<Connections> {
+        let descriptors = usage().map_or(usize::MAX, |usage| usage.descriptors_max.try_into().unwrap_or(usize::MAX));
+        let free = descriptors.saturating_sub(OWN_DESCRIPTORS);
+        let most = (answers + OTHERS_MAX).min(free.saturating_sub(2 * answers + files).max(free / 3)).max(1);
+        Arc::new(Connections { most, state: Mutex::default(), closed: Condvar::new() })
+    }
+
+    /// Waits until there is room for a connection. It replaces the oldest silent one.
+    pub(crate) fn admit(self: &Arc<Connections>, stream: TcpStream) -> Admitted {
+        let mut open = locked(&self.state);
+        while open.count >= self.most {
+            open.close_silent();
+            let waited = self.closed.wait_timeout(open, Duration::from_nanos(REQUEST_NS as u64 / 5));
+            open = waited.unwrap_or_else(PoisonError::into_inner).0;
+        }
+        let (stream, number) = (Arc::new(stream), open.admitted);
+        (open.count, open.admitted) = (open.count + 1, number + 1);
+        open.silent.insert(number, (Arc::clone(&stream), clock::monotonic_ns()));
+        Admitted { connections: Arc::clone(self), number, stream }
+    }
+
+    /// Ends the oldest silent connection.
+    pub(crate) fn close_silent(&self) {
+        locked(&self.state).close_silent();
+    }
+}
+
+impl Open {
+    fn close_silent(&mut self) {
+        let now = clock::monotonic_ns();
+        let Some(oldest) = self.silent.first_entry().filter(|oldest| now - oldest.get().1 >= REQUEST_NS) else {
+            return;
+        };
+        // Its thread wakes up, and closes it.
+        let _ = oldest.remove().0.shutdown(Shutdown::Both);
+        if self.logged_at.is_none_or(|at| now - at >= LOG_EVERY_NS) {
+            self.logged_at = Some(now);
+            tracing::warn!("{} connections are open: new clients replace those that send no request", self.count);
+        }
+    }
+}
+
+impl Admitted {
+    pub(crate) fn stream(&self) -> &TcpStream {
+        &self.stream
+    }
+
+    /// The request is complete, so no new client replaces this one. Returns false if that has just happened.
+    pub(crate) fn has_asked(&self) -> bool {
+        locked(&self.connections.state).silent.remove(&self.number).is_some()
+    }
+
+    /// The answer is complete. Until the next request a new client can replace this one.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn has_answered(&mut self) {
+        let mut open = locked(&self.connections.state);
+        (self.number, open.admitted) = (open.admitted, open.admitted + 1);
+        open.silent.insert(self.number, (Arc::clone(&self.stream), clock::monotonic_ns()));
+    }
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        let mut open = locked(&self.connections.state);
+        open.silent.remove(&self.number);
+        open.count -= 1;
+        self.connections.closed.notify_one();
+    }
+}
+
+/// The places for answers that read files.
+pub(crate) struct Places {
+    /// The free places, and the number of answers that have ended.
+    state: Mutex<(usize, u64)>,
+    freed: Condvar,
+}
+
+/// A place that is taken as long as it exists.
+pub(crate) struct Place<'a>(&'a Places);
+
+impl Places {
+    pub(crate) fn new(count: usize) -> Places {
+        Places { state: Mutex::new((count, 0)), freed: Condvar::new() }
+    }
+
+    /// A place, if one is free.
+    #[cfg(feature = "appliance")]
+    pub(crate) fn take_now(&self) -> Option<Place<'_>> {
+        let mut state = locked(&self.state);
+        state.0 = state.0.checked_sub(1)?;
+        Some(Place(self))
+    }
+
+    /// Waits for a place, as long as other answers end.
+    pub(crate) fn take(&self) -> Option<Place<'_>> {
+        let mut state = locked(&self.state);
+        while state.0 == 0 {
+            let ended = state.1;
+            let waited = self.freed.wait_timeout_while(state, STANDSTILL, |state| state.0 == 0);
+            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            if state.1 == ended {
+                return None;
+            }
+        }
+        state.0 -= 1;
+        Some(Place(self))
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut state = locked(&self.0.state);
+        *state = (state.0 + 1, state.1 + 1);
+        self.0.freed.notify_one();
+    }
+}

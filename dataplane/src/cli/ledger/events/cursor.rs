@@ -1,0 +1,83 @@
+//! The file of `--cursor`: one JSON object that is replaced as a whole. docs/operating/stellar.md has its form.
+
+use std::fs::{File, TryLockError};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::output::FilePlace;
+use crate::cli::Failure;
+use crate::disk::durable::create_durable;
+use crate::sys::file::read_small;
+
+const VERSION: u32 = 1;
+/// Far more than a cursor has.
+const BYTES_MAX: u64 = 64 << 10;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Cursor {
+    /// The version of this form. The name tells it from other files.
+    events_cursor: u32,
+    /// The first ledger whose events may be missing in the output.
+    pub(super) next: u32,
+    /// The hash of the ledger before it.
+    pub(super) previous: Option<String>,
+    /// Where the events of `next` begin, if the output is a file.
+    pub(super) output: Option<FilePlace>,
+}
+
+impl Cursor {
+    pub(super) fn new(next: u32, previous: Option<String>, output: Option<FilePlace>) -> Cursor {
+        Cursor { events_cursor: VERSION, next, previous, output }
+    }
+}
+
+pub(super) struct CursorFile {
+    path: PathBuf,
+    /// `FILE.lock`. The cursor itself cannot have the lock, because it is replaced.
+    _lock: File,
+}
+
+impl CursorFile {
+    /// Locks and reads the file. It has no cursor if it is missing or empty.
+    pub(super) fn open(path: &Path) -> Result<(CursorFile, Option<Cursor>), Failure> {
+        // A new file would replace a link.
+        let path = &path.canonicalize().unwrap_or_else(|_| path.into());
+        // Another file gets no lock beside it.
+        read(path)?;
+        let mut name = path.as_os_str().to_owned();
+        name.push(".lock");
+        let lock = File::options().append(true).create(true).open(name).map_err(|error| failed(path, &error))?;
+        // Any other error means that the file system has no locks.
+        if let Err(TryLockError::WouldBlock) = lock.try_lock() {
+            return Err(failed(path, &"another command uses it: stop that command, or name another file"));
+        }
+        Ok((CursorFile { path: path.into(), _lock: lock }, read(path)?))
+    }
+
+    pub(super) fn write(&self, cursor: &Cursor) -> Result<(), Failure> {
+        let line = serde_json::to_string(cursor).map_err(io::Error::from).map(|json| json + "\n");
+        let written = line.and_then(|line| create_durable(&self.path, |file| file.write_all(line.as_bytes())));
+        written.map(drop).map_err(|error| failed(&self.path, &error))
+    }
+}
+
+fn failed(path: &Path, what: &dyn std::fmt::Display) -> Failure {
+    Failure::host(format!("--cursor {}: {what}", path.display()))
+}
+
+fn read(path: &Path) -> Result<Option<Cursor>, Failure> {
+    if path.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+        return Ok(None);
+    }
+    let refused = |what: &dyn std::fmt::Display| Failure::usage(failed(path, what).message);
+    let bytes = read_small(path, BYTES_MAX).map_err(|error| refused(&error))?;
+    let text = String::from_utf8_lossy(&bytes);
+    match serde_json::from_str::<Cursor>(text.trim_start_matches('\u{feff}')) {
+        _ if bytes.is_empty() => Ok(None),
+        Ok(cursor) if cursor.events_cursor == VERSION && cursor.next > 0 => Ok(Some(cursor)),
+        Ok(_) => Err(refused(&"its next ledger is 0, or a newer sluice wrote it")),
+        Err(error) => Err(refused(&format!("it is no cursor of this command: {error}"))),
+    }
+}

@@ -1,0 +1,134 @@
+//! The flags that select decoded messages, and the loop that writes a table.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use super::select::Records;
+use crate::cli::{Exit, Failure};
+use crate::store::scan::Damage;
+use crate::store::{Answer, FoundRecord, RecordKind, StoreError};
+use crate::tables::filter::Filter;
+use crate::tables::formats::output::{TableFormat, TableOutput};
+use crate::tables::formats::text::json_object;
+use crate::tables::{Decoder, Schemas, TableAnswer};
+use crate::units::counted;
+
+/// Messages by their type and their symbol.
+#[derive(clap::Args, Debug)]
+pub(crate) struct Messages {
+    /// Only the messages of this type, with a column for each field. For example `trade` or `quote`.
+    ///
+    /// A wrong name lists the tables. Hex dumps and capture files have the records of these messages.
+    #[arg(long, value_name = "NAME")]
+    pub table: Option<String>,
+    /// Only the messages of this symbol. Give it once for each symbol.
+    ///
+    /// If messages have only the number of an instrument, the definitions in the store give its symbol.
+    #[arg(long, value_name = "SYMBOL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub symbol: Vec<String>,
+}
+
+impl Messages {
+    /// The rows of the table, if one is named.
+    pub fn open_table(
+        &self,
+        store: &Path,
+        records: &Records,
+        schemas: &Schemas,
+    ) -> Result<Option<TableAnswer>, StoreError> {
+        let open = |table| TableAnswer::open(store, &records.selection(), schemas, table, &self.symbol);
+        self.table.as_deref().map(open).transpose()
+    }
+
+    /// The filter for the records of an answer.
+    pub fn filter(
+        &self,
+        store: &Path,
+        records: &Records,
+        answer: &Answer,
+        schemas: &Schemas,
+    ) -> Result<Kept, StoreError> {
+        let is_used = self.table.is_some() || !self.symbol.is_empty();
+        let new = || Filter::new((store, &records.selection(), answer), schemas, self.table.as_deref(), &self.symbol);
+        Ok(Kept(is_used.then(new).transpose()?.map(Box::new)))
+    }
+
+    /// The failure if none of the records has a selected message.
+    pub fn nothing_in(&self, records: &Records, answer: &Answer, has_records: bool) -> Failure {
+        if !has_records {
+            return records.nothing_in(answer);
+        }
+        let table =
+            self.table.as_ref().map_or(String::new(), |table| format!(" in the table {}", table.escape_debug()));
+        let symbols = match self.symbol.join(" or ") {
+            none if none.is_empty() => none,
+            symbols => format!(" of {}", symbols.escape_debug()),
+        };
+        Failure { message: format!("the selected records have no message{symbols}{table}"), exit: Exit::NothingFound }
+    }
+}
+
+/// Chooses records by their messages. Without `--table` and `--symbol` it keeps all.
+pub(crate) struct Kept(Option<Box<Filter>>);
+
+impl Kept {
+    #[inline(always)]
+    pub fn keeps(&mut self, found: &FoundRecord<'_>) -> Result<bool, StoreError> {
+        self.0.as_mut().map_or(Ok(true), |filter| filter.keeps(found))
+    }
+
+    /// The messages that it could not judge.
+    pub fn doubts(&mut self) -> impl Iterator<Item = Damage> {
+        std::iter::from_fn(|| self.0.as_mut()?.doubt())
+    }
+}
+
+/// Why a table was not written to its end.
+pub(super) enum Stopped<E> {
+    Store(StoreError),
+    Output(io::Error),
+    Caller(E),
+}
+
+/// Writes a table, and returns its rows. `each` gets the records that are read so far, and damage. Its error stops the output.
+pub(super) fn write_table<E>(
+    answer: &mut TableAnswer,
+    format: TableFormat,
+    out: impl Write + Send,
+    mut each: impl FnMut(u64, Option<Damage>) -> Result<(), E>,
+) -> Result<u64, Stopped<E>> {
+    let (mut output, mut all) = (TableOutput::new(format, answer, out).map_err(Stopped::Output)?, 0);
+    while let Some(step) = answer.step().map_err(Stopped::Store)? {
+        if let Ok(rows @ 1..) = step {
+            output.write(answer).map_err(Stopped::Output)?;
+            all += rows as u64;
+        }
+        each(answer.records(), step.err().map(|damage| *damage)).map_err(Stopped::Caller)?;
+    }
+    output.finish(answer).map(|()| all).map_err(Stopped::Output)
+}
+
+/// A table has no rows for gaps, so the user gets a line about them.
+pub(super) fn say_lost(answer: &TableAnswer) {
+    if answer.lost() > 0 {
+        let lost = counted(answer.lost(), "sequence number");
+        eprintln!(
+            "sluice: the feed has gaps here: the store lacks {lost}, of any table; a query without --table lists the gaps"
+        );
+    }
+}
+
+/// Adds the key `messages` to the line of JSON at the end of `line`.
+pub(super) fn add_fields(line: &mut Vec<u8>, decoder: &mut Decoder, key: &str, found: &FoundRecord<'_>, as_text: bool) {
+    line.truncate(line.len() - "}\n".len());
+    line.extend_from_slice(b",\"messages\":[");
+    if found.header.kind == RecordKind::Message {
+        decoder.decode(key, found.body, |table, fields| {
+            line.extend_from_slice(format!("{{\"table\":\"{table}\",\"fields\":").as_bytes());
+            json_object(line, fields, as_text);
+            line.extend_from_slice(b"},");
+        });
+        line.pop_if(|last| *last == b',');
+    }
+    line.extend_from_slice(b"]}\n");
+}

@@ -1,0 +1,255 @@
+//! `sluice store tables` writes a Parquet table for each message type. `sluice store sql` prints the SQL for them.
+
+use std::io::Write;
+use std::path::PathBuf;
+
+use super::source::Decoding;
+use crate::appliance::output;
+use crate::cli::{Exit, Failure, Outcome};
+use crate::config::capture::tables::folder_name;
+use crate::disk::location::{Location, LocationError};
+use crate::tables::lake::sql::Engine;
+use crate::tables::lake::{Lake, LakeError};
+use crate::values::path_argument;
+
+/// Arguments of `sluice store tables`.
+///
+/// The files are DEST/FEED/TABLE/date=DAY/box=BOX/SEGMENT.parquet. A second run converts only what is missing. A segment that a capture
+/// still writes is left for a later run.
+///
+/// The exit code is 3 if the store is damaged. The tables then have the rest.
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    /// A store's directory, one .tri file, or a capture file.
+    #[arg(value_parser = path_argument())]
+    pub(crate) path: PathBuf,
+    /// A directory, or s3://BUCKET/PREFIX, gs://… or az://….
+    #[arg(long, value_name = "DEST", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    out: String,
+    /// The name of the feed. All boxes that capture it use the same one.
+    #[arg(long, value_name = "NAME", value_parser = folder_name)]
+    feed: String,
+    /// The name of the host that has captured the store.
+    #[arg(long = "box", value_name = "NAME", value_parser = folder_name)]
+    box_name: String,
+    #[command(flatten)]
+    decoding: Decoding,
+    /// The protocols of a configuration, as TOML: how a running capture passes them on.
+    #[arg(long, hide = true)]
+    protocols: Option<String>,
+    /// A running capture passes a sealed segment on. Damage then has an exit code of its own.
+    #[arg(long, hide = true)]
+    sealed: bool,
+    /// Threads that decode [default: one for each CPU, at most 12].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    threads: Option<u16>,
+    /// Convert each segment again, and replace its files. Also replace a stored schema that has the same id and version.
+    #[arg(long)]
+    force: bool,
+    /// Accept what there is: end with 0 although records are missing or damaged.
+    #[arg(long)]
+    partial: bool,
+    /// One JSON object instead of text.
+    #[arg(long)]
+    json: bool,
+}
+
+/// Arguments of `sluice store sql`.
+///
+/// For each table it prints TABLE_boxes, with the rows of all boxes, and the view TABLE, with each message once. The view `gaps` has
+/// the messages that no box has. Run the SQL again after a new message type or a new schema; in Spark and Trino also after a new day.
+#[derive(clap::Args, Debug)]
+pub struct SqlArgs {
+    /// The directory or the bucket that `store tables` has written.
+    #[arg(value_name = "DEST", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    destination: String,
+    /// The name of the feed. It is also the name of the schema in SQL.
+    #[arg(long, value_name = "NAME", value_parser = folder_name)]
+    feed: String,
+    /// The engine that runs the SQL.
+    #[arg(long, value_enum, default_value = "duckdb")]
+    engine: Engine,
+    /// The path or URL of DEST for the engine, if it is another one.
+    #[arg(long = "as", value_name = "DEST")]
+    seen_as: Option<String>,
+}
+
+fn failure(error: LakeError) -> Failure {
+    match error {
+        LakeError::Store(error) => super::failure(error),
+        LakeError::Location(LocationError::Url(_) | LocationError::NoBuckets(_)) => Failure::usage(error.to_string()),
+        LakeError::Location(error) => Failure::host(error.to_string()),
+        #[cfg(feature = "parquet")]
+        LakeError::Interrupted => Failure { message: error.to_string(), exit: Exit::Damage },
+    }
+}
+
+fn location(text: &str) -> Result<Location, Failure> {
+    Location::for_files(text).map_err(|error| failure(error.into()))
+}
+
+pub(super) fn print_sql(args: &SqlArgs) -> Outcome {
+    let lake = Lake::new(location(&args.destination)?, &args.feed);
+    let (sql, unknown) = lake.sql(args.engine, args.seen_as.as_deref()).map_err(failure)?;
+    output::written(std::io::stdout().write_all(sql.as_bytes()))?;
+    if unknown.is_empty() {
+        return Ok(Exit::Done);
+    }
+    let what = "convert their segments again, or delete these folders";
+    let message = format!(
+        "the SQL lacks {}, because no schema in {} has them: {what}",
+        unknown.join(", ").escape_debug(),
+        lake.name()
+    );
+    Err(Failure { message, exit: Exit::Damage })
+}
+
+#[cfg(not(feature = "parquet"))]
+pub(super) fn run(_args: Args) -> Outcome {
+    Err(Failure::usage("this build has no Parquet: build with --features parquet"))
+}
+
+#[cfg(feature = "parquet")]
+pub(super) use converting::run;
+
+#[cfg(feature = "parquet")]
+mod converting {
+    use std::path::Path;
+
+    use super::{Args, failure, location};
+    use crate::appliance::hand_over::{TABLES_OF_DAMAGE, is_within};
+    use crate::cli::store::source::Source;
+    use crate::cli::store::{damage_json, judge, progress_bar, say_left_out};
+    use crate::cli::{Exit, Failure, Outcome, listen_for_stop};
+    use crate::config::capture::protocols;
+    use crate::store::{Answer, Selection, StoreError};
+    use crate::sys::process::{cpu, stop};
+    use crate::tables::lake::Lake;
+    use crate::tables::lake::convert::{Conversion, Converted};
+    use crate::tables::lake::groups::places_in;
+    use crate::units::counted;
+
+    /// Each thread takes about 30 MiB. With this many, a conversion stays below 512 MiB.
+    const THREADS_MAX: usize = 12;
+
+    pub fn run(args: Args) -> Outcome {
+        if let Some(text) = &args.protocols {
+            protocols::know_all(text).map_err(Failure::usage)?;
+        }
+        let (schemas, place) = (args.decoding.schemas()?, location(&args.out)?);
+        if let Some(directory) = place.directory() {
+            if is_within(directory, &args.path) {
+                return Err(Failure::usage(format!(
+                    "{} is in the store: write to a directory outside of it",
+                    args.out
+                )));
+            }
+            let created = if args.path.exists() { std::fs::create_dir_all(directory) } else { Ok(()) };
+            created.map_err(|source| failure(StoreError::io("create", directory, source).into()))?;
+        }
+        listen_for_stop()?;
+        let directory = place.directory().map(Path::to_path_buf);
+        let lake = Lake::new(place, &args.feed);
+        let source = match open(&args, &lake, directory.as_deref())? {
+            Ok(source) => source,
+            Err(exit) => return Ok(exit),
+        };
+        let Opened { source, answer, name } = source;
+        answer.readers().for_each(say_left_out);
+        let bar = progress_bar(false);
+        let conversion = Conversion {
+            lake: &lake,
+            box_name: &args.box_name,
+            schemas: &schemas,
+            threads: args.threads.map_or_else(|| cpu::allowed().len().clamp(1, THREADS_MAX), usize::from),
+            force: args.force,
+            name,
+            progress: &|done, all| bar.update(|state| _ = (state.set_len(all), state.set_pos(done))),
+            is_over: &stop::asked,
+        };
+        let converted = conversion.run(&answer);
+        bar.finish_and_clear();
+        let mut converted = converted.map_err(failure)?;
+        converted.damage = converted.damage.drain(..).map(|damage| source.shown(damage)).collect();
+        if args.json {
+            let mut report = serde_json::to_value(&converted).expect("a report is plain data");
+            report["out"] = lake.name().into();
+            report["damage"] = converted.damage.iter().map(damage_json).collect();
+            println!("{report}");
+        } else {
+            print(&lake.name(), &converted);
+        }
+        match judge(&answer, &converted.damage, args.partial || args.sealed, true) {
+            _ if args.sealed && !converted.damage.is_empty() => Ok(TABLES_OF_DAMAGE),
+            exit => source.judge(Ok(exit), args.partial),
+        }
+    }
+
+    struct Opened {
+        source: Source,
+        answer: Answer,
+        /// Of a capture.
+        name: Option<String>,
+    }
+
+    /// Opens the store. The streams of a capture get the names that their groups have in the lake.
+    fn open(args: &Args, lake: &Lake, beside: Option<&Path>) -> Result<Result<Opened, Exit>, Failure> {
+        let known = lake.groups(&args.box_name).map_err(failure)?;
+        // Another box can have other groups for the same channels. So its places count only if it has a group of this capture.
+        let mut given = &known.own;
+        loop {
+            let source = match Source::open_in(&args.path, &args.decoding, beside, given.clone().into_iter().collect())?
+            {
+                Ok(source) => source,
+                Err(exit) => return Ok(Err(exit)),
+            };
+            let mut answer =
+                Answer::open(&source.path, &Selection::default()).map_err(|error| failure(error.into()))?;
+            let (places, name) = (places_in(&mut answer), source.capture_name()?);
+            if let Some(group) = known.moved(&places) {
+                if name.is_some() && *given != known.all {
+                    given = &known.all;
+                    continue;
+                }
+                let result =
+                    "the views then repeat its messages, and show wrong gaps; list the groups in the same order";
+                eprintln!("sluice: {group} belongs to another stream in {}: {result}", lake.name());
+            }
+            lake.keep_groups(&args.box_name, &known, places).map_err(failure)?;
+            return Ok(Ok(Opened { source, answer, name }));
+        }
+    }
+
+    fn print(lake: &str, converted: &Converted) {
+        let Converted { complete_before, being_written, files, bytes, .. } = *converted;
+        let mut line = format!("{lake}: {} converted", counted(converted.converted, "segment"));
+        if files > 0 {
+            line += &format!(" into {}, {}", counted(files, "file"), counted(bytes, "byte"));
+        }
+        if complete_before > 0 {
+            line += &format!("; {complete_before} complete before");
+        }
+        if being_written > 0 {
+            line += &format!("; {being_written} left for a later run, because a capture still writes there");
+        }
+        println!("{line}");
+        let width = converted.rows.keys().map(String::len).max().unwrap_or(0);
+        for (table, rows) in &converted.rows {
+            let reasons: Vec<String> =
+                converted.other.iter().map(|(reason, rows)| format!("{rows} {reason}")).collect();
+            let reasons = if table == "other" { format!(" ({})", reasons.join(", ")) } else { String::new() };
+            println!("  {table:width$}  {rows:>12}{reasons}");
+        }
+        if let Some(bad) = converted.other.get("bad_message") {
+            eprintln!(
+                "sluice: {} could not be decoded: their tables lack them, and the table \"other\" has them",
+                counted(*bad, "message")
+            );
+        }
+        if converted.other.contains_key("no_schema") {
+            eprintln!(
+                "sluice: some messages have no schema, so they are bytes in the table \"other\": add --schema with the venue's SBE file"
+            );
+        }
+    }
+}

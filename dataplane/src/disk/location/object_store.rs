@@ -1,0 +1,292 @@
+//! A bucket of an object store. Credentials and endpoints come from the environment, under the names of each store's own tools.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use object_store::path::Path;
+use object_store::{
+    Attribute, Attributes, Error, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, RetryConfig,
+};
+use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
+
+use super::parts::Parts;
+use super::provider::Client;
+use super::{GIVEN_UP, LocationError};
+
+/// Objects that are fetched at once. A round trip to a store takes 20 to 100 ms, which allows only 10 to 50 objects a second.
+const FETCHES: usize = 16;
+/// Time between two checks whether to stop.
+const CHECK: Duration = Duration::from_millis(100);
+
+type Fetched = Result<Option<Vec<u8>>, Error>;
+
+/// A bucket and a prefix.
+pub struct Bucket {
+    url: String,
+    prefix: String,
+    store: Arc<dyn ObjectStore>,
+    runtime: Runtime,
+    ahead: Mutex<VecDeque<(String, JoinHandle<Fetched>)>>,
+    parts: Box<Mutex<Parts>>,
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the uploads of a store need it"))]
+    server: Option<String>,
+}
+
+impl Drop for Bucket {
+    fn drop(&mut self) {
+        if let Some(parts) = self.parts.get_mut().ok().filter(|parts| parts.is_unfinished()) {
+            self.runtime.block_on(parts.abort());
+        }
+    }
+}
+
+impl Bucket {
+    /// Opens `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix`. With `fails_early`, a request has few tries.
+    pub(super) fn open(url: &str, fails_early: bool) -> Result<Bucket, LocationError> {
+        let early = RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
+        let prefix = url.split_once("://").map_or("", |(_, rest)| rest.split_once('/').map_or("", |(_, path)| path));
+        Client::new(url, if fails_early { early } else { RetryConfig::default() })
+            .and_then(|client| Bucket::over(client, url, prefix))
+            .map_err(|message| LocationError::Store { key: url.into(), message })
+    }
+
+    fn over(client: Client, url: &str, prefix: &str) -> Result<Bucket, String> {
+        let prefix = as_typed(prefix).map_err(|error| error.to_string())?.to_string();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
+        let (url, parts) = (url.trim_end_matches('/').into(), Box::new(Mutex::new(Parts::new(client.parts))));
+        Ok(Bucket {
+            url,
+            prefix,
+            store: client.objects,
+            runtime,
+            ahead: Mutex::default(),
+            parts,
+            server: client.server,
+        })
+    }
+
+    /// Its URL, and the server or account that the environment names.
+    #[cfg(feature = "cli")]
+    pub(super) fn identity(&self) -> (String, String) {
+        (self.url.clone(), self.server.as_deref().unwrap_or_default().trim_end_matches('/').into())
+    }
+
+    /// Asks S3 for an object that does not exist. Returns an answer that no later try can change. `AccessDenied` is none: a key
+    /// may have only the right to write. Without a key in the environment nothing is asked.
+    #[cfg(feature = "cli")]
+    pub(super) fn refusal(&self) -> Option<&'static str> {
+        std::env::var_os("AWS_ACCESS_KEY_ID").filter(|_| self.url.starts_with("s3://"))?;
+        let answer = self.runtime.block_on(self.store.get(&self.path("sluice-check").ok()?)).err()?.to_string();
+        let refusals = [
+            ("NoSuchBucket", "the bucket does not exist: create it, or correct its name"),
+            ("InvalidAccessKeyId", "the server does not know AWS_ACCESS_KEY_ID: correct the variable"),
+            ("SignatureDoesNotMatch", "the server refuses AWS_SECRET_ACCESS_KEY: correct the variable"),
+        ];
+        refusals.into_iter().find(|(code, _)| answer.contains(&format!("<Code>{code}</Code>"))).map(|(_, what)| what)
+    }
+
+    pub(super) fn name(&self, key: &str) -> String {
+        format!("{}/{key}", self.url)
+    }
+
+    fn path(&self, key: &str) -> Result<Path, LocationError> {
+        as_typed(&format!("{}/{key}", self.prefix)).map_err(self.failed(key))
+    }
+
+    fn failed(&self, key: &str) -> impl FnOnce(Error) -> LocationError {
+        let key = self.name(key);
+        move |error| LocationError::Store { key, message: with_cause(&error) }
+    }
+
+    pub(super) fn list(&self) -> Result<Vec<String>, LocationError> {
+        self.list_partitions(usize::MAX)
+    }
+
+    /// The keys at the top, and those of the first few partitions.
+    pub(super) fn list_partitions(&self, partitions: usize) -> Result<Vec<String>, LocationError> {
+        let root = (!self.prefix.is_empty()).then(|| self.path("")).transpose()?;
+        let mut keys = Vec::new();
+        let mut take = |objects: Vec<object_store::ObjectMeta>| {
+            let cut = if self.prefix.is_empty() { 0 } else { self.prefix.len() + 1 };
+            keys.extend(objects.iter().filter_map(|object| object.location.as_ref().get(cut..)).map(String::from));
+        };
+        let list = |prefix: Option<&Path>| self.runtime.block_on(self.store.list_with_delimiter(prefix));
+        let top = list(root.as_ref()).map_err(self.failed(""))?;
+        take(top.objects);
+        for partition in top.common_prefixes.into_iter().take(partitions) {
+            let inside = list(Some(&partition)).map_err(self.failed(partition.as_ref()))?;
+            take(inside.objects);
+        }
+        Ok(keys)
+    }
+
+    pub(super) fn list_folder(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), LocationError> {
+        let listed = self.runtime.block_on(self.store.list_with_delimiter(Some(&self.path(folder)?)));
+        let listed = listed.map_err(self.failed(folder))?;
+        let name = |path: &Path| path.filename().map(String::from);
+        let objects = listed.objects.iter().filter_map(|object| name(&object.location));
+        Ok((objects.collect(), listed.common_prefixes.iter().filter_map(name).collect()))
+    }
+
+    pub(super) fn get(&self, key: &str) -> Result<Option<Vec<u8>>, LocationError> {
+        let ahead = {
+            let mut ahead = self.ahead.lock().expect("no thread panics with the lock");
+            let at = ahead.iter().position(|(of, _)| of == key);
+            at.and_then(|at| ahead.remove(at))
+        };
+        let fetched = match ahead {
+            Some((_, task)) => {
+                self.runtime.block_on(task).unwrap_or_else(|error| Err(Error::JoinError { source: error }))
+            }
+            None => self.runtime.block_on(fetch(self.store.clone(), self.path(key)?)),
+        };
+        fetched.map_err(self.failed(key))
+    }
+
+    pub(super) fn fetch_ahead(&self, keys: &[String]) {
+        let mut ahead = self.ahead.lock().expect("no thread panics with the lock");
+        // Drop objects that are no longer needed, such as those with another suffix.
+        ahead.retain(|(of, _)| keys.contains(of));
+        for key in keys {
+            if ahead.len() >= FETCHES {
+                return;
+            }
+            if !ahead.iter().any(|(of, _)| of == key)
+                && let Ok(path) = self.path(key)
+            {
+                let task = self.runtime.spawn(fetch(self.store.clone(), path));
+                ahead.push_back((key.clone(), task));
+            }
+        }
+    }
+
+    pub(super) fn put(&self, key: &str, bytes: Vec<u8>) -> Result<(), LocationError> {
+        let path = self.path(key)?;
+        let put = self.store.put(&path, bytes.into());
+        self.runtime.block_on(put).map(drop).map_err(self.failed(key))
+    }
+
+    #[cfg(all(feature = "cli", feature = "parquet"))]
+    pub(super) fn remove(&self, key: &str) -> Result<(), LocationError> {
+        match self.runtime.block_on(self.store.delete(&self.path(key)?)) {
+            Err(Error::NotFound { .. }) => Ok(()),
+            removed => removed.map_err(self.failed(key)),
+        }
+    }
+
+    pub(super) fn create(
+        &self,
+        key: &str,
+        bytes: Vec<u8>,
+        metadata: &[(&'static str, String)],
+        replace: bool,
+    ) -> Result<bool, LocationError> {
+        let mut attributes = Attributes::new();
+        // A value is sent in an HTTP header. Azure allows no dash in a name.
+        for (name, value) in metadata.iter().filter(|(_, value)| value.bytes().all(|byte| matches!(byte, b' '..=b'~')))
+        {
+            let name = if self.url.starts_with("az://") { name.replace('-', "_") } else { name.to_string() };
+            attributes.insert(Attribute::Metadata(name.into()), value.clone().into());
+        }
+        let (path, payload) = (self.path(key)?, PutPayload::from(bytes));
+        let put = |mode| {
+            let options = PutOptions { mode, attributes: attributes.clone(), ..PutOptions::default() };
+            self.runtime.block_on(self.store.put_opts(&path, payload.clone(), options)).map(|_| true)
+        };
+        let created = match put(if replace { PutMode::Overwrite } else { PutMode::Create }) {
+            Err(Error::AlreadyExists { .. }) => Ok(false),
+            // Conditional requests are switched off for this store.
+            Err(Error::NotImplemented { .. }) => match self.runtime.block_on(self.store.head(&path)) {
+                Err(Error::NotFound { .. }) => put(PutMode::Overwrite),
+                found => found.map(|_| false),
+            },
+            created => created,
+        };
+        created.map_err(self.failed(key))
+    }
+
+    pub(super) fn put_file(
+        &self,
+        key: &str,
+        file: File,
+        is_over: &dyn Fn() -> bool,
+        on_part: &dyn Fn(),
+    ) -> Result<(), LocationError> {
+        let mut parts = self.parts.lock().expect("no thread panics with the lock");
+        let sending = parts.send(self.path(key)?, &file, on_part);
+        let sent = self.runtime.block_on(async {
+            let mut sending = std::pin::pin!(sending);
+            loop {
+                match tokio::time::timeout(CHECK, sending.as_mut()).await {
+                    Ok(sent) => return sent,
+                    Err(_) if is_over() => {
+                        return Err(Error::Generic { store: "upload", source: GIVEN_UP.into() });
+                    }
+                    Err(_) => {}
+                }
+            }
+        });
+        sent.map_err(self.failed(key))
+    }
+}
+
+/// A key without empty parts. `Path::from` would escape `~`, `#`, `[` and all that is not ASCII, so other tools would not find it.
+fn as_typed(key: &str) -> Result<Path, Error> {
+    Ok(Path::parse(key.split('/').filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/"))?)
+}
+
+/// An error in one line. The client's text often ends with "error sending request", so this adds the first cause.
+fn with_cause(error: &Error) -> String {
+    let causes = std::iter::successors(std::error::Error::source(error), |error| error.source());
+    let text = error.to_string();
+    let cause = causes.last().map(ToString::to_string).filter(|cause| !text.contains(cause));
+    cause.map_or_else(|| text.clone(), |cause| format!("{text}: {cause}")).replace(['\r', '\n'], " ")
+}
+
+async fn fetch(store: Arc<dyn ObjectStore>, path: Path) -> Fetched {
+    match store.get(&path).await {
+        Ok(found) => Ok(Some(found.bytes().await?.to_vec())),
+        Err(Error::NotFound { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::PART_BYTES;
+    use super::*;
+
+    /// Creates the client of each store. This panics without a provider for cryptography.
+    #[test]
+    fn a_bucket_is_opened_without_a_connection() {
+        let bucket = Bucket::open("s3://bucket/some/prefix", false).expect("opened");
+        assert_eq!(bucket.name("key"), "s3://bucket/some/prefix/key");
+    }
+
+    #[test]
+    fn objects_come_back_from_a_store_under_a_prefix() {
+        let store = object_store::memory::InMemory::new();
+        let bucket =
+            Bucket::over(Client::of(store.clone(), None), "s3://b/some/prefix/", "some/prefix/").expect("a runtime");
+        bucket.put("FFFFFFFF--0-15/FFFFFFFD--2.xdr.zst", b"two".to_vec()).expect("put");
+        bucket.put(".config.json", b"{}".to_vec()).expect("put");
+        let mut keys = bucket.list().expect("listed");
+        keys.sort();
+        assert_eq!(keys, [".config.json", "FFFFFFFF--0-15/FFFFFFFD--2.xdr.zst"]);
+        bucket.fetch_ahead(&keys);
+        assert_eq!(bucket.get(&keys[1]).expect("read").as_deref(), Some(&b"two"[..]));
+        assert_eq!(bucket.get("nothing").expect("read"), None);
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let bytes: Vec<u8> = (0..PART_BYTES * 2 + 5).map(|at| (at % 251) as u8).collect();
+        std::fs::write(file.path(), &bytes).expect("room");
+        let open = || File::open(file.path()).expect("there");
+        bucket.put_file("large", open(), &|| false, &|| ()).expect("sent");
+        assert!(bucket.get("large").expect("read").as_deref() == Some(&bytes[..]), "the file came in parts");
+        assert_eq!(bucket.name(&keys[0]), "s3://b/some/prefix/.config.json");
+        let all = Bucket::over(Client::of(store, None), "s3://b", "").expect("a runtime");
+        assert!(all.get("some/prefix/.config.json").expect("read").is_some());
+    }
+}

@@ -1,0 +1,228 @@
+//! JSON-RPC for Stellar's own programs: the four methods of stellar-rpc that stored ledgers can answer.
+//!
+//! Each client has a thread with the lowest priority, which reads the segment files. So no client can delay the stream.
+//! See docs/design/0056-json-rpc-and-events.md.
+
+use std::net::{Shutdown, SocketAddr, TcpListener};
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+use std::{io, thread};
+
+use self::answer::Answer;
+use self::calls::Calls;
+use self::methods::Methods;
+use self::requests::Requests;
+use self::shelf::Shelf;
+use super::archive::Archive;
+use super::counters::RpcView;
+use super::reload::Reload;
+use crate::access::Access;
+use crate::access::blocking::BlockingConnection;
+use crate::access::clients::{Admitted, Connections, Places};
+use crate::config::Config;
+use crate::metrics::counter_table::{self, Field};
+use crate::metrics::table::Sample;
+use crate::sys::clock;
+use crate::sys::net::tcp;
+use crate::sys::process::{background, cpu};
+use crate::wire::http::Refusal;
+
+mod answer;
+mod calls;
+mod methods;
+mod requests;
+mod shelf;
+
+/// The pause after a connection could not be accepted.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// The stack of a client's thread. The JSON form of a ledger is written by recursion.
+const STACK_BYTES: usize = 8 << 20;
+
+/// Many threads add to these numbers. They order nothing, so all accesses are relaxed.
+#[derive(Default)]
+pub(super) struct Counters {
+    calls: AtomicU64,
+    errors: AtomicU64,
+    refused: AtomicU64,
+    ledgers: AtomicU64,
+    bytes: AtomicU64,
+}
+
+impl Counters {
+    pub(super) const FIELDS: &[Field<Counters>] = &[
+        Field::counter("calls", |all: &Counters| get(&all.calls)).metric(
+            "sluice_ledger_rpc_calls",
+            &[],
+            "JSON-RPC calls that were answered",
+        ),
+        Field::counter("errors", |all: &Counters| get(&all.errors)).metric(
+            "sluice_ledger_rpc_errors",
+            &[],
+            "JSON-RPC calls that were answered with an error",
+        ),
+        Field::counter("refused", |all: &Counters| get(&all.refused)).metric(
+            "sluice_ledger_rpc_refused_requests",
+            &[],
+            "JSON-RPC requests that were refused for their form, their token or a limit",
+        ),
+        Field::counter("ledgers", |all: &Counters| get(&all.ledgers)).metric(
+            "sluice_ledger_rpc_sent_ledgers",
+            &[],
+            "Ledgers in JSON-RPC answers",
+        ),
+        Field::counter("bytes", |all: &Counters| get(&all.bytes)).metric(
+            "sluice_ledger_rpc_sent_bytes",
+            &[],
+            "Bytes of these ledgers as XDR",
+        ),
+    ];
+}
+
+fn get(counter: &AtomicU64) -> u64 {
+    counter.load(Ordering::Relaxed)
+}
+
+fn add(counter: &AtomicU64, count: usize) {
+    counter.fetch_add(count as u64, Ordering::Relaxed);
+}
+
+/// A running server. It accepts clients until it is dropped.
+pub(crate) struct RpcServer {
+    address: SocketAddr,
+    listener: Arc<TcpListener>,
+    served: Arc<Served>,
+}
+
+/// What all clients share.
+struct Served {
+    methods: Methods,
+    access: Access,
+    places: Places,
+    clients_max: usize,
+    is_stopped: AtomicBool,
+}
+
+impl RpcServer {
+    /// Starts the server of `[rpc]`, if there is one. Its threads run on the caller's CPUs.
+    pub(super) fn start(
+        config: &Config,
+        archive: &Archive,
+        passphrase: Option<String>,
+        reload: &Reload,
+    ) -> Result<Option<RpcServer>, String> {
+        let Some(listen) = config.rpc.listen else { return Ok(None) };
+        let name = config.names.key_of("rpc: listen");
+        let unbound = |error: io::Error| format!("{name} {listen}: {error}; {}", tcp::unbound(&error));
+        let listener = Arc::new(tcp::patiently(|| TcpListener::bind(&listen.candidates()[..])).map_err(unbound)?);
+        let address = listener.local_addr().map_err(unbound)?;
+        let clients_max = config.rpc.clients_max as usize;
+        let methods = Methods {
+            shelf: Shelf::new(archive.directory(), archive.history().clone()),
+            passphrase,
+            bounds: reload.bounds.clone(),
+            latency_max: config.rpc.latency_max(!config.serves_only_stored_ledgers()),
+            counters: Counters::default(),
+        };
+        let (access, places) = (reload.access(), Places::new(clients_max));
+        let served = Arc::new(Served { methods, access, places, clients_max, is_stopped: AtomicBool::new(false) });
+        let server = RpcServer { address, listener: listener.clone(), served: served.clone() };
+        let cpus = cpu::allowed();
+        let accepting = background::spawn("sluice-rpc", move || {
+            // The threads of the clients inherit both.
+            let _ = cpu::allow(&cpus);
+            cpu::lower_priority();
+            accept(&listener, &served);
+        });
+        accepting.map_err(|error| format!("{name}: cannot start a thread: {error}"))?;
+        let scheme = if server.served.access.tls.is_some() { "https" } else { "http" };
+        tracing::info!(url = format!("{scheme}://{address}/"), "serving JSON-RPC");
+        Ok(Some(server))
+    }
+}
+
+impl RpcView for RpcServer {
+    fn samples(&self, out: &mut Vec<Sample>) {
+        counter_table::samples(Counters::FIELDS, &self.served.methods.counters, &[], out);
+    }
+
+    fn status(&self) -> serde_json::Value {
+        let mut status = counter_table::to_json(Counters::FIELDS, &self.served.methods.counters);
+        status["address"] = self.address.to_string().into();
+        status
+    }
+}
+
+impl Drop for RpcServer {
+    fn drop(&mut self) {
+        // The flag carries no data. On Linux a shutdown ends the `accept` of another thread.
+        self.served.is_stopped.store(true, Ordering::Relaxed);
+        tcp::shutdown(self.listener.as_fd(), Shutdown::Both);
+    }
+}
+
+/// Starts a thread for each client.
+fn accept(listener: &TcpListener, served: &Arc<Served>) {
+    let connections = Connections::new(served.clients_max, 0);
+    while !served.is_stopped.load(Ordering::Relaxed) {
+        let Ok((stream, _)) = listener.accept() else {
+            // The client has already left, or there is no free descriptor.
+            connections.close_silent();
+            clock::sleep(RETRY_AFTER);
+            continue;
+        };
+        let (admitted, served) = (connections.admit(stream), Arc::clone(served));
+        let thread = thread::Builder::new().name("sluice-rpc".into()).stack_size(STACK_BYTES);
+        // An error means that the client has left, or was silent for too long.
+        if let Err(error) = thread.spawn(move || served.converse(admitted).is_ok()) {
+            tracing::warn!("a JSON-RPC client was disconnected: cannot start a thread: {error}");
+        }
+    }
+}
+
+impl Served {
+    /// Answers the requests of one connection.
+    fn converse(&self, admitted: Admitted) -> io::Result<()> {
+        let mut connection = BlockingConnection::accept(admitted, self.access.tls.as_ref())?;
+        let mut requests = Requests::new(self.access.tokens.clone());
+        while let Some(request) = requests.next(&mut connection)? {
+            let refusal = match request {
+                Ok(request) => {
+                    let mut answer = Answer::new(&mut connection, request.form);
+                    let refusal = self.answer(request.body.as_deref(), &mut answer)?;
+                    if refusal.is_none() && !request.form.stays_open {
+                        break;
+                    }
+                    refusal
+                }
+                Err(refusal) => Some(refusal),
+            };
+            if let Some(refusal) = refusal {
+                add(&self.methods.counters.refused, 1);
+                answer::refuse(&mut connection, &refusal)?;
+                break;
+            }
+            connection.admitted.has_answered();
+        }
+        connection.end()
+    }
+
+    /// Answers one request, or returns why it is refused. Without a body, a browser asks what it may send.
+    fn answer(&self, body: Option<&[u8]>, answer: &mut Answer<'_>) -> io::Result<Option<Refusal>> {
+        let Some(body) = body else { return answer.permit().map(|()| None) };
+        let calls = Calls::parse(body);
+        let place = calls.methods().any(methods::reads_ledgers).then(|| self.places.take_now());
+        if matches!(place, Some(None)) {
+            let most = self.clients_max;
+            let text = format!("{most} clients read ledgers now, which is the limit clients_max: try again");
+            // Go shows only the status. The log has a limit for lines that repeat.
+            tracing::warn!("a JSON-RPC client was refused: {text}");
+            return Ok(Some(Refusal::new(503, text)));
+        }
+        calls.answer(&self.methods, answer)?;
+        // A client that has its answer can ask again at once.
+        drop(place);
+        answer.finish().map(|()| None)
+    }
+}

@@ -1,0 +1,126 @@
+//! Do readers, mirrors and uploads keep up?
+
+use serde_json::Value;
+
+use super::{Answer, Level, Row, amount, loss_level, sum};
+use crate::metrics::fields::{items, number, word};
+use crate::metrics::number_text::{grouped, lasting};
+use crate::metrics::text;
+
+/// A subscriber that lacks so many ledgers is about a minute behind the public network.
+const LEDGERS_BEHIND_MAX: u64 = 10;
+
+pub(super) fn answer(status: &Value, now_ns: i64) -> Option<Answer> {
+    let ring = &status["ring"];
+    let mut rows: Vec<Row> = items(&ring["readers"]).iter().map(|of| reader(of, now_ns)).collect();
+    rows.extend(items(&ring["mirror"]).iter().map(|of| mirror(status, of)));
+    rows.extend(items(&ring["serve"]).iter().map(served));
+    for store in items(&status["stores"]) {
+        rows.extend(items(&store["destinations"]).iter().map(|of| destination(store, of)));
+    }
+    rows.extend(ledger_clients(&status["ledger"]));
+    // A server sees only what it has sent. The buffers of the network can hide a client that has stopped.
+    let has_clients = !items(&ring["serve"]).is_empty() || !status["ledger"].is_null();
+    let if_good = match rows.is_empty() {
+        true => "No reader is registered.",
+        false if has_clients => "None is known to be behind.",
+        false => "All keep up.",
+    };
+    let has_job = !rows.is_empty() || !items(&ring["published"]).is_empty();
+    has_job.then(|| Answer::of("followers", "Do readers, mirrors and uploads keep up?", rows, if_good.into()))
+}
+
+fn reader(reader: &Value, now_ns: i64) -> Row {
+    let [lag, capacity, lost] = ["lag", "capacity", "lost_at_least"].map(|key| number(&reader[key]));
+    let loss = (lost > 0).then(|| loss_level(reader["last_loss_ns"].as_i64(), now_ns));
+    let (level, state) = match loss {
+        _ if reader["running"] != true => (Level::Warn, "has ended"),
+        Some(Level::Bad) => (Level::Bad, "loses records"),
+        _ if lag > capacity / 2 => (Level::Warn, "far behind"),
+        Some(_) => (Level::Warn, "has lost records"),
+        None => (Level::Good, "keeps up"),
+    };
+    let lost = if lost > 0 { format!("lost at least {}", grouped(lost)) } else { "no loss seen".into() };
+    let (pid, ring) = (&reader["pid"], word(&reader["ring"]));
+    let detail = format!("lag {} in a ring of {}, {lost}; process {pid}, {ring}", grouped(lag), grouped(capacity));
+    Row::new(level, format!("reader \"{}\"", word(&reader["name"])), state, detail)
+}
+
+fn mirror(status: &Value, mirror: &Value) -> Row {
+    let lost = number(&mirror["gap_records"]);
+    let is_loss = |reason: &Value| reason["reason"] == "mirror_gaps" && reason["subject"] == mirror["name"];
+    let (level, state) = match lost {
+        _ if mirror["live"] != true => (Level::Bad, "not connected"),
+        _ if mirror["silent"] == true => (Level::Bad, "source silent"),
+        _ if mirror["producer_gone"] == true => (Level::Bad, "producer stopped"),
+        _ if items(&status["health"]["reasons"]).iter().any(is_loss) => (Level::Bad, "loses records"),
+        0 => (Level::Good, "live"),
+        _ => (Level::Warn, "has lost records"),
+    };
+    let (lag, source) = (amount(number(&mirror["lag"]), "record"), word(&mirror["source"]));
+    let detail = format!("lag {lag}, lost {}; from {source}", grouped(lost));
+    Row::new(level, format!("mirror {}", word(&mirror["name"])), state, detail)
+}
+
+/// A ring server, with the lag of its slowest mirror. Only TCP shows a mirror's position to the server.
+fn served(serve: &Value) -> Row {
+    let (sessions, gaps) = (items(&serve["sessions"]), number(&serve["gaps"]));
+    let (level, state) = match gaps {
+        _ if serve["attached"] != true => (Level::Bad, "no ring".into()),
+        0 => (Level::Good, format!("serves {}", amount(sessions.len() as u64, "mirror"))),
+        _ => (Level::Warn, format!("mirrors had {}", amount(gaps, "gap"))),
+    };
+    let by_tcp = sessions.iter().filter(|session| session["delivery"] == "tcp");
+    let detail = match by_tcp.min_by_key(|session| number(&session["next"])) {
+        Some(slowest) => {
+            let lag = (number(&serve["head"]) + 1).saturating_sub(number(&slowest["next"]));
+            format!(
+                "{} not yet sent to {}; each mirror shows its own lag",
+                amount(lag, "record"),
+                word(&slowest["peer"])
+            )
+        }
+        None => word(&serve["ring"]).into(),
+    };
+    Row::new(level, format!("ring server {}", word(&serve["name"])), state, detail)
+}
+
+fn destination(store: &Value, to: &Value) -> Row {
+    let (level, state) = match (to["failing"] == true, to["late"] == true) {
+        (true, _) => (Level::Bad, "fails"),
+        (false, true) => (Level::Bad, "is late"),
+        (false, false) => (Level::Good, "keeps up"),
+    };
+    let mut detail = format!("{} delivered", amount(number(&to["delivered_segments"]), "segment"));
+    if let waiting @ 1.. = number(&to["waiting_segments"]) {
+        detail +=
+            &format!(", {} waiting for up to {}", grouped(waiting), lasting(number(&to["oldest_waiting_seconds"])));
+    }
+    detail += &format!("; {}", word(&to["target"]));
+    if let Some(error) = to["error"].as_str() {
+        detail += &format!("; last try: {error}");
+    }
+    Row::new(level, format!("{} of {}", word(&to["destination"]), word(&store["store"])), state, detail)
+}
+
+fn ledger_clients(ledger: &Value) -> Vec<Row> {
+    if ledger.is_null() {
+        return Vec::new();
+    }
+    let state = format!("{} connected, {} live", number(&ledger["subscribers"]), number(&ledger["live"]));
+    let too_slow = grouped(sum(ledger, &["live_abandons", "write_timeouts"]));
+    let detail = format!("{}; {too_slow} too slow for live ledgers", text::subscriber_lag(ledger));
+    let (level, state) = match number(&ledger["slowest_lag"]) {
+        lag @ LEDGERS_BEHIND_MAX.. if number(&ledger["subscribers"]) > 0 => {
+            (Level::Warn, format!("{state}, one is {} behind", amount(lag, "ledger")))
+        }
+        _ => (Level::Good, state),
+    };
+    let mut rows = vec![Row::new(level, "subscribers", state, detail)];
+    if let Some(address) = ledger["rpc"]["address"].as_str() {
+        let [calls, errors, refused] = ["calls", "errors", "refused"].map(|key| number(&ledger["rpc"][key]));
+        let detail = format!("{}, {}, {} refused", amount(calls, "call"), amount(errors, "error"), grouped(refused));
+        rows.push(Row::new(Level::Good, "JSON-RPC", format!("on {address}"), detail));
+    }
+    rows
+}

@@ -1,0 +1,143 @@
+//! The verdict and the answers to an operator's questions, computed from the other parts of a status.
+//!
+//! `/status` has them as `overview`. The status page, `stat` and `top` only show them, so all three say the same.
+
+mod disk;
+mod followers;
+mod losses;
+mod sides;
+#[cfg(test)]
+mod tests;
+pub(crate) mod text;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::fields::{items, number, word};
+use super::number_text::{grouped, lasting};
+use super::rates;
+use crate::units::NANOS_PER_SECOND;
+use crate::values::day::instant;
+
+/// A loss counts as present for this long. A health reason ends after the same time.
+const RECENT_NS: i64 = 60 * NANOS_PER_SECOND;
+
+/// How urgent a statement is, the best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Level {
+    Good,
+    Warn,
+    Bad,
+}
+
+/// One side, reader, store or other part in an answer.
+#[derive(Debug, Serialize)]
+struct Row {
+    level: Level,
+    subject: String,
+    state: String,
+    detail: String,
+}
+
+impl Row {
+    fn new(level: Level, subject: impl Into<String>, state: impl Into<String>, detail: impl Into<String>) -> Row {
+        Row { level, subject: subject.into(), state: state.into(), detail: detail.into() }
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Answer {
+    topic: &'static str,
+    question: &'static str,
+    level: Level,
+    answer: String,
+    /// The answer as a verdict, which is read without the question.
+    #[serde(skip)]
+    verdict: String,
+    /// The worst first.
+    rows: Vec<Row>,
+}
+
+impl Answer {
+    /// An answer that names its worst row, or is `if_good`.
+    fn of(topic: &'static str, question: &'static str, mut rows: Vec<Row>, if_good: String) -> Answer {
+        rows.sort_by_key(|row| std::cmp::Reverse(row.level));
+        let level = rows.first().map_or(Level::Good, |row| row.level);
+        let answer = match rows.iter().filter(|row| row.level > Level::Good).count() {
+            0 => if_good,
+            1 => format!("{}: {}.", rows[0].subject, rows[0].state),
+            count => format!("{}: {} (and {} more).", rows[0].subject, rows[0].state, count - 1),
+        };
+        Answer { topic, question, level, verdict: answer.clone(), answer, rows }
+    }
+}
+
+/// The overview of a status at the time `now_ns` (UTC).
+pub(crate) fn of(status: &Value, now_ns: i64) -> Value {
+    let answers = [
+        losses::answer(status, now_ns),
+        sides::answer(status),
+        followers::answer(status, now_ns),
+        disk::answer(status),
+    ];
+    let answers: Vec<Answer> = answers.into_iter().flatten().collect();
+    let reasons: Vec<Row> = items(&status["health"]["reasons"]).iter().map(reason).collect();
+    let (level, verdict) = verdict(&answers, &reasons);
+    let count =
+        |(id, counted): (String, rates::Counted)| json!({"id": id, "count": counted.count, "unit": counted.unit});
+    let clock = super::text::clock(status).map(|(line, _)| line);
+    json!({
+        "level": level, "verdict": verdict, "answers": answers, "gaps": losses::last_gaps(status),
+        "counts": rates::counted(status).into_iter().map(count).collect::<Value>(),
+        "process": super::text::process(status).into_iter().chain(clock).collect::<Value>(),
+    })
+}
+
+fn reason(reason: &Value) -> Row {
+    let level = if reason["level"] == "unhealthy" { Level::Bad } else { Level::Warn };
+    Row::new(level, word(&reason["reason"]), word(&reason["what"]), "")
+}
+
+/// The worst statement. Among equal ones a loss comes first, then a health reason.
+fn verdict(answers: &[Answer], reasons: &[Row]) -> (Level, String) {
+    let statement = |answer: &Answer| (answer.level, answer.verdict.clone());
+    let (losses, others): (Vec<&Answer>, Vec<&Answer>) =
+        answers.iter().partition(|answer| answer.topic == losses::TOPIC);
+    let loss = losses.first().map(|answer| statement(answer)).filter(|(level, _)| *level > Level::Good);
+    let reasons = reasons.iter().map(|reason| (reason.level, format!("{}.", reason.state)));
+    let all = loss.clone().into_iter().chain(reasons).chain(others.into_iter().map(statement));
+    match (all.min_by_key(|(level, _)| std::cmp::Reverse(*level)), loss) {
+        (None | Some((Level::Good, _)), _) => (Level::Good, "Nothing is lost, and nothing is wrong.".into()),
+        (Some((Level::Bad, worst)), Some((Level::Warn, loss))) => (Level::Bad, format!("{worst} {loss}")),
+        (Some(worst), _) => worst,
+    }
+}
+
+/// For example `1,200 records`.
+fn amount(count: u64, unit: &str) -> String {
+    format!("{} {unit}{}", grouped(count), if count == 1 { "" } else { "s" })
+}
+
+fn sum(of: &Value, keys: &[&str]) -> u64 {
+    keys.iter().map(|key| number(&of[*key])).sum()
+}
+
+/// Bad if a loss is recent, or so new that no check has seen it yet.
+fn loss_level(last_ns: Option<i64>, now_ns: i64) -> Level {
+    if last_ns.is_none_or(|last_ns| now_ns.saturating_sub(last_ns) < RECENT_NS) { Level::Bad } else { Level::Warn }
+}
+
+/// A time in UTC to the second. It has a date only if that is not today.
+fn moment(utc_ns: i64, now_ns: i64) -> String {
+    let (text, now) = (instant(utc_ns), instant(now_ns));
+    let (day, time) = (&text[..10], &text[11..19]);
+    if now.starts_with(day) { format!("{time} UTC") } else { format!("{day} {time} UTC") }
+}
+
+/// For example `since 13:30:05 UTC, last 4 s ago`.
+fn period(first_ns: Option<i64>, last_ns: Option<i64>, now_ns: i64) -> String {
+    let (Some(first_ns), Some(last_ns)) = (first_ns, last_ns) else { return "just now".into() };
+    let seconds = (now_ns.saturating_sub(last_ns) / NANOS_PER_SECOND).max(0) as u64;
+    format!("since {}, last {} ago", moment(first_ns, now_ns), lasting(seconds))
+}

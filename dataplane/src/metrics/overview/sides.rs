@@ -1,0 +1,93 @@
+//! Is each side alive, and which leads?
+
+use serde_json::Value;
+
+use super::{Answer, Level, Row, amount};
+use crate::metrics::fields::{items, number, word};
+use crate::metrics::number_text::{bucketed, grouped};
+use crate::metrics::rates::emitted;
+
+/// A side that lacks more than this share of the messages is a weak second copy. A few messages can still be on their way.
+const LACK_PERCENT_MAX: f64 = 1.0;
+const LACK_MESSAGES_MIN: u64 = 100;
+
+pub(super) fn answer(status: &Value) -> Option<Answer> {
+    let feeds = items(&status["capture"]["feeds"]);
+    let mut rows: Vec<Row> = feeds.iter().flat_map(sides).collect();
+    let count = rows.len();
+    rows.extend(ledger_source(status));
+    let mut if_good = match count {
+        0 => "The source is running.".to_string(),
+        _ if feeds.iter().all(|feed| feed["from_files"] == true) => "The sides are files.".into(),
+        1 => "The only side is live.".into(),
+        2 => "Both sides are live.".into(),
+        _ => format!("All {count} sides are live."),
+    };
+    if let [feed] = feeds
+        && let Some((leader, other, by_ns)) = lead(feed)
+    {
+        let [leader, other] = [leader, other].map(|side| word(&feed["sides"][side]));
+        if_good += &format!(" {leader} leads {other} by {}.", bucketed(by_ns));
+    }
+    let question = if count == 0 { "Is the source alive?" } else { "Is each side alive, and which leads?" };
+    (!rows.is_empty()).then(|| Answer::of("sides", question, rows, if_good))
+}
+
+/// Which of the first two sides is earlier, the other one, and by how many ns. It is the median of the streams' medians, by packets.
+fn lead(feed: &Value) -> Option<(usize, usize, i64)> {
+    let leads = items(&feed["report"]["streams"]).iter().map(|stream| &stream["lead_a_over_b"]);
+    let mut leads: Vec<(i64, u64)> =
+        leads.filter_map(|lead| Some((lead["p50_ns"].as_i64()?, number(&lead["samples"])))).collect();
+    leads.sort_unstable();
+    let (half, mut seen) = (leads.iter().map(|(_, samples)| samples).sum::<u64>() / 2, 0);
+    let (median_ns, _) = leads.into_iter().find(|(_, samples)| {
+        seen += samples;
+        seen > half
+    })?;
+    (median_ns != 0).then(|| if median_ns > 0 { (0, 1, median_ns) } else { (1, 0, median_ns.saturating_neg()) })
+}
+
+fn sides(feed: &Value) -> impl Iterator<Item = Row> {
+    let (lead, messages, count) = (lead(feed), emitted(feed), items(&feed["sides"]).len());
+    items(&feed["sides"]).iter().enumerate().map(move |(at, name)| {
+        let streams = items(&feed["report"]["streams"]);
+        let total = |key: &str| streams.iter().map(|stream| number(&stream["sides"][at][key])).sum::<u64>();
+        let lacks = total("lost");
+        let percent = 100.0 * lacks as f64 / messages.max(lacks).max(1) as f64;
+        let is_live = feed["sides_live"][at] == true;
+        let (level, mut state) = match (is_live, feed["from_files"] == true) {
+            (true, false) if count > 1 && lacks >= LACK_MESSAGES_MIN && percent > LACK_PERCENT_MAX => {
+                (Level::Warn, format!("live, but lacks {percent:.1} % of the messages"))
+            }
+            (true, _) => (Level::Good, "live".to_string()),
+            (false, true) => (Level::Good, "at its end".into()),
+            (false, false) if items(&feed["sides_live"]).contains(&Value::Bool(true)) => (Level::Warn, "silent".into()),
+            (false, false) => (Level::Bad, "silent".into()),
+        };
+        if let Some((_, _, by_ns)) = lead.filter(|(leader, ..)| *leader == at && level == Level::Good) {
+            state += &format!(", leads by {}", bucketed(by_ns));
+        }
+        let missed = format!("lacks {}", amount(lacks, "message"));
+        let detail = match messages {
+            0 => "no message yet".into(),
+            _ if count == 1 => missed,
+            _ => format!("delivered {:.1} % first, {missed}", 100.0 * total("wins") as f64 / messages as f64),
+        };
+        Row::new(level, format!("{} side {}", word(&feed["feed"]), word(name)), state, detail)
+    })
+}
+
+fn ledger_source(status: &Value) -> Option<Row> {
+    let ledger = status.get("ledger").filter(|ledger| ledger.is_object())?;
+    let has = |label: &str| items(&status["health"]["reasons"]).iter().any(|reason| reason["reason"] == label);
+    let (level, state) = match ledger["ended"].as_str() {
+        Some(end) => (if has("ledger_failed") { Level::Bad } else { Level::Warn }, end),
+        None if ledger["relay"]["connected"] == 0 => (Level::Bad, "not connected"),
+        None if has("ledger_silent") => (Level::Bad, "silent"),
+        None if has("ledger_not_begun") => (Level::Warn, "no ledger yet"),
+        None if has("ledger_old") => (Level::Warn, "catching up"),
+        None => (Level::Good, "running"),
+    };
+    let detail = format!("{}, latest ledger {}", word(&ledger["source"]), grouped(number(&ledger["latest"])));
+    Some(Row::new(level, "ledger source", state, detail))
+}

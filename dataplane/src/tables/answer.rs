@@ -1,0 +1,193 @@
+//! The rows of one table, straight from a store.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::cells::{Fields, Rows};
+use super::columns::Table;
+use super::filter::Filter;
+use super::layout::Layout;
+use super::schemas::Schemas;
+use crate::store::scan::Damage;
+use crate::store::{Answer, QueryResult, Selection, StoreError};
+
+/// Most rows of a batch, and about its most bytes.
+const BATCH_ROWS: usize = 128 * 1024;
+const BATCH_BYTES: usize = 32 << 20;
+/// Rows between two checks of the bytes.
+const CHECKED_ROWS: usize = 64;
+/// Records after which a step returns, also without a row. So the caller sees a signal, or a closed connection.
+const STEP_RECORDS: u64 = 1 << 20;
+
+/// The messages of one type in a store, as rows. They are complete if [`TableAnswer::step`] returns no damage and no error.
+///
+/// ```
+/// use sluice::store::{RecordMeta, Selection, SyncSettings, SyncStore};
+/// use sluice::history::{Schemas, TableAnswer, Value};
+/// use sluice::units::{Side, StreamId};
+///
+/// let folder = tempfile::tempdir()?;
+/// let mut store = SyncStore::create(folder.path(), SyncSettings::default())?;
+/// store.stream_begin_key(StreamId(0), "iex-tp/0x8003/1/0x42870000/r0");
+/// let trade = b"T\0\xc3\xdf\xf7\x05\xa2\x86\x6d\x14ZIEXT   \x64\0\0\0\x24\x1d\x0f\0\0\0\0\0\x96\x8f\x06\0\0\0\0\0";
+/// store.append(&RecordMeta::message(StreamId(0), Side::A, 1, 0), trade)?;
+/// store.close()?;
+///
+/// let (all, symbols) = (Selection::default(), ["ZIEXT".to_string()]);
+/// let (mut trades, mut shares) = (TableAnswer::open(folder.path(), &all, &Schemas::default(), "trade", &symbols)?, 0);
+/// while let Some(step) = trades.step()? {
+///     step.map_err(|damage| damage.to_string())?;
+///     for (name, value) in trades.rows().flatten() {
+///         if let ("size", Value::Integer(size)) = (name, value) {
+///             shares += size;
+///         }
+///     }
+/// }
+/// assert_eq!(shares, 100);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub struct TableAnswer {
+    answer: Answer,
+    filter: Filter,
+    layout: Arc<Layout>,
+    table: usize,
+    rows: Rows,
+    rows_left: u64,
+    records: u64,
+    /// It comes after the rows before it.
+    damage: Option<Box<Damage>>,
+    is_at_end: bool,
+}
+
+impl TableAnswer {
+    /// Opens the table with this name. If `symbols` is not empty, it has only the messages that name one of them.
+    ///
+    /// # Errors
+    /// Those of [`Answer::open`]. [`StoreError::Unsupported`] if there is no such table, or if it has no symbols.
+    pub fn open(
+        store: &Path,
+        selection: &Selection,
+        schemas: &Schemas,
+        table: &str,
+        symbols: &[String],
+    ) -> Result<TableAnswer, StoreError> {
+        let selection = Selection { unplaced: selection.unplaced || table == "unplaced", ..selection.clone() };
+        let answer = Answer::open(store, &selection)?;
+        let filter = Filter::new((store, &selection, &answer), schemas, Some(table), symbols)?;
+        let (layout, table) = (filter.layout().clone(), filter.table().expect("a table is named"));
+        let rows = Rows::new(&layout.tables[table]);
+        Ok(TableAnswer {
+            answer,
+            filter,
+            layout,
+            table,
+            rows,
+            rows_left: u64::MAX,
+            records: 0,
+            damage: None,
+            is_at_end: false,
+        })
+    }
+
+    /// Reads the next rows, which can be none. Or returns selected records that the store cannot give. `None` at the end.
+    ///
+    /// # Errors
+    /// As [`Answer::step`].
+    pub fn step(&mut self) -> Result<Option<Result<usize, Box<Damage>>>, StoreError> {
+        self.rows.clear();
+        if let Some(damage) = self.damage.take() {
+            return Ok(Some(Err(damage)));
+        }
+        if self.is_at_end || self.rows_left == 0 {
+            return Ok(self.filter.doubt().map(|doubt| Err(Box::new(doubt))));
+        }
+        let (mut checked, last) = (0, self.records + STEP_RECORDS);
+        while self.records < last && self.rows_left > 0 {
+            let found = match self.answer.step()? {
+                Some(QueryResult::Record(found)) => found,
+                Some(QueryResult::Damage(damage)) => {
+                    self.damage = Some(damage);
+                    break;
+                }
+                None => {
+                    self.is_at_end = true;
+                    break;
+                }
+            };
+            self.records += 1;
+            self.filter.select(
+                &found,
+                #[inline(always)]
+                |stream, part| {
+                    if let Some(left) = self.rows_left.checked_sub(1) {
+                        self.rows_left = left;
+                        stream.append(&found.header, part, &mut self.rows);
+                    }
+                },
+            )?;
+            if self.rows.len() >= checked + CHECKED_ROWS {
+                checked = self.rows.len();
+                if checked >= BATCH_ROWS || self.rows.bytes() >= BATCH_BYTES {
+                    break;
+                }
+            }
+        }
+        Ok(Some(Ok(self.rows.len())))
+    }
+
+    /// The rows of the last step.
+    pub fn rows(&self) -> impl Iterator<Item = Fields<'_>> {
+        (0..self.rows.len()).map(|row| self.rows.fields(self.table(), row, 0))
+    }
+
+    /// The messages that the feed has lost among the records so far. They can be of any table.
+    pub fn lost(&self) -> u64 {
+        self.filter.lost()
+    }
+
+    /// The names of all tables of the store.
+    pub fn tables(&self) -> Vec<String> {
+        self.layout.names()
+    }
+
+    pub(super) fn table(&self) -> &Table {
+        &self.layout.tables[self.table]
+    }
+}
+
+#[cfg(feature = "arrow")]
+impl TableAnswer {
+    /// The columns as a schema of Arrow.
+    pub fn arrow_schema(&self) -> arrow_schema::SchemaRef {
+        super::formats::arrow::Form::Common.schema(self.table())
+    }
+
+    /// Takes the rows of the last step, as a batch of Arrow.
+    pub fn take_batch(&mut self) -> arrow_array::RecordBatch {
+        let rows = self.take_rows();
+        super::formats::arrow::Form::Common.batch(self.table(), rows)
+    }
+
+    pub(super) fn take_rows(&mut self) -> Rows {
+        let empty = Rows::new(self.table());
+        std::mem::replace(&mut self.rows, empty)
+    }
+}
+
+#[cfg(feature = "cli")]
+impl TableAnswer {
+    /// Ends the answer after this many rows.
+    pub(crate) fn limit(&mut self, rows: Option<u64>) {
+        self.rows_left = rows.unwrap_or(u64::MAX);
+    }
+
+    /// The records that it has read.
+    pub(crate) fn records(&self) -> u64 {
+        self.records
+    }
+
+    /// The answer that has the records.
+    pub(crate) fn source(&mut self) -> &mut Answer {
+        &mut self.answer
+    }
+}

@@ -1,0 +1,83 @@
+//! The fields of single records, such as those of a live feed.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use super::cells::{Fields, Rows};
+use super::columns::OWN;
+use super::layout::Layout;
+use super::schemas::{BuiltIn, Schemas};
+use super::stream::Stream;
+use crate::store::RecordKind;
+
+/// Most streams that it remembers. Then it begins again.
+const STREAMS_MAX: usize = 4_096;
+
+/// A layout, and the memory for one row of each of its tables.
+struct Prepared {
+    built_in: Option<BuiltIn>,
+    layout: Arc<Layout>,
+    rows: Vec<Option<Rows>>,
+}
+
+/// Decodes one record at a time, with the columns of the tables.
+///
+/// ```
+/// use sluice::history::{Decoder, Schemas, Value};
+///
+/// // The example of a trade in IEX's specification of TOPS 1.6.
+/// let body = b"T\0\xc3\xdf\xf7\x05\xa2\x86\x6d\x14ZIEXT   \x64\0\0\0\x24\x1d\x0f\0\0\0\0\0\x96\x8f\x06\0\0\0\0\0";
+/// let (mut decoder, mut prices) = (Decoder::new(Schemas::default()), Vec::new());
+/// decoder.decode("iex-tp/0x8003/1/0x42870000/r0", body, |table, mut fields| {
+///     if let Some((_, Value::Decimal(digits, scale))) = fields.find(|(name, _)| *name == "price") {
+///         prices.push((table.to_string(), digits, scale));
+///     }
+/// });
+/// assert_eq!(prices, [("trade".into(), 990_500, 4)]);
+/// ```
+pub struct Decoder {
+    schemas: Schemas,
+    prepared: Vec<Prepared>,
+    /// By key, with a place in `prepared`.
+    streams: HashMap<String, (Stream, usize)>,
+}
+
+impl Decoder {
+    /// A decoder for these schemas, and for IEX and ITCH 5.0.
+    pub fn new(schemas: Schemas) -> Decoder {
+        Decoder { schemas, prepared: Vec::new(), streams: HashMap::new() }
+    }
+
+    /// Calls `each` with the table and the fields of each message in the body of a record. `key` is that of its stream.
+    ///
+    /// Bytes that it cannot decode have the table `other`, and the fields `reason` and `body`.
+    pub fn decode(&mut self, key: &str, body: &[u8], mut each: impl FnMut(&str, Fields<'_>)) {
+        if !self.streams.contains_key(key) {
+            self.prepare(key);
+        }
+        let (stream, place) = &self.streams[key];
+        let Prepared { layout, rows, .. } = &mut self.prepared[*place];
+        stream.parts(layout, RecordKind::Message, body, |part| {
+            let place = stream.table(&part);
+            let table = &layout.tables[place];
+            let rows = rows[place].get_or_insert_with(|| Rows::new(table));
+            rows.clear();
+            stream.append_fields(body.len() as u32, &part, rows);
+            each(&table.name, rows.fields(table, 0, OWN));
+        });
+    }
+
+    fn prepare(&mut self, key: &str) {
+        if self.streams.len() == STREAMS_MAX {
+            self.streams.clear();
+        }
+        let stream = Stream::new(key);
+        let built_in = stream.built_in;
+        let place = self.prepared.iter().position(|known| known.built_in == built_in).unwrap_or_else(|| {
+            let layout = Arc::new(Layout::new(&self.schemas, built_in.as_slice()));
+            self.prepared.push(Prepared { built_in, rows: layout.tables.iter().map(|_| None).collect(), layout });
+            self.prepared.len() - 1
+        });
+        self.streams.insert(key.into(), (stream, place));
+    }
+}

@@ -1,0 +1,157 @@
+//! Selects messages by their table and their symbol, and counts those that it cannot judge.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::columns::{Column, Table};
+use super::layout::Layout;
+use super::message::Unread;
+use super::schemas::{BuiltIn, Schemas};
+use super::stream::{Part, Stream};
+use super::streams::Streams;
+use super::symbols::{Symbols, Verdict};
+use crate::store::scan::Damage;
+use crate::store::{Answer, FLAG_LATE_FILL, FoundRecord, RecordKind, Selection, StoreError, StreamInfo};
+use crate::units::counted;
+
+const SYMBOLS_MAX: usize = 1_000;
+
+/// The tables that a store with these streams can have.
+#[cfg(feature = "cli")]
+pub(crate) fn table_names(schemas: &Schemas, streams: &[StreamInfo]) -> Vec<String> {
+    Layout::new(schemas, &BuiltIn::needed(streams)).names()
+}
+
+pub(crate) struct Filter {
+    store: PathBuf,
+    infos: Vec<StreamInfo>,
+    streams: Streams,
+    table: Option<usize>,
+    symbols: Option<Symbols>,
+    /// Messages that may be selected ones: those that could not be read, and those whose number has no definition.
+    unread: u64,
+    undefined: u64,
+    /// Messages in the gaps, and those that came later.
+    lost: u64,
+    filled: u64,
+}
+
+impl Filter {
+    /// A filter for the records of `answer`, which has this `selection` of `store`.
+    pub(crate) fn new(
+        (store, selection, answer): (&Path, &Selection, &Answer),
+        schemas: &Schemas,
+        table: Option<&str>,
+        symbols: &[String],
+    ) -> Result<Filter, StoreError> {
+        let refusal = |what: String| Err(StoreError::Unsupported(what));
+        let layout = Arc::new(Layout::new(schemas, &BuiltIn::needed(answer.streams())));
+        let table = table.map(|name| layout.find(name)).transpose()?;
+        let has_symbols = |table: &Table| table.columns.iter().any(Column::names_instrument);
+        match table.map(|place| &layout.tables[place]) {
+            _ if symbols.is_empty() => {}
+            _ if symbols.len() > SYMBOLS_MAX => return refusal(format!("give at most {SYMBOLS_MAX} symbols")),
+            Some(table) if !has_symbols(table) => {
+                return refusal(format!("the table {} names no instrument: leave out the symbol", table.name));
+            }
+            None if !layout.tables.iter().any(has_symbols) => {
+                return refusal("sluice knows no symbol in this feed: give the venue's SBE schema".into());
+            }
+            _ => {}
+        }
+        let symbols =
+            (!symbols.is_empty()).then(|| Symbols::new(store, answer, selection.time, layout.clone(), symbols));
+        let (infos, streams) = (answer.streams().to_vec(), Streams::new(store, layout));
+        Ok(Filter { store: store.into(), infos, streams, table, symbols, unread: 0, undefined: 0, lost: 0, filled: 0 })
+    }
+
+    pub(super) fn layout(&self) -> &Arc<Layout> {
+        &self.streams.layout
+    }
+
+    pub(super) fn table(&self) -> Option<usize> {
+        self.table
+    }
+
+    /// Calls `each` with the selected messages of a record.
+    #[inline(always)]
+    pub(super) fn select(
+        &mut self,
+        found: &FoundRecord<'_>,
+        mut each: impl FnMut(&Stream, &Part<'_>),
+    ) -> Result<(), StoreError> {
+        let header = &found.header;
+        if matches!(header.kind, RecordKind::Gap | RecordKind::Lost) {
+            let more = header.sequence_last(found.body).saturating_sub(header.sequence);
+            self.lost = self.lost.saturating_add(more).saturating_add(1);
+        }
+        self.filled += u64::from(header.kind == RecordKind::Message && header.flags & FLAG_LATE_FILL != 0);
+        let (stream, layout) = self.streams.get(found.stream, &self.infos)?;
+        let mut result = Ok(());
+        stream.parts(
+            layout,
+            header.kind,
+            found.body,
+            #[inline(always)]
+            |part| {
+                let is_of_table = self.table.is_none_or(|table| table == stream.table(&part));
+                let verdict = match (&part.message, &mut self.symbols) {
+                    (_, None) if is_of_table => Verdict::Yes,
+                    (Ok(message), Some(symbols)) if is_of_table => {
+                        let mut verdict = Verdict::No;
+                        message.instruments(|instrument| {
+                            match symbols.verdict(stream, &instrument, header.capture_ns) {
+                                Ok(own) => verdict = verdict.max(own),
+                                Err(error) => result = Err(error),
+                            }
+                        });
+                        verdict
+                    }
+                    (Ok(_), _) => Verdict::No,
+                    (Err(unread), _) => {
+                        let may_be_of_table = matches!(unread, Unread::Bad(of) if of.is_none() || *of == self.table);
+                        self.unread += u64::from(is_of_table || may_be_of_table);
+                        Verdict::No
+                    }
+                };
+                match verdict {
+                    Verdict::Yes => each(stream, &part),
+                    Verdict::Unknown => self.undefined += 1,
+                    Verdict::No => {}
+                }
+            },
+        );
+        result
+    }
+
+    /// Whether a record has a selected message. A gap is kept, because it can hide one.
+    #[cfg(feature = "cli")]
+    pub(crate) fn keeps(&mut self, found: &FoundRecord<'_>) -> Result<bool, StoreError> {
+        let mut is_kept = matches!(found.header.kind, RecordKind::Gap | RecordKind::Lost);
+        self.select(found, |_, _| is_kept = true)?;
+        Ok(is_kept)
+    }
+
+    /// The messages so far that it could not judge. Each is returned once.
+    pub(crate) fn doubt(&mut self) -> Option<Damage> {
+        let (count, why) = match (self.unread, self.undefined, &self.symbols) {
+            (1.., ..) => (std::mem::take(&mut self.unread), "could not be decoded (see the table \"other\")".into()),
+            (_, 1.., Some(symbols)) => {
+                let wanted = symbols.wanted().join(" or ");
+                let why = format!(
+                    "may be of {}: the store defines neither the symbol nor their numbers",
+                    wanted.escape_debug()
+                );
+                (std::mem::take(&mut self.undefined), why)
+            }
+            _ => return None,
+        };
+        let what = format!("{} {why}", counted(count, "message"));
+        Some(Damage { file: self.store.clone(), offset: 0, bytes: 0, what, records: None, lost: Vec::new() })
+    }
+
+    /// The messages that are missing in the gaps among the records so far.
+    pub(crate) fn lost(&self) -> u64 {
+        self.lost.saturating_sub(self.filled)
+    }
+}

@@ -1,0 +1,14 @@
+//! The rows of a table as CSV, JSON lines, Parquet or Arrow.
+//!
+//! May use: `tables`, `feed`. Never does: choose rows.
+
+#[cfg(feature = "arrow")]
+pub(super) mod arrow;
+#[cfg(all(feature = "cli", feature = "parquet"))]
+mod labels;
+#[cfg(feature = "cli")]
+pub(crate) mod output;
+#[cfg(all(feature = "cli", feature = "parquet"))]
+pub(super) mod parquet;
+#[cfg(feature = "cli")]
+pub(crate) mod text;

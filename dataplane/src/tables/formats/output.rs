@@ -1,0 +1,126 @@
+//! Writes the rows of an answer in one of the formats.
+
+use std::io::{self, Write};
+
+#[cfg(feature = "parquet")]
+use arrow_ipc::writer::{FileWriter, StreamWriter};
+
+#[cfg(feature = "parquet")]
+use super::parquet::{OpenGroup, ParquetFile};
+use super::text::{csv_line, json_object};
+use crate::tables::TableAnswer;
+#[cfg(feature = "parquet")]
+use crate::tables::cells::Rows;
+
+/// Lines are written in pieces of about this size.
+const TEXT_BYTES: usize = 64 << 10;
+/// Rows are collected for a row group until they have this many bytes in memory.
+#[cfg(feature = "parquet")]
+const GROUP_BYTES: usize = 16 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TableFormat {
+    Csv,
+    /// With `as_text`, decimals and 64-bit integers are strings.
+    Jsonl {
+        as_text: bool,
+    },
+    Parquet,
+    Arrow,
+    ArrowFile,
+}
+
+/// Without [`TableOutput::finish`], the output has no end.
+pub(crate) enum TableOutput<W: Write + Send> {
+    /// With the lines that wait. The header waits for the first row.
+    Text(W, Vec<u8>, TableFormat),
+    #[cfg(feature = "parquet")]
+    Parquet(Box<ParquetFile<W>>, Vec<Rows>),
+    #[cfg(feature = "parquet")]
+    Arrow(Box<StreamWriter<W>>),
+    #[cfg(feature = "parquet")]
+    ArrowFile(Box<FileWriter<W>>),
+}
+
+impl<W: Write + Send> TableOutput<W> {
+    pub fn new(format: TableFormat, answer: &TableAnswer, out: W) -> io::Result<TableOutput<W>> {
+        Ok(match format {
+            TableFormat::Csv => {
+                let names: Vec<&str> = answer.table().columns.iter().map(|column| column.name.as_str()).collect();
+                TableOutput::Text(out, format!("{}\n", names.join(",")).into(), format)
+            }
+            TableFormat::Jsonl { .. } => TableOutput::Text(out, Vec::new(), format),
+            #[cfg(feature = "parquet")]
+            TableFormat::Parquet => TableOutput::Parquet(Box::new(ParquetFile::new(answer.table(), out)?), Vec::new()),
+            #[cfg(feature = "parquet")]
+            TableFormat::Arrow => {
+                TableOutput::Arrow(Box::new(StreamWriter::try_new(out, &answer.arrow_schema()).map_err(io_error)?))
+            }
+            #[cfg(feature = "parquet")]
+            TableFormat::ArrowFile => {
+                TableOutput::ArrowFile(Box::new(FileWriter::try_new(out, &answer.arrow_schema()).map_err(io_error)?))
+            }
+            #[cfg(not(feature = "parquet"))]
+            _ => return Err(io::Error::other("this build has no Parquet and no Arrow: build with --features parquet")),
+        })
+    }
+
+    /// Writes the rows of the answer's last step.
+    pub fn write(&mut self, answer: &mut TableAnswer) -> io::Result<()> {
+        match self {
+            TableOutput::Text(out, lines, format) => {
+                for row in answer.rows() {
+                    if let TableFormat::Jsonl { as_text } = *format {
+                        json_object(lines, row, as_text);
+                        lines.push(b'\n');
+                    } else {
+                        csv_line(lines, row);
+                    }
+                    if lines.len() >= TEXT_BYTES {
+                        out.write_all(lines)?;
+                        lines.clear();
+                    }
+                }
+                out.write_all(lines).map(|()| lines.clear())
+            }
+            #[cfg(feature = "parquet")]
+            TableOutput::Parquet(file, waiting) => {
+                waiting.push(answer.take_rows());
+                if waiting.iter().map(Rows::bytes).sum::<usize>() < GROUP_BYTES {
+                    return Ok(());
+                }
+                file.add(OpenGroup::new(answer.table(), std::mem::take(waiting))?.close()?)
+            }
+            #[cfg(feature = "parquet")]
+            TableOutput::Arrow(writer) => writer.write(&answer.take_batch()).map_err(io_error),
+            #[cfg(feature = "parquet")]
+            TableOutput::ArrowFile(writer) => writer.write(&answer.take_batch()).map_err(io_error),
+        }
+    }
+
+    pub fn finish(self, _answer: &TableAnswer) -> io::Result<()> {
+        let mut out = match self {
+            TableOutput::Text(mut out, lines, _) => out.write_all(&lines).map(|()| out)?,
+            #[cfg(feature = "parquet")]
+            TableOutput::Parquet(mut file, waiting) => {
+                if !waiting.is_empty() {
+                    file.add(OpenGroup::new(_answer.table(), waiting)?.close()?)?;
+                }
+                file.finish()?
+            }
+            #[cfg(feature = "parquet")]
+            TableOutput::Arrow(writer) => writer.into_inner().map_err(io_error)?,
+            #[cfg(feature = "parquet")]
+            TableOutput::ArrowFile(writer) => writer.into_inner().map_err(io_error)?,
+        };
+        out.flush()
+    }
+}
+
+#[cfg(feature = "parquet")]
+fn io_error(error: arrow_schema::ArrowError) -> io::Error {
+    match error {
+        arrow_schema::ArrowError::IoError(_, source) => source,
+        error => io::Error::other(error),
+    }
+}

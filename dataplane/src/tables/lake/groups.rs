@@ -1,0 +1,75 @@
+//! The place of each multicast group in the keys of streams, as each box has it: `/g3` is the third.
+//!
+//! A capture file has no list of its groups. If it lacks a channel, the others must still keep their names.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use super::{Lake, LakeError};
+use crate::store::streams::groups::of_answer;
+use crate::store::{Answer, StoreError, parse_key};
+
+pub(crate) type Places = BTreeMap<SocketAddr, u16>;
+
+/// The places in a store, for the protocols in which only the group names a stream.
+pub(crate) fn places_in(answer: &mut Answer) -> Places {
+    let place = |key: &str| {
+        parse_key(key).filter(|(session, _)| session.protocol.by_group()).map(|(session, _)| session.group())
+    };
+    let places: Vec<Option<u16>> = answer.streams().iter().map(|stream| place(&stream.key)).collect();
+    if places.iter().all(Option::is_none) {
+        return Places::new();
+    }
+    let streams = places.into_iter().zip(of_answer(answer)).filter_map(|(place, groups)| Some((place?, groups)));
+    streams.flat_map(|(place, groups)| groups.sides().map(move |(_, group)| (group, place))).collect()
+}
+
+/// What a lake knows of the groups of a feed.
+#[derive(Default)]
+pub(crate) struct KnownGroups {
+    /// Of one box, and of all.
+    pub own: Places,
+    pub all: Places,
+}
+
+impl KnownGroups {
+    /// A group that has another place in the lake.
+    pub fn moved(&self, places: &Places) -> Option<SocketAddr> {
+        places
+            .iter()
+            .find(|(group, place)| self.all.get(group).is_some_and(|known| known != *place))
+            .map(|(group, _)| *group)
+    }
+}
+
+impl Lake {
+    pub fn groups(&self, box_name: &str) -> Result<KnownGroups, LakeError> {
+        let (mut known, own) = (KnownGroups::default(), format!("{box_name}.json"));
+        let (mut names, _) = self.place.list_folder(&self.own("groups"))?;
+        // The box's own places count, if the boxes differ.
+        names.sort_by_key(|name| (*name == own, name.clone()));
+        for name in names.iter().filter(|name| name.ends_with(".json")) {
+            let key = self.own(&format!("groups/{name}"));
+            let Some(bytes) = self.place.get(&key)? else { continue };
+            let places: Places = serde_json::from_slice(&bytes).map_err(|error| {
+                let next = "restore it; or delete it, and first convert a capture or a store that has all channels";
+                StoreError::Unsupported(format!("{} is damaged ({error}): {next}", self.place.name(&key)))
+            })?;
+            known.all.extend(&places);
+            if *name == own {
+                known.own = places;
+            }
+        }
+        Ok(known)
+    }
+
+    /// Adds places to those of a box.
+    pub fn keep_groups(&self, box_name: &str, known: &KnownGroups, places: Places) -> Result<(), LakeError> {
+        let places: Places = known.own.clone().into_iter().chain(places).collect();
+        if places != known.own {
+            let bytes = serde_json::to_vec_pretty(&places).expect("places are plain data");
+            self.place.put(&self.own(&format!("groups/{box_name}.json")), bytes)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,296 @@
+//! The work of one thread: decodes a slice of a segment, and encodes its larger tables.
+//!
+//! The slices do not depend on the number of threads. So each machine writes the same bytes.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use foldhash::HashMap;
+
+use crate::store::scan::{Damage, ScanMode};
+use crate::store::{FoundRecord, QueryResult, Reader, RecordKind, Select, StoreError, StreamInfo};
+use crate::tables::cells::Rows;
+use crate::tables::columns::{OTHER, Table};
+use crate::tables::formats::parquet::{Group, OpenGroup};
+use crate::tables::layout::Layout;
+use crate::tables::stream::send_time;
+use crate::tables::streams::Streams;
+use crate::units::NANOS_PER_SECOND;
+
+/// Records of a slice.
+const RECORDS: u64 = 256 * 1024;
+/// A slice is passed on in portions if it has more bytes of messages, or more pieces.
+const PORTION_BYTES: usize = 12 << 20;
+const PORTION_PIECES: usize = 1_024;
+/// Fewer rows wait for those of the next slices, because each row group has its own dictionaries.
+const GROUP_ROWS_MIN: usize = 16 * 1024;
+/// Rows are encoded in batches of this size, while they are in the cache of the CPU.
+const BATCH_ROWS: usize = 2 * 1024;
+pub(super) const DAY_NS: i64 = 86_400 * NANOS_PER_SECOND;
+
+/// The arrival indexes of the slices of a segment. The first and the last one are open, so that they meet all damage.
+pub(super) fn slices((first, last): (u64, u64)) -> impl Iterator<Item = (u64, u64)> + Clone {
+    let count = last.saturating_sub(first) / RECORDS + 1;
+    let begin = move |slice: u64| if slice == 0 { 0 } else { first + slice * RECORDS };
+    (0..count).map(move |slice| (begin(slice), if slice + 1 == count { u64::MAX } else { begin(slice + 1) - 1 }))
+}
+
+/// Rows of one table and one day. Days count from 1970.
+pub(super) struct Piece {
+    pub table: usize,
+    pub day: i64,
+    pub rows: usize,
+    pub content: Content,
+}
+
+pub(super) enum Content {
+    Few(Vec<Rows>),
+    Encoded(Group),
+}
+
+struct OpenPiece {
+    table: usize,
+    day: i64,
+    batch: Rows,
+    /// The rows of the earlier batches. They wait until they are enough for a group.
+    rows: usize,
+    waiting: Vec<Rows>,
+    group: Option<OpenGroup>,
+}
+
+impl OpenPiece {
+    /// Begins a batch with room for this many rows.
+    #[inline(never)]
+    fn end_batch(&mut self, table: &Table, room: usize) -> io::Result<()> {
+        let batch = std::mem::replace(&mut self.batch, Rows::with_room(table, room));
+        self.rows += batch.len();
+        if let Some(group) = &mut self.group {
+            return group.add(table, batch);
+        }
+        self.waiting.push(batch);
+        if self.rows >= GROUP_ROWS_MIN {
+            self.group = Some(OpenGroup::new(table, std::mem::take(&mut self.waiting))?);
+        }
+        Ok(())
+    }
+
+    fn close(mut self, table: &Table) -> io::Result<Piece> {
+        if self.batch.len() > 0 {
+            self.end_batch(table, 0)?;
+        }
+        let content = self.group.map_or(Ok(Content::Few(self.waiting)), |group| group.close().map(Content::Encoded))?;
+        Ok(Piece { table: self.table, day: self.day, rows: self.rows, content })
+    }
+}
+
+fn not_encoded(table: &Table, source: io::Error) -> StoreError {
+    StoreError::io("encode the table", Path::new(&table.name), source)
+}
+
+/// Sequences without a hole, in one stream and one day.
+#[derive(Clone, Copy)]
+pub(super) struct Unbroken {
+    pub day: i64,
+    pub first: u64,
+    pub last: u64,
+    /// Send times, or capture times if there are none.
+    pub first_ns: i64,
+    pub last_ns: i64,
+}
+
+impl Unbroken {
+    /// False if `next` does not continue it.
+    #[inline(always)]
+    pub fn extend(&mut self, next: &Unbroken) -> bool {
+        let follows = self.day == next.day && self.last.checked_add(1) == Some(next.first);
+        if follows {
+            (self.last, self.first_ns) = (next.last, self.first_ns.min(next.first_ns));
+            self.last_ns = self.last_ns.max(next.last_ns);
+        }
+        follows
+    }
+}
+
+/// A number and its symbol.
+pub(super) struct Definition {
+    /// The stream in which it holds; empty for all streams.
+    pub scope: String,
+    pub day: i64,
+    /// The send time if there is one, because all boxes have the same.
+    pub ns: i64,
+    pub number: i128,
+    pub symbol: Vec<u8>,
+}
+
+/// The result of a slice, or of a part of it.
+#[derive(Default)]
+pub(super) struct Portion {
+    pub pieces: Vec<Piece>,
+    /// With the keys of their streams.
+    pub ranges: Vec<(String, Unbroken)>,
+    pub definitions: Vec<Definition>,
+    pub damage: Vec<Damage>,
+    pub records: u64,
+    /// The rows of the table `other`, by their reason.
+    pub unread: [u64; 4],
+    pub ends_slice: bool,
+}
+
+/// One thread's reader of one segment.
+pub(super) struct SliceReader {
+    reader: Reader,
+    open: OpenPortion,
+}
+
+struct OpenPortion {
+    infos: Vec<StreamInfo>,
+    streams: Streams,
+    portion: Portion,
+    bytes: usize,
+    /// The rows of each table and day, and their places in this list.
+    pieces: Vec<OpenPiece>,
+    places: HashMap<(usize, i64), usize>,
+    /// The day of the last record, its times, and the places of its tables.
+    day: i64,
+    day_ns: Range<i64>,
+    of_day: Vec<Option<usize>>,
+    /// By stream.
+    ranges: Vec<Option<Unbroken>>,
+    /// For each stream and number, the place of the last definition in the portion.
+    defined: HashMap<(Option<usize>, i128), usize>,
+}
+
+impl SliceReader {
+    pub fn open(segment: &Path, layout: &Arc<Layout>) -> Result<SliceReader, StoreError> {
+        let mut reader = Reader::open_part(segment, ScanMode::Index, None)?;
+        reader.selects_both = true;
+        let open = OpenPortion {
+            infos: reader.streams().to_vec(),
+            streams: Streams::new(segment, Arc::clone(layout)),
+            portion: Portion::default(),
+            bytes: 0,
+            pieces: Vec::new(),
+            places: HashMap::default(),
+            day: 0,
+            day_ns: 0..0,
+            of_day: vec![None; layout.tables.len()],
+            ranges: vec![None; reader.streams().len()],
+            defined: HashMap::default(),
+        };
+        Ok(SliceReader { reader, open })
+    }
+
+    /// Passes the portions of a slice to `send`, until it returns false.
+    pub fn read(
+        &mut self,
+        (first, last): (u64, u64),
+        mut send: impl FnMut(Portion) -> bool,
+    ) -> Result<bool, StoreError> {
+        let (mut query, open) = (self.reader.query(Select::Arrival { first, last }), &mut self.open);
+        while let Some(result) = query.step()? {
+            match result {
+                QueryResult::Record(found) => {
+                    open.add(&found)?;
+                    query.rest_of_chunk(|found| open.add(found))?;
+                }
+                QueryResult::Damage(damage) => open.portion.damage.push(*damage),
+            }
+            if (open.bytes >= PORTION_BYTES || open.pieces.len() >= PORTION_PIECES) && !send(open.close()?) {
+                return Ok(false);
+            }
+        }
+        Ok(send(Portion { ends_slice: true, ..open.close()? }))
+    }
+}
+
+impl OpenPortion {
+    #[inline(never)]
+    fn add(&mut self, found: &FoundRecord<'_>) -> Result<(), StoreError> {
+        let header = &found.header;
+        self.portion.records += 1;
+        if !header.kind.is_data() {
+            return Ok(());
+        }
+        // By the send time, all boxes put a message into the same day.
+        let ns = send_time(header).unwrap_or(header.capture_ns);
+        if !self.day_ns.contains(&ns) {
+            self.day = ns.div_euclid(DAY_NS);
+            self.day_ns = self.day.saturating_mul(DAY_NS)..(self.day + 1).saturating_mul(DAY_NS);
+            self.of_day.fill(None);
+        }
+        let day = self.day;
+        if header.kind == RecordKind::Message {
+            let own = Unbroken { day, first: header.sequence, last: header.sequence, first_ns: ns, last_ns: ns };
+            let range = &mut self.ranges[found.stream];
+            if !range.as_mut().is_some_and(|range| range.extend(&own)) {
+                self.portion
+                    .ranges
+                    .extend(range.replace(own).map(|range| (self.infos[found.stream].key.clone(), range)));
+            }
+        }
+        let (stream, layout) = self.streams.get(found.stream, &self.infos)?;
+        let mut result = Ok(());
+        stream.parts(
+            layout,
+            header.kind,
+            found.body,
+            #[inline(always)]
+            |part| {
+                let table = stream.table(&part);
+                let place = match self.of_day[table] {
+                    Some(place) => place,
+                    None => *self.of_day[table].insert(*self.places.entry((table, day)).or_insert_with(|| {
+                        let batch = Rows::new(&layout.tables[table]);
+                        self.pieces.push(OpenPiece { table, day, batch, rows: 0, waiting: Vec::new(), group: None });
+                        self.pieces.len() - 1
+                    })),
+                };
+                let piece = &mut self.pieces[place];
+                stream.append(header, &part, &mut piece.batch);
+                if piece.batch.len() == BATCH_ROWS
+                    && let Err(source) = piece.end_batch(&layout.tables[table], BATCH_ROWS)
+                {
+                    result = Err(not_encoded(&layout.tables[table], source));
+                }
+                self.bytes += part.bytes.len();
+                match &part.message {
+                    Ok(message) if message.template.defines => message.instruments(|instrument| {
+                        let (Some(symbol), Some((number, by_stream))) = (instrument.symbol, instrument.number) else {
+                            return;
+                        };
+                        let all = &mut self.portion.definitions;
+                        let known =
+                            self.defined.entry((by_stream.then_some(found.stream), number)).or_insert(usize::MAX);
+                        if all.get(*known).is_none_or(|known| known.symbol != symbol) {
+                            *known = all.len();
+                            let scope = if by_stream { stream.name.clone() } else { String::new() };
+                            all.push(Definition { scope, day, ns, number, symbol: symbol.into() });
+                        }
+                    }),
+                    Err(unread) if table == OTHER => self.portion.unread[unread.place()] += 1,
+                    _ => {}
+                }
+            },
+        );
+        result
+    }
+
+    fn close(&mut self) -> Result<Portion, StoreError> {
+        let mut portion = std::mem::take(&mut self.portion);
+        let open = self.infos.iter().zip(&mut self.ranges);
+        portion.ranges.extend(
+            open.filter_map(|(info, range)| Some((range.take()?, info))).map(|(range, info)| (info.key.clone(), range)),
+        );
+        for piece in self.pieces.drain(..) {
+            let table = &self.streams.layout.tables[piece.table];
+            portion.pieces.push(piece.close(table).map_err(|source| not_encoded(table, source))?);
+        }
+        self.places.clear();
+        self.defined.clear();
+        self.of_day.fill(None);
+        self.bytes = 0;
+        Ok(portion)
+    }
+}

@@ -1,0 +1,100 @@
+//! One temporary file for all Parquet files of a segment. It has no name, so a crash leaves nothing.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::LakeError;
+use crate::disk::location::{Location, locked};
+use crate::store::StoreError;
+use crate::sys::file;
+
+pub(super) struct Spool {
+    file: File,
+    end: AtomicU64,
+    /// For messages.
+    pub directory: PathBuf,
+}
+
+impl Spool {
+    /// In the destination's directory. In that of `TMPDIR` for a bucket, or if the file system has no files without a name.
+    pub fn new(place: &Location) -> Result<Arc<Spool>, StoreError> {
+        let create = |directory: PathBuf| match file::create_nameless(&directory) {
+            Ok(file) => Ok(Arc::new(Spool { file, end: AtomicU64::new(0), directory })),
+            Err(source) => Err(StoreError::io("create a temporary file in", &directory, source)),
+        };
+        let own = place.directory().and_then(|directory| create(directory.into()).ok());
+        own.map_or_else(|| create(std::env::temp_dir()), Ok)
+    }
+
+    pub fn failed(&self, source: io::Error) -> StoreError {
+        StoreError::io("write a temporary file in", &self.directory, source)
+    }
+}
+
+/// One file in the spool.
+pub(super) struct Spooled {
+    spool: Arc<Spool>,
+    extents: Vec<Range<u64>>,
+}
+
+impl Spooled {
+    pub fn new(spool: &Arc<Spool>) -> Spooled {
+        Spooled { spool: Arc::clone(spool), extents: Vec::new() }
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.extents.iter().map(|extent| extent.end - extent.start).sum()
+    }
+
+    fn copy_to(&self, to: &mut File) -> io::Result<()> {
+        let mut from = &self.spool.file;
+        for extent in &self.extents {
+            from.seek(SeekFrom::Start(extent.start))?;
+            io::copy(&mut from.take(extent.end - extent.start), to)?;
+        }
+        Ok(())
+    }
+
+    /// Writes or replaces the object with this key. It is complete and durable before it has its name.
+    pub fn publish(&self, place: &Location, key: &str, is_over: &dyn Fn() -> bool) -> Result<(), LakeError> {
+        let Some(top) = place.directory() else {
+            let mut whole = file::create_nameless(&self.spool.directory).map_err(|error| self.spool.failed(error))?;
+            self.copy_to(&mut whole).and_then(|()| whole.rewind()).map_err(|error| self.spool.failed(error))?;
+            return Ok(place.send_opened(key, whole, is_over, &|| ())?);
+        };
+        let path = top.join(key);
+        Ok(self.replace(&path).map_err(|source| StoreError::io("write", &path, source))?)
+    }
+
+    fn replace(&self, path: &Path) -> io::Result<()> {
+        let (Some(folder), Some(name)) = (path.parent(), path.file_stem()) else {
+            return Err(io::ErrorKind::InvalidInput.into());
+        };
+        fs::create_dir_all(folder)?;
+        // Spark and Trino read each file whose name does not begin with a dot.
+        let unfinished = folder.join(format!(".{}.partial", name.display()));
+        let mut file = locked(&unfinished)?;
+        let written = file.set_len(0).and_then(|()| self.copy_to(&mut file)).and_then(|()| file.sync_data());
+        written.and_then(|()| fs::rename(&unfinished, path)).inspect_err(|_| drop(fs::remove_file(&unfinished)))
+    }
+}
+
+impl Write for Spooled {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let start = self.spool.end.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        file::write_all_at(&self.spool.file, bytes, start)?;
+        match self.extents.last_mut().filter(|last| last.end == start) {
+            Some(last) => last.end += bytes.len() as u64,
+            None => self.extents.push(start..start + bytes.len() as u64),
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

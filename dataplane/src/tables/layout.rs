@@ -1,0 +1,195 @@
+//! The tables of several schemas, and the choice of the template for a message.
+
+use std::collections::HashMap;
+
+use super::columns::{ALL, Column, OWN, Role, SYMBOLS, Table, Type};
+use super::schema::{Block, Content, Encoding, Field, Header, Schema, Template, Word};
+use super::schemas::{BuiltIn, Schemas};
+use crate::store::StoreError;
+use crate::values::near;
+
+/// Names that no table of messages may have: the fixed tables, and a printed view.
+const TABLES_TAKEN: [&str; 5] = ["other", "unplaced", "ranges", "symbols", "gaps"];
+/// The columns that the folders give.
+const COLUMNS_TAKEN: [&str; 2] = ["date", "box"];
+
+/// The versions of one schema.
+#[derive(Debug)]
+pub(super) struct Family {
+    pub id: i64,
+    pub header: Header,
+    pub built_in: Option<BuiltIn>,
+    /// By the template's id, oldest version first.
+    templates: Vec<Vec<Template>>,
+}
+
+impl Family {
+    /// The template of this version; else that of the next newer one; else the newest. Venues delete templates, and move fields.
+    #[inline(always)]
+    pub fn template(&self, id: i64, version: Option<i64>) -> Option<&Template> {
+        let versions = self.templates.get(id as usize)?;
+        version.and_then(|version| versions.iter().find(|template| template.version >= version)).or(versions.last())
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Layout {
+    pub tables: Vec<Table>,
+    pub(super) families: Vec<Family>,
+}
+
+impl Layout {
+    /// The user's schemas, and the built-in ones of `needed`. A fixed layout of the user replaces the built-in ones.
+    pub(crate) fn new(schemas: &Schemas, needed: &[BuiltIn]) -> Layout {
+        let mut all: Vec<(Option<BuiltIn>, Schema)> = schemas.each().map(|schema| (None, schema.clone())).collect();
+        all.sort_by_key(|(_, schema)| (schema.id, schema.version));
+        if all.iter().all(|(_, schema)| schema.header.schema.is_some()) {
+            let needed = BuiltIn::ALL.into_iter().filter(|built_in| needed.contains(built_in));
+            all.extend(needed.map(|built_in| (Some(built_in), built_in.schema().clone())));
+        }
+        let (mut tables, mut by_name) = (Table::fixed(), HashMap::new());
+        for template in all.iter_mut().flat_map(|(_, schema)| &mut schema.templates) {
+            let mut name = plain_name(&template.name, &TABLES_TAKEN);
+            if name.to_ascii_lowercase().ends_with(ALL) {
+                name.push('_');
+            }
+            template.table = *by_name.entry(name.to_ascii_lowercase()).or_insert_with(|| {
+                tables.push(Table::of_messages(&name));
+                tables.len() - 1
+            });
+            add_block(&mut template.block, &mut tables[template.table].columns);
+        }
+        let mut families: Vec<Family> = Vec::new();
+        for (built_in, Schema { id, header, templates, .. }) in all {
+            let is_its = |family: &Family| (family.id, family.header, family.built_in) == (id, header, built_in);
+            let place = families.iter().position(is_its).unwrap_or_else(|| {
+                families.push(Family { id, header, built_in, templates: Vec::new() });
+                families.len() - 1
+            });
+            let by_id = &mut families[place].templates;
+            for mut template in templates {
+                finish_block(&mut template.block, &tables[template.table].columns, OWN);
+                by_id.resize_with(by_id.len().max(template.id + 1), Vec::new);
+                by_id[template.id].push(template);
+            }
+        }
+        Layout { tables, families }
+    }
+
+    /// The tables that have rows of a store's records.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let (fixed, of_messages) = self.tables.split_at(SYMBOLS + 1);
+        of_messages.iter().chain(&fixed[..2]).map(|table| table.name.clone()).collect()
+    }
+
+    /// The table with this name. Capital letters and `_` do not matter.
+    pub(super) fn find(&self, wanted: &str) -> Result<usize, StoreError> {
+        let loose = |name: &str| name.to_ascii_lowercase().replace('_', "");
+        let names = self.names();
+        let name = names.iter().find(|name| *name == wanted);
+        let name = name.or_else(|| names.iter().find(|name| loose(name) == loose(wanted)));
+        if let Some(place) = self.tables.iter().position(|table| Some(&table.name) == name) {
+            return Ok(place);
+        }
+        let next = match near(wanted, &names) {
+            _ if self.families.is_empty() => "sluice knows no message of this feed: give the venue's SBE schema".into(),
+            Some(near) => format!("did you mean {near}?"),
+            None => format!("the tables are {}", names.join(", ")),
+        };
+        Err(StoreError::Unsupported(format!("there is no table \"{}\": {next}", wanted.escape_debug())))
+    }
+}
+
+/// A name that each engine and each file system takes. Only sluice's own columns begin with `_`.
+fn plain_name(name: &str, taken: &[&str]) -> String {
+    let mut plain: String = name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
+    if !plain.starts_with(|c: char| c.is_ascii_alphabetic()) {
+        plain.insert(0, 'x');
+    }
+    if taken.iter().any(|taken| taken.eq_ignore_ascii_case(&plain)) {
+        plain.push('_');
+    }
+    plain
+}
+
+/// The column for a field. It gets a new name if the column of its name has other values, or another field.
+fn column_for(name: &str, kind: &Type, role: Role, columns: &mut Vec<Column>, used: &mut Vec<usize>) -> usize {
+    let plain = plain_name(name, &COLUMNS_TAKEN);
+    let mut names = (1..).map(|count| if count == 1 { plain.clone() } else { format!("{plain}_{count}") });
+    let place =
+        names.find_map(|name| match columns.iter().position(|column| column.name.eq_ignore_ascii_case(&name)) {
+            Some(place) => (!used.contains(&place) && columns[place].kind.widen(kind)).then_some(place),
+            None => {
+                columns.push(Column { name, kind: kind.clone(), role });
+                Some(columns.len() - 1)
+            }
+        });
+    used.extend(place);
+    place.expect("a free name")
+}
+
+fn members_of(column: &mut Column) -> &mut Vec<Column> {
+    match &mut column.kind {
+        Type::Struct(members) | Type::List(members) => members,
+        _ => unreachable!("the column was chosen by its type"),
+    }
+}
+
+fn add_fields(fields: &mut [Field], columns: &mut Vec<Column>) -> Vec<usize> {
+    let mut used = Vec::new();
+    for field in fields {
+        field.column = column_for(&field.name, &field.kind, field.role, columns, &mut used);
+        if let Encoding::Composite { fields, .. } = &mut field.encoding {
+            add_fields(fields, members_of(&mut columns[field.column]));
+        }
+    }
+    used
+}
+
+fn add_block(block: &mut Block, columns: &mut Vec<Column>) {
+    let mut used = add_fields(&mut block.fields, columns);
+    for tail in &mut block.tail {
+        let kind = match tail.content {
+            Content::Entries { .. } => Type::List(Vec::new()),
+            Content::Text => Type::Text,
+            Content::Bytes => Type::Bytes,
+        };
+        tail.column = column_for(&tail.name, &kind, Role::None, columns, &mut used);
+        if let Content::Entries { block, .. } = &mut tail.content {
+            let members = members_of(&mut columns[tail.column]);
+            add_block(block, members);
+            // Parquet has no struct without a column.
+            if members.is_empty() {
+                members.push(Column::new("_empty", Type::Int32, Role::None));
+            }
+        }
+    }
+}
+
+/// Now the columns are final: gives each decimal their scale, and finds the columns from `first` on that the fields lack.
+fn finish_fields(fields: &mut [Field], columns: &[Column], first: usize) -> Vec<usize> {
+    let mut is_absent = vec![true; columns.len()];
+    for field in fields {
+        let column = &columns[field.column];
+        is_absent[field.column] = false;
+        match &mut field.encoding {
+            Encoding::Number { factor, .. } => *factor *= 10i128.pow((column.kind.scale() - field.kind.scale()).into()),
+            Encoding::Composite { fields, absent } => *absent = finish_fields(fields, column.members(), 0),
+            _ => {}
+        }
+    }
+    (first..columns.len()).filter(|place| is_absent[*place]).collect()
+}
+
+fn finish_block(block: &mut Block, columns: &[Column], first: usize) {
+    block.absent = finish_fields(&mut block.fields, columns, first);
+    let word = |field: &Field| Word::of(field, block.bytes, columns[field.column].kind.is_short());
+    block.fields.sort_by_key(|field| word(field).is_none());
+    block.words = block.fields.iter().map_while(word).collect();
+    for tail in &mut block.tail {
+        block.absent.retain(|place| *place != tail.column);
+        if let Content::Entries { block, .. } = &mut tail.content {
+            finish_block(block, columns[tail.column].members(), 0);
+        }
+    }
+}

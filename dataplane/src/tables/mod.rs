@@ -1,0 +1,25 @@
+//! Typed tables: decodes the messages of a store by schemas, with one table for each message type.
+//!
+//! May use: `store`, `ledger` (its locations), `feed`, `config`, `values`, `wire`, `sys`, `units`. Never does: run on a capture core; drop
+//! a message that it cannot decode.
+
+mod answer;
+mod cells;
+mod columns;
+mod decoder;
+pub(crate) mod filter;
+pub(crate) mod formats;
+#[cfg(feature = "cli")]
+pub(crate) mod lake;
+mod layout;
+mod message;
+mod schema;
+mod schemas;
+mod stream;
+mod streams;
+mod symbols;
+
+pub use answer::TableAnswer;
+pub use cells::{Entries, Fields, Value};
+pub use decoder::Decoder;
+pub use schemas::Schemas;

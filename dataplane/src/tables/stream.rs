@@ -1,0 +1,213 @@
+//! A stream of a store or a ring: cuts its records into messages, and makes their rows.
+
+use super::cells::{Cells, Rows};
+use super::columns::{OTHER, OWN, UNPLACED};
+use super::layout::{Family, Layout};
+use super::message::{Message, Unread};
+use super::schemas::BuiltIn;
+use crate::store::{NO_TIME, RecordKind, is_unplaced, parse_key};
+use crate::wire::framing::plan::Plan;
+use crate::wire::framing::segment::{Framing, Messages, Protocol};
+use crate::wire::tri::RecordHeader;
+
+/// What a record of the stream holds.
+#[derive(Clone, Copy, Debug)]
+enum Holds {
+    /// One message.
+    Message,
+    /// The messages of a packet, or one message that may be a compressed packet.
+    Packet(&'static Plan, Framing),
+    /// The messages of a packet. Only the schema shows where each one ends.
+    Uncut,
+    /// A frame, or the bytes of a protocol that this process does not know.
+    Unknown,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Stream {
+    /// Its key without the run.
+    pub name: String,
+    pub run: u32,
+    /// The built-in schema that it has.
+    pub built_in: Option<BuiltIn>,
+    holds: Holds,
+    /// Bytes of a message before the header of its schema.
+    offset: usize,
+    /// Its name shows when the numbers begin again.
+    has_session: bool,
+    is_unplaced: bool,
+}
+
+/// A message of a record, or bytes that could not be read.
+#[derive(Clone, Copy)]
+pub(super) struct Part<'a> {
+    /// Added to the record's sequence: a compressed packet is one record.
+    pub later: u64,
+    /// Its position among the messages with the same sequence.
+    pub place: u32,
+    pub bytes: &'a [u8],
+    pub message: Result<Message<'a>, Unread>,
+}
+
+impl Stream {
+    pub fn new(key: &str) -> Stream {
+        let session = parse_key(key).map(|(session, _)| session);
+        let plan = session.and_then(|session| match session.protocol {
+            Protocol::Described(plan) => Some(plan.get()),
+            _ => None,
+        });
+        let holds = match (session.map(|session| session.protocol), plan.map(|plan| (plan, plan.messages()))) {
+            (None, _) => Holds::Unknown,
+            (Some(Protocol::T7Fast), _) | (_, Some((_, None))) => Holds::Uncut,
+            (_, Some((plan, Some(framing)))) if plan.count.is_none() || plan.compressed.is_some() => {
+                Holds::Packet(plan, framing)
+            }
+            _ => Holds::Message,
+        };
+        let (name, run) = name_and_run(key);
+        // Some captures of MoldUDP64 have no name for their session.
+        let is_named = |id: &[u8]| id.iter().any(|byte| !matches!(byte, 0 | b' '));
+        Stream {
+            name: name.into(),
+            run,
+            built_in: BuiltIn::of(key),
+            holds,
+            offset: plan.map_or(0, |plan| plan.form().schema_offset.into()),
+            has_session: session.is_some_and(|session| is_named(&session.session.0)),
+            is_unplaced: is_unplaced(key),
+        }
+    }
+
+    /// Calls `each` with the messages of a record. Each byte of the record is in one of them, except lengths and padding.
+    #[inline(always)]
+    pub fn parts(&self, layout: &Layout, kind: RecordKind, body: &[u8], mut each: impl FnMut(Part<'_>)) {
+        let part = |message| Part { later: 0, place: 0, bytes: body, message };
+        match self.holds {
+            Holds::Message if kind == RecordKind::Message => {
+                each(part(self.read(layout, body, true).map(|read| read.0)))
+            }
+            _ if kind == RecordKind::Raw => each(part(Err(Unread::Raw))),
+            _ if kind != RecordKind::Message => {}
+            Holds::Message | Holds::Unknown => each(part(Err(Unread::NoSchema))),
+            // The first record of a packet with several numbers has all its bytes.
+            Holds::Packet(..) | Holds::Uncut if body.is_empty() => {}
+            Holds::Packet(plan, framing) => self.packet(layout, plan, framing, body, &mut each),
+            Holds::Uncut => self.uncut(layout, body, &mut each),
+        }
+    }
+
+    fn packet(&self, layout: &Layout, plan: &Plan, framing: Framing, body: &[u8], each: &mut dyn FnMut(Part<'_>)) {
+        // A store does not have the header that marks a compressed packet.
+        let is_plain = || {
+            let mut messages = Messages::new(body, framing);
+            messages.by_ref().count() > 0 && is_padding(messages.rest())
+        };
+        let mut unpacked = Vec::new();
+        let is_packed = plan.compressed.is_some() && !is_plain() && plan.unpack(body, &mut unpacked).is_some();
+        let has_numbers = plan.count.is_some();
+        let mut part = |index: u32, bytes: &[u8], is_message: bool| {
+            let message = if is_message { self.read(layout, bytes, true) } else { Err(Unread::Bad(None)) };
+            let (later, place) = if has_numbers { (index.into(), 0) } else { (0, index) };
+            each(Part { later, place, bytes, message: message.map(|read| read.0) });
+        };
+        if has_numbers && !is_packed {
+            return part(0, body, true);
+        }
+        let (mut messages, mut count) = (Messages::new(if is_packed { &unpacked } else { body }, framing), 0);
+        for message in messages.by_ref() {
+            part(count, message, true);
+            count += 1;
+        }
+        if count == 0 || !is_padding(messages.rest()) {
+            part(count, messages.rest(), false);
+        }
+    }
+
+    fn uncut(&self, layout: &Layout, mut rest: &[u8], each: &mut dyn FnMut(Part<'_>)) {
+        for place in 0.. {
+            let read = self.read(layout, rest, false);
+            let (bytes, after) = rest.split_at(read.map_or(rest.len(), |(_, length)| self.offset + length));
+            each(Part { later: 0, place, bytes, message: read.map(|read| read.0) });
+            if is_padding(after) {
+                return;
+            }
+            rest = after;
+        }
+    }
+
+    #[inline(always)]
+    fn read<'a>(&self, layout: &'a Layout, bytes: &'a [u8], is_cut: bool) -> Result<(Message<'a>, usize), Unread> {
+        let is_own = |family: &&Family| family.built_in.is_none() || family.built_in == self.built_in;
+        let mut unread = Unread::NoSchema;
+        for family in layout.families.iter().filter(is_own) {
+            match Message::read(family, bytes.get(self.offset..).unwrap_or_default(), is_cut) {
+                Ok(read) => return Ok(read),
+                Err(Unread::NoSchema) => {}
+                Err(bad @ Unread::Bad(Some(_))) => return Err(bad),
+                Err(other) => unread = other,
+            }
+        }
+        Err(unread)
+    }
+
+    /// The table of a part.
+    #[inline(always)]
+    pub fn table(&self, part: &Part<'_>) -> usize {
+        match &part.message {
+            Ok(message) => message.template.table,
+            Err(_) if self.is_unplaced => UNPLACED,
+            Err(_) => OTHER,
+        }
+    }
+
+    /// Adds the row of a part to the rows of its table.
+    #[inline(always)]
+    pub fn append(&self, header: &RecordHeader, part: &Part<'_>, rows: &mut Rows) {
+        let [stream, run, sequence, place, side, capture, send, time, hash]: &mut [Cells; OWN] =
+            rows.cells.first_chunk_mut().expect("the own columns");
+        let send_ns = send_time(header);
+        stream.push_label(self.name.as_bytes());
+        run.push_label(&self.run.to_le_bytes());
+        sequence.push_number(header.sequence.wrapping_add(part.later).into());
+        place.push_label(&part.place.to_le_bytes());
+        side.push_label(&[header.side.letter() as u8]);
+        capture.push_number(header.capture_ns.into());
+        send.push_option(send_ns);
+        time.push_number(header.capture_ns.div_euclid(1_000).into());
+        // Without it, the boxes could not tell a copy from a message of a later numbering.
+        let needs_hash = send_ns.is_none() && !self.has_session;
+        hash.push_option(needs_hash.then(|| (xxhash_rust::xxh3::xxh3_64(part.bytes) as i32).into()));
+        self.append_fields(header.wire_bytes, part, rows);
+    }
+
+    /// Adds only the columns after the own ones.
+    #[inline(always)]
+    pub fn append_fields(&self, wire_bytes: u32, part: &Part<'_>, rows: &mut Rows) {
+        let unread = match &part.message {
+            Ok(message) => return message.append(&mut rows.cells),
+            Err(unread) => unread,
+        };
+        let reason = self.name.rsplit('/').next().filter(|_| self.is_unplaced);
+        rows.cells[OWN].push_bytes(reason.unwrap_or(Unread::LABELS[unread.place()]).as_bytes());
+        rows.cells[OWN + 1].push_bytes(part.bytes);
+        if self.is_unplaced {
+            rows.cells[OWN + 2].push_number(wire_bytes.into());
+        }
+    }
+}
+
+/// A key without its run, and the run. Each box counts its own runs.
+pub(super) fn name_and_run(key: &str) -> (&str, u32) {
+    key.rsplit_once("/r").and_then(|(name, run)| Some((name, run.parse().ok()?))).unwrap_or((key, 0))
+}
+
+/// The send time of a record, if it has one.
+#[inline(always)]
+pub(super) fn send_time(header: &RecordHeader) -> Option<i64> {
+    const { assert!(NO_TIME < 0) };
+    (header.send_ns > 0).then_some(header.send_ns)
+}
+
+fn is_padding(bytes: &[u8]) -> bool {
+    bytes.iter().all(|byte| *byte == 0)
+}

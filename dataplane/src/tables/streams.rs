@@ -1,0 +1,93 @@
+//! The streams of a store, each prepared when its first record comes. And a second reader, to look at other records.
+
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::layout::Layout;
+use super::schemas::BuiltIn;
+use super::stream::Stream;
+use crate::store::{Answer, FoundRecord, QueryResult, Selection, StoreError, StreamInfo};
+
+/// The first messages of a stream that show whether it has ITCH.
+const SAMPLED: u32 = 256;
+
+/// Reads a store again. It skips damage: the first reader reports what the user has selected.
+pub(super) struct Lookup {
+    pub path: PathBuf,
+    answer: Option<Answer>,
+}
+
+impl Lookup {
+    pub fn new(path: &Path) -> Lookup {
+        Lookup { path: path.into(), answer: None }
+    }
+
+    /// Calls `each` with the selected records and the keys of their streams.
+    pub fn scan(
+        &mut self,
+        selection: &Selection,
+        mut each: impl FnMut(&[StreamInfo], &FoundRecord<'_>) -> Result<ControlFlow<()>, StoreError>,
+    ) -> Result<(), StoreError> {
+        let answer = match &mut self.answer {
+            Some(answer) => answer,
+            none => none.insert(Answer::open(&self.path, &Selection::default())?),
+        };
+        answer.select(selection)?;
+        let streams = answer.streams().to_vec();
+        while let Some(result) = answer.step()? {
+            if let QueryResult::Record(found) = result
+                && each(&streams, &found)?.is_break()
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) struct Streams {
+    pub layout: Arc<Layout>,
+    known: Vec<Option<Stream>>,
+    lookup: Lookup,
+}
+
+impl Streams {
+    pub fn new(store: &Path, layout: Arc<Layout>) -> Streams {
+        Streams { layout, known: Vec::new(), lookup: Lookup::new(store) }
+    }
+
+    /// Forgets the places of the streams.
+    pub fn clear(&mut self) {
+        self.known.clear();
+    }
+
+    /// The stream at this place of its reader's list.
+    #[inline(always)]
+    pub fn get(&mut self, place: usize, all: &[StreamInfo]) -> Result<(&Stream, &Layout), StoreError> {
+        if self.known.get(place).is_none_or(Option::is_none) {
+            self.prepare(place, &all[place].key)?;
+        }
+        Ok((self.known[place].as_ref().expect("prepared"), &self.layout))
+    }
+
+    /// Many exchanges use MoldUDP64, and a few of their messages look like ITCH. So most messages of a stream must fit.
+    #[cold]
+    fn prepare(&mut self, place: usize, key: &str) -> Result<(), StoreError> {
+        let mut stream = Stream::new(key);
+        if stream.built_in == Some(BuiltIn::Itch) {
+            let (mut all, mut fit) = (0, 0);
+            self.lookup.scan(&Selection { stream: Some(key.into()), ..Selection::default() }, |_, found| {
+                stream.parts(&self.layout, found.header.kind, found.body, |part| {
+                    all += 1;
+                    fit += u32::from(part.message.is_ok());
+                });
+                Ok(if all < SAMPLED { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+            })?;
+            stream.built_in = stream.built_in.filter(|_| 2 * fit > all);
+        }
+        self.known.resize(self.known.len().max(place + 1), None);
+        self.known[place] = Some(stream);
+        Ok(())
+    }
+}

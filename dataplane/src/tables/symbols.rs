@@ -1,0 +1,203 @@
+//! Finds the messages of some symbols. If a message has only a number, the definitions in the store give its symbol.
+//!
+//! A definition is a message with both. The last one before a message counts, or else the first one after it.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::layout::Layout;
+use super::message::Instrument;
+use super::stream::{Stream, name_and_run};
+use super::streams::{Lookup, Streams};
+use crate::store::{Answer, Selection, StoreError};
+use crate::units::NANOS_PER_SECOND;
+
+/// Most numbers in memory, with about 100 bytes each. OPRA has 2 million instruments.
+const NUMBERS_MAX: usize = 4_000_000;
+/// The first step of the search for earlier definitions. Each further step is twice as long.
+const STEP_NS: i64 = 60 * NANOS_PER_SECOND;
+
+/// Whether a message has one of the symbols. The strongest answer of its entries counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Verdict {
+    No,
+    /// The store has no definition of its number, and none of a wanted symbol.
+    Unknown,
+    Yes,
+}
+
+/// The definitions of one stream, or those that hold in all streams.
+struct Definitions {
+    /// When each number became a wanted symbol, or another one. In the order of time.
+    changes: HashMap<i128, Vec<(i64, bool)>>,
+    /// For each wanted symbol: the time of its first known definition.
+    found: Vec<Option<i64>>,
+    /// The wanted symbols without one.
+    missing: usize,
+}
+
+impl Definitions {
+    fn new(symbols: usize) -> Definitions {
+        Definitions { changes: HashMap::new(), found: vec![None; symbols], missing: symbols }
+    }
+
+    fn has_all(&self, before_ns: i64) -> bool {
+        self.found.iter().all(|found| found.is_some_and(|ns| ns <= before_ns))
+    }
+
+    fn verdict(&self, number: i128, capture_ns: i64) -> Verdict {
+        match self.changes.get(&number) {
+            Some(changes) if changes[changes.partition_point(|(ns, _)| *ns <= capture_ns).max(1) - 1].1 => Verdict::Yes,
+            None if self.missing > 0 => Verdict::Unknown,
+            _ => Verdict::No,
+        }
+    }
+}
+
+pub(super) struct Symbols {
+    /// In order.
+    wanted: Vec<String>,
+    /// The capture times of the store, and the selected ones.
+    held: (i64, i64),
+    selected: (i64, i64),
+    keys: Vec<String>,
+    everywhere: Option<Definitions>,
+    by_stream: HashMap<String, Definitions>,
+    lookup: Lookup,
+    streams: Streams,
+}
+
+impl Symbols {
+    pub fn new(
+        store: &Path,
+        answer: &Answer,
+        time: Option<(i64, i64)>,
+        layout: Arc<Layout>,
+        wanted: &[String],
+    ) -> Symbols {
+        let held = answer.times().unwrap_or_default();
+        Symbols {
+            wanted: wanted.iter().cloned().collect::<BTreeSet<String>>().into_iter().collect(),
+            held,
+            selected: time.map_or(held, |(first, last)| (first.max(held.0), last.min(held.1))),
+            keys: answer.streams().iter().map(|stream| stream.key.clone()).collect(),
+            everywhere: None,
+            by_stream: HashMap::new(),
+            lookup: Lookup::new(store),
+            streams: Streams::new(store, layout),
+        }
+    }
+
+    pub fn wanted(&self) -> &[String] {
+        &self.wanted
+    }
+
+    #[inline(always)]
+    pub fn verdict(
+        &mut self,
+        stream: &Stream,
+        instrument: &Instrument<'_>,
+        capture_ns: i64,
+    ) -> Result<Verdict, StoreError> {
+        match (instrument.symbol, instrument.number) {
+            (Some(symbol), _) if place_of(&self.wanted, symbol).is_some() => Ok(Verdict::Yes),
+            (None, Some((number, by_stream))) => Ok(self.definitions(stream, by_stream)?.verdict(number, capture_ns)),
+            _ => Ok(Verdict::No),
+        }
+    }
+
+    fn definitions(&mut self, stream: &Stream, by_stream: bool) -> Result<&Definitions, StoreError> {
+        if !by_stream {
+            if self.everywhere.is_none() {
+                self.everywhere = Some(self.search_around()?);
+            }
+            return Ok(self.everywhere.as_ref().expect("searched"));
+        }
+        if !self.by_stream.contains_key(&stream.name) {
+            let definitions = self.search_stream(&stream.name)?;
+            self.by_stream.insert(stream.name.clone(), definitions);
+        }
+        Ok(&self.by_stream[&stream.name])
+    }
+
+    /// Reads a session from its start until it has defined the symbols.
+    fn search_stream(&mut self, name: &str) -> Result<Definitions, StoreError> {
+        let mut all = Definitions::new(self.wanted.len());
+        let is_run = |key: &&String| name_and_run(key).0 == name;
+        for key in self.keys.iter().filter(is_run).cloned().collect::<Vec<_>>() {
+            if all.missing > 0 {
+                self.read(&Selection { stream: Some(key), ..Selection::default() }, true, true, &mut all)?;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Reads the selected time; then earlier times, back to a definition of each symbol; then later ones if there is none.
+    fn search_around(&mut self) -> Result<Definitions, StoreError> {
+        let mut all = Definitions::new(self.wanted.len());
+        let between = |first, last| Selection { time: Some((first, last)), ..Selection::default() };
+        let ((begin, end), mut step) = (self.selected, STEP_NS);
+        self.read(&between(begin, end), false, false, &mut all)?;
+        let mut first = begin;
+        while first > self.held.0 && !all.has_all(begin) {
+            let last = first - 1;
+            (first, step) = (first.saturating_sub(step), step.saturating_mul(2));
+            self.read(&between(first, last), false, false, &mut all)?;
+        }
+        if all.missing > 0 && end < self.held.1 {
+            self.read(&between(end + 1, i64::MAX), false, true, &mut all)?;
+        }
+        Ok(all)
+    }
+
+    /// Adds the selected definitions of one kind. With `ends_early` it stops when each symbol has one.
+    fn read(
+        &mut self,
+        selection: &Selection,
+        by_stream: bool,
+        ends_early: bool,
+        all: &mut Definitions,
+    ) -> Result<(), StoreError> {
+        let (mut changes, wanted) = (HashMap::<i128, Vec<(i64, bool)>>::new(), &self.wanted);
+        self.streams.clear();
+        self.lookup.scan(selection, |streams, found| {
+            let ((stream, layout), ns) = (self.streams.get(found.stream, streams)?, found.header.capture_ns);
+            stream.parts(layout, found.header.kind, found.body, |part| {
+                let Ok(message) = part.message else { return };
+                message.instruments(|instrument| {
+                    let (Some(symbol), Some((number, own))) = (instrument.symbol, instrument.number) else { return };
+                    if own != by_stream {
+                        return;
+                    }
+                    let place = place_of(wanted, symbol);
+                    if let Some(found) = place.map(|place| &mut all.found[place]) {
+                        all.missing -= usize::from(found.is_none());
+                        *found = Some(found.unwrap_or(ns).min(ns));
+                    }
+                    let known = changes.entry(number).or_default();
+                    if known.last().is_none_or(|(_, is_wanted)| *is_wanted != place.is_some()) {
+                        known.push((ns, place.is_some()));
+                    }
+                });
+            });
+            if changes.len().max(all.changes.len()) > NUMBERS_MAX {
+                let what = format!("the store defines more than {NUMBERS_MAX} instruments: select a shorter time");
+                return Err(StoreError::Unsupported(what));
+            }
+            Ok(if ends_early && all.missing == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        for (number, more) in changes {
+            let known = all.changes.entry(number).or_default();
+            known.extend(more);
+            known.sort_by_key(|(ns, _)| *ns);
+        }
+        Ok(())
+    }
+}
+
+#[inline(always)]
+fn place_of(wanted: &[String], symbol: &[u8]) -> Option<usize> {
+    wanted.binary_search_by(|wanted| wanted.as_bytes().cmp(symbol)).ok()
+}

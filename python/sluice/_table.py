@@ -1,0 +1,74 @@
+"""The messages of one type, with a column for each field."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any
+
+from sluice import _native
+from sluice._native import Schemas
+from sluice._reports import DamageError, loss
+from sluice._values import Path
+
+if TYPE_CHECKING:
+    from typing_extensions import CapsuleType
+
+SchemaFiles = Schemas | Path | Iterable[Path] | None
+
+
+def schemas_of(given: SchemaFiles) -> Schemas:
+    """Return the schemas of an argument: one file, several, or schemas that are read."""
+    if isinstance(given, Schemas):
+        return given
+    return Schemas(given) if isinstance(given, str | os.PathLike) else Schemas(*(given or ()))
+
+
+class TableStream:
+    """The result of `Store.scan`: an Arrow stream. Each use reads the store again, batch by batch."""
+
+    def __init__(
+        self, path: str, asked: Mapping[str, object], schemas: Schemas, name: str, symbols: list[str], skip_damage: bool
+    ) -> None:
+        self._arguments, self._skip_damage = (path, asked, schemas, name, symbols), skip_damage
+        self._reading: _native.TableReading | None = _native.TableReading(*self._arguments)
+
+    @property
+    def damage(self) -> list[str]:
+        """What the last reading could not read or decode. Complete when the reading has ended."""
+        return [text for text, *_ in self._reading.damage] if self._reading is not None else []
+
+    @property
+    def lost(self) -> int:
+        """The sequences that the feed has lost among the records of the last reading. They can be of any table."""
+        return self._reading.lost if self._reading is not None else 0
+
+    def __arrow_c_stream__(self, requested_schema: object | None = None) -> CapsuleType:
+        """Return the rows for programs that read Arrow's PyCapsule interface."""
+        self._reading = _native.TableReading(*self._arguments)
+        return self._reading.arrow(self._skip_damage, threading.get_ident() == threading.main_thread().ident)
+
+    def __getstate__(self) -> dict[str, object]:
+        return {**self.__dict__, "_reading": None}
+
+    def __repr__(self) -> str:
+        return f"<sluice.TableStream '{self._arguments[0]}' table={self._arguments[3]!r}>"
+
+    def read_all(self) -> Any:  # noqa: ANN401
+        """Return all rows as a `pyarrow.Table`. Gaps of the feed, and skipped damage, give a `LossWarning`."""
+        try:
+            import pyarrow
+        except ImportError as error:
+            raise ImportError("a table needs pyarrow: install it, or pass `Store.scan` to Polars or DuckDB") from error
+        try:
+            table = pyarrow.table(self)
+        except pyarrow.ArrowException as error:
+            if self.damage and not self._skip_damage:
+                raise DamageError(f"{self.damage[0]}; skip_damage=True reads the rest") from error
+            raise
+        if self.damage:
+            loss(f"the table is incomplete: {self.damage[0]}")
+        if self.lost:
+            loss(f"the feed has gaps here: the store lacks {self.lost} of its sequence numbers, of any table")
+        return table

@@ -1,0 +1,99 @@
+//! The fields of a message as Python values.
+
+use std::path::PathBuf;
+use std::sync::{LazyLock, Mutex, PoisonError};
+
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
+use pyo3::types::{PyBytes, PyDict, PyList, PyString, PyType};
+use sluice::history::{Decoder, Fields, Value};
+
+use crate::message::Message;
+use crate::wrong;
+
+/// A decoded message: its table, and its fields.
+pub type Decoded<'py> = (Bound<'py, PyString>, Bound<'py, PyDict>);
+
+/// The SBE schemas of a feed. IEX and ITCH 5.0 need none.
+#[pyclass(frozen, module = "sluice")]
+pub struct Schemas {
+    /// The files.
+    #[pyo3(get)]
+    paths: Vec<PathBuf>,
+    pub all: sluice::history::Schemas,
+    /// A decoder is taken out while it works, because Python can run another thread meanwhile.
+    idle: Mutex<Vec<Decoder>>,
+}
+
+#[pymethods]
+impl Schemas {
+    #[new]
+    #[pyo3(signature = (*paths))]
+    fn new(paths: Vec<PathBuf>) -> PyResult<Schemas> {
+        let mut all = sluice::history::Schemas::default();
+        paths.iter().try_for_each(|path| all.add_file(path)).map_err(wrong)?;
+        let paths = paths.iter().map(std::path::absolute).collect::<Result<_, _>>()?;
+        Ok(Schemas { paths, all, idle: Mutex::default() })
+    }
+
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyType>, Bound<'py, pyo3::types::PyTuple>)> {
+        Ok((py.get_type::<Schemas>(), pyo3::types::PyTuple::new(py, &self.paths)?))
+    }
+
+    /// The table and the fields of each message in a record. A packet of CME has several.
+    pub fn decode<'py>(&self, py: Python<'py>, message: &Message) -> PyResult<Vec<Decoded<'py>>> {
+        let mut all = Vec::new();
+        self.each(py, message, |table, fields| {
+            all.push(dict(py, fields).map(|dict| (PyString::new(py, table), dict)))
+        })?;
+        all.into_iter().collect()
+    }
+}
+
+impl Schemas {
+    pub fn built_in() -> &'static Schemas {
+        static NONE: LazyLock<Schemas> =
+            LazyLock::new(|| Schemas { paths: Vec::new(), all: Default::default(), idle: Mutex::default() });
+        &NONE
+    }
+
+    pub fn each(&self, py: Python<'_>, message: &Message, each: impl FnMut(&str, Fields<'_>)) -> PyResult<()> {
+        if message.kind == "message" {
+            let stream = message.stream.as_ref().map(|stream| stream.to_str(py)).transpose()?.unwrap_or_default();
+            let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            let known = idle().pop();
+            let mut decoder = known.unwrap_or_else(|| Decoder::new(self.all.clone()));
+            decoder.decode(stream, message.body.as_bytes(py), each);
+            idle().push(decoder);
+        }
+        Ok(())
+    }
+}
+
+fn dict<'py>(py: Python<'py>, fields: Fields<'_>) -> PyResult<Bound<'py, PyDict>> {
+    let dict = PyDict::new(py);
+    for (name, field) in fields {
+        dict.set_item(name, value(py, field)?)?;
+    }
+    Ok(dict)
+}
+
+pub fn value<'py>(py: Python<'py>, value: Value<'_>) -> PyResult<Bound<'py, PyAny>> {
+    static DECIMAL: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+    match value {
+        Value::Integer(number) | Value::Time(number) => number.into_bound_py_any(py),
+        Value::Float(number) => number.into_bound_py_any(py),
+        Value::Decimal(digits, 0) => digits.into_bound_py_any(py),
+        Value::Decimal(digits, scale) => {
+            DECIMAL.import(py, "decimal", "Decimal")?.call1((format!("{digits}e-{scale}"),))
+        }
+        Value::Text(text) => text.into_bound_py_any(py),
+        Value::Bytes(bytes) => Ok(PyBytes::new(py, bytes).into_any()),
+        Value::Struct(fields) => Ok(dict(py, fields)?.into_any()),
+        Value::List(entries) => {
+            Ok(PyList::new(py, entries.map(|entry| dict(py, entry)).collect::<PyResult<Vec<_>>>()?)?.into_any())
+        }
+        _ => Ok(py.None().into_bound(py)),
+    }
+}

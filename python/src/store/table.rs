@@ -1,0 +1,82 @@
+//! The rows of one table, as an Arrow stream.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use arrow_array::RecordBatchIterator;
+use arrow_array::ffi_stream::FFI_ArrowArrayStream;
+use pyo3::prelude::*;
+use pyo3::types::PyCapsule;
+use sluice::history::TableAnswer;
+
+use super::arrow::Batches;
+use super::parts::{DamageList, Failure, Part, Parts};
+use super::{Asked, Damaged, damaged};
+use crate::fields::Schemas;
+use crate::wait::in_thread;
+use crate::wrong;
+
+/// The answer to `Store.table`. It can be read once.
+#[pyclass(frozen, module = "sluice._native")]
+pub struct TableReading {
+    answer: Mutex<Option<TableAnswer>>,
+    /// The names of all tables of the store.
+    #[pyo3(get)]
+    tables: Vec<String>,
+    damage: DamageList,
+    lost: Arc<AtomicU64>,
+}
+
+#[pymethods]
+impl TableReading {
+    #[new]
+    fn new(
+        py: Python<'_>,
+        path: PathBuf,
+        asked: Asked,
+        schemas: &Schemas,
+        table: String,
+        symbols: Vec<String>,
+    ) -> PyResult<TableReading> {
+        let (selection, schemas) = (asked.selection(), schemas.all.clone());
+        let answer = in_thread(py, move || TableAnswer::open(&path, &selection, &schemas, &table, &symbols))?;
+        let answer = answer.map_err(|error| asked.refused(error))?;
+        let (tables, answer) = (answer.tables(), Mutex::new(Some(answer)));
+        Ok(TableReading { answer, tables, damage: DamageList::default(), lost: Arc::default() })
+    }
+
+    /// The damaged parts that the program has reached so far.
+    #[getter]
+    fn damage(&self) -> Vec<Damaged> {
+        damaged(&self.damage)
+    }
+
+    /// The sequences in the gaps among the records that are read.
+    #[getter]
+    fn lost(&self) -> u64 {
+        self.lost.load(Ordering::Relaxed)
+    }
+
+    /// The result as a capsule of Arrow's PyCapsule interface.
+    fn arrow<'py>(&self, py: Python<'py>, skip_damage: bool, is_main_thread: bool) -> PyResult<Bound<'py, PyCapsule>> {
+        let answer = self.answer.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let mut answer = answer.ok_or_else(|| wrong("the table was read before: select it again"))?;
+        let (schema, lost) = (answer.arrow_schema(), Arc::clone(&self.lost));
+        let next = move || {
+            let step = answer.step();
+            lost.store(answer.lost(), Ordering::Relaxed);
+            match step {
+                // An empty batch is sent too: so the thread sees that the program has stopped reading.
+                Ok(Some(Ok(_))) => Part::Rows(Ok(answer.take_batch())),
+                Ok(Some(Err(damage))) => Part::Skipped(damage),
+                Ok(None) => Part::End,
+                Err(error) => Part::Failed(Failure::Host(error.to_string())),
+            }
+        };
+        let parts = Parts::of(next, skip_damage, self.damage.clone())?;
+        let batches = Batches { parts, main_thread: is_main_thread.then(|| std::thread::current().id()) };
+        let stream = FFI_ArrowArrayStream::new(Box::new(RecordBatchIterator::new(batches, schema)));
+        PyCapsule::new_with_value(py, stream, c"arrow_array_stream")
+    }
+}
