@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use self::upstream::UpstreamCounter;
 use crate::metrics::counter::{CounterReader, CounterWriter, counters};
 use crate::metrics::counter_table::counters;
+use crate::metrics::slow_clients::SlowClientsView;
 
 pub(crate) mod upstream;
 
@@ -131,6 +132,7 @@ pub struct FanoutMetricsWriter {
     pub(super) end: Arc<OnceLock<Ending>>,
     pub(super) run: Arc<Mutex<String>>,
     pub(super) history: Arc<OnceLock<Box<dyn HistoryView>>>,
+    pub(super) slow: SlowClientsView,
 }
 
 /// The reading end of a fan-out's counters.
@@ -146,6 +148,7 @@ pub struct FanoutView {
     run: Arc<Mutex<String>>,
     pub(super) counters: CounterReader<FanoutCounter>,
     pub(super) history: Arc<OnceLock<Box<dyn HistoryView>>>,
+    pub(super) slow: SlowClientsView,
     /// The process is not ready while the latest ledger closed longer ago, ns; 0: no limit.
     pub(super) ready_age_ns: i64,
     /// A relay's choice among its upstreams, and their addresses without secrets.
@@ -163,7 +166,9 @@ pub fn fanout_metrics(core: String, source: String) -> (FanoutMetricsWriter, Fan
     let (writer, reader) = counters();
     let (address, end, run) = (Arc::default(), Arc::default(), Arc::<Mutex<String>>::default());
     let history = Arc::<OnceLock<Box<dyn HistoryView>>>::default();
+    let slow = SlowClientsView::default();
     let writer = FanoutMetricsWriter {
+        slow: slow.clone(),
         history: history.clone(),
         counters: writer,
         address: Arc::clone(&address),
@@ -180,6 +185,7 @@ pub fn fanout_metrics(core: String, source: String) -> (FanoutMetricsWriter, Fan
             run,
             counters: reader,
             history,
+            slow,
             ready_age_ns: 0,
             upstreams: None,
             only_stored: false,

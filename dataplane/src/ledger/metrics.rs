@@ -110,6 +110,7 @@ impl Source for LedgerStatus {
             "ended": view.end.get().map(|end| end.clone().err().unwrap_or_else(|| "source ended".into())),
             "compression_ratio": self.ratio(),
             "gaps": gaps.iter().take(GAPS_SHOWN_MAX).map(|gap| json!({"first": gap.0, "last": gap.1})).collect::<Value>(),
+            "slow_clients": view.slow.json(),
             "missing_ledgers": missing(&gaps),
             "latest_close_time": self.close_time(),
             "free_bytes": view.data_dir.as_ref().and_then(|path| Some(file::space(path).ok()?.available_bytes)),

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// Keys that the texts read, and that only a capture on a network has. The tests on virtual networks find them in a real status.
+/// Keys that the texts read, and that only a fault or a capture on a network gives. Other tests find them in a real status.
 pub const OF_HOST_LOSS: &[&str] =
     &["interface", "chunk_bytes", "multi_buffer", "zero_copy", "links", "missed", "cause", "remedy"];
 pub const OF_RECOVERY: &[&str] = &["recover", "requests", "unanswered", "not_asked", "unrequested", "round_trip_ns"];
+pub const OF_SLOW_CLIENTS: &[&str] = &["since_ns", "ended_ns"];
 pub const OF_FINDINGS: &[&str] = &["line", "fault", "unknown_loss", "first_ns", "last_ns"];
 
 /// Adds the keys of all objects in `value`.

@@ -300,7 +300,8 @@ impl Worker for FanoutWorker {
         let tls = self.parts.tls.take();
         #[cfg(not(feature = "ledger-tls"))]
         let tls = None;
-        self.connections = Some(Connections::new(settings, tokens, tls, listener, u64::from_ne_bytes(seed)));
+        let (seed, slow) = (u64::from_ne_bytes(seed), self.parts.books.slow.clone());
+        self.connections = Some(Connections::new(settings, tokens, tls, listener, seed, slow));
         if let Some(connections) = self.connections.as_mut().filter(|_| self.parts.awaits_run) {
             connections
                 .shut(Some("the upstream server has not answered yet, and no ledger is stored: try again later"));

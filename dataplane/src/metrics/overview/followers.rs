@@ -2,24 +2,32 @@
 
 use serde_json::Value;
 
-use super::{Answer, Level, Row, amount, loss_level, sum};
+use super::{Answer, Level, Row, amount, loss_level, moment, sum};
 use crate::metrics::fields::{items, number, word};
 use crate::metrics::number_text::{grouped, lasting};
 use crate::metrics::text;
+use crate::units::NANOS_PER_SECOND;
 
 /// A subscriber that lacks so many ledgers is about a minute behind the public network.
 const LEDGERS_BEHIND_MAX: u64 = 10;
+/// How long a client is shown after it was disconnected. It may have been taken out of service.
+const ENDED_SHOWN_NS: i64 = 3_600 * NANOS_PER_SECOND;
 
 pub(super) fn answer(status: &Value, now_ns: i64) -> Option<Answer> {
     let ring = &status["ring"];
     let mut rows: Vec<Row> = items(&ring["readers"]).iter().map(|of| reader(of, now_ns)).collect();
     rows.extend(items(&ring["mirror"]).iter().map(|of| mirror(status, of)));
-    rows.extend(items(&ring["serve"]).iter().map(served));
+    for serve in items(&ring["serve"]) {
+        rows.push(served(serve));
+        rows.extend(slow_clients(serve, "mirror", now_ns));
+        rows.extend(silent_mirrors(serve));
+    }
     for store in items(&status["stores"]) {
         rows.extend(items(&store["destinations"]).iter().map(|of| destination(store, of)));
     }
     rows.extend(ledger_clients(&status["ledger"]));
-    // A server sees only what it has sent. The buffers of the network can hide a client that has stopped.
+    rows.extend(slow_clients(&status["ledger"], "subscriber", now_ns));
+    // A client that has stopped stays hidden until its own receive buffer is full.
     let has_clients = !items(&ring["serve"]).is_empty() || !status["ledger"].is_null();
     let if_good = match rows.is_empty() {
         true => "No reader is registered.",
@@ -83,6 +91,30 @@ fn served(serve: &Value) -> Row {
         None => word(&serve["ring"]).into(),
     };
     Row::new(level, format!("ring server {}", word(&serve["name"])), state, detail)
+}
+
+/// The clients of a server that take no data.
+fn slow_clients<'a>(server: &'a Value, kind: &'a str, now_ns: i64) -> impl Iterator<Item = Row> + 'a {
+    items(&server["slow_clients"]).iter().filter_map(move |client| {
+        let (subject, since) = (format!("{kind} at {}", word(&client["peer"])), client["since_ns"].as_i64()?);
+        let (state, detail) = match client["ended_ns"].as_i64() {
+            None => ("takes no data", format!("since {}", moment(since, now_ns))),
+            Some(ended) if now_ns.saturating_sub(ended) > ENDED_SHOWN_NS => return None,
+            Some(ended) => {
+                ("took no data, and is disconnected", format!("since {}; it has not come back", moment(ended, now_ns)))
+            }
+        };
+        Some(Row::new(Level::Warn, subject, state, detail))
+    })
+}
+
+/// The mirrors with unicast that no longer confirm their address. A new one also has no address, for a moment.
+fn silent_mirrors(serve: &Value) -> impl Iterator<Item = Row> {
+    let sessions = items(&serve["sessions"]).iter().filter(|_| number(&serve["punches_expired"]) > 0);
+    sessions.filter(|session| session["delivery"] == "udp" && session["datagrams_to"].is_null()).map(|session| {
+        let subject = format!("mirror at {}", word(&session["peer"]));
+        Row::new(Level::Warn, subject, "gets no datagrams", "it has stopped, or its own datagrams do not arrive here")
+    })
 }
 
 fn destination(store: &Value, to: &Value) -> Row {

@@ -173,3 +173,23 @@ fn packets_that_are_refused_now_are_a_present_loss() {
     ]);
     assert_eq!(overview["verdict"], "Losing data: feed deep: messages may be missing.");
 }
+
+#[test]
+fn a_client_that_takes_no_data_is_not_good_until_an_hour_after_its_end() {
+    let slow = |ended_ns: Option<i64>| json!([{"peer": "10.0.0.7:4000", "since_ns": ago(9_000), "ended_ns": ended_ns}]);
+    let silent = json!([{"peer": "10.0.0.7:4000", "delivery": "udp", "datagrams_to": null}]);
+    let good = "Nothing is lost, and nothing is wrong.";
+    for (mut serve, verdict) in [
+        (json!({"slow_clients": slow(None)}), "mirror at 10.0.0.7:4000: takes no data."),
+        (
+            json!({"slow_clients": slow(Some(ago(3_500)))}),
+            "mirror at 10.0.0.7:4000: took no data, and is disconnected.",
+        ),
+        (json!({"slow_clients": slow(Some(ago(3_700)))}), good),
+        (json!({"sessions": silent, "punches_expired": 1}), "mirror at 10.0.0.7:4000: gets no datagrams."),
+        (json!({"sessions": silent, "punches_expired": 0}), good),
+    ] {
+        serve["attached"] = true.into();
+        assert_eq!(overview(&[("ring/serve", json!([serve]))])["verdict"], verdict);
+    }
+}

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::metrics::counter::{CounterReader, CounterWriter};
 use crate::metrics::counter_table::{self, add_json, counters, samples};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
+use crate::metrics::slow_clients::{SlowClients, SlowClientsView};
 use crate::metrics::table::{Kind, Metric, Sample, Source, join_equal};
 use crate::ring::inspect::inspect;
 use crate::ring::mirror::receiver::{MirrorStatus, ReceiverCounters, Transport};
@@ -208,6 +209,7 @@ pub(crate) struct ServeMetricsWriter {
     pub(crate) state: CounterWriter<ServeCounter>,
     pub(crate) machine: CounterWriter<SenderCounter>,
     pub(crate) sessions: std::sync::Arc<Mutex<Vec<SessionStatus>>>,
+    pub(crate) slow: SlowClients,
 }
 
 impl ServeMetricsWriter {
@@ -243,6 +245,7 @@ pub struct ServeView {
     pub(crate) state: CounterReader<ServeCounter>,
     pub(crate) machine: CounterReader<SenderCounter>,
     pub(crate) sessions: std::sync::Arc<Mutex<Vec<SessionStatus>>>,
+    pub(crate) slow: SlowClientsView,
 }
 
 /// The status of a running mirror.
@@ -280,6 +283,7 @@ impl ServeView {
             "address": self.address.get().map(ToString::to_string),
             "incarnation": format!("{:016x}", self.state.get(ServeCounter::Incarnation)),
             "sessions": sessions.iter().map(session).collect::<Vec<_>>(),
+            "slow_clients": self.slow.json(),
         });
         add_json(ServeCounter::FIELDS, &self.state, &mut status);
         add_json(SenderCounter::FIELDS, &self.machine, &mut status);

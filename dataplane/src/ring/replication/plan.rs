@@ -9,6 +9,7 @@ use super::mirror_worker::{Host, MirrorParts, MirrorWorker};
 use super::serve_worker::{ServeParts, ServeWorker};
 use crate::config::{self, Config, Finding, Idle, MirrorStart};
 use crate::metrics::counter::counters;
+use crate::metrics::slow_clients::{SlowClients, SlowClientsView};
 use crate::ring::existing::source_number;
 use crate::ring::mirror::auth::PresharedKey;
 use crate::ring::mirror::receiver::{MirrorSettings, Start};
@@ -99,6 +100,7 @@ pub(crate) fn serve_worker(serve: &config::Serve, once: bool) -> Result<(ServeWo
         state: state_reader,
         machine: machine_reader,
         sessions: sessions.clone(),
+        slow: SlowClientsView::default(),
     };
     let worker = ServeWorker::new(ServeParts {
         settings: serve_settings(serve, key),
@@ -110,7 +112,7 @@ pub(crate) fn serve_worker(serve: &config::Serve, once: bool) -> Result<(ServeWo
         dead_after: serve.dead_after.0,
         once,
         seed: seed()?,
-        metrics: ServeMetricsWriter { state, machine, sessions },
+        metrics: ServeMetricsWriter { state, machine, sessions, slow: SlowClients::new(view.slow.clone()) },
         address,
     });
     Ok((worker, view))

@@ -226,6 +226,7 @@ impl ServeWorker {
                 let connection = Connection { id, socket, peer, sent: 0, closing: false };
                 let at = insert(&mut self.connections, &mut self.free, connection);
                 self.state.connections += 1;
+                self.parts.metrics.slow.opened(at, peer);
                 self.receive(turn, at, Vec::with_capacity(RECEIVE_BYTES));
             }
             Err(refusal) => tracing::debug!(serve = self.parts.name, %peer, %refusal, "connection refused"),
@@ -253,7 +254,7 @@ impl ServeWorker {
                 }
             }
             _ => {
-                self.close(at, None);
+                self.broke(at, result);
                 self.forget_if_idle(at);
             }
         }
@@ -285,7 +286,7 @@ impl ServeWorker {
         }
         self.keep_spare(bytes);
         if !whole {
-            self.close(at, None);
+            self.broke(at, result);
         }
         self.forget_if_idle(at);
     }
@@ -327,6 +328,12 @@ impl ServeWorker {
         }
     }
 
+    /// A receive or a send has failed with this result. ETIMEDOUT is the end of `TCP_USER_TIMEOUT` (tcp(7)).
+    fn broke(&mut self, at: usize, result: i32) {
+        self.parts.metrics.slow.ended(at, result == -libc::ETIMEDOUT);
+        self.close(at, None);
+    }
+
     /// Closes a connection. Its index is free when its requests are complete. With a reason the state machine closes it.
     fn close(&mut self, at: usize, reason: Option<CloseReason>) {
         let Some(connection) = self.connections[at].as_mut() else { return };
@@ -334,6 +341,7 @@ impl ServeWorker {
             return;
         }
         connection.closing = true;
+        self.parts.metrics.slow.ended(at, reason == Some(CloseReason::WriteTimeout));
         match reason {
             Some(reason) => tracing::debug!(serve = self.parts.name, peer = %connection.peer, %reason, "closed"),
             None => {
@@ -427,6 +435,7 @@ impl ServeWorker {
         if turn.now >= self.file_check_at {
             self.file_check_at = turn.now + FILE_CHECK_NS;
             self.check_file(turn);
+            self.parts.metrics.slow.check(turn.now, |at| Some(self.connections[at].as_ref()?.socket.as_fd()));
         }
         if self.parts.once && self.served_one && self.state.connections == 0 {
             self.state.ended = true;

@@ -203,6 +203,8 @@ pub struct Delivery {
 const TCP_INFO_BYTES: usize = 168;
 /// The byte whose lowest bit is `tcpi_delivery_rate_app_limited`: the program sent too little to measure the rate.
 const APP_LIMITED_AT: usize = 7;
+/// Positions of `tcpi_unacked` and `tcpi_notsent_bytes` in it. Each has four bytes.
+const WAITING_AT: [usize; 2] = [24, 144];
 /// Position of `tcpi_bytes_acked` in it.
 const BYTES_ACKED_AT: usize = 120;
 /// Position of `tcpi_delivery_rate` in it.
@@ -213,6 +215,31 @@ const DELIVERY_RATE_AT: usize = 160;
 /// # Errors
 /// Errors of `getsockopt(2)`, and a kernel without these fields.
 pub fn delivery(fd: BorrowedFd<'_>) -> io::Result<Delivery> {
+    let info = info(fd)?;
+    let (rate, app_limited) = (word(&info, DELIVERY_RATE_AT), info[APP_LIMITED_AT] & 1 != 0);
+    let bytes_per_second = Some(rate).filter(|&rate| rate > 0 && !app_limited);
+    Ok(Delivery { acked_bytes: word(&info, BYTES_ACKED_AT), bytes_per_second })
+}
+
+/// How far the other side's kernel has taken the bytes of a connection.
+#[derive(Clone, Copy)]
+pub(crate) struct SendProgress {
+    pub acked_bytes: u64,
+    /// Further bytes are not sent yet, or not acknowledged.
+    pub has_waiting: bool,
+}
+
+pub(crate) fn send_progress(fd: BorrowedFd<'_>) -> io::Result<SendProgress> {
+    let info = info(fd)?;
+    let has_waiting = WAITING_AT.iter().any(|&at| info[at..at + 4] != [0; 4]);
+    Ok(SendProgress { acked_bytes: word(&info, BYTES_ACKED_AT), has_waiting })
+}
+
+fn word(info: &[u8], at: usize) -> u64 {
+    u64::from_ne_bytes(std::array::from_fn(|index| info[at + index]))
+}
+
+fn info(fd: BorrowedFd<'_>) -> io::Result<[u8; TCP_INFO_BYTES]> {
     let mut info = [0_u8; TCP_INFO_BYTES];
     let mut bytes = TCP_INFO_BYTES as libc::socklen_t;
     // SAFETY: `info` is writable for `bytes` bytes, and every bit pattern is valid.
@@ -226,10 +253,7 @@ pub fn delivery(fd: BorrowedFd<'_>) -> io::Result<Delivery> {
     if (bytes as usize) < TCP_INFO_BYTES {
         return Err(io::ErrorKind::Unsupported.into());
     }
-    let word = |at: usize| u64::from_ne_bytes(std::array::from_fn(|index| info[at + index]));
-    let (rate, app_limited) = (word(DELIVERY_RATE_AT), info[APP_LIMITED_AT] & 1 != 0);
-    let bytes_per_second = Some(rate).filter(|&rate| rate > 0 && !app_limited);
-    Ok(Delivery { acked_bytes: word(BYTES_ACKED_AT), bytes_per_second })
+    Ok(info)
 }
 
 /// Makes a later close discard unsent bytes and reset the connection.

@@ -11,4 +11,5 @@ pub mod output_files;
 pub mod outside;
 pub mod released_data;
 pub mod released_library;
+pub mod slow_clients;
 pub mod values;

@@ -1,6 +1,6 @@
 //! All connections of a server, and which of them is polled when.
 //!
-//! May use: `sys`, `wire`, and the state machines of `ledger`. Never does: wait, read links, or know the source.
+//! May use: `metrics`, `sys`, `wire`, and the state machines of `ledger`. Never does: wait, read links, or know the source.
 
 use std::collections::VecDeque;
 use std::net::Shutdown;
@@ -17,6 +17,7 @@ use super::subscriber::{Connection, Server, TimeLimits};
 use crate::ledger::archive::{LostLedger, StoredFrames};
 use crate::ledger::counters::FanoutCounters;
 use crate::ledger::server::limits::{ConnectionLimits, LimitReached, ServerPolicy};
+use crate::metrics::slow_clients::{SlowClients, SlowClientsView};
 use crate::sys::io_uring::CoreRing;
 use crate::sys::io_uring::send_batch::Batch;
 use crate::sys::io_uring::tcp::{ACCEPT, CANCEL, KIND, Listener, RECEIVE, SEND, insert};
@@ -103,6 +104,7 @@ pub(crate) struct Connections {
     next_id: u64,
     /// How many ledgers each subscriber is behind, while they are sorted.
     lags: Vec<u64>,
+    slow: SlowClients,
     pub(crate) counters: FanoutCounters,
 }
 
@@ -114,6 +116,7 @@ impl Connections {
         tls: Option<TlsServer>,
         listener: OwnedFd,
         seed: u64,
+        slow: SlowClientsView,
     ) -> Connections {
         Connections {
             settings,
@@ -138,6 +141,7 @@ impl Connections {
             check_from: 0,
             next_id: seed,
             lags: Vec::new(),
+            slow: SlowClients::new(slow),
             counters: FanoutCounters::default(),
         }
     }
@@ -197,7 +201,7 @@ impl Connections {
         let _ = tcp::tune_patiently(socket.as_fd(), self.settings.dead_after);
         self.counters.accepted += 1;
         let machine = Connection::with_limits(cx.now, self.settings.time);
-        let mut peer = Peer::new(machine, socket, peer.ip());
+        let (address, mut peer) = (peer, Peer::new(machine, socket, peer.ip()));
         if let Some(tls) = &mut self.tls {
             match tls.session() {
                 Ok(session) => peer.tls = Some(Box::new(session)),
@@ -208,6 +212,7 @@ impl Connections {
             }
         }
         let at = insert(&mut self.peers, &mut self.free, peer);
+        self.slow.opened(at, address);
         self.waiting.set(at, None);
         self.receive(cx, at, Vec::new());
     }
@@ -386,6 +391,7 @@ impl Connections {
             peer.stage = Stage::Closing;
             peer.machine.on_closed();
             peer.socket.cut();
+            self.slow.ended(at, false);
         }
         peer.stash.clear();
         let rest = peer.rest.take();

@@ -29,6 +29,8 @@ impl Connections {
         for at in self.check_from..end {
             self.check_connection(cx, at);
         }
+        let subscriber = |at: usize| self.peers[at].as_ref().filter(|peer| peer.counted.is_some());
+        self.slow.check(cx.now, |at| Some(subscriber(at)?.socket.as_fd()));
         self.check_from = if end == self.peers.len() { 0 } else { end };
         if self.check_from == 0 {
             self.check_at = cx.now + CHECK_NS;
@@ -76,6 +78,7 @@ impl Connections {
         let (asks, sends) = (peer.machine.is_waiting_for_request(), peer.machine.sending_since().is_some());
         self.counters.request_timeouts += u64::from(asks);
         self.counters.write_timeouts += u64::from(!asks && sends);
+        self.slow.ended(at, !asks && sends);
         peer.machine.on_time(cx.now);
         self.cut(at);
     }

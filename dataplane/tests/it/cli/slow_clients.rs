@@ -1,0 +1,64 @@
+//! The verdict of a server whose real clients are stopped with SIGSTOP.
+
+use nix::sys::signal::Signal;
+use serde_json::Value;
+use sluice::cli::stat::get;
+
+use crate::support::ring::mirrors::{Shm, Sluice, Source, mirror, tcp_address, until};
+use crate::support::status_keys;
+
+struct Server {
+    control: String,
+    _process: Sluice,
+    _folder: tempfile::TempDir,
+}
+
+impl Server {
+    fn start(job: &str) -> Server {
+        let (folder, control) = (tempfile::tempdir().expect("a directory"), tcp_address());
+        let cpu = sluice::sys::process::cpu::allowed()[0];
+        let text = format!(
+            "core = [{{ name = \"one\", cpu = {cpu} }}]\n[control]\nlisten = \"{control}\"\n{job}\ncore = \"one\"\n"
+        );
+        std::fs::write(folder.path().join("sluice.toml"), text).expect("writable");
+        Server { control, _process: Sluice::start_in(folder.path(), &["run", "sluice.toml"]), _folder: folder }
+    }
+
+    /// The status, if the answer on readers and mirrors has these words.
+    fn says(&self, words: &str) -> Option<Value> {
+        let status: Value = serde_json::from_str(&get(self.control.parse().ok()?, "/status").ok()?).ok()?;
+        let answer = status["overview"]["answers"].as_array()?.iter().find(|answer| answer["topic"] == "followers")?;
+        answer.to_string().contains(words).then_some(status)
+    }
+}
+
+#[test]
+fn a_stopped_mirror_is_shown_until_it_is_back() {
+    let (ring, copy, bind) = (Shm::new("slow-source"), Shm::new("slow-copy"), tcp_address());
+    let mut source = Source::create(ring.path(), 1 << 20, 1);
+    let server = Server::start(&format!("[[ring.serve]]\nname = \"out\"\nring = {:?}\nbind = \"{bind}\"", ring.text()));
+    let client = mirror(&bind, copy.path(), "oldest", &[]);
+    until("the mirror is served", || server.says("serves 1 mirror").filter(|_| copy.path().exists()));
+    client.signal(Signal::SIGSTOP);
+    // More than a new receive buffer takes, and much less than the ring.
+    source.push(200_000, 0);
+    let status = until("the mirror is disconnected", || server.says("took no data, and is disconnected"));
+    assert_eq!(status["overview"]["level"], "warn");
+    status_keys::assert_has(&status, status_keys::OF_SLOW_CLIENTS);
+    client.signal(Signal::SIGCONT);
+    until("the mirror is back", || server.says("None is known to be behind"));
+}
+
+#[test]
+fn a_stopped_subscriber_is_shown_until_it_reads_again() {
+    let listen = tcp_address();
+    let source = "synthetic_interval = \"50ms\"\nsynthetic_size = \"100KiB\"\ndata_dir = \"ledgers\"";
+    let server = Server::start(&format!("[ledger.serve]\nlisten = \"{listen}\"\n{source}"));
+    let client = Sluice::start(&["ledger", "follow", &format!("ws://{listen}")]);
+    until("the subscriber is served", || server.says("1 connected, 1 live"));
+    client.signal(Signal::SIGSTOP);
+    let status = until("the subscriber is shown", || server.says("subscriber at 127.0.0.1:"));
+    assert_ne!(status["overview"]["level"], "good");
+    client.signal(Signal::SIGCONT);
+    until("the subscriber reads again", || server.says("None is known to be behind"));
+}
