@@ -66,3 +66,8 @@ pub mod metrics;
 #[cfg(test)]
 #[path = "../tests/support/skipped.rs"]
 mod skipped;
+
+/// Compiles the examples of the manual.
+#[cfg(all(doctest, feature = "appliance"))]
+#[doc = include_str!("../../docs/library.md")]
+struct ManualExamples;
