@@ -151,6 +151,15 @@ impl Table {
         Table { name: name.into(), columns: columns.into() }
     }
 
+    /// Whether its messages have a symbol and the number of an instrument.
+    pub(super) fn has_definitions(&self) -> bool {
+        fn has_both(columns: &[Column]) -> bool {
+            let has_number = columns.iter().any(|column| matches!(column.role, Role::Instrument { .. }));
+            columns.iter().any(|column| has_number && column.role == Role::Symbol || has_both(column.members()))
+        }
+        has_both(&self.columns)
+    }
+
     /// The tables that each layout begins with.
     pub(super) fn fixed() -> Vec<Table> {
         let text = |name| Column::new(name, Type::Text, Role::None);

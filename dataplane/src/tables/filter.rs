@@ -144,7 +144,7 @@ impl Filter {
                 );
                 (std::mem::take(&mut self.undefined), why)
             }
-            _ => return None,
+            _ => return self.symbols.as_mut()?.hidden.take(),
         };
         let what = format!("{} {why}", counted(count, "message"));
         Some(Damage { file: self.store.clone(), offset: 0, bytes: 0, what, records: None, lost: Vec::new() })

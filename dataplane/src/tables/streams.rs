@@ -7,12 +7,13 @@ use std::sync::Arc;
 use super::layout::Layout;
 use super::schemas::BuiltIn;
 use super::stream::Stream;
+use crate::store::scan::Damage;
 use crate::store::{Answer, FoundRecord, QueryResult, Selection, StoreError, StreamInfo};
 
 /// The first messages of a stream that show whether it has ITCH.
 const SAMPLED: u32 = 256;
 
-/// Reads a store again. It skips damage: the first reader reports what the user has selected.
+/// Reads a store again.
 pub(super) struct Lookup {
     pub path: PathBuf,
     answer: Option<Answer>,
@@ -23,26 +24,26 @@ impl Lookup {
         Lookup { path: path.into(), answer: None }
     }
 
-    /// Calls `each` with the selected records and the keys of their streams.
+    /// Calls `each` with the selected records and the keys of their streams. Returns the first damage that hides records.
     pub fn scan(
         &mut self,
         selection: &Selection,
         mut each: impl FnMut(&[StreamInfo], &FoundRecord<'_>) -> Result<ControlFlow<()>, StoreError>,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Option<Damage>, StoreError> {
         let answer = match &mut self.answer {
             Some(answer) => answer,
             none => none.insert(Answer::open(&self.path, &Selection::default())?),
         };
         answer.select(selection)?;
-        let streams = answer.streams().to_vec();
+        let (streams, mut first) = (answer.streams().to_vec(), None);
         while let Some(result) = answer.step()? {
-            if let QueryResult::Record(found) = result
-                && each(&streams, &found)?.is_break()
-            {
-                break;
+            match result {
+                QueryResult::Record(found) if each(&streams, &found)?.is_break() => break,
+                QueryResult::Damage(damage) if damage.records != Some(0) => _ = first.get_or_insert(*damage),
+                _ => {}
             }
         }
-        Ok(())
+        Ok(first)
     }
 }
 

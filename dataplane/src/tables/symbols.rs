@@ -8,11 +8,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::layout::Layout;
-use super::message::Instrument;
+use super::message::{Instrument, Unread};
 use super::stream::{Stream, name_and_run};
 use super::streams::{Lookup, Streams};
+use crate::store::scan::Damage;
 use crate::store::{Answer, Selection, StoreError};
-use crate::units::NANOS_PER_SECOND;
+use crate::units::{NANOS_PER_SECOND, counted};
 
 /// Most numbers in memory, with about 100 bytes each. OPRA has 2 million instruments.
 const NUMBERS_MAX: usize = 4_000_000;
@@ -67,6 +68,8 @@ pub(super) struct Symbols {
     by_stream: HashMap<String, Definitions>,
     lookup: Lookup,
     streams: Streams,
+    /// The first place where a definition may be hidden. A number would then keep its earlier symbol.
+    pub hidden: Option<Damage>,
 }
 
 impl Symbols {
@@ -87,6 +90,7 @@ impl Symbols {
             by_stream: HashMap::new(),
             lookup: Lookup::new(store),
             streams: Streams::new(store, layout),
+            hidden: None,
         }
     }
 
@@ -161,10 +165,14 @@ impl Symbols {
         all: &mut Definitions,
     ) -> Result<(), StoreError> {
         let (mut changes, wanted) = (HashMap::<i128, Vec<(i64, bool)>>::new(), &self.wanted);
+        let mut bad = 0;
         self.streams.clear();
-        self.lookup.scan(selection, |streams, found| {
+        let damage = self.lookup.scan(selection, |streams, found| {
             let ((stream, layout), ns) = (self.streams.get(found.stream, streams)?, found.header.capture_ns);
             stream.parts(layout, found.header.kind, found.body, |part| {
+                if let Err(Unread::Bad(Some(table))) = part.message {
+                    bad += u64::from(layout.tables[table].has_definitions());
+                }
                 let Ok(message) = part.message else { return };
                 message.instruments(|instrument| {
                     let (Some(symbol), Some((number, own))) = (instrument.symbol, instrument.number) else { return };
@@ -188,6 +196,18 @@ impl Symbols {
             }
             Ok(if ends_early && all.missing == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
+        // A search that ends early wants the first definitions. If one is hidden, its number stays unknown.
+        if !ends_early && self.hidden.is_none() {
+            let undecoded = (bad > 0).then(|| {
+                let what = format!("{} could not be decoded", counted(bad, "definition"));
+                Damage { file: self.lookup.path.clone(), offset: 0, bytes: 0, what, records: None, lost: Vec::new() }
+            });
+            self.hidden = damage.or(undecoded).map(|damage| {
+                let what =
+                    format!("the symbols of numbers may be wrong, because definitions are hidden: {}", damage.what);
+                Damage { what, records: None, lost: Vec::new(), ..damage }
+            });
+        }
         for (number, more) in changes {
             let known = all.changes.entry(number).or_default();
             known.extend(more);

@@ -93,7 +93,9 @@ pub(super) fn print_sql(args: &SqlArgs) -> Outcome {
     let (sql, unknown) = lake.sql(args.engine, args.seen_as.as_deref()).map_err(failure)?;
     output::written(std::io::stdout().write_all(sql.as_bytes()))?;
     if unknown.is_empty() {
-        return Ok(Exit::Done);
+        let disputed = lake.groups("").map_err(failure)?.disputed;
+        return disputed
+            .map_or(Ok(Exit::Done), |group| Err(Failure { message: lake.two_places(group), exit: Exit::Damage }));
     }
     let what = "convert their segments again, or delete these folders";
     let message = format!(
@@ -154,7 +156,7 @@ mod converting {
             Ok(source) => source,
             Err(exit) => return Ok(exit),
         };
-        let Opened { source, answer, name } = source;
+        let Opened { source, answer, name, moved } = source;
         answer.readers().for_each(say_left_out);
         let bar = progress_bar(false);
         let conversion = Conversion {
@@ -179,7 +181,10 @@ mod converting {
         } else {
             print(&lake.name(), &converted);
         }
+        moved.inspect(|group| eprintln!("sluice: {}", lake.two_places(*group)));
         match judge(&answer, &converted.damage, args.partial || args.sealed, true) {
+            // The segment is converted, so a store must not try it again.
+            _ if moved.is_some() && !args.partial && !args.sealed => Ok(Exit::Damage),
             _ if args.sealed && !converted.damage.is_empty() => Ok(TABLES_OF_DAMAGE),
             exit => source.judge(Ok(exit), args.partial),
         }
@@ -190,6 +195,8 @@ mod converting {
         answer: Answer,
         /// Of a capture.
         name: Option<String>,
+        /// A group that has another place in the lake.
+        moved: Option<std::net::SocketAddr>,
     }
 
     /// Opens the store. The streams of a capture get the names that their groups have in the lake.
@@ -206,17 +213,13 @@ mod converting {
             let mut answer =
                 Answer::open(&source.path, &Selection::default()).map_err(|error| failure(error.into()))?;
             let (places, name) = (places_in(&mut answer), source.capture_name()?);
-            if let Some(group) = known.moved(&places) {
-                if name.is_some() && *given != known.all {
-                    given = &known.all;
-                    continue;
-                }
-                let result =
-                    "the views then repeat its messages, and show wrong gaps; list the groups in the same order";
-                eprintln!("sluice: {group} belongs to another stream in {}: {result}", lake.name());
+            let moved = known.moved(&places);
+            if moved.is_some() && name.is_some() && *given != known.all {
+                given = &known.all;
+                continue;
             }
             lake.keep_groups(&args.box_name, &known, places).map_err(failure)?;
-            return Ok(Ok(Opened { source, answer, name }));
+            return Ok(Ok(Opened { source, answer, name, moved }));
         }
     }
 

@@ -6,12 +6,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::{Lake, LakeError};
-use crate::store::streams::groups::of_answer;
-use crate::store::{Answer, StoreError, parse_key};
+use crate::store::StoreError;
+#[cfg(feature = "parquet")]
+use crate::store::{Answer, parse_key, streams::groups::of_answer};
 
 pub(crate) type Places = BTreeMap<SocketAddr, u16>;
 
 /// The places in a store, for the protocols in which only the group names a stream.
+#[cfg(feature = "parquet")]
 pub(crate) fn places_in(answer: &mut Answer) -> Places {
     let place = |key: &str| {
         parse_key(key).filter(|(session, _)| session.protocol.by_group()).map(|(session, _)| session.group())
@@ -30,6 +32,8 @@ pub(crate) struct KnownGroups {
     /// Of one box, and of all.
     pub own: Places,
     pub all: Places,
+    /// A group that has different places on two boxes.
+    pub disputed: Option<SocketAddr>,
 }
 
 impl KnownGroups {
@@ -43,6 +47,12 @@ impl KnownGroups {
 }
 
 impl Lake {
+    /// What it means for the views that a group has two places.
+    pub fn two_places(&self, group: SocketAddr) -> String {
+        let result = "the views repeat its messages, and show wrong gaps";
+        format!("{group} belongs to two streams in {}: {result}; list the groups in the same order", self.name())
+    }
+
     pub fn groups(&self, box_name: &str) -> Result<KnownGroups, LakeError> {
         let (mut known, own) = (KnownGroups::default(), format!("{box_name}.json"));
         let (mut names, _) = self.place.list_folder(&self.own("groups"))?;
@@ -55,6 +65,7 @@ impl Lake {
                 let next = "restore it; or delete it, and first convert a capture or a store that has all channels";
                 StoreError::Unsupported(format!("{} is damaged ({error}): {next}", self.place.name(&key)))
             })?;
+            known.disputed = known.disputed.or(known.moved(&places));
             known.all.extend(&places);
             if *name == own {
                 known.own = places;
@@ -64,6 +75,7 @@ impl Lake {
     }
 
     /// Adds places to those of a box.
+    #[cfg(feature = "parquet")]
     pub fn keep_groups(&self, box_name: &str, known: &KnownGroups, places: Places) -> Result<(), LakeError> {
         let places: Places = known.own.clone().into_iter().chain(places).collect();
         if places != known.own {

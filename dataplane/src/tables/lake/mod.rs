@@ -8,7 +8,6 @@ pub(crate) mod convert;
 mod done;
 #[cfg(feature = "parquet")]
 mod files;
-#[cfg(feature = "parquet")]
 pub(crate) mod groups;
 #[cfg(feature = "parquet")]
 mod slice;

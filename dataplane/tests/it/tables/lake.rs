@@ -256,6 +256,14 @@ fn a_channel_keeps_its_name_in_each_capture_and_on_each_box() {
         streams.dedup_by(|one, other| one.0 == other.0);
         assert_eq!(streams.len(), 9, "{lake}");
     }
+    // A store has its own places, and each of these lacks other channels.
+    for (name, host, code) in [("first", "a", 0), ("second", "b", 3)] {
+        run(folder, 0, &format!("feed arbitrate {name}.pcap --protocol cme-mdp3 --out {name}"));
+        for command in [format!("tables {name} --out stores --feed f --box {host}"), "sql stores --feed f".into()] {
+            let (_, told) = run(folder, code, &format!("store {command}"));
+            assert_eq!(told.contains("belongs to two streams"), code == 3, "{told}");
+        }
+    }
     // Without this file, the channels of the next capture could get other names.
     fs::write(folder.join("rotated/f/.sluice/groups/a.json"), "{").expect("cut");
     let (_, told) = run(folder, 2, "store tables second.pcap --protocol cme-mdp3 --out rotated --feed f --box a");

@@ -76,6 +76,27 @@ fn a_long_number_has_the_symbol_of_its_last_definition_in_any_stream() {
     assert_eq!(found("--symbol A --time 2024-03-15T09:00"), [4]);
     assert_eq!(found("--symbol B --time 2024-03-15T09:00"), [3]);
     assert_eq!(found("--symbol C --time 2024-03-15T03:00"), [2]);
+
+    // Number 2 gets another symbol between the selected messages and its earlier definition.
+    let later = (6..).zip([define(2, b'D')]).map(|(sequence, body)| (sequence, hour(7), body));
+    add_segment(&store, "moldudp64/DEFINE/r0", later);
+    assert!(rows(folder, 6, "store --schema s.xml --table book --symbol A --time 2024-03-15T09:00").is_empty());
+    let files = fs::read_dir(&store).expect("a folder").map(|file| file.expect("a file").path());
+    let newest = files.filter(|file| file.extension().is_some_and(|end| end == "tri")).max().expect("a segment");
+    let mut bytes = fs::read(&newest).expect("readable");
+    let at = bytes.windows(5).position(|bytes| bytes == b"\x02\0\0\0D").expect("the definition");
+    bytes[at] ^= 1;
+    fs::write(&newest, bytes).expect("written");
+    let query = "store query store --schema s.xml --table book --symbol A --time 2024-03-15T09:00";
+    let (_, told) = run(folder, 3, query);
+    assert!(told.contains("the symbols of numbers may be wrong"), "{told}");
+
+    // The same definition, cut by its sender.
+    fs::remove_file(&newest).expect("there");
+    fs::remove_file(store.join("segments.index")).ok();
+    add_segment(&store, "moldudp64/DEFINE/r0", [(6, hour(7), message(1, 0, &[2, 0], &[]))]);
+    let (_, told) = run(folder, 3, query);
+    assert!(told.contains("1 definition could not be decoded"), "{told}");
 }
 
 #[test]
