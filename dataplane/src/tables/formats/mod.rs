@@ -5,7 +5,9 @@
 #[cfg(feature = "arrow")]
 pub(super) mod arrow;
 #[cfg(all(feature = "cli", feature = "parquet"))]
-mod labels;
+mod dictionary;
+#[cfg(all(feature = "cli", feature = "parquet"))]
+mod hybrid;
 #[cfg(feature = "cli")]
 pub(crate) mod output;
 #[cfg(all(feature = "cli", feature = "parquet"))]

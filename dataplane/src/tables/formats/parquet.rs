@@ -15,15 +15,17 @@ use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::{ColumnDescPtr, ColumnPath};
 
 use super::arrow::Form;
-use super::labels::Labels;
+use super::dictionary::DictionaryColumn;
 use crate::tables::cells::{Cells, Rows, Values};
 use crate::tables::columns::{Column, Role, Table, Type};
 
 /// Rows of a page. Engines skip row groups, not pages, and large pages compress better.
 const PAGE_ROWS: usize = 64 * 1024;
 
+const ZSTD_LEVEL: i32 = 1;
+
 fn compression() -> Compression {
-    Compression::ZSTD(ZstdLevel::try_new(1).expect("1 is a zstd level"))
+    Compression::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL).expect("a zstd level"))
 }
 
 /// A row group that takes more rows.
@@ -35,7 +37,7 @@ pub(crate) struct OpenGroup {
 
 enum Leaf {
     Library(Box<ArrowColumnWriter>),
-    Labels(Labels),
+    Dictionary(Box<DictionaryColumn>),
 }
 
 impl OpenGroup {
@@ -44,11 +46,10 @@ impl OpenGroup {
         let is_list = |place: usize| first.first().is_some_and(|rows| is_sorted_list(&rows.cells[place]));
         let list = table.columns.iter().position(|column| column.role == Role::Symbol).filter(|place| is_list(*place));
         let (file, factory) = open(table, io::sink(), list)?;
-        let is_label =
-            |name: &str| table.columns.iter().any(|column| column.role == Role::Label && column.name == name);
-        let leaf = |(writer, column): (ArrowColumnWriter, &ColumnDescPtr)| match is_label(column.name()) {
-            true => Leaf::Labels(Labels::new(column.clone())),
-            false => Leaf::Library(Box::new(writer)),
+        let own: Vec<&str> = own_columns(table, list).map(|column| column.name.as_str()).collect();
+        let leaf = |(writer, column): (ArrowColumnWriter, &ColumnDescPtr)| match column.path().parts() {
+            [name] if own.contains(&name.as_str()) => Leaf::Dictionary(Box::new(DictionaryColumn::new(column.clone()))),
+            _ => Leaf::Library(Box::new(writer)),
         };
         let writers = factory.create_column_writers(0).map_err(io_error)?;
         let leaves = writers.into_iter().zip(file.schema_descr().columns()).map(leaf).collect();
@@ -60,8 +61,8 @@ impl OpenGroup {
     pub fn add(&mut self, table: &Table, rows: Rows) -> io::Result<()> {
         let mut leaves = self.leaves.iter_mut().peekable();
         for ((column, field), cells) in table.columns.iter().zip(self.schema.fields()).zip(rows.cells) {
-            if let Some(Leaf::Labels(labels)) = leaves.next_if(|leaf| matches!(leaf, Leaf::Labels(..))) {
-                cells.runs().for_each(|(label, rows)| labels.add(label, rows));
+            if let Some(Leaf::Dictionary(own)) = leaves.next_if(|leaf| matches!(leaf, Leaf::Dictionary(..))) {
+                own.add(&cells);
                 continue;
             }
             for values in compute_leaves(field, &Form::Parquet.array(column, cells)).map_err(io_error)? {
@@ -73,12 +74,20 @@ impl OpenGroup {
     }
 
     pub fn close(self) -> io::Result<Group> {
+        let mut zstd = zstd::bulk::Compressor::new(ZSTD_LEVEL)?;
         let close = |leaf| match leaf {
             Leaf::Library(writer) => writer.close().map(Chunk::Library),
-            Leaf::Labels(labels) => labels.close(compression()).map(Chunk::Labels),
+            Leaf::Dictionary(own) => own.close(compression(), &mut zstd).map(Chunk::Dictionary),
         };
         self.leaves.into_iter().map(close).collect::<Result<_, _>>().map(Group).map_err(io_error)
     }
+}
+
+/// The columns that [`DictionaryColumn`] writes. `sorted` is the place of a column for [`is_sorted_list`].
+fn own_columns(table: &Table, sorted: Option<usize>) -> impl Iterator<Item = &Column> {
+    let is_own = |column: &Column| column.role != Role::Rising && (column.kind.is_short() || column.kind == Type::Text);
+    let others = table.columns.iter().enumerate().filter(move |(place, _)| Some(*place) != sorted);
+    others.map(|(_, column)| column).filter(move |column| is_own(column))
 }
 
 /// Whether nearly all texts rise, as in the directory of a morning. Their common beginnings then save more than a dictionary.
@@ -94,7 +103,7 @@ pub(crate) struct Group(Vec<Chunk>);
 
 enum Chunk {
     Library(ArrowColumnChunk),
-    Labels((Bytes, ColumnCloseResult)),
+    Dictionary((Bytes, ColumnCloseResult)),
 }
 
 pub(crate) struct ParquetFile<W: Write + Send>(SerializedFileWriter<W>);
@@ -108,7 +117,7 @@ impl<W: Write + Send> ParquetFile<W> {
         let mut writer = self.0.next_row_group().map_err(io_error)?;
         let append = |chunk| match chunk {
             Chunk::Library(chunk) => chunk.append_to_row_group(&mut writer),
-            Chunk::Labels((bytes, description)) => writer.append_column(&bytes, description),
+            Chunk::Dictionary((bytes, description)) => writer.append_column(&bytes, description),
         };
         group.0.into_iter().try_for_each(append).map_err(io_error)?;
         writer.close().map(drop).map_err(io_error)
@@ -136,6 +145,10 @@ fn open<W: Write + Send>(
         properties = properties
             .set_column_dictionary_enabled(path.clone(), false)
             .set_column_encoding(path, Encoding::DELTA_BYTE_ARRAY);
+    }
+    // The library's writers of these columns are never used, and each would prepare zstd.
+    for column in own_columns(table, sorted) {
+        properties = properties.set_column_compression(column.name.as_str().into(), Compression::UNCOMPRESSED);
     }
     let options = ArrowWriterOptions::new()
         .with_properties(properties.build())
@@ -179,5 +192,75 @@ fn io_error(error: ParquetError) -> io::Error {
     match error {
         ParquetError::External(source) => source.downcast().map_or_else(io::Error::other, |source| *source),
         error => io::Error::other(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+    use parquet::file::statistics::Statistics;
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+
+    /// Batches with up to `kinds` values, in runs of any length. One of `kinds` is a null.
+    fn batches(table: &Table, kinds: u32, sizes: &[usize]) -> Vec<Rows> {
+        let (mut random, mut kind) = (rand_pcg::Pcg64Mcg::seed_from_u64(kinds.into()), 0);
+        let batch = |size: &usize| {
+            let (mut rows, change) = (Rows::new(table), random.random_range(1..=20));
+            for _ in 0..*size {
+                if random.random_range(0..20) < change {
+                    kind = random.random_range(0..kinds);
+                }
+                let (text, number) = (format!("{:\0<1$}", kind / 11, kind as usize % 11), i64::from(kind) - 40);
+                let [label, short, long, price, texts] = &mut rows.cells[..] else { unreachable!("five columns") };
+                label.push_label(text.as_bytes());
+                for (cells, number) in [(short, number), (long, number << 40), (price, number * 25)] {
+                    cells.push_option((kind > 0).then_some(number));
+                }
+                match kind {
+                    0 => texts.push_null(),
+                    1 => texts.push_bytes(b""),
+                    _ => texts.push_bytes(text.as_bytes()),
+                }
+            }
+            rows
+        };
+        sizes.iter().map(batch).collect()
+    }
+
+    #[test]
+    fn the_library_reads_the_values_and_the_limits_of_own_columns() {
+        let columns = vec![
+            Column::new("label", Type::Text, Role::Label),
+            Column::new("short", Type::Int32, Role::None),
+            Column::new("long", Type::Int64, Role::None),
+            Column::new("price", Type::Decimal { digits: 18, scale: 4 }, Role::None),
+            Column::new("text", Type::Text, Role::None),
+        ];
+        let table = Table { name: "t".into(), columns };
+        let small = [1, 2, 3, 9, 300].into_iter().flat_map(|kinds| [(kinds, vec![1]), (kinds, vec![7, 9, 505, 2_048])]);
+        for (kinds, sizes) in small.chain([(1 << 20, vec![8_000; 20])]) {
+            let mut file = ParquetFile::new(&table, Vec::new()).expect("a file");
+            let group = OpenGroup::new(&table, batches(&table, kinds, &sizes)).and_then(OpenGroup::close);
+            file.add(group.expect("encoded")).expect("added");
+            let reader = ParquetRecordBatchReaderBuilder::try_new(Bytes::from(file.finish().expect("written")));
+            let reader = reader.expect("Parquet").with_batch_size(sizes.iter().sum());
+            let limits = reader.metadata().row_group(0).column(2).statistics().cloned();
+            let all = reader.build().expect("a reader").next().expect("a batch").expect("rows");
+            let mut at = 0;
+            for rows in batches(&table, kinds, &sizes) {
+                let wanted = Form::Common.batch(&table, rows);
+                assert!(all.slice(at, wanted.num_rows()).columns() == wanted.columns(), "{kinds} kinds, from row {at}");
+                at += wanted.num_rows();
+            }
+            let longs: &arrow_array::Int64Array = all["long"].as_any().downcast_ref().expect("numbers");
+            let Some(Statistics::Int64(limits)) = limits else { panic!("no limits") };
+            let nulls = longs.iter().filter(Option::is_none).count() as u64;
+            assert_eq!(
+                (limits.min_opt().copied(), limits.max_opt().copied(), limits.null_count_opt()),
+                (longs.iter().flatten().min(), longs.iter().flatten().max(), Some(nulls))
+            );
+        }
     }
 }
