@@ -219,5 +219,9 @@ impl Symbols {
 
 #[inline(always)]
 fn place_of(wanted: &[String], symbol: &[u8]) -> Option<usize> {
+    if !symbol.is_ascii() && str::from_utf8(symbol).is_err() {
+        // As the tables show it.
+        return wanted.binary_search(&symbol.iter().map(|byte| char::from(*byte)).collect()).ok();
+    }
     wanted.binary_search_by(|wanted| wanted.as_bytes().cmp(symbol)).ok()
 }

@@ -58,6 +58,7 @@ fn a_long_number_has_the_symbol_of_its_last_definition_in_any_stream() {
         (5, define(1, b'B')),
         (5, define(2, b'A')),
         (20, define(3, b'C')),
+        (20, define(4, 0xC9)),
     ];
     add_segment(
         &store,
@@ -76,9 +77,10 @@ fn a_long_number_has_the_symbol_of_its_last_definition_in_any_stream() {
     assert_eq!(found("--symbol A --time 2024-03-15T09:00"), [4]);
     assert_eq!(found("--symbol B --time 2024-03-15T09:00"), [3]);
     assert_eq!(found("--symbol C --time 2024-03-15T03:00"), [2]);
+    assert_eq!(numbers(&rows(folder, 0, "store --schema s.xml --table definition --symbol É"), "SecurityID"), [4]);
 
     // Number 2 gets another symbol between the selected messages and its earlier definition.
-    let later = (6..).zip([define(2, b'D')]).map(|(sequence, body)| (sequence, hour(7), body));
+    let later = (7..).zip([define(2, b'D')]).map(|(sequence, body)| (sequence, hour(7), body));
     add_segment(&store, "moldudp64/DEFINE/r0", later);
     assert!(rows(folder, 6, "store --schema s.xml --table book --symbol A --time 2024-03-15T09:00").is_empty());
     let files = fs::read_dir(&store).expect("a folder").map(|file| file.expect("a file").path());
@@ -94,7 +96,7 @@ fn a_long_number_has_the_symbol_of_its_last_definition_in_any_stream() {
     // The same definition, cut by its sender.
     fs::remove_file(&newest).expect("there");
     fs::remove_file(store.join("segments.index")).ok();
-    add_segment(&store, "moldudp64/DEFINE/r0", [(6, hour(7), message(1, 0, &[2, 0], &[]))]);
+    add_segment(&store, "moldudp64/DEFINE/r0", [(7, hour(7), message(1, 0, &[2, 0], &[]))]);
     let (_, told) = run(folder, 3, query);
     assert!(told.contains("1 definition could not be decoded"), "{told}");
 }
