@@ -4,13 +4,12 @@
 //! the client acknowledges none. Only the client's own receive buffer still hides it.
 
 use std::net::SocketAddr;
-use std::os::fd::BorrowedFd;
 use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
 use crate::sys::clock;
-use crate::sys::net::tcp::{self, SendProgress};
+use crate::sys::net::tcp::SendProgress;
 use crate::units::NANOS_PER_SECOND;
 
 /// A client is listed after this time without progress. A lost segment is sent again several times within it.
@@ -27,6 +26,8 @@ struct SlowClient {
     peer: SocketAddr,
     since_ns: i64,
     ended_ns: Option<i64>,
+    /// A newer client has come from its host. So its end is no news.
+    is_replaced: bool,
 }
 
 /// The reading end of the list.
@@ -67,9 +68,20 @@ impl SlowClients {
         SlowClients { view, ..SlowClients::default() }
     }
 
-    pub(crate) fn opened(&mut self, at: usize, peer: SocketAddr) {
+    /// A client has completed its request, and gets data from now on. It takes the place of a listed client of its host.
+    pub(crate) fn joined(&mut self, at: usize, peer: SocketAddr) {
         self.watched.resize_with(self.watched.len().max(at + 1), || None);
         self.watched[at] = Some(Watched { peer, acked_bytes: 0, waiting_ns: None, check_ns: i64::MIN });
+        let of_host = self.list.iter().enumerate().filter(|(_, it)| it.peer.ip() == peer.ip() && !it.is_replaced);
+        match of_host.min_by_key(|(_, it)| it.ended_ns.is_none()) {
+            Some((place, SlowClient { ended_ns: Some(_), .. })) => self.remove(place),
+            Some((place, _)) => self.list[place].is_replaced = true,
+            None => {}
+        }
+    }
+
+    pub(crate) fn has_joined(&self, at: usize) -> bool {
+        self.watched.get(at).is_some_and(Option::is_some)
     }
 
     /// With `is_timeout` the server ends it, because the client takes no data.
@@ -78,18 +90,20 @@ impl SlowClients {
         if is_timeout {
             self.add(peer, 0);
         }
-        if let Some(place) = self.place_of(peer) {
-            (self.list[place].ended_ns, self.is_changed) = (Some(clock::utc_ns()), true);
+        match self.place_of(peer) {
+            Some(place) if self.list[place].is_replaced => self.remove(place),
+            Some(place) => (self.list[place].ended_ns, self.is_changed) = (Some(clock::utc_ns()), true),
+            None => {}
         }
     }
 
-    /// Checks the next few connections, and publishes the list. `socket` gives the socket of a connection that gets the data.
-    pub(crate) fn check<'a>(&mut self, now: i64, socket: impl Fn(usize) -> Option<BorrowedFd<'a>>) {
+    /// Checks the next few connections, and publishes the list.
+    pub(crate) fn check(&mut self, now: i64, progress: impl Fn(usize) -> Option<SendProgress>) {
         for _ in 0..CHECKS_MAX.min(self.watched.len()) {
             let at = self.next % self.watched.len();
             self.next = at + 1;
             if self.watched[at].as_ref().is_some_and(|watched| now >= watched.check_ns)
-                && let Some(Ok(progress)) = socket(at).map(tcp::send_progress)
+                && let Some(progress) = progress(at)
             {
                 self.update(at, progress, now);
             }
@@ -109,15 +123,15 @@ impl SlowClients {
         (watched.waiting_ns, watched.check_ns) = (progress.has_waiting.then_some(since), now + CHECK_EVERY_NS);
         let peer = watched.peer;
         if progress.has_waiting && now - since >= STALLED_NS {
-            return self.add(peer, now - since);
+            self.add(peer, now - since);
+        } else if let Some(place) = self.place_of(peer) {
+            self.remove(place);
         }
-        // A client comes back from another port.
-        let is_new = before == 0 && progress.acked_bytes > 0;
-        let is_back = |it: &SlowClient| is_new && it.ended_ns.is_some() && it.peer.ip() == peer.ip();
-        if let Some(place) = self.place_of(peer).or_else(|| self.list.iter().position(is_back)) {
-            self.list.remove(place);
-            self.is_changed = true;
-        }
+    }
+
+    fn remove(&mut self, place: usize) {
+        self.list.remove(place);
+        self.is_changed = true;
     }
 
     fn place_of(&self, peer: SocketAddr) -> Option<usize> {
@@ -133,7 +147,7 @@ impl SlowClients {
             let Some(oldest) = self.list.iter().position(|it| it.ended_ns.is_some()) else { return };
             self.list.remove(oldest);
         }
-        self.list.push(SlowClient { peer, since_ns: clock::utc_ns() - stalled_ns, ended_ns: None });
+        self.list.push(SlowClient { peer, since_ns: clock::utc_ns() - stalled_ns, ended_ns: None, is_replaced: false });
         self.is_changed = true;
     }
 }
@@ -154,7 +168,7 @@ mod tests {
     #[test]
     fn only_bytes_that_wait_without_progress_list_a_client() {
         let mut clients = SlowClients::default();
-        clients.opened(3, peer(1, 7));
+        clients.joined(3, peer(1, 7));
         for (second, acked_bytes, has_waiting, is_listed) in [
             (0, 10, false, false),
             // The first bytes after a quiet hour, and a client that is slow but reads.
@@ -174,15 +188,25 @@ mod tests {
     #[test]
     fn an_ended_client_stays_until_its_host_is_back_or_the_list_is_full() {
         let mut clients = SlowClients::default();
-        for port in 0..=LISTED_MAX {
-            clients.opened(0, peer(if port == 5 { 2 } else { 1 }, port));
-            clients.ended(0, true);
-        }
+        (0..=LISTED_MAX).for_each(|port| clients.joined(port, peer(if port == 5 { 2 } else { 1 }, port)));
+        (0..=LISTED_MAX).for_each(|port| clients.ended(port, true));
         assert_eq!(listed(&clients), Vec::from_iter((1..=16).map(|port| (port, true))));
         for (at, host) in [(0, 3), (1, 2), (2, 2)] {
-            clients.opened(at, peer(host, 99));
-            clients.update(at, SendProgress { acked_bytes: 1, has_waiting: false }, 0);
+            clients.joined(at, peer(host, 99));
         }
         assert_eq!(listed(&clients), Vec::from_iter((1..=16).filter(|port| *port != 5).map(|port| (port, true))));
+    }
+
+    #[test]
+    fn a_client_can_be_replaced_before_its_end() {
+        let mut clients = SlowClients::default();
+        clients.joined(0, peer(1, 7));
+        for now in [0, STALLED_NS] {
+            clients.update(0, SendProgress { acked_bytes: 1, has_waiting: true }, now);
+        }
+        clients.joined(1, peer(1, 8));
+        assert_eq!(listed(&clients), [(7, false)]);
+        clients.ended(0, true);
+        assert_eq!(listed(&clients), []);
     }
 }

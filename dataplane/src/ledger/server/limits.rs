@@ -45,7 +45,7 @@ pub(crate) struct CountedSubscriber {
     /// The subscription, if this is its first flow. It ends with this connection.
     group: Option<u64>,
     /// Whether it counts as a subscriber: only the first flow does.
-    first: bool,
+    pub first: bool,
 }
 
 /// Refused requests, by reason.

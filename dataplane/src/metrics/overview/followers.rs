@@ -20,7 +20,6 @@ pub(super) fn answer(status: &Value, now_ns: i64) -> Option<Answer> {
     for serve in items(&ring["serve"]) {
         rows.push(served(serve));
         rows.extend(slow_clients(serve, "mirror", now_ns));
-        rows.extend(silent_mirrors(serve));
     }
     for store in items(&status["stores"]) {
         rows.extend(items(&store["destinations"]).iter().map(|of| destination(store, of)));
@@ -108,15 +107,6 @@ fn slow_clients<'a>(server: &'a Value, kind: &'a str, now_ns: i64) -> impl Itera
     })
 }
 
-/// The mirrors with unicast that no longer confirm their address. A new one also has no address, for a moment.
-fn silent_mirrors(serve: &Value) -> impl Iterator<Item = Row> {
-    let sessions = items(&serve["sessions"]).iter().filter(|_| number(&serve["punches_expired"]) > 0);
-    sessions.filter(|session| session["delivery"] == "udp" && session["datagrams_to"].is_null()).map(|session| {
-        let subject = format!("mirror at {}", word(&session["peer"]));
-        Row::new(Level::Warn, subject, "gets no datagrams", "it has stopped, or its own datagrams do not arrive here")
-    })
-}
-
 fn destination(store: &Value, to: &Value) -> Row {
     let (level, state) = match (to["failing"] == true, to["late"] == true) {
         (true, _) => (Level::Bad, "fails"),
@@ -139,9 +129,9 @@ fn ledger_clients(ledger: &Value) -> Vec<Row> {
     if ledger.is_null() {
         return Vec::new();
     }
-    let state = format!("{} connected, {} live", number(&ledger["subscribers"]), number(&ledger["live"]));
-    let too_slow = grouped(sum(ledger, &["live_abandons", "write_timeouts"]));
-    let detail = format!("{}; {too_slow} too slow for live ledgers", text::subscriber_lag(ledger));
+    let state = format!("{} connected", number(&ledger["subscribers"]));
+    let too_slow = amount(sum(ledger, &["live_abandons", "write_timeouts"]), "time");
+    let detail = format!("{}; one was too slow {too_slow} since the start", text::subscriber_lag(ledger));
     let (level, state) = match number(&ledger["slowest_lag"]) {
         lag @ LEDGERS_BEHIND_MAX.. if number(&ledger["subscribers"]) > 0 => {
             (Level::Warn, format!("{state}, one is {} behind", amount(lag, "ledger")))

@@ -176,6 +176,12 @@ impl<'a> Losses<'a> {
                 (HealthReason::MirrorGaps, name),
             );
         }
+        for serve in items(&ring["serve"]).iter().filter(|serve| number(&serve["gaps"]) > 0) {
+            let state = format!("{} in its mirrors", amount(number(&serve["gaps"]), "gap"));
+            let cause = "the ring had overwritten the records; each mirror shows its own loss";
+            let times = [&serve["first_gap_ns"], &serve["last_gap_ns"]];
+            self.add(&format!("ring server {}", word(&serve["name"])), state, cause, times);
+        }
         for reader in items(&ring["readers"]).iter().filter(|reader| number(&reader["lost_at_least"]) > 0) {
             let state = format!("at least {} overwritten unread", amount(number(&reader["lost_at_least"]), "record"));
             let times = [&reader["first_loss_ns"], &reader["last_loss_ns"]];

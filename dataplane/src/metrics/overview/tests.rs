@@ -70,6 +70,7 @@ fn every_kind_of_loss_is_the_verdict() {
         ("stores/0/failed_syncs", json!(1), "1 disk operation failed"),
         ("stores/0/destinations", json!([{"destination": "upload", "missed_segments": 1}]), "deleted before upload"),
         ("ring/mirror", json!([{"name": "m", "live": true, "gap_records": 4}]), "mirror m: 4 records missing"),
+        ("ring/serve", json!([{"name": "out", "attached": true, "gaps": 2}]), "Losing data: ring server out: 2 gaps"),
         ("ring/readers", json!([{"name": "risk", "lost_at_least": 6}]), "reader \"risk\": at least 6 records"),
         ("ledger", json!({"lost_ledgers": 2}), "2 ledgers lost"),
         ("ledger", json!({"missing_ledgers": 6, "gaps": [{"first": 21, "last": 26}]}), "6 ledgers missing"),
@@ -155,7 +156,7 @@ fn a_weak_side_a_late_subscriber_and_a_filling_disk_are_not_good() {
         ),
         ("ledger", ledger(10_000, 0), "bad", "ledger archive: the disk is full in about 30 s."),
         ("ledger", ledger(120, 0), "good", "Nothing is lost, and nothing is wrong."),
-        ("ledger", ledger(120, 15), "warn", "subscribers: 1 connected, 0 live, one is 15 ledgers behind."),
+        ("ledger", ledger(120, 15), "warn", "subscribers: 1 connected, one is 15 ledgers behind."),
     ] {
         let overview = overview(&[(path, value)]);
         assert_eq!((word(&overview["level"]), word(&overview["verdict"])), (level, verdict));
@@ -177,7 +178,6 @@ fn packets_that_are_refused_now_are_a_present_loss() {
 #[test]
 fn a_client_that_takes_no_data_is_not_good_until_an_hour_after_its_end() {
     let slow = |ended_ns: Option<i64>| json!([{"peer": "10.0.0.7:4000", "since_ns": ago(9_000), "ended_ns": ended_ns}]);
-    let silent = json!([{"peer": "10.0.0.7:4000", "delivery": "udp", "datagrams_to": null}]);
     let good = "Nothing is lost, and nothing is wrong.";
     for (mut serve, verdict) in [
         (json!({"slow_clients": slow(None)}), "mirror at 10.0.0.7:4000: takes no data."),
@@ -186,8 +186,6 @@ fn a_client_that_takes_no_data_is_not_good_until_an_hour_after_its_end() {
             "mirror at 10.0.0.7:4000: took no data, and is disconnected.",
         ),
         (json!({"slow_clients": slow(Some(ago(3_700)))}), good),
-        (json!({"sessions": silent, "punches_expired": 1}), "mirror at 10.0.0.7:4000: gets no datagrams."),
-        (json!({"sessions": silent, "punches_expired": 0}), good),
     ] {
         serve["attached"] = true.into();
         assert_eq!(overview(&[("ring/serve", json!([serve]))])["verdict"], verdict);

@@ -14,6 +14,7 @@ use crate::ring::inspect::inspect;
 use crate::ring::mirror::receiver::{MirrorStatus, ReceiverCounters, Transport};
 use crate::ring::mirror::sender::{Delivery, SenderCounters, SessionStatus};
 use crate::ring::writer::report::counts;
+use crate::sys::clock;
 
 /// The state of a serve worker, with the counters of its protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -246,6 +247,15 @@ pub struct ServeView {
     pub(crate) machine: CounterReader<SenderCounter>,
     pub(crate) sessions: std::sync::Arc<Mutex<Vec<SessionStatus>>>,
     pub(crate) slow: SlowClientsView,
+    pub(crate) gap_times: Mutex<GapTimes>,
+}
+
+/// When a check first and last saw the gaps of a serve's mirrors grow, UTC ns.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct GapTimes {
+    gaps: u64,
+    first_ns: Option<i64>,
+    last_ns: Option<i64>,
 }
 
 /// The status of a running mirror.
@@ -275,11 +285,23 @@ impl ServeView {
         self.machine.get(counter)
     }
 
+    fn check_gaps(&self) -> GapTimes {
+        let mut times = self.gap_times.lock().expect("another thread panicked while it held this lock");
+        let gaps = self.machine.get(SenderCounter::Gaps);
+        if gaps > times.gaps {
+            let now = Some(clock::utc_ns());
+            *times = GapTimes { gaps, first_ns: times.first_ns.or(now), last_ns: now };
+        }
+        *times
+    }
+
     /// As JSON.
     pub fn status(&self) -> Value {
         let sessions = self.sessions.lock().map(|sessions| sessions.clone()).unwrap_or_default();
+        let times = self.check_gaps();
         let mut status = json!({
             "name": self.name, "ring": self.ring, "core": self.core,
+            "first_gap_ns": times.first_ns, "last_gap_ns": times.last_ns,
             "address": self.address.get().map(ToString::to_string),
             "incarnation": format!("{:016x}", self.state.get(ServeCounter::Incarnation)),
             "sessions": sessions.iter().map(session).collect::<Vec<_>>(),
@@ -518,6 +540,7 @@ impl Source for RingStatus {
 impl ServeView {
     fn health(&self, out: &mut Vec<Sign>) {
         let get = |counter| self.state.get(counter);
+        self.check_gaps();
         let what = |what: &str| format!("serve \"{}\": {what}", self.name);
         if get(ServeCounter::Attached) == 0 {
             let what = what(&format!("there is no ring at {}", self.ring));

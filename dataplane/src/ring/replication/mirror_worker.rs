@@ -33,6 +33,8 @@ const CONNECT_NS_MAX: i64 = 5 * NANOS_PER_SECOND;
 /// How often counters, the ring's heartbeat and time limits are updated: well within the 250 ms in which readers must
 /// notice a stall.
 const CHECK_NS: i64 = 10 * NANOS_PER_MILLI;
+/// Least time between two log lines about gaps.
+const GAP_LOG_NS: i64 = 1_000 * NANOS_PER_MILLI;
 
 /// A session that delivered for this long did not fail: the next one may follow at once.
 const STEADY_NS: i64 = NANOS_PER_SECOND;
@@ -119,6 +121,9 @@ pub(crate) struct MirrorWorker {
     own_addresses_taken: bool,
     connect_failures: u64,
     check_at: i64,
+    /// The missing records that the log has named, and the earliest time for its next line.
+    logged_gap_records: u64,
+    gap_log_at: i64,
     stopping: bool,
 }
 
@@ -158,6 +163,8 @@ impl MirrorWorker {
             own_addresses_taken: false,
             connect_failures: 0,
             check_at: i64::MIN,
+            logged_gap_records: 0,
+            gap_log_at: i64::MIN,
             stopping: false,
         }
     }
@@ -413,6 +420,11 @@ impl MirrorWorker {
                 true => tracing::warn!(mirror = self.parts.name, "the source's producer is gone or stalls"),
                 false => tracing::info!(mirror = self.parts.name, "the source's producer is there again"),
             }
+        }
+        let records = self.receiver.counters().gap_records - self.logged_gap_records;
+        if records > 0 && now >= self.gap_log_at {
+            (self.logged_gap_records, self.gap_log_at) = (self.logged_gap_records + records, now + GAP_LOG_NS);
+            tracing::warn!(mirror = self.parts.name, records, "records are missing in the local ring");
         }
         self.check_datagrams(&status, now);
         self.show(now);

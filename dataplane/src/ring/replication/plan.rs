@@ -101,6 +101,7 @@ pub(crate) fn serve_worker(serve: &config::Serve, once: bool) -> Result<(ServeWo
         machine: machine_reader,
         sessions: sessions.clone(),
         slow: SlowClientsView::default(),
+        gap_times: Mutex::default(),
     };
     let worker = ServeWorker::new(ServeParts {
         settings: serve_settings(serve, key),

@@ -13,7 +13,7 @@ use super::datagrams::DatagramSockets;
 use super::inline::InlineShared;
 use super::metrics::{ServeMetricsWriter, ServeState};
 use crate::ring::Producer;
-use crate::ring::mirror::sender::{Delivery, SendBudget, Sender, ServeSettings, SessionId};
+use crate::ring::mirror::sender::{Delivery, SendBudget, Sender, ServeSettings, SessionId, SessionStatus};
 use crate::ring::mirror::{CloseReason, StreamPoll};
 use crate::ring::raw::RawReader;
 use crate::runtime::worker::{Turn, Worker};
@@ -226,7 +226,6 @@ impl ServeWorker {
                 let connection = Connection { id, socket, peer, sent: 0, closing: false };
                 let at = insert(&mut self.connections, &mut self.free, connection);
                 self.state.connections += 1;
-                self.parts.metrics.slow.opened(at, peer);
                 self.receive(turn, at, Vec::with_capacity(RECEIVE_BYTES));
             }
             Err(refusal) => tracing::debug!(serve = self.parts.name, %peer, %refusal, "connection refused"),
@@ -244,10 +243,14 @@ impl ServeWorker {
     fn received(&mut self, turn: &mut Turn<'_>, at: usize, result: i32) {
         let Some(connection) = self.connections.get_mut(at).and_then(Option::as_mut) else { return };
         let bytes = connection.socket.received(turn.ring);
-        let (id, closing) = (connection.id, connection.closing);
+        let (id, peer, closing) = (connection.id, connection.peer, connection.closing);
         match bytes {
             Some(bytes) if result > 0 && !closing => {
                 self.sender.on_bytes(id, &bytes, turn.now);
+                let slow = &mut self.parts.metrics.slow;
+                if !slow.has_joined(at) && self.sender.sessions().any(|it| it.id == id && it.delivery.is_some()) {
+                    slow.joined(at, peer);
+                }
                 self.receive(turn, at, bytes);
                 if self.parts.once && !self.served_one {
                     self.choose_mirror();
@@ -435,7 +438,7 @@ impl ServeWorker {
         if turn.now >= self.file_check_at {
             self.file_check_at = turn.now + FILE_CHECK_NS;
             self.check_file(turn);
-            self.parts.metrics.slow.check(turn.now, |at| Some(self.connections[at].as_ref()?.socket.as_fd()));
+            self.check_mirrors(turn.now);
         }
         if self.parts.once && self.served_one && self.state.connections == 0 {
             self.state.ended = true;
@@ -452,6 +455,19 @@ impl ServeWorker {
             shown.clear();
             shown.extend(self.sender.sessions());
         }
+    }
+
+    /// Finds the mirrors that take no data. One with unicast gets none while it does not confirm its address.
+    fn check_mirrors(&mut self, now: i64) {
+        self.parts.metrics.slow.check(now, |at| {
+            let connection = self.connections[at].as_ref()?;
+            match self.sender.sessions().find(|session| session.id == connection.id)? {
+                SessionStatus { delivery: Some(Delivery::Unicast), datagrams_to: None, .. } => {
+                    Some(tcp::SendProgress { acked_bytes: 0, has_waiting: true })
+                }
+                _ => tcp::send_progress(connection.socket.as_fd()).ok(),
+            }
+        });
     }
 
     fn withdraw(&mut self) {

@@ -4,7 +4,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use sluice::cli::stat::get;
 
-use crate::support::ring::mirrors::{Shm, Sluice, Source, mirror, tcp_address, until};
+use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, mirror, tcp_address, until};
 use crate::support::status_keys;
 
 struct Server {
@@ -54,11 +54,30 @@ fn a_stopped_subscriber_is_shown_until_it_reads_again() {
     let listen = tcp_address();
     let source = "synthetic_interval = \"50ms\"\nsynthetic_size = \"100KiB\"\ndata_dir = \"ledgers\"";
     let server = Server::start(&format!("[ledger.serve]\nlisten = \"{listen}\"\n{source}"));
-    let client = Sluice::start(&["ledger", "follow", &format!("ws://{listen}")]);
-    until("the subscriber is served", || server.says("1 connected, 1 live"));
+    let client = Sluice::start(&["ledger", "follow", &format!("ws://{listen}"), "--flows", "2"]);
+    until("the subscriber is served", || server.says("1 connected"));
     client.signal(Signal::SIGSTOP);
     let status = until("the subscriber is shown", || server.says("subscriber at 127.0.0.1:"));
     assert_ne!(status["overview"]["level"], "good");
+    assert_eq!(status["ledger"]["slow_clients"].as_array().map(Vec::len), Some(1));
     client.signal(Signal::SIGCONT);
     until("the subscriber reads again", || server.says("None is known to be behind"));
+}
+
+#[test]
+fn both_ends_report_the_gap_of_a_mirror_that_comes_back_too_late() {
+    let (ring, copy, bind) = (Shm::new("late-source"), Shm::new("late-copy"), tcp_address());
+    let mut source = Source::create(ring.path(), 1_024, 1);
+    source.push(10, 0);
+    let server = Server::start(&format!("[[ring.serve]]\nname = \"out\"\nring = {:?}\nbind = \"{bind}\"", ring.text()));
+    let client = mirror(&bind, copy.path(), "oldest", &[]);
+    until("the mirror has a ring", || copy.path().exists().then_some(()));
+    Checker::attach(copy.path(), 1).whole_until(10);
+    client.kill();
+    until("the mirror has left", || server.says("serves 0 mirrors"));
+    source.push(5_000, 0);
+    let client = mirror(&bind, copy.path(), "resume", &[]);
+    let status = until("the server has seen the gap", || server.says("mirrors had 1 gap"));
+    assert_eq!(status["overview"]["verdict"], "Losing data: ring server out: 1 gap in its mirrors.");
+    until("the mirror has logged the gap", || client.log().contains("records are missing").then_some(()));
 }

@@ -201,7 +201,7 @@ impl Connections {
         let _ = tcp::tune_patiently(socket.as_fd(), self.settings.dead_after);
         self.counters.accepted += 1;
         let machine = Connection::with_limits(cx.now, self.settings.time);
-        let (address, mut peer) = (peer, Peer::new(machine, socket, peer.ip()));
+        let mut peer = Peer::new(machine, socket, peer);
         if let Some(tls) = &mut self.tls {
             match tls.session() {
                 Ok(session) => peer.tls = Some(Box::new(session)),
@@ -212,7 +212,6 @@ impl Connections {
             }
         }
         let at = insert(&mut self.peers, &mut self.free, peer);
-        self.slow.opened(at, address);
         self.waiting.set(at, None);
         self.receive(cx, at, Vec::new());
     }
@@ -282,6 +281,10 @@ impl Connections {
                 };
                 let asked = peer.machine.is_waiting_for_request();
                 peer.machine.on_bytes_at(bytes, cx.ledgers, server, &mut policy, cx.now);
+                // The flows of a subscriber stop together.
+                if asked && peer.counted.is_some_and(|counted| counted.first) {
+                    self.slow.joined(at, (peer.address, peer.port).into());
+                }
                 if asked && let Some(status) = peer.machine.answered() {
                     // Limits and tokens count their refusals themselves.
                     self.counters.refused_request += u64::from(status >= 400 && !matches!(status, 401 | 429 | 503));

@@ -1,6 +1,6 @@
 //! One connection: its state machine, and the bytes that are being sent.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::link_rate::LinkRate;
@@ -37,6 +37,7 @@ pub(super) struct Peer {
     pub(super) machine: Connection,
     pub(super) socket: Stream,
     pub(super) address: IpAddr,
+    pub(super) port: u16,
     pub(super) counted: Option<CountedSubscriber>,
     pub(super) stage: Stage,
     /// A live message is being sent.
@@ -64,11 +65,12 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub(super) fn new(machine: Connection, socket: Stream, address: IpAddr) -> Peer {
+    pub(super) fn new(machine: Connection, socket: Stream, from: SocketAddr) -> Peer {
         Peer {
             machine,
             socket,
-            address,
+            address: from.ip(),
+            port: from.port(),
             counted: None,
             stage: Stage::Open,
             sending_live: false,

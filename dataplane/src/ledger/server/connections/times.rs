@@ -29,8 +29,7 @@ impl Connections {
         for at in self.check_from..end {
             self.check_connection(cx, at);
         }
-        let subscriber = |at: usize| self.peers[at].as_ref().filter(|peer| peer.counted.is_some());
-        self.slow.check(cx.now, |at| Some(subscriber(at)?.socket.as_fd()));
+        self.slow.check(cx.now, |at| tcp::send_progress(self.peers[at].as_ref()?.socket.as_fd()).ok());
         self.check_from = if end == self.peers.len() { 0 } else { end };
         if self.check_from == 0 {
             self.check_at = cx.now + CHECK_NS;

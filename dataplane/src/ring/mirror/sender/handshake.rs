@@ -72,6 +72,7 @@ impl<R: SourceRing> Sender<R> {
         let head = head_of(ring);
         let (first, ahead) = begin_at(hello.wanted, head, ring.oldest().min(head + 1));
         session.cursor = first;
+        session.begins_with_gap = !matches!(hello.wanted, WANT_NEW | WANT_OLDEST) && hello.wanted < first;
         session.head_before = first - 1;
         let mut flags = if ahead { geometry_flag::AHEAD } else { 0 };
         if session.delivery != Delivery::Stream {
@@ -136,6 +137,7 @@ impl<R: SourceRing> Sender<R> {
     fn go_live(&mut self, at: usize) {
         let session = self.slots[at].as_mut().expect("the caller has checked the index");
         session.phase = Phase::Live;
+        self.counters.gaps += u64::from(session.begins_with_gap);
         match session.delivery {
             Delivery::Unicast => {
                 self.tokens.insert(session.token, session.id);

@@ -178,6 +178,7 @@ impl<R: SourceRing> Sender<R> {
             authenticated: false,
             delivery: Delivery::Stream,
             cursor: 0,
+            begins_with_gap: false,
             waiting_ns: None,
             input: [0; INPUT_BYTES_MAX],
             input_bytes: 0,

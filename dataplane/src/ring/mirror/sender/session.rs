@@ -68,6 +68,8 @@ pub(super) struct Session {
     pub(super) delivery: Delivery,
     /// The next sequence of the stream.
     pub(super) cursor: u64,
+    /// The ring has overwritten the record that its HELLO asks for.
+    pub(super) begins_with_gap: bool,
     pub(super) waiting_ns: Option<i64>,
     pub(super) input: [u8; INPUT_BYTES_MAX],
     pub(super) input_bytes: usize,

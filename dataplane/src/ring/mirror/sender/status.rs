@@ -91,7 +91,7 @@ pub struct SenderCounters {
     pub repaired_records: u64,
     /// Polls in which a session's answers had to wait for its budget.
     pub naks_delayed: u64,
-    /// GAP frames.
+    /// GAP frames, and sessions that begin later than their mirror asked.
     pub gaps: u64,
     /// PUNCH datagrams that set or confirmed an address.
     pub punches: u64,
