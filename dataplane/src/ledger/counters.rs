@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use self::upstream::UpstreamCounter;
 use crate::metrics::counter::{CounterReader, CounterWriter, counters};
 use crate::metrics::counter_table::counters;
-use crate::metrics::slow_clients::SlowClientsView;
+use crate::metrics::health::slow_clients::SlowClientsView;
 
 pub(crate) mod upstream;
 

@@ -22,8 +22,6 @@ pub mod process;
 #[cfg(feature = "cli")]
 pub mod rates;
 pub mod server;
-#[cfg(any(feature = "ledger", feature = "mirror"))]
-pub(crate) mod slow_clients;
 #[cfg(feature = "runtime")]
 pub mod table;
 #[cfg(feature = "cli")]

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use crate::metrics::counter::{CounterReader, CounterWriter};
 use crate::metrics::counter_table::{self, add_json, counters, samples};
+use crate::metrics::health::slow_clients::{SlowClients, SlowClientsView};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
-use crate::metrics::slow_clients::{SlowClients, SlowClientsView};
 use crate::metrics::table::{Kind, Metric, Sample, Source, join_equal};
 use crate::ring::inspect::inspect;
 use crate::ring::mirror::receiver::{MirrorStatus, ReceiverCounters, Transport};

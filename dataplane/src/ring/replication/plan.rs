@@ -9,7 +9,7 @@ use super::mirror_worker::{Host, MirrorParts, MirrorWorker};
 use super::serve_worker::{ServeParts, ServeWorker};
 use crate::config::{self, Config, Finding, Idle, MirrorStart};
 use crate::metrics::counter::counters;
-use crate::metrics::slow_clients::{SlowClients, SlowClientsView};
+use crate::metrics::health::slow_clients::{SlowClients, SlowClientsView};
 use crate::ring::existing::source_number;
 use crate::ring::mirror::auth::PresharedKey;
 use crate::ring::mirror::receiver::{MirrorSettings, Start};

@@ -17,7 +17,7 @@ use super::subscriber::{Connection, Server, TimeLimits};
 use crate::ledger::archive::{LostLedger, StoredFrames};
 use crate::ledger::counters::FanoutCounters;
 use crate::ledger::server::limits::{ConnectionLimits, LimitReached, ServerPolicy};
-use crate::metrics::slow_clients::{SlowClients, SlowClientsView};
+use crate::metrics::health::slow_clients::{SlowClients, SlowClientsView};
 use crate::sys::io_uring::CoreRing;
 use crate::sys::io_uring::send_batch::Batch;
 use crate::sys::io_uring::tcp::{ACCEPT, CANCEL, KIND, Listener, RECEIVE, SEND, insert};
