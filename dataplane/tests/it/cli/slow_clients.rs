@@ -73,11 +73,13 @@ fn both_ends_report_the_gap_of_a_mirror_that_comes_back_too_late() {
     let client = mirror(&bind, copy.path(), "oldest", &[]);
     until("the mirror has a ring", || copy.path().exists().then_some(()));
     Checker::attach(copy.path(), 1).whole_until(10);
+    // The list of sessions is up to 200 ms old. Records for the dead connection would count as a gap too.
+    until("the mirror is listed", || server.says("serves 1 mirror"));
     client.kill();
     until("the mirror has left", || server.says("serves 0 mirrors"));
     source.push(5_000, 0);
     let client = mirror(&bind, copy.path(), "resume", &[]);
-    let status = until("the server has seen the gap", || server.says("mirrors had 1 gap"));
+    let status = until("the server has seen the gap", || server.says("mirrors had"));
     assert_eq!(status["overview"]["verdict"], "Losing data: ring server out: 1 gap in its mirrors.");
     until("the mirror has logged the gap", || client.log().contains("records are missing").then_some(()));
 }
