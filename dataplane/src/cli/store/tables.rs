@@ -182,12 +182,13 @@ mod converting {
             print(&lake.name(), &converted);
         }
         moved.inspect(|group| eprintln!("sluice: {}", lake.two_places(*group)));
-        match judge(&answer, &converted.damage, args.partial || args.sealed, true) {
-            // The segment is converted, so a store must not try it again.
-            _ if moved.is_some() && !args.partial && !args.sealed => Ok(Exit::Damage),
-            _ if args.sealed && !converted.damage.is_empty() => Ok(TABLES_OF_DAMAGE),
-            exit => source.judge(Ok(exit), args.partial),
+        let exit = judge(&answer, &converted.damage, args.partial || args.sealed, true);
+        if args.sealed && !converted.damage.is_empty() {
+            return Ok(TABLES_OF_DAMAGE);
         }
+        // A store would convert its sealed segment again after exit code 3, with the same result.
+        let has_wrong_views = moved.is_some() && !args.partial && !args.sealed;
+        source.judge(Ok(exit), args.partial).map(|exit| if has_wrong_views { Exit::Damage } else { exit })
     }
 
     struct Opened {

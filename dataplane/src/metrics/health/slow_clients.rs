@@ -14,10 +14,11 @@ use crate::units::NANOS_PER_SECOND;
 
 /// A client is listed after this time without progress. A lost segment is sent again several times within it.
 const STALLED_NS: i64 = 2 * NANOS_PER_SECOND;
-/// Least time between two checks of one connection.
+/// Least time between two checks of one connection. So four checks fit into [`STALLED_NS`].
 const CHECK_EVERY_NS: i64 = NANOS_PER_SECOND / 2;
 /// Connections in one call. Each takes a system call, and the caller is a pinned core.
 const CHECKS_MAX: usize = 8;
+/// Most listed clients. Each is a row of the status page, and one is enough to change the verdict.
 const LISTED_MAX: usize = 16;
 
 /// Times are UTC ns.

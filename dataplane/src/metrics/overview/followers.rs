@@ -130,8 +130,10 @@ fn ledger_clients(ledger: &Value) -> Vec<Row> {
         return Vec::new();
     }
     let state = format!("{} connected", number(&ledger["subscribers"]));
-    let too_slow = amount(sum(ledger, &["live_abandons", "write_timeouts"]), "time");
-    let detail = format!("{}; one was too slow {too_slow} since the start", text::subscriber_lag(ledger));
+    let mut detail = text::subscriber_lag(ledger);
+    if let too_slow @ 1.. = sum(ledger, &["live_abandons", "write_timeouts"]) {
+        detail += &format!("; since the start, subscribers were too slow {}", amount(too_slow, "time"));
+    }
     let (level, state) = match number(&ledger["slowest_lag"]) {
         lag @ LEDGERS_BEHIND_MAX.. if number(&ledger["subscribers"]) > 0 => {
             (Level::Warn, format!("{state}, one is {} behind", amount(lag, "ledger")))

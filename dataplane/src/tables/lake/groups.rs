@@ -50,7 +50,10 @@ impl Lake {
     /// What it means for the views that a group has two places.
     pub fn two_places(&self, group: SocketAddr) -> String {
         let result = "the views repeat its messages, and show wrong gaps";
-        format!("{group} belongs to two streams in {}: {result}; list the groups in the same order", self.name())
+        format!(
+            "{group} belongs to two streams in {}: {result}; list the groups in the same order on every box",
+            self.name()
+        )
     }
 
     pub fn groups(&self, box_name: &str) -> Result<KnownGroups, LakeError> {

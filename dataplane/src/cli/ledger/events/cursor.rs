@@ -44,7 +44,7 @@ impl CursorFile {
     pub(super) fn open(path: &Path) -> Result<(CursorFile, Option<Cursor>), Failure> {
         // A new file would replace a link.
         let path = &path.canonicalize().unwrap_or_else(|_| path.into());
-        // Another file gets no lock beside it.
+        // Refuse a file that is not a cursor first, so that a wrong path leaves no lock file.
         read(path)?;
         let mut name = path.as_os_str().to_owned();
         name.push(".lock");
