@@ -8,7 +8,7 @@ mod rustdoc;
 use std::path::{Path, PathBuf};
 
 use crate::checks::steps::{self, Steps, Tally};
-use crate::release::earlier::{FIRST, SECOND};
+use crate::release::earlier::{FIRST, SECOND, THIRD};
 use crate::shell;
 
 /// A break of the second release that the list lacks. The type of a field changed, but the old and the new type have one name.
@@ -34,18 +34,21 @@ pub fn library(steps: &mut Steps, folder: &Path) {
     let folder = std::path::absolute(folder).unwrap_or(folder.into());
     let mut described = None;
     steps.step("rustdoc", |_| rustdoc::describe().map(|files| described = Some(files)));
-    if let Some([first, second, now]) = described {
+    if let Some([first, second, third, now]) = described {
         // Each of these steps uses one CPU.
         steps.both(
             |steps| {
                 let mut report = String::new();
-                steps.step(SECOND, |tally| compare(tally, &folder, [&second, &now], &["--documented"], &mut report));
-                steps.step("public items", |tally| public::check(&report, &second, &now).map(|()| tally.passed += 1));
+                steps.step(THIRD, |tally| compare(tally, &folder, [&third, &now], &["--documented"], &mut report));
+                steps.step("public items", |tally| public::check(&report, &third, &now).map(|()| tally.passed += 1));
             },
             |steps| {
                 steps.step(FIRST, |tally| {
                     let known = known_breaks(&folder, &now.with_file_name("known.tsv"))?;
                     compare(tally, &folder, [&first, &now], &["--known", &known], &mut String::new())
+                });
+                steps.step(SECOND, |tally| {
+                    compare(tally, &folder, [&second, &now], &["--documented"], &mut String::new())
                 });
             },
         );

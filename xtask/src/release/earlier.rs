@@ -10,6 +10,7 @@ use crate::shell;
 /// The commits of the releases.
 pub const FIRST: &str = "39fc011";
 pub const SECOND: &str = "ab1974bc";
+pub const THIRD: &str = "4b3a5073";
 
 /// Number of messages in a [`Feed`]. A third of them come before the market opens.
 pub const MESSAGES: usize = 12_000;
@@ -35,7 +36,7 @@ fn is_in_git(commit: &str) -> bool {
     shell::succeeds(shell::command("git").args(["cat-file", "-e", &format!("{commit}^{{commit}}")]))
 }
 
-/// Runs `test` with the sources of the last release, and counts it. Without the history it counts as skipped, and fails in CI.
+/// Runs `test` with the sources of the second release, and counts it. Without the history it counts as skipped, and fails in CI.
 pub fn test(tally: &mut Tally, name: &str, test: impl FnOnce(&Path) -> Result<(), String>) -> Result<(), String> {
     if !is_in_git(SECOND) && !shell::is_ci() {
         tally.skip(name, &format!("the release {SECOND} is not in git"));

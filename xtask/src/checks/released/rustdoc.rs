@@ -1,4 +1,4 @@
-//! Describes the library of both releases and of today as JSON.
+//! Describes the library of each release and of today as JSON.
 //!
 //! It starts rustdoc itself, with the dependencies that clippy has checked. `cargo rustdoc` would build them again for two reasons:
 //! it chooses other features, and build scripts run again when `RUSTC_BOOTSTRAP` changes.
@@ -9,18 +9,19 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use crate::checks::test::CLIPPY;
-use crate::release::earlier::{self, FIRST, SECOND};
+use crate::release::earlier::{self, FIRST, SECOND, THIRD};
 use crate::shell;
 
-/// Returns the descriptions of the first release, of the second one, and of today.
-pub fn describe() -> Result<[PathBuf; 3], String> {
+/// Returns the descriptions of the releases in their order, and then today's.
+pub fn describe() -> Result<[PathBuf; 4], String> {
     let dependencies = &dependencies()?;
-    let sources = [(FIRST, earlier::sources(FIRST)?), (SECOND, earlier::sources(SECOND)?), ("today", shell::root())];
-    let [first, second, now] = std::thread::scope(|scope| {
-        let threads = sources.map(|(name, root)| scope.spawn(move || rustdoc(name, &root, dependencies)));
-        threads.map(|thread| thread.join().unwrap_or(Err("the thread panicked".into())))
-    });
-    Ok([first?, second?, now?])
+    let release = |commit| rustdoc(commit, &earlier::sources(commit)?, dependencies);
+    std::thread::scope(|scope| {
+        let threads = [FIRST, SECOND, THIRD].map(|commit| scope.spawn(move || release(commit)));
+        let now = rustdoc("today", &shell::root(), dependencies);
+        let [first, second, third] = threads.map(|thread| thread.join().unwrap_or(Err("the thread panicked".into())));
+        Ok([first?, second?, third?, now?])
+    })
 }
 
 /// Describes the library in the project `root` with all features, and with its hidden items.

@@ -1,4 +1,4 @@
-//! The examples in C and C++ of the last release, with today's library: built with their own headers, and with today's.
+//! The examples in C and C++ of the second release, with today's library: built with their own headers, and with today's.
 
 use std::path::{Path, PathBuf};
 

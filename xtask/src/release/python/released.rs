@@ -1,4 +1,4 @@
-//! The examples in Python of the last release, with today's wheel. They are the code blocks of its pages.
+//! The examples in Python of the second release, with today's wheel. They are the code blocks of its pages.
 
 use std::path::Path;
 
