@@ -88,6 +88,7 @@ fn build(features: Option<&str>) -> Result<PathBuf, String> {
     let target = shell::root().join("target/dist/build");
     let mut cargo = shell::cargo(&["build", "--release", "--locked", "-p", "sluice", "--bin", "sluice"]);
     cargo.arg("--target-dir").arg(&target).env("RUSTFLAGS", remap());
+    cargo.env("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only");
     if let Some(features) = features {
         cargo.args(["--features", features]);
     }
