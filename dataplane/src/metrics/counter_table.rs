@@ -122,7 +122,8 @@ impl<C: Copy> Shown<C> {
 /// adds one counter for each value of `Reason`; the job shows these itself.
 ///
 /// `of State` adds `write`, which copies the fields of that structure. `of struct State` declares the structure too.
-#[cfg_attr(not(any(feature = "capture", feature = "ledger", feature = "mirror")), expect(unused_macros))]
+#[doc(hidden)]
+#[macro_export]
 macro_rules! counters {
     ($(#[$doc:meta])* pub enum $name:ident $labels:tt {
         $($kind:ident $key:ident as $variant:ident(
@@ -214,8 +215,8 @@ macro_rules! counters {
         }
     };
 }
-#[cfg(any(feature = "capture", feature = "ledger", feature = "mirror"))]
-pub(crate) use counters;
+#[doc(hidden)]
+pub use counters;
 
 #[cfg(test)]
 mod tests {

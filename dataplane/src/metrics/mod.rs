@@ -2,14 +2,11 @@
 //!
 //! May use: `config`, `measure`, `sync`, `sys`, `values`, `units`. Never does: write a counter of a job.
 
-#[cfg(feature = "runtime")]
 pub mod counter;
-#[cfg(feature = "runtime")]
 pub mod counter_table;
 #[cfg(feature = "cli")]
 pub(crate) mod fields;
 pub mod health;
-#[cfg(feature = "runtime")]
 pub mod health_sign;
 pub mod http;
 pub mod loop_counter;
@@ -22,7 +19,6 @@ pub mod process;
 #[cfg(feature = "cli")]
 pub mod rates;
 pub mod server;
-#[cfg(feature = "runtime")]
 pub mod table;
 #[cfg(feature = "cli")]
 pub mod tables;

@@ -1,13 +1,12 @@
 //! A ring as its readers map it: slots and arena read-only. The front is writable only for readers that register or sleep.
 
-use std::mem::MaybeUninit;
 use std::path::Path;
 
 use super::error::RingError;
 use crate::sync::reader_registry;
 use crate::sync::reader_registry::Entry;
 use crate::sync::wakeup;
-use crate::sync::word::{Load, Ordering};
+use crate::sync::word::Ordering;
 use crate::sys::futex;
 use crate::sys::shared_memory::{
     HalfAt, Halves, MapOptions, Mapping, ReadRows, ReadWord, ReadWordAt, ReadWords, RingFile, WordAt, Words,
@@ -16,25 +15,6 @@ use crate::sys::shared_memory::{
 use crate::wire::ring::{
     ARENA_HEADER_BYTES, Arena, Geometry, HEADER_BYTES, Header, LayoutError, REGISTRY_ENTRY_BYTES, offset, oldest,
 };
-
-impl Load for ReadWord {
-    #[inline(always)]
-    fn load(&self, order: Ordering) -> u64 {
-        // With loom the orders have another type. Only its models run then.
-        #[cfg(not(loom))]
-        return self.load(order);
-        #[cfg(loom)]
-        return self.load(match order {
-            Ordering::Relaxed => std::sync::atomic::Ordering::Relaxed,
-            _ => std::sync::atomic::Ordering::Acquire,
-        });
-    }
-
-    #[inline(always)]
-    fn copy_pair(pair: &[ReadWord; 2], to: &mut [MaybeUninit<u8>; 16]) {
-        ReadWord::copy_pair(pair, to);
-    }
-}
 
 /// The part that a reader may write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,9 +4,9 @@
 //! another job.
 
 use super::link::LinkSender;
-use crate::feed::arbiter::output::{MessageSpan, StoreItem};
 use crate::sys::xdp::frame::FrameToken;
 use crate::units::Side;
+use crate::wire::output::{MessageSpan, StoreItem};
 
 /// A store that copies from a frame while the caller keeps the frame.
 pub trait DirectStore {

@@ -9,6 +9,7 @@ pub use std::sync::atomic::{Ordering, fence};
 
 #[doc(hidden)]
 pub use self::{SharedU32 as Half, SharedU64 as Word};
+use crate::sys::shared_memory::ReadWord;
 
 /// Eight bytes that can be read.
 pub trait Load: Sized {
@@ -23,6 +24,25 @@ pub trait Load: Sized {
         for (word, half) in pair.iter().zip(halves) {
             *half = word.load(Ordering::Relaxed).to_ne_bytes().map(MaybeUninit::new);
         }
+    }
+}
+
+impl Load for ReadWord {
+    #[inline(always)]
+    fn load(&self, order: Ordering) -> u64 {
+        // With loom the orders have another type. Only its models run then.
+        #[cfg(not(loom))]
+        return self.load(order);
+        #[cfg(loom)]
+        return self.load(match order {
+            Ordering::Relaxed => std::sync::atomic::Ordering::Relaxed,
+            _ => std::sync::atomic::Ordering::Acquire,
+        });
+    }
+
+    #[inline(always)]
+    fn copy_pair(pair: &[ReadWord; 2], to: &mut [MaybeUninit<u8>; 16]) {
+        ReadWord::copy_pair(pair, to);
     }
 }
 

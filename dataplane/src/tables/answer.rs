@@ -71,7 +71,8 @@ impl TableAnswer {
         table: &str,
         symbols: &[String],
     ) -> Result<TableAnswer, StoreError> {
-        let selection = Selection { unplaced: selection.unplaced || table == "unplaced", ..selection.clone() };
+        let mut selection = selection.clone();
+        selection.unplaced |= table == "unplaced";
         let answer = Answer::open(store, &selection)?;
         let filter = Filter::new((store, &selection, &answer), schemas, Some(table), symbols)?;
         let (layout, table) = (filter.layout().clone(), filter.table().expect("a table is named"));

@@ -78,7 +78,7 @@ impl Streams {
         let mut stream = Stream::new(key);
         if stream.built_in == Some(BuiltIn::Itch) {
             let (mut all, mut fit) = (0, 0);
-            self.lookup.scan(&Selection { stream: Some(key.into()), ..Selection::default() }, |_, found| {
+            self.lookup.scan(&Selection::of_stream(key), |_, found| {
                 stream.parts(&self.layout, found.header.kind, found.body, |part| {
                     all += 1;
                     fit += u32::from(part.message.is_ok());

@@ -132,7 +132,7 @@ impl Symbols {
         let is_run = |key: &&String| name_and_run(key).0 == name;
         for key in self.keys.iter().filter(is_run).cloned().collect::<Vec<_>>() {
             if all.missing > 0 {
-                self.read(&Selection { stream: Some(key), ..Selection::default() }, true, true, &mut all)?;
+                self.read(&Selection::of_stream(key), true, true, &mut all)?;
             }
         }
         Ok(all)
@@ -141,17 +141,16 @@ impl Symbols {
     /// Reads the selected time; then earlier times, back to a definition of each symbol; then later ones if there is none.
     fn search_around(&mut self) -> Result<Definitions, StoreError> {
         let mut all = Definitions::new(self.wanted.len());
-        let between = |first, last| Selection { time: Some((first, last)), ..Selection::default() };
         let ((begin, end), mut step) = (self.selected, STEP_NS);
-        self.read(&between(begin, end), false, false, &mut all)?;
+        self.read(&Selection::between(begin, end), false, false, &mut all)?;
         let mut first = begin;
         while first > self.held.0 && !all.has_all(begin) {
             let last = first - 1;
             (first, step) = (first.saturating_sub(step), step.saturating_mul(2));
-            self.read(&between(first, last), false, false, &mut all)?;
+            self.read(&Selection::between(first, last), false, false, &mut all)?;
         }
         if all.missing > 0 && end < self.held.1 {
-            self.read(&between(end + 1, i64::MAX), false, true, &mut all)?;
+            self.read(&Selection::between(end + 1, i64::MAX), false, true, &mut all)?;
         }
         Ok(all)
     }

@@ -15,6 +15,8 @@ pub mod ledger;
 #[cfg(feature = "ring")]
 pub mod mirror;
 #[cfg(feature = "capture")]
+pub mod output;
+#[cfg(feature = "capture")]
 pub mod packet;
 #[cfg(any(feature = "ring", feature = "runtime"))]
 pub(crate) mod parts;

@@ -39,9 +39,13 @@ pub struct Records {
 
 impl Records {
     pub(super) fn selection(&self) -> Selection {
-        let Records { sequence, arrival, unplaced, .. } = *self;
-        let time = self.time.map(|time| (time.first, time.last));
-        Selection { stream: self.stream.clone(), sequence, time, arrival, unplaced }
+        let mut selection = Selection::default();
+        selection.stream = self.stream.clone();
+        selection.sequence = self.sequence;
+        selection.time = self.time.map(|time| (time.first, time.last));
+        selection.arrival = self.arrival;
+        selection.unplaced = self.unplaced;
+        selection
     }
 
     /// Opens the selected records of a store.

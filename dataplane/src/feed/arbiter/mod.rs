@@ -13,7 +13,6 @@
 pub(crate) mod findings;
 mod fingerprints;
 mod memory;
-pub mod output;
 mod places;
 mod placing;
 pub mod publish;
@@ -57,6 +56,8 @@ use super::session_runs::{JumpLimits, PacketRange, SUSPECTS_PER_SIDE_MAX, Sessio
 use crate::units::{CaptureClock, SIDES_MAX, Side, StreamId};
 use crate::wire::framing::cut::is_blank;
 use crate::wire::framing::segment::{Segment, SessionKey};
+#[doc(inline)]
+pub use crate::wire::output;
 
 /// How long a run stays open after every live side has left it. The last packets of an old numbering can arrive after the first
 /// ones of the new numbering.

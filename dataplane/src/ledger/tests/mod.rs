@@ -4,7 +4,6 @@ mod client;
 mod flows;
 mod idle;
 // That feature brings the random numbers.
-#[cfg(feature = "capture")]
 mod ledger_chain;
 mod server;
 mod streams;

@@ -20,6 +20,18 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// All records of one stream.
+    #[doc(hidden)]
+    pub fn of_stream(key: impl Into<String>) -> Selection {
+        Selection { stream: Some(key.into()), ..Selection::default() }
+    }
+
+    /// All records from one capture time to another.
+    #[doc(hidden)]
+    pub fn between(first_ns: i64, last_ns: i64) -> Selection {
+        Selection { time: Some((first_ns, last_ns)), ..Selection::default() }
+    }
+
     /// Selects the segments to open.
     pub(crate) fn wanted(&self) -> Wanted {
         let stream = if self.unplaced { Some(UNPLACED_PREFIX.into()) } else { self.stream.clone() };
