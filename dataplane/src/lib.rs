@@ -25,6 +25,9 @@ pub mod feed;
 pub mod history;
 #[cfg(feature = "ledger-client")]
 pub mod ledger;
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub mod log;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod needs;

@@ -86,7 +86,7 @@ impl Open {
         let _ = oldest.remove().0.shutdown(Shutdown::Both);
         if self.logged_at.is_none_or(|at| now - at >= LOG_EVERY_NS) {
             self.logged_at = Some(now);
-            tracing::warn!("{} connections are open: new clients replace those that send no request", self.count);
+            crate::log::warn!("{} connections are open: new clients replace those that send no request", self.count);
         }
     }
 }

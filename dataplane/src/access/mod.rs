@@ -88,16 +88,18 @@ impl Access {
         #[cfg(feature = "ledger-tls")]
         if let Some(tls) = &self.tls {
             match tls.reload() {
-                Ok(()) => tracing::info!(cert = %tls.cert().display(), "certificate read again, for new connections"),
-                Err(error) => tracing::error!("{error}; the old certificate stays in use"),
+                Ok(()) => {
+                    crate::log::info!(cert = %tls.cert().display(), "certificate read again, for new connections")
+                }
+                Err(error) => crate::log::error!("{error}; the old certificate stays in use"),
             }
         }
         if let Some(tokens) = &self.tokens {
             match tokens.reload() {
                 Ok(count) => {
-                    tracing::info!(tokens = %tokens.path().display(), count, "tokens read again, for new connections");
+                    crate::log::info!(tokens = %tokens.path().display(), count, "tokens read again, for new connections");
                 }
-                Err(error) => tracing::error!("{error}; the old tokens stay valid"),
+                Err(error) => crate::log::error!("{error}; the old tokens stay valid"),
             }
         }
         self.warn();
@@ -106,7 +108,7 @@ impl Access {
     /// Warns of secrets that every user of the host may read or write.
     pub(crate) fn warn(&self) {
         for warning in self.warnings() {
-            tracing::warn!("{warning}");
+            crate::log::warn!("{warning}");
         }
     }
 

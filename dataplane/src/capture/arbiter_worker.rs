@@ -369,10 +369,10 @@ impl ArbiterWorker {
         if self.outlet.raw && !self.outlet.merged {
             found.unplaced = unplaced;
         }
-        found.notices[notices..].iter().for_each(|notice| tracing::warn!(worker = self.name, "{notice}"));
+        found.notices[notices..].iter().for_each(|notice| crate::log::warn!(worker = self.name, "{notice}"));
         for ((reason, now), _) in found.unplaced.reasons().zip(unplaced.reasons()).filter(|(_, before)| before.1 == 0) {
             if now > 0 && reason.is_fault() {
-                tracing::warn!(worker = self.name, "packets are unplaced ({}): {}", reason.label(), reason.cause());
+                crate::log::warn!(worker = self.name, "packets are unplaced ({}): {}", reason.label(), reason.cause());
             }
         }
         self.findings.not_stored = self.outlet.keeper.not_stored;

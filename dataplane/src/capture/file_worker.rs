@@ -320,10 +320,10 @@ impl OpenSide {
         self.ended = true;
         let path = self.side.path.display();
         if let Some(line) = self.times.line() {
-            tracing::warn!("{path}: {line}");
+            crate::log::warn!("{path}: {line}");
         }
         for line in self.others.lines(OTHERS_SHOWN) {
-            tracing::info!("{path}: not of the feed: {line}");
+            crate::log::info!("{path}: not of the feed: {line}");
         }
         let mut lines = damage.lock().expect("another thread panicked while it held this lock");
         if let Some(source) = &self.source {
@@ -366,7 +366,7 @@ impl Worker for FileWorker {
                 self.first_reading = Some(reading);
             } else {
                 (self.channels, self.was_read) = (reading.channels(sides(), self.protocol), true);
-                self.channels.notes.iter().for_each(|note| tracing::info!(worker = self.name, "{note}"));
+                self.channels.notes.iter().for_each(|note| crate::log::info!(worker = self.name, "{note}"));
             }
             self.count_free();
             return 1;

@@ -135,7 +135,7 @@ fn serve_plan(
     let fanout_bell = bell(&serve.core)?;
     archive.history().wake_with(move || fanout_bell.event.signal());
     if let Some(gap) = archive.history().latest().and_then(|latest| gap_before_start(serve, latest.sequence)) {
-        tracing::warn!("start_ledger {gap}");
+        crate::log::warn!("start_ledger {gap}");
     }
     let load = Arc::new(SubscriberLoad::default());
     let bounds = reload.bounds.clone();
@@ -195,7 +195,7 @@ fn continuing(serve: &LedgerServe) -> LedgerServe {
     }
     let latest = Reader::open(&serve.segments_dir()).map_or(0, |reader| reader.bounds().1);
     if latest >= serve.start_ledger && latest < SEQUENCE_MAX {
-        tracing::info!(start_ledger = serve.start_ledger, latest, "the node continues after the stored ledgers");
+        crate::log::info!(start_ledger = serve.start_ledger, latest, "the node continues after the stored ledgers");
         serve.start_ledger = latest + 1;
     }
     serve
@@ -488,28 +488,28 @@ fn log_opened(directory: &Path, opened: &Opened, run: &crate::ledger::archive::f
     let directory = directory.display();
     for torn in &opened.torn {
         let file = torn.path.display();
-        tracing::warn!(%directory, %file, bytes = torn.bytes, at = torn.at, why = %torn.what, "cut an incomplete last record of a segment");
+        crate::log::warn!(%directory, %file, bytes = torn.bytes, at = torn.at, why = %torn.what, "cut an incomplete last record of a segment");
     }
     for unreadable in &opened.unreadable {
         let file = unreadable.path.display();
-        tracing::warn!(%directory, %file, why = %unreadable.what, "ignored a file that cannot be read as a segment");
+        crate::log::warn!(%directory, %file, why = %unreadable.what, "ignored a file that cannot be read as a segment");
     }
     match &opened.began {
-        ArchiveStart::New => tracing::info!(%directory, %run, "no stored ledgers yet"),
+        ArchiveStart::New => crate::log::info!(%directory, %run, "no stored ledgers yet"),
         ArchiveStart::GoesOn => {
             let bounds = (opened.stored.first(), opened.stored.last());
             let (oldest, latest) = (bounds.0.map_or(0, |s| s.sequence), bounds.1.map_or(0, |s| s.sequence));
-            tracing::info!(%directory, %run, oldest, latest, "continuing after the stored ledgers");
+            crate::log::info!(%directory, %run, oldest, latest, "continuing after the stored ledgers");
         }
         ArchiveStart::Reset { found, latest } => {
-            tracing::warn!(
+            crate::log::warn!(
                 %directory, %run, before = %found, latest,
                 "retention reset: the source does not continue after the stored ledgers; deleted them"
             );
         }
     }
     if opened.left_out > 0 {
-        tracing::warn!(%directory, ledgers = opened.left_out, "some stored ledgers are not served: they are damaged, or generated and before a gap");
+        crate::log::warn!(%directory, ledgers = opened.left_out, "some stored ledgers are not served: they are damaged, or generated and before a gap");
     }
 }
 

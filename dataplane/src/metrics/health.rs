@@ -249,16 +249,16 @@ fn reason_of(watched: &Watched, now: i64) -> Option<Reason> {
 fn tell(changes: &Changes) {
     for reason in &changes.began {
         match reason.reason.level() {
-            Level::Unhealthy => tracing::error!(reason = reason.reason.label(), "unhealthy: {}", reason.what),
+            Level::Unhealthy => crate::log::error!(reason = reason.reason.label(), "unhealthy: {}", reason.what),
             _ if reason.reason == HealthReason::RecoverFails => {
-                tracing::warn!(reason = reason.reason.label(), "{}", reason.what);
+                crate::log::warn!(reason = reason.reason.label(), "{}", reason.what);
             }
-            _ => tracing::info!(reason = reason.reason.label(), "{}", reason.what),
+            _ => crate::log::info!(reason = reason.reason.label(), "{}", reason.what),
         }
     }
     for reason in &changes.ended {
         let seconds = reason.for_ns / SECOND;
-        tracing::info!(reason = reason.reason.label(), seconds, count = reason.count, "over: {}", reason.what);
+        crate::log::info!(reason = reason.reason.label(), seconds, count = reason.count, "over: {}", reason.what);
     }
 }
 

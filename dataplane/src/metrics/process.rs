@@ -220,7 +220,7 @@ impl ClockWatch {
             view.last_step_ns = stepped_ns;
             view.stepped_ns += stepped_ns.unsigned_abs();
             let seconds = stepped_ns as f64 / 1e9;
-            tracing::warn!(
+            crate::log::warn!(
                 seconds,
                 steps = view.steps,
                 "the wall clock was set: do not compare times from before and after"
@@ -242,15 +242,15 @@ impl ClockWatch {
             return;
         }
         match discipline {
-            Err(error) => tracing::error!(
+            Err(error) => crate::log::error!(
                 %error,
                 tai_offset_s,
                 "adjtimex is not allowed: sluice computes TAI - UTC from the two clocks, and cannot see whether they are synchronised; allow adjtimex and clock_adjtime in the system call filter"
             ),
-            Ok(_) if known == Tai::Unset => tracing::warn!(
+            Ok(_) if known == Tai::Unset => crate::log::warn!(
                 "the kernel's TAI - UTC offset is 0, which means that it is not set: timestamps are right only while CLOCK_TAI equals UTC; let chrony (leapsectz) or ptp4l/phc2sys set it"
             ),
-            Ok(_) => tracing::info!(tai_offset_s, "the kernel's TAI - UTC offset is set"),
+            Ok(_) => crate::log::info!(tai_offset_s, "the kernel's TAI - UTC offset is set"),
         }
     }
 }

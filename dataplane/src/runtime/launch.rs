@@ -227,10 +227,10 @@ impl Launched {
             }
             match self.reports.recv_timeout(Duration::from_nanos(left.min(PARK_NS_MAX) as u64)) {
                 Ok(Report::Drained { worker, stage: s }) if s == stage => {
-                    tracing::debug!(worker, stage, "drained");
+                    crate::log::debug!(worker, stage, "drained");
                     drained += 1;
                 }
-                Ok(Report::Fault { worker, reason }) => tracing::error!(worker, reason, "fault while draining"),
+                Ok(Report::Fault { worker, reason }) => crate::log::error!(worker, reason, "fault while draining"),
                 Ok(_) | Err(_) => {}
             }
         }

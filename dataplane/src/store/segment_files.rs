@@ -234,7 +234,7 @@ impl Files {
             .name("store-files".into())
             .spawn(move || match privilege::renounce() {
                 Ok(()) => worker.run(&inbox),
-                Err(error) => tracing::error!("store-files: giving up capabilities: {error}"),
+                Err(error) => crate::log::error!("store-files: giving up capabilities: {error}"),
             })
             .map_err(|source| StoreError::io("start a thread for", Path::new("store-files"), source))?;
         let known = known.runs;
@@ -416,7 +416,9 @@ impl Worker {
     }
 
     fn tell(&self, report: FilesReport) {
-        let Some(notify) = &self.notify else { return report.line().iter().for_each(|line| tracing::warn!("{line}")) };
+        let Some(notify) = &self.notify else {
+            return report.line().iter().for_each(|line| crate::log::warn!("{line}"));
+        };
         // At the very end there may be no receiver any more.
         let _ = self.outbox.send(report);
         notify();

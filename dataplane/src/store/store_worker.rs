@@ -305,10 +305,15 @@ impl StoreWorker {
     fn report(&mut self, report: FilesReport, now: i64) {
         match report {
             FilesReport::Ready { grant, file, direct, preallocated, path } => {
-                tracing::info!(store = self.parts.settings.name, segment = %path.display(), direct, preallocated, "segment");
+                crate::log::info!(store = self.parts.settings.name, segment = %path.display(), direct, preallocated, "segment");
                 if let Some((tries, ns)) = self.shortage.made(now) {
                     let seconds = ns / 1_000_000_000;
-                    tracing::info!(store = self.parts.settings.name, tries, seconds, "segments can be created again");
+                    crate::log::info!(
+                        store = self.parts.settings.name,
+                        tries,
+                        seconds,
+                        "segments can be created again"
+                    );
                 }
                 self.segments.push(OpenSegment { number: grant.info.number, file });
                 self.writer.segment_ready(grant, now);
@@ -316,7 +321,7 @@ impl StoreWorker {
             FilesReport::Failed { fault, error } => {
                 let first = self.shortage.row.is_none();
                 if first && fault != DiskError::NoSpace {
-                    tracing::error!(
+                    crate::log::error!(
                         store = self.parts.settings.name,
                         error,
                         "no segment: sluice tries again 5 times a second"
@@ -327,7 +332,12 @@ impl StoreWorker {
                 self.check_space(now);
             }
             FilesReport::Sealed { segment, result, told: description } => {
-                tracing::info!(store = self.parts.settings.name, segment = description, ok = result.is_ok(), "sealed");
+                crate::log::info!(
+                    store = self.parts.settings.name,
+                    segment = description,
+                    ok = result.is_ok(),
+                    "sealed"
+                );
                 self.writer.on_sealed(segment, result, now);
                 self.segments.retain(|open| open.number != segment);
             }
@@ -342,7 +352,7 @@ impl StoreWorker {
         match self.shortage.update(self.writer.is_short_of_space(), now) {
             Some(Ok(())) => {
                 let error = &self.shortage.error;
-                tracing::error!(
+                crate::log::error!(
                     store,
                     error,
                     lost,
@@ -351,14 +361,14 @@ impl StoreWorker {
             }
             Some(Err(ns)) => {
                 let (seconds, tries) = (ns / 1_000_000_000, self.shortage.failed);
-                tracing::warn!(store, seconds, tries, lost, "the file system has space again");
+                crate::log::warn!(store, seconds, tries, lost, "the file system has space again");
             }
             None => {}
         }
     }
 
     fn tell(&mut self, line: String) {
-        tracing::warn!(store = self.parts.settings.name, "{line}");
+        crate::log::warn!(store = self.parts.settings.name, "{line}");
         self.own_lines.push(line);
     }
 
@@ -447,7 +457,7 @@ impl Worker for StoreWorker {
         })?;
         if !turn.ring.has_locked_blocks() {
             let store = self.parts.settings.name.as_str();
-            tracing::warn!(
+            crate::log::warn!(
                 store,
                 "its blocks are not locked, and each write costs more CPU time: raise RLIMIT_MEMLOCK"
             );

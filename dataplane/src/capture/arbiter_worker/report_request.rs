@@ -100,7 +100,7 @@ impl ReportRequest {
     pub(crate) fn findings(&self) -> FeedFindings {
         let mut own = self.findings.lock().expect("another thread panicked while it held this lock");
         if !self.parts.is_empty() && own.found.notices.is_empty() {
-            own.found.notices.extend(self.shared_session().inspect(|notice| tracing::warn!("{notice}")));
+            own.found.notices.extend(self.shared_session().inspect(|notice| crate::log::warn!("{notice}")));
         }
         let mut all = own.clone();
         for part in self.parts.iter().map(|part| part.findings()) {

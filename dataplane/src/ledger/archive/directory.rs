@@ -152,7 +152,7 @@ pub fn open_segments(directory: &Path, mode: OpenMode) -> Result<DirectoryConten
         let now = clock::monotonic_ns();
         if now >= logged_ns + PROGRESS_NS {
             logged_ns = now;
-            tracing::info!("{}: {} of {} segments verified", directory.display(), index + 1, numbers.len());
+            crate::log::info!("{}: {} of {} segments verified", directory.display(), index + 1, numbers.len());
         }
     }
     Ok(contents)

@@ -58,7 +58,7 @@ impl Disk {
         self.threads.run(move || {
             let done = perform(&op, &path, file.as_deref());
             if done.is_ok() && matches!(op, DiskOperation::Write { .. }) && is_full.swap(false, Ordering::Relaxed) {
-                tracing::info!("{}: the disk has room again", path.display());
+                crate::log::info!("{}: the disk has room again", path.display());
             }
             DiskResult::Operation(done.map(|created| Some((segment, created?))).map_err(|error| {
                 let fault = match error.kind() {
@@ -66,7 +66,7 @@ impl Disk {
                     _ => DiskError::Io(error.raw_os_error().unwrap_or(libc::EIO)),
                 };
                 if fault != DiskError::NoSpace || !is_full.swap(true, Ordering::Relaxed) {
-                    tracing::warn!("{}: {} failed: {error}", path.display(), op.name());
+                    crate::log::warn!("{}: {} failed: {error}", path.display(), op.name());
                 }
                 fault
             }))

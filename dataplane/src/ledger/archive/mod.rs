@@ -344,7 +344,7 @@ impl Archive {
         self.writer.on_done(result, ledgers, now, utc_ns);
         if self.writer.counters().made_room > made_room {
             let (directory, oldest) = (self.directory().display(), ledgers.bounds().0);
-            tracing::warn!(
+            crate::log::warn!(
                 "{directory}: the disk is full: deleted the oldest segment, the oldest ledger is now {oldest}"
             );
         }

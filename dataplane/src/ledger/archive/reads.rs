@@ -273,7 +273,7 @@ impl Reads {
                 ledgers.prune(sequence + 1);
                 "deleted it and all older ledgers"
             };
-            tracing::warn!(
+            crate::log::warn!(
                 "{}: ledger {sequence} at {offset} cannot be read ({what}): {result}",
                 segment_name(segment)
             );

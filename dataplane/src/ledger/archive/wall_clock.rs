@@ -24,12 +24,12 @@ impl WallClock {
         if gained > CLOCK_STEP_NS {
             self.stepped_ns = self.stepped_ns.saturating_add(gained);
             self.before_ns = utc_ns - gained / 2;
-            tracing::warn!(seconds, "the wall clock was set forward: this deletes no stored ledgers");
+            crate::log::warn!(seconds, "the wall clock was set forward: this deletes no stored ledgers");
         } else if gained < -CLOCK_STEP_NS {
             // It takes back earlier steps forward.
             self.stepped_ns = self.stepped_ns.saturating_add(gained).max(0);
             self.before_ns = if self.stepped_ns == 0 { i64::MIN } else { self.before_ns };
-            tracing::warn!(seconds, "the wall clock was set back");
+            crate::log::warn!(seconds, "the wall clock was set back");
         }
     }
 

@@ -137,7 +137,7 @@ impl RpcServer {
         });
         accepting.map_err(|error| format!("{name}: cannot start a thread: {error}"))?;
         let scheme = if server.served.access.tls.is_some() { "https" } else { "http" };
-        tracing::info!(url = format!("{scheme}://{address}/"), "serving JSON-RPC");
+        crate::log::info!(url = format!("{scheme}://{address}/"), "serving JSON-RPC");
         Ok(Some(server))
     }
 }
@@ -176,7 +176,7 @@ fn accept(listener: &TcpListener, served: &Arc<Served>) {
         let thread = thread::Builder::new().name("sluice-rpc".into()).stack_size(STACK_BYTES);
         // An error means that the client has left, or was silent for too long.
         if let Err(error) = thread.spawn(move || served.converse(admitted).is_ok()) {
-            tracing::warn!("a JSON-RPC client was disconnected: cannot start a thread: {error}");
+            crate::log::warn!("a JSON-RPC client was disconnected: cannot start a thread: {error}");
         }
     }
 }
@@ -217,7 +217,7 @@ impl Served {
             let most = self.clients_max;
             let text = format!("{most} clients read ledgers now, which is the limit clients_max: try again");
             // Go shows only the status. The log has a limit for lines that repeat.
-            tracing::warn!("a JSON-RPC client was refused: {text}");
+            crate::log::warn!("a JSON-RPC client was refused: {text}");
             return Ok(Some(Refusal::new(503, text)));
         }
         calls.answer(&self.methods, answer)?;

@@ -125,7 +125,7 @@ impl Shelf {
 
 /// Logs the cause, which names files of this host. Returns the text for the client.
 fn logged(what: &str, cause: &dyn std::fmt::Display) -> String {
-    tracing::error!("JSON-RPC: {what}: {cause}");
+    crate::log::error!("JSON-RPC: {what}: {cause}");
     format!("{what}: see the server's log")
 }
 

@@ -55,7 +55,7 @@ impl Intake {
         let is_real = if continues { ledgers.is_real() } else { self.interrupt(ledgers) };
         let resets = self.history.take_reset() || !is_real && (open.is_some() || ledgers.would_reset(begin.sequence));
         if resets {
-            tracing::warn!(
+            crate::log::warn!(
                 latest,
                 open,
                 next = begin.sequence,
@@ -145,13 +145,13 @@ impl Intake {
         }
         for (first, last) in ranges.gaps_since(&self.shown) {
             let missing = RangesText(&[(first, last)]).as_missing();
-            tracing::warn!(first, last, "gap: {missing}; the ledgers before and after the gap are served");
+            crate::log::warn!(first, last, "gap: {missing}; the ledgers before and after the gap are served");
         }
         let is_filled = |(first, last): (u32, u32)| {
             ranges.at_or_after(first).is_some_and(|range| range.0 <= first && last <= range.1)
         };
         if let Some((_, last)) = self.shown.gaps().find(|&gap| is_filled(gap)) {
-            tracing::info!("the gap before ledger {} is filled", last + 1);
+            crate::log::info!("the gap before ledger {} is filled", last + 1);
         }
         self.shown.copy_from(ranges);
     }

@@ -104,7 +104,7 @@ pub fn prepare(settings: &CaptiveSettings) -> Result<Prepared, SourceError> {
         .map_err(|error| refused(format!("core_config {} is not valid TOML: {error}", config.display())))?;
     let passphrase = passphrase(&table, settings.passphrase.as_deref(), config)?;
     if !table.contains_key("QUORUM_SET") && !table.contains_key("VALIDATORS") {
-        tracing::warn!(config = %config.display(), "neither QUORUM_SET nor VALIDATORS: core has no validators to follow");
+        crate::log::warn!(config = %config.display(), "neither QUORUM_SET nor VALIDATORS: core has no validators to follow");
     }
     if settings.start == 2 {
         // After new-db core is at ledger 1. Without this, a run from there applies the buckets of the latest checkpoint

@@ -116,7 +116,7 @@ impl LedgerPlayer {
                 }
                 Err(PlayError::Cut(what)) => {
                     if !std::mem::replace(&mut self.cut_logged, true) {
-                        tracing::warn!("{what}; only the {} ledgers before it are streamed, in a loop", self.pass);
+                        crate::log::warn!("{what}; only the {} ledgers before it are streamed, in a loop", self.pass);
                     }
                 }
             }

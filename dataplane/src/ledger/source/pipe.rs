@@ -256,7 +256,7 @@ impl PipeSource {
             Ok(Part::Begin { sequence, bytes }) => {
                 self.heard = true;
                 if let Some(what) = self.reader.newer().filter(|_| !std::mem::replace(&mut self.newer, true)) {
-                    tracing::warn!("ledger {sequence}: {what}; it is forwarded unchanged");
+                    crate::log::warn!("ledger {sequence}: {what}; it is forwarded unchanged");
                 }
                 Ok(Some(Poll::Begin { sequence, bytes: Some(u64::from(bytes)) }))
             }
@@ -343,7 +343,7 @@ impl PipeSource {
                 return Poll::Wait;
             }
             Ok(_) => {}
-            Err(error) => tracing::warn!("{error}"),
+            Err(error) => crate::log::warn!("{error}"),
         }
         self.is_spent = true;
         Poll::Finished
@@ -388,7 +388,7 @@ impl Source for PipeSource {
         };
         let started = child::start(&command);
         let (group, pipe) = started.map_err(|error| self.command.error(format!("cannot be started: {error}")))?;
-        tracing::info!(
+        crate::log::info!(
             kind = self.command.kind,
             pid = group.id(),
             pipe_bytes = pipe.bytes,
@@ -396,7 +396,7 @@ impl Source for PipeSource {
         );
         if let Some(error) = &pipe.refused {
             let (asked, bytes) = (self.command.pipe_bytes, pipe.bytes);
-            tracing::warn!(asked, bytes, %error, "the pipe is smaller than configured: raise fs.pipe-max-size (sysctl)");
+            crate::log::warn!(asked, bytes, %error, "the pipe is smaller than configured: raise fs.pipe-max-size (sysctl)");
         }
         let fds = [Some(pipe.as_raw_fd()), group.watch_fd()].into_iter().flatten().collect();
         (self.group, self.pipe) = (Some(group), Some(pipe));
@@ -446,13 +446,13 @@ impl Source for PipeSource {
                 return false;
             }
             State::Terminated(_) => {
-                tracing::warn!(pid = group.id(), "the source's command did not end after SIGTERM: killing it");
+                crate::log::warn!(pid = group.id(), "the source's command did not end after SIGTERM: killing it");
                 group.kill();
                 self.state = State::Killed(now.saturating_add(KILL_NS_MAX));
                 return false;
             }
             State::Killed(until) if now < until => return false,
-            State::Killed(_) => tracing::error!(pid = group.id(), "the source's command cannot be killed"),
+            State::Killed(_) => crate::log::error!(pid = group.id(), "the source's command cannot be killed"),
             _ => {
                 if !self.has_ended {
                     group.terminate();

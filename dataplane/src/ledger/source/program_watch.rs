@@ -23,13 +23,13 @@ impl ProgramWatch {
         let mut known = version_of(&program);
         let watch = move || {
             if let Err(error) = privilege::renounce() {
-                return tracing::warn!(%error, "the node's program is not watched: cannot give up capabilities");
+                return crate::log::warn!(%error, "the node's program is not watched: cannot give up capabilities");
             }
             while dropped.recv_timeout(CHECK) == Err(RecvTimeoutError::Timeout) {
                 let found = version_of(&program);
                 if std::mem::replace(&mut known, found) != found {
                     let (program, change) = (program.display(), if found.is_some() { "replaced" } else { "deleted" });
-                    tracing::warn!(%program, "the node's program was {change}: the old one runs until sluice is restarted");
+                    crate::log::warn!(%program, "the node's program was {change}: the old one runs until sluice is restarted");
                 }
             }
         };

@@ -302,8 +302,8 @@ impl RelayWorker {
     fn finish(&mut self, turn: &mut Turn<'_>, outcome: Outcome, reason: Option<String>) {
         match &reason {
             // The process ends, and its last line is the reason.
-            Some(reason) => tracing::debug!(relay = self.parts.name, reason, "the relay ends"),
-            None => tracing::info!(relay = self.parts.name, "the upstream's source has ended"),
+            Some(reason) => crate::log::debug!(relay = self.parts.name, reason, "the relay ends"),
+            None => crate::log::info!(relay = self.parts.name, "the upstream's source has ended"),
         }
         self.push(SourceEvent::Finished(outcome, reason));
         self.stopping.get_or_insert(turn.now);

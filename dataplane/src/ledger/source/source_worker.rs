@@ -414,9 +414,9 @@ impl SourceWorker {
             Err(reason) => (Outcome::Failed, Some(reason)),
         };
         match &reason {
-            None => tracing::info!(source = self.name, "the source has ended"),
+            None => crate::log::info!(source = self.name, "the source has ended"),
             // The process ends, and its last line is the reason.
-            Some(reason) => tracing::debug!(source = self.name, reason, "the source has failed"),
+            Some(reason) => crate::log::debug!(source = self.name, reason, "the source has failed"),
         }
         self.over = true;
         self.open = None;

@@ -95,7 +95,7 @@ impl InOrder {
     fn segments(directory: &Path) -> Result<InOrder, Unread> {
         let reader = Reader::open(directory).map_err(host)?;
         for bad in reader.unreadable() {
-            tracing::warn!("{}: {}", bad.path.display(), bad.what);
+            crate::log::warn!("{}: {}", bad.path.display(), bad.what);
         }
         Ok(InOrder::Segments(Box::new(reader)))
     }

@@ -208,7 +208,7 @@ impl MirrorWorker {
     fn failed(&mut self, now: i64, what: &str) {
         self.connect_failures += 1;
         if let Some(untold) = self.errors.take(what) {
-            tracing::warn!(
+            crate::log::warn!(
                 mirror = self.parts.name,
                 source = self.parts.source,
                 what,
@@ -245,7 +245,7 @@ impl MirrorWorker {
         }
         let _ = tcp::tune(socket.as_fd(), Duration::from_nanos(DEAD_NS as u64));
         // The log line for users comes with the first records. A source that closes each connection would repeat it without end.
-        tracing::debug!(mirror = self.parts.name, %address, "connected");
+        crate::log::debug!(mirror = self.parts.name, %address, "connected");
         self.link = ConnectionState::Up;
         self.stream.clear();
         (self.handled, self.need, self.stream_end) = (0, 1, None);
@@ -354,9 +354,9 @@ impl MirrorWorker {
     fn log_end(&mut self, what: &str, now: i64) {
         let next = self.receiver.status(now).next;
         if self.stopping {
-            tracing::info!(mirror = self.parts.name, what, next, "connection ended");
+            crate::log::info!(mirror = self.parts.name, what, next, "connection ended");
         } else if let Some(untold) = self.errors.take(what) {
-            tracing::warn!(mirror = self.parts.name, what, next, untold, "connection ended");
+            crate::log::warn!(mirror = self.parts.name, what, next, untold, "connection ended");
         }
     }
 
@@ -394,7 +394,7 @@ impl MirrorWorker {
                 // A session that delivers resets the pauses.
                 (self.live_since, self.pause) = (Some(now), self.parts.reconnect);
                 let untold = self.errors.clear();
-                tracing::info!(
+                crate::log::info!(
                     mirror = self.parts.name,
                     source = self.source.map_or_else(String::new, |source| source.to_string()),
                     untold,
@@ -409,22 +409,22 @@ impl MirrorWorker {
         if status.silent != self.was_silent && status.connected {
             self.was_silent = status.silent;
             match status.silent {
-                true => tracing::warn!(mirror = self.parts.name, "the source is silent"),
-                false => tracing::info!(mirror = self.parts.name, "the source answers again"),
+                true => crate::log::warn!(mirror = self.parts.name, "the source is silent"),
+                false => crate::log::info!(mirror = self.parts.name, "the source answers again"),
             }
         }
         // A mirror without a connection cannot know that the producer is back.
         if status.producer_gone != self.was_gone && (status.producer_gone || status.live) {
             self.was_gone = status.producer_gone;
             match status.producer_gone {
-                true => tracing::warn!(mirror = self.parts.name, "the source's producer is gone or stalls"),
-                false => tracing::info!(mirror = self.parts.name, "the source's producer is there again"),
+                true => crate::log::warn!(mirror = self.parts.name, "the source's producer is gone or stalls"),
+                false => crate::log::info!(mirror = self.parts.name, "the source's producer is there again"),
             }
         }
         let records = self.receiver.counters().gap_records - self.logged_gap_records;
         if records > 0 && now >= self.gap_log_at {
             (self.logged_gap_records, self.gap_log_at) = (self.logged_gap_records + records, now + GAP_LOG_NS);
-            tracing::warn!(mirror = self.parts.name, records, "records are missing in the local ring");
+            crate::log::warn!(mirror = self.parts.name, records, "records are missing in the local ring");
         }
         self.check_datagrams(&status, now);
         self.show(now);

@@ -184,7 +184,7 @@ impl ServeWorker {
             Err(error) => {
                 self.state.open_failures += u64::from(self.parts.ring.exists());
                 if !std::mem::replace(&mut self.missing_reported, true) {
-                    tracing::warn!(serve = self.parts.name, %error, "no ring to serve yet");
+                    crate::log::warn!(serve = self.parts.name, %error, "no ring to serve yet");
                 }
             }
         }
@@ -198,7 +198,7 @@ impl ServeWorker {
             let _ = turn.ring.cancel_wait(wait, turn.user_data(CANCEL));
         }
         self.futex_number = (self.futex_number + 1) & 0xFFFF;
-        tracing::info!(
+        crate::log::info!(
             serve = self.parts.name,
             ring = %self.parts.ring.display(),
             head = ring.head(),
@@ -222,13 +222,13 @@ impl ServeWorker {
         let _ = tcp::tune(socket.as_fd(), self.parts.dead_after);
         match self.sender.accept(peer, turn.now) {
             Ok(id) => {
-                tracing::debug!(serve = self.parts.name, %peer, "connection");
+                crate::log::debug!(serve = self.parts.name, %peer, "connection");
                 let connection = Connection { id, socket, peer, sent: 0, closing: false };
                 let at = insert(&mut self.connections, &mut self.free, connection);
                 self.state.connections += 1;
                 self.receive(turn, at, Vec::with_capacity(RECEIVE_BYTES));
             }
-            Err(refusal) => tracing::debug!(serve = self.parts.name, %peer, %refusal, "connection refused"),
+            Err(refusal) => crate::log::debug!(serve = self.parts.name, %peer, %refusal, "connection refused"),
         }
     }
 
@@ -346,9 +346,9 @@ impl ServeWorker {
         connection.closing = true;
         self.parts.metrics.slow.ended(at, reason == Some(CloseReason::WriteTimeout));
         match reason {
-            Some(reason) => tracing::debug!(serve = self.parts.name, peer = %connection.peer, %reason, "closed"),
+            Some(reason) => crate::log::debug!(serve = self.parts.name, peer = %connection.peer, %reason, "closed"),
             None => {
-                tracing::debug!(serve = self.parts.name, peer = %connection.peer, "gone");
+                crate::log::debug!(serve = self.parts.name, peer = %connection.peer, "gone");
                 self.sender.on_closed(connection.id);
             }
         }

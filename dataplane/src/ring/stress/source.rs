@@ -267,7 +267,7 @@ fn publish<const W: usize>(
 fn attend(run: &RunState, stream: TcpStream, peer: SocketAddr) {
     let link = match welcome(run, stream) {
         Ok(link) => link,
-        Err(error) => return tracing::debug!(%peer, %error, "not a reader"),
+        Err(error) => return crate::log::debug!(%peer, %error, "not a reader"),
     };
     let found = match compare_before(run, link) {
         Ok((link, before)) => gather(run, link, peer, before),

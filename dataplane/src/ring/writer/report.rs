@@ -33,8 +33,8 @@ pub(super) fn found(path: &Path) {
 fn warn(path: &Path, text: &str) {
     use std::io::Write;
     #[cfg(feature = "runtime")]
-    if !tracing::dispatcher::get_default(|log| log.is::<tracing::subscriber::NoSubscriber>()) {
-        tracing::warn!(ring = %path.display(), "{text}");
+    if crate::log::has_subscriber() {
+        crate::log::warn!(ring = %path.display(), "{text}");
         return;
     }
     let _ = writeln!(std::io::stderr(), "sluice: {}: {text}", path.display());

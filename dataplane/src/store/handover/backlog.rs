@@ -314,7 +314,7 @@ impl Backlog {
         let lane = &mut state.lanes[index];
         if lane.error.as_ref() != Some(&error) {
             let (store, destination, path) = (self.store.as_str(), lane.label.kind.as_str(), self.directory.join(name));
-            tracing::error!(store, destination, "{}: not delivered: {error}", path.display());
+            crate::log::error!(store, destination, "{}: not delivered: {error}", path.display());
         }
         lane.error = Some(error);
         lane.failed += 1;
@@ -334,7 +334,12 @@ impl Backlog {
                 let lane = &mut state.lanes[index];
                 lane.missed += 1;
                 let (store, destination) = (self.store.as_str(), lane.label.kind.as_str());
-                tracing::error!(store, destination, segment = name, "the segment was deleted before it was delivered");
+                crate::log::error!(
+                    store,
+                    destination,
+                    segment = name,
+                    "the segment was deleted before it was delivered"
+                );
             }
         }
         if state.waiting.remove(name).is_some() && counts {
@@ -360,7 +365,7 @@ impl Backlog {
     pub(super) fn scan(&self) {
         let paths = match segment_paths(&self.directory) {
             Ok(paths) => paths,
-            Err(error) => return tracing::error!(store = self.store, "{error}"),
+            Err(error) => return crate::log::error!(store = self.store, "{error}"),
         };
         let listed: HashSet<&str> = paths.iter().map(|path| name(path)).collect();
         self.change(|state| {

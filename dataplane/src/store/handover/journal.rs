@@ -28,15 +28,15 @@ impl Journal {
     /// Reads the record, and writes it again with `labels` as the destinations in use.
     pub(super) fn open(store: &str, directory: &Path, labels: &[Label]) -> Journal {
         let before = delivered::read(directory).unwrap_or_else(|error| {
-            tracing::error!(store, "{error}: no segment counts as delivered");
+            crate::log::error!(store, "{error}: no segment counts as delivered");
             Vec::new()
         });
         let was_in_use = before.iter().filter(|entry| entry.in_use && !labels.contains(&entry.label));
         for Entry { label, .. } in was_in_use {
             if *label != Label::unnamed() {
-                tracing::warn!(store, "{label} is no longer a destination: no segment waits for it");
+                crate::log::warn!(store, "{label} is no longer a destination: no segment waits for it");
             } else if labels.len() > 1 {
-                tracing::warn!(store, "{LIST_NAME} does not name its destination: both get every segment");
+                crate::log::warn!(store, "{LIST_NAME} does not name its destination: both get every segment");
             }
         }
         let entries = adopt(before, labels);
@@ -74,7 +74,7 @@ impl Journal {
         if let (Err(error), false) = (&written, self.is_behind) {
             let path = self.directory.join(RECORD_NAME);
             let result = "a restart delivers segments again, and prune may not know which ones wait";
-            tracing::error!(store = self.store, "cannot write {}: {error}: {result}", path.display());
+            crate::log::error!(store = self.store, "cannot write {}: {error}: {result}", path.display());
         }
         self.is_behind = written.is_err();
     }

@@ -166,7 +166,7 @@ impl Handover {
                 .name("store-handover".into())
                 .spawn(move || match privilege::renounce() {
                     Ok(()) => courier.run(),
-                    Err(error) => tracing::error!("store-handover: giving up capabilities: {error}"),
+                    Err(error) => crate::log::error!("store-handover: giving up capabilities: {error}"),
                 })
                 .map_err(|source| StoreError::io("start a thread for", Path::new("store-handover"), source))?;
             handover.threads.push((thread, patience));
@@ -257,7 +257,7 @@ impl Courier {
                 Next::End { waiting } => {
                     let (store, destination) = (self.backlog.store.as_str(), self.label.kind.as_str());
                     let what = "these segments are not delivered yet: the next start delivers them";
-                    return tracing::warn!(store, destination, segments = waiting, "{what}");
+                    return crate::log::warn!(store, destination, segments = waiting, "{what}");
                 }
             }
         }
@@ -280,11 +280,11 @@ impl Courier {
         let (store, destination) = (self.backlog.store.as_str(), self.label.kind.as_str());
         if patience.met_damage.swap(false, Ordering::Relaxed) {
             let what = "the segment is damaged: the destination may lack some of its messages";
-            tracing::error!(store, destination, segment = %path.display(), "{what}");
+            crate::log::error!(store, destination, segment = %path.display(), "{what}");
             return Outcome::Damaged;
         }
         let seconds = (clock::monotonic_ns() - begun) / NANOS_PER_SECOND;
-        tracing::info!(store, destination, segment = %path.display(), seconds, "delivered the segment");
+        crate::log::info!(store, destination, segment = %path.display(), seconds, "delivered the segment");
         Outcome::Delivered
     }
 }

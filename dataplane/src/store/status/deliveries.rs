@@ -133,8 +133,8 @@ impl StoreView {
         });
         match &swept {
             Ok(0) => {}
-            Ok(segments) => tracing::info!(store = self.name, segments, "retention deleted delivered segments"),
-            Err(error) => tracing::error!(store = self.name, "{error}"),
+            Ok(segments) => crate::log::info!(store = self.name, segments, "retention deleted delivered segments"),
+            Err(error) => crate::log::error!(store = self.name, "{error}"),
         }
         swept.unwrap_or(0)
     }

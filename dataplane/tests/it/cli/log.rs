@@ -52,6 +52,22 @@ fn level_and_form_are_the_configurations() {
     assert!(loud.iter().any(|line| line.contains("\"DEBUG\"")), "the environment stays above it: {loud:?}");
 }
 
+/// `runtime` is in an internal crate, and logs "drained". `appliance` is in the program's own crate, and logs "draining".
+#[test]
+fn filters_name_modules_by_their_released_paths() {
+    let cases = [
+        ("sluice::runtime=debug", [true, false]),
+        ("sluice::runtime::launch=debug,info", [true, true]),
+        ("sluice=debug,sluice::runtime=off", [false, true]),
+    ];
+    for (filter, expected) in cases {
+        for log in [log_of("", Some(filter)), log_of(&format!("log = \"{filter}\""), None)] {
+            let found = ["\"drained\"", "\"draining\""].map(|word| log.iter().any(|line| line.contains(word)));
+            assert_eq!(found, expected, "{filter}: {log:?}");
+        }
+    }
+}
+
 /// Standard error of a short run that goes to a file, of which `stream` makes what JOURNAL_STREAM says.
 fn log_with_stream(lines: &str, stream: impl Fn(&File) -> String) -> Vec<String> {
     let folder = tempfile::tempdir().expect("a folder");

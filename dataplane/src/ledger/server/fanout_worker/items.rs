@@ -140,9 +140,9 @@ impl FanoutWorker {
             (&self.parts.run, if parts.is_some() { run.as_str() } else { "a run without a valid name" });
         // Users alert on the first words of the second line.
         if empty {
-            tracing::info!(before, now, "following the run of the source");
+            crate::log::info!(before, now, "following the run of the source");
         } else {
-            tracing::info!(before, now, "retention reset: the source has another run; deleted all stored ledgers");
+            crate::log::info!(before, now, "retention reset: the source has another run; deleted all stored ledgers");
         }
         self.intake.reset(&mut self.ledgers);
         self.begin_run(parts.map(|parts| parts.0), parts.map(|parts| parts.1), 0);
@@ -166,7 +166,7 @@ impl FanoutWorker {
             Outcome::Failed => {
                 let reason = reason.unwrap_or_else(|| "it gave no reason".into());
                 // The process ends, and its last line is the reason.
-                tracing::debug!(%reason, "the source failed");
+                crate::log::debug!(%reason, "the source failed");
                 self.failure.get_or_insert(reason);
             }
         }

@@ -169,7 +169,7 @@ impl Referee {
         for (link, ledger) in std::mem::take(&mut self.stretch) {
             match stored.add(link.sequence, &ledger) {
                 Err(busy @ FillError::Busy(_)) => {
-                    tracing::warn!("{busy}");
+                    crate::log::warn!("{busy}");
                     break;
                 }
                 added => drop(added?),
@@ -180,7 +180,7 @@ impl Referee {
 
     fn skip(&mut self, link: &Link, why: &'static str) -> Ruling {
         if self.skipped.replace((link.sequence, why)) != Some((link.sequence - 1, why)) {
-            tracing::info!("ledger {} is not sent as a live ledger: {why}", link.sequence);
+            crate::log::info!("ledger {} is not sent as a live ledger: {why}", link.sequence);
         }
         Ruling::Skip
     }
@@ -191,10 +191,10 @@ impl Referee {
         let is_proved = proof.check(case.sequence, &case.ledger).map_err(|wrong| other_network(wrong, link, case))?;
         self.undecoded += u32::from(!is_proved && case.ledger.len() >= BUSY_LEDGER_BYTES);
         if is_proved {
-            tracing::info!("ledger {} proves the network's passphrase", case.sequence);
+            crate::log::info!("ledger {} proves the network's passphrase", case.sequence);
             self.proof = None;
         } else if self.undecoded >= UNDECODED_MAX {
-            tracing::warn!("the network's passphrase is not proved: this build cannot decode the transactions");
+            crate::log::warn!("the network's passphrase is not proved: this build cannot decode the transactions");
             self.proof = None;
         }
         Ok(())

@@ -68,11 +68,11 @@ impl RelayWorker {
         match before.left.filter(|_| current != self.in_use) {
             Some(trouble) => {
                 self.counters.add(UpstreamCounter::of(trouble), 1);
-                tracing::info!(relay, %upstream, run, before = %before.url, reason = trouble.word(), "changed the upstream");
+                crate::log::info!(relay, %upstream, run, before = %before.url, reason = trouble.word(), "changed the upstream");
             }
             // It was asked again while it had no ledger.
             None if std::mem::take(&mut self.asks_again) => {}
-            None => tracing::info!(relay, %upstream, run, "connected"),
+            None => crate::log::info!(relay, %upstream, run, "connected"),
         }
         self.in_use = current;
     }
@@ -95,7 +95,7 @@ impl RelayWorker {
         (self.message_ns, self.ask_again, self.to_reset) = (turn.now, None, None);
         if let Some(detour) = self.detour.take() {
             let (relay, first, last) = (&self.parts.name, detour.client.wanted(), sequence - 1);
-            tracing::warn!(
+            crate::log::warn!(
                 relay,
                 first,
                 last,
@@ -218,15 +218,15 @@ impl RelayWorker {
         self.wait_ns = if skip.is_some() { 0 } else { left.wait_ns };
         let (relay, upstream, reason) = (&self.parts.name, &self.parts.url, trouble.word());
         if left.is_news && self.choice.are_several() {
-            tracing::warn!(relay, %upstream, reason, what, "the upstream does not continue the stream; the relay tries the others");
+            crate::log::warn!(relay, %upstream, reason, what, "the upstream does not continue the stream; the relay tries the others");
         } else if left.is_news && !left.is_hopeless {
-            tracing::warn!(relay, %upstream, what, "no connection to the upstream; the relay tries again");
+            crate::log::warn!(relay, %upstream, what, "no connection to the upstream; the relay tries again");
         }
         match skip {
             Some(Trouble::Lacks(oldest)) if self.continuity.is_real() => self.take_detour(turn, oldest, false),
             Some(Trouble::Lacks(oldest)) => {
                 let requested = self.client.wanted();
-                tracing::warn!(
+                crate::log::warn!(
                     relay,
                     requested,
                     oldest,
@@ -238,7 +238,7 @@ impl RelayWorker {
             Some(_) => {
                 let (before, run) = (&self.parts.run, self.upstreams[self.choice.current()].run.take());
                 let shown = run.as_deref().unwrap_or("unnamed");
-                tracing::warn!(
+                crate::log::warn!(
                     relay,
                     before,
                     run = shown,
@@ -261,7 +261,7 @@ impl RelayWorker {
         let is_foreign = self.upstreams.iter().any(|each| each.left == Some(Trouble::OtherHistory));
         match self.to_reset.take() {
             Some(history) if is_foreign => {
-                tracing::warn!(relay = self.parts.name, why, "reset is set: deleting the stored ledgers");
+                crate::log::warn!(relay = self.parts.name, why, "reset is set: deleting the stored ledgers");
                 history.request_reset();
                 self.passed = false;
                 // The upstream's own run replaces this one at its next answer.

@@ -130,7 +130,7 @@ impl Fill {
             if let Err(error) = result
                 && !std::mem::replace(&mut self.refused[upstream], true)
             {
-                tracing::warn!(
+                crate::log::warn!(
                     upstream = shown,
                     missing.first,
                     missing.last,
@@ -139,7 +139,7 @@ impl Fill {
             }
             if let Some((first, last)) = added {
                 (self.reached, self.refused[upstream]) = (self.reached.min(first), false);
-                return tracing::info!(upstream = shown, first, last, "added missing ledgers");
+                return crate::log::info!(upstream = shown, first, last, "added missing ledgers");
             }
         }
     }
@@ -217,7 +217,7 @@ impl Fill {
                     }) if next > requested => break next,
                     Ok(None) => return Ok(()),
                     Err(error) => {
-                        tracing::debug!("missing ledgers were not fetched: {error}");
+                        crate::log::debug!("missing ledgers were not fetched: {error}");
                         return Ok(());
                     }
                 }

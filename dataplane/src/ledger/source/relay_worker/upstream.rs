@@ -127,7 +127,7 @@ pub(super) fn client(parts: &RelayParts, start: u32) -> Result<Client, String> {
 pub(super) fn valid_run(run: Option<&str>) -> Option<String> {
     let valid_run = run.filter(|run| run_parts(run).is_some());
     if let (Some(run), None) = (run, valid_run) {
-        tracing::warn!(
+        crate::log::warn!(
             bytes = run.len(),
             "the upstream's run has a wrong form (it must be a UUID, perhaps with a network): the relay ignores it"
         );

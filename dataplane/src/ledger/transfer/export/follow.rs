@@ -36,7 +36,7 @@ pub(crate) fn follow(
     let mut lowest = selection.start.or(oldest);
     let mut lake = Lake::open(place, manifest, settings, (lowest.unwrap_or(end), end))?;
     let (mut wanted, mut logged, mut checked) = (Ranges::default(), Ranges::default(), None);
-    tracing::info!(lake = place.name(""), has = %lake.held(), "following the stored ledgers");
+    crate::log::info!(lake = place.name(""), has = %lake.held(), "following the stored ledgers");
     let mut is_changed = true;
     while !stop::asked() {
         if is_changed {
@@ -84,7 +84,9 @@ pub(crate) fn follow(
 fn log_gaps(gaps: &Ranges, logged: &mut Ranges) {
     let new = gaps.minus(logged);
     if !new.is_empty() {
-        tracing::warn!("the data lake lacks ledgers {new}, which are not stored here: export them from another source");
+        crate::log::warn!(
+            "the data lake lacks ledgers {new}, which are not stored here: export them from another source"
+        );
     }
     logged.clone_from(gaps);
 }

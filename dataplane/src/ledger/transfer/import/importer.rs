@@ -255,7 +255,7 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
         };
         self.recorder.withdraw(first, last)?;
         self.imported = Imported { present: self.imported.present, ..before };
-        tracing::warn!("ledgers {first} to {last} are not imported: they do not reach the stored ledger after them");
+        crate::log::warn!("ledgers {first} to {last} are not imported: they do not reach the stored ledger after them");
         let found = self.recorder.ranges().at_or_after(last).map_or(last, |(found, _)| found);
         self.unlinked.get_or_insert(ImportError::Gap { name, next: last + 1, found });
         Ok(())
@@ -288,7 +288,7 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
         }
         let unknown = body(sequence, bytes)?.or(header.newer.map(|what| format!("ledger {sequence}: {what}")));
         if let Some(what) = unknown.filter(|_| !std::mem::replace(&mut self.newer, true)) {
-            tracing::warn!("{what}; for such ledgers only the hash of the header is checked");
+            crate::log::warn!("{what}; for such ledgers only the hash of the header is checked");
         }
         Ok(())
     }

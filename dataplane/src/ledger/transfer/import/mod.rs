@@ -298,7 +298,7 @@ fn from_kept<T: FnMut(u32, u64)>(intake: &mut Importer<'_, T>, directory: &Path)
     let failed = |what: String| ImportError::Object { name: name.clone(), what };
     let mut reader = Reader::open(directory).map_err(|error| failed(error.to_string()))?;
     for bad in reader.unreadable() {
-        tracing::warn!("{}: {}", bad.path.display(), bad.what);
+        crate::log::warn!("{}: {}", bad.path.display(), bad.what);
     }
     let ranges = Ranges::stored(&reader);
     if ranges.is_empty() {

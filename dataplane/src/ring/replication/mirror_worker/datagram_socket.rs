@@ -60,14 +60,14 @@ impl MirrorWorker {
         socket.receive_trains();
         // The kernel returns twice the size if it granted all of it.
         match socket.receive_buffer(self.parts.receive_buffer) {
-            Ok(granted) if granted / 2 < self.parts.receive_buffer => tracing::warn!(
+            Ok(granted) if granted / 2 < self.parts.receive_buffer => crate::log::warn!(
                 mirror = self.parts.name,
                 asked = self.parts.receive_buffer,
                 granted = granted / 2,
                 "the receive buffer is smaller than configured: bursts may be lost; raise net.core.rmem_max"
             ),
             Ok(_) => {}
-            Err(error) => tracing::warn!(mirror = self.parts.name, %error, "receive buffer"),
+            Err(error) => crate::log::warn!(mirror = self.parts.name, %error, "receive buffer"),
         }
     }
 
@@ -109,7 +109,7 @@ impl MirrorWorker {
         } else if now - since > DATAGRAMS_LATE_NS {
             self.datagrams_late_ns = Some(now);
             if !std::mem::replace(&mut self.late_logged, true) {
-                tracing::warn!(
+                crate::log::warn!(
                     mirror = self.parts.name,
                     foreign = self.receiver.counters().foreign,
                     "the source answers by TCP, but none of its datagrams arrive: every record comes as repair; check for a firewall, another interface (--iface) or another address (--datagrams-from)"

@@ -32,7 +32,7 @@ impl Host {
         self.failure = existing.refusal(&self.path, self.source);
         self.refused = self.failure.is_some();
         if let (false, Some((first, last))) = (self.refused, existing.records) {
-            tracing::warn!(
+            crate::log::warn!(
                 ring = %self.path.display(),
                 first,
                 last,

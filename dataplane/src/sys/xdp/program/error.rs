@@ -187,7 +187,7 @@ pub(super) fn is_verdict(source: &io::Error) -> bool {
 
 /// The kernel's reason for refusing a program, in one line. The verifier's log goes to the debug log.
 pub(super) fn refusal(source: &io::Error, verifier_log: &str) -> String {
-    tracing::debug!(%source, verifier_log, "the kernel refuses the XDP program");
+    crate::log::debug!(%source, verifier_log, "the kernel refuses the XDP program");
     match last_words(verifier_log) {
         Some(words) => format!("\"{words}\" ({source})"),
         None => source.to_string(),

@@ -40,7 +40,7 @@ impl KeptLinks {
         let given = match sd_notify::listen_fds_with_names() {
             Ok(given) => given,
             Err(error) => {
-                tracing::warn!(%error, "cannot read the service manager's descriptors: attaching the XDP programs again");
+                crate::log::warn!(%error, "cannot read the service manager's descriptors: attaching the XDP programs again");
                 return KeptLinks::default();
             }
         };
@@ -84,14 +84,14 @@ impl XdpProgram {
         if let Some(link) = kept.take(self.interface.index) {
             match self.update(&link) {
                 Ok(()) => {
-                    tracing::debug!(interface, "the XDP program takes the place of the earlier one");
+                    crate::log::debug!(interface, "the XDP program takes the place of the earlier one");
                     self.kept = true;
                     let attached = self.attached_by(link.fd)?;
                     self.note();
                     return Ok(attached);
                 }
                 Err(reason) => {
-                    tracing::info!(interface, reason, "the XDP program is attached again");
+                    crate::log::info!(interface, reason, "the XDP program is attached again");
                     link.remove();
                 }
             }
@@ -130,7 +130,7 @@ impl XdpProgram {
             }
             Err(error) => {
                 let interface = &self.interface.name;
-                tracing::warn!(interface, %error, "the service manager does not keep the XDP program: a restart will reset the NIC");
+                crate::log::warn!(interface, %error, "the service manager does not keep the XDP program: a restart will reset the NIC");
             }
         }
     }
@@ -165,7 +165,7 @@ impl XdpProgram {
     fn note(&self) {
         let Some((_, id)) = self.interface.xdp else { return };
         if let Err(error) = std::fs::write(note_of(&self.interface), id.to_string()) {
-            tracing::debug!(%error, "cannot write the id of the XDP program");
+            crate::log::debug!(%error, "cannot write the id of the XDP program");
         }
     }
 }
