@@ -8,21 +8,25 @@ use super::tls::{TlsServer, TlsSession};
 use crate::access::clients::Admitted;
 
 /// Time limit for a complete request, and for a client that reads nothing of its answer.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
+#[doc(hidden)]
+pub const SILENCE_MAX: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 4 << 10;
 /// Most bytes that are read and dropped at the end: more than the largest request.
 const UNREAD_BYTES_MAX: usize = 4 << 20;
 /// Time limit for these bytes.
 const UNREAD_TIME: Duration = Duration::from_millis(500);
 
-pub(crate) struct BlockingConnection {
-    pub(crate) admitted: Admitted,
+#[doc(hidden)]
+pub struct BlockingConnection {
+    #[doc(hidden)]
+    pub admitted: Admitted,
     tls: Option<TlsSession>,
     cipher: Vec<u8>,
 }
 
 impl BlockingConnection {
-    pub(crate) fn accept(admitted: Admitted, tls: Option<&TlsServer>) -> io::Result<BlockingConnection> {
+    #[doc(hidden)]
+    pub fn accept(admitted: Admitted, tls: Option<&TlsServer>) -> io::Result<BlockingConnection> {
         let stream = admitted.stream();
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(SILENCE_MAX))?;
@@ -32,7 +36,8 @@ impl BlockingConnection {
     }
 
     /// Appends what the client has sent; returns `false` at its end.
-    pub(crate) fn receive(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
+    #[doc(hidden)]
+    pub fn receive(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
         let mut bytes = [0; READ_BYTES];
         let count = self.admitted.stream().read(&mut bytes)?;
         let Some(tls) = &mut self.tls else {
@@ -48,7 +53,8 @@ impl BlockingConnection {
         Ok(count > 0)
     }
 
-    pub(crate) fn send(&mut self, plain: &[u8]) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn send(&mut self, plain: &[u8]) -> io::Result<()> {
         let Some(tls) = &mut self.tls else { return self.admitted.stream().write_all(plain) };
         self.cipher.clear();
         tls.encrypt(plain, &mut self.cipher).map_err(io::Error::other)?;
@@ -56,7 +62,8 @@ impl BlockingConnection {
     }
 
     /// Says that nothing more comes, and reads what the client still sends: else it could lose the end of its answer.
-    pub(crate) fn end(&mut self) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn end(&mut self) -> io::Result<()> {
         if let Some(tls) = &mut self.tls {
             tls.close();
             self.cipher.clear();

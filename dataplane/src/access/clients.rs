@@ -25,7 +25,8 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// The open connections.
-pub(crate) struct Connections {
+#[doc(hidden)]
+pub struct Connections {
     most: usize,
     state: Mutex<Open>,
     closed: Condvar,
@@ -41,7 +42,8 @@ struct Open {
 }
 
 /// A connection that counts as long as it exists.
-pub(crate) struct Admitted {
+#[doc(hidden)]
+pub struct Admitted {
     connections: Arc<Connections>,
     number: u64,
     stream: Arc<TcpStream>,
@@ -49,7 +51,8 @@ pub(crate) struct Admitted {
 
 impl Connections {
     /// Leaves descriptors for the files that the answers read, and for `files` more.
-    pub(crate) fn new(answers: usize, files: usize) -> Arc<Connections> {
+    #[doc(hidden)]
+    pub fn new(answers: usize, files: usize) -> Arc<Connections> {
         let descriptors = usage().map_or(usize::MAX, |usage| usage.descriptors_max.try_into().unwrap_or(usize::MAX));
         let free = descriptors.saturating_sub(OWN_DESCRIPTORS);
         let most = (answers + OTHERS_MAX).min(free.saturating_sub(2 * answers + files).max(free / 3)).max(1);
@@ -57,7 +60,8 @@ impl Connections {
     }
 
     /// Waits until there is room for a connection. It replaces the oldest silent one.
-    pub(crate) fn admit(self: &Arc<Connections>, stream: TcpStream) -> Admitted {
+    #[doc(hidden)]
+    pub fn admit(self: &Arc<Connections>, stream: TcpStream) -> Admitted {
         let mut open = locked(&self.state);
         while open.count >= self.most {
             open.close_silent();
@@ -71,7 +75,8 @@ impl Connections {
     }
 
     /// Ends the oldest silent connection.
-    pub(crate) fn close_silent(&self) {
+    #[doc(hidden)]
+    pub fn close_silent(&self) {
         locked(&self.state).close_silent();
     }
 }
@@ -92,18 +97,21 @@ impl Open {
 }
 
 impl Admitted {
-    pub(crate) fn stream(&self) -> &TcpStream {
+    #[doc(hidden)]
+    pub fn stream(&self) -> &TcpStream {
         &self.stream
     }
 
     /// The request is complete, so no new client replaces this one. Returns false if that has just happened.
-    pub(crate) fn has_asked(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_asked(&self) -> bool {
         locked(&self.connections.state).silent.remove(&self.number).is_some()
     }
 
     /// The answer is complete. Until the next request a new client can replace this one.
     #[cfg(feature = "appliance")]
-    pub(crate) fn has_answered(&mut self) {
+    #[doc(hidden)]
+    pub fn has_answered(&mut self) {
         let mut open = locked(&self.connections.state);
         (self.number, open.admitted) = (open.admitted, open.admitted + 1);
         open.silent.insert(self.number, (Arc::clone(&self.stream), clock::monotonic_ns()));
@@ -120,30 +128,35 @@ impl Drop for Admitted {
 }
 
 /// The places for answers that read files.
-pub(crate) struct Places {
+#[doc(hidden)]
+pub struct Places {
     /// The free places, and the number of answers that have ended.
     state: Mutex<(usize, u64)>,
     freed: Condvar,
 }
 
 /// A place that is taken as long as it exists.
-pub(crate) struct Place<'a>(&'a Places);
+#[doc(hidden)]
+pub struct Place<'a>(&'a Places);
 
 impl Places {
-    pub(crate) fn new(count: usize) -> Places {
+    #[doc(hidden)]
+    pub fn new(count: usize) -> Places {
         Places { state: Mutex::new((count, 0)), freed: Condvar::new() }
     }
 
     /// A place, if one is free.
     #[cfg(feature = "appliance")]
-    pub(crate) fn take_now(&self) -> Option<Place<'_>> {
+    #[doc(hidden)]
+    pub fn take_now(&self) -> Option<Place<'_>> {
         let mut state = locked(&self.state);
         state.0 = state.0.checked_sub(1)?;
         Some(Place(self))
     }
 
     /// Waits for a place, as long as other answers end.
-    pub(crate) fn take(&self) -> Option<Place<'_>> {
+    #[doc(hidden)]
+    pub fn take(&self) -> Option<Place<'_>> {
         let mut state = locked(&self.state);
         while state.0 == 0 {
             let ended = state.1;

@@ -12,9 +12,11 @@ use crate::config::AccessKeys;
 use crate::sys::file::open_to_all;
 
 #[cfg(feature = "cli")]
-pub(crate) mod blocking;
+#[doc(hidden)]
+pub mod blocking;
 #[cfg(feature = "cli")]
-pub(crate) mod clients;
+#[doc(hidden)]
+pub mod clients;
 #[cfg(feature = "ledger-tls")]
 pub mod tls;
 pub mod tokens;
@@ -50,17 +52,21 @@ impl ReloadError {
 
 /// See the module's documentation. Clones share the same values.
 #[derive(Clone, Default)]
-pub(crate) struct Access {
+#[doc(hidden)]
+pub struct Access {
     /// `None`: plain connections.
     #[cfg(feature = "ledger-tls")]
-    pub(crate) tls: Option<TlsServer>,
+    #[doc(hidden)]
+    pub tls: Option<TlsServer>,
     /// `None`: every client may connect.
-    pub(crate) tokens: Option<Tokens>,
+    #[doc(hidden)]
+    pub tokens: Option<Tokens>,
 }
 
 impl Access {
     /// Reads the files. [`AccessKeys::check`] says whether they are enough for an address.
-    pub(crate) fn load(keys: &AccessKeys<'_>) -> Result<Access, Vec<ReloadError>> {
+    #[doc(hidden)]
+    pub fn load(keys: &AccessKeys<'_>) -> Result<Access, Vec<ReloadError>> {
         let mut access = Access::default();
         let mut errors = Vec::new();
         if let (Some(cert), Some(key)) = (keys.cert, keys.key) {
@@ -84,7 +90,8 @@ impl Access {
     }
 
     /// Reads everything again, and logs each result. A part that cannot be read stays as it was.
-    pub(crate) fn reload(&self) {
+    #[doc(hidden)]
+    pub fn reload(&self) {
         #[cfg(feature = "ledger-tls")]
         if let Some(tls) = &self.tls {
             match tls.reload() {
@@ -106,13 +113,15 @@ impl Access {
     }
 
     /// Warns of secrets that every user of the host may read or write.
-    pub(crate) fn warn(&self) {
+    #[doc(hidden)]
+    pub fn warn(&self) {
         for warning in self.warnings() {
             crate::log::warn!("{warning}");
         }
     }
 
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn warnings(&self) -> Vec<String> {
         #[cfg(feature = "ledger-tls")]
         let key = self.tls.as_ref().map(TlsServer::key);
         #[cfg(not(feature = "ledger-tls"))]
@@ -125,7 +134,8 @@ impl Access {
 }
 
 /// A warning if every user of the host may read or write a secret's file.
-pub(crate) fn open_secret(path: &Path) -> Option<String> {
+#[doc(hidden)]
+pub fn open_secret(path: &Path) -> Option<String> {
     let mode = open_to_all(path)?;
     let path = path.display();
     Some(format!("\"{path}\": has mode {mode:03o}: every user of this host may use it; chmod 600 \"{path}\""))

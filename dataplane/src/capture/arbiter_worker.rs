@@ -2,7 +2,8 @@
 
 mod batches;
 pub(super) mod direct;
-pub(crate) mod header_link;
+#[doc(hidden)]
+pub mod header_link;
 mod items;
 mod recent_gaps;
 mod report_request;

@@ -132,7 +132,8 @@ pub(super) struct LossFacts<'a> {
 /// Frames that were lost in one place, for one reason.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct HostLoss {
+#[doc(hidden)]
+pub struct HostLoss {
     /// The interface, or another source of frames.
     pub source: String,
     /// `None` if the number is for the complete interface.

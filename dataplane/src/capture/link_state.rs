@@ -100,7 +100,8 @@ impl Links {
 
     /// The same for the NIC's counter of frames that are too long.
     #[cfg(any(feature = "cli", test))]
-    pub(crate) fn set_too_long(&self, interface: &str, total: u64) {
+    #[doc(hidden)]
+    pub fn set_too_long(&self, interface: &str, total: u64) {
         self.0.iter().filter(|link| link.interface == interface).for_each(|link| link.too_long.set(total));
     }
 

@@ -7,7 +7,8 @@ pub mod arbiter_worker;
 pub mod conservation;
 pub mod file_worker;
 mod health;
-pub(crate) mod host_loss;
+#[doc(hidden)]
+pub mod host_loss;
 pub mod link_state;
 pub mod metrics;
 pub mod plan;

@@ -133,10 +133,12 @@ pub fn plan(
 }
 
 /// A plan, the second table of counters of each receive queue (the first items of [`CapturePlan::queues`]), and the request servers.
-pub(crate) type FullPlan = (CapturePlan, Vec<Arc<FrameFaults>>, Vec<ServerView>);
+#[doc(hidden)]
+pub type FullPlan = (CapturePlan, Vec<Arc<FrameFaults>>, Vec<ServerView>);
 
 /// As [`plan`], with the counters that [`CapturePlan`] does not have. The feeds in `stored` continue runs, and store their groups.
-pub(crate) fn plan_with_faults(
+#[doc(hidden)]
+pub fn plan_with_faults(
     config: &Config,
     queue_counts: &QueueCounts,
     doorbells: &BTreeMap<String, Arc<Doorbell>>,

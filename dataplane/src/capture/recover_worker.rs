@@ -6,7 +6,8 @@
 mod requests;
 mod round_trip;
 #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the program shows it"))]
-pub(crate) mod server_status;
+#[doc(hidden)]
+pub mod server_status;
 #[cfg(test)]
 mod tests;
 #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the program shows it"))]

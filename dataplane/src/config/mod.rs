@@ -39,7 +39,8 @@ pub use finding::{Finding, KeyNames};
 #[cfg(feature = "cli")]
 pub use ledger::flags::AccessFlags;
 #[cfg(feature = "cli")]
-pub(crate) use ledger::rpc::Rpc;
+#[doc(hidden)]
+pub use ledger::rpc::Rpc;
 pub use ledger::{Compress, Ledger, LedgerServe, LedgerSource, LedgerSpin, LedgerSync, LedgerTrial};
 pub use limits::UMEM_BYTES_MAX;
 pub use listen::Listen;

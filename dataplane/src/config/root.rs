@@ -70,7 +70,8 @@ pub struct Config {
 
 impl Config {
     /// Whether the ledger server has no source.
-    pub(crate) fn serves_only_stored_ledgers(&self) -> bool {
+    #[doc(hidden)]
+    pub fn serves_only_stored_ledgers(&self) -> bool {
         self.ledger.serve.as_ref().is_some_and(|serve| self.rpc.turns_off(serve.source))
     }
 

@@ -11,7 +11,8 @@ use crate::sys::file;
 ///
 /// # Errors
 /// The system's.
-pub(crate) fn create_durable(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<File> {
+#[doc(hidden)]
+pub fn create_durable(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<File> {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(".tmp");
     let mut file = File::options().read(true).write(true).create(true).truncate(true).open(&unfinished)?;

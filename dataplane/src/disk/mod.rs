@@ -6,7 +6,8 @@
 #[cfg(feature = "ledger")]
 pub mod durable;
 #[cfg(feature = "capture")]
-pub(crate) mod ending;
+#[doc(hidden)]
+pub mod ending;
 #[cfg(feature = "capture")]
 mod error;
 #[cfg(feature = "ledger")]
@@ -20,4 +21,5 @@ pub(crate) mod place;
 #[cfg(feature = "ledger")]
 pub mod threads;
 #[cfg(any(feature = "capture", feature = "ledger"))]
-pub(crate) mod unpack;
+#[doc(hidden)]
+pub mod unpack;

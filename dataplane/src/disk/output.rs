@@ -194,7 +194,8 @@ fn open_partials() -> MutexGuard<'static, Vec<PathBuf>> {
 
 /// Removes all incomplete outputs before the process ends, and returns their names. From then on no output can be opened or
 /// finished: such a call blocks until the process has ended.
-pub(crate) fn abandon() -> Vec<PathBuf> {
+#[doc(hidden)]
+pub fn abandon() -> Vec<PathBuf> {
     let mut open = open_partials();
     open.iter().for_each(|path| drop(std::fs::remove_file(path)));
     let names = std::mem::take(&mut *open);

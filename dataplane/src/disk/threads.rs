@@ -16,7 +16,8 @@ use crate::sys::process::{privilege, signal};
 type Job<T> = Box<dyn FnOnce() -> T + Send>;
 
 /// Runs jobs and returns their results. When dropped, it waits until every job has ended.
-pub(crate) struct DiskThreads<T> {
+#[doc(hidden)]
+pub struct DiskThreads<T> {
     /// `None` once no more jobs come.
     jobs: Option<Sender<Job<T>>>,
     results: Receiver<thread::Result<T>>,

@@ -9,7 +9,8 @@ use std::io::{self, BufRead, Read};
 /// Compressed bytes that are read at once.
 const PACKED_BYTES: usize = 256 * 1024;
 /// Bytes that are needed to detect a compression.
-pub(crate) const MAGIC_BYTES: usize = 13;
+#[doc(hidden)]
+pub const MAGIC_BYTES: usize = 13;
 /// Base-2 logarithm of the largest zstd window: that of `zstd --long=31`.
 const ZSTD_WINDOW_LOG_MAX: u32 = 31;
 /// Most memory of an xz decoder: enough for the largest dictionary that xz writes, 1.5 GiB.
@@ -18,7 +19,8 @@ const XZ_BYTES_MAX: u64 = 2 << 30;
 
 /// A compression format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Packing {
+#[doc(hidden)]
+pub enum Packing {
     Gzip,
     Zstd,
     Xz,
@@ -30,7 +32,8 @@ pub(crate) enum Packing {
 
 impl Packing {
     /// The format that begins with these bytes.
-    pub(crate) fn of(bytes: &[u8]) -> Option<Packing> {
+    #[doc(hidden)]
+    pub fn of(bytes: &[u8]) -> Option<Packing> {
         match bytes {
             // RFC 1952 §2.3: deflate, and no reserved flag.
             [0x1f, 0x8b, 8, flags, ..] if flags & 0xe0 == 0 => Some(Packing::Gzip),
@@ -73,7 +76,8 @@ fn lzma(bytes: &[u8]) -> bool {
 }
 
 /// A reader with a buffer for reading ahead. It knows whether the stream has ended.
-pub(crate) struct Peeked<'a> {
+#[doc(hidden)]
+pub struct Peeked<'a> {
     reader: Box<dyn Read + Send + 'a>,
     buffer: Vec<u8>,
     start: usize,
@@ -83,18 +87,21 @@ pub(crate) struct Peeked<'a> {
 }
 
 impl<'a> Peeked<'a> {
-    pub(crate) fn new(reader: Box<dyn Read + Send + 'a>) -> Peeked<'a> {
+    #[doc(hidden)]
+    pub fn new(reader: Box<dyn Read + Send + 'a>) -> Peeked<'a> {
         Peeked { reader, buffer: Vec::new(), start: 0, ended: false, failed: None }
     }
 
     /// As [`Peeked::new`], with the bytes of `first` before the others.
     #[cfg(feature = "capture")]
-    pub(crate) fn behind(first: &[u8], reader: Box<dyn Read + Send + 'a>) -> Peeked<'a> {
+    #[doc(hidden)]
+    pub fn behind(first: &[u8], reader: Box<dyn Read + Send + 'a>) -> Peeked<'a> {
         Peeked { buffer: first.to_vec(), ..Peeked::new(reader) }
     }
 
     /// The next `bytes` bytes; fewer only at the end of the stream.
-    pub(crate) fn peek(&mut self, bytes: usize) -> &[u8] {
+    #[doc(hidden)]
+    pub fn peek(&mut self, bytes: usize) -> &[u8] {
         while self.buffer.len() - self.start < bytes && self.failed.is_none() && !self.ended {
             if let Err(error) = self.read_on(bytes) {
                 self.failed = Some(error);
@@ -159,7 +166,8 @@ impl BufRead for Peeked<'_> {
 }
 
 /// Decompresses a stream.
-pub(crate) struct Unpacker<'a> {
+#[doc(hidden)]
+pub struct Unpacker<'a> {
     /// `None` at the end, and between two parts.
     member: Option<Member<'a>>,
     may_follow: fn(&[u8]) -> bool,
@@ -184,7 +192,8 @@ enum Member<'a> {
 
 impl<'a> Unpacker<'a> {
     /// `may_follow` says whether uncompressed data with these first bytes may follow a compressed part.
-    pub(crate) fn new(packed: Peeked<'a>, may_follow: fn(&[u8]) -> bool) -> io::Result<Unpacker<'a>> {
+    #[doc(hidden)]
+    pub fn new(packed: Peeked<'a>, may_follow: fn(&[u8]) -> bool) -> io::Result<Unpacker<'a>> {
         Ok(Unpacker { member: Member::next(packed, may_follow)?, may_follow })
     }
 }
@@ -347,7 +356,8 @@ impl<'a> Xz<'a> {
 
 /// The compressions of a stream, outermost first: `gzip`, `xz in gzip`.
 #[cfg(feature = "capture")]
-pub(crate) fn names(packings: &[Packing]) -> String {
+#[doc(hidden)]
+pub fn names(packings: &[Packing]) -> String {
     let names: Vec<&str> = packings.iter().rev().map(|packing| packing.name()).collect();
     names.join(" in ")
 }

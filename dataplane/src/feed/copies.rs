@@ -58,7 +58,8 @@ pub struct CopyGaps {
 
 /// A session with all groups of its channel.
 #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-pub(crate) struct Joined<'a> {
+#[doc(hidden)]
+pub struct Joined<'a> {
     pub key: SessionKey,
     pub gaps: SessionGaps,
     pub groups: BTreeSet<SocketAddr>,
@@ -68,7 +69,8 @@ pub(crate) struct Joined<'a> {
 
 impl Route {
     /// The group and port.
-    pub(crate) fn to(&self) -> SocketAddr {
+    #[doc(hidden)]
+    pub fn to(&self) -> SocketAddr {
         SocketAddr::new(self.destination, self.port)
     }
 }
@@ -85,7 +87,8 @@ pub struct CopyScanner {
 
 /// Where a scanner counts the packets of one session and route.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Seat {
+#[doc(hidden)]
+pub struct Seat {
     session: usize,
     route: usize,
 }
@@ -112,7 +115,8 @@ impl CopyScanner {
 
     /// The places of a session and of its route. They never change. Beyond the limit of streams, it counts a segment as left out.
     #[inline]
-    pub(crate) fn seat(&mut self, key: SessionKey, route: &Route) -> Option<Seat> {
+    #[doc(hidden)]
+    pub fn seat(&mut self, key: SessionKey, route: &Route) -> Option<Seat> {
         if self.sessions.get(self.recent).is_none_or(|session| session.key.words() != key.words()) {
             let Some(place) = self.place(key) else {
                 self.left_out += 1;
@@ -129,7 +133,8 @@ impl CopyScanner {
 
     /// As [`CopyScanner::on_segment`], for a segment whose seat is known.
     #[inline(always)]
-    pub(crate) fn on_seated(&mut self, seat: Seat, segment: &Segment<'_>, capture_ns: i64) -> usize {
+    #[doc(hidden)]
+    pub fn on_seated(&mut self, seat: Seat, segment: &Segment<'_>, capture_ns: i64) -> usize {
         let session = &mut self.sessions[seat.session];
         if let Some(together) = &mut session.together {
             together.on_segment(segment, capture_ns);
@@ -157,7 +162,8 @@ impl CopyScanner {
     }
 
     /// As [`CopyScanner::sessions_in`], with the groups and the scanners of each session.
-    pub(crate) fn joined(&self, stream: impl Fn(u16) -> u16) -> Vec<Joined<'_>> {
+    #[doc(hidden)]
+    pub fn joined(&self, stream: impl Fn(u16) -> u16) -> Vec<Joined<'_>> {
         let (mut joined, mut places) = (Vec::<Joined<'_>>::new(), HashMap::default());
         for scanned in &self.sessions {
             let key = scanned.key.in_group(stream(scanned.key.group()));

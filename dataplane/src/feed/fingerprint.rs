@@ -17,7 +17,8 @@ const KEYS: [[u64; 2]; 3] = [
 
 /// The fingerprint of a message. It is never 0.
 #[inline(always)]
-pub(crate) fn fingerprint(body: &[u8]) -> u64 {
+#[doc(hidden)]
+pub fn fingerprint(body: &[u8]) -> u64 {
     let (Some(head), Some(tail), ..=BYTES_MAX) = (body.first_chunk(), body.last_chunk(), body.len()) else {
         return of_any_length(body);
     };

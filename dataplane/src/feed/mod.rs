@@ -6,9 +6,11 @@
 pub mod arbiter;
 pub mod bursts;
 #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-pub(crate) mod channels;
+#[doc(hidden)]
+pub mod channels;
 pub mod copies;
-pub(crate) mod fingerprint;
+#[doc(hidden)]
+pub mod fingerprint;
 pub mod gap;
 pub mod generate;
 pub mod groups;

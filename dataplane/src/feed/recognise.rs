@@ -115,7 +115,8 @@ fn fit(protocol: Protocol, group: SocketAddr, samples: &[&Sample]) -> Option<Fit
 
 /// Whether a group may have a protocol that another group has shown. Losses, jumps and some foreign packets do not speak against it.
 #[cfg(feature = "cli")]
-pub(crate) fn admits(protocol: Protocol, group: SocketAddr, samples: &[Sample]) -> bool {
+#[doc(hidden)]
+pub fn admits(protocol: Protocol, group: SocketAddr, samples: &[Sample]) -> bool {
     let samples: Vec<&Sample> = samples.iter().filter(|sample| sample.to == group).collect();
     let (found, _) = examine(protocol, &samples);
     let steps = found.continues + found.near_number;

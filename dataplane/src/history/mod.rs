@@ -36,7 +36,8 @@ pub use cursor::{CursorReader, Save};
 #[cfg(feature = "capture")]
 pub use play::{PlaySettings, Played, play};
 #[cfg(feature = "cli")]
-pub(crate) use play::{late_fills::ReturnedGaps, play_answer};
+#[doc(hidden)]
+pub use play::{late_fills::ReturnedGaps, play_answer};
 pub use position::{Position, StreamPosition};
 pub use reader::{Begin, HistorySettings};
 pub use record::RingRecorder;

@@ -73,7 +73,8 @@ pub struct Played {
 
 /// The records that a replay lacks.
 #[derive(Default)]
-pub(crate) struct LeftOut {
+#[doc(hidden)]
+pub struct LeftOut {
     /// Late fills whose gap is not among the selected records.
     pub late_fills: u64,
     /// Messages that the store should have. The ring has gaps in their place.
@@ -202,7 +203,8 @@ pub fn play(
 
 /// As [`play`], for the answer to a user's query. `sequences` and `is_by_time` describe its selection.
 #[cfg(feature = "cli")]
-pub(crate) fn play_answer(
+#[doc(hidden)]
+pub fn play_answer(
     answer: &mut Answer,
     (sequences, is_by_time): (Option<(u64, u64)>, bool),
     path: &Path,

@@ -41,7 +41,8 @@ pub struct RingRecorder {
 /// The counters of a recorder that [`Taken`] does not have.
 #[cfg(feature = "cli")]
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shortfall {
+#[doc(hidden)]
+pub struct Shortfall {
     /// Records of the ring that were gone before they were read. Of a feed, not all of them are messages of a known stream.
     pub lapped: u64,
     /// Published records that are not read yet.
@@ -174,7 +175,8 @@ impl RingRecorder {
 
     /// The counters that show whether the store is complete.
     #[cfg(feature = "cli")]
-    pub(crate) fn shortfall(&self) -> Shortfall {
+    #[doc(hidden)]
+    pub fn shortfall(&self) -> Shortfall {
         let (unknown, unnamed) = match &self.source {
             Source::Feed(feed) => (feed.unknown, feed.unnamed),
             Source::Records(_) => (0, 0),

@@ -162,13 +162,15 @@ impl HistoryReader {
 
     /// Whether it is attached to a ring.
     #[cfg(feature = "cli")]
-    pub(crate) fn has_ring(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_ring(&self) -> bool {
         either!(&self.0, reader => reader.has_ring())
     }
 
     /// The earliest and the latest capture time in the store, UTC ns.
     #[cfg(feature = "cli")]
-    pub(crate) fn stored_times(&self) -> Option<(i64, i64)> {
+    #[doc(hidden)]
+    pub fn stored_times(&self) -> Option<(i64, i64)> {
         either!(&self.0, reader => reader.stored_times())
     }
 }

@@ -16,7 +16,8 @@ pub mod counters;
 #[cfg(feature = "ledger")]
 pub mod encode;
 #[cfg(feature = "ledger-events")]
-pub(crate) mod events;
+#[doc(hidden)]
+pub mod events;
 #[cfg(feature = "appliance")]
 mod json_rpc;
 pub mod meta_stream;

@@ -68,14 +68,16 @@ impl Delivery {
 
 /// Missed records that the source has reported to this reader so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct MissedRecords {
+#[doc(hidden)]
+pub struct MissedRecords {
     pub lapped: u64,
     pub skipped: u64,
 }
 
 /// Checks the record numbers that one reader gets.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct DeliveryCheck {
+#[doc(hidden)]
+pub struct DeliveryCheck {
     pub counts: Counts,
     /// Reported before the first record: history.
     before: MissedRecords,

@@ -90,7 +90,8 @@ impl Default for Histogram {
 impl Histogram {
     /// The most bytes of its rows.
     #[cfg(feature = "capture")]
-    pub(crate) const BYTES_MAX: usize = 2 * SIGN_BUCKETS * size_of::<u64>();
+    #[doc(hidden)]
+    pub const BYTES_MAX: usize = 2 * SIGN_BUCKETS * size_of::<u64>();
 
     /// An empty histogram. It allocates 6 KiB here, and a second time if its samples spread over more than six powers of two.
     pub fn new() -> Histogram {
@@ -160,7 +161,8 @@ impl Histogram {
     }
 
     /// The middle and the count of each bucket with samples, in ascending order.
-    pub(crate) fn values(&self) -> impl Iterator<Item = (i64, u64)> {
+    #[doc(hidden)]
+    pub fn values(&self) -> impl Iterator<Item = (i64, u64)> {
         let middle = |edge: i64| match edge.abs() {
             LONGEST_NS => edge,
             _ => edge + edge.signum() * (width(edge, SUB_BITS) / 2),
@@ -201,7 +203,8 @@ impl Histogram {
 }
 
 /// Rounds a time to the three digits that a bucket knows.
-pub(crate) fn three_digits(value_ns: i64) -> i64 {
+#[doc(hidden)]
+pub fn three_digits(value_ns: i64) -> i64 {
     let unit = 10i64.pow(value_ns.unsigned_abs().max(100).ilog10() - 2);
     value_ns.saturating_add(value_ns.signum() * (unit / 2)) / unit * unit
 }

@@ -37,7 +37,8 @@ impl<I> CounterReader<I> {
 
     /// One reader for the counters of several writers. `combine` makes one value of two.
     #[cfg(feature = "capture")]
-    pub(crate) fn joined<'a>(readers: impl Iterator<Item = &'a Self>, combine: fn(I, u64, u64) -> u64) -> Self
+    #[doc(hidden)]
+    pub fn joined<'a>(readers: impl Iterator<Item = &'a Self>, combine: fn(I, u64, u64) -> u64) -> Self
     where
         I: 'a,
     {

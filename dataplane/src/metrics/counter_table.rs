@@ -80,7 +80,8 @@ pub fn samples<S>(fields: &[Field<S>], source: &S, labels: &[&str], out: &mut Ve
 }
 
 /// Adds a table's keys to a part of `/status`.
-pub(crate) fn add_json<S>(fields: &[Field<S>], source: &S, status: &mut Value) {
+#[doc(hidden)]
+pub fn add_json<S>(fields: &[Field<S>], source: &S, status: &mut Value) {
     for field in fields.iter().filter(|field| !field.key.is_empty()) {
         let value = (field.read)(source);
         status[field.key] = if field.flag { (value == 1).into() } else { value.into() };

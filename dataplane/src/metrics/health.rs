@@ -4,7 +4,8 @@
 
 mod growth;
 #[cfg(any(feature = "ledger", feature = "mirror"))]
-pub(crate) mod slow_clients;
+#[doc(hidden)]
+pub mod slow_clients;
 
 use std::fmt::Write;
 use std::sync::Mutex;

@@ -5,7 +5,8 @@
 pub mod counter;
 pub mod counter_table;
 #[cfg(feature = "cli")]
-pub(crate) mod fields;
+#[doc(hidden)]
+pub mod fields;
 pub mod health;
 pub mod health_sign;
 pub mod http;
@@ -13,8 +14,10 @@ pub mod loop_counter;
 #[cfg(feature = "capture")]
 pub mod number_text;
 #[cfg(feature = "cli")]
-pub(crate) mod overview;
-pub(crate) mod page;
+#[doc(hidden)]
+pub mod overview;
+#[doc(hidden)]
+pub mod page;
 pub mod process;
 #[cfg(feature = "cli")]
 pub mod rates;
@@ -23,4 +26,5 @@ pub mod table;
 #[cfg(feature = "cli")]
 pub mod tables;
 #[cfg(feature = "cli")]
-pub(crate) mod text;
+#[doc(hidden)]
+pub mod text;

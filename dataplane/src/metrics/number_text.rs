@@ -16,7 +16,8 @@ pub fn grouped(value: u64) -> String {
 }
 
 /// A number in at most three digits and a unit of its size.
-pub(crate) fn scaled(value: f64, step: f64, units: [&str; 5]) -> String {
+#[doc(hidden)]
+pub fn scaled(value: f64, step: f64, units: [&str; 5]) -> String {
     let (mut value, mut at) = (value, 0);
     while value >= step && at < units.len() - 1 {
         value /= step;
@@ -32,7 +33,8 @@ pub fn bytes(value: f64) -> String {
 }
 
 /// A duration in seconds, minutes, hours or days.
-pub(crate) fn lasting(seconds: u64) -> String {
+#[doc(hidden)]
+pub fn lasting(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7_200 => format!("{} min", seconds / 60),

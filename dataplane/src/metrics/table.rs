@@ -27,7 +27,8 @@ pub struct Sample {
 
 /// Joins the samples with the same name and labels, because Prometheus keeps only one of them. `combine` gives the new value.
 #[cfg(any(feature = "capture", feature = "mirror"))]
-pub(crate) fn join_equal(samples: Vec<Sample>, combine: impl Fn(&Sample, f64) -> f64) -> Vec<Sample> {
+#[doc(hidden)]
+pub fn join_equal(samples: Vec<Sample>, combine: impl Fn(&Sample, f64) -> f64) -> Vec<Sample> {
     let (mut joined, mut places) = (Vec::<Sample>::new(), std::collections::HashMap::new());
     for sample in samples {
         let place = *places.entry((sample.name, sample.labels.clone())).or_insert(joined.len());

@@ -88,7 +88,8 @@ pub fn kept(store: &Value) -> Option<String> {
 }
 
 /// The state of one destination of a store.
-pub(crate) fn destination(destination: &Value) -> String {
+#[doc(hidden)]
+pub fn destination(destination: &Value) -> String {
     let get = |key: &str| number(&destination[key]);
     let (kind, target) = (word(&destination["destination"]), word(&destination["target"]));
     let mut line = format!(

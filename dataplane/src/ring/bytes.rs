@@ -179,7 +179,8 @@ impl BytesProducer {
 
     /// Whether a process serves the ring to mirrors.
     #[cfg(feature = "capture")]
-    pub(crate) fn is_served(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_served(&self) -> bool {
         self.writer().is_served()
     }
 
@@ -265,13 +266,15 @@ impl BytesConsumer {
 
     /// Records that this reader missed, and those of them that a mirror never had.
     #[cfg(feature = "store")]
-    pub(crate) fn losses(&self) -> (u64, u64) {
+    #[doc(hidden)]
+    pub fn losses(&self) -> (u64, u64) {
         (self.reader.lapped, self.reader.skipped)
     }
 
     /// Published records that this reader has not read yet.
     #[cfg(feature = "store")]
-    pub(crate) fn lag(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn lag(&self) -> u64 {
         self.reader.lag()
     }
 

@@ -89,7 +89,8 @@ pub fn inspect(path: &Path) -> Result<Inspected, RingError> {
 /// The first record that a reader can get, and the number of such records. Sequences that a mirror never had do not count, nor do
 /// records whose blob is overwritten. For such rings it reads every slot.
 #[cfg(feature = "cli")]
-pub(crate) fn held_records(path: &Path) -> Result<(u64, u64), RingError> {
+#[doc(hidden)]
+pub fn held_records(path: &Path) -> Result<(u64, u64), RingError> {
     let view = MappedRing::open(path, WritablePart::ReadOnly, false)?;
     let head = view.head();
     let oldest = view.geometry.oldest(head);

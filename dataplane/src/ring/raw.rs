@@ -107,7 +107,8 @@ impl RawReader {
     /// For a file whose producer seems ended or replaced: continues in the file at the path, if the producer has made that one for
     /// the same ring. `None`: it has made one, but that is gone with its records.
     #[cfg(feature = "cli")]
-    pub(crate) fn move_on(&mut self, path: &Path) -> Option<bool> {
+    #[doc(hidden)]
+    pub fn move_on(&mut self, path: &Path) -> Option<bool> {
         let mark = self.view.move_mark();
         let next = (mark != 0).then(|| RawReader::open(path, self.view.gate.is_some()).ok()).flatten();
         match next.filter(|next| self.view.is_continued_by(&next.view)) {

@@ -121,25 +121,29 @@ impl<T> LinkSender<T> {
 #[cfg(feature = "capture")]
 impl<T> LinkSender<T> {
     /// Another link to the same core.
-    pub(crate) fn beside<U>(&self, capacity: usize) -> (LinkSender<U>, LinkReceiver<U>) {
+    #[doc(hidden)]
+    pub fn beside<U>(&self, capacity: usize) -> (LinkSender<U>, LinkReceiver<U>) {
         link(capacity, &self.doorbell)
     }
 
     /// Whether so many items fit. It asks the reader's core only if the places that it knows of are too few.
     #[inline(always)]
-    pub(crate) fn has_places(&self, items: usize) -> bool {
+    #[doc(hidden)]
+    pub fn has_places(&self, items: usize) -> bool {
         self.producer.cached_slots() >= items || self.producer.slots() >= items
     }
 
     /// Appends at most `most` items to a link that [has places](LinkSender::has_places) for them. The reader sees all at once.
     #[inline(always)]
-    pub(crate) fn put_all(&mut self, most: usize, items: impl Iterator<Item = T>) {
+    #[doc(hidden)]
+    pub fn put_all(&mut self, most: usize, items: impl Iterator<Item = T>) {
         self.unflushed += self.producer.write_chunk_uninit(most).expect("the link is full").fill_from_iter(items);
     }
 
     /// As [`LinkSender::put_all`], for a link that another one wakes the reader for.
     #[inline]
-    pub(crate) fn put_copies(&mut self, items: &[T])
+    #[doc(hidden)]
+    pub fn put_copies(&mut self, items: &[T])
     where
         T: Copy,
     {
@@ -151,13 +155,15 @@ impl<T> LinkSender<T> {
 impl<T> LinkReceiver<T> {
     /// The oldest `count` items, which must be there. The writer gets their places back at once.
     #[inline(always)]
-    pub(crate) fn take(&mut self, count: usize) -> impl ExactSizeIterator<Item = T> {
+    #[doc(hidden)]
+    pub fn take(&mut self, count: usize) -> impl ExactSizeIterator<Item = T> {
         self.consumer.read_chunk(count).expect("the items were sent").into_iter()
     }
 
     /// As [`LinkReceiver::take`], and appends them to `out`.
     #[inline]
-    pub(crate) fn take_copies(&mut self, count: usize, out: &mut Vec<T>)
+    #[doc(hidden)]
+    pub fn take_copies(&mut self, count: usize, out: &mut Vec<T>)
     where
         T: Copy,
     {
@@ -168,7 +174,8 @@ impl<T> LinkReceiver<T> {
 
     /// Shows at most `most` of the oldest items, which stay in the link.
     #[inline]
-    pub(crate) fn look_ahead(&mut self, most: usize, look: impl FnMut(&T)) {
+    #[doc(hidden)]
+    pub fn look_ahead(&mut self, most: usize, look: impl FnMut(&T)) {
         let chunk = self.consumer.read_chunk(self.len().min(most)).expect("they are there");
         <[_; 2]>::from(chunk.as_slices()).into_iter().flatten().for_each(look);
     }

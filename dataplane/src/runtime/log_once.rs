@@ -6,14 +6,16 @@ const REASONS_MAX: usize = 8;
 
 /// The errors that were logged since the last success, and how many were not.
 #[derive(Default)]
-pub(crate) struct ErrorLogLimiter {
+#[doc(hidden)]
+pub struct ErrorLogLimiter {
     reasons: Vec<String>,
     unsaid: u64,
 }
 
 impl ErrorLogLimiter {
     /// Whether to log `reason` now. If so: how many attempts failed without a line since the last one.
-    pub(crate) fn take(&mut self, reason: &str) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn take(&mut self, reason: &str) -> Option<u64> {
         if self.reasons.len() >= REASONS_MAX || self.reasons.iter().any(|logged| logged == reason) {
             self.unsaid += 1;
             return None;
@@ -23,7 +25,8 @@ impl ErrorLogLimiter {
     }
 
     /// A connection succeeded: every error is new from now on. Returns how many attempts failed without a line.
-    pub(crate) fn clear(&mut self) -> u64 {
+    #[doc(hidden)]
+    pub fn clear(&mut self) -> u64 {
         self.reasons.clear();
         std::mem::take(&mut self.unsaid)
     }

@@ -8,9 +8,11 @@ pub mod direct;
 pub mod launch;
 pub mod link;
 #[cfg(feature = "mirror")]
-pub(crate) mod log_once;
+#[doc(hidden)]
+pub mod log_once;
 #[cfg(feature = "capture")]
-pub(crate) mod rota;
+#[doc(hidden)]
+pub mod rota;
 pub mod worker;
 
 mod old_paths;

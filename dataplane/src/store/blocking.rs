@@ -121,7 +121,8 @@ impl SyncStore {
 
     /// As [`SyncStore::create`]. Also returns the sessions that the store has, so that an arbiter can continue their runs.
     #[cfg(feature = "cli")]
-    pub(crate) fn resume(path: &Path, settings: SyncSettings) -> Result<(SyncStore, StoredSessions), StoreError> {
+    #[doc(hidden)]
+    pub fn resume(path: &Path, settings: SyncSettings) -> Result<(SyncStore, StoredSessions), StoreError> {
         let mut stored = StoredSessions::new();
         let store = SyncStore::create_after(path, settings, |files| stored = sessions::read(path, files))?;
         Ok((store, stored))

@@ -125,7 +125,8 @@ fn stream_text(wanted: &str, candidates: &[String]) -> String {
 }
 
 /// The first keys, and the number of the others.
-pub(crate) fn some_keys(keys: &[String]) -> String {
+#[doc(hidden)]
+pub fn some_keys(keys: &[String]) -> String {
     let (shown, others) = keys.split_at(keys.len().min(STREAMS_SHOWN));
     match others.len() {
         0 => shown.join(", "),
@@ -140,12 +141,14 @@ impl StoreError {
     }
 
     /// Whether the host lacks descriptors or memory. That says nothing about the file.
-    pub(crate) fn is_shortage(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_shortage(&self) -> bool {
         matches!(self, StoreError::Io { source, .. } if file::is_shortage(source))
     }
 
     /// Whether the file or directory does not exist.
-    pub(crate) fn is_not_found(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_not_found(&self) -> bool {
         matches!(self, StoreError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 

@@ -32,7 +32,8 @@ mod settled;
 pub mod status;
 #[cfg(feature = "capture")]
 mod store_worker;
-pub(crate) mod streams;
+#[doc(hidden)]
+pub mod streams;
 mod verify;
 
 mod old_paths;
@@ -53,21 +54,27 @@ pub use crate::store::segments::scan;
 pub use crate::store::segments::segment::{LazyIndex, LoadedIndex, Segment};
 pub use crate::store::segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
 #[cfg(feature = "cli")]
-pub(crate) use answer::parts::list as parts_of;
+#[doc(hidden)]
+pub use answer::parts::list as parts_of;
 #[cfg(feature = "ring")]
-pub(crate) use answer::parts::{self, has_parts};
+#[doc(hidden)]
+pub use answer::parts::{self, has_parts};
 #[cfg(all(feature = "capture", feature = "ring"))]
-pub(crate) use answer::whole::WholeStore;
+#[doc(hidden)]
+pub use answer::whole::WholeStore;
 pub use answer::{Answer, Selection};
 pub use error::StoreError;
 #[cfg(feature = "ring")]
-pub(crate) use error::some_keys;
+#[doc(hidden)]
+pub use error::some_keys;
 pub use query::{FoundRecord, Query, QueryCost, QueryResult, Select};
 #[cfg(feature = "ring")]
-pub(crate) use reader::without_parts;
+#[doc(hidden)]
+pub use reader::without_parts;
 pub use reader::{Reader, StreamInfo, Wanted};
 #[cfg(feature = "cli")]
-pub(crate) use store_worker::unplaced;
+#[doc(hidden)]
+pub use store_worker::unplaced;
 pub use verify::{Verified, verify, verify_while};
 
 /// A record without its body.
@@ -166,17 +173,20 @@ fn described(name: &str) -> Option<Protocol> {
 const RAW_PREFIX: &str = "raw/";
 
 /// The prefix of the keys of unplaced packets. Their kind is [`RecordKind::Raw`].
-pub(crate) const UNPLACED_PREFIX: &str = "unplaced/";
+#[doc(hidden)]
+pub const UNPLACED_PREFIX: &str = "unplaced/";
 
 /// Whether a key, or the beginning of one, names unplaced packets.
 #[inline]
-pub(crate) fn is_unplaced(key: &str) -> bool {
+#[doc(hidden)]
+pub fn is_unplaced(key: &str) -> bool {
     key.starts_with(UNPLACED_PREFIX)
 }
 
 /// The prefix of the keys of records of a ring that is not of a feed. Their kind is [`RecordKind::Raw`].
 #[cfg(any(feature = "capture", feature = "ring"))]
-pub(crate) const RING_PREFIX: &str = "ring/";
+#[doc(hidden)]
+pub const RING_PREFIX: &str = "ring/";
 
 /// The key of a side's raw frames: `raw/FEED/A`.
 pub fn raw_key(feed: &str, side: Side) -> String {

@@ -1,7 +1,8 @@
 //! Creates a store's worker, its thread for files and its status from the configuration.
 
 #[cfg(feature = "cli")]
-pub(crate) mod parts;
+#[doc(hidden)]
+pub mod parts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -35,12 +35,14 @@ pub struct Plan {
     destinations: Destinations,
     keeps_waiting: bool,
     /// Segments that exceed a limit and stay, oldest first. The first one waits for a destination.
-    pub(crate) held: Vec<Removed>,
+    #[doc(hidden)]
+    pub held: Vec<Removed>,
 }
 
 /// The destinations of each part of a store, with the segments that they have.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Destinations(Vec<(PathBuf, Entry)>);
+#[doc(hidden)]
+pub struct Destinations(Vec<(PathBuf, Entry)>);
 
 impl Destinations {
     /// Without a readable record, every segment waits.
@@ -57,7 +59,8 @@ impl Destinations {
     }
 
     /// The destinations that lack a segment.
-    pub(crate) fn lacking<'a>(&'a self, segment: &'a Path) -> impl Iterator<Item = &'a Label> {
+    #[doc(hidden)]
+    pub fn lacking<'a>(&'a self, segment: &'a Path) -> impl Iterator<Item = &'a Label> {
         let entries = self.0.iter().filter(move |(part, _)| segment.parent() == Some(part)).map(|(_, entry)| entry);
         entries.filter(move |entry| !entry.done.contains(delivered::name(segment))).map(|entry| &entry.label)
     }
@@ -74,12 +77,8 @@ impl Plan {
     }
 
     /// As [`Plan::new`]. Without `keeps_waiting` it also selects segments that wait for a destination.
-    pub(crate) fn with(
-        directory: &Path,
-        retention: &Retention,
-        utc_ns: i64,
-        keeps_waiting: bool,
-    ) -> Result<Plan, StoreError> {
+    #[doc(hidden)]
+    pub fn with(directory: &Path, retention: &Retention, utc_ns: i64, keeps_waiting: bool) -> Result<Plan, StoreError> {
         reachable(directory, retention)?;
         let (parts, _) = parts::list(directory)?;
         let (live, staying, destinations) =
@@ -136,7 +135,8 @@ impl Plan {
     }
 
     #[cfg(feature = "cli")]
-    pub(crate) fn destinations(&self) -> &Destinations {
+    #[doc(hidden)]
+    pub fn destinations(&self) -> &Destinations {
         &self.destinations
     }
 
@@ -181,7 +181,8 @@ impl Plan {
     }
 
     /// As [`Plan::carry_out`]. Afterwards the plan has the segments that stay because they wait.
-    pub(crate) fn delete(
+    #[doc(hidden)]
+    pub fn delete(
         &mut self,
         directory: &Path,
         retention: &Retention,

@@ -181,7 +181,8 @@ impl Query<'_> {
     /// results. Damage is left for the next step.
     #[cfg(all(feature = "cli", feature = "parquet"))]
     #[inline(always)]
-    pub(crate) fn rest_of_chunk(
+    #[doc(hidden)]
+    pub fn rest_of_chunk(
         &mut self,
         mut each: impl FnMut(&FoundRecord<'_>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {

@@ -77,7 +77,8 @@ pub struct Reader {
     pub(super) ordered: usize,
     wanted: Option<Wanted>,
     /// Queries of all streams return the unplaced packets and the other records together.
-    pub(crate) selects_both: bool,
+    #[doc(hidden)]
+    pub selects_both: bool,
     passed: Passed,
     /// Block indexes, by segment and place in the file. A complete block never changes.
     blocks: HashMap<([u8; 16], u64), CheckedBlock>,
@@ -109,7 +110,8 @@ impl Reader {
     }
 
     /// Opens the segments of one directory, also if it has parts.
-    pub(crate) fn open_part(path: &Path, depth: ScanMode, wanted: Option<Wanted>) -> Result<Reader, StoreError> {
+    #[doc(hidden)]
+    pub fn open_part(path: &Path, depth: ScanMode, wanted: Option<Wanted>) -> Result<Reader, StoreError> {
         Reader::begin(path, depth, wanted, true)
     }
 
@@ -333,7 +335,8 @@ impl Reader {
     }
 
     /// The stream with exactly this key.
-    pub(crate) fn stream_with_key(&self, key: &str) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn stream_with_key(&self, key: &str) -> Option<usize> {
         self.by_key.get(key).copied()
     }
 
@@ -410,7 +413,8 @@ impl Reader {
 }
 
 /// Refuses a store with parts. The segments of its own directory would look like all of it.
-pub(crate) fn without_parts(path: &Path) -> Result<&Path, StoreError> {
+#[doc(hidden)]
+pub fn without_parts(path: &Path) -> Result<&Path, StoreError> {
     if !path.join("part-0").is_dir() && !path.join("parts").is_file() {
         return Ok(path);
     }

@@ -5,7 +5,8 @@ mod begin;
 mod direct;
 pub mod publish;
 mod shortage;
-pub(crate) mod unplaced;
+#[doc(hidden)]
+pub mod unplaced;
 
 use std::fs::File;
 use std::os::fd::{AsFd, RawFd};

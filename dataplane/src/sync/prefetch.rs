@@ -19,7 +19,8 @@ pub fn prefetch(bytes: &[u8]) {
 /// As [`prefetch`], for a frame. Most frames have two to four lines, and no branch depends on that: a short one repeats its last line.
 #[cfg(feature = "capture")]
 #[inline(always)]
-pub(crate) fn prefetch_frame(frame: &[u8]) {
+#[doc(hidden)]
+pub fn prefetch_frame(frame: &[u8]) {
     const USUAL_LINES: usize = 4;
     #[cfg(all(target_arch = "x86_64", not(miri)))]
     for line in 0..USUAL_LINES {

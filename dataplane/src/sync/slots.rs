@@ -57,7 +57,8 @@ pub fn write_with<W: SharedU64>(slot: &[W], sequence: u64, fill: impl FnOnce(&[W
 
 /// Asks for the first cache line of a slot that is written soon. Does nothing if the processor has no such instruction.
 #[inline(always)]
-pub(crate) fn claim_ahead<W: SharedU64>(slot: &[W]) {
+#[doc(hidden)]
+pub fn claim_ahead<W: SharedU64>(slot: &[W]) {
     #[cfg(all(target_arch = "x86_64", not(any(miri, loom))))]
     // SAFETY: the instruction takes any address, and changes nothing that the program sees. Processors without it skip it.
     unsafe {
@@ -192,7 +193,8 @@ pub fn copy_bytes<W: Load>(words: &[W], out: &mut [u8]) {
 /// # Panics
 /// If `out` is shorter than the words.
 #[inline(always)]
-pub(crate) fn copy_words<W: Load>(words: &[W], out: &mut [u8]) {
+#[doc(hidden)]
+pub fn copy_words<W: Load>(words: &[W], out: &mut [u8]) {
     let (pairs, odd) = words.as_chunks::<2>();
     let (to_pairs, to_odd) = out[..words.len() * WORD_BYTES].as_chunks_mut::<{ 2 * WORD_BYTES }>();
     for (to, pair) in to_pairs.iter_mut().zip(pairs) {

@@ -148,7 +148,8 @@ pub fn sleep(duration: Duration) {
 }
 
 /// Makes the calling thread's sleeps end on time. By default the kernel may end each up to 50 µs late (PR_SET_TIMERSLACK).
-pub(crate) fn sleep_exactly() -> std::io::Result<()> {
+#[doc(hidden)]
+pub fn sleep_exactly() -> std::io::Result<()> {
     // SAFETY: prctl with numbers only.
     match unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1 as libc::c_ulong, 0, 0, 0) } {
         0 => Ok(()),

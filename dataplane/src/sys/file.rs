@@ -185,7 +185,8 @@ pub(crate) fn access_list(path: &Path) -> Option<Vec<u8>> {
 
 /// Whether a path is on a mount that allows no writing.
 #[cfg(feature = "cli")]
-pub(crate) fn is_read_only(path: &Path) -> bool {
+#[doc(hidden)]
+pub fn is_read_only(path: &Path) -> bool {
     nix::sys::statvfs::statvfs(path).is_ok_and(|stat| stat.flags().contains(nix::sys::statvfs::FsFlags::ST_RDONLY))
 }
 
@@ -267,7 +268,8 @@ pub fn read_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> 
 }
 
 /// Fills `bytes` from `offset` if all of them are in the page cache. Never waits for the disk (preadv2(2), `RWF_NOWAIT`).
-pub(crate) fn read_cached(file: &File, bytes: &mut [u8], offset: u64) -> bool {
+#[doc(hidden)]
+pub fn read_cached(file: &File, bytes: &mut [u8], offset: u64) -> bool {
     let place = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
     // SAFETY: the kernel writes at most the bytes of the one buffer, and only during the call.
     let read = unsafe { libc::preadv2(file.as_raw_fd(), &place, 1, offset as i64, libc::RWF_NOWAIT) };
@@ -303,13 +305,15 @@ pub fn lock_exclusive(path: &Path) -> io::Result<Option<Lock>> {
 
 /// Whether an error is a lack of descriptors or memory (open(2), ERRORS).
 #[cfg(feature = "store")]
-pub(crate) fn is_shortage(error: &io::Error) -> bool {
+#[doc(hidden)]
+pub fn is_shortage(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM))
 }
 
 /// Makes a file without a name in a directory. It is deleted when it is closed, also by a crash (open(2), O_TMPFILE).
 #[cfg(feature = "cli")]
-pub(crate) fn create_nameless(directory: &Path) -> io::Result<File> {
+#[doc(hidden)]
+pub fn create_nameless(directory: &Path) -> io::Result<File> {
     use std::os::unix::fs::OpenOptionsExt;
     File::options().read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE).open(directory)
 }
@@ -345,7 +349,8 @@ pub fn space(path: &Path) -> io::Result<Space> {
 
 /// Switches read-ahead on or off for this descriptor. Without it, the kernel reads only the requested pages (`FMODE_RANDOM` in its
 /// `mm/readahead.c`).
-pub(crate) fn set_read_ahead(file: impl AsFd, is_on: bool) -> io::Result<()> {
+#[doc(hidden)]
+pub fn set_read_ahead(file: impl AsFd, is_on: bool) -> io::Result<()> {
     let advice = if is_on { libc::POSIX_FADV_NORMAL } else { libc::POSIX_FADV_RANDOM };
     // SAFETY: advice on a valid descriptor; no memory is involved.
     let result = unsafe { libc::posix_fadvise(file.as_fd().as_raw_fd(), 0, 0, advice) };
@@ -354,7 +359,8 @@ pub(crate) fn set_read_ahead(file: impl AsFd, is_on: bool) -> io::Result<()> {
 
 /// Starts to read a part of a file into the page cache, and does not wait (`POSIX_FADV_WILLNEED`, posix_fadvise(2)). If this fails, the
 /// later read is only slower.
-pub(crate) fn read_soon(file: impl AsFd, part: std::ops::Range<u64>) {
+#[doc(hidden)]
+pub fn read_soon(file: impl AsFd, part: std::ops::Range<u64>) {
     let (at, bytes) = (part.start as libc::off_t, (part.end - part.start) as libc::off_t);
     // SAFETY: advice on a valid descriptor; no memory is involved.
     unsafe { libc::posix_fadvise(file.as_fd().as_raw_fd(), at, bytes, libc::POSIX_FADV_WILLNEED) };

@@ -21,7 +21,8 @@ pub mod net;
 pub mod poll;
 pub mod process;
 #[cfg(all(feature = "ring", feature = "store"))]
-pub(crate) mod process_lock;
+#[doc(hidden)]
+pub mod process_lock;
 #[cfg(any(feature = "ring", feature = "ledger-client"))]
 pub mod random;
 #[cfg(feature = "ring")]

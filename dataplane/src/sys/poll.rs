@@ -59,7 +59,8 @@ pub fn wait<'a>(
 
 /// The bytes in a pipe that no process has read yet. It works on both ends (pipe(7), FIONREAD).
 #[cfg(feature = "appliance")]
-pub(crate) fn unread_bytes(pipe: BorrowedFd<'_>) -> io::Result<usize> {
+#[doc(hidden)]
+pub fn unread_bytes(pipe: BorrowedFd<'_>) -> io::Result<usize> {
     let mut bytes: libc::c_int = 0;
     // SAFETY: FIONREAD writes one int, and `bytes` is one.
     match unsafe { libc::ioctl(pipe.as_raw_fd(), libc::FIONREAD, &raw mut bytes) } {

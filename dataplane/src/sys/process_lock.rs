@@ -21,7 +21,8 @@ static LOCKED: Mutex<Vec<(u32, PathBuf)>> = Mutex::new(Vec::new());
 
 /// A locked file. Its owner deletes it when it drops the lock.
 #[derive(Debug)]
-pub(crate) struct ProcessLock {
+#[doc(hidden)]
+pub struct ProcessLock {
     file: Option<File>,
     path: PathBuf,
     owner: u32,
@@ -29,7 +30,8 @@ pub(crate) struct ProcessLock {
 
 impl ProcessLock {
     /// Creates the file if necessary, and locks it. The inner error is the process that has the lock; 0 if its number is unknown here.
-    pub(crate) fn take(path: &Path) -> io::Result<Result<ProcessLock, u32>> {
+    #[doc(hidden)]
+    pub fn take(path: &Path) -> io::Result<Result<ProcessLock, u32>> {
         let path = std::path::absolute(path)?;
         let (directory, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
         let (path, owner) = (directory.canonicalize()?.join(name), std::process::id());
@@ -60,7 +62,8 @@ impl ProcessLock {
     }
 
     /// Whether this process has the lock. A forked child has only a copy of this value.
-    pub(crate) fn is_owned(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_owned(&self) -> bool {
         self.owner == std::process::id()
     }
 }

@@ -178,17 +178,20 @@ impl TableAnswer {
 #[cfg(feature = "cli")]
 impl TableAnswer {
     /// Ends the answer after this many rows.
-    pub(crate) fn limit(&mut self, rows: Option<u64>) {
+    #[doc(hidden)]
+    pub fn limit(&mut self, rows: Option<u64>) {
         self.rows_left = rows.unwrap_or(u64::MAX);
     }
 
     /// The records that it has read.
-    pub(crate) fn records(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn records(&self) -> u64 {
         self.records
     }
 
     /// The answer that has the records.
-    pub(crate) fn source(&mut self) -> &mut Answer {
+    #[doc(hidden)]
+    pub fn source(&mut self) -> &mut Answer {
         &mut self.answer
     }
 }

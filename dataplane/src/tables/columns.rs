@@ -6,7 +6,8 @@ pub(super) const DIGITS_MAX: u8 = 38;
 pub(super) const SHORT_DIGITS: u8 = 18;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Type {
+#[doc(hidden)]
+pub enum Type {
     Int32,
     Int64,
     /// Microseconds since 1970, UTC.
@@ -75,7 +76,8 @@ impl Type {
 
 /// What the values of a column mean to sluice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Role {
+#[doc(hidden)]
+pub enum Role {
     None,
     /// Each value is near the one before it.
     Rising,
@@ -89,7 +91,8 @@ pub(crate) enum Role {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Column {
+#[doc(hidden)]
+pub struct Column {
     pub name: String,
     pub kind: Type,
     pub role: Role,
@@ -116,7 +119,8 @@ impl Column {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Table {
+#[doc(hidden)]
+pub struct Table {
     pub name: String,
     pub columns: Vec<Column>,
 }

@@ -18,11 +18,13 @@ const SYMBOLS_MAX: usize = 1_000;
 
 /// The tables that a store with these streams can have.
 #[cfg(feature = "cli")]
-pub(crate) fn table_names(schemas: &Schemas, streams: &[StreamInfo]) -> Vec<String> {
+#[doc(hidden)]
+pub fn table_names(schemas: &Schemas, streams: &[StreamInfo]) -> Vec<String> {
     Layout::new(schemas, &BuiltIn::needed(streams)).names()
 }
 
-pub(crate) struct Filter {
+#[doc(hidden)]
+pub struct Filter {
     store: PathBuf,
     infos: Vec<StreamInfo>,
     streams: Streams,
@@ -38,7 +40,8 @@ pub(crate) struct Filter {
 
 impl Filter {
     /// A filter for the records of `answer`, which has this `selection` of `store`.
-    pub(crate) fn new(
+    #[doc(hidden)]
+    pub fn new(
         (store, selection, answer): (&Path, &Selection, &Answer),
         schemas: &Schemas,
         table: Option<&str>,
@@ -126,14 +129,16 @@ impl Filter {
 
     /// Whether a record has a selected message. A gap is kept, because it can hide one.
     #[cfg(feature = "cli")]
-    pub(crate) fn keeps(&mut self, found: &FoundRecord<'_>) -> Result<bool, StoreError> {
+    #[doc(hidden)]
+    pub fn keeps(&mut self, found: &FoundRecord<'_>) -> Result<bool, StoreError> {
         let mut is_kept = matches!(found.header.kind, RecordKind::Gap | RecordKind::Lost);
         self.select(found, |_, _| is_kept = true)?;
         Ok(is_kept)
     }
 
     /// The messages so far that it could not judge. Each is returned once.
-    pub(crate) fn doubt(&mut self) -> Option<Damage> {
+    #[doc(hidden)]
+    pub fn doubt(&mut self) -> Option<Damage> {
         let (count, why) = match (self.unread, self.undefined, &self.symbols) {
             (1.., ..) => (std::mem::take(&mut self.unread), "could not be decoded (see the table \"other\")".into()),
             (_, 1.., Some(symbols)) => {

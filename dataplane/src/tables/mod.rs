@@ -7,10 +7,13 @@ mod answer;
 mod cells;
 mod columns;
 mod decoder;
-pub(crate) mod filter;
-pub(crate) mod formats;
+#[doc(hidden)]
+pub mod filter;
+#[doc(hidden)]
+pub mod formats;
 #[cfg(feature = "cli")]
-pub(crate) mod lake;
+#[doc(hidden)]
+pub mod lake;
 mod layout;
 mod message;
 mod schema;

@@ -5,7 +5,8 @@
 mod address;
 mod count;
 #[cfg(feature = "capture")]
-pub(crate) mod day;
+#[doc(hidden)]
+pub mod day;
 mod duration;
 mod near;
 mod number;
@@ -18,12 +19,14 @@ mod time;
 pub use address::{address, interface, listen, port_alone, socket, socket_v4};
 pub use count::count;
 pub use duration::{Span, duration, duration_range, nanos};
-pub(crate) use near::near;
+#[doc(hidden)]
+pub use near::near;
 pub use path::path;
 #[cfg(feature = "cli")]
 pub use path::path_argument;
 #[cfg(feature = "cli")]
-pub(crate) use path::with_variables;
+#[doc(hidden)]
+pub use path::with_variables;
 pub use range::{TimeRange, range, time_range};
 pub use rate::rate;
 pub use size::{Bytes, size};

@@ -4,7 +4,8 @@
 const BEGINNING_MIN: usize = 3;
 
 /// The most similar name, if one is similar enough. Ignores capital letters. Also finds the only name that begins with the word.
-pub(crate) fn near(written: &str, names: &[String]) -> Option<String> {
+#[doc(hidden)]
+pub fn near(written: &str, names: &[String]) -> Option<String> {
     let (written, far) = (written.to_lowercase(), (written.len() / 3).clamp(1, 3));
     let distances = names.iter().map(|name| (distance(&written, name), name));
     let nearest = distances.filter(|(distance, _)| *distance <= far).min().map(|(_, name)| name);

@@ -27,7 +27,8 @@ pub fn path(text: &str) -> Result<PathBuf, String> {
 
 /// While `read` runs, [`path()`] uses these variables instead of those of this process.
 #[cfg(feature = "cli")]
-pub(crate) fn with_variables<T>(variables: BTreeMap<String, String>, read: impl FnOnce() -> T) -> T {
+#[doc(hidden)]
+pub fn with_variables<T>(variables: BTreeMap<String, String>, read: impl FnOnce() -> T) -> T {
     let before = VARIABLES.replace(Some(variables));
     let result = read();
     VARIABLES.set(before);

@@ -67,7 +67,8 @@ impl<'a> Request<'a> {
 
     /// Whether the client understands an answer in chunks (RFC 9112, 6.1).
     #[cfg(feature = "cli")]
-    pub(crate) fn takes_chunks(&self) -> bool {
+    #[doc(hidden)]
+    pub fn takes_chunks(&self) -> bool {
         self.minor_version >= 1
     }
 }
@@ -288,7 +289,8 @@ pub fn judge_upgraded(response: &Response<'_>, key: [u8; 16]) -> Result<(), Upgr
 }
 
 /// The phrase of a status (RFC 9110, 15).
-pub(crate) fn reason(status: u16) -> &'static str {
+#[doc(hidden)]
+pub fn reason(status: u16) -> &'static str {
     match status {
         200 => "OK",
         206 => "Partial Content",

@@ -19,17 +19,20 @@ pub mod output;
 #[cfg(feature = "capture")]
 pub mod packet;
 #[cfg(any(feature = "ring", feature = "runtime"))]
-pub(crate) mod parts;
+#[doc(hidden)]
+pub mod parts;
 #[cfg(feature = "capture")]
 pub mod pcap;
 #[cfg(feature = "ledger-client")]
-pub(crate) mod query;
+#[doc(hidden)]
+pub mod query;
 #[cfg(feature = "ring")]
 pub mod ring;
 #[cfg(feature = "store")]
 pub mod tri;
 #[cfg(any(feature = "runtime", feature = "ledger-client"))]
-pub(crate) mod url_list;
+#[doc(hidden)]
+pub mod url_list;
 #[cfg(feature = "ledger-client")]
 pub mod websocket;
 

@@ -81,7 +81,8 @@ const GROUP_OF_SIDE: StreamId = StreamId(u32::MAX);
 
 impl<T> StoreItem<T> {
     /// The group of a side. It travels as an event, because an event is never lost and needs no frame.
-    pub(crate) fn group(key: SessionKey, side: Side, group: SocketAddr) -> StoreItem<T> {
+    #[doc(hidden)]
+    pub fn group(key: SessionKey, side: Side, group: SocketAddr) -> StoreItem<T> {
         let address = match group.ip() {
             IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
             IpAddr::V6(address) => address.to_bits(),
@@ -91,7 +92,8 @@ impl<T> StoreItem<T> {
     }
 
     /// Reads an item of [`StoreItem::group`].
-    pub(crate) fn as_group(&self) -> Option<(Side, SocketAddr)> {
+    #[doc(hidden)]
+    pub fn as_group(&self) -> Option<(Side, SocketAddr)> {
         let StoreItem::StreamBegin { stream: GROUP_OF_SIDE, run, base, capture_ns, .. } = *self else { return None };
         let address = Ipv6Addr::from_bits(u128::from(base) << 64 | u128::from(capture_ns as u64));
         Some((Side((run >> 16) as u8), SocketAddr::new(address.to_canonical(), run as u16)))

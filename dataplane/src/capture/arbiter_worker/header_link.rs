@@ -12,7 +12,8 @@ const PRINTS_PER_ITEM: usize = 4;
 
 /// Bytes for each place of the link.
 #[cfg(feature = "cli")]
-pub(crate) const HEADER_LINK_BYTES: usize = size_of::<Header>() + PRINTS_PER_ITEM * size_of::<u64>();
+#[doc(hidden)]
+pub const HEADER_LINK_BYTES: usize = size_of::<Header>() + PRINTS_PER_ITEM * size_of::<u64>();
 
 pub(in crate::capture) struct HeaderSender {
     headers: LinkSender<Header>,

@@ -8,7 +8,8 @@ use crate::capture::host_loss::HostLoss;
 
 /// The complete report of a day.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct FullReport {
+#[doc(hidden)]
+pub struct FullReport {
     #[serde(flatten)]
     pub day: DayReport,
     /// Summed over the queues and the processes. A report of an earlier release has none.
@@ -30,7 +31,8 @@ impl FullReport {
 
 /// Makes the day's losses from those of one process.
 #[derive(Default)]
-pub(crate) struct LossRecorder {
+#[doc(hidden)]
+pub struct LossRecorder {
     /// The losses of the day's earlier processes.
     earlier: Vec<HostLoss>,
     /// The losses of this process before the day.

@@ -12,7 +12,8 @@ use crate::metrics::table::StoredCounts;
 use crate::units::Side;
 
 #[cfg(feature = "cli")]
-pub(crate) mod lost_here;
+#[doc(hidden)]
+pub mod lost_here;
 mod text;
 pub(crate) mod unplaced;
 

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// Packets by feed and reason.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct UnplacedPackets(BTreeMap<String, BTreeMap<String, i64>>);
+#[doc(hidden)]
+pub struct UnplacedPackets(BTreeMap<String, BTreeMap<String, i64>>);
 
 impl UnplacedPackets {
     /// The reason under which packets count that the store did not get. They also count under their own.

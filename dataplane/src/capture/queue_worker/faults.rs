@@ -15,7 +15,8 @@ const NO_VLAN: u32 = u32::MAX;
 
 /// The second table of a queue's counters. Each of these frames is also in `raw_only`.
 #[derive(Default)]
-pub(crate) struct FrameFaults {
+#[doc(hidden)]
+pub struct FrameFaults {
     cut: AtomicU64,
     /// Of the longest cut frame: the stated length in the upper half, the length that arrived in the lower one.
     cut_lengths: AtomicU64,

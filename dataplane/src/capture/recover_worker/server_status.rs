@@ -40,7 +40,8 @@ pub(crate) fn metrics() -> Vec<Metric> {
 }
 
 /// The request server of one feed.
-pub(crate) struct ServerView {
+#[doc(hidden)]
+pub struct ServerView {
     pub(super) server: String,
     pub(super) counters: CounterReader<ServerCounter>,
 }
@@ -55,7 +56,8 @@ impl ServerView {
 }
 
 /// The requests and the server of each feed that has one. Both lists have the same order.
-pub(crate) struct RequestServers(pub(crate) RecoverCounts, pub(crate) Vec<ServerView>);
+#[doc(hidden)]
+pub struct RequestServers(pub RecoverCounts, pub Vec<ServerView>);
 
 impl RequestServers {
     fn feeds(&self) -> impl Iterator<Item = (&str, &ServerView)> {

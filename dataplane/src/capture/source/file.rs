@@ -120,7 +120,8 @@ impl FileSource {
 
     /// Lets a second thread read and decompress the rest of a large file. A pipe gets none: a packet must not wait for the next ones.
     #[cfg(feature = "cli")]
-    pub(crate) fn read_ahead(&mut self) {
+    #[doc(hidden)]
+    pub fn read_ahead(&mut self) {
         self.input.wants_thread = self.input.is_file();
     }
 
@@ -128,7 +129,8 @@ impl FileSource {
     /// others this returns `None`, and changes nothing.
     #[cfg(feature = "cli")]
     #[inline(always)]
-    pub(crate) fn next_ordinary(&mut self) -> Option<FilePacket<'_>> {
+    #[doc(hidden)]
+    pub fn next_ordinary(&mut self) -> Option<FilePacket<'_>> {
         if self.trailer.is_some() {
             return None;
         }
@@ -138,7 +140,8 @@ impl FileSource {
     /// The bytes of the packet that came last.
     #[cfg(feature = "cli")]
     #[inline(always)]
-    pub(crate) fn last_frame(&self) -> &[u8] {
+    #[doc(hidden)]
+    pub fn last_frame(&self) -> &[u8] {
         self.input.bytes(self.last.0, self.last.1)
     }
 

@@ -16,7 +16,8 @@ pub mod libpcap;
 pub mod live;
 mod pcap_header;
 mod pcapng;
-pub(crate) mod times;
+#[doc(hidden)]
+pub mod times;
 
 // Paths of earlier releases.
 #[cfg(feature = "libpcap")]

@@ -8,7 +8,8 @@ const BACK_NS: i64 = NANOS_PER_SECOND;
 
 /// The wrong times of one or more files.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct WrongTimes {
+#[doc(hidden)]
+pub struct WrongTimes {
     last_ns: Option<i64>,
     back: u64,
     /// Frames with the time 0. A first frame does not count: some tools count the time from it.

@@ -140,7 +140,8 @@ impl CaptureStatus {
 
     /// The unplaced packets since the start.
     #[cfg(feature = "cli")]
-    pub(crate) fn unplaced(&self) -> quality::unplaced::UnplacedPackets {
+    #[doc(hidden)]
+    pub fn unplaced(&self) -> quality::unplaced::UnplacedPackets {
         let mut all = quality::unplaced::UnplacedPackets::default();
         for feed in &self.feeds {
             let findings = feed.desk.findings();

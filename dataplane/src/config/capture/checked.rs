@@ -8,25 +8,31 @@ use serde::Deserialize;
 /// What the tests compare one framing with.
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Checked {
+#[doc(hidden)]
+pub struct Checked {
     /// Title and version of the exchange's text from which a test's day is written.
-    pub(crate) specification: Option<String>,
+    #[doc(hidden)]
+    pub specification: Option<String>,
     /// The parts of that text which the day follows.
-    pub(crate) sections: Option<String>,
+    #[doc(hidden)]
+    pub sections: Option<String>,
     /// Whether a test reads packets that the exchange has sent.
-    pub(crate) packets: bool,
+    #[doc(hidden)]
+    pub packets: bool,
 }
 
 impl Checked {
     /// The entry of a built-in framing. Panics for another name.
-    pub(crate) fn of(name: &str) -> &'static Checked {
+    #[doc(hidden)]
+    pub fn of(name: &str) -> &'static Checked {
         static ALL: OnceLock<BTreeMap<String, Checked>> = OnceLock::new();
         let read = || toml::from_str(include_str!("checked.toml")).expect("the entries are read by a test");
         &ALL.get_or_init(read)[name]
     }
 
     /// In a few words.
-    pub(crate) fn label(&self) -> &'static str {
+    #[doc(hidden)]
+    pub fn label(&self) -> &'static str {
         match (self.specification.is_some(), self.packets) {
             (true, true) => "specification, real packets",
             (true, false) => "specification",

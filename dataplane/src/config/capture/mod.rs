@@ -1,12 +1,15 @@
 //! The sections of the capture job.
 
 #[cfg(feature = "cli")]
-pub(crate) mod checked;
+#[doc(hidden)]
+pub mod checked;
 pub mod protocols;
 pub mod recover;
-pub(crate) mod side;
+#[doc(hidden)]
+pub mod side;
 mod store;
-pub(crate) mod tables;
+#[doc(hidden)]
+pub mod tables;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -446,13 +449,15 @@ impl Feed {
         Span(std::time::Duration::from_secs(60))
     }
     /// Three seconds of a million messages a second.
-    pub(crate) fn fingerprints_default() -> u32 {
+    #[doc(hidden)]
+    pub fn fingerprints_default() -> u32 {
         1 << 22
     }
     fn unplaced_rate_default() -> Bytes {
         Bytes(8 << 20)
     }
-    pub(crate) fn resume_max_default() -> Span {
+    #[doc(hidden)]
+    pub fn resume_max_default() -> Span {
         Span(std::time::Duration::from_secs(600))
     }
     fn start_default() -> StartAt {

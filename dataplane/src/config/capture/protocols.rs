@@ -102,7 +102,8 @@ pub fn built_in() -> &'static [Form] {
 }
 
 /// The built-in protocol with this name. Also accepts Databento's names, with small or capital letters.
-pub(crate) fn about_name(name: &str) -> Option<&'static About> {
+#[doc(hidden)]
+pub fn about_name(name: &str) -> Option<&'static About> {
     let is = |about: &&About| {
         about.name.eq_ignore_ascii_case(name) || about.datasets.iter().any(|dataset| dataset.eq_ignore_ascii_case(name))
     };
@@ -110,7 +111,8 @@ pub(crate) fn about_name(name: &str) -> Option<&'static About> {
 }
 
 /// Suggestions for an unknown name: names that contain it, protocols of a market with this name, or the most similar name.
-pub(crate) fn nearest(name: &str) -> Option<String> {
+#[doc(hidden)]
+pub fn nearest(name: &str) -> Option<String> {
     let lower = name.to_lowercase();
     let holds = |text: &str| lower.len() > 2 && text.to_lowercase().contains(&lower);
     let of_market = |about: &&About| holds(about.markets) || about.datasets.iter().any(|dataset| holds(dataset));
@@ -131,13 +133,15 @@ pub fn to_toml(form: &Form) -> String {
 
 /// Several descriptions as TOML, for [`know_all`] in another process.
 #[cfg(feature = "cli")]
-pub(crate) fn all_to_toml(forms: &[Form]) -> String {
+#[doc(hidden)]
+pub fn all_to_toml(forms: &[Form]) -> String {
     toml::to_string(&File { protocols: forms.into() }).expect("a form is plain data")
 }
 
 /// Makes the protocols of [`all_to_toml`] known to this process.
 #[cfg(all(feature = "cli", feature = "parquet"))]
-pub(crate) fn know_all(text: &str) -> Result<(), String> {
+#[doc(hidden)]
+pub fn know_all(text: &str) -> Result<(), String> {
     let file: File = toml::from_str(text).map_err(|error| error.to_string())?;
     file.protocols
         .iter()

@@ -1,17 +1,20 @@
 //! The rules across sections: finds all errors that do not depend on the host.
 
 mod cores;
-pub(crate) mod ledger;
+#[doc(hidden)]
+pub mod ledger;
 mod parts;
 mod protocols;
 mod publish;
 mod recover;
 mod report;
-pub(crate) mod ring;
+#[doc(hidden)]
+pub mod ring;
 mod shared;
 mod sides;
 mod times;
-pub(crate) mod warnings;
+#[doc(hidden)]
+pub mod warnings;
 
 use std::collections::BTreeSet;
 

@@ -15,19 +15,22 @@ const PART_LINK_MIN: u32 = 256;
 
 impl Feed {
     /// The cores with an arbiter of the feed, by part.
-    pub(crate) fn arbiter_cores(&self) -> &[String] {
+    #[doc(hidden)]
+    pub fn arbiter_cores(&self) -> &[String] {
         if self.core.is_empty() && !self.cores.is_empty() { &self.cores } else { std::slice::from_ref(&self.core) }
     }
 
     /// The part that takes the group at this position of a side's list.
     #[cfg(feature = "capture")]
-    pub(crate) fn part_of(&self, group_place: usize) -> usize {
+    #[doc(hidden)]
+    pub fn part_of(&self, group_place: usize) -> usize {
         group_place % self.cores.len().max(1)
     }
 
     /// Its number, if it is a part from [`Config::in_parts`].
     #[cfg(any(test, feature = "capture"))]
-    pub(crate) fn part(&self) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn part(&self) -> Option<usize> {
         self.cores.iter().position(|core| *core == self.core)
     }
 
@@ -38,12 +41,14 @@ impl Feed {
 
     /// Items of a link from a queue to an arbiter. The parts share `link`, so a queue needs no more frames than for one core.
     #[cfg(feature = "capture")]
-    pub(crate) fn queue_link(&self) -> u32 {
+    #[doc(hidden)]
+    pub fn queue_link(&self) -> u32 {
         (self.link / self.cores.len().max(1) as u32).max(PART_LINK_MIN).min(self.link)
     }
 
     /// The files of its rings, by part. With `publish_core` there is one, and only the first part names it in `publish`.
-    pub(crate) fn ring_files(&self) -> Vec<PathBuf> {
+    #[doc(hidden)]
+    pub fn ring_files(&self) -> Vec<PathBuf> {
         match (&self.publish, self.arbiter_cores().len()) {
             (None, _) => Vec::new(),
             (Some(path), parts) if parts == 1 || self.publish_core.is_some() => vec![path.clone()],
@@ -69,7 +74,8 @@ impl Feed {
 
 impl Store {
     /// The section of one part, without a core.
-    pub(crate) fn part(&self, part: usize) -> Store {
+    #[doc(hidden)]
+    pub fn part(&self, part: usize) -> Store {
         let name = store_name(part);
         Store {
             name: format!("{}/{name}", self.name),
@@ -87,7 +93,8 @@ impl Config {
     }
 
     /// The cores that write the store, by part.
-    pub(crate) fn writer_cores<'a>(&'a self, store: &'a Store) -> &'a [String] {
+    #[doc(hidden)]
+    pub fn writer_cores<'a>(&'a self, store: &'a Store) -> &'a [String] {
         self.parted_feed_of(store).map_or(std::slice::from_ref(&store.core), Feed::arbiter_cores)
     }
 

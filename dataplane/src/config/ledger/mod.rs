@@ -404,7 +404,8 @@ impl LedgerServe {
         LedgerServe { core: core.into(), ..LedgerServe::default() }
     }
 
-    pub(crate) fn access_keys(&self) -> AccessKeys<'_> {
+    #[doc(hidden)]
+    pub fn access_keys(&self) -> AccessKeys<'_> {
         let (cert, key, tokens) = (self.cert.as_deref(), self.key.as_deref(), self.tokens.as_deref());
         AccessKeys { cert, key, tokens, insecure: self.insecure }
     }

@@ -40,7 +40,8 @@ impl Rpc {
 
     /// The age of the latest ledger from which `getHealth` fails.
     #[cfg(feature = "appliance")]
-    pub(crate) fn latency_max(&self, has_source: bool) -> Option<std::time::Duration> {
+    #[doc(hidden)]
+    pub fn latency_max(&self, has_source: bool) -> Option<std::time::Duration> {
         self.latency_max.or(has_source.then_some(LATENCY_MAX)).map(|span| span.0).filter(|most| !most.is_zero())
     }
 }

@@ -6,7 +6,8 @@ use crate::config::finding::{Finding, KeyNames};
 use crate::config::listen::Listen;
 
 /// The keys `cert`, `key`, `tokens` and `insecure` of a server.
-pub(crate) struct AccessKeys<'a> {
+#[doc(hidden)]
+pub struct AccessKeys<'a> {
     pub(crate) cert: Option<&'a Path>,
     pub(crate) key: Option<&'a Path>,
     pub(crate) tokens: Option<&'a Path>,
@@ -15,7 +16,8 @@ pub(crate) struct AccessKeys<'a> {
 
 impl AccessKeys<'_> {
     /// The errors for a server of this section at this address.
-    pub(crate) fn check(&self, section: &str, listen: Listen, names: KeyNames) -> Vec<Finding> {
+    #[doc(hidden)]
+    pub fn check(&self, section: &str, listen: Listen, names: KeyNames) -> Vec<Finding> {
         let lacking = match (self.cert, self.key) {
             (Some(_), None) => Some(("key", "cert", "the certificate's key")),
             (None, Some(_)) => Some(("cert", "key", "the certificate chain")),

@@ -1,6 +1,8 @@
 //! Reads a configuration file, and explains what is wrong in its text.
 
 pub(crate) mod habits;
-pub(crate) mod load;
+#[doc(hidden)]
+pub mod load;
 pub(crate) mod parse_errors;
-pub(crate) mod text;
+#[doc(hidden)]
+pub mod text;

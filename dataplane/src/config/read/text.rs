@@ -13,7 +13,8 @@ pub(crate) const TEXT_MAX: u64 = 4 << 20;
 const FOREIGN_MAX: usize = 16;
 
 /// Why the text cannot be read.
-pub(crate) enum Unread {
+#[doc(hidden)]
+pub enum Unread {
     /// The file.
     Io(io::Error),
     /// Its encoding is wrong, with the position.
@@ -21,7 +22,8 @@ pub(crate) enum Unread {
 }
 
 /// Reads a configuration; `-` is standard input. Never waits for the writer of a pipe, and never reads more than the limit.
-pub(crate) fn read(path: &Path) -> Result<String, Unread> {
+#[doc(hidden)]
+pub fn read(path: &Path) -> Result<String, Unread> {
     let bytes = match path == Path::new("-") {
         true => limited(io::stdin().lock()),
         false => file(path),
@@ -100,7 +102,8 @@ fn place(text: &str, at: usize) -> String {
 }
 
 /// Wrong characters outside of quotes and comments, at most one in each line, with their positions.
-pub(crate) fn foreign(text: &str) -> Vec<(usize, Finding)> {
+#[doc(hidden)]
+pub fn foreign(text: &str) -> Vec<(usize, Finding)> {
     let mut found: Vec<(usize, Finding)> = Vec::new();
     let mut reported_line = None;
     let (mut at, mut line) = (0, 0);

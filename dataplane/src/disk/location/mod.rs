@@ -73,7 +73,8 @@ impl Location {
 
     /// As [`Location::parse`], for a caller that tries [`Location::send_file`] again itself. A failure is reported within seconds.
     #[cfg(feature = "cli")]
-    pub(crate) fn for_files(text: &str) -> Result<Location, LocationError> {
+    #[doc(hidden)]
+    pub fn for_files(text: &str) -> Result<Location, LocationError> {
         Location::open(text, true)
     }
 
@@ -105,7 +106,8 @@ impl Location {
 
     /// Its absolute path or its URL, and the server that the environment names. It does not read a file system.
     #[cfg(feature = "cli")]
-    pub(crate) fn identity(&self) -> (String, String) {
+    #[doc(hidden)]
+    pub fn identity(&self) -> (String, String) {
         match self {
             Location::Directory(path) => {
                 let whole = std::path::absolute(path).unwrap_or_else(|_| path.clone());
@@ -118,7 +120,8 @@ impl Location {
 
     /// Why the server of a bucket will refuse every upload. An outage is no refusal.
     #[cfg(feature = "cli")]
-    pub(crate) fn refusal(&self) -> Option<&'static str> {
+    #[doc(hidden)]
+    pub fn refusal(&self) -> Option<&'static str> {
         match self {
             Location::Directory(_) => None,
             #[cfg(feature = "object-store")]
@@ -178,7 +181,8 @@ impl Location {
     }
 
     /// The names of the objects and of the folders in one folder, unordered. The top is `""`. A missing folder is empty.
-    pub(crate) fn list_folder(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), LocationError> {
+    #[doc(hidden)]
+    pub fn list_folder(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), LocationError> {
         match self {
             Location::Directory(path) => {
                 let path = path.join(folder);
@@ -233,7 +237,8 @@ impl Location {
     }
 
     /// As [`Location::put_file`]. Calls `on_part` for each part that a bucket has accepted.
-    pub(crate) fn send_file(
+    #[doc(hidden)]
+    pub fn send_file(
         &self,
         key: &str,
         file: &Path,
@@ -245,7 +250,8 @@ impl Location {
     }
 
     /// As [`Location::send_file`], for a file that is open at its start.
-    pub(crate) fn send_opened(
+    #[doc(hidden)]
+    pub fn send_opened(
         &self,
         key: &str,
         opened: File,
@@ -279,7 +285,8 @@ impl Location {
     }
 
     /// Writes an object, in a bucket with its metadata. False: it exists, and stays because `replace` is not set.
-    pub(crate) fn create(
+    #[doc(hidden)]
+    pub fn create(
         &self,
         key: &str,
         bytes: Vec<u8>,
@@ -299,7 +306,8 @@ impl Location {
 
     /// Deletes an object, if it exists. And the two folders above it, if they are empty then.
     #[cfg(all(feature = "cli", feature = "parquet"))]
-    pub(crate) fn remove(&self, key: &str) -> Result<(), LocationError> {
+    #[doc(hidden)]
+    pub fn remove(&self, key: &str) -> Result<(), LocationError> {
         match self {
             Location::Directory(top) => {
                 let path = top.join(key);
@@ -317,7 +325,8 @@ impl Location {
     }
 
     /// Makes the names of some objects durable.
-    pub(crate) fn sync_folders_of(&self, keys: impl Iterator<Item = String>) -> Result<(), LocationError> {
+    #[doc(hidden)]
+    pub fn sync_folders_of(&self, keys: impl Iterator<Item = String>) -> Result<(), LocationError> {
         let Some(top) = self.directory() else { return Ok(()) };
         let folders = keys.filter_map(|key| Some(top.join(key.rsplit_once('/')?.0)));
         for path in folders.chain([top.to_path_buf()]).collect::<BTreeSet<PathBuf>>() {
@@ -413,7 +422,8 @@ fn put(path: &Path, bytes: &[u8], force: bool, replace: bool) -> io::Result<bool
 }
 
 /// Opens or creates an unfinished file, and waits until no other export writes it.
-pub(crate) fn locked(path: &Path) -> io::Result<File> {
+#[doc(hidden)]
+pub fn locked(path: &Path) -> io::Result<File> {
     loop {
         let file = File::options().write(true).create(true).truncate(false).open(path)?;
         // Some file systems have no locks. One export at a time is safe there too.
@@ -463,7 +473,8 @@ fn copy(mut from: File, to: &Path, is_over: &dyn Fn() -> bool) -> io::Result<()>
 }
 
 /// Whether two paths name the same file or directory.
-pub(crate) fn is_same(one: &Path, other: &Path) -> bool {
+#[doc(hidden)]
+pub fn is_same(one: &Path, other: &Path) -> bool {
     let absolute = |path: &Path| std::path::absolute(path).map(|path| path.components().collect::<PathBuf>());
     if let (Ok(one), Ok(other)) = (absolute(one), absolute(other))
         && one == other

@@ -15,7 +15,8 @@ pub(super) type Source = (Side, Option<SocketAddr>);
 
 /// One line for the operator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Notice {
+#[doc(hidden)]
+pub enum Notice {
     /// Two sources have different messages with this number.
     Differ { session: SessionKey, sources: [Source; 2], sequence: u64 },
     /// Two sources send at the same time, but their numbers never meet.
@@ -87,7 +88,8 @@ impl fmt::Display for Notice {
 
 /// The sums of the streams that a report no longer lists one by one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Summed {
+#[doc(hidden)]
+pub struct Summed {
     pub sessions: u64,
     pub runs: u64,
     pub gaps: u64,
@@ -95,7 +97,8 @@ pub(crate) struct Summed {
 
 /// The findings since the start.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Findings {
+#[doc(hidden)]
+pub struct Findings {
     pub unplaced: UnplacedCounts,
     pub notices: Vec<Notice>,
     pub summed: Summed,

@@ -25,7 +25,8 @@ pub struct ArbiterMemory {
 
 impl ArbiterSettings {
     /// The bytes of the fingerprints, if `wanted` are asked for.
-    pub(crate) fn fingerprints_bytes(&self, wanted: usize) -> u64 {
+    #[doc(hidden)]
+    pub fn fingerprints_bytes(&self, wanted: usize) -> u64 {
         Fingerprints::bytes(self.fingerprints(wanted))
     }
 

@@ -10,7 +10,8 @@
 //! - A message that comes after its gap was declared is a late fill. It never changes the order of the others.
 //! - A message is a duplicate only if it has the fingerprint of its original. A packet with any other message is *unplaced*.
 
-pub(crate) mod findings;
+#[doc(hidden)]
+pub mod findings;
 mod fingerprints;
 mod memory;
 mod places;
@@ -20,19 +21,23 @@ pub mod reorder_window;
 mod report;
 mod resent;
 mod settings;
-pub(crate) mod short_path;
+#[doc(hidden)]
+pub mod short_path;
 mod sides;
 mod stream;
 mod suspects;
 #[cfg(test)]
 mod tests;
-pub(crate) mod unplaced;
+#[doc(hidden)]
+pub mod unplaced;
 
 use core::net::SocketAddr;
 
 pub use self::memory::ArbiterMemory;
-pub(crate) use self::places::{StoredRun, StoredRuns};
-pub(crate) use self::report::SUM_OF_ENDED;
+#[doc(hidden)]
+pub use self::places::{StoredRun, StoredRuns};
+#[doc(hidden)]
+pub use self::report::SUM_OF_ENDED;
 pub use self::report::{ArbiterReport, Residue, SideBursts, SideReport, StreamReport, Unattributed};
 #[doc(hidden)]
 pub use self::settings::InjectedBug as Fault;
@@ -40,7 +45,8 @@ pub use self::settings::{
     ArbiterSettings, HOLD_NS_LIVE, InjectedBug, RUNS_MAX_DEFAULT, SIDE_TIMEOUT_NS_LIVE, STREAMS_MAX_DEFAULT,
     WINDOW_MESSAGES_DEFAULT, WINDOW_MESSAGES_MAX,
 };
-pub(crate) use self::stream::{InOrder, Leads};
+#[doc(hidden)]
+pub use self::stream::{InOrder, Leads};
 pub use self::stream::{Stream, StreamCounts};
 pub use super::gap::STREAMS_MAX_FILES;
 
@@ -236,7 +242,8 @@ impl Arbiter {
 
     /// An arbiter for a whole day or longer. It has at least so many `fingerprints`, and frees the places of ended streams early. Its
     /// owner must [take the unplaced packets](Arbiter::take_unplaced).
-    pub(crate) fn keeping(settings: ArbiterSettings, fingerprints: usize) -> Arbiter {
+    #[doc(hidden)]
+    pub fn keeping(settings: ArbiterSettings, fingerprints: usize) -> Arbiter {
         let mut arbiter = Arbiter::new(settings);
         arbiter.prints = Fingerprints::new(settings.fingerprints(fingerprints));
         arbiter.prints.touch();
@@ -246,25 +253,29 @@ impl Arbiter {
     }
 
     /// Continues the runs of a store, and numbers new runs after them. A run without a session id continues within `resume_max_ns`.
-    pub(crate) fn continue_after(&mut self, stored: StoredRuns, resume_max_ns: i64) {
+    #[doc(hidden)]
+    pub fn continue_after(&mut self, stored: StoredRuns, resume_max_ns: i64) {
         (self.places.stored, self.places.resume_max_ns) = (stored, resume_max_ns);
     }
 
     /// Reports list up to `most` streams that have lost their place, if they pass the test. The others are summed up.
     #[cfg(feature = "cli")]
-    pub(crate) fn keep_reports(&mut self, most: usize, is_kept: fn(&StreamReport) -> bool) {
+    #[doc(hidden)]
+    pub fn keep_reports(&mut self, most: usize, is_kept: fn(&StreamReport) -> bool) {
         (self.places.reports_max, self.places.is_kept) = (most, is_kept);
     }
 
     /// Keeps a frame as unplaced. Its capture time is by [the current clock](Arbiter::set_clock).
     #[cold]
-    pub(crate) fn unplace(&mut self, side: Side, capture_ns: i64, frame: Frame<'_>, reason: Reason) {
+    #[doc(hidden)]
+    pub fn unplace(&mut self, side: Side, capture_ns: i64, frame: Frame<'_>, reason: Reason) {
         self.outbox.add(Unplaced { side, reason, capture_ns, clock: self.clock, cut: frame.cut, frame: frame.bytes });
     }
 
     /// Gives out the packets that became unplaced since the last call. Call it after each packet of the general path, and at the end.
     #[inline(always)]
-    pub(crate) fn take_unplaced(&mut self, take: impl FnMut(Unplaced<'_>)) {
+    #[doc(hidden)]
+    pub fn take_unplaced(&mut self, take: impl FnMut(Unplaced<'_>)) {
         if let Some(encoded) = self.outbox.encoded.as_mut().filter(|encoded| !encoded.is_empty()) {
             Unplaced::decode(encoded).for_each(take);
             encoded.clear();
@@ -272,13 +283,15 @@ impl Arbiter {
     }
 
     /// Looks for sides that have sent beside each other for some seconds, and have never met.
-    pub(crate) fn compare_sides(&mut self) {
+    #[doc(hidden)]
+    pub fn compare_sides(&mut self) {
         self.epoch += 1;
         (0..self.sessions.len()).for_each(|at| self.check_strangers(at, SIDE_TIMEOUT_NS_LIVE));
     }
 
     /// Writes the findings to `out`. Allocates only for a new notice.
-    pub(crate) fn findings(&self, out: &mut Findings) {
+    #[doc(hidden)]
+    pub fn findings(&self, out: &mut Findings) {
         (out.unplaced, out.summed) = (self.outbox.counts, self.places.summed);
         out.notices.extend_from_slice(&self.notices[out.notices.len()..]);
     }
@@ -328,7 +341,8 @@ impl Arbiter {
 
     /// As [`Arbiter::on_segment`], for a segment whose block is a part of `frame`.
     #[inline]
-    pub(crate) fn on_packet<S: Sink>(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>, now: i64, sink: &mut S) {
+    #[doc(hidden)]
+    pub fn on_packet<S: Sink>(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>, now: i64, sink: &mut S) {
         assert!(arrival.side.index() < self.settings.sides, "side {} is not configured", arrival.side);
         // Messages that were not captured have no fingerprint.
         if is_blank(arrival.segment.block) || self.emit_in_order(arrival, now, sink).is_none() {

@@ -23,7 +23,8 @@ pub(crate) const RESUME_MAX_NS: i64 = 600 * NANOS_PER_SECOND;
 
 /// What a store has of a session.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct StoredRun {
+#[doc(hidden)]
+pub struct StoredRun {
     /// The number of its newest run.
     pub run: u32,
     /// The sequence after the last message or gap of this run.
@@ -35,7 +36,8 @@ pub(crate) struct StoredRun {
 }
 
 /// The sessions of a store. They are set when the store is open, before the first packet.
-pub(crate) type StoredRuns = Arc<OnceLock<BTreeMap<SessionKey, StoredRun>>>;
+#[doc(hidden)]
+pub type StoredRuns = Arc<OnceLock<BTreeMap<SessionKey, StoredRun>>>;
 
 /// The newest run of a session that has lost its place.
 #[derive(Clone, Copy)]

@@ -10,7 +10,8 @@ use crate::units::Side;
 use crate::wire::framing::segment::{Segment, SessionKey};
 
 /// The name of the entry of a report that has the sums of the ended streams which it does not list.
-pub(crate) const SUM_OF_ENDED: &str = "ended";
+#[doc(hidden)]
+pub const SUM_OF_ENDED: &str = "ended";
 
 /// Messages of segments that belong to no stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize)]
@@ -131,7 +132,8 @@ impl Arbiter {
 
     /// The leads of each channel, if [reports are kept](Arbiter::keep_reports).
     #[cfg(feature = "cli")]
-    pub(crate) fn leads(&self) -> super::Leads {
+    #[doc(hidden)]
+    pub fn leads(&self) -> super::Leads {
         let mut leads = self.places.leads.clone();
         for live in &self.sessions {
             let runs = live.session.runs.as_slice().iter();
@@ -158,7 +160,8 @@ impl Arbiter {
 
 impl ArbiterReport {
     /// One report from those of a feed's parts. A burst is that of the busiest part.
-    pub(crate) fn joined<'a>(parts: impl Iterator<Item = &'a ArbiterReport>) -> ArbiterReport {
+    #[doc(hidden)]
+    pub fn joined<'a>(parts: impl Iterator<Item = &'a ArbiterReport>) -> ArbiterReport {
         let mut all = ArbiterReport { streams: Vec::new(), unattributed: Unattributed::default(), bursts: Vec::new() };
         let mut ended = None;
         for part in parts {

@@ -26,7 +26,8 @@ impl Arbiter {
 
     /// Processes a packet of a group of resent packets. It fills gaps of its session, and changes nothing else.
     #[cfg(feature = "cli")]
-    pub(crate) fn on_resent<S: Sink>(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>, now: i64, sink: &mut S) {
+    #[doc(hidden)]
+    pub fn on_resent<S: Sink>(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>, now: i64, sink: &mut S) {
         self.on_tick(now, sink);
         let segment = &arrival.segment;
         let reaches = |at: usize| {

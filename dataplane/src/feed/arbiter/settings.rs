@@ -129,7 +129,8 @@ impl ArbiterSettings {
     }
 
     /// One packet can make all unconfirmed ones unplaced, and itself. A frame has fewer bytes before it there than a slot has.
-    pub(crate) fn outbox_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn outbox_bytes(&self) -> usize {
         2 * (self.suspect_slots() as usize * SLOT_BYTES + FRAME_BYTES_MAX)
     }
 

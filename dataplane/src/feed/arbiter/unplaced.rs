@@ -9,11 +9,13 @@ use crate::wire::framing::segment::{Protocol, Segment, SegmentError};
 use crate::wire::packet::PacketReason;
 
 /// On the link to a store, a frame with messages of this stream has [encoded](Unplaced::encode) packets.
-pub(crate) const UNPLACED_PACKETS: StreamId = StreamId(u32::MAX);
+#[doc(hidden)]
+pub const UNPLACED_PACKETS: StreamId = StreamId(u32::MAX);
 
 /// Why a packet is unplaced. Closed set: it is a label of counters and JSON, and a part of a stream's key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Reason {
+#[doc(hidden)]
+pub enum Reason {
     Differs,
     Old,
     Unnumbered,
@@ -97,7 +99,8 @@ impl Reason {
 
 /// The frame that brought a packet.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Frame<'a> {
+#[doc(hidden)]
+pub struct Frame<'a> {
     /// From the Ethernet header on.
     pub bytes: &'a [u8],
     /// Bytes that were not captured.
@@ -108,7 +111,8 @@ pub(crate) struct Frame<'a> {
 
 /// An unplaced packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Unplaced<'a> {
+#[doc(hidden)]
+pub struct Unplaced<'a> {
     pub side: Side,
     pub reason: Reason,
     pub capture_ns: i64,
@@ -156,7 +160,8 @@ impl Unplaced<'_> {
 
 /// Unplaced packets by side and reason.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct UnplacedCounts([[u64; Reason::ALL.len()]; SIDES_MAX]);
+#[doc(hidden)]
+pub struct UnplacedCounts([[u64; Reason::ALL.len()]; SIDES_MAX]);
 
 impl UnplacedCounts {
     pub fn of(&self, side: Side, reason: Reason) -> u64 {

@@ -10,7 +10,8 @@ use core::net::{IpAddr, SocketAddr};
 
 use foldhash::HashMap;
 
-pub(crate) use self::survey::{Origin, Survey};
+#[doc(hidden)]
+pub use self::survey::{Origin, Survey};
 use crate::feed::arbiter::unplaced::Reason;
 use crate::units::{SIDES_MAX, Side};
 use crate::wire::framing::segment::Protocol;
@@ -22,7 +23,8 @@ const PLACES_MAX: usize = u16::MAX as usize;
 
 /// What the user says about the groups.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Named {
+#[doc(hidden)]
+pub struct Named {
     /// The groups of side A and side B of a channel.
     pub pairs: Vec<[SocketAddr; 2]>,
     /// Groups of resent packets, each with a group of the channel that it repairs.
@@ -45,7 +47,8 @@ impl Named {
 
 /// The channel of an origin.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Place {
+#[doc(hidden)]
+pub struct Place {
     /// The group in the keys of its streams.
     pub number: u16,
     /// Its packets only fill gaps.
@@ -54,7 +57,8 @@ pub(crate) struct Place {
 
 /// The place of each origin.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Channels {
+#[doc(hidden)]
+pub struct Channels {
     places: HashMap<Origin, Place>,
     /// For each side, its last origin, and the place for a group that no survey has seen.
     recent: [Option<(Origin, Place)>; SIDES_MAX],
@@ -146,13 +150,15 @@ impl Channels {
 }
 
 /// Whether this is a multicast group, and not one of those that routers and hosts use on their own link (RFC 5771, 4).
-pub(crate) fn is_routed_group(address: IpAddr) -> bool {
+#[doc(hidden)]
+pub fn is_routed_group(address: IpAddr) -> bool {
     address.is_multicast() && !matches!(address, IpAddr::V4(address) if address.octets()[..3] == [224, 0, 0])
 }
 
 /// The usual service of a network that has this UDP port (IANA's list of port numbers).
 #[inline]
-pub(crate) fn service(port: u16) -> Option<&'static str> {
+#[doc(hidden)]
+pub fn service(port: u16) -> Option<&'static str> {
     Some(match port {
         53 => "DNS",
         67 | 68 | 546 | 547 => "DHCP",
@@ -172,6 +178,7 @@ pub(crate) fn service(port: u16) -> Option<&'static str> {
 
 /// Whether a datagram is a request to such a service, or its answer. Many framings would read one as a packet.
 #[inline]
-pub(crate) fn is_service(view: &UdpView<'_>) -> bool {
+#[doc(hidden)]
+pub fn is_service(view: &UdpView<'_>) -> bool {
     service(view.dst_port).is_some() || (service(view.src_port).is_some() && !view.dst.is_multicast())
 }

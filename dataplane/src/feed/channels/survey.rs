@@ -24,7 +24,8 @@ const MOVE_NUMBERS_MAX: u64 = 1024;
 
 /// Where packets come from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) enum Origin {
+#[doc(hidden)]
+pub enum Origin {
     /// A session in the store of a side.
     Stored(Side, SessionKey),
     /// A group and port in a capture.
@@ -77,7 +78,8 @@ pub(super) struct Heard {
 
 /// The evidence of an input.
 #[derive(Debug, Default)]
-pub(crate) struct Survey {
+#[doc(hidden)]
+pub struct Survey {
     pub(super) heard: Vec<Heard>,
     index: HashMap<Origin, usize>,
     recent: usize,

@@ -10,7 +10,8 @@ type Edge = (u64, i64);
 
 /// The places where the numbers of one source do not continue.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Edges {
+#[doc(hidden)]
+pub struct Edges {
     /// The beginning of the first packet, and the end of the last one.
     outer: Option<[Edge; 2]>,
     /// The end of a packet, and the beginning of the next one.
@@ -35,7 +36,8 @@ impl Edges {
 }
 
 /// The edges of some sources, sorted for a search.
-pub(crate) struct GapTimes {
+#[doc(hidden)]
+pub struct GapTimes {
     ends: Vec<Edge>,
     firsts: Vec<Edge>,
 }

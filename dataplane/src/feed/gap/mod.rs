@@ -5,7 +5,8 @@
 
 mod detector;
 #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-pub(crate) mod edges;
+#[doc(hidden)]
+pub mod edges;
 mod first_messages;
 
 pub use self::detector::{GapCounts, GapDetector};
@@ -302,7 +303,8 @@ impl GapScanner {
 
     /// The edges of each of [`GapScanner::streams`], after [`GapScanner::finish`].
     #[cfg(feature = "cli")]
-    pub(crate) fn edges(&self) -> Vec<&Edges> {
+    #[doc(hidden)]
+    pub fn edges(&self) -> Vec<&Edges> {
         let runs = self.sessions.iter().flat_map(|session| session.runs.as_slice());
         runs.map(|run| &self.detectors[run.handle as usize].edges).collect()
     }

@@ -13,7 +13,8 @@ use crate::wire::packet::{self, LinkType, PacketReason, UdpView};
 
 mod columns;
 mod others;
-pub(crate) mod text;
+#[doc(hidden)]
+pub mod text;
 
 pub use super::itch::SESSIONS_MAX;
 
@@ -397,7 +398,8 @@ impl Decoder {
 
     /// Packets that could not be unpacked or cut into messages. Each has a row for its unread bytes.
     #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-    pub(crate) fn uncut(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn uncut(&self) -> u64 {
         self.unread.uncut
     }
 

@@ -76,7 +76,8 @@ impl FilledGaps {
 /// Gaps that a reader has returned, by their streams' keys in a ring. Their late fills came later.
 #[cfg(feature = "cli")]
 #[derive(Default)]
-pub(crate) struct ReturnedGaps {
+#[doc(hidden)]
+pub struct ReturnedGaps {
     gaps: BTreeMap<String, Vec<(u64, u64)>>,
     count: usize,
 }
@@ -86,7 +87,8 @@ impl ReturnedGaps {
     /// The most separate ranges. Then the last range of a stream grows: all gaps inside it were returned too.
     const RANGES_MAX: usize = 65_536;
 
-    pub(crate) fn add(&mut self, key: &str, first: u64, last: u64) {
+    #[doc(hidden)]
+    pub fn add(&mut self, key: &str, first: u64, last: u64) {
         let is_full = self.count == Self::RANGES_MAX;
         match self.gaps.get_mut(key).and_then(|gaps| gaps.last_mut()) {
             Some(newest) if is_full => newest.1 = newest.1.max(last),
@@ -99,7 +101,8 @@ impl ReturnedGaps {
     }
 
     /// The number of messages in these gaps that the store has now. After a signal, it stops at the first one.
-    pub(crate) fn late_fills(&self, store: &Path, is_stopped: &dyn Fn() -> bool) -> Result<u64, StoreError> {
+    #[doc(hidden)]
+    pub fn late_fills(&self, store: &Path, is_stopped: &dyn Fn() -> bool) -> Result<u64, StoreError> {
         if self.gaps.is_empty() {
             return Ok(0);
         }

@@ -38,7 +38,8 @@ use disk::{Disk, DiskResult};
 pub use frames::{READ_BYTES, StoredFrames};
 use history::History;
 #[cfg(feature = "cli")]
-pub(crate) use reader::watch::Watch;
+#[doc(hidden)]
+pub use reader::watch::Watch;
 pub use reader::{ReadError, Reader};
 use reads::Reads;
 pub use reads::{LostLedger, OUTSIDE_BYTES_MAX, ReadCounters};

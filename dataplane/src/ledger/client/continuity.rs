@@ -13,7 +13,8 @@ const CHECKED_MAX: usize = 2 * crate::wire::url_list::URLS_MAX;
 /// A ledger that does not belong to the ledgers so far. The text has the hashes.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Foreign(pub(crate) String);
+#[doc(hidden)]
+pub struct Foreign(pub String);
 
 /// What to do with a connection that the server has accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -7,7 +7,8 @@ pub mod assemble;
 pub(crate) mod backoff;
 pub mod connection;
 pub(crate) mod continuity;
-pub(crate) mod error;
+#[doc(hidden)]
+pub mod error;
 pub mod files;
 pub mod flows;
 pub mod follow;

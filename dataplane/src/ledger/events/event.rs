@@ -111,7 +111,8 @@ impl Event {
         line
     }
 
-    pub(crate) fn push_json(&self, line: &mut String, is_readable: bool) {
+    #[doc(hidden)]
+    pub fn push_json(&self, line: &mut String, is_readable: bool) {
         self.write_json(line, is_readable).expect("a string takes every text");
     }
 

@@ -5,7 +5,8 @@
 
 // A client alone needs only a part of it.
 #[cfg_attr(not(feature = "ledger"), allow(dead_code))]
-pub(crate) mod chain;
+#[doc(hidden)]
+pub mod chain;
 #[cfg(feature = "check-xdr")]
 pub mod check_xdr;
 pub mod header;

@@ -15,7 +15,8 @@ pub(crate) const KNOWN: [&str; 4] = [
 /// A ledger whose transactions were signed for another network.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("ledger {sequence} is not of the network \"{passphrase}\": {}", cause(*.fits))]
-pub(crate) struct WrongPassphrase {
+#[doc(hidden)]
+pub struct WrongPassphrase {
     pub(crate) sequence: u32,
     pub(crate) passphrase: String,
     /// The public network of the ledger, if it is of one.

@@ -9,7 +9,8 @@ pub mod fanout_worker;
 #[cfg(feature = "ledger")]
 pub mod flows;
 pub(crate) mod intake;
-pub(crate) mod limits;
+#[doc(hidden)]
+pub mod limits;
 #[cfg(feature = "ledger")]
 pub mod subscriber;
 

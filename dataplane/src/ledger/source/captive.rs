@@ -15,7 +15,8 @@ use super::{Source, SourceError, described};
 use crate::config::LedgerServe;
 
 /// The default name of core's program.
-pub(crate) const BINARY: &str = "stellar-core";
+#[doc(hidden)]
+pub const BINARY: &str = "stellar-core";
 /// Core's configuration, in the storage directory.
 const CONFIG: &str = "captive-core.cfg";
 /// An empty file in the storage directory, while core's database is known to be missing or incomplete.

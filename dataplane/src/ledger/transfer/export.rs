@@ -14,7 +14,8 @@ mod plain;
 mod stored;
 
 #[cfg(feature = "cli")]
-pub(crate) use self::follow::follow;
+#[doc(hidden)]
+pub use self::follow::follow;
 use self::stored::Stored;
 
 /// The form of an export.
@@ -141,28 +142,37 @@ pub enum Replace {
 
 /// How an export writes.
 #[derive(Clone, Debug)]
-pub(crate) struct Settings {
-    pub(crate) replace: Replace,
+#[doc(hidden)]
+pub struct Settings {
+    #[doc(hidden)]
+    pub replace: Replace,
     /// The version of the node that wrote the ledgers, for the metadata of objects.
-    pub(crate) core_version: Option<String>,
+    #[doc(hidden)]
+    pub core_version: Option<String>,
 }
 
 /// The result of an export that has written all it could.
 #[derive(Debug)]
-pub(crate) struct Report {
-    pub(crate) exported: Exported,
+#[doc(hidden)]
+pub struct Report {
+    #[doc(hidden)]
+    pub exported: Exported,
     /// Ledgers that the data lake had already.
     #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the program prints it"))]
-    pub(crate) present: u64,
+    #[doc(hidden)]
+    pub present: u64,
     /// Ledgers that the location lacks.
-    pub(crate) gaps: Ranges,
+    #[doc(hidden)]
+    pub gaps: Ranges,
     /// The first stored ledger that was damaged.
-    pub(crate) damage: Option<ReadError>,
+    #[doc(hidden)]
+    pub damage: Option<ReadError>,
 }
 
 /// All reasons why an export ends early. [`ExportError`] is released, and gets no new variants.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+#[doc(hidden)]
+pub enum Refusal {
     #[error(transparent)]
     Export(#[from] ExportError),
     #[error("{0}: give the correct passphrase")]
@@ -240,7 +250,8 @@ pub fn export_beside(
 }
 
 /// Exports all selected ledgers that are stored. `progress` gets the sequence of each written ledger, and the number of all.
-pub(crate) fn to_place(
+#[doc(hidden)]
+pub fn to_place(
     reader: &mut Reader,
     place: &Location,
     selection: Selection,
@@ -270,7 +281,8 @@ pub fn stream(
 }
 
 /// As [`stream`], with all reasons.
-pub(crate) fn to_stream(
+#[doc(hidden)]
+pub fn to_stream(
     reader: &mut Reader,
     selection: Selection,
     out: &mut impl std::io::Write,

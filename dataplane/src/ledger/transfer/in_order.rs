@@ -18,7 +18,8 @@ const AHEAD: usize = 16;
 
 /// Why the next ledger cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unread {
+#[doc(hidden)]
+pub enum Unread {
     /// An error of the host or of the object storage.
     #[error("{0}")]
     Host(String),
@@ -35,7 +36,8 @@ fn of_file(name: &str, error: InputError) -> Unread {
     if matches!(error, InputError::Io(_)) { Unread::Host(what) } else { Unread::Damaged(what) }
 }
 
-pub(crate) enum InOrder {
+#[doc(hidden)]
+pub enum InOrder {
     Segments(Box<Reader>),
     Lake(Lake),
     /// The key of each `ledger-<sequence>.xdr`.
@@ -43,7 +45,8 @@ pub(crate) enum InOrder {
     File(String, LedgerFile),
 }
 
-pub(crate) struct Lake {
+#[doc(hidden)]
+pub struct Lake {
     place: Location,
     layout: Layout,
     /// The last object had the suffix of older writers.
@@ -56,7 +59,8 @@ pub(crate) struct Lake {
 
 impl InOrder {
     /// Finds out what a place is.
-    pub(crate) fn open(place: Location) -> Result<InOrder, Unread> {
+    #[doc(hidden)]
+    pub fn open(place: Location) -> Result<InOrder, Unread> {
         if let Some(path) = place.directory() {
             let name = path.display().to_string();
             if !std::fs::metadata(path).map_err(|error| host(format!("{name}: {error}")))?.is_dir() {
@@ -101,7 +105,8 @@ impl InOrder {
     }
 
     /// A part of the place that cannot be read. It may have ledgers before the first one, or after the last one.
-    pub(crate) fn unreadable(&self) -> Option<String> {
+    #[doc(hidden)]
+    pub fn unreadable(&self) -> Option<String> {
         match self {
             InOrder::Segments(reader) => {
                 reader.unreadable().first().map(|bad| format!("{}: {}", bad.path.display(), bad.what))
@@ -113,7 +118,8 @@ impl InOrder {
 
     /// Reads the next ledger over `ledger`, and returns its sequence: `wanted`, or the first one after a gap. `None` at the end.
     /// A file returns its ledgers as they come, also earlier ones.
-    pub(crate) fn next(&mut self, wanted: u32, ledger: &mut Vec<u8>) -> Result<Option<u32>, Unread> {
+    #[doc(hidden)]
+    pub fn next(&mut self, wanted: u32, ledger: &mut Vec<u8>) -> Result<Option<u32>, Unread> {
         ledger.clear();
         match self {
             InOrder::Segments(reader) => {

@@ -13,27 +13,29 @@ const MISFITS_KEPT: usize = 20;
 
 /// The keys of a data lake around a range of ledgers.
 #[derive(Default, Debug)]
-pub(crate) struct Listing {
+#[doc(hidden)]
+pub struct Listing {
     /// The given layout, or that of the newest object.
-    pub(crate) layout: Option<Layout>,
+    #[doc(hidden)]
+    pub layout: Option<Layout>,
     /// The ledgers that readers find. The lake has no others between the lowest and the highest one.
-    pub(crate) held: Ranges,
+    #[doc(hidden)]
+    pub held: Ranges,
     /// Whether the newest object has the suffix of older writers. Readers expect its suffix for all.
     has_older_suffix: Option<bool>,
     /// The first keys that do not fit the lake, each with the reason.
-    pub(crate) misfits: Vec<(String, String)>,
+    #[doc(hidden)]
+    pub misfits: Vec<(String, String)>,
     /// The number of all such keys.
-    pub(crate) misfit_count: u64,
+    #[doc(hidden)]
+    pub misfit_count: u64,
 }
 
 impl Listing {
     /// Lists the partitions of the ledgers `first` to `last`, and on each side the nearest one with an object.
     /// A lake of the public network has 60 million objects: an export cannot list all.
-    pub(crate) fn read(
-        place: &Location,
-        layout: Option<Layout>,
-        (first, last): (u32, u32),
-    ) -> Result<Listing, LocationError> {
+    #[doc(hidden)]
+    pub fn read(place: &Location, layout: Option<Layout>, (first, last): (u32, u32)) -> Result<Listing, LocationError> {
         let mut listing = Listing { layout, ..Listing::default() };
         let (names, folders) = place.list_folder("")?;
         let named = |folder: String| Some((galexie::parse_key(&format!("{folder}.xdr.zst"))?, folder));
@@ -184,7 +186,8 @@ fn ends_of(object: &[u8], batch: Batch, passphrase: Option<&str>) -> Result<Ends
 
 /// Reads the objects of some ledgers. Returns the keys of those that are damaged, of another network or of another history.
 #[cfg(feature = "cli")]
-pub(crate) fn verify(
+#[doc(hidden)]
+pub fn verify(
     place: &Location,
     listing: &Listing,
     ledgers: &Ranges,

@@ -9,15 +9,18 @@ pub mod galexie;
 #[cfg(feature = "ledger")]
 pub mod import;
 #[cfg(feature = "appliance")]
-pub(crate) mod in_order;
+#[doc(hidden)]
+pub mod in_order;
 #[cfg(feature = "ledger")]
 pub mod input;
 #[cfg(feature = "ledger")]
-pub(crate) mod listing;
+#[doc(hidden)]
+pub mod listing;
 #[cfg(feature = "ledger")]
 pub mod names;
 #[cfg(feature = "ledger")]
-pub(crate) mod ranges;
+#[doc(hidden)]
+pub mod ranges;
 #[cfg(feature = "ledger")]
 pub mod recorder;
 

@@ -8,16 +8,19 @@ use crate::ledger::ranges::RangesText;
 
 /// Ranges that neither overlap nor touch. Both ends are inclusive.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Ranges(BTreeMap<u32, u32>);
+#[doc(hidden)]
+pub struct Ranges(BTreeMap<u32, u32>);
 
 impl Ranges {
     /// All ledgers of a data directory.
-    pub(crate) fn stored(reader: &Reader) -> Ranges {
+    #[doc(hidden)]
+    pub fn stored(reader: &Reader) -> Ranges {
         reader.ranges().all().iter().copied().collect()
     }
 
     /// Adds a range; nothing if `last` is before `first`.
-    pub(crate) fn insert(&mut self, mut first: u32, mut last: u32) {
+    #[doc(hidden)]
+    pub fn insert(&mut self, mut first: u32, mut last: u32) {
         if first > last {
             return;
         }
@@ -30,25 +33,30 @@ impl Ranges {
         self.0.insert(first, last);
     }
 
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (u32, u32)> + '_ {
+    #[doc(hidden)]
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (u32, u32)> + '_ {
         self.0.iter().map(|(first, last)| (*first, *last))
     }
 
-    pub(crate) fn sequences(&self) -> impl DoubleEndedIterator<Item = u32> + '_ {
+    #[doc(hidden)]
+    pub fn sequences(&self) -> impl DoubleEndedIterator<Item = u32> + '_ {
         self.iter().flat_map(|(first, last)| first..=last)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The number of ledgers.
-    pub(crate) fn count(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn count(&self) -> u64 {
         self.iter().map(|(first, last)| u64::from(last - first) + 1).sum()
     }
 
     /// The lowest and the highest ledger.
-    pub(crate) fn bounds(&self) -> Option<(u32, u32)> {
+    #[doc(hidden)]
+    pub fn bounds(&self) -> Option<(u32, u32)> {
         Some((self.iter().next()?.0, self.iter().next_back()?.1))
     }
 
@@ -63,12 +71,14 @@ impl Ranges {
     }
 
     /// The ledgers from `first` to `last` that this set has.
-    pub(crate) fn within(&self, first: u32, last: u32) -> Ranges {
+    #[doc(hidden)]
+    pub fn within(&self, first: u32, last: u32) -> Ranges {
         self.iter().map(|(from, to)| (from.max(first), to.min(last))).collect()
     }
 
     /// The ledgers from `first` to `last` that this set lacks.
-    pub(crate) fn missing(&self, first: u32, last: u32) -> Ranges {
+    #[doc(hidden)]
+    pub fn missing(&self, first: u32, last: u32) -> Ranges {
         let (mut missing, mut next) = (Ranges::default(), Some(first));
         for (from, to) in self.within(first, last).iter() {
             if let (Some(next), Some(before)) = (next, from.checked_sub(1)) {
@@ -83,17 +93,20 @@ impl Ranges {
     }
 
     /// The ledgers between its ranges.
-    pub(crate) fn gaps(&self) -> Ranges {
+    #[doc(hidden)]
+    pub fn gaps(&self) -> Ranges {
         self.bounds().map_or_else(Ranges::default, |(first, last)| self.missing(first, last))
     }
 
     /// Its ledgers that `other` lacks.
-    pub(crate) fn minus(&self, other: &Ranges) -> Ranges {
+    #[doc(hidden)]
+    pub fn minus(&self, other: &Ranges) -> Ranges {
         self.iter().flat_map(|(first, last)| other.missing(first, last).0).collect()
     }
 
     /// See [`RangesText::as_missing`].
-    pub(crate) fn as_missing(&self) -> String {
+    #[doc(hidden)]
+    pub fn as_missing(&self) -> String {
         RangesText(&self.iter().collect::<Vec<_>>()).as_missing()
     }
 }

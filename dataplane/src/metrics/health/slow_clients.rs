@@ -33,10 +33,12 @@ struct SlowClient {
 
 /// The reading end of the list.
 #[derive(Clone, Default)]
-pub(crate) struct SlowClientsView(Arc<Mutex<Vec<SlowClient>>>);
+#[doc(hidden)]
+pub struct SlowClientsView(Arc<Mutex<Vec<SlowClient>>>);
 
 impl SlowClientsView {
-    pub(crate) fn json(&self) -> Value {
+    #[doc(hidden)]
+    pub fn json(&self) -> Value {
         let list = self.0.lock().map(|list| list.clone()).unwrap_or_default();
         let entry =
             |it: SlowClient| json!({"peer": it.peer.to_string(), "since_ns": it.since_ns, "ended_ns": it.ended_ns});
@@ -54,7 +56,8 @@ struct Watched {
 }
 
 #[derive(Default)]
-pub(crate) struct SlowClients {
+#[doc(hidden)]
+pub struct SlowClients {
     /// By the server's index of the connection.
     watched: Vec<Option<Watched>>,
     next: usize,
@@ -65,12 +68,14 @@ pub(crate) struct SlowClients {
 }
 
 impl SlowClients {
-    pub(crate) fn new(view: SlowClientsView) -> SlowClients {
+    #[doc(hidden)]
+    pub fn new(view: SlowClientsView) -> SlowClients {
         SlowClients { view, ..SlowClients::default() }
     }
 
     /// A client has completed its request, and gets data from now on. It takes the place of a listed client of its host.
-    pub(crate) fn joined(&mut self, at: usize, peer: SocketAddr) {
+    #[doc(hidden)]
+    pub fn joined(&mut self, at: usize, peer: SocketAddr) {
         self.watched.resize_with(self.watched.len().max(at + 1), || None);
         self.watched[at] = Some(Watched { peer, acked_bytes: 0, waiting_ns: None, check_ns: i64::MIN });
         let of_host = self.list.iter().enumerate().filter(|(_, it)| it.peer.ip() == peer.ip() && !it.is_replaced);
@@ -81,12 +86,14 @@ impl SlowClients {
         }
     }
 
-    pub(crate) fn has_joined(&self, at: usize) -> bool {
+    #[doc(hidden)]
+    pub fn has_joined(&self, at: usize) -> bool {
         self.watched.get(at).is_some_and(Option::is_some)
     }
 
     /// With `is_timeout` the server ends it, because the client takes no data.
-    pub(crate) fn ended(&mut self, at: usize, is_timeout: bool) {
+    #[doc(hidden)]
+    pub fn ended(&mut self, at: usize, is_timeout: bool) {
         let Some(Watched { peer, .. }) = self.watched.get_mut(at).and_then(Option::take) else { return };
         if is_timeout {
             self.add(peer, 0);
@@ -99,7 +106,8 @@ impl SlowClients {
     }
 
     /// Checks the next few connections, and publishes the list.
-    pub(crate) fn check(&mut self, now: i64, progress: impl Fn(usize) -> Option<SendProgress>) {
+    #[doc(hidden)]
+    pub fn check(&mut self, now: i64, progress: impl Fn(usize) -> Option<SendProgress>) {
         for _ in 0..CHECKS_MAX.min(self.watched.len()) {
             let at = self.next % self.watched.len();
             self.next = at + 1;

@@ -8,7 +8,8 @@ mod losses;
 mod sides;
 #[cfg(test)]
 mod tests;
-pub(crate) mod text;
+#[doc(hidden)]
+pub mod text;
 
 use serde::Serialize;
 use serde_json::{Value, json};

@@ -10,20 +10,23 @@ const ROWS_MAX: usize = 16;
 /// With more gaps, a small terminal would not show the other answers.
 const GAPS_MAX: usize = 3;
 
-pub(crate) struct Line<'a> {
+#[doc(hidden)]
+pub struct Line<'a> {
     pub indent: usize,
     /// `good`, `warn` or `bad`; `None` for a line without a judgement.
     pub level: Option<&'a str>,
     pub text: String,
 }
 
-pub(crate) fn verdict(status: &Value) -> Option<Line<'_>> {
+#[doc(hidden)]
+pub fn verdict(status: &Value) -> Option<Line<'_>> {
     let overview = &status["overview"];
     Some(Line { indent: 0, level: overview["level"].as_str(), text: overview["verdict"].as_str()?.into() })
 }
 
 /// Each question with its answer and its rows. The last gaps follow the losses.
-pub(crate) fn answers(status: &Value) -> Vec<Line<'_>> {
+#[doc(hidden)]
+pub fn answers(status: &Value) -> Vec<Line<'_>> {
     let (overview, mut lines) = (&status["overview"], Vec::new());
     for answer in items(&overview["answers"]) {
         let text = format!("{} {}", word(&answer["question"]), word(&answer["answer"]));

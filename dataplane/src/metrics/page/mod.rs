@@ -1,20 +1,25 @@
 //! The files of the pages for a browser: (path, content type, content).
 
 /// A file of a page.
-pub(crate) type PageFile = (&'static str, &'static str, &'static str);
+#[doc(hidden)]
+pub type PageFile = (&'static str, &'static str, &'static str);
 
 /// The content type of a page.
-pub(crate) const HTML: &str = "text/html; charset=utf-8";
+#[doc(hidden)]
+pub const HTML: &str = "text/html; charset=utf-8";
 /// The content type of a script.
-pub(crate) const SCRIPT: &str = "text/javascript; charset=utf-8";
+#[doc(hidden)]
+pub const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// A page loads its own style, scripts and icon, asks its own server, and nothing else.
-pub(crate) const POLICY: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; \
+#[doc(hidden)]
+pub const POLICY: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; \
                                  img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
                                  frame-ancestors 'none'\r\nReferrer-Policy: no-referrer\r\n";
 
 /// What every page uses.
-pub(crate) const SHARED: [PageFile; 3] = [
+#[doc(hidden)]
+pub const SHARED: [PageFile; 3] = [
     ("/page.css", "text/css; charset=utf-8", include_str!("page.css")),
     ("/parts.js", SCRIPT, include_str!("parts.js")),
     ("/icon.svg", "image/svg+xml", include_str!("icon.svg")),

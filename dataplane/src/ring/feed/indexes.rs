@@ -10,7 +10,8 @@ const INDEXES: usize = 4_096;
 
 /// The index of a stream, and the number of streams that had it before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct StreamIndex {
+#[doc(hidden)]
+pub struct StreamIndex {
     index: u32,
     generation: u32,
 }
@@ -28,7 +29,8 @@ impl StreamIndex {
 
     /// The record as one of this stream.
     #[inline]
-    pub(crate) fn mark(self, meta: FeedMeta) -> FeedMeta {
+    #[doc(hidden)]
+    pub fn mark(self, meta: FeedMeta) -> FeedMeta {
         let [a, b, c, d] = self.generation.to_le_bytes();
         FeedMeta { stream_index: self.index, pad: [a, b, c, d, 0, 0], ..meta }
     }
@@ -41,7 +43,8 @@ struct Place {
 }
 
 /// The indexes of one ring.
-pub(crate) struct StreamIndexes {
+#[doc(hidden)]
+pub struct StreamIndexes {
     places: Vec<Place>,
     next: usize,
 }
@@ -54,7 +57,8 @@ impl Default for StreamIndexes {
 
 impl StreamIndexes {
     /// The index of a stream that begins. It is the stream's `own` number, if no stream had that index yet.
-    pub(crate) fn take(&mut self, own: usize) -> StreamIndex {
+    #[doc(hidden)]
+    pub fn take(&mut self, own: usize) -> StreamIndex {
         let index = if self.places.get(own).is_some_and(|place| place.uses == 0) { own } else { self.next_free() };
         let generation = self.places[index].uses;
         self.places[index] = Place { uses: generation.wrapping_add(1), is_open: true };
@@ -71,7 +75,8 @@ impl StreamIndexes {
     }
 
     /// The stream has ended.
-    pub(crate) fn give_back(&mut self, stream: StreamIndex) {
+    #[doc(hidden)]
+    pub fn give_back(&mut self, stream: StreamIndex) {
         self.places[stream.index as usize].is_open = false;
     }
 }

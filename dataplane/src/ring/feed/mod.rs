@@ -1,15 +1,20 @@
 //! A feed in a ring: the publisher, and the reader that decodes its records.
 
 #[cfg(feature = "cli")]
-pub(crate) mod directory;
+#[doc(hidden)]
+pub mod directory;
 pub mod follow;
 #[cfg(feature = "capture")]
-pub(crate) mod indexes;
+#[doc(hidden)]
+pub mod indexes;
 mod keys;
 #[cfg(feature = "capture")]
-pub(crate) mod names;
-pub(crate) mod part_files;
+#[doc(hidden)]
+pub mod names;
+#[doc(hidden)]
+pub mod part_files;
 #[cfg(feature = "capture")]
 pub mod publish;
 #[cfg(feature = "cli")]
-pub(crate) mod publish_worker;
+#[doc(hidden)]
+pub mod publish_worker;

@@ -15,7 +15,8 @@ pub(super) const ROUND_RECORDS_MAX: u64 = 65_536;
 const SERVED_ROUND_NS: i64 = 100 * NANOS_PER_MILLI;
 
 /// Writes one record into the ring. Returns false if the blob is too long.
-pub(crate) trait Put: FnMut(&FeedMeta, &[u8]) -> bool {}
+#[doc(hidden)]
+pub trait Put: FnMut(&FeedMeta, &[u8]) -> bool {}
 
 impl<F: FnMut(&FeedMeta, &[u8]) -> bool> Put for F {}
 
@@ -37,7 +38,8 @@ impl OpenStream {
 }
 
 /// The open streams of one ring. All records of the ring pass through it.
-pub(crate) struct StreamNames {
+#[doc(hidden)]
+pub struct StreamNames {
     capacity: u64,
     arena_bytes: u64,
     /// By their indexes in the ring.
@@ -54,7 +56,8 @@ pub(crate) struct StreamNames {
 }
 
 impl StreamNames {
-    pub(crate) fn new(capacity: u64, arena_bytes: u64) -> StreamNames {
+    #[doc(hidden)]
+    pub fn new(capacity: u64, arena_bytes: u64) -> StreamNames {
         let mut names = StreamNames {
             capacity,
             arena_bytes,
@@ -72,7 +75,8 @@ impl StreamNames {
 
     /// Writes a record, and the keys that are due before it. Returns false if its blob is too long.
     #[inline]
-    pub(crate) fn write(&mut self, meta: &FeedMeta, blob: &[u8], put: &mut impl Put) -> bool {
+    #[doc(hidden)]
+    pub fn write(&mut self, meta: &FeedMeta, blob: &[u8], put: &mut impl Put) -> bool {
         let bytes = (blob.len() as u64).next_multiple_of(BLOB_ALIGN);
         if self.records_left == 0 || self.bytes_left < bytes {
             self.full_round(put);
@@ -175,7 +179,8 @@ impl StreamNames {
     }
 
     /// Call it regularly while the ring is served to mirrors. `now` is monotonic ns.
-    pub(crate) fn serve(&mut self, now: i64, put: &mut impl Put) {
+    #[doc(hidden)]
+    pub fn serve(&mut self, now: i64, put: &mut impl Put) {
         if now < self.served_round_at {
             return;
         }

@@ -45,7 +45,8 @@ fn count_in(name: &str) -> Option<usize> {
 ///
 /// # Errors
 /// The directory is empty ([`RingError::is_not_yet`]), or has rings of two different starts.
-pub(crate) fn ring_files(path: &Path) -> Result<Vec<PathBuf>, RingError> {
+#[doc(hidden)]
+pub fn ring_files(path: &Path) -> Result<Vec<PathBuf>, RingError> {
     if !path.is_dir() {
         return Ok(vec![path.into()]);
     }
@@ -72,7 +73,8 @@ pub(crate) fn ring_files(path: &Path) -> Result<Vec<PathBuf>, RingError> {
 
 /// Whether the path is a directory with rings of parts.
 #[cfg(feature = "cli")]
-pub(crate) fn has_ring_parts(path: &Path) -> bool {
+#[doc(hidden)]
+pub fn has_ring_parts(path: &Path) -> bool {
     let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
     entries.any(|entry| entry.file_name().to_str().and_then(count_in).is_some())
 }

@@ -69,7 +69,8 @@ enum Record {
 
 /// The size of the link from one part.
 #[derive(Clone, Copy)]
-pub(crate) struct LinkSize {
+#[doc(hidden)]
+pub struct LinkSize {
     pub records: usize,
     pub body_bytes: usize,
 }
@@ -108,7 +109,8 @@ struct Input {
 }
 
 /// Writes the records of all parts into one ring.
-pub(crate) struct PublishWorker {
+#[doc(hidden)]
+pub struct PublishWorker {
     name: String,
     ring: Box<dyn Publisher>,
     doorbell: Arc<Doorbell>,

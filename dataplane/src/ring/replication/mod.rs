@@ -13,7 +13,8 @@ pub(crate) mod mirror_worker;
 #[cfg(feature = "mirror")]
 pub mod plan;
 #[cfg(feature = "cli")]
-pub(crate) mod readers;
+#[doc(hidden)]
+pub mod readers;
 #[cfg(feature = "mirror")]
 pub(crate) mod serve_worker;
 #[cfg(feature = "mirror")]

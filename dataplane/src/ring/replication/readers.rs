@@ -98,14 +98,16 @@ impl Readers {
 }
 
 /// The ring job's status, with the key `readers`.
-pub(crate) struct RingsWithReaders {
+#[doc(hidden)]
+pub struct RingsWithReaders {
     rings: RingStatus,
     readers: Mutex<BTreeMap<PathBuf, Readers>>,
     check_at: AtomicI64,
 }
 
 impl RingsWithReaders {
-    pub(crate) fn new(rings: RingStatus) -> RingsWithReaders {
+    #[doc(hidden)]
+    pub fn new(rings: RingStatus) -> RingsWithReaders {
         let published = rings.published.iter().map(|view| view.ring.clone());
         let paths = published.chain(rings.mirrors.iter().map(|view| PathBuf::from(&view.ring)));
         let readers = Mutex::new(paths.map(|path| (path, Readers::default())).collect());

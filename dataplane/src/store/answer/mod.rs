@@ -11,7 +11,8 @@ use crate::store::segments::stream_totals::{merge, span, stream_place};
 use crate::store::{MissingSegments, QueryCost, Select};
 use crate::store::{QueryResult, Reader, StoreError, StreamInfo};
 
-pub(crate) mod parts;
+#[doc(hidden)]
+pub mod parts;
 mod selection;
 #[cfg(all(feature = "capture", feature = "ring"))]
 pub(super) mod whole;
@@ -219,7 +220,8 @@ impl Answer {
     }
 
     /// The reader of each part.
-    pub(crate) fn readers(&self) -> impl Iterator<Item = &Reader> + Clone {
+    #[doc(hidden)]
+    pub fn readers(&self) -> impl Iterator<Item = &Reader> + Clone {
         self.parts.iter().map(|part| &part.reader)
     }
 }
@@ -227,28 +229,33 @@ impl Answer {
 #[cfg(feature = "cli")]
 impl Answer {
     /// Whether [`Answer::step`] has nothing more to return.
-    pub(crate) fn is_at_end(&mut self) -> Result<bool, StoreError> {
+    #[doc(hidden)]
+    pub fn is_at_end(&mut self) -> Result<bool, StoreError> {
         Ok(self.of_parts.is_empty() && self.earliest()?.is_none())
     }
 
     /// The selected stream.
-    pub(crate) fn stream(&self) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn stream(&self) -> Option<usize> {
         self.stream
     }
 
     /// The damage so far that has lost no record.
-    pub(crate) fn harmless(&self) -> &[Damage] {
+    #[doc(hidden)]
+    pub fn harmless(&self) -> &[Damage] {
         &self.harmless
     }
 
     /// The missing segments that can hold a part of the answer.
-    pub(crate) fn missing(&self) -> Vec<&MissingSegments> {
+    #[doc(hidden)]
+    pub fn missing(&self) -> Vec<&MissingSegments> {
         let searched = self.parts.iter().filter_map(|part| Some((&part.reader, part.search.as_ref()?)));
         searched.flat_map(|(reader, search)| reader.missing_in(&search.select)).collect()
     }
 
     /// The work so far.
-    pub(crate) fn cost(&self) -> QueryCost {
+    #[doc(hidden)]
+    pub fn cost(&self) -> QueryCost {
         let costs = self.parts.iter().filter_map(|part| part.search.as_ref()).map(|search| search.cost);
         costs.fold(QueryCost::default(), |sum, cost| QueryCost {
             blocks: sum.blocks + cost.blocks,
@@ -263,7 +270,8 @@ impl Answer {
     }
 
     /// For each stream, the capture times of its lowest and its highest sequence. `None` if it has no readable message.
-    pub(crate) fn stream_times(&mut self) -> Result<Vec<Option<(i64, i64)>>, StoreError> {
+    #[doc(hidden)]
+    pub fn stream_times(&mut self) -> Result<Vec<Option<(i64, i64)>>, StoreError> {
         let mut times = vec![None; self.streams.len()];
         for Part { reader, places, .. } in &mut self.parts {
             for (stream, &place) in places.iter().enumerate() {

@@ -16,21 +16,25 @@ const PREFIX: &str = "part-";
 /// The file with the most parts that the store ever had.
 pub(crate) const COUNT_NAME: &str = "parts";
 /// One for each core of a large host.
-pub(crate) const PARTS_MAX: usize = 256;
+#[doc(hidden)]
+pub const PARTS_MAX: usize = 256;
 
 /// The number in the name of a part's directory.
-pub(crate) fn number_of(part: &Path) -> Option<usize> {
+#[doc(hidden)]
+pub fn number_of(part: &Path) -> Option<usize> {
     let digits = part.file_name()?.to_str()?.strip_prefix(PREFIX)?;
     digits.parse().ok().filter(|number: &usize| number.to_string() == digits)
 }
 
 /// The directory of a part.
-pub(crate) fn path(store: &Path, number: usize) -> PathBuf {
+#[doc(hidden)]
+pub fn path(store: &Path, number: usize) -> PathBuf {
     store.join(store_name(number))
 }
 
 /// The damage of a part whose directory does not exist.
-pub(crate) fn missing_damage(part: &Path) -> Damage {
+#[doc(hidden)]
+pub fn missing_damage(part: &Path) -> Damage {
     whole_file(part, 0, "this part of the store is missing".into())
 }
 
@@ -61,12 +65,14 @@ fn noted_count(store: &Path) -> Option<usize> {
 
 /// Whether a directory has parts, or should have them.
 #[cfg(feature = "ring")]
-pub(crate) fn has_parts(store: &Path) -> bool {
+#[doc(hidden)]
+pub fn has_parts(store: &Path) -> bool {
     store.join(COUNT_NAME).is_file() || numbers(store).is_ok_and(|numbers| !numbers.is_empty())
 }
 
 /// The paths that can be parts, and the damage of the parts that are missing.
-pub(crate) fn list(store: &Path) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
+#[doc(hidden)]
+pub fn list(store: &Path) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
     // The number comes first: a writer makes the directories before it raises the number.
     let noted = noted_count(store);
     let (numbers, path) = (numbers(store)?, |number| path(store, number));
@@ -94,7 +100,8 @@ pub(crate) fn nothing_in(store: &Path, missing: &[Damage]) -> StoreError {
 /// The streams of which two parts have messages with the same sequences. Each part numbers its raw frames by itself.
 ///
 /// A stream can move to another part and back. But each start begins new segments, so the ranges of its segments never overlap.
-pub(crate) fn doubled<'a>(readers: impl Iterator<Item = &'a Reader> + Clone) -> Vec<&'a str> {
+#[doc(hidden)]
+pub fn doubled<'a>(readers: impl Iterator<Item = &'a Reader> + Clone) -> Vec<&'a str> {
     if readers.clone().nth(1).is_none() {
         return Vec::new();
     }
@@ -124,6 +131,7 @@ pub(crate) fn doubled<'a>(readers: impl Iterator<Item = &'a Reader> + Clone) -> 
 }
 
 /// The damage for one of the [`doubled`] streams.
-pub(crate) fn doubled_damage(store: &Path, key: &str) -> Damage {
+#[doc(hidden)]
+pub fn doubled_damage(store: &Path, key: &str) -> Damage {
     whole_file(store, 0, format!("several parts have messages of {key} with the same sequences"))
 }

@@ -10,7 +10,8 @@ use crate::store::{Reader, StoreError, StreamInfo};
 use crate::sys::file;
 
 /// An open store, with or without parts.
-pub(crate) struct WholeStore {
+#[doc(hidden)]
+pub struct WholeStore {
     path: PathBuf,
     /// For parts without a writer.
     depth: ScanMode,

@@ -2,4 +2,5 @@
 
 pub(crate) mod block_fill;
 pub(crate) mod block_loss;
-pub(crate) mod block_writer;
+#[doc(hidden)]
+pub mod block_writer;

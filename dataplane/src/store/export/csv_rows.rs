@@ -15,7 +15,8 @@ pub const COLUMNS: [&str; 10] =
     ["arrival", "stream", "kind", "side", "flags", "sequence", "capture_ns", "send_ns", "bytes", "body"];
 
 /// The first line of a table, with the columns of [`row`].
-pub(crate) fn head() -> String {
+#[doc(hidden)]
+pub fn head() -> String {
     format!("{},last,capture_unix_ns,send_unix_ns\n", COLUMNS.join(","))
 }
 
@@ -71,7 +72,8 @@ fn push_line(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) -> (Range<us
 }
 
 /// A row of a table: the [`line`] of a record, and the columns that have a number in every row. Their digits are mostly in the line.
-pub(crate) fn row(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) {
+#[doc(hidden)]
+pub fn row(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>) {
     let (header, (sequence, times)) = (&found.header, push_line(out, key, found));
     match header.sequence_last(found.body) {
         last if last == header.sequence => out.extend_from_within(sequence.start..times.end),

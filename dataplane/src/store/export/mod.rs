@@ -24,7 +24,8 @@ mod csv_rows;
 pub mod csv {
     pub use super::csv_rows::{COLUMNS, hex, line};
     #[cfg(feature = "cli")]
-    pub(crate) use super::csv_rows::{head, row};
+    #[doc(hidden)]
+    pub use super::csv_rows::{head, row};
 }
 #[cfg(feature = "parquet")]
 mod parquet_rows;
@@ -142,7 +143,8 @@ pub fn write_to(
 }
 
 /// An export that is being written. Without [`Export::finish`], its output has no end.
-pub(crate) struct Export {
+#[doc(hidden)]
+pub struct Export {
     keys: Vec<String>,
     rows: Box<dyn Rows>,
     exported: Exported,
@@ -156,7 +158,8 @@ impl Export {
 
     /// Begins to write the records of an answer. Errors name `path`.
     #[cfg(feature = "cli")]
-    pub(crate) fn of(
+    #[doc(hidden)]
+    pub fn of(
         answer: &mut crate::store::Answer,
         format: Format,
         writer: Box<dyn Write + Send>,
@@ -167,7 +170,8 @@ impl Export {
     }
 
     /// Writes a record, or notes damage. Sometimes calls `progress` with the number of records written.
-    pub(crate) fn put(&mut self, result: QueryResult<'_>, mut progress: impl FnMut(u64)) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub fn put(&mut self, result: QueryResult<'_>, mut progress: impl FnMut(u64)) -> Result<(), StoreError> {
         let exported = &mut self.exported;
         match result {
             QueryResult::Damage(damage) => exported.damage.push(*damage),
@@ -184,13 +188,15 @@ impl Export {
     }
 
     /// Writes the end of the format.
-    pub(crate) fn finish(self) -> Result<Exported, StoreError> {
+    #[doc(hidden)]
+    pub fn finish(self) -> Result<Exported, StoreError> {
         self.rows.finish().map(|()| self.exported)
     }
 }
 
 /// The column `send_unix_ns`. It is 0 without a send time, because pandas reads a column with empty cells as rounded floats.
-pub(crate) fn send_unix_ns(header: &RecordHeader) -> i64 {
+#[doc(hidden)]
+pub fn send_unix_ns(header: &RecordHeader) -> i64 {
     if header.send_ns == NO_TIME { 0 } else { header.send_ns }
 }
 
@@ -249,7 +255,8 @@ impl Exported {
 
     /// The same for the rows of a table. Their CSV has other columns, and one line for each row.
     #[cfg(feature = "cli")]
-    pub(crate) fn read_back_rows(&mut self, format: Format, path: &Path, packing: Packing) -> Result<(), StoreError> {
+    #[doc(hidden)]
+    pub fn read_back_rows(&mut self, format: Format, path: &Path, packing: Packing) -> Result<(), StoreError> {
         if format != Format::Csv {
             return self.read_back(format, path, packing);
         }

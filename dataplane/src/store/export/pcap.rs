@@ -178,7 +178,8 @@ fn frame_of(side: Side, group: SocketAddr) -> UdpHeader<IpAddr> {
 }
 
 /// The header of the feed for one message, and the message. Returns false if it is too long for a datagram.
-pub(crate) fn message_payload(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>, offset: u64) -> bool {
+#[doc(hidden)]
+pub fn message_payload(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>, offset: u64) -> bool {
     let unknown = SessionId([b' '; 10]);
     let unknown = SessionKey { protocol: Protocol::MoldUdp64, protocol_id: 0, channel: 0, session: unknown };
     let session = session_of(key).unwrap_or(unknown);

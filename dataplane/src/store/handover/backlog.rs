@@ -167,7 +167,8 @@ impl State {
 
 /// See the module's documentation.
 #[derive(Debug)]
-pub(crate) struct Backlog {
+#[doc(hidden)]
+pub struct Backlog {
     pub(super) store: String,
     pub(crate) directory: PathBuf,
     pub(super) counts: Arc<HandedOver>,
@@ -245,7 +246,8 @@ impl Backlog {
 
     /// Lets the input continue, because the workers must finish their data.
     #[cfg(feature = "cli")]
-    pub(crate) fn release_input(&self) {
+    #[doc(hidden)]
+    pub fn release_input(&self) {
         self.change(|state| state.is_released = true);
     }
 

@@ -18,15 +18,18 @@ use std::time::Duration;
 pub(crate) use self::backlog::{Backlog, DestinationStatus};
 use self::backlog::{Next, Outcome};
 #[cfg(feature = "cli")]
-pub(crate) use self::command::command_within;
+#[doc(hidden)]
+pub use self::command::command_within;
 use self::journal::Journal;
 #[cfg(feature = "cli")]
-pub(crate) use self::journal::has_worked;
+#[doc(hidden)]
+pub use self::journal::has_worked;
 pub(crate) use self::journal::retire;
 use crate::store::StoreError;
 use crate::store::retention::Removed;
 use crate::store::retention::delivered::LIST_NAME;
-pub(crate) use crate::store::retention::delivered::Label;
+#[doc(hidden)]
+pub use crate::store::retention::delivered::Label;
 use crate::sys::process::privilege;
 use crate::sys::{clock, file};
 use crate::units::NANOS_PER_SECOND;
@@ -69,7 +72,8 @@ impl Patience {
 
     /// Reports that the destination has accepted a part. So it no longer counts as failing.
     #[cfg(feature = "cli")]
-    pub(crate) fn progress(&self) {
+    #[doc(hidden)]
+    pub fn progress(&self) {
         self.has_progress.store(true, Ordering::Relaxed);
     }
 }
@@ -88,13 +92,18 @@ pub struct HandedOver {
 }
 
 /// One destination of a store.
-pub(crate) struct Destination {
-    pub(crate) label: Label,
-    pub(crate) deliver: Deliver,
+#[doc(hidden)]
+pub struct Destination {
+    #[doc(hidden)]
+    pub label: Label,
+    #[doc(hidden)]
+    pub deliver: Deliver,
     /// Nothing shows whether a command works or hangs.
-    pub(crate) is_command: bool,
+    #[doc(hidden)]
+    pub is_command: bool,
     /// A try that hangs ends by itself.
-    pub(crate) has_time_limit: bool,
+    #[doc(hidden)]
+    pub has_time_limit: bool,
 }
 
 impl Destination {
@@ -117,7 +126,8 @@ pub(crate) struct Settings {
 
 /// How long the deliveries continue when the process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Stop {
+#[doc(hidden)]
+pub enum Stop {
     /// They end at once.
     Now,
     /// For 30 s, or until a try fails.
@@ -189,7 +199,8 @@ impl Handover {
         removed.iter().for_each(|removed| self.backlog.removed(&removed.path));
     }
 
-    pub(crate) fn backlog(&self) -> Arc<Backlog> {
+    #[doc(hidden)]
+    pub fn backlog(&self) -> Arc<Backlog> {
         self.backlog.clone()
     }
 
@@ -199,12 +210,14 @@ impl Handover {
     }
 
     /// Begins the stop. A later call can only shorten it.
-    pub(crate) fn stop(&self, how: Stop) {
+    #[doc(hidden)]
+    pub fn stop(&self, how: Stop) {
         self.backlog.stop(how);
     }
 
     /// Whether each thread has ended, or will not be waited for.
-    pub(crate) fn has_stopped(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_stopped(&self) -> bool {
         let overdue = clock::monotonic_ns() - ABANDON_NS;
         let has_ended = |(thread, patience): &(JoinHandle<()>, Arc<Patience>)| {
             thread.is_finished() || patience.until_ns.load(Ordering::Relaxed) < overdue

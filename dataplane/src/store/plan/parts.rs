@@ -25,14 +25,16 @@ use crate::sys::file;
 pub(crate) type Writer = (StoreParts, Vec<Option<StoredRuns>>);
 
 /// The sections of the store's parts that exist on the disk. The first one is the store's own directory.
-pub(crate) fn existing(store: &Store) -> Result<Vec<Store>, StoreError> {
+#[doc(hidden)]
+pub fn existing(store: &Store) -> Result<Vec<Store>, StoreError> {
     let (paths, _) = parts_of(&store.path)?;
     let parts = paths.iter().filter(|path| **path != store.path).filter_map(|path| number_of(path));
     Ok(std::iter::once(store.clone()).chain(parts.map(|part| store.part(part))).collect())
 }
 
 /// Makes a worker for each of the `writers`, in their order, and a view for each part.
-pub(crate) fn open_store(
+#[doc(hidden)]
+pub fn open_store(
     store: &Store,
     writers: Vec<Writer>,
     destinations: impl Fn(&Store) -> Result<Vec<Destination>, StoreError>,

@@ -19,9 +19,11 @@ const BYTES_MAX: u64 = 256 << 20;
 
 /// The identity of a destination.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Label {
+#[doc(hidden)]
+pub struct Label {
     /// Its key in the configuration.
-    pub(crate) kind: String,
+    #[doc(hidden)]
+    pub kind: String,
     /// Its URL, directory or program.
     pub(crate) target: String,
     /// A hash of all that decides where a segment arrives. The arguments of a command can have secrets, so they are not stored.
@@ -31,7 +33,8 @@ pub(crate) struct Label {
 impl Label {
     /// `place` is all that decides where a segment arrives.
     #[cfg(any(feature = "cli", all(test, feature = "capture")))]
-    pub(crate) fn new(kind: &str, target: &str, place: &str) -> Label {
+    #[doc(hidden)]
+    pub fn new(kind: &str, target: &str, place: &str) -> Label {
         let id = format!("{:016x}", xxhash_rust::xxh3::xxh3_64(place.as_bytes()));
         Label { kind: kind.into(), target: target.into(), id }
     }

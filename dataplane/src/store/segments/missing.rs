@@ -215,7 +215,8 @@ impl Place {
 
 impl MissingSegments {
     /// `segment 3 is missing`.
-    pub(crate) fn headline(&self) -> String {
+    #[doc(hidden)]
+    pub fn headline(&self) -> String {
         match self.last - self.first {
             0 => format!("segment {} is missing", self.first),
             _ => format!("segments {} to {} are missing", self.first, self.last),

@@ -25,7 +25,8 @@ use crate::units::{NANOS_PER_SECOND, StreamId};
 pub mod counters;
 mod deliveries;
 #[cfg(feature = "cli")]
-pub(crate) mod whole;
+#[doc(hidden)]
+pub mod whole;
 
 /// Every metric of the job.
 pub fn metrics() -> Vec<Metric> {
@@ -58,7 +59,8 @@ pub struct StoreView {
     pub(super) known_runs: KnownRuns,
     pub(super) coverage: Arc<Coverage>,
     pub(super) handed: Arc<HandedOver>,
-    pub(crate) handover: Option<Arc<Handover>>,
+    #[doc(hidden)]
+    pub handover: Option<Arc<Handover>>,
     pub(super) search: Option<String>,
     #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the program has parts"))]
     pub(super) share: Option<Share>,

@@ -22,7 +22,8 @@ const HIGHEST: [&str; 9] = [
 ];
 
 /// The status of every store, from the views of their parts. The parts of a store are side by side.
-pub(crate) struct Stores(pub Vec<Arc<StoreView>>);
+#[doc(hidden)]
+pub struct Stores(pub Vec<Arc<StoreView>>);
 
 impl Stores {
     fn each(&self) -> impl Iterator<Item = &[Arc<StoreView>]> {
@@ -30,7 +31,8 @@ impl Stores {
     }
 
     /// Keeps the limits after the last delivery. A part can delete more when it has seen what the others deleted.
-    pub(crate) fn retain_at_end(&self) {
+    #[doc(hidden)]
+    pub fn retain_at_end(&self) {
         for parts in self.each() {
             let round = || parts.iter().map(|part| part.retain_at_end()).sum::<usize>();
             round();

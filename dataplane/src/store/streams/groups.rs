@@ -24,7 +24,8 @@ const FILE_BYTES_MAX: u64 = 512 * LINES_MAX as u64;
 
 /// The group of each side, as far as it is known. As text: `A=239.1.1.1:30001 B=239.1.1.2:30001`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct SideGroups(pub [Option<SocketAddr>; SIDES_MAX]);
+#[doc(hidden)]
+pub struct SideGroups(pub [Option<SocketAddr>; SIDES_MAX]);
 
 impl SideGroups {
     /// `None` if the text names no group.
@@ -39,12 +40,14 @@ impl SideGroups {
     }
 
     /// The sides that have a group.
-    pub(crate) fn sides(self) -> impl Iterator<Item = (Side, SocketAddr)> {
+    #[doc(hidden)]
+    pub fn sides(self) -> impl Iterator<Item = (Side, SocketAddr)> {
         (0..).zip(self.0).filter_map(|(side, group)| Some((Side(side), group?)))
     }
 
     /// Adds the sides that only `other` knows.
-    pub(crate) fn complete(&mut self, other: SideGroups) {
+    #[doc(hidden)]
+    pub fn complete(&mut self, other: SideGroups) {
         self.0.iter_mut().zip(other.0).for_each(|(own, other)| *own = own.or(other));
     }
 }
@@ -58,7 +61,8 @@ impl fmt::Display for SideGroups {
 
 /// The groups of each of the reader's streams. A query reports the parts that cannot be read.
 #[cfg(feature = "capture")]
-pub(crate) fn of_streams(reader: &mut Reader) -> Vec<SideGroups> {
+#[doc(hidden)]
+pub fn of_streams(reader: &mut Reader) -> Vec<SideGroups> {
     let kept: HashMap<String, SideGroups> = read_file(reader.path()).into_iter().collect();
     let mut groups = vec![SideGroups::default(); reader.streams().len()];
     each_beginning(reader, |stream, _, found| groups[stream].complete(found));
@@ -70,7 +74,8 @@ pub(crate) fn of_streams(reader: &mut Reader) -> Vec<SideGroups> {
 
 /// The groups of each stream of an answer.
 #[cfg(feature = "cli")]
-pub(crate) fn of_answer(answer: &mut crate::store::Answer) -> Vec<SideGroups> {
+#[doc(hidden)]
+pub fn of_answer(answer: &mut crate::store::Answer) -> Vec<SideGroups> {
     let mut groups = vec![SideGroups::default(); answer.streams().len()];
     answer.each_part(|reader, places| {
         places.iter().zip(of_streams(reader)).for_each(|(&place, found)| groups[place].complete(found));

@@ -2,6 +2,8 @@
 //!
 //! May use: `store`, `wire`, and the arbiter's fingerprints. Never does: change a segment.
 
-pub(crate) mod groups;
+#[doc(hidden)]
+pub mod groups;
 #[cfg(feature = "capture")]
-pub(crate) mod sessions;
+#[doc(hidden)]
+pub mod sessions;

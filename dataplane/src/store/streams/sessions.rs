@@ -26,7 +26,8 @@ const SEGMENTS_MAX: usize = 16;
 
 /// What a store has of a session.
 #[derive(Default)]
-pub(crate) struct StoredSession {
+#[doc(hidden)]
+pub struct StoredSession {
     pub newest: StoredRun,
     /// The earliest capture time of the segments with the session.
     pub first_ns: i64,
@@ -41,10 +42,12 @@ pub(crate) struct StoredSession {
     prints: Vec<(u64, u64)>,
 }
 
-pub(crate) type StoredSessions = BTreeMap<SessionKey, StoredSession>;
+#[doc(hidden)]
+pub type StoredSessions = BTreeMap<SessionKey, StoredSession>;
 
 /// The newest run of each session, for an arbiter.
-pub(crate) fn newest_runs(sessions: &StoredSessions) -> BTreeMap<SessionKey, StoredRun> {
+#[doc(hidden)]
+pub fn newest_runs(sessions: &StoredSessions) -> BTreeMap<SessionKey, StoredRun> {
     sessions.iter().map(|(key, session)| (*key, session.newest.clone())).collect()
 }
 

@@ -20,7 +20,8 @@ pub mod send_batch;
 mod socket_tests;
 mod sockets;
 #[cfg(any(feature = "ledger", feature = "mirror"))]
-pub(crate) mod tcp;
+#[doc(hidden)]
+pub mod tcp;
 
 // Paths of earlier releases.
 #[doc(hidden)]

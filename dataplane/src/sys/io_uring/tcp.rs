@@ -11,28 +11,39 @@ use super::CoreRing;
 use crate::sys::net::tcp;
 
 /// Kinds of requests. The lower bits of a tag are the connection's index. A worker's own kinds begin at `8 << 40`.
-pub(crate) const KIND: u64 = 0xFF << 40;
-pub(crate) const ACCEPT: u64 = 1 << 40;
-pub(crate) const CONNECT: u64 = 2 << 40;
-pub(crate) const RECEIVE: u64 = 3 << 40;
-pub(crate) const SEND: u64 = 4 << 40;
-pub(crate) const CANCEL: u64 = 5 << 40;
+#[doc(hidden)]
+pub const KIND: u64 = 0xFF << 40;
+#[doc(hidden)]
+pub const ACCEPT: u64 = 1 << 40;
+#[doc(hidden)]
+pub const CONNECT: u64 = 2 << 40;
+#[doc(hidden)]
+pub const RECEIVE: u64 = 3 << 40;
+#[doc(hidden)]
+pub const SEND: u64 = 4 << 40;
+#[doc(hidden)]
+pub const CANCEL: u64 = 5 << 40;
 
 #[derive(Default)]
-pub(crate) struct Listener {
-    pub(crate) socket: Option<OwnedFd>,
-    pub(crate) accepting: bool,
+#[doc(hidden)]
+pub struct Listener {
+    #[doc(hidden)]
+    pub socket: Option<OwnedFd>,
+    #[doc(hidden)]
+    pub accepting: bool,
 }
 
 impl Listener {
     /// Starts to accept, also after a failure.
-    pub(crate) fn accept(&mut self, ring: &mut CoreRing, base: u64) {
+    #[doc(hidden)]
+    pub fn accept(&mut self, ring: &mut CoreRing, base: u64) {
         if let Some(socket) = self.socket.as_ref().filter(|_| !self.accepting) {
             self.accepting = ring.accept(socket.as_fd(), base | ACCEPT).is_ok();
         }
     }
 
-    pub(crate) fn accepted(&mut self, ring: &mut CoreRing) -> Option<(Stream, SocketAddr)> {
+    #[doc(hidden)]
+    pub fn accepted(&mut self, ring: &mut CoreRing) -> Option<(Stream, SocketAddr)> {
         self.accepting = ring.more();
         let socket = ring.take_descriptor().filter(|_| self.socket.is_some())?;
         // A connection that is closed already has no address.
@@ -40,7 +51,8 @@ impl Listener {
         Some((Stream::new(socket), peer))
     }
 
-    pub(crate) fn close(&mut self, ring: &mut CoreRing, base: u64) {
+    #[doc(hidden)]
+    pub fn close(&mut self, ring: &mut CoreRing, base: u64) {
         // The request holds the listener open.
         let _ = ring.cancel(base | ACCEPT, base | CANCEL);
         self.socket = None;
@@ -48,7 +60,8 @@ impl Listener {
 }
 
 /// Puts `connection` at a free index, and returns the index.
-pub(crate) fn insert<T>(all: &mut Vec<Option<T>>, free: &mut Vec<u32>, connection: T) -> usize {
+#[doc(hidden)]
+pub fn insert<T>(all: &mut Vec<Option<T>>, free: &mut Vec<u32>, connection: T) -> usize {
     let at = free.pop().map_or(all.len(), |at| at as usize);
     all.resize_with(all.len().max(at + 1), || None);
     all[at] = Some(connection);
@@ -56,11 +69,15 @@ pub(crate) fn insert<T>(all: &mut Vec<Option<T>>, free: &mut Vec<u32>, connectio
 }
 
 /// A socket and its requests in flight. `tag` is `base` with the connection's index.
-pub(crate) struct Stream {
+#[doc(hidden)]
+pub struct Stream {
     socket: OwnedFd,
-    pub(crate) connecting: bool,
-    pub(crate) receiving: bool,
-    pub(crate) sending: bool,
+    #[doc(hidden)]
+    pub connecting: bool,
+    #[doc(hidden)]
+    pub receiving: bool,
+    #[doc(hidden)]
+    pub sending: bool,
 }
 
 impl Stream {
@@ -68,36 +85,43 @@ impl Stream {
         Stream { socket, connecting: false, receiving: false, sending: false }
     }
 
-    pub(crate) fn connect(ring: &mut CoreRing, address: SocketAddr, tag: u64) -> Result<Stream, String> {
+    #[doc(hidden)]
+    pub fn connect(ring: &mut CoreRing, address: SocketAddr, tag: u64) -> Result<Stream, String> {
         let socket = tcp::stream(&address).map_err(|error| format!("socket: {error}"))?;
         ring.connect(socket.as_fd(), &address, tag | CONNECT).map_err(|error| format!("{address}: {error}"))?;
         Ok(Stream { connecting: true, ..Stream::new(socket) })
     }
 
-    pub(crate) fn receive(&mut self, ring: &mut CoreRing, bytes: Vec<u8>, max: usize, tag: u64) -> Queued {
+    #[doc(hidden)]
+    pub fn receive(&mut self, ring: &mut CoreRing, bytes: Vec<u8>, max: usize, tag: u64) -> Queued {
         ring.receive(self.socket.as_fd(), bytes, max, tag | RECEIVE).map(|()| self.receiving = true)
     }
 
-    pub(crate) fn send(&mut self, ring: &mut CoreRing, bytes: Vec<u8>, part: Range<usize>, tag: u64) -> Queued {
+    #[doc(hidden)]
+    pub fn send(&mut self, ring: &mut CoreRing, bytes: Vec<u8>, part: Range<usize>, tag: u64) -> Queued {
         ring.send(self.socket.as_fd(), bytes, part, tag | SEND).map(|()| self.sending = true)
     }
 
-    pub(crate) fn received(&mut self, ring: &mut CoreRing) -> Option<Vec<u8>> {
+    #[doc(hidden)]
+    pub fn received(&mut self, ring: &mut CoreRing) -> Option<Vec<u8>> {
         self.receiving = false;
         ring.take_bytes()
     }
 
-    pub(crate) fn sent(&mut self, ring: &mut CoreRing) -> Option<Vec<u8>> {
+    #[doc(hidden)]
+    pub fn sent(&mut self, ring: &mut CoreRing) -> Option<Vec<u8>> {
         self.sending = false;
         ring.take_bytes()
     }
 
     /// Closes it. Its requests then complete.
-    pub(crate) fn cut(&self) {
+    #[doc(hidden)]
+    pub fn cut(&self) {
         tcp::shutdown(self.socket.as_fd(), Shutdown::Both);
     }
 
-    pub(crate) fn is_idle(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_idle(&self) -> bool {
         !self.connecting && !self.receiving && !self.sending
     }
 }
@@ -111,7 +135,8 @@ impl AsFd for Stream {
 }
 
 /// Why a receive with this result ends the connection to `peer`.
-pub(crate) fn end_reason(result: i32, peer: &str) -> String {
+#[doc(hidden)]
+pub fn end_reason(result: i32, peer: &str) -> String {
     match result {
         0 => format!("the {peer} closed the connection"),
         error => io::Error::from_raw_os_error(-error).to_string(),

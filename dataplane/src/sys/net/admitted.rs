@@ -13,7 +13,8 @@ const IFLA_MASTER: u16 = 10;
 /// The settings of an interface that open its filters without sluice.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct Admitted {
+#[doc(hidden)]
+pub struct Admitted {
     /// Set by `ip link set promisc on`. The request of a program does not count, because it ends with the program.
     pub promiscuous: bool,
     /// The same for `ip link set allmulticast on`.
@@ -29,7 +30,8 @@ impl Admitted {
 }
 
 impl Interface {
-    pub(crate) fn admitted(&self) -> Result<Admitted, NicError> {
+    #[doc(hidden)]
+    pub fn admitted(&self) -> Result<Admitted, NicError> {
         let own = link_message(&self.name, &netlink::ifinfo(self.index))?;
         let flags = own.get(8..).and_then(netlink::word).unwrap_or(0);
         let ports = [Some(self.index), attribute(&own, IFLA_MASTER)];

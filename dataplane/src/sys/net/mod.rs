@@ -1,9 +1,11 @@
 //! Sockets, interfaces and names of the network.
 
 #[cfg(feature = "cli")]
-pub(crate) mod admitted;
+#[doc(hidden)]
+pub mod admitted;
 #[cfg(feature = "capture")]
-pub(crate) mod datagrams;
+#[doc(hidden)]
+pub mod datagrams;
 #[cfg(feature = "runtime")]
 pub mod dns;
 #[cfg(feature = "capture")]
@@ -30,4 +32,5 @@ pub mod tcp;
 #[cfg(feature = "mirror")]
 pub mod udp;
 #[cfg(feature = "capture")]
-pub(crate) mod vlan;
+#[doc(hidden)]
+pub mod vlan;

@@ -27,7 +27,8 @@ struct Config {
 
 /// A NIC that timestamps every received frame. Dropping it restores the old setting, if this process still has the right.
 #[derive(Debug)]
-pub(crate) struct NicTime {
+#[doc(hidden)]
+pub struct NicTime {
     interface: Interface,
     device: File,
     ahead_ns: i64,
@@ -128,7 +129,8 @@ fn unopened(interface: &str, path: &str, error: &io::Error) -> String {
 }
 
 /// The time scale of a clock with this difference from UTC, as ns ahead of UTC; `None` if it is neither UTC nor TAI.
-pub(crate) fn scale_ns(minus_utc_ns: i64, tai_offset_s: i32) -> Option<i64> {
+#[doc(hidden)]
+pub fn scale_ns(minus_utc_ns: i64, tai_offset_s: i32) -> Option<i64> {
     let scales = [0, i64::from(tai_offset_s), tai_utc_seconds(clock::utc_ns())];
     let scales = scales.map(|seconds| seconds * NANOS_PER_SECOND);
     scales.into_iter().find(|scale_ns| minus_utc_ns.saturating_sub(*scale_ns).saturating_abs() <= APART_NS_MAX)

@@ -14,7 +14,8 @@ const RX_MISSED_ERRORS: usize = 15;
 
 /// Dropped frames of any kind, since the driver began to count.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct ReceiveDrops {
+#[doc(hidden)]
+pub struct ReceiveDrops {
     /// The NIC had no buffer.
     pub no_buffer: u64,
     /// Longer than the MTU or the buffer. igb, igc, e1000e, bnxt and virtio_net also count too short frames here.
@@ -57,7 +58,8 @@ const OWN_COUNTERS: [OwnCounters; 6] = [
 
 impl Interface {
     /// The frames that the NIC or its driver dropped.
-    pub(crate) fn receive_drops(&self) -> Result<ReceiveDrops, NicError> {
+    #[doc(hidden)]
+    pub fn receive_drops(&self) -> Result<ReceiveDrops, NicError> {
         let answer = link_message(&self.name, &netlink::ifinfo(self.index))?;
         let mut attributes = netlink::attributes(answer.get(netlink::IFINFO_BYTES..).unwrap_or_default());
         let drops = attributes.find(|(kind, _)| *kind == IFLA_STATS64).and_then(|(_, words)| of_statistics(words));

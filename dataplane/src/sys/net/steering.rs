@@ -77,7 +77,8 @@ impl FlowRule {
 
 /// Why frames of a group can arrive on a queue without a socket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Astray {
+#[doc(hidden)]
+pub enum Astray {
     /// No rule matches all of them: the NIC chooses the queue.
     NoRule,
     /// This rule drops them, or leads them to such a queue.
@@ -85,12 +86,14 @@ pub(crate) enum Astray {
 }
 
 /// Whether the rules lead every frame of the group to one of the first `queues` queues; if not, why.
-pub(crate) fn astray(rules: &[FlowRule], group: SocketAddr, queues: u32) -> Option<Astray> {
+#[doc(hidden)]
+pub fn astray(rules: &[FlowRule], group: SocketAddr, queues: u32) -> Option<Astray> {
     astray_from(rules, group, |queue| queue < queues)
 }
 
 /// The same for any set of queues.
-pub(crate) fn astray_from(rules: &[FlowRule], group: SocketAddr, is_right: impl Fn(u32) -> bool) -> Option<Astray> {
+#[doc(hidden)]
+pub fn astray_from(rules: &[FlowRule], group: SocketAddr, is_right: impl Fn(u32) -> bool) -> Option<Astray> {
     let mut rules: Vec<&FlowRule> = rules.iter().filter(|rule| rule.concerns(group)).collect();
     rules.sort_unstable_by_key(|rule| rule.location);
     for rule in rules {
@@ -106,12 +109,14 @@ pub(crate) fn astray_from(rules: &[FlowRule], group: SocketAddr, is_right: impl 
 
 /// The reason why an interface cannot steer any group.
 #[cfg(feature = "cli")]
-pub(crate) const NO_RULES: &str = "the driver has no steering rules";
+#[doc(hidden)]
+pub const NO_RULES: &str = "the driver has no steering rules";
 
 /// The field by which a driver can steer a group, as the sources of Linux 6.12 have it.
 #[cfg(feature = "cli")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum RuleKind {
+#[doc(hidden)]
+pub enum RuleKind {
     /// ice, i40e, ixgbe, mlx5, bnxt and sfc, and every unknown driver.
     AddressAndPort,
     /// The destination's MAC address.
@@ -143,7 +148,8 @@ impl RuleKind {
 impl Interface {
     /// The size of its table of rules; `None` if the driver does not report it.
     #[cfg(feature = "cli")]
-    pub(crate) fn flow_rules_max(&self) -> Option<u32> {
+    #[doc(hidden)]
+    pub fn flow_rules_max(&self) -> Option<u32> {
         read_rules_max(|words| self.ethtool(words.as_mut_ptr().cast()))
     }
 

@@ -159,7 +159,8 @@ pub fn tune_patiently(fd: BorrowedFd<'_>, dead_after: Duration) -> io::Result<()
 
 /// Sends what the socket takes at once, and returns the number of bytes. 0 also after an error: the next send then fails too.
 #[cfg(feature = "mirror")]
-pub(crate) fn send_now(fd: BorrowedFd<'_>, bytes: &[u8]) -> usize {
+#[doc(hidden)]
+pub fn send_now(fd: BorrowedFd<'_>, bytes: &[u8]) -> usize {
     let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
     // SAFETY: the kernel reads `bytes` and keeps nothing.
     usize::try_from(unsafe { libc::send(fd.as_raw_fd(), bytes.as_ptr().cast(), bytes.len(), flags) }).unwrap_or(0)
@@ -170,7 +171,8 @@ pub(crate) fn send_now(fd: BorrowedFd<'_>, bytes: &[u8]) -> usize {
 /// A receive that empties the socket sends an ACK before it returns (`tcp_cleanup_rbuf` in Linux's net/ipv4/tcp.c). That takes as
 /// long as the way of the bytes themselves: 4.5 µs over loopback. Here the ACK waits for [`discard`].
 #[cfg(feature = "mirror")]
-pub(crate) fn peek(fd: BorrowedFd<'_>, bytes: &mut Vec<u8>, max: usize) -> io::Result<usize> {
+#[doc(hidden)]
+pub fn peek(fd: BorrowedFd<'_>, bytes: &mut Vec<u8>, max: usize) -> io::Result<usize> {
     let room = &mut bytes.spare_capacity_mut()[..max];
     // SAFETY: the kernel writes at most `max` bytes of the spare capacity.
     let count =
@@ -183,7 +185,8 @@ pub(crate) fn peek(fd: BorrowedFd<'_>, bytes: &mut Vec<u8>, max: usize) -> io::R
 
 /// Removes waiting bytes from the socket without a copy, at most `max`. Returns their number.
 #[cfg(feature = "mirror")]
-pub(crate) fn discard(fd: BorrowedFd<'_>, max: usize) -> io::Result<usize> {
+#[doc(hidden)]
+pub fn discard(fd: BorrowedFd<'_>, max: usize) -> io::Result<usize> {
     // SAFETY: with MSG_TRUNC a TCP socket writes to no buffer (tcp(7)).
     let count = unsafe { libc::recv(fd.as_raw_fd(), std::ptr::null_mut(), max, libc::MSG_DONTWAIT | libc::MSG_TRUNC) };
     usize::try_from(count).map_err(|_| io::Error::last_os_error())
@@ -223,13 +226,15 @@ pub fn delivery(fd: BorrowedFd<'_>) -> io::Result<Delivery> {
 
 /// How far the other side's kernel has taken the bytes of a connection.
 #[derive(Clone, Copy)]
-pub(crate) struct SendProgress {
+#[doc(hidden)]
+pub struct SendProgress {
     pub acked_bytes: u64,
     /// Further bytes are not sent yet, or not acknowledged.
     pub has_waiting: bool,
 }
 
-pub(crate) fn send_progress(fd: BorrowedFd<'_>) -> io::Result<SendProgress> {
+#[doc(hidden)]
+pub fn send_progress(fd: BorrowedFd<'_>) -> io::Result<SendProgress> {
     let info = info(fd)?;
     let has_waiting = WAITING_AT.iter().any(|&at| info[at..at + 4] != [0; 4]);
     Ok(SendProgress { acked_bytes: word(&info, BYTES_ACKED_AT), has_waiting })

@@ -10,7 +10,8 @@ use std::thread::JoinHandle;
 ///
 /// # Errors
 /// As `pthread_create(3)`.
-pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+#[doc(hidden)]
+pub fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     #[cfg(feature = "runtime")]
     let waits = super::privilege::renounces();
     #[cfg(not(feature = "runtime"))]

@@ -20,7 +20,8 @@ pub fn pin(cpu: usize) -> bool {
 
 /// Gives the calling thread and its future children the lowest priority for CPU and disks. If the kernel refuses, the
 /// priority stays as it is.
-pub(crate) fn lower_priority() {
+#[doc(hidden)]
+pub fn lower_priority() {
     const IOPRIO_WHO_PROCESS: libc::c_int = 1;
     const IOPRIO_CLASS_IDLE: libc::c_int = 3 << 13;
     // SAFETY: both calls take numbers only; 0 is the calling thread.
@@ -64,7 +65,8 @@ impl Event {
 
     /// Sleeps until it is readable, for at most `time`. Then it is 0 again.
     #[cfg(feature = "runtime")]
-    pub(crate) fn wait(&self, time: std::time::Duration) {
+    #[doc(hidden)]
+    pub fn wait(&self, time: std::time::Duration) {
         let mut wanted = [nix::poll::PollFd::new(self.as_fd(), nix::poll::PollFlags::POLLIN)];
         if nix::poll::ppoll(&mut wanted, Some(time.into()), None) == Ok(1) {
             self.clear();

@@ -20,7 +20,8 @@ use super::child::{Exit, end, start_guard};
 
 /// A started command. Dropping it kills the whole group, unless the command has succeeded.
 #[derive(Debug)]
-pub(crate) struct CommandGroup {
+#[doc(hidden)]
+pub struct CommandGroup {
     leader: Pid,
     exit: Option<Exit>,
     guard: Child,
@@ -28,7 +29,8 @@ pub(crate) struct CommandGroup {
 
 impl CommandGroup {
     /// Starts a program without input. Both its outputs are our standard error.
-    pub(crate) fn start(program: &OsStr, arguments: &[&OsStr]) -> io::Result<CommandGroup> {
+    #[doc(hidden)]
+    pub fn start(program: &OsStr, arguments: &[&OsStr]) -> io::Result<CommandGroup> {
         let mut guard = start_guard()?;
         let leader = spawn(program, arguments).inspect_err(|_| end(&mut guard))?;
         let mut group = CommandGroup { leader, exit: None, guard };
@@ -38,7 +40,8 @@ impl CommandGroup {
     }
 
     /// How the first process ended; `None` while it runs.
-    pub(crate) fn exit(&mut self) -> Option<Exit> {
+    #[doc(hidden)]
+    pub fn exit(&mut self) -> Option<Exit> {
         self.exit = self.exit.or_else(|| match waitpid(self.leader, Some(WaitPidFlag::WNOHANG)) {
             Ok(WaitStatus::Exited(_, code)) => Some(Exit::Code(code)),
             Ok(WaitStatus::Signaled(_, signal, _)) => Some(Exit::Signal(signal as i32)),

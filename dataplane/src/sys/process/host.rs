@@ -31,12 +31,14 @@ pub fn kernel() -> Option<(u32, u32)> {
 
 /// Bytes that this process can have without swapping: of the host (`MemAvailable`), or of a container or unit that has a limit.
 /// `None` if the host does not report it.
-pub(crate) fn available_memory() -> Option<u64> {
+#[doc(hidden)]
+pub fn available_memory() -> Option<u64> {
     Some(host_memory()?.min(group_memory().unwrap_or(u64::MAX)))
 }
 
 /// `MemAvailable`, bytes.
-pub(crate) fn host_memory() -> Option<u64> {
+#[doc(hidden)]
+pub fn host_memory() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
     Some(line.split_whitespace().next()?.parse::<u64>().ok()?.saturating_mul(1_024))
@@ -141,7 +143,8 @@ pub fn nic_clock(index: u32) -> io::Result<NicClock> {
 }
 
 /// How far an open `/dev/ptpN` is ahead of CLOCK_REALTIME, ns.
-pub(crate) fn minus_utc_ns(device: &std::fs::File) -> io::Result<i64> {
+#[doc(hidden)]
+pub fn minus_utc_ns(device: &std::fs::File) -> io::Result<i64> {
     let (time, at) = read_between(clock_id(device))?;
     Ok(time - at - (clock::utc_ns() - clock::monotonic_ns()))
 }

@@ -1,13 +1,15 @@
 //! This process and its children: CPUs, signals, privileges, resource usage.
 
 #[cfg(feature = "ring")]
-pub(crate) mod background;
+#[doc(hidden)]
+pub mod background;
 #[cfg(any(feature = "capture", feature = "ledger"))]
 pub mod child;
 #[cfg(feature = "runtime")]
 pub mod cpu;
 #[cfg(feature = "capture")]
-pub(crate) mod group;
+#[doc(hidden)]
+pub mod group;
 #[cfg(feature = "runtime")]
 pub mod host;
 #[cfg(feature = "runtime")]

@@ -251,14 +251,16 @@ pub struct Barrier {
 }
 
 /// A user's name, or its number where it has none.
-pub(crate) fn user_name(user: u32) -> String {
+#[doc(hidden)]
+pub fn user_name(user: u32) -> String {
     let known = User::from_uid(Uid::from_raw(user)).ok().flatten();
     known.map_or_else(|| user.to_string(), |known| known.name)
 }
 
 /// A user's home directory.
 #[cfg(feature = "cli")]
-pub(crate) fn home(identity: &Identity) -> Option<PathBuf> {
+#[doc(hidden)]
+pub fn home(identity: &Identity) -> Option<PathBuf> {
     Some(User::from_uid(identity.user).ok()??.dir)
 }
 
@@ -286,13 +288,15 @@ impl Rights {
 
     /// The same user with more groups.
     #[cfg(feature = "cli")]
-    pub(crate) fn with_groups(mut self, groups: Vec<u32>) -> Rights {
+    #[doc(hidden)]
+    pub fn with_groups(mut self, groups: Vec<u32>) -> Rights {
         self.groups.extend(groups);
         self
     }
 
     #[cfg(feature = "cli")]
-    pub(crate) fn groups(&self) -> &[u32] {
+    #[doc(hidden)]
+    pub fn groups(&self) -> &[u32] {
         &self.groups
     }
 
@@ -302,13 +306,15 @@ impl Rights {
     }
 
     /// The same with the obstacle's path.
-    pub(crate) fn may_create(&self, directory: &Path) -> Result<(), Barrier> {
+    #[doc(hidden)]
+    pub fn may_create(&self, directory: &Path) -> Result<(), Barrier> {
         self.reaches(directory, 0o3)
     }
 
     /// Whether it may run a program or enter a directory; if not, the obstacle.
     #[cfg(feature = "cli")]
-    pub(crate) fn may_run(&self, path: &Path) -> Result<(), Barrier> {
+    #[doc(hidden)]
+    pub fn may_run(&self, path: &Path) -> Result<(), Barrier> {
         self.reaches(path, 0o1)
     }
 

@@ -38,7 +38,8 @@ pub(super) fn note_stop() {
 
 /// Whether SIGTERM or SIGINT has come, also if no thread has read it yet. The calling thread must block both.
 #[cfg(feature = "cli")]
-pub(crate) fn stop_has_come() -> bool {
+#[doc(hidden)]
+pub fn stop_has_come() -> bool {
     let mut pending = std::mem::MaybeUninit::<libc::sigset_t>::zeroed();
     // SAFETY: the set is a valid, exclusive pointer for the duration of the calls, and zeros are an empty set.
     let is_pending = unsafe {
@@ -50,7 +51,8 @@ pub(crate) fn stop_has_come() -> bool {
 
 /// Whether a write to `output` would wait for its reader.
 #[cfg(feature = "cli")]
-pub(crate) fn is_blocked(output: impl AsFd) -> bool {
+#[doc(hidden)]
+pub fn is_blocked(output: impl AsFd) -> bool {
     poll(&mut [PollFd::new(output.as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(0)
 }
 

@@ -14,7 +14,8 @@ use super::{Mapping, RingFile, lock, open_plain};
 
 /// Holds the locks of one open file description for this process alone, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct HeldLocks {
+#[doc(hidden)]
+pub struct HeldLocks {
     address: usize,
     pid: u32,
 }
@@ -46,7 +47,8 @@ impl Drop for HeldLocks {
 
 impl RingFile {
     /// Opens the same file again for writing, with locks of its own. Through `/proc` this also works for a deleted file.
-    pub(crate) fn reopen(&self) -> Option<RingFile> {
+    #[doc(hidden)]
+    pub fn reopen(&self) -> Option<RingFile> {
         let by_number = PathBuf::from(format!("/proc/self/fd/{}", self.file.as_raw_fd()));
         [&by_number, &self.path].into_iter().find_map(|path| {
             let again = RingFile::of(open_plain(path, true).ok()?, &self.path).ok()?;
@@ -55,7 +57,8 @@ impl RingFile {
     }
 
     /// Closes a file that was never mapped, and keeps its locks. Returns the file if the kernel refuses.
-    pub(crate) fn into_locks(self) -> Result<HeldLocks, RingFile> {
+    #[doc(hidden)]
+    pub fn into_locks(self) -> Result<HeldLocks, RingFile> {
         // There, munmap(2) refuses a length that is less than a huge page.
         if is_hugetlbfs(&self.file) {
             return Err(self);
@@ -73,7 +76,8 @@ impl RingFile {
     }
 
     /// The same file with the creator's lock, if no process has that lock.
-    pub(crate) fn succeed_creator(&self) -> Option<RingFile> {
+    #[doc(hidden)]
+    pub fn succeed_creator(&self) -> Option<RingFile> {
         let again = self.reopen()?;
         lock(&again.file, libc::LOCK_EX).ok()?.then(|| again.hide_lock())
     }
@@ -91,7 +95,8 @@ impl Mapping {
     ///
     /// # Errors
     /// As `mmap(2)`.
-    pub(crate) fn wiped_by_fork() -> io::Result<Mapping> {
+    #[doc(hidden)]
+    pub fn wiped_by_fork() -> io::Result<Mapping> {
         let (access, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
         // SAFETY: a new mapping at an address of the kernel's choice touches no memory that exists.
         let base = unsafe { libc::mmap(std::ptr::null_mut(), size_of::<u64>(), access, flags, -1, 0) };

@@ -22,7 +22,8 @@ use std::path::{Path, PathBuf};
 use std::ptr::NonNull;
 use std::sync::Mutex;
 
-pub(crate) use self::fork::HeldLocks;
+#[doc(hidden)]
+pub use self::fork::HeldLocks;
 pub use self::mapping::{
     HalfAt, Halves, Mapping, ReadHalf, ReadHalfAt, ReadRows, ReadWord, ReadWordAt, ReadWords, Rows, WordAt, Words,
 };
@@ -329,7 +330,8 @@ impl RingFile {
     }
 
     /// Gives the file the group and the permissions of `other`, as far as the kernel allows it.
-    pub(crate) fn copy_access(&self, other: &RingFile) {
+    #[doc(hidden)]
+    pub fn copy_access(&self, other: &RingFile) {
         if let Ok(other) = other.file.metadata() {
             let _ = std::os::unix::fs::fchown(&self.file, None, Some(other.gid()));
             let _ = self.file.set_permissions(other.permissions());
@@ -340,7 +342,8 @@ impl RingFile {
     ///
     /// # Errors
     /// As `renameat2(2)`.
-    pub(crate) fn rename(&mut self, to: &Path) -> Result<(), ShmError> {
+    #[doc(hidden)]
+    pub fn rename(&mut self, to: &Path) -> Result<(), ShmError> {
         use std::os::unix::ffi::OsStrExt;
         let name = |path: &Path| {
             CString::new(path.as_os_str().as_bytes()).map_err(|source| error(to, "create", source.into()))
@@ -357,7 +360,8 @@ impl RingFile {
     }
 
     /// The same file under a path that does not depend on the working directory.
-    pub(crate) fn with_absolute_path(mut self) -> RingFile {
+    #[doc(hidden)]
+    pub fn with_absolute_path(mut self) -> RingFile {
         self.path = std::path::absolute(&self.path).unwrap_or(self.path);
         self
     }

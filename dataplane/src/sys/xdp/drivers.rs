@@ -27,7 +27,8 @@ pub struct DriverNote {
 /// How a driver uses a chunk in zero-copy mode. The kernel offers it 1,792 of 2,048 bytes, or 3,840 of 4,096
 /// (`xsk_pool_get_rx_frame_size`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ChunkUse {
+#[doc(hidden)]
+pub enum ChunkUse {
     /// A frame that fits the offered bytes arrives complete.
     Complete,
     /// The NIC counts in steps of 1,024 bytes, rounded down. So it uses 1,024 or 3,072 bytes.
@@ -38,14 +39,16 @@ pub(crate) enum ChunkUse {
 
 /// MTUs above the driver's `single_buffer_mtu_max` at which it accepts a single-buffer program, but loses the longest frames.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct LossyMtus {
+#[doc(hidden)]
+pub struct LossyMtus {
     pub up_to: u32,
     /// Only while the NIC writes its timestamps into the buffers.
     pub needs_timestamps: bool,
 }
 
 /// One driver of the table.
-pub(crate) struct DriverRow {
+#[doc(hidden)]
+pub struct DriverRow {
     pub note: DriverNote,
     pub chunk_use: ChunkUse,
     /// The driver's function that sizes its buffers. Without zero-copy: the one that limits the MTU.
@@ -130,7 +133,8 @@ pub fn note_of(driver: &str) -> Option<&'static DriverNote> {
 
 /// The driver of one interface. The default is a driver of which nothing is known.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct DriverFacts {
+#[doc(hidden)]
+pub struct DriverFacts {
     pub name: String,
     pub kernel: Option<Release>,
     /// A vendor's module, and not the kernel's own.

@@ -1,10 +1,12 @@
 //! The XDP program, AF_XDP sockets and their frames.
 
 #[cfg(feature = "cli")]
-pub(crate) mod added_queues;
+#[doc(hidden)]
+pub mod added_queues;
 #[cfg(feature = "capture")]
 #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-pub(crate) mod drivers;
+#[doc(hidden)]
+pub mod drivers;
 pub mod frame;
 #[cfg(feature = "capture")]
 pub mod frame_size;

@@ -9,8 +9,10 @@ mod dictionary;
 #[cfg(all(feature = "cli", feature = "parquet"))]
 mod hybrid;
 #[cfg(feature = "cli")]
-pub(crate) mod output;
+#[doc(hidden)]
+pub mod output;
 #[cfg(all(feature = "cli", feature = "parquet"))]
 pub(super) mod parquet;
 #[cfg(feature = "cli")]
-pub(crate) mod text;
+#[doc(hidden)]
+pub mod text;

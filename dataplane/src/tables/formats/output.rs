@@ -19,7 +19,8 @@ const TEXT_BYTES: usize = 64 << 10;
 const GROUP_BYTES: usize = 16 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum TableFormat {
+#[doc(hidden)]
+pub enum TableFormat {
     Csv,
     /// With `as_text`, decimals and 64-bit integers are strings.
     Jsonl {
@@ -31,7 +32,8 @@ pub(crate) enum TableFormat {
 }
 
 /// Without [`TableOutput::finish`], the output has no end.
-pub(crate) enum TableOutput<W: Write + Send> {
+#[doc(hidden)]
+pub enum TableOutput<W: Write + Send> {
     /// With the lines that wait. The header waits for the first row.
     Text(W, Vec<u8>, TableFormat),
     #[cfg(feature = "parquet")]

@@ -99,14 +99,16 @@ fn is_sorted_list(cells: &Cells) -> bool {
 }
 
 /// An encoded row group.
-pub(crate) struct Group(Vec<Chunk>);
+#[doc(hidden)]
+pub struct Group(Vec<Chunk>);
 
 enum Chunk {
     Library(ArrowColumnChunk),
     Dictionary((Bytes, ColumnCloseResult)),
 }
 
-pub(crate) struct ParquetFile<W: Write + Send>(SerializedFileWriter<W>);
+#[doc(hidden)]
+pub struct ParquetFile<W: Write + Send>(SerializedFileWriter<W>);
 
 impl<W: Write + Send> ParquetFile<W> {
     pub fn new(table: &Table, out: W) -> io::Result<ParquetFile<W>> {

@@ -27,7 +27,8 @@ use crate::wire::framing::segment::Protocol;
 /// It rises when the same segment and schemas give other columns or rows. Then a run converts all segments again.
 const FORMAT: u32 = 1;
 
-pub(crate) struct Conversion<'a> {
+#[doc(hidden)]
+pub struct Conversion<'a> {
     pub lake: &'a Lake,
     pub box_name: &'a str,
     pub schemas: &'a Schemas,
@@ -42,7 +43,8 @@ pub(crate) struct Conversion<'a> {
 }
 
 #[derive(Default, Serialize)]
-pub(crate) struct Converted {
+#[doc(hidden)]
+pub struct Converted {
     /// Segments.
     pub converted: u64,
     pub complete_before: u64,

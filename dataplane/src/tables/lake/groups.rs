@@ -14,7 +14,8 @@ pub(crate) type Places = BTreeMap<SocketAddr, u16>;
 
 /// The places in a store, for the protocols in which only the group names a stream.
 #[cfg(feature = "parquet")]
-pub(crate) fn places_in(answer: &mut Answer) -> Places {
+#[doc(hidden)]
+pub fn places_in(answer: &mut Answer) -> Places {
     let place = |key: &str| {
         parse_key(key).filter(|(session, _)| session.protocol.by_group()).map(|(session, _)| session.group())
     };
@@ -28,7 +29,8 @@ pub(crate) fn places_in(answer: &mut Answer) -> Places {
 
 /// What a lake knows of the groups of a feed.
 #[derive(Default)]
-pub(crate) struct KnownGroups {
+#[doc(hidden)]
+pub struct KnownGroups {
     /// Of one box, and of all.
     pub own: Places,
     pub all: Places,

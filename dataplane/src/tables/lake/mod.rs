@@ -3,17 +3,20 @@
 //! May use: `tables`, `store`, `ledger` (its locations). Never does: take a lock; show an engine a file that is not complete.
 
 #[cfg(feature = "parquet")]
-pub(crate) mod convert;
+#[doc(hidden)]
+pub mod convert;
 #[cfg(feature = "parquet")]
 mod done;
 #[cfg(feature = "parquet")]
 mod files;
-pub(crate) mod groups;
+#[doc(hidden)]
+pub mod groups;
 #[cfg(feature = "parquet")]
 mod slice;
 #[cfg(feature = "parquet")]
 mod spool;
-pub(crate) mod sql;
+#[doc(hidden)]
+pub mod sql;
 mod views;
 
 use super::schemas::{BuiltIn, Schemas};
@@ -24,7 +27,8 @@ use crate::store::StoreError;
 const OWN: &str = ".sluice";
 
 #[derive(thiserror::Error, Debug)]
-pub(crate) enum LakeError {
+#[doc(hidden)]
+pub enum LakeError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(transparent)]
@@ -34,7 +38,8 @@ pub(crate) enum LakeError {
     Interrupted,
 }
 
-pub(crate) struct Lake {
+#[doc(hidden)]
+pub struct Lake {
     place: Location,
     feed: String,
 }

@@ -3,7 +3,8 @@
 use crate::tables::columns::{Column, Table, Type, precision};
 
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Engine {
+#[doc(hidden)]
+pub enum Engine {
     Duckdb,
     Clickhouse,
     Spark,

@@ -16,7 +16,8 @@ pub fn blank(bytes: usize) -> &'static [u8] {
 
 /// Whether a block stands for messages that were not captured.
 #[inline]
-pub(crate) fn is_blank(block: &[u8]) -> bool {
+#[doc(hidden)]
+pub fn is_blank(block: &[u8]) -> bool {
     std::ptr::eq(block.as_ptr(), NOT_CAPTURED.as_ptr())
 }
 

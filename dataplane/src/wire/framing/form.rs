@@ -122,7 +122,8 @@ pub struct Form {
     pub message_type: Option<String>,
     /// Bytes of a message before the header of its SBE schema, such as its length.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "is_zero"))]
-    pub(crate) schema_offset: u16,
+    #[doc(hidden)]
+    pub schema_offset: u16,
     /// How many messages a packet has, if that is not `count`. Exports and generated packets have it.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub message_count: Option<String>,

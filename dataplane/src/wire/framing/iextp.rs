@@ -91,7 +91,8 @@ fn field<const N: usize>(bytes: &[u8; HEADER_BYTES], at: usize) -> [u8; N] {
 
 /// Whether the messages under this protocol id are known: TOPS 1.5, TOPS 1.6, DEEP 1.0, DEEP+ 1.0.
 #[inline]
-pub(crate) fn known_messages(protocol_id: u16) -> bool {
+#[doc(hidden)]
+pub fn known_messages(protocol_id: u16) -> bool {
     matches!(protocol_id, TOPS_1_5 | TOPS_1_6 | DEEP_1_0 | DEEP_PLUS_1_0)
 }
 

@@ -53,7 +53,8 @@ pub fn recognise(payload: &[u8]) -> bool {
 
 /// As [`recognise`], by the header alone: for a payload whose end was not captured.
 #[inline]
-pub(crate) fn recognise_header(payload: &[u8]) -> bool {
+#[doc(hidden)]
+pub fn recognise_header(payload: &[u8]) -> bool {
     const SEQUENCE_MAX: u64 = 1 << 48;
     Header::read(payload).is_some_and(|header| {
         header.session.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b' ')

@@ -70,14 +70,16 @@ impl Protocol {
     /// The segment, if `payload` is one readable segment and nothing else.
     #[cfg(feature = "cli")]
     #[inline(always)]
-    pub(crate) fn only_segment(self, payload: &[u8]) -> Option<Segment<'_>> {
+    #[doc(hidden)]
+    pub fn only_segment(self, payload: &[u8]) -> Option<Segment<'_>> {
         self.alone(payload, self.parse(payload).ok()?)
     }
 
     /// As [`Protocol::only_segment`], but it may not check the lengths of the messages. The caller does that, or has done it.
     #[cfg(feature = "capture")]
     #[inline(always)]
-    pub(crate) fn only_header(self, payload: &[u8]) -> Option<Segment<'_>> {
+    #[doc(hidden)]
+    pub fn only_header(self, payload: &[u8]) -> Option<Segment<'_>> {
         self.alone(payload, self.parse_again(payload).ok()?)
     }
 
@@ -90,14 +92,16 @@ impl Protocol {
     /// Whether `payload` has bytes that belong neither to the header of its first segment nor to a message. Zeros are padding.
     #[cfg(feature = "capture")]
     #[inline(always)]
-    pub(crate) fn leaves_bytes(self, payload: &[u8], segment: &Segment<'_>) -> bool {
+    #[doc(hidden)]
+    pub fn leaves_bytes(self, payload: &[u8], segment: &Segment<'_>) -> bool {
         let end = segment.block.as_ptr_range().end.addr().wrapping_sub(payload.as_ptr().addr());
         end != payload.len() && self.has_more(payload, (segment.count > 0).then_some(end))
     }
 
     /// Whether the first packet in `payload` is a whole header and nothing else.
     #[cfg(feature = "capture")]
-    pub(crate) fn is_only_header(self, payload: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn is_only_header(self, payload: &[u8]) -> bool {
         let Protocol::Described(plan) = self else { return false };
         let header = plan.get().header_bytes();
         payload.len() >= header && !self.has_more(payload, Some(header))
@@ -120,7 +124,8 @@ impl Protocol {
 
     /// Whether the packets name their session.
     #[cfg(feature = "capture")]
-    pub(crate) fn names_session(self) -> bool {
+    #[doc(hidden)]
+    pub fn names_session(self) -> bool {
         match self {
             Protocol::IexTp | Protocol::MoldUdp64 => true,
             Protocol::Described(plan) => !plan.get().form().session.is_none(),
@@ -130,7 +135,8 @@ impl Protocol {
 
     /// Whether a packet can say that the numbers begin again.
     #[cfg(feature = "capture")]
-    pub(crate) fn has_reset_mark(self) -> bool {
+    #[doc(hidden)]
+    pub fn has_reset_mark(self) -> bool {
         matches!(self, Protocol::Described(plan) if plan.get().form().reset.is_some())
     }
 

@@ -81,7 +81,8 @@ impl SessionKey {
     /// The key as numbers that are compared and hashed in registers.
     #[cfg(feature = "capture")]
     #[inline(always)]
-    pub(crate) fn words(&self) -> (u64, u64, Protocol) {
+    #[doc(hidden)]
+    pub fn words(&self) -> (u64, u64, Protocol) {
         let [head @ .., ninth, tenth] = self.session.0;
         let tail = u64::from(u16::from_le_bytes([ninth, tenth]));
         let tail = tail | u64::from(self.protocol_id) << 16 | u64::from(self.channel) << 32;

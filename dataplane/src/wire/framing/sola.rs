@@ -111,7 +111,8 @@ impl Head {
 }
 
 /// Appends the type of a message, which follows its number.
-pub(crate) fn message_type(message: &[u8], out: &mut Vec<u8>) -> bool {
+#[doc(hidden)]
+pub fn message_type(message: &[u8], out: &mut Vec<u8>) -> bool {
     let head = Head::read(message);
     head.is_ok_and(|head| {
         out.extend_from_slice(head.kind.trim_ascii_end());

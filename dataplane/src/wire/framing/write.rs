@@ -53,7 +53,8 @@ fn without_number(message: &[u8]) -> &[u8] {
 }
 
 /// Whether packets without a number show that the feed is alive.
-pub(crate) fn has_heartbeats(protocol: Protocol) -> bool {
+#[doc(hidden)]
+pub fn has_heartbeats(protocol: Protocol) -> bool {
     match protocol {
         Protocol::IexTp | Protocol::MoldUdp64 | Protocol::Sola => true,
         Protocol::Described(plan) => plan.get().has_heartbeats(),

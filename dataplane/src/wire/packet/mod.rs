@@ -267,7 +267,8 @@ fn shaped_v6<const TAGS: usize>(frame: &[u8], vlan: [u16; VLAN_TAGS_MAX]) -> Opt
 
 /// As [`fast`], for any link. `None` also for a datagram that can be a tunnel.
 #[inline(always)]
-pub(crate) fn plain(frame: &[u8], link: LinkType) -> Option<UdpView<'_>> {
+#[doc(hidden)]
+pub fn plain(frame: &[u8], link: LinkType) -> Option<UdpView<'_>> {
     if link != LinkType::Ethernet {
         return None;
     }
@@ -283,7 +284,8 @@ pub fn udp(frame: &[u8], link: LinkType) -> Result<UdpView<'_>, PacketReason> {
 
 /// As [`udp`], and gives the datagram to `read`. Each path has its own call, so on the fast path the view stays in registers.
 #[inline(always)]
-pub(crate) fn udp_with<'a, R>(
+#[doc(hidden)]
+pub fn udp_with<'a, R>(
     frame: &'a [u8],
     link: LinkType,
     read: impl FnOnce(UdpView<'a>) -> R,
@@ -446,7 +448,8 @@ pub fn multicast_mac(group: impl Into<IpAddr>) -> [u8; 6] {
 }
 
 /// The last four bytes of an address: an IPv4 address is all of them.
-pub(crate) fn last_bytes(address: IpAddr) -> [u8; 4] {
+#[doc(hidden)]
+pub fn last_bytes(address: IpAddr) -> [u8; 4] {
     match address {
         IpAddr::V4(address) => address.octets(),
         IpAddr::V6(address) => (address.to_bits() as u32).to_be_bytes(),

@@ -8,7 +8,8 @@ use crate::wire::framing::segment::{Messages, Protocol, Segment, SegmentKind, Se
 const MESSAGE_TIME_OFFSET: usize = 2;
 
 /// What the short path needs of a packet's messages.
-pub(crate) trait Contents: Copy {
+#[doc(hidden)]
+pub trait Contents: Copy {
     /// A fingerprint for each message. More may follow.
     fn prints(self) -> impl Iterator<Item = u64>;
     /// Send time − time of the first message, if the protocol has both.
@@ -49,7 +50,8 @@ pub(super) fn has_usual_kind(segment: &Segment<'_>) -> bool {
 
 /// The header of a packet, in 64 bytes. A separate list has the fingerprints of its messages.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Digest {
+#[doc(hidden)]
+pub struct Digest {
     pub first: u64,
     offset: u64,
     send_ns: i64,

@@ -1,7 +1,8 @@
 //! The short path. Nearly every packet continues its side exactly, and is the stream's next one or a proved copy. Such a packet only
 //! moves counters and fingerprints. All parts are inlined, so that the packet's numbers stay in registers.
 
-pub(crate) mod contents;
+#[doc(hidden)]
+pub mod contents;
 
 use self::contents::{Contents, has_usual_kind};
 use super::{Arbiter, Arrival, InOrder, Live, Sink};
@@ -32,7 +33,8 @@ struct Limits {
 impl Arbiter {
     /// Processes a segment if it is [in order](Arbiter::in_order).
     #[inline(always)]
-    pub(crate) fn emit_in_order<S: Sink>(&mut self, arrival: &Arrival<'_>, now: i64, sink: &mut S) -> Option<()> {
+    #[doc(hidden)]
+    pub fn emit_in_order<S: Sink>(&mut self, arrival: &Arrival<'_>, now: i64, sink: &mut S) -> Option<()> {
         if let InOrder::Next(stream) = self.in_order(arrival, now)? {
             let Segment { first, count, .. } = arrival.segment;
             sink.set_clock(self.clock);
@@ -43,7 +45,8 @@ impl Arbiter {
 
     /// Counts a packet that is in order. For all others this returns `None`, and changes nothing.
     #[inline(always)]
-    pub(crate) fn in_order(&mut self, arrival: &Arrival<'_>, now: i64) -> Option<InOrder> {
+    #[doc(hidden)]
+    pub fn in_order(&mut self, arrival: &Arrival<'_>, now: i64) -> Option<InOrder> {
         let segment = &arrival.segment;
         let claim = PacketRange::of(segment, arrival.capture_ns).filter(|_| has_usual_kind(segment))?;
         self.range_in_order(&segment.session, arrival.side, &claim, segment, now)
@@ -51,7 +54,8 @@ impl Arbiter {
 
     /// As [`Arbiter::in_order`], for a data packet or a heartbeat whose bytes another pass or another core has read.
     #[inline(always)]
-    pub(crate) fn range_in_order(
+    #[doc(hidden)]
+    pub fn range_in_order(
         &mut self,
         session: &SessionKey,
         side: Side,

@@ -8,7 +8,8 @@ use crate::units::{Side, StreamId};
 
 /// A packet that continues its side exactly.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum InOrder {
+#[doc(hidden)]
+pub enum InOrder {
     /// Its messages are the next ones of this stream. The caller passes them on.
     Next(StreamId),
     /// It is a heartbeat, or another side has delivered the same messages.

@@ -9,7 +9,8 @@ use crate::wire::framing::segment::{SessionId, SessionKey};
 
 /// The leads of one channel. Each array has side A, then side B.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Lead {
+#[doc(hidden)]
+pub struct Lead {
     /// Its first session.
     pub session: SessionKey,
     pub groups: [Option<SocketAddr>; 2],
@@ -24,7 +25,8 @@ pub(crate) struct Lead {
 
 /// By a group of the channel, and its key without a session id.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Leads(pub BTreeMap<(Option<SocketAddr>, SessionKey), Lead>);
+#[doc(hidden)]
+pub struct Leads(pub BTreeMap<(Option<SocketAddr>, SessionKey), Lead>);
 
 impl Leads {
     /// Adds a stream whose sides have these groups.

@@ -14,9 +14,11 @@ use std::collections::VecDeque;
 
 use self::agreement::Voice;
 pub(super) use self::agreement::{Speaker, Verdict};
-pub(crate) use self::in_order::InOrder;
+#[doc(hidden)]
+pub use self::in_order::InOrder;
 use self::latency::{RECENT, RECENT_IDLE};
-pub(crate) use self::leads::Leads;
+#[doc(hidden)]
+pub use self::leads::Leads;
 pub(super) use self::side_set::SideSet;
 use super::fingerprints::Cursor;
 use super::reorder_window::{Index, SlotPool};

@@ -18,13 +18,15 @@ struct Seen {
 }
 
 /// A directory's segments at the last check.
-pub(crate) struct Watch {
+#[doc(hidden)]
+pub struct Watch {
     directory: PathBuf,
     seen: BTreeMap<u64, Seen>,
 }
 
 impl Watch {
-    pub(crate) fn new(directory: &Path) -> Watch {
+    #[doc(hidden)]
+    pub fn new(directory: &Path) -> Watch {
         Watch { directory: directory.into(), seen: BTreeMap::new() }
     }
 

@@ -101,22 +101,26 @@ impl Servers {
 #[cfg(feature = "cli")]
 impl<F: FnMut(Notice<'_>)> Follower<F> {
     /// Checks that each real ledger has the hash of the one before it. Otherwise only the first of each connection is checked.
-    pub(crate) fn check_each(&mut self) {
+    #[doc(hidden)]
+    pub fn check_each(&mut self) {
         self.continuity.judges_each = true;
     }
 
     /// Accepts only ledgers of the history of this ledger, which came with `run`.
-    pub(crate) fn expect_history(&mut self, link: crate::ledger::meta_stream::chain::Link, run: Option<String>) {
+    #[doc(hidden)]
+    pub fn expect_history(&mut self, link: crate::ledger::meta_stream::chain::Link, run: Option<String>) {
         self.continuity.continue_after(link, run);
     }
 
     /// Calls `report` for each connection, with the server and its run.
-    pub(crate) fn tell_connected(&mut self, report: fn(&Url, Option<&str>)) {
+    #[doc(hidden)]
+    pub fn tell_connected(&mut self, report: fn(&Url, Option<&str>)) {
         self.servers.connected = Some(report);
     }
 
     /// The hashes, if the follower has ended at a ledger of another history.
-    pub(crate) fn foreign(&self) -> Option<&Foreign> {
+    #[doc(hidden)]
+    pub fn foreign(&self) -> Option<&Foreign> {
         self.servers.foreign.as_ref()
     }
 }
@@ -125,7 +129,8 @@ impl<F: FnMut(Notice<'_>)> Follower<F> {
     /// For ledgers that the caller can do without: one server that lacks them is enough to give up. With `only_stored`, so is one that
     /// does not have them yet, or is silent.
     #[cfg(feature = "ledger")]
-    pub(crate) fn fetch_only(&mut self, only_stored: bool) {
+    #[doc(hidden)]
+    pub fn fetch_only(&mut self, only_stored: bool) {
         (self.servers.one_round, self.servers.only_stored) = (true, only_stored);
         self.expect_bytes(0);
     }

@@ -17,7 +17,8 @@ use crate::wire::ledger::SEQUENCE_MAX;
 const CHECK: Duration = Duration::from_millis(100);
 
 /// Exports each complete batch when it is stored, until a signal or the end of the selection.
-pub(crate) fn follow(
+#[doc(hidden)]
+pub fn follow(
     reader: &mut Reader,
     mut watch: Watch,
     place: &Location,

@@ -133,7 +133,8 @@ pub fn place(
 }
 
 /// As [`place`]. The first ledger with a transaction must prove the passphrase.
-pub(crate) fn place_of_network(
+#[doc(hidden)]
+pub fn place_of_network(
     recorder: &mut Recorder,
     place: &Location,
     settings: ImportSettings,
@@ -158,7 +159,8 @@ pub fn stream(
 }
 
 /// As [`stream`]. The first ledger with a transaction must prove the passphrase.
-pub(crate) fn stream_of_network(
+#[doc(hidden)]
+pub fn stream_of_network(
     recorder: &mut Recorder,
     path: &Path,
     settings: ImportSettings,

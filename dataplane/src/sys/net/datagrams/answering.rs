@@ -12,13 +12,15 @@ use nix::sys::socket::{
 };
 
 /// A socket that blocks for a limited time.
-pub(crate) struct AnsweringSocket {
+#[doc(hidden)]
+pub struct AnsweringSocket {
     socket: UdpSocket,
     control: Vec<u8>,
 }
 
 /// Both ends of a request.
-pub(crate) struct Client {
+#[doc(hidden)]
+pub struct Client {
     address: SockaddrStorage,
     asked_ipv4: Option<libc::in_pktinfo>,
     asked_ipv6: Option<libc::in6_pktinfo>,
@@ -26,7 +28,8 @@ pub(crate) struct Client {
 
 impl AnsweringSocket {
     /// `wait`: the longest time that [`AnsweringSocket::receive`] takes.
-    pub(crate) fn bind(address: SocketAddr, wait: Duration) -> io::Result<AnsweringSocket> {
+    #[doc(hidden)]
+    pub fn bind(address: SocketAddr, wait: Duration) -> io::Result<AnsweringSocket> {
         let socket = UdpSocket::bind(address)?;
         socket.set_read_timeout(Some(wait))?;
         // A socket of IPv6 also receives IPv4.
@@ -37,12 +40,14 @@ impl AnsweringSocket {
         Ok(AnsweringSocket { socket, control: nix::cmsg_space!(libc::in_pktinfo, libc::in6_pktinfo) })
     }
 
-    pub(crate) fn address(&self) -> io::Result<SocketAddr> {
+    #[doc(hidden)]
+    pub fn address(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
 
     /// The length and the client of the next request; `None` if none has come in time.
-    pub(crate) fn receive(&mut self, bytes: &mut [u8]) -> Option<(usize, Client)> {
+    #[doc(hidden)]
+    pub fn receive(&mut self, bytes: &mut [u8]) -> Option<(usize, Client)> {
         let (descriptor, mut parts) = (self.socket.as_raw_fd(), [IoSliceMut::new(bytes)]);
         let control = Some(&mut self.control[..]);
         let request = recvmsg::<SockaddrStorage>(descriptor, &mut parts, control, MsgFlags::empty()).ok()?;
@@ -60,7 +65,8 @@ impl AnsweringSocket {
         Some((request.bytes, client))
     }
 
-    pub(crate) fn answer(&self, client: &Client, bytes: &[u8]) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn answer(&self, client: &Client, bytes: &[u8]) -> io::Result<()> {
         let ipv4 = client.asked_ipv4.as_ref().map(ControlMessage::Ipv4PacketInfo);
         let source = ipv4.or_else(|| client.asked_ipv6.as_ref().map(ControlMessage::Ipv6PacketInfo));
         let (descriptor, parts) = (self.socket.as_raw_fd(), [IoSlice::new(bytes)]);

@@ -12,13 +12,15 @@ use nix::sys::socket::{MsgFlags, recvmsg, setsockopt, sockopt};
 const ERRORS_MAX: usize = 64;
 
 /// A socket that never blocks. It has both families, if the host has IPv6.
-pub(crate) struct AskingSocket {
+#[doc(hidden)]
+pub struct AskingSocket {
     socket: UdpSocket,
     has_ipv6: bool,
 }
 
 impl AskingSocket {
-    pub(crate) fn open() -> io::Result<AskingSocket> {
+    #[doc(hidden)]
+    pub fn open() -> io::Result<AskingSocket> {
         let both = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
         let has_ipv6 = both.is_ok();
         let socket = both.or_else(|_| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)))?;
@@ -30,12 +32,14 @@ impl AskingSocket {
         Ok(AskingSocket { socket, has_ipv6 })
     }
 
-    pub(crate) fn descriptor(&self) -> RawFd {
+    #[doc(hidden)]
+    pub fn descriptor(&self) -> RawFd {
         self.socket.as_raw_fd()
     }
 
     /// Sends one datagram. The error can be that of an earlier one; then this one is not sent either.
-    pub(crate) fn send(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn send(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
         let to = match to {
             SocketAddr::V4(v4) if self.has_ipv6 => SocketAddr::from((v4.ip().to_ipv6_mapped(), v4.port())),
             other => other,
@@ -44,7 +48,8 @@ impl AskingSocket {
     }
 
     /// The length and the sender of the next datagram, if one waits. An error belongs to a datagram that was sent.
-    pub(crate) fn receive(&self, bytes: &mut [u8]) -> io::Result<Option<(usize, SocketAddr)>> {
+    #[doc(hidden)]
+    pub fn receive(&self, bytes: &mut [u8]) -> io::Result<Option<(usize, SocketAddr)>> {
         match self.socket.recv_from(bytes) {
             Ok((length, from)) => Ok(Some((length, SocketAddr::new(from.ip().to_canonical(), from.port())))),
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => Ok(None),

@@ -7,5 +7,7 @@ mod answering;
 mod asking;
 
 #[cfg(feature = "cli")]
-pub(crate) use answering::AnsweringSocket;
-pub(crate) use asking::AskingSocket;
+#[doc(hidden)]
+pub use answering::AnsweringSocket;
+#[doc(hidden)]
+pub use asking::AskingSocket;

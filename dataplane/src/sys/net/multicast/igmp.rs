@@ -30,7 +30,8 @@ pub(crate) type Membership = (Ipv4Addr, Option<Ipv4Addr>);
 
 /// Sends reports. Only opening it needs CAP_NET_RAW.
 #[derive(Debug)]
-pub(crate) struct Announcer {
+#[doc(hidden)]
+pub struct Announcer {
     fd: OwnedFd,
 }
 

@@ -27,7 +27,8 @@ pub(crate) type Membership = (Ipv6Addr, Option<Ipv6Addr>);
 
 /// Sends reports. Only opening it needs CAP_NET_RAW.
 #[derive(Debug)]
-pub(crate) struct Announcer {
+#[doc(hidden)]
+pub struct Announcer {
     fd: OwnedFd,
 }
 

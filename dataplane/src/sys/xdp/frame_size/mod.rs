@@ -15,7 +15,8 @@ pub const SINGLE_BUFFER_MTU_MAX: u32 = 3498;
 /// The first kernel with AF_XDP sockets for frames of several buffers.
 const MULTI_BUFFER_KERNEL: Release = (6, 6);
 /// Ethernet's usual MTU. Every driver with XDP accepts it.
-pub(crate) const USUAL_MTU: u32 = 1500;
+#[doc(hidden)]
+pub const USUAL_MTU: u32 = 1500;
 /// The longest frame in a chunk of 2,048 bytes, if the driver rounds down.
 const ROUNDED_DOWN_BYTES: u32 = 1024;
 /// Chunk sizes that a UMEM may have on 4 KiB pages (aligned mode, powers of two).
@@ -25,7 +26,8 @@ pub const FRAME_BUFFERS_MAX: u32 = 18;
 
 /// Longest frame for a chunk of `chunk_bytes`. The kernel also counts the timestamp that the XDP program puts before the
 /// frame (`xsk_rcv_check`, net/xdp/xsk.c).
-pub(crate) const fn frame_bytes_max(chunk_bytes: u32) -> u32 {
+#[doc(hidden)]
+pub const fn frame_bytes_max(chunk_bytes: u32) -> u32 {
     chunk_bytes - CHUNK_HEADROOM_BYTES - METADATA_BYTES as u32
 }
 
@@ -43,7 +45,8 @@ pub struct FrameChoice {
 /// The settings that the choice depends on. The default leaves everything open.
 #[derive(Clone, Copy, Debug, Default)]
 #[cfg_attr(not(feature = "cli"), allow(dead_code))]
-pub(crate) struct FrameRequest {
+#[doc(hidden)]
+pub struct FrameRequest {
     pub frame_bytes: Option<u32>,
     pub multi_buffer: Option<bool>,
     /// The sockets are bound in copy mode, so the driver never sees a chunk.
@@ -55,7 +58,8 @@ pub(crate) struct FrameRequest {
 
 /// Why an interface would lose frames with these settings, or could not start.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct FrameRefusal {
+#[doc(hidden)]
+pub struct FrameRefusal {
     pub why: String,
     pub remedy: FrameRemedy,
     chunk_bytes: u32,
@@ -64,7 +68,8 @@ pub(crate) struct FrameRefusal {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum FrameRemedy {
+#[doc(hidden)]
+pub enum FrameRemedy {
     LowerMtu(u32),
     /// A change of the configuration.
     Set(&'static str),
@@ -93,7 +98,8 @@ impl FrameRefusal {
 }
 
 /// The largest MTU at which `driver` runs the program and gives each frame in one buffer. The usual MTU for an unknown driver.
-pub(crate) fn working_mtu(driver: &str) -> u32 {
+#[doc(hidden)]
+pub fn working_mtu(driver: &str) -> u32 {
     note_of(driver).map_or(USUAL_MTU, |note| note.single_buffer_mtu_max.min(SINGLE_BUFFER_MTU_MAX))
 }
 

@@ -306,7 +306,8 @@ impl XskQueue {
 
     /// Returns frames to the pool. They reach the fill ring with the next [`XskQueue::refill`].
     #[inline]
-    pub(crate) fn recycle_all(&mut self, tokens: impl IntoIterator<Item = FrameToken>) {
+    #[doc(hidden)]
+    pub fn recycle_all(&mut self, tokens: impl IntoIterator<Item = FrameToken>) {
         let XskSettings { area, frame_count, jumbo_slots, .. } = self.settings;
         for token in tokens {
             assert!(token.area == area, "a token of another area returned");

@@ -19,7 +19,8 @@ const SESSION_BYTES: usize = 10;
 /// Fields of a channel, or of a session.
 const PARTS_MAX: usize = 4;
 /// Most bytes after the last message: CTA fills a packet up to an even length, and no known feed to more than eight bytes.
-pub(crate) const FILL_BYTES_MAX: usize = 7;
+#[doc(hidden)]
+pub const FILL_BYTES_MAX: usize = 7;
 /// The longest payload that [`Plan::parse`] pads: fields are read eight bytes at a time.
 const PADDED_BYTES: usize = REACH_MAX + 8;
 
@@ -40,7 +41,8 @@ pub struct Plan {
     sequence: Field,
     /// The bits above those of `sequence`, and by how many bits they are shifted up.
     sequence_high: Option<(Field, u32)>,
-    pub(crate) count: Option<Field>,
+    #[doc(hidden)]
+    pub count: Option<Field>,
     pub(crate) channel: Vec<Field>,
     session: Session,
     pub(crate) time: Option<Time>,
@@ -53,7 +55,8 @@ pub struct Plan {
     reset_next: Option<Field>,
     pub(crate) skip: Option<Test>,
     /// The test of `zlib` or of `lz4`.
-    pub(crate) compressed: Option<Test>,
+    #[doc(hidden)]
+    pub compressed: Option<Test>,
     pub(crate) message_count: Option<Field>,
     /// How to split the block into messages that each have a number.
     pub(crate) numbered: Option<MessageLength>,

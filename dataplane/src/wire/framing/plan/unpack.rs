@@ -13,14 +13,16 @@ const LZ4_RATIO_MAX: usize = 255;
 impl Plan {
     /// Whether the header at the start of `payload` marks its packet as compressed.
     #[cfg(feature = "capture")]
-    pub(crate) fn is_compressed(&self, payload: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn is_compressed(&self, payload: &[u8]) -> bool {
         self.compressed.is_some_and(|test| test.finds(payload))
     }
 
     /// Replaces `out` with the messages of a compressed block, and returns their number.
     ///
     /// `None` if the framing has no compression, the block is damaged or too large, or the result is not complete messages.
-    pub(crate) fn unpack(&self, block: &[u8], out: &mut Vec<u8>) -> Option<u32> {
+    #[doc(hidden)]
+    pub fn unpack(&self, block: &[u8], out: &mut Vec<u8>) -> Option<u32> {
         out.clear();
         if self.form.zlib.is_some() {
             flate2::bufread::ZlibDecoder::new(block).take(UNPACKED_BYTES_MAX as u64 + 1).read_to_end(out).ok()?;
