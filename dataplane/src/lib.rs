@@ -1,13 +1,17 @@
 //! sluice: capture of market data, rings in shared memory, and ledger streams, on Linux.
 //!
 //! The library has these modules: `capture`, `feed`, `history`, `ledger`, `ring` and `store`. The other modules are for the program `sluice`.
-//! Only `sys` calls the kernel. Only `sys` and `sync` have unsafe code. `cargo xtask tidy` checks this, and which module may use which.
+//! Most of them are in internal crates. This crate exports them, and has the program.
+#![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // A library for one job does not use all of the shared modules.
 #![cfg_attr(not(feature = "cli"), allow(dead_code))]
 
 #[cfg(feature = "ledger")]
 mod access;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod appliance;
 #[cfg(feature = "capture")]
 pub mod capture;
 #[cfg(feature = "cli")]
@@ -16,6 +20,9 @@ pub mod cli;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub mod config;
+#[cfg(any(feature = "ledger", feature = "store"))]
+#[doc(hidden)]
+pub mod disk;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod doctor;
@@ -27,7 +34,7 @@ pub mod history;
 pub mod ledger;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
-pub mod log;
+pub mod metrics;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod needs;
@@ -41,34 +48,25 @@ pub mod store;
 #[cfg(any(feature = "ring", feature = "runtime"))]
 #[doc(hidden)]
 pub mod sync;
-#[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
-#[doc(hidden)]
-pub mod sys;
 #[cfg(feature = "tables")]
 mod tables;
-pub mod units;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub mod values;
+
+#[cfg(feature = "runtime")]
+use sluice_base::log;
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use sluice_base::measure;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 #[doc(hidden)]
-pub mod wire;
-
-#[cfg(feature = "cli")]
+pub use sluice_base::sys;
+#[doc(inline)]
+pub use sluice_base::units;
+#[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 #[doc(hidden)]
-pub mod appliance;
-#[cfg(any(feature = "ledger", feature = "store"))]
-#[doc(hidden)]
-pub mod disk;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub mod measure;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub mod metrics;
-#[cfg(test)]
-#[path = "../tests/support/skipped.rs"]
-mod skipped;
+pub use sluice_base::wire;
 
 /// Compiles the examples of the manual.
 #[cfg(all(doctest, feature = "appliance"))]

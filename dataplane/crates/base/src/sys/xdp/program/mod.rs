@@ -35,7 +35,7 @@ use self::native::NativeRefusal;
 use crate::sys::net::interface::{Interface, XdpAttached};
 
 /// The object that `cargo xtask bpf` built, as `bpf/sluice.bpf.toml` names it.
-pub const OBJECT: &[u8] = include_bytes!("../../../../../bpf/sluice.bpf.o");
+pub const OBJECT: &[u8] = include_bytes!("../../../../../../../bpf/sluice.bpf.o");
 
 /// Verdict "leave the frame to the kernel" (`XDP_PASS`, linux/bpf.h).
 pub const XDP_PASS: u32 = 2;

@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_every_row() {
-        let page = include_str!("../../../../docs/operating/doctor.md");
+        let page = include_str!("../../../../../../docs/operating/doctor.md");
         for row in &DRIVERS {
             let (name, mtu) = (row.note.name, working_mtu(row.note.name));
             let safe = DriverFacts { name: name.into(), ..DriverFacts::default() }.is_safe_with_small_chunks();

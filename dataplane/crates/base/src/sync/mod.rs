@@ -19,6 +19,8 @@ pub mod wakeup;
 #[cfg(feature = "ring")]
 pub mod word;
 
+#[cfg(feature = "ring")]
 mod old_paths;
+#[cfg(feature = "ring")]
 #[doc(hidden)]
 pub use old_paths::*;
