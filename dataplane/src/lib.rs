@@ -7,8 +7,6 @@
 // A library for one job does not use all of the shared modules.
 #![cfg_attr(not(feature = "cli"), allow(dead_code))]
 
-#[cfg(feature = "ledger")]
-mod access;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod appliance;
@@ -17,12 +15,6 @@ pub mod capture;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub mod config;
-#[cfg(any(feature = "ledger", feature = "store"))]
-#[doc(hidden)]
-pub mod disk;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod doctor;
@@ -32,17 +24,11 @@ pub mod feed;
 pub mod history;
 #[cfg(feature = "ledger-client")]
 pub mod ledger;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub mod metrics;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod needs;
 #[cfg(feature = "ring")]
 pub mod ring;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub mod runtime;
 #[cfg(feature = "store")]
 pub mod store;
 #[cfg(any(feature = "ring", feature = "runtime"))]
@@ -50,9 +36,6 @@ pub mod store;
 pub mod sync;
 #[cfg(feature = "tables")]
 mod tables;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub mod values;
 
 #[cfg(feature = "runtime")]
 use sluice_base::log;
@@ -67,6 +50,23 @@ pub use sluice_base::units;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 #[doc(hidden)]
 pub use sluice_base::wire;
+#[cfg(feature = "ledger")]
+use sluice_runtime::access;
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use sluice_runtime::config;
+#[cfg(any(feature = "ledger", feature = "store"))]
+#[doc(hidden)]
+pub use sluice_runtime::disk;
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use sluice_runtime::metrics;
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use sluice_runtime::runtime;
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use sluice_runtime::values;
 
 /// Compiles the examples of the manual.
 #[cfg(all(doctest, feature = "appliance"))]

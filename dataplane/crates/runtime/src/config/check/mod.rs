@@ -448,7 +448,7 @@ mod tests {
 
     #[test]
     fn the_annotated_file_equals_the_defaults() {
-        let annotated = parse(include_str!("../../../../config/default.toml")).expect("parses");
+        let annotated = parse(include_str!("../../../../../../config/default.toml")).expect("parses");
         let bare = GOOD.replace("path = \"/tmp/x\"", "path = \"/var/lib/sluice/main\"").to_string();
         let mut bare = parse(&bare).expect("parses");
         bare.feeds[0].sides[0].source = SourceKind::AfXdp;
@@ -466,12 +466,12 @@ mod tests {
         for line in text.lines().filter(|line| line.contains('=')) {
             let key = line.split('=').next().unwrap_or("").trim();
             assert!(
-                include_str!("../../../../config/default.toml").contains(&format!("{key} = ")),
+                include_str!("../../../../../../config/default.toml").contains(&format!("{key} = ")),
                 "{key} is not in the annotated file"
             );
         }
         assert_eq!(check(&annotated), []);
-        assert_eq!(check(&parse(include_str!("../../../../config/demo.toml")).expect("parses")), []);
+        assert_eq!(check(&parse(include_str!("../../../../../../config/demo.toml")).expect("parses")), []);
     }
 
     /// The ring's sections of the annotated file; what has no default is as written there.

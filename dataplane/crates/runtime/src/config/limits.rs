@@ -292,7 +292,7 @@ mod tests {
 
     /// The findings about this key with this value in the annotated file.
     fn findings(limit: &Limit, value: Value) -> Vec<String> {
-        let mut file: toml::Table = include_str!("../../../config/default.toml").parse().expect("parses");
+        let mut file: toml::Table = include_str!("../../../../../config/default.toml").parse().expect("parses");
         let mut table = &mut file;
         for part in limit.section.split('.') {
             let next = table.get_mut(part).unwrap_or_else(|| panic!("no section {}", limit.section));

@@ -260,7 +260,7 @@ fn every_key_is_in_the_annotated_file() {
         tokens: Some("p".into()),
         ..crate::config::LedgerServe::new("c")
     };
-    let file = include_str!("../../../../../config/default.toml");
+    let file = include_str!("../../../../../../../config/default.toml");
     let section = file.split_once("[ledger.serve]").expect("the section").1;
     let section = section.split_once("\n[control]").expect("the next section").0;
     for line in toml::to_string(&serve).expect("prints").lines() {

@@ -435,6 +435,6 @@ listen = "here"
 
     #[test]
     fn what_is_right_has_none() {
-        assert_eq!(reported(include_str!("../../../../config/default.toml")), Vec::<String>::new());
+        assert_eq!(reported(include_str!("../../../../../../config/default.toml")), Vec::<String>::new());
     }
 }
