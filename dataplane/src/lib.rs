@@ -18,8 +18,6 @@ pub mod cli;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod doctor;
-#[cfg(feature = "capture")]
-pub mod feed;
 #[cfg(all(feature = "ring", feature = "store"))]
 pub mod history;
 #[cfg(feature = "ledger-client")]
@@ -50,6 +48,9 @@ pub use sluice_base::units;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 #[doc(hidden)]
 pub use sluice_base::wire;
+#[cfg(feature = "capture")]
+#[doc(inline)]
+pub use sluice_feed::feed;
 #[cfg(feature = "ledger")]
 use sluice_runtime::access;
 #[cfg(feature = "runtime")]

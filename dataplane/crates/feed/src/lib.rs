@@ -1,0 +1,10 @@
+//! An internal crate of `sluice`: gap detection and A/B arbitration.
+//!
+//! Programs use the crate `sluice`. Only its paths stay the same between releases.
+#![forbid(unsafe_code)]
+// A library for one job does not use all of the shared code.
+#![cfg_attr(not(feature = "cli"), allow(dead_code))]
+
+pub mod feed;
+
+use sluice_base::{measure, units, wire};
