@@ -20,8 +20,6 @@ pub mod cli;
 pub mod doctor;
 #[cfg(all(feature = "ring", feature = "store"))]
 pub mod history;
-#[cfg(feature = "ledger-client")]
-pub mod ledger;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod needs;
@@ -51,6 +49,9 @@ pub use sluice_base::wire;
 #[cfg(feature = "capture")]
 #[doc(inline)]
 pub use sluice_feed::feed;
+#[cfg(feature = "ledger-client")]
+#[doc(inline)]
+pub use sluice_ledger::ledger;
 #[cfg(feature = "ledger")]
 use sluice_runtime::access;
 #[cfg(feature = "runtime")]

@@ -29,6 +29,7 @@ pub enum EventError {
 /// Store the id of each event together with its result. After a restart, [`Events::after`] continues with the next event.
 ///
 /// ```no_run
+/// # use sluice_ledger as sluice;
 /// use sluice::ledger::client::follow::{FollowSettings, Follower};
 /// use sluice::ledger::client::query::Range;
 /// use sluice::ledger::{EventFilter, EventId, Events};
@@ -45,6 +46,7 @@ pub enum EventError {
 /// A filter and an id also work without a stream:
 ///
 /// ```
+/// # use sluice_ledger as sluice;
 /// use sluice::ledger::{EventFilter, EventId};
 ///
 /// assert_eq!("0270982328656863232-0000000000".parse::<EventId>()?.ledger(), 63_092_990);

@@ -1,0 +1,14 @@
+//! An internal crate of `sluice`: the server, client and archive of ledger streams.
+//!
+//! Programs use the crate `sluice`. Only its paths stay the same between releases.
+#![forbid(unsafe_code)]
+// A library for one job does not use all of the shared code.
+#![cfg_attr(not(feature = "cli"), allow(dead_code))]
+
+pub mod ledger;
+
+#[cfg(feature = "ledger")]
+use sluice_base::{log, measure, sync};
+use sluice_base::{sys, units, wire};
+#[cfg(feature = "ledger")]
+use sluice_runtime::{access, config, disk, metrics, runtime};
