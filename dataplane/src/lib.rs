@@ -23,8 +23,6 @@ pub mod history;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod needs;
-#[cfg(feature = "ring")]
-pub mod ring;
 #[cfg(feature = "store")]
 pub mod store;
 #[cfg(any(feature = "ring", feature = "runtime"))]
@@ -52,6 +50,9 @@ pub use sluice_feed::feed;
 #[cfg(feature = "ledger-client")]
 #[doc(inline)]
 pub use sluice_ledger::ledger;
+#[cfg(feature = "ring")]
+#[doc(inline)]
+pub use sluice_ring::ring;
 #[cfg(feature = "ledger")]
 use sluice_runtime::access;
 #[cfg(feature = "runtime")]

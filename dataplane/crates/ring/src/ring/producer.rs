@@ -27,6 +27,7 @@ impl<T: FromBytes + IntoBytes + Immutable + 'static> Record for T {}
 /// across two lines. To check it when compiling:
 ///
 /// ```
+/// # use sluice_ring as sluice;
 /// const _: () = assert!(sluice::ring::fills_lines::<[u64; 7]>(), "a record of 56 bytes takes one line");
 /// ```
 pub const fn fills_lines<T: Record>() -> bool {
