@@ -23,8 +23,6 @@ pub mod history;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod needs;
-#[cfg(feature = "store")]
-pub mod store;
 #[cfg(any(feature = "ring", feature = "runtime"))]
 #[doc(hidden)]
 pub mod sync;
@@ -70,6 +68,9 @@ pub use sluice_runtime::runtime;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub use sluice_runtime::values;
+#[cfg(feature = "store")]
+#[doc(inline)]
+pub use sluice_store::store;
 
 /// Compiles the examples of the manual.
 #[cfg(all(doctest, feature = "appliance"))]

@@ -22,6 +22,7 @@ pub(super) mod whole;
 /// Records come in the order of their arrival. The parts of a store are merged by capture time, and each stream keeps its order.
 ///
 /// ```
+/// # use sluice_store as sluice;
 /// use sluice::store::{Answer, QueryResult, RecordMeta, Selection, SyncSettings, SyncStore};
 /// use sluice::units::{Side, StreamId};
 ///

@@ -1,0 +1,15 @@
+//! An internal crate of `sluice`: the store of captured messages.
+//!
+//! Programs use the crate `sluice`. Only its paths stay the same between releases.
+#![forbid(unsafe_code)]
+// A library for one job does not use all of the shared code.
+#![cfg_attr(not(feature = "cli"), allow(dead_code))]
+
+pub mod store;
+
+#[doc(hidden)] // For the examples.
+pub use sluice_base::units;
+use sluice_base::{log, sync, sys, wire};
+#[cfg(feature = "capture")]
+use sluice_feed::feed;
+use sluice_runtime::{config, disk, metrics, runtime};
