@@ -10,8 +10,6 @@
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod appliance;
-#[cfg(feature = "capture")]
-pub mod capture;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod cli;
@@ -30,8 +28,6 @@ pub mod sync;
 mod tables;
 
 #[cfg(feature = "runtime")]
-use sluice_base::log;
-#[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub use sluice_base::measure;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
@@ -42,6 +38,9 @@ pub use sluice_base::units;
 #[cfg(any(feature = "ring", feature = "runtime", feature = "ledger-client"))]
 #[doc(hidden)]
 pub use sluice_base::wire;
+#[cfg(feature = "capture")]
+#[doc(inline)]
+pub use sluice_capture::capture;
 #[cfg(feature = "capture")]
 #[doc(inline)]
 pub use sluice_feed::feed;
