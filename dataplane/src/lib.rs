@@ -4,8 +4,6 @@
 //! Most of them are in internal crates. This crate exports them, and has the program.
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
-// A library for one job does not use all of the shared modules.
-#![cfg_attr(not(feature = "cli"), allow(dead_code))]
 
 #[cfg(feature = "cli")]
 #[doc(hidden)]
@@ -16,16 +14,12 @@ pub mod cli;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod doctor;
-#[cfg(all(feature = "ring", feature = "store"))]
-pub mod history;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod needs;
 #[cfg(any(feature = "ring", feature = "runtime"))]
 #[doc(hidden)]
 pub mod sync;
-#[cfg(feature = "tables")]
-mod tables;
 
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
@@ -44,13 +38,18 @@ pub use sluice_capture::capture;
 #[cfg(feature = "capture")]
 #[doc(inline)]
 pub use sluice_feed::feed;
+#[cfg(all(feature = "ring", feature = "store"))]
+#[doc(inline)]
+pub use sluice_history::history;
+#[cfg(feature = "cli")]
+use sluice_history::tables;
 #[cfg(feature = "ledger-client")]
 #[doc(inline)]
 pub use sluice_ledger::ledger;
 #[cfg(feature = "ring")]
 #[doc(inline)]
 pub use sluice_ring::ring;
-#[cfg(feature = "ledger")]
+#[cfg(feature = "cli")]
 use sluice_runtime::access;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]

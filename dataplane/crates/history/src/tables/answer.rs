@@ -22,6 +22,7 @@ const STEP_RECORDS: u64 = 1 << 20;
 /// The messages of one type in a store, as rows. They are complete if [`TableAnswer::step`] returns no damage and no error.
 ///
 /// ```
+/// # use sluice_history as sluice;
 /// use sluice::store::{RecordMeta, Selection, SyncSettings, SyncStore};
 /// use sluice::history::{Schemas, TableAnswer, Value};
 /// use sluice::units::{Side, StreamId};

@@ -23,6 +23,7 @@ struct Prepared {
 /// Decodes one record at a time, with the columns of the tables.
 ///
 /// ```
+/// # use sluice_history as sluice;
 /// use sluice::history::{Decoder, Schemas, Value};
 ///
 /// // The example of a trade in IEX's specification of TOPS 1.6.

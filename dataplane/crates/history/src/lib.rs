@@ -1,0 +1,27 @@
+//! An internal crate of `sluice`: the history reader and typed tables.
+//!
+//! Programs use the crate `sluice`. Only its paths stay the same between releases.
+#![forbid(unsafe_code)]
+// A library for one job does not use all of the shared code.
+#![cfg_attr(not(feature = "cli"), allow(dead_code))]
+
+#[cfg(feature = "ring")]
+pub mod history;
+#[cfg(feature = "tables")]
+#[doc(hidden)]
+pub mod tables;
+
+#[doc(hidden)] // For the examples.
+pub use sluice_base::units;
+#[cfg(feature = "ring")]
+use sluice_base::{sys, wire};
+#[cfg(feature = "cli")]
+use sluice_feed::feed;
+#[cfg(feature = "ring")]
+use sluice_ring::ring;
+#[cfg(feature = "tables")]
+use sluice_runtime::values;
+#[cfg(all(feature = "cli", feature = "parquet"))]
+use sluice_runtime::{config, disk};
+#[doc(hidden)] // For the examples.
+pub use sluice_store::store;
