@@ -3,6 +3,7 @@
 pub mod deep;
 pub mod deny;
 pub mod engines;
+pub mod lint;
 pub mod net;
 pub mod page;
 pub mod released;

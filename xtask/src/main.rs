@@ -48,12 +48,14 @@ enum Task {
     Demo(demo::Args),
     /// Run all tests that need no root and no packages besides those for the build.
     Test(test::Args),
+    /// Check the format, the lints, and the rules of tidy.
+    Lint(checks::steps::Args),
     /// Check that the library and the program offer all that the releases offered. Needs the history in git.
     Released(checks::released::Args),
     /// Run the other tests: virtual networks, installation on Debian, a real NIC driver, status page in a browser,
     /// dependencies, benchmarks. Needs root.
     Verify(verify::Args),
-    /// Check the rules that the compiler does not check: module borders, unsafe code, sizes, links, old phrases, generated pages.
+    /// Check the rules that the compiler does not check: pure files, kernel calls, circles, sizes, links, generated pages.
     Tidy(tidy::Args),
     /// Run the simulations in release mode: all, or those with NAME in their name.
     Sim(sim::Args),
@@ -97,6 +99,7 @@ fn main() -> ExitCode {
         Task::Bpf { check } => bpf::run(check),
         Task::Demo(args) => demo::run(args),
         Task::Test(args) => test::run(args),
+        Task::Lint(args) => checks::lint::run(args),
         Task::Released(args) => checks::released::run(args),
         Task::Verify(args) => verify::run(args),
         Task::Tidy(args) => tidy::run(args),

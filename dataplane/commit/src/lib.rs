@@ -9,7 +9,8 @@ use std::process::Command;
 use proc_macro::TokenStream;
 
 /// The sources of the program, from the project's root. After a change in them cargo builds `main.rs` again.
-const SOURCES: [&str; 5] = ["Cargo.lock", "Cargo.toml", "bpf/sluice.bpf.o", "dataplane/Cargo.toml", "dataplane/src"];
+const SOURCES: [&str; 6] =
+    ["Cargo.lock", "Cargo.toml", "bpf/sluice.bpf.o", "dataplane/Cargo.toml", "dataplane/crates", "dataplane/src"];
 
 /// The version of the calling package with its commit, as a `&'static str`: `1.2.3 (commit 0a1b2c3d)`.
 #[proc_macro]

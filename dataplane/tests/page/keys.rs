@@ -14,13 +14,13 @@ use crate::support::status_keys;
 
 /// The files below `src` that read a status, except those of `metrics/overview`.
 const READERS: [&str; 7] = [
-    "metrics/tables.rs",
-    "metrics/text.rs",
-    "metrics/rates.rs",
-    "cli/stat.rs",
-    "cli/run.rs",
-    "cli/top/view.rs",
-    "appliance/run_end.rs",
+    "crates/runtime/src/metrics/tables.rs",
+    "crates/runtime/src/metrics/text.rs",
+    "crates/runtime/src/metrics/rates.rs",
+    "src/cli/stat.rs",
+    "src/cli/run.rs",
+    "src/cli/top/view.rs",
+    "src/appliance/run_end.rs",
 ];
 
 fn key_in(literal: &str) -> Option<&str> {
@@ -92,8 +92,8 @@ fn every_key_that_a_text_reads_is_in_a_real_status() {
     status_keys::collect(&status, &mut real);
     status_keys::collect(&status_of_a_relay(), &mut real);
 
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let overview = std::fs::read_dir(source.join("metrics/overview")).expect("a folder");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let overview = std::fs::read_dir(source.join("crates/runtime/src/metrics/overview")).expect("a folder");
     let overview = overview.map(|entry| entry.expect("a file").path()).filter(|file| !file.ends_with("tests.rs"));
     let files: Vec<PathBuf> = READERS.iter().map(|file| source.join(file)).chain(overview).collect();
     let mut unknown = Vec::new();

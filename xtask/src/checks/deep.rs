@@ -63,7 +63,16 @@ pub fn run(args: Args) -> Result<(), String> {
 }
 
 fn loom(_: &Args) -> Result<String, String> {
-    let mut cargo = shell::cargo(&["test", "--release", "-p", "sluice", "--lib", "--", "::model::"]);
+    let mut cargo = shell::cargo(&[
+        "test",
+        "--release",
+        "-p",
+        "sluice-base",
+        "--features=ring,runtime",
+        "--lib",
+        "--",
+        "::model::",
+    ]);
     // A separate folder, because this flag builds every crate again.
     cargo.env("RUSTFLAGS", "--cfg loom").env("CARGO_TARGET_DIR", shell::root().join("target/loom"));
     cargo.env("LOOM_MAX_PREEMPTIONS", "3");
@@ -78,9 +87,21 @@ fn miri(_: &Args) -> Result<String, String> {
     )?;
     // Miri runs no C code, so only the parts without system calls. There, the ring's memory is on the heap.
     let mut cargo = shell::command("cargo");
-    cargo.args(["+nightly", "miri", "test", "-p", "sluice", "--lib", "--", "units::", "sync::", "wire::", "feed::"]);
-    cargo.args(["ring::raw::", "sys::shm::tests::rows_are_found_with_a_mask"]);
-    cargo.args(["sys::shm::tests::nothing_outside_is_given_out"]);
+    cargo.args([
+        "+nightly",
+        "miri",
+        "test",
+        "--all-features",
+        "-p",
+        "sluice-base",
+        "-p",
+        "sluice-feed",
+        "-p",
+        "sluice-ring",
+    ]);
+    cargo.args(["--lib", "--", "units::", "sync::", "wire::", "feed::"]);
+    cargo.args(["ring::raw::", "sys::shared_memory::tests::rows_are_found_with_a_mask"]);
+    cargo.args(["sys::shared_memory::tests::nothing_outside_is_given_out"]);
     cargo.env_remove("RUSTUP_TOOLCHAIN").env("CARGO_TARGET_DIR", shell::root().join("target/miri"));
     cargo.env("MIRIFLAGS", "-Zmiri-disable-isolation").env("PROPTEST_CASES", "8");
     tests(&mut cargo)

@@ -2,6 +2,7 @@
 //!
 //! The two programs that compare are not in the repository, so `cargo xtask test` does not run this.
 
+mod joined;
 mod public;
 mod rustdoc;
 

@@ -17,14 +17,15 @@ pub struct Args {
     seed: Option<u64>,
 }
 
-/// This simulation needs private items, so it is among the library's own tests. It runs only by its complete name.
+/// This simulation needs private items, so it is among the unit tests of `sluice-ledger`. It runs only by its complete name.
 pub const CHAIN: &str = "ledger_chain";
 
 /// The command for the simulations in `tests/sim`, or for [`CHAIN`].
 pub fn cargo(is_chain: bool) -> Command {
-    let target: &[&str] = if is_chain { &["--lib"] } else { &["--test", "sim"] };
+    let target: &[&str] =
+        if is_chain { &["-p", "sluice-ledger", "--all-features", "--lib"] } else { &["-p", "sluice", "--test", "sim"] };
     // In release mode, because one day of packets takes minutes otherwise.
-    shell::cargo(&[&["test", "--release", "-p", "sluice"], target, &["--", "--nocapture"]].concat())
+    shell::cargo(&[&["test", "--release"], target, &["--", "--nocapture"]].concat())
 }
 
 pub fn run(args: Args) -> Result<(), String> {

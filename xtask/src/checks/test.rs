@@ -1,4 +1,4 @@
-//! `cargo xtask test`: runs all tests that need no root and no packages besides those for the build. Fast checks come first.
+//! `cargo xtask test`: runs all tests that need no root and no packages besides those for the build.
 
 use std::path::{Path, PathBuf};
 
@@ -6,9 +6,6 @@ use crate::checks::steps::{self, Steps, Tally, cargo_test};
 use crate::setup::{self, Group};
 use crate::shell;
 
-/// The arguments of cargo for the lints.
-pub const CLIPPY: [&str; 8] =
-    ["clippy", "--quiet", "--workspace", "--all-targets", "--all-features", "--", "-D", "warnings"];
 /// The arguments of `cargo test` for the integration tests.
 const INTEGRATION: [&str; 4] = ["-p", "sluice", "--test", "it"];
 /// The same for all tests of this command that can read the real data.
@@ -30,8 +27,7 @@ pub fn run(args: Args) -> Result<(), String> {
     let mut steps = Steps::begin();
     if let Some(list) = &args.only {
         steps.step("listed tests", |tally| only(tally, list));
-    } else if steps.step("setup", |_| setup::components().and_then(|()| setup::ensure(&[Group::Build]))) {
-        checks(&mut steps);
+    } else if steps.step("setup", |_| setup::ensure(&[Group::Build])) {
         // Without a build, each test would report the same error.
         if steps.step("build", |_| build()) {
             tests(&mut steps);
@@ -61,11 +57,6 @@ fn only(tally: &mut Tally, list: &Path) -> Result<(), String> {
     }
 }
 
-fn checks(steps: &mut Steps) {
-    steps.step("format", |_| shell::run(&mut shell::cargo(&["fmt", "--all", "--check"])));
-    steps.step("clippy", |_| shell::run(&mut shell::cargo(&CLIPPY)));
-}
-
 /// Builds all test programs at once, so that two compilers can run at the same time.
 fn build() -> Result<(), String> {
     let tests = ["--lib", "--bins", "--test", "it", "--test", "sim"];
@@ -73,7 +64,6 @@ fn build() -> Result<(), String> {
 }
 
 fn tests(steps: &mut Steps) {
-    steps.step("tidy", |_| crate::tidy::run(crate::tidy::Args::default()));
     steps.step("unit", |tally| cargo_test(tally, &["--workspace", "--lib", "--bins"], &[]));
     // Many integration tests wait for other processes. The simulations use the CPUs meanwhile.
     steps.both(

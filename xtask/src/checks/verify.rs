@@ -22,7 +22,7 @@ pub struct Args {
 
 pub fn run(args: Args) -> Result<(), String> {
     let mut steps = Steps::begin();
-    if steps.step("setup", |_| setup::ensure(setup::VERIFY)) {
+    if steps.step("setup", |_| setup::components().and_then(|()| setup::ensure(setup::VERIFY))) {
         let (root, python) = (crate::release::install::ahead(), crate::release::python::ahead());
         let built = steps.step("build", |_| build());
         // Wait for both threads, because they would take CPU time from the tests that count packets.

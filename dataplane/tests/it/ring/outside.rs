@@ -94,7 +94,8 @@ pub fn packages(folder: &Path, most: usize) -> Option<Vec<String>> {
 
 /// No build script of the packages calls make or a C compiler: none names the crates and programs that do.
 fn build_scripts_are_tame(folder: &Path, packages: &[String]) {
-    let text = output(cargo(folder).args(["metadata", "--offline", "--format-version", "1"]));
+    let text =
+        output(cargo(folder).args(["metadata", "--offline", "--format-version=1", "--filter-platform=host-tuple"]));
     let metadata: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     let mut scripts = 0;
     for package in metadata["packages"].as_array().expect("a list") {

@@ -1,4 +1,6 @@
-//! The number of public items: it may rise only together with a documented example.
+//! The number of public items that users see: it may rise only together with a documented example.
+//!
+//! Hidden items do not count, because the internal crates need them from each other.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -17,7 +19,7 @@ pub fn check(report: &str, released: &Path, now: &Path) -> Result<(), String> {
     let (all, documented) = (count("; all ")?, count(" not hidden ")?);
     println!("public items: {all}, of which {documented} are not hidden");
     let list = shell::read(&shell::root().join(LIST))?;
-    judge(&list, all, || Ok(&with_example(&read(now)?) - &with_example(&read(released)?)))
+    judge(&list, documented, || Ok(&with_example(&read(now)?) - &with_example(&read(released)?)))
 }
 
 fn count(report: &str, which: &str) -> Option<u64> {
@@ -47,7 +49,7 @@ fn judge(
     }
     match last.ok_or(format!("{LIST} has no number"))? {
         last if count > last => Err(format!(
-            "the public items rose from {last} to {count}: make the new ones pub(crate), or add an example and a line in {LIST}"
+            "the public items rose from {last} to {count}: make the new ones pub(crate) or hidden, or add an example and a line in {LIST}"
         )),
         last if count < last => Err(format!("the public items fell from {last} to {count}: add \"{count}\" to {LIST}")),
         _ => Ok(()),

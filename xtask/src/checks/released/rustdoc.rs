@@ -3,12 +3,14 @@
 //! It starts rustdoc itself, with the dependencies that clippy has checked. `cargo rustdoc` would build them again for two reasons:
 //! it chooses other features, and build scripts run again when `RUSTC_BOOTSTRAP` changes.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::checks::test::CLIPPY;
+use super::joined;
+use crate::checks::lint::CLIPPY;
 use crate::release::earlier::{self, FIRST, SECOND, THIRD};
 use crate::shell;
 
@@ -39,16 +41,18 @@ fn rustdoc(name: &str, root: &Path, dependencies: &[OsString]) -> Result<PathBuf
     rustdoc.args(["--edition=2024", "--crate-type=lib", "--crate-name=sluice", "--cap-lints=allow"]);
     rustdoc.args(["-Zunstable-options", "--output-format=json", "--document-hidden-items"]);
     rustdoc.args(features.map(|feature| format!("--cfg=feature=\"{feature}\""))).args(dependencies);
-    match rustdoc.arg(package.join("src/lib.rs")).arg("--out-dir").arg(&out).status() {
+    let library =
+        if package.join("crates").is_dir() { joined::write(&package, &out)? } else { package.join("src/lib.rs") };
+    match rustdoc.arg(library).arg("--out-dir").arg(&out).status() {
         Ok(status) if status.success() => Ok(out.join("sluice.json")),
         Ok(status) => Err(format!("rustdoc failed for the library of {name} ({status})")),
         Err(error) => Err(format!("cannot start rustdoc: {error}")),
     }
 }
 
-/// The flags that name today's dependencies of the library. The releases use no others.
+/// The flags that name what today's crates and their tests depend on. The releases use nothing else.
 fn dependencies() -> Result<Vec<OsString>, String> {
-    // After `cargo xtask test` this builds nothing. A lint fails it, but the dependencies come first.
+    // After `cargo xtask lint` this builds nothing. A lint fails it, but the dependencies come first.
     let mut clippy = shell::cargo(&CLIPPY[..1]);
     clippy.arg("--message-format=json").args(&CLIPPY[1..]).stderr(std::process::Stdio::inherit());
     let messages = clippy.output().map_err(|error| format!("cannot start cargo: {error}"))?.stdout;
@@ -57,13 +61,14 @@ fn dependencies() -> Result<Vec<OsString>, String> {
         shell::cargo(&["metadata", "--format-version=1", "--all-features", "--filter-platform=host-tuple"]);
     let metadata: Value =
         serde_json::from_str(&shell::output(&mut metadata)?).map_err(|error| format!("cargo metadata: {error}"))?;
-    let id = list(&metadata["packages"]).find(|package| package["name"] == "sluice").map(|package| &package["id"]);
-    let node = list(&metadata["resolve"]["nodes"]).find(|node| Some(&node["id"]) == id).ok_or("no package sluice")?;
-    let is_normal = |dependency: &&Value| list(&dependency["dep_kinds"]).any(|kind| kind["kind"].is_null());
+    let is_ours = |id: &Value| list(&metadata["workspace_members"]).any(|member| member == id);
+    let ours = list(&metadata["resolve"]["nodes"]).filter(|node| is_ours(&node["id"]));
+    let others = ours.flat_map(|node| list(&node["deps"])).filter(|dependency| !is_ours(&dependency["pkg"]));
+    let by_name: BTreeMap<&str, &Value> =
+        others.filter_map(|dependency| Some((dependency["name"].as_str()?, &dependency["pkg"]))).collect();
     let mut flags = Vec::new();
-    for dependency in list(&node["deps"]).filter(is_normal) {
-        let name = dependency["name"].as_str().unwrap_or_default();
-        let mut of_package = artifacts.iter().filter(|artifact| artifact["package_id"] == dependency["pkg"]);
+    for (name, id) in by_name {
+        let mut of_package = artifacts.iter().filter(|artifact| artifact["package_id"] == *id);
         let file = of_package.find_map(checked_file).ok_or(format!("clippy has not checked the dependency {name}"))?;
         if flags.is_empty() {
             flags.extend(["-L".into(), file.parent().unwrap_or(file).into()]);

@@ -15,16 +15,21 @@ const PAGES: [&str; 7] = [
     "deploy/README.md",
     "bench/README.md",
     "bench/nic/README.md",
-    "dataplane/src/tables/schema/iex.xml",
-    "dataplane/src/tables/schema/itch.xml",
+    "dataplane/crates/history/src/tables/schema/iex.xml",
+    "dataplane/crates/history/src/tables/schema/itch.xml",
 ];
 
 /// Folders that are packed completely: documents, benchmark records and example programs.
 const FOLDERS: [&str; 3] = ["docs", "bench/results", "examples"];
 
-/// Folders that the package has in another place, and their paths relative to the documents.
-const ELSEWHERE: [(&str, &str); 2] =
-    [("config", "../../sluice/config"), ("deploy/prometheus", "../../../sluice/prometheus")];
+/// Links to what the package has in another place.
+const ELSEWHERE: [(&str, &str); 4] = [
+    ("config", "../../sluice/config"),
+    ("deploy/prometheus", "../../../sluice/prometheus"),
+    // The paths of 0.2.0. dpkg does not replace a folder with a link (Debian Policy 6.6), so each file has one.
+    ("dataplane/src/tables/schema/iex.xml", "../../../crates/history/src/tables/schema/iex.xml"),
+    ("dataplane/src/tables/schema/itch.xml", "../../../crates/history/src/tables/schema/itch.xml"),
+];
 
 pub fn put(tree: &Tree) -> Result<(), String> {
     let root = shell::root();
