@@ -14,33 +14,20 @@ use sluice::sys::clock;
 use sluice::sys::net::interface::Interface;
 use sluice::sys::process::cpu;
 
+use crate::support::command::{captured, tied_in};
 use crate::support::frames::Udp;
 use crate::support::netns::Veth;
+use crate::support::wait::{BOUND, until};
 
 /// The group and port of every side; `feed generate` uses them too.
 pub const GROUP: Ipv4Addr = Ipv4Addr::new(239, 192, 0, 1);
 pub const PORT: u16 = 10_378;
-/// How long anything that must come may take: far above what it takes, so that only a defect runs into it.
-pub const PATIENCE: Duration = Duration::from_secs(20);
 /// Where the control server listens: each namespace has a loopback of its own.
 pub const CONTROL: &str = "127.0.0.1:9480";
 
-/// A program of ours; should this test be killed, it goes too.
-pub fn sluice(directory: &Path, args: &[&str]) -> Command {
-    sluice_at(env!("CARGO_BIN_EXE_sluice").as_ref(), directory, args)
-}
-
-/// The same for another build of the program.
-pub fn sluice_at(program: &Path, directory: &Path, args: &[&str]) -> Command {
-    let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL", "--"]).arg(program).args(args);
-    command.current_dir(directory).stdin(Stdio::null());
-    command
-}
-
 /// Runs a command of ours to its end.
 pub fn output(directory: &Path, args: &[&str]) -> Output {
-    sluice(directory, args).output().expect("setpriv (util-linux) is there")
+    tied_in(directory, args).output().expect("setpriv (util-linux) is there")
 }
 
 /// Runs a command that must end with 0; its standard output.
@@ -50,19 +37,6 @@ pub fn done(directory: &Path, args: &[&str]) -> String {
     let told = String::from_utf8_lossy(&done.stderr);
     assert!(done.status.success(), "sluice {}: {}: {told}", args.join(" "), done.status);
     String::from_utf8(done.stdout).expect("text")
-}
-
-/// Waits until `look` finds something.
-#[track_caller]
-pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let started = Instant::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(started.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
-        clock::sleep(Duration::from_millis(10));
-    }
 }
 
 /// A configuration with one feed and one store "main" in `store`: a side for each interface, further lines by section.
@@ -145,7 +119,7 @@ impl Run {
     /// The same with these variables in its environment, and no other of ours.
     #[track_caller]
     pub fn start_in(directory: &Path, config: &Config, variables: &[(&str, &str)]) -> Run {
-        let mut command = sluice(directory, &["run", config.write(directory), "--report", "report.json"]);
+        let mut command = tied_in(directory, &["run", config.write(directory), "--report", "report.json"]);
         command.env_remove("SLUICE_LOG").envs(variables.iter().copied());
         Run::spawn(directory, command)
     }
@@ -190,7 +164,7 @@ impl Run {
                 return status;
             }
             let told = serde_json::to_string_pretty(&status).expect("JSON");
-            assert!(started.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}: {told}");
+            assert!(started.elapsed() < BOUND, "not within {BOUND:?}: {what}: {told}");
             clock::sleep(Duration::from_millis(10));
         }
     }
@@ -425,8 +399,8 @@ pub struct Player(Child);
 impl Player {
     pub fn start(directory: &Path, file: &str, interface: &str, pace: &[&str]) -> Player {
         let args = [&["feed", "play", file, "--interface", interface, "--json"], pace].concat();
-        let mut command = sluice(directory, &args);
-        Player(command.stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn().expect("starts"))
+        let mut command = tied_in(directory, &args);
+        Player(command.stdout(Stdio::piped()).stderr(captured()).spawn().expect("starts"))
     }
 
     /// Waits for its end; frames sent.

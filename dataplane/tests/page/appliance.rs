@@ -9,7 +9,8 @@ use serde_json::Value;
 use sluice::cli::stat::get;
 use sluice::store::Reader;
 
-use crate::support::ring::mirrors::{Shm, Sluice, tcp_address, until};
+use crate::support::ring::mirrors::{Shm, Sluice, tcp_address};
+use crate::support::wait::until;
 
 /// A feed's name that would be a program where it is taken for markup.
 pub const NAME: &str = "<img src=x onerror=alert(1)>";

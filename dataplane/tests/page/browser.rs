@@ -9,8 +9,10 @@ use sluice::cli::stat::get;
 use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
 
 use super::appliance::{Appliance, NAME};
-use crate::support::ring::mirrors::{Shm, Sluice, Tick, serve, tcp_address, tick, until};
+use crate::support::command::captured;
+use crate::support::ring::mirrors::{Shm, Sluice, Tick, serve, tcp_address, tick};
 use crate::support::skip;
+use crate::support::wait::until;
 
 /// Where `cargo xtask setup` puts the script's packages.
 fn modules() -> PathBuf {
@@ -49,6 +51,7 @@ fn drive(chromium: PathBuf, part: &str, (url, process): (&str, u32), mut passed:
         .args([modules(), chromium])
         .args([part, url, &process.to_string(), NAME, env!("CARGO_TARGET_TMPDIR"), env!("CARGO_BIN_EXE_sluice")])
         .stdout(Stdio::piped())
+        .stderr(captured())
         .spawn()
         .expect("node runs");
     let lines = BufReader::new(node.stdout.take().expect("a pipe")).lines().map_while(Result::ok);

@@ -6,7 +6,8 @@ use std::process::{Command, Output};
 
 use sluice::metrics::health_sign::HealthReason;
 
-use crate::support::ring::mirrors::{Shm, Sluice, Source, serve, tcp_address, until};
+use crate::support::ring::mirrors::{Shm, Sluice, Source, serve, tcp_address};
+use crate::support::wait::until;
 
 /// The whole answer of one path.
 fn ask(control: &str, path: &str) -> Option<String> {

@@ -9,8 +9,9 @@ use serde_json::Value;
 use sluice::cli::stat::get;
 
 use super::appliance::Appliance;
-use crate::support::ring::mirrors::{Sluice, tcp_address, until};
+use crate::support::ring::mirrors::{Sluice, tcp_address};
 use crate::support::status_keys;
+use crate::support::wait::until;
 
 /// The files below `src` that read a status, except those of `metrics/overview`.
 const READERS: [&str; 7] = [

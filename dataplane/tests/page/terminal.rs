@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use super::appliance::Appliance;
-use crate::support::ring::mirrors::until;
 use crate::support::skip;
+use crate::support::wait::until;
 
 /// A tmux server with one window of 80 x 24; dropped, it ends.
 struct Terminal {

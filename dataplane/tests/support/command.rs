@@ -1,21 +1,63 @@
 //! Runs `sluice` like a user, and reads its output.
 
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
 /// The program of this build.
 pub const SLUICE: &str = env!("CARGO_BIN_EXE_sluice");
 
+/// Its command line, to run in `folder` with the default log filter.
+pub fn command_in(folder: &Path, args: &[&str]) -> Command {
+    let mut command = Command::new(SLUICE);
+    command.args(args).current_dir(folder).env_remove("SLUICE_LOG");
+    command
+}
+
+/// The same for a process that is killed when the thread that starts it ends.
+pub fn tied_in(folder: &Path, args: &[&str]) -> Command {
+    tied_program(SLUICE.as_ref(), folder, args)
+}
+
+/// As [`tied_in`], for another build of the program.
+pub fn tied_program(program: &Path, folder: &Path, args: &[&str]) -> Command {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL", "--"]).arg(program).args(args);
+    command.current_dir(folder).stdin(Stdio::null());
+    command
+}
+
 /// Runs it to its end.
 pub fn sluice(args: &[&str]) -> Output {
-    Command::new(SLUICE).args(args).output().expect("sluice starts")
+    sluice_in(Path::new("."), args)
 }
 
 /// Runs it to its end in `folder`.
 pub fn sluice_in(folder: &Path, args: &[&str]) -> Output {
-    Command::new(SLUICE).args(args).current_dir(folder).output().expect("sluice starts")
+    command_in(folder, args).output().expect("sluice starts")
+}
+
+/// The same with the words of `line`.
+pub fn sluice_line(folder: &Path, line: &str) -> Output {
+    sluice_in(folder, &line.split(' ').collect::<Vec<_>>())
+}
+
+/// Runs it to its end with this standard output.
+pub fn sluice_to(args: &[&str], out: impl Into<Stdio>) -> Output {
+    command_in(Path::new("."), args).stdout(out).output().expect("sluice starts")
+}
+
+/// An output for a child. Its lines become output of the test, which the harness shows only after a failure.
+pub fn captured() -> Stdio {
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    std::thread::spawn(move || {
+        for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
+            eprintln!("{}", text(&line));
+        }
+    });
+    writer.into()
 }
 
 /// One of its outputs.

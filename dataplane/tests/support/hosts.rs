@@ -12,6 +12,7 @@ use std::thread::JoinHandle;
 use nix::sched::{CloneFlags, setns, unshare};
 
 use super::netns::{can, ip};
+use crate::support::command::captured;
 
 /// One host.
 pub struct Host {
@@ -65,8 +66,9 @@ impl Host {
 
     /// Starts a process in the host, from the thread that holds the host: what dies with its parent (`setpriv
     /// --pdeathsig`) dies with that thread.
-    pub fn spawn(&self, command: Command) -> Child {
+    pub fn spawn(&self, mut command: Command) -> Child {
         let words = format!("{command:?}");
+        command.stderr(captured());
         let (answer, child) = channel();
         self.spawns.as_ref().expect("held").send((command, answer)).expect("the holder lives");
         child.recv().expect("the holder answers").unwrap_or_else(|error| panic!("{words}: {error}"))

@@ -15,6 +15,7 @@ pub mod pipeline;
 pub mod ring;
 pub mod skipped;
 pub mod status_keys;
+pub mod wait;
 
 use std::path::PathBuf;
 

@@ -30,6 +30,7 @@ use sluice::wire::packet::{self, LinkType};
 use crate::support::feed::{Packet, Publisher};
 use crate::support::memory_queue::{Facts, Faults, MemoryQueue, Pace, Scripted};
 use crate::support::pipeline::{Lines, PATIENT, Sides, live_config, number, sides};
+use crate::support::wait::BOUND;
 
 thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
@@ -337,7 +338,7 @@ fn the_gap_scanner_allocates_nothing_without_a_gap() {
 /// allocate, in any transport.
 #[test]
 fn a_ring_is_served_and_mirrored_without_allocation() {
-    use crate::support::ring::mirrors::{BOUND, Shm, Source, Way, group, udp_port};
+    use crate::support::ring::mirrors::{Shm, Source, Way, group, udp_port};
     use sluice::ring::replication::step::{Mirror, Server};
 
     for way in Way::ALL {

@@ -15,7 +15,8 @@ use sluice::wire::packet::{self, LinkType};
 use crate::support::command::sluice;
 use crate::support::memory_queue::Scripted;
 use crate::support::pipeline::{Sides, number, sides, write_pcap};
-use crate::support::ring::mirrors::{Sluice, tcp_address, until};
+use crate::support::ring::mirrors::{Sluice, tcp_address};
+use crate::support::wait::until;
 
 const MESSAGES: u64 = 20_000;
 

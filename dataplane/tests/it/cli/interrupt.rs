@@ -7,7 +7,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::support::command::{SLUICE, sluice_in};
-use crate::support::ring::mirrors::until;
+use crate::support::wait::until;
 
 #[test]
 fn a_waiting_command_ends_and_does_not_report_success() {

@@ -7,7 +7,8 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 
-use crate::support::ring::mirrors::{Sluice, tcp_address, until};
+use crate::support::ring::mirrors::{Sluice, tcp_address};
+use crate::support::wait::until;
 
 /// A configuration with these lines in `[control]`. Its store has no feed, which is no reason not to run.
 fn configuration(folder: &Path, lines: &str) -> PathBuf {

@@ -16,7 +16,8 @@ use sluice::metrics::counter::counters;
 use sluice::metrics::table::{Kind, Metric, Sources};
 
 use crate::support::pipeline::{sides, write_pcap};
-use crate::support::ring::mirrors::{Shm, Sluice, tcp_address, udp_port, until};
+use crate::support::ring::mirrors::{Shm, Sluice, tcp_address, udp_port};
+use crate::support::wait::until;
 
 /// What a scrape shows: each metric's kind and the sets of labels of its samples.
 #[derive(Default)]

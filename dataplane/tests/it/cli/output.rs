@@ -10,12 +10,8 @@ use sluice::store::{RecordMeta, SyncSettings, SyncStore};
 use sluice::units::{Side, StreamId};
 use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
+use crate::support::command::sluice_to;
 use crate::support::pipeline::{sides, write_pcap};
-
-fn sluice(args: &[&str], out: impl Into<Stdio>) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(args).stdout(out).stderr(Stdio::piped()).spawn().expect("starts").wait_with_output().expect("ends")
-}
 
 /// A pipe whose reader has ended.
 fn closed() -> Stdio {
@@ -78,9 +74,9 @@ fn a_closed_pipe_ends_a_command_quietly_and_a_full_disk_is_one_line() {
         &["__reference", "cli"],
     ];
     for args in commands {
-        let output = sluice(args, closed());
+        let output = sluice_to(args, closed());
         assert_eq!((output.status.code(), told(&output).as_str()), (Some(0), ""), "{args:?}");
-        let output = sluice(args, full());
+        let output = sluice_to(args, full());
         assert_eq!(output.status.code(), Some(4), "{args:?}: {}", told(&output));
         assert_eq!(told(&output), "sluice: stdout: No space left on device (os error 28)\n", "{args:?}");
     }
@@ -93,7 +89,7 @@ fn a_run_drains_and_exits_although_its_output_is_closed() {
     let report = folder.path().join("report.json").display().to_string();
     let run = folder.path().join("run").display().to_string();
     for (out, exit, last) in [(closed(), 0, None), (full(), 4, Some("sluice: stdout: No space left"))] {
-        let output = sluice(&["run", config, "--report", &report], out);
+        let output = sluice_to(&["run", config, "--report", &report], out);
         assert_eq!(output.status.code(), Some(exit), "{}", told(&output));
         assert!(!told(&output).contains("internal error"), "{}", told(&output));
         assert!(last.is_none_or(|last| told(&output).lines().last().is_some_and(|line| line.starts_with(last))));
@@ -101,7 +97,7 @@ fn a_run_drains_and_exits_although_its_output_is_closed() {
         let status: serde_json::Value = serde_json::from_str(&status).expect("a status");
         assert_eq!(status["capture"]["residue"], 0);
         std::fs::remove_file(&report).expect("removed");
-        let verified = sluice(&["store", "verify", &run, "--json"], Stdio::piped());
+        let verified = sluice_to(&["store", "verify", &run, "--json"], Stdio::piped());
         assert_eq!(verified.status.code(), Some(0), "{}", told(&verified));
         std::fs::remove_dir_all(&run).expect("removed");
     }

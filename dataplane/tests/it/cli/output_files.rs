@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::command::{SLUICE, sluice_in};
 use crate::support::data;
+use crate::support::wait::wait;
 
 fn told(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
@@ -151,15 +152,6 @@ fn the_ending_of_a_name_is_what_the_file_is() {
     refused(at, &[&GENERATE[..], &["s2.pcap", "--sides", "2"]].concat(), &["name it .pcapng"]);
 }
 
-/// Waits until a file is there and has content.
-fn wait_for(path: &Path) {
-    let until = Instant::now() + Duration::from_secs(60);
-    while fs::metadata(path).map_or(0, |file| file.len()) == 0 {
-        assert!(Instant::now() < until, "{} does not come", path.display());
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
 fn interrupt(child: Child) -> Output {
     let kill = Command::new("kill").args(["-INT", &child.id().to_string()]).status().expect("runs");
     assert!(kill.success());
@@ -176,7 +168,7 @@ fn an_interrupted_command_leaves_no_file_under_the_final_name() {
         command.spawn().expect("runs")
     };
     let generating = start(&["feed", "generate", "--protocol=deep", "--messages=2000m", "--out", "s.pcapng"]);
-    wait_for(&at.join("s.pcapng.partial"));
+    wait("the first bytes", || fs::metadata(at.join("s.pcapng.partial")).is_ok_and(|file| file.len() > 0));
     let output = interrupt(generating);
     assert_eq!(output.status.code(), Some(3), "{}", told(&output));
     assert!(told(&output).contains("interrupted: removed the incomplete s.pcapng.partial"), "{}", told(&output));
@@ -187,11 +179,7 @@ fn an_interrupted_command_leaves_no_file_under_the_final_name() {
     let mut splitting = start(&["feed", "split", "-", "--out-dir", "."]);
     let mut stdin = splitting.stdin.take().expect("a pipe");
     stdin.write_all(&fs::read(at.join("s.pcapng")).expect("written")).expect("taken");
-    let until = Instant::now() + Duration::from_secs(60);
-    while !at.join("truth.json.partial").exists() {
-        assert!(Instant::now() < until, "no output");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait("its output", || at.join("truth.json.partial").exists());
     let output = interrupt(splitting);
     drop(stdin);
     assert_eq!(output.status.code(), Some(3), "{}", told(&output));
@@ -206,7 +194,7 @@ fn the_partial_file_of_a_killed_command_is_replaced_but_not_that_of_a_running_on
     let mut writing = Command::new(SLUICE);
     writing.args(["feed", "generate", "--protocol=deep", "--messages=2000m", "--out", "s.pcapng"]).current_dir(at);
     let mut writing = writing.stderr(Stdio::null()).spawn().expect("runs");
-    wait_for(&at.join("s.pcapng.partial"));
+    wait("the first bytes", || fs::metadata(at.join("s.pcapng.partial")).is_ok_and(|file| file.len() > 0));
     let output = sluice_in(at, &[&GENERATE[..], &["s.pcapng"]].concat());
     assert!(told(&output).contains("another command is writing it"), "{}", told(&output));
     writing.kill().expect("killed");

@@ -4,8 +4,9 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use sluice::cli::stat::get;
 
-use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, mirror, tcp_address, until};
+use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, mirror, tcp_address};
 use crate::support::status_keys;
+use crate::support::wait::until;
 
 struct Server {
     control: String,

@@ -8,8 +8,9 @@ use std::path::PathBuf;
 use crate::support::answers::Outcome::{Refused, Risky, Starts};
 use crate::support::answers::{Answers, Outcome};
 use crate::support::command::{sluice, sluice_in, text};
-use crate::support::ring::mirrors::{Sluice, tcp_address, until};
+use crate::support::ring::mirrors::{Sluice, tcp_address};
 use crate::support::skip;
+use crate::support::wait::until;
 
 /// A feed from a file, in a store. Further keys are those of the store.
 const STORE: &str = "[[feed]]\nname = \"f\"\nprotocol = \"iex-tp\"\ncore = \"a\"\nstore = \"m\"\n\

@@ -10,8 +10,9 @@ use serde_json::Value;
 use sluice::ring::{RingProducer, RingSettings};
 
 use crate::support::command::{SLUICE, sluice, text};
-use crate::support::ring::mirrors::{Shm, Sluice, Source, Tick, until};
+use crate::support::ring::mirrors::{Shm, Sluice, Source, Tick};
 use crate::support::skip;
+use crate::support::wait::until;
 
 /// A folder that every user may enter, with a configuration of one feed from a file.
 struct Setup {

@@ -11,7 +11,8 @@ use sluice::units::{Side, StreamId};
 
 use crate::support::command::{sluice, sluice_in, text};
 use crate::support::mold::{self, body, packet};
-use crate::support::ring::mirrors::{Shm, Sluice, until};
+use crate::support::ring::mirrors::{Shm, Sluice};
+use crate::support::wait::until;
 
 /// `sluice feed answer`, and a client of it.
 struct Server {

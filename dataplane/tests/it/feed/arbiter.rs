@@ -10,6 +10,7 @@ use sluice::units::Side;
 
 use crate::feed::gap_truth::{Captured, segments};
 use crate::support;
+use crate::support::command::{json, sluice};
 use crate::support::feed::{Event, Publisher, Recorder};
 
 const MS: i64 = 1_000_000;
@@ -217,12 +218,6 @@ fn a_small_window_loses_no_message_only_order() {
     }
 }
 
-/// Runs the binary; returns its exit code and standard output.
-fn sluice(args: &[&str]) -> (i32, String) {
-    let run = std::process::Command::new(env!("CARGO_BIN_EXE_sluice")).args(args).output().unwrap();
-    (run.status.code().unwrap(), String::from_utf8(run.stdout).unwrap())
-}
-
 #[test]
 fn commands_split_and_arbitrate_and_give_the_result_as_exit_code() {
     let Some(data) = support::data() else { return };
@@ -232,32 +227,36 @@ fn commands_split_and_arbitrate_and_give_the_result_as_exit_code() {
     let source = source.to_str().unwrap();
     let split = ["feed", "split", source, "--out-dir", &at(""), "--loss-a", "5%", "--loss-b", "0.1"];
     let split = [&split[..], &["--delay-b", "2ms", "--jitter-a", "1ms", "--jitter-b", "1ms", "--seed", "4"]].concat();
-    assert_eq!(sluice(&split).0, 0);
+    assert_eq!(sluice(&split).status.code(), Some(0));
     let (a, b, truth, out) = (at("a.pcap"), at("b.pcap"), at("truth.json"), at("merged"));
-    let (exit, text) = sluice(&["feed", "arbitrate", &a, &b, "--truth", &truth, "--out", &out, "--json"]);
-    assert_eq!(exit, 0, "{text}");
-    let report: serde_json::Value = serde_json::from_str(&text).unwrap();
+    let output = sluice(&["feed", "arbitrate", &a, &b, "--truth", &truth, "--out", &out, "--json"]);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+    let report = json(&output);
     assert_eq!(report["truth"]["differences"], serde_json::json!([]));
     let unique: u64 = report["streams"].as_array().unwrap().iter().map(|s| s["unique"].as_u64().unwrap()).sum();
     assert_eq!((report["stored"].as_u64().unwrap(), report["streams"].as_array().unwrap().len()), (unique, 3));
-    assert_eq!(sluice(&["store", "verify", &out]).0, 0);
+    assert_eq!(sluice(&["store", "verify", &out]).status.code(), Some(0));
 
     let mut wrong: ExpectedLoss = serde_json::from_str(&std::fs::read_to_string(&truth).unwrap()).unwrap();
     wrong.streams[2].residual.pop();
     std::fs::write(&truth, serde_json::to_string(&wrong).unwrap()).unwrap();
-    assert_eq!(sluice(&["feed", "arbitrate", &a, &b, "--truth", &truth]).0, 1, "a difference");
+    assert_eq!(sluice(&["feed", "arbitrate", &a, &b, "--truth", &truth]).status.code(), Some(1), "a difference");
     let other = data.join("iex/TOPS16.pcapng.gz");
-    assert_eq!(sluice(&["feed", "arbitrate", &a, other.to_str().unwrap()]).0, 2, "no stream in common");
-    assert_eq!(sluice(&["feed", "arbitrate", &a, &at("absent.pcap")]).0, 4, "no such file");
+    assert_eq!(
+        sluice(&["feed", "arbitrate", &a, other.to_str().unwrap()]).status.code(),
+        Some(2),
+        "no stream in common"
+    );
+    assert_eq!(sluice(&["feed", "arbitrate", &a, &at("absent.pcap")]).status.code(), Some(4), "no such file");
 }
 
 #[test]
 fn gaps_json_has_the_stated_shape() {
     let Some(data) = support::data() else { return };
     let file = data.join("iex/example1.pcap");
-    let (exit, text) = sluice(&["feed", "gaps", file.to_str().unwrap(), "--json"]);
-    assert_eq!(exit, 3, "the file ends inside a record");
-    let report: serde_json::Value = serde_json::from_str(&text).unwrap();
+    let output = sluice(&["feed", "gaps", file.to_str().unwrap(), "--json"]);
+    assert_eq!(output.status.code(), Some(3), "the file ends inside a record");
+    let report = json(&output);
     let keys = |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
     assert_eq!(keys(&report), ["bursts", "damage", "frames", "streams"]);
     assert_eq!(keys(&report["frames"]), ["matched", "read", "skipped"]);

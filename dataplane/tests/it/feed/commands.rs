@@ -13,6 +13,7 @@ use sluice::wire::pcap::PcapWriter;
 use crate::support;
 use crate::support::feed::Publisher;
 use crate::support::frames::Udp;
+use crate::support::wait::wait;
 
 const START_NS: i64 = 1_790_000_000_000_000_000;
 
@@ -145,9 +146,7 @@ fn interrupt(child: Child, signal: &str) -> Output {
         let mask = status.lines().find_map(|line| line.strip_prefix("SigBlk:")).expect("a mask").trim().to_string();
         u64::from_str_radix(&mask, 16).expect("hexadecimal") & 3 == 2
     };
-    while !blocked() {
-        std::thread::sleep(std::time::Duration::from_millis(5));
-    }
+    wait("it takes the signal", blocked);
     assert!(Command::new("kill").args([signal, &pid]).status().expect("runs").success());
     child.wait_with_output().expect("ends")
 }

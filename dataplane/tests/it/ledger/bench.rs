@@ -9,10 +9,9 @@ use sluice::ledger::meta_stream::mark;
 use sluice::ledger::source::generator;
 use sluice::ledger::source::generator::PayloadKind;
 
+use crate::support::command::{json, text};
 use crate::support::ledger::server::LedgerServer;
-
-/// A run of a few small ledgers takes a fraction of a second; what takes this long hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::support::wait::BOUND;
 
 fn command(args: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
@@ -23,7 +22,7 @@ fn command(args: &str) -> Command {
 /// Runs to the end, which must come in time.
 fn run(command: &mut Command) -> Output {
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary runs");
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + BOUND;
     while child.try_wait().expect("waits").is_none() {
         if Instant::now() > end {
             child.kill().expect("runs");
@@ -37,14 +36,6 @@ fn run(command: &mut Command) -> Output {
 
 fn bench(args: &str) -> Output {
     run(&mut command(args))
-}
-
-fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
-}
-
-fn json(output: &Output) -> Value {
-    serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
 /// The row of a summary that begins with `name`.
@@ -275,7 +266,7 @@ fn an_interrupt_ends_a_run_with_its_summary() {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(child.id() as i32), nix::sys::signal::Signal::SIGINT)
         .expect("it runs");
     let output = child.wait_with_output().expect("ends");
-    assert!(interrupted.elapsed() < PATIENCE);
+    assert!(interrupted.elapsed() < BOUND);
     let summary = text(&output.stdout);
     assert_eq!(output.status.code(), Some(0), "{summary}{}", text(&output.stderr));
     assert_eq!(row(&summary, "ended early "), "interrupted");
@@ -298,7 +289,7 @@ fn a_remote_run_measures_any_server() {
     let mut command =
         command(&format!("--mode remote --url {url} --start 1 --count 5 --verify --remote-compressible --json"));
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary runs");
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + BOUND;
     for sequence in 3.. {
         if child.try_wait().expect("waits").is_some() || Instant::now() > end {
             break;

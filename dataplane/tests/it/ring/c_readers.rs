@@ -21,9 +21,7 @@ use sluice::wire::ring::offset;
 use crate::support;
 use crate::support::ring::lines::{Line, line, small};
 use crate::support::ring::mirrors::Shm;
-
-/// What a loaded host needs for what takes milliseconds.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::support::wait::BOUND;
 
 pub const C: (&str, &[&str]) = ("cc", &["-std=c11"]);
 const CPP: (&str, &[&str]) = ("c++", &["-x", "c++", "-std=c++17"]);
@@ -89,7 +87,7 @@ pub fn wait_for_readers<'a>(ring: &Path, programs: impl IntoIterator<Item = &'a 
             && !maps.is_empty()
             && !maps.lines().any(|line| line.ends_with(ring))
         {
-            assert!(begun.elapsed() < PATIENCE, "a reader does not open the ring");
+            assert!(begun.elapsed() < BOUND, "a reader does not open the ring");
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -99,7 +97,7 @@ pub fn wait_for_readers<'a>(ring: &Path, programs: impl IntoIterator<Item = &'a 
 fn printed(mut follower: FeedFollower) -> String {
     let mut text = String::new();
     loop {
-        let record = match follower.recv(Wait::default(), PATIENCE).expect("a readable ring") {
+        let record = match follower.recv(Wait::default(), BOUND).expect("a readable ring") {
             Received::Record { record, .. } => record,
             Received::Died => return text,
             Received::Stalled | Received::Resumed => continue,
@@ -313,7 +311,7 @@ fn c_readers_skip_records_that_the_mirror_never_had() {
     let mut reader =
         RingConsumer::<Line>::open(&copy, StartAt::Sequence(1), &ConsumerSettings::default()).expect("a ring");
     let mut records = 0;
-    while let Received::Record { .. } = reader.recv(Wait::default(), PATIENCE).expect("readable") {
+    while let Received::Record { .. } = reader.recv(Wait::default(), BOUND).expect("readable") {
         records += 1;
     }
     assert_eq!((records, reader.lapped(), reader.skipped()), (17, 12, 12));

@@ -17,11 +17,10 @@ use crate::support::pipeline::{
     HOLDING, Lines, PATIENT, Tampering, file_config, live_config, merged, number, reread, sides, start, write_pcap,
 };
 use crate::support::ring::mirrors::Shm;
+use crate::support::wait::BOUND;
 
 /// The generator's group of side A; both interfaces carry it.
 const GROUP: &str = "239.192.0.1:10378";
-/// How long a reader waits for what must come.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Both sides lose, and B is later.
 fn lossy(later_ns: i64) -> [SideSplit; 2] {
@@ -42,7 +41,7 @@ fn read_to_the_end(mut follower: FeedFollower, stamp: StampOrigin) -> BTreeMap<S
     let mut streams: BTreeMap<String, Published> = BTreeMap::new();
     let (mut next, mut frontier) = (1, BTreeMap::<u32, u64>::new());
     loop {
-        let record = match follower.recv(Wait::default(), PATIENCE).expect("a readable ring") {
+        let record = match follower.recv(Wait::default(), BOUND).expect("a readable ring") {
             Received::Record { record, .. } => record,
             Received::Died => break,
             // A machine that is busy with other tests holds the publisher up.
@@ -300,7 +299,7 @@ fn ring_feed_bodies_of_every_length_are_exact() {
         producer.push(&meta(FeedRecord::Message), 0, &body).expect("short");
         producer.push(&meta(FeedRecord::Gap), 0, &[]).expect("short");
         for wanted in [&[], &body[..], &[]] {
-            let Received::Record { record, .. } = follower.recv(Wait::Spin, PATIENCE).expect("readable") else {
+            let Received::Record { record, .. } = follower.recv(Wait::Spin, BOUND).expect("readable") else {
                 panic!("no record")
             };
             assert_eq!((record.stream, record.body, record.gap_last), (Some(&*key), wanted, None));

@@ -10,7 +10,8 @@ use sluice::ring::inspect::inspect;
 use sluice::ring::{ConsumerSettings, Producer, RingConsumer, RingProducer, RingSettings, StartAt};
 
 use crate::support::ring::lines::{Line, line, small};
-use crate::support::ring::mirrors::{Shm, until};
+use crate::support::ring::mirrors::Shm;
+use crate::support::wait::until;
 
 /// Runs `child` in a forked child, which then ends.
 fn fork(child: impl FnOnce()) -> Pid {

@@ -20,8 +20,9 @@ use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
 use zerocopy::IntoBytes;
 
 use crate::support;
-use crate::support::command::{json, sluice, text};
-use crate::support::ring::mirrors::{BOUND, Shm, Sluice, mirror, serve, tcp_address, until};
+use crate::support::command::{captured, json, sluice, text};
+use crate::support::ring::mirrors::{Shm, Sluice, mirror, serve, tcp_address};
+use crate::support::wait::{BOUND, until};
 
 /// A feed whose messages have the key of their stream as their body.
 struct Feed {
@@ -114,7 +115,7 @@ fn c_reader(folder: &Path) -> Option<PathBuf> {
 
 fn c_command(program: &Path, ring: &Shm, start: u64, count: u64) -> Command {
     let mut command = Command::new(program);
-    command.args([ring.text(), &start.to_string(), &count.to_string()]).stdout(Stdio::piped());
+    command.args([ring.text(), &start.to_string(), &count.to_string()]).stderr(captured()).stdout(Stdio::piped());
     command
 }
 

@@ -15,8 +15,10 @@ use sluice::ring::{
 use sluice::sync::wakeup::Barrier;
 use sluice::sys::futex;
 
+use crate::support::command::captured;
 use crate::support::ring::lines::{Line, line, sleeper, small, woken};
 use crate::support::ring::mirrors::Shm;
+use crate::support::wait::wait;
 
 /// The part that a process plays, and its paths and numbers.
 const PART: &str = "SLUICE_RING_PART";
@@ -32,7 +34,7 @@ impl Part {
         command.args(["--exact", "ring::processes::plays_its_part", "--nocapture"]);
         command.env(PART, [&[part], words].concat().join(" "));
         command.stdout(Stdio::null()).stdin(Stdio::null());
-        Part(command.spawn().expect("the test binary runs"))
+        Part(command.stderr(captured()).spawn().expect("the test binary runs"))
     }
 
     /// The same in a PID namespace of its own, where it is process 1; `None` where the host forbids it.
@@ -48,7 +50,7 @@ impl Part {
         command.args(["--exact", "ring::processes::plays_its_part", "--nocapture"]);
         command.env(PART, [&[part], words].concat().join(" "));
         command.stdout(Stdio::null()).stdin(Stdio::null());
-        Some(Part(command.spawn().expect("unshare runs")))
+        Some(Part(command.stderr(captured()).spawn().expect("unshare runs")))
     }
 
     /// kill -9.
@@ -284,11 +286,7 @@ fn a_ring_that_does_not_wait_frees_dead_readers() {
     let mut producer = RingProducer::<Line>::create(&path, &settings).expect("made");
     let mut part = Part::start("read", &[path.to_str().expect("text")]);
     let readers = || sluice::ring::inspect::inspect(&path).expect("a ring").readers.len();
-    let begun = Instant::now();
-    while readers() == 0 {
-        assert!(begun.elapsed() < LONG, "the reader never came");
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    wait("the reader comes", || readers() > 0);
     let reader = open(&path, StartAt::Oldest);
     assert!(reader.is_registered());
     assert_eq!((producer.prune_readers(), readers()), (0, 2), "both live");
@@ -305,11 +303,7 @@ fn a_reader_s_death_in_another_pid_namespace_is_seen() {
     let mut producer = RingProducer::<Line>::create(&path, &settings).expect("made");
     let registered = || std::fs::read(&*path).expect("there")[128] != 0;
     let Some(mut part) = Part::start_in_namespace("read", &[path.to_str().expect("text")]) else { return };
-    let begun = Instant::now();
-    while !registered() {
-        assert!(begun.elapsed() < LONG, "the reader never came");
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    wait("the reader comes", || registered());
     for sequence in 1..=10_000 {
         producer.push(&line(sequence));
     }
@@ -362,11 +356,7 @@ fn a_sleeper_killed_in_its_sleep_is_forgotten() {
     let mut producer = RingProducer::<Line>::create(&path, &small(8)).expect("made");
     let waiting = || std::fs::read(&*path).expect("there")[56];
     let mut part = Part::start("sleep", &[path.to_str().expect("text")]);
-    let begun = Instant::now();
-    while waiting() == 0 {
-        assert!(begun.elapsed() < LONG, "it never slept");
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    wait("it sleeps", || waiting() > 0);
     part.kill();
     assert_eq!(waiting(), 1);
     let killed = Instant::now();
@@ -390,11 +380,7 @@ fn a_killed_sleeper_is_forgotten_and_a_running_one_is_woken() {
     let mut producer = RingProducer::<Line>::create(&path, &small(1 << 16)).expect("made");
     let waiting = || std::fs::read(&*path).expect("there")[56];
     let mut part = Part::start("sleep", &[path.to_str().expect("text")]);
-    let begun = Instant::now();
-    while waiting() == 0 {
-        assert!(begun.elapsed() < LONG, "it never slept");
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    wait("it sleeps", || waiting() > 0);
     part.kill();
     let mut reader = open(&path, StartAt::Head);
     let living = std::thread::spawn(move || {
@@ -458,7 +444,7 @@ fn a_reader_without_write_access_can_read() {
     command.args(["--exact", "ring::processes::plays_its_part", "--nocapture"]);
     command.env(PART, [&["read-only"], &words[..]].concat().join(" "));
     command.stdout(Stdio::null()).stdin(Stdio::null()).current_dir("/").uid(OTHER).gid(OTHER);
-    match command.status() {
+    match command.stderr(captured()).status() {
         Ok(status) => assert!(status.success(), "{status}"),
         Err(error) => crate::support::skip(&format!("user {OTHER} cannot run this test: {error}"), false),
     }

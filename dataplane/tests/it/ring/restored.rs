@@ -12,7 +12,8 @@ use sluice::ring::{
 };
 
 use crate::support::ring::lines::{Line, line, small};
-use crate::support::ring::mirrors::{BOUND, Checker, Shm, Sluice, Source, tcp_address, until};
+use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, tcp_address};
+use crate::support::wait::{BOUND, until};
 
 fn remove(ring: &Shm) {
     std::fs::remove_file(ring.path()).expect("there");

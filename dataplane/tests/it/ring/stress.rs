@@ -8,7 +8,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::support::ring::mirrors::{Shm, tcp_address, until};
+use crate::support::ring::mirrors::{Shm, tcp_address};
+use crate::support::wait::until;
 
 /// Records of a short run fit into the ring: none can be overwritten, however slow the machine is.
 const SHORT: &str = "--rate 5000 --seconds 0.2 --json";

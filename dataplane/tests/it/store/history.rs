@@ -23,9 +23,9 @@ use crate::support::feed::session;
 use crate::support::memory_queue::{Faults, MemoryQueue, Pace};
 use crate::support::pipeline::{Lines, PATIENT, Tampering, live_config, merged, reread, sides, start};
 use crate::support::ring::mirrors::Shm;
+use crate::support::wait::{BOUND, until, wait};
 
 const GROUP: &str = "239.192.0.1:10378";
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// What a reader gave out.
 #[derive(Default, Debug)]
@@ -43,7 +43,7 @@ struct Read {
 fn read(mut reader: HistoryReader, stop_after: u64, stop: Duration) -> Read {
     let (mut read, mut messages, mut was_stored) = (Read::default(), 0, false);
     loop {
-        let record = match reader.recv(Wait::default(), PATIENCE).expect("readable") {
+        let record = match reader.recv(Wait::default(), BOUND).expect("readable") {
             Received::Record { record, .. } => record,
             Received::Died => return read,
             Received::Stalled | Received::Resumed => continue,
@@ -95,11 +95,7 @@ fn history_of_a_running_feed_is_complete_for_a_stopped_reader() {
     let path = config.stores[0].path.clone();
     let running = start(&config, BTreeMap::from([("a", vec![a]), ("b", vec![b])]), &Tampering::default());
     let open = || HistoryReader::open(ring.path(), &path, &Begin::Oldest, HistorySettings::default());
-    let reader = (0..60_000).find_map(|_| {
-        std::thread::sleep(Duration::from_millis(1));
-        open().ok()
-    });
-    let reader = reader.expect("ring and store come");
+    let reader = until("ring and store", || open().ok());
     let reader = std::thread::spawn(move || read(reader, 10_000, Duration::from_secs(2)));
     running.wait_for(&facts);
     let finished = running.stop();
@@ -261,8 +257,8 @@ fn history_repeats_only_the_messages_that_a_program_had_not_processed() {
         let mut sequences = Vec::new();
         while sequences.len() < single + batch {
             let got = match sequences.len() > single {
-                true => reader.recv_more(Wait::default(), PATIENCE),
-                false => reader.recv(Wait::default(), PATIENCE),
+                true => reader.recv_more(Wait::default(), BOUND),
+                false => reader.recv(Wait::default(), BOUND),
             };
             let Received::Record { record, .. } = got.expect("readable") else { panic!("no record") };
             sequences.extend((record.record == Some(FeedRecord::Message)).then_some(record.meta.sequence));
@@ -303,7 +299,7 @@ type Record = (FeedMeta, Option<String>, Vec<u8>, Option<u64>);
 fn all_of(mut ring: FeedFollower) -> Vec<Record> {
     let mut records = Vec::new();
     loop {
-        match ring.recv(Wait::default(), PATIENCE).expect("readable") {
+        match ring.recv(Wait::default(), BOUND).expect("readable") {
             Received::Record { record, .. } => {
                 if record.meta.flags & FeedMeta::FLAG_REPEATED == 0 {
                     let meta = FeedMeta { stream_index: 0, ..record.meta };
@@ -322,11 +318,7 @@ fn played(store: &Path, ring: &Shm) -> Vec<Record> {
     std::thread::scope(|scope| {
         let reader = scope.spawn(|| {
             let open = || FeedFollower::open(ring.path(), StartAt::Oldest, &ConsumerSettings::default());
-            let opened = (0..60_000).find_map(|_| {
-                std::thread::sleep(Duration::from_millis(1));
-                open().ok()
-            });
-            all_of(opened.expect("the ring comes"))
+            all_of(until("the ring", || open().ok()))
         });
         let settings = PlaySettings {
             capacity: 256,
@@ -362,11 +354,7 @@ fn history_recorded_from_a_ring_survives_a_kill_and_plays_as_it_was() {
         let reader = Reader::open(&recorded).ok()?;
         Some(reader.streams().first()?.sequences?.1)
     };
-    let flushed = (0..60_000).any(|_| {
-        std::thread::sleep(Duration::from_millis(1));
-        stored() == Some(1_000)
-    });
-    assert!(flushed, "{:?}", stored());
+    wait("the flush", || stored() == Some(1_000));
     first.kill().expect("killed");
     first.wait().expect("ended");
     // The store has the flushed records. The ring still has those that came while no recorder was running.
@@ -379,11 +367,9 @@ fn history_recorded_from_a_ring_survives_a_kill_and_plays_as_it_was() {
     feed.store.append(&end, &[]).expect("stored");
     feed.ring.turn(0);
     // The second recorder must have the ring before that goes.
-    let attached = (0..60_000).any(|_| {
-        std::thread::sleep(Duration::from_millis(1));
+    wait("the recorder reads the ring", || {
         sluice::ring::inspect::inspect(ring.path()).is_ok_and(|seen| seen.readers.iter().any(|r| r.pid == second.id()))
     });
-    assert!(attached);
     drop(feed.ring);
     feed.store.close().expect("closed");
     let done = second.wait_with_output().expect("ended");

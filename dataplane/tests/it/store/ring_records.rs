@@ -14,18 +14,19 @@ use sluice::ring::{
 };
 use sluice::store::{QueryResult, Reader, RecordKind, Select};
 
-use crate::support::ring::mirrors::{Shm, until};
+use crate::support::command::{SLUICE, sluice};
+use crate::support::ring::mirrors::Shm;
+use crate::support::wait::{BOUND, until};
 
-const PATIENCE: Duration = Duration::from_secs(60);
-
-fn sluice(arguments: &[&str], store: &Path) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.args(arguments).arg(store).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("runs")
+fn recorder(ring: &Shm, store: &Path, more: &[&str]) -> Child {
+    let mut command = Command::new(SLUICE);
+    command.args(["ring", "record", ring.text(), "--flush", "20ms", "--out"]).arg(store).args(more);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("runs")
 }
 
 /// Starts a recorder, and waits until it reads the ring.
 fn record(ring: &Shm, store: &Path) -> Child {
-    let child = sluice(&["ring", "record", ring.text(), "--flush", "20ms", "--out"], store);
+    let child = recorder(ring, store, &[]);
     until("the recorder reads the ring", || {
         inspect(ring.path()).ok()?.readers.iter().any(|reader| reader.pid == child.id()).then_some(())
     });
@@ -69,7 +70,7 @@ fn all<T: Record>(ring: &Shm) -> Vec<T> {
     let mut reader = opened(|| RingConsumer::<T>::open(ring.path(), StartAt::Oldest, &ConsumerSettings::default()));
     let mut records = Vec::new();
     loop {
-        match reader.recv(Wait::default(), PATIENCE).expect("readable") {
+        match reader.recv(Wait::default(), BOUND).expect("readable") {
             Received::Record { record, .. } => records.push(record),
             Received::Died => return records,
             other => assert!(matches!(other, Received::Stalled | Received::Resumed)),
@@ -110,8 +111,8 @@ fn records_of_any_ring_survive_a_kill_of_the_recorder_and_play_as_they_were() {
     assert!(records.into_iter().eq((1..=1_200).map(|number| [number, number ^ 7, !number])));
     // They are no network frames.
     let capture = directory.path().join("frames.pcap");
-    let output = sluice(&["store", "export", "--out", capture.to_str().expect("text")], &store).wait_with_output();
-    assert!(String::from_utf8_lossy(&output.expect("ends").stdout).contains("left out 1200 records"));
+    let output = sluice(&["store", "export", "--out", capture.to_str().expect("text"), store.to_str().expect("text")]);
+    assert!(String::from_utf8_lossy(&output.stdout).contains("left out 1200 records"));
 }
 
 #[test]
@@ -146,7 +147,7 @@ fn blobs_of_any_ring_are_recorded_and_lost_ones_leave_a_gap() {
             opened(|| BlobConsumer::<u64>::open(copy.path(), StartAt::Oldest, &ConsumerSettings::default()));
         let (mut records, mut body) = (Vec::new(), Vec::new());
         loop {
-            match reader.recv(Wait::default(), PATIENCE, &mut body).expect("readable") {
+            match reader.recv(Wait::default(), BOUND, &mut body).expect("readable") {
                 Received::Record { record, .. } => records.push((record.meta, record.flags, body.clone())),
                 Received::Died => return records,
                 other => assert!(matches!(other, Received::Stalled | Received::Resumed)),
@@ -161,7 +162,7 @@ fn blobs_of_any_ring_are_recorded_and_lost_ones_leave_a_gap() {
 fn a_following_recorder_waits_for_its_ring_and_play_replaces_no_ring_by_itself() {
     let directory = tempfile::tempdir().expect("a directory");
     let (store, ring) = (directory.path().join("store"), Shm::new("record-early"));
-    let mut recorder = sluice(&["ring", "record", ring.text(), "--follow", "--flush", "20ms", "--out"], &store);
+    let mut recorder = recorder(&ring, &store, &["--follow"]);
     let mut line = String::new();
     BufReader::new(recorder.stderr.take().expect("piped")).read_line(&mut line).expect("text");
     assert!(line.contains("waiting for a writer"), "{line}");

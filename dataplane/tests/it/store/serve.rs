@@ -22,6 +22,7 @@ use sluice::units::{Side, StreamId};
 use crate::support::feed::session;
 use crate::support::memory_queue::{Faults, MemoryQueue, Pace};
 use crate::support::pipeline::{Lines, PATIENT, SMALL_STORE, Tampering, live_config, number, sides, start};
+use crate::support::wait::until;
 
 /// A running `store serve`.
 pub(crate) struct Server {
@@ -54,11 +55,7 @@ impl Server {
 
     /// What it has logged, as soon as there is a line.
     pub(super) fn log(&self) -> String {
-        let read = |_| {
-            std::thread::sleep(std::time::Duration::from_millis(10));
-            std::fs::read_to_string(self.log.path()).ok().filter(|log| log.contains('\n'))
-        };
-        (0..3_000).find_map(read).unwrap_or_default()
+        until("a line in the log", || std::fs::read_to_string(self.log.path()).ok().filter(|log| log.contains('\n')))
     }
 
     /// The exit code of curl, the status, and the body.

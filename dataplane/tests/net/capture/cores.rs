@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::appliance::{
-    Config, PORT, Publisher, Run, done, emitted, get, output, sluice, stored, streams, until, workspace,
-};
+use crate::appliance::{Config, PORT, Publisher, Run, done, emitted, get, output, stored, streams, workspace};
+use crate::support::command::tied_in;
 use crate::support::frames::Udp;
 use crate::support::mold;
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::ring::mirrors::{Shm, Sluice};
+use crate::support::wait::until;
 
 const CHANNELS: u8 = 4;
 
@@ -58,7 +58,7 @@ impl Exchange {
         }
         fs::write(directory.join("config.toml"), text).expect("writable");
         done(directory, &["check", "config.toml"]);
-        Run::spawn(directory, sluice(directory, &["run", "config.toml", "--report", "report.json"]))
+        Run::spawn(directory, tied_in(directory, &["run", "config.toml", "--report", "report.json"]))
     }
 }
 

@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 use sluice::sys::clock;
 use sluice::sys::net::interface::Interface;
 
-use crate::appliance::{
-    Config, PORT, Publisher, Run, check_sent, check_store, done, emitted, stored, until, workspace,
-};
+use crate::appliance::{Config, PORT, Publisher, Run, check_sent, check_store, done, emitted, stored, workspace};
 use crate::support::frames::{SERVICE, UdpV6, VLAN};
 use crate::support::netns::{self, Raw, Veth, ip};
+use crate::support::wait::until;
 
 const GROUP: Ipv6Addr = Ipv6Addr::new(0xff3e, 0, 0, 0, 0, 0, 0, 0x1234);
 const SOURCE: &str = "2001:db8::1";

@@ -6,8 +6,10 @@ use serde_json::Value;
 use sluice::sys::clock;
 use sluice::sys::net::interface::Interface;
 
-use crate::appliance::{Config, GROUP, Publisher, Run, emitted, output, sluice, until, workspace};
+use crate::appliance::{Config, GROUP, Publisher, Run, emitted, output, workspace};
+use crate::support::command::tied_in;
 use crate::support::netns::{self, Raw, Veth, ip};
+use crate::support::wait::until;
 
 /// Whether the frame is an IGMP report of [`GROUP`], sent by a host and not repeated by one.
 fn reports_group(frame: &[u8]) -> bool {
@@ -101,7 +103,7 @@ fn a_core_that_never_sleeps_captures_and_stops() {
         let path = folder.path().join(name);
         let text = std::fs::read_to_string(&path).expect("just written");
         std::fs::write(&path, text.replace("name = \"rx\"\n", "name = \"rx\"\nidle = \"spin\"\n")).expect("writable");
-        let run = Run::spawn(folder.path(), sluice(folder.path(), &["run", name, "--report", "report.json"]));
+        let run = Run::spawn(folder.path(), tied_in(folder.path(), &["run", name, "--report", "report.json"]));
         let (sender, mut publisher) = (Raw::sender(&veth.outside), Publisher::new(7, 120));
         (0..100).for_each(|_| sender.send(&publisher.frame(1)));
         run.until("every message is there", |status| emitted(status) == 100);

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use sluice::sys::clock;
 
-use crate::appliance::{Config, Run, done, emitted, get, number, sluice, stored, streams, until, workspace};
+use crate::appliance::{Config, Run, done, emitted, get, number, stored, streams, workspace};
+use crate::support::command::{captured, tied_in};
 use crate::support::netns::{self, Veth};
+use crate::support::wait::until;
 
 const MESSAGES: u64 = 2_000;
 
@@ -22,8 +24,8 @@ struct Server {
 
 impl Server {
     fn start(directory: &Path, store: &str, listen: &str) -> Server {
-        let mut child = sluice(directory, &["feed", "answer", store, "--listen", listen]);
-        let mut child = child.stdout(Stdio::piped()).spawn().expect("starts");
+        let mut child = tied_in(directory, &["feed", "answer", store, "--listen", listen]);
+        let mut child = child.stdout(Stdio::piped()).stderr(captured()).spawn().expect("starts");
         let mut line = String::new();
         BufReader::new(child.stdout.as_mut().expect("piped")).read_line(&mut line).expect("readable");
         let address = line.trim().rsplit(' ').next().expect("an address").to_owned();
@@ -59,7 +61,7 @@ fn start(directory: &Path, sides: [&Veth; 2], server: &str, hold: &str) -> Run {
     let config = Config { sides: sides.map(|side| &*side.inside).to_vec(), feed: &feed, ..Config::default() };
     let text = config.text().replace("\"iex-tp\"", "\"moldudp64\"");
     std::fs::write(directory.join("config.toml"), text).expect("writable");
-    Run::spawn(directory, sluice(directory, &["run", "config.toml", "--report", "report.json"]))
+    Run::spawn(directory, tied_in(directory, &["run", "config.toml", "--report", "report.json"]))
 }
 
 fn play(directory: &Path, sides: [&Veth; 2]) {

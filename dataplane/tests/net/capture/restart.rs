@@ -5,11 +5,13 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::appliance::{Config, GROUP, PORT, Run, done, sluice, until, workspace};
+use crate::appliance::{Config, GROUP, PORT, Run, done, workspace};
+use crate::support::command::{captured, tied_in};
 use crate::support::frames::Udp;
 use crate::support::mold::{body, packet};
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::ring::mirrors::Shm;
+use crate::support::wait::until;
 
 /// The first and the last sequence of each record of a kind. All records must be of the first run.
 fn records(lines: &str, kind: &str) -> Vec<(u64, u64)> {
@@ -24,11 +26,11 @@ fn records(lines: &str, kind: &str) -> Vec<(u64, u64)> {
 
 /// Starts the capture, sends 20 messages, and waits until the store has them.
 fn capture(directory: &Path, side: &Veth, first: u64) -> Run {
-    let run = Run::spawn(directory, sluice(directory, &["run", "config.toml", "--report", "report.json"]));
+    let run = Run::spawn(directory, tied_in(directory, &["run", "config.toml", "--report", "report.json"]));
     let sender = Raw::sender(&side.outside);
     [first, first + 10].iter().for_each(|&at| sender.send(&Udp::to(GROUP, PORT, &packet(at, 10, body)).frame()));
     until("the store has the messages", || {
-        let info = sluice(directory, &["store", "info", "store", "--json"]).output().expect("runs");
+        let info = tied_in(directory, &["store", "info", "store", "--json"]).output().expect("runs");
         let info: Value = serde_json::from_slice(&info.stdout).ok()?;
         (info["streams"][0]["last_sequence"] == first + 19).then_some(())
     });
@@ -52,7 +54,7 @@ fn the_messages_during_a_stop_and_after_a_kill_are_gaps() {
             until("the reader has them", || (records(&printed(), "message").len() >= messages).then_some(()))
         };
         let out = File::create(directory.join("tail.jsonl")).expect("writable");
-        let mut reader = sluice(directory, &tail).stdout(out).spawn().expect("starts");
+        let mut reader = tied_in(directory, &tail).stdout(out).stderr(captured()).spawn().expect("starts");
         has(20);
         run.stop();
         let run = capture(directory, &side, 7_544);

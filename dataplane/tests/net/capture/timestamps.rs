@@ -12,11 +12,10 @@ use sluice::sys::xdp::socket::{XskQueue, XskSettings};
 use sluice::units::{AreaId, CaptureClock, NANOS_PER_SECOND};
 use sluice_bpf_common::CALL_RX_TIMESTAMP;
 
-use crate::appliance::{
-    Config, PORT, Publisher, Run, check_sent, check_store, done, emitted, queues, until, workspace,
-};
+use crate::appliance::{Config, PORT, Publisher, Run, check_sent, check_store, done, emitted, queues, workspace};
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
+use crate::support::wait::until;
 
 /// The end of a frame that MetaWatch has passed on.
 fn trailer(time_ns: i64) -> Vec<u8> {

@@ -10,8 +10,9 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::appliance::{Config, Publisher, Run, done, get, output, until, workspace};
+use crate::appliance::{Config, Publisher, Run, done, get, output, workspace};
 use crate::support::netns::{self, Raw, Veth};
+use crate::support::wait::until;
 
 const SEGMENT: &str = "segment = \"512KiB\"\nblock = \"128KiB\"\ndirect = false";
 

@@ -11,9 +11,11 @@ use serde_json::Value;
 use sluice::sys::clock;
 use sluice::sys::net::interface::Interface;
 
-use crate::appliance::{GROUP, PATIENCE, PORT, Player, detached, done, output, sluice, until, workspace};
+use crate::appliance::{GROUP, PORT, Player, detached, done, output, workspace};
 use crate::capture::nic::{lose_link, reports};
+use crate::support::command::tied_in;
 use crate::support::netns::{self, Raw, Veth, ip};
+use crate::support::wait::{BOUND, until};
 
 /// A look under way. Dropped, it is killed.
 struct Look(Child);
@@ -23,7 +25,7 @@ impl Look {
     fn start(directory: &Path, veth: &Veth, args: &[&str]) -> Look {
         let group = format!("{GROUP}:{PORT}");
         let all = [&["feed"], args, &["--interface", &veth.inside, "--group", &group]].concat();
-        let mut command = sluice(directory, &all);
+        let mut command = tied_in(directory, &all);
         let mut look = Look(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts"));
         until("the program is attached", || {
             assert!(look.0.try_wait().expect("a child of ours").is_none(), "it ended: {}", look.text().1);
@@ -46,7 +48,7 @@ impl Look {
         let pid = self.0.id() as i32;
         let (ended, waits) = std::sync::mpsc::channel();
         let watchdog = std::thread::spawn(move || {
-            if waits.recv_timeout(PATIENCE).is_err() {
+            if waits.recv_timeout(BOUND).is_err() {
                 let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             }
         });
@@ -225,7 +227,7 @@ fn a_look_through_libpcap_finds_the_same_gaps_tagged_or_not() {
         let veth = Veth::new("v", 1, 1500);
         let group = format!("{GROUP}:{PORT}");
         let args = ["feed", "gaps", "--interface", "vi", "--source", "libpcap", "--group", &group, "--json"];
-        let mut command = sluice(directory, &args);
+        let mut command = tied_in(directory, &args);
         let look = Look(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts"));
         until("it listens", || {
             let sockets = std::fs::read_to_string("/proc/thread-self/net/packet").expect("readable");

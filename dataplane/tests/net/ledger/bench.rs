@@ -9,8 +9,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::support::netns::can;
-
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::support::wait::wait;
 
 fn command(folder: &Path, args: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
@@ -30,14 +29,6 @@ fn server_of(run: &Child) -> Option<i32> {
 fn is_gone(process: i32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
     stat.rsplit_once(')').is_none_or(|(_, rest)| rest.trim_start().starts_with('Z'))
-}
-
-fn until(what: &str, mut is: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !is() {
-        assert!(Instant::now() < end, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 /// A run leaves nothing in the namespace of the user who started it.
@@ -77,21 +68,21 @@ fn a_run_across_a_link_that_is_interrupted_or_killed_leaves_nothing() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut run = command(folder.path(), "1gbit --count 100000 --emit-window 1ms").spawn().expect("runs");
         let mut server = None;
-        until("the server's process", || {
+        wait("the server's process", || {
             server = server_of(&run);
             server.is_some()
         });
         std::thread::sleep(Duration::from_millis(500));
         let server = server.expect("found");
         kill(Pid::from_raw(run.id() as i32), signal).expect("it runs");
-        until("the run's end", || run.try_wait().expect("waits").is_some());
-        until("the server's end", || is_gone(server));
+        wait("the run's end", || run.try_wait().expect("waits").is_some());
+        wait("the server's end", || is_gone(server));
         if signal == Signal::SIGINT {
             let output = run.wait_with_output().expect("ended");
             let summary = String::from_utf8_lossy(&output.stdout);
             assert!(output.status.success() && summary.contains("interrupted"), "{output:?}");
         }
-        until("the retained ledgers' end", || std::fs::read_dir(folder.path()).expect("readable").count() == 0);
+        wait("the retained ledgers' end", || std::fs::read_dir(folder.path()).expect("readable").count() == 0);
         assert_nothing_left(folder.path());
     }
 }

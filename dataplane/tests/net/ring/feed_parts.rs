@@ -12,9 +12,11 @@ use sluice::ring::{ConsumerSettings, Received, StartAt, Wait};
 use sluice::sys::process::cpu;
 use sluice::wire::feed_record::FeedRecord;
 
-use crate::appliance::{PATIENCE, PORT, Publisher, Run, emitted, output, sluice, stored, until, workspace};
+use crate::appliance::{PORT, Publisher, Run, emitted, output, stored, workspace};
+use crate::support::command::tied_in;
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
+use crate::support::wait::{BOUND, until};
 
 const BODY_BYTES: usize = 10;
 
@@ -70,7 +72,7 @@ impl Site {
         );
         let (folder, rings) = (self.folder.path(), self.memory.path().to_string_lossy());
         std::fs::write(folder.join("config.toml"), text.replace("RINGS", &rings)).expect("writable");
-        Run::spawn(folder, sluice(folder, &["run", "config.toml", "--report", "report.json"]))
+        Run::spawn(folder, tied_in(folder, &["run", "config.toml", "--report", "report.json"]))
     }
 
     fn send(&mut self, channel: usize, frames: usize, messages: u16) {
@@ -98,7 +100,7 @@ struct Stream {
 fn read(mut reader: FeedFollower, streams: usize) -> BTreeMap<String, Stream> {
     let mut found: BTreeMap<String, Stream> = BTreeMap::new();
     while found.values().filter(|stream| stream.has_ended).count() < streams {
-        let record = match reader.recv(Wait::default(), PATIENCE).expect("a readable ring") {
+        let record = match reader.recv(Wait::default(), BOUND).expect("a readable ring") {
             Received::Record { record, .. } => record,
             Received::Stalled | Received::Resumed => continue,
             other => panic!("{other:?} before the end of the streams"),
@@ -192,7 +194,7 @@ fn the_ring_of_a_part_is_served_by_the_same_process() {
         );
         let (folder, copy) = (site.folder.path().to_owned(), site.memory.path().join("copy"));
         let mirror = ["ring", "mirror", "127.0.0.1:7400", &copy.to_string_lossy(), "--from", "oldest", "--once"];
-        let mut mirror = sluice(&folder, &mirror).stderr(Stdio::null()).spawn().expect("starts");
+        let mut mirror = tied_in(&folder, &mirror).stderr(Stdio::null()).spawn().expect("starts");
         let reader = site.reader("copy");
         site.send(0, 5, 3);
         site.send(1, 5, 4);

@@ -8,13 +8,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use sluice::ring::consumer::StartAt;
 
-use crate::appliance::{sluice, until};
+use crate::support::command::{captured, tied_in};
 use crate::support::hosts::{Host, cable, switch};
 use crate::support::ring::mirrors::Shm;
 use crate::support::ring::rings::{Reader, Writer};
+use crate::support::wait::{BOUND, until};
 
-/// How long anything that must come may take: far above what it takes, so that only a defect runs into it.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 /// Records of a ring: at the rates below none is overwritten before a mirror has it.
 const CAPACITY: u64 = 1 << 16;
 /// Where sources listen.
@@ -29,10 +28,8 @@ pub(super) struct Running {
 impl Running {
     pub(super) fn start(host: &Host, words: &str) -> Running {
         let arguments: Vec<&str> = words.split_whitespace().collect();
-        let mut command = sluice(Path::new("/"), &arguments);
-        if arguments.contains(&"--json") {
-            command.stdout(std::process::Stdio::piped());
-        }
+        let mut command = tied_in(Path::new("/"), &arguments);
+        command.stdout(if arguments.contains(&"--json") { std::process::Stdio::piped() } else { captured() });
         let child = host.spawn(command);
         Running { child, words: format!("{}: sluice {words}", host.name) }
     }
@@ -146,8 +143,8 @@ fn ring_transports_deliver_every_record_in_order() {
         let writer = Writer::start(source.path(), CAPACITY, 1, 20_000, 20_000);
         let serving = serve(&hosts[0], &source, "10.7.0.1", by);
         let mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", by, "oldest");
-        let mut reader = Reader::open(copy.path(), StartAt::Oldest, PATIENCE);
-        reader.read_until(&format!("every record by {by:?}"), PATIENCE, |seen| seen.last == 20_000);
+        let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+        reader.read_until(&format!("every record by {by:?}"), BOUND, |seen| seen.last == 20_000);
         reader.assert_dense();
         assert_eq!((reader.runs.len(), reader.runs[0].first), (1, 1), "{by:?}");
         let told = mirroring.told();
@@ -177,17 +174,17 @@ fn ring_16_mirrors_cost_the_source_no_more_datagrams_than_one() {
             })
             .collect();
         let mut readers: Vec<Reader> =
-            copies.iter().map(|copy| Reader::open(copy.path(), StartAt::Oldest, PATIENCE)).collect();
+            copies.iter().map(|copy| Reader::open(copy.path(), StartAt::Oldest, BOUND)).collect();
         writer.end();
         // A new life of the producer, followed by every mirror; then the stream, counted at the source's port.
         let writer = Writer::start(source.path(), 1 << 12, 2, 3_000, 1_000);
         for reader in &mut readers {
-            reader.read_until("the first record", PATIENCE, |seen| seen.life == 2 && seen.count >= 1);
+            reader.read_until("the first record", BOUND, |seen| seen.life == 2 && seen.count >= 1);
         }
         let (packets, records) = (multicast_sent(&hosts[0]), writer.written());
         until("the records are written", || (writer.written() == 3_000).then_some(()));
         for reader in &mut readers {
-            reader.read_until("every record", PATIENCE, |seen| seen.last == 3_000);
+            reader.read_until("every record", BOUND, |seen| seen.last == 3_000);
             reader.assert_dense();
         }
         sent.push((multicast_sent(&hosts[0]) - packets) as f64 / (3_000 - records) as f64);
@@ -239,8 +236,8 @@ fn ring_nat_is_opened_from_inside_and_the_stream_comes_through() {
         &format!("ring serve {} --bind 198.51.100.1:{PORT} --udp 7403 --dup 2", source.text()),
     );
     let mirroring = mirror(&inside, "198.51.100.1", &copy, "", By::Unicast, "oldest");
-    let mut reader = Reader::open(copy.path(), StartAt::Oldest, PATIENCE);
-    reader.read_until("every record through the router", PATIENCE, |seen| seen.last == 20_000);
+    let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+    reader.read_until("every record through the router", BOUND, |seen| seen.last == 20_000);
     reader.assert_dense();
     // There is no other way than through the router: UDP came back along the way that PUNCH made.
     assert_by_datagrams(&mirroring.told());
@@ -267,8 +264,8 @@ fn ring_loss_is_repaired_from_the_source_ring() {
         let writer = Writer::start(source.path(), CAPACITY, 1, 30_000, 15_000);
         let serving = serve(&hosts[0], &source, "10.7.0.1", by);
         let mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", by, "oldest");
-        let mut reader = Reader::open(copy.path(), StartAt::Oldest, PATIENCE);
-        reader.read_until(&format!("every record by {by:?}"), PATIENCE, |seen| seen.last == 30_000);
+        let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+        reader.read_until(&format!("every record by {by:?}"), BOUND, |seen| seen.last == 30_000);
         reader.assert_dense();
         assert_eq!(reader.losses(), (0, 0), "{by:?}");
         let told = mirroring.told();
@@ -295,8 +292,8 @@ fn ring_hub_serves_a_site_with_the_sources_numbers() {
     until("half of the records", || (writer.written() > 10_000).then_some(()));
     mirrors.push(mirror(&hosts[3], "10.7.0.2", &leaves[1], "10.7.0.4", By::Multicast, "latest"));
     for leaf in &leaves {
-        let mut reader = Reader::open(leaf.path(), StartAt::Oldest, PATIENCE);
-        reader.read_until("every record at the leaf", PATIENCE, |seen| seen.last == 20_000);
+        let mut reader = Reader::open(leaf.path(), StartAt::Oldest, BOUND);
+        reader.read_until("every record at the leaf", BOUND, |seen| seen.last == 20_000);
         reader.assert_dense();
     }
     mirrors.into_iter().for_each(Running::end);
@@ -330,28 +327,28 @@ fn restarted(hosts: &[Host], by: By, who: Restarted) {
     let mut writer = Writer::start(source.path(), CAPACITY, 1, u64::MAX / 2_000_000, 2_000);
     let mut serving = serve(&hosts[0], &source, "10.7.0.1", by);
     let mut mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", by, "oldest");
-    let mut reader = Reader::open(copy.path(), StartAt::Oldest, PATIENCE);
-    reader.read_until(&format!("records before: {what}"), PATIENCE, |seen| seen.count > 500);
+    let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+    reader.read_until(&format!("records before: {what}"), BOUND, |seen| seen.count > 500);
     let before = *reader.runs.last().expect("a run");
     match who {
         Restarted::Producer => {
             drop(writer);
             writer = Writer::start(source.path(), CAPACITY, 2, u64::MAX / 2_000_000, 2_000);
-            reader.read_until(&format!("the new life: {what}"), PATIENCE, |seen| seen.life == 2 && seen.count > 500);
+            reader.read_until(&format!("the new life: {what}"), BOUND, |seen| seen.life == 2 && seen.count > 500);
             assert!(reader.runs.len() > 1, "the new life comes after a marker: {:?}", reader.runs);
         }
         Restarted::Serve => {
             serving.kill();
             serving = serve(&hosts[0], &source, "10.7.0.1", by);
             let beyond = writer.written() + 1_000;
-            reader.read_until(&format!("records after: {what}"), PATIENCE, |seen| seen.last > beyond);
+            reader.read_until(&format!("records after: {what}"), BOUND, |seen| seen.last > beyond);
             assert_eq!(reader.runs.len(), 1, "the same history continues: {:?}", reader.runs);
         }
         Restarted::Mirror => {
             mirroring.kill();
             mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", by, "resume");
             let beyond = writer.written() + 1_000;
-            reader.read_until(&format!("records after: {what}"), PATIENCE, |seen| seen.last > beyond);
+            reader.read_until(&format!("records after: {what}"), BOUND, |seen| seen.last > beyond);
             assert_eq!(reader.runs.len(), 1, "the same ring continues: {:?}", reader.runs);
         }
     }
@@ -370,7 +367,7 @@ fn ring_clock_offset_is_found_within_its_bound() {
         let (source, copy) = (Shm::new(&format!("clock-{by:?}")), Shm::new(&format!("clock-{by:?}-m")));
         let start = |host: &Host, words: String| {
             let arguments: Vec<&str> = words.split_whitespace().collect();
-            let mut command = sluice(Path::new("/"), &arguments);
+            let mut command = tied_in(Path::new("/"), &arguments);
             command.stdout(std::process::Stdio::piped());
             Running { child: host.spawn(command), words: format!("{}: sluice {words}", host.name) }
         };
@@ -396,7 +393,7 @@ fn ring_clock_offset_is_found_within_its_bound() {
         }
         let (median, bound) = (&reader["one_way_ns"]["p50"], &reader["error_bound_ns"]);
         let (median, bound) = (median.as_i64().expect("ns"), bound.as_i64().expect("ns"));
-        assert!(median > -bound && median < PATIENCE.as_nanos() as i64, "{told}");
+        assert!(median > -bound && median < BOUND.as_nanos() as i64, "{told}");
         assert_eq!(reader["one_way_ns"]["count"], 3_000, "{told}");
         mirroring.end();
         serving.end();

@@ -4,11 +4,12 @@ use std::path::Path;
 
 use sluice::ring::consumer::StartAt;
 
-use crate::appliance::{sluice, until};
-use crate::ring::hosts::{By, PATIENCE, Running, lan, mirror, serve};
+use crate::ring::hosts::{By, Running, lan, mirror, serve};
+use crate::support::command::tied_in;
 use crate::support::hosts::Host;
 use crate::support::ring::mirrors::Shm;
 use crate::support::ring::rings::{Reader, Writer};
+use crate::support::wait::{BOUND, until};
 
 /// The permissions under which a process maps a file, with the bytes mapped: `("r--s", 4096)`.
 fn mappings(process: u32, file: &Path) -> Vec<(String, u64)> {
@@ -32,8 +33,8 @@ fn served(name: &str, flags: &str, judge: impl Fn(&[(String, u64)])) -> Option<(
     let writer = Writer::start(source.path(), 1 << 12, 1, 2_000, 2_000);
     let serving = Running::start(&host, &format!("ring serve {} --bind 127.0.0.1:7400 {flags}", source.text()));
     let mirroring = mirror(&host, "127.0.0.1", &copy, "", By::Tcp, "oldest");
-    let mut reader = Reader::open(copy.path(), StartAt::Oldest, PATIENCE);
-    reader.read_until("records", PATIENCE, |seen| seen.last == 2_000);
+    let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+    reader.read_until("records", BOUND, |seen| seen.last == 2_000);
     // `setpriv` has become the command by then: it maps the ring.
     let found = until("the serve's mappings", || {
         let found = mappings(serving.child.id(), source.path());
@@ -70,11 +71,11 @@ fn ring_serve_readonly() {
     let arguments: Vec<&str> = words.split_whitespace().collect();
     let mut command = std::process::Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--reuid", "65534", "--clear-groups", "--bounding-set", "-all", "--"]);
-    command.arg(sluice(Path::new("/"), &[]).get_args().nth(3).expect("the binary")).args(&arguments);
+    command.arg(tied_in(Path::new("/"), &[]).get_args().nth(3).expect("the binary")).args(&arguments);
     let mut serving = host.spawn(command);
     let mirroring = mirror(&host, "127.0.0.1", &copy, "", By::Tcp, "oldest");
-    let mut reader = Reader::open(copy.path(), StartAt::Oldest, PATIENCE);
-    reader.read_until("records of a ring that serve may only read", PATIENCE, |seen| seen.last == 1_000);
+    let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+    reader.read_until("records of a ring that serve may only read", BOUND, |seen| seen.last == 1_000);
     let found = mappings(serving.id(), source.path());
     assert!(!found.is_empty() && found.iter().all(|(mode, _)| mode == "r--s"), "{found:?}");
     mirroring.end();
@@ -95,8 +96,8 @@ fn ring_16_mirrors_by_tcp_are_all_complete() {
     let start = |(index, copy): (usize, &Shm)| mirror(&hosts[index + 1], "10.7.0.1", copy, "", By::Tcp, "oldest");
     let mirroring: Vec<Running> = copies.iter().enumerate().map(start).collect();
     for copy in &copies {
-        let mut reader = Reader::open(copy.path(), StartAt::Oldest, PATIENCE);
-        reader.read_until("every record", PATIENCE, |seen| seen.last == RECORDS);
+        let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+        reader.read_until("every record", BOUND, |seen| seen.last == RECORDS);
         reader.assert_dense();
         assert_eq!(reader.runs[0].first, 1);
     }

@@ -9,10 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use serde_json::Value;
 
-use crate::appliance::{Config, Run, check_store, done, emitted, get, until, workspace};
+use crate::appliance::{Config, Run, check_store, done, emitted, get, workspace};
 use crate::run::faults::{Load, load};
 use crate::support::netns::{self, Veth, command};
 use crate::support::ring::mirrors::Shm;
+use crate::support::wait::until;
 
 /// Everything that goes by the wall clock beside capture and store: a ring's epoch, ledgers that are kept by age.
 const LEDGERS: &str = "\n[ledger.serve]\ncore = \"work\"\nlisten = \"127.0.0.1:8462\"\nsource = \"synthetic\"\n\

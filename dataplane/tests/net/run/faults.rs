@@ -15,12 +15,13 @@ use serde_json::Value;
 use sluice::sys::clock;
 
 use crate::appliance::{
-    Config, PATIENCE, Publisher, Run, check_store, done, emitted, get, number, output, queues, sluice, stored, streams,
-    until, workspace,
+    Config, Publisher, Run, check_store, done, emitted, get, number, output, queues, stored, streams, workspace,
 };
 use crate::capture::job::SmallDisk;
+use crate::support::command::tied_in;
 use crate::support::netns::{self, Raw, Veth, ip};
 use crate::support::ring::mirrors::Shm;
+use crate::support::wait::{BOUND, until};
 
 /// Segments a second on each side: every fault below lasts for hundreds of them.
 const SEGMENTS_PER_SECOND: u64 = 2_000;
@@ -88,7 +89,7 @@ struct Other(Child);
 impl Other {
     fn start(directory: &Path, words: &str) -> Other {
         let words: Vec<&str> = words.split_whitespace().collect();
-        let mut command = sluice(directory, &words);
+        let mut command = tied_in(directory, &words);
         Other(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("starts"))
     }
 }
@@ -175,7 +176,7 @@ fn rounds_of_faults(
 /// reads both heads.
 fn complete_mirror(run: &Run, directory: &Path, ring: &Shm, copy: &Shm) -> Other {
     let log = directory.join("mirror.log");
-    let mut command = sluice(directory, &["ring", "mirror", MIRRORED, copy.text(), "--from", "oldest"]);
+    let mut command = tied_in(directory, &["ring", "mirror", MIRRORED, copy.text(), "--from", "oldest"]);
     command.env("SLUICE_LOG", "debug").stdout(Stdio::null()).stderr(std::fs::File::create(&log).expect("writable"));
     let mut mirror = Other(command.spawn().expect("starts"));
     let stat = |ring: &Shm| -> Value {
@@ -191,7 +192,7 @@ fn complete_mirror(run: &Run, directory: &Path, ring: &Shm, copy: &Shm) -> Other
         }
         let ended = mirror.0.try_wait().expect("a child of ours");
         assert!(
-            ended.is_none() && started.elapsed() < PATIENCE,
+            ended.is_none() && started.elapsed() < BOUND,
             "the last mirror is at {} of {head} after {:?}, and {}\ncopy: {copied}\nring: {published}\n\
              log of the mirror:\n{}\nlog of the server:\n{}\nstatus of the server: {}",
             copied["head"],

@@ -10,10 +10,11 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use sluice::sys::clock;
 
-use crate::appliance::{CONTROL, Config, Publisher, Run, emitted, number, output, queues, until, workspace};
+use crate::appliance::{CONTROL, Config, Publisher, Run, emitted, number, output, queues, workspace};
 use crate::capture::job::SmallDisk;
 use crate::run::stall::Held;
 use crate::support::netns::{self, Raw, Veth};
+use crate::support::wait::until;
 
 /// The whole answer to one path.
 fn ask(path: &str) -> String {

@@ -8,11 +8,13 @@ use serde_json::Value;
 use sluice::capture::source::file::FileSource;
 
 use crate::appliance::{
-    CONTROL, Config, GROUP, PORT, Publisher, Run, done, emitted, get, output, queues, sluice, streams, until, workspace,
+    CONTROL, Config, GROUP, PORT, Publisher, Run, done, emitted, get, output, queues, streams, workspace,
 };
+use crate::support::command::tied_in;
 use crate::support::frames::{Udp, VLAN};
 use crate::support::netns::{self, Raw, Veth, command, ip};
 use crate::support::status_keys;
+use crate::support::wait::until;
 
 const REPORTS: &str = "[report]\ndir = \"reports\"";
 const LIBPCAP: &str = "ring = 1024\nframes = 8192\nthrough = \"libpcap\"";
@@ -151,7 +153,7 @@ fn a_run_for_a_set_time_fails_if_this_host_lost_a_frame() {
         let folder = workspace();
         let veth = Veth::new("v", 1, 1500);
         let name = config(&veth.inside).write(folder.path());
-        let mut run = Run::spawn(folder.path(), sluice(folder.path(), &["run", name, "--for", "3s"]));
+        let mut run = Run::spawn(folder.path(), tied_in(folder.path(), &["run", name, "--for", "3s"]));
         Raw::sender(&veth.outside).send(&Publisher::new(7, 1_400).frame(1)[..PIECE_BYTES]);
         assert_eq!(until("its end", || run.ended()), 4, "{}", run.log());
         has_line("the end", &run.log(), &["incomplete: this host lost 1 frame on vi queue 0 (cut)", "check the tap"]);

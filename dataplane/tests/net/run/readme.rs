@@ -3,8 +3,9 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::appliance::{until, workspace};
+use crate::appliance::workspace;
 use crate::support::netns;
+use crate::support::wait::until;
 
 /// Longest time for one of them: each takes seconds.
 const QUICK: Duration = Duration::from_secs(60);

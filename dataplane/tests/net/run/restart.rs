@@ -16,11 +16,11 @@ use std::time::{Duration, Instant};
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
 use sluice::sys::net::interface::Interface;
 
-use crate::appliance::{
-    Config, GROUP, PORT, Publisher, Run, detached, emitted, number, output, sluice, streams, until, workspace,
-};
+use crate::appliance::{Config, GROUP, PORT, Publisher, Run, detached, emitted, number, output, streams, workspace};
+use crate::support::command::tied_in;
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth, ip};
+use crate::support::wait::until;
 
 /// Descriptors by their names, as `FDSTORE=1` and `FDSTOREREMOVE=1` leave them.
 type Store = BTreeMap<String, OwnedFd>;
@@ -51,7 +51,7 @@ impl Manager {
 
     /// Starts the service with the stored descriptor, if there is one: as number 3, by its name.
     fn start(&self, config: &Config) -> Run {
-        let ours = sluice(&self.folder, &["run", config.write(&self.folder), "--report", "report.json"]);
+        let ours = tied_in(&self.folder, &["run", config.write(&self.folder), "--report", "report.json"]);
         let store = self.store.lock().expect("no panic");
         let mut command = match store.iter().next() {
             None => ours,
@@ -214,7 +214,8 @@ fn without_a_process_frames_go_to_the_kernel_and_the_saved_program_is_known() {
         // The kernel releases the sockets of a killed process a little later.
         until("the program stays, and finds no socket", || reaches_kernel(&frame).then_some(()));
         // What ExecStartPre= runs: it has neither the link nor the right to ask whose program it is.
-        let checked = sluice(folder.path(), &["check", "config.toml"]).env("RUNTIME_DIRECTORY", folder.path()).output();
+        let checked =
+            tied_in(folder.path(), &["check", "config.toml"]).env("RUNTIME_DIRECTORY", folder.path()).output();
         let told = String::from_utf8(checked.expect("starts").stdout).expect("text");
         assert!(!told.contains("XDP program"), "{told}");
         let other = output(folder.path(), &["check", "config.toml"]);

@@ -5,8 +5,9 @@
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-use crate::appliance::{Config, Publisher, Run, detached, emitted, output, stored, until, workspace};
+use crate::appliance::{Config, Publisher, Run, detached, emitted, output, stored, workspace};
 use crate::support::netns::{self, Raw, Veth};
+use crate::support::wait::until;
 
 /// A thread that the test has stopped. It continues when this is dropped.
 pub struct Held(Pid);

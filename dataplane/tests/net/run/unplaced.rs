@@ -2,10 +2,11 @@
 
 use serde_json::Value;
 
-use crate::appliance::{CONTROL, Config, GROUP, PORT, Publisher, Run, done, emitted, get, output, until, workspace};
+use crate::appliance::{CONTROL, Config, GROUP, PORT, Publisher, Run, done, emitted, get, output, workspace};
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::status_keys;
+use crate::support::wait::until;
 
 fn feed(status: &Value) -> &Value {
     &status["capture"]["feeds"][0]

@@ -16,9 +16,11 @@ use sluice::sys::xdp::socket::{XskQueue, XskSettings};
 use sluice::units::AreaId;
 use tracing::Level;
 
-use crate::appliance::{Config, Publisher, Run, check_sent, check_store, emitted, queues, sluice_at, until, workspace};
+use crate::appliance::{Config, Publisher, Run, check_sent, check_store, emitted, queues, workspace};
+use crate::support::command::tied_program;
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
+use crate::support::wait::until;
 
 const GROUP: Ipv4Addr = Ipv4Addr::new(239, 1, 2, 3);
 const PORT: u16 = 10_378;
@@ -164,7 +166,7 @@ fn captures_without_timestamps(object: &[u8], reason: &'static str, failed: u64)
         let config = Config { sides: vec![&veth.inside], ..Config::default() };
         let program = sluice_with(&object, folder.path());
         let arguments = ["run", config.write(folder.path()), "--report", "report.json"];
-        let run = Run::spawn(folder.path(), sluice_at(&program, folder.path(), &arguments));
+        let run = Run::spawn(folder.path(), tied_program(&program, folder.path(), &arguments));
         let (sender, mut publisher) = (Raw::sender(&veth.outside), Publisher::new(9, 60));
         (0..10).for_each(|_| sender.send(&publisher.frame(1)));
         run.until("captured", |status| emitted(status) == 10);
@@ -201,11 +203,11 @@ fn run_and_doctor_report_a_refused_program_in_the_same_line() {
         let veth = Veth::new("v", 1, 1500);
         let config = Config { sides: vec![&veth.inside], ..Config::default() };
         let (program, config) = (sluice_with(&object_without(MAP_LOOKUP), folder.path()), config.write(folder.path()));
-        let run = sluice_at(&program, folder.path(), &["run", config]).output().expect("starts");
+        let run = tied_program(&program, folder.path(), &["run", config]).output().expect("starts");
         let text = String::from_utf8(run.stderr).expect("text");
         assert_eq!((run.status.code(), text.lines().count()), (Some(4), 1), "{text}");
         let line = text.trim_end().strip_prefix("sluice: ").expect("the program's name");
-        let doctor = sluice_at(&program, folder.path(), &["doctor", config, "--json"]).output().expect("starts");
+        let doctor = tied_program(&program, folder.path(), &["doctor", config, "--json"]).output().expect("starts");
         let report: Value = serde_json::from_slice(&doctor.stdout).expect("JSON");
         let findings = report["findings"].as_array().expect("findings");
         let finding = findings.iter().find(|finding| finding["id"] == "kernel.xdp_program").expect("the finding");

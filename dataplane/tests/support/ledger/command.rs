@@ -35,6 +35,11 @@ pub fn command(args: &[&str]) -> Command {
     command
 }
 
+/// Runs `sluice ledger follow` to its end.
+pub fn run_follow(args: &[&str]) -> Output {
+    command(&["follow"]).args(args).output().expect("sluice starts")
+}
+
 /// The standard output, then the standard error of a command that must end with `code`.
 #[track_caller]
 pub fn printed(code: i32, output: &Output) -> String {

@@ -29,6 +29,8 @@ use sluice::wire::http;
 use sluice::wire::ledger::{Begin, Message, decode};
 use sluice::wire::websocket::{Event, FrameReader, Sender};
 
+use crate::support::wait::until;
+
 pub const RUN: &str = "00112233-4455-6677-8899-aabbccddeeff";
 
 /// Settings as a server has them by default.
@@ -147,7 +149,7 @@ impl Fanout {
 
     /// Gives the worker an item; waits while the link is full.
     pub fn push(&mut self, mut item: SourceEvent) {
-        within("room in the link", || {
+        until("room in the link", || {
             match self.order.push(std::mem::replace(&mut item, SourceEvent::Packed(usize::MAX))) {
                 Ok(()) => Some(()),
                 Err(full) => {
@@ -200,12 +202,12 @@ impl Fanout {
 
     /// Waits until a counter has come to a value.
     pub fn until(&self, counter: FanoutCounter, least: u64) {
-        within(&format!("{counter:?} {least}"), || (self.view.get(counter) >= least).then_some(()));
+        until(&format!("{counter:?} {least}"), || (self.view.get(counter) >= least).then_some(()));
     }
 
     /// Waits until a gauge has exactly this value.
     pub fn until_is(&self, counter: FanoutCounter, value: u64) {
-        within(&format!("{counter:?} = {value}"), || (self.view.get(counter) == value).then_some(()));
+        until(&format!("{counter:?} = {value}"), || (self.view.get(counter) == value).then_some(()));
     }
 
     /// Stops the worker as a process does that was asked to end.
@@ -233,18 +235,6 @@ pub fn ledger_bytes(sequence: u32, bytes: usize) -> Vec<u8> {
     let mut ledger = vec![0; bytes];
     generator::write(sequence, PayloadKind::Noise, &mut ledger);
     ledger
-}
-
-/// Asks again and again until there is an answer; fails after a time that is far beyond what it takes.
-pub fn within<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let end = clock::monotonic_ns() + 30_000_000_000;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(clock::monotonic_ns() < end, "waited for {what} for 30 s");
-        clock::sleep(Duration::from_millis(1));
-    }
 }
 
 /// What a raw subscriber was sent.

@@ -20,6 +20,7 @@ use sluice::sys::io_uring::CoreRing;
 use sluice::sys::net::dns::Resolver;
 
 use crate::support::ledger::server::LedgerServer;
+use crate::support::wait::wait;
 
 /// Settings of a relay in a test.
 #[derive(Clone, Default)]
@@ -87,15 +88,6 @@ impl Relay {
         wait(&format!("the relay says {what:?}"), || {
             self.server.publisher().said.iter().any(|said| said.contains(what))
         });
-    }
-}
-
-/// Waits until `done` is true, or panics after a limit.
-pub fn wait(what: &str, mut done: impl FnMut() -> bool) {
-    let until = clock::monotonic_ns() + 30_000_000_000;
-    while !done() {
-        assert!(clock::monotonic_ns() < until, "{what}: not within 30 s");
-        clock::sleep(Duration::from_millis(2));
     }
 }
 

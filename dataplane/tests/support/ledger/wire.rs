@@ -4,11 +4,11 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
+use crate::support::wait::BOUND;
+
 /// The key of RFC 6455's example (1.3), and the proof that answers it.
 pub const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
 pub const ACCEPT: &str = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
-/// Far more than any of these exchanges takes.
-const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The request for a target, with that key.
 pub fn request(target: &str) -> String {
@@ -34,8 +34,8 @@ pub struct Wire {
 
 impl Wire {
     pub fn over(stream: TcpStream) -> Wire {
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
-        stream.set_write_timeout(Some(PATIENCE)).expect("a socket");
+        stream.set_read_timeout(Some(BOUND)).expect("a socket");
+        stream.set_write_timeout(Some(BOUND)).expect("a socket");
         Wire { stream, unread: Vec::new() }
     }
 

@@ -8,10 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
-use sluice::sys::clock::monotonic_ns;
 
-/// The longest that anything here may take: what is expected are milliseconds.
-pub const BOUND: Duration = Duration::from_secs(20);
+pub use crate::support::wait::{BOUND, until};
 
 /// A record of 56 bytes: its slot is one cache line.
 pub type Tick = [u64; 7];
@@ -75,18 +73,6 @@ pub fn udp_port() -> u16 {
 pub fn group() -> String {
     let pid = std::process::id();
     format!("239.255.{}.{}:{}", pid >> 8 & 0xFF, NUMBER.fetch_add(1, Ordering::Relaxed) & 0xFF, udp_port())
-}
-
-/// Waits until `look` gives something, at most [`BOUND`].
-pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let end = monotonic_ns() + BOUND.as_nanos() as i64;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(monotonic_ns() < end, "{what}: not within {BOUND:?}");
-        std::thread::sleep(Duration::from_millis(1));
-    }
 }
 
 /// A `sluice` process, killed at the end; its log is in a file, shown when the test fails.

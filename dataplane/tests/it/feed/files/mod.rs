@@ -12,7 +12,7 @@ use serde_json::Value;
 use sluice::wire::packet::LinkType;
 use sluice::wire::pcap::PcapWriter;
 
-use crate::support::command::{sluice_in, text};
+use crate::support::command::{sluice_in, sluice_line, text};
 use crate::support::frames::Udp;
 use crate::support::{data, mold};
 
@@ -65,14 +65,14 @@ impl Folder {
     }
 
     /// Runs `sluice` with the words of `line`.
-    fn sluice(&self, line: &str) -> Ran {
-        let output = sluice_in(self.0.path(), &line.split(' ').collect::<Vec<_>>());
+    fn output(&self, line: &str) -> Ran {
+        let output = sluice_line(self.0.path(), line);
         Ran { code: output.status.code().expect("no signal"), out: text(&output.stdout), err: text(&output.stderr) }
     }
 
     #[track_caller]
     fn ends(&self, code: i32, line: &str) -> Ran {
-        let ran = self.sluice(line);
+        let ran = self.output(line);
         assert_eq!(ran.code, code, "{line}: {ran:?}");
         ran
     }
@@ -95,7 +95,7 @@ impl Folder {
              [[store]]\nname = 'main'\npath = 's'\ncore = 'all'\nsegment = '16MiB'\nblocks_in_flight = 8\n"
         );
         std::fs::write(self.path("run.toml"), config).expect("written");
-        self.sluice("run run.toml")
+        self.output("run run.toml")
     }
 
     /// The key and the number of messages or packets of each stream of a store, by key.

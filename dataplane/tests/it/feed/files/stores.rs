@@ -8,7 +8,7 @@ use super::{Folder, START_NS, Timed, cme_packet, frame, mold_packets, without};
 /// Stores what one box has captured.
 fn store(folder: &Folder, name: &str, frames: Vec<Timed>, flags: &str) {
     folder.capture(&format!("{name}.pcap"), frames);
-    let stored = folder.sluice(&format!("feed arbitrate {name}.pcap {name}.pcap --out {name}{flags}"));
+    let stored = folder.output(&format!("feed arbitrate {name}.pcap {name}.pcap --out {name}{flags}"));
     assert!([0, 3].contains(&stored.code), "{stored:?}");
 }
 

@@ -17,6 +17,7 @@ use crate::support::ledger::command::{
     PASSPHRASE, command, has_io_uring, import, import_of, path_text, printed, run, stored,
 };
 use crate::support::ledger::server::LedgerServer;
+use crate::support::wait::wait;
 
 /// Streams the files once, with their own sequences, into a data directory.
 #[track_caller]
@@ -292,11 +293,7 @@ fn an_interrupted_import_reports_the_stored_ledgers() {
     let stream = fs::read(data.join("reported/ledger/p28-signed.xdr")).expect("read");
     // The last ledger is under way, and more would come.
     stdin.write_all(&stream[..stream.len() - 9]).expect("taken");
-    let until = Instant::now() + Duration::from_secs(60);
-    while !data_dir.join("ledgers").exists() {
-        assert!(Instant::now() < until, "it does not begin");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait("it begins", || data_dir.join("ledgers").exists());
     let kill = Command::new("kill").args(["-INT", &child.id().to_string()]).status().expect("runs");
     assert!(kill.success());
     let told = printed(3, &child.wait_with_output().expect("it ends"));
@@ -340,11 +337,7 @@ fn ledger_tls_that_does_not_fit_names_its_cause() {
     let (cert, key) = (at("cert.pem"), at("key.pem"));
     let mut serve = command(&["serve", "--listen", &listen, "--cert", &cert, "--key", &key, "--data-dir", &data_dir]);
     let mut server = serve.stderr(Stdio::null()).spawn().expect("runs");
-    let until = Instant::now() + Duration::from_secs(60);
-    while std::net::TcpStream::connect(&listen).is_err() {
-        assert!(Instant::now() < until, "it does not listen");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait("it listens", || std::net::TcpStream::connect(&listen).is_ok());
     let follow = |url: &str| {
         let args = ["follow", url, "--start", "1", "--end", "1", "--retry-for", "0s", "--ca", &cert];
         run(4, &args)

@@ -21,6 +21,7 @@ use sluice::ledger::source::generator;
 use sluice::ledger::source::generator::PayloadKind;
 use sluice::sys::clock;
 
+use crate::support::command::captured;
 use crate::support::ledger::archives::{Kit, keeper, ledger, settings};
 use crate::support::ledger::command::has_io_uring;
 
@@ -415,7 +416,12 @@ impl Writer {
     fn run(mut command: Command, path: &Path, words: &[&str]) -> Writer {
         command.args(["--exact", "ledger::archive::retention::plays_its_part", "--nocapture"]);
         command.env(PART, [&[path.to_str().expect("text")], words].concat().join(" "));
-        let mut child = command.stdout(Stdio::piped()).stdin(Stdio::null()).spawn().expect("the test binary runs");
+        let mut child = command
+            .stdout(Stdio::piped())
+            .stdin(Stdio::null())
+            .stderr(captured())
+            .spawn()
+            .expect("the test binary runs");
         let lines = BufReader::new(child.stdout.take().expect("piped"));
         Writer { child, lines, durable: 0 }
     }

@@ -16,6 +16,7 @@ use sluice::ledger::server::tls::TlsServer;
 
 use crate::ledger::client::follow::{manifest, metas};
 use crate::support;
+use crate::support::ledger::command::run_follow;
 use crate::support::ledger::fanout::{self, Fanout, ledger_bytes};
 use crate::support::ledger::proxy::Between;
 use crate::support::ledger::relays::{Relay, Told};
@@ -227,10 +228,6 @@ fn a_ledger_over_the_limit_is_refused_and_none_is_where_there_is_none() {
     }
 }
 
-fn sluice(args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_sluice")).args(["ledger", "follow"]).args(args).output().expect("the binary runs")
-}
-
 #[test]
 fn a_consumer_of_a_meta_pipe_is_fed_unchanged() {
     let Some(data) = support::data() else { return };
@@ -246,7 +243,7 @@ fn a_consumer_of_a_meta_pipe_is_fed_unchanged() {
     let out = folder.path().join("out");
     // It reads descriptor 3, then prints the result on its own outputs. Its standard input is empty.
     let command = format!("cat <&3 >'{}'; cat; echo done", out.display());
-    let output = sluice(&[&server.url(), "--start", "1", "--exec", &command]);
+    let output = run_follow(&[&server.url(), "--start", "1", "--exec", &command]);
     assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(output.stdout, b"done\n");
     let expected: Vec<u8> = all.iter().flat_map(|meta| [&mark(meta.len())[..], meta].concat()).collect();
@@ -263,14 +260,14 @@ fn the_consumers_end_ends_the_run() {
         ("sleep 0.2; exit 7", 4, "exit status: 7"),
         ("exec 3<&-; sleep 0.2", 0, ""),
     ] {
-        let output = sluice(&[&server.url(), "--start", "1", "--exec", command]);
+        let output = run_follow(&[&server.url(), "--start", "1", "--exec", command]);
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(code), "{command}: {stderr}");
         assert!(stderr.contains(text), "{command}: {stderr}");
     }
     // The failure of the stream is reported, although the command succeeds.
     server.publisher().finish();
-    let output = sluice(&[&server.url(), "--start", "1", "--end", "9", "--exec", "cat <&3 >/dev/null"]);
+    let output = run_follow(&[&server.url(), "--start", "1", "--end", "9", "--exec", "cat <&3 >/dev/null"]);
     assert_eq!(output.status.code(), Some(1), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
@@ -279,7 +276,7 @@ fn metas_are_checked_inside_where_the_program_can() {
     let server = LedgerServer::start();
     server.publisher().ledger(5, b"no meta");
     let args = ["--start", "5", "--end", "5", "--check-xdr"];
-    let output = sluice(&[&[&server.url()[..]], &args[..]].concat());
+    let output = run_follow(&[&[&server.url()[..]], &args[..]].concat());
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     if cfg!(not(feature = "check-xdr")) {
         assert_eq!(output.status.code(), Some(2), "{stderr}");
@@ -294,7 +291,7 @@ fn metas_are_checked_inside_where_the_program_can() {
             let server = LedgerServer::start();
             server.publisher().ledger(sequence, &meta);
             let (url, number) = (server.url(), sequence.to_string());
-            let output = sluice(&[&url, "--start", &number, "--end", &number, "--check-xdr"]);
+            let output = run_follow(&[&url, "--start", &number, "--end", &number, "--check-xdr"]);
             let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
             assert_eq!(output.status.code(), Some(0), "{}: {stderr}", path.display());
         }
@@ -305,7 +302,7 @@ fn metas_are_checked_inside_where_the_program_can() {
     let server = LedgerServer::start();
     server.publisher().ledger(sequence + 1, &meta);
     let number = (sequence + 1).to_string();
-    let output = sluice(&[&server.url(), "--start", &number, "--end", &number, "--check-xdr"]);
+    let output = run_follow(&[&server.url(), "--start", &number, "--end", &number, "--check-xdr"]);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{stderr}");
     assert!(stderr.contains(&format!("contains the data (meta) of ledger {sequence}")), "{stderr}");

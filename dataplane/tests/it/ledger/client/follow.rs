@@ -13,11 +13,8 @@ use sluice::ledger::meta_stream::order::{OrderError, SequenceCheck};
 use sluice::ledger::meta_stream::{Part, RecordReader, ledger_sequence, mark};
 
 use crate::support;
+use crate::support::ledger::command::run_follow;
 use crate::support::ledger::server::{LedgerServer, generated_ledger};
-
-fn sluice(args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_sluice")).args(["ledger", "follow"]).args(args).output().expect("the binary runs")
-}
 
 fn range(start: u32, end: Option<u32>) -> Range {
     Range::new(start, end).expect("a range")
@@ -134,14 +131,14 @@ fn every_real_meta_reaches_the_follower_byte_for_byte() {
         server.publisher().ledger(index as u32 + 1, meta);
     }
     server.publisher().finish();
-    let output = sluice(&[&server.url(), "--start", "1", "--stdout-framed"]);
+    let output = run_follow(&[&server.url(), "--start", "1", "--stdout-framed"]);
     assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
     let expected: Vec<u8> = all.iter().flat_map(|meta| [&mark(meta.len())[..], meta].concat()).collect();
     assert!(output.stdout == expected, "{} bytes of {}", output.stdout.len(), expected.len());
 
     let directory = tempfile::tempdir().expect("a directory");
     let out = directory.path().to_str().expect("text");
-    let output = sluice(&[&server.url(), "--start", "3", "--end", "7", "--out", out]);
+    let output = run_follow(&[&server.url(), "--start", "3", "--end", "7", "--out", out]);
     assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(files::bounds(directory.path()).expect("a dump"), (3, 7));
     for sequence in 3..=7 {
@@ -175,7 +172,7 @@ fn a_connection_that_is_cut_many_times_is_resumed() {
 fn live_ledgers_are_stamped_and_printed() {
     let server = LedgerServer::start();
     let url = server.url();
-    let follower = std::thread::spawn(move || sluice(&[&url, "--start", "1", "--end", "3", "--json"]));
+    let follower = std::thread::spawn(move || run_follow(&[&url, "--start", "1", "--end", "3", "--json"]));
     let waited = sluice::sys::clock::monotonic_ns() + 20_000_000_000;
     server.publisher().ledger(1, &generated_ledger(1));
     for sequence in 2..=3 {
@@ -205,7 +202,7 @@ fn each_end_has_its_exit_code() {
     let (url, once) = (server.url(), ["--retry-for", "0s"]);
     (5..=6).for_each(|sequence| server.publisher().ledger(sequence, &generated_ledger(sequence)));
     let code = |args: &[&str]| {
-        let output = sluice(&[args, &once].concat());
+        let output = run_follow(&[args, &once].concat());
         (output.status.code(), String::from_utf8(output.stderr).expect("text"))
     };
     let (stale, text) = code(&[&url, "--start", "3"]);

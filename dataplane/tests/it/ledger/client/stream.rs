@@ -11,8 +11,8 @@ use sluice::ledger::client::stream::LedgerStream;
 
 use crate::ledger::client::connections::{flows, ledger, range};
 use crate::support::ledger::proxy::Between;
-use crate::support::ledger::relays::wait;
 use crate::support::ledger::server::LedgerServer;
+use crate::support::wait::wait;
 
 /// Wakes the thread that waits.
 struct Unpark(std::thread::Thread);

@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use super::site::{HISTORY, NETWORK, Site, until};
+use super::site::{HISTORY, NETWORK, Site};
 use crate::support::ledger::command::printed;
+use crate::support::wait::until;
 
 /// A configuration with a ledger server on `data`.
 fn configure(site: &Site, more: &str) {

@@ -3,8 +3,9 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use super::site::{HISTORY, NETWORK, OTHER, PUBNET, Server, Site, framed, hashes, until};
+use super::site::{HISTORY, NETWORK, OTHER, PUBNET, Server, Site, framed, hashes};
 use crate::support::ledger::command::path_text;
+use crate::support::wait::until;
 
 #[test]
 fn a_ledger_that_the_node_repeats_after_a_crash_is_skipped() {

@@ -13,6 +13,7 @@ use sluice::ledger::archive::Reader;
 use crate::support;
 use crate::support::command::SLUICE;
 use crate::support::ledger::command::{has_io_uring, path_text, run};
+use crate::support::wait::until;
 
 /// The passphrase of stellar-core's own tests, which wrote the two histories.
 pub const NETWORK: &str = "(V) (;,,;) (V)";
@@ -21,18 +22,6 @@ pub const HISTORY: &str = "framed/core-test-lcm-next-FrozenLedgerKeysTests-96850
 /// Ledgers 2 to 25 of another history.
 pub const OTHER: &str = "framed/core-test-lcm-next-PathPaymentTests-a89a28b26308d91a.xdr";
 pub const PUBNET: &str = "lcm/pubnet-46154623-v0.xdr";
-
-#[track_caller]
-pub fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + Duration::from_secs(120);
-    loop {
-        if let Some(found) = found() {
-            return found;
-        }
-        assert!(Instant::now() < end, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
 
 /// The answer to a GET request.
 fn get(address: &str, path: &str) -> Option<String> {

@@ -20,7 +20,7 @@ use stellar_xdr::{LedgerCloseMeta, Limits, ReadXdr, WriteXdr};
 
 use crate::support;
 use crate::support::ledger::command::{command, has_io_uring, path_text};
-use crate::support::ledger::relays::wait;
+use crate::support::wait::wait;
 
 /// The network of stellar-core's own tests.
 const PASSPHRASE: &str = "(V) (;,,;) (V)";

@@ -10,7 +10,8 @@ use sluice::ledger::server::fanout_worker::FanoutSettings;
 use sluice::sys::clock;
 use sluice::wire::websocket::{self, ControlKind};
 
-use crate::support::ledger::fanout::{Fanout, Got, Raw, ledger_bytes, request, settings, within};
+use crate::support::ledger::fanout::{Fanout, Got, Raw, ledger_bytes, request, settings};
+use crate::support::wait::until;
 
 fn hurried() -> FanoutSettings {
     let mut settings = settings();
@@ -227,7 +228,7 @@ fn connections_beyond_the_bound_are_not_taken() {
     assert_unhurt(&mut server, &mut good, 1);
     drop(held);
     server.until_is(FanoutCounter::Connections, 1);
-    within("room again", || {
+    until("room again", || {
         let mut raw = Raw::ask(server.address, b"GET /healthz HTTP/1.1\r\n\r\n");
         raw.rest().starts_with("HTTP/1.1 200 ").then_some(())
     });

@@ -7,8 +7,9 @@ use sluice::wire::ledger::End;
 
 use crate::ledger::client::follow::{manifest, metas};
 use crate::support;
-use crate::support::ledger::relays::{Relay, Told, wait};
+use crate::support::ledger::relays::{Relay, Told};
 use crate::support::ledger::server::{LedgerServer, generated_ledger};
+use crate::support::wait::wait;
 
 /// A run that is not the one of a server that was started.
 const ANOTHER: &str = "01234567-89ab-cdef-0123-456789abcdef; net=0707070707070707";

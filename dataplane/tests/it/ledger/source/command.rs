@@ -13,7 +13,7 @@ fn is_running(pid: u32) -> bool {
 /// The number that a command has written into a file.
 fn written_pid(path: &Path) -> u32 {
     let mut pid = None;
-    wait_until("a process writes its number", || {
+    wait("a process writes its number", || {
         pid = std::fs::read_to_string(path).ok().and_then(|text| text.strip_suffix('\n')?.parse().ok());
         pid.is_some()
     });
@@ -73,7 +73,7 @@ fn chunks_leave_while_the_command_still_writes_its_ledger() {
         quoted(&rest)
     );
     let running = Running::start(piped(&command), &Setup::default());
-    wait_until("the first chunk leaves", || running.counters.get(SourceCounter::Chunks) == 1);
+    wait("the first chunk leaves", || running.counters.get(SourceCounter::Chunks) == 1);
     assert_eq!(running.counters.get(SourceCounter::Open), 1);
     std::fs::write(&go, b"").expect("written");
     let played = running.ledger();
@@ -102,7 +102,7 @@ fn a_stop_ends_the_process_group_although_another_process_holds_the_pipe() {
     let asked = Instant::now();
     running.stop();
     assert!(asked.elapsed() < Duration::from_secs(15), "5 s until SIGKILL: {:?}", asked.elapsed());
-    wait_until("the group's end", || !is_running(stubborn) && !is_running(shell));
+    wait("the group's end", || !is_running(stubborn) && !is_running(shell));
     assert!(is_running(escaped), "who left the group is not ours");
     let ended = std::process::Command::new("kill").arg(escaped.to_string()).status();
     assert!(ended.is_ok_and(|status| status.success()), "no process of the test is left");

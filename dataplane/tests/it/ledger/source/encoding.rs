@@ -3,6 +3,7 @@
 use sluice::ledger::source::synthetic as synthetic_source;
 
 use super::*;
+use crate::support::wait::wait;
 
 fn synthetic_run(
     setup: &Setup,
@@ -121,11 +122,7 @@ fn encoders_that_are_behind_get_no_more() {
         let running = Running::start(synthetic_run(&setup, 1, bytes, PayloadKind::Compressible, 0, 0), &setup);
         let get = |counter| running.counters.get(counter);
         // The source does not wait for the encoder.
-        let end = Instant::now() + PATIENCE;
-        while get(SourceCounter::Ledgers) == 0 {
-            assert!(Instant::now() < end, "the source is held up by its encoder");
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        wait("a ledger without the encoder", || get(SourceCounter::Ledgers) > 0);
         setup.encoders_held.store(false, Ordering::Relaxed);
         let (ledgers, ..) = running.all();
         let played = &ledgers[0];
@@ -150,11 +147,7 @@ fn the_time_that_a_source_waits_for_the_encoders_is_counted() {
         ..Setup::default()
     };
     let running = Running::start(synthetic_run(&setup, 1, 1 << 20, PayloadKind::Noise, 0, 0), &setup);
-    let end = Instant::now() + PATIENCE;
-    while running.counters.get(SourceCounter::Waits) == 0 {
-        assert!(Instant::now() < end, "the order is never full");
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    wait("the order is full", || running.counters.get(SourceCounter::Waits) > 0);
     running.held.store(false, Ordering::Relaxed);
     let (ledgers, outcome, _) = running.all();
     assert_eq!((ledgers.len(), outcome), (1, Outcome::Ended));

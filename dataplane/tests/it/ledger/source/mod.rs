@@ -33,8 +33,7 @@ use sluice::runtime::link::{Doorbell, LinkReceiver, link};
 use sluice::runtime::worker::{Turn, Worker};
 use sluice::wire::ledger::{Begin, Codec, End, Message, decode};
 
-/// Far more than anything here takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::support::wait::{BOUND, wait};
 
 /// Chunks that may wait for an encoder, unless a test is about that.
 const ENCODER_QUEUE: usize = 64;
@@ -315,7 +314,7 @@ impl Running {
     }
 
     fn next(&self) -> Seen {
-        match self.seen.recv_timeout(PATIENCE) {
+        match self.seen.recv_timeout(BOUND) {
             Ok(seen) => seen,
             Err(error) => panic!("nothing came: {error}; fault {:?}", self.launched.as_ref().and_then(Launched::fault)),
         }
@@ -382,12 +381,4 @@ fn file_of(directory: &Path, name: &str, bytes: &[u8]) -> PathBuf {
     let path = directory.join(name);
     std::fs::write(&path, bytes).expect("written");
     path
-}
-
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < end, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }

@@ -46,7 +46,7 @@ fn a_node_is_read_before_anything_is_packed_and_nothing_goes_raw() {
         let encoders_held = Arc::new(AtomicBool::new(true));
         let setup = Setup { policy, encoders_held, ..Setup::default() };
         let running = Running::start(piped(&format!("cat {} >&3", quoted(&path))), &setup);
-        wait_until("the node has written all", || running.counters.get(SourceCounter::Ledgers) == 1);
+        wait("the node has written all", || running.counters.get(SourceCounter::Ledgers) == 1);
         setup.encoders_held.store(false, Ordering::Relaxed);
         let (ledgers, outcome, reason) = running.all();
         assert_eq!((ledgers.len(), outcome, reason), (1, Outcome::Ended, None), "{policy:?}");

@@ -10,10 +10,11 @@ use sluice::ledger::client::follow::{FollowSettings, Follower};
 use sluice::ledger::client::query::Range;
 use sluice::ledger::{Event, EventFilter, Events};
 
-use super::super::history::site::{NETWORK, OTHER, Site, until};
+use super::super::history::site::{NETWORK, OTHER, Site};
 use super::{RPC, STANDALONE, loaded};
 use crate::support::command::text;
 use crate::support::ledger::command::{import_of, path_text, printed};
+use crate::support::wait::until;
 
 const PUBNET: &str = "ledgers/pubnet-63092990.xdr.zstd";
 

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::history::site::{HISTORY, NETWORK, Server, Site, until};
+use super::history::site::{HISTORY, NETWORK, Server, Site};
 use crate::support::command::SLUICE;
 use crate::support::ledger::command::{import_of, printed};
+use crate::support::wait::until;
 
 /// Ledgers 10048 to 10077 of a load test. Each has 1,240 events and more than a megabyte.
 const LOAD: &str = "framed/rpc-load-test-ledgers-v25-80c982d.xdr.zstd";

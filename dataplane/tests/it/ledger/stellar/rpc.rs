@@ -6,9 +6,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::super::history::site::{HISTORY, NETWORK, Site, framed, hashes, until};
+use super::super::history::site::{HISTORY, NETWORK, Site, framed, hashes};
 use super::{Client, RPC, imported};
 use crate::support::ledger::command::{PASSPHRASE, import, path_text};
+use crate::support::wait::until;
 
 fn error(code: i32, message: &str) -> Value {
     json!({ "code": code, "message": message })

@@ -6,9 +6,9 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use super::super::history::site::until;
 use super::{Client, RPC, address, imported, loaded};
 use crate::support::command::text;
+use crate::support::wait::until;
 
 const HEALTH: &str = r#"{"jsonrpc":"2.0","id":1,"method":"getHealth"}"#;
 

@@ -8,9 +8,8 @@ use std::time::Duration;
 use sluice::ring::raw::RawWriter;
 use sluice::sys::clock::monotonic_ns;
 
-use crate::support::ring::mirrors::{
-    Checker, Shm, Sluice, Source, Way, group, mirror, serve, tcp_address, udp_port, until,
-};
+use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, Way, group, mirror, serve, tcp_address, udp_port};
+use crate::support::wait::until;
 
 const HELLO: u8 = 1;
 const GEOMETRY: u8 = 2;

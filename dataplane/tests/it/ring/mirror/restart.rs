@@ -2,7 +2,8 @@
 
 use sluice::ring::raw::RawWriter;
 
-use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, Way, mirror, serve, tcp_address, until};
+use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, Way, mirror, serve, tcp_address};
+use crate::support::wait::until;
 
 /// Starts `sluice ring mirror` with its defaults.
 fn mirror_by_default(source: &str, ring: &Shm, more: &[&str]) -> Sluice {

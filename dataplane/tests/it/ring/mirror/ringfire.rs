@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringfire::{MirrorBuilder, MirrorStart, MulticastConfig, ReplicaServer};
 
-use crate::support::ring::mirrors::{
-    Checker, Shm, Source, Tick, Way, group, mirror, serve, tcp_address, udp_port, until,
-};
+use crate::support::ring::mirrors::{Checker, Shm, Source, Tick, Way, group, mirror, serve, tcp_address, udp_port};
+use crate::support::wait::until;
 
 /// A mirror of the peer's on a thread of its own, until the test ends.
 struct PeerMirror {

@@ -4,6 +4,7 @@ use sluice::wire::ring::{Geometry, RingLayoutRequest};
 
 use super::*;
 use crate::support::ring::lines::{sleeper, woken};
+use crate::support::wait::wait;
 
 #[test]
 fn sleepers_wake() {
@@ -127,11 +128,7 @@ fn the_state_of_a_producer_is_known_without_waiting() {
     let producer = RingProducer::<Line>::create(&path, &small(8)).expect("made");
     let mut reader = open(&path, StartAt::Oldest);
     drop(producer);
-    let begun = Instant::now();
-    while reader.producer() != Producer::Died {
-        assert!(begun.elapsed() < LONG, "its death was not found");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait("its death is found", || reader.producer() == Producer::Died);
     assert_eq!(told(&mut reader, Wait::Backoff).0, Received::Died);
     assert_eq!(reader.recv(Wait::Backoff, Duration::from_millis(5)).expect("readable"), Received::TimedOut, "once");
 }

@@ -76,7 +76,7 @@ fn server(script: impl Fn(&str) -> Answer + Send + Sync + 'static) -> (String, P
 
 /// With these variables the client requests no other credentials.
 fn client(folder: &Path, words: &[&str], endpoint: &str) -> Command {
-    let mut command = sluice(folder, words);
+    let mut command = command_in(folder, words);
     command.env_clear().env("AWS_ACCESS_KEY_ID", "test").env("AWS_SECRET_ACCESS_KEY", "test").env("AWS_REGION", "test");
     command.env("AWS_ENDPOINT", endpoint).env("AWS_ALLOW_HTTP", "true").env("AWS_READ_TIMEOUT", "1s");
     command

@@ -15,17 +15,11 @@ use serde_json::Value;
 use sluice::sys::clock;
 use sluice::sys::process::cpu;
 
-use crate::support::command::text;
-use crate::support::ring::mirrors::until;
+use crate::support::command::{command_in, text};
+use crate::support::wait::until;
 
 /// Enough for several segments of 512 KiB.
 const MESSAGES: &str = "25000";
-
-fn sluice(folder: &Path, words: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
-    command.current_dir(folder).args(words).env_remove("SLUICE_LOG");
-    command
-}
 
 /// Standard output and standard error of a command that must end with `code`.
 #[track_caller]
@@ -44,14 +38,14 @@ fn done(command: Command) {
 /// The store's last status and the log of a run that must end with `code`.
 #[track_caller]
 fn run(folder: &Path, code: i32) -> (Value, String) {
-    let (status, told) = ended(sluice(folder, &["run", "run.toml", "--json"]), code);
+    let (status, told) = ended(command_in(folder, &["run", "run.toml", "--json"]), code);
     (serde_json::from_str::<Value>(&status).expect("JSON")["stores"][0].take(), told)
 }
 
 /// A folder with a capture file, and a configuration whose store has these lines.
 fn folder(store: &str) -> tempfile::TempDir {
     let folder = tempfile::tempdir().expect("a folder");
-    done(sluice(
+    done(command_in(
         folder.path(),
         &["feed", "generate", "--protocol", "deep", "--messages", MESSAGES, "--out", "a.pcapng"],
     ));
@@ -87,7 +81,7 @@ fn a_command_gets_each_segment_once_also_the_last_one() {
     let folder = folder.path();
     fs::create_dir(folder.join("copies")).expect("writable");
     for run in 1..=2 {
-        done(sluice(folder, &["run", "run.toml"]));
+        done(command_in(folder, &["run", "run.toml"]));
         let stored = segments(&folder.join("store"));
         assert!(stored.len() > run, "several segments: {}", stored.len());
         assert!(segments(&folder.join("copies")) == stored, "run {run}: the copies are not the segments");
@@ -111,7 +105,7 @@ fn segments_that_a_command_refuses_outlive_retention_and_prune() {
     assert_eq!((&destination["failing"], &destination["first_waiting"]), (&true.into(), &first.as_str().into()));
 
     let prune = |more: &[&str], code| {
-        ended(sluice(folder, &[&["store", "prune", "store", "--max-bytes", "1MiB"], more].concat()), code)
+        ended(command_in(folder, &[&["store", "prune", "store", "--max-bytes", "1MiB"], more].concat()), code)
     };
     for flags in [&[][..], &["--force"], &["--dry-run"]] {
         let (listed, told) = prune(flags, 3);
@@ -139,7 +133,7 @@ fn prune_deletes_waiting_segments_only_on_request() {
     run(folder, 0);
     let names: Vec<String> = segments(&store).into_keys().collect();
     let prune = |more: &[&str], code| {
-        ended(sluice(folder, &[&["store", "prune", "store", "--max-bytes", "1B", "--force"], more].concat()), code)
+        ended(command_in(folder, &[&["store", "prune", "store", "--max-bytes", "1B", "--force"], more].concat()), code)
     };
     // The list of a release, with a hole: a delivered segment behind a waiting one stays too.
     fs::write(store.join("segments.handed-over"), format!("{}\n{}\n", names[0], names[2])).expect("writable");
@@ -168,7 +162,7 @@ fn upload_and_on_seal_do_not_wait_for_each_other() {
     // Without a destination nothing waits.
     configure(folder, "");
     run(folder, 0);
-    done(sluice(folder, &["store", "prune", "store", "--max-bytes", "1B", "--force"]));
+    done(command_in(folder, &["store", "prune", "store", "--max-bytes", "1B", "--force"]));
 }
 
 /// A command that hangs in a process of its own, and writes that process's number into `pid`.
@@ -190,7 +184,7 @@ fn a_command_that_hangs_ends_with_sluice_or_at_its_limit() {
     for (signal, code) in [(Signal::SIGINT, Some(3)), (Signal::SIGKILL, None)] {
         let log = fs::File::create(folder.join("log")).expect("writable");
         let mut running =
-            sluice(folder, &["run", "run.toml"]).stdout(Stdio::null()).stderr(log).spawn().expect("it starts");
+            command_in(folder, &["run", "run.toml"]).stdout(Stdio::null()).stderr(log).spawn().expect("it starts");
         let process = hanging_process(folder);
         let log = || fs::read_to_string(folder.join("log")).expect("the log");
         until("it waits for the command", || log().contains("delivering the last segments").then_some(()));
@@ -243,13 +237,13 @@ fn a_destination_that_cannot_work_is_refused() {
         (program("script"), 4, "whose interpreter \"/bin/sh\\r\" does not exist"),
     ] {
         configure(folder, &lines);
-        assert!(ended(sluice(folder, &["run", "run.toml"]), code).1.contains(expected), "{lines}");
+        assert!(ended(command_in(folder, &["run", "run.toml"]), code).1.contains(expected), "{lines}");
         assert!(!folder.join("store").exists(), "{lines}");
-        let output = sluice(folder, &["check", "--here", "run.toml"]).output().expect("it starts");
+        let output = command_in(folder, &["check", "--here", "run.toml"]).output().expect("it starts");
         let told = text(&[output.stdout, output.stderr].concat());
         assert!(!output.status.success() && told.contains(expected), "{lines}: {told}");
     }
-    let report = text(&sluice(folder, &["doctor", "run.toml"]).output().expect("it starts").stdout);
+    let report = text(&command_in(folder, &["doctor", "run.toml"]).output().expect("it starts").stdout);
     assert!(report.contains("whose interpreter"), "{report}");
 }
 
@@ -272,7 +266,7 @@ fn ten_times_the_waiting_segments_take_ten_times_as_long() {
     let seconds = [1_000, 10_000].map(|count| {
         let folder = folder("upload = \"copies\"\nretain = \"1MiB\"");
         let (folder, store) = (folder.path(), folder.path().join("store"));
-        done(sluice(
+        done(command_in(
             folder,
             &["feed", "generate", "--protocol", "deep", "--messages", "100", "--out", "a.pcapng", "--force"],
         ));

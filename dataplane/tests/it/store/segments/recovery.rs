@@ -1,6 +1,7 @@
 //! Restarts, kill -9, full disks and clock steps.
 
 use super::*;
+use crate::support::command::captured;
 
 #[test]
 fn a_process_that_continues_a_store_knows_the_used_segment_numbers() {
@@ -198,6 +199,7 @@ fn kill_nine_loses_nothing_that_was_flushed() {
             .args(["--ignored", "--nocapture", "--exact", "store::segments::recovery::kill_nine_child"])
             .env("SLUICE_TEST_KILL_DIR", &store)
             .stdout(std::process::Stdio::piped())
+            .stderr(captured())
             .spawn()
             .unwrap();
         let lines = std::io::BufReader::new(child.stdout.take().unwrap()).lines();

@@ -14,6 +14,7 @@ use sluice::wire::feed_record::{FeedRecord, StampOrigin};
 use super::*;
 use crate::support::feed::session;
 use crate::support::ring::mirrors::Shm;
+use crate::support::wait::wait;
 
 /// More than a segment and a ring have room for.
 const STREAMS: u64 = 6_000;
@@ -60,10 +61,8 @@ fn thousands_of_sessions_are_stored_in_segments_with_a_limited_table() {
 fn a_recorder_of_a_played_store_gets_the_key_of_each_session() {
     let (folder, ring) = (Folder::new(), Shm::new("store-sessions"));
     folder.store_frames("arbitrate", "moldudp64", sessions(STREAMS));
-    let (mut player, begun) = (folder.spawn(&format!("ring play s {} --flat-out", ring.display())), Instant::now());
-    while folder.sluice(&format!("ring record {} --out recorded", ring.display())).status.code() != Some(0) {
-        assert!(begun.elapsed() < Duration::from_secs(60));
-    }
+    let mut player = folder.spawn(&format!("ring play s {} --flat-out", ring.display()));
+    wait("a recording", || folder.output(&format!("ring record {} --out recorded", ring.display())).status.success());
     player.wait().unwrap();
     has_sessions(&folder.path("recorded"), STREAMS);
 }
@@ -76,11 +75,11 @@ fn a_reader_with_a_cursor_does_not_repeat_the_ended_sessions_of_the_ring() {
         let (mut player, begun) = (folder.spawn(&format!("ring play s {} --flat-out", ring.display())), Instant::now());
         folder.wait_for_ring(&ring);
         let tail = format!("ring tail {} --store s --from oldest --cursor cursor --json{limit}", ring.display());
-        let lines = rows(&text(&folder.sluice(&tail).stdout));
+        let lines = rows(&text(&folder.output(&tail).stdout));
         // A quick reader can come and go between two checks of the player, which then still waits for one.
         while player.try_wait().unwrap().is_none() {
             assert!(begun.elapsed() < Duration::from_secs(120));
-            folder.sluice(&format!("ring tail {} --idle 100ms", ring.display()));
+            folder.output(&format!("ring tail {} --idle 100ms", ring.display()));
         }
         lines.iter().filter(|row| row["kind"] == "message").count()
     };

@@ -10,9 +10,10 @@ use std::process::{Child, Command, Output, Stdio};
 
 use serde_json::Value;
 
-use crate::support::command::{SLUICE, json, sluice_in, text};
+use crate::support::command::{SLUICE, json, sluice_in, sluice_line, text};
 use crate::support::frames::Udp;
 use crate::support::mold;
+use crate::support::wait::wait;
 
 const SECOND: i64 = 1_000_000_000;
 const START_NS: i64 = 1_767_600_000 * SECOND;
@@ -76,24 +77,21 @@ impl Folder {
         std::fs::write(self.path(name), file).unwrap();
     }
 
-    fn sluice(&self, words: &str) -> Output {
-        sluice_in(self.0.path(), &words.split(' ').collect::<Vec<_>>())
+    fn output(&self, words: &str) -> Output {
+        sluice_line(self.0.path(), words)
     }
 
     /// The standard output of a command that must end with 0.
     #[track_caller]
     fn printed(&self, words: &str) -> String {
-        let output = self.sluice(words);
+        let output = self.output(words);
         assert_eq!(output.status.code(), Some(0), "{words}: {}", text(&output.stderr));
         text(&output.stdout)
     }
 
     /// Waits until a ring can be read. Before that, a reader with a store would take everything from the store.
     fn wait_for_ring(&self, ring: &Path) {
-        let begun = std::time::Instant::now();
-        while !self.sluice(&format!("ring stat {}", ring.display())).status.success() {
-            assert!(begun.elapsed().as_secs() < 60, "no ring");
-        }
+        wait("the ring", || self.output(&format!("ring stat {}", ring.display())).status.success());
     }
 
     fn spawn(&self, words: &str) -> Child {
@@ -123,7 +121,7 @@ impl Folder {
             return sluice_in(self.0.path(), &["feed", "arbitrate", "--protocol", protocol, "--out", "s", a, b]);
         }
         self.configure(protocol, [a, b], "segment = \"16MiB\"");
-        self.sluice("run run.toml --report report.json")
+        self.output("run run.toml --report report.json")
     }
 
     /// Stores frames as both sides. Returns the standard error.
@@ -136,7 +134,7 @@ impl Folder {
     }
 
     fn info(&self) -> Value {
-        json(&self.sluice("store info s --json"))
+        json(&self.output("store info s --json"))
     }
 
     /// The run and the number of messages of each stream.

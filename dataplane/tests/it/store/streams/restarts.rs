@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::*;
 use crate::support::ring::mirrors::Shm;
+use crate::support::wait::wait;
 
 #[test]
 fn the_parts_of_a_rotated_capture_are_one_run_with_a_gap() {
@@ -107,7 +108,7 @@ fn readers_of_ring_and_store_get_the_gap_of_a_restart() {
     let path = ring.display();
     // The ring has only the last messages.
     let mut player = folder.spawn(&format!("ring play s {path} --capacity 64 --sequence 341.. --rate 30"));
-    let begun = Instant::now();
+
     folder.wait_for_ring(&ring);
     let lines = rows(&folder.printed(&format!("ring tail {path} --store s --from oldest --json")));
     player.wait().unwrap();
@@ -118,9 +119,7 @@ fn readers_of_ring_and_store_get_the_gap_of_a_restart() {
     assert_eq!(gaps_in(&lines), [(101, 300)]);
 
     let mut player = folder.spawn(&format!("ring play s {path} --flat-out"));
-    while folder.sluice(&format!("ring record {path} --out recorded")).status.code() != Some(0) {
-        assert!(begun.elapsed() < Duration::from_secs(60));
-    }
+    wait("a recording", || folder.output(&format!("ring record {path} --out recorded")).status.success());
     player.wait().unwrap();
     let kinds = |store: &str| {
         let all = rows(&folder.printed(&format!("store query {store} --format jsonl")));

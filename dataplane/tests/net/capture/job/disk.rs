@@ -1,7 +1,8 @@
 //! Full disks, retention, and the metrics of a running capture.
 
 use super::*;
-use crate::appliance::{CONTROL, PATIENCE};
+use crate::appliance::CONTROL;
+use crate::support::wait::BOUND;
 
 #[test]
 fn a_full_disk_loses_exactly_the_reported_messages_and_writing_resumes() {
@@ -27,7 +28,7 @@ fn a_full_disk_loses_exactly_the_reported_messages_and_writing_resumes() {
         let started = Instant::now();
         while lost(&run.status()) < 500 {
             send(500);
-            assert!(started.elapsed() < PATIENCE, "the disk does not fill: {:#}", run.status()["stores"]);
+            assert!(started.elapsed() < BOUND, "the disk does not fill: {:#}", run.status()["stores"]);
         }
         assert!(get("/readyz").is_ok(), "the capture continues");
         for _ in 0..20 {
@@ -38,7 +39,7 @@ fn a_full_disk_loses_exactly_the_reported_messages_and_writing_resumes() {
         let (freed, before) = (Instant::now(), run.status()["stores"][0]["stored"].as_u64().expect("a count"));
         while run.status()["stores"][0]["stored"].as_u64().expect("a count") == before {
             send(20);
-            assert!(freed.elapsed() < PATIENCE, "writing does not resume: {:#}", run.status()["stores"]);
+            assert!(freed.elapsed() < BOUND, "writing does not resume: {:#}", run.status()["stores"]);
         }
         let resumed = freed.elapsed();
         send(50);
@@ -62,7 +63,7 @@ fn a_full_disk_loses_exactly_the_reported_messages_and_writing_resumes() {
         assert_eq!(number(&verified, "records"), number(store, "stored") + number(store, "stored_marks"), "{store:#}");
         eprintln!("writing resumed {resumed:?} after space was freed");
         // The product's word is a second; a busy machine gets its share of patience.
-        assert!(resumed < PATIENCE, "{resumed:?}");
+        assert!(resumed < BOUND, "{resumed:?}");
     });
 }
 

@@ -17,10 +17,11 @@ use sluice::sys::net::interface::Interface;
 
 use crate::appliance::{
     Config, Publisher, Run, check_sent, check_store, done, emitted, get, number, output, queues, read_rows, set,
-    stored, streams, until, workspace,
+    stored, streams, workspace,
 };
 use crate::support::netns;
 use crate::support::netns::{Raw, Veth, command};
+use crate::support::wait::until;
 
 fn sides<const N: usize>(veths: [&Veth; N]) -> Vec<&str> {
     veths.into_iter().map(|veth| veth.inside.as_str()).collect()

@@ -14,13 +14,15 @@ use sluice::cli::reference::metrics_page;
 use sluice::sys::clock;
 
 use super::Server;
-use crate::appliance::{Config, GROUP, PORT, Run, done, emitted, get, number, sluice, stored, streams};
-use crate::appliance::{until, workspace};
+use crate::appliance::workspace;
+use crate::appliance::{Config, GROUP, PORT, Run, done, emitted, get, number, stored, streams};
+use crate::support::command::tied_in;
 use crate::support::frames::Udp;
 use crate::support::mold::{self, SESSION, body, header, packet};
 use crate::support::netns::{self, Raw, Veth};
 use crate::support::ring::mirrors::Shm;
 use crate::support::status_keys;
+use crate::support::wait::until;
 
 const SERVER: &str = "127.0.0.1:17000";
 /// With the default sizes, a debug build takes a second to start.
@@ -77,7 +79,7 @@ fn start(directory: &Path, side: &Veth, more: &str) -> Run {
     static STARTING: Mutex<()> = Mutex::new(());
     let _alone = STARTING.lock();
     configure(directory, side, &format!("{more}\nrecover = {{ server = \"{SERVER}\" }}"), "");
-    Run::spawn(directory, sluice(directory, &["run", "config.toml", "--report", "report.json"]))
+    Run::spawn(directory, tied_in(directory, &["run", "config.toml", "--report", "report.json"]))
 }
 
 fn send(side: &Veth, packets: impl IntoIterator<Item = Vec<u8>>) {
@@ -221,7 +223,7 @@ fn a_second_box_answers_within_three_seconds() {
         let (side, other_side) = (Veth::new("a", 1, 1500), Veth::new("b", 1, 1500));
         let server = Server::start(second.path(), "store", SERVER);
         configure(second.path(), &other_side, "", "listen = \"127.0.0.1:9481\"");
-        let mut capture = sluice(second.path(), &["run", "config.toml"]);
+        let mut capture = tied_in(second.path(), &["run", "config.toml"]);
         let child = capture.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("starts");
         let _capture = Server { child, address: server.address.clone() };
         let control = "127.0.0.1:9481".parse().expect("an address");

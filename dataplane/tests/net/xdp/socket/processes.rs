@@ -7,6 +7,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::*;
+use crate::support::command::captured;
+use crate::support::wait::wait;
 
 /// A process of its own that captures on the interface in `SLUICE_TEST_CHILD`, with rings of 64: it tells "attached",
 /// then answers each line with "received redirected dropped". Started by the tests below inside their namespace.
@@ -55,6 +57,7 @@ impl Capture {
             .env("SLUICE_TEST_CHILD", &veth.inside)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
+            .stderr(captured())
             .spawn()
             .expect("this test again");
         let answers = BufReader::new(child.stdout.take().expect("piped")).lines();
@@ -98,11 +101,7 @@ fn a_killed_process_leaves_nothing_attached() {
         assert!(Interface::find(&veth.inside).expect("there").xdp.is_some());
         capture.signal(Signal::SIGKILL);
         capture.child.wait().expect("killed");
-        let deadline = Instant::now() + PATIENCE;
-        while Interface::find(&veth.inside).expect("there").xdp.is_some() {
-            assert!(Instant::now() < deadline, "still attached");
-            clock::sleep(Duration::from_millis(10));
-        }
+        wait("nothing is attached", || Interface::find(&veth.inside).expect("there").xdp.is_none());
         // Idempotent start: the next one finds no trace.
         let mut rig = Rig::new(&veth);
         rig.sender.send(&numbered(1, 100));

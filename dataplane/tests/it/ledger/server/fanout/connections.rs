@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::Shutdown;
 
 use super::*;
-use crate::support::ledger::relays::wait;
+use crate::support::wait::wait;
 
 /// What several flows carry of a range: each chunk's place, by flow.
 fn flows(server: &Fanout, start: u32, end: u32, flows: u32) -> Vec<Vec<Got>> {

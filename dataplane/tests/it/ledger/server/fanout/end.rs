@@ -64,7 +64,7 @@ fn the_end_of_a_source_has_its_closes() {
         assert_eq!(got.last(), Some(&expected), "{query}");
         assert_eq!(got.iter().filter(|got| matches!(got, Got::End(..))).count(), 2);
         drop(raw);
-        let end = crate::support::ledger::fanout::within("the server's end", || server.view.end.get().cloned());
+        let end = crate::support::wait::until("the server's end", || server.view.end.get().cloned());
         assert_eq!(end, ending);
     }
 }

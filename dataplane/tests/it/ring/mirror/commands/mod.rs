@@ -12,7 +12,8 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use sluice::ring::RingSettings;
 
-use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, Way, mirror, serve, tcp_address, until};
+use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, Way, mirror, serve, tcp_address};
+use crate::support::wait::until;
 
 /// Slots of most rings here.
 const CAPACITY: u64 = 1 << 14;

@@ -3,6 +3,7 @@
 use sluice::ring::Producer;
 
 use super::*;
+use crate::support::command::captured;
 
 #[test]
 fn a_killed_mirror_resumes_its_file_without_a_gap() {
@@ -216,7 +217,7 @@ fn a_producer_killed_as_it_publishes_is_followed() {
             let mut command = std::process::Command::new(std::env::current_exe().expect("a test binary"));
             command.args(["--exact", "ring::mirror::commands::restarts::plays_the_source", "--nocapture"]);
             command.env(SOURCE, format!("{} {history}", ring.text())).stdout(std::process::Stdio::null());
-            let producer = Killed(command.spawn().expect("the test binary runs"));
+            let producer = Killed(command.stderr(captured()).spawn().expect("the test binary runs"));
             let mut reader = Checker::attach_new(&copy, history);
             reader.until(500);
             // Not at rest: it publishes in this moment.

@@ -26,7 +26,7 @@ fn mirror_step_bound() {
         wanted.unicast = way == Way::Unicast;
         wanted.interface = std::net::Ipv4Addr::LOCALHOST;
         let mut mirror = Mirror::new(&wanted).expect("made");
-        let end = std::time::Instant::now() + crate::support::ring::mirrors::BOUND;
+        let end = std::time::Instant::now() + crate::support::wait::BOUND;
         let (mut datagrams_most, mut frames_most) = (0, 0);
         while mirror.status().next < 40_001 {
             assert!(std::time::Instant::now() < end, "{way:?}: {:?} {:?}", mirror.status(), server.counters());
@@ -82,7 +82,7 @@ fn an_inline_producer_sends_its_own_datagrams() {
         wanted.unicast = way == Way::Unicast;
         wanted.interface = std::net::Ipv4Addr::LOCALHOST;
         let mut mirror = Mirror::new(&wanted).expect("made");
-        let end = std::time::Instant::now() + crate::support::ring::mirrors::BOUND;
+        let end = std::time::Instant::now() + crate::support::wait::BOUND;
         while mirror.status().next < 5_001 {
             assert!(std::time::Instant::now() < end, "{way:?}: {:?} {:?}", mirror.status(), server.counters());
             let head = producer.sequence();
@@ -131,7 +131,7 @@ fn server_step_bound() {
     let mut streams: Vec<_> = (0..8).map(|_| connect(&mut server, WANT_OLDEST, 0)).collect();
     let mut silent: Vec<_> = (0..8).map(|_| connect(&mut server, WANT_NEW, hello_flag::UNICAST)).collect();
     let udp = std::net::UdpSocket::bind("127.0.0.1:0").expect("the loopback");
-    let end = std::time::Instant::now() + crate::support::ring::mirrors::BOUND;
+    let end = std::time::Instant::now() + crate::support::wait::BOUND;
     let mut punched = 0;
     while streams.iter().any(|(.., records)| *records < 10_000) || server.counters().datagram_records < 5_000 {
         assert!(std::time::Instant::now() < end, "{:?}", server.counters());
@@ -196,7 +196,7 @@ fn a_stream_stays_complete_through_full_sockets_and_sleeps() {
         (0..200).for_each(|_| _ = server.step().expect("steps"));
         (server.counters().stream_records == before).then_some(())
     });
-    let end = std::time::Instant::now() + crate::support::ring::mirrors::BOUND;
+    let end = std::time::Instant::now() + crate::support::wait::BOUND;
     for turn in 0.. {
         assert!(std::time::Instant::now() < end, "{:?} {:?}", mirror.status(), server.counters());
         match mirror.status().next {

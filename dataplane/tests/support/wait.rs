@@ -1,0 +1,42 @@
+//! Waits for conditions. Their limit only ends a test that hangs, so it is far above the time of a busy host.
+
+use std::time::Duration;
+
+use sluice::sys::clock;
+
+/// The longest wait for something that must come.
+pub const BOUND: Duration = Duration::from_secs(120);
+
+/// The pause between two looks grows to this. Some looks start a process, and other tests need the CPU.
+const PAUSE_MAX: Duration = Duration::from_millis(20);
+
+/// Waits until `look` gives something, at most [`BOUND`].
+#[track_caller]
+pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let begun = clock::monotonic_ns();
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        let waited = Duration::from_nanos((clock::monotonic_ns() - begun) as u64);
+        assert!(waited < BOUND, "{what}: not within {BOUND:?}");
+        clock::sleep((waited / 16).clamp(Duration::from_millis(1), PAUSE_MAX));
+    }
+}
+
+/// Waits until `holds` is true, at most [`BOUND`].
+#[track_caller]
+pub fn wait(what: &str, mut holds: impl FnMut() -> bool) {
+    until(what, || holds().then_some(()));
+}
+
+/// Runs independent cases at the same time, so that their waits overlap.
+pub fn together<C: Send>(cases: impl IntoIterator<Item = C>, body: impl Fn(C) + Sync) {
+    // A skip takes the name of the test from its thread.
+    let name = std::thread::current().name().unwrap_or("test").to_owned();
+    std::thread::scope(|scope| {
+        for case in cases {
+            std::thread::Builder::new().name(name.clone()).spawn_scoped(scope, || body(case)).expect("a thread");
+        }
+    });
+}
