@@ -163,8 +163,7 @@ impl Run {
             if holds(&status) {
                 return status;
             }
-            let told = serde_json::to_string_pretty(&status).expect("JSON");
-            assert!(started.elapsed() < BOUND, "not within {BOUND:?}: {what}: {told}");
+            assert!(started.elapsed() < BOUND, "not within {BOUND:?}: {what}: {status:#}");
             clock::sleep(Duration::from_millis(10));
         }
     }

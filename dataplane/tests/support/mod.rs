@@ -34,6 +34,22 @@ pub fn data() -> Option<PathBuf> {
     None
 }
 
+/// Runs the body of this test in a process of its own, whose standard error becomes output of the test.
+///
+/// For code that writes to descriptor 2 itself, or leaves threads running.
+pub fn in_own_process(body: impl FnOnce()) {
+    const IS_CHILD: &str = "SLUICE_TEST_OWN_PROCESS";
+    if std::env::var_os(IS_CHILD).is_some() {
+        return body();
+    }
+    let mut child = std::process::Command::new(std::env::current_exe().expect("a test program"));
+    child.args(["--exact", std::thread::current().name().expect("a test's thread"), "--nocapture"]);
+    let output = child.env(IS_CHILD, "1").output().expect("the test program starts");
+    eprint!("{}", command::text(&output.stderr));
+    assert!(output.status.success(), "the test's process: {}", output.status);
+    assert!(command::text(&output.stdout).contains(" 1 passed;"), "the test's process found no test");
+}
+
 /// Repeats a read that a signal has ended. With a time-out, the kernel never restarts it (signal(7)), and each child that ends sends one.
 pub fn uninterrupted<T>(mut read: impl FnMut() -> std::io::Result<T>) -> std::io::Result<T> {
     loop {

@@ -30,6 +30,17 @@ pub fn wait(what: &str, mut holds: impl FnMut() -> bool) {
     until(what, || holds().then_some(()));
 }
 
+/// Waits until a `sluice` process handles SIGINT itself. Before that, the signal would kill it.
+#[track_caller]
+pub fn takes_signals(process: u32) {
+    wait("the process takes signals", || {
+        let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
+        let blocked = status.lines().find_map(|line| line.strip_prefix("SigBlk:")).expect("a mask");
+        // SIGINT without SIGQUIT: all signals are blocked while a thread starts.
+        u64::from_str_radix(blocked.trim(), 16).expect("hexadecimal") & 0b110 == 0b010
+    });
+}
+
 /// Runs independent cases at the same time, so that their waits overlap.
 pub fn together<C: Send>(cases: impl IntoIterator<Item = C>, body: impl Fn(C) + Sync) {
     // A skip takes the name of the test from its thread.

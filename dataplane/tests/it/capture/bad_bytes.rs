@@ -10,6 +10,7 @@ use rand_pcg::Pcg64Mcg;
 use sluice::capture::source::file::FileSource;
 use sluice::feed::messages::Message;
 use sluice::feed::rows::{Decoder, RowFormat};
+use sluice::sys::clock::thread_cpu_ns;
 use sluice::wire::framing::segment::{Protocol, Segment};
 use sluice::wire::framing::{iextp, moldudp64};
 use sluice::wire::packet::{LinkType, udp};
@@ -22,7 +23,7 @@ const FILE_BYTES: usize = 48 * 1024;
 /// Damaged copies of each file.
 const SEEDS: u64 = 40;
 /// Far above what one damaged copy takes (some milliseconds in a debug build).
-const TIME_MAX: Duration = Duration::from_secs(20);
+const CPU_NS_MAX: i64 = 20_000_000_000;
 
 /// Reads everything that `bytes` give, through every decoder; returns the packets.
 fn read_through(bytes: Vec<u8>) -> u64 {
@@ -125,10 +126,10 @@ fn damaged_files_cost_bounded_work_and_no_panic() {
                     for _ in 0..=seed % 4 {
                         damage(&mut damaged, &mut random);
                     }
-                    let began = Instant::now();
+                    let began = thread_cpu_ns();
                     let outcome = std::panic::catch_unwind(|| read_through(damaged));
                     assert!(outcome.is_ok(), "{} ({number}) seed {seed}", path.display());
-                    assert!(began.elapsed() < TIME_MAX, "{} ({number}) seed {seed}: slow", path.display());
+                    assert!(thread_cpu_ns() - began < CPU_NS_MAX, "{} ({number}) seed {seed}: slow", path.display());
                     copies += 1;
                 }
             }
@@ -147,9 +148,9 @@ fn a_search_for_blocks_takes_time_in_proportion_to_the_file() {
         bytes.extend_from_slice(&6u32.to_le_bytes());
         bytes.extend_from_slice(&(16u32 << 20).to_le_bytes());
     }
-    let began = Instant::now();
+    let began = thread_cpu_ns();
     assert_eq!(read_through(bytes), 0);
-    assert!(began.elapsed() < TIME_MAX, "{:?}", began.elapsed());
+    assert!(thread_cpu_ns() - began < CPU_NS_MAX, "{} ns", thread_cpu_ns() - began);
 }
 
 #[test]

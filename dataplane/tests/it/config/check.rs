@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::support::command::{SLUICE, sluice, text};
+use crate::support::wait::BOUND;
 
 /// A capture that is right.
 const CAPTURE: &str = r#"
@@ -540,7 +541,7 @@ fn a_process_takes_no_more_than_was_summed() {
     let sums: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(output.status.code(), Some(0), "{sums}");
     let running = Command::new(SLUICE)
-        .args(["run", &path.to_string_lossy(), "--for", "20s"])
+        .args(["run", &path.to_string_lossy(), "--for", "5min"])
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
@@ -554,7 +555,7 @@ fn a_process_takes_no_more_than_was_summed() {
         tasks.map(name).filter(|name| !name.is_empty() && !name.starts_with("iou-")).collect()
     };
     // The control server's is the last that starts; then the source has begun as well.
-    let end = Instant::now() + Duration::from_secs(20);
+    let end = Instant::now() + BOUND;
     while threads().len() < summed && Instant::now() < end {
         assert!(running.0.try_wait().expect("a child of ours").is_none(), "it ended");
         std::thread::sleep(Duration::from_millis(20));

@@ -13,7 +13,7 @@ use sluice::wire::pcap::PcapWriter;
 use crate::support;
 use crate::support::feed::Publisher;
 use crate::support::frames::Udp;
-use crate::support::wait::wait;
+use crate::support::wait::{takes_signals, wait};
 
 const START_NS: i64 = 1_790_000_000_000_000_000;
 
@@ -138,15 +138,10 @@ fn packets_without_a_feed_are_reported_by_count_and_kind() {
     assert!(told.contains("other.pcap: no feed in its 4 frames"), "{told}");
 }
 
-/// Waits until the process takes SIGINT itself (with SIGHUP it is only blocked while a thread starts), sends it one, and waits for its end.
+/// Waits until the process takes SIGINT itself, sends it one, and waits for its end.
 fn interrupt(child: Child, signal: &str) -> Output {
     let pid = child.id().to_string();
-    let blocked = || {
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
-        let mask = status.lines().find_map(|line| line.strip_prefix("SigBlk:")).expect("a mask").trim().to_string();
-        u64::from_str_radix(&mask, 16).expect("hexadecimal") & 3 == 2
-    };
-    wait("it takes the signal", blocked);
+    takes_signals(child.id());
     assert!(Command::new("kill").args([signal, &pid]).status().expect("runs").success());
     child.wait_with_output().expect("ends")
 }

@@ -10,6 +10,7 @@ use crate::support;
 use crate::support::feed::{Packet, Publisher, Recorder};
 use sluice::feed::arbiter::{Arbiter, ArbiterSettings};
 use sluice::feed::gap::{GapScanner, GapSettings};
+use sluice::sys::clock::thread_cpu_ns;
 use sluice::units::{NANOS_PER_SECOND, Side};
 
 /// The folder with the captures of both sides.
@@ -116,12 +117,12 @@ fn in_turn(streams: u32) -> Vec<Packet> {
     (0..rounds).flat_map(|_| publishers.iter_mut().map(|publisher| publisher.packet(1)).collect::<Vec<_>>()).collect()
 }
 
-/// The shortest of some tries: what else the machine does only adds.
+/// The shortest CPU time of some tries: what else the machine does only adds.
 fn shortest(mut work: impl FnMut()) -> Duration {
     let time = |_| {
-        let began = Instant::now();
+        let began = thread_cpu_ns();
         work();
-        began.elapsed()
+        Duration::from_nanos((thread_cpu_ns() - began) as u64)
     };
     (0..5).map(time).min().expect("some tries")
 }

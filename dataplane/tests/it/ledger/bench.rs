@@ -11,7 +11,7 @@ use sluice::ledger::source::generator::PayloadKind;
 
 use crate::support::command::{json, text};
 use crate::support::ledger::server::LedgerServer;
-use crate::support::wait::BOUND;
+use crate::support::wait::{BOUND, takes_signals};
 
 fn command(args: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
@@ -261,7 +261,9 @@ fn a_complete_pipe_and_a_copy_of_its_output_are_measured() {
 fn an_interrupt_ends_a_run_with_its_summary() {
     let mut command = command("--count 100000 --emit-window 1ms");
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the binary runs");
-    std::thread::sleep(Duration::from_millis(700));
+    takes_signals(child.id());
+    // Not needed for the result: most runs then have some ledgers.
+    std::thread::sleep(Duration::from_millis(300));
     let interrupted = Instant::now();
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(child.id() as i32), nix::sys::signal::Signal::SIGINT)
         .expect("it runs");

@@ -275,10 +275,11 @@ fn c_readers_count_lost_records_and_follow_a_restarted_producer() {
         for (ring, of) in [(&records, "records"), (&bodies, "bodies")] {
             wait_for_readers(ring, running.iter().filter(|(kind, _)| *kind == of).map(|(_, program)| program));
         }
+        let bytes: Vec<u8> = (0..256 + 200).map(|at| at as u8).collect();
         for sequence in 1..=RECORDS {
-            let body: Vec<u8> = (0..sequence % 200).map(|at| (sequence + at) as u8).collect();
+            let body = &bytes[sequence as usize % 256..][..sequence as usize % 200];
             fixed.push(&line(sequence));
-            blobs.push(&sequence, sequence as u32, &body).expect("short");
+            blobs.push(&sequence, sequence as u32, body).expect("short");
             if sequence % 1_000 == 0 {
                 std::thread::yield_now();
             }

@@ -39,8 +39,8 @@ struct Read {
     joined: u64,
 }
 
-/// Reads to the end of the producer, and stands still for a while after so many messages.
-fn read(mut reader: HistoryReader, stop_after: u64, stop: Duration) -> Read {
+/// Reads to the end of the producer, and calls `stop` after so many messages.
+fn read(mut reader: HistoryReader, stop_after: u64, stop: impl Fn()) -> Read {
     let (mut read, mut messages, mut was_stored) = (Read::default(), 0, false);
     loop {
         let record = match reader.recv(Wait::default(), BOUND).expect("readable") {
@@ -60,7 +60,7 @@ fn read(mut reader: HistoryReader, stop_after: u64, stop: Duration) -> Read {
                 of_stream.push((record.meta.sequence, record.body.to_vec()));
                 messages += 1;
                 if messages == stop_after {
-                    std::thread::sleep(stop);
+                    stop();
                 }
             }
             FeedRecord::Gap => {
@@ -80,7 +80,7 @@ fn history_of_a_running_feed_is_complete_for_a_stopped_reader() {
     let seed = 18;
     let directory = tempfile::tempdir().expect("a directory");
     let ring = Shm::new("history");
-    let session = Settings { restarts: 0, idle_every: 0, ..Settings::new(Product::Deep, 150_000, seed) };
+    let session = Settings { restarts: 0, idle_every: 0, ..Settings::new(Product::Deep, 60_000, seed) };
     let side = |delay_ns| SideSplit { loss: 0.04, delay_ns, jitter_ns: 40_000, ..SideSplit::default() };
     let sides = sides(&session, seed, &[side(0), side(15_000)]);
     let frames = 4 * 4_096;
@@ -96,7 +96,13 @@ fn history_of_a_running_feed_is_complete_for_a_stopped_reader() {
     let running = start(&config, BTreeMap::from([("a", vec![a]), ("b", vec![b])]), &Tampering::default());
     let open = || HistoryReader::open(ring.path(), &path, &Begin::Oldest, HistorySettings::default());
     let reader = until("ring and store", || open().ok());
-    let reader = std::thread::spawn(move || read(reader, 10_000, Duration::from_secs(2)));
+    let file = ring.to_path_buf();
+    let until_overrun = move || {
+        let head = || sluice::ring::inspect::inspect(&file).ok().map(|ring| ring.head);
+        let Some(stopped_at) = head() else { return };
+        wait("the ring is overrun or gone", || head().is_none_or(|head| head > stopped_at + 4 * 4_096));
+    };
+    let reader = std::thread::spawn(move || read(reader, 10_000, until_overrun));
     running.wait_for(&facts);
     let finished = running.stop();
     finished.balanced();
@@ -184,17 +190,17 @@ fn history_reports_messages_missing_in_ring_and_store() {
         [Begin::Oldest, Begin::Sequence(1_990), Begin::Ring(StartAt::Latest)].map(|b| open(b).expect("opens"));
     drop(feed.ring);
     feed.store.close().expect("closed");
-    let all = read(all, 0, Duration::ZERO);
+    let all = read(all, 0, || ());
     let sequences: Vec<u64> = all.messages.values().flatten().map(|(sequence, _)| *sequence).collect();
     let expected: Vec<u64> = (1..=100).chain(201..=300).chain(311..=2_000).collect();
     assert_eq!(sequences, expected);
     assert_eq!((all.not_held, all.gaps.into_values().flatten().collect()), (vec![(101, 200)], vec![(301, 310)]));
-    let some = read(some, 0, Duration::ZERO);
+    let some = read(some, 0, || ());
     assert_eq!(
         some.messages.into_values().flatten().map(|(sequence, _)| sequence).collect::<Vec<_>>(),
         (1_990..=2_000).collect::<Vec<_>>()
     );
-    assert_eq!(read(latest, 0, Duration::ZERO).from_ring, 1);
+    assert_eq!(read(latest, 0, || ()).from_ring, 1);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use sluice::sys::net::interface::Interface;
 use crate::appliance::{Config, PORT, Publisher, Run, check_sent, check_store, done, emitted, stored, workspace};
 use crate::support::frames::{SERVICE, UdpV6, VLAN};
 use crate::support::netns::{self, Raw, Veth, ip};
-use crate::support::wait::until;
+use crate::support::wait::{together, until};
 
 const GROUP: Ipv6Addr = Ipv6Addr::new(0xff3e, 0, 0, 0, 0, 0, 0, 0x1234);
 const SOURCE: &str = "2001:db8::1";
@@ -93,7 +93,7 @@ fn reports(switch: &Raw, time: Duration) -> Vec<(Duration, u8)> {
 #[test]
 fn ipv6_groups_are_announced_again_when_a_lost_link_is_back() {
     let from_one = format!("join_from = [\"{SOURCE}\", \"10.0.0.1\"]");
-    for (side, kind) in [(String::new(), 4), (from_one, 5)] {
+    together([(String::new(), 4), (from_one, 5)], |(side, kind)| {
         netns::run(move || {
             let (folder, veth) = (workspace(), veth());
             let switch = Raw::listening(&veth.outside);
@@ -112,5 +112,5 @@ fn ipv6_groups_are_announced_again_when_a_lost_link_is_back() {
             assert_eq!(late.map(|(_, kind)| *kind).collect::<Vec<_>>(), [kind], "2 s after the link came up: {came:?}");
             run.stop();
         });
-    }
+    });
 }

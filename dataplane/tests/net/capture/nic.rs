@@ -9,7 +9,7 @@ use sluice::sys::net::interface::Interface;
 use crate::appliance::{Config, GROUP, Publisher, Run, emitted, output, workspace};
 use crate::support::command::tied_in;
 use crate::support::netns::{self, Raw, Veth, ip};
-use crate::support::wait::until;
+use crate::support::wait::{together, until};
 
 /// Whether the frame is an IGMP report of [`GROUP`], sent by a host and not repeated by one.
 fn reports_group(frame: &[u8]) -> bool {
@@ -39,7 +39,7 @@ pub fn lose_link(veth: &Veth, switch: &Raw) {
 
 #[test]
 fn groups_are_announced_again_when_a_lost_link_is_back() {
-    for (version, kind) in [(3, 0x22), (2, 0x16)] {
+    together([(3, 0x22), (2, 0x16)], |(version, kind)| {
         netns::run(move || {
             let folder = workspace();
             let veth = Veth::new("a", 1, 1500);
@@ -59,7 +59,7 @@ fn groups_are_announced_again_when_a_lost_link_is_back() {
             assert!(came.iter().all(|(_, came)| *came == kind), "IGMPv{version}, and no leave: {came:x?}");
             run.stop();
         });
-    }
+    });
 }
 
 /// What veth answers where the other end sends on more queues than this one receives on.

@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use crate::support::netns::can;
-use crate::support::wait::wait;
+use crate::support::wait::{takes_signals, wait};
 
 fn command(folder: &Path, args: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sluice"));
@@ -72,6 +72,8 @@ fn a_run_across_a_link_that_is_interrupted_or_killed_leaves_nothing() {
             server = server_of(&run);
             server.is_some()
         });
+        takes_signals(run.id());
+        // Not needed for the result: most runs then have some ledgers.
         std::thread::sleep(Duration::from_millis(500));
         let server = server.expect("found");
         kill(Pid::from_raw(run.id() as i32), signal).expect("it runs");

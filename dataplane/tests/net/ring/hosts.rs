@@ -12,7 +12,7 @@ use crate::support::command::{captured, tied_in};
 use crate::support::hosts::{Host, cable, switch};
 use crate::support::ring::mirrors::Shm;
 use crate::support::ring::rings::{Reader, Writer};
-use crate::support::wait::{BOUND, until};
+use crate::support::wait::{BOUND, together, until};
 
 /// Records of a ring: at the rates below none is overwritten before a mirror has it.
 const CAPACITY: u64 = 1 << 16;
@@ -128,6 +128,12 @@ pub(super) fn mirror(host: &Host, source: &str, ring: &Shm, address: &str, by: B
     )
 }
 
+/// Starts the stream when the mirror has its first record. A late mirror would get everything by TCP.
+fn stream_live(writer: &Writer, reader: &mut Reader, last: u64) {
+    reader.read_until("the first record", BOUND, |seen| seen.last == 1);
+    writer.write_to(last);
+}
+
 /// That a mirror got records in datagrams, not all as repair by the connection beside them.
 #[track_caller]
 fn assert_by_datagrams(told: &serde_json::Value) {
@@ -137,13 +143,14 @@ fn assert_by_datagrams(told: &serde_json::Value) {
 
 #[test]
 fn ring_transports_deliver_every_record_in_order() {
-    for by in By::ALL {
+    together(By::ALL, |by| {
         let Some((hosts, _switch)) = lan(2) else { return };
         let (source, copy) = (Shm::new(&format!("lan-{by:?}")), Shm::new(&format!("lan-{by:?}-m")));
-        let writer = Writer::start(source.path(), CAPACITY, 1, 20_000, 20_000);
+        let writer = Writer::start(source.path(), CAPACITY, 1, 1, 20_000);
         let serving = serve(&hosts[0], &source, "10.7.0.1", by);
         let mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", by, "oldest");
         let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+        stream_live(&writer, &mut reader, 20_000);
         reader.read_until(&format!("every record by {by:?}"), BOUND, |seen| seen.last == 20_000);
         reader.assert_dense();
         assert_eq!((reader.runs.len(), reader.runs[0].first), (1, 1), "{by:?}");
@@ -154,7 +161,7 @@ fn ring_transports_deliver_every_record_in_order() {
         }
         serving.end();
         writer.end();
-    }
+    });
 }
 
 #[test]
@@ -165,7 +172,7 @@ fn ring_16_mirrors_cost_the_source_no_more_datagrams_than_one() {
         let source = Shm::new(&format!("sixteen-{mirrors}"));
         let copies: Vec<Shm> = (0..mirrors).map(|index| Shm::new(&format!("sixteen-{mirrors}-{index}"))).collect();
         // The ring is there and silent while the mirrors join: what counts is the stream.
-        let writer = Writer::start(source.path(), 1 << 12, 1, 1, 1);
+        let writer = Writer::start(source.path(), CAPACITY, 1, 1, 1);
         let serving = serve(&hosts[0], &source, "10.7.0.1", By::Multicast);
         let mirroring: Vec<Running> = (0..mirrors)
             .map(|index| {
@@ -177,17 +184,18 @@ fn ring_16_mirrors_cost_the_source_no_more_datagrams_than_one() {
             copies.iter().map(|copy| Reader::open(copy.path(), StartAt::Oldest, BOUND)).collect();
         writer.end();
         // A new life of the producer, followed by every mirror; then the stream, counted at the source's port.
-        let writer = Writer::start(source.path(), 1 << 12, 2, 3_000, 1_000);
+        let writer = Writer::start(source.path(), CAPACITY, 2, u64::MAX, 1_000);
         for reader in &mut readers {
             reader.read_until("the first record", BOUND, |seen| seen.life == 2 && seen.count >= 1);
         }
         let (packets, records) = (multicast_sent(&hosts[0]), writer.written());
-        until("the records are written", || (writer.written() == 3_000).then_some(()));
+        let last = records + 1_000;
+        until("the records are written", || (writer.written() >= last).then_some(()));
+        sent.push((multicast_sent(&hosts[0]) - packets) as f64 / (writer.written() - records) as f64);
         for reader in &mut readers {
-            reader.read_until("every record", BOUND, |seen| seen.last == 3_000);
+            reader.read_until("every record", BOUND, |seen| seen.last >= last);
             reader.assert_dense();
         }
-        sent.push((multicast_sent(&hosts[0]) - packets) as f64 / (3_000 - records) as f64);
         mirroring.into_iter().for_each(Running::end);
         serving.end();
         writer.end();
@@ -230,13 +238,14 @@ fn ring_nat_is_opened_from_inside_and_the_stream_comes_through() {
          ",
     );
     let (source, copy) = (Shm::new("nat"), Shm::new("nat-m"));
-    let writer = Writer::start(source.path(), CAPACITY, 1, 20_000, 10_000);
+    let writer = Writer::start(source.path(), CAPACITY, 1, 1, 10_000);
     let serving = Running::start(
         &source_host,
         &format!("ring serve {} --bind 198.51.100.1:{PORT} --udp 7403 --dup 2", source.text()),
     );
     let mirroring = mirror(&inside, "198.51.100.1", &copy, "", By::Unicast, "oldest");
     let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+    stream_live(&writer, &mut reader, 20_000);
     reader.read_until("every record through the router", BOUND, |seen| seen.last == 20_000);
     reader.assert_dense();
     // There is no other way than through the router: UDP came back along the way that PUNCH made.
@@ -247,7 +256,7 @@ fn ring_nat_is_opened_from_inside_and_the_stream_comes_through() {
 
 #[test]
 fn ring_loss_is_repaired_from_the_source_ring() {
-    for by in [By::Unicast, By::Multicast] {
+    together([By::Unicast, By::Multicast], |by| {
         let Some((hosts, _switch)) = lan(2) else { return };
         // Of what reaches the mirror by UDP every fiftieth datagram is lost, and now and then eight in a row.
         hosts[1].nft(
@@ -261,10 +270,11 @@ fn ring_loss_is_repaired_from_the_source_ring() {
              ",
         );
         let (source, copy) = (Shm::new(&format!("loss-{by:?}")), Shm::new(&format!("loss-{by:?}-m")));
-        let writer = Writer::start(source.path(), CAPACITY, 1, 30_000, 15_000);
+        let writer = Writer::start(source.path(), CAPACITY, 1, 1, 15_000);
         let serving = serve(&hosts[0], &source, "10.7.0.1", by);
         let mirroring = mirror(&hosts[1], "10.7.0.1", &copy, "10.7.0.2", by, "oldest");
         let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
+        stream_live(&writer, &mut reader, 30_000);
         reader.read_until(&format!("every record by {by:?}"), BOUND, |seen| seen.last == 30_000);
         reader.assert_dense();
         assert_eq!(reader.losses(), (0, 0), "{by:?}");
@@ -273,7 +283,7 @@ fn ring_loss_is_repaired_from_the_source_ring() {
         assert!(told["naks"].as_u64() > Some(0) && told["repaired_records"].as_u64() > Some(0), "{by:?}: {told}");
         serving.end();
         writer.end();
-    }
+    });
 }
 
 #[test]
@@ -281,7 +291,7 @@ fn ring_hub_serves_a_site_with_the_sources_numbers() {
     let Some((hosts, _switch)) = lan(4) else { return };
     let (source, hub) = (Shm::new("hub-source"), Shm::new("hub"));
     let leaves = [Shm::new("hub-leaf-0"), Shm::new("hub-leaf-1")];
-    let writer = Writer::start(source.path(), CAPACITY, 1, 20_000, 10_000);
+    let writer = Writer::start(source.path(), CAPACITY, 1, 10_000, 10_000);
     let serving =
         Running::start(&hosts[0], &format!("ring serve {} --bind 10.7.0.1:{PORT} --udp 7403 --dup 2", source.text()));
     let hub_mirror = mirror(&hosts[1], "10.7.0.1", &hub, "", By::Unicast, "oldest");
@@ -289,8 +299,10 @@ fn ring_hub_serves_a_site_with_the_sources_numbers() {
     let hub_serve = serve(&hosts[1], &hub, "10.7.0.2", By::Multicast);
     let mut mirrors = vec![mirror(&hosts[2], "10.7.0.2", &leaves[0], "10.7.0.3", By::Multicast, "oldest")];
     // A leaf that comes late, over TCP, from where it is now.
-    until("half of the records", || (writer.written() > 10_000).then_some(()));
+    until("half of the records", || (writer.written() == 10_000).then_some(()));
     mirrors.push(mirror(&hosts[3], "10.7.0.2", &leaves[1], "10.7.0.4", By::Multicast, "latest"));
+    until("the late leaf's ring", || leaves[1].exists().then_some(()));
+    writer.write_to(20_000);
     for leaf in &leaves {
         let mut reader = Reader::open(leaf.path(), StartAt::Oldest, BOUND);
         reader.read_until("every record at the leaf", BOUND, |seen| seen.last == 20_000);
@@ -313,12 +325,12 @@ enum Restarted {
 
 #[test]
 fn ring_restarts_are_followed_in_every_transport() {
-    for by in By::ALL {
+    together(By::ALL, |by| {
         for who in [Restarted::Producer, Restarted::Serve, Restarted::Mirror] {
             let Some((hosts, _switch)) = lan(2) else { return };
             restarted(&hosts, by, who);
         }
-    }
+    });
 }
 
 fn restarted(hosts: &[Host], by: By, who: Restarted) {
@@ -362,7 +374,7 @@ fn restarted(hosts: &[Host], by: By, who: Restarted) {
 /// The offset of another host's clock is found within the reported error, and delays are measured in the source's clock.
 #[test]
 fn ring_clock_offset_is_found_within_its_bound() {
-    for (by, ahead) in [(By::Multicast, 7_777_777_777_i64), (By::Tcp, -86_400_000_000_123)] {
+    together([(By::Multicast, 7_777_777_777_i64), (By::Tcp, -86_400_000_000_123)], |(by, ahead)| {
         let Some((hosts, _switch)) = lan(2) else { return };
         let (source, copy) = (Shm::new(&format!("clock-{by:?}")), Shm::new(&format!("clock-{by:?}-m")));
         let start = |host: &Host, words: String| {
@@ -397,5 +409,5 @@ fn ring_clock_offset_is_found_within_its_bound() {
         assert_eq!(reader["one_way_ns"]["count"], 3_000, "{told}");
         mirroring.end();
         serving.end();
-    }
+    });
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use sluice::ring::consumer::StartAt;
 
 use crate::ring::hosts::{By, Running, lan, mirror, serve};
-use crate::support::command::tied_in;
+use crate::support::command::{SLUICE, tied_in};
 use crate::support::hosts::Host;
 use crate::support::ring::mirrors::Shm;
 use crate::support::ring::rings::{Reader, Writer};
@@ -71,7 +71,7 @@ fn ring_serve_readonly() {
     let arguments: Vec<&str> = words.split_whitespace().collect();
     let mut command = std::process::Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--reuid", "65534", "--clear-groups", "--bounding-set", "-all", "--"]);
-    command.arg(tied_in(Path::new("/"), &[]).get_args().nth(3).expect("the binary")).args(&arguments);
+    command.arg(SLUICE).args(&arguments);
     let mut serving = host.spawn(command);
     let mirroring = mirror(&host, "127.0.0.1", &copy, "", By::Tcp, "oldest");
     let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
@@ -91,10 +91,12 @@ fn ring_16_mirrors_by_tcp_are_all_complete() {
     let Some((hosts, _switch)) = lan(1 + MIRRORS) else { return };
     let source = Shm::new("sixteen-tcp");
     let copies: Vec<Shm> = (0..MIRRORS).map(|index| Shm::new(&format!("sixteen-tcp-{index}"))).collect();
-    let writer = Writer::start(source.path(), 1 << 13, 1, RECORDS, 1_000);
+    let writer = Writer::start(source.path(), 1 << 13, 1, 1, 4_000);
     let serving = serve(&hosts[0], &source, "10.7.0.1", By::Tcp);
     let start = |(index, copy): (usize, &Shm)| mirror(&hosts[index + 1], "10.7.0.1", copy, "", By::Tcp, "oldest");
     let mirroring: Vec<Running> = copies.iter().enumerate().map(start).collect();
+    until("each mirror has a ring", || copies.iter().all(|copy| copy.exists()).then_some(()));
+    writer.write_to(RECORDS);
     for copy in &copies {
         let mut reader = Reader::open(copy.path(), StartAt::Oldest, BOUND);
         reader.read_until("every record", BOUND, |seen| seen.last == RECORDS);

@@ -14,7 +14,7 @@ use crate::support::command::tied_in;
 use crate::support::frames::{Udp, VLAN};
 use crate::support::netns::{self, Raw, Veth, command, ip};
 use crate::support::status_keys;
-use crate::support::wait::until;
+use crate::support::wait::{together, until};
 
 const REPORTS: &str = "[report]\ndir = \"reports\"";
 const LIBPCAP: &str = "ring = 1024\nframes = 8192\nthrough = \"libpcap\"";
@@ -120,7 +120,7 @@ fn a_real_feed_that_arrives_cut_is_a_loss_of_this_host() {
 
 #[test]
 fn a_single_cut_frame_is_enough_and_a_second_process_adds_to_the_day() {
-    for interface in ways() {
+    together(ways(), |interface| {
         netns::run(move || {
             let folder = workspace();
             let veth = Veth::new("v", 1, 1500);
@@ -144,7 +144,7 @@ fn a_single_cut_frame_is_enough_and_a_second_process_adds_to_the_day() {
                 has_line("the day's text", &text, &[&format!("lost on this host: {frames} vi (cut)")]);
             }
         });
-    }
+    });
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn a_run_for_a_set_time_fails_if_this_host_lost_a_frame() {
 
 #[test]
 fn fragments_of_a_feed_are_a_loss_of_this_host() {
-    for interface in ways() {
+    together(ways(), |interface| {
         netns::run(move || {
             let folder = workspace();
             let veth = Veth::new("v", 1, 1500);
@@ -178,12 +178,12 @@ fn fragments_of_a_feed_are_a_loss_of_this_host() {
                 reported_everywhere(run, folder.path(), "frames_lost", ["fragment", "does not capture fragments"]);
             assert_eq!(lost(&status, "fragment"), 2);
         });
-    }
+    });
 }
 
 #[test]
 fn frames_above_the_mtu_of_the_start_are_a_loss_of_this_host() {
-    for interface in ways() {
+    together(ways(), |interface| {
         netns::run(move || {
             let folder = workspace();
             let veth = Veth::new("v", 1, 1500);
@@ -196,7 +196,7 @@ fn frames_above_the_mtu_of_the_start_are_a_loss_of_this_host() {
                 1
             );
         });
-    }
+    });
 }
 
 #[test]

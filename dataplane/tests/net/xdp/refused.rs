@@ -1,7 +1,7 @@
 //! What happens where kernel or driver do not allow the XDP program, or only its timestamps: tried with the real object, in
 //! which single instructions are changed.
 
-use std::io::Write;
+use std::io::{BufRead, Write};
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,12 @@ const FORBIDDEN: u8 = 9;
 /// A copy of the binary with `object` in the place of its own.
 fn sluice_with(object: &[u8], folder: &Path) -> PathBuf {
     let mut program = std::fs::read(env!("CARGO_BIN_EXE_sluice")).expect("readable");
-    let at = program.windows(OBJECT.len()).position(|bytes| bytes == OBJECT).expect("the embedded object");
+    // `skip_until` is optimised also in a debug build. A comparison at each byte of the program takes seconds.
+    let mut rest = &program[..];
+    while !rest.starts_with(&OBJECT[1..]) {
+        assert!(rest.skip_until(OBJECT[0]).expect("in memory") > 0, "the program lacks the object");
+    }
+    let at = program.len() - rest.len() - 1;
     program[at..at + OBJECT.len()].copy_from_slice(object);
     let path = folder.join("sluice");
     std::fs::write(&path, program).expect("writable");

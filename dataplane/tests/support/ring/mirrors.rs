@@ -1,10 +1,12 @@
 //! Rings and their mirrors on one host: files that clean up after themselves, processes that end with the test, producers
 //! whose records tell their own sequence, and readers that check them.
 
-use std::net::{TcpListener, UdpSocket};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{self as unix, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
@@ -58,15 +60,39 @@ impl Drop for Shm {
     }
 }
 
-/// A loopback address with a TCP port that is free now.
-pub fn tcp_address() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("the loopback");
-    listener.local_addr().expect("bound").to_string()
+/// A port that no other test gets while this process runs.
+///
+/// It lies below the ports that the kernel chooses itself. So no connection takes it before its server starts.
+pub fn own_port() -> u16 {
+    static CLAIMS: Mutex<Vec<UnixDatagram>> = Mutex::new(Vec::new());
+    let claim = |port: u16| {
+        // The name tells other test programs that the port is taken.
+        let name = unix::SocketAddr::from_abstract_name(format!("sluice-test-port-{port}")).ok()?;
+        let claim = UnixDatagram::bind_addr(&name).ok()?;
+        (!is_bound(port)).then_some((port, claim))
+    };
+    let (port, claim) = (20_000..28_000).find_map(claim).expect("a free port");
+    CLAIMS.lock().expect("no panic").push(claim);
+    port
 }
 
-/// A UDP port that is free now.
+/// Whether a socket has this port. A trial bind could live on in a child that another test starts at that moment.
+fn is_bound(port: u16) -> bool {
+    static TABLES: LazyLock<String> = LazyLock::new(|| {
+        let read = |name| std::fs::read_to_string(format!("/proc/net/{name}")).unwrap_or_default();
+        ["tcp", "tcp6", "udp", "udp6"].map(read).concat()
+    });
+    TABLES.contains(&format!(":{port:04X} "))
+}
+
+/// A loopback address with a TCP port of this test's own.
+pub fn tcp_address() -> String {
+    format!("127.0.0.1:{}", own_port())
+}
+
+/// A UDP port of this test's own.
 pub fn udp_port() -> u16 {
-    UdpSocket::bind("127.0.0.1:0").expect("the loopback").local_addr().expect("bound").port()
+    own_port()
 }
 
 /// A multicast group and port of this test's own.

@@ -17,6 +17,7 @@ use crate::support::ring::mirrors::{Tick, tick};
 pub struct Writer {
     stop: Arc<AtomicBool>,
     written: Arc<AtomicU64>,
+    last: Arc<AtomicU64>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -26,14 +27,17 @@ impl Writer {
         let settings = RingSettings { capacity, ..RingSettings::default() };
         let mut producer = RingProducer::<Tick>::create(path, &settings).expect("a ring");
         let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let last = Arc::new(AtomicU64::new(count));
         let thread = std::thread::spawn({
-            let (stop, written) = (stop.clone(), written.clone());
+            let (stop, written, last) = (stop.clone(), written.clone(), last.clone());
             move || {
-                let started = clock::monotonic_ns();
-                let mut sequence = 0;
+                let (mut started, mut first, mut sequence) = (clock::monotonic_ns(), 1, 0);
                 while !stop.load(Ordering::Relaxed) {
-                    let due =
-                        ((clock::monotonic_ns() - started) as u64 / 1_000 * per_second / 1_000_000 + 1).min(count);
+                    let (now, last) = (clock::monotonic_ns(), last.load(Ordering::Relaxed));
+                    if sequence == last {
+                        (started, first) = (now, last + 1);
+                    }
+                    let due = (first + (now - started) as u64 / 1_000 * per_second / 1_000_000).min(last);
                     while sequence < due {
                         sequence += 1;
                         assert_eq!(producer.push(&tick(life, sequence)), sequence);
@@ -44,7 +48,12 @@ impl Writer {
                 }
             }
         });
-        Writer { stop, written, thread: Some(thread) }
+        Writer { stop, written, last, thread: Some(thread) }
+    }
+
+    /// Lets it continue at its rate up to record `last`.
+    pub fn write_to(&self, last: u64) {
+        self.last.store(last, Ordering::Relaxed);
     }
 
     /// Records written so far.

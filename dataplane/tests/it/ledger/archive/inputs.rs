@@ -17,6 +17,7 @@ use crate::support::ledger::command::{
     PASSPHRASE, command, has_io_uring, import, import_of, path_text, printed, run, stored,
 };
 use crate::support::ledger::server::LedgerServer;
+use crate::support::ring::mirrors::own_port;
 use crate::support::wait::wait;
 
 /// Streams the files once, with their own sequences, into a data directory.
@@ -314,7 +315,7 @@ fn a_failure_of_the_source_is_reported_once() {
 
 #[test]
 fn a_missing_server_is_reported_once() {
-    let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+    let port = own_port();
     let url = format!("ws://127.0.0.1:{port}");
     let told = run(4, &["follow", &url, "--retry-for", "1s"]);
     assert_eq!(told.matches("connecting again").count(), 1, "{told}");
@@ -332,7 +333,7 @@ fn ledger_tls_that_does_not_fit_names_its_cause() {
     parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     fs::write(at("cert.pem"), parameters.self_signed(&key).expect("signed").pem()).expect("written");
     fs::write(at("key.pem"), key.serialize_pem()).expect("written");
-    let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+    let port = own_port();
     let (listen, data_dir) = (format!("127.0.0.1:{port}"), at("data"));
     let (cert, key) = (at("cert.pem"), at("key.pem"));
     let mut serve = command(&["serve", "--listen", &listen, "--cert", &cert, "--key", &key, "--data-dir", &data_dir]);

@@ -15,6 +15,7 @@ use sluice::ledger::meta_stream::{Part, RecordReader, ledger_sequence, mark};
 use crate::support;
 use crate::support::ledger::command::run_follow;
 use crate::support::ledger::server::{LedgerServer, generated_ledger};
+use crate::support::ring::mirrors::tcp_address;
 
 fn range(start: u32, end: Option<u32>) -> Range {
     Range::new(start, end).expect("a range")
@@ -279,7 +280,7 @@ fn a_follower_is_cancelled_wherever_it_waits() {
     let server = LedgerServer::start();
     server.publisher().ledger(1, &generated_ledger(1));
     server.publisher().open(2, &generated_ledger(2));
-    let nobody = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound");
+    let nobody = tcp_address();
     for (url, start) in [(server.url(), 3), (server.url(), 1), (format!("ws://{nobody}"), 0)] {
         let mut follower = Follower::new(&url, range(start, None), FollowSettings::default()).expect("a URL");
         let cancel = follower.canceller();

@@ -29,7 +29,7 @@ fn two_servers_that_are_killed_in_turns_make_one_stream() {
     let relay = site.relay(&nodes.map(|node| node.1), &FROM_2);
     relay.reaches(2);
     let client = site.follow(&[relay.address], &[&ONE_CONNECTION[..], &["--end", "29"]].concat());
-    // The network closes a ledger every third of a second. The server in use is killed every 2 s, and is away for 1 s.
+    // The server in use is killed at every sixth ledger, and is away for three.
     for tip in 3..=29 {
         servers.iter().flatten().for_each(|server| server.order("tip", tip));
         let turn = (tip as usize - 3) / 6 % 2;
@@ -40,7 +40,7 @@ fn two_servers_that_are_killed_in_turns_make_one_stream() {
             let (name, at, history) = nodes[turn];
             servers[turn] = Some(site.start(name, at, history, (stored(&site.path(name)).1.max(1) + 1, tip)));
         }
-        clock::sleep(Duration::from_millis(333));
+        client.prints(tip as usize - 1);
     }
     assert_eq!(client.ends(0).ledgers(), site.expected(First, 2, 29));
     let log = relay.stop();

@@ -4,6 +4,7 @@ use sluice::ledger::source::captive;
 use sluice::ledger::source::captive::CaptiveSettings;
 
 use super::*;
+use crate::support::in_own_process;
 
 fn is_running(pid: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
@@ -55,7 +56,7 @@ fn a_commands_ledgers_come_as_they_were_written_and_its_exit_is_judged() {
         assert_eq!((ledgers.len(), ended), (if bytes.len() > 100 { 3 } else { 0 }, Outcome::Failed), "{reason}");
         assert!(reason.contains(text), "{reason}");
     }
-    let (_, ended, reason) = Running::start(piped("no-such-command-anywhere"), &setup).all();
+    let (_, ended, reason) = Running::start(piped("no-such-command-anywhere 2>/dev/null"), &setup).all();
     assert!(ended == Outcome::Failed && reason.as_deref().is_some_and(|reason| reason.contains("exit code 127")));
 }
 
@@ -151,53 +152,62 @@ fn core_stub(directory: &Path, info: &str, run: &str) -> CaptiveSettings {
 
 #[test]
 fn a_captive_core_is_brought_to_its_first_ledger_and_run() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let metas: Vec<Vec<u8>> = (98..104).map(|sequence| meta(sequence, 400_000)).collect();
-    let stream = file_of(directory.path(), "stream", &framed(&metas));
-    let run = format!("cat {} >&3", quoted(&stream));
-    let settings = core_stub(directory.path(), "exit 1", &run);
-    let calls = || std::fs::read_to_string(directory.path().join("calls")).expect("it was called");
-    let (ledgers, ended, reason) = Running::start(captive::open(&settings).expect("complete"), &Setup::default()).all();
-    assert_eq!((ended, reason), (Outcome::Ended, None));
-    let sequences: Vec<u32> = ledgers.iter().map(|played| played.begin.sequence).collect();
-    assert_eq!(sequences, [100, 101, 102, 103], "what comes before the start is passed over");
-    assert!(ledgers.iter().zip(&metas[2..]).all(|(played, meta)| played.bytes == *meta));
-    let storage = settings.storage.canonicalize().expect("made");
-    let conf = format!("--conf {}", storage.join("captive-core.cfg").display());
-    let expected = [
-        "version".into(),
-        format!("offline-info {conf}"),
-        format!("new-db {conf} --console"),
-        format!("catchup 99/0 {conf} --console"),
-        format!("run {conf} --console --metadata-output-stream fd:3"),
-        storage.display().to_string(),
-    ];
-    assert_eq!(calls().lines().collect::<Vec<_>>(), expected);
+    in_own_process(|| {
+        let directory = tempfile::tempdir().expect("a directory");
+        let metas: Vec<Vec<u8>> = (98..104).map(|sequence| meta(sequence, 400_000)).collect();
+        let stream = file_of(directory.path(), "stream", &framed(&metas));
+        let run = format!("cat {} >&3", quoted(&stream));
+        let settings = core_stub(directory.path(), "exit 1", &run);
+        let calls = || std::fs::read_to_string(directory.path().join("calls")).expect("it was called");
+        let (ledgers, ended, reason) =
+            Running::start(captive::open(&settings).expect("complete"), &Setup::default()).all();
+        assert_eq!((ended, reason), (Outcome::Ended, None));
+        let sequences: Vec<u32> = ledgers.iter().map(|played| played.begin.sequence).collect();
+        assert_eq!(sequences, [100, 101, 102, 103], "what comes before the start is passed over");
+        assert!(ledgers.iter().zip(&metas[2..]).all(|(played, meta)| played.bytes == *meta));
+        let storage = settings.storage.canonicalize().expect("made");
+        let conf = format!("--conf {}", storage.join("captive-core.cfg").display());
+        let expected = [
+            "version".into(),
+            format!("offline-info {conf}"),
+            format!("new-db {conf} --console"),
+            format!("catchup 99/0 {conf} --console"),
+            format!("run {conf} --console --metadata-output-stream fd:3"),
+            storage.display().to_string(),
+        ];
+        assert_eq!(calls().lines().collect::<Vec<_>>(), expected);
 
-    // A database that reaches to before the start is gone on with; one that is beyond it is not.
-    for (num, calls_made) in [(99, 4), (97, 4), (100, 6), (1, 6)] {
-        std::fs::remove_file(directory.path().join("calls")).expect("there");
-        let info = format!("echo '{{\"info\": {{ \"ledger\" : {{ \"num\" : {num}, \"hash\" : \"x\" }} }} }}'");
-        let info = info.replace(" : {", " : {\n");
-        let settings = core_stub(directory.path(), &info, &run);
-        let (ledgers, ..) = Running::start(captive::open(&settings).expect("complete"), &Setup::default()).all();
-        assert_eq!((ledgers.len(), calls().lines().count()), (4, calls_made), "at {num}: {}", calls());
-    }
+        // A database that reaches to before the start is gone on with; one that is beyond it is not.
+        for (num, calls_made) in [(99, 4), (97, 4), (100, 6), (1, 6)] {
+            std::fs::remove_file(directory.path().join("calls")).expect("there");
+            let info = format!("echo '{{\"info\": {{ \"ledger\" : {{ \"num\" : {num}, \"hash\" : \"x\" }} }} }}'");
+            let info = info.replace(" : {", " : {\n");
+            let settings = core_stub(directory.path(), &info, &run);
+            let (ledgers, ..) = Running::start(captive::open(&settings).expect("complete"), &Setup::default()).all();
+            assert_eq!((ledgers.len(), calls().lines().count()), (4, calls_made), "at {num}: {}", calls());
+        }
+    });
 }
 
 #[test]
 fn a_captive_core_that_fails_or_begins_too_late_fails_the_run() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let stream = file_of(directory.path(), "stream", &framed(&[meta(101, 10)]));
-    for (info, run, text) in [
-        ("exit 1", format!("cat {} >&3", quoted(&stream)), "began with ledger 101: start_ledger = 100 is past"),
-        ("echo No DB schema version found; exit 1", "echo no such ledger >&2; exit 4".into(), "ended with exit code 4"),
-    ] {
-        let settings = core_stub(directory.path(), info, &run);
-        let (ledgers, ended, reason) =
-            Running::start(captive::open(&settings).expect("complete"), &Setup::default()).all();
-        let reason = reason.expect("a reason");
-        assert_eq!((ledgers.len(), ended), (0, Outcome::Failed), "{reason}");
-        assert!(reason.contains(text) && reason.contains("stub-core"), "{reason}");
-    }
+    in_own_process(|| {
+        let directory = tempfile::tempdir().expect("a directory");
+        let stream = file_of(directory.path(), "stream", &framed(&[meta(101, 10)]));
+        for (info, run, text) in [
+            ("exit 1", format!("cat {} >&3", quoted(&stream)), "began with ledger 101: start_ledger = 100 is past"),
+            (
+                "echo No DB schema version found; exit 1",
+                "echo no such ledger >&2; exit 4".into(),
+                "ended with exit code 4",
+            ),
+        ] {
+            let settings = core_stub(directory.path(), info, &run);
+            let (ledgers, ended, reason) =
+                Running::start(captive::open(&settings).expect("complete"), &Setup::default()).all();
+            let reason = reason.expect("a reason");
+            assert_eq!((ledgers.len(), ended), (0, Outcome::Failed), "{reason}");
+            assert!(reason.contains(text) && reason.contains("stub-core"), "{reason}");
+        }
+    });
 }

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ringfire::{MirrorBuilder, MirrorStart, MulticastConfig, ReplicaServer};
 
+use crate::support::in_own_process;
 use crate::support::ring::mirrors::{Checker, Shm, Source, Tick, Way, group, mirror, serve, tcp_address, udp_port};
-use crate::support::wait::until;
+use crate::support::wait::{together, until};
 
 /// A mirror of the peer's on a thread of its own, until the test ends.
 struct PeerMirror {
@@ -75,39 +76,41 @@ fn the_mirror_of_ringfire_follows_our_server() {
 
 #[test]
 fn our_mirror_follows_the_server_of_ringfire() {
-    for way in Way::ALL {
-        let (ring, copy) = (Shm::new("peer-source"), Shm::new("copy"));
-        let mut producer = ringfire::RingProducer::<Tick>::create(&*ring, 1 << 14).expect("makes");
-        let mut push = |count: u64| {
-            for _ in 0..count {
-                let next = producer.published_sequence() + 1;
-                producer.push(&crate::support::ring::mirrors::tick(22, next));
-                if next.is_multiple_of(16) {
-                    std::thread::sleep(std::time::Duration::from_micros(200));
+    in_own_process(|| {
+        together(Way::ALL, |way| {
+            let (ring, copy) = (Shm::new("peer-source"), Shm::new("copy"));
+            let mut producer = ringfire::RingProducer::<Tick>::create(&*ring, 1 << 14).expect("makes");
+            let mut push = |count: u64| {
+                for _ in 0..count {
+                    let next = producer.published_sequence() + 1;
+                    producer.push(&crate::support::ring::mirrors::tick(22, next));
+                    if next.is_multiple_of(16) {
+                        std::thread::sleep(std::time::Duration::from_micros(200));
+                    }
+                }
+            };
+            push(300);
+            let bind = tcp_address();
+            let mut server = ReplicaServer::bind(&*ring, bind.as_str()).expect("binds");
+            match way {
+                Way::Tcp => {}
+                Way::Unicast => server = server.unicast(udp_port(), 1_472),
+                Way::Multicast => {
+                    let group: SocketAddrV4 = group().parse().expect("a group");
+                    server = server
+                        .multicast(MulticastConfig::new(*group.ip(), group.port()).interface(Ipv4Addr::LOCALHOST));
                 }
             }
-        };
-        push(300);
-        let bind = tcp_address();
-        let mut server = ReplicaServer::bind(&*ring, bind.as_str()).expect("binds");
-        match way {
-            Way::Tcp => {}
-            Way::Unicast => server = server.unicast(udp_port(), 1_472),
-            Way::Multicast => {
-                let group: SocketAddrV4 = group().parse().expect("a group");
-                server =
-                    server.multicast(MulticastConfig::new(*group.ip(), group.port()).interface(Ipv4Addr::LOCALHOST));
-            }
-        }
-        // Its threads have no end; they end with the test's process.
-        server.spawn().expect("a thread");
-        let _mirrored = mirror(&bind, &copy, "oldest", way.mirror());
-        let mut reader = Checker::attach(&copy, 22);
-        reader.whole_until(300);
-        push(5_000);
-        reader.whole_until(5_300);
-        push(1);
-        reader.whole_until(5_301);
-        assert_eq!(reader.first, Some(1), "{way:?}");
-    }
+            // Its threads have no end; they end with the test's process.
+            server.spawn().expect("a thread");
+            let _mirrored = mirror(&bind, &copy, "oldest", way.mirror());
+            let mut reader = Checker::attach(&copy, 22);
+            reader.whole_until(300);
+            push(5_000);
+            reader.whole_until(5_300);
+            push(1);
+            reader.whole_until(5_301);
+            assert_eq!(reader.first, Some(1), "{way:?}");
+        });
+    });
 }

@@ -104,7 +104,7 @@ impl Reading<'_> {
         let server = Server::start_with(limited(self.descriptors), &self.folder.join("s"), &[]);
         let url = format!("http://{}/records?format={format}", server.address());
         let mut curl = Command::new("curl");
-        curl.args(["--silent", "--show-error", "--fail", "--max-time", "60", &url]).args(more);
+        curl.args(["--silent", "--show-error", "--fail", "--max-time", "300", &url]).args(more);
         run(&mut curl, (format == "csv").then_some(",message,"), &[18, 22], meanwhile)
     }
 

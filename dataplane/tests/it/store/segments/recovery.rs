@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::support::command::captured;
+use crate::support::wait::wait;
 
 #[test]
 fn a_process_that_continues_a_store_knows_the_used_segment_numbers() {
@@ -123,14 +124,24 @@ fn after_a_full_file_system_writing_continues_with_space() {
     fs::write(&filler, vec![0; free as usize]).unwrap();
     let (mut sequence, mut failed) = (1u64, false);
     let mut stored = Vec::new();
+    let mut append =
+        |sequence: u64| store.append(&RecordMeta::message(StreamId(0), Side::A, sequence, sequence as i64), &[7; 400]);
     while sequence < 3000 {
-        match store.append(&RecordMeta::message(StreamId(0), Side::A, sequence, sequence as i64), &[7; 400]) {
+        match append(sequence) {
             Ok(()) => stored.push(sequence),
             Err(StoreError::Lost { .. }) if !failed => {
                 failed = true;
                 fs::remove_file(&filler).unwrap();
-                // The thread of files tries again within a second, and on a busy machine later.
-                std::thread::sleep(std::time::Duration::from_secs(3));
+                // The thread of files tries again by itself.
+                wait("writing continues", || {
+                    sequence += 1;
+                    match append(sequence) {
+                        Ok(()) => true,
+                        Err(StoreError::Lost { .. }) => false,
+                        Err(error) => panic!("{error}"),
+                    }
+                });
+                stored.push(sequence);
             }
             Err(error) => panic!("{error}"),
         }

@@ -4,6 +4,7 @@ use sluice::ring::Producer;
 
 use super::*;
 use crate::support::command::captured;
+use crate::support::wait::together;
 
 #[test]
 fn a_killed_mirror_resumes_its_file_without_a_gap() {
@@ -87,7 +88,7 @@ fn a_serve_waits_for_its_ring() {
 /// While a source says nothing, the copy's own heartbeat stops, and its readers can tell; it beats again afterwards.
 #[test]
 fn a_silent_source_shows_in_the_copy() {
-    for way in Way::ALL {
+    together(Way::ALL, |way| {
         let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
         let mut source = Source::create(&ring, CAPACITY, 10);
         let bind = tcp_address();
@@ -104,14 +105,14 @@ fn a_silent_source_shows_in_the_copy() {
         until("the beat is seen", || (reader.ring.producer() == Producer::Alive).then_some(()));
         source.push(10, 1);
         reader.whole_until(20);
-    }
+    });
 }
 
 /// A producer that dies while its serve lives on shows in the copy, and in the copy's copy, as a stall; a hub that takes its
 /// file over again shows as alive.
 #[test]
 fn mirrors_and_their_mirrors_notice_a_dead_producer() {
-    for way in Way::ALL {
+    together(Way::ALL, |way| {
         let (ring, hub, leaf) = (Shm::new("source"), Shm::new("hub"), Shm::new("leaf"));
         let mut source = Source::create_kept(&ring, CAPACITY, 20, true);
         let (bind, site) = (tcp_address(), tcp_address());
@@ -139,13 +140,13 @@ fn mirrors_and_their_mirrors_notice_a_dead_producer() {
         let mut source = Source::create(&ring, CAPACITY, 21);
         source.push(5, 1);
         Checker::attach_new(&leaf, 21).until(5);
-    }
+    });
 }
 
 /// A server that stops after its producer does not make the producer run again: the mirror's log does not report that.
 #[test]
 fn the_end_of_a_connection_does_not_change_the_state_of_the_producer() {
-    for way in Way::ALL {
+    together(Way::ALL, |way| {
         let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
         let mut source = Source::create_kept(&ring, CAPACITY, 22, true);
         let bind = tcp_address();
@@ -160,7 +161,7 @@ fn the_end_of_a_connection_does_not_change_the_state_of_the_producer() {
         // The pass that ends a connection logs what it changed: another line is the proof that it is over.
         until("it tries again", || mirrored.log().contains("no connection to the source").then_some(()));
         assert!(!mirrored.log().contains("is there again"), "{way:?}: {}", mirrored.log());
-    }
+    });
 }
 
 /// The pause is for sources that are not there: one that restarts is followed at once, each time.
