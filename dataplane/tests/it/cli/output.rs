@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
 use sluice::feed::generate::{Product, Settings};
 use sluice::feed::split::SideSplit;

@@ -2,10 +2,7 @@
 //!
 //! They are only checked. What these functions do is shown by the other tests, which call them in this process.
 
-use std::path::{Path, PathBuf};
-
-use crate::ring::outside::{cargo, output, write_crate};
-use crate::support;
+use crate::ring::outside::build;
 
 /// Reads a capture, finds its gaps, and keeps the frames in a store.
 const CAPTURE: &str = r#"
@@ -138,7 +135,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 "#;
 
 #[test]
-fn outside_programs_of_each_feature_compile() {
+fn cargo_builds_an_outside_program_of_each_feature() {
     let programs = [
         ("capture", CAPTURE),
         ("mirror", MIRROR),
@@ -147,33 +144,9 @@ fn outside_programs_of_each_feature_compile() {
         #[cfg(feature = "libpcap")]
         ("libpcap", LIBPCAP),
     ];
-    let library = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    // The workspace's own target folder: `cargo xtask verify` checks the same dependencies with the same features there.
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("a folder in the target folder");
     for (feature, program) in programs {
-        // The same folder each time: cargo keeps results for each path.
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("outside").join(feature);
-        _ = std::fs::remove_dir_all(&folder);
-        if let Err(error) = std::fs::create_dir_all(&folder) {
-            support::skip(&format!("this user cannot write to the target folder: {error}"), true);
+        if build(feature, program, &["check"]).is_none() {
             return;
         }
-        write_crate(&folder, &library, feature, program);
-        add_profiles(&folder, &library);
-        let fetched = cargo(&folder).args(["tree", "--offline", "--quiet"]).output();
-        if !fetched.is_ok_and(|tree| tree.status.success()) {
-            support::skip("this user has no cargo, or not all packages: run \"cargo fetch\"", true);
-            return;
-        }
-        output(cargo(&folder).args(["check", "--offline", "--quiet"]).env("CARGO_TARGET_DIR", target));
     }
-}
-
-/// The workspace's profiles: with others every dependency would be built again.
-fn add_profiles(folder: &Path, library: &Path) {
-    let read = |path: PathBuf| std::fs::read_to_string(path).expect("a manifest");
-    let mut workspace: toml::Table = read(library.join("../Cargo.toml")).parse().expect("TOML");
-    workspace.retain(|key, _| key == "profile");
-    let manifest = read(folder.join("Cargo.toml")) + "\n" + &workspace.to_string();
-    std::fs::write(folder.join("Cargo.toml"), manifest).expect("room");
 }

@@ -13,7 +13,7 @@ use sluice::wire::pcap::PcapWriter;
 use crate::support;
 use crate::support::feed::Publisher;
 use crate::support::frames::Udp;
-use crate::support::wait::{takes_signals, wait};
+use crate::support::wait::takes_signals;
 
 const START_NS: i64 = 1_790_000_000_000_000_000;
 

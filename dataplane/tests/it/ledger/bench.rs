@@ -4,7 +4,6 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
 use sluice::ledger::meta_stream::mark;
 use sluice::ledger::source::generator;
 use sluice::ledger::source::generator::PayloadKind;

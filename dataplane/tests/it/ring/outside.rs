@@ -28,7 +28,7 @@ pub fn cargo(folder: &Path) -> Command {
 }
 
 /// Standard output of a command that must succeed.
-pub fn output(command: &mut Command) -> String {
+fn output(command: &mut Command) -> String {
     let output = command.stderr(Stdio::piped()).output().expect("cargo runs");
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("text")
@@ -37,13 +37,48 @@ pub fn output(command: &mut Command) -> String {
 /// Writes the program's crate; the lock file is the workspace's, so that nothing is asked of a registry.
 pub fn write_crate(folder: &Path, library: &Path, feature: &str, program: &str) {
     let manifest = format!(
-        "[package]\nname = \"outside\"\nversion = \"0.0.0\"\nedition = \"2024\"\n\n[dependencies]\nsluice = {{ path = \
+        "[package]\nname = \"outside-{feature}\"\nversion = \"0.0.0\"\nedition = \"2024\"\n\n[dependencies]\nsluice = {{ path = \
          {library:?}, default-features = false, features = [{feature:?}] }}\n\n[workspace]\n"
     );
     std::fs::write(folder.join("Cargo.toml"), manifest).expect("room");
     std::fs::create_dir(folder.join("src")).expect("room");
     std::fs::write(folder.join("src/main.rs"), program).expect("room");
     std::fs::copy(library.join("../Cargo.lock"), folder.join("Cargo.lock")).expect("the workspace's");
+}
+
+/// Runs a cargo command that compiles `program`, and returns its standard output. `None`: the test counts as skipped.
+///
+/// The first build takes minutes. So the names of these tests begin with `cargo_builds`, and a filter can select them.
+pub fn build(feature: &str, program: &str, command: &[&str]) -> Option<String> {
+    let (library, scratch) = (Path::new(env!("CARGO_MANIFEST_DIR")), Path::new(env!("CARGO_TARGET_TMPDIR")));
+    // The same folder each time: cargo keeps results for each path.
+    let folder = scratch.join("outside").join(feature);
+    _ = std::fs::remove_dir_all(&folder);
+    if let Err(error) = std::fs::create_dir_all(&folder) {
+        support::skip(&format!("this user cannot write to the target folder: {error}"), true);
+        return None;
+    }
+    write_crate(&folder, library, feature, program);
+    add_profiles(&folder, library);
+    if !cargo(&folder).args(["tree", "--offline", "--quiet"]).output().is_ok_and(|tree| tree.status.success()) {
+        support::skip("this user has no cargo, or not all packages: run \"cargo fetch\"", true);
+        return None;
+    }
+    // The workspace's own target folder has most dependencies already.
+    let target = scratch.parent().expect("a folder in the target folder");
+    Some(output(cargo(&folder).args(["--offline", "--quiet"]).args(command).env("CARGO_TARGET_DIR", target)))
+}
+
+/// The workspace's profiles: with others every dependency would be built again.
+fn add_profiles(folder: &Path, library: &Path) {
+    let read = |path: PathBuf| std::fs::read_to_string(path).expect("a manifest");
+    let mut workspace: toml::Table = read(library.join("../Cargo.toml")).parse().expect("TOML");
+    workspace.retain(|key, _| key == "profile");
+    // Our own crates are built again in any case, and need no optimisation here.
+    let packages = workspace["profile"]["dev"]["package"].as_table_mut().expect("a table");
+    packages.retain(|name, _| !name.starts_with("sluice"));
+    let manifest = read(folder.join("Cargo.toml")) + "\n" + &workspace.to_string();
+    std::fs::write(folder.join("Cargo.toml"), manifest).expect("room");
 }
 
 #[test]
@@ -53,12 +88,12 @@ fn an_outside_consumer_builds_little() {
     write_crate(folder.path(), &library, "ring", PROGRAM);
     let Some(packages) = packages(folder.path(), PACKAGES_MAX) else { return };
     build_scripts_are_tame(folder.path(), &packages);
-    let ring = crate::support::ring::mirrors::Shm::new("outside");
-    let program = output(cargo(folder.path()).args(["run", "--offline", "--quiet", "--"]).arg(&*ring).env(
-        // Its own: this test runs under a cargo that holds the workspace's.
-        "CARGO_TARGET_DIR",
-        folder.path().join("target"),
-    ));
+}
+
+#[test]
+fn cargo_builds_an_outside_consumer() {
+    let ring = support::ring::mirrors::Shm::new("outside");
+    let Some(program) = build("ring", PROGRAM, &["run", "--", ring.text()]) else { return };
     assert_eq!(program.trim(), "Some([5, 5, 5, 5, 5, 5, 5])");
 }
 
@@ -83,7 +118,7 @@ pub fn packages(folder: &Path, most: usize) -> Option<Vec<String>> {
     let mut packages: Vec<String> = text.lines().filter_map(|line| line.split(' ').next()).map(String::from).collect();
     packages.sort_unstable();
     packages.dedup();
-    packages.retain(|package| *package != "outside");
+    packages.retain(|package| !package.starts_with("outside-"));
     let has = |name: &str| packages.iter().any(|package| package == name);
     assert!(has("sluice") && packages.len() <= most, "{} packages: {packages:?}", packages.len());
     for heavy in ["aya", "libxdp-sys", "xsk-rs", "tokio", "io-uring", "nix", "arrow", "parquet", "libbpf-sys"] {

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use sluice::sys::net::interface::Interface;
 use sluice::sys::net::packet_socket::{Frames, Pace, PacketSender, play};
 
-use crate::support::command::{sluice, tied_in};
+use crate::support::command::sluice;
 use crate::support::netns::{self, Veth};
 
 /// Packets of a generated session whose pace is looked at: 0.2 s at 10,000 packets a second.
@@ -31,7 +31,7 @@ fn all_packets_reported_as_sent_arrive() {
         let veth = Veth::new("p", 1, 1500);
         let before = received(&veth);
         let (file, outside) = (fixture(), veth.outside.as_str());
-        let done = tied_in(&["feed", "play", &file, "--interface", outside, "--rate", "10k", "--json"]);
+        let done = sluice(&["feed", "play", &file, "--interface", outside, "--rate", "10k", "--json"]);
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
         let report: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
         let after = received(&veth);
@@ -78,7 +78,7 @@ fn two_files_are_played_as_one() {
         let tops = deep.replace("deep", "tops");
         // A capture of two minutes; its silences would take most of them.
         let args = ["feed", "play", &deep, &tops, "--interface", &a.outside, "--interface", &b.outside];
-        let done = tied_in(&[&args[..], &["--silence-max", "1ms", "--json"]].concat());
+        let done = sluice(&[&args[..], &["--silence-max", "1ms", "--json"]].concat());
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
         let report: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
         assert_eq!((received(&a).0 - before.0, received(&b).0 - before.1), (PACKETS, PACKETS), "{report}");
@@ -91,7 +91,7 @@ fn frames_beyond_the_mtu_are_counted_and_the_rest_is_sent() {
     netns::run(|| {
         let veth = Veth::new("m", 1, 1300);
         let (file, outside) = (fixture(), veth.outside.as_str());
-        let done = tied_in(&["feed", "play", &file, "--interface", outside, "--flat-out", "--json"]);
+        let done = sluice(&["feed", "play", &file, "--interface", outside, "--flat-out", "--json"]);
         // Done, with damage reported: the opening's full segments do not fit.
         assert_eq!(done.status.code(), Some(3), "{}", String::from_utf8_lossy(&done.stderr));
         let report: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
@@ -108,7 +108,7 @@ fn refusals_name_the_remedy() {
         netns::ip(&format!("route add default dev {}", veth.inside));
         let file = fixture();
         let refused = |args: &[&str], exit: i32, said: &str| {
-            let done = tied_in(&[&["feed", "play", &file, "--interface"], args].concat());
+            let done = sluice(&[&["feed", "play", &file, "--interface"], args].concat());
             let told = String::from_utf8_lossy(&done.stderr).into_owned();
             assert_eq!(done.status.code(), Some(exit), "{args:?}: {told}");
             assert!(told.contains(said), "{args:?}: {told}");
@@ -160,7 +160,7 @@ fn a_capture_on_any_is_refused_with_its_cause() {
     let Some(file) = reported("any.pcap") else { return };
     netns::run(move || {
         let veth = Veth::new("y", 1, 1500);
-        let done = tied_in(&["feed", "play", &file, "--interface", &veth.outside]);
+        let done = sluice(&["feed", "play", &file, "--interface", &veth.outside]);
         let told = String::from_utf8_lossy(&done.stderr).into_owned();
         assert_eq!(done.status.code(), Some(6), "{told}");
         assert!(told.contains("captured on the interface \"any\"") && told.contains("tcpdump -i eth0"), "{told}");

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::process::Child;
-use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

@@ -5,7 +5,7 @@ use std::path::Path;
 use sluice::ring::consumer::StartAt;
 
 use crate::ring::hosts::{By, Running, lan, mirror, serve};
-use crate::support::command::{SLUICE, tied_in};
+use crate::support::command::SLUICE;
 use crate::support::hosts::Host;
 use crate::support::ring::mirrors::Shm;
 use crate::support::ring::rings::{Reader, Writer};

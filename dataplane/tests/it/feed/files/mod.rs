@@ -12,7 +12,7 @@ use serde_json::Value;
 use sluice::wire::packet::LinkType;
 use sluice::wire::pcap::PcapWriter;
 
-use crate::support::command::{sluice_in, sluice_line, text};
+use crate::support::command::{sluice_line, text};
 use crate::support::frames::Udp;
 use crate::support::{data, mold};
 

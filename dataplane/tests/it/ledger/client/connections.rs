@@ -1,7 +1,6 @@
 //! How the client connects: several connections, TLS, tokens, a thread that does not sleep, and a consumer process.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 use std::time::Duration;
 
 use sluice::ledger::client::ClientError;

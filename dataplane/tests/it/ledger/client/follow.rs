@@ -1,7 +1,6 @@
 //! The ledger stream from end to end over loopback, with real and generated ledgers, and `sluice ledger follow`.
 
 use std::path::Path;
-use std::process::{Command, Output};
 use std::time::Duration;
 
 use sluice::ledger::client::assemble::{AssemblyError, StreamError};

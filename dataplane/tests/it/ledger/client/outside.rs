@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::ring::outside::{cargo, output, packages, write_crate};
+use crate::ring::outside::{build, packages, write_crate};
 use crate::support::ledger::server::LedgerServer;
 
 /// Packages that such a program builds at most, itself not counted: zstd with what compiles it, the WebSocket header codec
@@ -28,14 +28,13 @@ fn an_outside_follower_builds_no_kernel_crate() {
     let library = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     let folder = tempfile::tempdir().expect("room");
     write_crate(folder.path(), &library, "ledger-client", PROGRAM);
-    if packages(folder.path(), PACKAGES_MAX).is_none() {
-        return;
-    }
+    packages(folder.path(), PACKAGES_MAX);
+}
+
+#[test]
+fn cargo_builds_an_outside_follower() {
     let server = LedgerServer::start();
     (3..=5).for_each(|sequence| server.publisher().ledger(sequence, &vec![7; 1000 * sequence as usize]));
-    let mut run = cargo(folder.path());
-    run.args(["run", "--offline", "--quiet", "--", &server.url()]);
-    // Its own: this test runs under a cargo that holds the workspace's.
-    let program = output(run.env("CARGO_TARGET_DIR", folder.path().join("target")));
+    let Some(program) = build("ledger-client", PROGRAM, &["run", "--", &server.url()]) else { return };
     assert_eq!(program, "3 3000\n4 4000\n");
 }

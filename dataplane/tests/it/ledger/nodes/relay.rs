@@ -1,7 +1,5 @@
 //! A relay with several upstreams, with rebuilt ones, and with upstreams that lack ledgers or have another history.
 
-use sluice::sys::clock;
-
 use super::History::{First, FirstExtended, Other};
 use super::*;
 use crate::support::command::SLUICE;

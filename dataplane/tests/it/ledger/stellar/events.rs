@@ -13,7 +13,7 @@ use sluice::ledger::{Event, EventFilter, Events};
 use super::super::history::site::{NETWORK, OTHER, Site};
 use super::{RPC, STANDALONE, loaded};
 use crate::support::command::text;
-use crate::support::ledger::command::{import_of, path_text, printed, stored};
+use crate::support::ledger::command::{import_of, path_text, printed};
 use crate::support::wait::{until, wait};
 
 const PUBNET: &str = "ledgers/pubnet-63092990.xdr.zstd";
@@ -136,7 +136,7 @@ fn a_cursor_stops_at_a_gap_and_refuses_another_history() {
     assert!(events(&site, 1, &["other", "--cursor", "at"]).1.contains("ledger 20 is of another history"));
     site.set(&[("lcl", "23"), ("tip", "27")]);
     let server = site.pipe(&[]).reach(27);
-    wait("the ledgers are on the disk", || stored(&site.path("data")).1 == 27);
+    wait("the ledgers are on the disk", || site.reader("data").bounds().1 == 27);
     let url = format!("ws://{}", server.address());
     assert!(events(&site, 3, &["data", "--cursor", "at"]).1.contains("ledgers 21 to 23 are missing; --start 24"));
     assert!(events(&site, 1, &[&url, "--cursor", "at"]).1.contains("21 to 23 are missing"));

@@ -1,7 +1,5 @@
 //! A run outlives the process that stored it. The numbers between two processes are a gap for each reader.
 
-use std::time::{Duration, Instant};
-
 use super::*;
 use crate::support::ring::mirrors::Shm;
 use crate::support::wait::wait;
