@@ -1,5 +1,5 @@
 //! The store's write rate on the disk beside fio's: same bytes, same disk, turn and turn about (A B, B A, A B, …), each
-//! into fresh files. `cargo bench --bench disk`; needs fio.
+//! into fresh files. `cargo xtask bench disk`; needs fio.
 
 // A measurement may read the clock; the product reads it in `sys::clock` alone.
 #![allow(clippy::disallowed_methods)]

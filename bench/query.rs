@@ -1,5 +1,5 @@
 //! Measures queries for one (stream, sequence) in a store that is being written: warm (all data in the page cache) and cold
-//! (no block index and no page in memory). Also measures opening stores with small blocks. `cargo bench --bench query`.
+//! (no block index and no page in memory). Also measures opening stores with small blocks. `cargo xtask bench query`.
 
 // Only benchmarks may read the clock directly; the product uses `sys::clock`.
 #![allow(clippy::disallowed_methods)]

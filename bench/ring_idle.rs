@@ -1,5 +1,5 @@
 //! CPU time of `sluice ring serve` with 200 connected mirrors while its ring has no new record.
-//! `cargo bench --bench ring-idle`.
+//! `cargo xtask bench ring-idle`.
 
 // A measurement may read the clock; the product reads it in `sys::clock` alone.
 #![allow(clippy::disallowed_methods)]

@@ -1,6 +1,6 @@
 //! What a store's size costs: opening it for writing and for reading, a new segment, a query that finds one record, and deleting a
 //! segment, with 1,000 and 10,000 segments there.
-//! `cargo bench --bench store-growth`.
+//! `cargo xtask bench store-growth`.
 
 // A measurement may read the clock; the product reads it in `sys::clock` alone.
 #![allow(clippy::disallowed_methods)]

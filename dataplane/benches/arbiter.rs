@@ -2,6 +2,7 @@
 //! TOPS day: 1.7 messages, 149 bytes with all headers.
 
 use std::hint::black_box;
+use std::time::Duration;
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use rand::{RngExt, SeedableRng};
@@ -176,5 +177,13 @@ fn gap(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, arbiter, gap);
+/// A pass takes about a millisecond, so two seconds give enough of them. With criterion's defaults, this file runs for a minute.
+fn short_runs() -> Criterion {
+    Criterion::default()
+        .warm_up_time(Duration::from_millis(500))
+        .measurement_time(Duration::from_secs(2))
+        .sample_size(40)
+}
+
+criterion_group!(name = benches; config = short_runs(); targets = arbiter, gap);
 criterion_main!(benches);

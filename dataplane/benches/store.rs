@@ -1,6 +1,6 @@
 //! The store: what a record costs to append and checksum, what reaches preallocated tmpfs, what a query takes.
 //!
-//! `cargo bench --bench store`; with `-- --test` each runs once, small.
+//! `cargo xtask bench store`; with `--smoke` each runs once, small.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

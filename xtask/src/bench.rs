@@ -1,10 +1,12 @@
 //! `cargo xtask bench [NAME]`: runs the benchmarks in release mode. The host should be idle.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use crate::shell;
+use build::{Bench, Tree};
 
 mod ab;
+mod build;
 mod criterion;
 mod figures;
 mod host;
@@ -38,7 +40,6 @@ enum Between {
     Peers(peers::Args),
 }
 
-/// The name of a benchmark file runs this file. Any other name selects benchmarks in all files.
 pub fn run(args: Args) -> Result<(), String> {
     match args.between {
         Some(Between::Ab(args)) => return ab::run(args),
@@ -48,24 +49,38 @@ pub fn run(args: Args) -> Result<(), String> {
     if args.name.as_deref() == Some("figures") {
         return figures::run(args.part.as_deref());
     }
-    let targets = targets()?;
-    let mut cargo = match args.smoke {
+    let tree = Tree::working();
+    let (benches, argument) = select(tree.benches()?, args.name.as_deref());
+    if args.smoke {
         // In the test profile, because the tests have built it.
-        true => shell::cargo(&["test", "-p", "sluice", "--all-features"]),
-        false => shell::cargo(&["bench", "-p", "sluice"]),
-    };
-    let name = args.name.as_deref();
-    if let Some(part) = name.and_then(part_of_ring_mirror) {
-        return shell::run(cargo.args(["--bench", RING_MIRROR, "--", part]));
+        let mut cargo = shell::cargo(&["test", "-p", "sluice", "--all-features"]);
+        cargo.args(benches.iter().flat_map(|bench| ["--bench", &bench.name]));
+        return shell::run(cargo.arg("--").args(argument));
     }
-    match name {
-        Some(name) if targets.iter().any(|target| target == name) => cargo.args(["--bench", name]),
-        _ => cargo.arg("--benches"),
-    };
-    if let Some(name) = name.filter(|name| !targets.iter().any(|target| target == name)) {
-        cargo.arg("--").arg(name);
+    let program = benches.iter().any(Bench::needs_program).then(|| program(&tree)).transpose()?;
+    benches.iter().try_for_each(|bench| {
+        let mut cargo = tree.cargo_bench(bench);
+        shell::run(cargo.envs(program.iter().map(|path| (build::PROGRAM, path))).arg("--").args(argument))
+    })
+}
+
+/// The program that the user has named, or else a release build.
+fn program(tree: &Tree) -> Result<PathBuf, String> {
+    let Some(given) = std::env::var_os(build::PROGRAM) else { return tree.build_program() };
+    // A benchmark runs in another folder.
+    std::fs::canonicalize(&given).map_err(|error| format!("{}={}: {error}", build::PROGRAM, given.display()))
+}
+
+/// The files to run, and their argument. A name that is no file and no part selects measurements in all of criterion's files.
+fn select(mut benches: Vec<Bench>, name: Option<&str>) -> (Vec<Bench>, Option<&str>) {
+    let Some(name) = name else { return (benches, None) };
+    let part = part_of_ring_mirror(name);
+    let file = if part.is_some() { RING_MIRROR } else { name };
+    if let Some(index) = benches.iter().position(|bench| bench.name == file) {
+        return (vec![benches.swap_remove(index)], part);
     }
-    shell::run(&mut cargo)
+    benches.retain(Bench::uses_criterion);
+    (benches, Some(name))
 }
 
 /// The benchmark file for mirrors. Some of its parts have names of their own.
@@ -79,32 +94,24 @@ fn part_of_ring_mirror(name: &str) -> Option<&str> {
 
 /// The names of the benchmark files.
 pub fn targets() -> Result<Vec<String>, String> {
-    let benches = benches(&shell::root())?;
-    Ok(benches.iter().filter_map(|bench| Some(bench.get("name")?.as_str()?.to_string())).collect())
+    Ok(Tree::working().benches()?.into_iter().map(|bench| bench.name).collect())
 }
 
-/// The benchmarks in the Cargo.toml of a source tree.
-fn benches(tree: &Path) -> Result<Vec<toml::Value>, String> {
-    let path = tree.join("dataplane/Cargo.toml");
-    let text = std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-    let manifest: toml::Table = text.parse().map_err(|error| format!("{}: {error}", path.display()))?;
-    Ok(manifest.get("bench").and_then(toml::Value::as_array).cloned().unwrap_or_default())
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-struct Bench {
-    features: Vec<String>,
-    /// Whether criterion measures. Otherwise the benchmark prints its figures itself.
-    criterion: bool,
-}
-
-fn bench_of(tree: &Path, name: &str) -> Result<Bench, String> {
-    let benches = benches(tree)?;
-    let found = benches.iter().find(|bench| bench.get("name").and_then(toml::Value::as_str) == Some(name));
-    let Some(found) = found else {
-        let names: Vec<&str> = benches.iter().filter_map(|bench| bench.get("name")?.as_str()).collect();
-        return Err(format!("no benchmark is named \"{name}\": {}", names.join(", ")));
-    };
-    let features = found.get("required-features").and_then(toml::Value::as_array).into_iter().flatten();
-    let features = features.filter_map(|feature| Some(feature.as_str()?.to_string())).collect();
-    Ok(Bench { features, criterion: found.get("path").is_none() })
+    #[test]
+    fn a_name_selects_a_file_a_part_or_measurements() {
+        let selected = |name| {
+            let (benches, argument) = select(Tree::working().benches().unwrap(), name);
+            (benches.into_iter().map(|bench| bench.name).collect::<Vec<_>>(), argument)
+        };
+        assert_eq!(selected(None), (targets().unwrap(), None));
+        assert_eq!(selected(Some("ring")), (vec!["ring".into()], None));
+        assert_eq!(selected(Some("ring-hub")), (vec!["ring-mirror".into()], Some("hub")));
+        let (files, argument) = selected(Some("gap/"));
+        assert!(files.contains(&"arbiter".into()) && !files.contains(&"live".into()), "{files:?}");
+        assert_eq!(argument, Some("gap/"));
+    }
 }

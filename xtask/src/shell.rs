@@ -52,13 +52,18 @@ pub fn cargo(args: &[&str]) -> Command {
 /// Runs a cargo command that builds `sluice`, and returns the path of the program. Only cargo knows all ways to set the target
 /// folder.
 pub fn built(cargo: &mut Command) -> Result<PathBuf, String> {
+    built_target(cargo, "bin", "sluice")
+}
+
+/// The same for any of cargo's targets. `kind` is `bin`, `bench` or `test`.
+pub fn built_target(cargo: &mut Command, kind: &str, name: &str) -> Result<PathBuf, String> {
     let messages = output(cargo.arg("--message-format=json-render-diagnostics"))?;
     let artifacts = messages.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
     let executable = |artifact: serde_json::Value| {
-        let ours = artifact["target"]["name"] == "sluice" && artifact["target"]["kind"][0] == "bin";
+        let ours = artifact["target"]["name"] == name && artifact["target"]["kind"][0] == kind;
         artifact["executable"].as_str().filter(|_| ours).map(PathBuf::from)
     };
-    artifacts.filter_map(executable).next().ok_or_else(|| "cargo built no program \"sluice\"".into())
+    artifacts.filter_map(executable).next().ok_or_else(|| format!("cargo built no program \"{name}\""))
 }
 
 /// The command line as a user types it.

@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use serde_json::{Value, json};
 
+use super::build::{self, Tree};
 use super::host::Idleness;
 use super::stats::{self, Comparison};
-use super::{bench_of, criterion, figures, host};
+use super::{criterion, figures, host};
 use crate::shell;
 
 #[derive(clap::Args)]
@@ -21,7 +22,7 @@ pub struct Args {
     old: String,
     /// The new commit or program. If it is the same as OLD, the command must show no difference: this tests the method.
     new: String,
-    /// A benchmark file, or a script in bench/programs. A script measures `sluice` itself.
+    /// A benchmark file, or a script in bench/programs. A script, `live` and `ring-idle` measure `sluice` itself.
     #[arg(long, default_value = "packet")]
     part: String,
     /// Run only the measurements with this in their name (criterion). Other benchmarks get it as an argument.
@@ -30,7 +31,7 @@ pub struct Args {
     /// Runs of each commit. With more figures a verdict needs more runs: the output shows how many.
     #[arg(long, default_value_t = 10)]
     runs: usize,
-    /// Keep both builds in target/bench-ab, so that the next comparison is faster.
+    /// Keep the built dependencies and programs in target/bench-ab, so that the next comparison is faster.
     #[arg(long)]
     keep: bool,
     /// Write the result to bench/results. The host must be idle.
@@ -45,10 +46,9 @@ pub fn run(args: Args) -> Result<(), String> {
     let folder = shell::target_folder().join("bench-ab");
     let sides = [Side::new(&folder, "old", &args.old)?, Side::new(&folder, "new", &args.new)?];
     let result = compare(&args, &sides, &folder);
-    for side in sides.iter().filter(|_| !args.keep) {
-        if let Side::Commit(worktree) = side {
-            let _ = std::fs::remove_dir_all(&worktree.target);
-        }
+    drop(sides);
+    if !args.keep {
+        let _ = std::fs::remove_dir_all(&folder);
     }
     result
 }
@@ -103,10 +103,11 @@ struct Row {
     found: Comparison,
 }
 
-/// NEW ÷ OLD for each pair of runs.
+/// NEW ÷ OLD for each pair of runs. A loss is usually 0: it must count also if only one side has lost something.
 fn ratios(name: &str, old: &[Figures], new: &[Figures]) -> Vec<f64> {
-    let pair = |(old, new): (&Figures, &Figures)| Some(new.get(name)?.0 / old.get(name)?.0);
-    old.iter().zip(new).filter_map(pair).filter(|ratio| ratio.is_finite() && *ratio > 0.0).collect()
+    let ratio = |old: f64, new: f64| if old == new { 1.0 } else { new / old };
+    let pair = |(old, new): (&Figures, &Figures)| Some(ratio(old.get(name)?.0, new.get(name)?.0));
+    old.iter().zip(new).filter_map(pair).filter(|ratio| *ratio >= 0.0).collect()
 }
 
 /// One row for each figure that both sides have. The accepted error is for all rows together.
@@ -172,7 +173,7 @@ impl Side {
     fn new(folder: &Path, name: &str, given: &str) -> Result<Side, String> {
         match std::fs::canonicalize(given) {
             Ok(path) if path.is_file() => Ok(Side::Built(path)),
-            _ => Worktree::checkout(folder, name, &commit(given)?).map(Side::Commit),
+            _ => Ok(Side::Commit(Worktree::new(folder, name, commit(given)?))),
         }
     }
 
@@ -183,28 +184,41 @@ impl Side {
         }
     }
 
-    /// The program that `part` measures. A script always comes from the working tree, so both sides do the same work.
+    /// Builds the program that `part` measures. If that is `sluice`, the working tree drives it: both sides do the same work.
     fn program(&self, part: &str) -> Result<Program, String> {
-        let script = shell::root().join(format!("bench/programs/{part}.py"));
+        let working = Tree::working();
         let tree = match self {
-            Side::Commit(worktree) => worktree.tree.clone(),
-            Side::Built(_) => shell::root(),
+            Side::Commit(worktree) => worktree.checkout()?,
+            Side::Built(_) => &working,
         };
-        let kind = match script.is_file() {
-            true => Kind::Script(script),
-            false if bench_of(&tree, part)?.criterion => Kind::Criterion,
-            false => Kind::Reporting,
+        let script = working.root.join(format!("bench/programs/{part}.py"));
+        if script.is_file() {
+            return self.sluice(Kind::Script(script));
+        }
+        let bench = tree.bench(part)?;
+        if bench.measures_only_program() {
+            return self.sluice(Kind::Driver(working.build_bench(&working.bench(part)?)?));
+        }
+        let (name, path, sluice) = match self {
+            Side::Commit(worktree) => {
+                let path = worktree.save(&tree.build_bench(&bench)?, part)?;
+                (worktree.commit.clone(), path, bench.needs_program().then(|| worktree.sluice()).transpose()?)
+            }
+            Side::Built(path) => (path.file_name().unwrap_or_default().to_string_lossy().into(), path.clone(), None),
         };
-        let (name, path) = match (self, &kind) {
-            (Side::Commit(worktree), Kind::Script(_)) => (worktree.commit.clone(), worktree.build_sluice()?),
-            (Side::Commit(worktree), _) => (worktree.commit.clone(), worktree.build_bench(part)?),
-            (Side::Built(path), Kind::Script(_)) => {
+        let kind = if bench.uses_criterion() { Kind::Criterion } else { Kind::Reporting { sluice } };
+        Ok(Program { name, path, tree: tree.root.clone(), kind })
+    }
+
+    fn sluice(&self, kind: Kind) -> Result<Program, String> {
+        let (name, path) = match self {
+            Side::Commit(worktree) => (worktree.commit.clone(), worktree.sluice()?),
+            Side::Built(path) => {
                 let version = shell::output(Command::new(path).arg("--version"))?;
                 (version.lines().next().unwrap_or_default().to_string(), path.clone())
             }
-            (Side::Built(path), _) => (path.file_name().unwrap_or_default().to_string_lossy().into(), path.clone()),
         };
-        Ok(Program { name, path, tree, kind })
+        Ok(Program { name, path, tree: shell::root(), kind })
     }
 }
 
@@ -219,44 +233,47 @@ fn commit(name: &str) -> Result<String, String> {
 /// The git worktree of a commit. Dropping this removes it.
 struct Worktree {
     commit: String,
-    tree: PathBuf,
+    tree: Tree,
+    /// Both sides build here, so they share their dependencies.
     target: PathBuf,
 }
 
 impl Worktree {
-    fn checkout(folder: &Path, name: &str, commit: &str) -> Result<Worktree, String> {
-        let (tree, target) = (folder.join(name), folder.join(format!("target-{name}")));
+    fn new(folder: &Path, name: &str, commit: String) -> Worktree {
+        let target = folder.join("target");
+        // Some commits ask for line tables. With them, cargo would build each dependency again.
+        let environment =
+            vec![("CARGO_TARGET_DIR", target.clone().into()), ("CARGO_PROFILE_RELEASE_DEBUG", "false".into())];
+        Worktree { commit, tree: Tree { root: folder.join(name), environment }, target }
+    }
+
+    /// Writes the sources. The other side must not build between this call and this side's builds.
+    /// Cargo compares only file times, so it would use the other side's newer crates.
+    fn checkout(&self) -> Result<&Tree, String> {
         // The rest of a killed run.
-        remove_tree(&tree);
-        std::fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+        remove_tree(&self.tree.root);
+        build::copy_dependencies(&self.target)?;
         let mut git = shell::command("git");
-        shell::run(git.args(["worktree", "add", "--quiet", "--detach", "--force"]).arg(&tree).arg(commit))?;
-        Ok(Worktree { commit: commit.into(), tree, target })
+        git.args(["worktree", "add", "--quiet", "--detach", "--force"]).arg(&self.tree.root).arg(&self.commit);
+        shell::run(&mut git)?;
+        Ok(&self.tree)
     }
 
-    fn build_sluice(&self) -> Result<PathBuf, String> {
-        let mut cargo = shell::cargo(&["build", "--release", "-p", "sluice", "--bin", "sluice"]);
-        shell::built(cargo.current_dir(&self.tree).env("CARGO_TARGET_DIR", &self.target))
+    fn sluice(&self) -> Result<PathBuf, String> {
+        self.save(&self.tree.build_program()?, "sluice")
     }
 
-    /// Builds the benchmark with only the features that it needs.
-    fn build_bench(&self, part: &str) -> Result<PathBuf, String> {
-        let bench = bench_of(&self.tree, part)?;
-        let mut cargo = shell::cargo(&["bench", "-p", "sluice", "--no-run", "--no-default-features", "--features"]);
-        cargo.arg(bench.features.join(",")).args(["--bench", part, "--message-format", "json-render-diagnostics"]);
-        cargo.current_dir(&self.tree).env("CARGO_TARGET_DIR", &self.target).stderr(Stdio::inherit());
-        let text = shell::output(&mut cargo)?;
-        let built = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        let mut found = built
-            .filter(|artifact| artifact["target"]["name"] == part)
-            .filter_map(|artifact| Some(PathBuf::from(artifact["executable"].as_str()?)));
-        found.next_back().ok_or_else(|| format!("cargo built no program for the benchmark {part}"))
+    /// Copies a built program, for example to `old.sluice`. The other side's build overwrites the original.
+    fn save(&self, built: &Path, name: &str) -> Result<PathBuf, String> {
+        let copy = self.tree.root.with_extension(name);
+        std::fs::copy(built, &copy).map_err(|error| format!("{}: {error}", copy.display()))?;
+        Ok(copy)
     }
 }
 
 impl Drop for Worktree {
     fn drop(&mut self) {
-        remove_tree(&self.tree);
+        remove_tree(&self.tree.root);
     }
 }
 
@@ -280,16 +297,24 @@ struct Program {
 /// Who measures.
 enum Kind {
     Criterion,
-    /// The benchmark prints its figures.
-    Reporting,
+    /// The benchmark prints its figures. Some benchmarks start the `sluice` of their commit.
+    Reporting {
+        sluice: Option<PathBuf>,
+    },
+    /// This benchmark starts the program, and prints the figures.
+    Driver(PathBuf),
     /// This script starts the program, and prints the figures.
     Script(PathBuf),
 }
 
 impl Program {
     fn measure(&self, folder: &Path, only: Option<&str>) -> Result<Figures, String> {
-        let mut bench = Command::new(&self.path);
-        bench.current_dir(self.tree.join("dataplane")).arg("--bench").args(only);
+        let mut bench = Command::new(if let Kind::Driver(driver) = &self.kind { driver } else { &self.path });
+        bench
+            .current_dir(self.tree.join("dataplane"))
+            .arg("--bench")
+            .args(only)
+            .env("SLUICE_DATA", shell::data_folder());
         match &self.kind {
             Kind::Criterion => {
                 let found = folder.join("criterion");
@@ -297,7 +322,10 @@ impl Program {
                 shell::output(bench.env("CRITERION_HOME", &found).args(CRITERION))?;
                 Ok(times(&found))
             }
-            Kind::Reporting => Ok(reported(&shell::output(&mut bench)?)),
+            Kind::Reporting { sluice } => {
+                Ok(reported(&shell::output(bench.envs(sluice.iter().map(|path| (build::PROGRAM, path))))?))
+            }
+            Kind::Driver(_) => Ok(reported(&shell::output(bench.env(build::PROGRAM, &self.path))?)),
             Kind::Script(script) => {
                 let mut python = shell::command("python3");
                 python.arg(script).arg(&self.path).args(only).env("SLUICE_DATA", shell::data_folder());
@@ -349,6 +377,13 @@ mod tests {
         assert_eq!(against(1.0).matches("no difference shown").count(), 2, "{}", against(1.0));
         assert!(against(1.2).contains("NEW slower by 16.7 % (16.7 … 16.7)"), "{}", against(1.2));
         assert!(rows(&runs(1.0), &[]).is_err());
+    }
+
+    #[test]
+    fn a_figure_that_rises_from_zero_is_worse() {
+        let against = |lost| table(&rows(&vec![run(0.0, 5.0); 10], &vec![run(lost, 5.0); 10]).expect("figures"), 10);
+        assert_eq!(against(0.0).matches("no difference shown").count(), 2, "{}", against(0.0));
+        assert!(against(3.0).contains("NEW slower"), "{}", against(3.0));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+use super::build::{self, Tree};
 use super::host::{self, Idleness};
 use super::{criterion, stats};
 use crate::release::python;
@@ -27,6 +28,9 @@ type Part = (&'static str, Option<&'static str>, fn(&mut Run) -> Result<(), Stri
 
 /// The part that needs the Python package.
 const READERS: &str = "ring-readers";
+
+/// The parts that start the program without a benchmark file.
+const OF_THE_PROGRAM: [&str; 2] = ["replay", "ledger-pipe"];
 
 const PARTS: &[Part] = &[
     ("packet", Some("packet"), |run| run.criterion("packet", &["wire/udp_fast", "wire/udp_general"])),
@@ -63,16 +67,8 @@ struct Run {
     not_measured: Vec<String>,
     /// An interpreter with the Python package.
     python: Option<PathBuf>,
-}
-
-/// `cargo bench` for these files. Cargo builds all dependencies of a benchmark again, so it gets only the three jobs. Benchmarks of the
-/// complete program start the release build.
-fn bench(files: &[&str]) -> Command {
-    let mut cargo =
-        shell::cargo(&["bench", "-p", "sluice", "--no-default-features", "--features", "capture,ledger,mirror"]);
-    cargo.args(files.iter().flat_map(|file| ["--bench", file]));
-    cargo.env("SLUICE_PROGRAM", shell::target_folder().join("release/sluice"));
-    cargo
+    /// The release build of `sluice`. Empty if no part needs it.
+    sluice: PathBuf,
 }
 
 /// The parts in a list with commas. A word is the name of a part, or else a piece of several names.
@@ -92,15 +88,18 @@ fn parts(list: &str) -> Result<Vec<&'static Part>, String> {
 /// Measures all parts, or those in the list `only`.
 pub fn run(only: Option<&str>) -> Result<(), String> {
     let parts = parts(only.unwrap_or_default())?;
-    let files: Vec<&str> = parts.iter().filter_map(|part| part.1).collect();
-    if !files.is_empty() {
-        shell::run(bench(&files).arg("--no-run"))?;
+    let tree = Tree::working();
+    let mut needs_program = parts.iter().any(|part| OF_THE_PROGRAM.contains(&part.0));
+    for file in parts.iter().filter_map(|part| part.1) {
+        let bench = tree.bench(file)?;
+        tree.build_bench(&bench)?;
+        needs_program |= bench.needs_program();
     }
-    shell::run(&mut shell::cargo(&["build", "--release", "-p", "sluice"]))?;
+    let sluice = if needs_program { tree.build_program()? } else { PathBuf::new() };
     let needs_python = parts.iter().any(|part| part.0 == READERS);
     let python = needs_python.then(python::release).transpose()?;
     let (run, idleness) = host::measured(true, || {
-        let mut run = Run { python: python.clone(), ..Run::default() };
+        let mut run = Run { python, sluice, ..Run::default() };
         for (name, _, part) in &parts {
             eprintln!("figures: {name}");
             if let Err(error) = part(&mut run) {
@@ -123,6 +122,13 @@ pub fn run(only: Option<&str>) -> Result<(), String> {
 }
 
 impl Run {
+    fn bench(&self, file: &str) -> Result<Command, String> {
+        let tree = Tree::working();
+        let mut cargo = tree.cargo_bench(&tree.bench(file)?);
+        cargo.env(build::PROGRAM, &self.sluice);
+        Ok(cargo)
+    }
+
     fn add(&mut self, name: impl Into<String>, samples: impl IntoIterator<Item = f64>) {
         self.samples.entry(name.into()).or_default().extend(samples);
     }
@@ -139,7 +145,7 @@ impl Run {
     /// Runs a criterion file, and takes the measurements whose names begin with one of `wanted`.
     fn criterion(&mut self, file: &str, wanted: &[&str]) -> Result<(), String> {
         let filter: Vec<String> = wanted.iter().map(|name| format!("^{name}")).collect();
-        self.command(bench(&[file]).args(["--", &filter.join("|")]))?;
+        self.command(self.bench(file)?.args(["--", &filter.join("|")]))?;
         for found in criterion::measurements(&shell::target_folder().join("criterion")) {
             if wanted.iter().any(|name| found.name.starts_with(name)) {
                 self.add(&found.name, found.by_throughput());
@@ -151,13 +157,13 @@ impl Run {
     /// Runs a program in `bench/` that prints its figures.
     fn program(&mut self, name: &str, args: &[&str], repeats: usize) -> Result<(), String> {
         for _ in 0..repeats {
-            self.figures_of(bench(&[name]).arg("--").args(args))?;
+            self.figures_of(self.bench(name)?.arg("--").args(args))?;
         }
         Ok(())
     }
 
     fn readers(&mut self) -> Result<(), String> {
-        let mut cargo = bench(&[READERS]);
+        let mut cargo = self.bench(READERS)?;
         cargo.envs(self.python.iter().map(|python| ("SLUICE_PYTHON", python)));
         self.figures_of(&mut cargo)
     }
@@ -166,7 +172,7 @@ impl Run {
     fn ledger_pipe(&mut self) -> Result<(), String> {
         let mut python = shell::command("python3");
         python.args(["bench/peers/ledger.py", "--cases=pipe", "--rounds=5", "--ledgers=60", "--interval=200ms"]);
-        self.figures_of(python.arg("--sluice").arg(shell::target_folder().join("release/sluice")))?;
+        self.figures_of(python.arg("--sluice").arg(&self.sluice))?;
         let is_valid = self.samples.keys().any(|name| name.starts_with("ledger-pipe/"));
         if is_valid { Ok(()) } else { Err("no trial was valid".into()) }
     }
@@ -193,10 +199,9 @@ impl Run {
         if !day.is_file() {
             return Err(format!("{} is not there: set SLUICE_DATA", day.display()));
         }
-        let program = shell::target_folder().join("release/sluice");
         for _ in 0..REPEATS {
             for cores in ["1", "2"] {
-                let mut command = shell::command(&program);
+                let mut command = shell::command(&self.sluice);
                 command.args(["feed", "replay", "--json", "--loops", REPLAY_LOOPS, "--cores", cores]).arg(&day);
                 let text = self.command(&mut command)?;
                 let report: Value = serde_json::from_str(&text).map_err(|error| format!("feed replay: {error}"))?;
