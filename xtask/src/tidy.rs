@@ -1,8 +1,7 @@
 //! `cargo xtask tidy`: checks the rules that the compiler does not check.
 //!
-//! Each rule is a function from text to findings, and its test has a good and a bad sample. This file checks which module may use
-//! which, system calls and unsafe code, the first comment of each mod.rs, unfinished code, promised dependencies and generated
-//! pages. The files in tidy/ check sizes, circles of modules, links, old phrases and places.
+//! Each rule is a function from text to findings, and its test has a good and a bad sample. This file checks pure files, kernel
+//! calls, unfinished code, promised dependencies and generated pages. The files in tidy/ check sizes, circles of modules, links and places.
 
 use std::path::Path;
 
@@ -10,18 +9,13 @@ use crate::{docs, shell};
 use source::Token;
 
 mod circles;
-mod known;
 mod links;
 mod places;
 mod size;
 mod source;
-mod words;
 
 #[derive(clap::Args, Default)]
 pub struct Args {
-    /// Write today's findings to xtask/src/tidy/known.txt, and show its new lines.
-    #[arg(long)]
-    write_known: bool,
     /// Do not check the generated pages, because this builds the product.
     #[arg(long)]
     no_build: bool,
@@ -33,67 +27,8 @@ struct File {
     text: String,
 }
 
-/// The module table of the package: each module under `dataplane/src`, and whom it may use.
-const MAY_USE: &[(&str, &[&str])] = &[
-    ("units", &[]),
-    ("wire", &["units"]),
-    ("sync", &["units"]),
-    ("sys", &["units"]),
-    ("measure", &["units"]),
-    ("values", &["sys", "units"]),
-    ("config", &["values", "wire", "units"]),
-    ("access", &["config", "sync", "sys", "units"]),
-    ("disk", &["values", "sys", "units"]),
-    ("feed", &["wire", "measure", "units"]),
-    ("metrics", &["config", "measure", "values", "sync", "sys", "units"]),
-    ("runtime", &["metrics", "feed", "config", "sync", "sys", "units"]),
-    ("capture", JOB),
-    ("store", JOB),
-    ("ring", JOB),
-    ("ledger", JOB),
-    ("history", &["store", "tables", "ring", "feed", "wire", "sys", "units"]),
-    ("tables", &["store", "disk", "config", "values", "feed", "wire", "sys", "units"]),
-    ("needs", &["capture", "store", "ring", "ledger", "config", "feed", "sys", "units"]),
-    ("doctor", &["needs", "config", "values", "sys", "units"]),
-    (
-        "appliance",
-        &[
-            "doctor", "needs", "tables", "capture", "store", "ring", "ledger", "runtime", "metrics", "disk", "config",
-            "values", "feed", "wire", "sync", "sys", "units",
-        ],
-    ),
-    (
-        "cli",
-        &[
-            "access",
-            "appliance",
-            "doctor",
-            "needs",
-            "history",
-            "tables",
-            "capture",
-            "store",
-            "ring",
-            "ledger",
-            "runtime",
-            "metrics",
-            "disk",
-            "config",
-            "values",
-            "feed",
-            "measure",
-            "wire",
-            "sync",
-            "sys",
-            "units",
-        ],
-    ),
-    ("main", &["cli"]),
-];
-
-/// What a job may use: everything below, and no other job.
-const JOB: &[&str] =
-    &["runtime", "metrics", "access", "disk", "config", "values", "feed", "measure", "wire", "sync", "sys", "units"];
+/// Modules that can reach `sys`, but must not call the kernel through it.
+const WITHOUT_SYS: &[&str] = &["units", "wire", "sync", "measure", "feed"];
 
 /// The jobs, in which only `plan.rs` and `*_worker.rs` use the runtime.
 const JOBS: &[&str] = &["capture", "store", "ring", "ledger"];
@@ -108,8 +43,18 @@ const PACKAGES: &[&str] =
 /// Crates for system calls. Only `sys` may use them.
 const KERNEL_CRATES: &[&str] = &["xsk_rs", "aya", "core_affinity", "io_uring", "nix", "libc"];
 
-/// Folders outside of the library that may have unsafe code, because they have C interfaces or tests for them.
-const UNSAFE_FOLDERS: &[&str] = &["dataplane/tests/", "bpf/", "dataplane/fuzz/", "capi/"];
+/// Folders that may have unsafe code. Those outside of the library have C interfaces, or tests for them.
+const UNSAFE_FOLDERS: &[&str] = &[
+    "dataplane/crates/base/src/sys/",
+    "dataplane/crates/base/src/sync/",
+    "dataplane/tests/",
+    "bpf/",
+    "dataplane/fuzz/",
+    "capi/",
+];
+
+/// The only crate of the library without `#![forbid(unsafe_code)]`.
+const BASE: &str = "dataplane/crates/base/src";
 
 /// Parts of the standard library that pure files may not use. For addresses and durations they use `core`.
 const IMPURE: &[&str] = &["fs", "net", "time", "thread", "process", "env", "os"];
@@ -124,15 +69,7 @@ pub fn run(args: Args) -> Result<(), String> {
     let files: Vec<File> =
         names.iter().filter_map(|name| Some(File { name: name.clone(), text: text(name)? })).collect();
     let links = links::check(&files, &names);
-    let listed = [size::check(&files), circles::check(&files), links, words::check(&files)].concat();
-    let known_list = files.iter().find(|file| file.name == known::LIST).map_or("", |file| &file.text);
-    if args.write_known {
-        let list = known::list(&listed);
-        let new = list.lines().filter(|line| !known_list.lines().any(|known| known == *line));
-        new.for_each(|line| println!("new: {line}"));
-        return shell::write(&root.join(known::LIST), &list);
-    }
-    let mut findings = places::top_level(&names);
+    let mut findings = [size::check(&files), circles::check(&files), links, places::top_level(&names)].concat();
     let mut used = Vec::new();
     for File { name, text } in &files {
         findings.extend(places::paths_of_one_host(name, text));
@@ -141,11 +78,6 @@ pub fn run(args: Args) -> Result<(), String> {
         }
     }
     findings.extend(packages(&manifest(&root)?, &used));
-    let (new, counts) = known::judge(known_list, &listed);
-    findings.extend(new);
-    if !counts.is_empty() {
-        println!("tidy: known findings in {}: {counts}", known::LIST);
-    }
     if !args.no_build {
         // If the build fails, the pages cannot be compared. Show the other findings anyway.
         findings.extend(docs::stale().unwrap_or_else(|error| vec![error]));
@@ -186,7 +118,7 @@ fn tracked(root: &Path) -> Result<Vec<String>, String> {
 }
 
 fn manifest(root: &Path) -> Result<toml::Table, String> {
-    let path = root.join("dataplane/Cargo.toml");
+    let path = root.join("Cargo.toml");
     let text = std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
     text.parse().map_err(|error| format!("{}: {error}", path.display()))
 }
@@ -196,23 +128,14 @@ fn rust_file(name: &str, text: &str, used: &mut Vec<String>) -> Findings {
     let all = source::tokens(text);
     let mut findings = unfinished(name, &all);
     findings.extend(own_skip_marks(name, text));
-    let Some(inside) = name.strip_prefix("dataplane/src/") else {
-        if !UNSAFE_FOLDERS.iter().any(|folder| name.starts_with(folder)) {
-            findings.extend(unsafe_code(name, "", &all));
-        }
-        return findings;
-    };
-    let module = module_of(inside);
-    findings.extend(unsafe_code(name, module, &all));
-    if inside.strip_suffix("/mod.rs").is_some_and(|folder| !folder.contains('/')) {
-        findings.extend(head(name, text));
-    }
+    findings.extend(unsafe_code(name, &all));
+    let Some((_, inside)) = in_crate(name) else { return findings };
     if inside.ends_with("tests.rs") || inside.contains("/tests/") {
         return findings;
     }
     let paths = source::paths(&circles::without_old_paths(&source::without_tests(&all)));
     findings.extend(borders(name, inside, &paths));
-    findings.extend(kernel_crates(name, module, &paths));
+    findings.extend(kernel_crates(name, module_of(inside), &paths));
     if is_pure(inside) {
         findings.extend(pure(name, &paths));
     }
@@ -220,7 +143,14 @@ fn rust_file(name: &str, text: &str, used: &mut Vec<String>) -> Findings {
     findings
 }
 
-/// The module of a file under `dataplane/src`: its folder, or its name at the top.
+/// Splits the name of a product's source file into its crate's `src` folder, and the path inside this folder.
+fn in_crate(name: &str) -> Option<(&str, &str)> {
+    let (package, inside) = name.split_once("/src/")?;
+    let is_product = package == "dataplane" || package.starts_with("dataplane/crates/");
+    is_product.then(|| (&name[..package.len() + "/src".len()], inside))
+}
+
+/// The module of a file in a `src` folder: its folder, or its name at the top.
 fn module_of(inside: &str) -> &str {
     match inside.split_once('/') {
         Some((folder, _)) => folder,
@@ -272,14 +202,14 @@ fn is_pure(inside: &str) -> bool {
         || pure_ledger.iter().any(|file| inside.strip_prefix(file).is_some_and(|rest| rest.starts_with(['.', '/'])))
 }
 
-/// The first-level module that a path in the file `inside` leads to. `None` if the path does not begin at the root of the
-/// package.
+/// The first-level module that a path in the file `inside` leads to. `None` if the path does not begin at the root of a
+/// crate.
 fn target_module<'a>(inside: &str, path: &'a source::Path) -> Option<&'a str> {
     let first = path.segments.first()?.as_str();
     let segment = |index: usize| path.segments.get(index).map(String::as_str);
     match first {
         "crate" => segment(1),
-        "sluice" if inside == "main.rs" => segment(1),
+        _ if first.starts_with("sluice_") => segment(1),
         "super" => {
             let ups = path.segments.iter().take_while(|segment| *segment == "super").count();
             let parts = inside.trim_end_matches(".rs").split('/');
@@ -290,15 +220,9 @@ fn target_module<'a>(inside: &str, path: &'a source::Path) -> Option<&'a str> {
     }
 }
 
-/// Who may use whom.
+/// Borders inside a crate. The compiler checks those between crates.
 fn borders(name: &str, inside: &str, paths: &[source::Path]) -> Findings {
     let module = module_of(inside);
-    if module == "lib" {
-        return Vec::new();
-    }
-    let Some((_, allowed)) = MAY_USE.iter().find(|(known, _)| *known == module) else {
-        return vec![format!("{name}: module \"{module}\" is not in the module table (xtask/src/tidy.rs)")];
-    };
     let mut findings = Vec::new();
     // A worker that the caller steps is driven as the runtime would.
     let stepped = inside == "ring/replication/step.rs";
@@ -307,12 +231,10 @@ fn borders(name: &str, inside: &str, paths: &[source::Path]) -> Findings {
     for path in paths {
         let Some(other) = target_module(inside, path) else { continue };
         let line = path.line;
-        if other == module {
-            continue;
-        }
-        if !allowed.contains(&other) {
-            let list = if allowed.is_empty() { "nothing".into() } else { allowed.join(", ") };
-            findings.push(format!("{name}:{line}: \"{module}\" may not use \"{other}\" (it may use {list})"));
+        // Reading a word of shared memory needs no kernel call.
+        let is_word = path.segments.last().is_some_and(|last| last == "ReadWord");
+        if other == "sys" && WITHOUT_SYS.contains(&module) && !is_word {
+            findings.push(format!("{name}:{line}: \"{module}\" may not call the kernel, so it may not use \"sys\""));
         } else if other == "ledger" && OF_THE_STORE.iter().any(|place| inside.starts_with(place)) {
             findings.push(format!(
                 "{name}:{line}: the store's code may not use \"ledger\": move the shared part out of it"
@@ -350,9 +272,10 @@ fn pure(name: &str, paths: &[source::Path]) -> Findings {
     findings
 }
 
-/// Only `sys` and `sync` may have unsafe code, or allow it.
-fn unsafe_code(name: &str, module: &str, tokens: &[Token]) -> Findings {
-    if matches!(module, "sys" | "sync") {
+/// Unsafe code where the compiler does not forbid it: in the rest of `base`, and outside of the library.
+fn unsafe_code(name: &str, tokens: &[Token]) -> Findings {
+    let is_forbidden = in_crate(name).is_some_and(|(sources, inside)| sources != BASE && inside != "main.rs");
+    if is_forbidden || UNSAFE_FOLDERS.iter().any(|folder| name.starts_with(folder)) {
         return Vec::new();
     }
     // `unsafe_code` is a finding if a lint level allows it.
@@ -365,25 +288,6 @@ fn unsafe_code(name: &str, module: &str, tokens: &[Token]) -> Findings {
         .filter(|at| tokens[*at].text == "unsafe" || lets_in(*at))
         .map(|at| format!("{name}:{}: \"{}\" may only be in sys and sync", tokens[at].line, tokens[at].text))
         .collect()
-}
-
-/// The first comment of a mod.rs must have the purpose of the module, what it may use, and what it never does.
-fn head(name: &str, text: &str) -> Findings {
-    let lines = text.lines().take_while(|line| line.starts_with("//!"));
-    let head: Vec<&str> = lines.map(|line| line.trim_start_matches("//!").trim()).collect();
-    let whole = head.join(" ");
-    let mut findings = Vec::new();
-    let opens = head.first().is_some_and(|first| !first.is_empty() && !first.starts_with("May use:"));
-    for (holds, what) in [
-        (opens, "a sentence with the purpose of the module"),
-        (whole.contains("May use:"), "\"May use:\""),
-        (whole.contains("Never does:"), "\"Never does:\""),
-    ] {
-        if !holds {
-            findings.push(format!("{name}:1: the first comment lacks {what}"));
-        }
-    }
-    findings
 }
 
 /// Macros for unfinished code.
@@ -406,15 +310,13 @@ fn own_skip_marks(name: &str, text: &str) -> Findings {
 
 /// The promised packages must be dependencies, and the product's code must use them.
 fn packages(manifest: &toml::Table, used: &[String]) -> Findings {
-    let dependencies = manifest.get("dependencies").and_then(toml::Value::as_table);
+    let dependencies = manifest.get("workspace").and_then(|workspace| workspace.get("dependencies")?.as_table());
     let mut findings = Vec::new();
     for package in PACKAGES {
         if !dependencies.is_some_and(|table| table.contains_key(*package)) {
-            findings.push(format!("dataplane/Cargo.toml: \"{package}\" is not a dependency"));
+            findings.push(format!("Cargo.toml: \"{package}\" is not a dependency"));
         } else if !used.contains(&package.replace('-', "_")) {
-            findings.push(format!(
-                "dataplane/Cargo.toml: \"{package}\" is a dependency, but the product's code does not use it"
-            ));
+            findings.push(format!("Cargo.toml: \"{package}\" is a dependency, but the product's code does not use it"));
         }
     }
     findings
@@ -425,7 +327,7 @@ mod tests {
     use super::*;
 
     fn check(name: &str, text: &str) -> Findings {
-        rust_file(&format!("dataplane/src/{name}"), text, &mut Vec::new())
+        rust_file(&format!("{BASE}/{name}"), text, &mut Vec::new())
     }
 
     fn assert_finds(findings: &Findings, part: &str) {
@@ -433,23 +335,19 @@ mod tests {
     }
 
     #[test]
-    fn the_module_table_is_held() {
-        assert_eq!(check("feed/gap.rs", "use crate::{units::Side, wire::segment};"), Findings::new());
-        assert_finds(&check("feed/gap.rs", "\nuse crate::store::Reader;"), ":2: \"feed\" may not use \"store\"");
-        assert_finds(&check("feed/gap.rs", "use super::super::store::Reader;"), "may not use \"store\"");
-        assert_eq!(check("feed/gap.rs", "use super::runs;"), Findings::new());
-        assert_finds(
-            &check("store/reader.rs", "fn f() { crate::capture::open() }"),
-            "\"store\" may not use \"capture\"",
-        );
-        assert_finds(&check("units.rs", "use crate::wire;\nuse crate::wire::x;"), "it may use nothing");
-        assert_finds(&check("main.rs", "fn main() { sluice::feed::x() }"), "\"main\" may not use \"feed\"");
-        assert_eq!(check("main.rs", "fn main() { sluice::cli::main() }"), Findings::new());
-        assert_finds(&check("other/mod.rs", ""), "not in the module table");
-        assert_eq!(
-            check("feed/gap.rs", "#[cfg(test)] mod tests { use crate::store; use crate::sys::x; }"),
-            Findings::new()
-        );
+    fn the_sources_of_all_crates_are_found() {
+        assert_eq!(in_crate("dataplane/src/cli/mod.rs"), Some(("dataplane/src", "cli/mod.rs")));
+        assert_eq!(in_crate("dataplane/crates/base/src/units.rs"), Some((BASE, "units.rs")));
+        assert_eq!(in_crate("dataplane/commit/src/lib.rs"), None);
+    }
+
+    #[test]
+    fn formats_do_not_call_the_kernel_through_sys() {
+        assert_eq!(check("wire/packet.rs", "use crate::units::Side; use super::sys;"), Findings::new());
+        assert_finds(&check("wire/packet.rs", "\nuse crate::sys::clock;"), ":2: \"wire\" may not call the kernel");
+        assert_finds(&check("sync/word.rs", "use super::super::sys::clock;"), "may not use \"sys\"");
+        assert_finds(&check("feed/gap.rs", "use sluice_base::sys::clock;"), "may not use \"sys\"");
+        assert_eq!(check("wire/packet.rs", "#[cfg(test)] mod tests { use crate::sys::x; }"), Findings::new());
     }
 
     #[test]
@@ -478,24 +376,15 @@ mod tests {
         assert_eq!(check("sys/xsk.rs", "use xsk_rs::Umem; fn f() { unsafe { libc::close(0) } }"), Findings::new());
         assert_finds(&check("capture/queue_worker.rs", "use xsk_rs::Umem;"), "may only be used in sys");
         assert_eq!(check("store/reader.rs", "const FULL: i32 = libc::ENOSPC;"), Findings::new());
-        assert_finds(&check("store/reader.rs", "fn f() { unsafe { g() } }"), "\"unsafe\" may only be in");
-        assert_finds(&check("store/reader.rs", "#![allow(unsafe_code)]"), "\"unsafe_code\" may only be in");
-        assert_eq!(check("store/reader.rs", "// unsafe\nconst X: &str = \"unsafe\";"), Findings::new());
+        assert_finds(&check("wire/packet.rs", "fn f() { unsafe { g() } }"), "\"unsafe\" may only be in");
+        assert_finds(&check("wire/packet.rs", "#![allow(unsafe_code)]"), "\"unsafe_code\" may only be in");
+        assert_eq!(check("wire/packet.rs", "// unsafe\nconst X: &str = \"unsafe\";"), Findings::new());
     }
 
     #[test]
     fn the_commands_of_the_store_use_no_ledger() {
         assert_finds(&check("cli/store/serve.rs", "use crate::ledger::reload;"), "may not use \"ledger\"");
         assert_eq!(check("cli/ledger/serve.rs", "use crate::ledger::reload;"), Findings::new());
-    }
-
-    #[test]
-    fn heads_are_whole() {
-        let good = "//! Codecs.\n//!\n//! May use: `units`.\n//! Never does: open a socket.\n";
-        assert_eq!(check("wire/mod.rs", good), Findings::new());
-        assert_finds(&check("wire/mod.rs", "//! Codecs.\n//! May use: `units`.\n"), "lacks \"Never does:\"");
-        assert_eq!(check("wire/mod.rs", "pub mod x;").len(), 3);
-        assert_eq!(check("wire/packet.rs", "pub mod x;"), Findings::new());
     }
 
     #[test]
@@ -515,11 +404,11 @@ mod tests {
     #[test]
     fn packages_must_be_named_and_used() {
         let all: String = PACKAGES.iter().map(|name| format!("{name} = \"1\"\n")).collect();
-        let manifest: toml::Table = format!("[dependencies]\n{all}").parse().unwrap();
+        let manifest: toml::Table = format!("[workspace.dependencies]\n{all}").parse().unwrap();
         let mut used: Vec<String> = PACKAGES.iter().map(|name| name.replace('-', "_")).collect();
         assert_eq!(packages(&manifest, &used), Findings::new());
         used.remove(0);
         assert_finds(&packages(&manifest, &used), "\"xsk-rs\" is a dependency, but");
-        assert_finds(&packages(&"[dependencies]".parse().unwrap(), &used), "\"nix\" is not a dependency");
+        assert_finds(&packages(&"[workspace.dependencies]".parse().unwrap(), &used), "\"nix\" is not a dependency");
     }
 }

@@ -5,29 +5,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::File;
-use super::known::Finding;
 use super::source::{self, Token};
+use super::{File, Findings, in_crate};
 
-const SOURCES: &str = "dataplane/src/";
-
-/// A module as the names that lead to it from the root.
+/// A module: the `src` folder of its crate, then the names that lead to it from there.
 type Module = Vec<String>;
 
 /// For each module, the modules of its folder that it uses, with the place of one use.
 type Graph = BTreeMap<Module, BTreeMap<Module, String>>;
 
-/// Each module that uses itself over others, with the shortest such way. Members of one circle have the same text.
-pub fn check(files: &[File]) -> Vec<Finding> {
+/// The shortest circle of each module that uses itself through others. Each circle is reported once.
+pub fn check(files: &[File]) -> Findings {
     let graph = graph(files);
-    let names: BTreeSet<&str> = files.iter().map(|file| &*file.name).collect();
-    let finding = |module: &Module| {
-        let text = chain(&graph, shortest_circle(&graph, module)?);
-        let path = format!("{SOURCES}{}", module.join("/"));
-        let file = format!("{path}.rs");
-        Some(Finding { rule: "circles", path: if names.contains(&*file) { file } else { path }, text })
-    };
-    graph.keys().filter_map(finding).collect()
+    let circles = graph.keys().filter_map(|module| Some(chain(&graph, shortest_circle(&graph, module)?)));
+    circles.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// `FOLDER: circle of modules: a uses b (place), b uses a (place)`, from the first module in the alphabet on.
@@ -41,7 +32,7 @@ fn chain(graph: &Graph, mut circle: Vec<Module>) -> String {
     };
     let steps: Vec<String> = circle.iter().enumerate().map(step).collect();
     let folder = circle[0][..circle[0].len() - 1].join("/");
-    format!("{SOURCES}{folder}: circle of modules: {}", steps.join(", "))
+    format!("{folder}: circle of modules: {}", steps.join(", "))
 }
 
 fn graph(files: &[File]) -> Graph {
@@ -71,8 +62,9 @@ fn graph(files: &[File]) -> Graph {
 
 /// The module of a source file of the library.
 fn module(name: &str) -> Option<Module> {
-    let inside = name.strip_prefix(SOURCES)?.strip_suffix(".rs").filter(|inside| *inside != "main")?;
-    let mut module: Module = inside.split('/').map(String::from).collect();
+    let (sources, inside) = in_crate(name)?;
+    let inside = inside.strip_suffix(".rs").filter(|inside| *inside != "main")?;
+    let mut module: Module = [sources].into_iter().chain(inside.split('/')).map(String::from).collect();
     module.pop_if(|last| *last == "mod" || inside == "lib");
     Some(module)
 }
@@ -110,11 +102,11 @@ pub fn without_old_paths(tokens: &[Token]) -> Vec<Token> {
     kept
 }
 
-/// Where a path leads that a file of the module `from` names; none when it leads out of the library or stays inside the module.
+/// Where a path leads that a file of the module `from` names; none when it leads out of the crate or stays inside the module.
 fn target(from: &Module, path: &[String]) -> Option<Module> {
     let ups = path.iter().take_while(|segment| *segment == "super").count();
     let start = match path[0].as_str() {
-        "crate" => &[],
+        "crate" => &from[..1],
         "super" => &from[..from.len().checked_sub(ups)?],
         _ => return None,
     };
@@ -146,12 +138,15 @@ mod tests {
     use super::*;
 
     fn texts(files: &[(&str, &str)]) -> Vec<String> {
-        let file = |(name, text): &(&str, &str)| File { name: format!("{SOURCES}{name}"), text: (*text).into() };
-        let mut texts: Vec<_> =
-            check(&files.iter().map(file).collect::<Vec<_>>()).into_iter().map(|found| found.text).collect();
-        texts.sort();
-        texts.dedup();
-        texts
+        let file = |(name, text): &(&str, &str)| File { name: format!("dataplane/src/{name}"), text: (*text).into() };
+        check(&files.iter().map(file).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn each_crate_has_its_own_modules() {
+        let file = |name: &str, text: &str| File { name: format!("dataplane/crates/{name}"), text: text.into() };
+        let circles = |other| check(&[file("x/src/a.rs", "use crate::b::B;"), file(other, "use crate::a::A;")]).len();
+        assert_eq!((circles("x/src/b.rs"), circles("y/src/b.rs")), (1, 0));
     }
 
     #[test]
@@ -166,9 +161,9 @@ mod tests {
             ("b.rs", "use crate::a::A;"),
         ];
         let top =
-            "dataplane/src/: circle of modules: a uses b (dataplane/src/a/z.rs:1), b uses a (dataplane/src/b.rs:1)";
+            "dataplane/src: circle of modules: a uses b (dataplane/src/a/z.rs:1), b uses a (dataplane/src/b.rs:1)";
         let inner = "dataplane/src/a: circle of modules: x uses y (dataplane/src/a/x.rs:1), y uses x (dataplane/src/a/y/deep.rs:2)";
-        assert_eq!(texts(&files), [top, inner]);
+        assert_eq!(texts(&files), [inner, top]);
     }
 
     #[test]

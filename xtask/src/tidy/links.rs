@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::File;
-use super::known::{self, Finding};
+use super::{File, Findings};
 
 /// Links that lead nowhere. `names` has all files, also pictures and others that are no text.
-pub fn check(files: &[File], names: &[String]) -> Vec<Finding> {
+pub fn check(files: &[File], names: &[String]) -> Findings {
     let pages: BTreeMap<&str, BTreeSet<String>> =
         files.iter().filter(|file| file.name.ends_with(".md")).map(|file| (&*file.name, anchors(&file.text))).collect();
     let mut places: BTreeSet<&str> = files.iter().map(|file| &file.name).chain(names).map(String::as_str).collect();
@@ -14,7 +13,7 @@ pub fn check(files: &[File], names: &[String]) -> Vec<Finding> {
         places.extend(file.name.match_indices('/').map(|(at, _)| &file.name[..at]));
     }
     let mut findings = Vec::new();
-    for File { name, text } in files.iter().filter(|file| file.name != known::LIST) {
+    for File { name, text } in files {
         let page = pages.contains_key(&**name);
         // The pages of a test's sample are not there.
         let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
@@ -31,11 +30,7 @@ pub fn check(files: &[File], names: &[String]) -> Vec<Finding> {
                 Some(anchors) if !anchor.is_empty() && !anchors.contains(anchor) => "no heading with this anchor",
                 _ => continue,
             };
-            findings.push(Finding {
-                rule: "links",
-                path: name.clone(),
-                text: format!("{name}:{line}: link to \"{target}\": {lack}"),
-            });
+            findings.push(format!("{name}:{line}: link to \"{target}\": {lack}"));
         }
     }
     findings
@@ -149,7 +144,7 @@ mod tests {
         let page = "# Install `it`\n```\n# no heading\n```\n## A [b](c.md) & c_d, e-f\n## Twice\n## Twice\n";
         let files = [("docs/a/page.md", page), ("config/x.toml", ""), ("docs/a/c.md", ""), (name, text)];
         let files = files.map(|(name, text)| File { name: name.into(), text: text.into() });
-        check(&files, &["docs/picture.png".into()]).into_iter().map(|finding| finding.text).collect()
+        check(&files, &["docs/picture.png".into()])
     }
 
     #[test]

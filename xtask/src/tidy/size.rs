@@ -1,36 +1,34 @@
-//! Size of files and folders: a reader finds the place of a change quickly.
+//! Size of files and crates: a reader finds the place of a change quickly, and an edit compiles quickly.
 
 use std::collections::BTreeMap;
 
-use super::File;
-use super::known::Finding;
+use super::{File, Findings, in_crate};
 
 /// Without the module of tests at the end of a file.
-const MAX_LINES: usize = 900;
-const MAX_FILES: usize = 15;
+const FILE_LINES_MAX: usize = 900;
+/// With the unit tests. A type check after an edit takes about a second for each 10,000 lines of the crate.
+const CRATE_LINES_MAX: usize = 45_000;
 
 /// The folders with Rust code of the product and of its tools.
-const FOLDERS: &[&str] = &["dataplane/src/", "dataplane/tests/", "xtask/src/", "capi/", "python/"];
+const FOLDERS: &[&str] = &["dataplane/src/", "dataplane/crates/", "dataplane/tests/", "xtask/src/", "capi/", "python/"];
 
-/// Files with too many lines, and folders with too many files.
-pub fn check(files: &[File]) -> Vec<Finding> {
-    let finding = |path: &str, text| Finding { rule: "size", path: path.into(), text };
+/// Files and crates with too many lines.
+pub fn check(files: &[File]) -> Findings {
     let mut findings = Vec::new();
-    let mut folders = BTreeMap::<&str, usize>::new();
+    let mut crates = BTreeMap::<&str, usize>::new();
     let counted =
         |file: &&File| file.name.ends_with(".rs") && FOLDERS.iter().any(|folder| file.name.starts_with(folder));
     for File { name, text } in files.iter().filter(counted) {
         let lines = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or(text).lines().count();
-        if lines > MAX_LINES {
-            findings.push(finding(name, format!("{name}: {lines} lines: split it into files of at most {MAX_LINES}")));
+        if lines > FILE_LINES_MAX {
+            findings.push(format!("{name}: {lines} lines: split it into files of at most {FILE_LINES_MAX}"));
         }
-        if let Some((folder, _)) = name.rsplit_once('/').filter(|(_, file)| *file != "old_paths.rs") {
-            *folders.entry(folder).or_default() += 1;
+        if let Some((sources, _)) = in_crate(name) {
+            *crates.entry(sources).or_default() += text.lines().count();
         }
     }
-    for (folder, count) in folders.into_iter().filter(|(_, count)| *count > MAX_FILES) {
-        let text = format!("{folder}: {count} files: move some to folders of their own, at most {MAX_FILES} in each");
-        findings.push(finding(folder, text));
+    for (sources, lines) in crates.into_iter().filter(|(_, lines)| *lines > CRATE_LINES_MAX) {
+        findings.push(format!("{sources}: {lines} lines: split it into crates of at most {CRATE_LINES_MAX}"));
     }
     findings
 }
@@ -44,7 +42,7 @@ mod tests {
     }
 
     fn paths(files: &[File]) -> Vec<String> {
-        check(files).into_iter().map(|finding| finding.path).collect()
+        check(files).iter().map(|finding| finding.split_once(':').unwrap().0.into()).collect()
     }
 
     #[test]
@@ -57,11 +55,11 @@ mod tests {
     }
 
     #[test]
-    fn full_folders_are_found() {
-        let mut files: Vec<File> = (0..15).map(|at| lines(&format!("xtask/src/a/{at}.rs"), 1)).collect();
-        files.extend([lines("xtask/src/a/b/c.rs", 1), lines("xtask/src/a/known.txt", 1)]);
+    fn large_crates_are_found() {
+        let mut files: Vec<File> = (0..50).map(|at| lines(&format!("dataplane/crates/a/src/{at}.rs"), 900)).collect();
+        files.extend([lines("dataplane/src/lib.rs", 1), lines("dataplane/crates/a/src/schema.xml", 1)]);
         assert_eq!(paths(&files), Vec::<String>::new());
-        files.push(lines("xtask/src/a/x.rs", 1));
-        assert_eq!(paths(&files), ["xtask/src/a"]);
+        files.push(lines("dataplane/crates/a/src/b/c.rs", 1));
+        assert_eq!(paths(&files), ["dataplane/crates/a/src"]);
     }
 }

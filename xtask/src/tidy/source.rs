@@ -43,17 +43,6 @@ pub fn tokens(source: &str) -> Vec<Token> {
     tokens
 }
 
-/// The comments and strings of `source`. Each piece of code, and each string of one word, becomes `;`. Lines keep their numbers.
-pub fn prose(source: &str) -> String {
-    let mut prose = String::new();
-    pieces(source, |piece, text, _| match piece {
-        Piece::Space | Piece::Comment => prose.push_str(text),
-        Piece::Literal if text.contains(char::is_whitespace) => prose.push_str(text),
-        Piece::Literal | Piece::Code => prose.push_str(" ; "),
-    });
-    prose
-}
-
 /// Calls `each` with every piece of `source`, its text and its line.
 fn pieces(source: &str, mut each: impl FnMut(Piece, &str, usize)) {
     let bytes = source.as_bytes();
