@@ -5,8 +5,6 @@
 mod claims;
 mod exchanges;
 
-mod more;
-
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::Path;
