@@ -1,0 +1,70 @@
+//! Ledger archives of the releases.
+
+use std::process::Command;
+
+use sha2::{Digest, Sha256};
+
+use super::{FIRST, Released, SECOND, THIRD};
+use crate::support::command::{sluice_in, text};
+use crate::support::ring::mirrors::{Sluice, tcp_address};
+use crate::support::wait::until;
+
+/// Compares files with the sums that the released version's files have.
+fn holds_the_sums(released: &Released, folder: &str, count: usize) {
+    let sums = std::fs::read_to_string(released.path("ledgers.sha256")).expect("the sums");
+    assert_eq!(sums.lines().count(), count);
+    for line in sums.lines() {
+        let (sum, name) = line.split_once("  ").expect("a sum and a name");
+        let bytes = std::fs::read(released.path(folder).join(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
+        let ours: String = Sha256::digest(&bytes).iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(ours, sum, "{name}");
+    }
+}
+
+#[test]
+fn released_ledgers_are_exported_and_served() {
+    let Some(released) = Released::copy(FIRST) else { return };
+    released.output(&["ledger", "export", "ledgers", "--out", "exported"]);
+    holds_the_sums(&released, "exported", 12);
+    let address = tcp_address();
+    let directory = released.path("ledgers");
+    let mut serve = vec!["ledger", "serve", "--listen", &address, "--data-dir", directory.to_str().expect("text")];
+    // The source continues where the released version's ended.
+    serve.extend(["--start-ledger", "13", "--synthetic-size", "20480", "--synthetic-interval", "50ms"]);
+    let server = Sluice::start(&serve);
+    until("the server listens", || server.log().contains("serving ledgers").then_some(()));
+    let url = format!("ws://{address}");
+    released.output(&["ledger", "follow", &url, "--start", "1", "--end", "13", "--out", "followed"]);
+    holds_the_sums(&released, "followed", 12);
+    assert!(released.path("followed/ledger-13.xdr").is_file(), "the next ledger comes behind the stored ones");
+    assert_eq!(server.terminate(), Some(0));
+}
+
+#[test]
+fn real_ledgers_of_the_second_release_are_exported_and_served() {
+    let Some(released) = Released::copy(SECOND) else { return };
+    released.output(&["ledger", "export", "ledgers", "--out", "exported"]);
+    holds_the_sums(&released, "exported", 28);
+    // The archive belongs to this command of the release. Now it reads a pipe: a node that has no new ledger.
+    assert!(Command::new("mkfifo").arg(released.path("ledgers.xdr")).status().expect("runs").success());
+    let _node = std::fs::File::options().read(true).write(true).open(released.path("ledgers.xdr")).expect("a pipe");
+    let address = tcp_address();
+    let mut serve = vec!["ledger", "serve", "--listen", &address, "--data-dir", "ledgers", "--source", "pipe"];
+    serve.extend(["--pipe-cmd", "cat ledgers.xdr >&3", "--network-passphrase", "(V) (;,,;) (V)"]);
+    let server = Sluice::start_in(released.folder.path(), &serve);
+    until("the server listens", || server.log().contains("serving ledgers").then_some(()));
+    let url = format!("ws://{address}");
+    released.output(&["ledger", "follow", &url, "--start", "2", "--end", "29", "--out", "followed"]);
+    holds_the_sums(&released, "followed", 28);
+    assert_eq!(server.terminate(), Some(0));
+}
+
+#[test]
+fn a_released_archive_with_a_gap_is_exported_and_names_the_gap() {
+    let Some(released) = Released::copy(THIRD) else { return };
+    let output = sluice_in(released.folder.path(), &["ledger", "export", "ledgers", "--out", "exported"]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(text(&output.stderr).contains("13 to 17"), "{output:?}");
+    holds_the_sums(&released, "exported", 23);
+    assert_eq!(released.names("exported", ".xdr").len(), 23);
+}

@@ -1,0 +1,62 @@
+//! Rings and cursors of the releases.
+
+use super::{FIRST, Released, SECOND, THIRD};
+use crate::support;
+use crate::support::ring::mirrors::{Shm, Sluice};
+use crate::support::wait::until;
+
+#[test]
+fn a_released_ring_is_read_after_its_producer_was_killed() {
+    let Some(released) = Released::copy(FIRST) else { return };
+    let lines = released.output(&["ring", "tail", "ring", "--from", "oldest", "--json"]);
+    let records = lines.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).expect("JSON"));
+    let sequences: Vec<u64> = records.filter_map(|record| record["ring_sequence"].as_u64()).collect();
+    assert_eq!(sequences, (564_395..=568_490).collect::<Vec<u64>>());
+}
+
+#[test]
+fn a_released_ring_is_recorded_from_its_first_message() {
+    let Some(released) = Released::copy(FIRST) else { return };
+    let lines = released.output(&["ring", "tail", "ring", "--from", "oldest"]);
+    assert!(lines.lines().filter(|line| line.contains(" message ")).all(|line| line.contains(" iex-tp/")));
+    let recorded = released.output(&["ring", "record", "ring", "--out", "recorded"]);
+    assert_eq!(recorded, "recorded: 4094 messages recorded\n");
+}
+
+/// The first `count` records that a reader gets with the release's cursor.
+fn after_cursor(released: &Released, store: &str, count: &str) -> Vec<serde_json::Value> {
+    let (ring, store) = (Shm::new(&format!("released-{store}")), released.path(store));
+    let store = store.to_str().expect("text");
+    // The ring stays empty, because the player waits for more readers. So all messages come from the store.
+    let player = Sluice::start(&["ring", "play", store, ring.text(), "--readers", "2"]);
+    until("the ring exists", || {
+        support::command::sluice(&["ring", "stat", ring.text()]).status.success().then_some(())
+    });
+    let tail = ["ring", "tail", ring.text(), "--store", store, "--cursor", "cursor.json", "--json"];
+    let lines = released.output(&[&tail[..], &["--count", count, "--idle", "60s"]].concat());
+    player.terminate();
+    lines.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+}
+
+#[test]
+fn a_released_cursor_continues_at_its_message() {
+    let Some(released) = Released::copy(SECOND) else { return };
+    let records = after_cursor(&released, "store-zstd", "500");
+    let sequences: Vec<u64> = records.iter().filter_map(|record| record["sequence"].as_u64()).collect();
+    assert_eq!(sequences, (100..600).collect::<Vec<u64>>());
+}
+
+#[test]
+fn a_released_cursor_of_two_parts_gives_the_other_records() {
+    let Some(released) = Released::copy(THIRD) else { return };
+    let printed = released.printed("store-parts.csv.gz");
+    let records = after_cursor(&released, "store-parts", "50");
+    assert_eq!((records.len(), printed.rows.len()), (50, 70));
+    for (row, record) in (20..).zip(&records) {
+        // A reader gets no body for the beginning of a stream.
+        let body = (record["kind"] == "message").then_some("body");
+        for name in ["stream", "kind", "side", "sequence", "capture_ns"].into_iter().chain(body) {
+            assert_eq!(record[name].to_string().trim_matches('"'), printed.field(row, name), "row {row}, {name}");
+        }
+    }
+}

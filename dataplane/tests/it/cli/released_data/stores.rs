@@ -1,0 +1,179 @@
+//! Stores of the releases, and their lists of deliveries.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, UNIX_EPOCH};
+
+use super::{FIRST, Released, Rows, SECOND, THIRD};
+use crate::support::command::SLUICE;
+use crate::support::skip;
+
+#[test]
+fn a_released_store_is_read_record_by_record() {
+    let Some(released) = Released::copy(FIRST) else { return };
+    let printed = released.printed("store.csv.gz");
+    assert_eq!(printed.rows.len(), 19_973);
+    // The released version printed the stream's sequences: all but the record of its end, which has none.
+    let rows = Rows::read(&released.output(&["store", "query", "store", "--sequence", "1.."]));
+    rows.begin_with(&printed);
+    assert_eq!(rows.rows.len(), printed.rows.len());
+    let all = Rows::read(&released.output(&["store", "query", "store"]));
+    all.begin_with(&printed);
+    assert_eq!((all.rows.len(), all.field(19_973, "kind")), (19_974, "stream_end"));
+    released.output(&["store", "verify", "store"]);
+    let info: serde_json::Value =
+        serde_json::from_str(&released.output(&["store", "info", "store", "--json"])).expect("JSON");
+    let stream = &info["streams"][0];
+    assert_eq!((&stream["data_records"], &stream["mark_records"]), (&19_940.into(), &34.into()));
+    assert_eq!((&stream["first_sequence"], &stream["last_sequence"]), (&1.into(), &20_000.into()));
+}
+
+#[test]
+fn a_released_store_whose_writer_was_killed_is_read_and_continued() {
+    let Some(released) = Released::copy(FIRST) else { return };
+    let printed = released.printed("store-killed.csv.gz");
+    assert_eq!(printed.rows.len(), 99_801);
+    let query = ["store", "query", "store-killed"];
+    let before = Rows::read(&released.output(&query));
+    before.begin_with(&printed);
+    assert_eq!(before.rows.len(), printed.rows.len());
+    released.capture_into("store-killed", "");
+    let after = Rows::read(&released.output(&query));
+    after.begin_with(&printed);
+    let more = printed.rows.len()..after.rows.len();
+    let messages = more.clone().filter(|&row| after.field(row, "kind") == "message").count();
+    assert_eq!(messages, 2_000);
+    let arrival = |row: usize| after.field(row, "arrival").parse::<u64>().expect("a number");
+    assert_eq!(arrival(more.start), arrival(more.start - 1) + 1, "the new records come behind the old ones");
+    released.output(&["store", "verify", "store-killed"]);
+}
+
+/// The stores that have an index and no parts, with their numbers of records.
+const STORES: [(&str, &str, usize); 5] = [
+    (SECOND, "store-zstd", 18_470),
+    (SECOND, "store-groups", 61),
+    (SECOND, "store-ring", 2_965),
+    (THIRD, "store-unplaced", 2_002),
+    (THIRD, "store-tables", 3_002),
+];
+
+/// Gives the only segment of a store the time that its index has for it: a copy has another time, so its entry does not count.
+fn restore_time(released: &Released, store: &str) -> PathBuf {
+    let name = released.names(store, ".tri").remove(0);
+    let index = std::fs::read(released.path(store).join("segments.index")).expect("an index");
+    // docs/formats/tri.md: header, length and checksum of the entry, the name with its length, length of the file.
+    let at = 16 + 16 + 2 + name.len() + 8;
+    let modified_ns = u64::from_le_bytes(*index[at..].first_chunk().expect("a time"));
+    let segment = released.path(store).join(name);
+    let file = std::fs::File::options().write(true).open(&segment).expect("a segment");
+    file.set_modified(UNIX_EPOCH + Duration::from_nanos(modified_ns)).expect("our own file");
+    segment
+}
+
+#[test]
+fn released_stores_are_read_with_and_without_their_index() {
+    for (commit, store, records) in STORES {
+        let Some(released) = Released::copy(commit) else { return };
+        let printed = released.printed(&format!("{store}.csv.gz"));
+        let has_all_rows = || Rows::read(&released.output(&["store", "query", store])).equal(&printed, records);
+        let totals = || {
+            let reader = sluice::store::Reader::open(&released.path(store)).expect("a store");
+            format!("{:?} {:?} {:?}", reader.segments()[0].summary, reader.streams(), reader.damage())
+        };
+        has_all_rows();
+        let of_the_footer = totals();
+        let segment = restore_time(&released, store);
+        has_all_rows();
+        released.output(&["store", "verify", store]);
+        // Now only the index has the totals.
+        let bytes = std::fs::metadata(&segment).expect("a segment").len();
+        std::fs::write(&segment, vec![0; bytes as usize]).expect("writes");
+        restore_time(&released, store);
+        assert_eq!(totals(), of_the_footer, "{store}");
+    }
+}
+
+#[test]
+fn released_keys_of_groups_select_the_same_records() {
+    let Some(released) = Released::copy(SECOND) else { return };
+    let printed = released.printed("store-groups.csv.gz");
+    let column = printed.columns["stream"];
+    let keys: std::collections::BTreeSet<&str> = printed.rows.iter().map(|row| &row[column]).collect();
+    assert_eq!(keys.len(), 9);
+    for key in keys {
+        let of_key = printed.rows.iter().filter(|row| &row[column] == key).cloned().collect();
+        let expected = Rows { columns: printed.columns.clone(), rows: of_key };
+        let rows = Rows::read(&released.output(&["store", "query", "store-groups", "--stream", key]));
+        rows.begin_with(&expected);
+        assert_eq!(rows.rows.len(), expected.rows.len(), "{key}");
+    }
+}
+
+#[test]
+fn a_segment_that_a_release_has_handed_over_is_not_uploaded_again() {
+    let Some(released) = Released::copy(SECOND) else { return };
+    let old = released.names("store-zstd", ".tri");
+    released.capture_into("store-zstd", &format!("upload = {:?}\n", released.path("uploaded")));
+    let mut new = released.names("store-zstd", ".tri");
+    new.retain(|name| !old.contains(name));
+    assert_eq!((old.len(), new.len()), (1, 1));
+    assert_eq!(released.names("uploaded", ".tri"), new);
+    let list = std::fs::read_to_string(released.path("store-zstd/segments.handed-over")).expect("the list");
+    assert_eq!(list.lines().collect::<Vec<_>>(), [&old[0], &new[0]]);
+    Rows::read(&released.output(&["store", "query", "store-zstd"])).begin_with(&released.printed("store-zstd.csv.gz"));
+    released.output(&["store", "verify", "store-zstd"]);
+}
+
+#[test]
+fn released_parts_are_read_as_one_store() {
+    let Some(released) = Released::copy(THIRD) else { return };
+    let printed = released.printed("store-parts.csv.gz");
+    let has_all_rows = || Rows::read(&released.output(&["store", "query", "store-parts"])).equal(&printed, 70);
+    has_all_rows();
+    for part in ["store-parts/part-0", "store-parts/part-1"] {
+        restore_time(&released, part);
+        has_all_rows();
+    }
+    released.output(&["store", "verify", "store-parts"]);
+}
+
+#[test]
+fn released_unplaced_packets_are_read() {
+    let Some(released) = Released::copy(THIRD) else { return };
+    let rows = Rows::read(&released.output(&["store", "query", "store-unplaced", "--unplaced"]));
+    rows.equal(&released.printed("unplaced-rows.gz"), 931);
+}
+
+/// Runs a program in a mount namespace whose `/srv` is the folder `srv` in `folder`. The host's `/srv` stays untouched.
+fn with_own_srv(folder: &Path, words: &[&str]) -> std::io::Result<std::process::Output> {
+    // The program can be below /srv itself, so the shell opens it first.
+    let script = r#"exec 9< "$0" && mkdir -p srv && mount --bind srv /srv && exec /proc/self/fd/9 "$@""#;
+    Command::new("unshare")
+        .args(["--user", "--map-root-user", "--mount", "sh", "-c", script])
+        .args(words)
+        .current_dir(folder)
+        .output()
+}
+
+#[test]
+fn segments_that_a_release_has_delivered_are_not_delivered_again() {
+    let Some(released) = Released::copy(THIRD) else { return };
+    if !with_own_srv(released.folder.path(), &["/bin/sh", "-c", "true"]).is_ok_and(|output| output.status.success()) {
+        return skip("no mount namespace for this user (unshare --user --mount)", false);
+    }
+    released.prepare_run("store-parts", "upload = \"/srv/archive\"\n");
+    let delivered_by_a_run = || {
+        let output = with_own_srv(released.folder.path(), &[SLUICE, "run", "run.toml"]).expect("starts");
+        assert!(output.status.success(), "{output:?}");
+        let segments = |part: &str| if released.path(part).exists() { released.names(part, ".tri").len() } else { 0 };
+        ["srv/archive/part-0", "srv/archive/part-1"].map(segments)
+    };
+    let remove = |name: &str| std::fs::remove_file(released.path("store-parts").join(name));
+    // Without the older list, only `segments.delivered` can protect this part.
+    remove("part-0/segments.handed-over").expect("a list");
+    assert_eq!(delivered_by_a_run(), [0, 0]);
+    assert_eq!(released.names("srv/archive", ".tri").len(), 1, "the new segment is delivered");
+    // Without its lists, the same run delivers a part.
+    remove("part-1/segments.handed-over").and(remove("part-1/segments.delivered")).expect("two lists");
+    assert_eq!(delivered_by_a_run(), [0, 1]);
+}
