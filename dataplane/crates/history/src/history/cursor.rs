@@ -162,8 +162,8 @@ impl CursorReader {
                 (self.returned, self.is_processing) = (self.returned + 1, true);
                 if let Some(trail) = &mut self.trail {
                     trail.add(self.reader.last_move());
-                    if let Some(places) = self.reader.newer_places(&mut trail.edition) {
-                        trail.add_places(places);
+                    if let Some(checkpoint) = self.reader.newer_checkpoint(&mut trail.edition) {
+                        trail.add_checkpoint(checkpoint);
                     }
                 }
             }

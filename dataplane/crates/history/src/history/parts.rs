@@ -20,7 +20,7 @@ use self::live::Live;
 use self::part::{Part, Store};
 use self::past::Detour;
 use super::identity::{digest, protocol_of};
-use super::position::{Move, Places};
+use super::position::{Checkpoint, Move};
 use super::reader::{Head, HistorySettings, Offer, PAUSE, SEARCH_MIN, Step};
 use super::streams::{Place, Streams, Verdict};
 use super::{DISORDER_NS, HistoryError, Position};
@@ -232,21 +232,21 @@ impl PartsReader {
         !self.ready.is_empty() || !self.faults.is_empty()
     }
 
-    fn saved_places(&self) -> Places {
-        Places { parts: self.store.parts.iter().map(|part| part.saved).collect(), from_ns: self.saved.1 }
+    fn saved_checkpoint(&self) -> Checkpoint {
+        Checkpoint { parts: self.store.parts.iter().map(|part| part.saved).collect(), from_ns: self.saved.1 }
     }
 
     /// For each part, a place before which all records were returned.
-    pub fn places(&self) -> Places {
+    pub fn checkpoint(&self) -> Checkpoint {
         match self.owes() {
-            true => self.saved_places(),
-            false => Places { parts: self.store.parts.iter().map(Part::position).collect(), from_ns: self.from_ns },
+            true => self.saved_checkpoint(),
+            false => Checkpoint { parts: self.store.parts.iter().map(Part::position).collect(), from_ns: self.from_ns },
         }
     }
 
     /// The position after the last returned record.
     pub fn position(&self) -> Option<Position> {
-        Some(self.streams.position()?.in_parts(self.places(), self.streams.ended(false)))
+        Some(self.streams.position()?.in_parts(self.checkpoint(), self.streams.ended(false)))
     }
 
     /// The caller has processed all returned records.
@@ -264,7 +264,7 @@ impl PartsReader {
         match &self.inherited {
             Some(position) => position.clone(),
             None if self.is_confirmed => self.position(),
-            None => Some(self.streams.confirmed()?.in_parts(self.saved_places(), self.streams.ended(true))),
+            None => Some(self.streams.confirmed()?.in_parts(self.saved_checkpoint(), self.streams.ended(true))),
         }
     }
 

@@ -69,7 +69,7 @@ impl PartPosition {
 }
 
 /// What a position has about the parts of a store. It stays right for all later records.
-pub(super) struct Places {
+pub(super) struct Checkpoint {
     pub parts: Vec<PartPosition>,
     pub from_ns: Option<i64>,
 }
@@ -108,12 +108,12 @@ impl Position {
     }
 
     /// The same position in a feed with parts.
-    pub(super) fn in_parts(mut self, places: Places, ended: Vec<StreamPosition>) -> Position {
-        self.set_places(places);
+    pub(super) fn in_parts(mut self, checkpoint: Checkpoint, ended: Vec<StreamPosition>) -> Position {
+        self.set_checkpoint(checkpoint);
         Position { ended, ..self }
     }
 
-    pub(super) fn set_places(&mut self, Places { parts, from_ns }: Places) {
+    pub(super) fn set_checkpoint(&mut self, Checkpoint { parts, from_ns }: Checkpoint) {
         (self.version, self.parts, self.from_ns) = (VERSION_PARTS, parts, from_ns);
     }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::parts::PartsReader;
-use super::position::{Move, Places};
+use super::position::{Checkpoint, Move};
 use super::reader::{Begin, HistorySettings, SingleReader, without_record};
 use super::{HistoryError, Position};
 use crate::ring::feed::follow::Followed;
@@ -97,9 +97,9 @@ impl HistoryReader {
     }
 
     /// The places in the parts of the store, unless they are hardly newer than those of `edition`, which it updates.
-    pub(super) fn newer_places(&self, edition: &mut Option<u64>) -> Option<Places> {
+    pub(super) fn newer_checkpoint(&self, edition: &mut Option<u64>) -> Option<Checkpoint> {
         let Reader::Parts(parts) = &self.0 else { return None };
-        (edition.replace(parts.edition()) != Some(parts.edition())).then(|| parts.places())
+        (edition.replace(parts.edition()) != Some(parts.edition())).then(|| parts.checkpoint())
     }
 
     /// An arrival index of a store without parts before which the reader has returned everything, if it knows one.

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::io;
 
-use crate::history::position::{Move, Places, Position};
+use crate::history::position::{Checkpoint, Move, Position};
 
 /// Most records between the processed one and the last returned one. They take 48 MiB.
 pub(super) const RECORDS_MAX: usize = 1 << 20;
 
-/// Most places in the parts of a store that wait for their record. Without newer ones, a position only has earlier places.
-const PLACES_MAX: usize = 8_192;
+/// Most checkpoints that wait for their record. Without newer ones, a position has an earlier one.
+const CHECKPOINTS_MAX: usize = 8_192;
 
 /// One position, and the moves from there to the last returned record.
 pub(super) struct Trail {
@@ -18,16 +18,16 @@ pub(super) struct Trail {
     ticket: u64,
     /// `None` for a record that changes no position.
     moves: VecDeque<Option<Move>>,
-    /// For a feed with parts: the places after some records, with their tickets.
-    places: VecDeque<(u64, Places)>,
-    /// The edition of the last places.
+    /// For a feed with parts: the checkpoints after some records, with their tickets.
+    checkpoints: VecDeque<(u64, Checkpoint)>,
+    /// The edition of the last checkpoint.
     pub edition: Option<u64>,
 }
 
 impl Trail {
     pub(super) fn new(position: Option<Position>, ticket: u64) -> Trail {
         let position = position.unwrap_or_else(|| Position::new(String::new(), 0, 0, Vec::new()));
-        Trail { position, ticket, moves: VecDeque::new(), places: VecDeque::new(), edition: None }
+        Trail { position, ticket, moves: VecDeque::new(), checkpoints: VecDeque::new(), edition: None }
     }
 
     pub(super) fn add(&mut self, moved: Option<Move>) {
@@ -37,16 +37,16 @@ impl Trail {
         self.moves.push_back(moved);
     }
 
-    /// Notes the places after the last record.
-    pub(super) fn add_places(&mut self, places: Places) {
-        if self.places.len() < PLACES_MAX {
-            self.places.push_back((self.ticket + self.moves.len() as u64, places));
+    /// Notes the checkpoint after the last record.
+    pub(super) fn add_checkpoint(&mut self, checkpoint: Checkpoint) {
+        if self.checkpoints.len() < CHECKPOINTS_MAX {
+            self.checkpoints.push_back((self.ticket + self.moves.len() as u64, checkpoint));
         }
     }
 
     fn advance(&mut self) {
-        if let Some((_, places)) = self.places.pop_front_if(|(ticket, _)| *ticket <= self.ticket + 1) {
-            self.position.set_places(places);
+        if let Some((_, checkpoint)) = self.checkpoints.pop_front_if(|(ticket, _)| *ticket <= self.ticket + 1) {
+            self.position.set_checkpoint(checkpoint);
         }
         if let Some(moved) = self.moves.pop_front().flatten() {
             self.position.apply(&moved);
