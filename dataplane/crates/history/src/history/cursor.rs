@@ -132,17 +132,19 @@ impl CursorReader {
     pub fn recv(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, HistoryError> {
         self.confirm();
         let begun = clock::monotonic_ns();
+        let mut now_ns = begun;
         loop {
-            let due = self.due();
+            let due = self.due(|| now_ns);
             if due.is_some_and(|due| due.is_zero()) {
                 self.write()?;
+                now_ns = clock::monotonic_ns();
                 continue;
             }
-            let left = timeout.saturating_sub(Duration::from_nanos((clock::monotonic_ns() - begun) as u64));
+            let left = timeout.saturating_sub(Duration::from_nanos((now_ns - begun) as u64));
             let part = due.map_or(left, |due| due.min(left));
-            match self.advance(wait, part)? {
+            match self.advance(wait, part, now_ns)? {
                 Received::Record { .. } => break,
-                Received::TimedOut if part < left => {}
+                Received::TimedOut if part < left => now_ns = clock::monotonic_ns(),
                 event => {
                     if self.save == Save::EachSecond && event != Received::TimedOut {
                         // The caller may stop here. After an error the position is written later.
@@ -155,8 +157,8 @@ impl CursorReader {
         Ok(self.reader.current())
     }
 
-    fn advance(&mut self, wait: Wait, timeout: Duration) -> Result<Received<()>, HistoryError> {
-        let got = self.reader.advance(wait, timeout)?;
+    fn advance(&mut self, wait: Wait, timeout: Duration, now_ns: i64) -> Result<Received<()>, HistoryError> {
+        let got = self.reader.advance(wait, timeout, now_ns)?;
         match got {
             Received::Record { .. } => {
                 (self.returned, self.is_processing) = (self.returned + 1, true);
@@ -182,7 +184,7 @@ impl CursorReader {
     /// # Errors
     /// As [`HistoryReader::recv`].
     pub fn recv_more(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, HistoryError> {
-        Ok(match self.advance(wait, timeout)? {
+        Ok(match self.advance(wait, timeout, clock::monotonic_ns())? {
             Received::Record { .. } => self.reader.current(),
             event => without_record(&event),
         })
@@ -243,7 +245,7 @@ impl CursorReader {
 
     /// Whether the next call of [`CursorReader::recv`] neither waits nor uses a file.
     pub fn is_at_hand(&self) -> bool {
-        self.reader.is_at_hand() && self.due().is_none_or(|due| !due.is_zero())
+        self.reader.is_at_hand() && self.due(clock::monotonic_ns).is_none_or(|due| !due.is_zero())
     }
 
     /// Whether it reads the store now.
@@ -259,10 +261,10 @@ impl CursorReader {
     }
 
     /// The time until the position must be written. `None`: there is nothing to write.
-    fn due(&self) -> Option<Duration> {
+    fn due(&self, now_ns: impl FnOnce() -> i64) -> Option<Duration> {
         let writes = self.is_behind && self.file.is_some() && self.save == Save::EachSecond;
         writes.then(|| {
-            let left = self.written_ns + SAVE_EVERY_NS - clock::monotonic_ns();
+            let left = self.written_ns + SAVE_EVERY_NS - now_ns();
             Duration::from_nanos(left.max(0) as u64)
         })
     }

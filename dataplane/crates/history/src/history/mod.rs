@@ -19,7 +19,6 @@ pub mod answer;
 mod cursor;
 mod fills;
 mod identity;
-mod parts;
 #[cfg(feature = "capture")]
 mod play;
 mod position;
@@ -40,6 +39,9 @@ pub use play::{PlaySettings, Played, play};
 pub use play::{late_fills::ReturnedGaps, play_answer};
 pub use position::{Position, StreamPosition};
 pub use reader::{Begin, HistorySettings};
+// For the simulation.
+#[doc(hidden)]
+pub use reader::{Host, Reader, Step};
 pub use record::RingRecorder;
 pub use whole::HistoryReader;
 

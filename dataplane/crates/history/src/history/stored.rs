@@ -9,15 +9,12 @@ use super::fills::{self, Fill};
 use super::ring_key;
 use crate::store::scan::{Damage, ScanMode};
 use crate::store::{FoundRecord, QueryResult, Reader, Select, StoreError, StreamInfo};
-use crate::sys::clock;
-use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
+use crate::units::NANOS_PER_SECOND;
 use crate::wire::tri::{RecordHeader, RecordKind, StampSource};
 
 /// Most records and bytes that are read at once. This takes some milliseconds, in which a ring of 4,096 records is not overwritten.
 const BATCH_RECORDS: usize = 1_024;
 const BATCH_BYTES: usize = 1 << 20;
-/// Pause between two checks for new blocks.
-const REFRESH_NS: i64 = 5 * NANOS_PER_MILLI;
 /// How long a block may be missing before later ones. A writer writes several at once, and a disk can stop for a moment.
 const WRITE_NS_MAX: i64 = 30 * NANOS_PER_SECOND;
 /// Most damaged parts that it remembers. After more, one can come a second time.
@@ -61,7 +58,6 @@ pub(super) struct StoredRecords {
     next: u64,
     batch: VecDeque<Entry>,
     bytes: Vec<u8>,
-    refreshed_at: i64,
     /// The last refresh has failed, so the reader may have only a part of the segments.
     is_incomplete: bool,
     /// A query has reached the end since the last refresh. Damage can follow the last record.
@@ -88,7 +84,6 @@ impl StoredRecords {
             next: 0,
             batch: VecDeque::new(),
             bytes: Vec::new(),
-            refreshed_at: clock::monotonic_ns(),
             is_incomplete: false,
             is_at_end: false,
             stuck: None,
@@ -101,12 +96,9 @@ impl StoredRecords {
         Ok(records)
     }
 
-    /// The current entry. Reads more if there is none. `None`: the store has no more in the part that was read.
-    pub fn peek(&mut self) -> Result<Option<&Entry>, StoreError> {
-        if self.batch.is_empty() {
-            self.fill()?;
-        }
-        Ok(self.batch.front())
+    /// The current entry, if it is in memory.
+    pub fn current(&self) -> Option<&Entry> {
+        self.batch.front()
     }
 
     /// Whether the current entry is in memory.
@@ -119,7 +111,7 @@ impl StoredRecords {
         self.is_at_hand() || self.next < self.ends.1 || self.stuck.is_some()
     }
 
-    /// Whether the next call of [`StoredRecords::peek`] can read more at once.
+    /// Whether the next call of [`StoredRecords::fill`] can read more at once.
     pub fn has_more_now(&self) -> bool {
         self.next < self.ends.0 && self.stuck.is_none_or(|(at, _)| at != self.next)
     }
@@ -307,7 +299,6 @@ impl StoredRecords {
 
     /// Adds the records that were written since.
     pub fn refresh(&mut self) -> Result<(), StoreError> {
-        self.refreshed_at = clock::monotonic_ns();
         let first = self.first;
         let refreshed = self.reader.refresh();
         self.take_totals();
@@ -321,11 +312,6 @@ impl StoredRecords {
             self.batch.push_back(Entry::Moved);
         }
         Ok(())
-    }
-
-    /// Repeats a refresh that has failed. Until then, the end of the store is unknown.
-    pub fn recover(&mut self) -> Result<(), StoreError> {
-        if self.is_incomplete { self.refresh() } else { Ok(()) }
     }
 
     /// Notes what each batch needs, and what would take a walk through all segments.
@@ -355,24 +341,23 @@ impl StoredRecords {
         }
     }
 
-    fn fill(&mut self) -> Result<(), StoreError> {
+    /// Reads the next entries into memory. At the end it checks the store for new ones, so the caller must pause there.
+    pub fn fill(&mut self, now_ns: i64) -> Result<(), StoreError> {
+        assert!(self.batch.is_empty(), "the bodies of unread records stay in memory");
         self.bytes.clear();
         let stuck = self.stuck.filter(|(at, _)| *at == self.next);
-        if self.is_at_end || stuck.is_some() {
-            if clock::monotonic_ns() - self.refreshed_at < REFRESH_NS {
-                return Ok(());
-            }
+        if self.is_incomplete || self.is_at_end || stuck.is_some() {
             self.refresh()?;
             if self.is_at_hand() {
                 return Ok(());
             }
         }
         let (settled, begun) = self.ends;
-        let is_late = stuck.is_some_and(|(_, since)| clock::monotonic_ns() - since > WRITE_NS_MAX);
+        let is_late = stuck.is_some_and(|(_, since)| now_ns - since > WRITE_NS_MAX);
         let whole = self.read(if is_late { begun } else { settled }, is_late)?;
         self.stuck = match whole && (settled == begun || self.next < settled || self.next >= begun) {
             true => None,
-            false => stuck.filter(|(at, _)| *at == self.next).or_else(|| Some((self.next, clock::monotonic_ns()))),
+            false => stuck.filter(|(at, _)| *at == self.next).or(Some((self.next, now_ns))),
         };
         Ok(())
     }

@@ -20,8 +20,6 @@ struct Stream {
     first: Option<u64>,
     /// The next sequence when the reader last searched its place in the store.
     floor: u64,
-    /// The ring had records of it before the reader's beginning.
-    is_skipped: bool,
     begun: bool,
     /// The capture time at which it was continued after its end.
     continued_ns: Option<i64>,
@@ -119,7 +117,6 @@ impl Streams {
             next: None,
             first: None,
             floor: 0,
-            is_skipped: false,
             begun: false,
             continued_ns: None,
             ended: false,
@@ -170,11 +167,6 @@ impl Streams {
         open.filter_map(|stream| Some((&*stream.key, stream.next?)))
     }
 
-    /// Notes a record that the reader leaves out, because it is before its beginning.
-    pub fn skip(&mut self, record: &Place) {
-        self.stream_mut(record.stream).is_skipped |= record.has_sequence();
-    }
-
     /// Continues a stream after a record that is before the reader's beginning.
     pub fn leave_out(&mut self, record: &Place) {
         let stream = self.stream_mut(record.stream);
@@ -200,12 +192,6 @@ impl Streams {
         ended.sort_by_key(|(stream, _)| stream.used);
         let newest = ended[ended.len().saturating_sub(ENDED_MAX)..].iter();
         newest.map(|(stream, next)| StreamPosition { key: stream.key.to_string(), next: *next }).collect()
-    }
-
-    /// Whether the reader has neither returned nor left out a sequence of the stream.
-    pub fn is_untouched(&self, place: usize) -> bool {
-        let stream = &self.all[&place];
-        stream.next.is_none() && !stream.is_skipped
     }
 
     /// Whether a sequence is before all returned ones of its stream.
@@ -251,10 +237,6 @@ impl Streams {
         let place = self.place(key);
         let stream = self.stream_mut(place);
         (stream.next, stream.begun) = (Some(next), true);
-    }
-
-    pub fn knows(&self, key: &str) -> bool {
-        self.by_key.contains_key(key)
     }
 
     /// Notes a stream that ended before the reader's position.
@@ -304,6 +286,7 @@ impl Streams {
     pub fn pass(&mut self, record: &Place) {
         let confirmations = self.confirmations;
         let stream = self.stream_mut(record.stream);
+        assert!(stream.wanted, "only selected streams are returned");
         if stream.confirmed.at != confirmations {
             stream.confirmed = Confirmed { at: confirmations, next: stream.next, ended: stream.ended };
         }
@@ -318,6 +301,10 @@ impl Streams {
             FeedRecord::StreamEnd => stream.ended = true,
             FeedRecord::SideState => {}
             FeedRecord::Message | FeedRecord::Gap => {
+                if let Some(next) = stream.next {
+                    assert_eq!(record.first, next, "each sequence comes once, as a message or in a gap");
+                    assert!(record.last >= next, "a stream's next sequence never falls");
+                }
                 (stream.next, stream.ended) = (Some(record.last.saturating_add(1)), false);
                 stream.first.get_or_insert(record.first);
                 (self.anchor, self.digests.0) = (Some(*record), None);

@@ -1,31 +1,59 @@
-//! Reads the past and the present of a feed, whether one core has written it or several.
+//! Reads the past and the present of a feed. It gives the reader's state machine the real rings and clocks.
 
 use std::path::Path;
 use std::time::Duration;
 
-use super::parts::PartsReader;
 use super::position::{Checkpoint, Move};
-use super::reader::{Begin, HistorySettings, SingleReader, without_record};
+use super::reader::{Begin, HistorySettings, Host, Reader, Step, without_record};
 use super::{HistoryError, Position};
-use crate::ring::feed::follow::Followed;
-use crate::ring::{Received, Wait};
-use crate::store::{StoreError, has_parts};
+use crate::ring::feed::follow::{FeedFollower, Followed};
+use crate::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
+use crate::store::StoreError;
 use crate::sys::clock;
 
-enum Reader {
-    /// Its ring and its store have the same order.
-    Single(Box<SingleReader>),
-    Parts(Box<PartsReader>),
-}
+/// Pause between two checks for new records in the store.
+const PAUSE: Duration = Duration::from_millis(1);
+/// A search through records that are not selected takes this long before a shorter timeout ends it.
+const SEARCH_MIN: Duration = Duration::from_millis(100);
 
-/// Evaluates the same expression for both kinds of readers.
-macro_rules! either {
-    ($kinds:expr, $reader:ident => $result:expr) => {
-        match $kinds {
-            Reader::Single($reader) => $result,
-            Reader::Parts($reader) => $result,
-        }
-    };
+struct RealHost;
+
+impl Host for RealHost {
+    type Ring = FeedFollower;
+
+    fn open(&self, path: &Path, start: StartAt, settings: &ConsumerSettings) -> Result<FeedFollower, RingError> {
+        FeedFollower::open(path, start, settings)
+    }
+
+    #[inline(always)]
+    fn recv(ring: &mut FeedFollower, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, RingError> {
+        ring.recv(wait, timeout)
+    }
+
+    fn lag(ring: &FeedFollower) -> u64 {
+        ring.lag()
+    }
+
+    fn capacity(ring: &FeedFollower) -> u64 {
+        ring.capacity()
+    }
+
+    fn streams(ring: &FeedFollower) -> impl Iterator<Item = &str> {
+        ring.streams()
+    }
+
+    fn has_parts(&self, path: &Path) -> bool {
+        path.is_dir()
+    }
+
+    fn utc_ns(&self) -> i64 {
+        clock::utc_ns()
+    }
+
+    fn timed<T>(work: impl FnOnce() -> T) -> (T, i64) {
+        let begun_ns = clock::monotonic_ns();
+        (work(), clock::monotonic_ns() - begun_ns)
+    }
 }
 
 /// Reads a feed from its past into the live stream. `stream_index` of a record is the number of its stream in this reader. A
@@ -35,7 +63,7 @@ macro_rules! either {
 /// fills do not exist yet. Side states come only from the ring.
 ///
 /// The ring and the store can have parts. The order is then exact within each stream, and the past is merged by capture time.
-pub struct HistoryReader(Reader);
+pub struct HistoryReader(Box<Reader<RealHost>>);
 
 impl HistoryReader {
     /// Opens the published feed at `ring`, and the store of the same feed.
@@ -52,11 +80,7 @@ impl HistoryReader {
         begin: &Begin,
         settings: HistorySettings,
     ) -> Result<HistoryReader, HistoryError> {
-        let had_parts = matches!(begin, Begin::After(position) if position.has_parts());
-        Ok(HistoryReader(match had_parts || ring.is_dir() || has_parts(store) {
-            true => Reader::Parts(Box::new(PartsReader::open(ring, store, begin, settings)?)),
-            false => Reader::Single(Box::new(SingleReader::open(ring, store, begin, settings)?)),
-        }))
+        Ok(HistoryReader(Box::new(Reader::open(RealHost, ring, store, begin, settings, clock::monotonic_ns())?)))
     }
 
     /// Waits for the next record, at most `timeout`. A gap with
@@ -67,110 +91,117 @@ impl HistoryReader {
     /// The ring or the store can no longer be read, or the store is of another feed than a ring that came later. The reader can
     /// continue after two errors: [`HistoryError::is_loss`], and [`RingError::is_of_part`](crate::ring::RingError::is_of_part).
     pub fn recv(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, HistoryError> {
-        Ok(match self.advance(wait, timeout)? {
+        Ok(match self.advance(wait, timeout, clock::monotonic_ns())? {
             Received::Record { .. } => self.current(),
             event => without_record(&event),
         })
     }
 
-    /// As [`HistoryReader::recv`]. The record is then in [`HistoryReader::current`].
-    pub(super) fn advance(&mut self, wait: Wait, timeout: Duration) -> Result<Received<()>, HistoryError> {
-        let single = match &mut self.0 {
-            Reader::Single(single) => single,
-            Reader::Parts(parts) => return parts.advance(wait, timeout),
-        };
-        let received = single.advance(wait, timeout)?;
-        let Some(begun_ns) = single.outdated_since() else { return Ok(received) };
-        // The capture was restarted with several cores.
-        self.0 = Reader::Parts(Box::new(PartsReader::succeed(single)?));
-        self.advance(wait, timeout.saturating_sub(Duration::from_nanos((clock::monotonic_ns() - begun_ns) as u64)))
+    /// As [`HistoryReader::recv`] at the time `begun_ns`. The record and its sequence are then in [`HistoryReader::current`].
+    pub(super) fn advance(
+        &mut self,
+        wait: Wait,
+        timeout: Duration,
+        begun_ns: i64,
+    ) -> Result<Received<()>, HistoryError> {
+        let (mut now_ns, mut passed) = (begun_ns, Duration::ZERO);
+        loop {
+            let left = timeout.saturating_sub(passed);
+            match self.0.step(wait, left, now_ns)? {
+                Step::Record => return Ok(Received::Record { sequence: 0, record: () }),
+                Step::Event(event) => return Ok(event),
+                Step::Again if passed > timeout.max(SEARCH_MIN) => return Ok(Received::TimedOut),
+                Step::Wait if left.is_zero() => return Ok(Received::TimedOut),
+                Step::Wait if self.0.in_store => clock::sleep(PAUSE.min(left)),
+                Step::Again | Step::Wait => {}
+            }
+            now_ns = clock::monotonic_ns();
+            passed = Duration::from_nanos((now_ns - begun_ns) as u64);
+        }
     }
 
     /// The last returned record.
     pub(super) fn current(&self) -> Received<Followed<'_>> {
-        either!(&self.0, reader => reader.current())
+        self.0.current()
     }
 
     /// How the last returned record has changed the position.
     pub(super) fn last_move(&self) -> Option<Move> {
-        either!(&self.0, reader => reader.last_move())
+        self.0.last_move()
     }
 
-    /// The places in the parts of the store, unless they are hardly newer than those of `edition`, which it updates.
+    /// The checkpoint of a feed with parts, unless it is hardly newer than that of `edition`, which it updates.
     pub(super) fn newer_checkpoint(&self, edition: &mut Option<u64>) -> Option<Checkpoint> {
-        let Reader::Parts(parts) = &self.0 else { return None };
-        (edition.replace(parts.edition()) != Some(parts.edition())).then(|| parts.checkpoint())
+        (self.0.has_parts() && edition.replace(self.0.edition()) != Some(self.0.edition())).then(|| self.0.checkpoint())
     }
 
     /// An arrival index of a store without parts before which the reader has returned everything, if it knows one.
     pub(super) fn read_to(&self) -> Option<u64> {
-        let Reader::Single(single) = &self.0 else { return None };
-        single.read_to()
+        self.0.read_to()
     }
 
     /// The producer has ended. Notes how far this is in the store. A reader of parts knows that already.
     pub(super) fn find_the_end(&mut self) -> Result<(), StoreError> {
-        let Reader::Single(single) = &mut self.0 else { return Ok(()) };
-        single.find_the_end()
+        self.0.find_the_end()
     }
 
     /// The caller has processed all returned records.
     pub(super) fn confirm(&mut self) {
-        either!(&mut self.0, reader => reader.confirm());
+        self.0.confirm();
     }
 
     /// The position after the last processed record.
     pub(super) fn confirmed(&self) -> Option<Position> {
-        either!(&self.0, reader => reader.confirmed())
+        self.0.confirmed()
     }
 
     /// Whether the next record is in memory, so that [`HistoryReader::recv`] neither waits nor reads a file.
     pub fn is_at_hand(&self) -> bool {
-        either!(&self.0, reader => reader.is_at_hand())
+        self.0.is_at_hand(clock::monotonic_ns)
     }
 
     /// The position after the last returned record. `None` before the first message.
     pub fn position(&self) -> Option<Position> {
-        either!(&self.0, reader => reader.position())
+        self.0.position()
     }
 
     /// Whether it reads the store now.
     pub fn is_in_store(&self) -> bool {
-        either!(&self.0, reader => reader.in_store)
+        self.0.in_store
     }
 
     /// Whether records of the past remain: the reader searches the store, or waits until the store has written them.
     pub fn is_behind(&self) -> bool {
-        either!(&self.0, reader => reader.is_behind())
+        self.0.is_behind(clock::monotonic_ns())
     }
 
     /// Messages in the returned gaps with [`FeedMeta::FLAG_NOT_HELD`](crate::wire::feed_record::FeedMeta::FLAG_NOT_HELD). Messages
     /// before the store's first one do not count if [`Begin::Sequence`] asked for them.
     pub fn not_held(&self) -> u64 {
-        either!(&self.0, reader => reader.not_held)
+        self.0.not_held
     }
 
     /// Late fills that the reader has left out, because their gap is before its first record.
     pub fn late_fills_left_out(&self) -> u64 {
-        either!(&self.0, reader => reader.fills_left_out)
+        self.0.fills_left_out
     }
 
     /// Arguments of [`HistoryReader::open`] that are probably mistakes, for example a stream that no key contains. One line for each.
     pub fn warnings(&self) -> &[String] {
-        either!(&self.0, reader => &reader.warnings)
+        &self.0.warnings
     }
 
     /// Whether it is attached to a ring.
     #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn has_ring(&self) -> bool {
-        either!(&self.0, reader => reader.has_ring())
+        self.0.has_ring()
     }
 
     /// The earliest and the latest capture time in the store, UTC ns.
     #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn stored_times(&self) -> Option<(i64, i64)> {
-        either!(&self.0, reader => reader.stored_times())
+        self.0.stored_times()
     }
 }

@@ -3,6 +3,7 @@
 mod cursor;
 mod damage;
 mod identity;
+mod order;
 mod parts;
 mod ringless;
 mod signals;

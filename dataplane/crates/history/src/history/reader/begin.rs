@@ -1,260 +1,296 @@
-//! Opens a reader: checks that its ring, store and position belong together, and finds its place in the store.
+//! Opens a reader, and finds its place in each part.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Begin, Check, Head, HistorySettings, SingleReader};
-use crate::history::identity::{Fit, Sample, compare, digest, listed, protocol_of};
-use crate::history::stored::StoredRecords;
+use super::head::Head;
+use super::identity::{Check, protocols_without_ring, refused};
+use super::live::Live;
+use super::order::Order;
+use super::part::{OWN, Store};
+use super::{Begin, HistorySettings, Host, Reader, note_protocol};
+use crate::history::identity::{listed, protocol_of};
+use crate::history::position::PartPosition;
 use crate::history::streams::Streams;
 use crate::history::{DISORDER_NS, HistoryError, Position};
-use crate::ring::feed::follow::FeedFollower;
+use crate::ring::feed::follow::Followed;
 use crate::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
-use crate::store::{RecordKind, Select, StoreError};
-use crate::sys::clock;
-use crate::units::NANOS_PER_SECOND;
-use crate::wire::feed_record::{FeedMeta, FeedRecord};
+use crate::store::{RecordKind, Select, StoreError, has_parts};
+use crate::wire::feed_record::FeedRecord;
 
+/// Records that are read to meet each part of a ring: a turn of each of 128 parts.
+const GLANCE_RECORDS: usize = 8_192;
 /// Most records of the ring that are searched for a message of a selected stream: twice the default capacity.
 const SAMPLE_RECORDS_MAX: usize = 131_072;
-/// How long a store that is being written may lack the ring's stream, while it has others. The default `flush` is 1 s.
-pub(in crate::history) const ABSENT_NS_MAX: i64 = 5 * NANOS_PER_SECOND;
-/// Time between two comparisons with a store that is being written, and that does not have the ring's stream yet.
-pub(in crate::history) const COMPARE_EVERY_NS: i64 = NANOS_PER_SECOND / 4;
+
+/// A stored message or gap: its sequence, its capture time, its part and its arrival index.
+type Found = (u64, i64, usize, u64);
 
 /// The ring at the start.
 #[derive(Default)]
 struct Seen {
     keys: Vec<String>,
-    /// The capture time of its newest record.
-    newest_ns: Option<i64>,
+    /// The earliest and the latest capture time of its first records.
+    times: Option<(i64, i64)>,
 }
 
-/// A reader that no producer waits for.
-pub(in crate::history) fn unseen(
+/// Calls `take` for the next records, until it returns false.
+fn glance<H: Host>(
+    ring: &mut H::Ring,
+    records_max: usize,
+    mut take: impl FnMut(&Followed<'_>) -> bool,
+) -> Result<(), RingError> {
+    for _ in 0..records_max {
+        match H::recv(ring, Wait::Spin, Duration::ZERO) {
+            Ok(Received::Record { record, .. }) if take(&record) => {}
+            // The reader reports it.
+            Err(error) if error.is_of_part() => {}
+            result => return result.map(drop),
+        }
+    }
+    Ok(())
+}
+
+/// The settings of a reader that no producer waits for.
+fn unseen(settings: &ConsumerSettings) -> ConsumerSettings {
+    ConsumerSettings { register: false, prefault: false, ..settings.clone() }
+}
+
+/// `exact`: the reader begins at this record of the ring, and not in the store.
+fn attach<H: Host>(
+    host: &H,
     ring: &Path,
-    start: StartAt,
-    settings: &ConsumerSettings,
-) -> Result<FeedFollower, RingError> {
-    FeedFollower::open(ring, start, &ConsumerSettings { register: false, prefault: false, ..settings.clone() })
-}
-
-fn attach(ring: &Path, start: StartAt, settings: &ConsumerSettings) -> Result<(FeedFollower, Seen), RingError> {
-    // The streams must be known if the reader begins after the oldest record.
-    let mut named = unseen(ring, StartAt::Latest, settings)?;
-    let newest_ns = match named.recv(Wait::Spin, Duration::ZERO)? {
-        Received::Record { record, .. } => Some(record.meta.capture_ns),
-        _ => None,
-    };
-    // A continued run can have two indexes.
-    let keys = named.streams().collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect();
-    Ok((FeedFollower::open(ring, start, settings)?, Seen { keys, newest_ns }))
-}
-
-pub(in crate::history) fn refused(text: String) -> HistoryError {
-    StoreError::Unsupported(text).into()
-}
-
-pub(in crate::history) fn foreign_position(key: &str, what: &str) -> HistoryError {
-    refused(format!("the cursor is of another feed: it names {key}, but {what}. Give each feed its own cursor file"))
-}
-
-pub(in crate::history) fn foreign_store(store: &Path, ring: &Path, key: &str, what: &str) -> HistoryError {
-    let (store, ring) = (store.display(), ring.display());
-    refused(format!("store {store} is of another feed: ring {ring} has {key}, but the store {what}"))
-}
-
-/// Without a ring, the position or the `stored` protocols must show which feed is meant. An empty result means all streams.
-/// `absent`: the error of a ring that the reader waits for.
-pub(in crate::history) fn protocols_without_ring<'a>(
     begin: &Begin,
-    stored: impl Iterator<Item = &'a str>,
-    store: &Path,
-    absent: Option<RingError>,
-) -> Result<Vec<String>, HistoryError> {
-    if let Begin::After(position) = begin {
-        let keys = position.streams.iter().map(|stream| &stream.key).chain([&position.stream]);
-        return Ok(keys.map(|key| protocol_of(key).to_owned()).collect::<BTreeSet<_>>().into_iter().collect());
-    }
-    let protocols: BTreeSet<&str> = stored.collect();
-    if protocols.len() < 2 {
-        return Ok(Vec::new());
-    }
-    let (store, protocols) = (store.display(), listed(protocols.into_iter()));
-    let text = format!("store {store} has several feeds, and no ring selects one: give one as the stream: {protocols}");
-    Err(absent.map_or_else(|| refused(text), HistoryError::Ring))
+    exact: Option<StartAt>,
+    settings: &ConsumerSettings,
+) -> Result<(H::Ring, Seen), RingError> {
+    let glanced = match *begin {
+        Begin::Ring(start) if exact.is_none() => start,
+        _ => StartAt::Latest,
+    };
+    let (mut named, mut times) = (host.open(ring, glanced, &unseen(settings))?, None::<(i64, i64)>);
+    glance::<H>(&mut named, GLANCE_RECORDS, |record| {
+        let time = record.meta.capture_ns;
+        times = Some(times.map_or((time, time), |(earliest, latest)| (earliest.min(time), latest.max(time))));
+        true
+    })?;
+    let keys = H::streams(&named).collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect();
+    Ok((host.open(ring, exact.unwrap_or(StartAt::Oldest), settings)?, Seen { keys, times }))
 }
 
-impl SingleReader {
+impl<H: Host> Reader<H> {
     /// As [`HistoryReader::open`](crate::history::HistoryReader::open).
+    ///
+    /// # Errors
+    /// The ring or the store cannot be read, or does not fit the beginning.
     pub fn open(
+        host: H,
         ring: &Path,
         store: &Path,
         begin: &Begin,
         settings: HistorySettings,
-    ) -> Result<SingleReader, HistoryError> {
-        let start = if let Begin::Ring(start) = begin { *start } else { StartAt::Oldest };
+        now_ns: i64,
+    ) -> Result<Self, HistoryError> {
+        let had_parts = matches!(begin, Begin::After(position) if position.has_parts());
+        let has_parts = had_parts || host.has_parts(ring) || has_parts(store);
+        let exact = match *begin {
+            Begin::Ring(start) if !has_parts || matches!(start, StartAt::Latest | StartAt::Head) => Some(start),
+            _ => None,
+        };
         let is_named = !ring.as_os_str().is_empty();
-        let (follower, seen, absent) = match is_named.then(|| attach(ring, start, &settings.ring)) {
+        let (follower, seen, absent) = match is_named.then(|| attach(&host, ring, begin, exact, &settings.ring)) {
             Some(Ok((follower, seen))) => (Some(follower), seen, None),
             Some(Err(error)) if !error.is_not_yet() => return Err(error.into()),
             absent => (None, Seen::default(), absent.and_then(Result::err).filter(|_| settings.ring.follow)),
         };
-        let mut reader = SingleReader {
-            in_store: follower.is_none() || !matches!(begin, Begin::Ring(_)),
-            ring: follower,
-            ring_path: ring.into(),
-            attach_at: absent.is_some().then_some(0),
-            has_ended: false,
-            store: StoredRecords::open(store)?,
+        let is_in_ring = follower.is_some() && exact.is_some();
+        let mut reader = Reader {
+            host,
+            order: (!has_parts).then(|| Order { needs_store: !is_in_ring, ..Order::default() }),
+            store: Store::new(store),
+            live: Live::new(ring, follower, absent.is_some(), is_in_ring),
             streams: Streams::new(settings.stream.as_deref()),
             settings,
             protocols: Vec::new(),
-            check: Check::NoSample,
-            may_miss: false,
-            copied: VecDeque::new(),
-            copied_bytes: 0,
-            lapped: 0,
-            last_stream: None,
-            idle_since: clock::monotonic_ns(),
-            begin: begin.clone(),
-            begin_ns: None,
-            ring_begin_ns: seen.newest_ns.filter(|_| matches!(start, StartAt::Latest | StartAt::Head)),
-            resumed_at: None,
-            read_to: None,
-            gaps: VecDeque::new(),
-            loss: None,
-            is_in_damage: false,
+            check: Check::default(),
+            in_store: !is_in_ring,
+            has_ended: false,
+            began_in_ring: matches!(begin, Begin::Ring(_)),
+            wants_all_fills: matches!(begin, Begin::Oldest | Begin::Time(_)),
+            from_ns: None,
+            early: HashSet::new(),
+            detours: Vec::new(),
+            searched: None,
+            ready: VecDeque::new(),
+            faults: VecDeque::new(),
             before_store: None,
-            past_ns: None,
-            parts_check_ns: 0,
-            outdated_ns: None,
+            progress: 0,
+            saved: (0, None),
+            is_confirmed: true,
+            inherited: None,
             not_held: 0,
             fills_left_out: 0,
             warnings: Vec::new(),
             head: Head::default(),
             body: Vec::new(),
-            ring_body: Vec::new(),
         };
-        seen.keys.iter().for_each(|key| super::note_protocol(&mut reader.protocols, key));
-        if reader.ring.is_some() {
-            reader.take_sample()?;
-            reader.check_store(clock::monotonic_ns())?;
-        }
-        if let Begin::After(position) = begin {
-            reader.check_position(position, &seen.keys)?;
-        }
-        if reader.ring.is_none() {
-            let selected = reader.store.keys().filter(|key| reader.streams.wants(key));
-            reader.protocols = protocols_without_ring(begin, selected.map(protocol_of), store, absent)?;
-        }
-        reader.past_ns = seen.newest_ns.max(reader.store.reader().times().map(|(_, latest)| latest));
-        reader.begin(begin, &seen.keys)?;
+        reader.check_feed(begin, &seen.keys, absent, now_ns)?;
+        reader.begin(begin, &seen)?;
+        reader.saved.1 = reader.from_ns;
         Ok(reader)
     }
 
-    /// Keeps the oldest message of the ring, for [`SingleReader::check_store`].
-    pub(super) fn take_sample(&mut self) -> Result<(), HistoryError> {
-        let mut ring = match unseen(&self.ring_path, StartAt::Oldest, &self.settings.ring) {
-            Err(error) if error.is_not_yet() => return Ok(()),
-            ring => ring?,
-        };
-        for _ in 0..SAMPLE_RECORDS_MAX {
-            let Received::Record { record, .. } = ring.recv(Wait::Spin, Duration::ZERO)? else { break };
-            let is_message = record.record == Some(FeedRecord::Message);
-            if let Some(key) = record.stream.filter(|key| is_message && self.streams.wants(key)) {
-                let FeedMeta { sequence, capture_ns, .. } = record.meta;
-                let sample = Sample { key: key.into(), sequence, capture_ns, digest: Some(digest(record.body)) };
-                self.check = Check::Open { sample, since_ns: clock::monotonic_ns(), next_ns: 0 };
-                break;
-            }
+    /// Opens the parts, and refuses a store or a position of another feed.
+    fn check_feed(
+        &mut self,
+        begin: &Begin,
+        named: &[String],
+        absent: Option<RingError>,
+        now_ns: i64,
+    ) -> Result<(), HistoryError> {
+        self.list_parts()?;
+        if self.store.all().next().is_none() {
+            let nothing = StoreError::NoStore(self.store.path.clone());
+            return Err(self.faults.pop_front().map_or(nothing.into(), |missing| refused(missing.to_string())));
         }
-        match &self.begin {
-            Begin::After(position) => check_protocol(position, ring.streams()),
-            _ => Ok(()),
+        named.iter().for_each(|key| note_protocol(&mut self.protocols, key));
+        if self.has_ring() {
+            self.sample_ring(now_ns)?;
         }
-    }
-
-    /// Refuses a store of another feed. Returns false while a store that is being written still lacks the ring's stream.
-    pub(super) fn check_store(&mut self, now_ns: i64) -> Result<bool, HistoryError> {
-        let Check::Open { sample, since_ns, next_ns } = &mut self.check else { return Ok(true) };
-        if now_ns < *next_ns {
-            return Ok(true);
+        if let Begin::After(position) = begin {
+            self.check_position(position, named)?;
         }
-        let what = match compare(&mut self.store, sample)? {
-            // The store may grow beyond the time of the sample.
-            Fit::Unknown if !self.store.is_closed() => {
-                *next_ns = now_ns + COMPARE_EVERY_NS;
-                return Ok(true);
-            }
-            Fit::Same | Fit::Unknown => {
-                self.check = Check::Done;
-                return Ok(true);
-            }
-            Fit::Absent(_) if !self.store.is_closed() && now_ns - *since_ns < ABSENT_NS_MAX => {
-                return Ok(false);
-            }
-            Fit::Absent(what) | Fit::Other(what) => what,
-        };
-        Err(foreign_store(self.store.reader().path(), &self.ring_path, &sample.key, &what))
-    }
-
-    /// Refuses a position of another feed.
-    fn check_position(&mut self, position: &Position, named: &[String]) -> Result<(), HistoryError> {
-        check_protocol(position, named.iter().map(String::as_str))?;
-        let Position { stream: key, sequence, capture_ns, digest, .. } = position.clone();
-        let is_in_ring = named.contains(&key);
-        let is_after_store = self.store.reader().times().is_some_and(|(_, latest)| latest < capture_ns);
-        let is_whole = self.store.reader().damage().is_empty();
-        let what = match compare(&mut self.store, &Sample { key, sequence, capture_ns, digest })? {
-            Fit::Other(what) => what,
-            _ if is_in_ring => return Ok(()),
-            Fit::Absent(what) => what,
-            Fit::Unknown if is_after_store && is_whole && self.store.is_closed() => {
-                format!("ends before it, and has only {}", listed(self.store.keys()))
-            }
-            Fit::Same | Fit::Unknown => return Ok(()),
-        };
-        Err(foreign_position(&position.stream, &format!("store {} {what}", self.store.reader().path().display())))
-    }
-
-    fn begin(&mut self, begin: &Begin, named: &[String]) -> Result<(), HistoryError> {
+        if !self.has_ring() {
+            let selected = self.store.keys().filter(|key| self.streams.wants(key));
+            self.protocols = protocols_without_ring(begin, selected.map(protocol_of), &self.store.path, absent)?;
+        }
         let keys = || named.iter().map(String::as_str).chain(self.store.keys().filter(|key| self.has_protocol(key)));
         if let Some(only) = self.settings.stream.as_ref().filter(|_| !keys().any(|key| self.streams.wants(key))) {
             let keys = listed(keys().collect::<BTreeSet<_>>().into_iter());
             self.warnings.push(format!("no stream's key contains {only:?} yet: the feed has {keys}"));
         }
-        match begin {
-            Begin::Ring(StartAt::Latest) if self.ring.is_none() && self.attach_at.is_none() => {
-                let newest = self.store.last_message(|key| self.streams.wants(key))?;
-                self.store.seek(newest.unwrap_or(self.store.end()));
+        Ok(())
+    }
+
+    /// Compares an old message of the ring with the store.
+    fn sample_ring(&mut self, now_ns: i64) -> Result<(), HistoryError> {
+        let mut ring = match self.host.open(&self.live.path, StartAt::Oldest, &unseen(&self.settings.ring)) {
+            Err(error) if error.is_not_yet() => return Ok(()),
+            ring => ring?,
+        };
+        glance::<H>(&mut ring, SAMPLE_RECORDS_MAX, |record| {
+            let is_message = record.record == Some(FeedRecord::Message);
+            if let Some(key) = record.stream.filter(|key| is_message && self.streams.wants(key)) {
+                self.check.open(key.into(), &record.meta, record.body, now_ns);
             }
-            Begin::Ring(_) => _ = self.store.seek(self.store.end()),
-            Begin::Oldest => {}
-            Begin::Time(time) => {
-                self.begin_ns = Some(*time);
-                self.store.seek_to(Select::Time { from: *time, to: i64::MAX, stream: None })?;
+            !self.check.has_sample()
+        })?;
+        self.check_store(now_ns).map(drop)
+    }
+
+    fn begin(&mut self, begin: &Begin, seen: &Seen) -> Result<(), HistoryError> {
+        if let Begin::After(position) = begin {
+            return Ok(self.resume(position)?);
+        }
+        for part in &mut self.store.parts {
+            part.forget_deleted();
+            part.saved = part.position();
+        }
+        match (begin, seen.times) {
+            (Begin::Ring(StartAt::Oldest | StartAt::Sequence(_)), Some((earliest, _))) if self.has_parts() => {
+                self.begin_at_time(earliest)?
             }
-            Begin::Sequence(sequence) => self.begin_at(*sequence, named)?,
-            Begin::After(position) => {
-                self.streams.resume(position);
-                self.resumed_at = Some(self.seek_to_the_last(position.arrival)?);
+            (Begin::Ring(StartAt::Latest), _) if !self.has_ring() && !self.live.awaits_ring() => {
+                self.begin_at_last()?
             }
+            (Begin::Ring(start), times) => {
+                let latest_ns = times.map(|(_, latest)| latest);
+                let next_ns = latest_ns.map(|latest| latest.saturating_add(1));
+                match (&mut self.order, start) {
+                    (None, _) => self.from_ns = next_ns,
+                    (Some(order), StartAt::Head) => order.head_ns = next_ns,
+                    (Some(order), StartAt::Latest) => order.head_ns = latest_ns,
+                    (Some(_), StartAt::Oldest | StartAt::Sequence(_)) => {}
+                }
+                self.begin_at_end();
+            }
+            (Begin::Time(time), _) => self.begin_at_time(*time)?,
+            (Begin::Sequence(sequence), _) => self.begin_at(*sequence, &seen.keys)?,
+            (Begin::Oldest | Begin::After(_), _) => {}
         }
         Ok(())
     }
 
-    /// Goes to the first record with this sequence or a later one.
+    fn go_to(&mut self, place: usize, arrival: u64) {
+        let part = &mut self.store.parts[place];
+        part.seek(arrival);
+        part.saved = part.position();
+    }
+
+    /// Goes to the first record of a part with this capture time or a later one.
+    fn go_to_time(&mut self, place: usize, from: i64) -> Result<(), StoreError> {
+        let part = &mut self.store.parts[place];
+        if let Some(records) = &mut part.records {
+            let arrival = records.seek_to(Select::Time { from, to: i64::MAX, stream: None })?;
+            // Damage can stand before the record.
+            part.saved = PartPosition { arrival, at_end: false, ..part.saved };
+            part.saved = part.position();
+        }
+        Ok(())
+    }
+
+    fn begin_at_end(&mut self) {
+        for place in 0..self.store.parts.len() {
+            self.go_to(place, self.store.parts[place].records.as_ref().map_or(0, |records| records.end()));
+        }
+    }
+
+    fn begin_at_time(&mut self, from_ns: i64) -> Result<(), StoreError> {
+        self.from_ns = Some(from_ns);
+        (0..self.store.parts.len()).try_for_each(|place| self.go_to_time(place, from_ns))
+    }
+
+    /// Goes to the last message of the store.
+    fn begin_at_last(&mut self) -> Result<(), StoreError> {
+        let mut newest = None;
+        for (place, part) in self.store.parts.iter_mut().enumerate() {
+            let Some(records) = &mut part.records else { continue };
+            let Some(arrival) = records.last_message(|key| self.streams.wants(key))? else { continue };
+            let select = Select::Arrival { first: arrival, last: arrival };
+            newest = newest.max(records.find(select, |found| Some((found.header.capture_ns, place, arrival)))?);
+        }
+        self.begin_at_end();
+        newest.into_iter().for_each(|(_, place, arrival)| self.go_to(place, arrival));
+        Ok(())
+    }
+
+    /// The lowest message or gap of a stream in `first..=last`.
+    fn find(&mut self, key: &str, first: u64, last: u64) -> Result<Option<Found>, StoreError> {
+        let mut all = Vec::new();
+        for (place, part) in self.store.parts.iter_mut().enumerate() {
+            let Some(records) = &mut part.records else { continue };
+            let Some((stream, _)) = records.stream(key) else { continue };
+            all.extend(records.find(Select::Sequence { stream, first, last }, |found| {
+                let has_sequence = matches!(found.header.kind, RecordKind::Message | RecordKind::Gap);
+                has_sequence.then_some((found.header.sequence, found.header.capture_ns, place, found.arrival))
+            })?);
+        }
+        Ok(all.into_iter().min())
+    }
+
+    /// Goes to the first record with this sequence or a later one. The other streams begin at its time.
     fn begin_at(&mut self, sequence: u64, named: &[String]) -> Result<(), HistoryError> {
         let mut fitting: Vec<String> = named.iter().filter(|key| self.streams.wants(key)).cloned().collect();
         if fitting.is_empty() {
             fitting = self.store.keys().filter(|key| self.is_ours(key)).map(str::to_owned).collect();
-            if self.ring.is_some() && fitting.len() > 1 {
-                let count = fitting.len();
+            if self.has_parts() {
+                fitting.sort_unstable();
+                fitting.dedup();
+            } else if self.has_ring() && fitting.len() > 1 {
+                let (count, oldest) = (fitting.len(), &fitting[0]);
+                self.warnings.push(format!("the store has {count} streams: {sequence} is a sequence of {oldest}"));
                 fitting.truncate(1);
-                self.warnings
-                    .push(format!("the store has {count} streams: {sequence} is a sequence of {}", fitting[0]));
             }
         }
         let key = match &fitting[..] {
@@ -267,88 +303,131 @@ impl SingleReader {
         };
         self.streams.begin_at(key, sequence);
         self.streams.set_floors();
-        let Some((stream, sequences)) = self.store.stream(key).map(|(stream, info)| (stream, info.sequences)) else {
-            self.store.seek(self.store.end());
-            return Ok(());
-        };
-        if let Some((lowest, highest)) = sequences {
+        if let Some((lowest, highest)) = self.store.sequences(key) {
             self.before_store = Some((self.streams.place(key), lowest));
-            if self.ring.is_none() && highest < sequence {
+            if !self.has_ring() && highest < sequence {
                 self.warnings.push(format!("{key} has no message {sequence} yet: the store has {lowest} to {highest}"));
             }
         }
-        self.store.seek_to(Select::Sequence { stream, first: sequence, last: u64::MAX })?;
+        // Only other parts need the time.
+        let found = if self.has_parts() { self.find(key, sequence, u64::MAX)? } else { None };
+        match found {
+            Some((_, capture_ns, ..)) => self.begin_at_time(capture_ns)?,
+            None => self.begin_at_end(),
+        }
+        // In the parts with the stream, damage before its first record must be reported.
+        for part in &mut self.store.parts {
+            let Some(records) = &mut part.records else { continue };
+            let Some((stream, info)) = records.stream(key) else { continue };
+            if found.is_none() || info.sequences.is_some_and(|(_, highest)| highest >= sequence) {
+                let at = records.next_arrival();
+                let arrival = records.seek_to(Select::Sequence { stream, first: sequence, last: u64::MAX })?;
+                if arrival > at && !records.is_at_hand() {
+                    records.seek(at);
+                }
+                part.saved = PartPosition { arrival: arrival.min(at), at_end: false, ..part.saved };
+            }
+        }
         Ok(())
     }
 
-    /// The arrival index of the last returned record.
-    fn find_the_last(&mut self) -> Result<Option<u64>, StoreError> {
-        let Some((key, sequence, _)) = self.streams.anchor() else { return Ok(None) };
-        let Some((stream, _)) = self.store.stream(key) else { return Ok(None) };
-        self.store.find(Select::Sequence { stream, first: sequence, last: sequence }, |found| {
-            matches!(found.header.kind, RecordKind::Message | RecordKind::Gap).then_some(found.arrival)
-        })
-    }
-
-    /// Goes to the last returned record, and returns the arrival index after it. `read_to`: see [`Position::arrival`].
-    pub(super) fn seek_to_the_last(&mut self, read_to: Option<u64>) -> Result<u64, HistoryError> {
+    /// Continues after a position. A part that the position does not have is new, and is read from its beginning.
+    fn resume(&mut self, position: &Position) -> Result<(), StoreError> {
+        position.ended.iter().for_each(|stream| self.streams.ended_at(&stream.key, stream.next));
+        self.streams.resume(position);
         self.streams.set_floors();
-        if let Some(arrival) = self.find_the_last()? {
-            // A part of a gap can remain.
-            return Ok(self.store.seek(arrival) + 1);
-        }
-        let Some((key, sequence, capture_ns)) = self.streams.anchor() else { return self.seek_to_the_beginning() };
-        let (is_stored, sequences) = (self.store.stream(key).is_some(), self.store.sequences(key));
-        let is_before = |(earliest, latest)| earliest >= capture_ns || (!is_stored && latest >= capture_ns);
-        let first = self.store.first();
-        if first > 0 && self.store.reader().times().is_some_and(is_before) {
-            if !read_to.is_some_and(|read_to| read_to == first || (is_stored && read_to > first)) {
-                self.note_deleted();
+        self.from_ns = position.from_ns;
+        if !position.has_parts() {
+            let after = self.go_to_the_last(position.arrival)?;
+            if let Some(order) = &mut self.order {
+                order.resumed_at = Some(after);
             }
-            return Ok(self.store.seek(0).max(first));
-        }
-        // The store does not have the record yet, or it has lost it and has later ones.
-        let has_later = sequences.is_some_and(|(_, last)| last >= sequence);
-        let from = capture_ns.saturating_sub(if has_later { DISORDER_NS } else { 0 });
-        Ok(self.store.seek_to(Select::Time { from, to: i64::MAX, stream: None })?)
-    }
-
-    /// Goes to the place of a reader that has returned no message yet.
-    fn seek_to_the_beginning(&mut self) -> Result<u64, HistoryError> {
-        let Some(newest_ns) = self.ring_begin_ns else {
-            let read_to = self.store.read_to();
-            if read_to.is_none() {
-                self.note_deleted();
-            }
-            return Ok(self.store.seek(read_to.filter(|read_to| *read_to <= self.store.end()).unwrap_or(0)));
-        };
-        let from = newest_ns.saturating_add(i64::from(self.begin == Begin::Ring(StartAt::Head)));
-        Ok(self.store.seek_to(Select::Time { from, to: i64::MAX, stream: None })?)
-    }
-
-    /// The producer has ended. Notes how far this is in the store, so that a position shows whether retention has passed it.
-    pub(in crate::history) fn find_the_end(&mut self) -> Result<(), StoreError> {
-        if self.in_store {
             return Ok(());
         }
-        self.store.refresh()?;
-        let Some(last) = self.find_the_last()? else { return Ok(()) };
-        let unread = self.store.find(Select::Arrival { first: last + 1, last: u64::MAX }, |found| {
-            matches!(found.header.kind, RecordKind::Message | RecordKind::Gap).then_some(found.arrival)
-        })?;
-        self.read_to = Some(unread.unwrap_or(self.store.end()));
+        for saved in &position.parts {
+            let place = self.store.part(saved.part)?;
+            self.resume_part(place, saved, position.capture_ns)?;
+        }
+        // A part of the position can be missing.
+        self.list_parts()
+    }
+
+    fn resume_part(&mut self, place: usize, saved: &PartPosition, capture_ns: i64) -> Result<(), StoreError> {
+        let is_before_store = self.stored_times().is_none_or(|(earliest, _)| capture_ns < earliest);
+        let part = &mut self.store.parts[place];
+        part.saved = *saved;
+        let (first, end) = part.records.as_ref().map_or((0, 0), |records| (records.first(), records.end()));
+        let oldest_ns = part.segments().next().map(|segment| segment.info.created_ns);
+        // Retention has emptied the part. A later writer began with the arrival index 0 again.
+        let was_emptied = saved.created_ns.is_some_and(|known| {
+            oldest_ns.is_none_or(|oldest| oldest > known && (first < saved.arrival || (first == 0 && !saved.at_end)))
+        });
+        if !part.path.is_dir() {
+            return Ok(());
+        }
+        if was_emptied {
+            part.saved = PartPosition::of_empty(saved.part);
+            if !saved.at_end || is_before_store {
+                self.note_deleted(place, !saved.at_end);
+            }
+        } else if saved.arrival > end && part.records.as_ref().is_some_and(|records| !records.has_unsettled()) {
+            // A power failure has destroyed the end of the part, or this is an earlier copy of the store.
+            self.go_to_time(place, capture_ns.saturating_sub(DISORDER_NS))?;
+        } else {
+            part.seek(saved.arrival);
+        }
         Ok(())
     }
-}
 
-/// Refuses a position if none of the ring's streams has its protocol.
-pub(in crate::history) fn check_protocol<'a>(
-    position: &Position,
-    named: impl Iterator<Item = &'a str>,
-) -> Result<(), HistoryError> {
-    let named: Vec<&str> = named.collect();
-    if named.is_empty() || named.iter().any(|key| protocol_of(key) == protocol_of(&position.stream)) {
-        return Ok(());
+    /// The last returned message or gap.
+    pub(super) fn find_the_last(&mut self) -> Result<Option<Found>, StoreError> {
+        let Some((key, sequence, _)) = self.streams.anchor() else { return Ok(None) };
+        let key = key.to_owned();
+        self.find(&key, sequence, sequence)
     }
-    Err(foreign_position(&position.stream, &format!("the ring has {}", listed(named.into_iter()))))
+
+    /// Goes to the last record from a time without parts, and returns the arrival index after it. `read_to`: see [`Position::arrival`].
+    pub(super) fn go_to_the_last(&mut self, read_to: Option<u64>) -> Result<u64, StoreError> {
+        self.streams.set_floors();
+        self.store.parts[OWN].forget_deleted();
+        if let Some((_, capture_ns, place, arrival)) = self.find_the_last()? {
+            if place != OWN {
+                // The reader of the position was given one part.
+                self.go_to_time(OWN, capture_ns)?;
+            }
+            // A part of a gap can remain.
+            self.go_to(place, arrival);
+            return Ok(arrival.saturating_add(1));
+        }
+        let Some((key, sequence, capture_ns)) = self.streams.anchor() else { return self.go_to_the_beginning() };
+        let (first, records) = (self.store.parts[OWN].first, self.store.parts[OWN].records.as_ref());
+        let (times, stream) = records.map_or((None, None), |records| (records.reader().times(), records.stream(key)));
+        let is_before = |(earliest, latest)| earliest >= capture_ns || (stream.is_none() && latest >= capture_ns);
+        if times.map_or(self.has_parts(), |times| first > 0 && is_before(times)) {
+            let was_read = |read_to| read_to == first || (read_to > first && (stream.is_some() || self.has_parts()));
+            if times.is_none() || !read_to.is_some_and(was_read) {
+                self.note_deleted(OWN, false);
+            }
+            self.store.parts[OWN].seek(0);
+            return Ok(first);
+        }
+        // The store does not have the record yet, or it has lost it and has later ones.
+        let has_later = stream.and_then(|(_, info)| info.sequences).is_some_and(|(_, last)| last >= sequence);
+        self.go_to_time(OWN, capture_ns.saturating_sub(if has_later { DISORDER_NS } else { 0 }))?;
+        Ok(self.store.parts[OWN].place())
+    }
+
+    /// Goes to the place of a reader that has returned no message yet, and returns it.
+    fn go_to_the_beginning(&mut self) -> Result<u64, StoreError> {
+        if let Some(head_ns) = self.order.as_ref().and_then(|order| order.head_ns) {
+            self.go_to_time(OWN, head_ns)?;
+        } else if let Some(records) = &self.store.parts[OWN].records {
+            let (read_to, end) = (records.read_to(), records.end());
+            if read_to.is_none() {
+                self.note_deleted(OWN, false);
+            }
+            self.go_to(OWN, read_to.filter(|read_to| *read_to <= end).unwrap_or(0));
+        }
+        Ok(self.store.parts[OWN].place())
+    }
 }

@@ -1,8 +1,8 @@
 //! Merges the parts of the store by time, and keeps their places current while the reader is in the ring.
 
+use super::head::{Head, head_of};
 use super::part::{Goal, Part};
-use super::{EDITION_RECORDS, PartsReader};
-use crate::history::reader::{Head, Offer, Step, head_of};
+use super::{EDITION_RECORDS, Host, Offer, Reader, Step};
 use crate::history::stored::Entry;
 use crate::history::streams::{Place, Verdict};
 use crate::history::{HistoryError, fills, published};
@@ -14,6 +14,9 @@ use crate::wire::feed_record::{FeedMeta, FeedRecord};
 /// Each part is checked once in this time. A reader that is twice as much behind the store goes back to it.
 const CHECK_EVERY_NS: i64 = 500 * NANOS_PER_MILLI;
 
+/// Time between two checks whether the feed has got parts, while the reader is in the store.
+const PARTS_EVERY_NS: i64 = 100 * NANOS_PER_MILLI;
+
 /// A part that is read until a stream has passed a sequence.
 #[derive(Clone, Copy)]
 pub(super) struct Detour {
@@ -22,7 +25,7 @@ pub(super) struct Detour {
     last: u64,
 }
 
-impl PartsReader {
+impl<H: Host> Reader<H> {
     /// Reads one entry of the store.
     pub(super) fn step_store(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
         self.forget_old();
@@ -46,13 +49,13 @@ impl PartsReader {
             if self.store.parts[place].has_lost_place() {
                 self.note_deleted(place, true);
             }
-            if let Some(time) = self.store.parts[place].next_ns(now_ns)? {
+            if let Some(time) = self.store.parts[place].next_ns::<H>(now_ns)? {
                 earliest = earliest.filter(|(_, known)| *known <= time).or(Some((place, time)));
             }
         }
         while let Some(&Detour { part, stream, last }) = self.detours.last() {
             if self.streams.next(stream).is_none_or(|next| next <= last)
-                && self.store.parts[part].next_ns(now_ns)?.is_some()
+                && self.store.parts[part].next_ns::<H>(now_ns)?.is_some()
             {
                 return Ok(Some(part));
             }
@@ -62,9 +65,16 @@ impl PartsReader {
     }
 
     fn step_part(&mut self, place: usize, now_ns: i64) -> Result<Step, HistoryError> {
+        if let Some(order) = &mut self.order {
+            order.idle_ns = None;
+        }
         let Some(head) = self.next_of(place, now_ns)? else { return Ok(Step::Again) };
         let Some(record) = head.place() else { return Ok(Step::Again) };
-        let offer = match self.leaves_out(&record) {
+        if self.has_reached_ring(&record) {
+            return self.leave_store();
+        }
+        let has_begun = self.order.as_ref().is_some_and(|order| order.has_begun);
+        let offer = match !has_begun && self.leaves_out(&record) {
             true => Offer::Known,
             false if self.finds_earlier(place, &record, now_ns)? => return Ok(Step::Again),
             false => self.offer(&head)?,
@@ -85,8 +95,8 @@ impl PartsReader {
     /// The next entry of a part, if it is a record of the feed. It handles and passes all other entries.
     fn next_of(&mut self, place: usize, now_ns: i64) -> Result<Option<Head>, HistoryError> {
         let part = &mut self.store.parts[place];
-        let Some(records) = part.records.as_mut().filter(|records| records.is_at_hand()) else { return Ok(None) };
-        let (head, key, header) = match records.peek()? {
+        let Some(records) = &mut part.records else { return Ok(None) };
+        let (head, key, header) = match records.current() {
             None => return Ok(None),
             Some(Entry::Record(stored)) => (head_of(stored), stored.key.clone(), stored.header),
             Some(Entry::Damage(damage)) => {
@@ -100,6 +110,9 @@ impl PartsReader {
                 // The part was replaced, so its arrival indexes begin again.
                 if records.next_arrival() > records.end() {
                     part.seek(0);
+                    if !self.has_parts() {
+                        self.go_to_the_last(None)?;
+                    }
                 }
                 return Ok(None);
             }
@@ -132,6 +145,10 @@ impl PartsReader {
             Verdict::Next if next.is_none() && record.first > 1 => (0, record.first - 1),
             Verdict::Next | Verdict::Known => return Ok(false),
         };
+        if !self.has_parts() {
+            // Only a new part can have them.
+            return Ok(self.notice_parts()?);
+        }
         if self.searched.replace((record.stream, first)) == Some((record.stream, first)) {
             return Ok(false);
         }
@@ -189,6 +206,9 @@ impl PartsReader {
             self.has_ended |= ends;
             return Ok(if ends { Step::Event(Received::Died) } else { Step::Wait });
         }
+        if !self.has_parts() {
+            return self.await_ring(now_ns);
+        }
         self.in_store = self.must_wait(now_ns)?;
         Ok(if self.in_store { Step::Wait } else { Step::Again })
     }
@@ -206,7 +226,7 @@ impl PartsReader {
     }
 
     /// Afterwards the reader knows all that was written before the segments that it knew until now.
-    fn refresh_parts(&mut self) -> Result<(), StoreError> {
+    pub(super) fn refresh_parts(&mut self) -> Result<(), StoreError> {
         let newest: Vec<Option<i64>> = self.store.parts.iter().map(Part::newest_ns).collect();
         self.store.parts.iter_mut().try_for_each(Part::refresh)?;
         self.list_parts()?;
@@ -215,6 +235,9 @@ impl PartsReader {
     }
 
     pub(super) fn list_parts(&mut self) -> Result<(), StoreError> {
+        if !self.has_parts() {
+            return self.store.part(None).map(drop);
+        }
         for fault in self.store.list()? {
             self.note_loss(self.store.path.clone(), fault);
         }
@@ -223,6 +246,13 @@ impl PartsReader {
 
     /// Checks the next part. One at a time, so that a reader of the ring pauses only for a moment.
     pub(super) fn check_part(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
+        if !self.has_parts() {
+            self.store.check_ns = now_ns + if self.in_store { PARTS_EVERY_NS } else { CHECK_EVERY_NS };
+            if self.in_store {
+                self.notice_parts()?;
+            }
+            return Ok(Step::Again);
+        }
         let (place, count) = (self.store.turn, self.store.parts.len());
         (self.store.turn, self.store.check_ns) = ((place + 1) % count, now_ns + CHECK_EVERY_NS / count as i64);
         self.progress += EDITION_RECORDS;
@@ -242,6 +272,7 @@ impl PartsReader {
 
     /// Moves the place of a part over the records that came from the ring. False: the part must be read.
     fn catch_up(&mut self, place: usize) -> Result<bool, StoreError> {
+        assert!(self.has_parts(), "in a common order, the last record shows the place");
         let part = &self.store.parts[place];
         if !part.has_more() {
             self.store.parts[place].goal = None;
@@ -293,7 +324,10 @@ impl PartsReader {
         let Some(records) = stored.max_by_key(|records| records.sequences(&key).map(|(_, highest)| highest)) else {
             return Ok(());
         };
-        if let Some(next) = records.next_before(&key, records.next_arrival())? {
+        let place = self.order.as_ref().map_or(Some(records.next_arrival()), |order| order.resumed_at);
+        if let Some(place) = place
+            && let Some(next) = records.next_before(&key, place)?
+        {
             self.streams.ended_at(&key, next);
             self.early.extend(self.from_ns.map(|_| stream));
         }

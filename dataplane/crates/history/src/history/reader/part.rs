@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
+use super::Host;
 use crate::history::position::PartPosition;
 use crate::history::ring_key;
 use crate::history::stored::StoredRecords;
 use crate::store::{Segment, StoreError, parts};
-use crate::sys::clock;
 use crate::units::NANOS_PER_MILLI;
 use crate::wire::tri::RangeClass;
 
+/// The index of the store's own directory in [`Store::parts`].
+pub(super) const OWN: usize = 0;
 /// Shortest pause between two checks of a part that is at its end.
 const PEEK_NS: i64 = 5 * NANOS_PER_MILLI;
 /// The pause is at least so many times as long as the check, which lists a directory of perhaps thousands of segments.
@@ -122,7 +124,7 @@ impl Part {
 
     /// The capture time of the next entry; `None` at the end. Reads more records if none is in memory.
     #[inline]
-    pub fn next_ns(&mut self, now_ns: i64) -> Result<Option<i64>, StoreError> {
+    pub fn next_ns<H: Host>(&mut self, now_ns: i64) -> Result<Option<i64>, StoreError> {
         let Some(records) = &mut self.records else { return Ok(None) };
         if records.is_at_hand() {
             self.peek_ns = 0;
@@ -131,14 +133,18 @@ impl Part {
         if now_ns < self.peek_ns && !records.has_more_now() {
             return Ok(None);
         }
-        let begun_ns = clock::monotonic_ns();
-        let peeked = records.recover().and_then(|()| records.peek().map(drop));
+        let (peeked, took_ns) = H::timed(|| records.fill(now_ns));
         // Records of other feeds or raw frames can fill a batch.
         let next_ns = records.next_ns().or(records.has_more_now().then_some(i64::MIN));
-        let ended_ns = clock::monotonic_ns();
-        self.peek_ns = if next_ns.is_some() { 0 } else { ended_ns + PEEK_NS.max(PEEK_SHARE * (ended_ns - begun_ns)) };
+        let pauses = next_ns.is_none() && peeked.is_ok();
+        self.peek_ns = if pauses { now_ns + took_ns + PEEK_NS.max(PEEK_SHARE * took_ns) } else { 0 };
         self.unless_gone(peeked)?;
         Ok(next_ns.filter(|_| self.records.is_some()))
+    }
+
+    /// The records that were deleted until now do not count for [`Part::has_lost_place`].
+    pub fn forget_deleted(&mut self) {
+        (self.first, self.end) = (self.records.as_ref().map_or(0, StoredRecords::first), 0);
     }
 
     /// Whether retention has deleted unread records since the last call.
@@ -211,6 +217,7 @@ impl Store {
         }
         let mut part = Part::new(number.map_or(self.path.clone(), |number| parts::path(&self.path, number)), number);
         part.refresh()?;
+        assert_eq!(number.is_none(), self.parts.len() == OWN, "the store's own directory is its first part");
         self.parts.push(part);
         Ok(self.parts.len() - 1)
     }

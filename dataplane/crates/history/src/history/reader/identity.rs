@@ -1,16 +1,70 @@
 //! Checks that the ring, the parts of the store and a saved position belong to the same feed.
 
-use super::PartsReader;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::{Begin, Host, Reader};
 use crate::history::identity::{Fit, Sample, compare, digest, listed, protocol_of};
-use crate::history::reader::begin::{ABSENT_NS_MAX, COMPARE_EVERY_NS, check_protocol, foreign_position, foreign_store};
 use crate::history::{HistoryError, Position};
+use crate::ring::RingError;
 use crate::store::StoreError;
+use crate::units::NANOS_PER_SECOND;
 use crate::wire::feed_record::FeedMeta;
+
+/// How long a store that is being written may lack the ring's stream, while it has others. The default `flush` is 1 s.
+const ABSENT_NS_MAX: i64 = 5 * NANOS_PER_SECOND;
+/// Time between two comparisons with a store that is being written, and that does not have the ring's stream yet.
+const COMPARE_EVERY_NS: i64 = NANOS_PER_SECOND / 4;
+
+pub(super) fn refused(text: String) -> HistoryError {
+    StoreError::Unsupported(text).into()
+}
+
+fn foreign_position(key: &str, what: &str) -> HistoryError {
+    refused(format!("the cursor is of another feed: it names {key}, but {what}. Give each feed its own cursor file"))
+}
+
+fn foreign_store(store: &Path, ring: &Path, key: &str, what: &str) -> HistoryError {
+    let (store, ring) = (store.display(), ring.display());
+    refused(format!("store {store} is of another feed: ring {ring} has {key}, but the store {what}"))
+}
+
+/// Without a ring, the position or the `stored` protocols must show which feed is meant. An empty result means all streams.
+/// `absent`: the error of a ring that the reader waits for.
+pub(super) fn protocols_without_ring<'a>(
+    begin: &Begin,
+    stored: impl Iterator<Item = &'a str>,
+    store: &Path,
+    absent: Option<RingError>,
+) -> Result<Vec<String>, HistoryError> {
+    if let Begin::After(position) = begin {
+        let keys = position.streams.iter().map(|stream| &stream.key).chain([&position.stream]);
+        return Ok(keys.map(|key| protocol_of(key).to_owned()).collect::<BTreeSet<_>>().into_iter().collect());
+    }
+    let protocols: BTreeSet<&str> = stored.collect();
+    if protocols.len() < 2 {
+        return Ok(Vec::new());
+    }
+    let (store, protocols) = (store.display(), listed(protocols.into_iter()));
+    let text = format!("store {store} has several feeds, and no ring selects one: give one as the stream: {protocols}");
+    Err(absent.map_or_else(|| refused(text), HistoryError::Ring))
+}
+
+/// Refuses a position if none of the ring's streams has the protocol of its `key`.
+pub(super) fn check_protocol<'a>(key: &str, named: impl Iterator<Item = &'a str>) -> Result<(), HistoryError> {
+    let named: Vec<&str> = named.collect();
+    if named.is_empty() || named.iter().any(|named| protocol_of(named) == protocol_of(key)) {
+        return Ok(());
+    }
+    Err(foreign_position(key, &format!("the ring has {}", listed(named.into_iter()))))
+}
 
 /// The comparison of the ring with the store.
 #[derive(Default)]
 pub(super) struct Check {
     has_sample: bool,
+    /// The stream of the position that the reader began at, for a ring that gets its first message later.
+    pub resumed_key: Option<String>,
     /// A message of the ring and when it was read, until the comparison is decided.
     open: Option<(Sample, i64)>,
     /// The time of the next comparison, and the result of the last one.
@@ -29,7 +83,7 @@ impl Check {
     }
 }
 
-impl PartsReader {
+impl<H: Host> Reader<H> {
     /// Compares all parts with a sample. Its stream is absent only if no part can have had it.
     fn compare(&mut self, sample: &Sample) -> Result<Fit, StoreError> {
         let (mut is_same, mut is_unknown, mut absent) = (false, !self.store.is_complete, None);
@@ -64,9 +118,11 @@ impl PartsReader {
         let fit = refreshed.and_then(|()| self.compare(&sample));
         let is_live = !self.store.is_closed();
         self.check.is_absent = matches!(fit, Ok(Fit::Absent(_)));
+        // With parts, the comparison also runs in the ring, so it must end.
+        let may_wait = !has_waited || (!self.has_parts() && !self.check.is_absent);
         let result = match fit {
             // The store may grow beyond the time of the sample.
-            Ok(Fit::Unknown | Fit::Absent(_)) if is_live && !has_waited => {
+            Ok(Fit::Unknown | Fit::Absent(_)) if is_live && may_wait => {
                 self.check.next_ns = now_ns + COMPARE_EVERY_NS;
                 Ok(!self.check.is_absent)
             }
@@ -82,7 +138,8 @@ impl PartsReader {
 
     /// Refuses a position of another feed. `named`: the keys in the ring.
     pub(super) fn check_position(&mut self, position: &Position, named: &[String]) -> Result<(), HistoryError> {
-        check_protocol(position, named.iter().map(String::as_str))?;
+        check_protocol(&position.stream, named.iter().map(String::as_str))?;
+        self.check.resumed_key = Some(position.stream.clone());
         let Position { stream: key, sequence, capture_ns, digest, .. } = position.clone();
         let is_in_ring = named.contains(&key);
         let is_after_store = self.stored_times().is_some_and(|(_, latest)| latest < capture_ns);
