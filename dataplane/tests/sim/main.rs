@@ -1,11 +1,12 @@
 //! Seeded simulations: the arbiter and the store under stalls, skew, dead sides, torn and failed writes; the ring and its
-//! mirrors over a bad network; the ledger stream under stalls, cuts, restarts and overrun.
+//! mirrors over a bad network; the ledger stream under stalls, cuts, restarts and overrun; the history reader.
 #[path = "../support/mod.rs"]
 mod support;
 
 mod arbiter;
 mod arbiter_runs;
 mod day;
+mod history;
 mod ledger;
 mod ledger_restart;
 mod ledger_slow;
@@ -16,3 +17,9 @@ mod ring_paths;
 mod ring_world;
 mod store;
 mod trading_day;
+
+/// The seed in `SLUICE_SEED`, or else as many seeds as `SLUICE_SEEDS` or `default` gives.
+fn seeds(default: u64) -> std::ops::Range<u64> {
+    let number = |name| Some(std::env::var(name).ok()?.parse::<u64>().expect("a number"));
+    number("SLUICE_SEED").map_or(0..number("SLUICE_SEEDS").unwrap_or(default), |seed| seed..seed + 1)
+}

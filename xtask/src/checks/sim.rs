@@ -7,7 +7,7 @@ use crate::shell;
 #[derive(clap::Args)]
 pub struct Args {
     /// Run only the simulations with this in their name: `full-day`, `store`, `arbiter`, `trading-day`, `ring`, `ring-wan`, `ring-lapped`,
-    /// `ledger`, `ledger-slow`, `ledger-restart`, `ledger-chain`. Dashes count as underscores.
+    /// `ledger`, `ledger-slow`, `ledger-restart`, `ledger-chain`, `history`. Dashes count as underscores.
     name: Option<String>,
     /// Number of seeds for each simulation. Each one has its own default.
     #[arg(long)]

@@ -155,3 +155,22 @@ fn a_store_or_cursor_of_another_feed_is_refused() {
     other.expect(NO_RING, &["--from", "oldest", "--cursor", &site.cursor], 0, "1..10");
     assert!(expect(&site, NO_RING, &["--cursor", &site.cursor], 2, [""; 4]).contains("the cursor is of another feed"));
 }
+
+#[test]
+fn a_lapped_reader_follows_real_rings_through_restarts_with_other_cores() {
+    let (site, ring, mut got) = (Site::new(), Shm::new("parts"), Got::default());
+    let mut capture = Capture::start(&site, Some(&ring), Cores::One).send_all(1..=200).flush();
+    let mut reader = follow(&site, &ring, Begin::Oldest, Save::OnRequest);
+    for (start, cores) in (1..).zip([Cores::One, Cores::Parts(2), Cores::OneRing(3), Cores::Parts(4), Cores::One]) {
+        got.read(&mut reader, |got| got.all_at(200 * start - 10));
+        capture.stop();
+        capture = Capture::start(&site, Some(&ring), cores).send_all(200 * start + 1..=200 * start + 200).flush();
+        if start == 3 {
+            reader.save().expect("written");
+            drop(reader);
+            reader = follow(&site, &ring, Begin::Oldest, Save::OnRequest);
+        }
+    }
+    got.read(&mut reader, |got| got.all_at(1_200));
+    assert_eq!((got.texts(), got.errors), (vec!["1..1200".to_owned(); CHANNELS], Vec::new()));
+}

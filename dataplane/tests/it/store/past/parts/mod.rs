@@ -3,7 +3,6 @@
 mod commands;
 mod history;
 mod live;
-mod model;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
