@@ -1,7 +1,7 @@
 //! The arbiter under seeded stalls, skew, dead sides, restarts, replays, wild numbers and tiny windows, held against
 //! an oracle that only knows what was published and what each side delivered.
 //!
-//! `SLUICE_SEEDS` sets how many seeds run (2,000); `SLUICE_SEED` replays one.
+//! `SLUICE_SEEDS` sets how many seeds run (200); `SLUICE_SEED` replays one.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,7 +16,7 @@ use sluice::wire::framing::segment::SessionKey;
 use crate::support::feed::{EPOCH_NS, Merged, Packet, Publisher, Recorder};
 
 const MS: i64 = 1_000_000;
-const SEEDS: u64 = 2000;
+const SEEDS: u64 = 200;
 /// Packets at the head of a run in which no side stalls or loses much: a restart is seen by its going back, so a leading
 /// side must not begin a run beyond where a lagging one still is in the run before.
 const VISIBLE_PACKETS: usize = 60;

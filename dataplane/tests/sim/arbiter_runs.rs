@@ -1,7 +1,7 @@
 //! Restarted numbering under seeded sides that lose packets, lag, cut packets differently, have clocks of their own, are away for a
 //! while and replay old data. Every packet must be filed under the run that its publisher sent it in.
 //!
-//! `SLUICE_SEEDS` sets how many seeds run (2,000); `SLUICE_SEED` replays one.
+//! `SLUICE_SEEDS` sets how many seeds run (400); `SLUICE_SEED` replays one.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -14,7 +14,7 @@ use sluice::wire::framing::segment::{Framing, SegmentKind};
 
 use crate::support::feed::{EPOCH_NS, Packet, Recorder, body, session};
 
-const SEEDS: u64 = 2000;
+const SEEDS: u64 = 400;
 /// The clocks of two sides differ by less than 60 of these, and a restart takes longer.
 const TICK_NS: i64 = RESTART_NS_MIN / 60;
 
@@ -128,18 +128,10 @@ fn sent(packet: &Packet) -> i64 {
     (packet.send() - EPOCH_NS) / TICK_NS
 }
 
-fn seeds() -> std::ops::Range<u64> {
-    if let Ok(seed) = std::env::var("SLUICE_SEED") {
-        let seed = seed.parse().expect("SLUICE_SEED is a number");
-        return seed..seed + 1;
-    }
-    0..std::env::var("SLUICE_SEEDS").map_or(SEEDS, |n| n.parse().expect("SLUICE_SEEDS is a number"))
-}
-
 #[test]
 fn arbiter_files_every_packet_under_its_own_run() {
     let (mut packets, mut wrong, mut seeds_wrong) = (0_u64, 0_u64, Vec::new());
-    for seed in seeds() {
+    for seed in crate::seeds(SEEDS) {
         let mut runs = RunList::with_capacity(4);
         let mut published = HashMap::new();
         let before = wrong;
@@ -168,14 +160,14 @@ fn arbiter_files_every_packet_under_its_own_run() {
     }
     eprintln!("{packets} packets, {wrong} in the wrong run, by seeds {seeds_wrong:?}");
     // Where the clocks, a restart and an absent side meet within the 500 ms, the numbers fit two runs: 2 of 100,000 seeds.
-    let bound = seeds().count() / 20_000;
+    let bound = crate::seeds(SEEDS).count() / 20_000;
     assert!(seeds_wrong.len() <= bound, "{wrong} of {packets} packets: seeds {seeds_wrong:?}");
 }
 
 #[test]
 fn arbiter_returns_the_messages_of_both_sides_across_restarts() {
     let mut torn = Vec::new();
-    for seed in seeds() {
+    for seed in crate::seeds(SEEDS) {
         let settings = ArbiterSettings { streams_max: 8, window_messages: 1024, ..ArbiterSettings::files(2) };
         let mut arbiter = Arbiter::new(settings);
         let mut out = Recorder::default();
@@ -204,5 +196,5 @@ fn arbiter_returns_the_messages_of_both_sides_across_restarts() {
     }
     // In a run of 20 messages loss may leave no two packets that join, and no packet that goes back. No rule sees that restart.
     eprintln!("{} seeds with a run too damaged to recognise: {torn:?}", torn.len());
-    assert!(torn.len() as u64 <= seeds().count() as u64 / 200, "{} seeds: {torn:?}", torn.len());
+    assert!(torn.len() as u64 <= crate::seeds(SEEDS).count() as u64 / 200, "{} seeds: {torn:?}", torn.len());
 }

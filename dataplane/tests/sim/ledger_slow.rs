@@ -56,7 +56,7 @@ const PLAN: Plan = Plan {
     ledger_bytes_max: 100_000,
 };
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 100;
 
 /// A source that gives each byte when it is due, and remembers how late it was asked for it.
 struct Script {

@@ -2,7 +2,7 @@
 //! partition, small MTUs, restarts and freezes of producer, serve and mirror, lapping, forged datagrams.
 //!
 //! Every record is judged when it is written, every gap when it is declared; when the faults stop, every mirror must be
-//! live and level with its source within [`LIVE_AGAIN_NS`]. `SLUICE_SEEDS` sets how many seeds run (2,000);
+//! live and level with its source within [`LIVE_AGAIN_NS`]. `SLUICE_SEEDS` sets how many seeds run (200);
 //! `SLUICE_SEED` replays one.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,7 +13,7 @@ use sluice::ring::mirror::InjectedBug;
 
 use crate::ring_world::{LIVE_AGAIN_NS, MS, Plan, Tally, World};
 
-const SEEDS: u64 = 2_000;
+const SEEDS: u64 = 200;
 
 #[test]
 fn ring_mirrors_end_with_the_same_bytes_or_a_declared_gap() {

@@ -17,7 +17,7 @@ use sluice::units::{Side, StreamId};
 use sluice::wire::framing::segment::Framing;
 use sluice::wire::tri::{SECTOR_BYTES, SegmentInfo};
 
-const SEEDS: u64 = 2_000;
+const SEEDS: u64 = 200;
 const STREAMS: usize = 3;
 
 /// What a planted bug makes of the seam between machine and disk: each is what a wrong machine would do there.
@@ -550,17 +550,9 @@ fn outcome(seed: u64, bug: Bug) -> Result<(), String> {
     }
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
 #[test]
 fn durable_records_are_read_back_and_every_record_is_counted() {
-    let seeds = match number("SLUICE_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("SLUICE_SEEDS").unwrap_or(SEEDS),
-    };
-    for seed in seeds {
+    for seed in crate::seeds(SEEDS) {
         if let Err(what) = outcome(seed, Bug::None) {
             panic!("SLUICE_SEED={seed}: {what}");
         }

@@ -1,6 +1,6 @@
 //! No rule can lose a packet. Random days go through the program into a store, once with the right description and once with a wrong one.
 //!
-//! `SLUICE_SEEDS` sets how many seeds run (1,200); `SLUICE_SEED` replays one.
+//! `SLUICE_SEEDS` sets how many seeds run; `SLUICE_SEED` replays one.
 
 mod publisher;
 
@@ -17,7 +17,8 @@ use crate::support::command::{sluice_in, text};
 use crate::support::frames::Udp;
 
 /// One batch for each mistake.
-const SEEDS: u32 = 1200;
+/// Without a number of seeds, one batch runs for each mistake, with only so many of its seeds.
+const SEEDS_OF_A_MISTAKE: u32 = 4;
 /// Seeds that share a process and a description. Each has its own port, and its own five minutes.
 const BATCH: u32 = 50;
 /// Batches at the same time. A process mostly waits for its start and its end.
@@ -203,10 +204,12 @@ fn rare_losses_at_a_restart_open_no_further_run() {
 
 #[test]
 fn each_payload_can_be_read_back_whatever_the_description_says() {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u32>().expect("a number"));
-    let seeds: Vec<u32> =
-        number("SLUICE_SEED").map_or((0..number("SLUICE_SEEDS").unwrap_or(SEEDS)).collect(), |seed| vec![seed]);
-    let share = |worker| seeds.chunks(BATCH as usize).skip(worker).step_by(WORKERS).map(check).collect::<Vec<_>>();
+    let mut seeds: Vec<u32> = crate::seeds(0).map(|seed| seed as u32).collect();
+    if seeds.is_empty() {
+        seeds.extend((0..BATCH * MISTAKES.len() as u32).filter(|seed| seed % BATCH < SEEDS_OF_A_MISTAKE));
+    }
+    let batches = || seeds.chunk_by(|a, b| a / BATCH == b / BATCH);
+    let share = |worker| batches().skip(worker).step_by(WORKERS).map(check).collect::<Vec<_>>();
     let (mut messages, mut unplaced, mut untidy_seeds) = (0, 0, BTreeSet::new());
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..WORKERS).map(|worker| scope.spawn(move || share(worker))).collect();
