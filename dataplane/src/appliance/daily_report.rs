@@ -20,6 +20,7 @@ use crate::capture::status::CaptureStatus;
 use crate::config::Config;
 use crate::metrics::process::ProcessMetrics;
 use crate::metrics::table::{Metric, Sample, Source};
+use crate::sys::durable::{AtomicFile, Durability};
 use crate::sys::{clock, file};
 
 /// How often the thread checks the date, and the first message of each feed.
@@ -320,16 +321,12 @@ impl Shelf {
 
 /// Replaces a file by `bytes`. After a power cut, the file is either the old one or the new one.
 fn replace(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    let directory = path.parent().unwrap_or(Path::new("."));
     let mut name = std::ffi::OsString::from(".");
     name.push(path.file_name().unwrap_or_default());
     name.push(".new");
-    let new = directory.join(name);
-    let mut file = std::fs::File::create(&new)?;
-    std::io::Write::write_all(&mut file, bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&new, path)?;
-    file::sync_directory(directory)
+    let mut new = AtomicFile::create(&path.with_file_name(name))?;
+    std::io::Write::write_all(new.file(), bytes)?;
+    new.commit(path, Durability::DataAndName).map(drop)
 }
 
 impl Source for ReportSource {

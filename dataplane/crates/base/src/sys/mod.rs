@@ -8,6 +8,8 @@
 #[doc(hidden)]
 pub mod bpf;
 pub mod clock;
+#[doc(hidden)]
+pub mod durable;
 #[cfg(feature = "runtime")]
 pub mod file;
 #[cfg(feature = "ring")]

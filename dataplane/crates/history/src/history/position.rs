@@ -1,13 +1,14 @@
 //! The position of a reader in a feed, stored in a file.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::store::parts::PARTS_MAX;
+use crate::sys::durable::{self, Durability};
 
 /// Largest file: 5,120 streams with keys of 256 bytes.
 const FILE_BYTES_MAX: u64 = 2 << 20;
@@ -176,12 +177,9 @@ impl Position {
     /// # Errors
     /// The file cannot be written.
     pub fn write(&self, path: &Path) -> io::Result<()> {
-        let mut name = path.as_os_str().to_os_string();
-        name.push(".partial");
-        let partial = PathBuf::from(name);
-        let mut file = File::create(&partial)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
-        file.sync_data()?;
-        fs::rename(&partial, path)
+        // A reader can save after each record, so only the first write syncs the directory.
+        // An earlier position only repeats records. Without the file, the next reader could miss some.
+        let durability = if path.exists() { Durability::Data } else { Durability::DataAndName };
+        durable::write(path, ".partial", &serde_json::to_vec(self)?, durability)
     }
 }

@@ -3,8 +3,6 @@
 //!
 //! May use: `sys`, `values`, `units`. Never does: replace a file that sluice did not write.
 
-#[cfg(feature = "ledger")]
-pub mod durable;
 #[cfg(feature = "capture")]
 #[doc(hidden)]
 pub mod ending;

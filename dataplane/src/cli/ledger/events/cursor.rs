@@ -1,14 +1,14 @@
 //! The file of `--cursor`: one JSON object that is replaced as a whole. docs/operating/stellar.md has its form.
 
 use std::fs::{File, TryLockError};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use super::output::FilePlace;
 use crate::cli::Failure;
-use crate::disk::durable::create_durable;
+use crate::sys::durable::{self, Durability};
 use crate::sys::file::read_small;
 
 const VERSION: u32 = 1;
@@ -58,7 +58,8 @@ impl CursorFile {
 
     pub(super) fn write(&self, cursor: &Cursor) -> Result<(), Failure> {
         let line = serde_json::to_string(cursor).map_err(io::Error::from).map(|json| json + "\n");
-        let written = line.and_then(|line| create_durable(&self.path, |file| file.write_all(line.as_bytes())));
+        let written =
+            line.and_then(|line| durable::write(&self.path, ".tmp", line.as_bytes(), Durability::DataAndName));
         written.map(drop).map_err(|error| failed(&self.path, &error))
     }
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::LakeError;
 use crate::disk::location::{Location, locked};
 use crate::store::StoreError;
+use crate::sys::durable::Durability;
 use crate::sys::file;
 
 pub(super) struct Spool {
@@ -77,9 +78,9 @@ impl Spooled {
         fs::create_dir_all(folder)?;
         // Spark and Trino read each file whose name does not begin with a dot.
         let unfinished = folder.join(format!(".{}.partial", name.display()));
-        let mut file = locked(&unfinished)?;
-        let written = file.set_len(0).and_then(|()| self.copy_to(&mut file)).and_then(|()| file.sync_data());
-        written.and_then(|()| fs::rename(&unfinished, path)).inspect_err(|_| drop(fs::remove_file(&unfinished)))
+        let mut new = locked(&unfinished)?;
+        self.copy_to(new.file())?;
+        new.commit(path, Durability::Data).map(drop)
     }
 }
 

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::directory::segment_name;
 use super::frames::ReadResult;
 use super::writer::{DiskError, DiskOperation};
-use crate::disk::durable::create_durable;
 use crate::disk::threads::DiskThreads;
+use crate::sys::durable::{self, AtomicFile, Durability};
 
 /// One reads while the other waits for a sync.
 const THREADS: usize = 2;
@@ -83,11 +83,21 @@ impl Disk {
     }
 }
 
+/// Creates a segment with its header. On a full disk the writer tries again and again, with the same temporary file.
+fn create_segment(path: &Path, header: &[u8]) -> io::Result<File> {
+    let temporary = durable::with_suffix(path, ".tmp");
+    let file = File::options().read(true).write(true).create(true).truncate(true).open(&temporary)?;
+    let mut new = AtomicFile::adopt(file, &temporary);
+    new.keep_on_error();
+    new.file().write_all(header)?;
+    new.commit(path, Durability::DataAndName)
+}
+
 /// Does an operation on the segment at `path`. Returns the file that it created.
 fn perform(op: &DiskOperation, path: &Path, file: Option<&File>) -> io::Result<Option<File>> {
     let open = || file.ok_or(io::Error::from_raw_os_error(libc::EBADF));
     match op {
-        DiskOperation::Create { header, .. } => return create_durable(path, |file| file.write_all(header)).map(Some),
+        DiskOperation::Create { header, .. } => return create_segment(path, header).map(Some),
         DiskOperation::Write { offset, head, frames, .. } => {
             let (file, mut at) = (open()?, *offset);
             for bytes in std::iter::once(head.as_slice()).chain(frames.iter().map(|frame| frame.frame())) {

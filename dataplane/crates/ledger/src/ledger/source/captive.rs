@@ -2,9 +2,9 @@
 //! them.
 
 use std::ffi::OsString;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::Write;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
@@ -13,6 +13,7 @@ use super::pipe::{PipeSource, SourceCommand, cpus};
 use super::program_watch::ProgramWatch;
 use super::{Source, SourceError, described};
 use crate::config::LedgerServe;
+use crate::sys::durable::{AtomicFile, Durability};
 
 /// The default name of core's program.
 #[doc(hidden)]
@@ -297,11 +298,10 @@ fn mark_first_start(storage: &Path, path: &Path, config: &str) -> std::io::Resul
 
 fn write_config(path: &Path, config: &str) -> std::io::Result<()> {
     // It may hold a secret seed.
-    let unfinished = path.with_extension("cfg.tmp");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
-    file.write_all(b"# Written by sluice from core_config. Change that file, not this one.\n")?;
-    file.write_all(config.as_bytes())?;
-    fs::rename(&unfinished, path)
+    let mut new = AtomicFile::create_with_mode(&path.with_extension("cfg.tmp"), 0o600)?;
+    new.file().write_all(b"# Written by sluice from core_config. Change that file, not this one.\n")?;
+    new.file().write_all(config.as_bytes())?;
+    new.commit(path, Durability::None).map(drop)
 }
 
 // The name of earlier releases.

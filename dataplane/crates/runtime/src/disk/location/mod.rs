@@ -17,6 +17,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use crate::sys::durable::{self, AtomicFile, Durability};
+
 /// Depth of the search for objects in a directory: partitions, and their objects.
 const DEPTH: usize = 2;
 /// Files are copied in parts of this size. S3 takes 10,000 of at least 5 MiB.
@@ -399,77 +401,53 @@ fn entries(directory: &Path) -> io::Result<(Vec<String>, Vec<String>)> {
 fn put(path: &Path, bytes: &[u8], force: bool, replace: bool) -> io::Result<bool> {
     let directory = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     fs::create_dir_all(directory)?;
-    let mut unfinished = path.as_os_str().to_owned();
-    unfinished.push(".tmp");
-    if !force && !is_begun(Path::new(&unfinished), bytes)? {
-        let what = format!(
-            "{} belongs to another program: remove it, or replace it with --force",
-            Path::new(&unfinished).display()
-        );
+    let unfinished = durable::with_suffix(path, ".tmp");
+    if !force && !is_begun(&unfinished, bytes)? {
+        let what =
+            format!("{} belongs to another program: remove it, or replace it with --force", unfinished.display());
         return Err(io::Error::new(io::ErrorKind::AlreadyExists, what));
     }
-    let mut file = locked(Path::new(&unfinished))?;
+    let mut new = locked(&unfinished)?;
     if !replace && path.try_exists()? {
-        return fs::remove_file(&unfinished).map(|()| false);
+        return Ok(false);
     }
-    let written = file.set_len(0).and_then(|()| file.write_all(bytes)).and_then(|()| file.sync_data());
-    let written = written.and_then(|()| fs::rename(&unfinished, path));
-    if written.is_err() {
-        // To free its space on a full disk.
-        let _ = fs::remove_file(&unfinished);
-    }
-    written.map(|()| true)
+    new.file().write_all(bytes)?;
+    new.commit(path, Durability::Data).map(|_| true)
 }
 
-/// Opens or creates an unfinished file, and waits until no other export writes it.
+/// Opens or creates an unfinished file, waits until no other export writes it, and empties it.
 #[doc(hidden)]
-pub fn locked(path: &Path) -> io::Result<File> {
-    loop {
+pub fn locked(path: &Path) -> io::Result<AtomicFile> {
+    let file = loop {
         let file = File::options().write(true).create(true).truncate(false).open(path)?;
         // Some file systems have no locks. One export at a time is safe there too.
         if file.lock().is_err() {
-            return Ok(file);
+            break file;
         }
         // The other export has renamed or deleted the file that it had locked.
         match fs::metadata(path) {
-            Ok(named) if named.ino() == file.metadata()?.ino() => return Ok(file),
+            Ok(named) if named.ino() == file.metadata()?.ino() => break file,
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-    }
+    };
+    let mut new = AtomicFile::adopt(file, path);
+    new.file().set_len(0)?;
+    Ok(new)
 }
 
 /// Copies a file in parts. Between them `is_over` can stop it.
 fn copy(mut from: File, to: &Path, is_over: &dyn Fn() -> bool) -> io::Result<()> {
     let directory = to.parent().ok_or(io::ErrorKind::InvalidInput)?;
     fs::create_dir_all(directory)?;
-    let mut unfinished = to.as_os_str().to_owned();
-    unfinished.push(".tmp");
-    let copied = File::create(&unfinished).and_then(|mut file| {
-        while io::copy(&mut (&mut from).take(PART_BYTES as u64), &mut file)? > 0 {
-            if is_over() {
-                return Err(io::Error::new(io::ErrorKind::Interrupted, GIVEN_UP));
-            }
+    let mut new = AtomicFile::create(&durable::with_suffix(to, ".tmp"))?;
+    while io::copy(&mut (&mut from).take(PART_BYTES as u64), new.file())? > 0 {
+        if is_over() {
+            return Err(io::Error::new(io::ErrorKind::Interrupted, GIVEN_UP));
         }
-        file.sync_data()?;
-        fs::rename(&unfinished, to)?;
-        // The caller may delete its file now, so the name must be durable. Some file systems cannot sync a directory.
-        match File::open(directory).and_then(|directory| directory.sync_all()) {
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    io::ErrorKind::InvalidInput | io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported
-                ) =>
-            {
-                Ok(())
-            }
-            synced => synced,
-        }
-    });
-    if copied.is_err() {
-        let _ = fs::remove_file(&unfinished);
     }
-    copied
+    // The caller may delete its file now, so the name must be durable.
+    new.commit(to, Durability::DataAndName).map(drop)
 }
 
 /// Whether two paths name the same file or directory.

@@ -2,9 +2,9 @@
 //!
 //! May use: `store`, `feed`, `wire`, `output`. Never does: keep a file that is not complete.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::disk::output::Packing;
 use crate::store::query::{FoundRecord, QueryResult, Select};
@@ -12,6 +12,7 @@ use crate::store::reader::Reader;
 use crate::store::segments::scan::Damage;
 use crate::store::streams::groups::{self, SideGroups};
 use crate::store::{StoreError, StreamInfo, parse_key};
+use crate::sys::durable::{self, AtomicFile, Durability};
 use crate::units::SIDES_MAX;
 use crate::wire::tri::{NO_TIME, RecordHeader, RecordKind};
 
@@ -94,30 +95,18 @@ pub fn export(
     if out.exists() {
         return Err(StoreError::Exists(out.into()));
     }
-    let partial = partial(out);
-    let file = File::create(&partial).map_err(|source| StoreError::io("create", &partial, source))?;
-    let result = file.try_clone().map_err(|source| StoreError::io("open", &partial, source)).and_then(|sync| {
-        let writer = Box::new(BufWriter::with_capacity(1 << 20, file));
-        let exported = write_to(reader, select, format, writer, &partial, &mut progress)?;
-        sync.sync_data().map_err(|source| StoreError::io("sync", &partial, source))?;
-        Ok(exported)
-    });
-    let mut exported = match result {
-        Ok(exported) => exported,
-        Err(error) => {
-            let _ = fs::remove_file(&partial);
-            return Err(error);
-        }
-    };
+    let partial = durable::with_suffix(out, ".partial");
+    let failed = |action, source| StoreError::io(action, &partial, source);
+    let mut new = AtomicFile::create(&partial).map_err(|source| failed("create", source))?;
+    let file = new.file().try_clone().map_err(|source| failed("open", source))?;
+    let writer = Box::new(BufWriter::with_capacity(1 << 20, file));
+    let mut exported = write_to(reader, select, format, writer, &partial, &mut progress)?;
+    // Some file systems report only here that they are full, so the sync comes before the check.
+    new.file().sync_data().map_err(|source| failed("sync", source))?;
+    new.keep_on_error();
     exported.read_back(format, &partial, Packing::None)?;
-    fs::rename(&partial, out).map_err(|source| StoreError::io("rename", &partial, source))?;
+    new.commit(out, Durability::None).map_err(|source| failed("rename", source))?;
     Ok(exported)
-}
-
-fn partial(out: &Path) -> PathBuf {
-    let mut name = out.as_os_str().to_os_string();
-    name.push(".partial");
-    name.into()
 }
 
 /// Writes the selected records to `writer`. Errors name `path`. Calls `progress` with the number of records written. Check the result

@@ -1,10 +1,11 @@
 //! Writes the record of deliveries. Each delivery appends one line; the files are written again when they have doubled.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use crate::store::retention::delivered::{self, Entry, Head, LIST_NAME, Label, RECORD_NAME, VERSION};
+use crate::sys::durable::{self, Durability};
 use crate::sys::file;
 
 /// Most destinations that the record keeps although they are not in use. One that returns gets only its missing segments.
@@ -114,11 +115,7 @@ impl Journal {
     }
 
     fn replace(&self, name: &str, text: &str) -> io::Result<()> {
-        let unfinished = self.directory.join(format!("{name}.partial"));
-        let written = File::create(&unfinished)
-            .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file::sync_data(&file)))
-            .and_then(|()| fs::rename(&unfinished, self.directory.join(name)));
-        written.inspect_err(|_| drop(fs::remove_file(&unfinished)))
+        durable::write(&self.directory.join(name), ".partial", text.as_bytes(), Durability::Data)
     }
 }
 

@@ -3,8 +3,7 @@
 //! A start with other `cores` leaves parts without a writer. They still get repair, deliveries and retention.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::Write;
+use std::fs;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
@@ -19,6 +18,7 @@ use crate::store::segments::file_list;
 use crate::store::status::StoreView;
 use crate::store::store_worker::StoreWorker;
 use crate::store::{StoreError, parts_of};
+use crate::sys::durable::{self, Durability};
 use crate::sys::file;
 
 /// The writer of a store or of a part, and the runs of each of its feeds that continues them.
@@ -83,20 +83,13 @@ pub fn open_store(
 
 /// Writes the number of parts, unless the file has a higher one. With it, readers see that the last part is missing.
 fn note_count(store: &Path, parts: usize) -> Result<(), StoreError> {
-    let (path, unfinished) = (store.join(COUNT_NAME), store.join(format!("{COUNT_NAME}.partial")));
+    let path = store.join(COUNT_NAME);
     let noted = file::read_small(&path, 32).ok().and_then(|text| str::from_utf8(&text).ok()?.trim().parse().ok());
     if noted.is_some_and(|noted: usize| noted >= parts) {
         return Ok(());
     }
-    let write = || {
-        // An old file of a killed process can belong to another user.
-        let _ = fs::remove_file(&unfinished);
-        let mut file = File::create_new(&unfinished)?;
-        writeln!(file, "{parts}")?;
-        file.sync_data()?;
-        // The directories of the parts must be durable before the number is.
-        file::sync_directory(store)?;
-        fs::rename(&unfinished, &path)
-    };
-    write().map_err(|source| StoreError::io("write", &path, source))
+    // The directories of the parts must be durable before the number is.
+    file::sync_directory(store)
+        .and_then(|()| durable::write(&path, ".partial", format!("{parts}\n").as_bytes(), Durability::Data))
+        .map_err(|source| StoreError::io("write", &path, source))
 }

@@ -5,7 +5,7 @@
 //! format.
 
 use std::collections::{HashMap, HashSet};
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::store::segments::file_list::{SegmentFile, read_metadata};
 use crate::store::segments::scan::{read_footer, read_info};
 use crate::store::segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
+use crate::sys::durable::{self, AtomicFile, Durability};
 use crate::sys::file;
 use crate::wire::tri::{KEY_BYTES_MAX, SegmentInfo, StampSource};
 
@@ -311,25 +312,15 @@ impl IndexWriter {
 
 /// Makes the index again, with the entries that `entries` writes. Returns the file and its length.
 fn replace(directory: &Path, entries: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<(File, u64)> {
-    let unfinished = directory.join(format!("{INDEX_NAME}{UNFINISHED_SUFFIX}"));
-    // An old file of a killed process can belong to another user.
-    let _ = fs::remove_file(&unfinished);
-    let file = File::options().read(true).write(true).create_new(true).open(&unfinished)?;
+    let path = directory.join(INDEX_NAME);
+    let mut new = AtomicFile::create(&durable::with_suffix(&path, UNFINISHED_SUFFIX))?;
+    let mut out = BufWriter::new(new.file());
+    out.write_all(&MAGIC)?;
+    out.write_all(&u64::from(VERSION).to_le_bytes())?;
+    entries(&mut out)?;
+    let length = out.into_inner()?.metadata()?.len();
     // No sync is needed: after a power failure the checksums show which entries are complete.
-    let write = || {
-        let mut out = BufWriter::new(&file);
-        out.write_all(&MAGIC)?;
-        out.write_all(&u64::from(VERSION).to_le_bytes())?;
-        entries(&mut out)?;
-        out.flush()?;
-        let length = file.metadata()?.len();
-        fs::rename(&unfinished, directory.join(INDEX_NAME)).map(|()| length)
-    };
-    let made = write();
-    if made.is_err() {
-        let _ = fs::remove_file(&unfinished);
-    }
-    made.map(|length| (file, length))
+    Ok((new.commit(&path, Durability::None)?, length))
 }
 
 #[cfg(test)]

@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
 use crate::store::{QueryResult, Reader, RecordKind, Select, StoreError, StreamTotals};
+use crate::sys::durable::{self, Durability};
 use crate::sys::file;
 use crate::units::{SIDES_MAX, Side};
 use crate::wire::tri::RangeClass;
@@ -171,11 +171,5 @@ pub(in crate::store) fn keep_open(directory: &Path, segment: &Path) -> Result<()
 
 fn write_file(path: &Path, lines: &[(String, SideGroups)]) -> io::Result<()> {
     let text = lines.iter().fold(String::new(), |text, (key, groups)| text + &format!("{key}\t{groups}\n"));
-    let unfinished = path.with_extension("groups.partial");
-    // An old file of a killed process can belong to another user.
-    let _ = fs::remove_file(&unfinished);
-    let mut file = File::create_new(&unfinished)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_data()?;
-    fs::rename(&unfinished, path)
+    durable::write(path, ".partial", text.as_bytes(), Durability::Data)
 }

@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use crate::sys::durable::{AtomicFile, Durability};
 use crate::wire::ledger::{LEDGER_BYTES_MAX, SEQUENCE_MAX};
 
 /// Why the ledgers of a directory cannot be read.
@@ -150,9 +151,9 @@ impl DumpWriter {
     pub fn put(&self, sequence: u32, ledger: &[u8]) -> Result<(), DumpError> {
         let path = self.directory.join(file_name(sequence));
         let unfinished = path.with_extension("xdr.tmp");
-        let mut file = File::create(&unfinished).map_err(at(&unfinished))?;
-        file.write_all(ledger).and_then(|()| file.sync_data()).map_err(at(&unfinished))?;
-        fs::rename(&unfinished, &path).map_err(at(&path))
+        let mut new = AtomicFile::create(&unfinished).map_err(at(&unfinished))?;
+        new.file().write_all(ledger).map_err(at(&unfinished))?;
+        new.commit(&path, Durability::Data).map(drop).map_err(at(&path))
     }
 
     /// Makes the names of the written files durable.

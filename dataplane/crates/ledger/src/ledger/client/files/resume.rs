@@ -3,7 +3,7 @@
 //! The headers of real ledgers show their history. Generated ledgers must be of the same run, which a file in the directory names.
 
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use super::DumpError;
@@ -11,6 +11,7 @@ use crate::ledger::client::files;
 use crate::ledger::client::query::Range;
 use crate::ledger::meta_stream::PREFIX_BYTES;
 use crate::ledger::meta_stream::chain::Link;
+use crate::sys::durable::{self, Durability};
 
 /// The file that names the run. It has one line, which is empty if the server names no run.
 pub const RUN_FILE: &str = ".sluice-run";
@@ -153,12 +154,8 @@ impl Resume {
             return Ok(());
         }
         let path = self.directory.join(RUN_FILE);
-        let unfinished = self.directory.join(format!("{RUN_FILE}.tmp"));
-        let written = fs::File::create(&unfinished).and_then(|mut file| {
-            writeln!(file, "{}", run.unwrap_or(""))?;
-            file.sync_data()?;
-            fs::rename(&unfinished, &path)
-        });
+        let line = format!("{}\n", run.unwrap_or(""));
+        let written = durable::write(&path, ".tmp", line.as_bytes(), Durability::Data);
         written.map_err(|source| DumpError::Io { path, source })?;
         self.run = Some(run.map(String::from));
         Ok(())
