@@ -11,10 +11,10 @@ use crate::disk::location::{Location, LocationError};
 use crate::ledger::archive::Reader;
 use crate::ledger::client::files;
 use crate::ledger::meta_stream::chain::Link;
+use crate::ledger::ranges::Ranges;
 use crate::ledger::transfer::import::{self, ImportError};
 use crate::ledger::transfer::listing::{self, Listing};
 use crate::ledger::transfer::names;
-use crate::ledger::transfer::ranges::Ranges;
 use crate::units::counted;
 use crate::values;
 use crate::wire::ledger::SEQUENCE_MAX;
@@ -118,7 +118,7 @@ fn read(args: &Args, range: (u32, u32)) -> Result<Found, Failure> {
 fn of_data_directory(directory: &Path, verified: Option<(u32, u32)>) -> Result<Found, Failure> {
     let mut reader = Reader::open(directory).map_err(|error| Failure::host(error.to_string()))?;
     let unreadable = reader.unreadable().iter().map(|bad| (bad.path.display().to_string(), bad.what.clone()));
-    let (mut faults, stored): (Vec<_>, _) = (unreadable.collect(), Ranges::stored(&reader));
+    let (mut faults, stored): (Vec<_>, _) = (unreadable.collect(), reader.ranges().clone());
     let wanted = verified.map(|(first, last)| stored.within(first, last)).unwrap_or_default();
     let (bar, mut damaged, mut before) = (progress_bar(wanted.count()), Ranges::default(), None);
     for sequence in wanted.sequences() {

@@ -14,12 +14,12 @@ use crate::ledger::archive::writer::WriterSettings;
 use crate::ledger::archive::{
     ArchiveError, ArchiveSettings, IMPORTED, Opened, Reader, RecordError, Recorder, Unwritten, directory_of,
 };
+use crate::ledger::ranges::Ranges;
 use crate::ledger::source::network_of;
 use crate::ledger::transfer::galexie;
 use crate::ledger::transfer::import;
 use crate::ledger::transfer::import::{ImportError, ImportSettings, Imported, UnreadRest};
 use crate::ledger::transfer::names;
-use crate::ledger::transfer::ranges::Ranges;
 use crate::values;
 
 /// Arguments of `sluice ledger import`.
@@ -108,7 +108,7 @@ pub fn run(args: Args) -> Outcome {
     let taken = imported;
     let imported = without(taken, unwritten);
     let reader = Reader::open(&directory_of(&args.data_dir)).map_err(|error| Failure::host(error.to_string()))?;
-    let (bounds, stored) = (reader.bounds(), Ranges::stored(&reader));
+    let (bounds, stored) = (reader.bounds(), reader.ranges().clone());
     drop(reader);
     // If nothing was imported, the error is enough.
     if args.json || imported.ledgers > 0 || (result.is_ok() && written.is_ok()) {
@@ -233,7 +233,7 @@ fn warn(opened: &Opened) {
 }
 
 fn print(args: &Args, imported: &Imported, (oldest, latest): (u32, u32), stored: &Ranges) {
-    let gaps = stored.gaps();
+    let gaps: Ranges = stored.gaps().collect();
     if args.json {
         println!(
             "{}",

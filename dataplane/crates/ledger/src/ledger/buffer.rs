@@ -115,7 +115,7 @@ impl LedgerBuffer {
         let ranges: Ranges = stored.iter().map(|stored| stored.sequence).collect();
         LedgerBuffer {
             kept: stored.iter().map(|&stored| (stored.sequence, LedgerLocation::Stored(stored))).collect(),
-            is_real: ranges.all().len() > 1,
+            is_real: ranges.gaps().count() > 0,
             ranges,
             ..LedgerBuffer::default()
         }
@@ -123,7 +123,7 @@ impl LedgerBuffer {
 
     /// The oldest and the latest completed ledger; 0 and 0 without one. Real ledgers may have gaps between the two.
     pub fn bounds(&self) -> (u32, u32) {
-        self.ranges.bounds()
+        self.ranges.bounds().unwrap_or_default()
     }
 
     /// The completed ledgers.
@@ -228,7 +228,7 @@ impl LedgerBuffer {
         self.remove(sequence);
         self.memory_bytes += held_bytes(&replay);
         self.kept.insert(sequence, LedgerLocation::Memory(replay));
-        self.ranges.insert(sequence);
+        self.ranges.insert(sequence, sequence);
     }
 
     /// Takes one ledger out, which may leave a gap.
@@ -252,7 +252,7 @@ impl LedgerBuffer {
         // A real ledger that was dropped during its write leaves no gap.
         let is_inside = self.is_real && !self.kept.is_empty() && stored.sequence > self.bounds().0;
         if is_inside || self.kept.contains_key(&stored.sequence) {
-            self.ranges.insert(stored.sequence);
+            self.ranges.insert(stored.sequence, stored.sequence);
             if let Some(LedgerLocation::Memory(replay)) =
                 self.kept.insert(stored.sequence, LedgerLocation::Stored(stored))
             {

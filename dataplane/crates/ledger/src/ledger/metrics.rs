@@ -9,7 +9,7 @@ use super::counters::upstream::UpstreamCounter;
 pub use super::counters::*;
 #[doc(hidden)]
 pub use super::counters::{FanoutMetricsWriter as FanoutBooks, fanout_metrics as fanout_books};
-use super::ranges::RangesText;
+use super::ranges::Ranges;
 use crate::metrics::counter::CounterReader;
 use crate::metrics::counter_table::{self, add_json, samples, to_json};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
@@ -151,7 +151,7 @@ impl Source for LedgerStatus {
         out.push(sign(HealthReason::LedgerLosing, SignRule::Grows(lost), what));
         let gaps = self.gaps();
         if !gaps.is_empty() {
-            let what = format!("{} between the stored ledgers", RangesText(&gaps).as_missing());
+            let what = format!("{} between the stored ledgers", Ranges::from_iter(gaps).as_missing());
             out.push(sign(HealthReason::LedgerGap, SignRule::Holds, &what));
         }
         let new_gaps = SignRule::Grows(self.fanout.history.get().map_or(0, |history| history.new_gaps()));

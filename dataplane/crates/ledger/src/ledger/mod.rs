@@ -32,7 +32,8 @@ pub mod pool;
 #[cfg(feature = "ledger")]
 pub mod preflight;
 #[cfg(feature = "ledger")]
-mod ranges;
+#[doc(hidden)]
+pub mod ranges;
 #[cfg(feature = "ledger")]
 pub mod reload;
 #[cfg(feature = "ledger")]

@@ -22,7 +22,7 @@ use super::encode::message::Encoded;
 use super::encode::policy::Policy;
 use super::metrics::{FanoutCounter, FanoutView, LedgerStatus, fanout_metrics};
 use super::pool::Pool;
-use super::ranges::RangesText;
+use super::ranges::Ranges;
 use super::reload::Reload;
 use super::server::fanout_worker::{
     ConnectionSettings, FanoutParts, FanoutSettings, FanoutWorker, SubscriberLimits, TokenCheck,
@@ -205,7 +205,7 @@ fn continuing(serve: &LedgerServe) -> LedgerServe {
 pub(super) fn gap_before_start(serve: &LedgerServe, latest: u32) -> Option<String> {
     let start = first_ledger(serve);
     (start.saturating_sub(1) > latest).then(|| {
-        let missing = RangesText(&[(latest + 1, start - 1)]).to_string();
+        let missing = Ranges::from_iter([(latest + 1, start - 1)]).to_string();
         let next = latest + 1;
         format!(
             "is {start}, but the latest stored ledger is {latest}: ledgers {missing} will be missing, as a gap; set it to {next} to continue without one"

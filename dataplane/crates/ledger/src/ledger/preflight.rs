@@ -11,7 +11,7 @@ use super::client::socket::tls::ClientTls;
 use super::client::token;
 use super::client::url::Url;
 use super::plan;
-use super::ranges::RangesText;
+use super::ranges::Ranges;
 use super::reload::{Reload, ReloadError};
 use super::source::captive::{self, CaptiveSettings};
 use super::source::file;
@@ -116,8 +116,8 @@ fn finding(field: &str, what: String) -> Finding {
 fn warn_gaps(serve: &LedgerServe) -> Vec<Finding> {
     let reader = archive::Reader::open(&serve.segments_dir()).ok().filter(|_| !serve.reset);
     let Some((latest, reader)) = reader.and_then(|reader| Some((reader.latest()?, reader))) else { return Vec::new() };
-    let gaps: Vec<(u32, u32)> = reader.ranges().gaps().collect();
-    let stored = format!("has a gap: {}; \"sluice ledger import\" can fill it", RangesText(&gaps).as_missing());
+    let gaps: Ranges = reader.ranges().gaps().collect();
+    let stored = format!("has a gap: {}; \"sluice ledger import\" can fill it", gaps.as_missing());
     let stored = (!gaps.is_empty()).then(|| finding("data_dir", stored));
     let coming = plan::gap_before_start(serve, latest.sequence).map(|what| finding("start_ledger", what));
     stored.into_iter().chain(coming).collect()

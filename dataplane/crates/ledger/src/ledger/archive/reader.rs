@@ -101,7 +101,8 @@ impl Reader {
     }
 
     /// All ledgers. [`Reader::record`] and [`Reader::read`] take any of them.
-    pub(crate) fn ranges(&self) -> &Ranges {
+    #[doc(hidden)]
+    pub fn ranges(&self) -> &Ranges {
         &self.ranges
     }
 

@@ -11,7 +11,7 @@ use crate::ledger::archive::history::History;
 use crate::ledger::archive::{DirectoryError, ReadError, Reader, Watch};
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::meta_stream::header::{self, HASH_BYTES};
-use crate::ledger::transfer::ranges::Ranges;
+use crate::ledger::ranges::Ranges;
 use crate::sys::clock;
 
 /// After a look at the directory, the next one waits this many times as long as it took.
@@ -66,7 +66,7 @@ pub(super) struct View {
 
 impl View {
     pub(super) fn has(&self, sequence: u32) -> bool {
-        !self.ranges.within(sequence, sequence).is_empty()
+        self.ranges.contains(sequence)
     }
 }
 
@@ -145,8 +145,8 @@ impl State {
     }
 
     fn ranges(&self, history: &History) -> Ranges {
-        let on_disk = Ranges::stored(&self.reader);
-        let streamed: Ranges = history.ranges().all().iter().copied().collect();
+        let on_disk = self.reader.ranges();
+        let streamed = history.ranges();
         let damaged: Ranges = self.damaged.keys().map(|&sequence| (sequence, sequence)).collect();
         on_disk.minus(&on_disk.minus(&streamed)).minus(&damaged)
     }

@@ -7,7 +7,7 @@ use crate::ledger::archive::stock::link_in;
 use crate::ledger::buffer::{LedgerBuffer, Replay};
 use crate::ledger::encode::message::Encoded;
 use crate::ledger::meta_stream::chain::{Hex, Link};
-use crate::ledger::ranges::{Ranges, RangesText};
+use crate::ledger::ranges::Ranges;
 use crate::wire::ledger::{Begin, End};
 
 /// See the module's description.
@@ -144,7 +144,7 @@ impl Intake {
             return;
         }
         for (first, last) in ranges.gaps_since(&self.shown) {
-            let missing = RangesText(&[(first, last)]).as_missing();
+            let missing = Ranges::from_iter([(first, last)]).as_missing();
             crate::log::warn!(first, last, "gap: {missing}; the ledgers before and after the gap are served");
         }
         let is_filled = |(first, last): (u32, u32)| {

@@ -217,7 +217,7 @@ impl StoredLedgers {
 
     fn archive(path: &Path, wanted: Option<u32>) -> Result<StoredLedgers, String> {
         let reader = Reader::open(path).map_err(|error| error.to_string())?;
-        let (first, last) = reader.ranges().bounds();
+        let (first, last) = reader.ranges().bounds().unwrap_or_default();
         if last == 0 {
             return Err(format!("{}: its segments have no complete ledger", path.display()));
         }

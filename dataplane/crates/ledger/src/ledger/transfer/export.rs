@@ -1,11 +1,11 @@
 //! Exports stored ledgers: one file for each, or the layout of a Galexie data lake.
 
 use super::galexie::{Batch, LayoutError, Manifest};
-use super::ranges::Ranges;
 use crate::disk::location::{Location, LocationError};
 use crate::ledger::archive::{ReadError, Reader};
 use crate::ledger::meta_stream::chain::OtherHistory;
 use crate::ledger::meta_stream::passphrase::WrongPassphrase;
+use crate::ledger::ranges::Ranges;
 
 #[cfg(feature = "cli")]
 mod follow;

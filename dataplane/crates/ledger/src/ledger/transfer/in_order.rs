@@ -7,7 +7,6 @@ use std::path::Path;
 use super::galexie::{self, Layout};
 use super::input::{InputError, LedgerFile};
 use super::listing::Listing;
-use super::ranges::Ranges;
 use super::{import, names};
 use crate::disk::location::Location;
 use crate::ledger::archive::{ReadError, Reader};
@@ -123,7 +122,7 @@ impl InOrder {
         ledger.clear();
         match self {
             InOrder::Segments(reader) => {
-                let Some((sequence, _)) = Ranges::stored(reader).within(wanted, u32::MAX).bounds() else {
+                let Some((sequence, _)) = reader.ranges().within(wanted, u32::MAX).bounds() else {
                     return Ok(None);
                 };
                 let read = reader.read(sequence).map_err(|error| match error {

@@ -2,11 +2,11 @@
 
 use super::at_once;
 use super::galexie::{self, Batch, Layout};
-use super::ranges::Ranges;
 use crate::disk::location::{Location, LocationError};
 use crate::ledger::client::files;
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::meta_stream::passphrase::PassphraseCheck;
+use crate::ledger::ranges::Ranges;
 
 /// Most keys that a listing keeps as examples of misfits.
 const MISFITS_KEPT: usize = 20;

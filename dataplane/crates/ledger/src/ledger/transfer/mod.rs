@@ -19,9 +19,6 @@ pub mod listing;
 #[cfg(feature = "ledger")]
 pub mod names;
 #[cfg(feature = "ledger")]
-#[doc(hidden)]
-pub mod ranges;
-#[cfg(feature = "ledger")]
 pub mod recorder;
 
 #[cfg(feature = "ledger")]

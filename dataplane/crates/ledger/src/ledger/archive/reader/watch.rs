@@ -122,7 +122,7 @@ fn append(reader: &mut Reader, number: u64, bytes: u64) -> io::Result<bool> {
             return Ok(true);
         }
         reader.records.push(record);
-        reader.ranges.insert(record.stored.sequence);
+        reader.ranges.insert(record.stored.sequence, record.stored.sequence);
         latest = record;
     }
 }

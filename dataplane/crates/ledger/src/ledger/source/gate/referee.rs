@@ -127,7 +127,7 @@ impl Referee {
         }
         case.latest.into_iter().for_each(|latest| stored.history().remember(latest));
         let verdict = stored.judge(link);
-        let oldest = stored.history().ranges().bounds().0;
+        let oldest = stored.history().ranges().bounds().unwrap_or_default().0;
         match verdict {
             Ok(Verdict::Stored) => Ok(self.skip(link, "it is stored already")),
             Ok(Verdict::Older { linked }) if link.sequence > oldest && (linked || !case.may_reset) => {

@@ -112,13 +112,13 @@ impl Fill {
 
     fn wanted(&mut self) -> Vec<Missing> {
         let ranges = self.parts.history.ranges();
-        let oldest = ranges.bounds().0;
+        let oldest = ranges.bounds().unwrap_or_default().0;
         if oldest == 0 || self.parts.history.latest().is_none() {
             return Vec::new();
         }
         self.reached = self.reached.min(oldest);
         let start = if oldest == self.reached { self.parts.start } else { 0 };
-        missing(ranges.all(), start, self.parts.bounds.look().ledgers_max)
+        missing(&Vec::from_iter(ranges.iter()), start, self.parts.bounds.look().ledgers_max)
     }
 
     /// Asks the upstreams in turn, until one has some of the ledgers.

@@ -172,11 +172,11 @@ impl Host {
     /// A ledger may only be missing if it was the oldest, and the limit was reached or the disk was full.
     fn check_deletions(&mut self, was_full: bool, tools: &mut Tools<'_>) {
         let ranges = self.ledgers.ranges();
-        let served: u32 = ranges.all().iter().map(|(first, last)| last - first + 1).sum();
+        let served: u32 = ranges.iter().map(|(first, last)| last - first + 1).sum();
         let is_retention = was_full || served >= self.settings.bounds.ledgers_max;
         self.owed.retain(|&sequence| {
             let is_served = ranges.contains(sequence);
-            let was_oldest = served == 0 || sequence < ranges.bounds().0;
+            let was_oldest = served == 0 || sequence < ranges.bounds().unwrap_or_default().0;
             assert!(is_served || is_retention && was_oldest, "ledger {sequence} is deleted: {ranges:?}");
             tools.tally.retired += u64::from(!is_served);
             is_served

@@ -7,8 +7,8 @@ use super::stored::Stored;
 use super::{ExportError, Refusal, Report, Selection, Settings};
 use crate::disk::location::Location;
 use crate::ledger::archive::{Reader, Watch};
+use crate::ledger::ranges::Ranges;
 use crate::ledger::transfer::galexie::Manifest;
-use crate::ledger::transfer::ranges::Ranges;
 use crate::sys::clock;
 use crate::sys::process::stop;
 use crate::wire::ledger::SEQUENCE_MAX;
@@ -47,7 +47,7 @@ pub fn follow(
         let ranges = stored.ranges();
         if let Some((oldest, latest)) = ranges.bounds().filter(|_| is_changed) {
             // A reset of the server begins another run, and a node may give another network after a gap.
-            let history = Some((stored.reader.run().cloned(), ranges.gaps()));
+            let history = Some((stored.reader.run().cloned(), Ranges::from_iter(ranges.gaps())));
             if history != checked {
                 stored.check_network(&manifest.network_passphrase)?;
                 checked = history;

@@ -8,10 +8,10 @@ use crate::disk::location::Location;
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::meta_stream::header;
 use crate::ledger::meta_stream::passphrase::PassphraseCheck;
+use crate::ledger::ranges::Ranges;
 use crate::ledger::transfer::at_once;
 use crate::ledger::transfer::galexie::{self, Batch, Layout, MANIFEST, Manifest};
 use crate::ledger::transfer::listing::{self, Ends, Fault, Listing, batches};
-use crate::ledger::transfer::ranges::Ranges;
 use crate::sys::process::stop;
 
 /// Most objects whose ends are remembered. A follower then reads no object for a new ledger.
@@ -131,7 +131,7 @@ impl<'a> Lake<'a> {
 
     /// The gaps between the known objects, and the `wanted` ledgers that are missing.
     pub(super) fn gaps(&self, wanted: &Ranges) -> Ranges {
-        let mut gaps = self.held().gaps();
+        let mut gaps: Ranges = self.held().gaps().collect();
         gaps.extend(wanted.minus(self.held()).iter());
         gaps
     }

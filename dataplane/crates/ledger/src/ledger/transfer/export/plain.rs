@@ -8,9 +8,9 @@ use crate::disk::location::Location;
 use crate::ledger::client::files;
 use crate::ledger::meta_stream;
 use crate::ledger::meta_stream::chain::Link;
+use crate::ledger::ranges::Ranges;
 use crate::ledger::transfer::at_once;
 use crate::ledger::transfer::galexie::{self, MANIFEST};
-use crate::ledger::transfer::ranges::Ranges;
 use crate::sys::process::stop;
 
 /// Writes a meta stream. It has no gap, because its reader may not notice one.

@@ -5,7 +5,7 @@ use crate::ledger::archive::format::network_of;
 use crate::ledger::archive::{ReadError, Reader};
 use crate::ledger::meta_stream::chain::{Hex, Link};
 use crate::ledger::meta_stream::passphrase::PassphraseCheck;
-use crate::ledger::transfer::ranges::Ranges;
+use crate::ledger::ranges::Ranges;
 
 /// Most ledgers of a range that are searched for a transaction before the first object is written.
 const PROOF_LEDGERS_MAX: usize = 10_000;
@@ -31,7 +31,7 @@ impl<'a> Stored<'a> {
 
     /// The ledgers that are not known to be damaged.
     pub(super) fn ranges(&self) -> Ranges {
-        Ranges::stored(self.reader).minus(&self.damaged)
+        self.reader.ranges().minus(&self.damaged)
     }
 
     /// The first and the last ledger to export. There may be gaps between them.

@@ -7,7 +7,7 @@ use crate::ledger::archive::{Reader, Recorder};
 use crate::ledger::meta_stream::chain::{Hex, Link};
 use crate::ledger::meta_stream::header;
 use crate::ledger::meta_stream::header::HASH_BYTES;
-use crate::ledger::transfer::ranges::Ranges;
+use crate::ledger::ranges::Ranges;
 
 /// Most stored ledgers that an import reads to find damage: those of about a day.
 const CHECKED_MAX: usize = 20_000;
@@ -44,7 +44,7 @@ impl ImportedBefore {
         let Some(reader) = self.reader.as_mut().filter(|reader| reader.latest().is_some()) else {
             return Ranges::default();
         };
-        let stored = Ranges::stored(reader).within(first, last);
+        let stored = reader.ranges().within(first, last);
         let mut missing = stored.missing(first, last.min(self.bounds.1));
         let damaged = stored.sequences().rev().take(CHECKED_MAX).filter(|sequence| reader.read(*sequence).is_err());
         missing.extend(damaged.map(|sequence| (sequence, sequence)));

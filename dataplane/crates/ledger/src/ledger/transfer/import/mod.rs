@@ -12,7 +12,6 @@ use std::path::Path;
 use super::galexie::{self, MANIFEST, Manifest};
 use super::input::{self, InputError, LedgerFile};
 use super::names::Names;
-use super::ranges::Ranges;
 use crate::disk::location::{Location, LocationError};
 use crate::ledger::archive::{Reader, RecordError, Recorder};
 use crate::ledger::client::files;
@@ -302,7 +301,7 @@ fn from_kept<T: FnMut(u32, u64)>(intake: &mut Importer<'_, T>, directory: &Path)
     for bad in reader.unreadable() {
         crate::log::warn!("{}: {}", bad.path.display(), bad.what);
     }
-    let ranges = Ranges::stored(&reader);
+    let ranges = reader.ranges().clone();
     if ranges.is_empty() {
         return Err(ImportError::Nothing(format!("{name}: its segments have no complete ledger")));
     }
