@@ -10,11 +10,12 @@ use self::connection::Connection;
 use self::spool::Spool;
 use super::source::Decoding;
 use crate::access::Access;
+use crate::access::blocking::{BlockingConnection, Service, accept_clients};
 use crate::access::clients::{Connections, Places};
+use crate::access::tls::TlsServer;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::config::{AccessFlags, Bytes, KeyNames, Listen};
 use crate::store::{Answer, Selection, StoreError};
-use crate::sys::clock;
 use crate::sys::net::tcp;
 use crate::sys::process::signal::Signal;
 use crate::sys::process::{cpu, host};
@@ -27,9 +28,6 @@ mod connection;
 mod ranges;
 mod records;
 mod spool;
-
-/// The pause after a connection could not be accepted.
-const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 /// Arguments of `sluice store serve`.
 ///
@@ -129,7 +127,7 @@ pub fn run(args: Args) -> Outcome {
     });
     let (connections, shared) = (Connections::new(args.clients.into(), spool::FILES_MAX), Arc::clone(&served));
     let accepting = std::thread::Builder::new().name("sluice-accept".into());
-    accepting.spawn(move || accept(&listener, &connections, &shared)).map_err(failed)?;
+    accepting.spawn(move || accept_clients(&listener, &connections, &shared)).map_err(failed)?;
     loop {
         match signals.wait(Duration::from_secs(1)) {
             Ok(Some(Signal::Stop)) => return Ok(Exit::Done),
@@ -140,20 +138,19 @@ pub fn run(args: Args) -> Outcome {
     }
 }
 
-/// Starts a thread for each client.
-fn accept(listener: &TcpListener, connections: &Arc<Connections>, served: &Arc<Served>) {
-    loop {
-        let Ok((stream, _)) = listener.accept() else {
-            // The client has already left, or there is no free descriptor.
-            connections.close_silent();
-            clock::sleep(RETRY_AFTER);
-            continue;
-        };
-        let (admitted, served) = (connections.admit(stream), Arc::clone(served));
-        let answering =
-            move || Connection::accept(admitted, &served.access).map(|connection| served.answer(connection));
-        if let Err(error) = std::thread::Builder::new().name("sluice-answer".into()).spawn(answering) {
-            tracing::warn!("a client was disconnected: cannot start a thread: {error}");
-        }
+impl Service for Served {
+    const CLIENT: &'static str = "client";
+
+    fn thread() -> std::thread::Builder {
+        std::thread::Builder::new().name("sluice-answer".into())
+    }
+
+    fn tls(&self) -> Option<&TlsServer> {
+        self.access.tls.as_ref()
+    }
+
+    fn serve(&self, connection: BlockingConnection) -> io::Result<()> {
+        self.answer(Connection::new(connection));
+        Ok(())
     }
 }

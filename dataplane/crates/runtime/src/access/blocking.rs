@@ -1,20 +1,61 @@
-//! The connection of a client that has a thread of its own, with or without TLS.
+//! A server with a thread for each client: its accept loop, and its connections with or without TLS.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::Shutdown;
+use std::net::{Shutdown, TcpListener};
+use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use super::tls::{TlsServer, TlsSession};
-use crate::access::clients::Admitted;
+use crate::access::clients::{Admitted, Connections};
+use crate::sys::clock;
 
 /// Time limit for a complete request, and for a client that reads nothing of its answer.
-#[doc(hidden)]
-pub const SILENCE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 4 << 10;
 /// Most bytes that are read and dropped at the end: more than the largest request.
 const UNREAD_BYTES_MAX: usize = 4 << 20;
 /// Time limit for these bytes.
 const UNREAD_TIME: Duration = Duration::from_millis(500);
+/// The pause after a connection could not be accepted.
+const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+/// The parts in which the servers differ.
+pub trait Service: Send + Sync + 'static {
+    /// Names a client in the log.
+    const CLIENT: &'static str;
+
+    /// The name and the stack of a client's thread.
+    fn thread() -> thread::Builder;
+
+    /// `None`: plain connections.
+    fn tls(&self) -> Option<&TlsServer>;
+
+    /// Whether the accept loop ends. Shut the listener down to wake the loop.
+    fn is_stopped(&self) -> bool {
+        false
+    }
+
+    /// Answers one client. An error means that the client has left, or was silent for too long.
+    fn serve(&self, connection: BlockingConnection) -> io::Result<()>;
+}
+
+/// Starts a thread for each client, until the service is stopped.
+pub fn accept_clients<S: Service>(listener: &TcpListener, connections: &Arc<Connections>, service: &Arc<S>) {
+    while !service.is_stopped() {
+        let Ok((stream, _)) = listener.accept() else {
+            // The client has already left, or there is no free descriptor.
+            connections.close_silent();
+            clock::sleep(RETRY_AFTER);
+            continue;
+        };
+        let (admitted, service) = (connections.admit(stream), Arc::clone(service));
+        let serve = move || service.serve(BlockingConnection::accept(admitted, service.tls())?);
+        if let Err(error) = S::thread().spawn(serve) {
+            crate::log::warn!("a {} was disconnected: cannot start a thread: {error}", S::CLIENT);
+        }
+    }
+}
 
 #[doc(hidden)]
 pub struct BlockingConnection {
@@ -25,8 +66,7 @@ pub struct BlockingConnection {
 }
 
 impl BlockingConnection {
-    #[doc(hidden)]
-    pub fn accept(admitted: Admitted, tls: Option<&TlsServer>) -> io::Result<BlockingConnection> {
+    fn accept(admitted: Admitted, tls: Option<&TlsServer>) -> io::Result<BlockingConnection> {
         let stream = admitted.stream();
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(SILENCE_MAX))?;
@@ -36,8 +76,7 @@ impl BlockingConnection {
     }
 
     /// Appends what the client has sent; returns `false` at its end.
-    #[doc(hidden)]
-    pub fn receive(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
+    pub(crate) fn receive(&mut self, out: &mut Vec<u8>) -> io::Result<bool> {
         let mut bytes = [0; READ_BYTES];
         let count = self.admitted.stream().read(&mut bytes)?;
         let Some(tls) = &mut self.tls else {
@@ -72,14 +111,14 @@ impl BlockingConnection {
         }
         self.admitted.stream().shutdown(Shutdown::Write)?;
         self.admitted.stream().set_read_timeout(Some(UNREAD_TIME))?;
-        let (mut bytes, begun) = ([0; READ_BYTES], crate::sys::clock::monotonic_ns());
+        let (mut bytes, begun) = ([0; READ_BYTES], clock::monotonic_ns());
         for _ in 0..UNREAD_BYTES_MAX / READ_BYTES {
             match self.admitted.stream().read(&mut bytes) {
                 Ok(0) => break,
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => break,
                 read => drop(read?),
             }
-            if crate::sys::clock::monotonic_ns() - begun > UNREAD_TIME.as_nanos() as i64 {
+            if clock::monotonic_ns() - begun > UNREAD_TIME.as_nanos() as i64 {
                 break;
             }
         }

@@ -60,8 +60,7 @@ impl Connections {
     }
 
     /// Waits until there is room for a connection. It replaces the oldest silent one.
-    #[doc(hidden)]
-    pub fn admit(self: &Arc<Connections>, stream: TcpStream) -> Admitted {
+    pub(crate) fn admit(self: &Arc<Connections>, stream: TcpStream) -> Admitted {
         let mut open = locked(&self.state);
         while open.count >= self.most {
             open.close_silent();
@@ -75,8 +74,7 @@ impl Connections {
     }
 
     /// Ends the oldest silent connection.
-    #[doc(hidden)]
-    pub fn close_silent(&self) {
+    pub(crate) fn close_silent(&self) {
         locked(&self.state).close_silent();
     }
 }

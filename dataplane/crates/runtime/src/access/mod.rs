@@ -1,5 +1,5 @@
 //! Who may connect to a server: its certificate with the key, and its tokens. SIGHUP reads these files again.
-//! `clients` limits their number.
+//! `clients` limits their number, `blocking` accepts them, and `requests` reads their HTTP requests.
 //!
 //! May use: `config`, `sync`, `sys`, `units`. Never does: quote a key or a token in a message.
 
@@ -17,6 +17,9 @@ pub mod blocking;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod clients;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod requests;
 #[cfg(feature = "ledger-tls")]
 pub mod tls;
 pub mod tokens;

@@ -3,11 +3,9 @@
 use std::io::{self, Write};
 use std::net::IpAddr;
 
-use crate::access::Access;
-use crate::access::blocking::{BlockingConnection, SILENCE_MAX};
-use crate::access::clients::Admitted;
+use crate::access::blocking::BlockingConnection;
+use crate::access::requests::{RequestError, RequestReader};
 use crate::metrics::page::{self, PageFile};
-use crate::sys::clock;
 use crate::wire::http::{self, Refusal};
 
 /// Bytes of a chunk of the answer, and of a read.
@@ -23,8 +21,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub fn accept(admitted: Admitted, access: &Access) -> io::Result<Connection> {
-        Ok(Connection { wire: BlockingConnection::accept(admitted, access.tls.as_ref())?, is_head: false })
+    pub fn new(wire: BlockingConnection) -> Connection {
+        Connection { wire, is_head: false }
     }
 
     /// The address of the client's host.
@@ -32,22 +30,13 @@ impl Connection {
         self.wire.admitted.stream().peer_addr().map(|address| address.ip())
     }
 
-    /// The bytes of a request's head. `None` if it is not complete or not HTTP.
+    /// The bytes of a request's head. `None` if it is not HTTP, or if a new client has replaced this one.
     pub fn head(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let (mut head, begun) = (Vec::new(), clock::monotonic_ns());
-        while clock::monotonic_ns() - begun < SILENCE_MAX.as_nanos() as i64 {
-            let whole = http::parse_request(&head).map(|request| request.is_some()).map_err(|error| error.to_string());
-            match whole {
-                Ok(true) => return Ok(self.wire.admitted.has_asked().then_some(head)),
-                Ok(false) if self.wire.receive(&mut head)? => {}
-                Ok(false) => return Ok(None),
-                Err(error) => {
-                    self.refuse(&Refusal::new(400, error))?;
-                    return Ok(None);
-                }
-            }
+        match RequestReader::default().head(&mut self.wire) {
+            Ok(head) => Ok(self.wire.admitted.has_asked().then_some(head)),
+            Err(RequestError::Refused(refusal)) => self.refuse(&refusal).map(|()| None),
+            Err(RequestError::Broken(error)) => Err(error),
         }
-        Ok(None)
     }
 
     pub fn send(&mut self, plain: &[u8]) -> io::Result<()> {

@@ -7,7 +7,6 @@ use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 use std::{io, thread};
 
 use self::answer::Answer;
@@ -19,12 +18,12 @@ use super::archive::Archive;
 use super::counters::RpcView;
 use super::reload::Reload;
 use crate::access::Access;
-use crate::access::blocking::BlockingConnection;
-use crate::access::clients::{Admitted, Connections, Places};
+use crate::access::blocking::{BlockingConnection, Service, accept_clients};
+use crate::access::clients::{Connections, Places};
+use crate::access::tls::TlsServer;
 use crate::config::Config;
 use crate::metrics::counter_table::{self, Field};
 use crate::metrics::table::Sample;
-use crate::sys::clock;
 use crate::sys::net::tcp;
 use crate::sys::process::{background, cpu};
 use crate::wire::http::Refusal;
@@ -35,8 +34,6 @@ mod methods;
 mod requests;
 mod shelf;
 
-/// The pause after a connection could not be accepted.
-const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The stack of a client's thread. The JSON form of a ledger is written by recursion.
 const STACK_BYTES: usize = 8 << 20;
 
@@ -133,7 +130,7 @@ impl RpcServer {
             // The threads of the clients inherit both.
             let _ = cpu::allow(&cpus);
             cpu::lower_priority();
-            accept(&listener, &served);
+            accept_clients(&listener, &Connections::new(clients_max, 0), &served);
         });
         accepting.map_err(|error| format!("{name}: cannot start a thread: {error}"))?;
         let scheme = if server.served.access.tls.is_some() { "https" } else { "http" };
@@ -162,29 +159,22 @@ impl Drop for RpcServer {
     }
 }
 
-/// Starts a thread for each client.
-fn accept(listener: &TcpListener, served: &Arc<Served>) {
-    let connections = Connections::new(served.clients_max, 0);
-    while !served.is_stopped.load(Ordering::Relaxed) {
-        let Ok((stream, _)) = listener.accept() else {
-            // The client has already left, or there is no free descriptor.
-            connections.close_silent();
-            clock::sleep(RETRY_AFTER);
-            continue;
-        };
-        let (admitted, served) = (connections.admit(stream), Arc::clone(served));
-        let thread = thread::Builder::new().name("sluice-rpc".into()).stack_size(STACK_BYTES);
-        // An error means that the client has left, or was silent for too long.
-        if let Err(error) = thread.spawn(move || served.converse(admitted).is_ok()) {
-            crate::log::warn!("a JSON-RPC client was disconnected: cannot start a thread: {error}");
-        }
-    }
-}
+impl Service for Served {
+    const CLIENT: &'static str = "JSON-RPC client";
 
-impl Served {
-    /// Answers the requests of one connection.
-    fn converse(&self, admitted: Admitted) -> io::Result<()> {
-        let mut connection = BlockingConnection::accept(admitted, self.access.tls.as_ref())?;
+    fn thread() -> thread::Builder {
+        thread::Builder::new().name("sluice-rpc".into()).stack_size(STACK_BYTES)
+    }
+
+    fn tls(&self) -> Option<&TlsServer> {
+        self.access.tls.as_ref()
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Ordering::Relaxed)
+    }
+
+    fn serve(&self, mut connection: BlockingConnection) -> io::Result<()> {
         let mut requests = Requests::new(self.access.tokens.clone());
         while let Some(request) = requests.next(&mut connection)? {
             let refusal = match request {
@@ -207,7 +197,9 @@ impl Served {
         }
         connection.end()
     }
+}
 
+impl Served {
     /// Answers one request, or returns why it is refused. Without a body, a browser asks what it may send.
     fn answer(&self, body: Option<&[u8]>, answer: &mut Answer<'_>) -> io::Result<Option<Refusal>> {
         let Some(body) = body else { return answer.permit().map(|()| None) };
