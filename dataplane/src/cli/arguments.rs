@@ -7,17 +7,16 @@ use std::num::{ParseFloatError, ParseIntError};
 
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue};
-use clap::{Arg, ArgMatches, Command, CommandFactory, Error, FromArgMatches};
+use clap::{Arg, Command, CommandFactory, Error, FromArgMatches};
 
-use super::Cli;
+use super::Program;
 use crate::values;
 
 /// Characters into which word processors and web pages change `--`.
 const TYPOGRAPHIC: [char; 3] = ['\u{2013}', '\u{2014}', '\u{2212}'];
 
-/// Parses the arguments of this process. Ends it with a message when they are wrong. The matches also have the flags
-/// that are no field of a released struct. `None` is a verb that is no variant of a released enum.
-pub(super) fn parse(version: &'static str) -> (Option<Cli>, ArgMatches) {
+/// Parses the arguments of this process. Ends it with a message when they are wrong.
+pub(super) fn parse(version: &'static str) -> Program {
     let mut given = with_two_dashes(std::env::args_os().collect());
     loop {
         match parsed(&given, version) {
@@ -31,7 +30,7 @@ pub(super) fn parse(version: &'static str) -> (Option<Cli>, ArgMatches) {
 }
 
 /// Parses the arguments. Words such as `csv` can have capital letters.
-fn parsed(given: &[OsString], version: &'static str) -> Result<(Option<Cli>, ArgMatches), Error> {
+fn parsed(given: &[OsString], version: &'static str) -> Result<Program, Error> {
     fn in_any_case(command: Command) -> Command {
         let words = |flag: Arg| {
             let takes_word = flag.get_action().takes_values() && !flag.get_possible_values().is_empty();
@@ -39,14 +38,9 @@ fn parsed(given: &[OsString], version: &'static str) -> Result<(Option<Cli>, Arg
         };
         command.mut_args(words).mut_subcommands(in_any_case)
     }
-    let mut command = in_any_case(Cli::command().version(version));
+    let mut command = in_any_case(Program::command().version(version));
     let matches = command.try_get_matches_from_mut(given)?;
-    let cli = super::ledger::newer_verb(&matches).is_none().then(|| Cli::from_arg_matches(&matches));
-    let mut cli = cli.transpose().map_err(|error| error.format(&mut command))?;
-    if let Some(Cli { command: super::Command::Ledger(command) }) = &mut cli {
-        super::ledger::join_servers(command, &matches);
-    }
-    Ok((cli, matches))
+    Program::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
 
 /// Gives each long flag its two dashes. Also adds them to a word that is not a flag, so that the error names it and the nearest flag.
@@ -55,7 +49,7 @@ fn with_two_dashes(mut given: Vec<OsString>) -> Vec<OsString> {
     if !given.iter().any(|argument| argument.to_str().and_then(word).is_some()) {
         return given;
     }
-    let mut all = Cli::command();
+    let mut all = Program::command();
     all.build();
     let mut command = &all;
     let mut is_value = false;
@@ -151,7 +145,7 @@ fn example(error: &Error) -> Option<&'static str> {
 /// The full commands for an incomplete one: `store query` for `query`.
 fn full_command(error: &Error) -> Option<String> {
     let verb = text_of(error, ContextKind::InvalidSubcommand)?;
-    let all = Cli::command();
+    let all = Program::command();
     let nouns = all.get_subcommands().filter(|noun| noun.find_subcommand(verb).is_some());
     let full: Vec<String> = nouns.map(|noun| format!("\"sluice {} {verb}\"", noun.get_name())).collect();
     (!full.is_empty()).then(|| format!("did you mean {}?", full.join(" or ")))

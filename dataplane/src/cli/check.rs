@@ -18,7 +18,6 @@ use crate::needs::Links;
 
 /// Arguments of `sluice check`.
 #[derive(clap::Args, Debug)]
-#[command(arg = start_flag::flag().conflicts_with("schema"))]
 pub struct Args {
     /// The configuration file; `-` reads standard input.
     #[arg(required_unless_present = "schema", value_parser = crate::values::path_argument())]
@@ -37,11 +36,20 @@ pub struct Args {
     pub schema: bool,
 }
 
-pub fn run(args: Args) -> Outcome {
-    run_as(args, None)
+/// The private copy of the frozen [`Args`]. New flags go here.
+#[derive(clap::Args, Debug)]
+pub(super) struct Flags {
+    #[command(flatten)]
+    args: Args,
+    #[arg(long = "as", value_name = "START", requires = "config", conflicts_with = "schema", help = start_flag::HELP)]
+    start: Option<As>,
 }
 
-pub(super) fn run_as(args: Args, given: Option<As>) -> Outcome {
+pub fn run(args: Args) -> Outcome {
+    run_flags(Flags { args, start: None })
+}
+
+pub(super) fn run_flags(Flags { args, start: given }: Flags) -> Outcome {
     if args.schema {
         println!("{}", schema_text());
         return Ok(Exit::Done);

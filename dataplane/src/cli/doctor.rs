@@ -20,7 +20,6 @@ const CAPTURED_CONFIG: &str = "sluice.toml";
 
 /// Arguments of `sluice doctor`.
 #[derive(clap::Args, Debug)]
-#[command(arg = start_flag::flag().conflicts_with("from"))]
 pub struct Args {
     /// The configuration to check the host for. Without it, the general checks run.
     #[arg(value_parser = values::path_argument())]
@@ -40,11 +39,20 @@ pub struct Args {
     pub json: bool,
 }
 
-pub fn run(args: Args) -> Outcome {
-    run_as(args, None)
+/// The private copy of the frozen [`Args`]. New flags go here.
+#[derive(clap::Args, Debug)]
+pub(super) struct Flags {
+    #[command(flatten)]
+    args: Args,
+    #[arg(long = "as", value_name = "START", requires = "config", conflicts_with = "from", help = start_flag::HELP)]
+    start: Option<As>,
 }
 
-pub(super) fn run_as(args: Args, given: Option<As>) -> Outcome {
+pub fn run(args: Args) -> Outcome {
+    run_flags(Flags { args, start: None })
+}
+
+pub(super) fn run_flags(Flags { args, start: given }: Flags) -> Outcome {
     let path = args.config.clone().map(start_flag::from_stdin);
     let (findings, judged) = match &args.from {
         Some(from) => captured(from, path.or_else(|| captured_config(from)).as_deref())?,

@@ -28,28 +28,30 @@ pub mod steer;
 pub mod store;
 pub mod top;
 
+mod old_args;
 mod old_paths;
+pub use old_args::{Cli, Command};
 #[doc(hidden)]
 pub use old_paths::*;
 
 /// sluice: capture, ring and ledger dataplane on pinned cores.
 #[derive(Parser, Debug)]
 #[command(name = "sluice", version, about, long_about = None)]
-pub struct Cli {
+struct Program {
     /// The command.
     #[command(subcommand)]
-    pub command: Command,
+    command: Noun,
 }
 
 /// The commands.
 #[derive(Subcommand, Debug)]
-pub enum Command {
+enum Noun {
     /// Capture feeds, serve rings and serve ledgers, as a configuration file says.
     Run(run::Args),
     /// Check a configuration file for errors. Needs no root.
-    Check(check::Args),
+    Check(check::Flags),
     /// Check whether this host, or a captured one, is ready for a configuration. Changes nothing.
-    Doctor(doctor::Args),
+    Doctor(doctor::Flags),
     /// Print the ethtool commands that send each group to a receive queue on the core of its arbiter. Changes nothing.
     Steer(steer::Args),
     /// Show the counters of a running process.
@@ -69,7 +71,7 @@ pub enum Command {
     Ring(ring::Command),
     /// Serve, follow, measure, export and import ledgers.
     #[command(subcommand)]
-    Ledger(ledger::Command),
+    Ledger(ledger::Verb),
     /// Print a generated reference page.
     #[command(name = "__reference", hide = true)]
     Reference(reference::Args),
@@ -82,16 +84,13 @@ pub fn main() -> ExitCode {
 
 /// Like [`main`], and `--version` prints `version`. Only the program knows its commit, so a commit does not rebuild the library.
 pub fn main_with_version(version: &'static str) -> ExitCode {
-    let (cli, matches) = arguments::parse(version);
+    let Program { command } = arguments::parse(version);
     crate::appliance::panic::install();
-    crate::appliance::log::start_with(match cli.as_ref().map(|cli| &cli.command) {
-        Some(Command::Ledger(command)) => command.log_filter(),
+    crate::appliance::log::start_with(match &command {
+        Noun::Ledger(ledger::Verb::Serve(args)) => args.log_filter(),
         _ => None,
     });
-    let outcome = match cli {
-        Some(cli) => run_command(cli.command, &matches),
-        None => ledger::run_newer_verb(&matches),
-    };
+    let outcome = run_command(command);
     crate::appliance::log::flush();
     match outcome {
         Ok(exit) => ExitCode::from(exit as u8),
@@ -103,20 +102,20 @@ pub fn main_with_version(version: &'static str) -> ExitCode {
     }
 }
 
-fn run_command(command: Command, matches: &clap::ArgMatches) -> Outcome {
+fn run_command(command: Noun) -> Outcome {
     match command {
-        Command::Run(args) => run::run(args),
-        Command::Check(args) => check::run_as(args, start_flag::given(matches)),
-        Command::Doctor(args) => doctor::run_as(args, start_flag::given(matches)),
-        Command::Steer(args) => steer::run(args),
-        Command::Stat(args) => stat::run(args),
-        Command::Report(args) => report::run(args),
-        Command::Top(args) => top::run(args),
-        Command::Feed(command) => feed::run(command),
-        Command::Ring(command) => ring::run(command),
-        Command::Store(command) => store::run(command),
-        Command::Ledger(command) => ledger::run(command),
-        Command::Reference(args) => reference::run(args),
+        Noun::Run(args) => run::run(args),
+        Noun::Check(args) => check::run_flags(args),
+        Noun::Doctor(args) => doctor::run_flags(args),
+        Noun::Steer(args) => steer::run(args),
+        Noun::Stat(args) => stat::run(args),
+        Noun::Report(args) => report::run(args),
+        Noun::Top(args) => top::run(args),
+        Noun::Feed(command) => feed::run(command),
+        Noun::Ring(command) => ring::run(command),
+        Noun::Store(command) => store::run(command),
+        Noun::Ledger(command) => ledger::run_verb(command),
+        Noun::Reference(args) => reference::run(args),
     }
 }
 

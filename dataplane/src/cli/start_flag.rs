@@ -2,12 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgMatches, ValueEnum};
+use clap::ValueEnum;
 
 use super::Failure;
 use crate::appliance::host_check::start::Start;
 
-const ID: &str = "as";
+/// The help of `--as`.
+pub(super) const HELP: &str =
+    "The start to judge. By default it is the service if sluice.service runs CONFIG, and otherwise the caller";
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum As {
@@ -15,18 +17,6 @@ pub(super) enum As {
     Service,
     /// `sluice run` from this shell.
     Caller,
-}
-
-/// The flag. It is no field of `Args`, because these structs are released.
-pub(super) fn flag() -> Arg {
-    Arg::new(ID).long(ID).value_name("START").value_parser(clap::value_parser!(As)).requires("config").help(
-        "The start to judge. By default it is the service if sluice.service runs CONFIG, and otherwise the caller",
-    )
-}
-
-/// Its value in the arguments of the program.
-pub(super) fn given(matches: &ArgMatches) -> Option<As> {
-    matches.subcommand()?.1.try_get_one(ID).ok()?.copied()
 }
 
 /// `-` is standard input.

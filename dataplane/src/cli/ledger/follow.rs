@@ -86,16 +86,22 @@ pub struct Args {
     pub json: bool,
 }
 
-/// The name of the argument of [`more_servers`].
-pub(super) const MORE: &str = "more";
-
-/// The servers after the first. They are no field of `Args`, because that struct is released.
-pub(super) fn more_servers() -> clap::Arg {
-    let help = "Up to 7 more servers of the same network. The next one continues when a server fails, is silent or falls behind";
-    clap::Arg::new(MORE).value_name("MORE_URLS").index(2).num_args(1..).action(clap::ArgAction::Append).help(help)
+/// The private copy of the frozen [`Args`]. New flags go here.
+#[derive(clap::Args, Debug)]
+pub(in crate::cli) struct Flags {
+    #[command(flatten)]
+    args: Args,
+    /// Up to 7 more servers of the same network. The next one continues when a server fails, is silent or falls behind.
+    #[arg(value_name = "MORE_URLS")]
+    more: Vec<String>,
 }
 
-pub fn run(mut args: Args) -> Outcome {
+pub fn run(args: Args) -> Outcome {
+    run_flags(Flags { args, more: Vec::new() })
+}
+
+pub(super) fn run_flags(Flags { mut args, more }: Flags) -> Outcome {
+    args.url = [vec![args.url], more].concat().join(",");
     if args.out.as_deref().is_some_and(|out| out.as_os_str() == "-") {
         if args.exec.is_some() || args.json {
             return Err(Failure::usage(

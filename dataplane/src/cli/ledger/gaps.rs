@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use clap::{ArgMatches, FromArgMatches};
 use serde_json::{Value, json};
 
 use super::progress_bar;
@@ -19,11 +18,9 @@ use crate::units::counted;
 use crate::values;
 use crate::wire::ledger::SEQUENCE_MAX;
 
-const NAME: &str = "gaps";
-
 #[derive(clap::Args, Debug)]
 #[command(allow_negative_numbers = true)]
-struct Args {
+pub(in crate::cli) struct Args {
     /// A data lake in a directory or at s3://, gs://, az://. Or ledger-<sequence>.xdr files, or a data directory.
     place: String,
     /// The first ledger that it must have. Without it, its oldest one.
@@ -49,15 +46,7 @@ struct Found {
     fault_count: u64,
 }
 
-/// The verb with its flags.
-pub(super) fn command() -> clap::Command {
-    let about = "List the ledgers that a data lake lacks, and the objects that do not fit it. Changes nothing";
-    // After the verbs of the enum.
-    <Args as clap::Args>::augment_args(clap::Command::new(NAME)).about(about).display_order(100)
-}
-
-pub(super) fn run(flags: &ArgMatches) -> Outcome {
-    let args = Args::from_arg_matches(flags).map_err(|error| Failure::usage(error.to_string()))?;
+pub(super) fn run(args: Args) -> Outcome {
     let (start, end) = (args.start.unwrap_or(0), args.end.unwrap_or(SEQUENCE_MAX));
     if start > end {
         return Err(Failure::usage(format!("ledgers {start} to {end}: the end is before the start")));

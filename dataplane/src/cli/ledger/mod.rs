@@ -19,76 +19,38 @@ mod old_args;
 pub mod serve;
 pub(super) mod server;
 
+pub use old_args::{Command, run};
+
 /// The verbs of `sluice ledger`.
 #[derive(clap::Subcommand, Debug)]
-// This enum is released, so `gaps` and `events` are no variants of it.
-#[command(subcommands = newer_verbs())]
-pub enum Command {
+pub(super) enum Verb {
     /// Stream ledgers from a source to subscribers while the ledgers are being written, and store them.
     Serve(Box<serve::Args>),
     /// Follow a ledger server: verify each ledger, then print, store or pass it on.
-    #[command(arg = follow::more_servers())]
-    Follow(follow::Args),
+    Follow(follow::Flags),
     /// Measure the time from the last byte of a ledger until a client has verified it.
     Bench(Box<bench::Args>),
     /// Write stored ledgers to plain files or into a data lake.
     Export(export::Args),
     /// Read plain files, a data lake or a meta stream into a data directory.
     Import(import::Args),
+    /// List the ledgers that a data lake lacks, and the objects that do not fit it. Changes nothing.
+    Gaps(gaps::Args),
+    /// Print the contract events of a server's stream or of stored ledgers as JSON lines, in the form of getEvents.
+    #[cfg(feature = "appliance")]
+    Events(events::Args),
 }
 
-impl Command {
-    /// The first filter of the log; without one, `SLUICE_LOG` decides.
-    pub fn log_filter(&self) -> Option<&'static str> {
-        match self {
-            Command::Serve(args) => args.log_filter(),
-            _ => None,
-        }
-    }
-}
-
-/// Gives a command all its servers as one list. Its released field has room for one value only.
-pub(super) fn join_servers(command: &mut Command, matches: &clap::ArgMatches) -> Option<()> {
-    let (_, matches) = matches.subcommand()?.1.subcommand()?;
-    let list = |id| Some(matches.get_many::<String>(id)?.map(String::as_str).collect::<Vec<_>>().join(","));
-    match command {
-        Command::Serve(args) => args.serve.upstream = list("upstream"),
-        Command::Follow(args) => args.url = format!("{},{}", args.url, list(follow::MORE)?),
-        _ => {}
-    }
-    Some(())
-}
-
-/// The verbs that are no variants of [`Command`].
-fn newer_verbs() -> Vec<clap::Command> {
-    vec![
-        gaps::command(),
+pub(super) fn run_verb(verb: Verb) -> Outcome {
+    match verb {
+        Verb::Serve(args) => serve::run(&args),
+        Verb::Follow(args) => follow::run_flags(args),
+        Verb::Bench(args) => bench::run(*args),
+        Verb::Export(args) => export::run(args),
+        Verb::Import(args) => import::run(args),
+        Verb::Gaps(args) => gaps::run(args),
         #[cfg(feature = "appliance")]
-        events::command(),
-    ]
-}
-
-/// The verb and its flags, if the program was called with such a verb.
-pub(super) fn newer_verb(matches: &clap::ArgMatches) -> Option<(&str, &clap::ArgMatches)> {
-    let (_, verbs) = matches.subcommand().filter(|(noun, _)| *noun == "ledger")?;
-    verbs.subcommand().filter(|(verb, _)| !<Command as clap::Subcommand>::has_subcommand(verb))
-}
-
-pub(super) fn run_newer_verb(matches: &clap::ArgMatches) -> Outcome {
-    match newer_verb(matches).expect("each other verb is a variant") {
-        #[cfg(feature = "appliance")]
-        (events::NAME, flags) => events::run(flags),
-        (_, flags) => gaps::run(flags),
-    }
-}
-
-pub fn run(command: Command) -> Outcome {
-    match command {
-        Command::Serve(args) => serve::run(&args),
-        Command::Follow(args) => follow::run(args),
-        Command::Bench(args) => bench::run(*args),
-        Command::Export(args) => export::run(args),
-        Command::Import(args) => import::run(args),
+        Verb::Events(args) => events::run(args),
     }
 }
 

@@ -1,14 +1,45 @@
-//! Groups of flags that the first release of `sluice ledger serve` had. They stay for programs that name them.
+//! The released verbs of `sluice ledger`, and the groups of flags of the first `ledger serve`. They stay for programs that name them.
 //!
-//! The command does not use them: its flags are the keys of [`LedgerServe`], which also describes each field.
+//! The program parses [`super::Verb`]. The flags of `serve` are the keys of [`LedgerServe`], which also describes each field.
 #![allow(missing_docs)]
 
 use std::ffi::OsString;
 
 use clap::{Arg, ArgAction};
 
+use super::{bench, export, follow, import, serve};
+use crate::cli::Outcome;
 use crate::config::{Bytes, Compress, LedgerServe, LedgerSync, Span};
 use crate::values;
+
+#[derive(clap::Subcommand, Debug)]
+pub enum Command {
+    Serve(Box<serve::Args>),
+    Follow(follow::Args),
+    Bench(Box<bench::Args>),
+    Export(export::Args),
+    Import(import::Args),
+}
+
+impl Command {
+    /// The first filter of the log; without one, `SLUICE_LOG` decides.
+    pub fn log_filter(&self) -> Option<&'static str> {
+        match self {
+            Command::Serve(args) => args.log_filter(),
+            _ => None,
+        }
+    }
+}
+
+pub fn run(command: Command) -> Outcome {
+    match command {
+        Command::Serve(args) => serve::run(&args),
+        Command::Follow(args) => follow::run(args),
+        Command::Bench(args) => bench::run(*args),
+        Command::Export(args) => export::run(args),
+        Command::Import(args) => import::run(args),
+    }
+}
 
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Retention", allow_negative_numbers = true, mut_arg("reset", switch))]

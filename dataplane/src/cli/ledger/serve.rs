@@ -35,6 +35,10 @@ const NAMES: KeyNames = KeyNames::Flags(&[
 #[derive(clap::Args, Debug)]
 #[command(allow_negative_numbers = true)]
 pub struct Args {
+    /// Each `--upstream`. The frozen `serve` defines this flag, but has room for one value only.
+    // `from_global` defines no flag. It takes the values, so it must come before `serve`.
+    #[arg(from_global)]
+    pub upstream: Vec<String>,
     /// The keys of `[ledger.serve]`.
     #[command(flatten)]
     pub serve: LedgerServe,
@@ -102,6 +106,9 @@ impl Args {
             }
         };
         let mut serve = self.serve.clone();
+        if !self.upstream.is_empty() {
+            serve.upstream = Some(self.upstream.join(","));
+        }
         serve.core = add("fan-out", self.core.unwrap_or(0));
         let (source, encoders) = match (self.core, cpus) {
             (Some(_), _) => (self.source_core, &self.encoder_cores[..]),
@@ -368,6 +375,12 @@ mod tests {
         ] {
             assert_eq!(serve(line).synthetic_compressible, expected, "{line:?}");
         }
+    }
+
+    #[test]
+    fn each_upstream_joins_the_list() {
+        let serve = serve(&["--upstream", "ws://a,ws://b", "--upstream", "ws://c"]);
+        assert_eq!(serve.upstream.as_deref(), Some("ws://a,ws://b,ws://c"));
     }
 
     #[test]

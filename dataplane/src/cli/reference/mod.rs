@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, Command, CommandFactory};
 
-use super::{Cli, Exit, Failure, Outcome};
+use super::{Exit, Failure, Outcome, Program};
 
 /// Arguments of `sluice __reference`.
 #[derive(clap::Args, Debug)]
@@ -60,7 +60,7 @@ pub fn run(args: Args) -> Outcome {
 
 /// The command line's reference: every command with its usage, options and defaults.
 pub fn cli_markdown() -> String {
-    let mut root = Cli::command();
+    let mut root = Program::command();
     // Adds the parts that clap creates when it parses: usage lines, the help and version options.
     root.build();
     let mut page = String::from(
@@ -160,6 +160,6 @@ mod tests {
             assert!(page.contains(part), "{part:?} is missing");
         }
         assert!(!page.contains("__reference"), "hidden commands stay hidden");
-        Cli::command().debug_assert();
+        Program::command().debug_assert();
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 
-use crate::cli::Cli;
+use crate::cli::Program;
 
 /// The shells that get completions.
 const SHELLS: [Shell; 3] = [Shell::Bash, Shell::Zsh, Shell::Fish];
@@ -51,7 +51,7 @@ pub fn write_completions(folder: &Path) -> io::Result<()> {
 
 /// The command line without hidden commands, with complete names.
 fn visible() -> Command {
-    let whole = Cli::command();
+    let whole = Program::command();
     let verbs: Vec<Command> = whole.get_subcommands().filter(|verb| !verb.is_hide_set()).cloned().collect();
     let mut root =
         Command::new("sluice").version(env!("CARGO_PKG_VERSION")).subcommands(verbs).subcommand_required(true);

@@ -5,8 +5,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{ArgMatches, FromArgMatches};
-
 use self::cursor::{Cursor, CursorFile};
 use self::output::Output;
 use super::follow;
@@ -31,7 +29,6 @@ use crate::wire::ledger::SEQUENCE_MAX;
 mod cursor;
 mod output;
 
-pub(super) const NAME: &str = "events";
 /// For stored ledgers the cursor is written this often. A live ledger moves it at once.
 const CURSOR_EVERY_NS: i64 = 200 * NANOS_PER_MILLI;
 /// Largest file of filters: enough for 100,000 contracts.
@@ -41,7 +38,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 #[derive(clap::Args, Debug)]
 #[command(allow_negative_numbers = true)]
-struct Args {
+pub(in crate::cli) struct Args {
     /// A server (ws://HOST:PORT; up to 8 with commas between them), a data directory, a data lake, or a file of ledgers (- is standard input).
     from: String,
     /// The first ledger. Without it: the current ledger of a server, or the oldest stored one.
@@ -93,15 +90,7 @@ impl Args {
     }
 }
 
-/// The verb with its flags.
-pub(super) fn command() -> clap::Command {
-    let about =
-        "Print the contract events of a server's stream or of stored ledgers as JSON lines, in the form of getEvents";
-    <Args as clap::Args>::augment_args(clap::Command::new(NAME)).about(about).display_order(101)
-}
-
-pub(super) fn run(flags: &ArgMatches) -> Outcome {
-    let args = Args::from_arg_matches(flags).map_err(|error| Failure::usage(error.to_string()))?;
+pub(super) fn run(args: Args) -> Outcome {
     let (filters, asked) = (filters(&args)?, args.start.or(args.after.map(|id| id.ledger())));
     if let Some((start, end)) = asked.zip(args.end).filter(|(start, end)| start > end) {
         return Err(Failure::usage(format!("ledgers {start} to {end}: the end is before the start")));
