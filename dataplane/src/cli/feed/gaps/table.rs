@@ -50,26 +50,39 @@ fn name(stream: &Stream) -> String {
     stream.copy.as_ref().map_or(stream.gaps.name.clone(), |copy| format!("{} at {copy}", stream.gaps.name))
 }
 
-/// The numbers of a stream that can be added up.
-fn counts(stream: &StreamGaps) -> [u64; 9] {
-    let StreamGaps { segments, heartbeats, messages, duplicates, reordered, unconfirmed, bytes_lost, .. } = *stream;
-    [segments, heartbeats, messages, stream.gap_count(), stream.lost(), duplicates, reordered, unconfirmed, bytes_lost]
+/// A column of numbers.
+struct Column {
+    head: &'static str,
+    value: fn(&Stream) -> u64,
+    /// Combines the values of two streams for the row of their group. `None`: such rows do not have the column.
+    combine: Option<fn(u64, u64) -> u64>,
 }
 
-const COUNTS: [&str; 9] =
-    ["segments", "heartbeats", "messages", "gaps", "lost", "duplicates", "reordered", "unconfirmed", "bytes lost"];
+const SUM: Option<fn(u64, u64) -> u64> = Some(u64::saturating_add);
+
+const COLUMNS: &[Column] = &[
+    Column { head: "run", value: |stream| stream.gaps.run as u64, combine: None },
+    Column { head: "segments", value: |stream| stream.gaps.segments, combine: SUM },
+    Column { head: "heartbeats", value: |stream| stream.gaps.heartbeats, combine: SUM },
+    Column { head: "messages", value: |stream| stream.gaps.messages, combine: SUM },
+    Column { head: "first", value: |stream| stream.gaps.first_sequence, combine: None },
+    Column { head: "last", value: |stream| stream.gaps.last_sequence, combine: None },
+    Column { head: "gaps", value: |stream| stream.gaps.gap_count(), combine: SUM },
+    Column { head: "lost", value: |stream| stream.gaps.lost(), combine: SUM },
+    Column { head: "duplicates", value: |stream| stream.gaps.duplicates, combine: SUM },
+    Column { head: "reordered", value: |stream| stream.gaps.reordered, combine: SUM },
+    Column { head: "unconfirmed", value: |stream| stream.gaps.unconfirmed, combine: SUM },
+    Column { head: "bytes lost", value: |stream| stream.gaps.bytes_lost, combine: SUM },
+];
 
 fn print_streams(streams: &[Stream]) {
     // A name with a path has the group already.
     let groups = streams.iter().any(|stream| stream.copy.is_none());
-    let heads = [&["stream", "run"], &COUNTS[..3], &["first", "last"], &COUNTS[3..]].concat();
-    let mut rows: Vec<Vec<String>> =
-        vec![heads.into_iter().chain(groups.then_some("groups")).map(String::from).collect()];
+    let heads = std::iter::once("stream").chain(COLUMNS.iter().map(|column| column.head));
+    let mut rows: Vec<Vec<String>> = vec![heads.chain(groups.then_some("groups")).map(String::from).collect()];
     for stream in streams {
-        let (gaps, counts) = (&stream.gaps, counts(&stream.gaps));
-        let numbers =
-            [&[gaps.run as u64], &counts[..3], &[gaps.first_sequence, gaps.last_sequence], &counts[3..]].concat();
-        let cells = std::iter::once(name(stream)).chain(numbers.iter().map(u64::to_string));
+        let numbers = COLUMNS.iter().map(|column| (column.value)(stream).to_string());
+        let cells = std::iter::once(name(stream)).chain(numbers);
         rows.push(cells.chain(groups.then(|| listed(&stream.groups))).collect());
     }
     if !streams.is_empty() {
@@ -79,20 +92,22 @@ fn print_streams(streams: &[Stream]) {
 
 /// A row for each group or copy, and a line for all.
 fn print_sums(streams: &[Stream]) {
-    let (mut sums, mut places) = (Vec::<(String, u64, [u64; 9])>::new(), HashMap::new());
+    let (mut groups, mut indexes) = (Vec::<(String, Vec<&Stream>)>::new(), HashMap::new());
     for stream in streams {
         let path = stream.copy.clone().unwrap_or_else(|| listed(&stream.groups));
         let name = format!("{} at {path}", stream.gaps.protocol);
-        let at = *places.entry(name.clone()).or_insert(sums.len());
-        if at == sums.len() {
-            sums.push((name, 0, [0; 9]));
+        let index = *indexes.entry(name.clone()).or_insert(groups.len());
+        if index == groups.len() {
+            groups.push((name, Vec::new()));
         }
-        sums[at].1 += 1;
-        sums[at].2.iter_mut().zip(counts(&stream.gaps)).for_each(|(sum, count)| *sum = sum.saturating_add(count));
+        groups[index].1.push(stream);
     }
-    let mut rows: Vec<Vec<String>> = vec![["group", "streams"].into_iter().chain(COUNTS).map(String::from).collect()];
-    for (name, streams, counts) in sums {
-        rows.push([name, streams.to_string()].into_iter().chain(counts.iter().map(u64::to_string)).collect());
+    let heads = COLUMNS.iter().filter(|column| column.combine.is_some()).map(|column| column.head);
+    let mut rows: Vec<Vec<String>> = vec![["group", "streams"].into_iter().chain(heads).map(String::from).collect()];
+    for (name, members) in groups {
+        let combined = |column: &Column| members.iter().copied().map(column.value).reduce(column.combine?);
+        let numbers = COLUMNS.iter().filter_map(combined).map(|number| number.to_string());
+        rows.push([name, members.len().to_string()].into_iter().chain(numbers).collect());
     }
     print_rows(&rows);
     let is_quiet = |gaps: &StreamGaps| [gaps.lost(), gaps.duplicates, gaps.reordered, gaps.unconfirmed] == [0; 4];
