@@ -44,7 +44,7 @@ pub fn metrics() -> Vec<Metric> {
 }
 
 /// The directory of the files.
-struct Shelf {
+struct ReportArchive {
     directory: PathBuf,
     keep: usize,
     /// Locks the directory, because two processes must not write the same files.
@@ -58,7 +58,7 @@ struct Shared {
     recorder: Mutex<Recorder>,
     /// Locked only while `recorder` is.
     losses: Mutex<LossRecorder>,
-    shelf: Option<Shelf>,
+    archive: Option<ReportArchive>,
     writes: AtomicU64,
     failures: AtomicU64,
     /// Time of the last write, monotonic ns, and whether the last try failed.
@@ -90,14 +90,18 @@ impl Reporter {
             pid: std::process::id(),
             started_ns: vitals.started_utc_ns(),
         };
-        let shelf =
-            config.report.dir.as_deref().map(|directory| Shelf::open(directory, config.report.keep)).transpose()?;
-        Reporter::spawn(settings, shelf, capture, vitals)
+        let archive = config
+            .report
+            .dir
+            .as_deref()
+            .map(|directory| ReportArchive::open(directory, config.report.keep))
+            .transpose()?;
+        Reporter::spawn(settings, archive, capture, vitals)
     }
 
     fn spawn(
         settings: RecorderSettings,
-        shelf: Option<Shelf>,
+        archive: Option<ReportArchive>,
         capture: Arc<CaptureStatus>,
         vitals: Arc<ProcessMetrics>,
     ) -> Result<Reporter, Failure> {
@@ -106,7 +110,7 @@ impl Reporter {
             vitals,
             recorder: Mutex::new(Recorder::new(settings)),
             losses: Mutex::default(),
-            shelf,
+            archive,
             writes: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             written_ns: Mutex::new((clock::monotonic_ns(), false)),
@@ -220,8 +224,8 @@ impl Shared {
 
     /// Reads the files that earlier processes wrote of the day. Renames files that cannot be read.
     fn take_up(&self, recorder: &mut Recorder) {
-        let Some(shelf) = &self.shelf else { return };
-        let path = file_of(&shelf.directory, recorder.day(), "json");
+        let Some(archive) = &self.archive else { return };
+        let path = file_of(&archive.directory, recorder.day(), "json");
         let Ok(bytes) = std::fs::read(&path) else { return };
         if let Err(error) = recorder.take_up(&bytes) {
             let aside = path.with_extension("json.bad");
@@ -235,18 +239,18 @@ impl Shared {
     }
 
     fn write(&self, end: PartEnd) {
-        if self.shelf.is_some() {
+        if self.archive.is_some() {
             self.put(&self.report(end));
         }
     }
 
     /// Writes a day's files. Logs the first of several failures, and the next success.
     fn put(&self, report: &FullReport) {
-        let Some(shelf) = &self.shelf else { return };
-        let result = shelf.put(report);
+        let Some(archive) = &self.archive else { return };
+        let result = archive.put(report);
         let mut written = self.written_ns.lock().expect("another thread panicked while it held this lock");
         let failed_before = std::mem::replace(&mut written.1, result.is_err());
-        let directory = shelf.directory.display();
+        let directory = archive.directory.display();
         match result {
             Ok(()) => {
                 written.0 = clock::monotonic_ns();
@@ -283,8 +287,8 @@ pub fn days(directory: &Path) -> std::io::Result<Vec<Day>> {
     Ok(days)
 }
 
-impl Shelf {
-    fn open(directory: &Path, keep: u32) -> Result<Shelf, Failure> {
+impl ReportArchive {
+    fn open(directory: &Path, keep: u32) -> Result<ReportArchive, Failure> {
         let failed = |what: &str, error: &dyn std::fmt::Display| {
             let shown = directory.display();
             Failure::host(format!(
@@ -294,12 +298,12 @@ impl Shelf {
         std::fs::create_dir_all(directory).map_err(|error| failed("cannot create it", &error))?;
         let lock = file::lock_exclusive(directory).map_err(|error| failed("cannot lock it", &error))?;
         let lock = lock.ok_or_else(|| failed("it is in use", &"another sluice process writes its reports there"))?;
-        let shelf = Shelf { directory: directory.to_path_buf(), keep: keep as usize, _lock: lock };
+        let archive = ReportArchive { directory: directory.to_path_buf(), keep: keep as usize, _lock: lock };
         // Fails now, not at midnight, if the directory is not writable.
         let probe = directory.join(".probe");
         replace(&probe, b"").map_err(|error| failed("cannot write to it", &error))?;
         let _ = std::fs::remove_file(&probe);
-        Ok(shelf)
+        Ok(archive)
     }
 
     /// Writes both files of a day, then deletes the oldest days. After an error, the old files stay.
@@ -331,7 +335,7 @@ fn replace(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
 
 impl Source for ReportSource {
     fn samples(&self, out: &mut Vec<Sample>) {
-        if self.0.shelf.is_none() {
+        if self.0.archive.is_none() {
             return;
         }
         let written_ns = self.0.written_ns.lock().expect("another thread panicked while it held this lock").0;
@@ -343,7 +347,7 @@ impl Source for ReportSource {
     fn status(&self) -> (&'static str, Value) {
         let day = self.0.recorder.lock().expect("another thread panicked while it held this lock").day();
         let status = json!({
-            "dir": self.0.shelf.as_ref().map(|shelf| &shelf.directory), "day": day.to_string(),
+            "dir": self.0.archive.as_ref().map(|archive| &archive.directory), "day": day.to_string(),
             "writes": self.0.writes.load(Ordering::Relaxed), "failed_writes": self.0.failures.load(Ordering::Relaxed),
         });
         ("report", status)
@@ -370,11 +374,11 @@ mod tests {
     #[test]
     fn the_oldest_days_go_and_a_directory_has_one_writer() {
         let directory = tempfile::tempdir().expect("a directory");
-        let shelf = Shelf::open(directory.path(), 2).expect("free");
-        let second = Shelf::open(directory.path(), 2).err().expect("locked");
+        let archive = ReportArchive::open(directory.path(), 2).expect("free");
+        let second = ReportArchive::open(directory.path(), 2).err().expect("locked");
         assert!(second.message.contains("another sluice process"), "{}", second.message);
         for day in ["2026-11-28", "2026-11-29", "2026-11-30", "2026-11-30"] {
-            shelf.put(&report(day)).expect("writes");
+            archive.put(&report(day)).expect("writes");
         }
         let kept: Vec<String> = days(directory.path()).expect("reads").iter().map(Day::to_string).collect();
         assert_eq!(kept, ["2026-11-29", "2026-11-30"]);
@@ -405,11 +409,11 @@ mod tests {
         let settings = RecorderSettings { day_begins_s: 0, stamps: Vec::new(), pid: 7, started_ns };
         let (yesterday, today) = (Day::at(started_ns, 0), Day::at(vitals.started_utc_ns(), 0));
         // At midnight it reads the files that an earlier process wrote of today. It reads those of yesterday at once.
-        let shelf = Shelf::open(directory.path(), 9).expect("free");
+        let archive = ReportArchive::open(directory.path(), 9).expect("free");
         for day in [yesterday, today] {
-            shelf.put(&report(&day.to_string())).expect("writes");
+            archive.put(&report(&day.to_string())).expect("writes");
         }
-        let reporter = Reporter::spawn(settings, Some(shelf), nothing(), vitals).expect("a thread");
+        let reporter = Reporter::spawn(settings, Some(archive), nothing(), vitals).expect("a thread");
         let read = |day: Day| -> DayReport {
             let text = std::fs::read_to_string(file_of(directory.path(), day, "json")).expect("reads");
             serde_json::from_str(&text).expect("a report")

@@ -138,8 +138,9 @@ pub fn run(args: Args) -> Outcome {
     let mut truth = splitter.truth();
     if let Some(protocol) = protocol.fixed().filter(|protocol| protocol.by_group() && is_pipe(&args.file)) {
         // The groups got their places as they came, but `feed arbitrate` orders them by address.
-        let place = |&(address, port)| channels.place(Side::A, Origin::Group(SocketAddr::new(address, port)), protocol);
-        let by_address: Vec<u16> = destinations.iter().map(place).map(|place| place.number).collect();
+        let channel =
+            |&(address, port)| channels.channel(Side::A, Origin::Group(SocketAddr::new(address, port)), protocol);
+        let by_address: Vec<u16> = destinations.iter().map(channel).map(|channel| channel.number).collect();
         for stream in &mut truth.streams {
             stream.group = by_address.iter().position(|place| *place == stream.group).map_or(0, |at| at as u16);
         }
@@ -238,8 +239,8 @@ fn split(
         segments.clear();
         frames.datagram(packet.data, packet.link, protocol, false, |mut segment, view| {
             destinations.insert((view.dst, view.dst_port));
-            let place = channels.place(Side::A, Origin::Group(view.to()), segment.session.protocol);
-            segment.session = segment.session.in_group(place.number);
+            let channel = channels.channel(Side::A, Origin::Group(view.to()), segment.session.protocol);
+            segment.session = segment.session.in_group(channel.number);
             // The truth file needs only the numbers.
             segments.push(Segment { block: cut::blank(segment.block.len()), ..segment });
             Ok(())

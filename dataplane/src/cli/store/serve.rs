@@ -11,7 +11,7 @@ use self::spool::Spool;
 use super::source::Decoding;
 use crate::access::Access;
 use crate::access::blocking::{BlockingConnection, Service, accept_clients};
-use crate::access::clients::{Connections, Places};
+use crate::access::clients::{Connections, Permits};
 use crate::access::tls::TlsServer;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::config::{AccessFlags, Bytes, KeyNames, Listen};
@@ -89,8 +89,8 @@ struct Served {
     schemas: Schemas,
     access: Access,
     own_names: Vec<String>,
-    /// For answers that read the store. The search page takes no place.
-    places: Places,
+    /// For answers that read the store. The search page takes no permit.
+    permits: Permits,
     spool: Arc<Spool>,
 }
 
@@ -122,7 +122,7 @@ pub fn run(args: Args) -> Outcome {
         schemas,
         access: access.clone(),
         own_names: vec![host::name()],
-        places: Places::new(args.clients.into()),
+        permits: Permits::new(args.clients.into()),
         spool: Spool::new(args.spool.0),
     });
     let (connections, shared) = (Connections::new(args.clients.into(), spool::FILES_MAX), Arc::clone(&served));

@@ -95,7 +95,7 @@ pub(super) fn print_sql(args: &SqlArgs) -> Outcome {
     if unknown.is_empty() {
         let disputed = lake.groups("").map_err(failure)?.disputed;
         return disputed
-            .map_or(Ok(Exit::Done), |group| Err(Failure { message: lake.two_places(group), exit: Exit::Damage }));
+            .map_or(Ok(Exit::Done), |group| Err(Failure { message: lake.two_indexes(group), exit: Exit::Damage }));
     }
     let what = "convert their segments again, or delete these folders";
     let message = format!(
@@ -128,7 +128,7 @@ mod converting {
     use crate::sys::process::{cpu, stop};
     use crate::tables::lake::Lake;
     use crate::tables::lake::convert::{Conversion, Converted};
-    use crate::tables::lake::groups::places_in;
+    use crate::tables::lake::groups::indexes_in;
     use crate::units::counted;
 
     /// Each thread takes about 30 MiB. With this many, a conversion stays below 512 MiB.
@@ -181,7 +181,7 @@ mod converting {
         } else {
             print(&lake.name(), &converted);
         }
-        moved.inspect(|group| eprintln!("sluice: {}", lake.two_places(*group)));
+        moved.inspect(|group| eprintln!("sluice: {}", lake.two_indexes(*group)));
         let exit = judge(&answer, &converted.damage, args.partial || args.sealed, true);
         if args.sealed && !converted.damage.is_empty() {
             return Ok(TABLES_OF_DAMAGE);
@@ -213,7 +213,7 @@ mod converting {
             };
             let mut answer =
                 Answer::open(&source.path, &Selection::default()).map_err(|error| failure(error.into()))?;
-            let (places, name) = (places_in(&mut answer), source.capture_name()?);
+            let (places, name) = (indexes_in(&mut answer), source.capture_name()?);
             let moved = known.moved(&places);
             if moved.is_some() && name.is_some() && *given != known.all {
                 given = &known.all;

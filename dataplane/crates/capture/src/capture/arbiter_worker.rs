@@ -36,7 +36,7 @@ use crate::feed::arbiter::{Arbiter, ArbiterReport, SideBursts};
 use crate::feed::bursts::Bursts;
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::link::{LinkReceiver, LinkSender};
-use crate::runtime::rota::Rota;
+use crate::runtime::link_poller::LinkPoller;
 use crate::runtime::worker::{Turn, Worker};
 use crate::sys::xdp::frame::{Areas, FramePool, FrameToken};
 use crate::units::{AreaId, CaptureClock, NANOS_PER_SECOND, SIDES_MAX, Side};
@@ -109,7 +109,7 @@ pub struct ArbiterWorker {
     inputs: Vec<LinkReceiver<RxItem>>,
     /// For each input, its headers if it is from a queue.
     headers: Vec<Option<HeaderReceiver>>,
-    rota: Rota,
+    poller: LinkPoller,
     /// A queue on this core has brought a batch since the last turn.
     was_called: bool,
     /// These three are empty between turns. `batch` is `None` while it is in use.
@@ -242,7 +242,7 @@ impl ArbiterWorker {
             arbiter: parts.arbiter,
             areas: parts.areas,
             headers: parts.inputs.iter().map(|_| None).collect(),
-            rota: Rota::new(parts.inputs.len()),
+            poller: LinkPoller::new(parts.inputs.len()),
             was_called: false,
             batch: Some(Batch::new(BATCH_ITEMS)),
             spans: Vec::with_capacity(BATCH_ITEMS),
@@ -415,9 +415,9 @@ impl Worker for ArbiterWorker {
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
         let mut work = self.outlet.take_returned();
         self.room_at = None;
-        let (mut rota, was_called) = (std::mem::take(&mut self.rota), std::mem::take(&mut self.was_called));
-        work += rota.visit(self.inputs.len(), turn.now, was_called, |input| self.take(input, turn.now));
-        self.rota = rota;
+        let (mut poller, was_called) = (std::mem::take(&mut self.poller), std::mem::take(&mut self.was_called));
+        work += poller.visit(self.inputs.len(), turn.now, was_called, |input| self.take(input, turn.now));
+        self.poller = poller;
         if self.time == TimeSource::Live && self.arbiter.deadline().is_some_and(|deadline| deadline <= turn.now) {
             self.arbiter.on_tick(turn.now, &mut self.outlet);
             self.outlet.pass_on(&self.areas);

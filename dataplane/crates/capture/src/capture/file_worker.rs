@@ -283,7 +283,7 @@ fn classify(frame: &[u8], open: &OpenSide, protocol: Protocol, channels: &mut Ch
     let messages = count_messages(protocol, view.payload).map_err(RejectReason::Segment)?;
     let group = match open.is_listed {
         true => listed,
-        false => channels.place(open.side.side, Origin::Group(view.to()), protocol).number,
+        false => channels.channel(open.side.side, Origin::Group(view.to()), protocol).number,
     };
     Ok(Found { group, payload_offset: view.payload_offset, payload_bytes: view.payload.len() as u32, messages })
 }

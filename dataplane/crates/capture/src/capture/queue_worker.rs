@@ -17,7 +17,7 @@ use super::received::batch::Header;
 use super::stats::{QueueCounter, RejectReason, SideCounter};
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::link::{LinkReceiver, LinkSender};
-use crate::runtime::rota::Rota;
+use crate::runtime::link_poller::LinkPoller;
 use crate::runtime::worker::{Turn, Worker};
 use crate::sync::prefetch::prefetch_frame;
 use crate::sys::xdp::frame::{Areas, FrameArea, FrameToken};
@@ -100,7 +100,7 @@ pub struct QueueWorker {
     /// Frames that are done with in this turn.
     free: Vec<FrameToken>,
     returns: Vec<LinkReceiver<FrameToken>>,
-    rota: Rota,
+    poller: LinkPoller,
     counters: CounterWriter<QueueCounter>,
     faults: Arc<FrameFaults>,
     /// The format of the time that a tap or a switch writes into the frames.
@@ -156,7 +156,7 @@ impl QueueWorker {
             filled: Vec::with_capacity(feeds.len()),
             ports: feeds.into_iter().map(Port::new).collect(),
             free: Vec::with_capacity(BATCH_FRAMES),
-            rota: Rota::new(returns.len()),
+            poller: LinkPoller::new(returns.len()),
             returns,
             counters,
             trailer: None,
@@ -190,7 +190,7 @@ impl QueueWorker {
 
     /// Takes the frames that other workers return.
     fn take_returned(&mut self, now: i64, is_busy: bool) -> usize {
-        self.rota.visit(self.returns.len(), now, is_busy, |link| {
+        self.poller.visit(self.returns.len(), now, is_busy, |link| {
             let (link, mut freed) = (&mut self.returns[link], 0);
             while let count @ 1.. = link.len().min(BATCH_FRAMES) {
                 self.free.extend(link.take(count));
@@ -227,7 +227,7 @@ impl QueueWorker {
     /// Reads frames into the batches of their feeds, until one must wait. This one and all later ones go to `waiting`. Returns the number
     /// of frames that it took, and their bytes.
     #[inline]
-    fn sort_all(&mut self, batch: &mut Vec<FrameToken>) -> (usize, u64) {
+    fn dispatch(&mut self, batch: &mut Vec<FrameToken>) -> (usize, u64) {
         let link_type = self.queue.link_type();
         let (mut passed, mut bytes) = (0, 0);
         batch.iter().take(AHEAD_FRAMES).for_each(|token| self.prefetch(token));
@@ -343,7 +343,7 @@ impl QueueWorker {
             self.counters.add(QueueCounter::LinkFull, 1);
             to.counters.add(SideCounter::LinkFull, 1);
             to.counters.add(SideCounter::LinkFullMessages, u64::from(found.messages));
-            self.keep(token);
+            self.recycle(token);
         }
         None
     }
@@ -363,7 +363,7 @@ impl QueueWorker {
         self.faults.note(frame, self.queue.link_type(), reason, &self.destinations.list);
         match to.filter(|_| !is_full) {
             Some((feed, side)) => self.add_unread(feed, RxItem::rejected(token, side, unplaced)),
-            None => self.keep(token),
+            None => self.recycle(token),
         }
         self.counters.add(QueueCounter::RawLinkFull, u64::from(is_full));
         self.counters.add(QueueCounter::RawOnly(reason), 1);
@@ -371,7 +371,7 @@ impl QueueWorker {
     }
 
     /// Drops a frame that belongs to no feed.
-    fn keep(&mut self, token: FrameToken) {
+    fn recycle(&mut self, token: FrameToken) {
         self.queue.recycle(token);
         self.tokens_out -= 1;
     }
@@ -467,7 +467,7 @@ impl Worker for QueueWorker {
             self.take_times(&mut batch);
         }
         let taken = batch.len();
-        let (passed, bytes) = if taken > 0 { self.sort_all(&mut batch) } else { (0, 0) };
+        let (passed, bytes) = if taken > 0 { self.dispatch(&mut batch) } else { (0, 0) };
         self.batch = std::mem::replace(&mut self.waiting, batch);
         if passed > 0 {
             self.counters.add(QueueCounter::Received, passed as u64);
@@ -509,7 +509,7 @@ impl Worker for QueueWorker {
     }
 
     fn finish(&mut self) {
-        self.rota = Rota::new(self.returns.len());
+        self.poller = LinkPoller::new(self.returns.len());
         self.take_returned(0, false);
         self.count_free();
         self.read_losses();

@@ -17,7 +17,7 @@ const OWN_DESCRIPTORS: usize = 8;
 const REQUEST_NS: i64 = 250 * NANOS_PER_MILLI;
 /// Pause between two log lines about replaced clients.
 const LOG_EVERY_NS: i64 = 60 * NANOS_PER_SECOND;
-/// A client waits for a place until no answer has ended for this long.
+/// A client waits for a permit until no answer has ended for this long.
 const STANDSTILL: Duration = Duration::from_secs(3);
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -125,36 +125,36 @@ impl Drop for Admitted {
     }
 }
 
-/// The places for answers that read files.
+/// The permits for answers that read files.
 #[doc(hidden)]
-pub struct Places {
-    /// The free places, and the number of answers that have ended.
+pub struct Permits {
+    /// The free permits, and the number of answers that have ended.
     state: Mutex<(usize, u64)>,
     freed: Condvar,
 }
 
-/// A place that is taken as long as it exists.
+/// A permit that is taken as long as it exists.
 #[doc(hidden)]
-pub struct Place<'a>(&'a Places);
+pub struct Permit<'a>(&'a Permits);
 
-impl Places {
+impl Permits {
     #[doc(hidden)]
-    pub fn new(count: usize) -> Places {
-        Places { state: Mutex::new((count, 0)), freed: Condvar::new() }
+    pub fn new(count: usize) -> Permits {
+        Permits { state: Mutex::new((count, 0)), freed: Condvar::new() }
     }
 
-    /// A place, if one is free.
+    /// A permit, if one is free.
     #[cfg(feature = "appliance")]
     #[doc(hidden)]
-    pub fn take_now(&self) -> Option<Place<'_>> {
+    pub fn take_now(&self) -> Option<Permit<'_>> {
         let mut state = locked(&self.state);
         state.0 = state.0.checked_sub(1)?;
-        Some(Place(self))
+        Some(Permit(self))
     }
 
-    /// Waits for a place, as long as other answers end.
+    /// Waits for a permit, as long as other answers end.
     #[doc(hidden)]
-    pub fn take(&self) -> Option<Place<'_>> {
+    pub fn take(&self) -> Option<Permit<'_>> {
         let mut state = locked(&self.state);
         while state.0 == 0 {
             let ended = state.1;
@@ -165,11 +165,11 @@ impl Places {
             }
         }
         state.0 -= 1;
-        Some(Place(self))
+        Some(Permit(self))
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
         let mut state = locked(&self.0.state);
         *state = (state.0 + 1, state.1 + 1);

@@ -4,6 +4,8 @@
 //! May use: `sys`, `values`, `units`. Never does: replace a file that sluice did not write.
 
 #[cfg(feature = "capture")]
+pub(crate) mod destination;
+#[cfg(feature = "capture")]
 #[doc(hidden)]
 pub mod ending;
 #[cfg(feature = "capture")]
@@ -14,8 +16,6 @@ pub mod location;
 pub(crate) mod mark;
 #[cfg(feature = "capture")]
 pub mod output;
-#[cfg(feature = "capture")]
-pub(crate) mod place;
 #[cfg(feature = "ledger")]
 pub mod threads;
 #[cfg(any(feature = "capture", feature = "ledger"))]

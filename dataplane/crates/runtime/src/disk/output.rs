@@ -15,8 +15,8 @@ use flate2::write::GzEncoder;
 
 use super::error::Identity;
 pub use super::error::OutputError;
+use crate::disk::destination::Destination;
 pub use crate::disk::ending::{Packing, kind, packing};
-use crate::disk::place::Place;
 
 /// Bytes of one write: one system call for some thousand packets.
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -50,7 +50,7 @@ impl<'a> Writer<'a> {
     /// Adds an input. No output replaces it. `-` is standard input.
     #[must_use]
     pub fn input(mut self, path: impl AsRef<Path>) -> Writer<'a> {
-        self.inputs.extend(crate::disk::place::identity_of_input(path.as_ref()));
+        self.inputs.extend(crate::disk::destination::identity_of_input(path.as_ref()));
         self
     }
 
@@ -74,9 +74,9 @@ impl<'a> Writer<'a> {
     /// As [`Writer::open`].
     pub fn check(&self, path: &Path) -> Result<(), OutputError> {
         packing(path).map_err(|what| OutputError::Refused { path: path.into(), what })?;
-        match crate::disk::place::find(path)? {
-            Place::File(target) => self.judge(path, &target).map(drop),
-            Place::Stream(_) => Ok(()),
+        match crate::disk::destination::find(path)? {
+            Destination::File(target) => self.judge(path, &target).map(drop),
+            Destination::Stream(_) => Ok(()),
         }
     }
 
@@ -93,13 +93,13 @@ impl<'a> Writer<'a> {
     pub fn open(&self, path: &Path) -> Result<Output, OutputError> {
         let packing = packing(path).map_err(|what| OutputError::Refused { path: path.into(), what })?;
         let io = |error| OutputError::Io { path: path.into(), error };
-        let (file, partial) = match crate::disk::place::find(path)? {
-            Place::Stream(file) => (file, None),
-            Place::File(target) => {
+        let (file, partial) = match crate::disk::destination::find(path)? {
+            Destination::Stream(file) => (file, None),
+            Destination::File(target) => {
                 let replaces = self.judge(path, &target)?;
                 // Locked before the file exists: an interrupted command removes the files in this list.
                 let mut open = open_partials();
-                let (file, partial) = crate::disk::place::create_partial(&target, self.force)?;
+                let (file, partial) = crate::disk::destination::create_partial(&target, self.force)?;
                 open.push(partial.clone());
                 drop(open);
                 if let Some(mode) = replaces.as_ref().and_then(|_| target.metadata().ok()).map(|old| old.permissions())
@@ -243,7 +243,7 @@ impl Output {
         // So that `abandon` cannot come between the rename and `finished`.
         let mut open = open_partials();
         let renamed = match partial.replaces {
-            Some(identity) if crate::disk::place::identity(&partial.target) == Some(identity) => {
+            Some(identity) if crate::disk::destination::identity(&partial.target) == Some(identity) => {
                 std::fs::rename(&partial.path, &partial.target)
             }
             _ => crate::sys::marks::rename_new(&partial.path, &partial.target),

@@ -7,12 +7,12 @@
 pub mod direct;
 pub mod launch;
 pub mod link;
+#[cfg(feature = "capture")]
+#[doc(hidden)]
+pub mod link_poller;
 #[cfg(feature = "mirror")]
 #[doc(hidden)]
 pub mod log_once;
-#[cfg(feature = "capture")]
-#[doc(hidden)]
-pub mod rota;
 pub mod worker;
 
 mod old_paths;

@@ -227,8 +227,8 @@ impl<'a> Merge<'a> {
         let (feeder, channels) = (&mut self.feeder, &mut self.layout.channels);
         if let Some(mut stored) = records.take(feeder.sink.output) {
             let Arrival { side, segment, .. } = &mut stored.arrival;
-            let place = channels.place(*side, Origin::Stored(*side, segment.session), segment.session.protocol);
-            segment.session = segment.session.in_group(place.number);
+            let channel = channels.channel(*side, Origin::Stored(*side, segment.session), segment.session.protocol);
+            segment.session = segment.session.in_group(channel.number);
             feeder.arbiter.set_clock(stored.clock);
             feeder.packet(&stored.arrival, stored.frame, stored.only_fills);
         }
@@ -277,18 +277,18 @@ impl<'a> Merge<'a> {
         // A message that was not captured cannot be stored. For the report, its number is enough.
         let (headers_do, mut taken) = (feeder.sink.output.store.is_none(), None);
         let rest = frames[at].datagram(bytes, link, *protocol, headers_do, |segment, view| {
-            let place = channels.place(own, Origin::Group(view.to()), segment.session.protocol);
-            if may_learn && !place.is_resent {
-                paths[at].learn(view, (interface, 0), &segment.session, place.number);
+            let channel = channels.channel(own, Origin::Group(view.to()), segment.session.protocol);
+            if may_learn && !channel.is_resent {
+                paths[at].learn(view, (interface, 0), &segment.session, channel.number);
             }
-            let segment = Segment { session: segment.session.in_group(place.number), ..segment };
+            let segment = Segment { session: segment.session.in_group(channel.number), ..segment };
             let mut arrival = Arrival { side: own, capture_ns, segment };
             let copy = match sides {
-                Some(sides) if !place.is_resent => sides.of(&arrival.segment, &route(view, interface, 0), capture_ns),
+                Some(sides) if !channel.is_resent => sides.of(&arrival.segment, &route(view, interface, 0), capture_ns),
                 _ => Some(own),
             };
             arrival.side = *taken.insert(copy.unwrap_or(Side::B));
-            feeder.packet(&arrival, Frame { bytes, cut, to: Some(view.to()) }, place.is_resent || copy.is_none());
+            feeder.packet(&arrival, Frame { bytes, cut, to: Some(view.to()) }, channel.is_resent || copy.is_none());
             Ok(())
         });
         if let Some(reason) = rest {

@@ -141,7 +141,7 @@ impl<'a> Scan<'a> {
                 lanes.entry(lane).or_insert(file);
             }
             let (heard, place) = match known {
-                Some(channels) => (None, channels.place(Side::A, Origin::Group(to), session.protocol).number),
+                Some(channels) => (None, channels.channel(Side::A, Origin::Group(to), session.protocol).number),
                 None => (survey.note(Side::A, Origin::Group(to), &segment, capture_ns), groups.place(to)),
             };
             segment.session = session.in_group(place);

@@ -81,7 +81,7 @@ pub fn sessions<'a>(joined: Vec<Joined<'a>>, file: &dyn Fn(u32) -> String) -> Ve
 pub fn repair(sessions: &mut [Session<'_>], resent: &[Resent], channels: &mut Channels) -> Vec<Repairs> {
     let mut packets: BTreeMap<SocketAddr, HashMap<SessionKey, Vec<&Resent>>> = BTreeMap::new();
     for packet in resent {
-        let place = channels.place(Side::A, Origin::Group(packet.group), packet.session.protocol).number;
+        let place = channels.channel(Side::A, Origin::Group(packet.group), packet.session.protocol).number;
         packets.entry(packet.group).or_default().entry(packet.session.in_group(place)).or_default().push(packet);
     }
     let repairs = packets.into_iter().map(|(group, packets)| {

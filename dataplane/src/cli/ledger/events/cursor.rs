@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::output::FilePlace;
+use super::output::FileOffset;
 use crate::cli::Failure;
 use crate::sys::durable::{self, Durability};
 use crate::sys::file::read_small;
@@ -24,11 +24,11 @@ pub(super) struct Cursor {
     /// The hash of the ledger before it.
     pub(super) previous: Option<String>,
     /// Where the events of `next` begin, if the output is a file.
-    pub(super) output: Option<FilePlace>,
+    pub(super) output: Option<FileOffset>,
 }
 
 impl Cursor {
-    pub(super) fn new(next: u32, previous: Option<String>, output: Option<FilePlace>) -> Cursor {
+    pub(super) fn new(next: u32, previous: Option<String>, output: Option<FileOffset>) -> Cursor {
         Cursor { events_cursor: VERSION, next, previous, output }
     }
 }

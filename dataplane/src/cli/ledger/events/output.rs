@@ -15,9 +15,9 @@ const PIPE_BUF: usize = 4_096;
 /// Time between two checks whether the reader of a pipe has read all.
 const CHECK_EVERY: Duration = Duration::from_millis(1);
 
-/// A place in a file. The device is left out, because its number can change with a restart of the host.
+/// An offset in a file. The device is left out, because its number can change with a restart of the host.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct FilePlace {
+pub(super) struct FileOffset {
     inode: u64,
     bytes: u64,
 }
@@ -44,8 +44,8 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// `left` is the place that the cursor of an earlier process names.
-    pub(super) fn open(has_cursor: bool, left: Option<FilePlace>) -> io::Result<Output> {
+    /// `left` is the offset that the cursor of an earlier process names.
+    pub(super) fn open(has_cursor: bool, left: Option<FileOffset>) -> io::Result<Output> {
         let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let facts = file.metadata()?;
         let kind = match facts.file_type() {
@@ -61,7 +61,7 @@ impl Output {
         }
         let left = left.filter(|left| facts.is_file() && left.inode == facts.ino() && left.bytes < facts.len());
         // A shell opens the output only for writing.
-        let readable = |left: FilePlace| {
+        let readable = |left: FileOffset| {
             Some(Earlier { file: File::open("/proc/self/fd/1").ok()?, at: left.bytes, end: facts.len() })
         };
         Ok(Output { file, kind, earlier: left.and_then(readable) })
@@ -83,7 +83,7 @@ impl Output {
         Ok(())
     }
 
-    /// How many of these bytes the file already has at their place. Writing the rest also completes a line that a kill has cut.
+    /// How many of these bytes the file already has at their offset. Writing the rest also completes a line that a kill has cut.
     fn written_earlier(&mut self, lines: &[u8]) -> io::Result<usize> {
         let Some(mut earlier) = self.earlier.take() else { return Ok(0) };
         let mut found = vec![0; (earlier.end - earlier.at).min(lines.len() as u64) as usize];
@@ -101,8 +101,8 @@ impl Output {
         Ok(0)
     }
 
-    /// Waits until the lines are on the disk, or the reader of the pipe has read them. For a file, returns the place after them.
-    pub(super) fn settle(&mut self) -> io::Result<Option<FilePlace>> {
+    /// Waits until the lines are on the disk, or the reader of the pipe has read them. For a file, returns the offset after them.
+    pub(super) fn settle(&mut self) -> io::Result<Option<FileOffset>> {
         match self.kind {
             Kind::File => {
                 self.file.sync_data()?;
@@ -113,7 +113,7 @@ impl Output {
                     ));
                 }
                 let bytes = self.earlier.as_ref().map_or(facts.len(), |earlier| earlier.at);
-                return Ok(Some(FilePlace { inode: facts.ino(), bytes }));
+                return Ok(Some(FileOffset { inode: facts.ino(), bytes }));
             }
             Kind::Pipe => {
                 while poll::unread_bytes(self.file.as_fd())? > 0 {

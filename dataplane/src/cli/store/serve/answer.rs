@@ -7,7 +7,7 @@ use serde_json::json;
 use super::asked::{Asked, TOKEN};
 use super::connection::Connection;
 use super::{Served, is_not_yet};
-use crate::access::clients::Place;
+use crate::access::clients::Permit;
 use crate::cli::Exit;
 use crate::cli::store::select::refused;
 use crate::cli::store::{damage_json, time_text, totals};
@@ -71,13 +71,13 @@ impl Served {
     }
 
     /// Waits for the right to read the store.
-    pub(super) fn place(&self) -> Result<Place<'_>, Refusal> {
+    pub(super) fn permit(&self) -> Result<Permit<'_>, Refusal> {
         let text = "too many clients now: try again later, or start the server with a higher --clients";
-        self.places.take().ok_or_else(|| Refusal::new(503, text))
+        self.permits.take().ok_or_else(|| Refusal::new(503, text))
     }
 
     fn send_streams(&self, mut connection: Connection) -> io::Result<()> {
-        match self.place().and_then(|_place| self.streams().map_err(refusal)) {
+        match self.permit().and_then(|_permit| self.streams().map_err(refusal)) {
             Ok(list) => connection.send_text(200, "application/json", "", &format!("{list}\n")),
             Err(refusal) => connection.refuse(&logged(refusal)),
         }

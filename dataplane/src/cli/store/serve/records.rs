@@ -12,7 +12,7 @@ use super::asked::{Asked, Format};
 use super::connection::{CHUNK_BYTES, Chunks, Connection, TEXT};
 use super::ranges::ByteRange;
 use super::spool::{Key, Spooled};
-use crate::access::clients::Place;
+use crate::access::clients::Permit;
 use crate::cli::store::export::{FormatName, Shared};
 use crate::cli::store::jsonl::{self, Numbers};
 use crate::cli::store::messages::{Kept, Stopped, add_fields, write_table};
@@ -87,7 +87,7 @@ impl Selected {
 
 /// The selected records, before the first one is written.
 struct Opened<'a> {
-    _place: Place<'a>,
+    _permit: Permit<'a>,
     store: &'a Path,
     asked: &'a Asked,
     selected: Selected,
@@ -142,7 +142,7 @@ impl Served {
 
     /// Opens the selected segments. Refuses an answer that is known to be incomplete.
     fn open<'a>(&'a self, asked: &'a Asked) -> Result<Opened<'a>, Refusal> {
-        let place = self.place()?;
+        let permit = self.permit()?;
         let mut selected = Selected::open(&self.store, asked, &self.schemas).map_err(refusal)?;
         let answer = selected.answer();
         let is_empty = answer.is_at_end().map_err(refusal)?;
@@ -159,7 +159,7 @@ impl Served {
             fields += &format!("Sluice-Note: {}\r\n", visible.take(NOTE_CHARACTERS_MAX).collect::<String>());
         }
         let decoder = asked.fields.then(|| Decoder::new(self.schemas.clone()));
-        Ok(Opened { _place: place, store: &self.store, asked, selected, decoder, fields, records: 0, damage: 0 })
+        Ok(Opened { _permit: permit, store: &self.store, asked, selected, decoder, fields, records: 0, damage: 0 })
     }
 
     /// The present answer in a file. Writes it, unless the last file for this key has it.

@@ -91,7 +91,7 @@ impl Fingerprints {
     }
 
     #[inline(always)]
-    fn place(&self, serial: u64, sequence: u64) -> usize {
+    fn offset(&self, serial: u64, sequence: u64) -> usize {
         (serial & self.mask) as usize * PAGE + sequence as usize % PAGE
     }
 
@@ -122,8 +122,8 @@ impl Fingerprints {
             return cursor;
         }
         let (number, serial) = (sequence / PAGE as u64, self.made);
-        let to = self.place(serial, 0);
-        match found.map(|old| self.place(old.serial, 0)) {
+        let to = self.offset(serial, 0);
+        match found.map(|old| self.offset(old.serial, 0)) {
             Some(from) => self.prints.copy_within(from..from + PAGE, to),
             None => self.prints[to..to + PAGE].fill(0),
         }
@@ -141,7 +141,7 @@ impl Fingerprints {
             let Some(found) = self.find(owner, sequence) else { return 0 };
             *cursor = found;
         }
-        self.prints[self.place(cursor.serial, sequence)]
+        self.prints[self.offset(cursor.serial, sequence)]
     }
 
     #[inline(always)]
@@ -149,14 +149,14 @@ impl Fingerprints {
         if !self.is_at(cursor, sequence) {
             *cursor = self.open(owner, sequence);
         }
-        let place = self.place(cursor.serial, sequence);
-        self.prints[place] = print;
+        let offset = self.offset(cursor.serial, sequence);
+        self.prints[offset] = print;
     }
 
-    /// The places of a packet's messages, if all are in the cursor's page.
+    /// The offsets of a packet's messages, if all are in the cursor's page.
     #[inline(always)]
-    fn places(&self, cursor: &Cursor, claim: &PacketRange) -> Option<Range<usize>> {
-        let (from, count) = (self.place(cursor.serial, claim.first), (claim.end - claim.first) as usize);
+    fn offsets(&self, cursor: &Cursor, claim: &PacketRange) -> Option<Range<usize>> {
+        let (from, count) = (self.offset(cursor.serial, claim.first), (claim.end - claim.first) as usize);
         let fits = claim.first as usize % PAGE + count <= PAGE;
         (fits & self.is_at(cursor, claim.first)).then_some(from..from + count)
     }
@@ -170,11 +170,11 @@ impl Fingerprints {
         claim: &PacketRange,
         mut prints: impl Iterator<Item = u64>,
     ) {
-        let Some(places) = self.places(cursor, claim) else {
+        let Some(offsets) = self.offsets(cursor, claim) else {
             return self.note_each(owner, cursor, claim.first..claim.end, prints);
         };
-        for place in &mut self.prints[places] {
-            *place = prints.next().unwrap_or_default();
+        for print in &mut self.prints[offsets] {
+            *print = prints.next().unwrap_or_default();
         }
     }
 
@@ -207,11 +207,11 @@ impl Fingerprints {
         claim: &PacketRange,
         mut prints: impl Iterator<Item = u64>,
     ) -> bool {
-        let Some(places) = self.places(cursor, claim) else {
+        let Some(offsets) = self.offsets(cursor, claim) else {
             return self.proves_each(owner, cursor, claim.first..claim.end, prints);
         };
         let mut is_equal = true;
-        for known in &self.prints[places] {
+        for known in &self.prints[offsets] {
             is_equal &= Some(*known) == prints.next();
         }
         is_equal

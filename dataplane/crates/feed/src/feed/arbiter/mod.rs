@@ -14,7 +14,6 @@
 pub mod findings;
 mod fingerprints;
 mod memory;
-mod places;
 mod placing;
 pub mod publish;
 pub mod reorder_window;
@@ -25,6 +24,7 @@ mod settings;
 pub mod short_path;
 mod sides;
 mod stream;
+mod stream_slots;
 mod suspects;
 #[cfg(test)]
 mod tests;
@@ -34,8 +34,6 @@ pub mod unplaced;
 use core::net::SocketAddr;
 
 pub use self::memory::ArbiterMemory;
-#[doc(hidden)]
-pub use self::places::{StoredRun, StoredRuns};
 #[doc(hidden)]
 pub use self::report::SUM_OF_ENDED;
 pub use self::report::{ArbiterReport, Residue, SideBursts, SideReport, StreamReport, Unattributed};
@@ -48,14 +46,16 @@ pub use self::settings::{
 #[doc(hidden)]
 pub use self::stream::{InOrder, Leads};
 pub use self::stream::{Stream, StreamCounts};
+#[doc(hidden)]
+pub use self::stream_slots::{StoredRun, StoredRuns};
 pub use super::gap::STREAMS_MAX_FILES;
 
 use self::findings::{Findings, Notice};
 use self::fingerprints::Fingerprints;
-use self::places::Places;
 use self::reorder_window::{BODY_BYTES_MAX, SlotPool};
 use self::short_path::Steady;
 use self::stream::{Context, SideSet};
+use self::stream_slots::StreamSlots;
 use self::suspects::Kept;
 use self::unplaced::{Frame, Outbox, Reason, Unplaced};
 use super::session_runs::{JumpLimits, PacketRange, SUSPECTS_PER_SIDE_MAX, Session, SessionIndex, UnconfirmedPacket};
@@ -69,7 +69,7 @@ pub use crate::wire::output;
 /// ones of the new numbering.
 const LINGER_NS: i64 = SIDE_TIMEOUT_NS_LIVE;
 
-/// Streams that are over and keep their place, so that late packets can be compared and reports list them.
+/// Streams that are over and keep their slot, so that late packets can be compared and reports list them.
 const OVER_MAX: usize = 64;
 
 /// One packet as it arrived on one side.
@@ -152,7 +152,7 @@ struct Live {
     /// Sides that have ended the session, and whether these are all live ones.
     said_end: SideSet,
     is_over: bool,
-    /// Runs from the time before the session had this place.
+    /// Runs from the time before the session had this slot.
     earlier_runs: usize,
     steady: Steady,
 }
@@ -195,7 +195,7 @@ pub struct Arbiter {
     /// For frames that come out of `suspects`. One of them can displace another.
     buffers: Vec<Vec<u8>>,
     prints: Fingerprints,
-    places: Places,
+    stream_slots: StreamSlots,
     outbox: Outbox,
     notices: Vec<Notice>,
     /// Sides whose input has ended.
@@ -228,7 +228,7 @@ impl Arbiter {
             kept: vec![Kept::default(); settings.suspect_slots() as usize],
             buffers: (0..2).map(|_| Vec::with_capacity(BODY_BYTES_MAX)).collect(),
             prints: Fingerprints::new(settings.fingerprints(0)),
-            places: Places::default(),
+            stream_slots: StreamSlots::default(),
             outbox: Outbox::default(),
             notices: Vec::new(),
             ended: SideSet::default(),
@@ -240,7 +240,7 @@ impl Arbiter {
         }
     }
 
-    /// An arbiter for a whole day or longer. It has at least so many `fingerprints`, and frees the places of ended streams early. Its
+    /// An arbiter for a whole day or longer. It has at least so many `fingerprints`, and frees the slots of ended streams early. Its
     /// owner must [take the unplaced packets](Arbiter::take_unplaced).
     #[doc(hidden)]
     pub fn keeping(settings: ArbiterSettings, fingerprints: usize) -> Arbiter {
@@ -248,21 +248,21 @@ impl Arbiter {
         arbiter.prints = Fingerprints::new(settings.fingerprints(fingerprints));
         arbiter.prints.touch();
         arbiter.outbox.encoded = Some(Vec::with_capacity(settings.outbox_bytes()));
-        arbiter.places.over_max = OVER_MAX;
+        arbiter.stream_slots.over_max = OVER_MAX;
         arbiter
     }
 
     /// Continues the runs of a store, and numbers new runs after them. A run without a session id continues within `resume_max_ns`.
     #[doc(hidden)]
     pub fn continue_after(&mut self, stored: StoredRuns, resume_max_ns: i64) {
-        (self.places.stored, self.places.resume_max_ns) = (stored, resume_max_ns);
+        (self.stream_slots.stored, self.stream_slots.resume_max_ns) = (stored, resume_max_ns);
     }
 
-    /// Reports list up to `most` streams that have lost their place, if they pass the test. The others are summed up.
+    /// Reports list up to `most` streams that have lost their slot, if they pass the test. The others are summed up.
     #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn keep_reports(&mut self, most: usize, is_kept: fn(&StreamReport) -> bool) {
-        (self.places.reports_max, self.places.is_kept) = (most, is_kept);
+        (self.stream_slots.reports_max, self.stream_slots.is_kept) = (most, is_kept);
     }
 
     /// Keeps a frame as unplaced. Its capture time is by [the current clock](Arbiter::set_clock).
@@ -292,7 +292,7 @@ impl Arbiter {
     /// Writes the findings to `out`. Allocates only for a new notice.
     #[doc(hidden)]
     pub fn findings(&self, out: &mut Findings) {
-        (out.unplaced, out.summed) = (self.outbox.counts, self.places.summed);
+        (out.unplaced, out.summed) = (self.outbox.counts, self.stream_slots.summed);
         out.notices.extend_from_slice(&self.notices[out.notices.len()..]);
     }
 
@@ -301,7 +301,7 @@ impl Arbiter {
         &self.settings
     }
 
-    /// The streams by their number: cheap counters for live export. An ended stream stays until another one takes its place.
+    /// The streams by their number: cheap counters for live export. An ended stream stays until another one takes its slot.
     pub fn streams(&self) -> &[Stream] {
         &self.streams
     }

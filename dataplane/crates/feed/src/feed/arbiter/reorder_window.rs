@@ -73,8 +73,8 @@ impl SlotPool {
             free_count: slots,
             scratch: vec![0; BODY_BYTES_MAX],
         };
-        for (place, slot) in pool.slots.iter_mut().enumerate() {
-            slot.next = if place + 1 == slots as usize { NONE } else { place as u32 + 1 };
+        for (index, slot) in pool.slots.iter_mut().enumerate() {
+            slot.next = if index + 1 == slots as usize { NONE } else { index as u32 + 1 };
         }
         pool
     }
@@ -101,17 +101,17 @@ impl SlotPool {
             return None;
         }
         let head = self.free_head;
-        let mut place = head;
+        let mut index = head;
         let mut rest = stored.body;
         for left in (0..needed).rev() {
-            let slot = &mut self.slots[place as usize];
+            let slot = &mut self.slots[index as usize];
             let (part, after) = rest.split_at(rest.len().min(SLOT_BYTES));
             slot.body[..part.len()].copy_from_slice(part);
             rest = after;
             if left == 0 {
                 self.free_head = std::mem::replace(&mut slot.next, NONE);
             } else {
-                place = slot.next;
+                index = slot.next;
             }
         }
         self.free_count -= needed;
@@ -131,11 +131,11 @@ impl SlotPool {
         let body = if bytes <= SLOT_BYTES {
             &slot.body[..bytes]
         } else {
-            let mut place = head;
+            let mut index = head;
             for part in self.scratch[..bytes].chunks_mut(SLOT_BYTES) {
-                let slot = &self.slots[place as usize];
+                let slot = &self.slots[index as usize];
                 part.copy_from_slice(&slot.body[..part.len()]);
-                place = slot.next;
+                index = slot.next;
             }
             &self.scratch[..bytes]
         };
@@ -222,17 +222,17 @@ impl Index {
     /// Whether `sequence` is held.
     #[inline]
     pub fn contains(&self, sequence: u64) -> bool {
-        let place = sequence & self.mask;
-        self.held > 0 && self.bits[(place / 64) as usize] >> (place % 64) & 1 == 1
+        let index = sequence & self.mask;
+        self.held > 0 && self.bits[(index / 64) as usize] >> (index % 64) & 1 == 1
     }
 
     /// Puts `sequence`, which is not held, at `slot`.
     pub fn insert(&mut self, sequence: u64, slot: u32) {
-        let place = (sequence & self.mask) as usize;
-        assert!(self.bits[place / 64] >> (place % 64) & 1 == 0, "window place of {sequence} is taken");
-        self.slots[place] = slot;
-        self.bits[place / 64] |= 1 << (place % 64);
-        self.summary[place / 4096] |= 1 << (place / 64 % 64);
+        let index = (sequence & self.mask) as usize;
+        assert!(self.bits[index / 64] >> (index % 64) & 1 == 0, "window place of {sequence} is taken");
+        self.slots[index] = slot;
+        self.bits[index / 64] |= 1 << (index % 64);
+        self.summary[index / 4096] |= 1 << (index / 64 % 64);
         self.held += 1;
     }
 
@@ -242,13 +242,13 @@ impl Index {
         if !self.contains(sequence) {
             return None;
         }
-        let place = (sequence & self.mask) as usize;
-        self.bits[place / 64] &= !(1 << (place % 64));
-        if self.bits[place / 64] == 0 {
-            self.summary[place / 4096] &= !(1 << (place / 64 % 64));
+        let index = (sequence & self.mask) as usize;
+        self.bits[index / 64] &= !(1 << (index % 64));
+        if self.bits[index / 64] == 0 {
+            self.summary[index / 4096] &= !(1 << (index / 64 % 64));
         }
         self.held -= 1;
-        Some(self.slots[place])
+        Some(self.slots[index])
     }
 
     /// The lowest held sequence at or above `from`, which is at most the lowest held one.
@@ -257,8 +257,8 @@ impl Index {
             return None;
         }
         let start = from & self.mask;
-        let place = self.next_bit(start as usize).or_else(|| self.next_bit(0))? as u64;
-        Some(from + (place.wrapping_sub(start) & self.mask))
+        let index = self.next_bit(start as usize).or_else(|| self.next_bit(0))? as u64;
+        Some(from + (index.wrapping_sub(start) & self.mask))
     }
 
     /// Counts the held sequences bit by bit, apart from the running count: for reports and tests.
@@ -266,10 +266,10 @@ impl Index {
         self.bits.iter().map(|word| u64::from(word.count_ones())).sum()
     }
 
-    /// The first set bit at or after `place`.
-    fn next_bit(&self, place: usize) -> Option<usize> {
-        let word = place / 64;
-        let here = self.bits[word] & (u64::MAX << (place % 64));
+    /// The first set bit at or after `index`.
+    fn next_bit(&self, index: usize) -> Option<usize> {
+        let word = index / 64;
+        let here = self.bits[word] & (u64::MAX << (index % 64));
         if here != 0 {
             return Some(word * 64 + here.trailing_zeros() as usize);
         }

@@ -103,7 +103,7 @@ pub struct StreamReport {
 /// Everything about an arbiter.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct ArbiterReport {
-    /// The streams, by session and run. The first one may be `ended`: the sums of streams that have lost their place.
+    /// The streams, by session and run. The first one may be `ended`: the sums of streams that have lost their slot.
     pub streams: Vec<StreamReport>,
     /// Packets without a stream.
     pub unattributed: Unattributed,
@@ -125,7 +125,7 @@ impl Arbiter {
     /// The full report. Allocates and takes time in proportion to the gaps: not for the hot path.
     pub fn report(&self) -> ArbiterReport {
         let runs = self.sessions.iter().flat_map(|live| (live.first_rank()..).zip(live.session.runs.as_slice()));
-        let former = self.places.sum.iter().chain(&self.places.reports).cloned();
+        let former = self.stream_slots.sum.iter().chain(&self.stream_slots.reports).cloned();
         let streams = former.chain(runs.map(|(rank, run)| self.stream_report(run.handle, rank))).collect();
         ArbiterReport { streams, unattributed: self.unattributed, bursts: Vec::new() }
     }
@@ -134,7 +134,7 @@ impl Arbiter {
     #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn leads(&self) -> super::Leads {
-        let mut leads = self.places.leads.clone();
+        let mut leads = self.stream_slots.leads.clone();
         for live in &self.sessions {
             let runs = live.session.runs.as_slice().iter();
             runs.for_each(|run| leads.add(&self.streams[run.handle as usize], &live.groups));

@@ -70,7 +70,7 @@ pub struct ArbiterSettings {
     pub start_session: bool,
     /// Most open runs per session.
     pub runs_max: usize,
-    /// Most streams (runs of all sessions) at one time. An ended or long silent one frees its place.
+    /// Most streams (runs of all sessions) at one time. An ended or long silent one frees its slot.
     pub streams_max: usize,
     /// Most lost ranges remembered per stream and side.
     pub gaps_max: usize,

@@ -48,20 +48,20 @@ impl Named {
 /// The channel of an origin.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
-pub struct Place {
+pub struct Channel {
     /// The group in the keys of its streams.
     pub number: u16,
     /// Its packets only fill gaps.
     pub is_resent: bool,
 }
 
-/// The place of each origin.
+/// The channel of each origin.
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
 pub struct Channels {
-    places: HashMap<Origin, Place>,
+    by_origin: HashMap<Origin, Channel>,
     /// For each side, its last origin, and the place for a group that no survey has seen.
-    recent: [Option<(Origin, Place)>; SIDES_MAX],
+    recent: [Option<(Origin, Channel)>; SIDES_MAX],
     next: [u16; SIDES_MAX],
     /// A channel has groups that are no complete copies of each other.
     pub has_parts: bool,
@@ -78,33 +78,33 @@ impl Origin {
 }
 
 impl Channels {
-    /// The place of an origin. Groups that no survey has seen get their places in the order in which they come on each side.
+    /// The channel of an origin. Groups that no survey has seen get their places in the order in which they come on each side.
     #[inline(always)]
-    pub fn place(&mut self, side: Side, origin: Origin, protocol: Protocol) -> Place {
+    pub fn channel(&mut self, side: Side, origin: Origin, protocol: Protocol) -> Channel {
         match &self.recent[side.index()] {
-            Some((recent, place)) if *recent == origin => *place,
+            Some((recent, channel)) if *recent == origin => *channel,
             _ => self.find(side, origin, protocol),
         }
     }
 
-    fn find(&mut self, side: Side, origin: Origin, protocol: Protocol) -> Place {
-        let place = self.places.get(&origin).copied().unwrap_or_else(|| {
+    fn find(&mut self, side: Side, origin: Origin, protocol: Protocol) -> Channel {
+        let channel = self.by_origin.get(&origin).copied().unwrap_or_else(|| {
             let next = &mut self.next[side.index()];
             let number = match origin {
                 Origin::Stored(_, session) => session.group(),
                 Origin::Group(_) if protocol.by_group() => std::mem::replace(next, next.saturating_add(1)),
                 Origin::Group(_) => 0,
             };
-            let place = Place { number, is_resent: false };
-            if origin.group().is_some() && self.places.len() < PLACES_MAX {
+            let channel = Channel { number, is_resent: false };
+            if origin.group().is_some() && self.by_origin.len() < PLACES_MAX {
                 // The other side may have this group too.
-                self.places.insert(origin, place);
+                self.by_origin.insert(origin, channel);
             }
-            place
+            channel
         });
-        self.next[side.index()] = self.next[side.index()].max(place.number.saturating_add(1));
-        self.recent[side.index()] = Some((origin, place));
-        place
+        self.next[side.index()] = self.next[side.index()].max(channel.number.saturating_add(1));
+        self.recent[side.index()] = Some((origin, channel));
+        channel
     }
 
     /// For an input in which each group got a place of its own in `groups`: the place of its channel. Other places stay.
@@ -116,7 +116,7 @@ impl Channels {
     ) -> impl Fn(u16) -> u16 + use<> {
         // Without a protocol for all packets, they are IEX-TP or MoldUDP64.
         let protocol = protocol.unwrap_or(Protocol::MoldUdp64);
-        let channel = |(to, own)| (own, self.place(Side::A, Origin::Group(to), protocol).number);
+        let channel = |(to, own)| (own, self.channel(Side::A, Origin::Group(to), protocol).number);
         let numbers: HashMap<u16, u16> = groups.places().map(channel).collect();
         move |own| numbers.get(&own).copied().unwrap_or(own)
     }
@@ -140,11 +140,11 @@ impl Channels {
             Destination::Unreadable => return true,
         };
         let is_known = match port {
-            Some(port) => self.places.contains_key(&Origin::Group(SocketAddr::new(address, port))),
-            None => self.places.keys().filter_map(|origin| origin.group()).any(|group| group.ip() == address),
+            Some(port) => self.by_origin.contains_key(&Origin::Group(SocketAddr::new(address, port))),
+            None => self.by_origin.keys().filter_map(|origin| origin.group()).any(|group| group.ip() == address),
         };
         // If nothing fits, the protocol is wrong. Then the packets are needed to make the store again.
-        let may_be = self.places.is_empty() || (any_group && is_routed_group(address));
+        let may_be = self.by_origin.is_empty() || (any_group && is_routed_group(address));
         is_known || (may_be && port.and_then(service).is_none())
     }
 }

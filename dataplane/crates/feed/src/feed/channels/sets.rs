@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 use std::collections::BTreeMap;
 
 use super::survey::{Heard, Origin, Relation, Survey};
-use super::{Channels, Named, Place};
+use super::{Channel, Channels, Named};
 
 /// The origins of a survey while they are joined. Each set is a channel.
 struct Sets<'a> {
@@ -39,15 +39,15 @@ impl Survey {
         sets.join_sides(by_group);
         sets.place(by_group, &mut channels);
         for &(group, number) in &named.places {
-            channels.places.entry(Origin::Group(group)).or_insert(Place { number, is_resent: false });
+            channels.by_origin.entry(Origin::Group(group)).or_insert(Channel { number, is_resent: false });
             channels.next = channels.next.map(|next| next.max(number.saturating_add(1)));
         }
         for &(group, channel) in &named.resent {
             let number = match channel {
-                Some(channel) => channels.places.get(&Origin::Group(channel)).map_or(0, |place| place.number),
+                Some(channel) => channels.by_origin.get(&Origin::Group(channel)).map_or(0, |channel| channel.number),
                 None => sets.place_of_resent(group, &channels)?,
             };
-            channels.places.insert(Origin::Group(group), Place { number, is_resent: true });
+            channels.by_origin.insert(Origin::Group(group), Channel { number, is_resent: true });
         }
         sets.name_possible_resent(&mut channels.notes);
         Ok(channels)
@@ -218,7 +218,9 @@ impl<'a> Sets<'a> {
             let number = given.into_iter().chain(0..u16::MAX).find(|at| taken.binary_search(at).is_err()).unwrap_or(0);
             placed.push((set[0], number));
             channels.next = channels.next.map(|next| next.max(number.saturating_add(1)));
-            channels.places.extend(set.iter().map(|&at| (self.heard(at).origin, Place { number, is_resent: false })));
+            channels
+                .by_origin
+                .extend(set.iter().map(|&at| (self.heard(at).origin, Channel { number, is_resent: false })));
         }
     }
 
@@ -230,7 +232,8 @@ impl<'a> Sets<'a> {
         let tests: [fn(&Heard, &Heard) -> bool; 2] = [Heard::shares_session, Heard::lies_in];
         for test in tests {
             let fitting = self.members.iter().flatten().map(|&at| self.heard(at)).filter(|heard| test(resent, heard));
-            let mut numbers = fitting.filter_map(|heard| channels.places.get(&heard.origin)).map(|place| place.number);
+            let mut numbers =
+                fitting.filter_map(|heard| channels.by_origin.get(&heard.origin)).map(|channel| channel.number);
             if let Some(number) = numbers.next().filter(|&number| numbers.all(|other| other == number)) {
                 return Ok(number);
             }

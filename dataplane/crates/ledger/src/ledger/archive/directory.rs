@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::stock::{self, Stock};
+use super::inventory::{self, Inventory};
 use crate::ledger::archive::format::{Segment, SegmentBytes, SegmentError};
 use crate::sys::{clock, file};
 
@@ -159,12 +159,12 @@ pub fn open_segments(directory: &Path, mode: OpenMode) -> Result<DirectoryConten
 }
 
 /// The ledgers of these segments.
-pub(super) fn stock_of(found: &[FoundSegment]) -> Stock {
+pub(super) fn inventory_of(found: &[FoundSegment]) -> Inventory {
     let segments: Vec<&Segment> = found.iter().map(|found| &found.segment).collect();
-    Stock::of(&segments, |record| {
+    Inventory::of(&segments, |record| {
         let at = found.binary_search_by_key(&record.stored.segment, |found| found.segment.header.number);
         let FoundSegment { file, bytes, .. } = &found[at.expect("a record's segment was found")];
-        stock::read_link(&FileBytes { file, bytes: *bytes }, record)
+        inventory::read_link(&FileBytes { file, bytes: *bytes }, record)
     })
 }
 
@@ -183,7 +183,7 @@ fn open_segment(
         Err(error) => return Err(at(&path)(error)),
     };
     let bytes = file.metadata().map_err(at(&path))?.len();
-    let segment = match stock::open_segment(&FileBytes { file: &file, bytes }) {
+    let segment = match inventory::open_segment(&FileBytes { file: &file, bytes }) {
         Ok(segment) if segment.header.number == number => segment,
         Ok(segment) => {
             let what = format!("its header has the number of segment {}", segment.header.number);

@@ -22,11 +22,11 @@ pub(crate) mod fill;
 pub mod format;
 mod frames;
 pub(crate) mod history;
+pub(crate) mod inventory;
 mod operation;
 mod reader;
 mod reads;
 mod run;
-pub(crate) mod stock;
 mod wall_clock;
 pub mod writer;
 
@@ -37,13 +37,13 @@ pub use directory::{
 use disk::{Disk, DiskResult};
 pub use frames::{READ_BYTES, StoredFrames};
 use history::History;
+use inventory::Inventory;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use reader::watch::Watch;
 pub use reader::{ReadError, Reader};
 use reads::Reads;
 pub use reads::{LostLedger, OUTSIDE_BYTES_MAX, ReadCounters};
-use stock::Stock;
 
 #[doc(hidden)]
 pub use super::transfer::recorder::{RecordError, Recorder, Unwritten};
@@ -196,16 +196,16 @@ impl Archive {
         let lock = file::lock_exclusive(directory).map_err(directory::at(directory))?;
         let lock = lock.ok_or_else(|| ArchiveError::Locked(directory.into()))?;
         let DirectoryContents { found, torn, unreadable, next_number } = open_segments(directory, OpenMode::Write)?;
-        let stock = directory::stock_of(&found);
+        let inventory = directory::inventory_of(&found);
         let epoch = found.iter().map(|found| found.segment.header.run.epoch).max().unwrap_or(0);
-        let decision = decide(settings, numbering, &stock, epoch)?;
+        let decision = decide(settings, numbering, &inventory, epoch)?;
         let opened =
             |FoundSegment { file, segment, .. }: FoundSegment| ((segment.header.number, Arc::new(file)), segment);
         let (files, parts) = found.into_iter().map(opened).unzip();
         let (mut writer, kept) =
-            ArchiveWriter::open_with(parts, stock.records, decision.run.clone(), settings.keeper, utc_ns);
+            ArchiveWriter::open_with(parts, inventory.records, decision.run.clone(), settings.keeper, utc_ns);
         writer.numbers_from(next_number);
-        let (mut stored, mut latest) = (kept.stored, stock.latest);
+        let (mut stored, mut latest) = (kept.stored, inventory.latest);
         if matches!(decision.began, ArchiveStart::Reset { .. }) {
             writer.reset(decision.run.clone());
             (stored, latest) = (Vec::new(), None);
@@ -441,7 +441,7 @@ struct Decision {
 fn decide(
     settings: &ArchiveSettings,
     numbering: Numbering,
-    stock: &Stock,
+    inventory: &Inventory,
     epoch: u64,
 ) -> Result<Decision, ArchiveError> {
     let next_run = || Run {
@@ -451,11 +451,12 @@ fn decide(
         start: settings.start,
         source: settings.source.clone(),
     };
-    let (Some(run), Some(oldest), Some(latest)) = (stock.run.clone(), stock.records.first(), stock.records.last())
+    let (Some(run), Some(oldest), Some(latest)) =
+        (inventory.run.clone(), inventory.records.first(), inventory.records.last())
     else {
         return Ok(Decision { run: next_run(), began: ArchiveStart::New });
     };
-    let (oldest, latest, is_real) = (oldest.stored.sequence, latest.stored.sequence, stock.latest.is_some());
+    let (oldest, latest, is_real) = (oldest.stored.sequence, latest.stored.sequence, inventory.latest.is_some());
     let continues = settings.start == 0 || latest.checked_add(1) == Some(settings.start);
     let refusal = refusal(&run, is_real, &settings.source, &settings.network, numbering);
     let keeps = match (refusal, settings.reset) {

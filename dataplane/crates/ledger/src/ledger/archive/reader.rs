@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use super::directory::{
     DirectoryContents, DirectoryError, FileBytes, FoundSegment, IncompleteRecord, OpenMode, UnreadableFile,
-    open_segments, stock_of,
+    inventory_of, open_segments,
 };
-use super::stock::{self, Stock};
+use super::inventory::{self, Inventory};
 use crate::ledger::archive::format;
 use crate::ledger::archive::format::{FrameCheck, Record, Run};
 use crate::ledger::client::assemble::{Assembler, Ledger, Limits, StreamError};
@@ -85,7 +85,7 @@ impl Reader {
     /// See [`DirectoryError`].
     pub fn open(directory: &Path) -> Result<Reader, DirectoryError> {
         let DirectoryContents { found, torn, unreadable, .. } = open_segments(directory, OpenMode::Read)?;
-        let Stock { records, run, latest } = stock_of(&found);
+        let Inventory { records, run, latest } = inventory_of(&found);
         let ranges = records.iter().map(|record| record.stored.sequence).collect();
         let of_run = found.into_iter().filter(|found| Some(&found.segment.header.run) == run.as_ref());
         let open = |FoundSegment { path, file, bytes, segment }: FoundSegment| {
@@ -115,7 +115,7 @@ impl Reader {
     pub(crate) fn link(&self, sequence: u32) -> Option<Link> {
         let record = self.record(sequence)?;
         let open = self.segments.get(&record.stored.segment)?;
-        stock::read_link(&FileBytes { file: &*open.file().ok()?, bytes: open.bytes }, record).ok()?
+        inventory::read_link(&FileBytes { file: &*open.file().ok()?, bytes: open.bytes }, record).ok()?
     }
 
     /// The run of the ledgers.
@@ -195,7 +195,7 @@ fn feed(
         let mut rest = buffer.as_slice();
         for check in &checks[first..first + frames] {
             let (frame, behind) = rest.split_at(check.bytes as usize);
-            let message = stock::message_of(frame).ok_or("a frame that is not a message")?;
+            let message = inventory::message_of(frame).ok_or("a frame that is not a message")?;
             assembler.push(message).map_err(|error: StreamError| error.to_string())?;
             rest = behind;
         }

@@ -122,7 +122,7 @@ impl ArchiveWriter {
         ArchiveWriter::open_with(segments, serveable, run, settings, utc_ns)
     }
 
-    /// As [`ArchiveWriter::open`], for the records of a [`Stock`](super::stock::Stock).
+    /// As [`ArchiveWriter::open`], for the records of a [`Inventory`](super::inventory::Inventory).
     pub(crate) fn open_with(
         segments: Vec<Segment>,
         mut serveable: Vec<Record>,

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use stellar_xdr::LedgerCloseMeta;
 
 use super::answer::Answer;
-use super::shelf::{Page, Shelf, Stored, View};
+use super::cache::{LedgerCache, Page, Stored, View};
 use super::{Counters, add};
 use crate::ledger::archive::format::{Bounds, network_of};
 use crate::ledger::meta_stream::chain::Hex;
@@ -98,7 +98,7 @@ pub(super) fn reads_ledgers(method: &str) -> bool {
 }
 
 pub(super) struct Methods {
-    pub(super) shelf: Shelf,
+    pub(super) cache: LedgerCache,
     /// The passphrase of the configuration.
     pub(super) passphrase: Option<String>,
     /// The limits of the archive; `None` if it deletes nothing.
@@ -135,7 +135,7 @@ impl Methods {
 
     /// The ledgers that can be read now. `empty` is the error without any.
     fn view(&self, empty: &str) -> Result<View, Fault> {
-        self.shelf.view().map_err(Fault::internal)?.ok_or_else(|| Fault::internal(empty))
+        self.cache.view().map_err(Fault::internal)?.ok_or_else(|| Fault::internal(empty))
     }
 
     fn health(&self) -> Result<Value, Fault> {
@@ -179,7 +179,7 @@ impl Methods {
 
     fn latest_ledger(&self, out: &mut Answer<'_>) -> Result<(), Stop> {
         let sequence = self.view("could not get latest ledger sequence")?.latest.link.sequence;
-        let mut page = self.shelf.page(sequence, 1);
+        let mut page = self.cache.page(sequence, 1);
         let unread = |data| Fault { data: Some(data), ..Fault::internal("could not get latest ledger") };
         let ledger = page.read(sequence).map_err(unread)?;
         let (link, protocol) = (ledger.head.link, ledger.head.protocol);
@@ -195,7 +195,7 @@ impl Methods {
     fn ledgers(&self, asked: LedgersAsked, out: &mut Answer<'_>) -> Result<(), Stop> {
         let view = self.view(EMPTY)?;
         let (start, limit, is_json) = asked.check(&view)?;
-        let mut page = self.shelf.page(start, limit);
+        let mut page = self.cache.page(start, limit);
         let unread = |what| Fault::internal(format!("error processing ledger {start}: {what}"));
         self.ledger(&mut page, start, is_json, r#""result":{"ledgers":["#, out)?.map_err(unread)?;
         // A later ledger that cannot be read ends the page. The next call then gets the error.

@@ -10,16 +10,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{io, thread};
 
 use self::answer::Answer;
+use self::cache::LedgerCache;
 use self::calls::Calls;
 use self::methods::Methods;
 use self::requests::Requests;
-use self::shelf::Shelf;
 use super::archive::Archive;
 use super::counters::RpcView;
 use super::reload::Reload;
 use crate::access::Access;
 use crate::access::blocking::{BlockingConnection, Service, accept_clients};
-use crate::access::clients::{Connections, Places};
+use crate::access::clients::{Connections, Permits};
 use crate::access::tls::TlsServer;
 use crate::config::Config;
 use crate::metrics::counter_table::{self, Field};
@@ -29,10 +29,10 @@ use crate::sys::process::{background, cpu};
 use crate::wire::http::Refusal;
 
 mod answer;
+mod cache;
 mod calls;
 mod methods;
 mod requests;
-mod shelf;
 
 /// The stack of a client's thread. The JSON form of a ledger is written by recursion.
 const STACK_BYTES: usize = 8 << 20;
@@ -96,7 +96,7 @@ pub(crate) struct RpcServer {
 struct Served {
     methods: Methods,
     access: Access,
-    places: Places,
+    permits: Permits,
     clients_max: usize,
     is_stopped: AtomicBool,
 }
@@ -116,14 +116,14 @@ impl RpcServer {
         let address = listener.local_addr().map_err(unbound)?;
         let clients_max = config.rpc.clients_max as usize;
         let methods = Methods {
-            shelf: Shelf::new(archive.directory(), archive.history().clone()),
+            cache: LedgerCache::new(archive.directory(), archive.history().clone()),
             passphrase,
             bounds: reload.bounds.clone(),
             latency_max: config.rpc.latency_max(!config.serves_only_stored_ledgers()),
             counters: Counters::default(),
         };
-        let (access, places) = (reload.access(), Places::new(clients_max));
-        let served = Arc::new(Served { methods, access, places, clients_max, is_stopped: AtomicBool::new(false) });
+        let (access, permits) = (reload.access(), Permits::new(clients_max));
+        let served = Arc::new(Served { methods, access, permits, clients_max, is_stopped: AtomicBool::new(false) });
         let server = RpcServer { address, listener: listener.clone(), served: served.clone() };
         let cpus = cpu::allowed();
         let accepting = background::spawn("sluice-rpc", move || {
@@ -204,8 +204,8 @@ impl Served {
     fn answer(&self, body: Option<&[u8]>, answer: &mut Answer<'_>) -> io::Result<Option<Refusal>> {
         let Some(body) = body else { return answer.permit().map(|()| None) };
         let calls = Calls::parse(body);
-        let place = calls.methods().any(methods::reads_ledgers).then(|| self.places.take_now());
-        if matches!(place, Some(None)) {
+        let permit = calls.methods().any(methods::reads_ledgers).then(|| self.permits.take_now());
+        if matches!(permit, Some(None)) {
             let most = self.clients_max;
             let text = format!("{most} clients read ledgers now, which is the limit clients_max: try again");
             // Go shows only the status. The log has a limit for lines that repeat.
@@ -214,7 +214,7 @@ impl Served {
         }
         calls.answer(&self.methods, answer)?;
         // A client that has its answer can ask again at once.
-        drop(place);
+        drop(permit);
         answer.finish().map(|()| None)
     }
 }

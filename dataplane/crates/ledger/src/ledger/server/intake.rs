@@ -3,7 +3,7 @@
 //! The sender compares the hashes of each ledger. The intake compares them again only where the stream is not simply continued.
 
 use crate::ledger::archive::history::History;
-use crate::ledger::archive::stock::link_in;
+use crate::ledger::archive::inventory::link_in;
 use crate::ledger::buffer::{LedgerBuffer, Replay};
 use crate::ledger::encode::message::Encoded;
 use crate::ledger::meta_stream::chain::{Hex, Link};

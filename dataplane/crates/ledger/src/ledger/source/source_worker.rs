@@ -44,7 +44,7 @@ const ITEMS_AT_ONCE: usize = 2;
 /// After this time without a byte the core may sleep inside a ledger, because the writer has stalled. A ledger usually takes a thirteenth
 /// of this time.
 const STALL_NS: i64 = 100 * NANOS_PER_MILLI;
-/// How soon a source that waits for the link or the referee checks it again: neither sends a signal.
+/// How soon a source that waits for the link or the validator checks it again: neither sends a signal.
 const CHECK_AGAIN_NS: i64 = NANOS_PER_MILLI;
 
 /// Capacity of the link, so that a source never waits inside a ledger. It has room for the chunks of the largest ledger, the parts of its

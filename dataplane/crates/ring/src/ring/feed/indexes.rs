@@ -37,7 +37,7 @@ impl StreamIndex {
 }
 
 #[derive(Clone, Copy, Default)]
-struct Place {
+struct Slot {
     uses: u32,
     is_open: bool,
 }
@@ -45,13 +45,13 @@ struct Place {
 /// The indexes of one ring.
 #[doc(hidden)]
 pub struct StreamIndexes {
-    places: Vec<Place>,
+    slots: Vec<Slot>,
     next: usize,
 }
 
 impl Default for StreamIndexes {
     fn default() -> StreamIndexes {
-        StreamIndexes { places: vec![Place::default(); INDEXES], next: 0 }
+        StreamIndexes { slots: vec![Slot::default(); INDEXES], next: 0 }
     }
 }
 
@@ -59,17 +59,17 @@ impl StreamIndexes {
     /// The index of a stream that begins. It is the stream's `own` number, if no stream had that index yet.
     #[doc(hidden)]
     pub fn take(&mut self, own: usize) -> StreamIndex {
-        let index = if self.places.get(own).is_some_and(|place| place.uses == 0) { own } else { self.next_free() };
-        let generation = self.places[index].uses;
-        self.places[index] = Place { uses: generation.wrapping_add(1), is_open: true };
+        let index = if self.slots.get(own).is_some_and(|slot| slot.uses == 0) { own } else { self.next_free() };
+        let generation = self.slots[index].uses;
+        self.slots[index] = Slot { uses: generation.wrapping_add(1), is_open: true };
         StreamIndex { index: index as u32, generation }
     }
 
     fn next_free(&mut self) -> usize {
-        let count = self.places.len();
-        let free = (self.next..count).chain(0..self.next).find(|&index| !self.places[index].is_open);
+        let count = self.slots.len();
+        let free = (self.next..count).chain(0..self.next).find(|&index| !self.slots[index].is_open);
         let index = free.unwrap_or(count);
-        self.places.resize(count.max(index + 1), Place::default());
+        self.slots.resize(count.max(index + 1), Slot::default());
         self.next = index + 1;
         index
     }
@@ -77,6 +77,6 @@ impl StreamIndexes {
     /// The stream has ended.
     #[doc(hidden)]
     pub fn give_back(&mut self, stream: StreamIndex) {
-        self.places[stream.index as usize].is_open = false;
+        self.slots[stream.index as usize].is_open = false;
     }
 }

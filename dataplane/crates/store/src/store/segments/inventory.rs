@@ -17,7 +17,7 @@ pub const SWEEP_EVERY_NS: i64 = 5 * NANOS_PER_SECOND;
 const CHECK_SHARE: i64 = 100;
 
 /// Sort key of a file, in the order of [`crate::store::segments::file_list::list`].
-type Place = (Option<u64>, i64, PathBuf);
+type SortKey = (Option<u64>, i64, PathBuf);
 
 /// A segment file with its age data.
 #[derive(Debug)]
@@ -51,8 +51,8 @@ struct Check {
 #[derive(Debug)]
 pub(crate) struct Inventory {
     directory: PathBuf,
-    files: BTreeMap<Place, Known>,
-    places: HashMap<PathBuf, Place>,
+    files: BTreeMap<SortKey, Known>,
+    sort_keys: HashMap<PathBuf, SortKey>,
     disk_bytes: u64,
     checks: u64,
     check: Option<Check>,
@@ -65,7 +65,7 @@ impl Inventory {
         let mut inventory = Inventory {
             directory: directory.into(),
             files: BTreeMap::new(),
-            places: HashMap::with_capacity(files.len()),
+            sort_keys: HashMap::with_capacity(files.len()),
             disk_bytes: 0,
             checks: 0,
             check: None,
@@ -84,10 +84,10 @@ impl Inventory {
             }
             _ => (now, sealed_now, OnceCell::new()),
         };
-        let place = (file.number, file.modified_ns, file.path.clone());
+        let sort_key = (file.number, file.modified_ns, file.path.clone());
         self.disk_bytes += file.disk_bytes;
-        self.places.insert(file.path.clone(), place.clone());
-        self.files.insert(place, Known { file, since_ns, own, check: self.checks, records });
+        self.sort_keys.insert(file.path.clone(), sort_key.clone());
+        self.files.insert(sort_key, Known { file, since_ns, own, check: self.checks, records });
     }
 
     /// Reads the metadata of one file and updates its entry. `sealed_now`: this process has just sealed it.
@@ -100,7 +100,7 @@ impl Inventory {
 
     /// Removes an entry.
     fn forget(&mut self, path: &Path) -> Option<Known> {
-        let known = self.files.remove(&self.places.remove(path)?)?;
+        let known = self.files.remove(&self.sort_keys.remove(path)?)?;
         self.disk_bytes -= known.file.disk_bytes;
         Some(known)
     }
@@ -122,7 +122,7 @@ impl Inventory {
 
     /// Disk space of all files except `open`, in bytes.
     pub(crate) fn disk_bytes_without(&self, open: &[&Path]) -> u64 {
-        let known = open.iter().filter_map(|path| self.files.get(self.places.get(*path)?));
+        let known = open.iter().filter_map(|path| self.files.get(self.sort_keys.get(*path)?));
         self.disk_bytes - known.map(|known| known.file.disk_bytes).sum::<u64>()
     }
 

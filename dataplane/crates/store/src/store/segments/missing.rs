@@ -33,8 +33,8 @@ struct LastSeen {
     segment: u64,
     /// The stream has ended there.
     ended: bool,
-    /// The number of places before it.
-    places: usize,
+    /// The number of gaps before it.
+    gaps: usize,
 }
 
 /// The sequences of one stream in one segment.
@@ -57,9 +57,9 @@ impl Spans {
     }
 }
 
-/// A place between two readable segments, where segments are missing or damaged.
+/// A gap between two readable segments, where segments are missing or damaged.
 #[derive(Debug)]
-struct Place {
+struct SegmentGap {
     /// The numbers of the two segments; `None` at the beginning and at the end of the store.
     before: Option<u64>,
     after: Option<u64>,
@@ -78,7 +78,7 @@ pub(crate) struct MissingFinder {
     /// Number, next arrival index and latest capture time of the newest segment so far.
     newest: Option<(u64, u64, i64)>,
     streams: HashMap<String, LastSeen>,
-    places: Vec<Place>,
+    gaps: Vec<SegmentGap>,
     /// Damage since the newest segment.
     damage: Vec<Damage>,
     /// Whether a segment has the times of a capture file.
@@ -107,27 +107,27 @@ impl MissingFinder {
         self.has_files |= summary.stamp_source == StampSource::File;
         let skips = self.newest.is_some_and(|(before, next, _)| arrival_first > next && number - before > 1);
         if skips || !self.damage.is_empty() {
-            self.add_place(Some((number, arrival_first, times.0)));
+            self.add_gap(Some((number, arrival_first, times.0)));
         }
         for (key, spans) in spans(summary) {
             let known = self.streams.get(key).copied();
             let is_resolved = self.resolve(key, known, &spans, number);
-            let places = known.filter(|_| !is_resolved).map_or(self.places.len(), |known| known.places);
+            let gaps = known.filter(|_| !is_resolved).map_or(self.gaps.len(), |known| known.gaps);
             let sequence = spans.last().max(known.map_or(0, |known| known.sequence));
-            self.streams.insert(key.into(), LastSeen { sequence, segment: number, ended: spans.ended, places });
+            self.streams.insert(key.into(), LastSeen { sequence, segment: number, ended: spans.ended, gaps });
         }
         self.newest = Some((number, arrival_last.saturating_add(1), times.1));
     }
 
-    /// Adds a place before a segment with this number, first arrival index and earliest time.
-    fn add_place(&mut self, after: Option<(u64, u64, i64)>) {
+    /// Adds a gap before a segment with this number, first arrival index and earliest time.
+    fn add_gap(&mut self, after: Option<(u64, u64, i64)>) {
         let (next, time) = self.newest.map_or((0, i64::MIN), |(_, next, time)| (next, time));
         let (arrivals, times) = match after {
             Some((_, first, later)) => (arrivals_between(next, first), times_between(time, later)),
             // With the last record, so that a reader meets it that stops there.
             None => ((next.saturating_sub(1), u64::MAX), (time, i64::MAX)),
         };
-        self.places.push(Place {
+        self.gaps.push(SegmentGap {
             before: self.newest.map(|newest| newest.0),
             after: after.map(|after| after.0),
             records: self.newest.and(after).map_or(0, |after| after.1.saturating_sub(next)),
@@ -137,23 +137,21 @@ impl MissingFinder {
         });
     }
 
-    /// Gives the sequences that a stream skips to the places since its last record. Returns false if the segment does not show them.
+    /// Gives the sequences that a stream skips to the gaps since its last record. Returns false if the segment does not show them.
     fn resolve(&mut self, key: &str, known: Option<LastSeen>, spans: &Spans, number: u64) -> bool {
         let Some(seen) = known else {
             // A stream whose beginning is not there began earlier.
             let begins_here =
                 |first: u64| first <= 1 || spans.marks.is_some_and(|marks| marks.0 <= first && !spans.ended);
             if let Some((first, _)) = spans.data.filter(|data| !begins_here(data.0)) {
-                self.places
-                    .iter_mut()
-                    .for_each(|place| place.lose(key, 0, Some(first - 1), place.after == Some(number)));
+                self.gaps.iter_mut().for_each(|gap| gap.lose(key, 0, Some(first - 1), gap.after == Some(number)));
             }
             return true;
         };
         let Some(next) = spans.first_after(seen.sequence) else { return false };
         let first = seen.sequence.saturating_add(1);
         if next > first {
-            self.places[seen.places..].iter_mut().for_each(|place| place.lose(key, first, Some(next - 1), true));
+            self.gaps[seen.gaps..].iter_mut().for_each(|gap| gap.lose(key, first, Some(next - 1), true));
         }
         true
     }
@@ -165,40 +163,40 @@ impl MissingFinder {
         counts: impl Fn(&Damage) -> bool,
     ) -> (Vec<MissingSegments>, Vec<Hole>) {
         if !self.damage.is_empty() {
-            self.add_place(None);
+            self.add_gap(None);
         }
-        // A stream that does not continue behind a place may end in it. One that has just ended may be continued in it, by a restart.
+        // A stream that does not continue behind a gap may end in it. One that has just ended may be continued in it, by a restart.
         for (key, seen) in &self.streams {
-            for place in &mut self.places[seen.places..] {
-                let ends_later = place.after.is_some_and(|after| seen.segment >= after);
-                let is_next = place.before == Some(seen.segment);
+            for gap in &mut self.gaps[seen.gaps..] {
+                let ends_later = gap.after.is_some_and(|after| seen.segment >= after);
+                let is_next = gap.before == Some(seen.segment);
                 if !seen.ended || ends_later || is_next {
-                    place.lose(key, seen.sequence.saturating_add(1), None, ends_later || (is_next && !seen.ended));
+                    gap.lose(key, seen.sequence.saturating_add(1), None, ends_later || (is_next && !seen.ended));
                 }
             }
         }
         let (mut missing, mut holes) = (Vec::new(), Vec::new());
-        for mut place in self.places {
-            place.lost.sort_by(|a, b| a.stream.cmp(&b.stream));
-            let absent = place.missing(&self.present);
-            // Users store capture files in any order. So only a stream that runs into the place shows its time.
-            if self.has_files && place.lost.is_empty() {
-                place.extent.times = (i64::MIN, i64::MAX);
+        for mut gap in self.gaps {
+            gap.lost.sort_by(|a, b| a.stream.cmp(&b.stream));
+            let absent = gap.missing(&self.present);
+            // Users store capture files in any order. So only a stream that runs into the gap shows its time.
+            if self.has_files && gap.lost.is_empty() {
+                gap.extent.times = (i64::MIN, i64::MAX);
             }
-            place.damage.retain(&counts);
-            place.damage.extend(absent.iter().map(|absent| absent.damage(directory)));
+            gap.damage.retain(&counts);
+            gap.damage.extend(absent.iter().map(|absent| absent.damage(directory)));
             missing.extend(absent);
-            if let Some(first) = place.damage.first_mut() {
-                first.lost = place.lost;
-                let at = (place.after.unwrap_or(u64::MAX), 0);
-                holes.push(Hole { at, extent: place.extent, damage: place.damage });
+            if let Some(first) = gap.damage.first_mut() {
+                first.lost = gap.lost;
+                let at = (gap.after.unwrap_or(u64::MAX), 0);
+                holes.push(Hole { at, extent: gap.extent, damage: gap.damage });
             }
         }
         (missing, holes)
     }
 }
 
-impl Place {
+impl SegmentGap {
     fn lose(&mut self, key: &str, first: u64, last: Option<u64>, is_likely: bool) {
         let lost = LostSequences { stream: key.into(), first, last };
         self.lost.extend(is_likely.then(|| lost.clone()));

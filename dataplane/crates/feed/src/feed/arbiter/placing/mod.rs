@@ -3,9 +3,9 @@
 mod choice;
 
 use super::findings::{Notice, tell};
-use super::places::Beginning;
 use super::short_path::Steady;
 use super::stream::{Delivery, SideSet, Speaker, Verdict};
+use super::stream_slots::Beginning;
 use super::unplaced::{Frame, Reason};
 use super::{Arbiter, Arrival, LINGER_NS, Packet, SIDE_TIMEOUT_NS_LIVE, Sink, WINDOW_MESSAGES_DEFAULT};
 use crate::feed::session_runs::{PacketRange, RunDecision, RunMatch};
@@ -29,8 +29,10 @@ impl Arbiter {
         self.unattributed.ends_of_session += u64::from(is_end);
         let at = match self.index.find(&segment.session) {
             Some(at) => at,
-            None if is_end && self.places.next_of(&segment.session).is_none_or(|next| claim.first <= next) => return,
-            None if segment.count == 0 && self.places.knows(&segment.session, claim.first) => return,
+            None if is_end && self.stream_slots.next_of(&segment.session).is_none_or(|next| claim.first <= next) => {
+                return;
+            }
+            None if segment.count == 0 && self.stream_slots.knows(&segment.session, claim.first) => return,
             None => match self.add_session(&segment.session, now, sink) {
                 Some(at) => at,
                 None => return self.refuse_at_limit(arrival, frame),
@@ -56,12 +58,12 @@ impl Arbiter {
         let live = &mut self.sessions[at];
         if is_end {
             live.said_end.insert(side);
-            self.places.search_at = i64::MIN;
+            self.stream_slots.search_at = i64::MIN;
         } else {
             live.said_end.remove(side);
         }
         let is_over = !live.said_end.is_empty() && live.live.without(live.said_end).is_empty();
-        self.places.over = self.places.over + usize::from(is_over) - usize::from(live.is_over);
+        self.stream_slots.over = self.stream_slots.over + usize::from(is_over) - usize::from(live.is_over);
         live.is_over = is_over;
     }
 
@@ -197,7 +199,7 @@ impl Arbiter {
         self.keep_whole(arrival, frame, Reason::Limit);
     }
 
-    /// Opens a run at `rank`, and returns the rank that it has then. `None` when there is no place for it.
+    /// Opens a run at `rank`, and returns the rank that it has then. `None` when there is no slot for it.
     fn open<S: Sink>(&mut self, at: usize, rank: usize, packet: &Packet<'_>, now: i64, sink: &mut S) -> Option<usize> {
         let (side, claim) = (packet.arrival.side, &packet.claim);
         let session = &self.sessions[at].session;
@@ -214,7 +216,7 @@ impl Arbiter {
         let rank = rank.saturating_sub(before - self.sessions[at].session.runs.as_slice().len());
         let Beginning { continues, owner } = match before {
             0 => self.beginning(at, packet),
-            _ => Beginning { continues: None, owner: self.places.new_owner() },
+            _ => Beginning { continues: None, owner: self.stream_slots.new_owner() },
         };
         let base = continues.or(base).or(self.settings.start_session.then_some(first_number));
         let handle = self.add_stream();
@@ -230,7 +232,7 @@ impl Arbiter {
         Some(rank)
     }
 
-    /// Closes and frees old runs of a session until there is a place for another one. A run that is not the newest displaces none.
+    /// Closes and frees old runs of a session until there is a slot for another one. A run that is not the newest displaces none.
     fn room_for_run<S: Sink>(&mut self, at: usize, is_newest: bool, now: i64, sink: &mut S) -> bool {
         let oldest_of_too_many = |arbiter: &Arbiter| {
             let runs = arbiter.sessions[at].session.runs.as_slice().iter().enumerate();
@@ -292,8 +294,8 @@ impl Arbiter {
         let (stream, mut cx) = self.stream(at, rank, now, sink);
         if !stream.closed {
             stream.close(&mut cx);
-            self.places.over += 1;
-            self.places.search_at = i64::MIN;
+            self.stream_slots.over += 1;
+            self.stream_slots.search_at = i64::MIN;
         }
     }
 

@@ -27,8 +27,8 @@ impl Stream {
                 self.remember_more();
             }
         }
-        let place = end as usize & (self.recent.len() - 1);
-        let recent = &mut self.recent[place];
+        let index = end as usize & (self.recent.len() - 1);
+        let recent = &mut self.recent[index];
         // An end fits 63 bits: the top one is lost to the side, which no real feed will see.
         let tag = end << 2 | u64::from(side.0);
         if won {

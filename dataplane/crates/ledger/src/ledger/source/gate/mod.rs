@@ -1,7 +1,7 @@
 //! Decides for each ledger of a source whether it belongs to the stored history. A state machine without I/O.
 //!
 //! A ledger that continues the chain passes after its header: the gate reads nothing else of it. Any other real ledger is held until it
-//! is complete. Then the [`Referee`] decides, on a thread that may read the disk.
+//! is complete. Then the [`ChainValidator`] decides, on a thread that may read the disk.
 
 use crate::ledger::archive::history::History;
 use crate::ledger::meta_stream::PREFIX_BYTES;
@@ -9,9 +9,9 @@ use crate::ledger::meta_stream::chain::{Beginning, Link, Verdict};
 use crate::ledger::meta_stream::order::SequenceCheck;
 use crate::ledger::server::intake::not_real;
 
-pub(crate) mod referee;
+pub(crate) mod validator;
 
-pub(crate) use referee::{Case, Referee, Ruling};
+pub(crate) use validator::{Candidate, ChainValidator, Decision};
 
 /// Most ledgers whose END waits for the proof of the passphrase. A quiet network may have no transaction for hours.
 const PROOF_WAITS_MAX: u32 = 64;
@@ -23,7 +23,7 @@ enum Route {
     Undecided,
     /// Subscribers get its chunks at once.
     Live,
-    /// Subscribers get nothing of it before the referee's ruling.
+    /// Subscribers get nothing of it before the validator's decision.
     Held,
 }
 
@@ -32,10 +32,10 @@ enum Route {
 pub(crate) enum Ending {
     /// Send it.
     Publish,
-    /// Send it, and give the referee this case meanwhile.
-    PublishAndAsk(Case),
-    /// Give the referee this case. Send or skip the ledger as [`Gate::on_ruling`] decides.
-    Ask(Case),
+    /// Send it, and give the validator this candidate meanwhile.
+    PublishAndAsk(Candidate),
+    /// Give the validator this candidate. Send or skip the ledger as [`Gate::on_decision`] decides.
+    Ask(Candidate),
 }
 
 /// See the module's description.
@@ -47,11 +47,11 @@ pub(crate) struct Gate {
     is_anchored: bool,
     /// `reset = true`, and no ledger was passed on yet.
     may_reset: bool,
-    /// The referee wants live ledgers: for the passphrase, or to close its files.
+    /// The validator wants live ledgers: for the passphrase, or to close its files.
     needs_proof: bool,
     has_held: bool,
     proof_waits: u32,
-    /// Cases without a ruling. Only the last one can hold a ledger.
+    /// Candidates without a decision. Only the last one can hold a ledger.
     asked: u32,
     is_waiting: bool,
     /// The order of generated ledgers.
@@ -59,7 +59,7 @@ pub(crate) struct Gate {
     sequence: u32,
     route: Route,
     link: Option<Link>,
-    /// The open ledger's first bytes, or all of them if the referee will get it.
+    /// The open ledger's first bytes, or all of them if the validator will get it.
     bytes: Vec<u8>,
     copies: bool,
 }
@@ -91,7 +91,7 @@ impl Gate {
         self.route == Route::Live
     }
 
-    /// Whether the referee has a case.
+    /// Whether the validator has a candidate.
     pub fn is_asking(&self) -> bool {
         self.asked > 0
     }
@@ -143,7 +143,7 @@ impl Gate {
             (None, Some(latest)) if !self.may_reset => return Err(not_real(self.sequence, latest)),
             _ => Route::Held,
         };
-        // Without a waiting END, the referee gets one ledger at a time.
+        // Without a waiting END, the validator gets one ledger at a time.
         let proves = link.is_some() && self.needs_proof && (self.waits_for_proof() || self.asked == 0);
         self.copies = self.route == Route::Held || proves;
         Ok(())
@@ -170,28 +170,28 @@ impl Gate {
         }
         let ledger = if self.copies { std::mem::take(&mut self.bytes) } else { Vec::new() };
         let (sequence, link, latest, may_reset) = (self.sequence, self.link, self.latest, self.may_reset);
-        let case = Case { sequence, link, ledger, is_held, latest, may_reset };
+        let candidate = Candidate { sequence, link, ledger, is_held, latest, may_reset };
         self.asked += 1;
         self.is_waiting = is_held || self.copies && self.waits_for_proof();
         if self.is_waiting {
             self.proof_waits += u32::from(!is_held);
-            return Ok(Ending::Ask(case));
+            return Ok(Ending::Ask(candidate));
         }
         self.passed();
-        Ok(Ending::PublishAndAsk(case))
+        Ok(Ending::PublishAndAsk(candidate))
     }
 
-    /// The referee has ruled on the oldest case. Returns whether to send the waiting ledger; `None` if it is not about that one.
-    pub fn on_ruling(&mut self, ruling: Ruling, needs_proof: bool) -> Option<bool> {
+    /// The validator has decided on the oldest candidate. Returns whether to send the waiting ledger; `None` if it is not about that one.
+    pub fn on_decision(&mut self, decision: Decision, needs_proof: bool) -> Option<bool> {
         self.asked -= 1;
         self.needs_proof = needs_proof;
         if self.asked > 0 || !std::mem::take(&mut self.is_waiting) {
             return None;
         }
-        match ruling {
-            Ruling::Skip => return Some(false),
-            Ruling::Publish => self.is_anchored &= self.route == Route::Live,
-            Ruling::Reset => {
+        match decision {
+            Decision::Skip => return Some(false),
+            Decision::Publish => self.is_anchored &= self.route == Route::Live,
+            Decision::Reset => {
                 self.history.request_reset();
                 (self.latest, self.is_anchored) = (None, false);
                 // The first sequence of a new order is always right.

@@ -1,4 +1,4 @@
-//! Connects the source's worker with the gate: holds chunks back, and runs the referee on a thread.
+//! Connects the source's worker with the gate: holds chunks back, and runs the validator on a thread.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,16 +12,16 @@ use crate::ledger::archive::history::History;
 use crate::ledger::counters::SourceCounter;
 use crate::ledger::encode::item::SourceEvent;
 use crate::ledger::encode::message::RawChunk;
-use crate::ledger::source::gate::{Case, Ending, Gate, Referee, Ruling};
+use crate::ledger::source::gate::{Candidate, ChainValidator, Decision, Ending, Gate};
 use crate::wire::ledger::{Begin, End};
 
 /// The gate of a source with its own sequences, and the ledger's parts that wait for it.
 pub(crate) struct Gated {
     pub(super) gate: Gate,
     pub(super) history: History,
-    referee: Arc<Mutex<(Referee, Filler)>>,
-    /// Its results are a ruling, and whether the passphrase still needs a proof.
-    thread: DiskThreads<Result<(Ruling, bool), String>>,
+    validator: Arc<Mutex<(ChainValidator, Filler)>>,
+    /// Its results are a decision, and whether the passphrase still needs a proof.
+    thread: DiskThreads<Result<(Decision, bool), String>>,
     pub(super) begin: Option<Begin>,
     pub(super) chunks: VecDeque<RawChunk>,
     pub(super) end: Option<End>,
@@ -30,7 +30,7 @@ pub(crate) struct Gated {
 }
 
 impl Gated {
-    /// Starts the referee's thread on the caller's CPUs. `may_reset`: another history replaces the stored one.
+    /// Starts the validator's thread on the caller's CPUs. `may_reset`: another history replaces the stored one.
     ///
     /// # Errors
     /// No thread, or no memory.
@@ -38,7 +38,7 @@ impl Gated {
         Ok(Gated {
             gate: Gate::new(history.clone(), passphrase.is_some(), may_reset),
             history: history.clone(),
-            referee: Arc::new(Mutex::new((Referee::new(passphrase), Filler::new(history)?))),
+            validator: Arc::new(Mutex::new((ChainValidator::new(passphrase), Filler::new(history)?))),
             thread: DiskThreads::start("sluice-referee", 1)?,
             begin: None,
             chunks: VecDeque::new(),
@@ -51,28 +51,28 @@ impl Gated {
     pub(super) fn complete(&mut self, end: End) -> Result<(), String> {
         let ending = self.gate.end()?;
         (self.end, self.is_cleared) = (Some(end), !matches!(ending, Ending::Ask(_)));
-        if let Ending::Ask(case) | Ending::PublishAndAsk(case) = ending {
-            self.ask(case);
+        if let Ending::Ask(candidate) | Ending::PublishAndAsk(candidate) = ending {
+            self.ask(candidate);
         }
         Ok(())
     }
 
-    fn ask(&mut self, case: Case) {
-        let referee = self.referee.clone();
+    fn ask(&mut self, candidate: Candidate) {
+        let validator = self.validator.clone();
         self.thread.run(move || {
-            let (referee, stored) = &mut *referee.lock().expect("a panic of the thread ends the process");
-            Ok((referee.rule(&case, stored)?, referee.needs_proof()))
+            let (validator, stored) = &mut *validator.lock().expect("a panic of the thread ends the process");
+            Ok((validator.validate(&candidate, stored)?, validator.needs_proof()))
         });
     }
 }
 
 impl SourceWorker {
-    /// Takes a ruling, or sends one part that waited. `None`: nothing waits, and the source can be asked.
+    /// Takes a decision, or sends one part that waited. `None`: nothing waits, and the source can be asked.
     pub(super) fn pass_gate(&mut self) -> Result<Option<SourceStep>, String> {
         let Some(gated) = &mut self.gated else { return Ok(None) };
         if let Some(result) = gated.thread.next(Duration::ZERO) {
-            let (ruling, needs_proof) = result?;
-            match gated.gate.on_ruling(ruling, needs_proof) {
+            let (decision, needs_proof) = result?;
+            match gated.gate.on_decision(decision, needs_proof) {
                 Some(true) => gated.is_cleared = true,
                 Some(false) => {
                     (gated.begin, gated.end, self.open) = (None, None, None);
@@ -103,7 +103,7 @@ impl SourceWorker {
         self.gated.as_ref().is_some_and(|gated| gated.end.is_some())
     }
 
-    /// Whether the referee has a case. The source does not end before its ruling.
+    /// Whether the validator has a candidate. The source does not end before its decision.
     pub(super) fn is_asking(&self) -> bool {
         !self.over && self.gated.as_ref().is_some_and(|gated| gated.gate.is_asking())
     }

@@ -10,13 +10,13 @@ use super::{Bug, Tools};
 use crate::ledger::archive::fill::FillError;
 use crate::ledger::archive::format::{self, Bounds, LedgerFacts, Run, ScanMode, Segment};
 use crate::ledger::archive::history::History;
-use crate::ledger::archive::stock::{self, Stock};
+use crate::ledger::archive::inventory::{self, Inventory};
 use crate::ledger::archive::writer::{ArchiveWriter, DiskError, DiskOperation, SyncPolicy, WriterSettings};
 use crate::ledger::buffer::{LedgerBuffer, LedgerLocation, Replay, StoredLedger};
 use crate::ledger::encode::message::{Encoded, HEADROOM, RawChunk};
 use crate::ledger::meta_stream::chain::{Link, OtherHistory, Verdict};
 use crate::ledger::server::intake::Intake;
-use crate::ledger::source::gate::referee::StoredLedgers;
+use crate::ledger::source::gate::validator::StoredLedgers;
 use crate::wire::ledger::{Begin, End, Message, decode};
 
 pub(super) fn chunk(sequence: u32, index: u32, payload: &[u8]) -> Encoded {
@@ -67,7 +67,7 @@ impl Host {
         for bytes in files.values_mut() {
             let is_cut = tools.bug == Bug::DamageCutsSegment;
             let opened =
-                if is_cut { format::open(&bytes[..], ScanMode::Opening) } else { stock::open_segment(&bytes[..]) };
+                if is_cut { format::open(&bytes[..], ScanMode::Opening) } else { inventory::open_segment(&bytes[..]) };
             let Ok(segment) = opened else { continue };
             if segment.damage.is_some() {
                 bytes.truncate(segment.end as usize);
@@ -75,15 +75,16 @@ impl Host {
             segments.push(segment);
         }
         let all: Vec<&Segment> = segments.iter().collect();
-        let mut stock = Stock::of(&all, |record| stock::read_link(&files[&record.stored.segment][..], record));
+        let mut inventory =
+            Inventory::of(&all, |record| inventory::read_link(&files[&record.stored.segment][..], record));
         if tools.bug == Bug::StartKeepsOneRange {
-            stock.records = format::serveable(&segments);
+            inventory.records = format::serveable(&segments);
         }
         let run = Run { id: [1; 16], network: [0; 8], epoch: 1, start: 0, source: String::new() };
-        let (mut writer, opened) = ArchiveWriter::open_with(segments, stock.records, run, settings, 0);
+        let (mut writer, opened) = ArchiveWriter::open_with(segments, inventory.records, run, settings, 0);
         writer.numbers_from(files.keys().next_back().map_or(1, |last| last + 1));
         let mut ledgers = LedgerBuffer::new(&opened.stored);
-        let intake = Intake::new(History::new(Path::new(""), ledgers.ranges().clone(), stock.latest), &mut ledgers);
+        let intake = Intake::new(History::new(Path::new(""), ledgers.ranges().clone(), inventory.latest), &mut ledgers);
         Host { ledgers, intake, writer, settings, files, under_way: None, is_full: false, owed, read: Vec::new() }
     }
 
@@ -199,7 +200,7 @@ impl Host {
         let message = |index| {
             let mut frame = Vec::new();
             format::read_frames(file, &record, &checks, index, 0, &mut frame).ok()??;
-            Some(stock::message_of(&frame)?.to_vec())
+            Some(inventory::message_of(&frame)?.to_vec())
         };
         (0..checks.len()).map(message).collect()
     }
@@ -215,7 +216,7 @@ impl Host {
     fn read_link(&self, sequence: u32) -> Option<Link> {
         let LedgerLocation::Stored(stored) = self.ledgers.kept(sequence)? else { return None };
         let file = &self.files.get(&stored.segment)?[..];
-        stock::read_link(file, &format::read_record(file, stored.segment, stored.offset).ok()?.ok()?.0).ok()?
+        inventory::read_link(file, &format::read_record(file, stored.segment, stored.offset).ok()?.ok()?.0).ok()?
     }
 }
 

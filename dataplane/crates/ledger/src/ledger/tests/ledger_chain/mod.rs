@@ -1,6 +1,6 @@
 //! A seeded simulation of a history's life: a node, a server and a relay, each killed at any byte.
 //!
-//! It runs the gate, the referee, the intake, the buffer, the cursor, the archive's writer and the opening of segments. The workers,
+//! It runs the gate, the validator, the intake, the buffer, the cursor, the archive's writer and the opening of segments. The workers,
 //! sockets and files around them are replaced. Two things must always hold:
 //!
 //! - Only retention deletes a real ledger.

@@ -5,14 +5,14 @@ use super::node::Node;
 use super::{Bug, Tools};
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::meta_stream::{Part, RecordReader};
-use crate::ledger::source::gate::{Ending, Gate, Referee};
+use crate::ledger::source::gate::{ChainValidator, Ending, Gate};
 use crate::wire::ledger::Begin;
 
 pub(super) struct Server {
     pub(super) host: Host,
     reader: RecordReader,
     gate: Gate,
-    referee: Referee,
+    validator: ChainValidator,
     sequence: u32,
     /// The open ledger's pieces, and how many of them are passed on; `None` before its BEGIN is.
     pieces: Vec<Vec<u8>>,
@@ -23,13 +23,13 @@ impl Server {
     pub(super) fn new(tools: &mut Tools<'_>) -> Server {
         let host = Host::new(tools);
         let (reader, gate) = (RecordReader::default(), Gate::new(host.intake.history().clone(), false, false));
-        Server { host, reader, gate, referee: Referee::new(None), sequence: 0, pieces: Vec::new(), sent: None }
+        Server { host, reader, gate, validator: ChainValidator::new(None), sequence: 0, pieces: Vec::new(), sent: None }
     }
 
     pub(super) fn restart(&mut self, tools: &mut Tools<'_>) {
         self.host.restart(tools);
         self.gate = Gate::new(self.host.intake.history().clone(), false, false);
-        (self.reader, self.referee) = (RecordReader::default(), Referee::new(None));
+        (self.reader, self.validator) = (RecordReader::default(), ChainValidator::new(None));
     }
 
     /// Reads the pipe. Returns false if the process ends.
@@ -91,9 +91,9 @@ impl Server {
 
     fn complete(&mut self, tools: &mut Tools<'_>) -> Result<(), String> {
         let was_missing = self.host.ledgers.kept(self.sequence).is_none();
-        if let Ending::Ask(case) | Ending::PublishAndAsk(case) = self.gate.end()? {
-            let ruling = self.referee.rule(&case, &mut self.host)?;
-            if self.gate.on_ruling(ruling, self.referee.needs_proof()) == Some(false) {
+        if let Ending::Ask(candidate) | Ending::PublishAndAsk(candidate) = self.gate.end()? {
+            let decision = self.validator.validate(&candidate, &mut self.host)?;
+            if self.gate.on_decision(decision, self.validator.needs_proof()) == Some(false) {
                 tools.tally.skipped += 1;
                 tools.tally.filled += u64::from(was_missing && self.host.ledgers.kept(self.sequence).is_some());
                 return Ok(());

@@ -9,15 +9,15 @@ const ALL_EVERY_NS: i64 = 50_000;
 /// all links. So no core sleeps while an item waits.
 #[derive(Default)]
 #[doc(hidden)]
-pub struct Rota {
+pub struct LinkPoller {
     active: Vec<usize>,
     /// When all links must be read again.
     all_at: i64,
 }
 
-impl Rota {
-    pub fn new(links: usize) -> Rota {
-        Rota { active: Vec::with_capacity(links), all_at: i64::MIN }
+impl LinkPoller {
+    pub fn new(links: usize) -> LinkPoller {
+        LinkPoller { active: Vec::with_capacity(links), all_at: i64::MIN }
     }
 
     /// Calls `take` for the chosen ones of `links`, and returns the sum of their items. `is_busy`: the worker has other work in this turn.
@@ -48,10 +48,10 @@ mod tests {
 
     #[test]
     fn an_idle_link_is_read_after_a_turn_without_items_and_in_time_under_load() {
-        let mut rota = Rota::new(100);
+        let mut poller = LinkPoller::new(100);
         let mut read = |now, is_busy, with_items: &[usize]| {
             let mut read = 0;
-            rota.visit(100, now, is_busy, |link| {
+            poller.visit(100, now, is_busy, |link| {
                 read += 1;
                 usize::from(with_items.contains(&link))
             });

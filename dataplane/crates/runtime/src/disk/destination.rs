@@ -13,7 +13,7 @@ use super::mark;
 const LINKS_MAX: usize = 40;
 
 /// Where an output goes.
-pub(crate) enum Place {
+pub(crate) enum Destination {
     /// Standard output, a pipe, a device.
     Stream(File),
     /// A regular file, or a free name, after all links.
@@ -34,8 +34,8 @@ pub(crate) fn identity_of_input(path: &Path) -> Option<Identity> {
     File::from(input).metadata().ok().map(|metadata| (metadata.dev(), metadata.ino()))
 }
 
-/// Finds the place of an output, and opens a stream.
-pub(crate) fn find(path: &Path) -> Result<Place, OutputError> {
+/// Finds the destination of an output, and opens a stream.
+pub(crate) fn find(path: &Path) -> Result<Destination, OutputError> {
     let io = |error| OutputError::Io { path: path.into(), error };
     if path.as_os_str().is_empty() {
         return Err(OutputError::Refused {
@@ -44,7 +44,7 @@ pub(crate) fn find(path: &Path) -> Result<Place, OutputError> {
         });
     }
     if path == Path::new("-") {
-        return stdout().map(Place::Stream).map_err(io);
+        return stdout().map(Destination::Stream).map_err(io);
     }
     let mut at = path.to_path_buf();
     for _ in 0..LINKS_MAX {
@@ -55,7 +55,7 @@ pub(crate) fn find(path: &Path) -> Result<Place, OutputError> {
                 2 => io::stderr().as_fd().try_clone_to_owned().map(File::from),
                 _ => OpenOptions::new().append(true).open(&at),
             }
-            .map(Place::Stream)
+            .map(Destination::Stream)
             .map_err(io);
         }
         match fs::read_link(&at) {
@@ -69,10 +69,10 @@ pub(crate) fn find(path: &Path) -> Result<Place, OutputError> {
                 let what = "is a socket: name a file".into();
                 return Err(OutputError::Refused { path: path.into(), what });
             }
-            OpenOptions::new().write(true).open(&at).map(Place::Stream).map_err(io)
+            OpenOptions::new().write(true).open(&at).map(Destination::Stream).map_err(io)
         }
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io(error)),
-        _ => Ok(Place::File(at)),
+        _ => Ok(Destination::File(at)),
     }
 }
 

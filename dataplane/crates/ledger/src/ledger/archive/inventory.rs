@@ -20,7 +20,7 @@ pub(crate) struct Damaged;
 
 /// The ledgers of a directory.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Stock {
+pub(crate) struct Inventory {
     /// The ledgers that can be served, ascending.
     pub records: Vec<Record>,
     /// Their run.
@@ -29,11 +29,11 @@ pub(crate) struct Stock {
     pub latest: Option<Link>,
 }
 
-impl Stock {
-    /// Takes the stock of segments, which are in order of their numbers. `link` reads a ledger's header, see [`read_link`].
-    pub fn of(segments: &[&Segment], mut link: impl FnMut(&Record) -> Result<Option<Link>, Damaged>) -> Stock {
+impl Inventory {
+    /// Takes the inventory of segments, which are in order of their numbers. `link` reads a ledger's header, see [`read_link`].
+    pub fn of(segments: &[&Segment], mut link: impl FnMut(&Record) -> Result<Option<Link>, Damaged>) -> Inventory {
         let Some(newest) = segments.iter().rfind(|segment| !segment.records.is_empty()) else {
-            return Stock::default();
+            return Inventory::default();
         };
         // Segments of other runs are the rest of a reset. A ledger that is there twice has replaced a damaged copy.
         let run = &newest.header.run;
@@ -44,7 +44,7 @@ impl Stock {
             Some(latest) => by_sequence.range(..=latest.sequence).map(|(_, record)| *record).collect(),
             None => format::serveable(segments.iter().copied()),
         };
-        Stock { records, run: Some(run.clone()), latest }
+        Inventory { records, run: Some(run.clone()), latest }
     }
 }
 

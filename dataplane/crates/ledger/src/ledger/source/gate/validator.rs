@@ -18,7 +18,7 @@ const UNDECODED_MAX: u32 = 4;
 /// Most bytes of ledgers that wait for the end of their gap: the size of the largest ledger.
 const STRETCH_BYTES_MAX: usize = 256 << 20;
 
-/// The stored ledgers, as the referee needs them.
+/// The stored ledgers, as the validator needs them.
 pub(crate) trait StoredLedgers {
     fn history(&self) -> &History;
     /// See [`History::judge`].
@@ -62,11 +62,11 @@ impl StoredLedgers for Filler {
 
 /// A complete ledger, and the gate's knowledge about it.
 #[derive(Debug)]
-pub(crate) struct Case {
+pub(crate) struct Candidate {
     pub(super) sequence: u32,
     /// `None`: it is not real.
     pub(super) link: Option<Link>,
-    /// Empty if the case only reports that the stream is live again.
+    /// Empty if the candidate only reports that the stream is live again.
     pub(super) ledger: Vec<u8>,
     /// It does not continue the chain.
     pub(super) is_held: bool,
@@ -76,7 +76,7 @@ pub(crate) struct Case {
 
 /// The fate of a ledger that is not refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Ruling {
+pub(crate) enum Decision {
     Publish,
     /// It is stored already, or older than the latest ledger.
     Skip,
@@ -85,7 +85,7 @@ pub(crate) enum Ruling {
 }
 
 /// See the module's description.
-pub(crate) struct Referee {
+pub(crate) struct ChainValidator {
     passphrase: Option<String>,
     /// `None` without a passphrase, and after the proof.
     proof: Option<PassphraseCheck>,
@@ -97,10 +97,10 @@ pub(crate) struct Referee {
     skipped: Option<(u32, &'static str)>,
 }
 
-impl Referee {
-    pub fn new(passphrase: Option<String>) -> Referee {
+impl ChainValidator {
+    pub fn new(passphrase: Option<String>) -> ChainValidator {
         let proof = passphrase.as_deref().map(PassphraseCheck::new);
-        Referee { proof, passphrase, undecoded: 0, stretch: VecDeque::new(), stretch_bytes: 0, skipped: None }
+        ChainValidator { proof, passphrase, undecoded: 0, stretch: VecDeque::new(), stretch_bytes: 0, skipped: None }
     }
 
     /// Whether it wants more ledgers for the passphrase.
@@ -110,55 +110,57 @@ impl Referee {
 
     /// # Errors
     /// The ledger is refused: one line for the user.
-    pub fn rule(&mut self, case: &Case, stored: &mut impl StoredLedgers) -> Result<Ruling, String> {
-        let ruling = self.decide(case, stored);
-        if ruling != Ok(Ruling::Skip) {
+    pub fn validate(&mut self, candidate: &Candidate, stored: &mut impl StoredLedgers) -> Result<Decision, String> {
+        let decision = self.decide(candidate, stored);
+        if decision != Ok(Decision::Skip) {
             (self.stretch, self.stretch_bytes) = (VecDeque::new(), 0);
             stored.rest();
         }
-        ruling
+        decision
     }
 
-    fn decide(&mut self, case: &Case, stored: &mut impl StoredLedgers) -> Result<Ruling, String> {
+    fn decide(&mut self, candidate: &Candidate, stored: &mut impl StoredLedgers) -> Result<Decision, String> {
         // The gate holds a generated ledger only for a reset.
-        let Some(link) = &case.link else { return Ok(if case.is_held { Ruling::Reset } else { Ruling::Publish }) };
-        if !case.is_held {
-            return self.prove(link, case).map(|()| Ruling::Publish);
+        let Some(link) = &candidate.link else {
+            return Ok(if candidate.is_held { Decision::Reset } else { Decision::Publish });
+        };
+        if !candidate.is_held {
+            return self.prove(link, candidate).map(|()| Decision::Publish);
         }
-        case.latest.into_iter().for_each(|latest| stored.history().remember(latest));
+        candidate.latest.into_iter().for_each(|latest| stored.history().remember(latest));
         let verdict = stored.judge(link);
         let oldest = stored.history().ranges().bounds().unwrap_or_default().0;
         match verdict {
             Ok(Verdict::Stored) => Ok(self.skip(link, "it is stored already")),
-            Ok(Verdict::Older { linked }) if link.sequence > oldest && (linked || !case.may_reset) => {
-                self.prove(link, case)?;
-                self.fill(link, case, stored).map_err(refusal)?;
+            Ok(Verdict::Older { linked }) if link.sequence > oldest && (linked || !candidate.may_reset) => {
+                self.prove(link, candidate)?;
+                self.fill(link, candidate, stored).map_err(refusal)?;
                 Ok(self.skip(link, "it is of a gap, and is added when the source reaches the gap's end"))
             }
             Ok(Verdict::Older { linked: true }) => Ok(self.skip(link, "it is older than the stored ledgers")),
-            _ if case.may_reset => self.prove(link, case).map(|()| Ruling::Reset),
+            _ if candidate.may_reset => self.prove(link, candidate).map(|()| Decision::Reset),
             Err(other) => Err(refusal(other)),
             Ok(Verdict::Older { .. }) => {
-                self.prove(link, case)?;
+                self.prove(link, candidate)?;
                 Ok(self.skip(link, "it is older than the stored ledgers"))
             }
             Ok(Verdict::First | Verdict::Continues | Verdict::Gap { .. }) => {
                 // Another network can also come after the proof: a pipe's command may start another node.
                 self.proof = self.passphrase.as_deref().map(PassphraseCheck::new);
-                self.prove(link, case)?;
-                self.compare_networks(link, case, stored)?;
-                Ok(Ruling::Publish)
+                self.prove(link, candidate)?;
+                self.compare_networks(link, candidate, stored)?;
+                Ok(Decision::Publish)
             }
         }
     }
 
     /// Collects the ledgers of a gap. Adds them when the last one fits the stored ledger after it.
-    fn fill(&mut self, link: &Link, case: &Case, stored: &mut impl StoredLedgers) -> Result<(), FillError> {
+    fn fill(&mut self, link: &Link, candidate: &Candidate, stored: &mut impl StoredLedgers) -> Result<(), FillError> {
         if self.stretch.back().is_some_and(|(last, _)| link.after(last) != Ok(Verdict::Continues)) {
             (self.stretch, self.stretch_bytes) = (VecDeque::new(), 0);
         }
-        self.stretch_bytes += case.ledger.len();
-        self.stretch.push_back((*link, case.ledger.clone()));
+        self.stretch_bytes += candidate.ledger.len();
+        self.stretch.push_back((*link, candidate.ledger.clone()));
         while self.stretch_bytes > STRETCH_BYTES_MAX {
             self.stretch_bytes -= self.stretch.pop_front().map_or(0, |(_, ledger)| ledger.len());
         }
@@ -178,20 +180,22 @@ impl Referee {
         Ok(())
     }
 
-    fn skip(&mut self, link: &Link, why: &'static str) -> Ruling {
+    fn skip(&mut self, link: &Link, why: &'static str) -> Decision {
         if self.skipped.replace((link.sequence, why)) != Some((link.sequence - 1, why)) {
             crate::log::info!("ledger {} is not sent as a live ledger: {why}", link.sequence);
         }
-        Ruling::Skip
+        Decision::Skip
     }
 
     /// Tries to prove the passphrase with this ledger.
-    fn prove(&mut self, link: &Link, case: &Case) -> Result<(), String> {
-        let Some(proof) = self.proof.as_mut().filter(|_| !case.ledger.is_empty()) else { return Ok(()) };
-        let is_proved = proof.check(case.sequence, &case.ledger).map_err(|wrong| other_network(wrong, link, case))?;
-        self.undecoded += u32::from(!is_proved && case.ledger.len() >= BUSY_LEDGER_BYTES);
+    fn prove(&mut self, link: &Link, candidate: &Candidate) -> Result<(), String> {
+        let Some(proof) = self.proof.as_mut().filter(|_| !candidate.ledger.is_empty()) else { return Ok(()) };
+        let is_proved = proof
+            .check(candidate.sequence, &candidate.ledger)
+            .map_err(|wrong| other_network(wrong, link, candidate))?;
+        self.undecoded += u32::from(!is_proved && candidate.ledger.len() >= BUSY_LEDGER_BYTES);
         if is_proved {
-            crate::log::info!("ledger {} proves the network's passphrase", case.sequence);
+            crate::log::info!("ledger {} proves the network's passphrase", candidate.sequence);
             self.proof = None;
         } else if self.undecoded >= UNDECODED_MAX {
             crate::log::warn!("the network's passphrase is not proved: this build cannot decode the transactions");
@@ -201,7 +205,12 @@ impl Referee {
     }
 
     /// No hash connects a ledger after a gap with the stored ones. Their transactions must then be of the same network.
-    fn compare_networks(&self, link: &Link, case: &Case, stored: &mut impl StoredLedgers) -> Result<(), String> {
+    fn compare_networks(
+        &self,
+        link: &Link,
+        candidate: &Candidate,
+        stored: &mut impl StoredLedgers,
+    ) -> Result<(), String> {
         // The configured network is `Ok`. Of the others, only the public ones have a name.
         let network =
             |sequence, ledger: &[u8]| match PassphraseCheck::new(self.passphrase.as_deref().unwrap_or_default())
@@ -210,14 +219,14 @@ impl Referee {
                 Ok(is_proved) => is_proved.then_some(Ok(())),
                 Err(wrong) => Some(Err(wrong.fits)),
             };
-        let new = if self.passphrase.is_some() { Some(Ok(())) } else { network(case.sequence, &case.ledger) };
+        let new = if self.passphrase.is_some() { Some(Ok(())) } else { network(candidate.sequence, &candidate.ledger) };
         let ranges = stored.history().ranges();
         let mut witnesses = ranges.down_from(u32::MAX).take(WITNESSES_MAX);
         let old = witnesses.find_map(|sequence| network(sequence, stored.ledger(sequence)?));
         match new.zip(old) {
             Some((new, old)) if new != old => {
-                let why = format!("ledger {} is of another network than the stored ledgers", case.sequence);
-                Err(other_network(why, link, case))
+                let why = format!("ledger {} is of another network than the stored ledgers", candidate.sequence);
+                Err(other_network(why, link, candidate))
             }
             _ => Ok(()),
         }
@@ -225,8 +234,9 @@ impl Referee {
 }
 
 /// The message for a ledger of another network, with both hashes.
-fn other_network(why: impl std::fmt::Display, link: &Link, case: &Case) -> String {
-    let latest = case.latest.map(|known| format!(", and ledger {} has the hash {}", known.sequence, Hex(&known.hash)));
+fn other_network(why: impl std::fmt::Display, link: &Link, candidate: &Candidate) -> String {
+    let latest =
+        candidate.latest.map(|known| format!(", and ledger {} has the hash {}", known.sequence, Hex(&known.hash)));
     format!(
         "{why}; its hash is {}{}; nothing is deleted: correct network_passphrase or the source",
         Hex(&link.hash),

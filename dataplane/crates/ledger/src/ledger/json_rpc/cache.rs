@@ -70,7 +70,7 @@ impl View {
     }
 }
 
-pub(super) struct Shelf {
+pub(super) struct LedgerCache {
     history: History,
     state: Mutex<State>,
 }
@@ -86,11 +86,11 @@ struct State {
     ends: Vec<(Record, Head)>,
 }
 
-impl Shelf {
-    pub(super) fn new(directory: &Path, history: History) -> Shelf {
+impl LedgerCache {
+    pub(super) fn new(directory: &Path, history: History) -> LedgerCache {
         let (watch, damaged) = (Watch::new(directory), BTreeMap::new());
         let state = Mutex::new(State { reader: Reader::empty(), watch, next_look_ns: 0, damaged, ends: Vec::new() });
-        Shelf { history, state }
+        LedgerCache { history, state }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -119,7 +119,7 @@ impl Shelf {
         let state = self.state();
         let wanted = state.ranges(&self.history).within(start, start.saturating_add(limit - 1));
         let last = wanted.iter().next().filter(|range| range.0 == start).map_or(start, |range| range.1);
-        Page { shelf: self, reader: state.reader.excerpt(start, last), last }
+        Page { cache: self, reader: state.reader.excerpt(start, last), last }
     }
 }
 
@@ -188,7 +188,7 @@ impl State {
 
 /// Reads the ledgers of one answer, with the memory for one of them.
 pub(super) struct Page<'a> {
-    shelf: &'a Shelf,
+    cache: &'a LedgerCache,
     reader: Reader,
     last: u32,
 }
@@ -207,6 +207,6 @@ impl Page<'_> {
             },
             Err(error) => Some(error),
         };
-        Err(self.shelf.state().unread(record, error).0)
+        Err(self.cache.state().unread(record, error).0)
     }
 }

@@ -1,4 +1,4 @@
-//! The places of streams and sessions. An ended stream gives its place to a new one, so an arbiter can run for any time.
+//! The slots of streams and sessions. An ended stream gives its slot to a new one, so an arbiter can run for any time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -14,11 +14,11 @@ use crate::feed::session_runs::{FIRST_MAX, PACKET_MESSAGES};
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND, StreamId};
 use crate::wire::framing::segment::SessionKey;
 
-/// Sessions whose last run and number are remembered after they have lost their place.
+/// Sessions whose last run and number are remembered after they have lost their slot.
 const REMEMBERED_MAX: usize = 16_384;
-/// After a search for a place has failed, the next one waits so long.
+/// After a search for a slot has failed, the next one waits so long.
 const SEARCH_AGAIN_NS: i64 = 10 * NANOS_PER_MILLI;
-/// Default of [`Places::resume_max_ns`].
+/// Default of [`StreamSlots::resume_max_ns`].
 pub(crate) const RESUME_MAX_NS: i64 = 600 * NANOS_PER_SECOND;
 
 /// What a store has of a session.
@@ -39,7 +39,7 @@ pub struct StoredRun {
 #[doc(hidden)]
 pub type StoredRuns = Arc<OnceLock<BTreeMap<SessionKey, StoredRun>>>;
 
-/// The newest run of a session that has lost its place.
+/// The newest run of a session that has lost its slot.
 #[derive(Clone, Copy)]
 struct Remembered {
     run: u32,
@@ -57,13 +57,13 @@ pub(super) struct Beginning {
     pub owner: u64,
 }
 
-/// The free places, and what is known of their former users.
-pub(super) struct Places {
+/// The free slots, and what is known of their former users.
+pub(super) struct StreamSlots {
     streams: Vec<u32>,
     sessions: Vec<usize>,
-    /// Closed runs and ended sessions that still have their place.
+    /// Closed runs and ended sessions that still have their slot.
     pub over: usize,
-    /// With so many of them, a new stream takes the place of one, also below `streams_max`.
+    /// With so many of them, a new stream takes the slot of one, also below `streams_max`.
     pub over_max: usize,
     pub search_at: i64,
     owners: u64,
@@ -82,9 +82,9 @@ pub(super) struct Places {
     pub leads: Leads,
 }
 
-impl Default for Places {
-    fn default() -> Places {
-        Places {
+impl Default for StreamSlots {
+    fn default() -> StreamSlots {
+        StreamSlots {
             streams: Vec::new(),
             sessions: Vec::new(),
             over: 0,
@@ -105,19 +105,19 @@ impl Default for Places {
     }
 }
 
-impl Places {
+impl StreamSlots {
     pub fn new_owner(&mut self) -> u64 {
         self.owners += 1;
         self.owners
     }
 
-    /// The next number of a session that has no place now.
+    /// The next number of a session that has no slot now.
     pub fn next_of(&self, key: &SessionKey) -> Option<u64> {
         let stored = || self.stored.get()?.get(key).map(|stored| stored.next);
         self.remembered.get(key).map(|known| known.next).or_else(stored)
     }
 
-    /// Whether a packet without messages tells nothing new about a session that has lost its place.
+    /// Whether a packet without messages tells nothing new about a session that has lost its slot.
     pub fn knows(&self, key: &SessionKey, first: u64) -> bool {
         self.remembered.get(key).is_some_and(|known| known.next == first)
     }
@@ -136,17 +136,17 @@ impl Places {
 
 impl Arbiter {
     fn is_full(&self) -> bool {
-        self.streams.len() - self.places.streams.len() >= self.settings.streams_max
+        self.streams.len() - self.stream_slots.streams.len() >= self.settings.streams_max
     }
 
-    /// Adds a session, if there is a place for its stream.
+    /// Adds a session, if there is a slot for its stream.
     pub(super) fn add_session<S: Sink>(&mut self, key: &SessionKey, now: i64, sink: &mut S) -> Option<usize> {
         if !self.make_room(None, now, sink) {
             return None;
         }
         let sides = SideSet::first(self.settings.speaking_sides()).without(self.ended);
         let live = Live::new(*key, self.settings.sides, sides, now);
-        let at = self.places.sessions.pop().unwrap_or(self.sessions.len());
+        let at = self.stream_slots.sessions.pop().unwrap_or(self.sessions.len());
         match self.sessions.get_mut(at) {
             Some(free) => *free = live,
             None => self.sessions.push(live),
@@ -158,7 +158,7 @@ impl Arbiter {
 
     /// An unused stream. There must be [room](Arbiter::make_room).
     pub(super) fn add_stream(&mut self) -> u32 {
-        let handle = self.places.streams.pop().unwrap_or(self.streams.len() as u32);
+        let handle = self.stream_slots.streams.pop().unwrap_or(self.streams.len() as u32);
         let stream = Stream::new(&self.settings, StreamId(handle));
         match self.streams.get_mut(handle as usize) {
             Some(free) => *free = stream,
@@ -167,22 +167,22 @@ impl Arbiter {
         handle
     }
 
-    /// Frees a place for a stream, if that is necessary or many streams are over. Returns whether there is one. The session `own`
+    /// Frees a slot for a stream, if that is necessary or many streams are over. Returns whether there is one. The session `own`
     /// stays, but may lose its oldest run.
     pub(super) fn make_room<S: Sink>(&mut self, own: Option<usize>, now: i64, sink: &mut S) -> bool {
         let full = self.is_full();
-        if !full && self.places.over < self.places.over_max {
+        if !full && self.stream_slots.over < self.stream_slots.over_max {
             return true;
         }
         self.epoch += 1;
         if let Some(at) = own.filter(|&at| self.has_closed_run(at)) {
             self.free_oldest_run(at);
-        } else if now >= self.places.search_at {
+        } else if now >= self.stream_slots.search_at {
             let ranked = (0..self.sessions.len()).filter(|&at| Some(at) != own);
             match ranked.filter_map(|at| Some((self.claim_to_stay(at, full, now)?, at))).min() {
                 Some((_, at)) if self.has_closed_run(at) => self.free_oldest_run(at),
                 Some((_, at)) => self.free_session(at, now, sink),
-                None => self.places.search_at = now.saturating_add(SEARCH_AGAIN_NS),
+                None => self.stream_slots.search_at = now.saturating_add(SEARCH_AGAIN_NS),
             }
         }
         !self.is_full()
@@ -193,7 +193,7 @@ impl Arbiter {
         oldest.is_some_and(|stream| stream.closed && stream.counts.pending == 0)
     }
 
-    /// The session with the lowest value gives a place. `None`: it gives none.
+    /// The session with the lowest value gives a slot. `None`: it gives none.
     fn claim_to_stay(&self, at: usize, full: bool, now: i64) -> Option<(u8, i64)> {
         let live = &self.sessions[at];
         live.session.runs.as_slice().first()?;
@@ -208,26 +208,26 @@ impl Arbiter {
         Some((class, heard_ns))
     }
 
-    /// Frees the place of a session's oldest run, which is closed.
+    /// Frees the slot of a session's oldest run, which is closed.
     pub(super) fn free_oldest_run(&mut self, at: usize) {
         let live = &mut self.sessions[at];
         let rank = live.first_rank();
         let handle = live.session.runs.forget_oldest().handle;
         let report = self.stream_report(handle, rank);
-        let places = &mut self.places;
-        if places.reports_max > 0 {
-            places.leads.add(&self.streams[handle as usize], &self.sessions[at].groups);
+        let slots = &mut self.stream_slots;
+        if slots.reports_max > 0 {
+            slots.leads.add(&self.streams[handle as usize], &self.sessions[at].groups);
         }
-        if places.reports.len() < places.reports_max && (places.is_kept)(&report) {
-            places.reports.push(report);
+        if slots.reports.len() < slots.reports_max && (slots.is_kept)(&report) {
+            slots.reports.push(report);
         } else {
-            places.summed.sessions += u64::from(report.run == 0);
-            places.summed.runs += 1;
-            places.summed.gaps += report.gaps.len() as u64;
-            report.add_to(&mut places.sum);
+            slots.summed.sessions += u64::from(report.run == 0);
+            slots.summed.runs += 1;
+            slots.summed.gaps += report.gaps.len() as u64;
+            report.add_to(&mut slots.sum);
         }
-        places.streams.push(handle);
-        places.over -= 1;
+        slots.streams.push(handle);
+        slots.over -= 1;
     }
 
     fn free_session<S: Sink>(&mut self, at: usize, now: i64, sink: &mut S) {
@@ -241,16 +241,16 @@ impl Arbiter {
         let (key, list) = (live.session.key, &live.session.runs);
         let newest = &self.streams[list.as_slice()[runs - 1].handle as usize];
         let (run, next, owner) = (newest.run_id, newest.counts.next, newest.owner);
-        self.places
+        self.stream_slots
             .remember(key, Remembered { run, next_run: list.next_id(), next, owner, runs: live.first_rank() + runs });
         (0..runs).for_each(|_| self.free_oldest_run(at));
-        self.places.over -= usize::from(self.sessions[at].is_over);
+        self.stream_slots.over -= usize::from(self.sessions[at].is_over);
         self.sessions[at] = Live::new(key, 0, SideSet::default(), now);
         self.index.remove(&key);
-        self.places.sessions.push(at);
+        self.stream_slots.sessions.push(at);
     }
 
-    /// Decides whether the first packet of a session continues a run that has lost its place, or that an earlier process has stored.
+    /// Decides whether the first packet of a session continues a run that has lost its slot, or that an earlier process has stored.
     pub(super) fn beginning(&mut self, at: usize, packet: &Packet<'_>) -> Beginning {
         let (segment, claim) = (&packet.arrival.segment, &packet.claim);
         let session = segment.session;
@@ -259,15 +259,15 @@ impl Arbiter {
             let names_last = segment.count == 0 && claim.first > FIRST_MAX && claim.first + PACKET_MESSAGES > next;
             (!claim.reset && (claim.first >= next || names_last)) || (found.equal > 0 && found.other.is_none())
         };
-        if let Some(&known) = self.places.remembered.get(&session) {
+        if let Some(&known) = self.stream_slots.remembered.get(&session) {
             let continues = goes_on(self, known.owner, known.next) && known.run.wrapping_add(1) == known.next_run;
             let live = &mut self.sessions[at];
             live.earlier_runs = known.runs - usize::from(continues);
             live.session.runs.number_from(if continues { known.run } else { known.next_run });
-            let owner = if continues { known.owner } else { self.places.new_owner() };
+            let owner = if continues { known.owner } else { self.stream_slots.new_owner() };
             return Beginning { continues: continues.then_some(known.next), owner };
         }
-        let (stored, owner) = (Arc::clone(&self.places.stored), self.places.new_owner());
+        let (stored, owner) = (Arc::clone(&self.stream_slots.stored), self.stream_slots.new_owner());
         let Some(stored) = stored.get().and_then(|all| all.get(&session)) else {
             return Beginning { continues: None, owner };
         };
@@ -276,7 +276,7 @@ impl Arbiter {
             self.prints.set(owner, &mut cursor, sequence, print);
         }
         let pause_ns = claim.capture_ns.saturating_sub(stored.last_ns);
-        let same = session.protocol.names_session() || pause_ns.saturating_abs() <= self.places.resume_max_ns;
+        let same = session.protocol.names_session() || pause_ns.saturating_abs() <= self.stream_slots.resume_max_ns;
         let begins = claim.reset || (claim.first <= FIRST_MAX && claim.first < stored.next);
         if same && !begins && goes_on(self, owner, stored.next) {
             self.sessions[at].session.runs.number_from(stored.run);
@@ -287,6 +287,6 @@ impl Arbiter {
         if !begins && pause_ns > 0 {
             tell(&mut self.notices, Notice::UnknownLoss { session, run, first: claim.first });
         }
-        Beginning { continues: None, owner: self.places.new_owner() }
+        Beginning { continues: None, owner: self.stream_slots.new_owner() }
     }
 }
