@@ -1,6 +1,6 @@
 //! The running process: starts the cores, watches them, answers on the control socket, and stops without losing a message.
 //!
-//! May use: every module except `cli` and `history`. Never does: read a frame or a record.
+//! Never does: read a frame or a record.
 
 pub mod daily_report;
 pub mod directories;

@@ -1,6 +1,6 @@
 //! The command line: one file for each command.
 //!
-//! May use: every other module. Never does: work that a user of the library would need (it only parses, calls and prints).
+//! Never does: work that a user of the library would need (it only parses, calls and prints).
 
 use std::io::Write;
 use std::process::ExitCode;

@@ -1,6 +1,6 @@
 //! Checks whether a host is ready for a configuration. Collects the state of the host as plain data, and derives findings from it.
 //!
-//! May use: `config`, `sys`, `units`. `syscalls`, `snapshot` and `collect` read the host; `findings` and `text` do not.
+//! `syscalls`, `snapshot` and `collect` read the host; `findings` and `text` do not.
 //! Never does: change anything on the host. Makes a trial bind only if the user asks for it, and undoes it at once.
 
 pub mod collect;

@@ -1,7 +1,7 @@
 //! The resources that a configuration needs: memory by worker, space for rings, descriptors, threads. `check`, `doctor` and
 //! `run --explain` all show these sums.
 //!
-//! May use: the jobs' constants, `config`, `sys`'s pure parts. Never does: change anything on the host.
+//! Never does: change anything on the host.
 
 mod arbiter;
 mod descriptors;

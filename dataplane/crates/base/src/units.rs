@@ -1,6 +1,6 @@
 //! Small types that every module shares: sides, queues, streams, times.
 //!
-//! May use: nothing. Never does: hold state or touch the kernel.
+//! Never does: hold state or touch the kernel.
 
 use std::fmt;
 

@@ -1,6 +1,5 @@
 //! The log: a thread writes the lines to standard error, so that no pinned core waits for a slow reader.
 //!
-//! May use: `config`, `sys`.
 //! Never does: wait in a thread that logs; leave out a line without counting it.
 
 use std::fmt;

@@ -1,6 +1,6 @@
 //! `sluice feed`: check, split, merge, decode, generate and play captures of feeds.
 //!
-//! May use: every library module. Never does: more than parse, call and print.
+//! Never does: more than parse, call and print.
 
 use super::Outcome;
 

@@ -1,6 +1,6 @@
 //! `sluice ledger`: serve and follow a stream of ledgers, print its events, measure it, export and import ledgers.
 //!
-//! May use: every library module. Never does: more than parse, call and print.
+//! Never does: more than parse, call and print.
 
 use std::path::Path;
 

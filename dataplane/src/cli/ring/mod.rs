@@ -1,6 +1,6 @@
 //! `sluice ring`: serve rings to other hosts, mirror their rings, show rings and print their records.
 //!
-//! May use: every library module. Never does: more than parse, call and print.
+//! Never does: more than parse, call and print.
 
 use std::path::Path;
 use std::time::Duration;

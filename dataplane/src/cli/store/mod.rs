@@ -1,6 +1,6 @@
 //! `sluice store`: show, search, verify, export and prune a store, and write its tables.
 //!
-//! May use: every library module. Never does: more than parse, call and print.
+//! Never does: more than parse, call and print.
 
 use std::path::PathBuf;
 

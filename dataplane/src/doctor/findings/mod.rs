@@ -1,6 +1,6 @@
 //! Findings: functions that check the state of a host, with or without a configuration.
 //!
-//! May use: `config` and `sys`'s pure parts. One file for each topic, one function for each rule.
+//! One file for each topic, one function for each rule.
 //! Never does: read from the host or a clock, or report "ok" for an unknown value.
 
 use core::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! Measuring: when records are due, whether they came, how long they took, and how two hosts' clocks differ.
 //!
-//! May use: `units`. Never does: read a clock.
+//! Never does: read a clock.
 
 pub mod clock_offset;
 pub mod delivery;

@@ -1,6 +1,6 @@
 //! Lock-free code: the parked flag of a core, a value that is replaced rarely, and the protocols of the shared-memory ring.
 //!
-//! May use: `units`. Unsafe code is allowed here (and in `sys`), each block with its `SAFETY:` conditions.
+//! Unsafe code is allowed here (and in `sys`), each block with its `SAFETY:` conditions.
 //! Never does: call the kernel.
 #![allow(unsafe_code)]
 

@@ -1,6 +1,6 @@
 //! The only module that talks to the kernel: memory, sockets, BPF, io_uring, files, clocks.
 //!
-//! May use: `units`. Unsafe code is allowed here (and in `sync`), each block with its `SAFETY:` conditions.
+//! Unsafe code is allowed here (and in `sync`), each block with its `SAFETY:` conditions.
 //! Never does: interpret the bytes.
 #![allow(unsafe_code)]
 

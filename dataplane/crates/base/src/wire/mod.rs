@@ -1,6 +1,5 @@
 //! Codecs over bytes: packets, feed protocols, capture files, store blocks, rings and their mirrors, ledger messages.
 //!
-//! May use: `units`.
 //! Never does: open a socket or a file, read a clock, allocate per packet.
 
 #[cfg(feature = "capture")]

@@ -1,6 +1,6 @@
 //! Market-data feeds: gap detection, arbitration, splitting, generating, message decoding.
 //!
-//! May use: `wire`, `units`. Pure: bytes and `now` go in, events come out.
+//! Pure: bytes and `now` go in, events come out.
 //! Never does: open a socket or a file, read a clock, start a thread.
 
 pub mod arbiter;

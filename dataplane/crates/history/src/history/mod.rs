@@ -1,6 +1,6 @@
 //! The past and the present of a feed as one stream: first its store, then its ring.
 //!
-//! May use: the jobs `store` and `ring`, the modules that they use, and `tables`. Never does: write to its store or ring.
+//! Never does: write to its store or ring.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,6 @@
 //! Typed tables: decodes the messages of a store by schemas, with one table for each message type.
 //!
-//! May use: `store`, `ledger` (its locations), `feed`, `config`, `values`, `wire`, `sys`, `units`. Never does: run on a capture core; drop
-//! a message that it cannot decode.
+//! Never does: run on a capture core; drop a message that it cannot decode.
 
 mod answer;
 mod cells;

@@ -1,7 +1,6 @@
 //! A stream of ledgers: its server, its client, and the ledgers on disk. Subscribers get a ledger while the source still writes it.
 //!
-//! May use: `wire`, `sys` and other shared modules. Never does: use another job, or let a subscriber, a disk or an encoder slow the
-//! source down.
+//! Never does: let a subscriber, a disk or an encoder slow the source down.
 
 #[cfg(feature = "ledger")]
 pub mod archive;

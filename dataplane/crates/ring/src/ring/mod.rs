@@ -1,7 +1,7 @@
 //! A ring in shared memory: one producer writes it, and any number of readers read it. Mirrors keep copies on other hosts.
 //!
-//! May use: `wire`, `sync`, `sys` and other shared modules. `mirror` does no I/O. Never does: use another job, or put a queue between a
-//! ring and its copy.
+//! `mirror` does no I/O.
+//! Never does: put a queue between a ring and its copy.
 
 pub mod blob;
 pub mod bytes;

@@ -1,7 +1,7 @@
 //! Who may connect to a server: its certificate with the key, and its tokens. SIGHUP reads these files again.
 //! `clients` limits their number, `blocking` accepts them, and `requests` reads their HTTP requests.
 //!
-//! May use: `config`, `sync`, `sys`, `units`. Never does: quote a key or a token in a message.
+//! Never does: quote a key or a token in a message.
 
 use std::path::Path;
 

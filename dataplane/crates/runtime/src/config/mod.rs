@@ -1,6 +1,6 @@
 //! The configuration file: one struct for each section, the reading, and the checks across sections.
 //!
-//! May use: `values`, `wire`, `units`. Never does: touch the host, except to read the file and to look up the names in it.
+//! Never does: touch the host, except to read the file and to look up the names in it.
 
 pub mod capture;
 mod check;

@@ -1,7 +1,7 @@
 //! Files that commands and jobs write: complete under their name, or not there. Also buckets, compressed
 //! input, and threads for work that waits for a disk.
 //!
-//! May use: `sys`, `values`, `units`. Never does: replace a file that sluice did not write.
+//! Never does: replace a file that sluice did not write.
 
 #[cfg(feature = "capture")]
 pub(crate) mod destination;

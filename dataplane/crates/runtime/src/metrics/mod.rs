@@ -1,6 +1,6 @@
 //! Counters, and everything that reads them: metrics, health, status, texts, the HTTP server.
 //!
-//! May use: `config`, `measure`, `sync`, `sys`, `values`, `units`. Never does: write a counter of a job.
+//! Never does: write a counter of a job.
 
 pub mod counter;
 pub mod counter_table;

@@ -1,6 +1,5 @@
 //! Workers on pinned cores, the links between them, and the launch in phases.
 //!
-//! May use: `config`, `sync`, `sys`, `units`; `direct` also uses `feed`.
 //! Never does: know what a worker does.
 
 #[cfg(feature = "capture")]

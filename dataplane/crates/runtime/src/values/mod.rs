@@ -1,6 +1,6 @@
 //! Values as people write them. One parser for each kind of value serves the command line and the TOML.
 //!
-//! May use: `sys`, `units`. Never does: guess. A text with two meanings is refused with an example of each.
+//! Never does: guess. A text with two meanings is refused with an example of each.
 
 mod address;
 mod count;

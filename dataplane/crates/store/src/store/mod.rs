@@ -1,6 +1,6 @@
 //! The store: `.tri` segments with checksummed blocks. Finds records by stream and sequence, or by time.
 //!
-//! May use: `wire`, `sys`, `config`, `units` (only `store_worker` uses `runtime`; `block*` files use neither `sys` nor `runtime`).
+//! The files in `block/` do no I/O.
 //! Never does: keep a frame after a turn; write a sector twice; stop the capture.
 
 use crate::config::capture::protocols;

@@ -1,6 +1,6 @@
 //! The start by sluice.service: its user, capabilities, limits, CPUs, variables and sandbox.
 //!
-//! May use: `config`, `doctor`'s plain data, `sys`. Never does: start or change a unit.
+//! Never does: start or change a unit.
 
 pub(super) mod paths;
 mod sandbox;

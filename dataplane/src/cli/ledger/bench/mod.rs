@@ -1,6 +1,6 @@
 //! `sluice ledger bench`: Measure the time from a ledger's last byte at the source to a client that has verified it.
 //!
-//! May use: every library module. Never does: the work of a server or a client. It starts them, counts and prints.
+//! Never does: the work of a server or a client. It starts them, counts and prints.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
 //! Sources of frames: AF_XDP sockets, capture files, and live frames with libpcap.
 //!
-//! May use: `wire`, `sync`, `sys`, `units`. Never does: read more than the frame's header.
+//! Never does: read more than the frame's header.
 
 pub mod af_xdp;
 mod classic;

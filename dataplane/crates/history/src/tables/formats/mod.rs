@@ -1,6 +1,6 @@
 //! The rows of a table as CSV, JSON lines, Parquet or Arrow.
 //!
-//! May use: `tables`, `feed`. Never does: choose rows.
+//! Never does: choose rows.
 
 #[cfg(feature = "arrow")]
 pub(super) mod arrow;

@@ -1,6 +1,6 @@
 //! The tables of a feed in a directory or a bucket: `DEST/FEED/TABLE/date=DAY/box=BOX/SEGMENT.parquet`.
 //!
-//! May use: `tables`, `store`, `ledger` (its locations). Never does: take a lock; show an engine a file that is not complete.
+//! Never does: take a lock; show an engine a file that is not complete.
 
 #[cfg(feature = "parquet")]
 #[doc(hidden)]

@@ -1,6 +1,6 @@
 //! The results of `sluice ledger bench`: samples, summary, CSV rows and limits.
 //!
-//! May use: `config` (durations), `measure`, the other pure parts of `ledger`. Never does: read a clock, open a file, or print.
+//! Never does: read a clock, open a file, or print.
 
 pub mod csv;
 pub mod gate;

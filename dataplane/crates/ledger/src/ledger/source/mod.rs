@@ -1,6 +1,6 @@
 //! The sources of ledgers: a command's pipe, a ledger node, files, a generator, another server.
 //!
-//! May use: `sys`, and the parts of `ledger` without I/O. Never does: wait, or know the receivers.
+//! Never does: wait, or know the receivers.
 
 pub(super) mod absent;
 pub mod captive;

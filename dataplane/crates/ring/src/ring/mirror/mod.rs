@@ -1,6 +1,6 @@
 //! The replication protocol as state machines without I/O: the source's side, the mirror's side, and repair.
 //!
-//! May use: `wire`, `units`. Never does: make a system call, read a clock, or start a thread. Time and bytes are arguments.
+//! Never does: make a system call, read a clock, or start a thread. Time and bytes are arguments.
 
 use core::net::SocketAddr;
 

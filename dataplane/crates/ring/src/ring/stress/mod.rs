@@ -1,7 +1,6 @@
 //! The stress test of rings and mirrors: publishes records at a fixed rate and checks each one at the other end.
 //!
-//! May use: the ring's own types, `measure`, `config`, `sys`. Never does: let a reader, a mirror or a network slow the producer
-//! down; or allocate, log or send while a record is measured.
+//! Never does: let a reader, a mirror or a network slow the producer down; or allocate, log or send while a record is measured.
 //!
 //! [`local`] runs source, server, mirror and reader in one process. [`source`] and [`reader`] run on two hosts.
 

@@ -1,6 +1,6 @@
 //! Exports the records of a query as pcapng, pcap, CSV, Parquet or Arrow. Reads each file back and counts its records.
 //!
-//! May use: `store`, `feed`, `wire`, `output`. Never does: keep a file that is not complete.
+//! Never does: keep a file that is not complete.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Write};

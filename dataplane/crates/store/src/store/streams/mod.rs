@@ -1,6 +1,6 @@
 //! What a store knows of its streams beside their records: their groups, and where each session stands.
 //!
-//! May use: `store`, `wire`, and the arbiter's fingerprints. Never does: change a segment.
+//! Never does: change a segment.
 
 #[doc(hidden)]
 pub mod groups;

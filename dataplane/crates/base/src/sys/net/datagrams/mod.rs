@@ -1,6 +1,6 @@
 //! UDP sockets for requests and their answers.
 //!
-//! May use: `nix`, and the standard library's sockets. Never does: interpret the bytes.
+//! Never does: interpret the bytes.
 
 #[cfg(feature = "cli")]
 mod answering;

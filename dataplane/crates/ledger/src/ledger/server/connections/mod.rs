@@ -1,6 +1,6 @@
 //! All connections of a server, and which of them is polled when.
 //!
-//! May use: `metrics`, `sys`, `wire`, and the state machines of `ledger`. Never does: wait, read links, or know the source.
+//! Never does: wait, read links, or know the source.
 
 use std::collections::VecDeque;
 use std::net::Shutdown;
