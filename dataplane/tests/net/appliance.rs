@@ -17,7 +17,7 @@ use sluice::sys::process::cpu;
 use crate::support::command::{captured, tied_in};
 use crate::support::frames::Udp;
 use crate::support::netns::Veth;
-use crate::support::wait::{BOUND, until};
+use crate::support::wait::{BOUND, stopped, until};
 
 /// The group and port of every side; `feed generate` uses them too.
 pub const GROUP: Ipv4Addr = Ipv4Addr::new(239, 192, 0, 1);
@@ -175,15 +175,7 @@ impl Run {
     /// Stops it, and waits until each of its threads is: the signal's sender does not.
     pub fn halt(&self) {
         self.signal(Signal::SIGSTOP);
-        let tasks = format!("/proc/{}/task", self.child.id());
-        until("all of its threads are stopped", || {
-            let mut tasks = std::fs::read_dir(&tasks).expect("it runs");
-            let stopped = tasks.all(|task| {
-                let stat = std::fs::read_to_string(task.expect("a task").path().join("stat")).expect("it runs");
-                stat.rsplit_once(')').expect("a name").1.starts_with(" T")
-            });
-            stopped.then_some(())
-        });
+        stopped(self.child.id());
     }
 
     /// Its exit code, if it has ended by itself.

@@ -41,6 +41,17 @@ pub fn takes_signals(process: u32) {
     });
 }
 
+/// Waits until SIGSTOP has stopped each thread of a process. On a busy host some still work long after the signal.
+#[track_caller]
+pub fn stopped(process: u32) {
+    wait("all threads are stopped", || {
+        std::fs::read_dir(format!("/proc/{process}/task")).expect("it runs").flatten().all(|task| {
+            let stat = std::fs::read_to_string(task.path().join("stat")).unwrap_or_default();
+            stat.rsplit_once(')').is_none_or(|(_, rest)| rest.starts_with(" T"))
+        })
+    });
+}
+
 /// Runs independent cases at the same time, so that their waits overlap.
 pub fn together<C: Send>(cases: impl IntoIterator<Item = C>, body: impl Fn(C) + Sync) {
     // A skip takes the name of the test from its thread.

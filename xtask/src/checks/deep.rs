@@ -111,6 +111,9 @@ fn seeds(args: &Args) -> Result<String, String> {
     let [mut all, mut chain] = [false, true].map(super::sim::cargo);
     all.env("SLUICE_SEEDS", args.seeds.to_string());
     chain.env("SLUICE_SEEDS", args.seeds.to_string()).arg(super::sim::CHAIN);
+    let mut pipes = shell::cargo(&["test", "--all-features", "-p", "sluice", "--test", "it", "a_pipe_that_dribbles"]);
+    // Each of these cases takes half a second.
+    tests(pipes.env("SLUICE_SEEDS", args.seeds.min(500).to_string()))?;
     Ok(format!("{} seeds each, {}; the chain of ledgers: {}", args.seeds, tests(&mut all)?, tests(&mut chain)?))
 }
 

@@ -154,17 +154,17 @@ fn a_search_for_blocks_takes_time_in_proportion_to_the_file() {
 
 #[test]
 fn a_packing_that_unfolds_without_end_is_read_piece_by_piece() {
-    // 64 MiB behind a file header: records of no bytes, all alike.
+    // Eight times the reader's buffer behind a file header: records of no bytes, all alike.
     let header = b"\xd4\xc3\xb2\xa1\x02\0\x04\0\0\0\0\0\0\0\0\0\0\0\x04\0\x01\0\0\0";
     let record = b"\x01\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0";
-    let file = [&header[..], &record.repeat((64 << 20) / 16)].concat();
+    let file = [&header[..], &record.repeat((8 << 20) / 16)].concat();
     let packed = zstd::stream::encode_all(&file[..], 1).expect("memory");
-    assert!(packed.len() < 64 << 10);
+    assert!(packed.len() < 8 << 10);
     let mut source = FileSource::from_reader("bomb", Box::new(io::Cursor::new(packed)), None).expect("a capture");
     while let Some(packet) = source.next().expect("readable") {
         assert!(packet.data.is_empty());
     }
-    assert_eq!(source.packets(), (64 << 20) / 16);
+    assert_eq!(source.packets(), (8 << 20) / 16);
 }
 
 proptest! {

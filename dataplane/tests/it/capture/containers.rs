@@ -178,31 +178,58 @@ fn an_lz4_capture_after_a_big_endian_one_is_found() {
     assert_eq!(whole(&bytes, "big-endian, lz4"), [first, second].concat());
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
-    /// Files of any format, each packed in any way or not, joined by `cat`, also with zeros behind a packed one, give all of
-    /// their packets, from a file and from a pipe that dribbles.
-    #[test]
-    fn joined_files_give_all_their_packets(parts in prop::collection::vec((0..6usize, 0..PACKS.len(), 1..40u16, 0..9usize), 1..6)) {
-        let (mut bytes, mut want, mut what) = (Vec::new(), Vec::new(), String::new());
-        for (number, (format, pack, count, zeros)) in parts.iter().enumerate() {
-            // Nothing marks the beginning of an ERF file: it stands first, or in a packing of its own.
-            let format = if number > 0 && *format == 5 { 0 } else { *format };
-            let pack = if number > 0 && parts[0].0 == 5 && parts[0].1 == 0 { &0 } else { pack };
-            let packets = bodies(number as u16 * 100, *count);
-            bytes.extend(PACKS[*pack].1(&file_of(format, &packets)));
-            if *pack > 0 {
-                bytes.extend(vec![0; *zeros]);
-            }
-            what.push_str(&format!("{format} {}, ", PACKS[*pack].0));
-            want.extend(packets);
+/// A file's format, its packing, its number of packets, and the zeros behind it.
+type Part = (usize, usize, u16, usize);
+
+fn parts() -> impl Strategy<Value = Vec<Part>> {
+    prop::collection::vec((0..6usize, 0..PACKS.len(), 1..40u16, 0..9usize), 1..6)
+}
+
+/// The joined files, their packets, and their description.
+fn joined(parts: &[Part]) -> (Vec<u8>, Vec<Vec<u8>>, String) {
+    let (mut bytes, mut want, mut what) = (Vec::new(), Vec::new(), String::new());
+    for (number, (format, pack, count, zeros)) in parts.iter().enumerate() {
+        // Nothing marks the beginning of an ERF file: it stands first, or in a packing of its own.
+        let format = if number > 0 && *format == 5 { 0 } else { *format };
+        let pack = if number > 0 && parts[0].0 == 5 && parts[0].1 == 0 { &0 } else { pack };
+        let packets = bodies(number as u16 * 100, *count);
+        bytes.extend(PACKS[*pack].1(&file_of(format, &packets)));
+        if *pack > 0 {
+            bytes.extend(vec![0; *zeros]);
         }
-        prop_assert_eq!(whole(&bytes, &what), want.clone(), "{}", what);
+        what.push_str(&format!("{format} {}, ", PACKS[*pack].0));
+        want.extend(packets);
+    }
+    (bytes, want, what)
+}
+
+/// A case with a pipe takes half a second. `cargo xtask deep seeds` runs many more.
+fn pipe_cases() -> u32 {
+    std::env::var("SLUICE_SEEDS").map_or(6, |seeds| seeds.parse().expect("a number in SLUICE_SEEDS"))
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(pipe_cases()))]
+
+    #[test]
+    fn joined_files_come_through_a_pipe_that_dribbles(parts in parts()) {
+        let (bytes, want, _) = joined(&parts);
         let reader = Box::new(Dribble(io::Cursor::new(bytes), 0));
         let mut source = FileSource::from_reader("test", reader, None).expect("a capture");
         let (packets, damage) = read_all(&mut source);
         prop_assert_eq!(damage, []);
         prop_assert_eq!(packets.into_iter().map(|packet| packet.data).collect::<Vec<_>>(), want);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+    /// Files of any format, each packed in any way or not, joined by `cat`, also with zeros behind a packed one, give all of
+    /// their packets.
+    #[test]
+    fn joined_files_give_all_their_packets(parts in parts()) {
+        let (bytes, want, what) = joined(&parts);
+        prop_assert_eq!(whole(&bytes, &what), want, "{}", what);
     }
 
     /// A packed file that is cut gives the packets before the cut, and reports the cut.

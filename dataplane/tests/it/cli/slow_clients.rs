@@ -6,7 +6,7 @@ use sluice::cli::stat::get;
 
 use crate::support::ring::mirrors::{Checker, Shm, Sluice, Source, mirror, tcp_address};
 use crate::support::status_keys;
-use crate::support::wait::until;
+use crate::support::wait::{stopped, until};
 
 struct Server {
     control: String,
@@ -41,6 +41,7 @@ fn a_stopped_mirror_is_shown_until_it_is_back() {
     let client = mirror(&bind, copy.path(), "oldest", &[]);
     until("the mirror is served", || server.says("serves 1 mirror").filter(|_| copy.path().exists()));
     client.signal(Signal::SIGSTOP);
+    stopped(client.pid());
     // More than a new receive buffer takes, and much less than the ring.
     source.push(200_000, 0);
     let status = until("the mirror is disconnected", || server.says("took no data, and is disconnected"));
@@ -58,6 +59,7 @@ fn a_stopped_subscriber_is_shown_until_it_reads_again() {
     let client = Sluice::start(&["ledger", "follow", &format!("ws://{listen}"), "--flows", "2"]);
     until("the subscriber is served", || server.says("1 connected"));
     client.signal(Signal::SIGSTOP);
+    stopped(client.pid());
     let status = until("the subscriber is shown", || server.says("subscriber at 127.0.0.1:"));
     assert_ne!(status["overview"]["level"], "good");
     assert_eq!(status["ledger"]["slow_clients"].as_array().map(Vec::len), Some(1));

@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 
 use super::*;
 use crate::support::command::captured;
-use crate::support::wait::wait;
+use crate::support::wait::{stopped, wait};
 
 /// A process of its own that captures on the interface in `SLUICE_TEST_CHILD`, with rings of 64: it tells "attached",
 /// then answers each line with "received redirected dropped". Started by the tests below inside their namespace.
@@ -123,6 +123,7 @@ fn a_stopped_process_recovers_and_counts_the_lost_packets() {
         };
         send(0, 100);
         capture.signal(Signal::SIGSTOP);
+        stopped(capture.child.id());
         send(100, 1100);
         capture.signal(Signal::SIGCONT);
         clock::sleep(SILENCE);
