@@ -44,7 +44,11 @@ fn a_stopped_mirror_is_shown_until_it_is_back() {
     stopped(client.pid());
     // More than a new receive buffer takes, and much less than the ring.
     source.push(200_000, 0);
-    let status = until("the mirror is disconnected", || server.says("took no data, and is disconnected"));
+    let status = until("the mirror is disconnected", || {
+        // The kernel can let that buffer grow to 32 MiB.
+        source.push(500.min(1_000_000 - source.head()), 0);
+        server.says("took no data, and is disconnected")
+    });
     assert_eq!(status["overview"]["level"], "warn");
     status_keys::assert_has(&status, status_keys::OF_SLOW_CLIENTS);
     client.signal(Signal::SIGCONT);

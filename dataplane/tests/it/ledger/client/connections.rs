@@ -286,11 +286,11 @@ fn metas_are_checked_inside_where_the_program_can() {
     assert!(stderr.contains("ledger 5: not a LedgerCloseMeta of 7 bytes"), "{stderr}");
     let Some(data) = support::data() else { return };
     for (path, _) in manifest(&data) {
-        for (sequence, meta) in metas(&path) {
+        for dense in metas(&path).chunk_by(|a, b| a.0 + 1 == b.0) {
             let server = LedgerServer::start();
-            server.publisher().ledger(sequence, &meta);
-            let (url, number) = (server.url(), sequence.to_string());
-            let output = run_follow(&[&url, "--start", &number, "--end", &number, "--check-xdr"]);
+            dense.iter().for_each(|(sequence, meta)| server.publisher().ledger(*sequence, meta));
+            let [first, last] = [0, dense.len() - 1].map(|at| dense[at].0.to_string());
+            let output = run_follow(&[&server.url(), "--start", &first, "--end", &last, "--check-xdr"]);
             let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
             assert_eq!(output.status.code(), Some(0), "{}: {stderr}", path.display());
         }

@@ -11,7 +11,7 @@ use sluice::sys::clock;
 use sluice::wire::websocket::{self, ControlKind};
 
 use crate::support::ledger::fanout::{Fanout, Got, Raw, ledger_bytes, request, settings};
-use crate::support::wait::until;
+use crate::support::wait::{BOUND, until};
 
 fn hurried() -> FanoutSettings {
     let mut settings = settings();
@@ -209,7 +209,7 @@ fn two_thousand_idle_subscribers_are_borne() {
         let got = raw.until(|got| matches!(got, Got::End(..)));
         assert_eq!(got.len(), 4, "BEGIN, two chunks, END: {got:?}");
     }
-    assert!(clock::monotonic_ns() - begun < 30_000_000_000);
+    assert!(clock::monotonic_ns() - begun < BOUND.as_nanos() as i64);
     drop(idle);
     server.until_is(FanoutCounter::Subscribers, 1);
     assert_unhurt(&mut server, &mut good, 2);
