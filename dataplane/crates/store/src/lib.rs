@@ -3,7 +3,7 @@
 //! Programs use the crate `sluice`. Only its paths stay the same between releases.
 #![forbid(unsafe_code)]
 // A library for one job does not use all of the shared code.
-#![cfg_attr(not(feature = "cli"), allow(dead_code))]
+#![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports))]
 
 pub mod store;
 

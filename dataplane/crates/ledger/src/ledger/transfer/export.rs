@@ -158,7 +158,6 @@ pub struct Report {
     #[doc(hidden)]
     pub exported: Exported,
     /// Ledgers that the data lake had already.
-    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the program prints it"))]
     #[doc(hidden)]
     pub present: u64,
     /// Ledgers that the location lacks.

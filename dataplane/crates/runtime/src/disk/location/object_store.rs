@@ -31,7 +31,6 @@ pub struct Bucket {
     runtime: Runtime,
     ahead: Mutex<VecDeque<(String, JoinHandle<Fetched>)>>,
     parts: Box<Mutex<Parts>>,
-    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the uploads of a store need it"))]
     server: Option<String>,
 }
 

@@ -133,7 +133,6 @@ pub enum Stop {
     /// For 30 s, or until a try fails.
     Soon,
     /// As long as they succeed: all input is read, so no data is lost meanwhile.
-    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the program knows the end of its input"))]
     WhenDone,
 }
 

@@ -62,7 +62,6 @@ pub struct StoreView {
     #[doc(hidden)]
     pub handover: Option<Arc<Handover>>,
     pub(super) search: Option<String>,
-    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the program has parts"))]
     pub(super) share: Option<Share>,
     /// The thread for files of a part without a writer.
     pub(super) _resting: Option<Mutex<Files>>,
