@@ -4,7 +4,7 @@
 //! the same place. The file gets its final name when its size is right.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 
 use serde::Deserialize;
 
@@ -137,16 +137,19 @@ fn download(url: &str, part: &Path, size: u64) -> Result<(), String> {
         if had > 0 {
             println!("fetch: continuing at {had} of {size} bytes");
         }
-        let status = shell::command("curl")
+        let shows_progress = !cfg!(test) && std::io::IsTerminal::is_terminal(&std::io::stderr());
+        let Output { status, stderr, .. } = shell::command("curl")
             .args(["--fail", "--location", "--show-error", "--continue-at", "-", "--connect-timeout", "30"])
             // curl stops if it gets less than 1 kB/s for a minute.
             .args(["--speed-limit", "1000", "--speed-time", "60"])
-            .args(if std::io::IsTerminal::is_terminal(&std::io::stderr()) { ["--progress-bar"] } else { ["--silent"] })
+            .arg(if shows_progress { "--progress-bar" } else { "--silent" })
+            .stderr(if shows_progress { Stdio::inherit() } else { Stdio::piped() })
             .arg("--output")
             .arg(part)
             .arg(url)
-            .status()
+            .output()
             .map_err(|error| format!("fetch: cannot start curl: {error}"))?;
+        eprint!("{}", String::from_utf8_lossy(&stderr));
         let has = length(part).unwrap_or(0);
         match status.code() {
             Some(CURL_RANGE) => {
