@@ -29,7 +29,7 @@ use self::part::{Part, Store};
 use self::past::Detour;
 use super::identity::{digest, protocol_of};
 use super::position::{Checkpoint, Move};
-use super::streams::{Place, Streams, Verdict};
+use super::streams::{Extent, Streams, Verdict};
 use super::{DISORDER_NS, HistoryError, Position};
 use crate::ring::feed::follow::Followed;
 use crate::ring::{ConsumerSettings, Received, StartAt, Wait};
@@ -196,46 +196,46 @@ impl<H: Host> Reader<H> {
     }
 
     /// Whether a record is before the reader's beginning. Its stream then continues after it.
-    fn leaves_out(&mut self, place: &Place) -> bool {
-        if self.from_ns.is_none_or(|from_ns| place.capture_ns >= from_ns) {
+    fn leaves_out(&mut self, extent: &Extent) -> bool {
+        if self.from_ns.is_none_or(|from_ns| extent.capture_ns >= from_ns) {
             return false;
         }
-        let next = self.streams.next(place.stream);
-        if next.is_some() && !self.early.contains(&place.stream) {
-            return place.kind == FeedRecord::SideState;
+        let next = self.streams.next(extent.stream);
+        if next.is_some() && !self.early.contains(&extent.stream) {
+            return extent.kind == FeedRecord::SideState;
         }
-        if place.has_sequence() || (place.kind == FeedRecord::StreamEnd && next.is_some()) {
-            self.streams.leave_out(place);
-            self.early.insert(place.stream);
+        if extent.has_sequence() || (extent.kind == FeedRecord::StreamEnd && next.is_some()) {
+            self.streams.leave_out(extent);
+            self.early.insert(extent.stream);
         }
         true
     }
 
-    fn judge(&self, place: &Place) -> Verdict {
-        let is_passed = || self.streams.next(place.stream).is_some_and(|next| place.first < next);
-        match place.kind {
+    fn judge(&self, extent: &Extent) -> Verdict {
+        let is_passed = || self.streams.next(extent.stream).is_some_and(|next| extent.first < next);
+        match extent.kind {
             // The other source can bring the beginning of a stream that the reader has entered in its middle.
             FeedRecord::StreamBegin if is_passed() => Verdict::Known,
-            _ => self.streams.judge(place),
+            _ => self.streams.judge(extent),
         }
     }
 
     /// Takes a record if it is new. The caller has made sure that no source has the messages that are missing before it.
     fn offer(&mut self, head: &Head) -> Result<Offer, HistoryError> {
-        let Some(place) = head.place() else {
+        let Some(extent) = head.extent() else {
             self.head = *head;
             return Ok(Offer::Given);
         };
-        Ok(match self.judge(&place) {
+        Ok(match self.judge(&extent) {
             Verdict::Known => Offer::Known,
-            Verdict::Next if place.kind == FeedRecord::Gap => {
+            Verdict::Next if extent.kind == FeedRecord::Gap => {
                 // The caller takes the body of a given record, so a late fill must not count as one.
                 let is_last = self.give_gap(head)?;
                 if is_last && self.head.record == head.record { Offer::Given } else { Offer::GapFirst }
             }
             Verdict::Next => {
                 self.head = *head;
-                self.streams.pass(&place);
+                self.streams.pass(&extent);
                 Offer::Given
             }
             Verdict::Hole { first, last } => {
@@ -294,7 +294,7 @@ impl<H: Host> Reader<H> {
 
     /// How the last returned record has changed the position.
     pub(super) fn last_move(&self) -> Option<Move> {
-        self.streams.move_of(&self.head.place()?)
+        self.streams.move_of(&self.head.extent()?)
     }
 
     /// A number that changes when the places are worth noting again.

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::ring_records::RingRecords;
-use super::streams::{Place, Streams, Verdict};
+use super::streams::{Extent, Streams, Verdict};
 use super::{HistoryError, Taken, ring_key, stored_last};
 use crate::ring::feed::follow::FeedFollower;
 use crate::ring::feed::part_files::ring_files;
@@ -238,16 +238,16 @@ impl FeedRecords {
             }
         };
         self.streams.forget_old();
-        let (stream, FeedMeta { flags, sequence, capture_ns, .. }) = (self.streams.place(key), record.meta);
+        let (stream, FeedMeta { flags, sequence, capture_ns, .. }) = (self.streams.index_of(key), record.meta);
         let last = record.gap_last.unwrap_or(sequence);
-        let place = Place { stream, kind, flags, first: sequence, last, capture_ns };
-        let missed = match self.streams.judge(&place) {
+        let extent = Extent { stream, kind, flags, first: sequence, last, capture_ns };
+        let missed = match self.streams.judge(&extent) {
             Verdict::Known => return Ok(done),
             Verdict::Next => None,
             Verdict::Hole { first, last } => Some((first, last)),
         };
-        let (id, sequence) = (StreamId(record.meta.stream_index % STREAM_IDS), self.streams.first_new(&place));
-        self.streams.pass(&place);
+        let (id, sequence) = (StreamId(record.meta.stream_index % STREAM_IDS), self.streams.first_new(&extent));
+        self.streams.pass(&extent);
         if self.named[id.0 as usize].replace(stream) != Some(stream) {
             store.stream_begin_key(id, key);
         }

@@ -41,8 +41,8 @@ struct Confirmed {
 
 /// The parts of a record that decide whether it is returned.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
-    /// The stream's place in [`Streams`].
+pub(super) struct Extent {
+    /// The stream's index in [`Streams`].
     pub stream: usize,
     pub kind: FeedRecord,
     pub flags: u16,
@@ -53,7 +53,7 @@ pub(super) struct Place {
     pub capture_ns: i64,
 }
 
-impl Place {
+impl Extent {
     /// Whether the record has a sequence of its stream.
     pub fn has_sequence(&self) -> bool {
         matches!(self.kind, FeedRecord::Message | FeedRecord::Gap)
@@ -82,9 +82,9 @@ pub(super) struct Streams {
     /// Only these streams.
     only: Option<StreamName>,
     /// The last returned record with a sequence.
-    anchor: Option<Place>,
+    anchor: Option<Extent>,
     /// The last confirmed record with a sequence.
-    confirmed: Option<Place>,
+    confirmed: Option<Extent>,
     /// The digests of `anchor` and `confirmed`, if they are messages.
     digests: (Option<u32>, Option<u32>),
     /// How often the caller has confirmed the returned records.
@@ -102,16 +102,16 @@ impl Streams {
     }
 
     /// The number of a stream. Adds a new one.
-    pub fn place(&mut self, key: &str) -> usize {
+    pub fn index_of(&mut self, key: &str) -> usize {
         self.uses += 1;
-        if let Some(&place) = self.by_key.get(key) {
-            self.stream_mut(place).used = self.uses;
-            return place;
+        if let Some(&index) = self.by_key.get(key) {
+            self.stream_mut(index).used = self.uses;
+            return index;
         }
         let (wanted, key) = (self.wants(key), Arc::<str>::from(key));
-        let (place, used, confirmed) = (self.added, self.uses, Confirmed::default());
+        let (index, used, confirmed) = (self.added, self.uses, Confirmed::default());
         // A record has 32 bits for the number.
-        self.added = (place + 1) % FeedMeta::NO_STREAM as usize;
+        self.added = (index + 1) % FeedMeta::NO_STREAM as usize;
         let stream = Stream {
             key: key.clone(),
             next: None,
@@ -124,13 +124,13 @@ impl Streams {
             used,
             confirmed,
         };
-        self.all.insert(place, stream);
-        self.by_key.insert(key, place);
-        place
+        self.all.insert(index, stream);
+        self.by_key.insert(key, index);
+        index
     }
 
-    fn stream_mut(&mut self, place: usize) -> &mut Stream {
-        self.all.get_mut(&place).expect("no record waits while streams are forgotten")
+    fn stream_mut(&mut self, index: usize) -> &mut Stream {
+        self.all.get_mut(&index).expect("no record waits while streams are forgotten")
     }
 
     /// Forgets the oldest ended streams if there are many, and returns whether it did. The caller must hold no number of a stream.
@@ -138,27 +138,27 @@ impl Streams {
         if self.all.len() < 2 * STREAMS_KEPT {
             return false;
         }
-        let is_anchor = |place| self.anchor.iter().chain(&self.confirmed).any(|anchor| anchor.stream == place);
-        let rank = |(&place, stream): (&usize, &Stream)| {
-            (is_anchor(place), stream.wanted && !stream.ended, stream.used, place)
+        let is_anchor = |index| self.anchor.iter().chain(&self.confirmed).any(|anchor| anchor.stream == index);
+        let rank = |(&index, stream): (&usize, &Stream)| {
+            (is_anchor(index), stream.wanted && !stream.ended, stream.used, index)
         };
         let mut ranked: Vec<_> = self.all.iter().map(rank).collect();
         ranked.sort_unstable_by_key(|rank| Reverse(*rank));
-        for (.., place) in &ranked[STREAMS_KEPT..] {
-            if let Some(stream) = self.all.remove(place) {
+        for (.., index) in &ranked[STREAMS_KEPT..] {
+            if let Some(stream) = self.all.remove(index) {
                 self.by_key.remove(&stream.key);
             }
         }
         true
     }
 
-    pub fn key(&self, place: usize) -> Option<&str> {
-        self.all.get(&place).map(|stream| &*stream.key)
+    pub fn key(&self, index: usize) -> Option<&str> {
+        self.all.get(&index).map(|stream| &*stream.key)
     }
 
     /// The next sequence of a stream, if anything is known of it.
-    pub fn next(&self, place: usize) -> Option<u64> {
-        self.all[&place].next
+    pub fn next(&self, index: usize) -> Option<u64> {
+        self.all[&index].next
     }
 
     /// The selected streams that have not ended, with their next sequences.
@@ -168,7 +168,7 @@ impl Streams {
     }
 
     /// Continues a stream after a record that is before the reader's beginning.
-    pub fn leave_out(&mut self, record: &Place) {
+    pub fn leave_out(&mut self, record: &Extent) {
         let stream = self.stream_mut(record.stream);
         let next = record.has_sequence().then_some(record.last.saturating_add(1));
         if next > stream.next || !record.has_sequence() {
@@ -177,9 +177,9 @@ impl Streams {
     }
 
     /// Makes a stream the newest one.
-    pub fn touch(&mut self, place: usize) {
+    pub fn touch(&mut self, index: usize) {
         self.uses += 1;
-        self.stream_mut(place).used = self.uses;
+        self.stream_mut(index).used = self.uses;
     }
 
     /// The newest streams that have ended, oldest first. `only_confirmed`: as they were after the last confirmed record.
@@ -195,8 +195,8 @@ impl Streams {
     }
 
     /// Whether a sequence is before all returned ones of its stream.
-    pub fn is_before_first(&self, place: usize, sequence: u64) -> bool {
-        self.all[&place].first.is_none_or(|first| sequence < first)
+    pub fn is_before_first(&self, index: usize, sequence: u64) -> bool {
+        self.all[&index].first.is_none_or(|first| sequence < first)
     }
 
     /// The reader searches its place in the store. It may then read parts again that it has returned.
@@ -205,8 +205,8 @@ impl Streams {
     }
 
     /// Whether a sequence was behind the reader when it last searched its place.
-    pub fn is_below_floor(&self, place: usize, sequence: u64) -> bool {
-        sequence < self.all[&place].floor
+    pub fn is_below_floor(&self, index: usize, sequence: u64) -> bool {
+        sequence < self.all[&index].floor
     }
 
     /// Notes the digest of the last returned message.
@@ -215,7 +215,7 @@ impl Streams {
     }
 
     /// How the last returned record has changed the position.
-    pub fn move_of(&self, record: &Place) -> Option<Move> {
+    pub fn move_of(&self, record: &Extent) -> Option<Move> {
         let moved = match record.kind {
             FeedRecord::StreamBegin => Moved::Begun,
             FeedRecord::StreamEnd => Moved::Ended,
@@ -228,37 +228,37 @@ impl Streams {
         Some(Move { key: stream.key.clone(), next: stream.next?, moved })
     }
 
-    pub fn is_wanted(&self, place: usize) -> bool {
-        self.all[&place].wanted
+    pub fn is_wanted(&self, index: usize) -> bool {
+        self.all[&index].wanted
     }
 
     /// Continues a stream at a sequence.
     pub fn begin_at(&mut self, key: &str, next: u64) {
-        let place = self.place(key);
-        let stream = self.stream_mut(place);
+        let index = self.index_of(key);
+        let stream = self.stream_mut(index);
         (stream.next, stream.begun) = (Some(next), true);
     }
 
     /// Notes a stream that ended before the reader's position.
     pub fn ended_at(&mut self, key: &str, next: u64) {
-        let place = self.place(key);
-        let stream = self.stream_mut(place);
+        let index = self.index_of(key);
+        let stream = self.stream_mut(index);
         (stream.next, stream.begun, stream.ended) = (Some(next), true, true);
     }
 
     /// The first sequence of a record that was not returned yet. After a crash, the gap of the next process can begin earlier.
-    pub fn first_new(&self, record: &Place) -> u64 {
+    pub fn first_new(&self, record: &Extent) -> u64 {
         let next = self.all[&record.stream].next.filter(|_| record.kind == FeedRecord::Gap);
         record.first.max(next.unwrap_or(0))
     }
 
     /// The last returned record with a sequence: the key of its stream, its last sequence and its capture time.
     pub fn anchor(&self) -> Option<(&str, u64, i64)> {
-        self.anchor.map(|place| (&*self.all[&place.stream].key, place.last, place.capture_ns))
+        self.anchor.map(|extent| (&*self.all[&extent.stream].key, extent.last, extent.capture_ns))
     }
 
     /// Decides about a record.
-    pub fn judge(&self, record: &Place) -> Verdict {
+    pub fn judge(&self, record: &Extent) -> Verdict {
         let stream = &self.all[&record.stream];
         let is_new = match record.kind {
             _ if !stream.wanted => false,
@@ -283,7 +283,7 @@ impl Streams {
     }
 
     /// Notes that a record was returned.
-    pub fn pass(&mut self, record: &Place) {
+    pub fn pass(&mut self, record: &Extent) {
         let confirmations = self.confirmations;
         let stream = self.stream_mut(record.stream);
         assert!(stream.wanted, "only selected streams are returned");
@@ -334,7 +334,7 @@ impl Streams {
     /// A position from the last record, and from the next sequence of each stream and whether it has ended.
     fn position_at(
         &self,
-        last: Place,
+        last: Extent,
         digest: Option<u32>,
         state: impl Fn(&Stream) -> (Option<u64>, bool),
     ) -> Option<Position> {
@@ -354,11 +354,11 @@ impl Streams {
         for StreamPosition { key, next } in &position.streams {
             self.begin_at(key, *next);
         }
-        let stream = self.place(&position.stream);
+        let stream = self.index_of(&position.stream);
         self.stream_mut(stream).next.get_or_insert(position.sequence.saturating_add(1));
         let (kind, flags, capture_ns) = (FeedRecord::Message, 0, position.capture_ns);
         let (first, last) = (position.sequence, position.sequence);
-        self.anchor = Some(Place { stream, kind, flags, first, last, capture_ns });
+        self.anchor = Some(Extent { stream, kind, flags, first, last, capture_ns });
         self.digests.0 = position.digest;
         self.confirm();
     }

@@ -222,15 +222,15 @@ impl<H: Host> Reader<H> {
         Ok(())
     }
 
-    fn go_to(&mut self, place: usize, arrival: u64) {
-        let part = &mut self.store.parts[place];
+    fn go_to(&mut self, index: usize, arrival: u64) {
+        let part = &mut self.store.parts[index];
         part.seek(arrival);
         part.saved = part.position();
     }
 
     /// Goes to the first record of a part with this capture time or a later one.
-    fn go_to_time(&mut self, place: usize, from: i64) -> Result<(), StoreError> {
-        let part = &mut self.store.parts[place];
+    fn go_to_time(&mut self, index: usize, from: i64) -> Result<(), StoreError> {
+        let part = &mut self.store.parts[index];
         if let Some(records) = &mut part.records {
             let arrival = records.seek_to(Select::Time { from, to: i64::MAX, stream: None })?;
             // Damage can stand before the record.
@@ -241,39 +241,39 @@ impl<H: Host> Reader<H> {
     }
 
     fn begin_at_end(&mut self) {
-        for place in 0..self.store.parts.len() {
-            self.go_to(place, self.store.parts[place].records.as_ref().map_or(0, |records| records.end()));
+        for index in 0..self.store.parts.len() {
+            self.go_to(index, self.store.parts[index].records.as_ref().map_or(0, |records| records.end()));
         }
     }
 
     fn begin_at_time(&mut self, from_ns: i64) -> Result<(), StoreError> {
         self.from_ns = Some(from_ns);
-        (0..self.store.parts.len()).try_for_each(|place| self.go_to_time(place, from_ns))
+        (0..self.store.parts.len()).try_for_each(|index| self.go_to_time(index, from_ns))
     }
 
     /// Goes to the last message of the store.
     fn begin_at_last(&mut self) -> Result<(), StoreError> {
         let mut newest = None;
-        for (place, part) in self.store.parts.iter_mut().enumerate() {
+        for (index, part) in self.store.parts.iter_mut().enumerate() {
             let Some(records) = &mut part.records else { continue };
             let Some(arrival) = records.last_message(|key| self.streams.wants(key))? else { continue };
             let select = Select::Arrival { first: arrival, last: arrival };
-            newest = newest.max(records.find(select, |found| Some((found.header.capture_ns, place, arrival)))?);
+            newest = newest.max(records.find(select, |found| Some((found.header.capture_ns, index, arrival)))?);
         }
         self.begin_at_end();
-        newest.into_iter().for_each(|(_, place, arrival)| self.go_to(place, arrival));
+        newest.into_iter().for_each(|(_, index, arrival)| self.go_to(index, arrival));
         Ok(())
     }
 
     /// The lowest message or gap of a stream in `first..=last`.
     fn find(&mut self, key: &str, first: u64, last: u64) -> Result<Option<Found>, StoreError> {
         let mut all = Vec::new();
-        for (place, part) in self.store.parts.iter_mut().enumerate() {
+        for (index, part) in self.store.parts.iter_mut().enumerate() {
             let Some(records) = &mut part.records else { continue };
             let Some((stream, _)) = records.stream(key) else { continue };
             all.extend(records.find(Select::Sequence { stream, first, last }, |found| {
                 let has_sequence = matches!(found.header.kind, RecordKind::Message | RecordKind::Gap);
-                has_sequence.then_some((found.header.sequence, found.header.capture_ns, place, found.arrival))
+                has_sequence.then_some((found.header.sequence, found.header.capture_ns, index, found.arrival))
             })?);
         }
         Ok(all.into_iter().min())
@@ -304,7 +304,7 @@ impl<H: Host> Reader<H> {
         self.streams.begin_at(key, sequence);
         self.streams.set_floors();
         if let Some((lowest, highest)) = self.store.sequences(key) {
-            self.before_store = Some((self.streams.place(key), lowest));
+            self.before_store = Some((self.streams.index_of(key), lowest));
             if !self.has_ring() && highest < sequence {
                 self.warnings.push(format!("{key} has no message {sequence} yet: the store has {lowest} to {highest}"));
             }
@@ -345,16 +345,16 @@ impl<H: Host> Reader<H> {
             return Ok(());
         }
         for saved in &position.parts {
-            let place = self.store.part(saved.part)?;
-            self.resume_part(place, saved, position.capture_ns)?;
+            let index = self.store.part(saved.part)?;
+            self.resume_part(index, saved, position.capture_ns)?;
         }
         // A part of the position can be missing.
         self.list_parts()
     }
 
-    fn resume_part(&mut self, place: usize, saved: &PartPosition, capture_ns: i64) -> Result<(), StoreError> {
+    fn resume_part(&mut self, index: usize, saved: &PartPosition, capture_ns: i64) -> Result<(), StoreError> {
         let is_before_store = self.stored_times().is_none_or(|(earliest, _)| capture_ns < earliest);
-        let part = &mut self.store.parts[place];
+        let part = &mut self.store.parts[index];
         part.saved = *saved;
         let (first, end) = part.records.as_ref().map_or((0, 0), |records| (records.first(), records.end()));
         let oldest_ns = part.segments().next().map(|segment| segment.info.created_ns);
@@ -368,11 +368,11 @@ impl<H: Host> Reader<H> {
         if was_emptied {
             part.saved = PartPosition::of_empty(saved.part);
             if !saved.at_end || is_before_store {
-                self.note_deleted(place, !saved.at_end);
+                self.note_deleted(index, !saved.at_end);
             }
         } else if saved.arrival > end && part.records.as_ref().is_some_and(|records| !records.has_unsettled()) {
             // A power failure has destroyed the end of the part, or this is an earlier copy of the store.
-            self.go_to_time(place, capture_ns.saturating_sub(DISORDER_NS))?;
+            self.go_to_time(index, capture_ns.saturating_sub(DISORDER_NS))?;
         } else {
             part.seek(saved.arrival);
         }
@@ -390,13 +390,13 @@ impl<H: Host> Reader<H> {
     pub(super) fn go_to_the_last(&mut self, read_to: Option<u64>) -> Result<u64, StoreError> {
         self.streams.set_floors();
         self.store.parts[OWN].forget_deleted();
-        if let Some((_, capture_ns, place, arrival)) = self.find_the_last()? {
-            if place != OWN {
+        if let Some((_, capture_ns, index, arrival)) = self.find_the_last()? {
+            if index != OWN {
                 // The reader of the position was given one part.
                 self.go_to_time(OWN, capture_ns)?;
             }
             // A part of a gap can remain.
-            self.go_to(place, arrival);
+            self.go_to(index, arrival);
             return Ok(arrival.saturating_add(1));
         }
         let Some((key, sequence, capture_ns)) = self.streams.anchor() else { return self.go_to_the_beginning() };
@@ -414,7 +414,7 @@ impl<H: Host> Reader<H> {
         // The store does not have the record yet, or it has lost it and has later ones.
         let has_later = stream.and_then(|(_, info)| info.sequences).is_some_and(|(_, last)| last >= sequence);
         self.go_to_time(OWN, capture_ns.saturating_sub(if has_later { DISORDER_NS } else { 0 }))?;
-        Ok(self.store.parts[OWN].place())
+        Ok(self.store.parts[OWN].offset())
     }
 
     /// Goes to the place of a reader that has returned no message yet, and returns it.
@@ -428,6 +428,6 @@ impl<H: Host> Reader<H> {
             }
             self.go_to(OWN, read_to.filter(|read_to| *read_to <= end).unwrap_or(0));
         }
-        Ok(self.store.parts[OWN].place())
+        Ok(self.store.parts[OWN].offset())
     }
 }

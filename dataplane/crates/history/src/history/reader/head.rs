@@ -2,7 +2,7 @@
 
 use crate::history::published;
 use crate::history::stored::Stored;
-use crate::history::streams::{Place, Streams};
+use crate::history::streams::{Extent, Streams};
 use crate::ring::Received;
 use crate::ring::feed::follow::Followed;
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
@@ -35,11 +35,11 @@ impl Head {
     }
 
     /// `None` for an unknown kind of record, and for one without a stream.
-    pub fn place(&self) -> Option<Place> {
+    pub fn extent(&self) -> Option<Extent> {
         let FeedMeta { stream_index, flags, sequence, capture_ns, .. } = self.meta;
         let (stream, first, last) = (stream_index as usize, sequence, self.gap_last.unwrap_or(sequence));
         let has_stream = stream_index != FeedMeta::NO_STREAM;
-        Some(Place { stream, kind: self.record.filter(|_| has_stream)?, flags, first, last, capture_ns })
+        Some(Extent { stream, kind: self.record.filter(|_| has_stream)?, flags, first, last, capture_ns })
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::head::Head;
 use super::identity::check_protocol;
 use super::{Host, Offer, Reader, Step, note_protocol, without_record};
-use crate::history::streams::{Place, Verdict};
+use crate::history::streams::{Extent, Verdict};
 use crate::history::{DISORDER_NS, HistoryError};
 use crate::ring::feed::follow::Followed;
 use crate::ring::{Received, StartAt, Wait};
@@ -125,17 +125,17 @@ impl<H: Host> Live<H> {
 
     /// Whether a copied record has a sequence of the stream.
     pub fn has_stream(&self, stream: usize) -> bool {
-        self.with_sequence().any(|place| place.stream == stream)
+        self.with_sequence().any(|extent| extent.stream == stream)
     }
 
     /// The first copied record with a sequence. In a common order, the ring is complete from there on.
-    pub fn oldest(&self) -> Option<Place> {
+    pub fn oldest(&self) -> Option<Extent> {
         self.with_sequence().next()
     }
 
-    fn with_sequence(&self) -> impl Iterator<Item = Place> {
+    fn with_sequence(&self) -> impl Iterator<Item = Extent> {
         self.copied.iter().filter_map(|copied| match copied {
-            Copied::Record(seen, _) => seen.head.place().filter(Place::has_sequence),
+            Copied::Record(seen, _) => seen.head.extent().filter(Extent::has_sequence),
             Copied::Event(_) => None,
         })
     }
@@ -281,11 +281,11 @@ impl<H: Host> Reader<H> {
 
     fn is_early(&mut self, seen: &Seen) -> bool {
         let Some(from_ns) = self.from_ns else { return false };
-        if !self.has_parts() && seen.head.place().is_some_and(|at| at.has_sequence() && at.capture_ns >= from_ns) {
+        if !self.has_parts() && seen.head.extent().is_some_and(|at| at.has_sequence() && at.capture_ns >= from_ns) {
             // In a common order, all later records are after the beginning, unless the reader goes back for its first one.
             self.from_ns.take_if(|_| self.streams.anchor().is_some());
         }
-        !self.live.is_complete && seen.head.place().is_some_and(|place| self.leaves_out(&place))
+        !self.live.is_complete && seen.head.extent().is_some_and(|extent| self.leaves_out(&extent))
     }
 
     /// Whether the store may have records that must come before this one.
@@ -293,16 +293,16 @@ impl<H: Host> Reader<H> {
         if self.order.as_ref().is_some_and(|order| order.needs_store) {
             return Ok(true);
         }
-        let Some(place) = seen.head.place() else { return Ok(false) };
+        let Some(extent) = seen.head.extent() else { return Ok(false) };
         if self.has_parts() && !self.live.is_complete {
-            self.note_passed(place.stream)?;
+            self.note_passed(extent.stream)?;
         }
-        Ok(match self.judge(&place) {
+        Ok(match self.judge(&extent) {
             Verdict::Hole { .. } => true,
             Verdict::Next if !seen.is_after_loss => false,
             Verdict::Next if !self.has_parts() => self.lacks_beginning(&seen.head),
-            Verdict::Next if place.has_sequence() => place.first > 1 && self.streams.next(place.stream).is_none(),
-            Verdict::Next => place.kind == FeedRecord::StreamEnd,
+            Verdict::Next if extent.has_sequence() => extent.first > 1 && self.streams.next(extent.stream).is_none(),
+            Verdict::Next => extent.kind == FeedRecord::StreamEnd,
             Verdict::Known => false,
         })
     }
@@ -310,7 +310,7 @@ impl<H: Host> Reader<H> {
     /// Whether a reader of the past meets a stream first in the middle of the ring, and the store has nothing of it.
     fn lacks_beginning(&self, head: &Head) -> bool {
         let is_new = |stream| self.streams.next(stream).is_none() && self.store.sequences(&self.key(stream)).is_none();
-        !self.began_in_ring && head.place().is_some_and(|at| at.has_sequence() && at.first > 1 && is_new(at.stream))
+        !self.began_in_ring && head.extent().is_some_and(|at| at.has_sequence() && at.first > 1 && is_new(at.stream))
     }
 
     /// Whether a running store may still write records that the ring has lost.
@@ -368,8 +368,8 @@ impl<H: Host> Reader<H> {
         let before = self.ready.len();
         copied.retain_mut(|copied| {
             let Copied::Record(Seen { head, .. }, body) = copied else { return true };
-            let place = head.place().filter(|place| place.stream == stream && place.has_sequence());
-            let is_missing = place.is_some_and(|place| place.first <= last && place.last >= first);
+            let extent = head.extent().filter(|extent| extent.stream == stream && extent.has_sequence());
+            let is_missing = extent.is_some_and(|extent| extent.first <= last && extent.last >= first);
             if is_missing {
                 *copied_bytes -= size_of::<Copied>() + body.len();
                 self.ready.push_back((*head, std::mem::take(body)));
@@ -475,7 +475,7 @@ impl<H: Host> Reader<H> {
         let mut named = None;
         if let Some(key) = record.stream.filter(|_| names.get(&meta.stream_index).is_none_or(is_new)) {
             note_protocol(&mut self.protocols, key);
-            let stream = self.streams.place(key);
+            let stream = self.streams.index_of(key);
             let is_seen = names.get(&meta.stream_index).is_some_and(|name| name.stream == stream && name.is_seen);
             names.insert(meta.stream_index, Name { pad: meta.pad, stream, is_seen });
             named = Some(stream);

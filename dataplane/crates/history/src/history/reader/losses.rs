@@ -35,36 +35,36 @@ fn gap_part(
 
 /// The text for records that retention has deleted before they were read.
 fn deleted_text(streams: &Streams) -> String {
-    let place = streams.anchor().map(|(key, sequence, _)| format!(" after message {sequence} of {key}"));
+    let after = streams.anchor().map(|(key, sequence, _)| format!(" after message {sequence} of {key}"));
     format!(
         "the records{} were deleted before they were read: read on to continue with the oldest stored one",
-        place.unwrap_or_default()
+        after.unwrap_or_default()
     )
 }
 
 impl<H: Host> Reader<H> {
     /// Makes the next part of a gap ready: a late fill, or the messages before the next one. Returns whether no part remains.
     pub(super) fn give_gap(&mut self, gap: &Head) -> Result<bool, HistoryError> {
-        let Some(place) = gap.place() else { return Ok(true) };
-        let (first, key) = (self.streams.first_new(&place), self.streams.key(place.stream).unwrap_or_default());
+        let Some(extent) = gap.extent() else { return Ok(true) };
+        let (first, key) = (self.streams.first_new(&extent), self.streams.key(extent.stream).unwrap_or_default());
         let mut lowest: Option<&Fill> = None;
         for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
-            let fill = records.first_fill(key, first, place.last)?.filter(|fill| fill.header.sequence >= first);
+            let fill = records.first_fill(key, first, extent.last)?.filter(|fill| fill.header.sequence >= first);
             lowest = lowest.into_iter().chain(fill).min_by_key(|fill| fill.header.sequence);
         }
         let not_held;
         (self.head, not_held) = gap_part(gap, first, lowest, self.before_store, &mut self.body);
         self.not_held = self.not_held.saturating_add(not_held);
-        let given = self.head.place().unwrap_or(place);
+        let given = self.head.extent().unwrap_or(extent);
         self.streams.pass(&given);
-        Ok(given.last >= place.last)
+        Ok(given.last >= extent.last)
     }
 
     /// Notes damage at the reader's place in a part.
-    pub(super) fn note_damage(&mut self, place: usize, damage: &Damage, now_ns: i64) -> Result<(), HistoryError> {
+    pub(super) fn note_damage(&mut self, index: usize, damage: &Damage, now_ns: i64) -> Result<(), HistoryError> {
         // The ring may still have the messages.
         self.copy_all(now_ns)?;
-        let part = &mut self.store.parts[place];
+        let part = &mut self.store.parts[index];
         // Of several damaged files in a row, the first one has the lost sequences of all.
         part.is_in_damage |= !damage.lost.is_empty();
         let (mut is_placed, mut is_named) = (part.is_in_damage, false);
@@ -89,12 +89,12 @@ impl<H: Host> Reader<H> {
     /// Whether a later record of the stream will show which of the messages from `next` on are missing.
     fn continues(&mut self, key: &str, next: u64) -> bool {
         self.store.sequences(key).is_some_and(|(_, highest)| highest >= next)
-            || self.live.has_stream(self.streams.place(key))
+            || self.live.has_stream(self.streams.index_of(key))
     }
 
     /// Notes the lost sequences of one stream. Returns false if no gap can show the loss.
     fn note_lost(&mut self, key: &str, lost: &LostSequences, now_ns: i64) -> Result<bool, HistoryError> {
-        let stream = self.streams.place(key);
+        let stream = self.streams.index_of(key);
         let next = self.streams.next(stream);
         // 0 stands for an unknown beginning.
         let first = next.unwrap_or(lost.first.max(1));
@@ -125,9 +125,9 @@ impl<H: Host> Reader<H> {
     /// Retention has deleted the reader's place in a part. Notes an error, unless the stored sequences show what is missing.
     /// `was_unread`: the reader knows that the part had more records.
     #[cold]
-    pub(super) fn note_deleted(&mut self, place: usize, was_unread: bool) {
+    pub(super) fn note_deleted(&mut self, index: usize, was_unread: bool) {
         self.before_store = None;
-        let part = &self.store.parts[place];
+        let part = &self.store.parts[index];
         let is_empty = part.segments().next().is_none();
         let is_own = |key| is_empty || part.records.as_ref().is_some_and(|records| records.stream(key).is_some());
         let lowest = |key| self.store.sequences(key).map(|(lowest, _)| lowest);

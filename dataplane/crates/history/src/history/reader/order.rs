@@ -7,7 +7,7 @@ use super::head::Head;
 use super::part::OWN;
 use super::{EDITION_RECORDS, Host, Reader, Step};
 use crate::history::HistoryError;
-use crate::history::streams::{Place, Verdict};
+use crate::history::streams::{Extent, Verdict};
 use crate::store::{RecordKind, Select, StoreError, without_parts};
 
 /// The state of the change between ring and store.
@@ -36,15 +36,15 @@ impl Order {
     pub fn note_returned(&mut self, head: &Head) {
         (self.read_to, self.has_begun) = (None, true);
         if self.may_miss && head.ring_sequence > 0 {
-            self.may_miss = !head.place().is_some_and(|place| place.has_sequence());
+            self.may_miss = !head.extent().is_some_and(|extent| extent.has_sequence());
         }
     }
 }
 
 impl<H: Host> Reader<H> {
     /// Whether the ring has this record of the store, and all after it.
-    pub(super) fn has_reached_ring(&self, record: &Place) -> bool {
-        let is_reached = |oldest: Place| record.stream == oldest.stream && record.first >= oldest.first;
+    pub(super) fn has_reached_ring(&self, record: &Extent) -> bool {
+        let is_reached = |oldest: Extent| record.stream == oldest.stream && record.first >= oldest.first;
         !self.has_parts() && record.has_sequence() && self.live.oldest().is_some_and(is_reached)
     }
 

@@ -70,8 +70,8 @@ impl Part {
             Some(records) => records.refresh(),
             None => StoredRecords::open(&self.path).map(|records| {
                 // A part that was missing can come back.
-                let place = if self.saved.arrival <= records.end() { self.saved.arrival } else { 0 };
-                self.records.insert(records).seek(place);
+                let offset = if self.saved.arrival <= records.end() { self.saved.arrival } else { 0 };
+                self.records.insert(records).seek(offset);
             }),
         };
         self.unless_gone(refreshed)
@@ -113,7 +113,7 @@ impl Part {
     }
 
     /// The arrival index of the next record.
-    pub fn place(&self) -> u64 {
+    pub fn offset(&self) -> u64 {
         self.records.as_ref().map_or(0, StoredRecords::next_arrival)
     }
 
@@ -151,16 +151,16 @@ impl Part {
     #[inline]
     pub fn has_lost_place(&mut self) -> bool {
         let Some(records) = self.records.as_mut().filter(|records| !records.is_at_hand()) else { return false };
-        let (place, known_end) = (records.next_arrival(), std::mem::replace(&mut self.end, records.end()));
+        let (offset, known_end) = (records.next_arrival(), std::mem::replace(&mut self.end, records.end()));
         if records.is_empty() {
             // A writer of an empty part begins with 0.
-            if place > 0 {
+            if offset > 0 {
                 records.seek(0);
             }
             (self.first, self.saved) = (0, PartPosition::of_empty(self.saved.part));
-            return place < known_end;
+            return offset < known_end;
         }
-        records.first() > place.max(std::mem::replace(&mut self.first, records.first()))
+        records.first() > offset.max(std::mem::replace(&mut self.first, records.first()))
     }
 
     /// The present place.
@@ -176,8 +176,8 @@ impl Part {
 
     /// The present end, with the streams of the segments after the reader's place.
     pub fn goal_now(&self, is_wanted: impl Fn(&str) -> bool) -> Goal {
-        let (place, mut streams) = (self.place(), BTreeMap::<String, (u64, u64)>::new());
-        let unread = self.segments().rev().take_while(|segment| segment.summary.arrivals.1 >= place);
+        let (offset, mut streams) = (self.offset(), BTreeMap::<String, (u64, u64)>::new());
+        let unread = self.segments().rev().take_while(|segment| segment.summary.arrivals.1 >= offset);
         for totals in unread.flat_map(|segment| &segment.summary.streams) {
             let Some(key) = ring_key(&totals.key).filter(|key| is_wanted(key)) else { continue };
             let [data, mark] = [RangeClass::Data, RangeClass::Mark].map(|class| totals.class(class).span());
@@ -192,7 +192,7 @@ impl Part {
 /// All parts of a store.
 pub(super) struct Store {
     pub path: PathBuf,
-    /// A part keeps its place in this list.
+    /// A part keeps its index in this list.
     pub parts: Vec<Part>,
     /// The next part to check, and when.
     pub turn: usize,

@@ -4,7 +4,7 @@ use super::head::{Head, head_of};
 use super::part::{Goal, Part};
 use super::{EDITION_RECORDS, Host, Offer, Reader, Step};
 use crate::history::stored::Entry;
-use crate::history::streams::{Place, Verdict};
+use crate::history::streams::{Extent, Verdict};
 use crate::history::{HistoryError, fills, published};
 use crate::ring::Received;
 use crate::store::{Select, StoreError};
@@ -45,12 +45,12 @@ impl<H: Host> Reader<H> {
     /// The part whose entry comes next.
     fn earliest(&mut self, now_ns: i64) -> Result<Option<usize>, StoreError> {
         let mut earliest: Option<(usize, i64)> = None;
-        for place in 0..self.store.parts.len() {
-            if self.store.parts[place].has_lost_place() {
-                self.note_deleted(place, true);
+        for index in 0..self.store.parts.len() {
+            if self.store.parts[index].has_lost_place() {
+                self.note_deleted(index, true);
             }
-            if let Some(time) = self.store.parts[place].next_ns::<H>(now_ns)? {
-                earliest = earliest.filter(|(_, known)| *known <= time).or(Some((place, time)));
+            if let Some(time) = self.store.parts[index].next_ns::<H>(now_ns)? {
+                earliest = earliest.filter(|(_, known)| *known <= time).or(Some((index, time)));
             }
         }
         while let Some(&Detour { part, stream, last }) = self.detours.last() {
@@ -61,25 +61,25 @@ impl<H: Host> Reader<H> {
             }
             self.detours.pop();
         }
-        Ok(earliest.map(|(place, _)| place))
+        Ok(earliest.map(|(index, _)| index))
     }
 
-    fn step_part(&mut self, place: usize, now_ns: i64) -> Result<Step, HistoryError> {
+    fn step_part(&mut self, index: usize, now_ns: i64) -> Result<Step, HistoryError> {
         if let Some(order) = &mut self.order {
             order.idle_ns = None;
         }
-        let Some(head) = self.next_of(place, now_ns)? else { return Ok(Step::Again) };
-        let Some(record) = head.place() else { return Ok(Step::Again) };
+        let Some(head) = self.next_of(index, now_ns)? else { return Ok(Step::Again) };
+        let Some(record) = head.extent() else { return Ok(Step::Again) };
         if self.has_reached_ring(&record) {
             return self.leave_store();
         }
         let has_begun = self.order.as_ref().is_some_and(|order| order.has_begun);
         let offer = match !has_begun && self.leaves_out(&record) {
             true => Offer::Known,
-            false if self.finds_earlier(place, &record, now_ns)? => return Ok(Step::Again),
+            false if self.finds_earlier(index, &record, now_ns)? => return Ok(Step::Again),
             false => self.offer(&head)?,
         };
-        let Some(records) = &mut self.store.parts[place].records else { return Ok(Step::Again) };
+        let Some(records) = &mut self.store.parts[index].records else { return Ok(Step::Again) };
         match offer {
             Offer::GapFirst => return Ok(Step::Record),
             Offer::Given => {
@@ -93,16 +93,16 @@ impl<H: Host> Reader<H> {
     }
 
     /// The next entry of a part, if it is a record of the feed. It handles and passes all other entries.
-    fn next_of(&mut self, place: usize, now_ns: i64) -> Result<Option<Head>, HistoryError> {
-        let part = &mut self.store.parts[place];
+    fn next_of(&mut self, index: usize, now_ns: i64) -> Result<Option<Head>, HistoryError> {
+        let part = &mut self.store.parts[index];
         let Some(records) = &mut part.records else { return Ok(None) };
         let (head, key, header) = match records.current() {
             None => return Ok(None),
             Some(Entry::Record(stored)) => (head_of(stored), stored.key.clone(), stored.header),
             Some(Entry::Damage(damage)) => {
                 let damage = damage.clone();
-                self.note_damage(place, &damage, now_ns)?;
-                self.store.parts[place].records.iter_mut().for_each(|records| records.pass());
+                self.note_damage(index, &damage, now_ns)?;
+                self.store.parts[index].records.iter_mut().for_each(|records| records.pass());
                 return Ok(None);
             }
             Some(Entry::Moved) => {
@@ -123,19 +123,19 @@ impl<H: Host> Reader<H> {
         let is_ours = self.is_ours(&key);
         let Some(mut head) = head.filter(|_| is_ours) else {
             if is_ours && fills::is_late(&header) && self.wants_all_fills {
-                let stream = self.streams.place(&key);
+                let stream = self.streams.index_of(&key);
                 self.fills_left_out += u64::from(self.streams.is_before_first(stream, header.sequence));
             }
-            self.store.parts[place].records.iter_mut().for_each(|records| records.pass());
+            self.store.parts[index].records.iter_mut().for_each(|records| records.pass());
             return Ok(None);
         };
-        head.meta.stream_index = self.streams.place(&key) as u32;
+        head.meta.stream_index = self.streams.index_of(&key) as u32;
         head.gap_last = (head.record == Some(FeedRecord::Gap)).then_some(gap_last);
         Ok(Some(head))
     }
 
     /// Whether another part or the ring has messages that must come before this record. They are then read next.
-    fn finds_earlier(&mut self, part: usize, record: &Place, now_ns: i64) -> Result<bool, HistoryError> {
+    fn finds_earlier(&mut self, part: usize, record: &Extent, now_ns: i64) -> Result<bool, HistoryError> {
         let next = self.streams.next(record.stream);
         let (first, last) = match self.judge(record) {
             Verdict::Hole { first, last } => (first, last),
@@ -174,14 +174,15 @@ impl<H: Host> Reader<H> {
             self.refresh_parts()?;
         }
         let (key, mut lowest) = (self.key(stream), None::<(u64, u64, Detour)>);
-        for (place, part) in self.store.parts.iter_mut().enumerate() {
-            let (at, is_waiting) = (part.place(), place == own || self.detours.iter().any(|other| other.part == place));
+        for (index, part) in self.store.parts.iter_mut().enumerate() {
+            let (at, is_waiting) =
+                (part.offset(), index == own || self.detours.iter().any(|other| other.part == index));
             let Some(records) = &mut part.records else { continue };
-            let Some((index, info)) = records.stream(&key) else { continue };
+            let Some((in_part, info)) = records.stream(&key) else { continue };
             let Some((_, highest)) = info.sequences.filter(|(low, high)| *low <= last && *high >= first) else {
                 continue;
             };
-            let found = records.find(Select::Sequence { stream: index, first, last }, |found| {
+            let found = records.find(Select::Sequence { stream: in_part, first, last }, |found| {
                 let (_, kind) = published(&found.header, found.stamp_source, 0)?;
                 matches!(kind, FeedRecord::Message | FeedRecord::Gap).then_some((found.header.sequence, found.arrival))
             })?;
@@ -189,11 +190,11 @@ impl<H: Host> Reader<H> {
             if let Some((sequence, arrival)) = found.filter(|(_, arrival)| can_read(*arrival))
                 && lowest.is_none_or(|(known, ..)| sequence < known)
             {
-                lowest = Some((sequence, arrival, Detour { part: place, stream, last: last.min(highest) }));
+                lowest = Some((sequence, arrival, Detour { part: index, stream, last: last.min(highest) }));
             }
         }
         let Some((_, arrival, detour)) = lowest else { return Ok(None) };
-        if arrival < self.store.parts[detour.part].place() {
+        if arrival < self.store.parts[detour.part].offset() {
             self.store.parts[detour.part].seek(arrival);
         }
         Ok(Some(detour))
@@ -216,9 +217,9 @@ impl<H: Host> Reader<H> {
     /// Goes back to the store, as it is now.
     pub(super) fn join_store(&mut self) -> Result<Step, HistoryError> {
         self.refresh_parts()?;
-        for place in 0..self.store.parts.len() {
-            self.catch_up(place)?;
-            self.store.parts[place].goal = None;
+        for index in 0..self.store.parts.len() {
+            self.catch_up(index)?;
+            self.store.parts[index].goal = None;
         }
         self.streams.set_floors();
         self.in_store = true;
@@ -253,59 +254,59 @@ impl<H: Host> Reader<H> {
             }
             return Ok(Step::Again);
         }
-        let (place, count) = (self.store.turn, self.store.parts.len());
-        (self.store.turn, self.store.check_ns) = ((place + 1) % count, now_ns + CHECK_EVERY_NS / count as i64);
+        let (index, count) = (self.store.turn, self.store.parts.len());
+        (self.store.turn, self.store.check_ns) = ((index + 1) % count, now_ns + CHECK_EVERY_NS / count as i64);
         self.progress += EDITION_RECORDS;
-        if !self.in_store || self.store.parts[place].records.is_none() {
-            self.store.parts[place].refresh()?;
+        if !self.in_store || self.store.parts[index].records.is_none() {
+            self.store.parts[index].refresh()?;
         }
-        let part = &mut self.store.parts[place];
+        let part = &mut self.store.parts[index];
         if part.segments().next().is_none() && part.has_lost_place() {
-            self.note_deleted(place, true);
+            self.note_deleted(index, true);
         }
-        if place == 0 {
+        if index == 0 {
             self.list_parts()?;
         }
-        let is_current = self.in_store || (self.check_store(now_ns)? && self.catch_up(place)?);
+        let is_current = self.in_store || (self.check_store(now_ns)? && self.catch_up(index)?);
         if is_current { Ok(Step::Again) } else { self.join_store() }
     }
 
     /// Moves the place of a part over the records that came from the ring. False: the part must be read.
-    fn catch_up(&mut self, place: usize) -> Result<bool, StoreError> {
+    fn catch_up(&mut self, index: usize) -> Result<bool, StoreError> {
         assert!(self.has_parts(), "in a common order, the last record shows the place");
-        let part = &self.store.parts[place];
+        let part = &self.store.parts[index];
         if !part.has_more() {
-            self.store.parts[place].goal = None;
+            self.store.parts[index].goal = None;
             return Ok(true);
         }
         // Retention can have passed the place, and the totals do not show whether a gap or an end came.
-        let is_passed = part.records.as_ref().is_some_and(|records| records.first() > part.place().max(part.first));
+        let is_passed = part.records.as_ref().is_some_and(|records| records.first() > part.offset().max(part.first));
         if part.doubt_ns.is_some() || part.is_at_hand() || is_passed {
             return Ok(false);
         }
-        let (goal, old) = (part.goal_now(|key| self.is_ours(key)), self.store.parts[place].goal.take());
+        let (goal, old) = (part.goal_now(|key| self.is_ours(key)), self.store.parts[index].goal.take());
         if self.has_reached(&goal)? {
-            self.jump(place, &goal);
+            self.jump(index, &goal);
             return Ok(true);
         }
         if let Some(old) = old {
             if !self.has_reached(&old)? {
                 return Ok(false);
             }
-            self.jump(place, &old);
+            self.jump(index, &old);
         }
-        self.store.parts[place].goal = Some(goal);
+        self.store.parts[index].goal = Some(goal);
         Ok(true)
     }
 
-    fn jump(&mut self, place: usize, goal: &Goal) {
-        let part = &mut self.store.parts[place];
-        part.seek(goal.end.max(part.place()));
+    fn jump(&mut self, index: usize, goal: &Goal) {
+        let part = &mut self.store.parts[index];
+        part.seek(goal.end.max(part.offset()));
     }
 
     fn has_reached(&mut self, goal: &Goal) -> Result<bool, StoreError> {
         for (key, &(after_data, mark)) in &goal.streams {
-            let stream = self.streams.place(key);
+            let stream = self.streams.index_of(key);
             self.note_passed(stream)?;
             if !self.streams.next(stream).map_or(after_data == 0, |next| next >= after_data.max(mark)) {
                 return Ok(false);
@@ -324,9 +325,9 @@ impl<H: Host> Reader<H> {
         let Some(records) = stored.max_by_key(|records| records.sequences(&key).map(|(_, highest)| highest)) else {
             return Ok(());
         };
-        let place = self.order.as_ref().map_or(Some(records.next_arrival()), |order| order.resumed_at);
-        if let Some(place) = place
-            && let Some(next) = records.next_before(&key, place)?
+        let offset = self.order.as_ref().map_or(Some(records.next_arrival()), |order| order.resumed_at);
+        if let Some(offset) = offset
+            && let Some(next) = records.next_before(&key, offset)?
         {
             self.streams.ended_at(&key, next);
             self.early.extend(self.from_ns.map(|_| stream));
