@@ -7,9 +7,13 @@ use crate::setup::{self, Group};
 use crate::shell;
 
 /// The arguments of `cargo test` for the integration tests.
-const INTEGRATION: [&str; 4] = ["-p", "sluice", "--test", "it"];
+pub const INTEGRATION: [&str; 4] = ["-p", "sluice", "--test", "it"];
 /// The same for all tests of this command that can read the real data.
 const WITH_DATA: [&str; 6] = ["-p", "sluice", "--test", "it", "--test", "sim"];
+/// In the names of the tests that build the library again, with single features. `cargo xtask verify` runs them.
+pub const OUTSIDE: &str = "cargo_builds";
+/// Tests that run beside one for each CPU.
+const WAITING_TESTS: usize = 3;
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -50,7 +54,7 @@ fn only(tally: &mut Tally, list: &Path) -> Result<(), String> {
     if names.is_empty() {
         return Err(format!("{} names no test", list.display()));
     }
-    cargo_test(tally, &WITH_DATA, &[&["--exact"], &names[..]].concat())?;
+    cargo_test(tally, &WITH_DATA, &[&[&threads(), "--exact"], &names[..]].concat())?;
     match tally.passed as usize + tally.skipped.len() {
         found if found < names.len() => Err(format!("{} names {} tests, but {found} ran", list.display(), names.len())),
         _ => Ok(()),
@@ -65,18 +69,21 @@ fn build() -> Result<(), String> {
 
 fn tests(steps: &mut Steps) {
     steps.step("unit", |tally| cargo_test(tally, &["--workspace", "--lib", "--bins"], &[]));
-    // Many integration tests wait for other processes. The simulations use the CPUs meanwhile.
+    // Many integration tests wait for other processes. The other tests use the CPUs meanwhile.
     steps.both(
-        |steps| _ = steps.step("it", |tally| cargo_test(tally, &INTEGRATION, &[])),
-        |steps| _ = steps.step("sim", |tally| cargo_test(tally, &["-p", "sluice", "--test", "sim"], &[])),
+        |steps| _ = steps.step("it", |tally| cargo_test(tally, &INTEGRATION, &[&threads(), "--skip", OUTSIDE])),
+        |steps| {
+            steps.step("sim", |tally| cargo_test(tally, &["-p", "sluice", "--test", "sim"], &[]));
+            steps.step("surface", |tally| crate::surface::check(&crate::docs::binary()?).map(|()| tally.passed += 1));
+            steps.step("doc", |tally| cargo_test(tally, &["--workspace", "--doc"], &[]));
+            steps.step("tune", tune);
+        },
     );
-    steps.step("surface", |tally| {
-        crate::surface::check(&crate::docs::binary()?)?;
-        tally.passed += 1;
-        Ok(())
-    });
-    steps.step("doc", |tally| cargo_test(tally, &["--workspace", "--doc"], &[]));
-    steps.step("tune", tune);
+}
+
+/// The flag for the number of integration tests that run at once. There are more than CPUs, so that their waits overlap.
+fn threads() -> String {
+    format!("--test-threads={}", std::thread::available_parallelism().map_or(1, usize::from) + WAITING_TESTS)
 }
 
 /// Runs the test of the tuning script.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::checks::steps::{self, Steps, Tally, cargo_test, stream};
+use crate::checks::test::{INTEGRATION, OUTSIDE};
 use crate::{bench, setup, shell};
 
 /// Time for cargo to start the tests on virtual networks. A build that started before them would hold its lock.
@@ -44,7 +45,7 @@ fn build() -> Result<(), String> {
 
 fn tests(steps: &mut Steps, python: Result<PathBuf, String>, released: Option<&Path>) {
     steps.step("page", |tally| cargo_test(tally, &["-p", "sluice", "--test", "page"], &["--test-threads=1"]));
-    steps.step("foreign", |tally| cargo_test(tally, &["-p", "sluice", "--test", "it"], &["foreign_reader"]));
+    steps.step("foreign", |tally| cargo_test(tally, &INTEGRATION, &["foreign_reader"]));
     steps.both(|steps| _ = steps.step("net", net), |steps| in_idle_time(steps, python.as_deref().ok(), released));
     // Each of these steps uses about one CPU.
     steps.both(
@@ -80,6 +81,7 @@ fn in_idle_time(steps: &mut Steps, python: Option<&Path>, released: Option<&Path
         |steps| released.into_iter().for_each(|folder| crate::checks::released::library(steps, folder)),
         |steps| {
             steps.step("features", |_| features());
+            steps.step("outside", |tally| cargo_test(tally, &INTEGRATION, &[OUTSIDE]));
             if let Some(programs) = python {
                 steps.step("wheel", |_| crate::release::python::wheel(programs, "dev").map(drop));
             }

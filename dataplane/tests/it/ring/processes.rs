@@ -303,7 +303,7 @@ fn a_reader_s_death_in_another_pid_namespace_is_seen() {
     let mut producer = RingProducer::<Line>::create(&path, &settings).expect("made");
     let registered = || std::fs::read(&*path).expect("there")[128] != 0;
     let Some(mut part) = Part::start_in_namespace("read", &[path.to_str().expect("text")]) else { return };
-    wait("the reader comes", || registered());
+    wait("the reader comes", registered);
     for sequence in 1..=10_000 {
         producer.push(&line(sequence));
     }
