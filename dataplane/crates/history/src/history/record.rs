@@ -247,7 +247,9 @@ impl FeedRecords {
             Verdict::Hole { first, last } => Some((first, last)),
         };
         let (id, sequence) = (StreamId(record.meta.stream_index % STREAM_IDS), self.streams.first_new(&extent));
-        self.streams.pass(&extent);
+        // The store also gets a gap for the missed messages, so the stream continues without a hole.
+        let first = missed.map_or(sequence, |(first, _)| first);
+        self.streams.pass(&Extent { first, last: last.max(sequence), ..extent });
         if self.named[id.0 as usize].replace(stream) != Some(stream) {
             store.stream_begin_key(id, key);
         }
