@@ -539,7 +539,8 @@ fn a_store_continues_after_a_restart_and_after_a_kill() {
     std::fs::rename(&newest, &torn).expect("renamed");
     let bytes = std::fs::metadata(&torn).expect("there").len();
     let file = std::fs::OpenOptions::new().write(true).open(&torn).expect("opens");
-    file.set_len(bytes / 2).expect("cut");
+    // Blocks are multiples of 4 KiB, and their sizes depend on the timing. A cut between two blocks would be no tear.
+    file.set_len(bytes / 2 / 4096 * 4096 + 512).expect("cut");
     drop(file);
     let (third, third_sides) = run(23, 3);
     third.balanced();
