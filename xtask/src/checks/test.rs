@@ -12,6 +12,8 @@ pub const INTEGRATION: [&str; 4] = ["-p", "sluice", "--test", "it"];
 const WITH_DATA: [&str; 6] = ["-p", "sluice", "--test", "it", "--test", "sim"];
 /// In the names of the tests that build the library again, with single features. `cargo xtask verify` runs them.
 pub const OUTSIDE: &str = "cargo_builds";
+/// C programs test this package, in `cargo xtask verify`.
+const NO_TESTS: &str = "--exclude=sluice-capi";
 /// Tests that run beside one for each CPU.
 const WAITING_TESTS: usize = 3;
 
@@ -64,18 +66,18 @@ fn only(tally: &mut Tally, list: &Path) -> Result<(), String> {
 /// Builds all test programs at once, so that two compilers can run at the same time.
 fn build() -> Result<(), String> {
     let tests = ["--lib", "--bins", "--test", "it", "--test", "sim"];
-    shell::run(shell::cargo(&["test", "--workspace", "--all-features", "--no-run"]).args(tests))
+    shell::run(shell::cargo(&["test", "--workspace", NO_TESTS, "--all-features", "--no-run"]).args(tests))
 }
 
 fn tests(steps: &mut Steps) {
-    steps.step("unit", |tally| cargo_test(tally, &["--workspace", "--lib", "--bins"], &[]));
+    steps.step("unit", |tally| cargo_test(tally, &["--workspace", NO_TESTS, "--lib", "--bins"], &[]));
     // Many integration tests wait for other processes. The other tests use the CPUs meanwhile.
     steps.both(
         |steps| _ = steps.step("it", |tally| cargo_test(tally, &INTEGRATION, &[&threads(), "--skip", OUTSIDE])),
         |steps| {
             steps.step("sim", |tally| cargo_test(tally, &["-p", "sluice", "--test", "sim"], &[]));
             steps.step("surface", |tally| crate::surface::check(&crate::docs::binary()?).map(|()| tally.passed += 1));
-            steps.step("doc", |tally| cargo_test(tally, &["--workspace", "--doc"], &[]));
+            steps.step("doc", |tally| cargo_test(tally, &["--workspace", NO_TESTS, "--doc"], &[]));
             steps.step("tune", tune);
         },
     );
