@@ -26,7 +26,8 @@ use crate::support::wait::BOUND;
 pub const C: (&str, &[&str]) = ("cc", &["-std=c11"]);
 const CPP: (&str, &[&str]) = ("c++", &["-x", "c++", "-std=c++17"]);
 const WARNINGS: &[&str] = &["-O2", "-Wall", "-Wextra", "-Wpedantic", "-Werror"];
-const SANITIZERS: [&str; 3] = ["", "-fsanitize=thread", "-fsanitize=address,undefined"];
+/// With a sanitizer, -O2 takes much longer to compile.
+const SANITIZERS: [&str; 3] = ["", "-O1 -fsanitize=thread", "-O1 -fsanitize=address,undefined"];
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -41,7 +42,7 @@ pub fn compile(folder: &Path, (compiler, language): (&str, &[&str]), source: &st
         .map(|(index, sanitizer)| {
             let program = folder.join(format!("{name}-{compiler}-{index}"));
             let mut command = Command::new(compiler);
-            command.args(language).args(WARNINGS).args(Some(sanitizer).filter(|flag| !flag.is_empty()));
+            command.args(language).args(WARNINGS).args(sanitizer.split_whitespace());
             command.arg("-I").arg(root().join("include")).arg(root().join(source)).arg("-o").arg(&program);
             Ok((program, command.spawn()?))
         })
