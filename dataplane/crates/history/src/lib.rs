@@ -19,9 +19,11 @@ use sluice_base::{sys, wire};
 use sluice_feed::feed;
 #[cfg(feature = "ring")]
 use sluice_ring::ring;
+#[cfg(all(feature = "cli", feature = "parquet"))]
+use sluice_runtime::config;
+#[cfg(feature = "cli")]
+use sluice_runtime::disk;
 #[cfg(feature = "tables")]
 use sluice_runtime::values;
-#[cfg(all(feature = "cli", feature = "parquet"))]
-use sluice_runtime::{config, disk};
 #[doc(hidden)] // For the examples.
 pub use sluice_store::store;
