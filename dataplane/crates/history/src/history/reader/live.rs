@@ -133,7 +133,7 @@ impl<H: Host> Live<H> {
         self.with_sequence().next()
     }
 
-    fn with_sequence(&self) -> impl Iterator<Item = Extent> {
+    pub fn with_sequence(&self) -> impl Iterator<Item = Extent> {
         self.copied.iter().filter_map(|copied| match copied {
             Copied::Record(seen, _) => seen.head.extent().filter(Extent::has_sequence),
             Copied::Event(_) => None,

@@ -108,18 +108,30 @@ impl<H: Host> Reader<H> {
             return Ok(false);
         }
         if next.is_none() {
+            // In a common order the gap comes at once. A later run can still bring a beginning of the stream.
+            let in_ring = self.live.with_sequence().find(|extent| extent.stream == stream);
+            let last = lost.last.into_iter().chain(in_ring.map(|extent| extent.first.saturating_sub(1))).min();
+            if let Some(last) = last.filter(|last| *last >= first && !self.has_parts()) {
+                self.queue_gap(stream, first, last);
+                return Ok(true);
+            }
             self.streams.begin_at(key, first);
         }
         // In a common order, the stream's oldest copy shows the gap when its turn comes.
         let is_shown = is_stored || (!self.has_parts() && self.live.has_stream(stream));
         if let Some(last) = lost.last.filter(|_| !is_shown) {
             self.rescue(stream, (first, last), i64::MAX, now_ns)?;
-            let known_ns = self.streams.anchor().map(|(.., capture_ns)| capture_ns).or(self.from_ns);
-            let capture_ns = known_ns.or_else(|| Some(self.stored_times()?.0)).unwrap_or(0);
-            let meta = FeedMeta { stream_index: stream as u32, capture_ns, ..FeedMeta::default() };
-            self.ready.push_back((Head::not_held(meta, first, last), Vec::new()));
+            self.queue_gap(stream, first, last);
         }
         Ok(true)
+    }
+
+    /// Makes a gap ready that no record shows. It gets the last known time.
+    fn queue_gap(&mut self, stream: usize, first: u64, last: u64) {
+        let known_ns = self.streams.anchor().map(|(.., capture_ns)| capture_ns).or(self.from_ns);
+        let capture_ns = known_ns.or_else(|| Some(self.stored_times()?.0)).unwrap_or(0);
+        let meta = FeedMeta { stream_index: stream as u32, capture_ns, ..FeedMeta::default() };
+        self.ready.push_back((Head::not_held(meta, first, last), Vec::new()));
     }
 
     /// Retention has deleted the reader's place in a part. Notes an error, unless the stored sequences show what is missing.
