@@ -56,12 +56,12 @@ fn damage_in_the_first_and_in_the_last_segment_is_reported() {
 
 #[test]
 fn a_continued_run_keeps_its_beginning_after_damage() {
-    let site = Site::with_segments(1);
-    site.segment(FIRST_DAY).record(RecordKind::StreamBegin, 0, (101, 101), &[]).messages(101..=110).close();
+    let site = Site::with_segments(2);
+    site.segment(FIRST_DAY).record(RecordKind::StreamBegin, 0, (201, 201), &[]).messages(201..=210).close();
     site.zero(0);
     let printed = text(&sluice(&["ring", "tail", NO_RING, "--store", site.path(), "--from", "oldest"]).stdout);
     let lines: Vec<&str> = printed.lines().collect();
-    assert!(lines[0].contains(" gap 1 .. 100 ") && lines[1].contains(" stream_begin 101 "), "{printed}");
+    assert!(lines[0].contains(" gap 1 .. 100 ") && lines[101].contains(" stream_begin 201 "), "{printed}");
 }
 
 #[test]

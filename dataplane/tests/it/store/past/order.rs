@@ -27,12 +27,12 @@ fn a_reader_begins_at_a_sequence_of_the_ring_and_needs_no_store_there() {
 }
 
 #[test]
-fn a_gap_for_a_damaged_beginning_has_the_time_of_the_next_message() {
+fn a_gap_for_a_damaged_beginning_has_the_last_known_time() {
     let site = Site::with_segments(2);
     site.zero(0);
     let mut reader = site.open(Path::new(""), Begin::Time(START_NS), Save::OnRequest).expect("opens");
     let Ok(Received::Record { record, .. }) = reader.recv(Wait::default(), BOUND) else { panic!("no record") };
-    assert_eq!((record.gap_last, record.meta.capture_ns), (Some(100), FIRST_DAY.time(101)));
+    assert_eq!((record.gap_last, record.meta.capture_ns), (Some(100), START_NS));
 }
 
 #[test]
