@@ -279,8 +279,8 @@ fn a_follower_is_cancelled_wherever_it_waits() {
     let server = LedgerServer::start();
     server.publisher().ledger(1, &generated_ledger(1));
     server.publisher().open(2, &generated_ledger(2));
-    let nobody = tcp_address();
-    for (url, start) in [(server.url(), 3), (server.url(), 1), (format!("ws://{nobody}"), 0)] {
+    let unused_address = tcp_address();
+    for (url, start) in [(server.url(), 3), (server.url(), 1), (format!("ws://{unused_address}"), 0)] {
         let mut follower = Follower::new(&url, range(start, None), FollowSettings::default()).expect("a URL");
         let cancel = follower.canceller();
         let waits = std::thread::spawn(move || {
