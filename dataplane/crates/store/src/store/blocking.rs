@@ -309,6 +309,12 @@ impl SyncStore {
         self.io.known_runs()
     }
 
+    /// The way to the manifest.
+    #[doc(hidden)]
+    pub fn notes(&mut self) -> &crate::store::coverage::Notes {
+        self.io.files().notes()
+    }
+
     /// Warnings of the file thread.
     pub fn trouble(&self) -> &[String] {
         &self.trouble

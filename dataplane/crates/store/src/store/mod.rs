@@ -12,6 +12,8 @@ pub use crate::wire::tri::{Codec, FLAG_CUT, FLAG_LATE_FILL, NO_TIME, RecordKind,
 mod answer;
 pub mod block;
 mod blocking;
+#[doc(hidden)]
+pub mod coverage;
 pub mod disk_io;
 mod error;
 #[cfg(feature = "capture")]

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 
+use crate::store::coverage::Notes;
 use crate::store::known_streams;
 use crate::store::known_streams::KnownFiles;
 pub use crate::store::retention::Room;
@@ -143,6 +144,7 @@ pub struct Files {
     reports: Receiver<FilesReport>,
     thread: Option<JoinHandle<()>>,
     known: KnownRuns,
+    notes: Arc<Notes>,
     retention: Latest<Retention>,
     room: Arc<Room>,
     #[cfg_attr(not(feature = "capture"), expect(dead_code, reason = "only a capture has a status"))]
@@ -239,12 +241,19 @@ impl Files {
             .map_err(|source| StoreError::io("start a thread for", Path::new("store-files"), source))?;
         let known = known.runs;
         let arrival_next = known.arrival_next;
-        Ok((Files { requests, reports, thread: Some(thread), known, retention, room, coverage }, arrival_next))
+        let notes = Arc::default();
+        Ok((Files { requests, reports, thread: Some(thread), known, notes, retention, room, coverage }, arrival_next))
     }
 
     /// The runs and raw frames that the store had when it was opened. New ones get the next numbers.
     pub fn known_runs(&self) -> &KnownRuns {
         &self.known
+    }
+
+    /// The way to the manifest.
+    #[doc(hidden)]
+    pub fn notes(&self) -> &Arc<Notes> {
+        &self.notes
     }
 
     /// The retention limits. New values apply after at most 5 s.

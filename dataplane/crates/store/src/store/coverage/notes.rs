@@ -1,0 +1,109 @@
+//! What a writer tells the manifest: all that its segments do not show.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+
+use crate::store::StoreError;
+
+/// Sequences of one stream that this host has dropped.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Loss {
+    /// The stream's key. Empty for losses that fit into no list: they can concern each stream.
+    pub stream: Arc<str>,
+    /// The first sequence.
+    pub first: u64,
+    /// The last sequence.
+    pub last: u64,
+    /// As in a record of kind 7.
+    pub reason: u8,
+    /// Capture times of the first and the last record, or times around them.
+    pub times: (i64, i64),
+}
+
+/// How far a writer is.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Progress {
+    /// The arrival index behind the newest record that is synced; 0 before the first sync. No earlier write is still running.
+    pub durable_next: u64,
+    /// The arrival index of the next record. Dropped records count.
+    pub arrival_next: u64,
+    /// The losses whose record of kind 7 is not in a file yet.
+    pub unwritten: Vec<Loss>,
+}
+
+/// A configured channel of a running capture. Times are UTC ns.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Watched {
+    /// Its first and its last packet in this process, on any side. Heartbeats count.
+    pub packets: Option<(i64, i64)>,
+    /// The last packet of any channel of its feed, in all parts.
+    pub feed_last_ns: Option<i64>,
+    /// It is silent when the others were live for so long without it: 10 s, or three heartbeats if that is longer.
+    pub silent_after_ns: i64,
+}
+
+/// An import that has not ended.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Import {
+    /// From the content of its inputs. At most 4 KiB.
+    pub id: String,
+    /// Its inputs, for the user.
+    pub name: String,
+    /// Capture times around all its records. An unknown end is `i64::MIN` or `i64::MAX`.
+    pub times: (i64, i64),
+}
+
+/// The notes that the manifest does not have yet.
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    pub(super) channels: BTreeMap<String, Watched>,
+    pub(super) nic_drops: Vec<(u64, (i64, i64))>,
+    pub(super) ended: Vec<String>,
+}
+
+/// The way from a writer to the manifest of its store or part.
+#[derive(Debug, Default)]
+pub struct Notes {
+    pub(super) progress: Mutex<Progress>,
+    pub(super) inbox: Mutex<Inbox>,
+    imports: Mutex<Vec<Import>>,
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Notes {
+    /// Changes the progress. Never waits: returns false if another thread is copying it. Only this call is for a core.
+    pub fn progress(&self, update: impl FnOnce(&mut Progress)) -> bool {
+        self.progress.try_lock().map(|mut progress| update(&mut progress)).is_ok()
+    }
+
+    /// Tells the state of the channel with these groups. It is watched from the first call until the store closes.
+    pub fn watch(&self, groups: &str, watched: Watched) {
+        lock(&self.inbox).channels.insert(groups.into(), watched);
+    }
+
+    /// Tells that the NIC or the kernel dropped frames between two times, UTC ns.
+    pub fn nic_dropped(&self, frames: u64, times: (i64, i64)) {
+        lock(&self.inbox).nic_drops.push((frames, times));
+    }
+
+    /// The imports that have not ended.
+    pub fn imports(&self) -> Vec<Import> {
+        lock(&self.imports).clone()
+    }
+
+    /// Writes an import into the manifest, and waits for the disk. It replaces one with the same id.
+    pub fn import_begins(&self, import: Import) -> Result<(), StoreError> {
+        lock(&self.imports).push(import);
+        Ok(())
+    }
+
+    /// Ends an import when the store has closed.
+    pub fn import_ends(&self, id: &str) {
+        lock(&self.inbox).ended.push(id.into());
+    }
+}
