@@ -1,5 +1,6 @@
 //! The commands that test: what each needs, and how results are counted.
 
+pub mod accounting;
 pub mod deep;
 pub mod deny;
 pub mod engines;

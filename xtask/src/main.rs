@@ -61,6 +61,8 @@ enum Task {
     Sim(sim::Args),
     /// Run the tests that need root: all, or those with NAME in their name.
     Net(net::Args),
+    /// Send a feed to the program while seeded events happen, and hold each reader against what was sent. Needs root.
+    Accounting(checks::accounting::Args),
     /// Run the benchmarks: all, or those with NAME in their name.
     Bench(bench::Args),
     /// Write the generated pages in docs/reference: all, or those with NAME in their name.
@@ -107,6 +109,7 @@ fn main() -> ExitCode {
         Task::Stellar => checks::stellar::run(),
         Task::Sim(args) => sim::run(args),
         Task::Net(args) => net::run(args),
+        Task::Accounting(args) => checks::accounting::run(args),
         Task::Bench(args) => bench::run(args),
         Task::Docs(args) => docs::run(args),
         Task::Surface(args) => surface::run(args),

@@ -47,6 +47,7 @@ fn tests(steps: &mut Steps, python: Result<PathBuf, String>, released: Option<&P
     steps.step("page", |tally| cargo_test(tally, &["-p", "sluice", "--test", "page"], &["--test-threads=1"]));
     steps.step("foreign", |tally| cargo_test(tally, &INTEGRATION, &["foreign_reader"]));
     steps.both(|steps| _ = steps.step("net", net), |steps| in_idle_time(steps, python.as_deref().ok(), released));
+    steps.step("accounting", |tally| crate::checks::accounting::step(tally, python.clone()));
     // Each of these steps uses about one CPU.
     steps.both(
         |steps| {

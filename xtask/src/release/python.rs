@@ -65,7 +65,7 @@ pub fn run() -> Result<(), String> {
 }
 
 /// A new environment with the packages for the tests. Returns its folder with programs.
-fn environment() -> Result<PathBuf, String> {
+pub fn environment() -> Result<PathBuf, String> {
     let folder = shell::target_folder().join("python/environment");
     shell::remove_folder(&folder)?;
     shell::run(shell::command("python3").args(["-m", "venv"]).arg(&folder))

@@ -1,0 +1,69 @@
+"""The accounting test: sends a feed to the real program, lets events happen, and asks each reader for the messages.
+
+It needs root. SLUICE_PROGRAM names the program. SLUICE_RELEASED_PROGRAM can name an earlier release for rollbacks.
+"""
+
+import argparse
+import os
+import sys
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
+from pathlib import Path
+
+from trial import ACTIONS, THEMES, Event, Faults, choose, first_settings, play, shrink
+
+
+def _event(text: str) -> Event:
+    name, _, seed = text.partition(":")
+    if name not in ACTIONS:
+        raise argparse.ArgumentTypeError(f"{name} is not one of {', '.join(ACTIONS)}")
+    return Event(name, int(seed or 0))
+
+
+def _arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="accounting", description=__doc__)
+    parser.add_argument("--seeds", type=int, default=len(THEMES), help="run this many; the default has each event")
+    parser.add_argument("--seed", type=int, nargs="+", help="run only these seeds")
+    parser.add_argument("--events", type=_event, nargs="*", metavar="NAME:SEED", help="replace the events of the seed")
+    parser.add_argument("--jobs", type=int, default=3 * len(os.sched_getaffinity(0)), help="seeds at the same time")
+    parser.add_argument("--shrink", type=int, default=1, metavar="N", help="shrink the first N failures")
+    parser.add_argument("--keep", type=Path, metavar="FOLDER", help="copy the files of each day to this new folder")
+    if "SLUICE_PROGRAM" not in os.environ:
+        parser.error("set SLUICE_PROGRAM to the path of sluice")
+    return parser.parse_args()
+
+
+def _play(keep: Path | None, seed: int, events: list[Event]) -> Faults:
+    return play(seed, events, keep / str(seed) if keep else None)
+
+
+def _print(title: str, seed: int, events: list[Event], faults: Faults) -> None:
+    first = first_settings(seed, events)
+    print(f"{title} ({first.protocol}, sides {first.sides}, cores {first.cores}): --seed {seed} --events", *events)
+    for what, examples in faults.items():
+        print(f"  {what} ({', '.join(examples)}): {next(iter(examples.values()))}", flush=True)
+
+
+def _main() -> int:
+    arguments = _arguments()
+    for name in {"SLUICE_PROGRAM", "SLUICE_RELEASED_PROGRAM"} & set(os.environ):
+        os.environ[name] = str(Path(os.environ[name]).resolve(strict=True))
+    if arguments.keep:
+        arguments.keep.mkdir(parents=True)
+    seeds = arguments.seed or range(arguments.seeds)
+    days = [choose(seed) if arguments.events is None else arguments.events for seed in seeds]
+    failed = []
+    with ProcessPoolExecutor(arguments.jobs) as pool:
+        results = pool.map(partial(_play, arguments.keep), seeds, days)
+        for seed, events, faults in zip(seeds, days, results, strict=True):
+            if faults:
+                _print("FAILED", seed, events, faults)
+                failed.append((seed, events, faults))
+        for seed, shrunk in [(failure[0], pool.submit(shrink, *failure)) for failure in failed[: arguments.shrink]]:
+            _print("SHRUNK", seed, *shrunk.result())
+    print(f"accounting: {len(seeds) - len(failed)} of {len(seeds)} seeds pass")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(_main())

@@ -1,0 +1,51 @@
+"""What a reader says, in one form for all readers."""
+
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from exchange import INCOMPLETE, Cause
+
+ALL = range(1 << 64)
+
+
+class Row(NamedTuple):
+    """A message that came back. Only a capture file has its channel and its datagram, and it has no stream."""
+
+    stream: str | None
+    sequence: int
+    body: bytes
+    capture_ns: int
+    channel: int | None = None
+    payload: bytes | None = None
+
+
+class Span(NamedTuple):
+    """Messages that a reader reports as missing, for one of the causes. What it does not name is not limited."""
+
+    cause: Cause
+    stream: str | None = None
+    numbers: range = ALL
+    times_ns: range = ALL
+    channel: int | None = None
+
+    def __repr__(self) -> str:
+        limits = (f"{limit.start}..={limit.stop - 1}" for limit in (self.numbers, self.times_ns) if limit != ALL)
+        return " ".join(filter(None, (self.cause.name, self.stream, *limits)))
+
+
+@dataclass
+class Answer:
+    """The answer of one reader."""
+
+    # Exit code 3, or the like.
+    incomplete: bool
+    rows: list[Row] = field(default_factory=list)
+    spans: list[Span] = field(default_factory=list)
+    # The start that the question named.
+    from_ns: int = 0
+    # The causes that make this answer incomplete.
+    alarming: Cause = INCOMPLETE
+    # The causes for which this reader has no words: a capture file cannot show a gap.
+    mute: Cause = Cause.NONE
+    # Only `coverage` has these: the spans that it calls complete.
+    proved: list[Span] | None = None

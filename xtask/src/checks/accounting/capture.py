@@ -1,0 +1,134 @@
+"""One process of `sluice run`: its configuration, its status and its end."""
+
+import json
+import signal
+from dataclasses import dataclass
+from typing import Any
+
+from exchange import FIRST_CHANNELS, SIDES, Packet, group
+from host import WAIT_SECONDS_MAX, Host, cpus, get, wait
+from wire import frame
+
+PORT = 9480
+STORE, UPLOAD = "disk/store", "upload"
+# Frames that can wait for the capture on each side.
+RING_FRAMES = 256
+RETAIN_SECONDS = 86_400
+
+
+@dataclass(frozen=True)
+class Settings:
+    """What an operator can edit between two starts."""
+
+    protocol: str
+    cores: int
+    rotates: bool
+    uploads: bool
+    channels: tuple[int, ...] = FIRST_CHANNELS
+    sides: str = SIDES
+    # An earlier release, which runs in place of the program.
+    release: str | None = None
+
+    def toml(self, *, manifest: bool) -> str:
+        """Write the configuration. Its memory is small, and a busy host reaches none of its time limits."""
+        cores = {f"c{at}": cpu for at, cpu in enumerate(cpus()[: self.cores])}
+        one_core: dict[str, object] = {"core": "c0"} if len(cores) == 1 else {}
+        text = _section("[control]", listen=f"127.0.0.1:{PORT}", stall="1h", drain="1h")
+        text += _section("[process]", lock_memory=False)
+        for name, cpu in cores.items():
+            text += _section("[[core]]", name=name, cpu=cpu, idle="nap", nap="5ms")
+        for side in self.sides:
+            text += _section("[[interface]]", name=f"rx{side}", cores=list(cores), ring=RING_FRAMES)
+        text += _section(
+            "[[store]]",
+            name="main",
+            path=STORE,
+            segment="512KiB",
+            block="128KiB",
+            blocks_in_flight=8,
+            flush="5ms",
+            rotate="50ms" if self.rotates else "1h",
+            retain_age=f"{RETAIN_SECONDS}s",
+            **one_core,
+            **({"upload": UPLOAD} if self.uploads else {}),
+            **({"upload_manifest": True} if manifest else {}),
+        )
+        text += _section(
+            "[[feed]]",
+            name="feed",
+            protocol=self.protocol,
+            store="main",
+            window=1024,
+            link=1024,
+            fingerprints=65536,
+            copy_frames=64,
+            streams_max=16,
+            side_timeout="1h",
+            **(one_core or {"cores": list(cores)}),
+        )
+        for side in self.sides:
+            groups = [group(channel, side) for channel in self.channels]
+            text += _section("[[feed.side]]", name=side, interface=f"rx{side}", groups=groups)
+        return text
+
+
+def _section(title: str, **keys: object) -> str:
+    return title + "\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items())
+
+
+class Capture:
+    """A running capture."""
+
+    def __init__(self, host: Host, settings: Settings) -> None:
+        file, manifest = host.folder / "sluice.toml", settings.uploads and not settings.release
+        file.write_text(settings.toml(manifest=manifest))
+        # A program that lacks this key must still show its other faults.
+        if manifest and host.run("check", file, codes=(0, 2)).returncode:
+            file.write_text(settings.toml(manifest=False))
+        self.host = host
+        self.settings = settings
+        self.process = host.start("run", "sluice.toml", program=settings.release)
+        self.status: dict[str, Any] = {}
+        self._frames = 0
+        wait("the capture runs", lambda: self.look() and self.status["health"]["stage"] == "running")
+
+    def look(self) -> bool:
+        """Read the status again, and tell whether the process gave one."""
+        if self.process.poll() is not None:
+            raise self.host.ended(self.process)
+        try:
+            code, body = get(PORT, "/status")
+        except ConnectionError:
+            # The server closes a connection whose request is late.
+            return False
+        if code == 200:
+            self.status = json.loads(body)
+        return code == 200
+
+    def send(self, packet: Packet, side: str) -> None:
+        """Send one copy of a packet."""
+        self.host.send(side, frame(group(packet.run.channel, side), packet.payload))
+        self._frames += 1
+
+    def has_taken_all(self) -> bool:
+        """Tell whether each frame has passed the arbiter, or was dropped before it."""
+        if not self.look():
+            return False
+        capture = self.status["capture"]
+        frames = sum(queue["received"] + queue["rx_dropped"] + queue["rx_ring_full"] for queue in capture["queues"])
+        waiting = any(stream["held"] or stream["pending"] for stream in capture["feeds"][0]["report"]["streams"])
+        return frames >= self._frames and not waiting and not any(sum_["residue"] for sum_ in capture["conservation"])
+
+    def has_written_all(self) -> bool:
+        """Tell whether no message is only in memory."""
+        return self.has_taken_all() and self.store("in_flight") == 0
+
+    def store(self, counter: str) -> int:
+        """Give a counter of the store, from the last status."""
+        return int(self.status["stores"][0][counter])
+
+    def end(self, how: signal.Signals, codes: tuple[int, ...]) -> None:
+        """Send a signal. The process must end with one of `codes`."""
+        self.process.send_signal(how)
+        if self.process.wait(WAIT_SECONDS_MAX) not in codes:
+            raise self.host.ended(self.process)

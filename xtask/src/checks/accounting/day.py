@@ -1,0 +1,95 @@
+"""A day of one site: the steps from which events are made."""
+
+import signal
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+from capture import STORE, Capture, Settings
+from exchange import SIDES, Cause, Exchange, Packet, excuse
+from host import Host, wait
+from rule import Verdict
+
+# Packets of each channel in a burst. A restart of the numbering needs two.
+ROUNDS = 4
+
+
+class Day:
+    """The exchange, the host and its capture."""
+
+    def __init__(self, host: Host, exchange: Exchange, settings: Settings, release: str | None) -> None:
+        self.host = host
+        self.exchange = exchange
+        self.settings = self.first_settings = settings
+        self.release = release
+        # Each store, with what was sent to it.
+        self.stores: dict[str, Exchange] = {}
+        self.verdicts: list[Verdict] = []
+        # A channel sends from the first start that lists it.
+        self.sending: set[int] = set()
+        # No packet of this channel reaches the host.
+        self.dead: int | None = None
+        self._capture: Capture | None = None
+        self._sent_before_start = 0
+
+    def running(self) -> Capture:
+        """Give the capture. If none runs, start one: it misses one burst, and gets the next."""
+        if not self._capture:
+            excuse(self.packets(), Cause.NOT_RUNNING)
+            self.stores[STORE] = self.exchange
+            self.sending |= set(self.settings.channels)
+            self._sent_before_start = len(self.exchange.messages)
+            self._capture = Capture(self.host, self.settings)
+            self.burst()
+        return self._capture
+
+    def packets(self, rounds: int = ROUNDS, *, large: bool = False) -> list[Packet]:
+        """Make the next packets of all channels."""
+        channels = sorted(self.sending) * rounds
+        return [self.exchange.packet(channel, time.time_ns(), large=large) for channel in channels]
+
+    def send(self, packets: Iterable[Packet], sides: str = SIDES) -> None:
+        """Let packets arrive on these sides, and excuse those that the capture cannot get."""
+        capture = self.running()
+        heard = [side for side in sides if side in capture.settings.sides]
+        for packet in packets:
+            packet.keeps_header = not capture.settings.release
+            if packet.run.channel not in capture.settings.channels:
+                excuse([packet], Cause.NOT_RUNNING)
+            elif packet.run.channel == self.dead:
+                excuse([packet], Cause.SILENT)
+            elif not heard:
+                excuse([packet], Cause.LOST_ON_ALL_SIDES)
+            else:
+                for side in heard:
+                    capture.send(packet, side)
+
+    def settle(self) -> None:
+        """Wait until the capture has written what it got."""
+        wait("the capture has written all", self.running().has_written_all, 0.02)
+
+    def burst(self) -> None:
+        """Send some packets without a loss, and wait for them."""
+        self.send(self.packets())
+        self.settle()
+        self.exchange.rests_ns.append(time.time_ns())
+
+    def stop(self, codes: tuple[int, ...] = (0,)) -> None:
+        """Note the live verdict, and stop the capture if it runs."""
+        if capture := self._capture:
+            if not capture.settings.release:
+                wait("the capture gives its verdict", capture.look)
+                messages = self.exchange.messages[self._sent_before_start :]
+                excuses = {message: message.excuse for message in messages}
+                self.verdicts.append(Verdict(capture.status["overview"], excuses, self._sent_before_start > 0))
+            capture.end(signal.SIGTERM, codes)
+            self._capture = None
+
+    def kill(self) -> None:
+        """End the capture at once."""
+        self.running().end(signal.SIGKILL, (-signal.SIGKILL,))
+        self._capture = None
+
+    def segments(self) -> list[Path]:
+        """Give the sealed segments of all parts, oldest first."""
+        return sorted((self.host.folder / STORE).rglob("*.tri"), key=lambda path: (path.stat().st_mtime_ns, path))

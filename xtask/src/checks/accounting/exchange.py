@@ -1,0 +1,142 @@
+"""The sender. It remembers each message, and the causes for which a store may lack it."""
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from enum import Flag, auto
+from random import Random
+
+from wire import Header, Protocol
+
+SIDES = "AB"
+# The first configuration has three channels. An event can add the fourth.
+FIRST_CHANNELS = (0, 1, 2)
+CHANNELS = (*FIRST_CHANNELS, 3)
+# Each message has its index in this form, so that a search finds it in any file.
+LABEL = re.compile(rb"<message (\d{6})>")
+
+
+class Cause(Flag):
+    """Why a store lacks a message. The names are those of `store coverage`."""
+
+    NONE = 0
+    LOST_ON_ALL_SIDES = auto()
+    NOT_RUNNING = auto()
+    SILENT = auto()
+    PRUNED = auto()
+    LOST_ON_THIS_HOST = auto()
+    DAMAGED = auto()
+    IMPORT_NOT_ENDED = auto()
+
+
+# A gap record stands for one of these causes.
+GAP = Cause.LOST_ON_ALL_SIDES | Cause.NOT_RUNNING
+# These causes make an answer incomplete.
+INCOMPLETE = Cause.LOST_ON_THIS_HOST | Cause.DAMAGED | Cause.IMPORT_NOT_ENDED
+
+
+def group(channel: int, side: str) -> str:
+    """Give the address and the port of a channel on one side."""
+    return f"239.9.{SIDES.index(side) + 1}.{channel + 1}:{30001 + channel}"
+
+
+CHANNEL_OF_GROUP = {group(channel, side): channel for channel in CHANNELS for side in SIDES}
+
+
+@dataclass(eq=False)
+class Run:
+    """One numbering of a channel."""
+
+    channel: int
+    index: int
+    next: int
+
+
+@dataclass(eq=False)
+class Packet:
+    """A datagram, which is the same on both sides."""
+
+    run: Run
+    time_ns: int
+    payload: bytes
+    messages: list["Message"] = field(default_factory=list)
+    # False if an earlier release captured it, which stores no headers.
+    keeps_header: bool = True
+
+
+@dataclass(eq=False)
+class Message:
+    """A sent message. Without an excuse it must come back."""
+
+    packet: Packet
+    sequence: int
+    body: bytes
+    excuse: Cause = Cause.NONE
+
+    def __str__(self) -> str:
+        return f"channel {self.packet.run.channel} run {self.packet.run.index} number {self.sequence}"
+
+
+def excuse(packets: Iterable[Packet], cause: Cause) -> None:
+    """Allow the store to lack these packets, if it reports this cause."""
+    for packet in packets:
+        for message in packet.messages:
+            message.excuse |= cause
+
+
+class Exchange:
+    """The channels of one feed, and all that they sent to one store."""
+
+    def __init__(self, protocol: Protocol, random: Random, sides: str = SIDES) -> None:
+        self.protocol = protocol
+        self.random = random
+        self.runs = [Run(channel, 0, random.choice((1, 1, 500, 70_000))) for channel in CHANNELS]
+        # If a new store has one side of MoldUDP64, groups with the same session count as copies of one channel.
+        self.shares_session = random.random() < 0.5 and sides == SIDES
+        self.clock_error_ns = 0
+        self.messages: list[Message] = []
+        # Readers may report these causes although no message is missing: a deleted segment can have only marks.
+        self.harm = Cause.NONE
+        # At these times no packet was on its way.
+        self.rests_ns: list[int] = []
+
+    def packet(self, channel: int, time_ns: int, *, large: bool = False) -> Packet:
+        """Make the next packet of a channel."""
+        run, random, protocol = self.runs[channel], self.random, self.protocol
+        sizes = [1300] if large else [random.randrange(24) for _ in range(random.randint(1, 3))]
+        texts = [b"<message %06d>" % at + random.randbytes(size) for at, size in enumerate(sizes, len(self.messages))]
+        bodies = [protocol.message(text) for text in texts]
+        header = Header(
+            session=run.index * 10 + (0 if self.shares_session else channel),
+            sequence=run.next,
+            send_ns=time_ns + self.clock_error_ns,
+            restarted=run.index > 0 and run.next == 1,
+            product=random.choice((589, 589, 1176)),
+        )
+        packet = Packet(run, time_ns, protocol.payload(header, bodies))
+        for at, body in enumerate(bodies):
+            packet.messages.append(Message(packet, run.next + at * protocol.numbers_messages, body))
+        run.next = packet.messages[-1].sequence + 1
+        self.messages += packet.messages
+        return packet
+
+    def restart(self, channel: int) -> None:
+        """Begin the numbering of a channel again."""
+        self.runs[channel] = Run(channel, self.runs[channel].index + 1, 1)
+
+    def found_in(self, data: bytes) -> list[Message]:
+        """Give the messages whose labels are in these bytes."""
+        return [self.messages[int(index)] for index in LABEL.findall(data)]
+
+    def lose_segment(self, data: bytes, cause: Cause) -> None:
+        """Excuse the messages of a segment. The records of earlier losses can go with it."""
+        self.harm |= cause
+        never_stored = [message for message in self.messages if message.excuse & (GAP | Cause.LOST_ON_THIS_HOST)]
+        for message in self.found_in(data) + never_stored:
+            message.excuse |= cause
+
+    def restore_segments(self) -> None:
+        """Undo `lose_segment`, for a copy that got each segment before its loss."""
+        self.harm &= ~(Cause.DAMAGED | Cause.PRUNED)
+        for message in self.messages:
+            message.excuse &= ~(Cause.DAMAGED | Cause.PRUNED)

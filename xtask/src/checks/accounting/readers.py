@@ -1,0 +1,199 @@
+"""Asks each reader of a store, as a user does."""
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import cached_property
+from http.client import IncompleteRead
+from random import Random
+from subprocess import CompletedProcess
+from typing import Any
+
+import duckdb
+
+from answer import ALL, Answer, Row, Span
+from exchange import CHANNEL_OF_GROUP, GAP, INCOMPLETE, Cause, Exchange
+from host import Host, ProgramError, get, wait
+from wire import read_pcap
+
+PORT = 8463
+# Exit codes: complete, incomplete, no records.
+CODES = (0, 3, 6)
+# Flags of a record.
+LATE_FILL, NOT_HELD = 1, 4
+# A line about damage that has none of these words is about a damaged or deleted file.
+WORDS = {
+    "this host": Cause.LOST_ON_THIS_HOST,
+    "import": Cause.IMPORT_NOT_ENDED,
+    "prune": Cause.PRUNED,
+    "silent": Cause.SILENT,
+}
+WARNINGS = Cause.PRUNED | Cause.SILENT
+
+
+def _cause(line: str) -> Cause:
+    return next((cause for word, cause in WORDS.items() if word in line), Cause.DAMAGED)
+
+
+def _damage(line: str) -> Iterator[Span]:
+    """Read a line such as `segment 3 is missing; 6 records; eobi/r0 10..=12; eobi/g2/r0 from 7`."""
+    named = re.findall(r"; (\S+/r\d+) (?:from )?(\d+)(?:\.\.=(\d+))?", line)
+    for stream, first, last in named:
+        yield Span(_cause(line), stream, range(int(first), int(last) + 1 if last else ALL.stop))
+    if not named or "more stream" in line:
+        yield Span(_cause(line))
+
+
+def _ending(done: CompletedProcess[bytes]) -> Answer:
+    """Read the exit code and the standard error of a command."""
+    answer = Answer(done.returncode == 3)
+    for line in done.stderr.decode().splitlines():
+        if line.startswith("damage: "):
+            answer.spans += _damage(line)
+        elif _cause(line) in WARNINGS:
+            answer.spans.append(Span(_cause(line)))
+    return answer
+
+
+def _without(span: Span, stream: str, number: int) -> list[Span]:
+    """Take a late fill out of a gap."""
+    if span.cause != GAP or span.stream != stream or number not in span.numbers:
+        return [span]
+    pieces = range(span.numbers.start, number), range(number + 1, span.numbers.stop)
+    return [span._replace(numbers=piece) for piece in pieces if piece]
+
+
+def _coverage_span(span: dict[str, Any], channel: int | None) -> Span:
+    def between(first: int | None, last: int | None) -> range:
+        return range(first or 0, ALL.stop if last is None else last + 1)
+
+    cause = Cause.NONE if span["cause"] == "complete" else Cause[span["cause"].upper()]
+    numbers, times_ns = between(span["first"], span["last"]), between(span["from_ns"], span["to_ns"])
+    return Span(cause, span["stream"], numbers, times_ns, channel)
+
+
+class Readers:
+    """The readers of one store."""
+
+    def __init__(self, host: Host, store: str, exchange: Exchange, random: Random) -> None:
+        self._host = host
+        self._store = store
+        self._exchange = exchange
+        self._random = random
+
+    def all(self) -> dict[str, Callable[[], Answer]]:
+        """Give each reader with its name."""
+        return {
+            "query": lambda: self.query,
+            "query --time": self._query_from,
+            "export": self._export,
+            "http": self._http,
+            "cursor": self._cursor,
+            "tables": self._tables,
+            "verify": self._verify,
+            "coverage": self._coverage,
+        }
+
+    def _command(self, verb: str, *flags: object) -> CompletedProcess[bytes]:
+        return self._host.run("store", verb, self._store, *flags, codes=CODES)
+
+    def _add_records(self, answer: Answer, lines: bytes) -> Answer:
+        for record in map(json.loads, lines.splitlines()):
+            kind, stream, number = record.get("kind"), record.get("stream"), record.get("sequence")
+            if kind == "message":
+                bodies = self._exchange.protocol.split(bytes.fromhex(record["body"]))
+                answer.rows += (Row(stream, number, body, record["capture_ns"]) for body in bodies)
+                if record["flags"] & LATE_FILL:
+                    answer.spans = [piece for span in answer.spans for piece in _without(span, stream, number)]
+            elif kind == "gap":
+                cause = INCOMPLETE | Cause.PRUNED if record["flags"] & NOT_HELD else GAP
+                answer.spans.append(Span(cause, stream, range(number, record["last"] + 1)))
+            elif "cause" in record:
+                answer.spans += _damage(record["cause"])
+            elif kind not in ("stream_begin", "stream_end", None):
+                raise ProgramError(f"a record that nobody sent: {record}")
+        return answer
+
+    @cached_property
+    def query(self) -> Answer:
+        """The answer of `store query`. It also gives the rows for the readers that only judge."""
+        done = self._command("query", "--format", "jsonl")
+        return self._add_records(_ending(done), done.stdout)
+
+    def _query_from(self) -> Answer:
+        from_ns = self._random.choice(self._exchange.rests_ns[:-1] or self._exchange.rests_ns)
+        done = self._command("query", "--format", "jsonl", "--time", f"{from_ns}..")
+        return self._add_records(
+            replace(_ending(done), from_ns=from_ns, alarming=INCOMPLETE | Cause.PRUNED), done.stdout
+        )
+
+    def _export(self) -> Answer:
+        done = self._command("export", "--format", "pcap", "--out", "-")
+        rows = [
+            Row(None, number, body, capture_ns, CHANNEL_OF_GROUP.get(group, -1), payload)
+            for capture_ns, group, payload in read_pcap(done.stdout)
+            for number, body in self._exchange.protocol.parse(payload)
+        ]
+        return replace(_ending(done), rows=rows, mute=GAP)
+
+    def _http(self) -> Answer:
+        server = self._host.start("store", "serve", self._store, "--listen", f"127.0.0.1:{PORT}")
+        try:
+            wait("the server listens", lambda: get(PORT, "/streams")[0] or server.poll() is not None)
+            try:
+                status, body = get(PORT, "/records?format=jsonl")
+            except (IncompleteRead, ConnectionError):
+                status = 500
+            answer = Answer(status == 500, mute=WARNINGS)
+            if answer.incomplete:
+                answer.spans.append(Span(INCOMPLETE))
+                status, body = get(PORT, "/records?format=jsonl&partial=1")
+            if status != 200:
+                raise ProgramError(f"status {status}: {body[:600]!r}")
+            return self._add_records(answer, body)
+        finally:
+            server.kill()
+            server.wait()
+
+    def _cursor(self) -> Answer:
+        """Read some records, and let a second process continue."""
+        answer = Answer(incomplete=False, mute=WARNINGS)
+        words = "ring", "tail", "no-ring", "--store", self._store, "--from", "oldest", "--json"
+        count = self._random.randint(1, 1 + len(self.query.rows) // 3)
+        for limit in ("--count", count), ():
+            done = self._host.run(*words, "--cursor", f"{self._store}.cursor", *limit, codes=CODES)
+            answer.incomplete |= done.returncode == 3
+            self._add_records(answer, done.stdout)
+        return answer
+
+    def _tables(self) -> Answer:
+        """Read the views with DuckDB. The messages have no schema, so they are in the table `other`."""
+        lake = f"{self._store}.lake"
+        answer = _ending(self._command("tables", "--out", lake, "--feed", "feed", "--box", "box", "--threads", 1))
+        views = self._host.run("store", "sql", lake, "--feed", "feed", "--engine", "duckdb").stdout.decode()
+        with duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False}) as engine:
+            engine.execute(views)
+            rows = engine.execute("select _stream || '/r' || _run, _sequence, body, _capture_ns from feed.other")
+            answer.rows += (Row(*row) for row in rows.fetchall())
+            # The view names no run. The range that follows the gap does.
+            gaps = engine.execute("""
+                select g._stream || '/r' || r._run, g._first, g._last from feed.gaps g join feed.ranges r
+                on r._stream = g._stream and r._first = g._last + 1 and r._first_ns = g._before_ns""")
+            answer.spans += (Span(GAP, stream, range(first, last + 1)) for stream, first, last in gaps.fetchall())
+        return replace(answer, mute=WARNINGS)
+
+    def _verify(self) -> Answer:
+        incomplete = self._command("verify").returncode == 3
+        return Answer(incomplete, self.query.rows, [Span(INCOMPLETE)] if incomplete else [], mute=GAP | WARNINGS)
+
+    def _coverage(self) -> Answer:
+        report = json.loads(self._command("coverage", "--json").stdout)
+        spans = [_coverage_span(span, None) for span in report["spans"]]
+        for channel in report["channels"]:
+            named = {CHANNEL_OF_GROUP.get(side[2:], -1) for side in channel["groups"].split()}
+            if len(named) != 1:
+                raise ProgramError(f"{channel['channel']} has the groups {channel['groups']!r}")
+            spans += (_coverage_span(span, min(named)) for span in channel["spans"])
+        lacking, proved = [span for span in spans if span.cause], [span for span in spans if not span.cause]
+        return Answer(not report["complete"], self.query.rows, lacking, alarming=~Cause.SILENT, proved=proved)

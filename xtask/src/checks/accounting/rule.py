@@ -1,0 +1,164 @@
+"""The one rule.
+
+Each sent message comes back once, byte for byte, in its own channel. Or it lies in a span that the reader reports,
+with the right cause. Nothing that came back is reported as lost. A day without events raises no alarm.
+"""
+
+import re
+from bisect import bisect
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from answer import ALL, Answer, Row, Span
+from exchange import GAP, INCOMPLETE, Cause, Exchange, Message, Run
+
+# What is wrong, and an example.
+Breach = tuple[str, str]
+
+
+class Account:
+    """Holds one answer against what was sent."""
+
+    def __init__(self, exchange: Exchange, answer: Answer) -> None:
+        self._exchange = exchange
+        self._answer = answer
+        self._asked = {sent.body: sent for sent in exchange.messages if sent.packet.time_ns >= answer.from_ns}
+        self._back = {self._asked[row.body]: row for row in answer.rows if row.body in self._asked}
+        self.missing = [message for message in self._asked.values() if message not in self._back]
+        self._oldest_ns = min((message.packet.time_ns for message in self._back), default=ALL.stop)
+        self._run_of_stream: dict[str | None, Run] = {}
+        self._extent: dict[Run, range] = {}
+        for message, row in self._back.items():
+            run, number = message.packet.run, message.sequence
+            if row.stream:
+                self._run_of_stream.setdefault(row.stream, run)
+            extent = self._extent.get(run, range(number, number))
+            self._extent[run] = range(min(extent.start, number), max(extent.stop, number))
+
+    def breaches(self) -> Iterator[Breach]:
+        """Give all that breaks the rule."""
+        yield from self._each_once()
+        yield from self._own_channels()
+        for message, row in self._back.items():
+            yield from self._returned(message, row)
+        for message in self.missing:
+            yield from self._absent(message)
+        yield from self._alarms()
+
+    def _each_once(self) -> Iterator[Breach]:
+        for row in self._answer.rows:
+            if row.body not in self._asked:
+                yield "a message was not sent, or not asked for", f"{row.stream} {row.sequence} {row.body[:40]!r}"
+            elif (other := self._back[self._asked[row.body]]) is not row:
+                yield "a message comes twice", f"{self._asked[row.body]} in {row.stream} and {other.stream}"
+
+    def _own_channels(self) -> Iterator[Breach]:
+        keys: dict[Run, str] = {}
+        for message, row in self._back.items():
+            run, key = message.packet.run, (row.stream or "").rpartition("/")[0]
+            if row.channel not in (None, run.channel) or self._run_of_stream.get(row.stream, run) is not run:
+                yield "a message is in another channel or run", f"{message} in {row.stream or row.channel}"
+            if keys.setdefault(run, key) != key:
+                yield "a channel has two keys", f"{message} in {key}, not {keys[run]}"
+
+    def _returned(self, message: Message, row: Row) -> Iterator[Breach]:
+        packet = message.packet
+        if row.sequence != message.sequence:
+            yield "a message has another number", f"{message} as {row.sequence}"
+        whole = packet.keeps_header and all(other in self._back for other in packet.messages)
+        if whole and row.payload and row.payload != packet.payload:
+            yield "a packet has other bytes", f"{message}: {packet.payload[:32].hex()} as {row.payload[:32].hex()}"
+        for span in self._answer.spans:
+            if _denies(span, message, row):
+                yield "a message came back, but is reported as lost", f"{message} at {row.capture_ns} in {span}"
+        if self._answer.proved is not None:
+            spans = self._answer.proved + self._answer.spans
+            if not any(
+                span.channel in (None, packet.run.channel) and row.capture_ns in span.times_ns for span in spans
+            ):
+                yield "a message came back, but is in no span", f"{message} at {row.capture_ns}"
+
+    def _absent(self, message: Message) -> Iterator[Breach]:
+        answer, excuse = self._answer, message.excuse
+        spans = [span for span in answer.spans if self._covers(span, message)]
+        example = f"{message} at {message.packet.time_ns} ({excuse.name}); reported: {spans[:2]}"
+        if not excuse:
+            yield "a message is lost without a cause", example
+        elif self._needs_no_report(message):
+            return
+        elif not spans:
+            yield "a loss is not reported", example
+        elif not any(span.cause & excuse for span in spans):
+            yield "a loss has the wrong cause", example
+        elif not answer.incomplete and not any(span.cause & excuse & ~answer.alarming for span in spans):
+            yield "an incomplete answer counts as complete", example
+
+    def _covers(self, span: Span, message: Message) -> bool:
+        run = message.packet.run
+        if span.channel not in (None, run.channel) or self._run_of_stream.get(span.stream, run) is not run:
+            return False
+        return message.packet.time_ns in span.times_ns if span.numbers == ALL else message.sequence in span.numbers
+
+    def _needs_no_report(self, message: Message) -> bool:
+        """Tell whether the message is outside of what the answer claims to have."""
+        excuse, packet, rests_ns = message.excuse, message.packet, self._exchange.rests_ns
+        if excuse & self._answer.mute:
+            return True
+        if any(self._covers(span, message) for span in self._answer.proved or []):
+            return False
+        # Retention moves the beginning of the store. Between two rests, the order of arrival is not known.
+        if excuse & Cause.PRUNED and bisect(rests_ns, packet.time_ns) <= bisect(rests_ns, self._oldest_ns):
+            return True
+        # A gap needs a number on each side. Only `coverage` knows the times before and after a stream.
+        inside = message.sequence in self._extent.get(packet.run, ())
+        return bool(excuse & GAP) and not inside and self._answer.proved is None
+
+    def _alarms(self) -> Iterator[Breach]:
+        happened = self._exchange.harm
+        for message in self._exchange.messages:
+            if message not in self._back:
+                happened |= message.excuse
+        for span in self._answer.spans:
+            if not span.cause & happened and span.cause != GAP:
+                yield "a false alarm", str(span)
+        if self._answer.incomplete and not happened & self._answer.alarming:
+            yield "a false alarm", "the answer counts as incomplete"
+
+
+def _denies(span: Span, message: Message, row: Row) -> bool:
+    """Tell whether a span says that the store lacks this row. Damage without a last number only doubts it."""
+    if span.numbers.stop != ALL.stop:
+        return span.stream == row.stream and row.sequence in span.numbers
+    if span.times_ns == ALL or span.cause & (INCOMPLETE | Cause.PRUNED):
+        return False
+    return span.channel in (None, message.packet.run.channel) and row.capture_ns in span.times_ns[1:-1]
+
+
+class Verdict(NamedTuple):
+    """The overview of a capture before its stop, and the excuses that the messages of its time had then."""
+
+    overview: dict[str, Any]
+    excuses: dict[Message, Cause]
+    restarted: bool
+
+    def breaches(self, missing: list[Message], *, quiet: bool) -> Iterator[Breach]:
+        """Hold the verdict against the messages that the store lacks."""
+        losses = next(answer for answer in self.overview["answers"] if answer["topic"] == "losses")
+        said = "; ".join(f"{row['subject']}: {row['state']}" for row in losses["rows"] if row["level"] != "good")
+        gaps = sum(int(count.replace(",", "")) for count in re.findall(r"([\d,]+) messages? lost on every side", said))
+        at_least, at_most = self._numbers(missing, Cause.LOST_ON_ALL_SIDES)
+        if not at_least <= gaps <= at_most:
+            yield "the loss on every side is wrong", f"{at_least} to {at_most} are lost: {said!r}"
+        if self._numbers(missing, Cause.LOST_ON_THIS_HOST)[0] and "store" not in said:
+            yield "a loss of the store is not reported", repr(said)
+        if (said and not self.restarted and not any(self.excuses.values())) or (
+            quiet and self.overview["level"] != "good"
+        ):
+            yield "a false alarm", self.overview["verdict"]
+
+    def _numbers(self, missing: list[Message], cause: Cause) -> tuple[int, int]:
+        """Count the sequence numbers that were lost for this cause: certainly, and possibly."""
+        lost = [message for message in missing if cause in self.excuses.get(message, Cause.NONE)]
+        possibly = {(message.packet.run, message.sequence) for message in lost}
+        certainly = {(message.packet.run, message.sequence) for message in lost if message.excuse == cause}
+        return len(certainly), len(possibly)
