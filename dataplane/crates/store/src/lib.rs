@@ -12,4 +12,4 @@ pub use sluice_base::units;
 use sluice_base::{log, sync, sys, wire};
 #[cfg(feature = "capture")]
 use sluice_feed::feed;
-use sluice_runtime::{config, disk, metrics, runtime};
+use sluice_runtime::{config, disk, metrics, runtime, values};

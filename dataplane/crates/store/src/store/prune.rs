@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use crate::store::StoreError;
 use crate::store::answer::parts;
+use crate::store::coverage::note_pruned;
 use crate::store::retention::delivered::{self, Entry, Label};
 use crate::store::retention::{BOUNDS, Removed, Retention, missing, over_bytes, reachable, remove};
-use crate::store::segments::file_list::{SegmentFile, list};
+use crate::store::segments::file_list::{SegmentFile, list, number_in};
 use crate::store::segments::index_file::INDEX_NAME;
 use crate::store::segments::recover::holds_records;
 use crate::store::segments::scan::{read_footer, read_info};
@@ -193,14 +194,15 @@ impl Plan {
         while !self.going.is_empty() {
             let for_space = self.going.last().is_some_and(|last| last.bound == BOUNDS[2]);
             let before = missing(directory, retention)?;
-            for going in self.going.drain(..) {
+            for going in std::mem::take(&mut self.going) {
                 remove(&going.path)?;
                 let more = go_on(&going);
                 all.push(going);
                 if !more {
-                    return Ok(all);
+                    return self.note(&all).map(|()| all);
                 }
             }
+            self.note(&all)?;
             for part in &self.parts {
                 file::sync_directory(part).map_err(|source| StoreError::io("sync", part, source))?;
             }
@@ -223,6 +225,15 @@ impl Plan {
             }
         }
         Ok(all)
+    }
+
+    /// Tells the manifests that these segments are no loss.
+    fn note(&self, removed: &[Removed]) -> Result<(), StoreError> {
+        self.parts.iter().try_for_each(|part| {
+            let own = removed.iter().filter(|file| file.path.parent() == Some(part));
+            let newest = own.filter_map(|file| number_in(delivered::name(&file.path))).max();
+            newest.map_or(Ok(()), |number| note_pruned(part, number))
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::store::coverage::manifest::Found;
 use crate::store::segments::copies::SegmentCopy;
 use crate::store::segments::file_list::{self, PARTIAL_SUFFIX, SEALED_SUFFIX, SegmentFile};
 use crate::store::segments::holes::Hole;
@@ -20,6 +21,7 @@ use crate::sys::file;
 use crate::wire::tri::{BlockEntry, BlockError, BlockHeader, BlockIndex};
 
 mod load;
+mod verdict;
 
 /// Most indexes of sealed segments in memory. A store of 5 TB has 5,000 segments.
 const INDEXES_MAX: usize = 256;
@@ -58,6 +60,8 @@ pub struct Reader {
     single: bool,
     depth: ScanMode,
     live: bool,
+    /// It was read before the files.
+    manifest: Found,
     /// The files at the last refresh, and their paths in order.
     files: Vec<SegmentFile>,
     paths: Vec<PathBuf>,
@@ -127,6 +131,7 @@ impl Reader {
             single: !metadata.is_dir(),
             depth,
             live: false,
+            manifest: Found::Nothing,
             files: Vec::new(),
             paths: Vec::new(),
             by_index: by_index && metadata.is_dir(),
@@ -167,7 +172,8 @@ impl Reader {
         let (path, was_live) = (&self.path, self.live);
         self.live =
             patiently(|| file::is_locked(path).map_err(|source| StoreError::io("check the lock of", path, source)))?;
-        if was_live && self.live && self.grow()? {
+        let before = std::mem::replace(&mut self.manifest, Found::read(&self.path)?);
+        if was_live && self.live && before.agrees_with(&self.manifest) && self.grow()? {
             return Ok(());
         }
         // A reader for one query has not kept all segments, so it needs the index again. Others need only the newest segments.
@@ -208,9 +214,10 @@ impl Reader {
             if segment.sealed {
                 continue;
             }
-            let before = segment.summary.clone();
+            let (before, drops) = (segment.summary.clone(), verdict::drops_in(segment));
             let went_on = segment.go_on(self.depth, self.live);
-            let is_damaged = segment.scan.as_ref().is_none_or(|scan| !scan.damage.is_empty());
+            let is_damaged =
+                segment.scan.as_ref().is_none_or(|scan| !scan.damage.is_empty()) || verdict::drops_in(segment) != drops;
             // The first block decides what is a copy, and what is missing before it.
             if went_on.is_err() || is_damaged || (before.blocks == 0 && segment.summary.blocks > 0) {
                 return Ok(false);

@@ -18,6 +18,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 
 use crate::store::coverage::Notes;
+use crate::store::coverage::keeper::{self, Keeper};
 use crate::store::known_streams;
 use crate::store::known_streams::KnownFiles;
 pub use crate::store::retention::Room;
@@ -177,6 +178,7 @@ impl Files {
         deliveries: impl FnOnce(Option<Arc<file::Lock>>) -> Result<Option<Arc<dyn Deliveries>>, StoreError>,
     ) -> Result<(Files, u64), StoreError> {
         let mut start_lines = Vec::new();
+        let mut keeper = None;
         let (lock, next_number, known, files) = match &settings.single {
             Some(path) => {
                 refuse_existing(path)?;
@@ -189,8 +191,11 @@ impl Files {
                 let lock = lock_directory(directory)?;
                 let mut files = file_list::list(directory)?;
                 let next = files.iter().filter_map(|file| file.number).max().unwrap_or(0).saturating_add(1);
-                let known = known_streams::of_files(&files, IndexedSegments::read(directory));
+                let mut known = known_streams::of_files(&files, IndexedSegments::read(directory));
                 start_lines = set_aside(&mut files, &known.unreadable)?;
+                let keeper = keeper.insert(Keeper::open(directory, &files)?);
+                let (next, arrival_next) = keeper.continue_behind(next, known.runs.arrival_next);
+                known.runs.arrival_next = arrival_next;
                 (Some(Arc::new(lock)), next, known, files)
             }
         };
@@ -208,7 +213,9 @@ impl Files {
         let (outbox, reports) = unbounded();
         let retention = Latest::new(settings.retention);
         let room = Arc::new(Room::default());
+        let (keeper, notes) = keeper.map(Keeper::start).transpose()?.unzip();
         let mut worker = Worker {
+            keeper,
             room: Arc::clone(&room),
             coverage: Arc::clone(&coverage),
             inventory: Inventory::new(&settings.directory, files, clock::monotonic_ns()),
@@ -241,7 +248,7 @@ impl Files {
             .map_err(|source| StoreError::io("start a thread for", Path::new("store-files"), source))?;
         let known = known.runs;
         let arrival_next = known.arrival_next;
-        let notes = Arc::default();
+        let notes = notes.unwrap_or_default();
         Ok((Files { requests, reports, thread: Some(thread), known, notes, retention, room, coverage }, arrival_next))
     }
 
@@ -333,6 +340,8 @@ impl OpenSegment {
 }
 
 struct Worker {
+    /// Dropped before the lock.
+    keeper: Option<keeper::Running>,
     settings: FilesSettings,
     next_number: u64,
     open: Vec<OpenSegment>,
@@ -546,6 +555,7 @@ impl Worker {
 
     /// Adds a sealed segment to the files that describe the whole store.
     fn note_sealed(&mut self, path: &Path) {
+        self.keeper.iter().for_each(|keeper| keeper.sealed(path));
         self.index.add(path);
         if let Some(guard) = &mut self.sweeper.guard {
             guard.sealed(path);

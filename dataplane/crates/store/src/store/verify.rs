@@ -130,7 +130,7 @@ fn verify_segment(
     let stated = reader.index(place)?.index.clone();
     let file = reader.file(place)?;
     let scanned = scan(file, &path, ScanMode::Full, live && !sealed)?;
-    out.damage.retain(|known| known.file != path || known.what.contains("footer"));
+    out.damage.retain(|known| known.file != path || known.bytes == 0 || known.what.contains("footer"));
     out.damage.extend(scanned.damage.iter().cloned());
     if sealed {
         out.damage.extend(compare(&path, &stated, &scanned.index, &scanned.damage));

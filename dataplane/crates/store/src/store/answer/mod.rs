@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 pub use self::selection::Selection;
+use crate::store::coverage;
 use crate::store::query::{Next, Search};
+use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::{Damage, ScanMode};
 use crate::store::segments::stream_totals::{merge, span, stream_place};
 #[cfg(feature = "cli")]
@@ -57,6 +59,8 @@ pub struct Answer {
     /// Parts that are missing, and parts that have the same messages.
     of_parts: Vec<Damage>,
     harmless: Vec<Damage>,
+    /// The selected times; `None` if the selection is by sequences or arrival indexes.
+    times: Option<(i64, i64)>,
 }
 
 struct Part {
@@ -66,6 +70,10 @@ struct Part {
     /// `None` if the part has no more results.
     search: Option<Search>,
     next: Option<Next>,
+}
+
+fn pruned_in_parts(from_ns: i64) -> String {
+    format!("pruned in some parts only: {}", coverage::pruned_text(from_ns))
 }
 
 impl Answer {
@@ -82,6 +90,7 @@ impl Answer {
             stream: None,
             of_parts: Vec::new(),
             harmless: Vec::new(),
+            times: None,
         };
         answer.select(selection)?;
         Ok(answer)
@@ -118,7 +127,23 @@ impl Answer {
             }
         }
         self.of_parts = of_parts.into_iter().chain(self.doubled().filter(|_| !selection.unplaced)).collect();
+        let is_by_time = selection.sequence.is_none() && selection.arrival.is_none();
+        self.times = is_by_time.then(|| selection.time.unwrap_or((i64::MIN, i64::MAX)));
+        if let Some((start, _)) = selection.time.filter(|time| time.0 != i64::MIN)
+            && let Some(from) = coverage::complete_from(&self.path).filter(|&from| start < from)
+        {
+            self.of_parts.push(whole_file(&self.path, 0, pruned_in_parts(from)));
+        }
         Ok(())
+    }
+
+    /// Lines for the user about the selected time. They do not make the answer incomplete.
+    #[doc(hidden)]
+    pub fn warnings(&self) -> Vec<String> {
+        let Some(times) = self.times else { return Vec::new() };
+        let pruned = (times.0 == i64::MIN).then(|| coverage::complete_from(&self.path)).flatten().map(pruned_in_parts);
+        let stream = self.stream.map(|stream| self.streams[stream].key.as_str());
+        pruned.into_iter().chain(coverage::silences(&self.path, times, stream)).collect()
     }
 
     /// Adds to the error that the store has lost records: they may be those of the stream.

@@ -1,7 +1,37 @@
-//! What a store should have, and what it lacks.
+//! What a store should have, and what it lacks. docs/formats/manifest.md describes the two files.
+//!
+//! A [`keeper`] writes the manifest and the spans. [`lacks`] holds the segments against them: each reader gets its verdict there.
 
+mod channels;
+mod fact;
+pub(super) mod keeper;
+pub(super) mod lacks;
+pub(super) mod manifest;
 mod notes;
+mod overview;
+pub(super) mod part;
 mod report;
+pub(super) mod segment;
+mod spans;
+mod stream;
+mod upkeep;
+mod watch;
 
 pub use notes::{Import, Loss, Notes, Progress, Watched};
+pub use overview::{complete_from, read};
+pub(super) use overview::{pruned_text, silences};
 pub use report::{Cause, Channel, Report, Span};
+pub(super) use upkeep::note_pruned;
+pub use upkeep::{copy_for, repair};
+
+/// Parses bytes as each of the formats, with and without their checksums. Returns how many accept them. For the fuzzer.
+pub fn parse_any(bytes: &[u8]) -> usize {
+    let mut entries = std::io::Cursor::new(bytes);
+    let accepted = [
+        manifest::Manifest::parse(bytes).is_ok(),
+        serde_json::from_slice::<manifest::Manifest>(bytes).is_ok(),
+        spans::read_heads(&mut entries, bytes.len() as u64).is_ok(),
+        fact::Fact::parse_all(bytes).is_some(),
+    ];
+    accepted.into_iter().filter(|&is_accepted| is_accepted).count()
+}

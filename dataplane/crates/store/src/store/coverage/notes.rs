@@ -1,11 +1,21 @@
 //! What a writer tells the manifest: all that its segments do not show.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
+use super::fact::{Fact, Kind};
+use super::manifest::ManifestFile;
+use super::watch::Watch;
 use crate::store::StoreError;
+use crate::sys::clock;
+
+/// Most imports that have begun and not ended.
+const IMPORTS_MAX: usize = 1_000;
+/// A longer name of an import is cut.
+const NAME_BYTES_MAX: usize = 400;
 
 /// Sequences of one stream that this host has dropped.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -58,8 +68,9 @@ pub struct Import {
 /// The notes that the manifest does not have yet.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
-    pub(super) channels: BTreeMap<String, Watched>,
-    pub(super) nic_drops: Vec<(u64, (i64, i64))>,
+    pub(super) channels: BTreeMap<String, Watch>,
+    pub(super) closed: Vec<Fact<'static>>,
+    pub(super) sealed: Vec<PathBuf>,
     pub(super) ended: Vec<String>,
 }
 
@@ -68,7 +79,8 @@ pub(super) struct Inbox {
 pub struct Notes {
     pub(super) progress: Mutex<Progress>,
     pub(super) inbox: Mutex<Inbox>,
-    imports: Mutex<Vec<Import>>,
+    /// A single file has no manifest.
+    pub(super) file: Option<Mutex<ManifestFile>>,
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -83,23 +95,33 @@ impl Notes {
 
     /// Tells the state of the channel with these groups. It is watched from the first call until the store closes.
     pub fn watch(&self, groups: &str, watched: Watched) {
-        lock(&self.inbox).channels.insert(groups.into(), watched);
+        let (Inbox { channels, closed, .. }, now) = (&mut *lock(&self.inbox), clock::utc_ns());
+        channels.entry(groups.into()).or_insert_with(|| Watch::new(now, watched)).look(groups, now, watched, closed);
     }
 
     /// Tells that the NIC or the kernel dropped frames between two times, UTC ns.
     pub fn nic_dropped(&self, frames: u64, times: (i64, i64)) {
-        lock(&self.inbox).nic_drops.push((frames, times));
+        lock(&self.inbox).closed.push(Fact::new(Kind::NicDrops, "", (frames, 0), times));
     }
 
     /// The imports that have not ended.
     pub fn imports(&self) -> Vec<Import> {
-        lock(&self.imports).clone()
+        self.file.as_ref().map(|file| lock(file).manifest.imports.clone()).unwrap_or_default()
     }
 
     /// Writes an import into the manifest, and waits for the disk. It replaces one with the same id.
-    pub fn import_begins(&self, import: Import) -> Result<(), StoreError> {
-        lock(&self.imports).push(import);
-        Ok(())
+    pub fn import_begins(&self, mut import: Import) -> Result<(), StoreError> {
+        let Some(mut file) = self.file.as_ref().map(lock) else { return Ok(()) };
+        file.manifest.imports.retain(|known| known.id != import.id);
+        if file.manifest.imports.len() >= IMPORTS_MAX {
+            let command = format!("sluice store repair {} --forget-imports", file.directory.display());
+            return Err(StoreError::Unsupported(format!(
+                "{IMPORTS_MAX} imports did not end: repeat them, or run `{command}`"
+            )));
+        }
+        import.name.truncate(import.name.floor_char_boundary(NAME_BYTES_MAX));
+        file.manifest.imports.push(import);
+        file.write()
     }
 
     /// Ends an import when the store has closed.

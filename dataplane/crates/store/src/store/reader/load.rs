@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
+use super::verdict::Present;
 use super::{INDEXES_MAX, Reader};
 use crate::store::StoreError;
 use crate::store::segments::copies::{Doubles, Originals};
@@ -22,6 +23,7 @@ struct FilesRead {
     originals: Originals,
     doubles: Doubles,
     missing: MissingFinder,
+    present: Present,
     /// Holes that do not lie between two segments.
     holes: Vec<Hole>,
 }
@@ -77,24 +79,22 @@ impl Reader {
             return Err(error);
         }
         self.segments.sort_by_key(|segment| segment.info.number);
-        self.find_holes(seen);
+        self.find_holes(files, seen)?;
         Ok(whole)
     }
 
     /// The segments of which only a name remains, with their numbers.
     fn remains(&self, files: &[SegmentFile]) -> Result<Vec<(u64, Damage)>, StoreError> {
-        let names = if self.single { Vec::new() } else { patiently(|| remains(&self.path))? };
         let oldest = files.iter().find_map(|file| file.number).unwrap_or(u64::MAX);
+        let names = if self.single { Vec::new() } else { patiently(|| remains(&self.path, oldest))? };
         let damage = |(number, path): (u64, PathBuf)| {
             let what = match path.is_file() {
-                // Retention has deleted newer segments too.
-                true if number.saturating_add(1) < oldest => return None,
                 true => "the segment has lost all its records; delete this file to accept the loss",
                 false => "the name of the segment leads to no file",
             };
-            Some((number, whole_file(&path, 0, what.into())))
+            (number, whole_file(&path, 0, what.into()))
         };
-        Ok(names.into_iter().filter_map(damage).collect())
+        Ok(names.into_iter().map(damage).collect())
     }
 
     fn add_lost(&mut self, number: u64, damage: Damage, seen: &mut FilesRead) {
@@ -103,14 +103,17 @@ impl Reader {
         seen.missing.add_damage(damage);
     }
 
-    fn find_holes(&mut self, mut seen: FilesRead) {
+    fn find_holes(&mut self, files: &[SegmentFile], mut seen: FilesRead) -> Result<(), StoreError> {
         let copies: HashSet<&PathBuf> = self.copies.iter().map(|copy| &copy.path).collect();
         let counts = |damage: &Damage| !copies.contains(&damage.file);
         self.damage.retain(counts);
         seen.holes.retain(|hole| hole.damage.iter().all(counts));
         (self.missing, self.holes) = seen.missing.finish(&self.path, counts);
-        self.holes.extend(seen.holes.into_iter().chain(seen.doubles.finish()));
+        self.holes.extend(seen.holes);
+        self.add_lacks(files, seen.present)?;
+        self.holes.extend(seen.doubles.finish());
         self.holes.sort_by_key(|hole| hole.at);
+        Ok(())
     }
 
     /// Reads the structure of a file; `None` for a sealed one that has only a header.
@@ -182,7 +185,7 @@ impl Reader {
                 _ => behind.push(damage),
             }
         }
-        seen.missing.add(info.number, summary);
+        seen.present.add(&segment, &mut seen.missing);
         behind.into_iter().for_each(|damage| self.place_damage(path, damage, seen));
         if self.may_need(&segment) { self.segments.push(segment) } else { self.passed.add(summary) }
     }

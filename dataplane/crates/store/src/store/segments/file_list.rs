@@ -95,8 +95,8 @@ pub(crate) fn segment_paths(directory: &Path) -> Result<Vec<PathBuf>, StoreError
 }
 
 /// The names that remain of sealed segments, with their numbers, in order: files that a writer has found empty, and names that lead
-/// to no file, such as a link to a disk that is not mounted.
-pub(crate) fn remains(directory: &Path) -> Result<Vec<(u64, PathBuf)>, StoreError> {
+/// to no file, such as a link to a disk that is not mounted. `oldest` is the number of the oldest segment.
+pub(crate) fn remains(directory: &Path, oldest: u64) -> Result<Vec<(u64, PathBuf)>, StoreError> {
     let io = |source| StoreError::io("list", directory, source);
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).map_err(io)? {
@@ -108,11 +108,13 @@ pub(crate) fn remains(directory: &Path) -> Result<Vec<(u64, PathBuf)>, StoreErro
         let segment = segment.filter(|name| name.ends_with(SEALED_SUFFIX) && has_writer_name(Path::new(name)));
         found.extend(segment.and_then(number_in).map(|number| (number, entry.path())));
     }
+    // Retention has deleted newer segments too.
+    found.retain(|(number, path)| number.saturating_add(1) >= oldest || !path.is_file());
     found.sort_unstable();
     Ok(found)
 }
 
-fn number_in(name: &str) -> Option<u64> {
+pub(crate) fn number_in(name: &str) -> Option<u64> {
     name.split_once('-')?.0.parse().ok()
 }
 

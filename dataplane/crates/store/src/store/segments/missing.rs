@@ -96,16 +96,16 @@ impl MissingFinder {
         self.damage.push(damage);
     }
 
-    /// Takes the next segment.
+    /// Takes the next segment, or its next piece behind a jump of the arrival index.
     pub(crate) fn add(&mut self, number: u64, summary: &SegmentSummary) {
         self.note(number);
         let (Some(times), (arrival_first, arrival_last)) = (summary.times(), summary.arrivals) else { return };
-        if self.newest.is_some_and(|(before, ..)| number <= before) {
+        if self.newest.is_some_and(|(before, next, _)| number < before || (number == before && arrival_first < next)) {
             // A renamed file comes late. Its number is recorded, so it does not count as missing.
             return;
         }
         self.has_files |= summary.stamp_source == StampSource::File;
-        let skips = self.newest.is_some_and(|(before, next, _)| arrival_first > next && number - before > 1);
+        let skips = self.newest.is_some_and(|(_, next, _)| arrival_first > next);
         if skips || !self.damage.is_empty() {
             self.add_gap(Some((number, arrival_first, times.0)));
         }
@@ -157,14 +157,13 @@ impl MissingFinder {
     }
 
     /// The missing segments of the store in `directory`, and the holes, oldest first. `counts` selects the damage.
+    /// Each other jump, and the end, is a hole without damage: it only says which sequences are skipped there.
     pub(crate) fn finish(
         mut self,
         directory: &Path,
         counts: impl Fn(&Damage) -> bool,
     ) -> (Vec<MissingSegments>, Vec<Hole>) {
-        if !self.damage.is_empty() {
-            self.add_gap(None);
-        }
+        self.add_gap(None);
         // A stream that does not continue behind a gap may end in it. One that has just ended may be continued in it, by a restart.
         for (key, seen) in &self.streams {
             for gap in &mut self.gaps[seen.gaps..] {
@@ -188,9 +187,8 @@ impl MissingFinder {
             missing.extend(absent);
             if let Some(first) = gap.damage.first_mut() {
                 first.lost = gap.lost;
-                let at = (gap.after.unwrap_or(u64::MAX), 0);
-                holes.push(Hole { at, extent: gap.extent, damage: gap.damage });
             }
+            holes.push(Hole { at: (gap.after.unwrap_or(u64::MAX), 0), extent: gap.extent, damage: gap.damage });
         }
         (missing, holes)
     }

@@ -136,7 +136,7 @@ fn first_chunks(reader: &mut Reader, segment: usize) -> Result<Vec<(u64, u64)>, 
 }
 
 /// The lines of a store's file, oldest first. Empty if there is none.
-fn read_file(directory: &Path) -> Vec<(String, SideGroups)> {
+pub(in crate::store) fn read_file(directory: &Path) -> Vec<(String, SideGroups)> {
     let bytes = file::read_small(&directory.join(FILE_NAME), FILE_BYTES_MAX).unwrap_or_default();
     let line =
         |line: &str| line.split_once('\t').and_then(|(key, groups)| Some((key.into(), SideGroups::parse(groups)?)));

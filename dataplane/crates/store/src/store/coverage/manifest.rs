@@ -1,0 +1,201 @@
+//! The manifest: two slots that are written in turn and in place. So neither a crash nor a full disk leaves a store without one.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::fact::{Fact, Kind, around, put, words};
+use super::notes::Import;
+use crate::store::StoreError;
+use crate::store::segments::segment::patiently;
+use crate::sys::durable::{self, Durability};
+use crate::sys::file::{self, SmallFileError};
+
+pub(super) const NAME: &str = "segments.manifest";
+const MAGIC: u64 = u64::from_le_bytes(*b"TRIMANIF");
+const VERSION: u64 = 1;
+const HEAD_BYTES: usize = 48;
+/// Room for about 100 losses. A slot grows with the channels.
+const SLOT_BYTES_MIN: usize = 16 << 10;
+/// Room for 50,000 channels and losses.
+const SLOT_BYTES_MAX: usize = 16 << 20;
+
+/// The end of a sealed segment. The default is the beginning of a store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Edge {
+    pub(super) number: u64,
+    /// The first four bytes of its UUID, as in its name.
+    pub(super) tag: u32,
+    pub(super) arrival_next: u64,
+    /// Its latest capture time.
+    pub(super) to_ns: i64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    /// Random. The spans have the same.
+    pub(super) id: u64,
+    pub(super) written_ns: i64,
+    /// A writer runs, or was killed.
+    pub(super) is_open: bool,
+    pub(super) newest: Edge,
+    /// The newest segment that retention has taken.
+    pub(super) pruned: Edge,
+    /// The record before this arrival index was synced.
+    pub(super) durable_next: u64,
+    /// No new record gets a lower arrival index. The losses in `facts` lie before it.
+    pub(super) arrival_next: u64,
+    /// The spans have losses that no segment has, up to this segment number; 0: none.
+    pub(super) losses_to: u64,
+    pub(super) imports: Vec<Import>,
+    /// Those that can still change, or that found no space in the spans.
+    pub(super) facts: Vec<Fact<'static>>,
+}
+
+/// What a directory has as its manifest.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Found {
+    #[default]
+    Nothing,
+    /// With the rest of the sentence "the manifest …".
+    Broken(String),
+    Whole(Box<Manifest>),
+}
+
+impl Found {
+    /// Read it before the segments: then they have all that it names. Fails only if the host lacks descriptors or memory.
+    pub(crate) fn read(directory: &Path) -> Result<Found, StoreError> {
+        let path = directory.join(NAME);
+        patiently(|| match file::read_small(&path, 2 * SLOT_BYTES_MAX as u64) {
+            Ok(bytes) => Ok(match Manifest::parse(&bytes) {
+                Ok((_, manifest)) => Found::Whole(Box::new(manifest)),
+                Err(why) => Found::Broken(why.into()),
+            }),
+            Err(SmallFileError::Read(error)) if file::is_shortage(&error) => Err(StoreError::io("read", &path, error)),
+            Err(SmallFileError::Read(error))
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+            {
+                Ok(Found::Nothing)
+            }
+            Err(error) => Ok(Found::Broken(format!("cannot be read ({error})"))),
+        })
+    }
+
+    pub(super) fn whole(&self) -> Option<&Manifest> {
+        if let Found::Whole(manifest) = self { Some(manifest) } else { None }
+    }
+
+    /// Whether both name the same losses and imports.
+    pub(crate) fn agrees_with(&self, other: &Found) -> bool {
+        match (self, other) {
+            (Found::Whole(a), Found::Whole(b)) => a.imports == b.imports && a.losses().eq(b.losses()),
+            _ => std::mem::discriminant(self) == std::mem::discriminant(other),
+        }
+    }
+}
+
+impl Manifest {
+    pub(super) fn losses(&self) -> impl Iterator<Item = &Fact<'static>> {
+        self.facts.iter().filter(|fact| fact.is_loss())
+    }
+
+    /// The newer one of the valid slots, with its generation.
+    pub(super) fn parse(bytes: &[u8]) -> Result<(u64, Manifest), &'static str> {
+        let slots = <[&[u8]; 2]>::from(bytes.split_at(bytes.len() / 2));
+        let newest = slots.into_iter().filter_map(parse_slot).max_by_key(|slot| slot.0);
+        match newest.ok_or("is cut or damaged")? {
+            (generation, VERSION, text) => Ok((generation, serde_json::from_slice(text).map_err(|_| "is damaged")?)),
+            _ => Err("is from a newer version"),
+        }
+    }
+
+    fn text(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("numbers and texts")
+    }
+
+    /// Its text in at most so many bytes, if possible. Losses that do not fit become one that concerns each stream.
+    fn text_within(&self, bytes: usize) -> Vec<u8> {
+        let (mut text, mut kept) = (self.text(), self.facts.len());
+        while text.len() > bytes && kept > 0 {
+            kept /= 2;
+            let mut short = self.clone();
+            let losses = short.facts.split_off(kept).into_iter().filter(Fact::is_loss);
+            let rest = losses.reduce(|a, b| Fact { times: around(a.times, b.times), ..a });
+            short.facts.extend(rest.map(|rest| Fact { kind: Kind::Lost, key: "".into(), ..rest }));
+            text = short.text();
+        }
+        text
+    }
+
+    /// A file with this manifest in both slots.
+    pub(super) fn file(&self) -> Vec<u8> {
+        let text = self.text_within(SLOT_BYTES_MAX - HEAD_BYTES);
+        let slot_bytes = slot_bytes_for(&text);
+        let mut slot = encode_slot(&text, 0, slot_bytes);
+        slot.resize(slot_bytes, 0);
+        slot.repeat(2)
+    }
+}
+
+/// Leaves room for the losses of each channel.
+fn slot_bytes_for(text: &[u8]) -> usize {
+    (4 * text.len()).next_power_of_two().clamp(SLOT_BYTES_MIN, SLOT_BYTES_MAX)
+}
+
+fn encode_slot(text: &[u8], generation: u64, slot_bytes: usize) -> Vec<u8> {
+    let mut slot = Vec::new();
+    put(&mut slot, &[MAGIC, 0, VERSION, generation, slot_bytes as u64, text.len() as u64]);
+    slot.extend(text);
+    let checksum = xxh3_64(&slot[16..]);
+    slot[8..16].copy_from_slice(&checksum.to_le_bytes());
+    slot
+}
+
+/// Generation, version and text.
+fn parse_slot(slot: &[u8]) -> Option<(u64, u64, &[u8])> {
+    let ([magic, checksum, version, generation, slot_bytes, text_bytes], rest) = words(slot)?;
+    let text = rest.get(..usize::try_from(text_bytes).ok()?)?;
+    let is_valid =
+        (magic, slot_bytes) == (MAGIC, slot.len() as u64) && checksum == xxh3_64(&slot[16..HEAD_BYTES + text.len()]);
+    is_valid.then_some((generation, version, text))
+}
+
+/// A manifest and its file. Only the holder of the directory's lock has one.
+#[derive(Debug)]
+pub(super) struct ManifestFile {
+    pub(super) directory: PathBuf,
+    pub(super) manifest: Manifest,
+}
+
+impl ManifestFile {
+    /// Writes the manifest, and waits for the disk.
+    pub(super) fn write(&mut self) -> Result<(), StoreError> {
+        self.manifest.written_ns = crate::sys::clock::utc_ns();
+        let path = self.directory.join(NAME);
+        let old = file::read_small(&path, 2 * SLOT_BYTES_MAX as u64).unwrap_or_default();
+        let replace = || durable::write(&path, ".new", &self.manifest.file(), Durability::Data);
+        let written = match old.len() / 2 < slot_bytes_for(&self.manifest.text()) {
+            true => replace().or_else(|error| self.overwrite(&path, &old).map_err(|_| error)),
+            false => self.overwrite(&path, &old).or_else(|_| replace()),
+        };
+        written.map_err(|source| StoreError::io("write", &path, source))
+    }
+
+    /// Writes the older slot. A closed store gets both, so that damage to one cannot bring back an earlier state.
+    fn overwrite(&self, path: &Path, old: &[u8]) -> io::Result<()> {
+        let (generation, _) = Manifest::parse(old).map_err(io::Error::other)?;
+        let slot_bytes = old.len() / 2;
+        let text = self.manifest.text_within(slot_bytes.saturating_sub(HEAD_BYTES));
+        if HEAD_BYTES + text.len() > slot_bytes || generation > u64::MAX - 2 {
+            return Err(ErrorKind::FileTooLarge.into());
+        }
+        let file = file::open_existing(path)?;
+        for generation in generation + 1..=generation + if self.manifest.is_open { 1 } else { 2 } {
+            file::write_all_at(&file, &encode_slot(&text, generation, slot_bytes), generation % 2 * slot_bytes as u64)?;
+            file::sync_data(&file)?;
+        }
+        Ok(())
+    }
+}

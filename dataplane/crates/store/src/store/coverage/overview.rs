@@ -1,0 +1,298 @@
+//! Joins the facts and the lacks of all parts into one report.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::Path;
+
+use super::channels::{Channels, addresses};
+use super::fact::{Fact, Kind, around, meet};
+use super::lacks::{Lack, Reach, Stretch, reason_text};
+use super::manifest::Found;
+use super::part::{Part, Source};
+use super::report::{Cause, Report, Span};
+use super::segment::is_numbered;
+use super::spans::Spans;
+use super::stream::{Stream, uncovered};
+use crate::store::answer::parts;
+use crate::store::segments::scan::ScanMode;
+use crate::store::streams::groups;
+use crate::store::{Reader, StoreError, parse_key};
+use crate::units::counted;
+use crate::values::day::instant;
+
+/// Most channels that the warnings name.
+const SILENT_SHOWN: usize = 5;
+
+#[derive(Default)]
+struct Overview {
+    report: Report,
+    streams: HashMap<String, Stream>,
+    /// The facts of the writers.
+    notes: Vec<Fact<'static>>,
+    /// Around all records.
+    times: Option<(i64, i64)>,
+    /// Retention has taken records before this time.
+    kept_from: Option<i64>,
+    /// A writer is running.
+    is_live: bool,
+}
+
+/// What a store has and lacks, in all its time or between two capture times.
+pub fn read(path: &Path, times: Option<(i64, i64)>) -> Result<Report, StoreError> {
+    let (paths, missing) = parts::list(path)?;
+    let (mut all, asked) = (Overview::default(), times.unwrap_or((i64::MIN, i64::MAX)));
+    all.report.end_proved = true;
+    let missing = missing.iter().map(|damage| Span::during(Cause::Damaged, (i64::MIN, i64::MAX), damage.to_string()));
+    all.report.spans.extend(missing);
+    let mut is_store = !all.report.spans.is_empty();
+    for path in &paths {
+        let part = Part::open(path)?;
+        if !part.files.is_empty() || !matches!(part.found, Found::Nothing) {
+            is_store = true;
+            all.add_part(&part, asked)?;
+        }
+    }
+    if !is_store {
+        return Err(StoreError::NoStore(path.into()));
+    }
+    if asked.0 == i64::MIN {
+        all.report.warnings.extend(complete_from(path).map(pruned_text));
+    }
+    Ok(all.finish(asked, times.is_some()))
+}
+
+impl Overview {
+    fn claim(&mut self, cause: Cause, fact: &Fact<'_>, detail: &str) {
+        match self.streams.get_mut(&*fact.key) {
+            Some(stream) => stream.claim(cause, fact, detail),
+            None => self.streams.entry(fact.key.to_string()).or_default().claim(cause, fact, detail),
+        }
+    }
+
+    fn add_fact(&mut self, source: Source, fact: &Fact<'_>, present: &mut Vec<Stretch>) {
+        match (fact.kind, source) {
+            (Kind::Records, Source::Segment { number, is_sealed }) => {
+                present.push(Stretch { at: (number, 0), arrivals: fact.numbers, times: fact.times, is_sealed });
+            }
+            (Kind::Stored | Kind::Filled, Source::Segment { .. }) => self.claim(Cause::Complete, fact, ""),
+            (Kind::Gap, _) => self.claim(Cause::LostOnAllSides, fact, ""),
+            (Kind::RestartGap, _) => self.claim(Cause::NotRunning, fact, ""),
+            (Kind::Lost, _) if is_numbered(&fact.key) => {
+                self.claim(Cause::LostOnThisHost, fact, reason_text(fact.reason))
+            }
+            (Kind::Groups, _) => {
+                let (key, groups) = fact.key.rsplit_once('\t').unwrap_or_default();
+                self.streams.entry(key.into()).or_default().groups.push((fact.times.0, groups.into()));
+            }
+            (Kind::Watched | Kind::Silent | Kind::NicDrops, _) => self.notes.push(fact.owned()),
+            _ => {}
+        }
+    }
+
+    fn add_part(&mut self, part: &Part, asked: (i64, i64)) -> Result<(), StoreError> {
+        let (mut present, mut filling) = (Vec::new(), BTreeSet::new());
+        let take = |source, facts: &[Fact<'_>]| {
+            facts.iter().for_each(|fact| self.add_fact(source, fact, &mut present));
+            if let Source::Segment { number, .. } = source {
+                filling.extend(facts.iter().any(|fact| fact.kind == Kind::Filled).then_some(number));
+            }
+        };
+        let faults = part.each(|_| true, take)?;
+        for (key, groups) in groups::read_file(&part.path) {
+            self.streams
+                .get_mut(&key)
+                .into_iter()
+                .for_each(|stream| stream.groups.push((i64::MIN, groups.to_string())));
+        }
+        let times = present.iter().map(|stretch| stretch.times).reduce(around);
+        self.times = self.times.into_iter().chain(times).reduce(around);
+        self.kept_from =
+            self.kept_from.max(part.kept_from(present.first().map(|first| (first.arrivals.0, first.times.0))));
+        let lacks = part.lacks(present.clone(), &filling)?;
+        let told: BTreeSet<&String> = lacks.iter().map(|lack| &lack.detail).collect();
+        for (&number, damage) in faults.segments.iter().filter(|(_, damage)| !told.contains(damage)) {
+            let before = present[..present.partition_point(|stretch| stretch.at.0 < number)].last();
+            let after = present.get(present.partition_point(|stretch| stretch.at.0 <= number));
+            let from = before.filter(|_| number != u64::MAX).map_or(i64::MIN, |before| before.times.1);
+            let to = after.map_or(i64::MAX, |after| after.times.0);
+            self.report.spans.push(Span::during(Cause::Damaged, (from.min(to), from.max(to)), damage.clone()));
+        }
+        lacks.into_iter().for_each(|lack| self.add_lack(lack));
+        let path = part.path.display();
+        if faults.has_bad_spans {
+            let command = part.repair_command();
+            self.report.warnings.push(format!("the spans of {path} are missing or damaged: run `{command}`"));
+        }
+        self.is_live |= part.is_live;
+        let doubt = match &part.found {
+            _ if times.is_some_and(|times| asked.1 < times.1) => None,
+            Found::Nothing if part.path.is_file() && part.files.values().all(|file| file.sealed) => None,
+            Found::Nothing => Some("it has no manifest"),
+            Found::Broken(_) => Some("its manifest is broken"),
+            Found::Whole(manifest) => (manifest.is_open && !part.is_live).then_some("its last writer did not close it"),
+        };
+        self.report.end_proved &= doubt.is_none();
+        self.report.warnings.extend(doubt.map(|why| format!("the end of {path} is not proved: {why}")));
+        Ok(())
+    }
+
+    fn add_lack(&mut self, lack: Lack) {
+        for fact in lack.facts.iter().filter(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled)) {
+            self.claim(lack.cause, fact, &lack.detail);
+        }
+        if lack.reach != Reach::Named || !lack.facts.iter().any(|fact| is_numbered(&fact.key)) {
+            self.report.spans.push(Span::during(lack.cause, lack.times, lack.detail));
+        }
+    }
+
+    fn finish(self, asked: (i64, i64), has_range: bool) -> Report {
+        let Overview { mut report, streams, mut notes, times, kept_from, is_live } = self;
+        notes.iter_mut().for_each(|note| note.times.0 = note.times.0.max(kept_from.unwrap_or(i64::MIN)));
+        notes.retain(|note| note.times.0 <= note.times.1);
+        notes.sort_by_key(|note| note.times);
+        let drops: Vec<&Fact<'_>> = notes.iter().filter(|note| note.kind == Kind::NicDrops).collect();
+        let damaged: Vec<&Span> = report.spans.iter().filter(|span| span.cause == Cause::Damaged).collect();
+        let mut channels = Channels::default();
+        for (key, mut stream) in streams {
+            let explain = |times: (i64, i64)| match damaged.iter().find(|span| meet(span.times(), times)) {
+                Some(span) => Some((Cause::Damaged, span.detail.clone())),
+                // The stream was in another part then. The store's own span or warning tells this.
+                None if kept_from.is_some_and(|from| times.0 < from) => None,
+                // A program that uses the library numbers its records as it likes.
+                None => parse_key(&key).map(|_| (Cause::LostOnThisHost, "the store has no record of the cause".into())),
+            };
+            let groups = std::mem::take(&mut stream.groups);
+            let mut spans = stream.spans(&key, explain);
+            spans.iter_mut().filter(|span| span.cause == Cause::LostOnAllSides).for_each(|gap| name_drops(gap, &drops));
+            channels.add_stream(&key, groups, spans);
+        }
+        for note in &notes {
+            match note.kind {
+                Kind::Watched => channels.add_watch(&note.key, note.times),
+                Kind::Silent => {
+                    channels.add_span(&note.key, Span::during(Cause::Silent, note.times, silent_text(note).into()))
+                }
+                _ => {}
+            }
+        }
+        report.spans.retain(|span| meet(span.times(), asked));
+        if let Some(from) = kept_from.filter(|&from| asked.0 != i64::MIN && asked.0 < from) {
+            report.spans.push(Span::during(Cause::Pruned, (asked.0, from.min(asked.1)), pruned_text(from)));
+        }
+        let mut known: Vec<(i64, i64)> = report.spans.iter().map(Span::times).collect();
+        report.channels = channels.finish(asked, &mut known);
+        // An open end becomes the store's own.
+        let own = notes.iter().map(|note| note.times).chain(times).reduce(around).unwrap_or_default();
+        let closed = |(from, to): (i64, i64)| {
+            (if from == i64::MIN { own.0.min(to) } else { from }, if to == i64::MAX { own.1.max(from) } else { to })
+        };
+        if has_range {
+            let (from, to) = closed(asked);
+            // With an open end, records before the first message or behind the last one are no reason for an alarm.
+            let is_asked = |times: &(i64, i64)| {
+                !(asked.0 == i64::MIN && times.0 == own.0 && times.1 < to
+                    || asked.1 == i64::MAX && times.1 == own.1 && times.0 > from)
+            };
+            let rest = uncovered((from, if is_live { to.min(own.1).max(from) } else { to }), known);
+            let pause = |times| Span::during(Cause::NotRunning, times, "the store has no capture of this time".into());
+            report.spans.extend(rest.into_iter().filter(is_asked).map(pause));
+            if is_live && to > own.1 {
+                report.end_proved = false;
+                report.warnings.push(format!("the capture is running, and has reached {}", instant(own.1)));
+            }
+        }
+        report.spans.iter_mut().for_each(|span| (span.from_ns, span.to_ns) = closed(span.times()));
+        report.spans.sort_by_key(Span::times);
+        report.warnings.extend(silent_lines(notes.iter().filter(|note| meet(note.times, asked))));
+        let mut spans = report.channels.iter().flat_map(|channel| &channel.spans).chain(&report.spans);
+        report.complete = !spans.any(|span| span.cause.is_incomplete());
+        report
+    }
+}
+
+/// The NIC's counters name no channel, so its drops are only a possible cause. `drops` are in order.
+fn name_drops(gap: &mut Span, drops: &[&Fact<'_>]) {
+    let begun = &drops[..drops.partition_point(|drops| drops.times.0 <= gap.to_ns)];
+    if let Some(drops) = begun.last().filter(|drops| drops.times.1 >= gap.from_ns) {
+        gap.detail = format!("possible cause: the NIC or the kernel dropped {}", counted(drops.numbers.0, "frame"));
+    }
+}
+
+fn silent_text(silence: &Fact<'_>) -> &'static str {
+    if silence.numbers.0 == 0 { "it had sent no packet since the start" } else { "other channels were live" }
+}
+
+/// One line for each channel, with its longest silence.
+fn silent_lines<'a>(notes: impl Iterator<Item = &'a Fact<'static>>) -> Vec<String> {
+    let (mut longest, length) = (BTreeMap::new(), |note: &Fact<'_>| note.times.1.saturating_sub(note.times.0));
+    for note in notes.filter(|note| note.kind == Kind::Silent) {
+        let known = longest.entry(&note.key).or_insert(note);
+        *known = std::cmp::max_by_key(*known, note, |note| length(note));
+    }
+    let line = |note: &&Fact<'_>| {
+        let (from, to) = (instant(note.times.0), instant(note.times.1));
+        format!("channel {} was silent from {from} to {to}: {}", note.key, silent_text(note))
+    };
+    let more = (longest.len() > SILENT_SHOWN).then(|| format!("{} channels were silent in all", longest.len()));
+    longest.values().take(SILENT_SHOWN).map(line).chain(more).collect()
+}
+
+/// The warnings about channels that were silent in a time. With a stream's key, only about its channel.
+pub(crate) fn silences(path: &Path, times: (i64, i64), stream: Option<&str>) -> Vec<String> {
+    let (mut notes, mut bytes) = (Vec::new(), Vec::new());
+    let paths = parts::list(path).unwrap_or_default().0;
+    for path in &paths {
+        let Ok(Found::Whole(manifest)) = Found::read(path) else { continue };
+        let mut take = |facts: &[Fact<'_>]| {
+            let silences = facts.iter().filter(|fact| fact.kind == Kind::Silent && meet(fact.times, times));
+            notes.extend(silences.filter(|fact| fact.times.1 > manifest.pruned.to_ns).map(Fact::owned));
+        };
+        take(&manifest.facts);
+        let Ok(spans) = Spans::open(path) else { continue };
+        for head in spans.heads.all.iter().filter(|head| !head.subject.is_segment()) {
+            take(&spans.facts(head, &mut bytes).unwrap_or_default());
+        }
+    }
+    if let Some(report) = stream.filter(|_| !notes.is_empty()).and_then(|_| read(path, None).ok()) {
+        let has_stream = |spans: &[Span]| spans.iter().any(|span| span.stream.as_deref() == stream);
+        let own = report.channels.iter().filter(|channel| has_stream(&channel.spans));
+        let own: Vec<&str> = own.flat_map(|channel| addresses(&channel.groups)).collect();
+        notes.retain(|note| addresses(&note.key).any(|address| own.contains(&address)));
+    }
+    silent_lines(notes.iter())
+}
+
+pub(crate) fn pruned_text(from_ns: i64) -> String {
+    format!("retention has deleted records before {}", instant(from_ns))
+}
+
+impl Part {
+    /// The time from which retention has left all records; `None` if it has taken none. `oldest` has the first arrival index and time.
+    fn kept_from(&self, oldest: Option<(u64, i64)>) -> Option<i64> {
+        let edge = match (self.start(), oldest) {
+            _ if self.path.is_file() => return None,
+            (Some(edge), _) => edge,
+            (None, Some((arrival, time))) => return (arrival > 0).then_some(time),
+            (None, None) => self.found.whole()?.newest,
+        };
+        (edge.number > 0).then(|| edge.to_ns.saturating_add(1))
+    }
+
+    fn oldest(&self) -> Option<(u64, i64)> {
+        self.files.values().find_map(|file| {
+            let reader = Reader::open_part(&file.path, ScanMode::Index, None).ok()?;
+            Some((reader.segments().first()?.summary.arrivals.0, reader.times()?.0))
+        })
+    }
+}
+
+/// The time from which all parts of a store are complete, if another part still has older records.
+pub fn complete_from(path: &Path) -> Option<i64> {
+    let paths = parts::list(path).ok().filter(|(paths, _)| paths.len() > 1)?.0;
+    let parts = paths.iter().filter_map(|path| Part::open(path).ok()).map(|part| {
+        let oldest = part.oldest();
+        (part.kept_from(oldest), oldest)
+    });
+    let mut parts: Vec<_> = parts.collect();
+    parts.sort_unstable();
+    parts.pop()?.0.filter(|&from| parts.iter().any(|(_, oldest)| oldest.is_some_and(|(_, time)| time < from)))
+}

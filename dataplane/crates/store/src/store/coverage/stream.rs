@@ -1,0 +1,168 @@
+//! Gives each sequence of one stream exactly one state. No I/O.
+
+use std::collections::BTreeMap;
+
+use super::fact::{Fact, Kind, around, count};
+use super::report::{Cause, Span};
+use crate::store::segments::holes::times_between;
+
+/// A message can be a little older than the one before it, because it was held. More is a step of the clock.
+const DISORDER_NS: i64 = 1_000_000_000;
+
+/// A set of numbers, as ranges that do not touch.
+#[derive(Debug, Default)]
+pub(super) struct Numbers(BTreeMap<u64, u64>);
+
+impl Numbers {
+    pub(super) fn add(&mut self, mut range: (u64, u64)) {
+        while let Some((&first, &last)) = self.0.range(..=range.1.saturating_add(1)).next_back()
+            && last.saturating_add(1) >= range.0
+        {
+            self.0.remove(&first);
+            range = around(range, (first, last));
+        }
+        self.0.insert(range.0, range.1);
+    }
+
+    /// The parts of a range that the set does not have, in order.
+    pub(super) fn absent(&self, (first, last): (u64, u64)) -> Vec<(u64, u64)> {
+        let (mut absent, mut top) = (Vec::new(), Some(last));
+        for (&low, &high) in self.0.range(..=last).rev().take_while(|(_, high)| **high >= first) {
+            absent.extend(top.filter(|&top| top > high).map(|top| (high + 1, top)));
+            top = low.checked_sub(1);
+        }
+        absent.extend(top.filter(|&top| top >= first).map(|top| (first, top)));
+        absent.reverse();
+        absent
+    }
+}
+
+/// What one fact says of some sequences.
+#[derive(Clone, Debug)]
+struct Claim {
+    cause: Cause,
+    kind: Kind,
+    numbers: (u64, u64),
+    times: (i64, i64),
+    detail: Box<str>,
+}
+
+impl Claim {
+    /// Takes the next claim in, if it only continues this one.
+    fn join(&mut self, next: &Claim) -> bool {
+        let joins = (self.cause, &self.detail) == (next.cause, &next.detail)
+            && self.numbers.1.checked_add(1) == Some(next.numbers.0)
+            && (self.cause != Cause::Complete || next.times.0 >= self.times.1.saturating_sub(DISORDER_NS));
+        if joins {
+            (self.numbers.1, self.times) = (next.numbers.1, around(self.times, next.times));
+        }
+        joins
+    }
+
+    /// Whether its times are those at which its messages came.
+    fn is_timed(&self) -> bool {
+        matches!(self.kind, Kind::Stored | Kind::Lost)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Stream {
+    claims: Vec<Claim>,
+    /// Its groups at each of its beginnings, with the time.
+    pub(super) groups: Vec<(i64, String)>,
+}
+
+impl Stream {
+    pub(super) fn claim(&mut self, cause: Cause, fact: &Fact<'_>, detail: &str) {
+        let claim = Claim { cause, kind: fact.kind, numbers: fact.numbers, times: fact.times, detail: detail.into() };
+        if !self.claims.last_mut().is_some_and(|last| last.kind == claim.kind && last.join(&claim)) {
+            self.claims.reserve_exact(usize::from(self.claims.is_empty()));
+            self.claims.push(claim);
+        }
+    }
+
+    /// The spans in the order of their sequences. `explain` gets the times of sequences that no fact names.
+    pub(super) fn spans(mut self, key: &str, explain: impl Fn((i64, i64)) -> Option<(Cause, String)>) -> Vec<Span> {
+        // A fill can outlive its gap and the messages around it.
+        let lowest = self.claims.iter().filter(|claim| claim.kind != Kind::Filled).map(|claim| claim.numbers.0).min();
+        self.claims.sort_by_key(|claim| (claim.cause, claim.kind == Kind::Filled));
+        let (mut known, mut claims) = (Numbers::default(), Vec::new());
+        for claim in self.claims {
+            claims.extend(known.absent(claim.numbers).into_iter().map(|numbers| Claim { numbers, ..claim.clone() }));
+            known.add(claim.numbers);
+        }
+        claims.sort_unstable_by_key(|claim| claim.numbers);
+        place_in_time(&mut claims);
+        let mut joined: Vec<Claim> = Vec::new();
+        for claim in claims {
+            if let Some(before) = joined.last().filter(|before| lowest.is_some_and(|lowest| before.numbers.1 >= lowest))
+                && before.numbers.1 + 1 < claim.numbers.0
+            {
+                let numbers = (before.numbers.1 + 1, claim.numbers.0 - 1);
+                let times = times_between(before.times.1, claim.times.0);
+                let skipped = |(cause, detail): (Cause, String)| Claim {
+                    cause,
+                    kind: Kind::Gap,
+                    numbers,
+                    times,
+                    detail: detail.into(),
+                };
+                joined.extend(explain(times).map(skipped));
+            }
+            if !joined.last_mut().is_some_and(|last| last.join(&claim)) {
+                joined.push(claim);
+            }
+        }
+        let span = |Claim { cause, numbers, times, detail, .. }| Span {
+            stream: Some(key.into()),
+            first: Some(numbers.0),
+            last: Some(numbers.1),
+            messages: Some(count(numbers)),
+            ..Span::during(cause, times, detail.into())
+        };
+        joined.into_iter().map(span).collect()
+    }
+}
+
+/// A gap is noticed later than it happens. Its messages were sent between those around it.
+fn place_in_time(claims: &mut [Claim]) {
+    let mut before = None;
+    for row in claims.split_inclusive_mut(Claim::is_timed) {
+        let after = row.last().filter(|claim| claim.is_timed()).map(|claim| claim.times);
+        for claim in row.iter_mut().filter(|claim| !claim.is_timed()) {
+            let (from, to) =
+                times_between(before.unwrap_or(claim.times.0), after.map_or(claim.times.1, |times| times.0));
+            claim.times = match claim.kind {
+                Kind::Filled => (claim.times.0.clamp(from, to), claim.times.1.clamp(from, to)),
+                _ => (from, to),
+            };
+        }
+        before = after.map(|times| times.1);
+    }
+}
+
+impl Span {
+    /// A span without numbers.
+    pub(super) fn during(cause: Cause, (from_ns, to_ns): (i64, i64), detail: String) -> Span {
+        Span { cause, from_ns, to_ns, stream: None, first: None, last: None, messages: None, detail }
+    }
+
+    pub(super) fn times(&self) -> (i64, i64) {
+        (self.from_ns, self.to_ns)
+    }
+}
+
+/// The parts of a time that none of `covered` has. Each shares its ends with the times around it.
+pub(super) fn uncovered((from, to): (i64, i64), mut covered: Vec<(i64, i64)>) -> Vec<(i64, i64)> {
+    covered.retain(|&times| super::fact::meet(times, (from, to)));
+    if covered.is_empty() {
+        return Vec::from_iter((from <= to).then_some((from, to)));
+    }
+    covered.sort_unstable();
+    let (mut rest, mut next) = (Vec::new(), from);
+    for times in covered.into_iter().chain([(to, to)]) {
+        rest.extend((next < times.0).then_some((next, times.0)));
+        next = next.max(times.1);
+    }
+    rest
+}
