@@ -36,6 +36,8 @@ pub struct Inputs {
     /// Files with frames that have no usable time of the device. These frames have the time of the file.
     pub faults: Vec<(String, TrailerFaults)>,
     times: WrongTimes,
+    /// A file was read later than its time, because too many were open.
+    has_waited: bool,
 }
 
 /// A file that could not be read at all.
@@ -48,7 +50,7 @@ pub struct Unread {
 impl Inputs {
     /// Whether the complete input was read.
     pub fn complete(&self) -> bool {
-        self.damage.is_empty() && self.unread.is_empty() && !self.interrupted
+        self.damage.is_empty() && self.unread.is_empty() && !self.interrupted && !self.has_waited
     }
 
     /// Reports on standard error what is missing. Returns the exit code.
@@ -64,6 +66,11 @@ impl Inputs {
     pub fn report_files(&self) {
         if let Some(order) = &self.reordered {
             eprintln!("sluice: the files are read in the order of their first timestamps: {}", listed(order));
+        }
+        if self.has_waited {
+            eprintln!(
+                "sluice: more than {OPEN_MAX} files cover the same time, so some were read out of order: merge them first"
+            );
         }
         for file in &self.doubled {
             eprintln!("sluice: {file}: given twice; it is read once");
@@ -266,6 +273,7 @@ impl Merge {
             let earliest = (0..self.open.len()).min_by_key(|at| (self.open[*at].now_ns, self.open[*at].place));
             match (earliest, next_ns) {
                 (Some(at), Some(next_ns)) if self.open[at].now_ns <= next_ns || self.open.len() >= OPEN_MAX => {
+                    self.inputs.has_waited |= self.open[at].now_ns > next_ns && next_ns > i64::MIN;
                     return earliest;
                 }
                 (_, Some(_)) => self.begin(),
@@ -308,6 +316,11 @@ impl Merge {
     #[inline(always)]
     pub fn head(&self) -> Option<FilePacket<'_>> {
         self.open[self.current?].file.head()
+    }
+
+    /// The lane of the current packet.
+    pub fn lane(&self) -> u32 {
+        self.current.map_or(0, |at| self.open[at].lane)
     }
 
     /// Shows no progress. Two inputs that are read at the same time need only one bar.

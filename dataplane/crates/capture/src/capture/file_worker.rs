@@ -366,7 +366,11 @@ impl Worker for FileWorker {
                 self.first_reading = Some(reading);
             } else {
                 (self.channels, self.was_read) = (reading.channels(sides(), self.protocol), true);
-                self.channels.notes.iter().for_each(|note| crate::log::info!(worker = self.name, "{note}"));
+                self.channels
+                    .notes
+                    .iter()
+                    .chain(&self.channels.limit)
+                    .for_each(|note| crate::log::info!(worker = self.name, "{note}"));
             }
             self.count_free();
             return 1;

@@ -65,6 +65,10 @@ pub struct Joined<'a> {
     pub groups: BTreeSet<SocketAddr>,
     /// The path and the scanner of each copy. Without copies, the first path and the scanner of all.
     pub paths: Vec<(Route, &'a GapScanner)>,
+    /// The scanner of all paths, for each group.
+    pub wholes: Vec<&'a GapScanner>,
+    /// It has more paths than [`ROUTES_MAX`].
+    pub has_more_paths: bool,
 }
 
 impl Route {
@@ -100,6 +104,7 @@ struct Scanned {
     recent: usize,
     /// All paths as one side, if there is more than one path.
     together: Option<GapScanner>,
+    has_more_paths: bool,
 }
 
 impl CopyScanner {
@@ -194,7 +199,7 @@ impl CopyScanner {
             return None;
         }
         self.places.insert(key, self.sessions.len());
-        self.sessions.push(Scanned { key, routes: Vec::new(), recent: 0, together: None });
+        self.sessions.push(Scanned { key, routes: Vec::new(), recent: 0, together: None, has_more_paths: false });
         Some(self.sessions.len() - 1)
     }
 }
@@ -209,6 +214,8 @@ impl<'a> Joined<'a> {
         }
         self.gaps.copies.extend(other.gaps.copies);
         self.paths.extend(other.paths);
+        self.wholes.extend(other.wholes);
+        self.has_more_paths |= other.has_more_paths;
         self.groups.extend(other.groups);
     }
 }
@@ -230,6 +237,7 @@ impl Scanned {
             self.routes.push((*route, Twins::new(settings)));
             return self.routes.len() - 1;
         }
+        self.has_more_paths = true;
         ROUTES_MAX
     }
 
@@ -248,7 +256,14 @@ impl Scanned {
             [] => self.whole().map(|whole| (self.route(), whole)).into_iter().collect(),
             copies => copies.iter().filter_map(path).collect(),
         };
-        Joined { key, gaps, groups: self.routes.iter().map(|(route, _)| route.to()).collect(), paths }
+        Joined {
+            key,
+            gaps,
+            groups: self.routes.iter().map(|(route, _)| route.to()).collect(),
+            paths,
+            wholes: self.whole().into_iter().collect(),
+            has_more_paths: self.has_more_paths,
+        }
     }
 
     fn gaps(&self) -> SessionGaps {
@@ -298,8 +313,26 @@ impl Carried {
         self.0.iter().map(|run| intervals::count(run)).sum()
     }
 
-    fn shared(&self, other: &Carried) -> u64 {
-        self.0.iter().zip(&other.0).map(|(a, b)| intervals::count(&intervals::intersection(a, b))).sum()
+    /// The numbers of all runs.
+    fn numbers(&self) -> Vec<Range> {
+        let mut all = self.0.concat();
+        all.sort_unstable();
+        intervals::joined(all)
+    }
+
+    /// Whether it begins with the number after the last one of `earlier`.
+    fn continues(&self, earlier: &Carried) -> bool {
+        let ends = earlier.0.iter().flatten().next_back().zip(self.0.iter().flatten().next());
+        ends.is_some_and(|(last, first)| last.last + 1 == first.first)
+    }
+
+    /// Whether both have half of the numbers of the smaller one, in any run.
+    fn shares_half(&self, other: &Carried) -> bool {
+        let (own, theirs) = (self.numbers(), other.numbers());
+        let smaller = intervals::count(&own).min(intervals::count(&theirs)).max(1);
+        !self.continues(other)
+            && !other.continues(self)
+            && intervals::count(&intervals::intersection(&own, &theirs)) * 2 >= smaller
     }
 }
 
@@ -324,10 +357,12 @@ fn is_copy(copy: &CopyGaps, at: usize, carried: &[Carried]) -> bool {
         return false;
     }
     let others = carried.iter().enumerate().filter(|(other, _)| *other != at);
-    others.into_iter().any(|(_, other)| carried[at].shared(other) * 2 >= own.min(other.count()).max(1))
+    others.into_iter().any(|(_, other)| carried[at].shares_half(other))
 }
 
 /// Messages that no copy has, run by run, between the first and the last message of all copies.
+///
+/// All copies must have the same runs. Otherwise only an [arbiter](super::arbiter::Arbiter) can match them.
 pub fn lost_on_all(copies: &[CopyGaps]) -> Vec<(usize, Vec<Range>)> {
     let runs = copies.iter().map(|copy| copy.streams.len()).max().unwrap_or(0);
     let of_run = |run: usize| {

@@ -5,28 +5,30 @@ use std::net::SocketAddr;
 use clap::ValueEnum;
 use foldhash::HashMap;
 
+use super::limits::{self, OtherGroups};
 use super::output::Output;
 use super::report::NamedStream;
 use super::stored::{Records, Store};
-use super::timed::{Beginnings, Timed};
+use super::timed::{Beginnings, Shifts, Timed};
 use super::{Args, Layout};
 use crate::capture::source::file::FilePacket;
 use crate::cli::Failure;
 use crate::cli::feed::inputs::{self, Inputs};
 use crate::cli::feed::known_paths::KnownPaths;
 use crate::cli::feed::nothing::Nothing;
-use crate::cli::feed::protocol::Transport;
 use crate::cli::feed::segments::{Frames, LeftOut, STREAMS_MAX};
 use crate::cli::feed::sides::route;
 use crate::config::Trailer;
-use crate::feed::arbiter::unplaced::Frame;
+use crate::feed::arbiter::findings::Findings;
+use crate::feed::arbiter::unplaced::{Frame, Reason, Unplaced};
 use crate::feed::arbiter::{Arbiter, Arrival, STREAMS_MAX_FILES, SUM_OF_ENDED, StreamReport};
 use crate::feed::channels::Origin;
+use crate::feed::copies::CopyGaps;
 use crate::feed::gap::edges::{Edges, GapTimes};
 use crate::units::Side;
 use crate::wire::framing::segment::{Protocol, Segment, SessionKey};
-use crate::wire::packet::LinkType;
 use crate::wire::packet::destination::{Destination, as_ethernet, destination};
+use crate::wire::packet::{self, LinkType};
 
 /// The most groups of one side that a report names for a session.
 const GROUPS_NAMED: usize = 8;
@@ -66,6 +68,8 @@ struct Sources {
     groups: [Vec<SocketAddr>; 2],
     has_sent: [bool; 2],
     edges: [Edges; 3],
+    /// The messages that each group has filled in.
+    filled: HashMap<SocketAddr, u64>,
 }
 
 /// What the merge has seen besides the streams.
@@ -77,6 +81,8 @@ pub struct Found {
     of_side: [u64; 2],
     sessions: HashMap<SessionKey, Sources>,
     pub beginnings: Beginnings,
+    pub shifts: Shifts,
+    others: OtherGroups,
     /// The frames that were searched for a trailer, and those with one of each of [`Trailer::value_variants`].
     trailers: (u32, Vec<u32>),
 }
@@ -88,8 +94,9 @@ pub struct Merge<'a> {
     frames: [Frames; 2],
     of_side: [u64; 2],
     trailers: (u32, Vec<u32>),
-    /// Each multicast group counts as one of the feed: the user has not chosen a protocol, or no first reading has found the groups.
+    /// Each multicast group counts as one of the feed: no first reading has found the groups.
     any_group: bool,
+    others: OtherGroups,
     /// A frame of another link with an Ethernet header.
     ethernet: Vec<u8>,
     /// For each input, the group in the keys of its paths.
@@ -110,6 +117,7 @@ struct Feeder<'a> {
 impl Feeder<'_> {
     #[inline(always)]
     fn packet(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>, only_fills: bool) {
+        let arrival = &Arrival { capture_ns: self.sink.shifts.common(arrival.side, arrival.capture_ns), ..*arrival };
         let is_noted = match (&self.noted[arrival.side.index()], &frame.to) {
             (Some((session, group)), Some(to)) => *session == arrival.segment.session && group == to,
             _ => false,
@@ -118,8 +126,17 @@ impl Feeder<'_> {
             self.note(arrival, frame.to, only_fills);
         }
         match only_fills {
-            true => self.arbiter.on_resent(arrival, frame, self.now, &mut self.sink),
+            true => self.fill(arrival, frame),
             false => self.arbiter.on_packet(arrival, frame, self.now, &mut self.sink),
+        }
+    }
+
+    fn fill(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>) {
+        let filled = self.arbiter.on_resent(arrival, frame, self.now, &mut self.sink);
+        if filled > 0
+            && let (Some(sources), Some(to)) = (self.sessions.get_mut(&arrival.segment.session), frame.to)
+        {
+            *sources.filled.entry(to).or_default() += filled;
         }
     }
 
@@ -142,7 +159,12 @@ impl Feeder<'_> {
 
 impl<'a> Merge<'a> {
     pub fn new(arbiter: &'a mut Arbiter, output: &'a mut Output, layout: Layout, args: &Args) -> Merge<'a> {
-        let sink = Timed { output, beginnings: args.csv.then(Beginnings::default), waiting: HashMap::default() };
+        let sink = Timed {
+            output,
+            shifts: Shifts::of(layout.offset.ns),
+            beginnings: args.csv.then(Beginnings::default),
+            waiting: HashMap::default(),
+        };
         let sessions_max = if args.csv { STREAMS_MAX } else { 2 * STREAMS_MAX_FILES };
         let searched = if args.trailer.trailer.is_some() { TRAILER_FRAMES } else { 0 };
         Merge {
@@ -158,8 +180,8 @@ impl<'a> Merge<'a> {
             frames: Default::default(),
             of_side: [0; 2],
             trailers: (searched, vec![0; Trailer::value_variants().len()]),
-            any_group: args.protocol == Transport::Auto
-                || args.paths().iter().flatten().any(|file| inputs::is_pipe(file)),
+            any_group: args.has_pipe(),
+            others: OtherGroups::default(),
             ethernet: Vec::new(),
             paths: Default::default(),
         }
@@ -178,17 +200,17 @@ impl<'a> Merge<'a> {
         let mut times = [0, 1].map(|at| if at < inputs.len() { self.advance(&mut inputs, at) } else { None });
         while self.feeder.sink.output.error.is_none() {
             let (time_ns, at) = match times {
-                [Some(a_ns), Some(b_ns)] if b_ns < a_ns => (b_ns, 1),
+                [Some(a_ns), Some(b_ns)] if b_ns.saturating_sub(self.layout.offset.order_ns) < a_ns => (b_ns, 1),
                 [Some(a_ns), _] => (a_ns, 0),
                 [None, Some(b_ns)] => (b_ns, 1),
                 [None, None] => break,
             };
-            self.feeder.now = self.feeder.now.max(time_ns);
+            self.feeder.now = self.feeder.now.max(self.feeder.sink.shifts.common(Side(at as u8), time_ns));
             self.feeder.sink.output.packet_ns = time_ns;
             match &mut inputs[at] {
                 Input::Captures(files) => {
                     if let Some(head) = files.head() {
-                        self.frame(at, head);
+                        self.frame(at, head, files);
                     }
                 }
                 Input::Store(records) => self.record(records),
@@ -197,6 +219,10 @@ impl<'a> Merge<'a> {
         }
         self.feeder.arbiter.finish(self.feeder.now, &mut self.feeder.sink);
         self.store_unplaced(&inputs);
+        if self.layout.reads_sides_apart() {
+            inputs.truncate(1);
+            self.frames[1] = Frames::default();
+        }
         let finish = |input| if let Input::Captures(files) = input { Some(files.finish()) } else { None };
         inputs.into_iter().filter_map(finish).collect()
     }
@@ -217,9 +243,12 @@ impl<'a> Merge<'a> {
     #[inline(always)]
     fn store_unplaced(&mut self, inputs: &[Input<'_>]) {
         let (Feeder { arbiter, sink, .. }, protocol) = (&mut self.feeder, self.layout.protocol);
-        arbiter.take_unplaced(|packet| match inputs.get(packet.side.index()) {
-            Some(Input::Store(records)) => records.unplaced(packet, sink.output),
-            _ => sink.output.unplaced(protocol.fixed().map_or("files", Protocol::name), packet),
+        arbiter.take_unplaced(|packet| {
+            let packet = Unplaced { capture_ns: sink.shifts.own(packet.side, packet.capture_ns), ..packet };
+            match inputs.get(packet.side.index()) {
+                Some(Input::Store(records)) => records.unplaced(packet, sink.output),
+                _ => sink.output.unplaced(protocol.fixed().map_or("files", Protocol::name), packet),
+            }
         });
     }
 
@@ -236,7 +265,7 @@ impl<'a> Merge<'a> {
 
     /// Processes a frame of the input `at`. One of a known path that is in order needs no look-up.
     #[inline(always)]
-    fn frame(&mut self, at: usize, head: FilePacket<'_>) {
+    fn frame(&mut self, at: usize, head: FilePacket<'_>, files: &inputs::Merge) {
         let Feeder { arbiter, sink, now, .. } = &mut self.feeder;
         arbiter.set_clock(head.clock);
         let is_taken = self.paths[at].take(
@@ -246,7 +275,11 @@ impl<'a> Merge<'a> {
             |place, segment| {
                 let segment = Segment { session: segment.session.in_group(place), ..segment };
                 arbiter.emit_in_order(
-                    &Arrival { side: Side(at as u8), capture_ns: head.capture_ns, segment },
+                    &Arrival {
+                        side: Side(at as u8),
+                        capture_ns: sink.shifts.common(Side(at as u8), head.capture_ns),
+                        segment,
+                    },
                     *now,
                     sink,
                 )
@@ -254,16 +287,18 @@ impl<'a> Merge<'a> {
         );
         match is_taken {
             Some(()) => self.frames[at].add_known(),
-            None => self.any_frame(at, head),
+            None => self.any_frame(at, head, files.lane()),
         }
     }
 
     #[inline(never)]
-    fn any_frame(&mut self, at: usize, head: FilePacket<'_>) {
-        let Merge { feeder, layout: Layout { protocol, channels, sides }, frames, ethernet, paths, .. } = self;
+    fn any_frame(&mut self, at: usize, head: FilePacket<'_>, lane: u32) {
+        let is_apart = self.layout.reads_sides_apart();
+        let is_own = |side: &Side| !is_apart || side.index() == at;
+        let Merge { feeder, layout: Layout { protocol, channels, sides, .. }, frames, ethernet, paths, .. } = self;
         // These need a look at each packet.
         let may_learn = sides.is_none() && feeder.sink.beginnings.is_none() && self.trailers.0 == TRAILER_FRAMES;
-        let (FilePacket { capture_ns, interface, .. }, own) = (head, Side(at as u8));
+        let (FilePacket { capture_ns, interface, .. }, own) = (head, if is_apart { Side::A } else { Side(at as u8) });
         let cut = u16::try_from((head.original_bytes as usize).saturating_sub(head.data.len())).unwrap_or(u16::MAX);
         // A store has no place for the link type, and its exports say Ethernet.
         let (bytes, link) = match as_ethernet(head.data, head.link) {
@@ -284,10 +319,15 @@ impl<'a> Merge<'a> {
             let segment = Segment { session: segment.session.in_group(channel.number), ..segment };
             let mut arrival = Arrival { side: own, capture_ns, segment };
             let copy = match sides {
-                Some(sides) if !channel.is_resent => sides.of(&arrival.segment, &route(view, interface, 0), capture_ns),
+                Some(sides) if !channel.is_resent => {
+                    sides.of(&arrival.segment, &route(view, interface, lane), capture_ns)
+                }
                 _ => Some(own),
             };
             arrival.side = *taken.insert(copy.unwrap_or(Side::B));
+            if !is_own(&arrival.side) {
+                return Ok(());
+            }
             feeder.packet(&arrival, Frame { bytes, cut, to: Some(view.to()) }, channel.is_resent || copy.is_none());
             Ok(())
         });
@@ -300,10 +340,16 @@ impl<'a> Merge<'a> {
                     }
                     _ => own,
                 };
-                feeder.arbiter.unplace(taken.unwrap_or(side), capture_ns, Frame { bytes, cut, to: None }, reason);
+                if let Some(side) = taken.or(Some(side)).filter(is_own) {
+                    if let (Reason::Other, Ok(view)) = (reason, packet::udp(bytes, link)) {
+                        self.others.note(&view, capture_ns);
+                    }
+                    let capture_ns = feeder.sink.shifts.common(side, capture_ns);
+                    feeder.arbiter.unplace(side, capture_ns, Frame { bytes, cut, to: None }, reason);
+                }
             }
         }
-        if let Some(side) = taken {
+        if let Some(side) = taken.filter(is_own) {
             self.of_side[side.index()] += 1;
             self.detect_trailer(&head);
         }
@@ -321,8 +367,9 @@ impl<'a> Merge<'a> {
     }
 
     pub fn finish(self) -> Found {
-        let Merge { feeder: Feeder { sessions, sink, .. }, layout, frames, of_side, trailers, .. } = self;
-        Found { layout, frames, of_side, sessions, beginnings: sink.beginnings.unwrap_or_default(), trailers }
+        let Merge { feeder: Feeder { sessions, sink, .. }, layout, frames, of_side, trailers, others, .. } = self;
+        let (shifts, beginnings) = (sink.shifts, sink.beginnings.unwrap_or_default());
+        Found { layout, frames, of_side, sessions, beginnings, shifts, others, trailers }
     }
 }
 
@@ -357,6 +404,40 @@ impl Found {
     /// For side A, side B, and the packets that only fill gaps.
     pub fn gap_times(&self, session: &SessionKey) -> [GapTimes; 3] {
         [0, 1, 2].map(|at| GapTimes::of(self.sessions.get(session).map(|sources| &sources.edges[at])))
+    }
+
+    /// The side of a copy in an input with both sides.
+    pub fn side_of(&self, copy: &CopyGaps) -> Option<Side> {
+        self.layout.sides.as_ref()?.of_copy(copy.route, copy.twin)
+    }
+
+    /// The messages of a session that only this group of resent packets had.
+    pub fn filled(&self, session: &SessionKey, group: SocketAddr) -> u64 {
+        self.sessions.get(session).and_then(|sources| sources.filled.get(&group)).copied().unwrap_or(0)
+    }
+
+    pub fn other_feeds(&self) -> impl Iterator<Item = String> {
+        self.others.feeds(self.layout.protocol.fixed())
+    }
+
+    /// A line for the offset of the clocks, and a fault for each limit that has changed the result.
+    pub fn lines(&self, streams: &[StreamReport], findings: &Findings, args: &Args) -> Vec<(String, bool)> {
+        let offset = self.layout.offset;
+        let clocks = (offset.ns != 0).then(|| {
+  let (side, seconds) = (Side(u8::from(offset.ns > 0)), offset.ns.unsigned_abs() as f64 / 1e9);
+  format!("the times of side {side} are {seconds:.6} s later: the merge, the leads and the delays leave this offset out")
+ });
+        let unknown = match offset.varies {
+            true => Some("the offset between the clocks changes: split the captures where it does"),
+            false => (args.has_pipe() && limits::has_forgotten(streams, args.fingerprints))
+                .then_some("a pipe does not show the offset between the clocks: give files"),
+        };
+        let unmatched =
+            unknown.and_then(|why| Some(format!("{}: a run may be counted twice: {why}", limits::unmatched(streams)?)));
+        let has_old = findings.unplaced.reasons().any(|(reason, packets)| reason == Reason::Old && packets > 0);
+        let limits = [self.layout.channels.limit.clone(), unmatched, limits::unfilled(streams).filter(|_| has_old)];
+        let faults = limits.into_iter().flatten().map(|line| (line, true));
+        clocks.map(|line| (line, false)).into_iter().chain(faults).collect()
     }
 
     /// Lines for the user. `with_times`: the output shows times that a trailer would improve.

@@ -1,12 +1,15 @@
 //! `sluice feed arbitrate`: merges the A and B captures of one feed and reports the messages that both have lost.
 
+pub(super) mod for_gaps;
 mod gap_list;
+mod limits;
 mod merge;
 mod output;
 mod report;
 mod stored;
 mod timed;
 
+use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -29,7 +32,8 @@ use crate::feed::arbiter::{
     Arbiter, ArbiterReport, ArbiterSettings, STREAMS_MAX_FILES, StreamReport, WINDOW_MESSAGES_DEFAULT,
     WINDOW_MESSAGES_MAX,
 };
-use crate::feed::channels::{Channels, Survey};
+use crate::feed::channels::{Channels, ClockOffset, Survey};
+use crate::feed::session_runs::JUMP_MAX_DEFAULT;
 use crate::feed::split::{ExpectedLoss, TRUTH_FORMAT};
 use crate::feed::truth::compare;
 use crate::sys::process::stop;
@@ -40,6 +44,8 @@ use crate::values;
 const SAMPLED_MAX: usize = 8;
 /// The most fingerprints, as in a configuration: 2.3 GB.
 const FINGERPRINTS_MAX: i64 = 1 << 28;
+/// Slots of 128 bytes for the packets with which a new run repeats the old one: 8 MiB.
+const REPEAT_SLOTS: u32 = 1 << 16;
 
 /// Arguments of `sluice feed arbitrate`.
 #[derive(clap::Args, Debug)]
@@ -101,6 +107,14 @@ pub struct Args {
 }
 
 impl Args {
+    /// The arguments of a command line, for another command.
+    fn of(words: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<Args, Failure> {
+        let command = <Args as clap::Args>::augment_args(clap::Command::new("arbitrate").no_binary_name(true));
+        let matches = command.try_get_matches_from(words.into_iter().map(|word| word.as_ref().to_owned()));
+        let args = matches.and_then(|matches| <Args as clap::FromArgMatches>::from_arg_matches(&matches));
+        args.map_err(|error| Failure::usage(error.to_string()))
+    }
+
     /// The paths of each side. Side B has none if A has both sides.
     fn paths(&self) -> [Vec<String>; 2] {
         match self.side_a.is_empty() {
@@ -109,18 +123,23 @@ impl Args {
         }
     }
 
-    fn arbiter(&self) -> Arbiter {
-        let defaults = ArbiterSettings::files(2);
+    fn has_pipe(&self) -> bool {
+        self.paths().iter().flatten().any(|file| inputs::is_pipe(file))
+    }
+
+    fn arbiter(&self, jump_max: u64) -> Arbiter {
         let settings = ArbiterSettings {
             window_messages: self.window,
             hold_ns: self.hold,
             side_timeout_ns: self.side_timeout,
             start_session: self.start_session,
             streams_max: STREAMS_MAX_FILES,
-            gaps_max: if self.csv { RANGES_MAX } else { defaults.gaps_max },
-            ..defaults
+            gaps_max: RANGES_MAX,
+            jump_max,
+            ..ArbiterSettings::files(2)
         };
         let mut arbiter = Arbiter::keeping(settings, self.fingerprints as usize);
+        arbiter.reserve_repeats(REPEAT_SLOTS);
         let has_losses = |stream: &StreamReport| stream.sides.iter().any(|side| side.lost > 0);
         match (self.truth.is_some(), self.json) {
             (true, _) => arbiter.keep_reports(STREAMS_MAX, |_| true),
@@ -137,6 +156,22 @@ struct Layout {
     channels: Channels,
     /// If one input has both sides.
     sides: Option<Sides>,
+    offset: ClockOffset,
+}
+
+impl Layout {
+    fn new(protocol: Transport, channels: Channels, sides: Option<Sides>) -> Layout {
+        let offset = match &sides {
+            Some(sides) => sides.clock_offset(&channels),
+            None => channels.clock_offset(|_, input| Some(Side(input as u8))),
+        };
+        Layout { protocol, channels, sides, offset }
+    }
+
+    /// Whether one input has both sides with different clocks. Each side then needs its own reader.
+    fn reads_sides_apart(&self) -> bool {
+        self.sides.is_some() && self.offset.ns != 0
+    }
 }
 
 pub fn run(args: Args) -> Outcome {
@@ -152,11 +187,8 @@ pub(crate) fn store_capture(
     protocol: Transport,
     places: Vec<(SocketAddr, u16)>,
 ) -> Outcome {
-    let words = ["arbitrate".as_ref(), "--out".as_ref(), out, "--".as_ref(), capture];
-    let matches = <Args as clap::Args>::augment_args(clap::Command::new("arbitrate")).try_get_matches_from(words);
-    let args = matches.and_then(|matches| <Args as clap::FromArgMatches>::from_arg_matches(&matches));
-    let outcome =
-        merge_and_report(Args { protocol, ..args.map_err(|error| Failure::usage(error.to_string()))? }, Some(places));
+    let args = Args::of(["--out".as_ref(), out, "--".as_ref(), capture])?;
+    let outcome = merge_and_report(Args { protocol, ..args }, Some(places));
     if stop::asked() { Err(Failure { message: "interrupted".into(), exit: Exit::Damage }) } else { outcome }
 }
 
@@ -178,8 +210,11 @@ fn merge_and_report(args: Args, places: Option<Vec<(SocketAddr, u16)>>) -> Outco
             None => Input::Captures(Box::new(inputs::open(files, args.trailer.trailer)?)),
         });
     }
+    if layout.reads_sides_apart() {
+        inputs.push(Input::Captures(Box::new(inputs::open(&paths[0], args.trailer.trailer)?)));
+    }
     let mut output = open_output(args.out.as_deref(), args.zstd, paths.iter().flatten())?;
-    let mut arbiter = args.arbiter();
+    let mut arbiter = args.arbiter(JUMP_MAX_DEFAULT);
     arbiter.continue_after(output.stored_runs.clone(), Feed::resume_max_default().nanos());
     let mut merge = Merge::new(&mut arbiter, &mut output, layout, &args);
     let read = merge.run(inputs);
@@ -205,6 +240,8 @@ fn merge_and_report(args: Args, places: Option<Vec<(SocketAddr, u16)>>) -> Outco
     let mut findings = Findings::default();
     arbiter.findings(&mut findings);
     let mut lines = findings.lines();
+    lines.extend(found.lines(&streams, &findings, &args));
+    lines.extend(found.other_feeds().filter(|_| args.protocol == Transport::Auto).map(|line| (line, true)));
     lines.extend(stores.iter().flatten().flat_map(Store::lines));
     let report = Report {
         streams: streams.into_iter().map(|stream| found.named(stream)).collect(),
@@ -272,18 +309,18 @@ fn layout(
             )));
         }
         let found = one_file::find(&paths[0], protocol, args.trailer.trailer, &named, args.out.is_some())?;
-        return Ok(found.map(|(sides, channels)| Layout { protocol, channels, sides: Some(sides) }));
+        return Ok(found.map(|(sides, channels)| Layout::new(protocol, channels, Some(sides))));
     }
     let mut survey = Survey::default();
-    let has_pipe = paths.iter().flatten().any(|file| inputs::is_pipe(file));
+    let has_pipe = args.has_pipe();
     if stores.iter().all(Option::is_none) && !has_pipe {
-        survey = sides::survey_both(paths, protocol)?;
+        survey = sides::survey_both(paths, protocol, args.trailer.trailer)?;
     } else {
         for ((side, files), store) in [Side::A, Side::B].into_iter().zip(paths).zip(&mut *stores) {
             match store {
                 Some(store) => store.survey(&mut survey)?,
                 None if has_pipe => {}
-                None => sides::survey(&mut survey, side, inputs::open(files, None)?, protocol),
+                None => sides::survey(&mut survey, side, inputs::open(files, args.trailer.trailer)?, protocol),
             }
         }
     }
@@ -292,7 +329,7 @@ fn layout(
         b.keep_common_raises(a);
     }
     let survey = if has_pipe { Survey::default() } else { survey };
-    Ok(Ok(Layout { protocol, channels: sides::channels(survey, &named, protocol)?, sides: None }))
+    Ok(Ok(Layout::new(protocol, sides::channels(survey, &named, protocol)?, None)))
 }
 
 /// Reports the inputs without a feed.

@@ -1,4 +1,4 @@
-//! Notes when each merged stream begins. The list of gaps needs this to find their times.
+//! Gives merged messages their own capture times back, and notes when each stream begins, for the list of gaps.
 
 use std::net::SocketAddr;
 
@@ -12,9 +12,31 @@ use crate::wire::framing::segment::SessionKey;
 /// The capture time of the first message of each stream, by its name. It tells the equal numbers of two runs apart.
 pub type Beginnings = HashMap<String, i64>;
 
+/// How far the clock of each side is ahead of the earlier one. The arbiter gets all times by that clock.
+#[derive(Clone, Copy)]
+pub struct Shifts([i64; 2]);
+
+impl Shifts {
+    /// `offset_ns` is B minus A.
+    pub fn of(offset_ns: i64) -> Shifts {
+        Shifts([offset_ns.saturating_neg().max(0), offset_ns.max(0)])
+    }
+
+    #[inline(always)]
+    pub fn common(self, side: Side, own_ns: i64) -> i64 {
+        own_ns.wrapping_sub(self.0[side.index() & 1])
+    }
+
+    #[inline(always)]
+    pub fn own(self, side: Side, common_ns: i64) -> i64 {
+        common_ns.wrapping_add(self.0[side.index() & 1])
+    }
+}
+
 /// Passes the merged stream on to the output, and notes when each stream begins.
 pub struct Timed<'a> {
     pub output: &'a mut Output,
+    pub shifts: Shifts,
     /// `None` if the command does not use them.
     pub beginnings: Option<Beginnings>,
     /// Streams without a message so far.
@@ -50,12 +72,13 @@ impl Sink for Timed<'_> {
     #[inline(always)]
     fn emit_arrival(&mut self, stream: StreamId, a: &Arrival<'_>, from: u64, to: u64, last: bool, late_fill: bool) {
         self.note(stream, a.capture_ns);
+        let a = &Arrival { capture_ns: self.shifts.own(a.side, a.capture_ns), ..*a };
         self.output.emit_arrival(stream, a, from, to, last, late_fill);
     }
 
     fn emit_held(&mut self, stream: StreamId, sequence: u64, side: Side, capture_ns: i64, send_ns: i64, body: &[u8]) {
         self.note(stream, capture_ns);
-        self.output.emit_held(stream, sequence, side, capture_ns, send_ns, body);
+        self.output.emit_held(stream, sequence, side, self.shifts.own(side, capture_ns), send_ns, body);
     }
 
     fn emit_late_copy(
@@ -67,7 +90,7 @@ impl Sink for Timed<'_> {
         send_ns: i64,
         body: &[u8],
     ) {
-        self.output.emit_late_copy(stream, sequence, side, capture_ns, send_ns, body);
+        self.output.emit_late_copy(stream, sequence, side, self.shifts.own(side, capture_ns), send_ns, body);
     }
 
     fn gap(&mut self, stream: StreamId, first: u64, last: u64) {

@@ -1,6 +1,7 @@
 //! `sluice feed gaps`: reports gaps, duplicates and reordering of every stream in capture files.
 
 pub(super) mod csv;
+mod runs;
 mod scan;
 mod sessions;
 pub(super) mod table;
@@ -10,18 +11,21 @@ use serde::Serialize;
 use self::csv::GapRows;
 use self::scan::Scan;
 use self::sessions::{Copies, Repairs, Stream};
+use super::arbitrate::for_gaps;
 use super::capture_file::FileDamage;
 use super::inputs::{self, Inputs, Unread};
 use super::interface::{LiveArgs, LiveReport};
 use super::nothing::Nothing;
 use super::protocol::{self, Transport};
 use super::segments::{Frames, LeftOut, TrailerArg, print_left_out};
+use super::sides::one_file::Sides;
 use super::sides::{self, NamedGroups};
 use crate::cli::{Exit, Outcome};
 use crate::feed::bursts::Peak;
-use crate::feed::copies::CopyScanner;
+use crate::feed::copies::Joined;
 use crate::feed::gap::GapScanner;
 use crate::metrics::fields::counted;
+use crate::sys::process::stop;
 use crate::wire::framing::segment::{Protocol, SegmentError};
 
 /// Most gap ranges of a stream in memory, 16 bytes each. A day with a bad connection has fewer. The numbers of gaps and of missing messages
@@ -114,16 +118,31 @@ pub fn run(args: Args) -> Outcome {
     let mut channels = sides::channels(std::mem::take(&mut scan.survey), &named, protocol)?;
     // Groups that are parts of one copy must be scanned together. Without a second reading, each has its own row.
     let can_read_again = live.is_none() && !read.interrupted && !args.files.iter().any(|file| inputs::is_pipe(file));
+    scan.scanner.finish();
+    let sides = Sides::new(&scan.scanner.joined(channels.of_places(&scan.groups, protocol.fixed())), &named);
     if channels.has_parts && can_read_again {
         scan = Scan::new(&args, protocol, &named, Some(channels.clone()));
         read = scan.read_files(&args)?;
+        scan.scanner.finish();
     }
-    let Scan { mut scanner, frames, lanes, groups, resent, bursts, .. } = scan;
+    let Scan { scanner, frames, lanes, groups, resent, bursts, .. } = scan;
+    let joined = scanner.joined(channels.of_places(&groups, protocol.fixed()));
+    let merges = can_read_again && joined.iter().any(runs::needs_merge);
+    let merged = merges.then(|| for_gaps::merge(&args, protocol, channels.clone(), sides)).transpose()?;
+    read.interrupted |= merges && stop::asked();
+    let merged = merged.filter(|_| !read.interrupted);
+    let mut lines = rejected(&joined, scanner.left_out(), merged.is_some());
+    match &merged {
+        Some(merged) => lines.extend_from_slice(&merged.lines),
+        None => lines.extend(channels.limit.clone().map(|line| (line, true))),
+    }
+    if resent.len() >= RANGES_MAX {
+        lines.push((format!("only the first {RANGES_MAX} resent packets fill gaps: split the input"), true));
+    }
     let bursts = bursts.iter().map(|(group, bursts)| GroupBursts { group: group.to_string(), peaks: bursts.peaks() });
     let bursts: Vec<GroupBursts> = bursts.collect();
-    scanner.finish();
     let label = |lane: u32| lanes.get(&lane).map_or(String::new(), |file| names[*file].clone());
-    let mut sessions = sessions::sessions(scanner.joined(channels.of_places(&groups, protocol.fixed())), &label);
+    let mut sessions = sessions::sessions(joined, merged.as_ref(), &label);
     let resent = sessions::repair(&mut sessions, &resent, &mut channels);
     if args.csv {
         GapRows::print(|rows| sessions.iter().try_for_each(|session| session.write_csv(rows, &named)))?;
@@ -166,8 +185,12 @@ pub fn run(args: Args) -> Outcome {
         print_unfit(&report.frames, protocol);
     }
     let mut exit = read.report();
-    exit = print_rejected(&scanner).unwrap_or(exit);
-    if args.csv && report.streams.iter().any(|stream| stream.gaps.truncated) {
+    lines.iter().for_each(|(line, _)| eprintln!("sluice: {line}"));
+    if lines.iter().any(|(_, is_fault)| *is_fault) {
+        exit = Exit::Damage;
+    }
+    // The loss on all copies is counted from their lists.
+    if (args.csv || !report.copies.is_empty()) && report.streams.iter().any(|stream| stream.gaps.truncated) {
         eprintln!("sluice: a stream has more than {RANGES_MAX} gaps: the list has only its last ones");
         exit = Exit::Damage;
     }
@@ -199,17 +222,19 @@ fn print_unfit(frames: &Frames, protocol: Protocol) {
     }
 }
 
-/// Reports on standard error which packets are in no stream. If there are too many streams, the report is incomplete.
-fn print_rejected(scanner: &CopyScanner) -> Option<Exit> {
-    let sum = |count: fn(&GapScanner) -> u64| scanner.scanners().map(count).sum::<u64>();
-    let limit = sum(GapScanner::rejected_limit) + scanner.left_out();
+/// Lines for the packets in no stream and for the limits of each session, and whether each makes the report incomplete.
+fn rejected(sessions: &[Joined<'_>], left_out: u64, is_merged: bool) -> Vec<(String, bool)> {
+    let scanned = sessions.iter().filter(|session| !(is_merged && runs::needs_merge(session)));
+    let scanners: Vec<&GapScanner> = scanned.flat_map(|session| session.wholes.iter().copied()).collect();
+    let sum = |count: fn(&GapScanner) -> u64| scanners.iter().copied().map(count).sum::<u64>();
+    let limit = sum(GapScanner::rejected_limit) + left_out;
     let rejected = [
-        (sum(GapScanner::rejected_wild), "no later packet confirmed the implausible number (wild)"),
-        (sum(GapScanner::rejected_overflow), "the number is too large (overflow)"),
-        (limit, "there are more than 1,048,576 streams, which is the limit (limit)"),
+        (sum(GapScanner::rejected_wild), "no later packet confirmed the implausible number (wild)", false),
+        (sum(GapScanner::rejected_overflow), "the number is too large (overflow)", false),
+        (limit, "there are more than 1,048,576 streams, which is the limit (limit)", true),
     ];
-    for (count, why) in rejected.into_iter().filter(|(count, _)| *count > 0) {
-        eprintln!("sluice: {} left out: {why}", counted(count, "packet"));
-    }
-    (limit > 0).then_some(Exit::Damage)
+    let rejected = rejected.into_iter().filter(|(count, ..)| *count > 0);
+    let rejected =
+        rejected.map(|(count, why, is_fault)| (format!("{} left out: {why}", counted(count, "packet")), is_fault));
+    rejected.chain(sessions.iter().filter_map(|session| Some((runs::limit(session, is_merged)?, true)))).collect()
 }

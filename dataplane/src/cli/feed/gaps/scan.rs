@@ -105,6 +105,7 @@ impl<'a> Scan<'a> {
     #[inline(always)]
     fn packet(&mut self, packet: FilePacket<'_>, file: usize, lane: u32) {
         let (Scan { scanner, survey, bursts, paths, protocol, .. }, capture_ns) = (&mut *self, packet.capture_ns);
+        survey.is_second_file = lane > 0;
         let is_known = paths.take(
             (&packet, lane),
             *protocol,

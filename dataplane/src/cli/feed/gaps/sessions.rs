@@ -7,8 +7,11 @@ use std::net::SocketAddr;
 use serde::Serialize;
 
 use super::csv::{ALL, GapRows, Source};
+use super::runs;
 use super::scan::Resent;
+use crate::cli::feed::arbitrate::for_gaps::Merged;
 use crate::cli::feed::sides::listed;
+use crate::feed::arbiter::StreamReport;
 use crate::feed::channels::{Channels, Named, Origin};
 use crate::feed::copies::{CopyGaps, Joined, Route, lost_on_all};
 use crate::feed::gap::StreamGaps;
@@ -58,23 +61,66 @@ pub struct Session<'a> {
     /// By run: the messages that neither a copy nor a resent packet has.
     lost: BTreeMap<usize, Vec<Range>>,
     resent: HashMap<usize, Edges>,
+    /// The merge and the runs that it has found, if the session needs them.
+    merged: Option<(&'a Merged, &'a [StreamReport])>,
+    /// For each copy, the side of the merge whose rows it has.
+    sides: Vec<Option<Side>>,
 }
 
 /// `file` gives the name of a lane.
-pub fn sessions<'a>(joined: Vec<Joined<'a>>, file: &dyn Fn(u32) -> String) -> Vec<Session<'a>> {
+pub fn sessions<'a>(
+    joined: Vec<Joined<'a>>,
+    merged: Option<&'a Merged>,
+    file: &dyn Fn(u32) -> String,
+) -> Vec<Session<'a>> {
     let mut channels: HashMap<SessionKey, usize> = HashMap::new();
     joined.iter().for_each(|joined| *channels.entry(joined.key.in_group(0)).or_default() += 1);
-    let session = |joined: Joined<'a>| {
+    let session = |mut joined: Joined<'a>| {
         let needs_place = joined.key.protocol.by_group() || channels[&joined.key.in_group(0)] > 1;
-        let (place, lost) = match &joined.gaps.copies[..] {
-            [] => (listed(&joined.groups), joined.gaps.streams.iter().map(|run| (run.run, run.gaps.clone())).collect()),
-            copies => (copies[0].route.to().to_string(), lost_on_all(copies)),
+        let merged = merged.filter(|_| runs::needs_merge(&joined));
+        let merged = merged.and_then(|merged| Some((merged, &merged.runs.get(&joined.key)?[..])));
+        let sides = merged.map_or(Vec::new(), |(merged, runs)| take_rows(&mut joined, merged, runs));
+        let place =
+            joined.gaps.copies.first().map_or_else(|| listed(&joined.groups), |copy| copy.route.to().to_string());
+        let lost = match (merged, &joined.gaps.copies[..]) {
+            (Some((_, runs)), _) => runs.iter().map(|run| (run.run, run.gaps.clone())).collect(),
+            (None, []) => joined.gaps.streams.iter().map(|run| (run.run, run.gaps.clone())).collect(),
+            (None, copies) => lost_on_all(copies),
         };
-        let lost = lost.into_iter().filter(|(_, gaps)| !gaps.is_empty()).collect();
+        // A session that has lost its slot has two reports of one run.
+        let mut by_run: BTreeMap<usize, Vec<Range>> = BTreeMap::new();
+        for (run, gaps) in lost.into_iter().filter(|(_, gaps)| !gaps.is_empty()) {
+            by_run.entry(run).or_default().extend(gaps);
+        }
         let labels = labels(&joined.gaps.copies, file);
-        Session { joined, place: needs_place.then_some(place), labels, lost, resent: HashMap::new() }
+        Session {
+            joined,
+            place: needs_place.then_some(place),
+            labels,
+            lost: by_run,
+            resent: HashMap::new(),
+            merged,
+            sides,
+        }
     };
     joined.into_iter().map(session).collect()
+}
+
+/// Replaces the rows of a session by those of the merge. Returns the side of each copy that is a whole side.
+fn take_rows(joined: &mut Joined<'_>, merged: &Merged, runs: &[StreamReport]) -> Vec<Option<Side>> {
+    let gaps = &mut joined.gaps;
+    if gaps.copies.is_empty()
+        && let Some(rows) = runs::rows(&gaps.streams, runs, None)
+    {
+        gaps.streams = rows;
+    }
+    let sides: Vec<Option<Side>> = gaps.copies.iter().map(|copy| merged.found.side_of(copy)).collect();
+    let take = |(copy, side): (&mut CopyGaps, &Option<Side>)| {
+        let side = side.filter(|_| sides.iter().filter(|other| *other == side).count() == 1)?;
+        copy.streams = runs::rows(&copy.streams, runs, Some(side))?;
+        Some(side)
+    };
+    gaps.copies.iter_mut().zip(&sides).map(take).collect()
 }
 
 /// Takes the resent messages out of the losses. A packet repairs the newest run that had begun when it came.
@@ -87,7 +133,10 @@ pub fn repair(sessions: &mut [Session<'_>], resent: &[Resent], channels: &mut Ch
     let repairs = packets.into_iter().map(|(group, packets)| {
         let filled = sessions.iter_mut().filter_map(|session| {
             let packets = packets.get(&session.joined.key)?;
-            Some(session.repair(packets))
+            Some(match session.merged {
+                Some((merged, _)) => merged.found.filled(&session.joined.key, group),
+                None => session.repair(packets),
+            })
         });
         Repairs { group, filled: filled.sum(), packets: packets.values().map(|list| list.len() as u64).sum() }
     });
@@ -133,22 +182,28 @@ impl Session<'_> {
         let rank =
             |copy: &CopyGaps| (named.side(copy.route.to()).map_or(u8::MAX, |side| side.0), copy.route, copy.twin);
         order.sort_by_key(|&at| rank(&copies[at]));
+        let merged = self.merged.map(|(merged, runs)| (&merged.found, runs, merged.found.gap_times(&self.joined.key)));
+        // The gaps of one run of a copy, or of all copies.
+        let mut write = |source: Source<'_>, gaps: &[Range], copy: Option<usize>| {
+            let (run, side) = (source.run, copy.and_then(|at| *self.sides.get(at)?));
+            if let Some((found, runs, times)) = merged.as_ref().filter(|_| copy.is_some() == side.is_some())
+                && let Ok(at) = runs.binary_search_by_key(&run, |report| report.run)
+            {
+                let around = found.around(&runs[at], times);
+                return gaps.iter().try_for_each(|&gap| rows.row(&source, gap, around(side, gap)));
+            }
+            let edges = copy.map_or(&edges[..], |at| &edges[at..=at]).iter().filter_map(|runs| runs.get(run).copied());
+            let times = GapTimes::of(edges.chain(self.resent.get(&run).filter(|_| copy.is_none())));
+            gaps.iter().try_for_each(|&gap| rows.row(&source, gap, times.around(gap, i64::MIN)))
+        };
         for (nth, at) in order.into_iter().enumerate() {
             let side = &('A'..='Z').nth(nth).map_or_else(|| (nth + 1).to_string(), String::from);
-            for (run, edges) in copies[at].streams.iter().zip(&edges[at]).filter(|(run, _)| !run.gaps.is_empty()) {
-                let (times, source) =
-                    (GapTimes::of([*edges]), Source { group: &self.labels[at], side, stream, run: run.run });
-                run.gaps.iter().try_for_each(|&gap| rows.row(&source, gap, times.around(gap, i64::MIN)))?;
+            for run in copies[at].streams.iter().filter(|run| !run.gaps.is_empty()) {
+                write(Source { group: &self.labels[at], side, stream, run: run.run }, &run.gaps, Some(at))?;
             }
         }
         let group = &listed(&self.joined.groups);
-        for (&run, gaps) in &self.lost {
-            let times =
-                GapTimes::of(edges.iter().filter_map(|runs| runs.get(run).copied()).chain(self.resent.get(&run)));
-            let source = Source { group, side: ALL, stream, run };
-            gaps.iter().try_for_each(|&gap| rows.row(&source, gap, times.around(gap, i64::MIN)))?;
-        }
-        Ok(())
+        self.lost.iter().try_for_each(|(&run, gaps)| write(Source { group, side: ALL, stream, run }, gaps, None))
     }
 
     /// Adds one entry for each stream or copy, and one for a session with copies.

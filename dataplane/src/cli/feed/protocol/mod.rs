@@ -130,7 +130,7 @@ fn from_file(file: &str, name: Option<&str>) -> Result<Protocol, String> {
     plan.map_err(|error| format!("{file}: protocol \"{}\": {error}", form.name))
 }
 
-fn all() -> &'static [Protocol] {
+pub(super) fn all() -> &'static [Protocol] {
     static ALL: OnceLock<Vec<Protocol>> = OnceLock::new();
     ALL.get_or_init(|| protocols::ABOUT.iter().filter_map(|about| protocols::find(about.name)).collect())
 }

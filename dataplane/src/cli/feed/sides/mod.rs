@@ -11,6 +11,7 @@ use super::known_paths::KnownPaths;
 use super::protocol::Transport;
 use super::segments::Frames;
 use crate::cli::Failure;
+use crate::config::Trailer;
 use crate::feed::channels::{Channels, Named, Origin, Survey};
 use crate::feed::copies::Route;
 use crate::units::Side;
@@ -98,8 +99,12 @@ pub(super) fn survey(survey: &mut Survey, side: Side, files: Merge, transport: T
 }
 
 /// The survey of the captures of side A and side B. Two threads read them at the same time.
-pub(super) fn survey_both(paths: &[Vec<String>; 2], transport: Transport) -> Result<Survey, Failure> {
-    let (mut a, mut b) = (inputs::open(&paths[0], None)?, inputs::open(&paths[1], None)?);
+pub(super) fn survey_both(
+    paths: &[Vec<String>; 2],
+    transport: Transport,
+    trailer: Option<Trailer>,
+) -> Result<Survey, Failure> {
+    let (mut a, mut b) = (inputs::open(&paths[0], trailer)?, inputs::open(&paths[1], trailer)?);
     (a.reads_ahead, b.reads_ahead) = (has_cpus(4), has_cpus(4));
     b.hide_progress();
     let mut both = Survey::default();
@@ -114,7 +119,7 @@ pub(super) fn survey_both(paths: &[Vec<String>; 2], transport: Transport) -> Res
         reader?.ok()?.join().ok()
     });
     if !of_b.is_some_and(|of_b| both.join(of_b)) {
-        survey(&mut both, Side::B, inputs::open(&paths[1], None)?, transport);
+        survey(&mut both, Side::B, inputs::open(&paths[1], trailer)?, transport);
     }
     Ok(both)
 }

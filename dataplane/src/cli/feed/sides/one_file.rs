@@ -11,7 +11,7 @@ use crate::cli::feed::nothing::Nothing;
 use crate::cli::feed::protocol::Transport;
 use crate::cli::feed::segments::{Frames, STREAMS_MAX};
 use crate::config::Trailer;
-use crate::feed::channels::{Channels, Named, Origin, Survey};
+use crate::feed::channels::{Channels, ClockOffset, Named, Origin, Survey};
 use crate::feed::copies::{CopyScanner, Joined, Route};
 use crate::feed::gap::{GapScanner, GapSettings};
 use crate::feed::groups::Groups;
@@ -19,6 +19,7 @@ use crate::units::Side;
 use crate::wire::framing::segment::Segment;
 
 /// The side of each copy. `None` stands for a further copy, which only fills gaps.
+#[derive(Default)]
 pub struct Sides {
     /// By path and number of the copy. The number is 0 if there is only one copy on this path.
     copies: HashMap<(Route, usize), Option<Side>>,
@@ -26,6 +27,8 @@ pub struct Sides {
     groups: HashMap<SocketAddr, Option<Side>>,
     /// The state that separates copies with the same path, if there are any.
     twins: Option<CopyScanner>,
+    /// Files that cover the same time are different paths.
+    has_lanes: bool,
     /// The capture has no side B.
     pub has_one: bool,
 }
@@ -33,15 +36,24 @@ pub struct Sides {
 /// The capture times and the numbers of a copy.
 struct Extent {
     times: [i64; 2],
-    numbers: Vec<[u64; 2]>,
+    /// The lowest and the highest number of all runs.
+    numbers: [u64; 2],
+    /// The first number of the first run, and the number after the last run.
+    ends: [Option<u64>; 2],
 }
 
 impl Extent {
     fn of(scanner: &GapScanner) -> Extent {
         let times = scanner.edges().into_iter().filter_map(|edges| edges.times());
         let times = times.fold([i64::MAX, i64::MIN], |all, run| [all[0].min(run[0]), all[1].max(run[1])]);
-        let numbers = scanner.streams().iter().map(|run| [run.first_sequence, run.last_sequence]).collect();
-        Extent { times, numbers }
+        let runs = scanner.streams();
+        let numbers =
+            runs.iter().fold([u64::MAX, 0], |all, run| [all[0].min(run.first_sequence), all[1].max(run.last_sequence)]);
+        Extent {
+            times,
+            numbers,
+            ends: [runs.first().map(|run| run.first_sequence), runs.last().map(|run| run.last_sequence + 1)],
+        }
     }
 
     /// False if one continues the other, as after a publisher has changed its address.
@@ -49,7 +61,8 @@ impl Extent {
         fn overlap<T: Ord>(a: &[T; 2], b: &[T; 2]) -> bool {
             a[0] <= b[1] && b[0] <= a[1]
         }
-        overlap(&self.times, &other.times) || self.numbers.iter().zip(&other.numbers).any(|(a, b)| overlap(a, b))
+        let continues = self.ends[0] == other.ends[1] || other.ends[0] == self.ends[1];
+        overlap(&self.times, &other.times) || (overlap(&self.numbers, &other.numbers) && !continues)
     }
 }
 
@@ -58,8 +71,34 @@ fn scanner() -> CopyScanner {
 }
 
 impl Sides {
+    /// The sides of the copies that a first reading has found.
+    pub fn new(sessions: &[Joined<'_>], named: &Named) -> Sides {
+        let mut sides = Sides::default();
+        sessions.iter().for_each(|session| sides.add(session, named));
+        sides.has_one = named.resent.is_empty() && !sides.copies.values().any(|side| *side == Some(Side::B));
+        sides.has_lanes = sides.copies.keys().any(|(route, _)| route.file > 0);
+        sides.twins = sides.copies.keys().any(|(_, twin)| *twin > 0).then(scanner);
+        sides
+    }
+
+    /// The side of a copy of the first reading.
+    pub fn of_copy(&self, route: Route, twin: usize) -> Option<Side> {
+        *self.copies.get(&(route, twin))?
+    }
+
+    /// The offset between the sides' clocks. It can be removed only if group and file show the side of each packet.
+    pub fn clock_offset(&self, channels: &Channels) -> ClockOffset {
+        let (mut sides, mut is_clear) = (HashMap::default(), self.twins.is_none());
+        for (route, side) in self.copies.iter().filter_map(|((route, _), side)| Some((route, (*side)?))) {
+            is_clear &= *sides.entry((route.to(), usize::from(route.file > 0))).or_insert(side) == side;
+        }
+        let found = channels.clock_offset(|group, input| sides.get(&(group, input)).copied());
+        if is_clear { found } else { ClockOffset { varies: found != ClockOffset::default(), ..ClockOffset::default() } }
+    }
+
     /// The side of the next packet.
     pub fn of(&mut self, segment: &Segment<'_>, route: &Route, capture_ns: i64) -> Option<Side> {
+        let route = &Route { file: if self.has_lanes { route.file } else { 0 }, ..*route };
         let twin = self.twins.as_mut().map_or(0, |twins| twins.on_segment(segment, route, capture_ns) + 1);
         match [0, twin, 1].map(|twin| self.copies.get(&(*route, twin))) {
             [Some(side), _, _] | [_, Some(side), _] => *side,
@@ -123,9 +162,7 @@ pub fn find(
     }
     copies.finish();
     let mut channels = super::channels(survey, named, transport)?;
-    let mut sides = Sides { copies: HashMap::default(), groups: HashMap::default(), twins: None, has_one: false };
-    copies.joined(channels.of_places(&groups, transport.fixed())).iter().for_each(|session| sides.add(session, named));
-    sides.has_one = named.resent.is_empty() && !sides.copies.values().any(|side| *side == Some(Side::B));
+    let sides = Sides::new(&copies.joined(channels.of_places(&groups, transport.fixed())), named);
     if sides.has_one && !takes_one_side {
         let remedy = "give the other side's capture as the second file, or name the groups of both sides with --pair; --out stores this copy";
         return Err(Failure::usage(format!("{file}: it has one copy of the feed: {remedy}")));
@@ -136,6 +173,5 @@ pub fn find(
         let what = "they fill the gaps of the first two, and count as side B";
         channels.notes.push(format!("{file}: it has further copies of the feed, to {}: {what}", listed(&further)));
     }
-    sides.twins = sides.copies.keys().any(|(_, twin)| *twin > 0).then(scanner);
     Ok(Ok((sides, channels)))
 }

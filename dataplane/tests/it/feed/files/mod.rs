@@ -3,6 +3,7 @@
 mod answers;
 mod channels;
 mod large;
+mod runs;
 mod stores;
 mod unplaced;
 

@@ -54,8 +54,20 @@ fn a_group_that_the_detection_leaves_out_is_named_and_kept() {
         gaps.err.contains("5 frames to 239.0.0.9:30000 in no stream: the group does not match cme-mdp3"),
         "{gaps:?}"
     );
-    folder.ends(3, "feed arbitrate a b --out s");
-    assert_eq!(folder.stored("s"), ["cme-mdp3/r0 30", "unplaced/cme-mdp3/A/misfit 5"]);
+    folder.ends(0, "feed arbitrate a b --out s");
+    assert_eq!(folder.stored("s"), ["cme-mdp3/r0 30", "unplaced/cme-mdp3/A/other 5"]);
+}
+
+#[test]
+fn a_packet_of_a_router_is_no_fault_but_a_second_feed_is() {
+    let folder = Folder::new();
+    let auto_rp = Udp::to([224, 0, 1, 40].into(), 496, b"\x12\x01\0\xb5\0\0\0\0\x0a\0\0\x01\x03\x01\0\x04\xe0\0\0\0");
+    folder.capture("a", mold_packets(1, 1, 1..=20).into_iter().chain([(5, auto_rp.frame())]));
+    folder.ends(0, "feed arbitrate a --out s");
+    let cme = (1..=30).map(|number| cme_packet(9, number, 1000 * i64::from(number)));
+    folder.capture("b", mold_packets(1, 1, 1..=20).into_iter().chain(cme));
+    let two = folder.ends(3, "feed arbitrate b --out t");
+    assert!(two.err.contains("239.0.0.9:30000 has a feed that is not merged"), "{two:?}");
 }
 
 #[test]

@@ -23,6 +23,8 @@ pub enum Notice {
     Apart { session: SessionKey, sources: [Source; 2], sequences: [u64; 2] },
     /// A side has missed a restart, and has added these messages of the next run to the old one.
     WrongRun { session: SessionKey, run: u32, side: Side, sequences: [u64; 2] },
+    /// A run begins with more messages of the run before it than could wait. It lacks those up to `last`.
+    LongRepeat { session: SessionKey, run: u32, last: u64 },
     /// A run could not continue the one in the store.
     UnknownLoss { session: SessionKey, run: u32, first: u64 },
     /// Two parts of a feed have the same session, so neither can merge all its copies.
@@ -69,6 +71,10 @@ impl fmt::Display for Notice {
             Notice::WrongRun { session, run, side, sequences: [first, last] } => write!(
                 f,
                 "side {side} has missed a restart: messages {first} to {last} of {session}/r{run} belong to the next run"
+            ),
+            Notice::LongRepeat { session, run, last } => write!(
+                f,
+                "{session}/r{run} repeats more messages than can wait in memory: read those up to {last} from the run before it"
             ),
             Notice::UnknownLoss { session, run, first } => write!(
                 f,

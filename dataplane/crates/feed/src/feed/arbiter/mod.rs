@@ -265,6 +265,14 @@ impl Arbiter {
         (self.stream_slots.reports_max, self.stream_slots.is_kept) = (most, is_kept);
     }
 
+    /// Adds slots for packets that repeat the beginning of their run. Call it before the first packet.
+    #[cfg(feature = "cli")]
+    #[doc(hidden)]
+    pub fn reserve_repeats(&mut self, slots: u32) {
+        let slots = self.settings.suspect_slots() + slots;
+        (self.suspects, self.kept) = (SlotPool::new(slots), vec![Kept::default(); slots as usize]);
+    }
+
     /// Keeps a frame as unplaced. Its capture time is by [the current clock](Arbiter::set_clock).
     #[cold]
     #[doc(hidden)]

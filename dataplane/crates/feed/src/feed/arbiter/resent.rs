@@ -25,9 +25,11 @@ impl Arbiter {
     }
 
     /// Processes a packet of a group of resent packets. It fills gaps of its session, and changes nothing else.
+    ///
+    /// Returns how many of its messages were missing.
     #[cfg(feature = "cli")]
     #[doc(hidden)]
-    pub fn on_resent<S: Sink>(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>, now: i64, sink: &mut S) {
+    pub fn on_resent<S: Sink>(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>, now: i64, sink: &mut S) -> u64 {
         self.on_tick(now, sink);
         let segment = &arrival.segment;
         let reaches = |at: usize| {
@@ -35,9 +37,10 @@ impl Arbiter {
             runs.iter().rposition(|run| segment.first <= run.end).filter(|rank| rank + 2 >= runs.len())
         };
         let at = self.index.find(&segment.session);
-        if segment.count > 0 {
-            self.fill(at.and_then(|at| Some((at, reaches(at)?))), arrival, Some(frame), now, sink);
+        if segment.count == 0 {
+            return 0;
         }
+        self.fill(at.and_then(|at| Some((at, reaches(at)?))), arrival, Some(frame), now, sink)
     }
 
     /// Delivers messages to the run at `place`: (session, rank). An answer has no frame of the network that could be kept.
@@ -48,18 +51,20 @@ impl Arbiter {
         frame: Option<Frame<'_>>,
         now: i64,
         sink: &mut S,
-    ) {
+    ) -> u64 {
         self.epoch += 1;
         let segment = &arrival.segment;
         let (Some((at, rank)), Some(claim)) = (place, PacketRange::of(segment, arrival.capture_ns)) else {
             self.unattributed.segments += 1;
             self.unattributed.offered += u64::from(segment.count);
-            return frame.map_or((), |frame| self.keep_whole(arrival, frame, Reason::Old));
+            frame.into_iter().for_each(|frame| self.keep_whole(arrival, frame, Reason::Old));
+            return 0;
         };
         let run = self.sessions[at].session.runs.as_slice()[rank];
         if self.contents(&run, segment) == Contents::Other {
             self.streams[run.handle as usize].refuse(segment);
-            return frame.map_or((), |frame| self.keep_whole(arrival, frame, Reason::Differs));
+            frame.into_iter().for_each(|frame| self.keep_whole(arrival, frame, Reason::Differs));
+            return 0;
         }
         let equal = self.streams[run.handle as usize].compare(&self.prints, segment).equal;
         let (stream, mut cx) = self.stream(at, rank, now, sink);
@@ -75,5 +80,6 @@ impl Arbiter {
             }
             None => {}
         }
+        new
     }
 }

@@ -2,11 +2,12 @@
 
 use core::net::SocketAddr;
 
+use super::findings::{Notice, tell};
 use super::reorder_window::Stored;
 use super::unplaced::{Frame, Reason};
 use super::{Arbiter, Arrival, Packet, SIDE_TIMEOUT_NS_LIVE, Sink};
 use crate::feed::gap::is_plausible;
-use crate::feed::session_runs::{Contents, FIRST_MAX, JumpLimits, RunList, UnconfirmedPacket};
+use crate::feed::session_runs::{Contents, FIRST_MAX, JumpLimits, PacketRange, RunList, RunMatch, UnconfirmedPacket};
 use crate::units::Side;
 use crate::wire::framing::cut::{blank, is_blank};
 use crate::wire::framing::segment::Segment;
@@ -30,6 +31,13 @@ impl Arbiter {
     #[cold]
     pub(super) fn keep<S: Sink>(&mut self, at: usize, packet: &Packet<'_>, now: i64, sink: &mut S) {
         let (Arrival { side, segment, .. }, Packet { claim, frame, .. }) = (*packet.arrival, *packet);
+        // Repeats leave half of the room of unconfirmed packets free.
+        while self.suspects.free() < self.settings.suspect_slots() / 2
+            && let Some((rank, _)) = self.sessions[at].session.runs.position(side)
+            && let Some(oldest) = self.sessions[at].session.next_repeat(side)
+        {
+            self.with_copy(at, &oldest, |arbiter, oldest| arbiter.book(at, RunMatch::In(rank), oldest, now, sink));
+        }
         let session = &mut self.sessions[at].session;
         let runs = session.runs.as_slice();
         let place = session.runs.place_on(side, &claim);
@@ -56,6 +64,31 @@ impl Arbiter {
             Some(oldest) => self.reject(at, &oldest),
             None => {}
         }
+    }
+
+    /// Delivers the waiting repeats of `side`, if they belong at `place` with `claim`. Returns the place of `claim` after that.
+    #[cold]
+    pub(super) fn book_repeats<S: Sink>(
+        &mut self,
+        at: usize,
+        mut place: RunMatch,
+        side: Side,
+        claim: &PacketRange,
+        now: i64,
+        sink: &mut S,
+    ) -> RunMatch {
+        let session = &mut self.sessions[at].session;
+        let Some(given_up) = session.release_repeats(side, claim, place) else { return place };
+        if given_up > 0 && matches!(place, RunMatch::Open(_)) {
+            let (session, run) = (session.key, session.runs.next_id());
+            tell(&mut self.notices, Notice::LongRepeat { session, run, last: given_up - 1 });
+        }
+        while let Some(repeat) = self.sessions[at].session.next_repeat(side) {
+            let id = self.sessions[at].session.runs.next_id();
+            self.with_copy(at, &repeat, |arbiter, packet| arbiter.book(at, place, packet, now, sink));
+            place = self.sessions[at].session.runs.place_after(place, id);
+        }
+        place
     }
 
     /// Takes a packet out of the pool and of the counters, and calls `work` with it.
@@ -91,6 +124,11 @@ impl Arbiter {
 
     /// Gives up a packet that nothing has confirmed. It becomes unplaced, unless it is a copy of messages that its side has sent.
     pub(super) fn reject(&mut self, at: usize, suspect: &UnconfirmedPacket) {
+        if self.sessions[at].session.release_repeats(suspect.side, &suspect.claim, RunMatch::In(0)).is_some() {
+            while let Some(repeat) = self.sessions[at].session.next_repeat(suspect.side) {
+                self.reject(at, &repeat);
+            }
+        }
         self.with_copy(at, suspect, |arbiter, packet| {
             let (runs, segment) = (&arbiter.sessions[at].session.runs, &packet.arrival.segment);
             let run = runs.position(suspect.side).map(|(rank, _)| &runs.as_slice()[rank]).or(runs.as_slice().last());
@@ -173,7 +211,7 @@ impl Arbiter {
     }
 
     /// Processes a packet that was unconfirmed. If it is still in doubt, it waits again.
-    fn again<S: Sink>(&mut self, at: usize, suspect: &UnconfirmedPacket, now: i64, sink: &mut S) {
+    pub(super) fn again<S: Sink>(&mut self, at: usize, suspect: &UnconfirmedPacket, now: i64, sink: &mut S) {
         self.with_copy(at, suspect, |arbiter, packet| {
             let runs = &arbiter.sessions[at].session.runs;
             let place = arbiter.place_of(at, packet);

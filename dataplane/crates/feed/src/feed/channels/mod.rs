@@ -3,6 +3,7 @@
 //! A [`Survey`] sees all packets first. Contents decide which groups belong together, and addresses decide the places.
 //! So a key never depends on the packet that came first.
 
+mod clocks;
 mod sets;
 mod survey;
 
@@ -10,6 +11,9 @@ use core::net::{IpAddr, SocketAddr};
 
 use foldhash::HashMap;
 
+#[doc(hidden)]
+pub use self::clocks::ClockOffset;
+use self::clocks::Times;
 #[doc(hidden)]
 pub use self::survey::{Origin, Survey};
 use crate::feed::arbiter::unplaced::Reason;
@@ -69,6 +73,9 @@ pub struct Channels {
     pub first_copies: Vec<SocketAddr>,
     /// Lines for the user.
     pub notes: Vec<String>,
+    /// The line for an input with too many groups.
+    pub limit: Option<String>,
+    times: Vec<(Origin, [Times; 2])>,
 }
 
 impl Origin {
@@ -105,6 +112,20 @@ impl Channels {
         self.next[side.index()] = self.next[side.index()].max(channel.number.saturating_add(1));
         self.recent[side.index()] = Some((origin, channel));
         channel
+    }
+
+    /// The offset between the clocks of two sides. `side` gives the side of a group in the first or the second input.
+    pub fn clock_offset(&self, side: impl Fn(SocketAddr, usize) -> Option<Side>) -> ClockOffset {
+        let mut by_place: HashMap<u16, [Vec<&Times>; 2]> = HashMap::default();
+        for (origin, times) in &self.times {
+            let Some(channel) = self.by_origin.get(origin).filter(|channel| !channel.is_resent) else { continue };
+            for (input, times) in times.iter().enumerate().filter(|(_, times)| !times.is_empty()) {
+                if let Some(side) = origin.group().map_or(Some(Side(input as u8)), |group| side(group, input)) {
+                    by_place.entry(channel.number).or_default()[side.index()].push(times);
+                }
+            }
+        }
+        ClockOffset::of(by_place.values().flat_map(|[a, b]| clocks::differences(a, b)).collect())
     }
 
     /// For an input in which each group got a place of its own in `groups`: the place of its channel. Other places stay.

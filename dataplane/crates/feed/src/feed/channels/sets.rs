@@ -3,14 +3,14 @@
 use core::net::SocketAddr;
 use std::collections::BTreeMap;
 
-use super::survey::{Heard, Origin, Relation, Survey};
+use super::survey::{GROUPS_MAX, Heard, Origin, Relation, Survey};
 use super::{Channel, Channels, Named};
 
 /// The origins of a survey while they are joined. Each set is a channel.
 struct Sets<'a> {
     survey: &'a Survey,
     named: &'a Named,
-    /// Of the origins with a common session, the lower index first.
+    /// Of the origins that may be one channel, the lower index first.
     relations: BTreeMap<(usize, usize), Relation>,
     /// The members of each set, by origin. A set that was joined to another one is empty.
     members: Vec<Vec<usize>>,
@@ -33,7 +33,7 @@ impl Survey {
                 channels.notes.push(format!("{group} is named, but the input has no packet of the feed to it"));
             }
         }
-        let mut sets = Sets::new(&self, named);
+        let mut sets = Sets::new(&self, named, by_group);
         sets.join_by_contents(&mut channels);
         sets.join_by_numbers(by_group, &mut channels);
         sets.join_sides(by_group);
@@ -50,19 +50,24 @@ impl Survey {
             channels.by_origin.insert(Origin::Group(group), Channel { number, is_resent: true });
         }
         sets.name_possible_resent(&mut channels.notes);
+        channels.limit = self.is_over_limit.then(|| format!("only {GROUPS_MAX} groups are compared, so the copies of further ones are not merged: split the input by groups"));
+        channels.times = self.heard.into_iter().map(|heard| (heard.origin, heard.times)).collect();
         Ok(channels)
     }
 }
 
 impl<'a> Sets<'a> {
-    fn new(survey: &'a Survey, named: &'a Named) -> Sets<'a> {
+    fn new(survey: &'a Survey, named: &'a Named, by_group: bool) -> Sets<'a> {
         let is_resent = |at: usize| survey.heard[at].origin.group().is_some_and(|group| named.is_resent(group));
-        let pairs = survey.neighbours().into_iter().filter(|&(a, b)| !is_resent(a) && !is_resent(b));
+        let pairs = survey.neighbours(by_group).into_iter().filter(|&(a, b)| !is_resent(a) && !is_resent(b));
         let all = 0..survey.heard.len();
         let mut sets = Sets {
             survey,
             named,
-            relations: pairs.map(|(a, b)| ((a, b), survey.relation(a, b))).collect(),
+            relations: pairs
+                .map(|(a, b)| ((a, b), survey.relation(a, b)))
+                .filter(|(_, found)| *found != Relation::Differ)
+                .collect(),
             members: all.clone().map(|at| if is_resent(at) { Vec::new() } else { vec![at] }).collect(),
             set_of: all.collect(),
         };
@@ -109,7 +114,7 @@ impl<'a> Sets<'a> {
     }
 
     fn differ(&self, a: usize, b: usize) -> bool {
-        self.any(a, b, |one, other| self.relations.get(&(one.min(other), one.max(other))) == Some(&Relation::Differ))
+        self.any(a, b, |one, other| self.survey.relation(one.min(other), one.max(other)) == Relation::Differ)
     }
 
     /// The pairs with this relation, in the order of their addresses.
@@ -155,8 +160,12 @@ impl<'a> Sets<'a> {
                 (Origin::Stored(_, one), Origin::Stored(_, other)) => one == other,
                 _ => !by_group && one.may_be_one_with(other),
             };
-            channels.has_parts |= self.set_of[a] == self.set_of[b] || (fits && self.try_join(a, b));
+            channels.has_parts |= fits && self.try_join(a, b);
         }
+        let is_part = |a: usize, b: usize| {
+            a < b && self.heard(a).shares_session(self.heard(b)) && self.survey.relation(a, b) == Relation::Unknown
+        };
+        channels.has_parts |= self.members.iter().filter_map(|set| set.first()).any(|&at| self.any(at, at, is_part));
     }
 
     /// Pairs the channels that only side A has with those that only side B has, in the order of their addresses. If they are no

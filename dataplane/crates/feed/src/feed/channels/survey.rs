@@ -1,18 +1,18 @@
 //! Collects what shows the channels of an input: samples of each group's messages, and the places where its numbers jump.
 
 use core::net::SocketAddr;
-use std::collections::BTreeSet;
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::clocks::Times;
 use crate::feed::fingerprint::fingerprint;
 use crate::units::{NANOS_PER_SECOND, Side};
 use crate::wire::framing::cut::is_blank;
 use crate::wire::framing::segment::{Segment, SessionKey};
 
 /// The most groups that are compared. The largest feeds have some hundreds.
-const GROUPS_MAX: usize = 2048;
+pub(super) const GROUPS_MAX: usize = 4096;
 /// The most sessions of a group whose numbers are remembered. The last place has the newest session.
 const SESSIONS_MAX: usize = 256;
 /// A group has samples of its first numbers, and at most as many spread over all others.
@@ -74,6 +74,8 @@ pub(super) struct Heard {
     /// The numbers without a bit of `mask`. So two groups have samples of the same numbers, wherever each begins.
     spread: HashMap<u64, Prints>,
     mask: u64,
+    /// Of the first and the second input.
+    pub times: [Times; 2],
 }
 
 /// The evidence of an input.
@@ -85,6 +87,10 @@ pub struct Survey {
     recent: usize,
     /// How often the second origin has jumped to the next number of the first.
     handovers: HashMap<(usize, usize), u64>,
+    /// The next packets are from a second file of the same time, which has its own clock.
+    pub is_second_file: bool,
+    /// An origin came beyond the limit.
+    pub(super) is_over_limit: bool,
 }
 
 impl Survey {
@@ -115,7 +121,7 @@ impl Survey {
         heard.messages += u64::from(segment.count);
         let to_sample = segment.first.wrapping_add(salt).wrapping_neg() & heard.mask;
         if to_sample < u64::from(segment.count) || heard.early.len() < SAMPLES_MAX {
-            heard.sample(segment, salt);
+            heard.sample(segment, salt, if self.is_second_file { Side::B } else { side }, capture_ns);
         }
         if jumps && heard.jumps < JUMPS_MAX {
             heard.jumps += 1;
@@ -131,6 +137,7 @@ impl Survey {
             && (own.origin == other.origin && !own.is_silent())
         {
             own.sides |= other.sides;
+            own.times[1].clone_from(&other.times[1]);
             return true;
         }
         let first = self.heard.len();
@@ -149,16 +156,32 @@ impl Survey {
     pub(super) fn add(&mut self, origin: Origin) -> Option<usize> {
         let known = self.index.get(&origin).copied();
         if known.is_some() || self.heard.len() == GROUPS_MAX {
+            self.is_over_limit |= known.is_none();
             return known;
         }
         self.index.insert(origin, self.heard.len());
-        let (spans, early, spread) = Default::default();
-        self.heard.push(Heard { origin, sides: 0, spans, recent: 0, messages: 0, jumps: 0, early, spread, mask: 0 });
+        let (spans, early, spread, times) = Default::default();
+        self.heard.push(Heard {
+            origin,
+            sides: 0,
+            spans,
+            recent: 0,
+            messages: 0,
+            jumps: 0,
+            early,
+            spread,
+            mask: 0,
+            times,
+        });
         Some(self.heard.len() - 1)
     }
 
     #[cold]
     fn note_jump(&mut self, at: usize, segment: &Segment<'_>) {
+        // No group hands over at the beginning of a numbering.
+        if segment.first <= segment.session.protocol.first_number() {
+            return;
+        }
         for (other, heard) in self.heard.iter().enumerate().filter(|(other, _)| *other != at) {
             if heard.messages > 0 && heard.span(&segment.session).is_some_and(|span| span.next == segment.first) {
                 *self.handovers.entry((other, at)).or_default() += 1;
@@ -166,17 +189,38 @@ impl Survey {
         }
     }
 
-    /// The origins that have a session in common, each pair once.
-    pub(super) fn neighbours(&self) -> BTreeSet<(usize, usize)> {
+    /// The pairs of origins that may be one channel, the lower index first. `by_group`: a common session says nothing.
+    pub(super) fn neighbours(&self, by_group: bool) -> Vec<(usize, usize)> {
+        let mut samples = Vec::new();
         let mut by_session: HashMap<SessionKey, Vec<usize>> = HashMap::default();
-        let mut pairs = BTreeSet::new();
         for (at, heard) in self.heard.iter().enumerate() {
-            for span in &heard.spans {
-                let earlier = by_session.entry(span.session).or_default();
-                pairs.extend(earlier.iter().map(|&other| (other, at)));
-                earlier.push(at);
+            for (number, &(low, high)) in heard.early.iter().chain(&heard.spread) {
+                let prints = std::iter::once(low).chain((high != low).then_some(high));
+                samples.extend(prints.map(|print| (print ^ number.rotate_left(32), at)));
+            }
+            heard.spans.iter().for_each(|span| by_session.entry(span.session).or_default().push(at));
+        }
+        samples.sort_unstable();
+        let alike = samples.chunk_by(|a, b| a.0 == b.0).filter(|alike| alike.len() > 1);
+        let alike: HashSet<Vec<usize>> = alike.map(|alike| alike.iter().map(|(_, at)| *at).collect()).collect();
+        let (count, mut pairs) = (self.heard.len(), Vec::new());
+        let mut is_listed = vec![false; count * count];
+        let mut add = |a: usize, b: usize| {
+            if a != b && !std::mem::replace(&mut is_listed[a.min(b) * count + a.max(b)], true) {
+                pairs.push((a.min(b), a.max(b)));
+            }
+        };
+        for origins in &alike {
+            origins.iter().for_each(|&a| origins.iter().for_each(|&b| add(a, b)));
+        }
+        self.handovers.keys().for_each(|&(a, b)| add(a, b));
+        let needs_no_sample = |heard: &Heard| !by_group || heard.origin.group().is_none() || heard.is_sparse();
+        for origins in by_session.values() {
+            for &a in origins.iter().filter(|&&a| needs_no_sample(&self.heard[a])) {
+                origins.iter().for_each(|&b| add(a, b));
             }
         }
+        pairs.retain(|&(a, b)| self.heard[a].shares_session(&self.heard[b]));
         pairs
     }
 
@@ -217,13 +261,25 @@ impl Heard {
     }
 
     #[inline(never)]
-    fn sample(&mut self, segment: &Segment<'_>, salt: u64) {
+    fn sample(&mut self, segment: &Segment<'_>, salt: u64, side: Side, capture_ns: i64) {
         if is_blank(segment.block) {
             // Of a cut packet only the length is known. It is even, unlike a fingerprint.
-            return self.keep(segment.first.wrapping_add(salt), 2 * segment.block.len() as u64);
+            let (number, print) = (segment.first.wrapping_add(salt), 2 * segment.block.len() as u64);
+            if segment.send_ns.is_some() {
+                self.keep_time(side, number, print, segment.send_ns, capture_ns);
+            }
+            return self.keep(number, print);
         }
         for (number, body) in (segment.first..).zip(segment.messages()).filter(|(_, body)| !body.is_empty()) {
-            self.keep(number.wrapping_add(salt), fingerprint(body));
+            let (number, print) = (number.wrapping_add(salt), fingerprint(body));
+            self.keep_time(side, number, print, segment.send_ns, capture_ns);
+            self.keep(number, print);
+        }
+    }
+
+    fn keep_time(&mut self, side: Side, number: u64, print: u64, send_ns: Option<i64>, capture_ns: i64) {
+        if let Some(times) = self.times.get_mut(side.index()).filter(|_| number & self.mask == 0) {
+            times.note(number, print, send_ns, capture_ns);
         }
     }
 
@@ -239,6 +295,7 @@ impl Heard {
             let mask = self.mask << 1 | 1;
             self.mask = mask;
             self.spread.retain(|number, _| number & mask == 0);
+            self.times.iter_mut().for_each(|times| times.thin(mask));
         }
     }
 

@@ -8,13 +8,27 @@ use crate::wire::framing::segment::Segment;
 /// A restart shows unless so many of its first messages are lost.
 const NUMBERS: u64 = 256;
 
-/// For each number, the fingerprint of the message that had it last; 0: none came.
 #[derive(Clone, Debug, Default)]
-pub(super) struct FirstMessages(Vec<u64>);
+pub(super) struct FirstMessages {
+    /// For each number, the fingerprint of the message that had it last; 0: none came.
+    prints: Vec<u64>,
+    /// The side's end during the newest row of old packets without fingerprints, and their number.
+    row: (u64, u64),
+    /// The packets of the longest row.
+    pub uncompared: u64,
+}
 
 impl FirstMessages {
     pub fn has(sequence: u64) -> bool {
         sequence < NUMBERS
+    }
+
+    /// Notes a packet whose first number has come before. `end` is the end of its side.
+    pub fn note_old(&mut self, segment: &Segment<'_>, end: u64) {
+        if segment.count > 0 && !FirstMessages::has(segment.first) {
+            self.row = (end, if self.row.0 == end { self.row.1 + 1 } else { 1 });
+            self.uncompared = self.uncompared.max(self.row.1);
+        }
     }
 
     /// Notes a packet, and compares it with the earlier ones. `None` if that says nothing.
@@ -23,9 +37,9 @@ impl FirstMessages {
         if segment.first >= end || is_blank(segment.block) {
             return None;
         }
-        self.0.resize(self.0.len().max(end as usize), 0);
+        self.prints.resize(self.prints.len().max(end as usize), 0);
         let (mut equal, mut other) = (true, false);
-        for (known, body) in self.0[segment.first as usize..end as usize].iter_mut().zip(segment.messages()) {
+        for (known, body) in self.prints[segment.first as usize..end as usize].iter_mut().zip(segment.messages()) {
             let before = std::mem::replace(known, fingerprint(body));
             equal &= before == *known;
             other |= before != *known && before != 0;

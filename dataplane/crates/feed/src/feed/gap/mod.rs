@@ -219,6 +219,9 @@ impl GapScanner {
     }
 
     fn judge(&mut self, at: usize, segment: &Segment<'_>, claim: &PacketRange) {
+        if let Some(repeat) = self.sessions[at].take_overtaken(Side::A, claim) {
+            self.again(at, &repeat);
+        }
         let session = &mut self.sessions[at];
         let position = session.runs.position(Side::A);
         if segment.kind == SegmentKind::EndOfSession && position.is_none_or(|(_, end)| claim.first <= end) {
@@ -229,6 +232,11 @@ impl GapScanner {
         }
         let is_old =
             position.is_some_and(|(rank, end)| claim.first < end && session.runs.place(claim) == RunMatch::In(rank));
+        if let Some((rank, end)) = position.filter(|_| is_old && claim.send_ns.is_none())
+            && self.detectors[session.runs.as_slice()[rank].handle as usize].detector.has(claim.first)
+        {
+            self.first_messages[at].note_old(segment, end);
+        }
         let decision = match self.first_messages[at].note(segment).filter(|_| is_old) {
             Some(contents) => session.judge_repeat(Side::A, claim, contents, &self.settings.doubt),
             None => session.judge(Side::A, claim, &self.settings.doubt),
@@ -310,6 +318,12 @@ impl GapScanner {
         runs.map(|run| &self.detectors[run.handle as usize].edges).collect()
     }
 
+    /// The most packets in a row that count as duplicates without a comparison. They may be another run.
+    #[doc(hidden)]
+    pub fn uncompared(&self) -> u64 {
+        self.first_messages.iter().map(|messages| messages.uncompared).max().unwrap_or(0)
+    }
+
     fn session(&mut self, key: &SessionKey) -> Option<usize> {
         let known = self.index.find(key);
         if known.is_some() || self.sessions.len() >= self.settings.streams_max {
@@ -348,12 +362,24 @@ impl GapScanner {
             Some(oldest) if is_plausible(&self.sessions[at].runs, &oldest, &self.settings.doubt) => {
                 self.again(at, &oldest)
             }
-            Some(_) => self.rejected_wild += 1,
+            Some(oldest) => {
+                let session = &mut self.sessions[at];
+                let released = session.release_repeats(Side::A, &oldest.claim, RunMatch::In(0));
+                let repeats = std::iter::from_fn(|| released.and_then(|_| session.next_repeat(Side::A)));
+                self.rejected_wild += 1 + repeats.count() as u64;
+            }
             None => {}
         }
     }
 
-    fn book(&mut self, at: usize, place: RunMatch, segment: &Segment<'_>, claim: &PacketRange, unconfirmed: u64) {
+    fn book(&mut self, at: usize, mut place: RunMatch, segment: &Segment<'_>, claim: &PacketRange, unconfirmed: u64) {
+        if self.sessions[at].release_repeats(Side::A, claim, place).is_some() {
+            while let Some(repeat) = self.sessions[at].next_repeat(Side::A) {
+                let id = self.sessions[at].runs.next_id();
+                self.book(at, place, &bare(segment.session, &repeat), &repeat.claim, 0);
+                place = self.sessions[at].runs.place_after(place, id);
+            }
+        }
         let runs = &mut self.sessions[at].runs;
         if let RunMatch::Open(rank) = place {
             if self.detectors.len() >= self.settings.streams_max {

@@ -242,7 +242,10 @@ impl RunList {
             };
         }
         let newest_ns = own.joined.last().map_or(i64::MIN, |joined| joined.at_ns);
-        if send_ns == own.last_ns || (claim.end > own.end && send_ns >= newest_ns) {
+        if send_ns == own.last_ns
+            || (claim.end > own.end && send_ns >= newest_ns)
+            || self.continues_after_step(own, claim)
+        {
             return RunMatch::In(own.rank);
         }
         if let Some(run) = own.run_then(claim, send_ns) {
@@ -251,6 +254,38 @@ impl RunList {
         match now {
             Some(rank) => RunMatch::In(rank.min(own.rank)),
             None => self.before(0, claim, offset),
+        }
+    }
+
+    /// Whether the side's numbers continue with a clock that was set back, and no older run explains the packet.
+    fn continues_after_step(&self, own: &SideRun, claim: &PacketRange) -> bool {
+        let explains = |run: &Run| {
+            run.opening_ns.saturating_sub(RESTART_NS_MIN) <= claim.time_ns()
+                && claim.first <= run.end.saturating_add(NEAR)
+        };
+        own.step_back_ns(claim).is_some()
+            && claim.first - own.end <= NEAR
+            && spans_fit(claim.first, own.end, claim.offset, own.end_offset)
+            && !self.runs[..own.rank].iter().any(explains)
+    }
+
+    /// Moves the known times back with the clock of `side`. Otherwise the next restart would look like old packets.
+    #[cold]
+    fn follow_step(&mut self, side: Side, claim: &PacketRange, step_ns: i64) {
+        let own = &mut self.sides[side.index()];
+        let run = self.runs[own.rank];
+        // Another side may have shown the step already.
+        if claim.first < run.end || run.last_ns.saturating_sub(claim.time_ns()) <= RESTART_NS_MIN {
+            return own.set_back(step_ns);
+        }
+        let times = self.runs.iter_mut().flat_map(|run| [&mut run.opening_ns, &mut run.messages_ns, &mut run.last_ns]);
+        let run_step_ns = run.last_ns.saturating_sub(claim.time_ns());
+        times.filter(|ns| **ns != i64::MAX).for_each(|ns| *ns = ns.saturating_sub(run_step_ns));
+        // A side that still sends has packets with the old clock on their way.
+        for (at, other) in self.sides.iter_mut().enumerate() {
+            if at == side.index() || run.last_ns.saturating_sub(other.last_ns) > RESTART_NS_MIN {
+                other.set_back(run_step_ns);
+            }
         }
     }
 
@@ -392,6 +427,14 @@ impl RunList {
         self.created
     }
 
+    /// The place of further packets, after one was counted at `place`. `id` was the creation id of the next run before that.
+    pub(in crate::feed) fn place_after(&self, place: RunMatch, id: u32) -> RunMatch {
+        match place {
+            RunMatch::Open(_) => self.runs.iter().rposition(|run| run.id == id).map_or(place, RunMatch::In),
+            _ => RunMatch::In(place.rank()),
+        }
+    }
+
     /// Takes the oldest run out of the list. A side that is still in it begins again.
     pub(in crate::feed) fn forget_oldest(&mut self) -> Run {
         for own in &mut self.sides {
@@ -476,7 +519,12 @@ impl RunList {
     /// Counts a packet of `side` in the existing run `place` (never [`RunMatch::Open`]).
     #[inline]
     pub fn accept_on(&mut self, side: Side, place: RunMatch, claim: &PacketRange) {
-        let rank = place.rank();
+        let (rank, own) = (place.rank(), &self.sides[side.index()]);
+        if let Some(step_ns) =
+            own.step_back_ns(claim).filter(|_| own.spoke() && own.rank == rank && claim.end > claim.first)
+        {
+            self.follow_step(side, claim, step_ns);
+        }
         let run = &mut self.runs[rank];
         run.note(claim);
         if let (RunMatch::Back(_), Some((send_ns, offset))) = (place, claim.stamp()) {

@@ -7,6 +7,7 @@
 
 mod index;
 mod list;
+mod repeats;
 mod side;
 
 pub(super) use index::SessionIndex;
@@ -144,6 +145,7 @@ pub struct Session {
     /// Its runs.
     pub runs: RunList,
     suspects: Vec<UnconfirmedPacket>,
+    repeats: Box<[repeats::Repeats; SIDES_MAX]>,
 }
 
 /// The decision about a packet.
@@ -164,6 +166,7 @@ impl Session {
             key,
             runs: RunList::with_capacity(runs),
             suspects: Vec::with_capacity(sides.min(SIDES_MAX) * SUSPECTS_PER_SIDE_MAX),
+            repeats: Box::default(),
         }
     }
 
@@ -182,33 +185,6 @@ impl Session {
         let place = self.runs.place_on(side, claim);
         let doubted = self.runs.doubted(place, claim, doubt) && !self.runs.is_new_mark(side, claim);
         if doubted { RunDecision::Doubt } else { RunDecision::Believe(place) }
-    }
-
-    /// As [`Session::judge`], for messages whose numbers `side` has passed in its run.
-    pub(super) fn judge_repeat(
-        &mut self,
-        side: Side,
-        claim: &PacketRange,
-        contents: Contents,
-        doubt: &JumpLimits,
-    ) -> RunDecision {
-        self.runs.note_contents(side, claim, contents);
-        if contents == Contents::Equal && self.may_begin_again(side, claim) {
-            return RunDecision::Doubt;
-        }
-        self.judge(side, claim, doubt)
-    }
-
-    /// Whether a copy may be the beginning of a new run, which often has the same first messages. The packets after it show that.
-    fn may_begin_again(&self, side: Side, claim: &PacketRange) -> bool {
-        let passed = self.runs.position(side).is_some_and(|(_, end)| claim.end < end);
-        let is_copy = |old: &PacketRange| self.runs.place_on(side, old) == self.runs.place_on(side, claim);
-        let continues = |suspect: &UnconfirmedPacket| {
-            suspect.side == side && suspect.claim.end == claim.first && is_copy(&suspect.claim)
-        };
-        (passed && !self.runs.repeats(side))
-            && claim.send_ns.is_none_or(|send_ns| send_ns > self.runs.last_ns(side))
-            && (claim.first <= FIRST_MAX || self.suspects.iter().any(continues))
     }
 
     /// Takes out the oldest unconfirmed packet that passes `test`.
@@ -295,6 +271,7 @@ impl Session {
         old.end == claim.first
             && (claim.offset.is_none_or(|offset| offset == old.offset_end) || claim.offset == old.offset)
             && !is_copy(suspect, side, claim)
+            && !self.is_undecided(suspect)
             && one_run(&self.runs, suspect, side, claim)
     }
 }

@@ -93,6 +93,18 @@ impl SideRun {
         self.entry = (claim.first, if claim.reset { claim.end } else { claim.first });
     }
 
+    /// How far the clock was set back, if `claim` has new numbers and a much earlier time.
+    #[inline]
+    pub fn step_back_ns(&self, claim: &PacketRange) -> Option<i64> {
+        let step_ns = self.last_ns.saturating_sub(claim.stamp()?.0);
+        (step_ns > RESTART_NS_MIN && claim.first >= self.end).then_some(step_ns)
+    }
+
+    pub fn set_back(&mut self, step_ns: i64) {
+        let joined = self.joined.iter_mut().flat_map(|joined| [&mut joined.at_ns, &mut joined.before_ns]);
+        joined.chain([&mut self.last_ns]).for_each(|ns| *ns = ns.saturating_sub(step_ns));
+    }
+
     /// How long the side has been in its run.
     fn age_ns(&self, send_ns: i64) -> i64 {
         self.joined.last().map_or(0, |joined| send_ns.saturating_sub(joined.at_ns))

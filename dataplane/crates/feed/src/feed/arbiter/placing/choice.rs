@@ -52,7 +52,10 @@ impl Arbiter {
             let (stream, contents) = (&self.streams[run.handle as usize], self.contents(run, segment));
             match contents {
                 Contents::Other if !stream.is_past_of(side) => None,
-                Contents::Unknown if stream.lacks(claim) => None,
+                // A message that the run has lost may be of the next run. It waits as a repeat does.
+                Contents::Unknown if stream.lacks(claim) => (self.sessions[at].session.has_repeats(side)
+                    || runs.was_silent(side, claim))
+                .then_some(Contents::Equal),
                 _ => Some(contents),
             }
         });
@@ -104,7 +107,7 @@ impl Arbiter {
         self.contents(&session.runs.as_slice()[rank], &packet.arrival.segment) == Contents::Other
     }
 
-    /// The next run, if the packet continues a side that has missed the beginning of this run.
+    /// A later run, if the packet continues a side that has missed the beginning of this run.
     fn missed_restart(&mut self, at: usize, packet: &Packet<'_>, place: RunMatch) -> Option<usize> {
         let (live, side, claim) = (&self.sessions[at], packet.arrival.side, &packet.claim);
         let runs = &live.session.runs;
@@ -112,6 +115,12 @@ impl Arbiter {
             runs.position(side).filter(|&(rank, end)| place == RunMatch::In(rank) && claim.first >= end)?;
         let stream = |rank: usize| Some(&self.streams[runs.as_slice().get(rank)?.handle as usize]);
         let (old, new) = (stream(rank)?, stream(rank + 1)?);
+        let differs = |rank: usize| self.contents(&runs.as_slice()[rank], &packet.arrival.segment) == Contents::Other;
+        let last = runs.as_slice().len() - 1;
+        let rejoins = claim.first > end && claim.first.abs_diff(runs.as_slice()[last].end) <= REJOINS_WITHIN;
+        if (runs.was_silent(side, claim) || rejoins) && old.is_past_of(side) && differs(rank) && !differs(last) {
+            return Some(last);
+        }
         // Only this side has numbers beyond those with which the others have left the old run.
         let left_at =
             old.left.iter().map(|other| old.sides[other.index()].frontier).max().filter(|&left_at| left_at > 0)?;

@@ -69,6 +69,9 @@ impl Arbiter {
 
     pub(super) fn place<S: Sink>(&mut self, at: usize, packet: &Packet<'_>, now: i64, sink: &mut S) {
         let (side, claim) = (packet.arrival.side, &packet.claim);
+        if let Some(repeat) = self.sessions[at].session.take_overtaken(side, claim) {
+            self.again(at, &repeat, now, sink);
+        }
         match self.decide(at, packet) {
             RunDecision::Believe(place) => {
                 let runs = &self.sessions[at].session.runs;
@@ -100,6 +103,8 @@ impl Arbiter {
     pub(super) fn book<S: Sink>(&mut self, at: usize, place: RunMatch, packet: &Packet<'_>, now: i64, sink: &mut S) {
         let (side, claim) = (packet.arrival.side, &packet.claim);
         self.touch(at, side, now, sink);
+        let has_repeats = self.sessions[at].session.has_repeats(side);
+        let place = if has_repeats { self.book_repeats(at, place, side, claim, now, sink) } else { place };
         let rank = match place {
             RunMatch::Open(rank) => match self.open(at, rank, packet, now, sink) {
                 Some(rank) => rank,
