@@ -8,7 +8,7 @@ use std::time::Duration;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use sluice::store::{
     Op, QueryResult, Reader, RecordMeta, SegmentGrant, Select, StampSource, StoreWriter, SyncPolicy, SyncSettings,
-    SyncStore, WriterSettings,
+    SyncStore, WriterSettings, coverage,
 };
 use sluice::units::{Side, StreamId};
 use sluice::wire::framing::segment::Framing;
@@ -183,5 +183,32 @@ fn query(criterion: &mut Criterion) {
     });
 }
 
-criterion_group!(benches, machine, tmpfs, query);
+/// Writes one segment for each hour, with 100 channels.
+fn hourly(path: &Path, hours: u64) {
+    // A segment has room for one such block.
+    let settings = SyncSettings { block_bytes: 16 << 10, segment_bytes: 32 << 10, ..SyncSettings::default() };
+    let mut store = SyncStore::create(path, settings).unwrap();
+    (0..100).for_each(|id| store.stream_begin_key(StreamId(id), &format!("cme-mdp3/g{}/r0", id + 2)));
+    for hour in 1..=hours {
+        for id in 0..100 {
+            let meta = RecordMeta::message(StreamId(id), Side::A, hour, hour as i64 * 3_600_000_000_000);
+            store.append(&meta, &[0; 40]).unwrap();
+        }
+        store.flush().unwrap();
+    }
+    assert_eq!(store.close().unwrap().files.len() as u64, hours);
+    coverage::repair(path, false).unwrap();
+}
+
+fn coverage_of_hours(criterion: &mut Criterion) {
+    for hours in if is_test() { [2, 20] } else { [876, 8_760] } {
+        let directory = memory();
+        hourly(directory.path(), hours);
+        criterion.bench_function(&format!("store/coverage/{hours}_hours"), |bencher| {
+            bencher.iter(|| assert!(coverage::read(directory.path(), None).unwrap().complete));
+        });
+    }
+}
+
+criterion_group!(benches, machine, tmpfs, query, coverage_of_hours);
 criterion_main!(benches);

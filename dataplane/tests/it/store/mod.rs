@@ -7,6 +7,7 @@ pub mod handover;
 pub mod history;
 pub mod index;
 pub mod live;
+pub mod manifest;
 pub mod operation;
 pub mod past;
 pub mod reading;
