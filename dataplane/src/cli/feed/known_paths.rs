@@ -58,13 +58,13 @@ impl<T: Copy> KnownPaths<T> {
         }
     }
 
-    /// Calls `take` if the frame has one whole packet of a known path, and nothing else. With `None`, the caller must read the frame.
+    /// Calls `take` with the UDP payload, if the frame has one whole packet of a known path, and nothing else. With `None`, the caller must read the frame.
     #[inline(always)]
     pub fn take(
         &mut self,
         (frame, lane): (&FilePacket<'_>, u32),
         transport: Transport,
-        take: impl FnOnce(T, Segment<'_>) -> Option<()>,
+        take: impl FnOnce(T, Segment<'_>, &[u8]) -> Option<()>,
     ) -> Option<()> {
         if frame.link != LinkType::Ethernet {
             return None;
@@ -85,7 +85,7 @@ impl<T: Copy> KnownPaths<T> {
                     Some((last, known)) if *last == path => *known,
                     _ => self.find(path)?,
                 };
-                take(known, segment)
+                take(known, segment, payload)
             },
         )
     }
@@ -129,7 +129,7 @@ mod tests {
         let (capture_ns, stamped, section, index) = (0, true, 0, 0);
         let packet = FilePacket { data, original_bytes, capture_ns, clock, stamped, interface, section, link, index };
         let mut taken = None;
-        paths.take((&packet, lane), Transport::Is(Protocol::MoldUdp64), |known, segment| {
+        paths.take((&packet, lane), Transport::Is(Protocol::MoldUdp64), |known, segment, _| {
             taken = Some((known, segment.first));
             Some(())
         })?;

@@ -18,7 +18,7 @@ use super::{failure, judge, progress_bar};
 use crate::appliance::output::remove_when_interrupted;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::disk::output::{Packing, Writer, kind, packing};
-use crate::store::export::{Export, Exported, Format};
+use crate::store::export::{Export, Exported, ExportedMessages, Format};
 use crate::store::retention::list;
 use crate::store::{Answer, QueryResult, StoreError, parts_of};
 use crate::tables::formats::output::TableFormat;
@@ -29,8 +29,7 @@ use crate::values::path_argument;
 /// The formats by name.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FormatName {
-    /// pcapng: ns timestamps, one interface for each side. Each merged message becomes a frame. Its stream offset is generated, because the
-    /// store has none; a missing message counts for 34 bytes.
+    /// pcapng: ns timestamps, one interface for each side. Messages become the UDP payload that brought them.
     Pcapng,
     /// pcap: ns timestamps, all sides together.
     Pcap,
@@ -229,16 +228,16 @@ impl Job<'_> {
         let output = Arc::new(Mutex::new(self.writer.open(&args.out)?));
         let (shared, mut has_others) = (Box::new(Shared(Arc::clone(&output))), false);
         let exported = Export::of(&mut answer, self.format, shared, &args.out).and_then(|mut export| {
-            while let Some(result) = answer.step()? {
+            while let Some((result, envelope)) = answer.step_with_envelope(self.format.is_capture())? {
                 match result {
                     QueryResult::Record(found) if !kept.keeps(&found)? => has_others = true,
-                    result => export.put(result, |done| bar.set_position(done))?,
+                    result => export.put(result, envelope.as_ref(), |done| bar.set_position(done))?,
                 }
             }
             export.finish()
         });
         bar.finish_and_clear();
-        let mut exported = match exported {
+        let (mut exported, messages) = match exported {
             // The reader of the pipe has stopped reading.
             Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe => return Ok(Exit::Done),
             exported => exported.map_err(failure)?,
@@ -253,7 +252,7 @@ impl Job<'_> {
             is_file = true;
             exported.read_back(self.format, partial, self.packing).map_err(failure)
         })?;
-        Ok(self.report(&answer, exported, is_file, "record"))
+        Ok(self.report(&answer, exported, messages, is_file, "record"))
     }
 
     fn export_table(&self, mut table: TableAnswer, format: TableFormat) -> Outcome {
@@ -280,10 +279,17 @@ impl Job<'_> {
             is_file = true;
             exported.read_back_rows(self.format, partial, self.packing).map_err(failure)
         })?;
-        Ok(self.report(table.source(), exported, is_file, "row"))
+        Ok(self.report(table.source(), exported, None, is_file, "row"))
     }
 
-    fn report(&self, answer: &Answer, mut exported: Exported, is_file: bool, unit: &str) -> Exit {
+    fn report(
+        &self,
+        answer: &Answer,
+        mut exported: Exported,
+        messages: Option<ExportedMessages>,
+        is_file: bool,
+        unit: &str,
+    ) -> Exit {
         let args = self.args;
         exported.damage = exported.damage.drain(..).map(|damage| self.source.shown(damage)).collect();
         let damage: Vec<_> = exported.damage.iter().map(super::damage_json).collect();
@@ -292,6 +298,8 @@ impl Job<'_> {
             true => json!({
                 "out": args.out, "records": exported.records, "read_back": exported.read_back,
                 "skipped": exported.skipped, "sides": exported.sides, "damage": damage, "missing": missing,
+                "messages": messages.map(|messages| messages.all),
+                "rebuilt_headers": messages.map(|messages| messages.without_header + messages.apart),
             })
             .to_string(),
             false if is_file => {
@@ -307,6 +315,12 @@ impl Job<'_> {
         if exported.skipped > 0 && !args.json {
             let skipped = counted(exported.skipped, "record");
             message += &format!("\n  left out {skipped}: this format has only messages and captured frames");
+        }
+        let ExportedMessages { without_header, apart, .. } = messages.unwrap_or_default();
+        let rebuilt =
+            [(without_header, "the store does not have them"), (apart, "the export has only a part of their packets")];
+        for (count, cause) in rebuilt.into_iter().filter(|(count, _)| *count > 0 && !args.json) {
+            message += &format!("\n  the headers of {} are rebuilt: {cause}", counted(count, "message"));
         }
         // The export itself may use standard output.
         if is_file {

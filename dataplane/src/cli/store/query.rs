@@ -54,6 +54,11 @@ pub struct Args {
     /// With --format jsonl: add the decoded messages of each record, under the key `messages`.
     #[arg(long, conflicts_with = "table")]
     pub(crate) fields: bool,
+    /// Add the header of the packet that brought each message, in hexadecimal, as `header`.
+    ///
+    /// It is empty, or null, for other records and for messages that an earlier release has stored.
+    #[arg(long, conflicts_with = "table")]
+    pub(crate) header: bool,
     /// Stop after this many records, or rows of a table.
     #[arg(long, value_name = "N")]
     pub limit: Option<u64>,
@@ -127,6 +132,10 @@ fn print_records(args: &Args, source: &Source, schemas: Schemas, opened_at: i64)
     let mut rows = Vec::with_capacity(2 * OUTPUT_BYTES);
     if args.format == Format::Csv {
         rows.extend_from_slice(csv::head().as_bytes());
+        if args.header {
+            rows.pop();
+            rows.extend_from_slice(b",header\n");
+        }
     }
     let keys: Vec<String> = answer.streams().iter().map(|stream| stream.key.clone()).collect();
     let begun_at = clock::monotonic_ns();
@@ -134,7 +143,8 @@ fn print_records(args: &Args, source: &Source, schemas: Schemas, opened_at: i64)
     let interrupt = Interrupt::watch()?;
     while args.limit.is_none_or(|limit| records < limit) && !interrupt.came() {
         // The rows before an error are written too.
-        let Some(step) = answer.step().map_err(failure).inspect_err(|_| drop(out.write_all(&rows)))? else { break };
+        let step = answer.step_with_envelope(args.header).map_err(failure);
+        let Some((step, envelope)) = step.inspect_err(|_| drop(out.write_all(&rows)))? else { break };
         match step {
             QueryResult::Record(found) if !kept.keeps(&found).map_err(failure)? => has_others = true,
             QueryResult::Record(found) => {
@@ -144,6 +154,9 @@ fn print_records(args: &Args, source: &Source, schemas: Schemas, opened_at: i64)
                     Format::Csv => csv::row(&mut rows, key, &found),
                     Format::Jsonl => lines.push(&mut rows, key, &found),
                     Format::Hex => hex_dump(&mut rows, key, &found),
+                }
+                if args.header {
+                    add_header(&mut rows, args.format, envelope.map(|envelope| envelope.head));
                 }
                 if let Some(decoder) = &mut decoder {
                     add_fields(&mut rows, decoder, key, &found, args.numbers == Numbers::Text);
@@ -185,6 +198,21 @@ fn print_records(args: &Args, source: &Source, schemas: Schemas, opened_at: i64)
         return Err(args.messages.nothing_in(&args.records, &answer, has_others));
     }
     Ok(exit)
+}
+
+/// Adds the header of a packet to the row at the end of `out`.
+fn add_header(out: &mut Vec<u8>, format: Format, head: Option<&[u8]>) {
+    let (end, before, after) = match (format, head) {
+        (Format::Csv, _) => ("\n", ",", "\n"),
+        (Format::Jsonl, Some(_)) => ("}\n", ",\"header\":\"", "\"}\n"),
+        (Format::Jsonl, None) => ("}\n", ",\"header\":null", "}\n"),
+        (Format::Hex, Some(_)) => ("", "  header ", "\n"),
+        (Format::Hex, None) => return,
+    };
+    out.truncate(out.len() - end.len());
+    out.extend_from_slice(before.as_bytes());
+    csv::hex(out, head.unwrap_or_default());
+    out.extend_from_slice(after.as_bytes());
 }
 
 /// Writes and empties the rows. Returns false if the reader has closed the pipe (`| head`).

@@ -7,6 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use sluice::metrics::table::Source;
 use sluice::wire::framing::moldudp64;
 
+use crate::feed::protocol::read_back::read;
+use crate::support::command::sluice;
 use crate::support::frames::Udp;
 use crate::support::memory_queue::{Faults, MemoryQueue, Pace, Scripted};
 use crate::support::pipeline::{HOLDING, Lines, SMALL_STORE, Tampering, live_config, number, reread, start};
@@ -54,6 +56,8 @@ fn packets_of_any_size_are_merged_and_compared_on_one_core_and_on_several() {
             config.interfaces.iter_mut().for_each(|interface| interface.cores = vec!["arbiter".into()]);
         }
         let ((a, sent), (b, _)) = (side(false), side(true));
+        let payloads = a.iter().map(|sent| sent.frame[42..].to_vec());
+        let payloads: Vec<_> = payloads.filter(|payload| payload.len() > moldudp64::HEADER_BYTES).collect();
         let [a, b] = [a, b].map(|frames| MemoryQueue::new(frames, 512, 256, Pace::Released, Faults::default()));
         let facts = [a.facts(), b.facts()];
         let running = start(&config, BTreeMap::from([("a", vec![a]), ("b", vec![b])]), &Tampering::default());
@@ -69,5 +73,8 @@ fn packets_of_any_size_are_merged_and_compared_on_one_core_and_on_several() {
         assert_eq!((counts.unique, counts.duplicate), (sent.len() as u64, sent.len() as u64 - 65));
         assert_eq!(finished.capture["feeds"][0]["unplaced"]["differs"], 1);
         assert!(reread(directory.path()).values().any(|stream| stream.messages == sent));
+        let [store, out] = ["", "out.pcap"].map(|name| directory.path().join(name).display().to_string());
+        sluice(&["store", "export", &store, "--out", &out]);
+        assert!(read(&out).into_iter().map(|(_, payload)| payload).eq(payloads));
     }
 }

@@ -5,6 +5,7 @@
 use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use crate::units::{CaptureClock, Side, StreamId};
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Framing, SessionKey};
 
 /// A run of messages inside a frame.
@@ -146,6 +147,8 @@ pub enum Copied<'a> {
 const FLAG_GAP: u8 = 1;
 const FLAG_LATE: u8 = 2;
 const FLAG_SEND: u8 = 4;
+/// In the place of a record: an envelope follows.
+const FLAG_ENVELOPE: u8 = 8;
 /// The flags from this bit on hold the number of the clock.
 const CLOCK_SHIFT: u32 = 4;
 
@@ -188,11 +191,36 @@ impl CopiedRecord<'_> {
 #[derive(Clone, Copy, Debug)]
 pub struct CopiedRecords<'a>(pub &'a [u8]);
 
+impl<'a> CopiedRecords<'a> {
+    /// Appends the envelope of the messages that follow in the frame: a mark of four bytes, first sequence u64, envelope.
+    #[doc(hidden)]
+    pub fn encode_envelope(envelope: Option<&Envelope<'_>>, out: &mut Vec<u8>) {
+        out.extend_from_slice(&[envelope.is_some().into(), 0, 0, FLAG_ENVELOPE]);
+        if let Some(envelope) = envelope {
+            out.extend_from_slice(&envelope.first.to_le_bytes());
+            envelope.encode(envelope.first, out);
+        }
+    }
+
+    /// Takes what [`CopiedRecords::encode_envelope`] wrote, if that comes next. The iterator skips it.
+    #[inline]
+    #[doc(hidden)]
+    pub fn take_envelope(&mut self) -> Option<Option<Envelope<'a>>> {
+        let [is_some, _, _, FLAG_ENVELOPE, rest @ ..] = self.0 else { return None };
+        self.0 = rest;
+        let (first, rest) = if *is_some == 0 { return Some(None) } else { rest.split_first_chunk()? };
+        let (envelope, rest) = Envelope::decode(u64::from_le_bytes(*first), rest)?;
+        self.0 = rest;
+        Some(Some(envelope))
+    }
+}
+
 impl<'a> Iterator for CopiedRecords<'a> {
     type Item = CopiedRecord<'a>;
 
     #[inline]
     fn next(&mut self) -> Option<CopiedRecord<'a>> {
+        self.take_envelope();
         let (header, rest) = self.0.split_first_chunk::<COPIED_HEADER_BYTES>()?;
         let u64_at = |at: usize| {
             let mut bytes = [0; 8];

@@ -227,7 +227,7 @@ impl ArbiterWorker {
             block_offset: 0,
             more: false,
             staged: Vec::with_capacity(staged_max(parts.copy_frames, parts.arbiter.settings().streams_max)),
-            packing: Packing { bytes: Vec::with_capacity(COPY_FRAME_BYTES as usize), messages: 0 },
+            packing: Packing::new(),
             publisher: parts.publisher,
             recover: None,
             runs: vec![None; parts.arbiter.settings().streams_max],

@@ -15,6 +15,7 @@ use self::ports::Port;
 use super::received::RxItem;
 use super::received::batch::Header;
 use super::stats::{QueueCounter, RejectReason, SideCounter};
+use crate::capture::received::batch::offset_in;
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::link::{LinkReceiver, LinkSender};
 use crate::runtime::link_poller::LinkPoller;
@@ -232,12 +233,12 @@ impl QueueWorker {
         let (mut passed, mut bytes) = (0, 0);
         batch.iter().take(AHEAD_FRAMES).for_each(|token| self.prefetch(token));
         let mut frames = batch.drain(..);
-        while let Some(token) = frames.next() {
+        while let Some(mut token) = frames.next() {
             if let Some(later) = frames.as_slice().get(AHEAD_FRAMES - 1) {
                 self.prefetch(later);
             }
             let size = u64::from(token.bytes);
-            if let Some(feed) = self.read(&token, link_type) {
+            if let Some(feed) = self.read(&mut token, link_type) {
                 self.add(feed, token);
             } else if let Some(token) = self.pass(token, link_type) {
                 self.waiting.push(token);
@@ -258,7 +259,7 @@ impl QueueWorker {
     /// The hot path: adds the header and the fingerprints of a usual packet to the batch of its feed, and returns the feed. Only the store
     /// and the publisher will read the frame again. `None`, and no change, for any other frame and for a full link.
     #[inline(always)]
-    fn read(&mut self, token: &FrameToken, link_type: LinkType) -> Option<usize> {
+    fn read(&mut self, token: &mut FrameToken, link_type: LinkType) -> Option<usize> {
         let frame = self.area.as_ref().expect("started").packet(token);
         let (place, payload) = self.destinations.of_frame(frame, link_type)?;
         let to = &mut self.destinations.list[place];
@@ -267,6 +268,7 @@ impl QueueWorker {
             #[inline(always)]
             |protocol| port.batch.read(protocol, frame, payload, to.side, to.group),
         )?;
+        token.payload = [offset_in(frame, payload) as u16, payload.len() as u16];
         count_packet(&mut self.counters, to, messages);
         Some(to.feed)
     }

@@ -379,8 +379,13 @@ impl StoredRecords {
         }
         let mut query = self.reader.query(Select::Arrival { first: self.next, last });
         let mut records = 0;
-        while records < BATCH_RECORDS && self.bytes.len() < BATCH_BYTES {
+        loop {
             match query.step()? {
+                // The batch ends before a record. So the position is never that of a hidden one, which retention could delete.
+                Some(QueryResult::Record(found)) if records >= BATCH_RECORDS || self.bytes.len() >= BATCH_BYTES => {
+                    self.next = self.next.max(found.arrival);
+                    break;
+                }
                 Some(QueryResult::Record(found)) => {
                     let FoundRecord { stream, header, stamp_source, clock_epoch, arrival, .. } = found;
                     (self.next, records) = (self.next.max(arrival + 1), records + 1);

@@ -105,9 +105,9 @@ impl TableAnswer {
         }
         let (mut checked, last) = (0, self.records + STEP_RECORDS);
         while self.records < last && self.rows_left > 0 {
-            let found = match self.answer.step()? {
-                Some(QueryResult::Record(found)) => found,
-                Some(QueryResult::Damage(damage)) => {
+            let (found, head) = match self.answer.step_with_envelope(!self.layout.header_fields.is_empty())? {
+                Some((QueryResult::Record(found), envelope)) => (found, envelope.map_or(&[][..], |it| it.head)),
+                Some((QueryResult::Damage(damage), _)) => {
                     self.damage = Some(damage);
                     break;
                 }
@@ -123,7 +123,7 @@ impl TableAnswer {
                 |stream, part| {
                     if let Some(left) = self.rows_left.checked_sub(1) {
                         self.rows_left = left;
-                        stream.append(&found.header, part, &mut self.rows);
+                        stream.append(&found.header, head, part, &mut self.rows);
                     }
                 },
             )?;

@@ -48,7 +48,7 @@ impl Filter {
         symbols: &[String],
     ) -> Result<Filter, StoreError> {
         let refusal = |what: String| Err(StoreError::Unsupported(what));
-        let layout = Arc::new(Layout::new(schemas, &BuiltIn::needed(answer.streams())));
+        let layout = Arc::new(Layout::of_streams(schemas, answer.streams()));
         let table = table.map(|name| layout.find(name)).transpose()?;
         let has_symbols = |table: &Table| table.columns.iter().any(Column::names_instrument);
         match table.map(|place| &layout.tables[place]) {

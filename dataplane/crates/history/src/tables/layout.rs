@@ -1,11 +1,12 @@
 //! The tables of several schemas, and the choice of the template for a message.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
-use super::columns::{ALL, Column, OWN, Role, SYMBOLS, Table, Type};
+use super::columns::{ALL, Column, OTHER, OWN, Role, SYMBOLS, Table, Type};
 use super::schema::{Block, Content, Encoding, Field, Header, Schema, Template, Word};
 use super::schemas::{BuiltIn, Schemas};
-use crate::store::StoreError;
+use super::stream::header_fields;
+use crate::store::{StoreError, StreamInfo};
 use crate::values::near;
 
 /// Names that no table of messages may have: the fixed tables, and a printed view.
@@ -36,6 +37,8 @@ impl Family {
 pub(crate) struct Layout {
     pub tables: Vec<Table>,
     pub(super) families: Vec<Family>,
+    /// The named fields of the packets' headers. They are the last columns of each table of messages.
+    pub(super) header_fields: BTreeSet<String>,
 }
 
 impl Layout {
@@ -73,7 +76,21 @@ impl Layout {
                 by_id[template.id].push(template);
             }
         }
-        Layout { tables, families }
+        Layout { tables, families, header_fields: BTreeSet::new() }
+    }
+
+    /// The layout for the streams of a store.
+    pub(super) fn of_streams(schemas: &Schemas, streams: &[StreamInfo]) -> Layout {
+        let names = streams.iter().flat_map(|stream| header_fields(&stream.key)).map(|(name, _)| name.clone());
+        Layout::new(schemas, &BuiltIn::needed(streams)).with_header_fields(names.collect())
+    }
+
+    pub(super) fn with_header_fields(mut self, header_fields: BTreeSet<String>) -> Layout {
+        let column = |name| Column::new(&format!("_header_{name}"), Type::Int64, Role::None);
+        for place in [OTHER].into_iter().chain(SYMBOLS + 1..self.tables.len()) {
+            self.tables[place].columns.extend(header_fields.iter().map(column));
+        }
+        Layout { header_fields, ..self }
     }
 
     /// The tables that have rows of a store's records.

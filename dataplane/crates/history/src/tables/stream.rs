@@ -6,6 +6,7 @@ use super::layout::{Family, Layout};
 use super::message::{Message, Unread};
 use super::schemas::BuiltIn;
 use crate::store::{NO_TIME, RecordKind, is_unplaced, parse_key};
+use crate::wire::framing::field::Field;
 use crate::wire::framing::plan::Plan;
 use crate::wire::framing::segment::{Framing, Messages, Protocol};
 use crate::wire::tri::RecordHeader;
@@ -30,6 +31,8 @@ pub(super) struct Stream {
     pub run: u32,
     /// The built-in schema that it has.
     pub built_in: Option<BuiltIn>,
+    /// For each of the layout's header fields: its position in this stream's headers.
+    pub header_fields: Vec<Option<Field>>,
     holds: Holds,
     /// Bytes of a message before the header of its schema.
     offset: usize,
@@ -71,6 +74,7 @@ impl Stream {
             name: name.into(),
             run,
             built_in: BuiltIn::of(key),
+            header_fields: Vec::new(),
             holds,
             offset: plan.map_or(0, |plan| plan.form().schema_offset.into()),
             has_session: session.is_some_and(|session| is_named(&session.session.0)),
@@ -160,9 +164,9 @@ impl Stream {
         }
     }
 
-    /// Adds the row of a part to the rows of its table.
+    /// Adds the row of a part to the rows of its table. `head` is the header of its packet, or empty.
     #[inline(always)]
-    pub fn append(&self, header: &RecordHeader, part: &Part<'_>, rows: &mut Rows) {
+    pub fn append(&self, header: &RecordHeader, head: &[u8], part: &Part<'_>, rows: &mut Rows) {
         let [stream, run, sequence, place, side, capture, send, time, hash]: &mut [Cells; OWN] =
             rows.cells.first_chunk_mut().expect("the own columns");
         let send_ns = send_time(header);
@@ -178,6 +182,9 @@ impl Stream {
         let needs_hash = send_ns.is_none() && !self.has_session;
         hash.push_option(needs_hash.then(|| (xxhash_rust::xxh3::xxh3_64(part.bytes) as i32).into()));
         self.append_fields(header.wire_bytes, part, rows);
+        for (field, cells) in self.header_fields.iter().rev().zip(rows.cells.iter_mut().rev()) {
+            cells.push_option(field.and_then(|field| field.find(head)).map(|value| value as i64));
+        }
     }
 
     /// Adds only the columns after the own ones.
@@ -193,6 +200,14 @@ impl Stream {
         if self.is_unplaced {
             rows.cells[OWN + 2].push_number(wire_bytes.into());
         }
+    }
+}
+
+/// The named fields in the headers of a stream.
+pub(super) fn header_fields(key: &str) -> &'static [(String, Field)] {
+    match parse_key(key).map(|(session, _)| session.protocol) {
+        Some(Protocol::Described(plan)) => &plan.get().header_fields,
+        _ => &[],
     }
 }
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::layout::Layout;
 use super::schemas::BuiltIn;
-use super::stream::Stream;
+use super::stream::{Stream, header_fields};
 use crate::store::scan::Damage;
-use crate::store::{Answer, FoundRecord, QueryResult, Selection, StoreError, StreamInfo};
+use crate::store::{Answer, FoundRecord, QueryResult, Selection, StoreError, StreamInfo, is_unplaced};
 
 /// The first messages of a stream that show whether it has ITCH.
 const SAMPLED: u32 = 256;
@@ -76,6 +76,10 @@ impl Streams {
     #[cold]
     fn prepare(&mut self, place: usize, key: &str) -> Result<(), StoreError> {
         let mut stream = Stream::new(key);
+        if !is_unplaced(key) {
+            let find = |name| header_fields(key).iter().find(|(own, _)| own == name).map(|(_, field)| *field);
+            stream.header_fields = self.layout.header_fields.iter().map(find).collect();
+        }
         if stream.built_in == Some(BuiltIn::Itch) {
             let (mut all, mut fit) = (0, 0);
             self.lookup.scan(&Selection::of_stream(key), |_, found| {

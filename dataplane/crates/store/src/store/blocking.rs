@@ -19,6 +19,7 @@ use crate::sys::clock;
 use crate::sys::file::AlignedBuffer;
 use crate::sys::io_uring::CoreRing;
 use crate::units::StreamId;
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Framing, Messages, SessionKey};
 use crate::wire::tri::RECORD_HEADER_BYTES;
 
@@ -221,6 +222,13 @@ impl SyncStore {
     pub fn set_clock(&mut self, stamp_source: StampSource, epoch: u8) {
         let tai_offset_s = clock::tai_offset_seconds() as i16;
         self.writer.set_clock(ClockState { stamp_source, epoch, tai_offset_s }, self.now);
+    }
+
+    /// As [`StoreWriter::set_envelope`].
+    #[inline(always)]
+    #[doc(hidden)]
+    pub fn set_envelope(&mut self, envelope: Option<&Envelope<'_>>) {
+        self.writer.set_envelope(envelope);
     }
 
     /// Appends one record. Waits for a free block.

@@ -20,6 +20,7 @@ mod error;
 pub mod export;
 #[cfg(feature = "capture")]
 pub mod handover;
+mod headers;
 mod known_streams;
 #[cfg(feature = "capture")]
 pub mod plan;
@@ -69,6 +70,8 @@ pub use error::StoreError;
 #[cfg(feature = "ring")]
 #[doc(hidden)]
 pub use error::some_keys;
+#[doc(hidden)]
+pub use headers::is_header;
 pub use query::{FoundRecord, Query, QueryCost, QueryResult, Select};
 #[cfg(feature = "ring")]
 #[doc(hidden)]

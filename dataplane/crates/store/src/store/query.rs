@@ -4,8 +4,10 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
+use self::envelopes::OpenChunk;
 use self::narrow::{candidates, chunks, next_segment};
 use crate::store::StoreError;
+use crate::store::is_header;
 use crate::store::reader::Reader;
 use crate::store::segments::holes::{Extent, Hole, Spot, whole_file};
 use crate::store::segments::missing::MissingSegments;
@@ -17,6 +19,7 @@ use crate::wire::tri::{
     StampSource,
 };
 
+pub(super) mod envelopes;
 mod narrow;
 
 /// Selects the records of a query.
@@ -105,6 +108,7 @@ pub(super) struct Search {
     next_segment: usize,
     blocks: std::vec::IntoIter<u32>,
     block: Option<OpenBlock>,
+    chunk: OpenChunk,
     /// The damage that the search has not reached yet.
     ahead: VecDeque<(Spot, Damage)>,
     bytes: Vec<u8>,
@@ -227,6 +231,7 @@ impl Search {
             next_segment: 0,
             blocks: Vec::new().into_iter(),
             block: None,
+            chunk: OpenChunk::default(),
             ahead,
             bytes: Vec::new(),
             stored: Vec::new(),
@@ -417,6 +422,7 @@ impl Search {
         }
         let before: u64 = index.chunks[..number].iter().map(|chunk| u64::from(chunk.records)).sum();
         block.arrival = header.arrival_first + before;
+        self.chunk = OpenChunk { begin: block.at, arrival: block.arrival, envelopes: None };
         Ok(Advance::Nothing)
     }
 }
@@ -498,6 +504,7 @@ fn selected(select: &Select, stream: usize, arrival: u64, record: &RecordHeader,
 /// The sequences in a block, by the index of its segment.
 fn sequences_in(index: &SegmentIndex, block: u32) -> Vec<LostSequences> {
     let ranges = index.ranges.iter().filter(|range| range.block == block && range.class == RangeClass::Data);
+    let ranges = ranges.filter(|range| !is_header(&index.streams[range.stream as usize]));
     let key = |stream: u32| index.streams[stream as usize].clone();
     ranges.map(|range| LostSequences { stream: key(range.stream), first: range.min, last: Some(range.max) }).collect()
 }
@@ -516,8 +523,8 @@ fn chunk_damage(
     }
     let of_chunk = index.ranges.iter().filter(|range| usize::from(range.chunk) == number).copied().collect();
     let index_of_chunk = BlockIndex { ranges: of_chunk, ..index.clone() };
-    let mut damage = block_damage(path, offset, header, &index_of_chunk, error);
-    damage.records = Some(index.chunks[number].records.into());
+    let header_of_chunk = BlockHeader { record_count: index.chunks[number].records, ..*header };
+    let mut damage = block_damage(path, offset, &header_of_chunk, &index_of_chunk, error);
     if header.codec == Codec::None {
         let span = index.chunk_span(header, number);
         damage.offset = offset + (HEADER_BYTES + span.start) as u64;

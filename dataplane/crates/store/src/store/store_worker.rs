@@ -35,6 +35,7 @@ use crate::sys::clock;
 use crate::sys::file::AlignedBuffer;
 use crate::sys::xdp::frame::{Areas, FrameToken};
 use crate::units::{SIDES_MAX, Side, StreamId};
+use crate::wire::framing::segment::Protocol;
 
 /// Items taken from each link per turn: more than several queues bring in theirs. So the link becomes empty under full load too, and
 /// queue workers on this core can call the store directly again.
@@ -109,6 +110,8 @@ pub struct StoreWorker {
     taken_before: Vec<u64>,
     scratch: Vec<[u64; 3]>,
     starts: Vec<FeedStart>,
+    /// The protocol of each feed, from its newest stream.
+    protocols: Vec<Protocol>,
     has_new_names: bool,
     own_lines: Vec<String>,
     names: Arc<Mutex<StreamNames>>,
@@ -160,6 +163,7 @@ impl StoreWorker {
             scratch: vec![[0; 3]; streams.len()],
             streams,
             starts: vec![FeedStart::default(); parts.feeds.len()],
+            protocols: vec![Protocol::IexTp; parts.feeds.len()],
             has_new_names: false,
             own_lines: Vec::new(),
             names,
@@ -227,6 +231,7 @@ impl StoreWorker {
                     return self.note_group(feed, &key, group);
                 }
                 let stream = store_stream(feed, self.parts.streams_max, stream);
+                self.protocols[feed] = key.protocol;
                 let groups = self.begin_run(feed, stream, &key, run);
                 self.mark(RecordKind::StreamBegin, stream, (base, capture_ns), groups.as_bytes(), now);
             }
@@ -260,7 +265,11 @@ impl StoreWorker {
     /// Stores records that the arbiter has copied, in the arbiter's order.
     fn copies(&mut self, feed: usize, token: &FrameToken, now: i64) {
         let streams_max = self.parts.streams_max;
-        for record in CopiedRecords(self.parts.areas.packet(token)) {
+        let mut records = CopiedRecords(self.parts.areas.packet(token));
+        while let (envelope, Some(record)) = (records.take_envelope(), records.next()) {
+            if let Some(envelope) = envelope {
+                self.writer.set_envelope(envelope.as_ref());
+            }
             let stream = store_stream(feed, streams_max, record.stream);
             let blank = RecordMeta {
                 kind: RecordKind::Message,

@@ -4,8 +4,10 @@ use std::collections::HashSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use crate::store::RecordKind;
 use crate::store::StoreError;
 use crate::store::answer::parts;
+use crate::store::is_header;
 use crate::store::reader::Reader;
 use crate::store::segments::copies::SegmentCopy;
 use crate::store::segments::missing::MissingSegments;
@@ -204,7 +206,7 @@ fn records_agree(block: &[u8]) -> Result<(u64, u64), BlockError> {
     let index = BlockIndex::parse(&header, index_bytes)?;
     let mut records = Vec::new();
     unpack(&header, &block[HEADER_BYTES..index_at], &mut records)?;
-    let (mut ranges, mut data) = (Vec::<RangeEntry>::new(), 0);
+    let (mut ranges, mut data, mut headers) = (Vec::<RangeEntry>::new(), 0, 0);
     let mut times = (i64::MAX, i64::MIN);
     for (number, chunk) in index.chunks.iter().enumerate() {
         let from = ranges.len();
@@ -214,6 +216,8 @@ fn records_agree(block: &[u8]) -> Result<(u64, u64), BlockError> {
             let class = RangeClass::of(record.kind, record.flags);
             let (min, max) = (record.sequence, record.sequence_last(body));
             data += u64::from(record.kind.is_data());
+            let has_header_key = || index.streams.get(usize::from(record.local)).is_some_and(|(_, key)| is_header(key));
+            headers += u64::from(record.kind == RecordKind::Raw && has_header_key());
             chunk_times = (chunk_times.0.min(record.capture_ns), chunk_times.1.max(record.capture_ns));
             match ranges[from..].iter_mut().find(|range| range.local == record.local && range.class == class) {
                 Some(range) => {
@@ -236,5 +240,5 @@ fn records_agree(block: &[u8]) -> Result<(u64, u64), BlockError> {
     if times != (header.time_min, header.time_max) {
         return Err(BlockError::Index("the block's times differ from its records"));
     }
-    Ok((header.record_count.into(), data))
+    Ok((u64::from(header.record_count).saturating_sub(headers), data - headers))
 }

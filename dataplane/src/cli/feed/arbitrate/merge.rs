@@ -26,6 +26,7 @@ use crate::feed::channels::Origin;
 use crate::feed::copies::CopyGaps;
 use crate::feed::gap::edges::{Edges, GapTimes};
 use crate::units::Side;
+use crate::wire::framing::envelope::{Envelope, Envelopes};
 use crate::wire::framing::segment::{Protocol, Segment, SessionKey};
 use crate::wire::packet::destination::{Destination, as_ethernet, destination};
 use crate::wire::packet::{self, LinkType};
@@ -272,7 +273,7 @@ impl<'a> Merge<'a> {
             (&head, 0),
             self.layout.protocol,
             #[inline(always)]
-            |place, segment| {
+            |place, segment, payload| {
                 let segment = Segment { session: segment.session.in_group(place), ..segment };
                 arbiter.emit_in_order(
                     &Arrival {
@@ -280,6 +281,7 @@ impl<'a> Merge<'a> {
                         capture_ns: sink.shifts.common(Side(at as u8), head.capture_ns),
                         segment,
                     },
+                    || Envelope::alone(payload, &segment),
                     *now,
                     sink,
                 )
@@ -311,6 +313,7 @@ impl<'a> Merge<'a> {
         };
         // A message that was not captured cannot be stored. For the report, its number is enough.
         let (headers_do, mut taken) = (feeder.sink.output.store.is_none(), None);
+        let mut envelopes = Envelopes::default();
         let rest = frames[at].datagram(bytes, link, *protocol, headers_do, |segment, view| {
             let channel = channels.channel(own, Origin::Group(view.to()), segment.session.protocol);
             if may_learn && !channel.is_resent {
@@ -325,10 +328,11 @@ impl<'a> Merge<'a> {
                 _ => Some(own),
             };
             arrival.side = *taken.insert(copy.unwrap_or(Side::B));
+            let frame = Frame { bytes, cut, to: Some(view.to()), envelope: envelopes.next(view.payload, &segment) };
             if !is_own(&arrival.side) {
                 return Ok(());
             }
-            feeder.packet(&arrival, Frame { bytes, cut, to: Some(view.to()) }, channel.is_resent || copy.is_none());
+            feeder.packet(&arrival, frame, channel.is_resent || copy.is_none());
             Ok(())
         });
         if let Some(reason) = rest {
@@ -345,7 +349,7 @@ impl<'a> Merge<'a> {
                         self.others.note(&view, capture_ns);
                     }
                     let capture_ns = feeder.sink.shifts.common(side, capture_ns);
-                    feeder.arbiter.unplace(side, capture_ns, Frame { bytes, cut, to: None }, reason);
+                    feeder.arbiter.unplace(side, capture_ns, Frame { bytes, cut, to: None, envelope: None }, reason);
                 }
             }
         }

@@ -16,6 +16,7 @@ use crate::store::{
     clock_flag, session_key,
 };
 use crate::units::{CaptureClock, Side, StreamId};
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Segment, SessionKey};
 
 /// Smallest segment of a stored result.
@@ -183,6 +184,13 @@ impl Sink for Output {
     #[inline]
     fn set_clock(&mut self, clock: CaptureClock) {
         self.clock_flag = clock_flag(clock);
+    }
+
+    #[inline(always)]
+    fn set_envelope(&mut self, envelope: Option<&Envelope<'_>>) {
+        if let Some(store) = &mut self.store {
+            store.set_envelope(envelope);
+        }
     }
 
     fn set_groups(&mut self, groups: &[Option<SocketAddr>]) {

@@ -7,6 +7,7 @@ use foldhash::HashMap;
 use super::output::Output;
 use crate::feed::arbiter::{Arrival, Sink};
 use crate::units::{CaptureClock, Side, StreamId};
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::SessionKey;
 
 /// The capture time of the first message of each stream, by its name. It tells the equal numbers of two runs apart.
@@ -58,6 +59,11 @@ impl Sink for Timed<'_> {
             self.waiting.insert(stream, format!("{key}/r{run}"));
         }
         self.output.stream_begin(stream, key, run, base);
+    }
+
+    #[inline(always)]
+    fn set_envelope(&mut self, envelope: Option<&Envelope<'_>>) {
+        self.output.set_envelope(envelope);
     }
 
     fn set_groups(&mut self, groups: &[Option<SocketAddr>]) {

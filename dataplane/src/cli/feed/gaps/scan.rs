@@ -110,7 +110,7 @@ impl<'a> Scan<'a> {
             (&packet, lane),
             *protocol,
             #[inline(always)]
-            |Known { place, seat, heard, load }, mut segment| {
+            |Known { place, seat, heard, load }, mut segment, _| {
                 if let Some(at) = heard {
                     survey.note_at(at, Side::A, &segment, capture_ns);
                 }

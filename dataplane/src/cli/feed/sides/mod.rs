@@ -81,7 +81,7 @@ pub(super) fn survey(survey: &mut Survey, side: Side, files: Merge, transport: T
                 (&packet, 0),
                 transport,
                 #[inline(always)]
-                |at, segment| {
+                |at, segment, _| {
                     survey.note_at(at, side, &segment, packet.capture_ns);
                     Some(())
                 },

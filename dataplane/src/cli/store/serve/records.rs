@@ -22,6 +22,7 @@ use crate::store::{Answer, FoundRecord, QueryResult, RecordKind, StoreError};
 use crate::sys::file::read_at;
 use crate::tables::formats::output::TableFormat;
 use crate::tables::{Decoder, Schemas, TableAnswer};
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::http::{Refusal, Request};
 
 /// Most characters of the field `Sluice-Note`. Proxies limit the size of a head.
@@ -225,8 +226,10 @@ impl Opened<'_> {
 
     fn export(&mut self, format: FormatName, out: Box<dyn Write + Send>) -> Result<(), Stop> {
         let mut export = Export::of(self.selected.answer(), format.of().0, out, self.store).map_err(unwritten)?;
-        self.each_record(|found| export.put(QueryResult::Record(*found), |_| ()).map_err(unwritten))?;
-        self.records = export.finish().map_err(unwritten)?.records;
+        self.each_record(format.of().0.is_capture(), |found, envelope| {
+            export.put(QueryResult::Record(*found), envelope, |_| ()).map_err(unwritten)
+        })?;
+        self.records = export.finish().map_err(unwritten)?.0.records;
         Ok(())
     }
 
@@ -237,7 +240,7 @@ impl Opened<'_> {
         }
         let keys: Vec<String> = self.selected.answer().streams().iter().map(|stream| stream.key.clone()).collect();
         let (mut line, mut lines, mut decoder) = (Vec::new(), jsonl::Lines::new(numbers), self.decoder.take());
-        self.each_record(|found| {
+        self.each_record(false, |found, _| {
             line.clear();
             match format {
                 Format::Csv => csv::row(&mut line, &keys[found.stream], found),
@@ -251,16 +254,21 @@ impl Opened<'_> {
     }
 
     /// Calls `write` with the selected records, up to the limit.
-    fn each_record(&mut self, mut write: impl FnMut(&FoundRecord<'_>) -> Result<(), Stop>) -> Result<(), Stop> {
+    fn each_record(
+        &mut self,
+        with_envelopes: bool,
+        mut write: impl FnMut(&FoundRecord<'_>, Option<&Envelope<'_>>) -> Result<(), Stop>,
+    ) -> Result<(), Stop> {
         let Selected::Records(answer, kept) = &mut self.selected else { unreachable!("a table has rows") };
         while self.asked.limit.is_none_or(|limit| self.records < limit) {
-            match answer.step().map_err(refusal)? {
+            let (result, envelope) = answer.step_with_envelope(with_envelopes).map_err(refusal)?.unzip();
+            match result {
                 None => break,
                 Some(QueryResult::Damage(damage)) => self.damage += accepted(self.asked, &damage, self.damage)?,
                 Some(QueryResult::Record(found))
                     if self.asked.gaps && !matches!(found.header.kind, RecordKind::Gap | RecordKind::Lost) => {}
                 Some(QueryResult::Record(found)) if kept.keeps(&found).map_err(refusal)? => {
-                    write(&found)?;
+                    write(&found, envelope.flatten().as_ref())?;
                     self.records += 1;
                 }
                 Some(QueryResult::Record(_)) => {}

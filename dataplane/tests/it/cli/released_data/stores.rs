@@ -26,6 +26,8 @@ fn a_released_store_is_read_record_by_record() {
     let stream = &info["streams"][0];
     assert_eq!((&stream["data_records"], &stream["mark_records"]), (&19_940.into(), &34.into()));
     assert_eq!((&stream["first_sequence"], &stream["last_sequence"]), (&1.into(), &20_000.into()));
+    let exported = released.output(&["store", "export", "store", "--out", "store.pcap"]);
+    assert!(exported.contains("messages are rebuilt: the store does not have them"), "{exported}");
 }
 
 #[test]

@@ -20,7 +20,7 @@ fn report(args: &[&str]) -> Value {
 }
 
 /// Every capture of the framings with what must come out.
-fn captures(data: &Path) -> Vec<(PathBuf, Value)> {
+pub fn captures(data: &Path) -> Vec<(PathBuf, Value)> {
     let mut found = Vec::new();
     for market in std::fs::read_dir(data.join("framings")).expect("the framings") {
         let Ok(files) = std::fs::read_dir(market.expect("an entry").path()) else { continue };

@@ -5,4 +5,5 @@ pub mod deep_plus;
 pub mod framings;
 pub mod golden;
 pub mod itch;
+pub mod read_back;
 pub mod recognise;

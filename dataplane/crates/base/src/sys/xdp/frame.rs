@@ -26,6 +26,17 @@ pub struct FrameToken {
     pub capture_ns: i64,
     /// The clock that gave the time.
     pub clock: CaptureClock,
+    /// The start of the UDP payload in the packet, and its bytes. Both are 0 until a worker has found it.
+    pub payload: [u16; 2],
+}
+
+impl FrameToken {
+    /// Notes the place of the UDP payload.
+    #[inline(always)]
+    #[doc(hidden)]
+    pub fn with_payload(self, offset: u32, bytes: u32) -> FrameToken {
+        FrameToken { payload: [offset as u16, bytes as u16], ..self }
+    }
 }
 
 /// One contiguous region of frame memory (an AF_XDP UMEM, a copy pool, a file source's buffers), shared by the
@@ -199,6 +210,7 @@ impl Filling<'_> {
             bytes: bytes as u32,
             capture_ns,
             clock: CaptureClock::Recorder,
+            payload: [0; 2],
         }
     }
 }

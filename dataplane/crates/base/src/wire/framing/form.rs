@@ -3,6 +3,7 @@
 //! A field is `TYPE@OFFSET`, such as `u32@4`: a number of 32 bits at byte 4 of the UDP payload. [`super::field`] reads the
 //! texts, and a [`super::plan::Plan`] is made from them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The order of the bytes of a number.
@@ -142,6 +143,10 @@ pub struct Form {
     /// The first number of a session, for feeds with `start = "session"`.
     #[cfg_attr(feature = "runtime", serde(default = "one", skip_serializing_if = "is_one"))]
     pub start: u64,
+    /// More numbers of the header, by name, such as `{ flags = "u16@6" }`. Tables and `feed decode` show them.
+    #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "BTreeMap::is_empty"))]
+    #[doc(hidden)]
+    pub fields: BTreeMap<String, String>,
 }
 
 #[cfg(feature = "runtime")]

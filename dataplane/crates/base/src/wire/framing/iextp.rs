@@ -48,6 +48,13 @@ pub struct Header {
 }
 
 impl Header {
+    /// The fields that all packets of a session share. The others are 0.
+    #[doc(hidden)]
+    pub fn of(key: &SessionKey) -> Header {
+        let SessionKey { protocol_id, channel, session, .. } = *key;
+        Header { version: VERSION, protocol_id, channel, session: session.as_u32(), ..Header::default() }
+    }
+
     /// Reads the header at the start of `payload`.
     #[inline(always)]
     pub fn read(payload: &[u8]) -> Option<Header> {

@@ -5,6 +5,9 @@ pub mod cut;
 #[cfg(feature = "runtime")]
 pub mod emdi;
 #[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub mod envelope;
+#[cfg(feature = "runtime")]
 pub mod field;
 #[cfg(feature = "runtime")]
 pub mod form;

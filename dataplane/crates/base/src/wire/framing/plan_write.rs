@@ -65,7 +65,15 @@ impl Plan {
     /// Appends a packet of `key` that [`Plan::parse`] reads as `packet`. False (and nothing appended) where the framing cannot say
     /// it: a number beyond its bits, or too many messages.
     pub fn write(&self, key: &SessionKey, packet: &Packet<'_>, out: &mut Vec<u8>) -> bool {
+        self.write_over(&[], key, packet, out)
+    }
+
+    /// As [`Plan::write`]. The bytes of the header that the form does not describe come from `head`.
+    #[doc(hidden)]
+    pub fn write_over(&self, head: &[u8], key: &SessionKey, packet: &Packet<'_>, out: &mut Vec<u8>) -> bool {
         let start = out.len();
+        out.extend_from_slice(head);
+        out.resize(start + self.header, 0);
         let packed = self.packed(packet);
         let count = packed.filter(|_| self.count.is_some()).unwrap_or(packet.count);
         let packet = &Packet { count, ..*packet };
@@ -92,9 +100,9 @@ impl Plan {
         None
     }
 
+    /// Appends the messages to a header, and sets its fields.
     fn append(&self, key: &SessionKey, packet: &Packet<'_>, packed: bool, out: &mut Vec<u8>) -> bool {
-        let start = out.len();
-        out.resize(start + self.header, 0);
+        let start = out.len() - self.header;
         for message in packet.messages {
             match self.numbered.filter(|_| !packed) {
                 Some(length) if !length.write(message, out) => return false,

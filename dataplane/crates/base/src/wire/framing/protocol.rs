@@ -122,6 +122,19 @@ impl Protocol {
         packet.get(end..).is_some_and(|rest| rest.iter().any(|byte| *byte != 0))
     }
 
+    /// Bytes before the messages of a packet, if that is always the same number.
+    #[inline(always)]
+    #[doc(hidden)]
+    pub fn header_bytes(self) -> Option<usize> {
+        match self {
+            Protocol::IexTp => Some(iextp::HEADER_BYTES),
+            Protocol::MoldUdp64 => Some(moldudp64::HEADER_BYTES),
+            Protocol::Described(plan) => Some(plan.get().header_bytes()),
+            Protocol::Sola => Some(0),
+            Protocol::T7Fast => None,
+        }
+    }
+
     /// Whether the packets name their session.
     #[cfg(feature = "capture")]
     #[doc(hidden)]

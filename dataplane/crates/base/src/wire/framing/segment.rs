@@ -143,6 +143,12 @@ impl MessageLength {
         self.at == 0 && self.add == self.bytes
     }
 
+    /// For a length before the message: its bytes, and whether it is big-endian.
+    #[inline]
+    pub(super) fn prefix(self) -> Option<(u8, bool)> {
+        self.is_prefix().then_some((self.bytes, self.big))
+    }
+
     /// The first message of `block`, and the rest. `None` if it does not fit, or ends before its own length.
     #[inline(always)]
     pub fn cut(self, block: &[u8]) -> Option<(&[u8], &[u8])> {

@@ -10,6 +10,7 @@ use crate::feed::arbiter::unplaced::{Frame, Reason};
 use crate::feed::arbiter::{Arbiter, Arrival, InOrder};
 use crate::sys::xdp::frame::FrameToken;
 use crate::units::{Side, StreamId};
+use crate::wire::framing::envelope::{Envelope, Envelopes};
 use crate::wire::framing::segment::{Protocol, Segment, SegmentKind};
 use crate::wire::packet::{self, LinkType};
 
@@ -30,6 +31,7 @@ impl ArbiterWorker {
                         self.packet_time
                     }
                 };
+                let token = token.with_payload(payload_offset, payload_bytes);
                 let datagram = Datagram { offset: payload_offset, bytes: payload_bytes, side, group };
                 match self.in_order(protocol, &token, datagram, now) {
                     Some(Some(span)) => self.outlet.hand_over(token, side, span),
@@ -74,7 +76,7 @@ impl ArbiterWorker {
         let exact = |given| if given == Reason::Other { Some(given) } else { worst().unwrap_or(Some(given)) };
         if let Some(reason) = RxItem::reason(reason).and_then(exact) {
             self.arbiter.set_clock(token.clock);
-            let frame = Frame { bytes: self.areas.packet(&token), cut: token.cut, to: None };
+            let frame = Frame { bytes: self.areas.packet(&token), cut: token.cut, to: None, envelope: None };
             self.arbiter.unplace(side, token.capture_ns, frame, reason);
             self.arbiter.take_unplaced(|packet| self.outlet.keep(packet, now));
         }
@@ -92,7 +94,8 @@ impl ArbiterWorker {
         let packet = self.areas.packet(&token);
         let mut payload = &packet[offset as usize..(offset + bytes) as usize];
         let to = packet::udp(packet, LinkType::Ethernet).ok().map(|view| view.to());
-        let (frame, mut messages) = (Frame { bytes: packet, cut: token.cut, to }, 0);
+        let (frame, mut messages) = (Frame { bytes: packet, cut: token.cut, to, envelope: None }, 0);
+        let (whole, mut envelopes) = (payload, Envelopes::default());
         self.arbiter.set_clock(token.clock);
         loop {
             let next = self.protocol.next(payload);
@@ -109,6 +112,7 @@ impl ArbiterWorker {
                 self.outlet.block_offset = offset_in(packet, segment.block);
                 self.outlet.more = next.is_some();
                 let arrival = Arrival { side, capture_ns: token.capture_ns, segment };
+                let frame = Frame { envelope: envelopes.next(whole, &segment), ..frame };
                 self.arbiter.on_packet(&arrival, frame, now, &mut self.outlet);
                 self.outlet.flush_packing();
             }
@@ -135,10 +139,11 @@ impl ArbiterWorker {
         self.outlet.block_offset = offset_in(packet, segment.block);
         self.arbiter.set_clock(token.clock);
         let arrival = Arrival { side, capture_ns: token.capture_ns, segment };
-        self.arbiter.on_recovered(stream, &arrival, now, &mut self.outlet);
+        let envelope = Envelope::alone(&packet[..bytes as usize], &segment);
+        self.arbiter.on_answer(stream, (&arrival, envelope.as_ref()), now, &mut self.outlet);
         self.outlet.flush_packing();
         let raw = std::mem::replace(&mut self.outlet.raw, false);
-        self.outlet.pass_staged(Some(token), side, &self.areas);
+        self.outlet.pass_staged(Some(token.with_payload(0, bytes)), side, &self.areas);
         self.outlet.raw = raw;
     }
 }

@@ -6,12 +6,13 @@ use super::Outlet;
 use super::recent_gaps::TimedGap;
 use crate::capture::received::MissingMessages;
 use crate::capture::stats::ArbiterCounter;
-use crate::feed::arbiter::output::{Copied, CopiedRecord, MessageSpan, StoreItem};
+use crate::feed::arbiter::output::{Copied, CopiedRecord, CopiedRecords, MessageSpan, StoreItem};
 use crate::feed::arbiter::publish::PublishedMessage;
 use crate::feed::arbiter::{Arrival, Sink};
 use crate::sys::clock;
 use crate::sys::xdp::frame::FrameToken;
 use crate::units::{CaptureClock, SIDES_MAX, Side, StreamId};
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Messages, SessionKey};
 
 /// Size of a copy frame. The longest message fits with its header, and many short messages share a frame.
@@ -55,15 +56,30 @@ pub fn staged_max(copy_frames: u32, streams_max: usize) -> usize {
 pub struct Packing {
     pub bytes: Vec<u8>,
     pub messages: u32,
+    /// The encoded envelope of the next messages, and whether the frame has it.
+    envelope: Vec<u8>,
+    has_envelope: bool,
+}
+
+impl Packing {
+    pub fn new() -> Packing {
+        let [bytes, envelope] = [0; 2].map(|_| Vec::with_capacity(COPY_FRAME_BYTES as usize));
+        Packing { bytes, messages: 0, envelope, has_envelope: false }
+    }
 }
 
 impl Outlet {
     /// Adds a record to the next copy frame.
     fn pack(&mut self, record: CopiedRecord<'_>) {
-        if self.packing.bytes.len() + record.encoded_bytes() > COPY_FRAME_BYTES as usize {
+        if self.packing.bytes.len() + self.packing.envelope.len() + record.encoded_bytes() > COPY_FRAME_BYTES as usize {
             self.flush_packing();
         }
-        self.packing.messages += u32::from(matches!(record.kind, Copied::Message { .. }));
+        if let Copied::Message { .. } = record.kind {
+            self.packing.messages += 1;
+            if !std::mem::replace(&mut self.packing.has_envelope, true) {
+                self.packing.bytes.extend_from_slice(&self.packing.envelope);
+            }
+        }
         record.encode(&mut self.packing.bytes);
     }
 
@@ -73,6 +89,7 @@ impl Outlet {
             return;
         }
         let messages = std::mem::take(&mut self.packing.messages);
+        self.packing.has_envelope = false;
         let pool = self.pool.as_mut().expect("started");
         match pool.take() {
             Some(mut filling) => {
@@ -126,6 +143,12 @@ impl Outlet {
 impl Sink for Outlet {
     fn set_clock(&mut self, clock: CaptureClock) {
         self.clock = clock;
+    }
+
+    fn set_envelope(&mut self, envelope: Option<&Envelope<'_>>) {
+        self.packing.envelope.clear();
+        self.packing.has_envelope = false;
+        CopiedRecords::encode_envelope(envelope, &mut self.packing.envelope);
     }
 
     fn set_groups(&mut self, groups: &[Option<SocketAddr>]) {

@@ -61,6 +61,7 @@ use self::unplaced::{Frame, Outbox, Reason, Unplaced};
 use super::session_runs::{JumpLimits, PacketRange, SUSPECTS_PER_SIDE_MAX, Session, SessionIndex, UnconfirmedPacket};
 use crate::units::{CaptureClock, SIDES_MAX, Side, StreamId};
 use crate::wire::framing::cut::is_blank;
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Segment, SessionKey};
 #[doc(inline)]
 pub use crate::wire::output;
@@ -104,6 +105,9 @@ pub trait Sink {
     fn set_groups(&mut self, _groups: &[Option<SocketAddr>]) {}
     /// The clock of the capture times of the messages that follow.
     fn set_clock(&mut self, _clock: CaptureClock) {}
+    /// The envelope of the packet that brought the messages that follow.
+    #[doc(hidden)]
+    fn set_envelope(&mut self, _envelope: Option<&Envelope<'_>>) {}
     /// Messages [from, to) of the arrival being processed, in order, now. `last`: nothing more of this arrival will
     /// follow. `late_fill`: they lie in a gap already declared.
     fn emit_arrival(
@@ -344,7 +348,7 @@ impl Arbiter {
     /// Processes one segment. `now` never decreases.
     #[inline]
     pub fn on_segment<S: Sink>(&mut self, arrival: &Arrival<'_>, now: i64, sink: &mut S) {
-        self.on_packet(arrival, Frame { bytes: arrival.segment.block, cut: 0, to: None }, now, sink);
+        self.on_packet(arrival, Frame { bytes: arrival.segment.block, cut: 0, to: None, envelope: None }, now, sink);
     }
 
     /// As [`Arbiter::on_segment`], for a segment whose block is a part of `frame`.
@@ -353,7 +357,7 @@ impl Arbiter {
     pub fn on_packet<S: Sink>(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>, now: i64, sink: &mut S) {
         assert!(arrival.side.index() < self.settings.sides, "side {} is not configured", arrival.side);
         // Messages that were not captured have no fingerprint.
-        if is_blank(arrival.segment.block) || self.emit_in_order(arrival, now, sink).is_none() {
+        if is_blank(arrival.segment.block) || self.emit_in_order(arrival, || frame.envelope, now, sink).is_none() {
             self.on_any(arrival, frame, now, sink);
         }
     }

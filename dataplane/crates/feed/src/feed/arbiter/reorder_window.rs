@@ -4,6 +4,7 @@
 //! at the start. The window has copies, so a full window never keeps receive frames.
 
 use crate::units::{CaptureClock, Side};
+use crate::wire::framing::envelope::Envelope;
 
 /// Bytes of body in one slot. The longest IEX message is 80 bytes; a longer body takes several slots, chained.
 pub const SLOT_BYTES: usize = 128;
@@ -23,7 +24,17 @@ struct Slot {
     side: Side,
     /// The number of a [`CaptureClock`].
     clock: u8,
+    wrapping: Wrapping<()>,
     body: [u8; SLOT_BYTES],
+}
+
+/// The envelope of a held message. Neighbours of one packet leave the window together, so only the first one has it.
+#[derive(Clone, Copy)]
+pub(super) enum Wrapping<E> {
+    Unknown,
+    /// In the slots, it comes before the body.
+    Own(E),
+    AsBefore,
 }
 
 /// Bytes of one slot in memory.
@@ -59,6 +70,8 @@ pub struct SlotPool {
     free_count: u32,
     /// The memory in which a body of several slots is joined.
     scratch: Vec<u8>,
+    /// The memory in which an envelope and a body are joined.
+    wrapped: Vec<u8>,
 }
 
 impl SlotPool {
@@ -66,12 +79,22 @@ impl SlotPool {
     pub fn new(slots: u32) -> SlotPool {
         let slots = slots.clamp(1, NONE - 1);
         let (side, clock) = (Side::A, 0);
-        let empty = Slot { capture_ns: 0, send_ns: 0, body_bytes: 0, next: NONE, side, clock, body: [0; SLOT_BYTES] };
+        let empty = Slot {
+            capture_ns: 0,
+            send_ns: 0,
+            body_bytes: 0,
+            next: NONE,
+            side,
+            clock,
+            wrapping: Wrapping::Unknown,
+            body: [0; SLOT_BYTES],
+        };
         let mut pool = SlotPool {
             slots: vec![empty; slots as usize],
             free_head: 0,
             free_count: slots,
             scratch: vec![0; BODY_BYTES_MAX],
+            wrapped: Vec::with_capacity(BODY_BYTES_MAX),
         };
         for (index, slot) in pool.slots.iter_mut().enumerate() {
             slot.next = if index + 1 == slots as usize { NONE } else { index as u32 + 1 };
@@ -119,9 +142,41 @@ impl SlotPool {
         slot.capture_ns = stored.capture_ns;
         slot.send_ns = stored.send_ns;
         slot.side = stored.side;
+        slot.wrapping = Wrapping::Unknown;
         slot.clock = stored.clock as u8;
         slot.body_bytes = stored.body.len() as u32;
         Some(head)
+    }
+
+    /// As [`SlotPool::store`], for the message `sequence` with its envelope.
+    pub(super) fn hold(&mut self, sequence: u64, stored: Stored<'_>, wrapping: Wrapping<&Envelope<'_>>) -> Option<u32> {
+        let (head, wrapping) = match wrapping {
+            Wrapping::Own(envelope) if envelope.encoded_bytes() + stored.body.len() <= BODY_BYTES_MAX => {
+                let mut wrapped = std::mem::take(&mut self.wrapped);
+                wrapped.clear();
+                envelope.encode(sequence, &mut wrapped);
+                wrapped.extend_from_slice(stored.body);
+                let head = self.store(Stored { body: &wrapped, ..stored });
+                self.wrapped = wrapped;
+                (head?, Wrapping::Own(()))
+            }
+            Wrapping::AsBefore => (self.store(stored)?, Wrapping::AsBefore),
+            _ => (self.store(stored)?, Wrapping::Unknown),
+        };
+        self.slots[head as usize].wrapping = wrapping;
+        Some(head)
+    }
+
+    /// As [`SlotPool::view`], for a message of [`SlotPool::hold`].
+    pub(super) fn held(&mut self, sequence: u64, head: u32) -> (Stored<'_>, Wrapping<Envelope<'_>>) {
+        match (self.slots[head as usize].wrapping, self.view(head)) {
+            (Wrapping::Own(()), stored) => match Envelope::decode(sequence, stored.body) {
+                Some((envelope, body)) => (Stored { body, ..stored }, Wrapping::Own(envelope)),
+                None => (stored, Wrapping::Unknown),
+            },
+            (Wrapping::AsBefore, stored) => (stored, Wrapping::AsBefore),
+            (Wrapping::Unknown, stored) => (stored, Wrapping::Unknown),
+        }
     }
 
     /// The body whose first slot is `head`, made contiguous.

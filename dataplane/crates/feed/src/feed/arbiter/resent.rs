@@ -5,10 +5,23 @@ use super::unplaced::{Frame, Reason};
 use super::{Arbiter, Arrival, Packet, Sink};
 use crate::feed::session_runs::{Contents, PacketRange};
 use crate::units::StreamId;
+use crate::wire::framing::envelope::Envelope;
 
 impl Arbiter {
     /// Processes an answer to [`Sink::missing`] of `stream`. It does not show that a side is live, and opens no run.
     pub fn on_recovered<S: Sink>(&mut self, stream: StreamId, arrival: &Arrival<'_>, now: i64, sink: &mut S) {
+        self.on_answer(stream, (arrival, None), now, sink);
+    }
+
+    /// As [`Arbiter::on_recovered`], with the envelope of the answer.
+    #[doc(hidden)]
+    pub fn on_answer<S: Sink>(
+        &mut self,
+        stream: StreamId,
+        (arrival, envelope): (&Arrival<'_>, Option<&Envelope<'_>>),
+        now: i64,
+        sink: &mut S,
+    ) {
         self.on_tick(now, sink);
         let segment = &arrival.segment;
         // Another session or run may have the stream's number by now.
@@ -21,7 +34,7 @@ impl Arbiter {
         let is_clear = |&(at, rank): &(usize, usize)| {
             self.sessions[at].session.runs.as_slice()[rank + 1..].iter().all(|later| later.end <= segment.first)
         };
-        self.fill(place.filter(is_clear), arrival, None, now, sink);
+        self.fill(place.filter(is_clear), (arrival, envelope), None, now, sink);
     }
 
     /// Processes a packet of a group of resent packets. It fills gaps of its session, and changes nothing else.
@@ -40,14 +53,15 @@ impl Arbiter {
         if segment.count == 0 {
             return 0;
         }
-        self.fill(at.and_then(|at| Some((at, reaches(at)?))), arrival, Some(frame), now, sink)
+        let place = at.and_then(|at| Some((at, reaches(at)?)));
+        self.fill(place, (arrival, frame.envelope.as_ref()), Some(frame), now, sink)
     }
 
     /// Delivers messages to the run at `place`: (session, rank). An answer has no frame of the network that could be kept.
     fn fill<S: Sink>(
         &mut self,
         place: Option<(usize, usize)>,
-        arrival: &Arrival<'_>,
+        (arrival, envelope): (&Arrival<'_>, Option<&Envelope<'_>>),
         frame: Option<Frame<'_>>,
         now: i64,
         sink: &mut S,
@@ -69,7 +83,7 @@ impl Arbiter {
         let equal = self.streams[run.handle as usize].compare(&self.prints, segment).equal;
         let (stream, mut cx) = self.stream(at, rank, now, sink);
         let wins = stream.side_wins(arrival.side);
-        stream.recover(&mut cx, Delivery { arrival, claim: &claim, copied: false });
+        stream.recover(&mut cx, Delivery { arrival, claim: &claim, envelope, copied: false });
         let new = stream.side_wins(arrival.side) - wins;
         match frame {
             Some(frame) => self.account(at, rank, &Packet { arrival, claim, frame, copied: false }, equal, new),

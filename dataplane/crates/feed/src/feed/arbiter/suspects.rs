@@ -10,6 +10,7 @@ use crate::feed::gap::is_plausible;
 use crate::feed::session_runs::{Contents, FIRST_MAX, JumpLimits, PacketRange, RunList, RunMatch, UnconfirmedPacket};
 use crate::units::Side;
 use crate::wire::framing::cut::{blank, is_blank};
+use crate::wire::framing::envelope::{EnvelopeOf, range_in};
 use crate::wire::framing::segment::Segment;
 
 /// A packet waits no longer than this while its side continues without it.
@@ -23,6 +24,8 @@ pub(super) struct Kept {
     block_bytes: u32,
     cut: u16,
     to: Option<SocketAddr>,
+    /// With the start and the length of each part in the frame.
+    envelope: Option<EnvelopeOf<(u32, u16)>>,
     since: i64,
 }
 
@@ -52,8 +55,16 @@ impl Arbiter {
         };
         let offset = segment.block.as_ptr().addr().wrapping_sub(frame.bytes.as_ptr().addr());
         let block_at = (!is_blank(segment.block)).then_some(if segment.block.is_empty() { 0 } else { offset as u32 });
-        self.kept[copy as usize] =
-            Kept { block_at, block_bytes: segment.block.len() as u32, cut: frame.cut, to: frame.to, since: now };
+        let locate = |part: &[u8]| (range_in(frame.bytes, part).start as u32, part.len() as u16);
+        let envelope = frame.envelope.map(|envelope| envelope.map(locate));
+        self.kept[copy as usize] = Kept {
+            block_at,
+            block_bytes: segment.block.len() as u32,
+            cut: frame.cut,
+            to: frame.to,
+            envelope,
+            since: now,
+        };
         let counts = &mut self.streams[stream as usize].counts;
         counts.offered += u64::from(segment.count);
         counts.pending += u64::from(segment.count);
@@ -116,7 +127,8 @@ impl Arbiter {
             block: kept.block_at.map_or(blank(bytes), |at| &buffer[at as usize..][..bytes]),
         };
         let arrival = Arrival { side: suspect.side, capture_ns: claim.capture_ns, segment };
-        let frame = Frame { bytes: &buffer, cut: kept.cut, to: kept.to };
+        let envelope = kept.envelope.map(|envelope| envelope.map(|(at, bytes)| &buffer[at as usize..][..bytes.into()]));
+        let frame = Frame { bytes: &buffer, cut: kept.cut, to: kept.to, envelope };
         work(self, &Packet { arrival: &arrival, claim, frame, copied: true });
         self.clock = clock;
         self.buffers.push(buffer);

@@ -5,6 +5,7 @@ use core::net::SocketAddr;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::units::{CaptureClock, SIDES_MAX, Side, StreamId};
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Protocol, Segment, SegmentError};
 use crate::wire::packet::PacketReason;
 
@@ -107,6 +108,8 @@ pub struct Frame<'a> {
     pub cut: u16,
     /// The group and port.
     pub to: Option<SocketAddr>,
+    /// The envelope of the packet. Its bytes are slices of the frame.
+    pub envelope: Option<Envelope<'a>>,
 }
 
 /// An unplaced packet.

@@ -57,6 +57,8 @@ pub struct RowWriter {
     run: Vec<u8>,
     /// The row's `aux`.
     text: Vec<u8>,
+    /// The named fields of the packet's header, for `aux`.
+    of_header: Vec<u8>,
     /// Text of another column, where it has to be escaped.
     escaped: Vec<u8>,
 }
@@ -64,7 +66,14 @@ pub struct RowWriter {
 impl RowWriter {
     /// A writer of rows in `format`.
     pub fn new(format: RowFormat) -> RowWriter {
-        RowWriter { format, prefix: Vec::new(), run: Vec::new(), text: Vec::new(), escaped: Vec::new() }
+        RowWriter {
+            format,
+            prefix: Vec::new(),
+            run: Vec::new(),
+            text: Vec::new(),
+            of_header: Vec::new(),
+            escaped: Vec::new(),
+        }
     }
 
     /// Appends the header line, where the format has one.
@@ -206,6 +215,7 @@ impl RowWriter {
         self.text.clear();
         push_pair(&mut self.text, b"length=", body.len() as u64);
         self.text.push(b';');
+        self.text.extend_from_slice(&self.of_header);
         self.body(sequence, kind, body, out);
     }
 
@@ -456,6 +466,9 @@ impl Decoder {
             let names = name.split_once('/').map_or(String::new(), |(_, names)| format!("/{names}"));
             self.session = Some((segment.session, format!("{to}{names}")));
             self.run = None;
+        }
+        if let Protocol::Described(plan) = segment.session.protocol {
+            self.rows.set_header(plan.get(), if plan.get().form().by_message { view.payload } else { payload });
         }
         self.segment(index, &segment, payload, out);
     }

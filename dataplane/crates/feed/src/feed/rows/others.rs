@@ -1,5 +1,6 @@
 //! The rows of messages of which only type and length are known.
 
+use super::text::push_pair;
 use super::{RowWriter, numbered};
 use crate::wire::framing::plan::Plan;
 use crate::wire::framing::segment::{Framing, Messages, Protocol, Segment};
@@ -13,6 +14,19 @@ pub(super) struct Unread {
     kind: Vec<u8>,
     /// The messages of the current packet, if it is compressed.
     unpacked: Vec<u8>,
+}
+
+impl RowWriter {
+    /// Notes the named fields of a header, for the rows of its packet.
+    pub(super) fn set_header(&mut self, plan: &Plan, head: &[u8]) {
+        self.of_header.clear();
+        for (name, value) in plan.header_fields.iter().filter_map(|(name, field)| Some((name, field.find(head)?))) {
+            self.of_header.extend_from_slice(b"header_");
+            self.of_header.extend_from_slice(name.as_bytes());
+            push_pair(&mut self.of_header, b"=", value);
+            self.of_header.push(b';');
+        }
+    }
 }
 
 impl Unread {

@@ -76,8 +76,9 @@ impl Conversion<'_> {
     pub fn run(&self, answer: &Answer) -> Result<Converted, LakeError> {
         let schemas = self.lake.with_stored(self.schemas)?;
         let needed = BuiltIn::needed(answer.streams());
-        let layout = Arc::new(Layout::new(&schemas, &needed));
+        let layout = Arc::new(Layout::of_streams(&schemas, answer.streams()));
         self.lake.keep(self.schemas, &needed, self.force)?;
+        self.lake.keep_header_fields(&layout.header_fields)?;
         let mut of_schemas = Xxh3::new();
         of_schemas.update(&FORMAT.to_le_bytes());
         schemas.files().values().for_each(|text| of_schemas.update(text.as_bytes()));

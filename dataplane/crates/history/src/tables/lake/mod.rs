@@ -19,6 +19,8 @@ mod spool;
 pub mod sql;
 mod views;
 
+use std::collections::BTreeSet;
+
 use super::schemas::{BuiltIn, Schemas};
 use crate::disk::location::{Location, LocationError};
 use crate::store::StoreError;
@@ -76,6 +78,23 @@ impl Lake {
     fn built_in(&self) -> Result<Vec<BuiltIn>, LakeError> {
         let (names, _) = self.place.list_folder(&self.own("built-in"))?;
         Ok(BuiltIn::ALL.into_iter().filter(|built_in| names.contains(&marker(*built_in))).collect())
+    }
+
+    /// The named fields of the headers in earlier conversions. A file that is still being written has a dot in its name.
+    fn header_fields(&self) -> Result<BTreeSet<String>, LakeError> {
+        Ok(self.place.list_folder(&self.own("header"))?.0.into_iter().filter(|name| !name.contains('.')).collect())
+    }
+
+    #[cfg(feature = "parquet")]
+    fn keep_header_fields(&self, names: &BTreeSet<String>) -> Result<(), LakeError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        for name in names.difference(&self.header_fields()?) {
+            let note = "The tables of this feed have a column for this field of the header.\n";
+            self.place.put(&self.own(&format!("header/{name}")), note.into())?;
+        }
+        Ok(())
     }
 
     /// Stores what declares the tables. A changed schema needs `force`, because the earlier files have the old one.

@@ -189,11 +189,15 @@ impl SliceReader {
         mut send: impl FnMut(Portion) -> bool,
     ) -> Result<bool, StoreError> {
         let (mut query, open) = (self.reader.query(Select::Arrival { first, last }), &mut self.open);
-        while let Some(result) = query.step()? {
+        let has_header_fields = !open.streams.layout.header_fields.is_empty();
+        while let Some((result, envelope)) = query.step_with_envelope(has_header_fields)? {
             match result {
+                QueryResult::Record(found) if has_header_fields => {
+                    open.add(&found, envelope.map_or(&[], |it| it.head))?
+                }
                 QueryResult::Record(found) => {
-                    open.add(&found)?;
-                    query.rest_of_chunk(|found| open.add(found))?;
+                    open.add(&found, &[])?;
+                    query.rest_of_chunk(|found| open.add(found, &[]))?;
                 }
                 QueryResult::Damage(damage) => open.portion.damage.push(*damage),
             }
@@ -207,7 +211,7 @@ impl SliceReader {
 
 impl OpenPortion {
     #[inline(never)]
-    fn add(&mut self, found: &FoundRecord<'_>) -> Result<(), StoreError> {
+    fn add(&mut self, found: &FoundRecord<'_>, head: &[u8]) -> Result<(), StoreError> {
         let header = &found.header;
         self.portion.records += 1;
         if !header.kind.is_data() {
@@ -248,7 +252,7 @@ impl OpenPortion {
                     })),
                 };
                 let piece = &mut self.pieces[place];
-                stream.append(header, &part, &mut piece.batch);
+                stream.append(header, head, &part, &mut piece.batch);
                 if piece.batch.len() == BATCH_ROWS
                     && let Err(source) = piece.end_batch(&layout.tables[table], BATCH_ROWS)
                 {

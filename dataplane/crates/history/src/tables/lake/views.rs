@@ -71,7 +71,8 @@ impl Lake {
     /// Also returns the tables that no schema describes.
     pub fn sql(&self, engine: Engine, seen_as: Option<&str>) -> Result<(String, Vec<String>), LakeError> {
         let refusal = |what: String| Err(StoreError::Unsupported(what).into());
-        let layout = Layout::new(&self.with_stored(&Schemas::default())?, &self.built_in()?);
+        let layout = Layout::new(&self.with_stored(&Schemas::default())?, &self.built_in()?)
+            .with_header_fields(self.header_fields()?);
         let mut folders = Vec::new();
         for folder in self.place.list_folder(&self.feed)?.1.into_iter().filter(|folder| !folder.starts_with('.')) {
             if self.has_file(&format!("{}/{folder}", self.feed), 2)? {

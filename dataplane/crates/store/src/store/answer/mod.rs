@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 pub use self::selection::Selection;
 use crate::store::coverage;
+use crate::store::query::envelopes::Enveloped;
 use crate::store::query::{Next, Search};
 use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::{Damage, ScanMode};
@@ -189,8 +190,15 @@ impl Answer {
     /// # Errors
     /// The host lacks descriptors or memory. The next call tries again.
     pub fn step(&mut self) -> Result<Option<QueryResult<'_>>, StoreError> {
+        Ok(self.step_with_envelope(false)?.map(|(result, _)| result))
+    }
+
+    /// As [`Answer::step`], with the envelope if it `is_wanted`.
+    #[inline(always)]
+    #[doc(hidden)]
+    pub fn step_with_envelope(&mut self, is_wanted: bool) -> Result<Option<Enveloped<'_>>, StoreError> {
         if let Some(damage) = self.of_parts.pop() {
-            return Ok(Some(QueryResult::Damage(Box::new(damage))));
+            return Ok(Some((QueryResult::Damage(Box::new(damage)), None)));
         }
         let Some(earliest) = self.earliest()? else { return Ok(None) };
         let Part { places, search, next, .. } = &mut self.parts[earliest];
@@ -198,7 +206,7 @@ impl Answer {
         if let Next::Record(record) = &mut next {
             record.stream = places[record.stream];
         }
-        Ok(Some(search.result(next)))
+        Ok(Some(search.enveloped(next, is_wanted)))
     }
 
     /// The part with the next result. Damage comes as soon as its part reaches it.

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::store::RecordMeta;
-use crate::units::StreamId;
+use crate::store::headers::write::{CHUNK_BYTES_MAX, Headers, NO_OFFSET};
+use crate::store::{RecordKind, RecordMeta, headers};
+use crate::units::{Side, StreamId};
 use crate::wire::framing::segment::Messages;
 use crate::wire::tri::{
-    CHUNK_BYTES, CHUNK_ENTRY_BYTES, ChunkEntry, FLAG_DEVICE_TIME, FLAG_NIC_TIME, HEADER_BYTES, KEY_BYTES_MAX, NO_TIME,
-    RANGE_ENTRY_BYTES, RECORD_HEADER_BYTES, RangeClass, RangeEntry, RecordHeader, STREAM_ENTRY_BYTES, StampSource,
-    chunk_checksum, is_cut,
+    BLOCK_STREAMS_MAX, CHUNK_BYTES, CHUNK_ENTRY_BYTES, ChunkEntry, FLAG_DEVICE_TIME, FLAG_NIC_TIME, HEADER_BYTES,
+    KEY_BYTES_MAX, NO_TIME, RANGE_ENTRY_BYTES, RECORD_HEADER_BYTES, RangeClass, RangeEntry, RecordHeader,
+    STREAM_ENTRY_BYTES, StampSource, chunk_checksum, is_cut,
 };
 
 /// Most bytes that one more record can add to the index area: the open chunk's entry, a range, a stream with the longest key.
@@ -43,6 +44,8 @@ pub(crate) struct LocalStream {
     pub(crate) name: StreamName,
     chunk_tag: [u32; 3],
     range: [u32; 3],
+    /// The stream offset that its next packet in the chunk should have.
+    next_offset: u64,
 }
 
 /// The messages of one segment that are still to be appended.
@@ -57,6 +60,7 @@ pub(crate) struct Run<'a> {
 pub(crate) struct Fill {
     at: usize,
     capacity: usize,
+    /// The index area so far, and the space for the open chunk's header record.
     index_bytes: usize,
     chunk_begin: usize,
     chunk_records: u32,
@@ -64,6 +68,11 @@ pub(crate) struct Fill {
     pub(crate) chunks: Vec<ChunkEntry>,
     pub(crate) ranges: Vec<RangeEntry>,
     pub(crate) locals: Vec<LocalStream>,
+    /// The stream of the header records, and its place in `locals`.
+    header_name: StreamName,
+    header_local: Option<u16>,
+    /// Header records have arrival indexes, but no other counter includes them.
+    pub(crate) header_records: u32,
     pub(crate) records: u32,
     pub(crate) data_records: u32,
     /// Of those, records with a timestamp from hardware.
@@ -85,8 +94,11 @@ impl Fill {
             chunk_records: 0,
             chunk_time: (i64::MAX, i64::MIN),
             chunks: Vec::with_capacity(chunks),
-            ranges: Vec::with_capacity(chunks * 8),
+            ranges: Vec::with_capacity(chunks * 9),
             locals: Vec::with_capacity(64),
+            header_name: StreamName { id: StreamId(u32::MAX), serial: 0, key: headers::KEY.into() },
+            header_local: None,
+            header_records: 0,
             records: 0,
             data_records: 0,
             hardware_records: 0,
@@ -106,6 +118,7 @@ impl Fill {
         self.chunks.clear();
         self.ranges.clear();
         self.locals.clear();
+        (self.header_local, self.header_records) = (None, 0);
         self.records = 0;
         self.data_records = 0;
         self.hardware_records = 0;
@@ -130,29 +143,51 @@ impl Fill {
         self.capacity.saturating_sub(self.index_bytes + RESERVE_BYTES)
     }
 
+    /// Whether the table of streams is full. One place stays free for the header records.
+    pub(crate) fn has_all_streams(&self) -> bool {
+        self.locals.len() + 1 >= BLOCK_STREAMS_MAX
+    }
+
+    /// Whether a place in the table of streams is that of the header records.
+    pub(crate) fn is_header(&self, local: u16) -> bool {
+        self.header_local == Some(local)
+    }
+
+    /// The ranges of messages and raw frames.
+    pub(crate) fn data_ranges(&self) -> impl Iterator<Item = &RangeEntry> + Clone {
+        self.ranges.iter().filter(|range| range.class != RangeClass::Mark && !self.is_header(range.local))
+    }
+
     /// Adds a stream to the block. Returns its place in the block's table.
     pub(crate) fn add_stream(&mut self, name: &StreamName) -> u16 {
         self.index_bytes += STREAM_ENTRY_BYTES + name.key.len();
-        self.locals.push(LocalStream { name: name.clone(), chunk_tag: [0; 3], range: [0; 3] });
+        self.locals.push(LocalStream { name: name.clone(), chunk_tag: [0; 3], range: [0; 3], next_offset: NO_OFFSET });
         (self.locals.len() - 1) as u16
     }
 
     /// Appends one record that [`Fill::fits`].
     #[inline]
-    pub(crate) fn push(&mut self, buffer: &mut [u8], local: u16, meta: &RecordMeta, body: &[u8]) {
+    pub(crate) fn push(
+        &mut self,
+        buffer: &mut [u8],
+        headers: &mut Headers,
+        local: u16,
+        meta: &RecordMeta,
+        body: &[u8],
+    ) {
         let header = record_header(local, meta, body.len());
         let last = header.sequence_last(body);
         self.at = put_record(buffer, self.at, &header, body);
+        self.note_packet(headers, local, meta, 1);
         self.note(local, meta, meta.sequence, last, 1);
-        if self.at - self.chunk_begin >= CHUNK_BYTES {
-            self.close_chunk(buffer);
-        }
+        self.close_full_chunk(buffer, headers);
     }
 
     /// Whether `count` messages in a packet's `bytes` fit into the block, and do not complete the open chunk.
     #[inline(always)]
-    pub(crate) fn fits_chunk(&self, count: u32, bytes: usize) -> bool {
-        self.at + count as usize * RECORD_HEADER_BYTES + bytes < self.records_end().min(self.chunk_begin + CHUNK_BYTES)
+    pub(crate) fn fits_chunk(&self, headers: &Headers, count: u32, bytes: usize) -> bool {
+        let end = self.at + count as usize * RECORD_HEADER_BYTES + bytes;
+        end < self.chunk_begin + CHUNK_BYTES && end + headers.room() + self.index_bytes + RESERVE_BYTES < self.capacity
     }
 
     /// Appends all messages of a packet that [`Fill::fits_chunk`].
@@ -160,12 +195,18 @@ impl Fill {
     pub(crate) fn push_packet(
         &mut self,
         buffer: &mut [u8],
+        headers: &mut Headers,
         local: u16,
         meta: &RecordMeta,
         count: u32,
         messages: Messages<'_>,
     ) {
         let end = meta.sequence + u64::from(count);
+        let next_offset = &mut self.locals[usize::from(local)].next_offset;
+        if !headers.note_usual(self.chunk_records, meta.sequence, count, next_offset) {
+            // The copy lets `meta` stay in registers on the short path.
+            self.note_packet(headers, local, &{ *meta }, count);
+        }
         self.note(local, meta, meta.sequence, end - 1, count);
         let (mut at, mut messages) = (self.at, messages);
         for sequence in meta.sequence..end {
@@ -175,38 +216,33 @@ impl Fill {
         self.at = at;
     }
 
-    /// Appends messages of `run` until it is done (true) or the block is full (false).
-    pub(crate) fn push_run(&mut self, buffer: &mut [u8], local: u16, run: &mut Run<'_>) -> bool {
-        loop {
-            let (records_end, chunk_end) = (self.records_end(), self.chunk_begin + CHUNK_BYTES);
-            let first = run.meta.sequence;
-            let (mut at, mut full) = (self.at, false);
-            while run.left > 0 && at < chunk_end {
-                let mut after = run.messages;
-                let Some(body) = after.next() else {
-                    run.left = 0;
-                    break;
-                };
-                if at + RECORD_HEADER_BYTES + body.len() > records_end {
-                    full = true;
-                    break;
-                }
-                at = put_record(buffer, at, &record_header(local, &run.meta, body.len()), body);
-                run.messages = after;
-                run.meta.sequence += 1;
-                run.left -= 1;
+    /// Appends messages of `run` until it is done, or until the chunk or the block is full. The first one [`Fill::fits`].
+    pub(crate) fn push_run(&mut self, buffer: &mut [u8], headers: &mut Headers, local: u16, run: &mut Run<'_>) {
+        let chunk_end = self.chunk_begin + if headers.room() > 0 { CHUNK_BYTES_MAX } else { CHUNK_BYTES };
+        let first = run.meta;
+        while let Some(body) = run.messages.next() {
+            self.at = put_record(buffer, self.at, &record_header(local, &run.meta, body.len()), body);
+            run.meta.sequence += 1;
+            run.left -= 1;
+            let next = run.messages.clone().next().filter(|_| run.left > 0 && self.at < chunk_end);
+            if !next.is_some_and(|body| self.fits(body.len() + headers.room())) {
+                break;
             }
-            self.at = at;
-            let count = (run.meta.sequence - first) as u32;
-            if count > 0 {
-                self.note(local, &run.meta, first, run.meta.sequence - 1, count);
-            }
-            if at >= chunk_end {
-                self.close_chunk(buffer);
-            }
-            if run.left == 0 || full {
-                return run.left == 0;
-            }
+        }
+        let count = (run.meta.sequence - first.sequence) as u32;
+        self.note_packet(headers, local, &first, count);
+        self.note(local, &first, first.sequence, run.meta.sequence - 1, count);
+        self.close_full_chunk(buffer, headers);
+    }
+
+    /// Notes the packet of `count` records in the header record, before they are counted.
+    #[inline(never)]
+    fn note_packet(&mut self, headers: &mut Headers, local: u16, meta: &RecordMeta, count: u32) {
+        if meta.kind == RecordKind::Message {
+            let LocalStream { name, next_offset, .. } = &mut self.locals[usize::from(local)];
+            self.index_bytes -= headers.reserved();
+            headers.note(self.chunk_records, meta, count, (local, &name.key, next_offset));
+            self.index_bytes += headers.reserved();
         }
     }
 
@@ -235,7 +271,37 @@ impl Fill {
         }
     }
 
-    fn close_chunk(&mut self, buffer: &[u8]) {
+    #[inline]
+    fn close_full_chunk(&mut self, buffer: &mut [u8], headers: &mut Headers) {
+        let bytes = self.at - self.chunk_begin;
+        if bytes >= CHUNK_BYTES && (bytes >= CHUNK_BYTES_MAX || !headers.is_in_packet(self.chunk_records)) {
+            self.close_chunk(buffer, headers);
+        }
+    }
+
+    /// Appends the chunk's header record. Its sequence is its arrival index.
+    fn push_headers(&mut self, buffer: &mut [u8], headers: &mut Headers) {
+        self.index_bytes -= headers.reserved();
+        let local = self.header_local.unwrap_or_else(|| self.add_stream(&self.header_name.clone()));
+        let sequence = self.arrival_first + u64::from(self.records + self.header_records);
+        let meta = RecordMeta::message(self.header_name.id, Side::A, sequence, self.chunk_time.1);
+        let (head, body) = buffer[self.at..].split_first_chunk_mut().expect("reserved space");
+        let bytes = headers.finish(self.chunk_records, body);
+        *head = record_header(local, &RecordMeta { kind: RecordKind::Raw, ..meta }, bytes).encode();
+        let (chunk, class) = (self.chunks.len() as u16, RangeClass::Data);
+        self.ranges.push(RangeEntry { local, chunk, class, count: 1, min: sequence, max: sequence });
+        self.locals.iter_mut().for_each(|stream| stream.next_offset = NO_OFFSET);
+        self.header_local = Some(local);
+        self.at += RECORD_HEADER_BYTES + bytes;
+        self.index_bytes += RANGE_ENTRY_BYTES;
+        self.chunk_records += 1;
+        self.header_records += 1;
+    }
+
+    fn close_chunk(&mut self, buffer: &mut [u8], headers: &mut Headers) {
+        if headers.reserved() > 0 {
+            self.push_headers(buffer, headers);
+        }
         self.chunks.push(ChunkEntry {
             offset: (self.chunk_begin - HEADER_BYTES) as u32,
             records: self.chunk_records,
@@ -250,9 +316,9 @@ impl Fill {
     }
 
     /// Closes the last chunk: no more records.
-    pub(crate) fn finish(&mut self, buffer: &[u8]) {
+    pub(crate) fn finish(&mut self, buffer: &mut [u8], headers: &mut Headers) {
         if self.chunk_records > 0 {
-            self.close_chunk(buffer);
+            self.close_chunk(buffer, headers);
         }
     }
 

@@ -283,7 +283,7 @@ impl Absent {
     fn lost(&self, mut losses: Vec<Fact<'static>>, lack: Lack) -> Option<Lack> {
         // Headers go and come back with their messages.
         if losses.iter().any(|fact| is_numbered(&fact.key)) {
-            losses.retain(|fact| !fact.key.starts_with("header/"));
+            losses.retain(|fact| !crate::store::is_header(&fact.key));
         }
         let facts = self.still(losses);
         let times = facts.iter().map(|fact| fact.times).reduce(around)?;

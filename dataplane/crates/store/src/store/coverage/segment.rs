@@ -90,7 +90,7 @@ pub(super) fn read(file: &File, path: &Path, is_sealed: bool, is_growing: bool) 
 
 /// Whether a stream has numbers that a user expects without gaps.
 pub(super) fn is_numbered(key: &str) -> bool {
-    !key.is_empty() && !key.starts_with("header/") && !crate::store::is_unplaced(key)
+    !key.is_empty() && !crate::store::is_header(key) && !crate::store::is_unplaced(key)
 }
 
 /// The blocks, or chunks, that do more than continue the spans of their streams.

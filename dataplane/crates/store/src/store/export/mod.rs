@@ -13,7 +13,8 @@ use crate::store::segments::scan::Damage;
 use crate::store::streams::groups::{self, SideGroups};
 use crate::store::{StoreError, StreamInfo, parse_key};
 use crate::sys::durable::{self, AtomicFile, Durability};
-use crate::units::SIDES_MAX;
+use crate::units::{SIDES_MAX, Side};
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::tri::{NO_TIME, RecordHeader, RecordKind};
 
 #[cfg(feature = "parquet")]
@@ -21,6 +22,7 @@ mod arrow_rows;
 #[cfg(feature = "parquet")]
 mod columns;
 mod csv_rows;
+mod datagram;
 /// The CSV line of a record, also for other commands.
 pub mod csv {
     pub use super::csv_rows::{COLUMNS, hex, line};
@@ -54,6 +56,12 @@ pub enum Format {
 }
 
 impl Format {
+    /// Whether it has packets, and so needs the envelopes of the messages.
+    #[doc(hidden)]
+    pub fn is_capture(self) -> bool {
+        matches!(self, Format::Pcapng | Format::Pcap)
+    }
+
     /// Whether programs read its files from their end, so that a compressed one is of no use.
     pub fn is_read_from_end(self) -> bool {
         matches!(self, Format::Parquet | Format::ArrowFile)
@@ -63,7 +71,7 @@ impl Format {
 /// The result of an export, with the number of records that were read back.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Exported {
-    /// Records written: messages and raw frames for captures, all records for tables.
+    /// Records written: frames for captures, all records for tables.
     pub records: u64,
     /// Of these, records of each side, in the order of the sides.
     pub sides: Vec<u64>,
@@ -75,7 +83,23 @@ pub struct Exported {
     pub damage: Vec<Damage>,
 }
 
-/// A file format's writer.
+/// The messages in an exported capture.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[doc(hidden)]
+pub struct ExportedMessages {
+    pub all: u64,
+    /// With a rebuilt header, because the store has none.
+    pub without_header: u64,
+    /// With a rebuilt header, because other messages of their datagram are not in the export.
+    pub apart: u64,
+}
+
+enum Writer {
+    Rows(Box<dyn Rows>),
+    Capture(Box<pcap::Capture<Box<dyn Write + Send>>>),
+}
+
+/// The writer of a format with one row for each record.
 trait Rows {
     /// Writes one record. Returns false if the format cannot store it.
     fn put(&mut self, key: &str, found: &FoundRecord<'_>) -> Result<bool, StoreError>;
@@ -125,24 +149,25 @@ pub fn write_to(
     let rows = rows(format, writer, path, || groups::of_streams(reader))?;
     let mut export = Export::new(reader.streams(), rows);
     let mut query = reader.query(select);
-    while let Some(result) = query.step()? {
-        export.put(result, &mut progress)?;
+    while let Some((result, envelope)) = query.step_with_envelope(format.is_capture())? {
+        export.put(result, envelope.as_ref(), &mut progress)?;
     }
-    export.finish()
+    Ok(export.finish()?.0)
 }
 
 /// An export that is being written. Without [`Export::finish`], its output has no end.
 #[doc(hidden)]
 pub struct Export {
     keys: Vec<String>,
-    rows: Box<dyn Rows>,
+    rows: Writer,
     exported: Exported,
+    taken: u64,
 }
 
 impl Export {
-    fn new(streams: &[StreamInfo], rows: Box<dyn Rows>) -> Export {
+    fn new(streams: &[StreamInfo], rows: Writer) -> Export {
         let keys = streams.iter().map(|stream| stream.key.clone()).collect();
-        Export { keys, rows, exported: Exported { sides: vec![0; SIDES_MAX], ..Exported::default() } }
+        Export { keys, rows, taken: 0, exported: Exported { sides: vec![0; SIDES_MAX], ..Exported::default() } }
     }
 
     /// Begins to write the records of an answer. Errors name `path`.
@@ -160,26 +185,38 @@ impl Export {
 
     /// Writes a record, or notes damage. Sometimes calls `progress` with the number of records written.
     #[doc(hidden)]
-    pub fn put(&mut self, result: QueryResult<'_>, mut progress: impl FnMut(u64)) -> Result<(), StoreError> {
+    pub fn put(
+        &mut self,
+        result: QueryResult<'_>,
+        envelope: Option<&Envelope<'_>>,
+        mut progress: impl FnMut(u64),
+    ) -> Result<(), StoreError> {
         let exported = &mut self.exported;
-        match result {
-            QueryResult::Damage(damage) => exported.damage.push(*damage),
-            QueryResult::Record(found) if self.rows.put(&self.keys[found.stream], &found)? => {
-                exported.records += 1;
-                exported.sides[found.header.side.index()] += 1;
-                if exported.records.is_multiple_of(4096) {
-                    progress(exported.records);
-                }
+        match (result, &mut self.rows) {
+            (QueryResult::Damage(damage), _) => exported.damage.push(*damage),
+            (QueryResult::Record(found), Writer::Capture(capture)) => {
+                capture.put(&self.keys, &found, envelope, exported)?
             }
-            QueryResult::Record(_) => exported.skipped += 1,
+            (QueryResult::Record(found), Writer::Rows(rows)) => match rows.put(&self.keys[found.stream], &found)? {
+                true => exported.count(found.header.side),
+                false => exported.skipped += 1,
+            },
+        }
+        self.taken += 1;
+        if self.taken.is_multiple_of(4096) {
+            progress(self.taken);
         }
         Ok(())
     }
 
     /// Writes the end of the format.
     #[doc(hidden)]
-    pub fn finish(self) -> Result<Exported, StoreError> {
-        self.rows.finish().map(|()| self.exported)
+    pub fn finish(mut self) -> Result<(Exported, Option<ExportedMessages>), StoreError> {
+        let messages = match self.rows {
+            Writer::Rows(rows) => rows.finish().map(|()| None)?,
+            Writer::Capture(capture) => Some(capture.finish(&self.keys, &mut self.exported)?),
+        };
+        Ok((self.exported, messages))
     }
 }
 
@@ -194,10 +231,10 @@ fn rows(
     writer: Box<dyn Write + Send>,
     path: &Path,
     groups: impl FnOnce() -> Vec<SideGroups>,
-) -> Result<Box<dyn Rows>, StoreError> {
-    Ok(match format {
-        Format::Pcapng => Box::new(pcap::CaptureRows::pcapng(writer, path, groups())?),
-        Format::Pcap => Box::new(pcap::CaptureRows::pcap(writer, path, groups())?),
+) -> Result<Writer, StoreError> {
+    Ok(Writer::Rows(match format {
+        Format::Pcapng => return Ok(Writer::Capture(Box::new(pcap::Capture::pcapng(writer, path, groups())?))),
+        Format::Pcap => return Ok(Writer::Capture(Box::new(pcap::Capture::pcap(writer, path, groups())?))),
         Format::Csv => Box::new(csv_rows::CsvRows::new(writer, path)?),
         #[cfg(feature = "parquet")]
         Format::Parquet => Box::new(parquet_rows::rows(writer, path)?),
@@ -213,10 +250,15 @@ fn rows(
                 path.display()
             )));
         }
-    })
+    }))
 }
 
 impl Exported {
+    fn count(&mut self, side: Side) {
+        self.records += 1;
+        self.sides[side.index()] += 1;
+    }
+
     /// Counts the records in the file and compares the number with the records written.
     ///
     /// # Errors

@@ -1,23 +1,25 @@
-//! pcapng and pcap. A raw record becomes its original frame. A merged message becomes a frame of its own, with the header of the feed, so
-//! that other programs can read it.
+//! pcapng and pcap. A raw record becomes its original frame. Messages become the datagram that brought them.
+//! If that is not possible, each message becomes a frame with a rebuilt header.
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use super::{Rows, is_packet, session_of, unpacked};
+use super::datagram::{Datagram, begins};
+use super::{Exported, ExportedMessages, is_packet, session_of, unpacked};
 use crate::disk::output::Packing;
 use crate::store::query::FoundRecord;
 use crate::store::streams::groups::SideGroups;
 use crate::store::{RING_PREFIX, StoreError};
 use crate::units::{SIDES_MAX, Side};
+use crate::wire::framing::envelope::{Delimiter, Envelope};
 use crate::wire::framing::iextp;
 use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
 use crate::wire::framing::write::{Packet, write};
 use crate::wire::packet::{LinkType, UdpHeader, VLAN_NONE};
 use crate::wire::pcap::{InterfaceName, PcapWriter, PcapngWriter};
-use crate::wire::tri::{NO_TIME, RecordKind};
+use crate::wire::tri::{NO_TIME, RecordHeader, RecordKind};
 
 /// UDP port of generated frames if the store has none. No service uses it, and the decoders accept any port.
 const PORT: u16 = 10_378;
@@ -32,18 +34,20 @@ enum Format<W: Write> {
     Pcap(PcapWriter<W>),
 }
 
-pub(super) struct CaptureRows<W: Write> {
+pub(super) struct Capture<W: Write> {
     format: Format<W>,
     path: PathBuf,
+    datagram: Datagram,
+    messages: ExportedMessages,
     payload: Vec<u8>,
     frame: Vec<u8>,
     /// By stream.
-    reached: HashMap<String, Reached>,
+    reached: HashMap<usize, Reached>,
     /// By the stream's place in the reader.
     groups: Vec<SideGroups>,
 }
 
-/// The generated stream offsets of a stream. The store has no offsets of single messages. But after a gap, a reader needs packets whose
+/// The stream offsets for rebuilt headers of IEX-TP. The store has no offsets of single messages. But after a gap, a reader needs packets whose
 /// offsets follow each other.
 #[derive(Clone, Copy)]
 struct Reached {
@@ -67,22 +71,24 @@ impl Reached {
     }
 }
 
-impl<W: Write> CaptureRows<W> {
-    pub(super) fn pcapng(writer: W, path: &Path, groups: Vec<SideGroups>) -> Result<CaptureRows<W>, StoreError> {
+impl<W: Write> Capture<W> {
+    pub(super) fn pcapng(writer: W, path: &Path, groups: Vec<SideGroups>) -> Result<Capture<W>, StoreError> {
         let writer = PcapngWriter::new(writer, &[]).map_err(|source| StoreError::io("write", path, source))?;
-        Ok(CaptureRows::new(Format::Pcapng(writer, 0), path, groups))
+        Ok(Capture::new(Format::Pcapng(writer, 0), path, groups))
     }
 
-    pub(super) fn pcap(writer: W, path: &Path, groups: Vec<SideGroups>) -> Result<CaptureRows<W>, StoreError> {
+    pub(super) fn pcap(writer: W, path: &Path, groups: Vec<SideGroups>) -> Result<Capture<W>, StoreError> {
         let writer =
             PcapWriter::new(writer, LinkType::Ethernet).map_err(|source| StoreError::io("write", path, source))?;
-        Ok(CaptureRows::new(Format::Pcap(writer), path, groups))
+        Ok(Capture::new(Format::Pcap(writer), path, groups))
     }
 
-    fn new(format: Format<W>, path: &Path, groups: Vec<SideGroups>) -> CaptureRows<W> {
-        CaptureRows {
+    fn new(format: Format<W>, path: &Path, groups: Vec<SideGroups>) -> Capture<W> {
+        Capture {
             format,
             path: path.into(),
+            datagram: Datagram::default(),
+            messages: ExportedMessages::default(),
             payload: Vec::new(),
             frame: Vec::new(),
             reached: HashMap::new(),
@@ -90,56 +96,139 @@ impl<W: Write> CaptureRows<W> {
         }
     }
 
-    /// The stream offset of a message: see [`Reached`].
-    fn offset(&mut self, key: &str, found: &FoundRecord<'_>) -> u64 {
-        let (sequence, bytes) = (found.header.sequence, 2 + found.body.len() as u64);
-        if let Some(reached) = self.reached.get_mut(key) {
-            return reached.offset(sequence, bytes);
-        }
-        let mut reached = Reached { sequence: 1, offset: 0 };
-        let offset = reached.offset(sequence, bytes);
-        self.reached.insert(key.into(), reached);
-        offset
-    }
-}
-
-impl<W: Write> Rows for CaptureRows<W> {
-    fn put(&mut self, key: &str, found: &FoundRecord<'_>) -> Result<bool, StoreError> {
-        let (header, mut frame) = (&found.header, found.body);
-        let is_of_ring = header.kind == RecordKind::Raw && key.starts_with(RING_PREFIX);
-        if !is_packet(header.kind) || is_of_ring {
-            return Ok(false);
-        }
-        if header.kind == RecordKind::Message {
-            let offset = self.offset(key, found);
-            if !message_payload(&mut self.payload, key, found, offset) {
-                return Ok(false);
+    /// Takes the next record. `keys` are those of the streams.
+    pub(super) fn put(
+        &mut self,
+        keys: &[String],
+        found: &FoundRecord<'_>,
+        envelope: Option<&Envelope<'_>>,
+        exported: &mut Exported,
+    ) -> Result<(), StoreError> {
+        let (header, key) = (&found.header, &keys[found.stream]);
+        match (header.kind, envelope) {
+            (kind, _) if !is_packet(kind) || (kind == RecordKind::Raw && key.starts_with(RING_PREFIX)) => {
+                exported.skipped += 1
             }
-            self.frame.clear();
-            // A side without a group, such as a request server, gets the group of another side.
-            let groups = self.groups[found.stream];
-            let stored = groups.0[header.side.index()].or_else(|| groups.sides().next().map(|(_, group)| group));
-            let group = stored.unwrap_or_else(|| invented_group(header.side, session_of(key)));
-            frame_of(header.side, group).write_frame(&self.payload, &mut self.frame);
-            frame = &self.frame;
+            // The first record of its packet has its bytes.
+            (_, Some(envelope)) if envelope.delimiter == Delimiter::Whole && !begins(found, envelope) => {
+                self.messages.all += 1
+            }
+            (_, Some(envelope)) => {
+                if !self.datagram.continues_with(found, envelope) {
+                    self.end_datagram(keys, exported)?;
+                }
+                if self.datagram.add(found, envelope) {
+                    self.end_datagram(keys, exported)?;
+                }
+            }
+            (RecordKind::Raw, None) => {
+                self.end_datagram(keys, exported)?;
+                found.body.clone_into(&mut self.frame);
+                self.write_frame(header, header.wire_bytes, exported)?;
+            }
+            (_, None) => {
+                self.end_datagram(keys, exported)?;
+                self.rebuild((found.stream, key), header, (found.body, None), exported)?;
+            }
         }
-        // A generated frame is complete. A cut frame keeps its original length.
-        let bytes = if header.kind == RecordKind::Raw { header.wire_bytes } else { frame.len() as u32 };
+        Ok(())
+    }
+
+    /// Writes the messages that wait for the rest of their datagram.
+    fn end_datagram(&mut self, keys: &[String], exported: &mut Exported) -> Result<(), StoreError> {
+        if self.datagram.messages.is_empty() {
+            return Ok(());
+        }
+        let mut datagram = std::mem::take(&mut self.datagram);
+        self.note_offset(&datagram);
+        if datagram.is_complete() && datagram.payload.len() <= UdpHeader::PAYLOAD_BYTES_MAX {
+            let first = &datagram.messages[0];
+            self.messages.all += datagram.messages.len() as u64;
+            std::mem::swap(&mut self.payload, &mut datagram.payload);
+            self.write_payload((first.stream, &keys[first.stream]), &first.header, exported)?;
+        } else {
+            for message in &datagram.messages {
+                let (body, envelope) = datagram.parts(message);
+                self.rebuild(
+                    (message.stream, &keys[message.stream]),
+                    &message.header,
+                    (body, Some(envelope.head)),
+                    exported,
+                )?;
+            }
+        }
+        datagram.clear();
+        self.datagram = datagram;
+        Ok(())
+    }
+
+    /// Takes the stream offset from a stored header. It is exact for messages at the start or at the end of their packet.
+    fn note_offset(&mut self, datagram: &Datagram) {
+        let (first, count) = (&datagram.messages[0], datagram.messages.len());
+        let (sequence, envelope) = (first.header.sequence, datagram.parts(first).1);
+        let (Delimiter::IexTp, Some(header)) = (envelope.delimiter, iextp::Header::read(envelope.head)) else { return };
+        let (length, index) = (u64::from(header.payload_length), u64::from(envelope.index(sequence)));
+        let own: u64 = datagram.messages.iter().map(|message| 2 + u64::from(message.header.body_bytes)).sum();
+        let (sequence, before) = match u64::from(header.count).saturating_sub(count as u64) {
+            0 => (sequence.saturating_add(count as u64), length),
+            others => (sequence, length.saturating_sub(own) * index / others),
+        };
+        self.reached.insert(first.stream, Reached { sequence, offset: header.offset.saturating_add(before) });
+    }
+
+    /// Writes a message as a packet of its own. `head` is the header of the packet that brought it.
+    fn rebuild(
+        &mut self,
+        (stream, key): (usize, &str),
+        header: &RecordHeader,
+        (body, head): (&[u8], Option<&[u8]>),
+        exported: &mut Exported,
+    ) -> Result<(), StoreError> {
+        let reached = self.reached.entry(stream).or_insert(Reached { sequence: 1, offset: 0 });
+        let offset = reached.offset(header.sequence, 2 + body.len() as u64);
+        if !message_payload(&mut self.payload, key, header, (head.unwrap_or_default(), body), offset) {
+            exported.skipped += 1;
+            return Ok(());
+        }
+        self.messages.all += 1;
+        *(if head.is_some() { &mut self.messages.apart } else { &mut self.messages.without_header }) += 1;
+        self.write_payload((stream, key), header, exported)
+    }
+
+    fn write_payload(
+        &mut self,
+        (stream, key): (usize, &str),
+        header: &RecordHeader,
+        exported: &mut Exported,
+    ) -> Result<(), StoreError> {
+        self.frame.clear();
+        // A side without a group, such as a request server, gets the group of another side.
+        let groups = self.groups[stream];
+        let stored = groups.0[header.side.index()].or_else(|| groups.sides().next().map(|(_, group)| group));
+        let group = stored.unwrap_or_else(|| invented_group(header.side, session_of(key)));
+        frame_of(header.side, group).write_frame(&self.payload, &mut self.frame);
+        self.write_frame(header, self.frame.len() as u32, exported)
+    }
+
+    /// `bytes` is the length of the frame on the network.
+    fn write_frame(&mut self, header: &RecordHeader, bytes: u32, exported: &mut Exported) -> Result<(), StoreError> {
         let written = match &mut self.format {
             Format::Pcapng(writer, sides) => add_sides(writer, sides, header.side)
-                .and_then(|()| writer.packet(header.side.0.into(), header.capture_ns, bytes, frame)),
-            Format::Pcap(writer) => writer.packet(header.capture_ns, bytes, frame),
+                .and_then(|()| writer.packet(header.side.0.into(), header.capture_ns, bytes, &self.frame)),
+            Format::Pcap(writer) => writer.packet(header.capture_ns, bytes, &self.frame),
         };
-        written.map_err(|source| StoreError::io("write", &self.path, source))?;
-        Ok(true)
+        exported.count(header.side);
+        written.map_err(|source| StoreError::io("write", &self.path, source))
     }
 
-    fn finish(self: Box<Self>) -> Result<(), StoreError> {
+    /// Writes the end of the file.
+    pub(super) fn finish(mut self, keys: &[String], exported: &mut Exported) -> Result<ExportedMessages, StoreError> {
+        self.end_datagram(keys, exported)?;
         let finished = match self.format {
             Format::Pcapng(writer, _) => writer.finish().map(drop),
             Format::Pcap(writer) => writer.finish().map(drop),
         };
-        finished.map_err(|source| StoreError::io("write", &self.path, source))
+        finished.map(|()| self.messages).map_err(|source| StoreError::io("write", &self.path, source))
     }
 }
 
@@ -178,34 +267,34 @@ fn frame_of(side: Side, group: SocketAddr) -> UdpHeader<IpAddr> {
 }
 
 /// The header of the feed for one message, and the message. Returns false if it is too long for a datagram.
+///
+/// `head` is the stored header of its packet, or empty.
 #[doc(hidden)]
-pub fn message_payload(out: &mut Vec<u8>, key: &str, found: &FoundRecord<'_>, offset: u64) -> bool {
+pub fn message_payload(
+    out: &mut Vec<u8>,
+    key: &str,
+    record: &RecordHeader,
+    (head, body): (&[u8], &[u8]),
+    offset: u64,
+) -> bool {
     let unknown = SessionId([b' '; 10]);
     let unknown = SessionKey { protocol: Protocol::MoldUdp64, protocol_id: 0, channel: 0, session: unknown };
     let session = session_of(key).unwrap_or(unknown);
-    if found.body.len() > UdpHeader::PAYLOAD_BYTES_MAX - iextp::HEADER_BYTES - 2 {
+    if head.len() + body.len() > UdpHeader::PAYLOAD_BYTES_MAX - iextp::HEADER_BYTES - 2 {
         return false;
     }
     out.clear();
-    if session.protocol != Protocol::IexTp {
-        let send_ns = (found.header.send_ns != NO_TIME).then_some(found.header.send_ns);
-        let packet = Packet { first: found.header.sequence, count: 1, send_ns, messages: &[found.body] };
-        return write(&session, &packet, out);
+    let (first, send_ns) = (record.sequence, (record.send_ns != NO_TIME).then_some(record.send_ns));
+    let packet = Packet { first, count: 1, send_ns, messages: &[body] };
+    match session.protocol {
+        Protocol::IexTp => {}
+        Protocol::Described(plan) => return plan.get().write_over(head, &session, &packet, out),
+        _ => return write(&session, &packet, out),
     }
-    let header = iextp::Header {
-        version: iextp::VERSION,
-        reserved: 0,
-        protocol_id: session.protocol_id,
-        channel: session.channel,
-        session: session.session.as_u32(),
-        payload_length: (2 + found.body.len()) as u16,
-        count: 1,
-        offset,
-        first: found.header.sequence,
-        send_ns: if found.header.send_ns == NO_TIME { 0 } else { found.header.send_ns },
-    };
+    let (payload_length, send_ns) = ((2 + body.len()) as u16, send_ns.unwrap_or(0));
+    let header = iextp::Header { payload_length, count: 1, offset, first, send_ns, ..iextp::Header::of(&session) };
     out.extend_from_slice(&header.encode());
-    iextp::write_message(found.body, out);
+    iextp::write_message(body, out);
     true
 }
 

@@ -45,7 +45,7 @@ impl Present {
 }
 
 fn has_jump(summary: &SegmentSummary) -> bool {
-    summary.blocks > 0 && summary.arrivals.1.saturating_sub(summary.arrivals.0) >= summary.records
+    summary.blocks > 0 && summary.arrivals.1.saturating_sub(summary.arrivals.0) >= summary.arrival_count()
 }
 
 /// The places in a growing segment where its writer has dropped records. A block that is still being written leaves room instead.

@@ -135,7 +135,7 @@ impl IndexedSegment {
             tai_offset_s,
             streams,
         };
-        Some(IndexedSegment { name, bytes, modified_ns: modified_ns as i64, info, summary })
+        Some(IndexedSegment { name, bytes, modified_ns: modified_ns as i64, info, summary: summary.without_headers() })
     }
 }
 

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::store::error::{STREAMS_SHOWN, StoreError};
+use crate::store::is_header;
 use crate::store::segments::prefetch::{Prefetch, ReadAhead};
 use crate::store::segments::written::{end_of_data, is_written_to_end, is_zero};
 use crate::sys::file::{next_data, read_at, read_soon, set_read_ahead};
@@ -243,14 +244,14 @@ impl Scan {
             let known = &mut last[range.stream as usize];
             *known = Some(known.map_or(range.max, |max| max.max(range.max)));
         }
-        let named = self.index.streams.iter().zip(last);
+        let named = self.index.streams.iter().zip(last).filter(|(key, _)| !is_header(key));
         named.filter_map(|(key, last)| last.map(|last| (key.clone(), last))).collect()
     }
 }
 
 /// The damage of a block with a readable index area and damaged records.
 pub fn block_damage(path: &Path, offset: u64, header: &BlockHeader, index: &BlockIndex, error: BlockError) -> Damage {
-    let mut lost: Vec<LostSequences> = Vec::new();
+    let (mut lost, mut records) = (Vec::<LostSequences>::new(), header.record_count);
     for range in index.ranges.iter().filter(|range| range.class != RangeClass::Mark) {
         let key = &index.streams[usize::from(range.local)].1;
         match lost.iter_mut().find(|known| &known.stream == key) {
@@ -258,6 +259,7 @@ pub fn block_damage(path: &Path, offset: u64, header: &BlockHeader, index: &Bloc
                 known.first = known.first.min(range.min);
                 known.last = known.last.max(Some(range.max));
             }
+            None if is_header(key) => records = records.saturating_sub(range.count),
             None => lost.push(LostSequences { stream: key.clone(), first: range.min, last: Some(range.max) }),
         }
     }
@@ -266,7 +268,7 @@ pub fn block_damage(path: &Path, offset: u64, header: &BlockHeader, index: &Bloc
         offset,
         bytes: header.padded_bytes() as u64,
         what: error.to_string(),
-        records: Some(header.record_count.into()),
+        records: Some(records.into()),
         lost,
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::store::is_header;
 use crate::wire::tri::{BlockEntry, RangeClass, SegmentIndex, StampSource};
 
 /// Records and sequences of one stream and class in a segment.
@@ -37,7 +38,7 @@ impl ClassTotals {
 /// Totals of one stream in a segment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamTotals {
-    /// Its key; empty if the only block with the key is lost.
+    /// Its key; empty if the only block with the key is lost, and for header records.
     pub key: Arc<str>,
     /// By [`RangeClass`]: data, late fills, marks.
     pub classes: [ClassTotals; 3],
@@ -60,7 +61,7 @@ impl StreamTotals {
 pub struct SegmentSummary {
     /// Blocks of records.
     pub blocks: u32,
-    /// Records in them.
+    /// Records in them, without the header records.
     pub records: u64,
     /// Bytes of the blocks in the file.
     pub bytes: u64,
@@ -90,7 +91,7 @@ impl SegmentSummary {
             }
         }
         let (Some(first), Some(last)) = (index.blocks.first(), index.blocks.last()) else {
-            return SegmentSummary { streams, ..SegmentSummary::default() };
+            return SegmentSummary { streams, ..SegmentSummary::default() }.without_headers();
         };
         let blocks = index.blocks.iter();
         SegmentSummary {
@@ -105,6 +106,25 @@ impl SegmentSummary {
             tai_offset_s: last.tai_offset_s,
             streams,
         }
+        .without_headers()
+    }
+
+    /// Hides the header records. All readers get their streams from here, and skip the records of a stream without a key.
+    pub(crate) fn without_headers(mut self) -> SegmentSummary {
+        for stream in self.streams.iter_mut().filter(|stream| is_header(&stream.key)) {
+            let headers = stream.class(RangeClass::Data).records;
+            self.records = self.records.saturating_sub(headers);
+            *stream = StreamTotals { key: Arc::default(), classes: Default::default() };
+            // No reader uses the sequences of a class without records. So one of them keeps the number, also in the store's index.
+            stream.classes[RangeClass::Data as usize].max = headers;
+        }
+        self
+    }
+
+    /// The arrival indexes in its blocks: those of the records, and those of the header records.
+    pub(crate) fn arrival_count(&self) -> u64 {
+        let data = self.streams.iter().map(|stream| stream.class(RangeClass::Data));
+        data.filter(|data| data.records == 0).fold(self.records, |sum, data| sum.saturating_add(data.max))
     }
 
     /// Earliest and latest capture time; `None` without a record.

@@ -4,18 +4,55 @@ use super::{StoreWorker, raw_stream, store_stream};
 use crate::feed::arbiter::output::{MessageSpan, StoreItem};
 use crate::runtime::direct::DirectStore;
 use crate::runtime::link::LinkSender;
+use crate::store::StoreWriter;
 use crate::store::{FLAG_CUT, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, clock_flag, raw_key};
 use crate::sync::prefetch;
+use crate::sys::file::AlignedBuffer;
 use crate::sys::xdp::frame::{Areas, FrameToken};
 use crate::units::Side;
+use crate::wire::framing::envelope::{Envelope, Envelopes, range_in};
+use crate::wire::framing::segment::{Framing, Protocol};
 
 /// Loads the bytes that the store will copy for an item into the cache.
 #[inline]
 pub(super) fn prefetch(areas: &Areas, item: &StoreItem<FrameToken>) {
     if let StoreItem::Frame { token, messages, raw, .. } = item {
-        let from = messages.as_ref().filter(|_| !raw).map_or(0, |span| span.offset as usize);
+        let from = messages.as_ref().filter(|_| !raw).map_or(0, |_| usize::from(token.payload[0]));
         prefetch::prefetch(&areas.packet(token)[from..]);
     }
+}
+
+/// Gives the writer the envelope of a span. Nearly every datagram is one header and the span.
+#[inline(always)]
+fn set_envelope(
+    writer: &mut StoreWriter<AlignedBuffer>,
+    (protocol, framing): (Protocol, Framing),
+    (token, frame): (&FrameToken, &[u8]),
+    span: &MessageSpan,
+) {
+    let ([start, bytes], offset) = (token.payload.map(usize::from), span.offset as usize);
+    match protocol.header_bytes() {
+        Some(head) if start + head == offset && head + span.bytes as usize == bytes => {
+            let head = &frame[start..start + head];
+            writer.set_envelope(Some(&Envelope::plain(protocol, framing, span.first, span.count as u16, head)));
+        }
+        _ => find_envelope(writer, protocol, (token, frame), span),
+    }
+}
+
+/// The same for a datagram with padding or with several packets, and for a part of a packet.
+#[inline(never)]
+fn find_envelope(
+    writer: &mut StoreWriter<AlignedBuffer>,
+    protocol: Protocol,
+    (token, frame): (&FrameToken, &[u8]),
+    span: &MessageSpan,
+) {
+    let ([start, bytes], mut envelopes) = (token.payload.map(usize::from), Envelopes::default());
+    let (payload, end) = (&frame[start..start + bytes], (span.offset + span.bytes) as usize);
+    let mut segments = protocol.segments(payload).flatten();
+    let found = segments.find_map(|it| envelopes.next(payload, &it).filter(|_| range_in(frame, it.block).end >= end));
+    writer.set_envelope(found.as_ref());
 }
 
 impl DirectStore for StoreWorker {
@@ -38,6 +75,13 @@ impl DirectStore for StoreWorker {
             send_ns: span.send_ns.unwrap_or(NO_TIME),
         };
         self.taken[stream.0 as usize] += u64::from(span.count);
+        // Only IEX-TP and MoldUDP64 have the first two framings. With constants, their envelopes stay in registers.
+        let (writer, frame) = (&mut self.writer, (token, packet));
+        match span.framing {
+            Framing::U16Le => set_envelope(writer, (Protocol::IexTp, Framing::U16Le), frame, span),
+            Framing::U16Be => set_envelope(writer, (Protocol::MoldUdp64, Framing::U16Be), frame, span),
+            framing => set_envelope(writer, (self.protocols[feed], framing), frame, span),
+        }
         let _ = self.writer.append_run(&meta, span.count, span.framing, block, now);
     }
 

@@ -22,6 +22,7 @@ use crate::store::{
 };
 use crate::sys::process::stop;
 use crate::units::{Side, counted};
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Framing, Protocol, Segment, SegmentKind, SessionKey};
 use crate::wire::tri::RecordHeader;
 
@@ -60,7 +61,7 @@ struct Contents {
     side: Side,
     path: String,
     streams: Vec<Stream>,
-    /// Messages that came after their gap, or after a newer run had begun; by stream and sequence.
+    /// Messages that came after their gap, or after a newer run had begun; by stream and sequence. The envelope follows the body.
     late: BTreeMap<(usize, u64), (RecordHeader, Vec<u8>)>,
     /// The arrival index from which `late` has no such messages.
     late_until: u64,
@@ -107,6 +108,11 @@ impl Content {
         }
         parse_key(key).map_or(Content::Other, |(session, run)| Content::Run(session, run))
     }
+}
+
+/// Appends the envelope of a record, if it has one.
+fn push_envelope(bytes: &mut Vec<u8>, header: &RecordHeader, envelope: Option<&Envelope<'_>>) {
+    envelope.inspect(|envelope| envelope.encode(header.sequence, bytes));
 }
 
 /// One stored message as a packet.
@@ -185,7 +191,7 @@ impl Store {
     pub fn survey(&mut self, survey: &mut Survey) -> Result<(), Failure> {
         let (mut query, contents) = (self.reader.query(Select::All), &mut self.contents);
         let (mut newest, mut late_bytes) = (Newest::default(), 0);
-        while let Some(result) = query.step().map_err(failure)? {
+        while let Some((result, envelope)) = query.step_with_envelope(true).map_err(failure)? {
             let QueryResult::Record(found) = result else { continue };
             if found.arrival.is_multiple_of(RECORDS_PER_CHECK) && stop::asked() {
                 break;
@@ -205,9 +211,11 @@ impl Store {
                 contents.note_run(found.stream, before, found.header.sequence);
             }
             if newest.is_late(session, run, &found) {
-                late_bytes += found.body.len() + 2 * size_of::<RecordHeader>();
+                let mut bytes = found.body.to_vec();
+                push_envelope(&mut bytes, &found.header, envelope.as_ref());
+                late_bytes += bytes.len() + 2 * size_of::<RecordHeader>();
                 if late_bytes <= LATE_BYTES_MAX {
-                    contents.late.insert((found.stream, found.header.sequence), (found.header, found.body.to_vec()));
+                    contents.late.insert((found.stream, found.header.sequence), (found.header, bytes));
                 } else {
                     contents.late_until = contents.late_until.min(found.arrival);
                 }

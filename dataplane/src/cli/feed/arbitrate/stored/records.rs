@@ -4,20 +4,29 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use super::{Content, Contents, DAMAGE_SHOWN, Newest, RECORDS_PER_CHECK, segment};
+use super::{Content, Contents, DAMAGE_SHOWN, Newest, RECORDS_PER_CHECK, push_envelope, segment};
 use crate::cli::feed::arbitrate::output::Output;
 use crate::feed::arbiter::Arrival;
 use crate::feed::arbiter::unplaced::{Frame, Unplaced};
 use crate::store::export::pcap::message_payload;
-use crate::store::{FoundRecord, NO_TIME, Query, QueryResult, RecordKind, StampSource, clock_flag};
+use crate::store::{FoundRecord, NO_TIME, Query, QueryResult, RecordKind, clock_flag};
 use crate::sys::process::stop;
 use crate::units::CaptureClock;
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Framing, Segment, SegmentKind};
 use crate::wire::packet::{UdpHeader, VLAN_NONE};
 use crate::wire::tri::{RECORD_HEADER_BYTES, RecordHeader};
 
-/// The arbiter gets a record in place of a frame: the index of its stream, its header, then its body.
+/// The arbiter gets a record in place of a frame: the index of its stream, its header, its body, then its envelope.
 const BODY_AT: usize = size_of::<u64>() + RECORD_HEADER_BYTES;
+
+/// The body of a record and its envelope.
+type Parts<'a> = (&'a [u8], Option<Envelope<'a>>);
+
+fn parts<'a>(header: &RecordHeader, bytes: &'a [u8]) -> Parts<'a> {
+    let (body, rest) = bytes.split_at(bytes.len().min(header.body_bytes as usize));
+    (body, Envelope::decode(header.sequence, rest).map(|(envelope, _)| envelope))
+}
 
 /// A record that is ready.
 struct Ready {
@@ -73,12 +82,12 @@ impl<'a> Records<'a> {
         let queue = &mut self.queue;
         queue.spare = queue.ready.pop_front().map(|ready| ready.bytes).unwrap_or_default();
         while queue.ready.is_empty() && !self.has_ended {
-            match self.query.step() {
-                Ok(Some(QueryResult::Record(found))) => {
+            match self.query.step_with_envelope(true) {
+                Ok(Some((QueryResult::Record(found), envelope))) => {
                     self.has_ended = found.arrival.is_multiple_of(RECORDS_PER_CHECK) && stop::asked();
-                    queue.add(&found);
+                    queue.add(&found, envelope);
                 }
-                Ok(Some(QueryResult::Damage(damage))) => queue.note_damage(damage.to_string()),
+                Ok(Some((QueryResult::Damage(damage), _))) => queue.note_damage(damage.to_string()),
                 Ok(None) => self.has_ended = true,
                 Err(error) => {
                     queue.note_damage(error.to_string());
@@ -92,8 +101,8 @@ impl<'a> Records<'a> {
     pub fn take(&mut self, output: &mut Output) -> Option<StoredPacket<'_>> {
         let Queue { contents, ready, sent_ns, .. } = &mut self.queue;
         let Ready { stream: at, header, bytes, only_fills, .. } = ready.front()?;
-        let (stream, body, side, capture_ns) =
-            (&contents.streams[*at], &bytes[BODY_AT..], contents.side, header.capture_ns);
+        let (stream, (body, envelope), side, capture_ns) =
+            (&contents.streams[*at], parts(header, &bytes[BODY_AT..]), contents.side, header.capture_ns);
         let clocks = [CaptureClock::Device, CaptureClock::Nic].into_iter();
         let clock = clocks.rev().find(|clock| header.flags & clock_flag(*clock) != 0).unwrap_or(CaptureClock::Recorder);
         let message = match &stream.content {
@@ -124,7 +133,7 @@ impl<'a> Records<'a> {
                 ..message
             }
         };
-        let frame = Frame { bytes, cut: 0, to: stream.group };
+        let frame = Frame { bytes, cut: 0, to: stream.group, envelope };
         Some(StoredPacket { arrival: Arrival { side, capture_ns, segment }, frame, clock, only_fills: *only_fills })
     }
 
@@ -134,9 +143,9 @@ impl<'a> Records<'a> {
         let (header, body) = rest.split_first_chunk().expect("the frame of a record");
         let (at, header) = (u64::from_le_bytes(*place) as usize, RecordHeader::parse(header).expect("a header"));
         let (stream, mut payload, mut frame) = (&self.queue.contents.streams[at], Vec::new(), Vec::new());
-        let found =
-            FoundRecord { stream: at, arrival: 0, header, body, stamp_source: StampSource::File, clock_epoch: 0 };
-        if !message_payload(&mut payload, &stream.key, &found, 0) {
+        let (body, envelope) = parts(&header, body);
+        let head = envelope.map(|envelope| envelope.head).unwrap_or_default();
+        if !message_payload(&mut payload, &stream.key, &header, (head, body), 0) {
             payload = body[..body.len().min(UdpHeader::PAYLOAD_BYTES_MAX)].to_vec();
         }
         let to = stream.group.unwrap_or(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0));
@@ -155,18 +164,18 @@ impl Queue<'_> {
         }
     }
 
-    fn add(&mut self, found: &FoundRecord<'_>) {
+    fn add(&mut self, found: &FoundRecord<'_>, envelope: Option<Envelope<'_>>) {
         let FoundRecord { stream: at, header, body, .. } = *found;
         let (follows, last) = (self.contents.streams[at].follows, self.contents.streams[at].last);
         match (&self.contents.streams[at].content, header.kind) {
             (Content::Unplaced(..), RecordKind::Raw) => {
                 self.time_ns = header.capture_ns;
-                self.push(at, header, body, false);
+                self.push(at, header, (body, envelope), false);
             }
             (&Content::Run(session, run), RecordKind::Message) if self.newest.is_late(session, run, found) => {
                 let is_left = self.contents.late.remove(&(at, header.sequence)).is_some();
                 if is_left || found.arrival >= self.contents.late_until {
-                    self.push(at, header, body, true);
+                    self.push(at, header, (body, envelope), true);
                 }
             }
             (Content::Run(..), RecordKind::Message) => {
@@ -175,7 +184,7 @@ impl Queue<'_> {
                     self.push_late(before, 0..=u64::MAX);
                 }
                 self.push_late(at, 0..=header.sequence);
-                self.push(at, header, body, false);
+                self.push(at, header, (body, envelope), false);
             }
             (&Content::Run(session, _), RecordKind::Gap | RecordKind::Lost)
                 if self.newest.0.get(&session).is_some_and(|(_, newest)| *newest == at) =>
@@ -183,7 +192,7 @@ impl Queue<'_> {
                 let end = header.sequence_last(body);
                 self.push_late(at, 0..=end);
                 if last.is_some_and(|last| end > last) {
-                    self.push(at, header, body, false);
+                    self.push(at, header, (body, envelope), false);
                 }
             }
             _ => {}
@@ -195,16 +204,17 @@ impl Queue<'_> {
         let range = (at, *numbers.start())..=(at, *numbers.end());
         while let Some(key) = self.contents.late.range(range.clone()).next().map(|(key, _)| *key) {
             let (header, body) = self.contents.late.remove(&key).expect("it was found");
-            self.push(at, header, &body, false);
+            self.push(at, header, parts(&header, &body), false);
         }
     }
 
-    fn push(&mut self, stream: usize, header: RecordHeader, body: &[u8], only_fills: bool) {
+    fn push(&mut self, stream: usize, header: RecordHeader, (body, envelope): Parts<'_>, only_fills: bool) {
         let mut bytes = std::mem::take(&mut self.spare);
         bytes.clear();
         bytes.extend_from_slice(&(stream as u64).to_le_bytes());
         bytes.extend_from_slice(&header.encode());
         bytes.extend_from_slice(body);
+        push_envelope(&mut bytes, &header, envelope.as_ref());
         self.ready.push_back(Ready { stream, header, bytes, time_ns: self.time_ns, only_fills });
     }
 }

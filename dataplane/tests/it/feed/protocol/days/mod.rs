@@ -100,12 +100,13 @@ impl Day {
         std::fs::write(path, file).expect("room");
     }
 
-    /// Gives the day to `feed gaps` and `feed arbitrate`, and reads the store.
+    /// Gives the day to `feed gaps` and `feed arbitrate`, and reads the store. The export of one side must have its payloads.
     pub fn play(&self) -> Outcome {
         let folder = tempfile::tempdir().expect("room");
         let [a, b] = ["a.pcap", "b.pcap"].map(|name| folder.path().join(name));
         self.write(&a, 0);
         self.write(&b, LAG_NS);
+        super::read_back::assert_only_sent(self.protocol, &a);
         play_files(self.protocol, &a, &b)
     }
 

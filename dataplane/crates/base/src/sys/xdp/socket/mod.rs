@@ -258,7 +258,16 @@ impl XskQueue {
             if self.assembly.is_none() && !descriptor.has_more_frames() {
                 let Packet { offset, bytes, capture_ns, clock } = self.packet(offset, bytes, tai_offset_ns, &mut now);
                 self.counters.received += 1;
-                take(FrameToken { area: self.settings.area, cut: 0, frame, offset, bytes, capture_ns, clock });
+                take(FrameToken {
+                    area: self.settings.area,
+                    cut: 0,
+                    frame,
+                    offset,
+                    bytes,
+                    capture_ns,
+                    clock,
+                    payload: [0; 2],
+                });
                 taken += 1;
             } else if let Some(token) = self.assemble(descriptor, frame, offset, bytes, tai_offset_ns, &mut now) {
                 take(token);
@@ -286,7 +295,7 @@ impl XskQueue {
             prefetch(own);
             let capture_ns = time_ns as i64 - if clock == CaptureClock::Nic { nic_ahead_ns } else { tai_offset_ns };
             let (offset, bytes) = (offset + METADATA_BYTES as u32, bytes - METADATA_BYTES as u32);
-            take(FrameToken { area, cut: 0, frame, offset, bytes, capture_ns, clock });
+            take(FrameToken { area, cut: 0, frame, offset, bytes, capture_ns, clock, payload: [0; 2] });
             taken += 1;
         }
         self.staged_from += taken;
@@ -469,6 +478,7 @@ impl XskQueue {
             bytes,
             capture_ns,
             clock,
+            payload: [0; 2],
         })
     }
 

@@ -18,6 +18,8 @@ const NAME_BYTES_MAX: usize = 64;
 const SESSION_BYTES: usize = 10;
 /// Fields of a channel, or of a session.
 const PARTS_MAX: usize = 4;
+/// Most named fields of a header. Each is a column of all tables.
+const HEADER_FIELDS_MAX: usize = 32;
 /// Most bytes after the last message: CTA fills a packet up to an even length, and no known feed to more than eight bytes.
 #[doc(hidden)]
 pub const FILL_BYTES_MAX: usize = 7;
@@ -38,7 +40,7 @@ pub struct Plan {
     pub(crate) length: Option<Field>,
     /// The end of what [`Plan::parse`] reads: `length`, or with `by_message` the end of the first message.
     extent: Option<Field>,
-    sequence: Field,
+    pub(crate) sequence: Field,
     /// The bits above those of `sequence`, and by how many bits they are shifted up.
     sequence_high: Option<(Field, u32)>,
     #[doc(hidden)]
@@ -63,6 +65,9 @@ pub struct Plan {
     /// How it is cut into messages at all.
     pub(crate) messages: Option<MessageLength>,
     pub(crate) message_type: Option<Part>,
+    /// The `fields` of the form.
+    #[doc(hidden)]
+    pub header_fields: Vec<(String, Field)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -136,6 +141,7 @@ impl Plan {
                 Some(text) => Some(Part::parse(text, form.order).map_err(error("message_type"))?),
                 None => None,
             },
+            header_fields: header_fields(form)?,
             form: form.clone(),
         };
         plan.checked()
@@ -559,6 +565,25 @@ fn message_length(text: &str, form: &Form) -> Result<MessageLength, FormError> {
     };
     let big = form.order == ByteOrder::Big;
     Ok(MessageLength::new(field.at as u8, field.bytes, big, add))
+}
+
+fn header_fields(form: &Form) -> Result<Vec<(String, Field)>, FormError> {
+    let error = |what: String| FormError { key: "fields", what };
+    if form.fields.len() > HEADER_FIELDS_MAX {
+        return Err(error(format!("has more than {HEADER_FIELDS_MAX} fields")));
+    }
+    let named = |(name, text): (&String, &String)| {
+        let is_plain = name.bytes().all(|letter| matches!(letter, b'a'..=b'z' | b'0'..=b'9' | b'_'));
+        if !is_plain || !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+            return Err(format!("{name:?}: a name has 1 to {NAME_BYTES_MAX} small letters, digits and \"_\""));
+        }
+        let (field, header) = (parse_field(text, form.order)?, usize::from(form.header));
+        if field.end() > header {
+            return Err(format!("{name} ends at byte {}, but header = {header}: one of them is wrong", field.end()));
+        }
+        Ok((name.clone(), field))
+    };
+    form.fields.iter().map(named).collect::<Result<_, _>>().map_err(error)
 }
 
 fn channel(form: &Form) -> Result<Vec<Field>, FormError> {

@@ -127,7 +127,8 @@ impl Arbiter {
         let (stream, mut cx) = self.stream(at, rank, now, sink);
         let enters = stream.enter(side, now);
         let wins = stream.side_wins(side);
-        stream.deliver(&mut cx, Delivery { arrival: packet.arrival, claim, copied: packet.copied });
+        let envelope = packet.frame.envelope.as_ref();
+        stream.deliver(&mut cx, Delivery { arrival: packet.arrival, claim, envelope, copied: packet.copied });
         let new = stream.side_wins(side) - wins;
         self.account(at, rank, packet, equal, new);
         if enters {

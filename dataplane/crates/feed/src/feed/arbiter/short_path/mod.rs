@@ -8,6 +8,7 @@ use self::contents::{Contents, has_usual_kind};
 use super::{Arbiter, Arrival, InOrder, Live, Sink};
 use crate::feed::session_runs::PacketRange;
 use crate::units::{SIDES_MAX, Side};
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Segment, SessionKey};
 
 /// The sides of a session that wait for nothing. The short path never changes this, so it checks a side only once.
@@ -34,10 +35,17 @@ impl Arbiter {
     /// Processes a segment if it is [in order](Arbiter::in_order).
     #[inline(always)]
     #[doc(hidden)]
-    pub fn emit_in_order<S: Sink>(&mut self, arrival: &Arrival<'_>, now: i64, sink: &mut S) -> Option<()> {
+    pub fn emit_in_order<'a, S: Sink>(
+        &mut self,
+        arrival: &Arrival<'_>,
+        envelope: impl FnOnce() -> Option<Envelope<'a>>,
+        now: i64,
+        sink: &mut S,
+    ) -> Option<()> {
         if let InOrder::Next(stream) = self.in_order(arrival, now)? {
             let Segment { first, count, .. } = arrival.segment;
             sink.set_clock(self.clock);
+            sink.set_envelope(envelope().as_ref());
             sink.emit_arrival(stream, arrival, first, first + u64::from(count), true, false);
         }
         Some(())

@@ -1,10 +1,22 @@
 //! The reorder window of a stream: its messages, and when a missing message counts as lost.
 
 use super::{Context, Delivery, Stream};
-use crate::feed::arbiter::reorder_window::{SLOT_BYTES, SlotPool, Stored};
+use crate::feed::arbiter::reorder_window::{SLOT_BYTES, SlotPool, Stored, Wrapping};
 use crate::feed::arbiter::{InjectedBug, Sink};
 use crate::feed::gap::messages_from;
 use crate::wire::framing::segment::Framing;
+
+impl Delivery<'_> {
+    fn envelope_bytes(&self) -> usize {
+        self.envelope.map_or(0, |envelope| envelope.encoded_bytes())
+    }
+
+    /// The most slots that its messages and its envelope need.
+    fn slots_max(&self) -> u32 {
+        let segment = &self.arrival.segment;
+        segment.count + ((segment.block.len() + self.envelope_bytes()) / SLOT_BYTES) as u32
+    }
+}
 
 impl Stream {
     /// Notes that the numbering went up to `end`, although no packet shows it. Another side may still bring the last messages.
@@ -18,14 +30,14 @@ impl Stream {
     /// Copies what is new of an arrival from `at` on into the window.
     pub(super) fn hold<S: Sink>(&mut self, cx: &mut Context<'_, S>, delivery: Delivery<'_>, at: u64) {
         let arrival = delivery.arrival;
-        let (mut held, mut whole) = (0, None);
+        let (mut held, mut whole, mut follows) = (0, None, false);
         for (sequence, mut body) in (at..delivery.claim.end).zip(messages_from(&arrival.segment, at)) {
             if let Framing::Whole(_) = arrival.segment.framing {
                 // The first number that is new gets the block.
                 body = whole.take().unwrap_or(body);
             }
             if self.index.contains(sequence) {
-                whole = Some(body);
+                (whole, follows) = (Some(body), false);
                 self.counts.duplicate += u64::from(cx.settings.fault != InjectedBug::HeldDuplicateUncounted);
                 continue;
             }
@@ -36,7 +48,15 @@ impl Stream {
                 send_ns: arrival.segment.send_ns.unwrap_or(i64::MIN),
                 body,
             };
-            let slot = cx.pool.store(stored).expect("make_room counted the slots");
+            // After a duplicate, the envelope comes again. It takes the slot that was counted for the duplicate.
+            let has_room =
+                held == 0 || delivery.envelope_bytes() <= SLOT_BYTES || delivery.slots_max() <= cx.pool.free();
+            let wrapping = match delivery.envelope {
+                _ if std::mem::replace(&mut follows, true) => Wrapping::AsBefore,
+                Some(envelope) if has_room => Wrapping::Own(envelope),
+                _ => Wrapping::Unknown,
+            };
+            let slot = cx.pool.hold(sequence, stored, wrapping).expect("make_room counted the slots");
             self.index.insert(sequence, slot);
             held += 1;
         }
@@ -58,11 +78,12 @@ impl Stream {
             self.force(cx, at);
         }
         let segment = &delivery.arrival.segment;
-        let slots_at_most = segment.count + (segment.block.len() / SLOT_BYTES) as u32;
-        if slots_at_most <= cx.pool.free() || (self.next >= at && !self.starting) {
+        if delivery.slots_max() <= cx.pool.free() || (self.next >= at && !self.starting) {
             return;
         }
-        let slots: u32 = messages_from(segment, at).map(|body| SlotPool::slots_for(body.len())).sum();
+        let mut envelope_bytes = delivery.envelope_bytes();
+        let slots_for = |body: &[u8]| SlotPool::slots_for(body.len() + std::mem::take(&mut envelope_bytes));
+        let slots: u32 = messages_from(segment, at).map(slots_for).sum();
         if slots > cx.pool.free() {
             self.begin(cx);
         }
@@ -141,7 +162,12 @@ impl Stream {
     pub(super) fn emit_held<S: Sink>(&mut self, cx: &mut Context<'_, S>) {
         let slot = self.index.take(self.next).expect("the caller saw it held");
         let neighbour = cx.settings.fault == InjectedBug::WrongSlot && slot > 0;
-        let stored = cx.pool.view(slot - u32::from(neighbour));
+        let (stored, wrapping) = cx.pool.held(self.next, slot - u32::from(neighbour));
+        match wrapping {
+            Wrapping::Own(envelope) => cx.sink.set_envelope(Some(&envelope)),
+            Wrapping::Unknown => cx.sink.set_envelope(None),
+            Wrapping::AsBefore => {}
+        }
         cx.sink.set_clock(stored.clock);
         cx.sink.emit_held(self.id, self.next, stored.side, stored.capture_ns, stored.send_ns, stored.body);
         if cx.settings.fault != InjectedBug::SlotsLeak {

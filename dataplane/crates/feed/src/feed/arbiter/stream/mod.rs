@@ -29,6 +29,7 @@ use crate::feed::intervals::{Intervals, Known};
 use crate::feed::session_runs::{NEAR, PacketRange};
 use crate::measure::histogram::Histogram;
 use crate::units::{CaptureClock, Side, StreamId};
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Protocol, Segment, SegmentKind, SessionId, SessionKey};
 
 /// The window's index of a stream that holds little, in messages.
@@ -187,6 +188,7 @@ impl<S: Sink> Context<'_, S> {
 pub(super) struct Delivery<'a> {
     pub(super) arrival: &'a Arrival<'a>,
     pub(super) claim: &'a PacketRange,
+    pub(super) envelope: Option<&'a Envelope<'a>>,
     pub(super) copied: bool,
 }
 
@@ -582,6 +584,7 @@ fn emit_part<S: Sink>(
 ) {
     let arrival = delivery.arrival;
     cx.sink.set_clock(cx.clock);
+    cx.sink.set_envelope(delivery.envelope);
     if !delivery.copied {
         cx.sink.emit_arrival(id, arrival, from, to, last, late_fill);
         return;

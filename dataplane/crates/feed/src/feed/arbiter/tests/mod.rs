@@ -52,7 +52,7 @@ fn the_short_path_passes_on_and_counts_the_same_as_the_general_path() {
                     continue;
                 }
                 let arrival = Arrival { side, capture_ns, segment };
-                let frame = Frame { bytes: segment.block, cut: 0, to: None };
+                let frame = Frame { bytes: segment.block, cut: 0, to: None, envelope: None };
                 general.0.on_any(&arrival, frame, now, &mut general.1);
                 match short.0.in_order(&arrival, now) {
                     Some(InOrder::Next(stream)) => {

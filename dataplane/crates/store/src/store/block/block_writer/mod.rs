@@ -15,11 +15,13 @@ use self::settings::{BlockBuffer, Counters, Op, SegmentGrant, WriterSettings};
 use crate::store::RecordMeta;
 use crate::store::block::block_fill::{BLOCK_OVERHEAD_BYTES, ClockState, Fill, Run, StreamName};
 use crate::store::block::block_loss::{LossLog, LostCause};
+use crate::store::headers::write::Headers;
 use crate::units::StreamId;
+use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Framing, Messages};
 use crate::wire::tri::{
-    BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, BLOCK_STREAMS_MAX, Codec, HEADER_BYTES, KEY_BYTES_MAX, RECORD_HEADER_BYTES,
-    RangeClass, SECTOR_BYTES, StampSource,
+    BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Codec, HEADER_BYTES, KEY_BYTES_MAX, RECORD_HEADER_BYTES, SECTOR_BYTES,
+    StampSource,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,6 +90,7 @@ pub struct StoreWriter<B> {
     slots: Vec<Slot<B>>,
     free: Vec<usize>,
     filling: Option<usize>,
+    headers: Headers,
     sealed: VecDeque<usize>,
     ops: VecDeque<Op>,
     orders: VecDeque<Order>,
@@ -98,6 +101,7 @@ pub struct StoreWriter<B> {
     stream_serial: u64,
     block_serial: u64,
     write_serial: u64,
+    /// Without the header records of the open block.
     arrival_next: u64,
     clock: ClockState,
     active: Option<OpenSegment>,
@@ -155,6 +159,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         let mut writer = StoreWriter {
             free: (0..slots.len()).rev().collect(),
             filling: None,
+            headers: Headers::new(settings.block_bytes),
             sealed: VecDeque::with_capacity(slots.len()),
             ops: VecDeque::with_capacity(2 * slots.len() + 8),
             orders: VecDeque::with_capacity(1024),
@@ -221,9 +226,16 @@ impl<B: BlockBuffer> StoreWriter<B> {
         }
     }
 
+    /// Sets the envelope of the messages that follow.
+    #[inline(always)]
+    #[doc(hidden)]
+    pub fn set_envelope(&mut self, envelope: Option<&Envelope<'_>>) {
+        self.headers.set(envelope);
+    }
+
     /// Whether a record with a body of this length could be stored now.
     pub fn has_room(&self, body_bytes: usize) -> bool {
-        let fits = |fill: &Fill| fill.fits(body_bytes) && fill.locals.len() < BLOCK_STREAMS_MAX;
+        let fits = |fill: &Fill| fill.fits(body_bytes + self.headers.room()) && !fill.has_all_streams();
         !self.free.is_empty() || self.filling.is_some_and(|slot| fits(&self.slots[slot].fill))
     }
 
@@ -246,7 +258,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         let (slot, local) =
             self.local(slot, meta.stream, now, body.len()).map_err(|cause| self.lose(cause, meta, 1, now))?;
         let slot = &mut self.slots[slot];
-        slot.fill.push(&mut slot.buffer, local, meta, body);
+        slot.fill.push(&mut slot.buffer, &mut self.headers, local, meta, body);
         self.arrival_next += 1;
         Ok(())
     }
@@ -266,9 +278,9 @@ impl<B: BlockBuffer> StoreWriter<B> {
         // The short path: nearly every packet is of a stream that the open block knows, and fits into its open chunk.
         if let (Some(slot), Some(Some(stream))) = (self.filling, self.streams.get(meta.stream.0 as usize))
             && let Slot { fill, buffer, .. } = &mut self.slots[slot]
-            && (stream.block == self.block_serial && count > 0 && fill.fits_chunk(count, block.len()))
+            && (stream.block == self.block_serial && count > 0 && fill.fits_chunk(&self.headers, count, block.len()))
         {
-            fill.push_packet(buffer, stream.local, meta, count, Messages::new(block, framing));
+            fill.push_packet(buffer, &mut self.headers, stream.local, meta, count, Messages::new(block, framing));
             self.arrival_next += u64::from(count);
             return Ok(());
         }
@@ -296,7 +308,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
                 Ok((slot, local)) => {
                     let slot = &mut self.slots[slot];
                     let before = run.left;
-                    slot.fill.push_run(&mut slot.buffer, local, &mut run);
+                    slot.fill.push_run(&mut slot.buffer, &mut self.headers, local, &mut run);
                     self.arrival_next += u64::from(before - run.left);
                 }
                 Err(cause) => {
@@ -341,8 +353,9 @@ impl<B: BlockBuffer> StoreWriter<B> {
     /// The block that takes the next record.
     #[inline]
     fn room(&mut self, body_bytes: usize, now: i64) -> Result<usize, LostCause> {
+        self.headers.limit(self.body_bytes_max() - body_bytes);
         if let Some(slot) = self.filling {
-            if self.slots[slot].fill.fits(body_bytes) {
+            if self.slots[slot].fill.fits(body_bytes + self.headers.room()) {
                 return Ok(slot);
             }
             self.filling = None;
@@ -396,7 +409,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         now: i64,
         body_bytes: usize,
     ) -> Result<(usize, u16), LostCause> {
-        if self.slots[slot].fill.locals.len() == BLOCK_STREAMS_MAX {
+        if self.slots[slot].fill.has_all_streams() {
             self.flush(now);
             slot = self.room(body_bytes, now)?;
         }
@@ -427,7 +440,8 @@ impl<B: BlockBuffer> StoreWriter<B> {
             self.free.push(at);
             return;
         }
-        slot.fill.finish(&slot.buffer);
+        slot.fill.finish(&mut slot.buffer, &mut self.headers);
+        self.arrival_next += u64::from(slot.fill.header_records);
         slot.state = SlotState::Sealed;
         slot.stored_bytes = slot.fill.records_bytes();
         slot.codec = Codec::None;
@@ -505,7 +519,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
             *book = [stored, self.losses.stream_data_records(StreamId(place as u32)), 0];
         }
         for slot in self.slots.iter().filter(|slot| slot.state != SlotState::Free) {
-            for range in slot.fill.ranges.iter().filter(|range| range.class != RangeClass::Mark) {
+            for range in slot.fill.data_ranges() {
                 let stream = slot.fill.locals[usize::from(range.local)].name.id;
                 if let Some(book) = out.get_mut(stream.0 as usize) {
                     book[2] += u64::from(range.count);
@@ -531,7 +545,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
 
     /// Arrival index of the next record.
     pub fn arrival_next(&self) -> u64 {
-        self.arrival_next
+        self.arrival_next + self.filling.map_or(0, |slot| u64::from(self.slots[slot].fill.header_records))
     }
 
     /// Whether the disk is known to be full.

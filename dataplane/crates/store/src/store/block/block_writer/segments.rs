@@ -6,7 +6,7 @@ use super::{BlockPosition, Progress, Slot, SlotState, StoreWriter};
 use crate::store::block::block_loss::{LossLog, LostCause};
 use crate::wire::tri::{
     BLOCK_STREAMS_MAX, BlockEntry, BlockHeader, BlockKind, CHUNK_ENTRY_BYTES, Codec, HEADER_BYTES, RANGE_ENTRY_BYTES,
-    RangeClass, Records, SECTOR_BYTES, STREAM_ENTRY_BYTES, SegmentIndex, SegmentInfo, encode_stream, pad,
+    Records, SECTOR_BYTES, STREAM_ENTRY_BYTES, SegmentIndex, SegmentInfo, encode_stream, pad,
 };
 
 /// A write without progress fails after this many tries in a row. The kernel can sometimes write 0 bytes.
@@ -198,7 +198,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         let (place, order) = (slot.place, slot.order);
         slot.state = SlotState::Free;
         let (data, all) = (u64::from(slot.fill.data_records), u64::from(slot.fill.records));
-        for range in slot.fill.ranges.iter().filter(|range| range.class != RangeClass::Mark) {
+        for range in slot.fill.data_ranges() {
             let name = &slot.fill.locals[usize::from(range.local)].name;
             match &mut self.streams[name.id.0 as usize] {
                 Some(stream) if stream.name.serial == name.serial => stream.stored += u64::from(range.count),
@@ -238,7 +238,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         let slot = &self.slots[at];
         self.losses.marks(cause, u64::from(slot.fill.records - slot.fill.data_records));
         lose_data(&mut self.losses, cause, slot);
-        for range in slot.fill.ranges.iter().filter(|range| range.class != RangeClass::Mark) {
+        for range in slot.fill.data_ranges() {
             let name = &slot.fill.locals[usize::from(range.local)].name;
             let stream = self.streams[name.id.0 as usize].as_mut();
             if let Some(stream) = stream.filter(|stream| stream.name.serial == name.serial) {
@@ -487,7 +487,7 @@ fn slot_header<B>(slot: &Slot<B>, info: &SegmentInfo, block_index: u32, end: usi
         uuid: info.uuid,
         segment_number: info.number,
         block_index,
-        record_count: fill.records,
+        record_count: fill.records + fill.header_records,
         records_bytes: slot.stored_bytes as u32,
         records_raw_bytes: fill.records_bytes() as u32,
         index_bytes: (end - HEADER_BYTES - slot.stored_bytes) as u32,
@@ -495,7 +495,7 @@ fn slot_header<B>(slot: &Slot<B>, info: &SegmentInfo, block_index: u32, end: usi
         stream_count: fill.locals.len() as u16,
         range_count: fill.ranges.len() as u32,
         arrival_first: fill.arrival_first,
-        arrival_last: fill.arrival_first + u64::from(fill.records) - 1,
+        arrival_last: fill.arrival_first + u64::from(fill.records + fill.header_records) - 1,
         time_min,
         time_max,
     }
@@ -505,7 +505,7 @@ fn slot_header<B>(slot: &Slot<B>, info: &SegmentInfo, block_index: u32, end: usi
 /// from the records.
 fn lose_data<B: BlockBuffer>(losses: &mut LossLog, cause: LostCause, slot: &Slot<B>) {
     let fill = &slot.fill;
-    let data = fill.ranges.iter().filter(|range| range.class != RangeClass::Mark);
+    let data = fill.data_ranges();
     if data.clone().all(|range| range.max - range.min + 1 == u64::from(range.count)) {
         for range in data {
             let name = &fill.locals[usize::from(range.local)].name;
@@ -524,7 +524,7 @@ fn lose_data<B: BlockBuffer>(losses: &mut LossLog, cause: LostCause, slot: &Slot
     };
     for record in Records::new(records) {
         let (header, _) = record.expect("we wrote it");
-        if header.kind.is_data() {
+        if header.kind.is_data() && !fill.is_header(header.local) {
             let name = &fill.locals[usize::from(header.local)].name;
             losses.data(cause, name.id, Some(name), header.sequence, header.sequence);
         }

@@ -1,0 +1,254 @@
+//! The envelope of a packet: all bytes of its datagram that are in no message. Messages and envelopes give the datagram back.
+
+use std::ops::Range;
+
+use super::form::ByteOrder;
+use super::segment::{Framing, MESSAGE_END, MESSAGE_START, Protocol, Segment, SegmentKind};
+
+/// Bytes of an encoded envelope before its parts.
+pub const FIXED_BYTES: usize = 17;
+/// The byte with the delimiter, and its flags.
+const FLAGS_AT: usize = 14;
+const SHARES_HEAD: u8 = 0x10;
+const BIG: u8 = 0x20;
+/// The position of a field that a header lacks.
+const NOWHERE: u8 = u8::MAX;
+
+/// The bytes that a packet has around each stored message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Delimiter {
+    /// The message has its own length.
+    None,
+    /// One record has all messages. The records of the other numbers are empty.
+    Whole,
+    U8,
+    U16Le,
+    U16Be,
+    Marked,
+    /// As `U16Le`, behind a header of IEX-TP.
+    IexTp,
+    /// As `U16Be`, behind a header of MoldUDP64.
+    MoldUdp64,
+}
+
+impl Delimiter {
+    /// By their numbers in a file.
+    const ALL: [Delimiter; 8] =
+        [Self::None, Self::Whole, Self::U8, Self::U16Le, Self::U16Be, Self::Marked, Self::IexTp, Self::MoldUdp64];
+
+    #[inline(always)]
+    fn of(framing: Framing) -> Delimiter {
+        match framing {
+            Framing::U16Le => Delimiter::IexTp,
+            Framing::U16Be => Delimiter::MoldUdp64,
+            Framing::Whole(_) => Delimiter::Whole,
+            Framing::Marked => Delimiter::Marked,
+            Framing::Length(length) => match length.prefix() {
+                None => Delimiter::None,
+                Some((1, _)) => Delimiter::U8,
+                Some((_, false)) => Delimiter::U16Le,
+                Some((_, true)) => Delimiter::U16Be,
+            },
+        }
+    }
+
+    /// Appends a message as its packet had it.
+    pub fn write(self, body: &[u8], out: &mut Vec<u8>) {
+        let length = body.len() as u16;
+        match self {
+            Delimiter::None | Delimiter::Whole => {}
+            Delimiter::U8 => out.push(length as u8),
+            Delimiter::U16Le | Delimiter::IexTp => out.extend_from_slice(&length.to_le_bytes()),
+            Delimiter::U16Be | Delimiter::MoldUdp64 => out.extend_from_slice(&length.to_be_bytes()),
+            Delimiter::Marked => out.push(MESSAGE_START),
+        }
+        out.extend_from_slice(body);
+        out.extend((self == Delimiter::Marked).then_some(MESSAGE_END));
+    }
+}
+
+/// The positions in a header of the values that each record has too. Wrong positions only cost space.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Known {
+    /// The low 32 bits of the first sequence.
+    sequence_at: u8,
+    /// The send time in ns.
+    time_at: u8,
+    is_big: bool,
+}
+
+impl Known {
+    #[inline(always)]
+    fn of(protocol: Protocol) -> Known {
+        let Protocol::Described(plan) = protocol else {
+            return Known { sequence_at: NOWHERE, time_at: NOWHERE, is_big: false };
+        };
+        let plan = plan.get();
+        let (is_big, sequence) = (plan.form.order == ByteOrder::Big, Some(plan.sequence).filter(|it| it.bytes >= 4));
+        let time = plan.time.filter(|time| time.first.0.bytes == 8 && time.first.1 == 1);
+        Known {
+            sequence_at: sequence.map_or(NOWHERE, |field| if is_big { field.end() as u8 - 4 } else { field.at as u8 }),
+            time_at: time.map_or(NOWHERE, |time| time.first.0.at as u8),
+            is_big,
+        }
+    }
+}
+
+/// An envelope whose bytes are of the type `B`. Its share of the datagram is: `lead`, `head`, the messages, `tail`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct EnvelopeOf<B> {
+    /// The sequence of the packet's first message.
+    pub first: u64,
+    pub count: u16,
+    pub delimiter: Delimiter,
+    /// Packets without messages at the start of the datagram.
+    pub lead: B,
+    /// The packet's header.
+    pub head: B,
+    /// Padding and packets without messages, up to the next packet with messages.
+    pub tail: B,
+    /// Bytes of the datagram that belong to earlier and to later packets with messages.
+    pub before: u16,
+    pub after: u16,
+    /// The header is that of the datagram, and is not directly before these messages.
+    pub shares_head: bool,
+    known: Known,
+}
+
+pub type Envelope<'a> = EnvelopeOf<&'a [u8]>;
+
+impl<B> EnvelopeOf<B> {
+    /// The same envelope with its bytes in another form.
+    #[inline]
+    pub fn map<C>(self, each: impl FnMut(B) -> C) -> EnvelopeOf<C> {
+        let EnvelopeOf { first, count, delimiter, lead, head, tail, before, after, shares_head, known } = self;
+        let [lead, head, tail] = [lead, head, tail].map(each);
+        EnvelopeOf { first, count, delimiter, lead, head, tail, before, after, shares_head, known }
+    }
+}
+
+/// The position of `part`, which is a slice of `whole`.
+#[inline(always)]
+pub fn range_in(whole: &[u8], part: &[u8]) -> Range<usize> {
+    let start = part.as_ptr().addr().wrapping_sub(whole.as_ptr().addr());
+    start..start.wrapping_add(part.len())
+}
+
+impl<'a> Envelope<'a> {
+    /// The envelope of a datagram that is a header and messages.
+    #[inline(always)]
+    pub fn plain(protocol: Protocol, framing: Framing, first: u64, count: u16, head: &'a [u8]) -> Envelope<'a> {
+        let (delimiter, known, none) = (Delimiter::of(framing), Known::of(protocol), &head[..0]);
+        Envelope {
+            first,
+            count,
+            delimiter,
+            lead: none,
+            head,
+            tail: none,
+            before: 0,
+            after: 0,
+            shares_head: false,
+            known,
+        }
+    }
+
+    /// The envelope of the only packet in `payload`. `None` if it has no captured messages.
+    #[inline(always)]
+    pub fn alone(payload: &'a [u8], segment: &Segment<'_>) -> Option<Envelope<'a>> {
+        let (block, Segment { session, framing, first, count, .. }) = (range_in(payload, segment.block), *segment);
+        let (head, tail) = (payload.get(..block.start).filter(|_| count > 0)?, payload.get(block.end..)?);
+        Some(Envelope { tail, ..Envelope::plain(session.protocol, framing, first, count as u16, head) })
+    }
+
+    /// The position of a message in the packet.
+    #[inline]
+    pub fn index(&self, sequence: u64) -> u16 {
+        sequence.wrapping_sub(self.first) as u16
+    }
+
+    #[inline]
+    pub fn encoded_bytes(&self) -> usize {
+        FIXED_BYTES + self.lead.len() + self.head.len() + self.tail.len()
+    }
+
+    /// Appends the envelope for its message `sequence`. The layout is in `docs/formats/tri.md`.
+    #[inline]
+    pub fn encode(&self, sequence: u64, out: &mut Vec<u8>) {
+        let [lead, head, tail] = [self.lead, self.head, self.tail].map(|part| part.len() as u16);
+        let numbers = [self.index(sequence), self.count, lead, head, tail, self.before, self.after];
+        out.extend_from_slice(numbers.map(u16::to_le_bytes).as_flattened());
+        let flags = if self.shares_head { SHARES_HEAD } else { 0 } | if self.known.is_big { BIG } else { 0 };
+        out.extend_from_slice(&[self.delimiter as u8 | flags, self.known.sequence_at, self.known.time_at]);
+        for part in [self.lead, self.head, self.tail].into_iter().filter(|part| !part.is_empty()) {
+            out.extend_from_slice(part);
+        }
+    }
+
+    /// Reads what [`Envelope::encode`] wrote for the message `sequence`. Also returns the bytes after it.
+    #[inline]
+    pub fn decode(sequence: u64, bytes: &'a [u8]) -> Option<(Envelope<'a>, &'a [u8])> {
+        let (fixed, rest) = bytes.split_first_chunk::<FIXED_BYTES>()?;
+        let [index, count, lead, head, tail, before, after] =
+            std::array::from_fn(|at| u16::from_le_bytes([fixed[2 * at], fixed[2 * at + 1]]));
+        let [.., flags, sequence_at, time_at] = *fixed;
+        let (lead, rest) = rest.split_at_checked(lead.into())?;
+        let (head, rest) = rest.split_at_checked(head.into())?;
+        let (tail, rest) = rest.split_at_checked(tail.into())?;
+        let (first, delimiter) = (sequence.wrapping_sub(index.into()), *Delimiter::ALL.get(usize::from(flags & 0xf))?);
+        let (shares_head, known) = (flags & SHARES_HEAD != 0, Known { sequence_at, time_at, is_big: flags & BIG != 0 });
+        Some((Envelope { first, count, delimiter, lead, head, tail, before, after, shares_head, known }, rest))
+    }
+}
+
+/// Takes sequence and send time out of an envelope that was encoded for this message, by XOR. A second call puts them back.
+#[inline]
+pub fn toggle_known(encoded: &mut [u8], sequence: u64, send_ns: i64) {
+    let Some((fixed, parts)) = encoded.split_first_chunk_mut::<FIXED_BYTES>() else { return };
+    let [index, lead] = [0, 4].map(|at| u16::from_le_bytes([fixed[at], fixed[at + 1]]));
+    let (first, is_big) = (sequence.wrapping_sub(index.into()) as u32, fixed[FLAGS_AT] & BIG != 0);
+    let mut toggle = |at: u8, value: &[u8]| {
+        let at = usize::from(lead) + usize::from(at);
+        if let Some(place) = parts.get_mut(at..at + value.len()) {
+            place.iter_mut().zip(value).for_each(|(byte, value)| *byte ^= value);
+        }
+    };
+    toggle(fixed[FLAGS_AT + 1], &if is_big { first.to_be_bytes() } else { first.to_le_bytes() });
+    toggle(fixed[FLAGS_AT + 2], &if is_big { send_ns.to_be_bytes() } else { send_ns.to_le_bytes() });
+}
+
+/// Finds the envelopes of one datagram.
+#[derive(Default)]
+pub struct Envelopes {
+    /// The bytes that belong to the packets so far.
+    taken: usize,
+}
+
+impl Envelopes {
+    /// The envelope of a segment of `payload`. Call it for each segment, in their order.
+    #[inline]
+    pub fn next<'a>(&mut self, payload: &'a [u8], segment: &Segment<'_>) -> Option<Envelope<'a>> {
+        let (alone, protocol) = (Envelope::alone(payload, segment)?, segment.session.protocol);
+        let (head_bytes, by_message) = match protocol {
+            Protocol::Described(plan) => (plan.get().header, plan.get().form.by_message),
+            Protocol::Sola => (0, false),
+            _ => return Some(alone),
+        };
+        let block = range_in(payload, segment.block);
+        let start = block.start.checked_sub(head_bytes)?;
+        let mut later = std::iter::successors(protocol.next(&payload[start..]), |rest| protocol.next(rest));
+        let next = later.find(|rest| protocol.parse(rest).is_ok_and(|next| next.kind == SegmentKind::Data));
+        let shared_bytes = if by_message { head_bytes } else { 0 };
+        let end = next.map_or(payload.len(), |rest| payload.len() - rest.len() + shared_bytes);
+        let (before, shares_head) = (std::mem::replace(&mut self.taken, end), by_message && start > 0);
+        Some(Envelope {
+            lead: payload.get(before..if shares_head { block.start } else { start })?,
+            head: &payload[if shares_head { 0 } else { start }..][..head_bytes],
+            tail: payload.get(block.end..end)?,
+            before: before as u16,
+            after: (payload.len() - end) as u16,
+            shares_head,
+            ..alone
+        })
+    }
+}

@@ -1,0 +1,255 @@
+//! Collects the header record of the open chunk. No I/O, and no allocation for a packet.
+
+use super::{KEY, KIND_BITS, OFFSET, PART, STORED, UNKNOWN, has_derived_headers};
+use crate::store::RecordMeta;
+use crate::units::Side;
+use crate::wire::framing::envelope::{Delimiter, Envelope, FIXED_BYTES, toggle_known};
+use crate::wire::framing::iextp;
+use crate::wire::tri::{CHUNK_BYTES, RANGE_ENTRY_BYTES, RECORD_HEADER_BYTES, STREAM_ENTRY_BYTES};
+
+/// A chunk can grow to this size to keep a packet together. A cut packet needs an entry in both chunks.
+pub(crate) const CHUNK_BYTES_MAX: usize = 2 * CHUNK_BYTES;
+/// One bit for each record that can begin in a chunk.
+const STARTS_BYTES: usize = CHUNK_BYTES_MAX / RECORD_HEADER_BYTES / 8;
+/// The longest entry without an envelope: numbers of 2, 3, 3, 3 and 10 bytes.
+const ENTRY_BYTES_MAX: usize = 21;
+/// The space of a header record with its index entries, and with one entry for messages without an envelope.
+const BASE_BYTES: usize =
+    RECORD_HEADER_BYTES + 1 + STARTS_BYTES + RANGE_ENTRY_BYTES + STREAM_ENTRY_BYTES + KEY.len() + ENTRY_BYTES_MAX;
+const ENVELOPE_BYTES_MAX: usize = FIXED_BYTES + u16::MAX as usize;
+/// The next stream offset of a stream without a derived header in the chunk. The arbiter takes no packet with this offset.
+pub(crate) const NO_OFFSET: u64 = u64::MAX;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    Unknown,
+    /// The header follows from the key, the records and the stream offset.
+    Derived,
+    Stored,
+}
+
+/// The packet whose messages are being appended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Packet {
+    kind: Kind,
+    count: u16,
+    first: u64,
+    /// IEX-TP's payload length and stream offset; 0 for others.
+    length: u16,
+    offset: u64,
+}
+
+const NO_PACKET: Packet = Packet { kind: Kind::Unknown, count: 0, first: 0, length: 0, offset: 0 };
+
+/// The newest messages that came in one packet, and follow each other in the chunk.
+#[derive(Clone, Copy, Debug)]
+struct Group {
+    packet: Packet,
+    source: (u16, Side, i64),
+    /// Its first record in the chunk, and the one after its last.
+    records: (u32, u32),
+    next_sequence: u64,
+    /// The entries before its own: their bytes, and the record of the last one.
+    before: (usize, u32),
+}
+
+/// The header record of the open chunk.
+#[derive(Debug)]
+pub(crate) struct Headers {
+    packet: Packet,
+    /// The encoded envelope of a stored packet.
+    envelope: Vec<u8>,
+    /// The most space that the packet can add to a block.
+    room: usize,
+    room_max: usize,
+    /// The chunk has a message with an envelope.
+    is_open: bool,
+    starts: [u8; STARTS_BYTES],
+    entries: Vec<u8>,
+    /// The record of the last entry.
+    entry_record: u32,
+    group: Option<Group>,
+    /// The envelope of the last entry that has one.
+    last: Vec<u8>,
+}
+
+impl Headers {
+    /// An envelope may take a quarter of a block. Otherwise few messages would fit beside it.
+    pub(crate) fn new(block_bytes: usize) -> Headers {
+        Headers {
+            packet: NO_PACKET,
+            envelope: Vec::with_capacity(ENVELOPE_BYTES_MAX),
+            room: 0,
+            room_max: block_bytes / 4,
+            is_open: false,
+            starts: [0; STARTS_BYTES],
+            entries: Vec::with_capacity(block_bytes),
+            entry_record: 0,
+            group: None,
+            last: Vec::with_capacity(ENVELOPE_BYTES_MAX),
+        }
+    }
+
+    /// Sets the packet of the next messages.
+    #[inline(always)]
+    pub(crate) fn set(&mut self, envelope: Option<&Envelope<'_>>) {
+        let Some(envelope) = envelope else { return self.forget() };
+        let (length, offset) = match (envelope.delimiter, envelope.tail, iextp::Header::read(envelope.head)) {
+            (Delimiter::IexTp, [], Some(header)) if header.reserved == 0 => (header.payload_length, header.offset),
+            (Delimiter::MoldUdp64, [], _) => (0, 0),
+            _ => return self.set_stored(*envelope),
+        };
+        self.packet = Packet { kind: Kind::Derived, count: envelope.count, first: envelope.first, length, offset };
+        self.room = BASE_BYTES + ENTRY_BYTES_MAX;
+    }
+
+    #[inline(never)]
+    fn set_stored(&mut self, envelope: Envelope<'_>) {
+        self.packet = Packet { kind: Kind::Stored, count: envelope.count, first: envelope.first, ..NO_PACKET };
+        self.envelope.clear();
+        envelope.encode(envelope.first, &mut self.envelope);
+        self.room = BASE_BYTES + ENTRY_BYTES_MAX + self.envelope.len() * 9 / 8;
+        self.limit(self.room_max);
+    }
+
+    #[inline]
+    fn forget(&mut self) {
+        (self.packet, self.room) = (NO_PACKET, 0);
+    }
+
+    /// Gives up the packet's envelope if it needs more space. A message is never lost for its header.
+    #[inline]
+    pub(crate) fn limit(&mut self, room_max: usize) {
+        if self.room > room_max {
+            self.forget();
+        }
+    }
+
+    /// The space that a block must have besides that for the next record.
+    #[inline(always)]
+    pub(crate) fn room(&self) -> usize {
+        self.room
+    }
+
+    /// The space that the record will take at most; 0 if the chunk needs none.
+    pub(crate) fn reserved(&self) -> usize {
+        if self.is_open { BASE_BYTES + self.entries.len() } else { 0 }
+    }
+
+    /// Whether more messages of a packet are expected at this record.
+    pub(crate) fn is_in_packet(&self, record: u32) -> bool {
+        self.group.is_some_and(|Group { packet, records, next_sequence, .. }| {
+            records.1 == record && next_sequence.wrapping_sub(packet.first) < packet.count.into()
+        })
+    }
+
+    /// The short path of [`Headers::note`]: a complete packet with a derived header that continues its stream's offsets.
+    #[inline(always)]
+    pub(crate) fn note_usual(&mut self, record: u32, sequence: u64, count: u32, next_offset: &mut u64) -> bool {
+        let Packet { kind, count: all, first, length, offset } = self.packet;
+        if !(kind == Kind::Derived && offset == *next_offset && count == u32::from(all) && sequence == first) {
+            return false;
+        }
+        *next_offset = offset.wrapping_add(length.into());
+        self.start(record);
+        true
+    }
+
+    /// Notes `count` messages of one stream, the first of which is the chunk's `record`.
+    #[inline]
+    pub(crate) fn note(&mut self, record: u32, meta: &RecordMeta, count: u32, stream: (u16, &str, &mut u64)) {
+        let ((local, key, next_offset), index) = (stream, meta.sequence.wrapping_sub(self.packet.first));
+        let is_inside = index.saturating_add(count.into()) <= self.packet.count.into();
+        let (packet, source) = match is_inside {
+            true => (self.packet, (local, meta.side, meta.capture_ns)),
+            false if self.is_open => (NO_PACKET, (0, Side::A, 0)),
+            false => return,
+        };
+        let continued = self.group.filter(|group| {
+            (group.records.1, group.packet, group.source) == (record, packet, source)
+                && (group.next_sequence == meta.sequence || !is_inside)
+        });
+        let (start, before) =
+            continued.map_or((record, (self.entries.len(), self.entry_record)), |it| (it.records.0, it.before));
+        let next_sequence = meta.sequence.wrapping_add(count.into());
+        self.group = Some(Group { packet, source, records: (start, record + count), next_sequence, before });
+        self.is_open = true;
+        self.start(start);
+        match packet.kind {
+            Kind::Derived if record + count - start == u32::from(packet.count) => {
+                // The packet is complete now, so it needs no entry for a part.
+                self.entries.truncate(before.0);
+                self.entry_record = before.1;
+                let expected = std::mem::replace(next_offset, packet.offset.wrapping_add(packet.length.into()));
+                if packet.offset != if expected == NO_OFFSET { 0 } else { expected } {
+                    self.entry(start, OFFSET, &[packet.offset]);
+                }
+            }
+            _ if continued.is_some() => {}
+            Kind::Derived => {
+                self.entry(start, PART, &[index, packet.count.into(), packet.length.into(), packet.offset])
+            }
+            Kind::Unknown => self.entry(start, UNKNOWN, &[]),
+            Kind::Stored => {
+                self.envelope[..2].copy_from_slice(&(index as u16).to_le_bytes());
+                toggle_known(&mut self.envelope, meta.sequence, meta.send_ns);
+                if self.envelope != self.last || has_derived_headers(key) {
+                    self.entry(start, STORED, &[self.envelope.len() as u64]);
+                    self.push_differences();
+                }
+                toggle_known(&mut self.envelope, meta.sequence, meta.send_ns);
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn start(&mut self, record: u32) {
+        self.starts[record as usize / 8] |= 1 << (record % 8);
+    }
+
+    fn entry(&mut self, record: u32, kind: u64, numbers: &[u64]) {
+        let distance = record - std::mem::replace(&mut self.entry_record, record);
+        for mut number in [u64::from(distance) << KIND_BITS | kind].into_iter().chain(numbers.iter().copied()) {
+            while number >= 0x80 {
+                self.entries.push(number as u8 | 0x80);
+                number >>= 7;
+            }
+            self.entries.push(number as u8);
+        }
+    }
+
+    /// For each eight bytes of the envelope: a mask of those that have changed, and their values.
+    fn push_differences(&mut self) {
+        let bytes = self.envelope.len();
+        self.envelope.resize(bytes.next_multiple_of(8), 0);
+        self.last.truncate(bytes);
+        self.last.resize(self.envelope.len(), 0);
+        for (new, old) in self.envelope.as_chunks::<8>().0.iter().zip(self.last.as_chunks_mut::<8>().0) {
+            let mut changed = u64::from_le_bytes(*new) ^ u64::from_le_bytes(std::mem::replace(old, *new));
+            let mask = self.entries.len();
+            self.entries.push(0);
+            while changed != 0 {
+                let at = changed.trailing_zeros() as usize / 8;
+                self.entries[mask] |= 1 << at;
+                self.entries.push(new[at]);
+                changed &= !(0xff << (8 * at));
+            }
+        }
+        self.envelope.truncate(bytes);
+        self.last.truncate(bytes);
+    }
+
+    /// Writes the body for a chunk with so many other records, and returns its length. The next chunk begins.
+    pub(crate) fn finish(&mut self, records: u32, out: &mut [u8]) -> usize {
+        let starts = &self.starts[..records.div_ceil(8) as usize];
+        let mut at = 0;
+        for part in [&[starts.len() as u8], starts, &self.entries] {
+            out[at..at + part.len()].copy_from_slice(part);
+            at += part.len();
+        }
+        (self.is_open, self.starts, self.entry_record, self.group) = (false, [0; STARTS_BYTES], 0, None);
+        self.entries.clear();
+        self.last.clear();
+        at
+    }
+}

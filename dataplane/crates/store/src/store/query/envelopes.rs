@@ -1,0 +1,41 @@
+//! Gives the messages of a query their envelopes.
+
+use super::{Next, Query, QueryResult, Search};
+use crate::store::StoreError;
+use crate::store::headers::read::ChunkEnvelopes;
+use crate::wire::framing::envelope::Envelope;
+
+/// A result, and the envelope if it is a message that has one.
+pub type Enveloped<'a> = (QueryResult<'a>, Option<Envelope<'a>>);
+
+/// The chunk that a search is in.
+#[derive(Default)]
+pub(super) struct OpenChunk {
+    /// Its first byte in the memory of the search, and its first arrival index.
+    pub begin: usize,
+    pub arrival: u64,
+    /// They are read when a caller first asks for one.
+    pub envelopes: Option<ChunkEnvelopes>,
+}
+
+impl Search {
+    /// As [`Search::result`], with the envelope if it `is_wanted`.
+    #[inline(always)]
+    pub(in crate::store) fn enveloped(&mut self, next: Next, is_wanted: bool) -> Enveloped<'_> {
+        let (true, Next::Record(record), Some(block)) = (is_wanted, &next, &self.block) else {
+            return (self.result(next), None);
+        };
+        let (OpenChunk { begin, arrival, envelopes }, keys) = (&mut self.chunk, &block.index.1.streams);
+        let envelopes = envelopes.get_or_insert_with(|| ChunkEnvelopes::new(&self.bytes[*begin..block.end], keys));
+        envelopes.seek((record.arrival - *arrival) as usize, keys);
+        (self.result(next), self.chunk.envelopes.as_ref().and_then(ChunkEnvelopes::envelope))
+    }
+}
+
+impl Query<'_> {
+    /// As [`Query::step`], with the envelope if it `is_wanted`.
+    #[doc(hidden)]
+    pub fn step_with_envelope(&mut self, is_wanted: bool) -> Result<Option<Enveloped<'_>>, StoreError> {
+        Ok(self.search.next(self.reader)?.map(|next| self.search.enveloped(next, is_wanted)))
+    }
+}
