@@ -2,13 +2,14 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use crate::appliance::exit::{Exit, Failure};
 use crate::config::capture::protocols::all_to_toml;
 use crate::config::capture::tables::folder_name;
 use crate::config::{Config, Finding, Store};
 use crate::disk::location::Location;
-use crate::store::handover::{Deliver, Destination, Label, command_within};
+use crate::store::handover::{Deliver, Destination, Label, PutFile, command_within};
 use crate::sys::process::host;
 use crate::tables::Schemas;
 
@@ -26,19 +27,27 @@ pub(crate) fn destinations(config: &Config, whole: &Store, store: &Store) -> Res
     if let Some(url) = &store.upload {
         let place = Location::for_files(url);
         let place = place.map_err(|error| Failure::usage(format!("store \"{}\": {error}", store.name)))?;
+        let place = Arc::new(place);
+        let manifest = store.upload_manifest.then(|| upload_manifest(place.clone(), store.path.clone()));
         let (label, deliver) = (upload_label(&place), upload(place, store.path.clone()));
-        destinations.push(Destination { label, deliver, is_command: false, has_time_limit: true });
+        destinations.push(Destination { label, deliver, is_command: false, has_time_limit: true, manifest });
     }
     if let Some(label) = command_label(store) {
         let limit = Some(store.on_seal_timeout.0).filter(|limit| !limit.is_zero());
         let deliver = command_within(store.on_seal.clone(), limit, None);
-        destinations.push(Destination { label, deliver, is_command: true, has_time_limit: limit.is_some() });
+        destinations.push(Destination {
+            label,
+            deliver,
+            is_command: true,
+            has_time_limit: limit.is_some(),
+            manifest: None,
+        });
     }
     if let Some(url) = &whole.tables {
         let place = Location::for_files(url);
         let place = place.map_err(|error| Failure::usage(format!("store \"{}\": {error}", store.name)))?;
         let (label, deliver) = (tables_label(config, whole, &place), tables(config, whole, url));
-        destinations.push(Destination { label, deliver, is_command: true, has_time_limit: true });
+        destinations.push(Destination { label, deliver, is_command: true, has_time_limit: true, manifest: None });
     }
     Ok(destinations)
 }
@@ -78,12 +87,22 @@ pub fn command_label(store: &Store) -> Option<Label> {
     Some(Label::new("on_seal", store.on_seal.first()?, &store.on_seal.join("\0")))
 }
 
-fn upload(place: Location, store: PathBuf) -> Deliver {
+/// Refuses a destination in the store. A link or a mount can change after the start.
+fn check_outside(place: &Location, store: &Path) -> Result<(), String> {
+    let inside = place.directory().filter(|directory| is_within(directory, store));
+    inside.map_or(Ok(()), |directory| Err(format!("{} leads into the store itself", directory.display())))
+}
+
+fn upload_manifest(place: Arc<Location>, store: PathBuf) -> PutFile {
+    Box::new(move |name, bytes| {
+        check_outside(&place, &store)?;
+        place.put(name, bytes).map_err(|error| error.to_string())
+    })
+}
+
+fn upload(place: Arc<Location>, store: PathBuf) -> Deliver {
     Box::new(move |segment, patience| {
-        // A link or a mount can change after the start.
-        if let Some(directory) = place.directory().filter(|directory| is_within(directory, &store)) {
-            return Err(format!("{} leads into the store itself", directory.display()));
-        }
+        check_outside(&place, &store)?;
         let name = segment.file_name().unwrap_or_default().to_string_lossy();
         let sent = place.send_file(&name, segment, &|| patience.is_over(), &|| patience.progress());
         sent.map_err(|error| error.to_string())
@@ -99,6 +118,9 @@ pub(crate) fn refused(store: &Store) -> Vec<Finding> {
         if let Some(Err(error)) = url.as_deref().map(Location::parse) {
             add(field, format!("is not a valid destination: {error}"));
         }
+    }
+    if store.upload_manifest && store.upload.is_none() {
+        add("upload_manifest", "is set, but upload is missing: name a directory or a bucket there".into());
     }
     if store.tables.is_some() && !cfg!(feature = "parquet") {
         add("tables", "is set, but this build has no Parquet: build with --features parquet".into());

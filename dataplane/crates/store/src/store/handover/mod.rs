@@ -6,6 +6,7 @@
 mod backlog;
 mod command;
 mod journal;
+mod manifest;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,9 @@ use self::journal::Journal;
 #[doc(hidden)]
 pub use self::journal::has_worked;
 pub(crate) use self::journal::retire;
+use self::manifest::ManifestCopy;
+#[doc(hidden)]
+pub use self::manifest::PutFile;
 use crate::store::StoreError;
 use crate::store::retention::Removed;
 use crate::store::retention::delivered::LIST_NAME;
@@ -104,12 +108,15 @@ pub struct Destination {
     /// A try that hangs ends by itself.
     #[doc(hidden)]
     pub has_time_limit: bool,
+    /// Set if it also gets the manifest and the spans.
+    #[doc(hidden)]
+    pub manifest: Option<PutFile>,
 }
 
 impl Destination {
     /// The destination of a program that uses the library.
     pub(crate) fn unnamed(deliver: Deliver) -> Destination {
-        Destination { label: Label::unnamed(), deliver, is_command: false, has_time_limit: false }
+        Destination { label: Label::unnamed(), deliver, is_command: false, has_time_limit: false, manifest: None }
     }
 }
 
@@ -168,9 +175,10 @@ impl Handover {
         let backlog = Arc::new(Backlog::new(store, directory, &destinations, journal.entries(), settings)?);
         let journal = Arc::new(Mutex::new(journal));
         let mut handover = Handover { backlog, threads: Vec::new(), on_drop: Stop::Now };
-        for (index, Destination { label, deliver, .. }) in destinations.into_iter().enumerate() {
+        for (index, Destination { label, deliver, manifest, .. }) in destinations.into_iter().enumerate() {
             let (backlog, patience) = (handover.backlog.clone(), handover.backlog.patience(index));
-            let mut courier = Courier { index, label, deliver, backlog, journal: journal.clone(), _lock: lock.clone() };
+            let (manifest, journal) = (manifest.map(ManifestCopy::new), journal.clone());
+            let mut courier = Courier { index, label, deliver, manifest, backlog, journal, _lock: lock.clone() };
             let thread = std::thread::Builder::new()
                 .name("store-handover".into())
                 .spawn(move || match privilege::renounce() {
@@ -248,6 +256,7 @@ struct Courier {
     index: usize,
     label: Label,
     deliver: Deliver,
+    manifest: Option<ManifestCopy>,
     backlog: Arc<Backlog>,
     journal: Arc<Mutex<Journal>>,
     _lock: Option<Arc<file::Lock>>,
@@ -260,10 +269,15 @@ impl Courier {
                 Next::Segment(name) => {
                     let outcome = self.hand_over(&name);
                     self.backlog.tried(self.index, &name, outcome);
+                    // During a backlog the scans send it, so that the spans do not travel with each segment.
+                    if self.backlog.status()[self.index].waiting == 0 {
+                        self.send_manifest();
+                    }
                 }
                 Next::Scan => {
                     self.backlog.scan();
                     self.journal().repair();
+                    self.send_manifest();
                 }
                 Next::End { waiting: 0 } => return,
                 Next::End { waiting } => {
@@ -277,6 +291,17 @@ impl Courier {
 
     fn journal(&self) -> std::sync::MutexGuard<'_, Journal> {
         self.journal.lock().expect("no thread panics while it holds this lock")
+    }
+
+    /// Updates the destination's manifest, unless its segments fail. A stop begins with a scan, so the last state is sent too.
+    fn send_manifest(&mut self) {
+        if self.manifest.is_none() || self.backlog.status()[self.index].error.is_some() {
+            return;
+        }
+        let done = self.journal().entries()[self.index].done.clone();
+        if let Some(manifest) = &mut self.manifest {
+            manifest.update(&self.backlog.store, &self.backlog.directory, |name| done.contains(name));
+        }
     }
 
     fn hand_over(&mut self, name: &str) -> Outcome {

@@ -96,7 +96,13 @@ fn a_command_gets_the_path_and_its_failure_is_told() {
 }
 
 fn destination(kind: &str, target: &str, deliver: Deliver) -> Destination {
-    Destination { label: Label::new(kind, target, target), deliver, is_command: false, has_time_limit: true }
+    Destination {
+        label: Label::new(kind, target, target),
+        deliver,
+        is_command: false,
+        has_time_limit: true,
+        manifest: None,
+    }
 }
 
 fn start(directory: &Path, destinations: Vec<Destination>) -> Handover {
