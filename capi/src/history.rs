@@ -106,7 +106,8 @@ unsafe fn open(
         };
         let reader = reader(ring, store, begin, stream, cursor, options.manual != 0)?;
         let wait = if options.spin != 0 { Wait::Spin } else { Wait::default() };
-        let warning = CString::new(reader.reader().warnings().join("; ")).ok().filter(|text| !text.is_empty());
+        let warnings = [reader.reader().warnings(), reader.reader().store_warnings()].concat();
+        let warning = CString::new(warnings.join("; ")).ok().filter(|text| !text.is_empty());
         *feed = Box::into_raw(Box::new(History { reader, wait, names: BTreeMap::new(), warning }));
         Ok(code::OK)
     });

@@ -14,6 +14,8 @@ pub struct Store {
     is_selected: bool,
     /// Keys of the answer's streams.
     names: Vec<CString>,
+    /// The text that `sluice_store_warning` has returned last.
+    warning: CString,
 }
 
 /// `sluice_store_open` of the header.
@@ -25,7 +27,12 @@ pub unsafe extern "C" fn sluice_store_open(name: *const c_char) -> *mut Store {
     let opened = call(|| {
         // SAFETY: the caller promises that `name` is NULL or a C string.
         let answer = Answer::open(unsafe { path(name)? }, &Selection::default()).map_err(Failure::system)?;
-        Ok(Box::into_raw(Box::new(Store { answer, is_selected: false, names: Vec::new() })))
+        Ok(Box::into_raw(Box::new(Store {
+            answer,
+            is_selected: false,
+            names: Vec::new(),
+            warning: CString::default(),
+        })))
     });
     opened.unwrap_or(std::ptr::null_mut())
 }
@@ -128,6 +135,21 @@ pub unsafe extern "C" fn sluice_store_read(store: *mut Store, message: *mut Mess
         Ok(code::RECORD)
     });
     read.unwrap_or_else(|code| code)
+}
+
+/// `sluice_store_warning` of the header.
+///
+/// # Safety
+/// `store` is an open store or NULL, used by this thread alone.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn sluice_store_warning(store: *mut Store) -> *const c_char {
+    let warning = call(|| {
+        // SAFETY: the caller promises that `store` is NULL or open, and that no other thread uses it.
+        let Some(store) = unsafe { store.as_mut() }.filter(|store| store.is_selected) else { return Ok(None) };
+        store.warning = CString::new(store.answer.warnings().join("; ").replace('\0', "?")).unwrap_or_default();
+        Ok((!store.warning.is_empty()).then_some(store.warning.as_ptr()))
+    });
+    warning.ok().flatten().unwrap_or(std::ptr::null())
 }
 
 /// `sluice_store_close` of the header.

@@ -39,7 +39,7 @@ int main(int count, char **words) {
             for (file = 3; file < count; file++) unlink(words[file]);
     }
     if (got == (store ? SLUICE_EMPTY : SLUICE_STOPPED))
-        printf("complete %lu\n", messages);
+        printf("complete %lu%s\n", messages, sluice_store_warning(store) ? ", with a warning" : "");
     else if (got == SLUICE_RECORD || got == SLUICE_E_DAMAGED)
         puts("incomplete");
     else

@@ -58,6 +58,8 @@ class Feed(_native.Feed, Reader):
             _handle.own(cursor, made)
         for text in made._doubts():
             ambiguous(text)
+        for text in made._store_warnings():
+            loss(text)
         return made
 
     def read(self, timeout: float | None = None) -> Message | None:

@@ -10,7 +10,7 @@ _PACKAGE = os.path.dirname(__file__) + os.sep
 
 
 class LossWarning(RuntimeWarning):
-    """Messages are missing: the feed has a gap, or the reader was too slow."""
+    """Messages are missing, or can be: the feed has a gap, a channel was silent, or the reader was too slow."""
 
 
 class AmbiguousWarning(RuntimeWarning):

@@ -94,6 +94,8 @@ class Query:
         self._path, self._selection = path, selection
         self._skip_damage, self._events, self._as_export = skip_damage, events, as_export
         reading = selection.open(path)
+        for text in reading.warnings:
+            loss(text)
         # The store's content now. Records that are pruned before the program reads them are missing.
         self._times = reading.times
         self._sequences = {key: sequences for key, _, sequences in reading.streams if sequences is not None}

@@ -32,7 +32,10 @@ class TableStream:
         self, path: str, asked: Mapping[str, object], schemas: Schemas, name: str, symbols: list[str], skip_damage: bool
     ) -> None:
         self._arguments, self._skip_damage = (path, asked, schemas, name, symbols), skip_damage
-        self._reading: _native.TableReading | None = _native.TableReading(*self._arguments)
+        reading = _native.TableReading(*self._arguments)
+        self._reading: _native.TableReading | None = reading
+        for text in reading.warnings:
+            loss(text)
 
     @property
     def damage(self) -> list[str]:

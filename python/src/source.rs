@@ -131,6 +131,14 @@ impl Source {
         }
     }
 
+    /// Silent channels, and times that only some parts still have.
+    pub fn store_warnings(&self) -> Vec<String> {
+        match self {
+            Source::Ring(_) => Vec::new(),
+            Source::Past(reader, _) => reader.reader().store_warnings().to_vec(),
+        }
+    }
+
     /// Whether a new producer gives the streams new numbers.
     pub fn has_new_numbers(&self) -> bool {
         matches!(self, Source::Ring(_))

@@ -140,6 +140,14 @@ class DamageTests(Case):
         self.assertIn(way, ("feed", "batches"), f"no exception, and {len(sequences)} messages")
         self.assertIn(sluice.LossWarning, [each.category for each in found], f"{len(sequences)} messages")
 
+    def test_a_deleted_end_is_reported(self) -> None:
+        """Only the manifest shows it."""
+        store = self.copy(segmented())
+        segments(store)[-1].unlink()
+        for way, request in WAYS.items():
+            with self.subTest(way=way):
+                self.assert_reported(way, request(store))
+
     def test_a_complete_store_is_a_success(self) -> None:
         for way, request in WAYS.items():
             with self.subTest(way):

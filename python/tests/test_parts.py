@@ -9,7 +9,7 @@ import shutil
 from collections.abc import Iterable
 from pathlib import Path
 
-from support import PATIENCE, Case, caught, run, shared, wait_until
+from support import PATIENCE, Case, caught, run, segmented, segments, shared, wait_until
 
 import sluice
 
@@ -83,6 +83,18 @@ class Parts(Case):
         with caught() as found, sluice.feed(self.play_parts(0, 0)) as feed:
             self.assertEqual(len(list(feed)), 2 * MESSAGES)
         self.assertIn("can come twice", str(found[0].message))
+
+    def test_a_time_that_only_some_parts_have_is_reported(self) -> None:
+        """A start in that time is an error. Without a start it is a warning."""
+        busy, store = self.copy(segmented(), "store/part-0"), self.copy(channel(0), "store/part-1").parent
+        segments(busy)[0].unlink()
+        opened = sluice.store(store)
+        with caught() as found:
+            list(opened.query())
+        self.assertIn("some parts", str(found[0].message))
+        assert opened.times is not None
+        with caught(), self.assertRaisesRegex(sluice.DamageError, "some parts"):
+            list(opened.query(start=opened.times[0]))
 
     def test_a_cursor_continues_in_each_part(self) -> None:
         """The second reader begins after the saved message. A missing last part is damage."""

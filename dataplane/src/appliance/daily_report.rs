@@ -13,20 +13,24 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use serde_json::{Value, json};
 
+use crate::appliance::coverage_summary::Summary;
 use crate::appliance::exit::Failure;
-use crate::capture::quality::lost_here::{FullReport, LossRecorder};
+use crate::capture::quality::lost_here::{DayCoverage, FullReport, LossRecorder};
 use crate::capture::quality::{ClockTerms, Day, PartEnd, QualityCounters, Recorder, RecorderSettings};
 use crate::capture::status::CaptureStatus;
 use crate::config::Config;
 use crate::metrics::process::ProcessMetrics;
 use crate::metrics::table::{Metric, Sample, Source};
+use crate::store::coverage;
 use crate::sys::durable::{AtomicFile, Durability};
 use crate::sys::{clock, file};
+use crate::units::NANOS_PER_SECOND;
 
 /// How often the thread checks the date, and the first message of each feed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How often the day's files are written. A power failure loses this much of the report.
 const WRITE_EVERY_NS: i64 = 60_000_000_000;
+const DAY_NS: i64 = 86_400 * NANOS_PER_SECOND;
 /// The prefix of the files' names.
 const PREFIX: &str = "quality-";
 
@@ -51,6 +55,42 @@ struct ReportArchive {
     _lock: file::Lock,
 }
 
+/// The stores of live feeds. The times of capture files are not those of the day.
+#[derive(Default)]
+struct LiveStores {
+    /// Each name and directory.
+    stores: Vec<(String, PathBuf)>,
+    day_begins_ns: i64,
+}
+
+impl LiveStores {
+    fn of(config: &Config) -> LiveStores {
+        let is_live = |name| config.feeds.iter().any(|feed| !feed.is_files() && feed.store.as_ref() == Some(name));
+        let live = config.stores.iter().filter(|store| is_live(&store.name));
+        LiveStores {
+            stores: live.map(|store| (store.name.clone(), store.path.clone())).collect(),
+            day_begins_ns: i64::from(config.report.day_begins.seconds) * NANOS_PER_SECOND,
+        }
+    }
+
+    /// Reads files, so the caller holds no lock.
+    fn coverage(&self, day: Day) -> Vec<DayCoverage> {
+        let from = day.0 * DAY_NS + self.day_begins_ns;
+        let times = Some((from, from + DAY_NS - 1));
+        let of_store = |(store, path): &(String, PathBuf)| {
+            let (complete, lines) = match coverage::read(path, times) {
+                Ok(report) => {
+                    let summary = Summary::new(&report, times);
+                    (report.complete && !summary.is_empty(), summary.lines())
+                }
+                Err(error) => (false, vec![format!("The coverage is unknown: {error}")]),
+            };
+            DayCoverage { store: store.clone(), complete, lines }
+        };
+        self.stores.iter().map(of_store).collect()
+    }
+}
+
 /// The state that the thread, `/report` and the end of the process share.
 struct Shared {
     capture: Arc<CaptureStatus>,
@@ -59,6 +99,7 @@ struct Shared {
     /// Locked only while `recorder` is.
     losses: Mutex<LossRecorder>,
     archive: Option<ReportArchive>,
+    stores: LiveStores,
     writes: AtomicU64,
     failures: AtomicU64,
     /// Time of the last write, monotonic ns, and whether the last try failed.
@@ -96,12 +137,13 @@ impl Reporter {
             .as_deref()
             .map(|directory| ReportArchive::open(directory, config.report.keep))
             .transpose()?;
-        Reporter::spawn(settings, archive, capture, vitals)
+        Reporter::spawn(settings, archive, LiveStores::of(config), capture, vitals)
     }
 
     fn spawn(
         settings: RecorderSettings,
         archive: Option<ReportArchive>,
+        stores: LiveStores,
         capture: Arc<CaptureStatus>,
         vitals: Arc<ProcessMetrics>,
     ) -> Result<Reporter, Failure> {
@@ -111,6 +153,7 @@ impl Reporter {
             recorder: Mutex::new(Recorder::new(settings)),
             losses: Mutex::default(),
             archive,
+            stores,
             writes: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             written_ns: Mutex::new((clock::monotonic_ns(), false)),
@@ -200,7 +243,9 @@ impl Shared {
         let mut recorder = self.recorder.lock().expect("another thread panicked while it held this lock");
         let day = recorder.report(&self.counts(), clock::utc_ns(), end);
         let lost_here = self.losses().of_day(&self.capture.host_losses());
-        FullReport { day, lost_here, unplaced: self.losses().unplaced_of_day(self.capture.unplaced()) }
+        let (unplaced, today) = (self.losses().unplaced_of_day(self.capture.unplaced()), recorder.day());
+        drop(recorder);
+        FullReport { day, lost_here, unplaced, coverage: self.stores.coverage(today) }
     }
 
     /// Ends the day: writes its last report, and begins the next day with the same counters.
@@ -213,13 +258,14 @@ impl Shared {
             day: recorder.report(&counts, now, PartEnd::DayOver),
             lost_here,
             unplaced: self.losses().unplaced_of_day(unplaced.clone()),
+            coverage: Vec::new(),
         };
         recorder.begin(counts, now);
         self.losses().begin(losses, unplaced);
         self.take_up(&mut recorder);
         tracing::info!(day = %old, next = %recorder.day(), "the day is over: its data-quality report is complete");
         drop(recorder);
-        self.put(&report);
+        self.put(&FullReport { coverage: self.stores.coverage(old), ..report });
     }
 
     /// Reads the files that earlier processes wrote of the day. Renames files that cannot be read.
@@ -368,7 +414,7 @@ mod tests {
         let started_ns = crate::capture::quality::parse_instant(&started).expect("a moment");
         let settings = RecorderSettings { day_begins_s: 0, stamps: Vec::new(), pid: 1, started_ns };
         let day = Recorder::new(settings).report(&QualityCounters::default(), started_ns + 5, PartEnd::Running);
-        FullReport { day, lost_here: Vec::new(), unplaced: Default::default() }
+        FullReport { day, lost_here: Vec::new(), unplaced: Default::default(), coverage: Vec::new() }
     }
 
     #[test]
@@ -413,7 +459,8 @@ mod tests {
         for day in [yesterday, today] {
             archive.put(&report(&day.to_string())).expect("writes");
         }
-        let reporter = Reporter::spawn(settings, Some(archive), nothing(), vitals).expect("a thread");
+        let reporter =
+            Reporter::spawn(settings, Some(archive), LiveStores::default(), nothing(), vitals).expect("a thread");
         let read = |day: Day| -> DayReport {
             let text = std::fs::read_to_string(file_of(directory.path(), day, "json")).expect("reads");
             serde_json::from_str(&text).expect("a report")

@@ -7,6 +7,8 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 use sluice::cli::stat::get;
 use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
+use sluice::store::{Reader, RecordKind, RecordMeta, SyncSettings, SyncStore};
+use sluice::units::{Side, StreamId};
 
 use super::appliance::{Appliance, NAME};
 use crate::support::command::captured;
@@ -104,4 +106,34 @@ fn the_page_marks_a_reader_that_loses_records() {
         }
     });
     assert_eq!(steps, 2);
+}
+
+/// Writes a trading day of five channels, with gaps in two of them.
+fn write_day(path: &Path) {
+    const OPEN_NS: i64 = 1_710_509_400_000_000_000;
+    let settings = SyncSettings { block_bytes: 8192, segment_bytes: 64 << 10, ..SyncSettings::default() };
+    let mut store = SyncStore::create(path, settings).expect("a store");
+    (0..5).for_each(|id| store.stream_begin_key(StreamId(id), &format!("moldudp64/CHANNEL-0{id}/r0")));
+    for (minute, id) in (0..=390).flat_map(|minute| (0..5).map(move |id| (minute, id))) {
+        let meta = RecordMeta::message(StreamId(id), Side::A, minute + 1, OPEN_NS + minute as i64 * 60_000_000_000);
+        let stored = match (id, minute) {
+            (1, 45) | (3, 45 | 130) => {
+                store.append(&RecordMeta { kind: RecordKind::Gap, ..meta }, &meta.sequence.to_le_bytes())
+            }
+            _ => store.append(&meta, &[0; 400]),
+        };
+        stored.expect("stored");
+    }
+    store.close().expect("closed");
+}
+
+#[test]
+fn the_page_of_a_store_draws_a_bar_for_each_channel() {
+    let Some(chromium) = browser() else { return };
+    let (folder, address) = (tempfile::tempdir().expect("a directory"), tcp_address());
+    write_day(folder.path());
+    std::fs::remove_file(&Reader::open(folder.path()).expect("a store").segments()[10].path).expect("there");
+    let server = Sluice::start(&["store", "serve", folder.path().to_str().expect("text"), "--listen", &address]);
+    until("the server answers", || get(address.parse().ok()?, "/").ok());
+    assert_eq!(drive(chromium, "store", (&format!("http://{address}/"), server.pid()), |_| ()), 2);
 }

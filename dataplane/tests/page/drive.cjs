@@ -345,6 +345,55 @@ async function searches(browser) {
   console.log("ok search");
 }
 
+// A store of five channels. Two have gaps, and a segment is deleted.
+async function timeLine(browser) {
+  const { context, page, wrong } = await open(browser, 1000, "light");
+  const verdict = (words) => until(`${words}`, async () => assert.match(await page.textContent("#coverage .answer"), words));
+  await verdict(/^Incomplete/);
+  const [deleted, both] = ["damaged or deleted", "damaged or deleted, lost on all sides"];
+  assert.deepEqual(await page.locator(".words").allTextContents(), [deleted, both, deleted, both, deleted]);
+  const row = page.locator("#coverage details", { hasText: "CHANNEL-01" });
+  const [bar, gap] = await Promise.all([".bar", "[data-cause=lost_on_all_sides]"].map((part) => row.locator(part).boundingBox()));
+  assert.ok(Math.abs((gap.x - bar.x) / bar.width - 45 / 390) < 0.02 && gap.width >= 3, "the gap is at minute 45 of 390");
+  await page.locator("#coverage").screenshot({ path: path.join(shots, "page-coverage.png") });
+  await row.locator("summary").press("Enter");
+  await row.locator("tr", { hasText: "46..46" }).locator("a").click();
+  await verdict(/^Incomplete: 2 of 5 channels, 2024-03-15T14:1/);
+  await page.fill("[name=time]", "2024-03-15T13:30..13:40");
+  await page.click("form button");
+  await verdict(/^Complete: 5 channels/);
+  await readable(page);
+  assert.deepEqual(wrong, []);
+  await context.close();
+  console.log("ok time line");
+}
+
+// 100 channels with markup in all texts, on a phone. One has 20,000 spans of all causes.
+async function manySpans(browser) {
+  const markup = '<img src=x onerror="alert(1)">';
+  const causes = ["damaged", "lost_on_this_host", "not_running", "lost_on_all_sides", "import_not_ended", "pruned", "silent"];
+  const span = (cause, from, to) => ({ cause, from_ns: from * 1e9, to_ns: to * 1e9, stream: markup, first: 1, last: null, messages: null, detail: markup });
+  const channels = Array.from({ length: 100 }, (_, at) => ({ channel: `${markup}${at}`, groups: markup, spans: [span("complete", 0, 2e4)] }));
+  channels[77].spans = Array.from({ length: 2e4 }, (_, at) => span(at % 2 ? "complete" : causes[Math.floor(at / 3000)], at, at + 1));
+  const totals = causes.map((cause) => ({ cause, name: cause, total: "many", next_step: "none" }));
+  const json = { complete: false, end_proved: true, verdict: "Incomplete", times_ns: [0, 2e13], warnings: [markup], spans: [], channels, causes: totals };
+  const { context, page, wrong } = await open(browser, 360, "dark");
+  await page.route((to) => to.pathname === "/coverage", (route) => route.fulfill({ json }));
+  await page.goto(`${url}?limit=1`);
+  assert.equal(await page.textContent("#coverage .name"), `${markup}77`);
+  await page.locator("#coverage").screenshot({ path: path.join(shots, "page-coverage-phone.png") });
+  await page.click("#coverage summary");
+  await page.waitForSelector("text=and 19900 more spans");
+  assert.ok((await page.locator("#coverage *").count()) < 2500);
+  const patterns = await page.$$eval(".swatch", (all) => all.map((node) => getComputedStyle(node).background.replace(/rgb\(.*?\)/g, "")));
+  assert.equal(new Set(patterns).size, causes.length + 1, "the states differ without their colours");
+  assert.equal(await page.evaluate(() => document.images.length), 0);
+  await readable(page);
+  assert.deepEqual(wrong, []);
+  await context.close();
+  console.log("ok many spans");
+}
+
 // A process that hangs, comes back, and is killed.
 async function silent(browser) {
   const { context, page } = await open(browser, 360, "light");
@@ -370,7 +419,7 @@ async function silent(browser) {
 (async () => {
   const browser = await chromium.launch({ executablePath: chromiumPath, args: ["--no-sandbox"] });
   try {
-    const steps = { appliance: [looks, hostile, starting, manyStreams, gapLink, searches, silent], reader: [reader] };
+    const steps = { appliance: [looks, hostile, starting, manyStreams, gapLink, searches, silent], reader: [reader], store: [timeLine, manySpans] };
     for (const step of steps[part]) await step(browser);
   } finally {
     await browser.close();

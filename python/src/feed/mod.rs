@@ -133,6 +133,12 @@ impl Feed {
         Ok(self.state.lock(py)?.source.as_ref().map(Source::doubts).unwrap_or_default())
     }
 
+    /// The warnings of the store about the time from the start on.
+    #[pyo3(name = "_store_warnings")]
+    fn store_warnings(&self, py: Python<'_>) -> PyResult<Vec<String>> {
+        Ok(self.state.lock(py)?.source.as_ref().map(Source::store_warnings).unwrap_or_default())
+    }
+
     /// Ends each loop. With `is_replaced` they raise an error.
     #[pyo3(name = "_end")]
     fn end(&self, is_replaced: bool) {

@@ -88,13 +88,13 @@ impl State {
             self.at += 1;
             let (key, name) = &mut self.keys[row.stream];
             return match row.header.kind {
+                // The damage of the answer has these messages, unless late fills have brought them.
+                RecordKind::Lost => Step::Again,
                 _ if events || row.is_data() => {
                     let name = name.get_or_insert_with(|| stream_name(py, key)).clone_ref(py);
                     Step::Got(message_of(py, name, row, self.rows.body(row)))
                 }
-                kind @ (RecordKind::Gap | RecordKind::Lost) => {
-                    Step::Gap(gap_text(key, row.header.sequence, row.last, kind == RecordKind::Lost))
-                }
+                RecordKind::Gap => Step::Gap(gap_text(key, row.header.sequence, row.last, false)),
                 _ => Step::Again,
             };
         }
@@ -115,9 +115,9 @@ fn stream_name(py: Python<'_>, key: &str) -> Py<PyString> {
 }
 
 fn message_of(py: Python<'_>, stream: Py<PyString>, row: &Row, body: &[u8]) -> Message {
-    let (header, is_lost) = (&row.header, row.header.kind == RecordKind::Lost);
+    let header = &row.header;
     Message {
-        kind: if is_lost { "gap" } else { KINDS[header.kind as usize] },
+        kind: KINDS[header.kind as usize],
         stream: Some(stream),
         sequence: header.sequence,
         last: row.last,
@@ -126,7 +126,7 @@ fn message_of(py: Python<'_>, stream: Py<PyString>, row: &Row, body: &[u8]) -> M
         send_ns: send_time(header.send_ns),
         body: PyBytes::new(py, if row.is_data() { body } else { &[] }).unbind(),
         live: header.kind == RecordKind::SideState && body.first() == Some(&1),
-        not_held: is_lost,
+        not_held: false,
         late: header.kind == RecordKind::Message && header.flags & FLAG_LATE_FILL != 0,
         ticket: (0, 0),
     }

@@ -78,6 +78,9 @@ pub struct Reading {
     /// The first and the last capture time of the store.
     #[pyo3(get)]
     times: Option<(i64, i64)>,
+    /// Silent channels, and times that only some parts still have.
+    #[pyo3(get)]
+    warnings: Vec<String>,
     damage: DamageList,
 }
 
@@ -89,7 +92,8 @@ impl Reading {
         let answer = in_thread(py, move || Answer::open(&path, &selection))?.map_err(|error| asked.refused(error))?;
         let stream = |info: &StreamInfo| (info.key.clone(), info.data_records, info.sequences);
         let (streams, times) = (answer.streams().iter().map(stream).collect(), answer.times());
-        Ok(Reading { answer: Mutex::new(Some(answer)), streams, times, damage: DamageList::default() })
+        let warnings = answer.warnings();
+        Ok(Reading { answer: Mutex::new(Some(answer)), streams, times, warnings, damage: DamageList::default() })
     }
 
     /// The damaged parts that the program has reached so far.

@@ -128,7 +128,6 @@ fn read<T>(answer: &mut Answer, convert: &impl Fn(Rows) -> T, after_rows: &mut O
         match answer.step() {
             Ok(Some(QueryResult::Record(found))) if rows.push(&found) => return Part::Rows(convert(rows)),
             Ok(Some(QueryResult::Record(_))) => {}
-            Ok(Some(QueryResult::Damage(damage))) if damage.records == Some(0) => {}
             Ok(Some(QueryResult::Damage(damage))) => break Part::Skipped(damage),
             Ok(None) => break Part::End,
             Err(error) => break Part::Failed(Failure::Host(error.to_string())),

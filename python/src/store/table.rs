@@ -24,6 +24,9 @@ pub struct TableReading {
     /// The names of all tables of the store.
     #[pyo3(get)]
     tables: Vec<String>,
+    /// Silent channels, and times that only some parts still have.
+    #[pyo3(get)]
+    warnings: Vec<String>,
     damage: DamageList,
     lost: Arc<AtomicU64>,
 }
@@ -42,8 +45,8 @@ impl TableReading {
         let (selection, schemas) = (asked.selection(), schemas.all.clone());
         let answer = in_thread(py, move || TableAnswer::open(&path, &selection, &schemas, &table, &symbols))?;
         let answer = answer.map_err(|error| asked.refused(error))?;
-        let (tables, answer) = (answer.tables(), Mutex::new(Some(answer)));
-        Ok(TableReading { answer, tables, damage: DamageList::default(), lost: Arc::default() })
+        let (tables, warnings, answer) = (answer.tables(), answer.warnings(), Mutex::new(Some(answer)));
+        Ok(TableReading { answer, tables, warnings, damage: DamageList::default(), lost: Arc::default() })
     }
 
     /// The damaged parts that the program has reached so far.

@@ -139,7 +139,9 @@ impl Reports<'_> {
     fn rest(&mut self) -> Result<(), String> {
         self.json("store info", "store --json")?;
         self.json("store verify", "store --json")?;
+        self.json("store coverage", "store --json")?;
         self.damaged_store()?;
+        self.json("store coverage", "damaged --json")?;
         self.json("store info", "damaged --json")?;
         self.json("store verify", "damaged --json")?;
         self.json("store query", "store --limit 9 --format jsonl")?;

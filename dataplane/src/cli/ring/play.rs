@@ -111,6 +111,7 @@ pub fn run(args: Args) -> Outcome {
     if played.finished && played.messages == 0 && is_whole {
         return Err(args.records.nothing_in(&answer));
     }
+    crate::cli::store::print_warnings(&answer);
     answer.harmless().iter().chain(&left_out.damage).for_each(|damage| eprintln!("damage: {damage}"));
     let late_ms = played.slipped_ns / NANOS_PER_MILLI;
     for (count, unit, what) in [

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use super::{failure, missing_text, print_damage, time_text, totals};
+use super::{failure, judge_store, missing_text, time_text, totals};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::metrics::fields::counted;
 use crate::store::segment_files::uuid_text;
@@ -47,7 +47,7 @@ pub fn run(args: Args) -> Outcome {
     } else {
         as_text(&args.path, &store, &streams);
     }
-    Ok(print_damage(&damage, !args.json))
+    Ok(judge_store(&damage, &of_all(&store, Reader::missing), !args.json))
 }
 
 /// One list from those of all parts.

@@ -14,6 +14,7 @@ use crate::store::segments::scan::{Damage, LostSequences};
 use crate::store::{Answer, MissingSegments, Reader, SegmentCopy, has_parts};
 use crate::units::counted;
 
+mod coverage;
 pub mod export;
 pub mod info;
 pub(super) mod interrupt;
@@ -33,10 +34,14 @@ pub mod verify;
 pub enum Command {
     /// Show the segments, streams, and ranges of sequence and time of a store.
     Info(info::Args),
+    /// Show whether a store has all messages of a time, and if not, why.
+    Coverage(coverage::Args),
     /// Print records by stream and sequence range, or by time range.
     Query(query::Args),
     /// Check every checksum of a store, and the order of its records.
     Verify(verify::Args),
+    /// Rebuild a broken manifest from the segments of a store.
+    Repair(coverage::RepairArgs),
     /// Write a store as pcapng, pcap, CSV, Parquet or Arrow.
     Export(export::Args),
     /// Write a Parquet table for each message type, to a directory or a bucket.
@@ -52,6 +57,8 @@ pub enum Command {
 pub fn run(command: Command) -> Outcome {
     let (path, takes_capture) = match &command {
         Command::Info(args) => (&args.path, false),
+        Command::Coverage(args) => (&args.path, false),
+        Command::Repair(args) => (&args.path, false),
         Command::Query(args) => (&args.path, true),
         Command::Verify(args) => (&args.path, false),
         Command::Export(args) => (&args.path, true),
@@ -67,6 +74,8 @@ pub fn run(command: Command) -> Outcome {
     }
     match command {
         Command::Info(args) => info::run(args),
+        Command::Coverage(args) => coverage::run(&args),
+        Command::Repair(args) => coverage::repair(&args),
         Command::Query(args) => query::run(args),
         Command::Verify(args) => verify::run(args),
         Command::Export(args) => export::run(args),
@@ -85,8 +94,20 @@ fn print_damage(damage: &[Damage], aloud: bool) -> Exit {
     if damage.is_empty() { Exit::Done } else { Exit::Damage }
 }
 
+/// As [`print_damage`], for all of a store. Its reader lists the missing segments apart from the damage.
+fn judge_store(damage: &[Damage], missing: &[MissingSegments], aloud: bool) -> Exit {
+    let exit = print_damage(damage, aloud);
+    if missing.is_empty() { exit } else { Exit::Damage }
+}
+
+/// Prints what can be missing in an answer that counts as complete.
+pub(super) fn print_warnings(answer: &Answer) {
+    answer.warnings().iter().for_each(|warning| eprintln!("sluice: warning: {warning}"));
+}
+
 /// Prints the damage of an answer if `aloud` is set. Returns the exit code. `partial`: the user has asked for what there is.
 fn judge(answer: &Answer, damage: &[Damage], partial: bool, aloud: bool) -> Exit {
+    print_warnings(answer);
     print_damage(answer.harmless(), true);
     match print_damage(damage, aloud) {
         Exit::Damage if partial => Exit::Done,

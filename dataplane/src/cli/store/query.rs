@@ -7,7 +7,7 @@ use super::jsonl::{Lines, Numbers};
 use super::messages::{Messages, Stopped, add_fields, say_lost, write_table};
 use super::select::{Records, refused};
 use super::source::{Decoding, Source};
-use super::{Interrupt, failure, judge};
+use super::{Interrupt, failure, judge, print_damage};
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::store::export::csv;
@@ -187,15 +187,16 @@ fn print_records(args: &Args, source: &Source, schemas: Schemas, opened_at: i64)
             counted(cost.bytes, "byte")
         );
     }
+    if records == 0 && args.limit != Some(0) && damage.is_empty() && !interrupt.came() {
+        print_damage(answer.harmless(), true);
+        return Err(args.messages.nothing_in(&args.records, &answer, has_others));
+    }
     let exit = judge(&answer, &damage, args.partial, true);
     if interrupt.came() {
         return Err(Failure {
             message: format!("interrupted after {}", counted(records, "record")),
             exit: Exit::Damage,
         });
-    }
-    if records == 0 && args.limit != Some(0) && damage.is_empty() {
-        return Err(args.messages.nothing_in(&args.records, &answer, has_others));
     }
     Ok(exit)
 }

@@ -17,7 +17,7 @@ use crate::values::path_argument;
 /// The files are DEST/FEED/TABLE/date=DAY/box=BOX/SEGMENT.parquet. A second run converts only what is missing. A segment that a capture
 /// still writes is left for a later run.
 ///
-/// The exit code is 3 if the store is damaged. The tables then have the rest.
+/// The exit code is 3 if the store is damaged or incomplete. The tables then have the rest.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// A store's directory, one .tri file, or a capture file.
@@ -124,6 +124,7 @@ mod converting {
     use crate::cli::store::{damage_json, judge, progress_bar, say_left_out};
     use crate::cli::{Exit, Failure, Outcome, listen_for_stop};
     use crate::config::capture::protocols;
+    use crate::store::coverage::Cause;
     use crate::store::{Answer, Selection, StoreError};
     use crate::sys::process::{cpu, stop};
     use crate::tables::lake::Lake;
@@ -183,7 +184,8 @@ mod converting {
         }
         moved.inspect(|group| eprintln!("sluice: {}", lake.two_indexes(*group)));
         let exit = judge(&answer, &converted.damage, args.partial || args.sealed, true);
-        if args.sealed && !converted.damage.is_empty() {
+        // The capture has counted its own losses, and the tables have all of such a segment.
+        if args.sealed && !converted.damage.iter().all(|damage| Cause::LostOnThisHost.explains(damage)) {
             return Ok(TABLES_OF_DAMAGE);
         }
         // A store would convert its sealed segment again after exit code 3, with the same result.

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use super::{Interrupt, failure, missing_text, print_damage, progress_bar, totals};
+use super::{Interrupt, failure, judge_store, missing_text, progress_bar, totals};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::metrics::fields::counted;
-use crate::store::scan::ScanMode;
+use crate::store::coverage::Cause;
+use crate::store::scan::{Damage, ScanMode};
 use crate::store::{self, WholeStore};
 use crate::values::path_argument;
 
@@ -20,6 +21,11 @@ pub struct Args {
     /// One JSON object instead of text.
     #[arg(long)]
     pub json: bool,
+}
+
+/// Whether the records were never in a file.
+fn is_of_whole_files(damage: &Damage) -> bool {
+    Cause::LostOnThisHost.explains(damage) || Cause::ImportNotEnded.explains(damage)
 }
 
 pub fn run(args: Args) -> Outcome {
@@ -68,19 +74,17 @@ pub fn run(args: Args) -> Outcome {
             counted(found.blocks, "block"),
             counted(found.records, "record"),
             counted(found.bytes, "byte"),
-            match (found.damage.is_empty(), found.missing.is_empty(), found.unread_segments) {
+            match (
+                found.damage.iter().all(is_of_whole_files),
+                found.damage.is_empty() && found.missing.is_empty(),
+                found.unread_segments
+            ) {
                 (false, ..) => "damaged",
                 (true, false, _) => "incomplete",
                 (true, true, 0) => "whole",
                 (true, true, _) => "complete so far",
             }
         );
-        if found.arrival_holes > 0 {
-            match found.arrival_holes {
-                1 => println!("  1 record was sent to the store, but is not in it"),
-                holes => println!("  {holes} records were sent to the store, but are not in it"),
-            }
-        }
         if absent > 0 {
             println!("  the streams lack {}: \"sluice store info\" names them", counted(absent, "sequence"));
         }
@@ -89,10 +93,7 @@ pub fn run(args: Args) -> Outcome {
     for missing in found.missing.iter().filter(|_| !args.json) {
         eprintln!("sluice: {}", missing_text(missing));
     }
-    let exit = match print_damage(&found.damage, !args.json) {
-        Exit::Done if !found.missing.is_empty() => Exit::Damage,
-        exit => exit,
-    };
+    let exit = judge_store(&found.damage, &found.missing, !args.json);
     if found.unread_segments > 0 {
         let message = format!("interrupted: {} not read to the end", counted(found.unread_segments, "segment"));
         return Err(Failure { message, exit: Exit::Damage });

@@ -36,7 +36,7 @@ impl Bench {
             sluice(&["run", "t.toml"])?;
         }
         for way in ["store", "history"] {
-            for harm in ["none", "missing", "zeroed", "cut", "pruned meanwhile", "doubled"] {
+            for harm in ["none", "missing", "end missing", "zeroed", "cut", "pruned meanwhile", "doubled"] {
                 let store = folder.join(format!("{way} {harm}"));
                 shell::run(shell::command("cp").arg("-a").arg(folder.join("own")).arg(&store))?;
                 let pruned = harmed(&store, harm, &folder.join("other"))?;
@@ -65,6 +65,7 @@ fn harmed(store: &Path, harm: &str, other: &Path) -> Result<Vec<PathBuf>, String
     let third = store.join(&own[2]);
     let done = match harm {
         "missing" => fs::remove_file(&third),
+        "end missing" => own[2..].iter().try_for_each(|name| fs::remove_file(store.join(name))),
         "zeroed" => fs::read(&third).and_then(|bytes| fs::write(&third, vec![0; bytes.len()])),
         "cut" => fs::read(&third).and_then(|bytes| fs::write(&third, &bytes[..bytes.len() / 2])),
         "doubled" => fs::copy(other.join(foreign), store.join(foreign)).map(drop),

@@ -196,7 +196,7 @@ pub fn play(
         is_by_time: matches!(select, Select::Time { .. }),
     };
     let (played, left_out) = play_results(&mut store.query(select), &input, path, settings, each)?;
-    // A writer that has dropped records leaves no damage.
+    // Earlier releases dropped messages before the store without a trace.
     let damage = played.damage.max(u64::from(left_out.messages > 0));
     Ok(Played { damage: damage + left_out.late_fills, ..played })
 }
@@ -323,6 +323,10 @@ impl Player<'_> {
                 Some(Source::Feed(_)) if fills::is_late(&header) => {
                     self.left_out.late_fills += u64::from(!self.filled.pass(found.stream, header.sequence));
                 }
+                // The record can come after later messages, so the stream's sequences give the gap its place.
+                Some(Source::Feed(_)) if header.kind == RecordKind::Lost => {
+                    holes.lose(found.stream, header.sequence, Some(header.sequence_last(found.body)));
+                }
                 Some(Source::Feed(key)) => {
                     if let Some(range) = holes.pass(found.stream, &header, found.body) {
                         self.not_held(found.stream, (key, info), range, header.capture_ns)?;
@@ -359,7 +363,7 @@ impl Player<'_> {
             holes.lose_unknown();
         }
         for lost in &damage.lost {
-            by_key.get(lost.stream.as_str()).into_iter().for_each(|&stream| holes.lose(stream, lost));
+            by_key.get(lost.stream.as_str()).into_iter().for_each(|&stream| holes.lose(stream, lost.first, lost.last));
         }
         self.played.damage += 1;
         if self.left_out.damage.len() < DAMAGE_KEPT {

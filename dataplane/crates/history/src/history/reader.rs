@@ -144,6 +144,7 @@ pub struct Reader<H: Host> {
     pub(super) not_held: u64,
     pub(super) fills_left_out: u64,
     pub(super) warnings: Vec<String>,
+    pub(super) store_warnings: Vec<String>,
     /// The record that is ready to be returned.
     head: Head,
     body: Vec<u8>,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::fills::{self, Fill};
 use super::ring_key;
+use crate::store::coverage::Cause;
 use crate::store::scan::{Damage, ScanMode};
 use crate::store::{FoundRecord, QueryResult, Reader, Select, StoreError, StreamInfo};
 use crate::units::NANOS_PER_SECOND;
@@ -20,8 +21,8 @@ const WRITE_NS_MAX: i64 = 30 * NANOS_PER_SECOND;
 /// Most damaged parts that it remembers. After more, one can come a second time.
 const REPORTED_MAX: usize = 4_096;
 
-/// File, first byte and text of damage.
-type DamageKey = (PathBuf, u64, String);
+/// File, first byte and text of damage. Two losses of this host can differ only in their sequences.
+type DamageKey = (PathBuf, u64, String, Option<(String, u64)>);
 
 /// A record in memory.
 #[derive(Debug)]
@@ -130,7 +131,7 @@ impl StoredRecords {
             if self.reported.len() == REPORTED_MAX {
                 self.reported.clear();
             }
-            self.reported.insert((damage.file, damage.offset, damage.what));
+            self.reported.insert(key_of(&damage));
         }
     }
 
@@ -428,7 +429,12 @@ pub(super) fn is_unsealed(damage: &Damage) -> bool {
     damage.file.extension().is_some_and(|extension| extension == "partial")
 }
 
+fn key_of(damage: &Damage) -> DamageKey {
+    let lost = damage.lost.first().filter(|_| Cause::LostOnThisHost.explains(damage));
+    (damage.file.clone(), damage.offset, damage.what.clone(), lost.map(|lost| (lost.stream.clone(), lost.first)))
+}
+
 /// Whether the damage has cost records, and the reader has not passed it before.
 fn is_new(damage: &Damage, reported: &HashSet<DamageKey>) -> bool {
-    damage.records != Some(0) && !reported.contains(&(damage.file.clone(), damage.offset, damage.what.clone()))
+    damage.records != Some(0) && !reported.contains(&key_of(damage))
 }

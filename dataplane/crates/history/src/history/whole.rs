@@ -191,6 +191,12 @@ impl HistoryReader {
         &self.0.warnings
     }
 
+    /// As [`Answer::warnings`](crate::store::Answer::warnings), for the time from the reader's beginning until it was opened.
+    #[doc(hidden)]
+    pub fn store_warnings(&self) -> &[String] {
+        &self.0.store_warnings
+    }
+
     /// Whether it is attached to a ring.
     #[cfg(feature = "cli")]
     #[doc(hidden)]

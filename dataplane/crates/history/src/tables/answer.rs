@@ -147,6 +147,12 @@ impl TableAnswer {
         self.filter.lost()
     }
 
+    /// As [`Answer::warnings`].
+    #[doc(hidden)]
+    pub fn warnings(&self) -> Vec<String> {
+        self.answer.warnings()
+    }
+
     /// The names of all tables of the store.
     pub fn tables(&self) -> Vec<String> {
         self.layout.names()

@@ -76,9 +76,10 @@ fn open(args: &Args, store: &Path) -> Result<CursorReader, Ended> {
     }
 }
 
-/// Prints the arguments that are probably mistakes.
+/// Prints the arguments that are probably mistakes, and the store's warnings.
 fn warn(args: &Args, reader: &CursorReader) {
     reader.reader().warnings().iter().for_each(|warning| eprintln!("sluice: ring tail: {warning}"));
+    reader.reader().store_warnings().iter().for_each(|warning| eprintln!("sluice: warning: {warning}"));
     if let First::At(StartAt::Sequence(sequence)) = args.from
         && let Ok(time) = values::time_range(&sequence.to_string())
         && let Some((earliest, latest)) = reader.reader().stored_times()

@@ -4,32 +4,40 @@ use std::io;
 
 use serde_json::json;
 
-use super::asked::{Asked, TOKEN};
+use super::asked::{self, Asked, AskedCoverage, TOKEN};
 use super::connection::Connection;
 use super::{Served, is_not_yet};
 use crate::access::clients::Permit;
+use crate::appliance::coverage_summary::Summary;
 use crate::cli::Exit;
 use crate::cli::store::select::refused;
-use crate::cli::store::{damage_json, time_text, totals};
+use crate::cli::store::{coverage, damage_json, time_text, totals};
 use crate::metrics::page::{self, PageFile};
 use crate::metrics::server::is_own;
-use crate::store::{Answer, Selection, StoreError, is_unplaced};
+use crate::store::{self, Answer, Selection, StoreError, is_unplaced};
 use crate::tables::filter::table_names;
 use crate::wire::http::{self, Refusal, Request};
 use crate::wire::query::first_value;
 
 /// The path of the list of streams.
 const STREAMS: &str = "/streams";
+/// The path of the spans that are complete or not.
+const COVERAGE: &str = "/coverage";
 /// The path of records.
 const PATH: &str = "/records";
 /// The search page.
-const PAGE: [PageFile; 2] =
-    [("/", page::HTML, include_str!("page/index.html")), ("/search.js", page::SCRIPT, include_str!("page/search.js"))];
+const PAGE: [PageFile; 4] = [
+    ("/", page::HTML, include_str!("page/index.html")),
+    ("/search.js", page::SCRIPT, include_str!("page/search.js")),
+    ("/coverage.js", page::SCRIPT, include_str!("page/coverage.js")),
+    ("/coverage.css", "text/css; charset=utf-8", include_str!("page/coverage.css")),
+];
 
 /// What a request is answered with.
 enum Wanted {
     Records(Asked),
     Streams,
+    Coverage(AskedCoverage),
     Page(&'static PageFile),
 }
 
@@ -62,7 +70,8 @@ impl Served {
         let sent = match self.judge(&request) {
             Err(refusal) => connection.refuse(&refusal),
             Ok(Wanted::Page(file)) => connection.send_page(file),
-            Ok(Wanted::Streams) => self.send_streams(connection),
+            Ok(Wanted::Streams) => self.send_json(connection, || Ok(self.streams()?.to_string())),
+            Ok(Wanted::Coverage(asked)) => self.send_json(connection, || self.coverage(asked.period.times())),
             Ok(Wanted::Records(asked)) => self.send_records(connection, &request, &asked),
         };
         if let Err(error) = sent {
@@ -76,11 +85,19 @@ impl Served {
         self.permits.take().ok_or_else(|| Refusal::new(503, text))
     }
 
-    fn send_streams(&self, mut connection: Connection) -> io::Result<()> {
-        match self.permit().and_then(|_permit| self.streams().map_err(refusal)) {
-            Ok(list) => connection.send_text(200, "application/json", "", &format!("{list}\n")),
+    fn send_json(
+        &self,
+        mut connection: Connection,
+        read: impl FnOnce() -> Result<String, StoreError>,
+    ) -> io::Result<()> {
+        match self.permit().and_then(|_permit| read().map_err(refusal)) {
+            Ok(text) => connection.send_text(200, "application/json", "", &(text + "\n")),
             Err(refusal) => connection.refuse(&logged(refusal)),
         }
+    }
+
+    fn coverage(&self, times: Option<(i64, i64)>) -> Result<String, StoreError> {
+        Ok(coverage::json(&Summary::new(&store::coverage::read(&self.store, times)?, times)))
     }
 
     /// The streams and times of the store, with the names of `store info --json`.
@@ -106,6 +123,7 @@ impl Served {
         let store = json!({
             "live": answer.readers().any(|reader| reader.is_live()), "streams": streams.collect::<Vec<_>>(),
             "tables": table_names(&self.schemas, answer.streams()),
+            "warnings": answer.warnings(),
             "damage": answer.known_damage().iter().map(damage_json).collect::<Vec<_>>(),
         });
         Ok(with_times(store, answer.times()))
@@ -134,14 +152,16 @@ impl Served {
             _ if !matches!(request.method, "GET" | "HEAD") => Err(Refusal::new(405, "only GET and HEAD are allowed")),
             (Some(file), _) => Ok(Wanted::Page(file)),
             (None, STREAMS) => Ok(Wanted::Streams),
+            (None, COVERAGE) => asked::parse(query).map(Wanted::Coverage),
             (None, PATH) if !request.takes_chunks() => {
                 Err(Refusal::new(505, "use HTTP/1.1: with HTTP/1.0 a client cannot see that an answer was cut off"))
             }
             (None, PATH) => Asked::parse_query(query).map(Wanted::Records),
             (None, _) => {
                 let example = format!("{PATH}?format=jsonl&limit=10");
-                let text =
-                    format!("unknown path: use {PATH}, for example {example}, or {STREAMS}, or the search page at /");
+                let text = format!(
+                    "unknown path: use {PATH}, for example {example}, or {STREAMS}, {COVERAGE}, or the search page at /"
+                );
                 Err(Refusal::new(404, text))
             }
         }

@@ -1,7 +1,8 @@
-//! The parameters of a request for records.
+//! The parameters of a request.
 
 use clap::{Parser, ValueEnum};
 
+use crate::cli::store::coverage::Period;
 use crate::cli::store::jsonl::Numbers;
 use crate::cli::store::messages::Messages;
 use crate::cli::store::select::Records;
@@ -62,25 +63,7 @@ pub(super) struct Asked {
 
 impl Asked {
     pub(super) fn parse_query(query: &str) -> Result<Asked, Refusal> {
-        let mut flags = Vec::new();
-        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let value = if name == "time" { decode_times(value) } else { decode(value) };
-            let (Some(name), Some(value)) = (decode(name), value) else {
-                return Err(Refusal::new(400, format!("\"{pair}\": write % as %25")));
-            };
-            match (&*name, &*value) {
-                (TOKEN, _) | ("unplaced" | "partial" | "fields" | "gaps", "false" | "0") => {}
-                ("unplaced" | "partial" | "fields" | "gaps", "" | "true" | "1") => flags.push(format!("--{name}")),
-                _ => flags.push(format!("--{name}={value}")),
-            }
-        }
-        let asked = Asked::try_parse_from(flags).map_err(|error| {
-            let text = error.to_string();
-            let first = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
-            let line: Vec<&str> = first.split_whitespace().collect();
-            Refusal::new(400, line.join(" ").replace("--", ""))
-        })?;
+        let asked: Asked = parse(query)?;
         let problem = match asked.format {
             format if asked.fields && format != Format::Jsonl => {
                 "fields needs the format jsonl; for columns, give a table"
@@ -95,6 +78,37 @@ impl Asked {
         };
         Err(Refusal::new(400, problem))
     }
+}
+
+/// The parameters of a request for the coverage.
+#[derive(Parser, Debug)]
+#[command(no_binary_name = true, disable_help_flag = true)]
+pub(super) struct AskedCoverage {
+    #[command(flatten)]
+    pub(super) period: Period,
+}
+
+/// Reads the parameters as flags.
+pub(super) fn parse<T: Parser>(query: &str) -> Result<T, Refusal> {
+    let mut flags = Vec::new();
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let value = if name == "time" { decode_times(value) } else { decode(value) };
+        let (Some(name), Some(value)) = (decode(name), value) else {
+            return Err(Refusal::new(400, format!("\"{pair}\": write % as %25")));
+        };
+        match (&*name, &*value) {
+            (TOKEN, _) | ("unplaced" | "partial" | "fields" | "gaps", "false" | "0") => {}
+            ("unplaced" | "partial" | "fields" | "gaps", "" | "true" | "1") => flags.push(format!("--{name}")),
+            _ => flags.push(format!("--{name}={value}")),
+        }
+    }
+    T::try_parse_from(flags).map_err(|error| {
+        let text = error.to_string();
+        let first = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
+        let line: Vec<&str> = first.split_whitespace().collect();
+        Refusal::new(400, line.join(" ").replace("--", ""))
+    })
 }
 
 /// Decodes a range of times. In a query, `+` means a space. But between a time of day and a digit, it begins the offset of a zone.

@@ -151,7 +151,8 @@ impl Served {
             Some(damage) if asked.partial => Some(format!("The answer is incomplete: {damage}")),
             // With a limit, the answer can end before the damage.
             Some(damage) if asked.limit.is_none() => return Err(incomplete(damage)),
-            _ => is_empty.then(|| asked.records.nothing_in(answer).message),
+            _ if is_empty => Some(asked.records.nothing_in(answer).message),
+            _ => Some(answer.warnings().join("; ")).filter(|warnings| !warnings.is_empty()),
         };
         let (kind, file) = asked.format.kind();
         let mut fields = format!("Content-Type: {kind}\r\nContent-Disposition: inline; filename=\"{file}\"\r\n");

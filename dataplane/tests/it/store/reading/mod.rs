@@ -9,6 +9,7 @@ use sluice::wire::framing::segment::{Protocol, SessionId, SessionKey};
 
 use crate::store::operation::sealed;
 
+mod coverage;
 mod http;
 mod parts;
 mod rows;

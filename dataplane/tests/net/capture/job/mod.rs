@@ -4,6 +4,7 @@
 
 mod disk;
 mod links;
+mod readers;
 mod stop;
 mod traffic;
 

@@ -17,6 +17,18 @@ pub struct FullReport {
     pub lost_here: Vec<HostLoss>,
     #[serde(default)]
     pub unplaced: UnplacedPackets,
+    /// For each store of a live feed.
+    #[serde(default)]
+    pub coverage: Vec<DayCoverage>,
+}
+
+/// The answer of `store coverage` for the day.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct DayCoverage {
+    pub store: String,
+    pub complete: bool,
+    pub lines: Vec<String>,
 }
 
 impl FullReport {
@@ -25,7 +37,11 @@ impl FullReport {
     }
 
     pub fn text(&self) -> String {
-        text::render(&self.day, &self.lost_here, &self.unplaced)
+        let mut text = text::render(&self.day, &self.lost_here, &self.unplaced);
+        for DayCoverage { store, lines, .. } in &self.coverage {
+            text += &format!("\nstore {store}\n  {}\n", lines.join("\n  "));
+        }
+        text
     }
 }
 
@@ -109,7 +125,9 @@ mod tests {
         let mut next = LossRecorder::default();
         next.take_up(day.json().as_bytes());
         assert_eq!(next.of_day(&[]), [], "the file of an earlier release");
-        let file = FullReport { day: day.clone(), lost_here, unplaced: UnplacedPackets::default() }.json();
+        let file =
+            FullReport { day: day.clone(), lost_here, unplaced: UnplacedPackets::default(), coverage: Vec::new() }
+                .json();
         assert_eq!(serde_json::from_str::<DayReport>(&file).expect("an earlier release reads it"), day);
         next.take_up(file.as_bytes());
         assert_eq!(frames(&next.of_day(&[cut(0, 1)])), [Some(8)]);

@@ -1,6 +1,5 @@
 //! Finds the messages that a store should have and cannot give, so that a replay has a gap in their place.
 
-use crate::store::scan::LostSequences;
 use crate::wire::tri::{RecordHeader, RecordKind};
 
 #[derive(Clone, Copy, Default)]
@@ -29,11 +28,11 @@ impl Holes {
     }
 
     /// Notes the lost sequences of a stream.
-    pub(super) fn lose(&mut self, stream: usize, lost: &LostSequences) {
+    pub(super) fn lose(&mut self, stream: usize, first: u64, last: Option<u64>) {
         let progress = &mut self.streams[stream];
         // 0 stands for an unknown beginning.
-        let next = *progress.next.get_or_insert(lost.first.max(1).max(self.range.0));
-        progress.lost_to = progress.lost_to.max(Some(lost.last.unwrap_or(next.max(lost.first))));
+        let next = *progress.next.get_or_insert(first.max(1).max(self.range.0));
+        progress.lost_to = progress.lost_to.max(Some(last.unwrap_or(next.max(first))));
     }
 
     /// Notes damage that may concern every stream.

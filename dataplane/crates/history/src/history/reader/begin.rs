@@ -132,11 +132,13 @@ impl<H: Host> Reader<H> {
             not_held: 0,
             fills_left_out: 0,
             warnings: Vec::new(),
+            store_warnings: Vec::new(),
             head: Head::default(),
             body: Vec::new(),
         };
         reader.check_feed(begin, &seen.keys, absent, now_ns)?;
         reader.begin(begin, &seen)?;
+        reader.note_coverage(begin);
         reader.saved.1 = reader.from_ns;
         Ok(reader)
     }

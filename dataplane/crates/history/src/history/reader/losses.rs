@@ -1,10 +1,11 @@
 //! Turns what the parts cannot give into gaps, or into an error if no sequence is known. Puts late fills in the place of their gap.
 
 use super::head::Head;
-use super::{Host, Reader};
+use super::{Begin, Host, Reader};
 use crate::history::fills::Fill;
 use crate::history::streams::Streams;
 use crate::history::{HistoryError, published, ring_key};
+use crate::store::coverage::{self, Cause};
 use crate::store::scan::{Damage, LostSequences};
 use crate::wire::feed_record::FeedMeta;
 
@@ -60,6 +61,26 @@ impl<H: Host> Reader<H> {
         Ok(given.last >= extent.last)
     }
 
+    /// Notes what the store tells about the time from the reader's beginning on.
+    pub(super) fn note_coverage(&mut self, begin: &Begin) {
+        let from_ns = match begin {
+            Begin::Oldest => i64::MIN,
+            Begin::Time(time) => *time,
+            Begin::After(position) => position.capture_ns,
+            Begin::Ring(_) | Begin::Sequence(_) => return,
+        };
+        // A position has a place in each part, and these show exactly what retention has passed.
+        if let Begin::Time(_) = begin
+            && let Some(damage) = coverage::pruned_start(&self.store.path, from_ns)
+        {
+            self.note_loss(damage.file, damage.what);
+        }
+        let mut selected = self.store.keys().filter(|key| self.settings.stream.is_some() && self.is_ours(key));
+        let only = selected.next().filter(|first| selected.all(|key| key == *first));
+        drop(selected);
+        self.store_warnings = coverage::warnings(&self.store.path, (from_ns, i64::MAX), only);
+    }
+
     /// Notes damage at the reader's place in a part.
     pub(super) fn note_damage(&mut self, index: usize, damage: &Damage, now_ns: i64) -> Result<(), HistoryError> {
         // The ring may still have the messages.
@@ -67,7 +88,7 @@ impl<H: Host> Reader<H> {
         let part = &mut self.store.parts[index];
         // Of several damaged files in a row, the first one has the lost sequences of all.
         part.is_in_damage |= !damage.lost.is_empty();
-        let (mut is_placed, mut is_named) = (part.is_in_damage, false);
+        let (mut is_placed, mut is_named) = (part.is_in_damage && !Cause::ImportNotEnded.explains(damage), false);
         for lost in &damage.lost {
             if let Some(key) = ring_key(&lost.stream).filter(|key| self.is_ours(key)) {
                 (self.before_store, is_named) = (None, true);
@@ -75,7 +96,7 @@ impl<H: Host> Reader<H> {
             }
         }
         // A lost file can also have had streams that its neighbours do not show.
-        if !is_named && !damage.lost.is_empty() && damage.offset == 0 {
+        if !is_named && !damage.lost.is_empty() && damage.offset == 0 && !Cause::LostOnThisHost.explains(damage) {
             let open: Vec<(String, u64)> = self.streams.open().map(|(key, next)| (key.into(), next)).collect();
             is_placed &= self.store.keys().any(|key| self.is_ours(key))
                 && open.iter().all(|(key, next)| self.continues(key, *next));

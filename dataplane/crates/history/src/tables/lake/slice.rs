@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
+use crate::store::coverage::Cause;
 use crate::store::scan::{Damage, ScanMode};
 use crate::store::{FoundRecord, QueryResult, Reader, RecordKind, Select, StoreError, StreamInfo};
 use crate::tables::cells::Rows;
@@ -199,6 +200,8 @@ impl SliceReader {
                     open.add(&found, &[])?;
                     query.rest_of_chunk(|found| open.add(found, &[]))?;
                 }
+                // The answer of the store has this loss, unless another segment has filled it.
+                QueryResult::Damage(damage) if Cause::LostOnThisHost.explains(&damage) => {}
                 QueryResult::Damage(damage) => open.portion.damage.push(*damage),
             }
             if (open.bytes >= PORTION_BYTES || open.pieces.len() >= PORTION_PIECES) && !send(open.close()?) {

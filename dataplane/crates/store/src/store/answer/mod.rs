@@ -7,7 +7,6 @@ pub use self::selection::Selection;
 use crate::store::coverage;
 use crate::store::query::envelopes::Enveloped;
 use crate::store::query::{Next, Search};
-use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::{Damage, ScanMode};
 use crate::store::segments::stream_totals::{merge, span, stream_place};
 #[cfg(feature = "cli")]
@@ -73,10 +72,6 @@ struct Part {
     next: Option<Next>,
 }
 
-fn pruned_in_parts(from_ns: i64) -> String {
-    format!("pruned in some parts only: {}", coverage::pruned_text(from_ns))
-}
-
 impl Answer {
     /// Opens a store: a directory, or one segment. The answer has the records that were written before this call.
     ///
@@ -130,11 +125,7 @@ impl Answer {
         self.of_parts = of_parts.into_iter().chain(self.doubled().filter(|_| !selection.unplaced)).collect();
         let is_by_time = selection.sequence.is_none() && selection.arrival.is_none();
         self.times = is_by_time.then(|| selection.time.unwrap_or((i64::MIN, i64::MAX)));
-        if let Some((start, _)) = selection.time.filter(|time| time.0 != i64::MIN)
-            && let Some(from) = coverage::complete_from(&self.path).filter(|&from| start < from)
-        {
-            self.of_parts.push(whole_file(&self.path, 0, pruned_in_parts(from)));
-        }
+        self.of_parts.extend(selection.time.and_then(|(start, _)| coverage::pruned_start(&self.path, start)));
         Ok(())
     }
 
@@ -142,9 +133,8 @@ impl Answer {
     #[doc(hidden)]
     pub fn warnings(&self) -> Vec<String> {
         let Some(times) = self.times else { return Vec::new() };
-        let pruned = (times.0 == i64::MIN).then(|| coverage::complete_from(&self.path)).flatten().map(pruned_in_parts);
         let stream = self.stream.map(|stream| self.streams[stream].key.as_str());
-        pruned.into_iter().chain(coverage::silences(&self.path, times, stream)).collect()
+        coverage::warnings(&self.path, times, stream)
     }
 
     /// Adds to the error that the store has lost records: they may be those of the stream.

@@ -12,6 +12,7 @@ mod overview;
 pub(super) mod part;
 mod report;
 pub(super) mod segment;
+mod selected;
 mod spans;
 mod stream;
 mod upkeep;
@@ -19,8 +20,8 @@ mod watch;
 
 pub use notes::{Import, Loss, Notes, Progress, Watched};
 pub use overview::{complete_from, read};
-pub(super) use overview::{pruned_text, silences};
 pub use report::{Cause, Channel, Report, Span};
+pub use selected::{pruned_start, warnings};
 pub(super) use upkeep::note_pruned;
 pub use upkeep::{copy_for, repair};
 

@@ -45,6 +45,31 @@
     return table(columns, rows.map((row) => names.map((name) => shown(row[name]))), ROWS_MAX);
   }
 
+  function link(text, asked) {
+    const node = make("a", { href: `?${new URLSearchParams(asked)}` }, text);
+    // A new page would lose the token.
+    node.addEventListener("click", (event) => {
+      event.preventDefault();
+      begin(new URLSearchParams(asked));
+    });
+    return node;
+  }
+
+  // The time line of the searched time.
+  async function showCoverage(time, options) {
+    let content;
+    try {
+      const answer = await fetch(`coverage?${new URLSearchParams(time ? { time } : {})}`, options);
+      if (!answer.ok) throw new Error((await answer.text()).trim());
+      content = timeLine(await answer.json(), link);
+    } catch (error) {
+      content = [make("p", { class: "bad" }, `The coverage is unknown: ${error.message}`)];
+    }
+    if (options.signal.aborted) return;
+    at("coverage").replaceChildren(...content);
+    at("coverage").hidden = false;
+  }
+
   // The streams, times and tables of the store. A search works without them, so a failure needs no message.
   async function describeStore(headers) {
     const store = await fetch("streams", { headers }).then((answer) => answer.json()).catch(() => ({}));
@@ -52,15 +77,6 @@
     if (!store.streams) return;
     const time = (text) => (text ? `${text.slice(0, 10)} ${text.slice(11, 19)}` : "–");
     const count = (value) => value.toLocaleString("en-US");
-    const link = (text, asked) => {
-      const node = make("a", { href: `?${new URLSearchParams(asked)}` }, text);
-      // A new page would lose the token.
-      node.addEventListener("click", (event) => {
-        event.preventDefault();
-        begin(new URLSearchParams(asked));
-      });
-      return node;
-    };
     const row = (stream) => [
       link(stream.key, { stream: stream.key }), time(stream.time_min), time(stream.time_max),
       stream.first_sequence === null ? "–" : `${stream.first_sequence}..${stream.last_sequence}`, count(stream.data_records),
@@ -112,6 +128,7 @@
     const show = () => at("rows").replaceChildren(isTable ? ofTable(found) : ofRecords(found));
     const unit = isTable ? "rows" : "records";
     tell("Searching…");
+    at("coverage").hidden = true;
     at("files").replaceChildren();
     at("rows").replaceChildren();
     try {
@@ -121,6 +138,7 @@
         at("access").hidden = false;
         return tell("Enter a token of this server, then search again.", true);
       }
+      showCoverage(asked.get("time"), { signal, cache: "no-store", headers });
       if (at("store").hidden) describeStore(headers);
       if (!answer.ok) {
         tell((await answer.text()).trim(), true);
@@ -130,7 +148,7 @@
       const count = found.length < limit ? `${found.length} ${unit}` : `The first ${found.length} ${unit}`;
       const note = answer.headers.get("Sluice-Note");
       if (asked.has("partial")) tell(`${count}, as far as the store has them. ${note ?? ""}`.trim(), true);
-      else tell(note ?? count, Boolean(note));
+      else tell(note && found.length ? `${count}. Warning: ${note}` : note ?? count, Boolean(note));
     } catch (error) {
       if (signal.aborted) return undefined;
       tell(found.length ? `The answer was cut off after ${found.length} ${unit}.` : `The server does not answer (${error.message}).`, true);

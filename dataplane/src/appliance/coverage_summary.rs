@@ -1,0 +1,191 @@
+//! The coverage of a store in a few lines: the verdict, then each cause with its next step.
+//!
+//! Never does: decide what is complete. The command, the store's page and the daily report show these words.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde::Serialize;
+
+use crate::store::coverage::{Cause, Report, Span};
+use crate::units::counted;
+
+/// Most spans of one cause, and most warnings, in the text. With these, a bad day of 100 channels fits on a screen.
+const LINES_MAX: usize = 5;
+/// Most complete channels that get a line each.
+const CHANNELS_MAX: usize = 8;
+
+/// A report with its totals.
+#[derive(Serialize)]
+pub(crate) struct Summary<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    verdict: String,
+    /// The part of the asked time that the spans cover.
+    times_ns: Option<(i64, i64)>,
+    /// The worst one first.
+    causes: Vec<CauseTotal<'a>>,
+}
+
+#[derive(Serialize)]
+struct CauseTotal<'a> {
+    cause: Cause,
+    name: &'static str,
+    total: String,
+    next_step: &'static str,
+    /// By time, each with its channel.
+    #[serde(skip)]
+    spans: Vec<(Option<&'a str>, &'a Span)>,
+}
+
+impl<'a> Summary<'a> {
+    pub fn new(report: &'a Report, asked: Option<(i64, i64)>) -> Summary<'a> {
+        let of_channels =
+            report.channels.iter().flat_map(|channel| channel.spans.iter().map(|span| (Some(&*channel.channel), span)));
+        let all = report.spans.iter().map(|span| (None, span)).chain(of_channels);
+        let times_ns = times_of(all.clone().map(|(_, span)| span), asked);
+        let mut by_cause: BTreeMap<Cause, Vec<_>> = BTreeMap::new();
+        for (channel, span) in all.filter(|(_, span)| span.cause != Cause::Complete) {
+            by_cause.entry(span.cause).or_default().push((channel, span));
+        }
+        let causes = by_cause.into_iter().map(|(cause, spans)| CauseTotal::new(cause, spans)).collect();
+        let mut summary = Summary { report, verdict: String::new(), times_ns, causes };
+        summary.verdict = summary.verdict();
+        summary
+    }
+
+    /// Whether the store knows nothing of the asked time.
+    pub fn is_empty(&self) -> bool {
+        self.times_ns.is_none() && self.causes.is_empty()
+    }
+
+    fn verdict(&self) -> String {
+        let Report { complete, end_proved, spans, channels, .. } = self.report;
+        let time = self.times_ns.map_or(String::new(), |times| format!(", {} UTC", range_text(times)));
+        let count = counted(channels.iter().filter(|channel| !channel.spans.is_empty()).count() as u64, "channel");
+        let harmed = channels.iter().filter(|channel| lacks(&channel.spans)).count();
+        match (complete, end_proved) {
+            _ if self.is_empty() => "No data: the store has nothing of this time.".into(),
+            (true, true) => format!("Complete: {count}{time}."),
+            (true, false) => format!("No loss found, but the end is not proved: {count}{time}."),
+            (false, _) if lacks(spans) => format!("Incomplete: each channel can lack messages{time}."),
+            (false, _) => format!("Incomplete: {harmed} of {count}{time}."),
+        }
+    }
+
+    /// The text. Its length does not grow with the spans or the channels.
+    pub fn lines(&self) -> Vec<String> {
+        let mut lines = vec![self.verdict.clone()];
+        for CauseTotal { name, total, next_step, spans, .. } in &self.causes {
+            lines.push(format!("{name}: {total}"));
+            lines.extend(spans.iter().take(LINES_MAX).map(|(channel, span)| span_line(*channel, span)));
+            lines.extend(more_line(spans.len(), "more span"));
+            lines.push(format!("  next: {next_step}"));
+        }
+        lines.extend(self.complete_lines());
+        lines.extend(self.report.warnings.iter().take(LINES_MAX).map(|warning| format!("warning: {warning}")));
+        lines.extend(more_line(self.report.warnings.len(), "more warning"));
+        // Names come from files, and must not steer a terminal.
+        lines.iter().map(|line| line.replace(char::is_control, "?")).collect()
+    }
+
+    /// The channels that lack nothing.
+    fn complete_lines(&self) -> Vec<String> {
+        let complete = self.report.channels.iter().filter(|channel| !lacks(&channel.spans));
+        let mut lines = Vec::from_iter(complete.filter_map(|channel| {
+            let times = times_of(channel.spans.iter().filter(|span| span.cause == Cause::Complete), self.times_ns)?;
+            Some(format!("  {}  {}  {}", range_text(times), channel.channel, channel.groups).trim_end().to_owned())
+        }));
+        let count = lines.len();
+        if count == 0 || lacks(&self.report.spans) {
+            return Vec::new();
+        }
+        if count > CHANNELS_MAX {
+            lines.clear();
+        }
+        if !self.causes.is_empty() {
+            lines.insert(0, format!("complete: {}", counted(count as u64, "channel")));
+        }
+        lines
+    }
+}
+
+impl<'a> CauseTotal<'a> {
+    /// The spans of one channel are next to each other.
+    fn new(cause: Cause, mut spans: Vec<(Option<&'a str>, &'a Span)>) -> CauseTotal<'a> {
+        let mut total = counted(spans.len() as u64, "span");
+        if spans.iter().all(|(channel, _)| channel.is_some()) {
+            total += &format!(" in {}", counted(spans.chunk_by(|a, b| a.0 == b.0).count() as u64, "channel"));
+        }
+        if let messages @ 1.. = spans.iter().filter_map(|(_, span)| span.messages).fold(0, u64::saturating_add) {
+            let bound = if spans.iter().all(|(_, span)| span.messages.is_some()) { "" } else { "at least " };
+            total += &format!(", {bound}{}", counted(messages, "message"));
+        }
+        spans.sort_by_key(|(_, span)| span.from_ns);
+        CauseTotal { cause, name: cause.text(), total, next_step: next_step(cause), spans }
+    }
+}
+
+fn next_step(cause: Cause) -> &'static str {
+    match cause {
+        Cause::Complete => "",
+        Cause::Damaged => "\"sluice store verify\" names the files. Restore segments from a copy",
+        Cause::LostOnThisHost => {
+            "check the disk's space and speed. \"sluice feed arbitrate\" merges in another box's copy"
+        }
+        Cause::NotRunning => "the service's log shows why. \"sluice feed arbitrate\" merges in another box's copy",
+        Cause::LostOnAllSides => {
+            "check the network and the NIC's drops. Ask another box or the exchange for these numbers"
+        }
+        Cause::ImportNotEnded => "run the same import again. It adds only what is missing",
+        Cause::Pruned => "read this time from the uploaded copy. To keep more, raise retain or retain_age",
+        Cause::Silent => "the exchange may have sent nothing. If it has sent, check the groups and their joins",
+    }
+}
+
+fn lacks(spans: &[Span]) -> bool {
+    spans.iter().any(|span| span.cause.is_incomplete())
+}
+
+fn is_known(ns: i64) -> bool {
+    (0..i64::MAX).contains(&ns)
+}
+
+/// The earliest and the latest known time of the spans, within the asked time.
+fn times_of<'a>(spans: impl Iterator<Item = &'a Span>, asked: Option<(i64, i64)>) -> Option<(i64, i64)> {
+    let (from, to) = asked.unwrap_or((i64::MIN, i64::MAX));
+    let ends = spans.flat_map(|span| [span.from_ns, span.to_ns]).map(|ns| ns.max(from).min(to));
+    ends.filter(|ns| is_known(*ns)).map(|ns| (ns, ns)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
+}
+
+/// Two times as `--time` takes them. An unknown end is left out.
+fn range_text((from, to): (i64, i64)) -> String {
+    let text = |ns: i64| {
+        let time = is_known(ns).then(|| UNIX_EPOCH + Duration::from_nanos(ns as u64));
+        time.map_or(String::new(), |time| humantime::format_rfc3339_millis(time).to_string().replace('Z', ""))
+    };
+    let (from, to) = (text(from), text(to));
+    match to.split_once('T') {
+        Some((day, time)) if from.starts_with(day) => format!("{from}..{time}"),
+        None if from.is_empty() => "at any time".into(),
+        _ => format!("{from}..{to}"),
+    }
+}
+
+fn span_line(channel: Option<&str>, span: &Span) -> String {
+    let name = span.stream.as_deref().or(channel).unwrap_or("all channels");
+    let mut line = format!("  {}  {name}", range_text((span.from_ns, span.to_ns)));
+    if span.first.or(span.last).is_some() {
+        let [first, last] = [span.first, span.last].map(|end| end.map_or(String::new(), |end| end.to_string()));
+        line += &format!("  {first}..{last}");
+    }
+    if !span.detail.is_empty() {
+        line += &format!("  {}", span.detail);
+    }
+    line
+}
+
+fn more_line(count: usize, unit: &str) -> Option<String> {
+    let more = count.checked_sub(LINES_MAX).filter(|more| *more > 0)?;
+    Some(format!("  and {}: \"sluice store coverage --json\" lists all", counted(more as u64, unit)))
+}

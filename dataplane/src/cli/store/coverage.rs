@@ -1,0 +1,80 @@
+//! `sluice store coverage` shows what a store has and lacks. `sluice store repair` rebuilds its manifest.
+
+use std::io::Write;
+use std::path::PathBuf;
+
+use super::failure;
+use crate::appliance::coverage_summary::Summary;
+use crate::appliance::output;
+use crate::cli::{Exit, Outcome};
+use crate::store::coverage;
+use crate::values::{TimeRange, path_argument, time_range};
+
+/// Arguments of `sluice store coverage`.
+///
+/// The first line is the verdict. Each cause follows, with its first spans and the next step. The command does not test the
+/// messages' checksums: `store verify` does that.
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    /// A store's directory, or one .tri file.
+    #[arg(value_parser = path_argument())]
+    pub(super) path: PathBuf,
+    #[command(flatten)]
+    period: Period,
+    /// One JSON object with all spans, instead of text.
+    #[arg(long)]
+    json: bool,
+    /// End with 3 if messages are missing, for any cause. A silent channel is only a warning.
+    #[arg(long)]
+    check: bool,
+}
+
+/// The asked time.
+#[derive(clap::Args, Debug)]
+pub(super) struct Period {
+    /// Capture times, as in `store query`. A date is the complete day in UTC.
+    #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
+    time: Option<TimeRange>,
+}
+
+impl Period {
+    pub(super) fn times(&self) -> Option<(i64, i64)> {
+        self.time.map(|time| (time.first, time.last))
+    }
+}
+
+/// Arguments of `sluice store repair`.
+///
+/// Stop the store's writer first. The command changes no record, and brings back no lost one.
+#[derive(clap::Args, Debug)]
+pub struct RepairArgs {
+    /// A store's directory.
+    #[arg(value_parser = path_argument())]
+    pub(super) path: PathBuf,
+    /// Accept the imports that have not ended as they are. Readers then no longer report them.
+    #[arg(long)]
+    forget_imports: bool,
+}
+
+pub(super) fn run(args: &Args) -> Outcome {
+    let report = coverage::read(&args.path, args.period.times()).map_err(failure)?;
+    let summary = Summary::new(&report, args.period.times());
+    print(&if args.json { vec![json(&summary)] } else { summary.lines() })?;
+    Ok(match args.check && !report.complete {
+        _ if summary.is_empty() => Exit::NothingFound,
+        true => Exit::Damage,
+        false => Exit::Done,
+    })
+}
+
+pub(super) fn repair(args: &RepairArgs) -> Outcome {
+    print(&coverage::repair(&args.path, args.forget_imports).map_err(failure)?)
+}
+
+pub(super) fn json(summary: &Summary<'_>) -> String {
+    serde_json::to_string(summary).expect("a report is plain data")
+}
+
+fn print(lines: &[String]) -> Outcome {
+    output::written(lines.iter().try_for_each(|line| writeln!(std::io::stdout(), "{line}"))).map(|_| Exit::Done)
+}

@@ -1,0 +1,45 @@
+//! The manifest of a store, and its destinations.
+
+use super::*;
+
+fn has_only_segments(folder: &Path) -> bool {
+    fs::read_dir(folder).expect("a folder").count() == segments(folder).len()
+}
+
+#[test]
+fn an_upload_gets_the_manifest_only_on_request_and_a_command_never() {
+    let both = "upload = \"up\"\non_seal = [\"/bin/cp\", \"-t\", \"copies\"]";
+    let folder = folder(both);
+    let (folder, up) = (folder.path(), folder.path().join("up"));
+    let coverage = |code| ended(command_in(folder, &["store", "coverage", "up", "--check"]), code).0;
+    fs::create_dir(folder.join("copies")).expect("writable");
+    run(folder, 0);
+    assert!(has_only_segments(&up) && coverage(0).contains("the end is not proved"));
+
+    configure(folder, &format!("{both}\nupload_manifest = true"));
+    run(folder, 0);
+    assert!(coverage(0).starts_with("Complete") && has_only_segments(&folder.join("copies")));
+    done(command_in(folder, &["store", "verify", "up"]));
+    fs::remove_file(up.join(segments(&up).keys().last().expect("a segment"))).expect("there");
+    assert!(coverage(3).contains("damaged or deleted"));
+
+    configure(folder, "upload_manifest = true");
+    ended(command_in(folder, &["check", "run.toml"]), 2);
+}
+
+#[test]
+fn a_command_that_moves_each_segment_away_raises_no_alarm() {
+    let folder = folder("on_seal = [\"/bin/mv\", \"-t\", \"moved\"]");
+    let folder = folder.path();
+    fs::create_dir(folder.join("moved")).expect("writable");
+    for _ in 0..2 {
+        let (status, told) = run(folder, 0);
+        assert!(status["missed_segments"] == 0 && !told.contains("ERROR") && !told.contains("missing"), "{told}");
+        for words in [&["store", "coverage", "store", "--check"][..], &["store", "verify", "store"]] {
+            let output = command_in(folder, words).output().expect("it starts");
+            assert_ne!(output.status.code(), Some(3), "{output:?}");
+        }
+    }
+    assert!(has_only_segments(&folder.join("moved")));
+    done(command_in(folder, &["store", "verify", "moved"]));
+}
