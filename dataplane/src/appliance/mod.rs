@@ -9,6 +9,7 @@ pub mod exit;
 pub mod explain;
 pub(crate) mod hand_over;
 pub mod host_check;
+pub(crate) mod import_inputs;
 pub mod interface;
 pub(crate) mod lifecycle;
 pub mod log;

@@ -1,10 +1,12 @@
 //! Plans the workers of the three jobs from the configuration.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use crate::appliance::exit::Failure;
 use crate::appliance::hand_over;
+use crate::appliance::import_inputs::ImportInputs;
 use crate::appliance::interface::HostInterface;
 use crate::appliance::interface::open::open_queue;
 use crate::capture::plan::{CapturePlan, FullPlan, QueueCounts, plan_with_faults};
@@ -31,6 +33,8 @@ pub struct Jobs {
     pub stores: Vec<Arc<StoreView>>,
     pub rings: RingStatus,
     pub ledger: Option<(Arc<LedgerStatus>, Reload)>,
+    /// Set before the stop if all files were read. The stores then end their imports.
+    pub files_read: Arc<AtomicBool>,
 }
 
 impl Jobs {
@@ -62,7 +66,8 @@ impl Jobs {
             plan_with_faults(config, counts, doorbells, &stored, |queue| open_queue(interfaces, queue), publisher)
                 .map_err(Failure::usage)?;
         let mut workers = std::mem::take(&mut capture.workers);
-        let stores = plan_stores(config, doorbells, &stored, &mut capture, &mut workers)?;
+        let files_read = Arc::default();
+        let stores = plan_stores(config, doorbells, &stored, &files_read, &mut capture, &mut workers)?;
         workers.extend(producers.into_values().map(|(core, producer)| (core, Box::new(producer) as Box<dyn Worker>)));
         let known = |feed: &config::Feed| {
             let parts = stores.iter().filter(|part| Some(part.name()) == feed.store.as_deref());
@@ -77,7 +82,7 @@ impl Jobs {
             workers.extend(planned.workers);
             (planned.status, planned.reload)
         });
-        Ok(Jobs { workers, capture: (capture, faults, servers), stores, rings: rings.status, ledger })
+        Ok(Jobs { workers, capture: (capture, faults, servers), stores, rings: rings.status, ledger, files_read })
     }
 }
 
@@ -107,6 +112,7 @@ fn plan_stores(
     config: &Config,
     doorbells: &BTreeMap<String, Arc<Doorbell>>,
     stored: &BTreeMap<String, StoredRuns>,
+    files_read: &Arc<AtomicBool>,
     planned: &mut CapturePlan,
     workers: &mut Vec<(String, Box<dyn Worker>)>,
 ) -> Result<Vec<Arc<StoreView>>, Failure> {
@@ -138,8 +144,21 @@ fn plan_stores(
         let destinations = |part: &config::Store| {
             hand_over::destinations(config, store, part).map_err(|wrong| StoreError::Unsupported(wrong.message))
         };
-        let (writers, parts) =
+        let (mut writers, parts) =
             open_store(store, writers, destinations).map_err(|error| Failure::host(error.to_string()))?;
+        let mut inputs = ImportInputs::default();
+        for side in config.feeds.iter().filter(writes).flat_map(|feed| &feed.sides) {
+            side.file.iter().for_each(|file| inputs.add_path(file, side.trailer));
+        }
+        for writer in &mut writers {
+            // Live packets cannot wait for a comparison.
+            if !config.feeds.iter().filter(writes).all(config::Feed::is_files) {
+                writer.compare_with(None);
+                continue;
+            }
+            let begun = writer.begin_import(|notes| inputs.begin(notes), Arc::clone(files_read));
+            begun.map_err(|error| Failure::host(error.to_string()))?;
+        }
         workers
             .extend(cores.iter().cloned().zip(writers.into_iter().map(|worker| Box::new(worker) as Box<dyn Worker>)));
         views.extend(parts);

@@ -9,6 +9,7 @@ mod watchdog;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use self::monitors::Monitors;
@@ -33,6 +34,7 @@ pub struct Appliance {
     reload: Option<Reload>,
     /// No other job than the ledger server.
     only_ledgers: bool,
+    files_read: Arc<AtomicBool>,
     sources: Sources,
     control: ControlServer,
     board: Arc<HealthBoard>,

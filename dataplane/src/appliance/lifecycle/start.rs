@@ -44,7 +44,8 @@ impl Appliance {
         let doorbells = doorbells(config)?;
         let interfaces = look_up(config, &mut kept)?;
         let counts: QueueCounts = interfaces.iter().map(|i| (i.config.name.clone(), i.queues)).collect();
-        let Jobs { workers, capture, stores, rings, ledger } = Jobs::plan(config, &counts, &doorbells, &interfaces)?;
+        let Jobs { workers, capture, stores, rings, ledger, files_read } =
+            Jobs::plan(config, &counts, &doorbells, &interfaces)?;
         let guards = hold(config, &interfaces)?;
         let names: Vec<(&str, &str)> = workers.iter().map(|(core, worker)| (core.as_str(), worker.name())).collect();
         let topology = Topology::new(config, &counts, &names);
@@ -80,6 +81,7 @@ impl Appliance {
             stores,
             ledger,
             reload,
+            files_read,
             only_ledgers: config.feeds.is_empty() && config.ring.is_empty(),
             sources,
             control,

@@ -7,6 +7,7 @@ use std::collections::HashSet;
 pub use super::capture_file::is_pipe;
 use super::capture_file::{CaptureFile, FileDamage, has_cpus, print_damage};
 use super::segments::{self, PROGRESS_PACKETS};
+use crate::appliance::import_inputs::ImportInputs;
 use crate::capture::source::file::{FilePacket, SourceError};
 use crate::capture::source::times::WrongTimes;
 use crate::cli::{Exit, Failure};
@@ -321,6 +322,23 @@ impl Merge {
     /// The lane of the current packet.
     pub fn lane(&self) -> u32 {
         self.current.map_or(0, |at| self.open[at].lane)
+    }
+
+    /// Adds the files to an import, before they are read. Waits for the first packet of a pipe.
+    pub(crate) fn add_to(&mut self, import: &mut ImportInputs) {
+        let mut files: Vec<Waiting> = self.waiting.by_ref().collect();
+        for Waiting { name, open, .. } in &mut files {
+            match open.as_mut().filter(|open| open.file.pipe) {
+                Some(open) => {
+                    if open.file.head().is_none() {
+                        open.advance();
+                    }
+                    open.file.head().iter().for_each(|first| import.add_capture(name.as_ref(), first));
+                }
+                None => import.add_path(name.as_ref(), self.trailer),
+            }
+        }
+        self.waiting = files.into_iter().peekable();
     }
 
     /// Shows no progress. Two inputs that are read at the same time need only one bar.

@@ -161,7 +161,7 @@ fn an_export_with_gaps_has_the_gaps_of_its_store() {
     assert!(again.stderr.is_empty(), "{again:?}");
     let again = done(&["feed", "arbitrate", &at("a.pcap"), &at("b.pcap"), "--out", &at("twice")]);
     let text = text(&again.stderr);
-    assert!(text.contains("already has this session, up to ") && text.contains("/r1 and later runs"), "{text}");
+    assert!(text.contains("the store already had "), "{text}");
     let told = json(&done(&["store", "export", &store, "--format", "pcapng", "--out", &merged, "--json"]));
     let gaps = json(&done(&["feed", "gaps", &merged, "--json"]));
     let stream = &gaps["streams"][0];

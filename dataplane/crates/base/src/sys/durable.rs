@@ -85,7 +85,9 @@ impl AtomicFile {
     }
 }
 
-fn sync_name(path: &Path) -> io::Result<()> {
+/// Makes the name of a file durable: syncs its directory.
+#[doc(hidden)]
+pub fn sync_name(path: &Path) -> io::Result<()> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(directory).and_then(|directory| directory.sync_all()).or_else(|error| match error.kind() {
         // Some file systems cannot sync a directory, and some directories can only be written.

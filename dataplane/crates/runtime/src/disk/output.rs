@@ -263,7 +263,7 @@ impl Output {
         open.retain(|path| *path != partial.path);
         partial.finished = true;
         drop(open);
-        Ok(())
+        crate::sys::durable::sync_name(&partial.target).map_err(|error| OutputError::Io { path, error }.into())
     }
 }
 

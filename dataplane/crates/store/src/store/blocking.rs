@@ -9,8 +9,6 @@ use crate::store::retention::Retention;
 use crate::store::segment_files::{Files, FilesReport, FilesSettings};
 use crate::store::segments::file_list::SEALED_SUFFIX;
 use crate::store::segments::scan::Damage;
-#[cfg(feature = "cli")]
-use crate::store::streams::sessions::{self, StoredSessions};
 use crate::store::{
     ClockState, Codec, Counters, KnownRuns, LossRange, LostCause, RecordMeta, StampSource, StoreError, StoreWriter,
     SyncPolicy, WriterSettings, stream_key,
@@ -22,6 +20,12 @@ use crate::units::StreamId;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Framing, Messages, SessionKey};
 use crate::wire::tri::RECORD_HEADER_BYTES;
+#[cfg(feature = "cli")]
+use crate::{
+    feed::arbiter::StoredRuns,
+    store::import::{Earlier, Importer},
+    store::streams::sessions,
+};
 
 /// Appends between two readings of the clock: a reading takes about 30 ns, an append 20 ns.
 const APPENDS_PER_TICK: u32 = 256;
@@ -120,13 +124,19 @@ impl SyncStore {
         SyncStore::create_after(path, settings, |_| ())
     }
 
-    /// As [`SyncStore::create`]. Also returns the sessions that the store has, so that an arbiter can continue their runs.
+    /// As [`SyncStore::create`]. Also returns the runs that an arbiter continues, and the comparison with the stored records.
     #[cfg(feature = "cli")]
     #[doc(hidden)]
-    pub fn resume(path: &Path, settings: SyncSettings) -> Result<(SyncStore, StoredSessions), StoreError> {
-        let mut stored = StoredSessions::new();
-        let store = SyncStore::create_after(path, settings, |files| stored = sessions::read(path, files))?;
-        Ok((store, stored))
+    pub fn resume(
+        path: &Path,
+        settings: SyncSettings,
+    ) -> Result<(SyncStore, StoredRuns, Option<Box<Importer>>), StoreError> {
+        let (stored, mut earlier) = (StoredRuns::default(), Earlier::default());
+        let store = SyncStore::create_after(path, settings, |files| {
+            stored.get_or_init(|| sessions::read(path, files, true));
+            earlier.add(path, files);
+        })?;
+        Ok((store, stored, Importer::new(earlier)))
     }
 
     fn create_after(

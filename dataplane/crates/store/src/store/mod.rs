@@ -21,6 +21,9 @@ pub mod export;
 #[cfg(feature = "capture")]
 pub mod handover;
 mod headers;
+#[cfg(feature = "capture")]
+#[doc(hidden)]
+pub mod import;
 mod known_streams;
 #[cfg(feature = "capture")]
 pub mod plan;

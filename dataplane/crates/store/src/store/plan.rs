@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::handover::{self, Deliver, Destination, Handover};
+use super::import::{Earlier, Importer};
 use super::known_streams::KnownFiles;
 use super::retention::Retention;
 use super::retention::shared::Share;
@@ -44,9 +45,11 @@ pub fn store_worker_with(
     parts: StoreParts,
     deliver: Option<Deliver>,
 ) -> Result<(Box<dyn Worker>, Arc<StoreView>), StoreError> {
-    let opened =
-        open(&parts.settings, Some(&parts), deliver.map(Destination::unnamed).into_iter().collect(), None, None)?;
-    let (worker, view) = with_writer(parts, opened)?;
+    let mut earlier = Vec::from_iter((parts.stamp_source == StampSource::File).then(Earlier::default));
+    let destinations = deliver.map(Destination::unnamed).into_iter().collect();
+    let opened = open(&parts.settings, Some(&parts), destinations, None, None, &mut earlier)?;
+    let (mut worker, view) = with_writer(parts, opened)?;
+    worker.compare_with(earlier.pop().and_then(Importer::new));
     Ok((Box::new(worker.finishing(view.handover.clone())), Arc::new(view)))
 }
 
@@ -59,19 +62,23 @@ struct Opened {
 }
 
 /// Opens the directory of a store or of a part. Adds its sessions to `runs`, for the arbiters that continue them.
+///
+/// Each writer of files has one of `earlier`, which gets the segments.
 fn open(
     settings: &Store,
     writer: Option<&StoreParts>,
     destinations: Vec<Destination>,
     share: Option<Share>,
     runs: Option<&mut BTreeMap<SessionKey, StoredRun>>,
+    earlier: &mut [Earlier],
 ) -> Result<Opened, StoreError> {
     let notify = writer.map(|parts| parts.doorbell.clone()).map(|bell| Box::new(move || bell.event.signal()) as Notify);
     let from_files = writer.is_some_and(|parts| parts.stamp_source == StampSource::File);
     let read = |files: &KnownFiles| {
         if let Some(runs) = runs {
-            sessions::add_newest(runs, sessions::newest_runs(&sessions::read(&settings.path, files)));
+            sessions::add_newest(runs, sessions::read(&settings.path, files, !earlier.is_empty()));
         }
+        earlier.iter_mut().for_each(|earlier| earlier.add(&settings.path, files));
     };
     let mut handover = None;
     let (files, arrival_first) = Files::start_guarded(files_settings(settings), notify, share.clone(), read, |lock| {

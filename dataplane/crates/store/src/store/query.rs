@@ -134,6 +134,14 @@ impl Reader {
         Query { search: Search::new(self, select), reader: self }
     }
 
+    /// The blocks of a single file that can have selected records.
+    #[cfg(feature = "capture")]
+    pub(super) fn blocks_of(&self, select: &Select) -> Result<Vec<crate::wire::tri::BlockEntry>, StoreError> {
+        let Some(segment) = self.segments().first() else { return Ok(Vec::new()) };
+        let index = segment.index.load()?;
+        Ok(candidates(segment, index, select).into_iter().map(|block| index.index.blocks[block as usize]).collect())
+    }
+
     /// Whether a hole may have selected records.
     fn concerns(&self, extent: &Extent, select: &Select) -> bool {
         let has = |stream: usize, first, last| {

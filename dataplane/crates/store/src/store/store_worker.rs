@@ -3,6 +3,7 @@
 
 mod begin;
 mod direct;
+mod import;
 pub mod publish;
 mod shortage;
 #[doc(hidden)]
@@ -10,7 +11,7 @@ pub mod unplaced;
 
 use std::fs::File;
 use std::os::fd::{AsFd, RawFd};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use self::begin::FeedStart;
@@ -99,6 +100,9 @@ pub struct StoreWorker {
     parts: StoreParts,
     writer: StoreWriter<AlignedBuffer>,
     files: Files,
+    comparison: Option<import::Comparison>,
+    /// The imports that end with this run, and whether all files were read.
+    imports: (Vec<String>, Arc<AtomicBool>),
     backlog: Option<Arc<Backlog>>,
     /// Deliveries that end with this worker.
     handover: Option<Arc<Handover>>,
@@ -154,6 +158,8 @@ impl StoreWorker {
             name: format!("store {}", parts.settings.name),
             writer: StoreWriter::new(settings, pool),
             files,
+            comparison: None,
+            imports: Default::default(),
             backlog: None,
             handover: None,
             segments: Vec::new(),
@@ -232,7 +238,7 @@ impl StoreWorker {
                 }
                 let stream = store_stream(feed, self.parts.streams_max, stream);
                 self.protocols[feed] = key.protocol;
-                let groups = self.begin_run(feed, stream, &key, run);
+                let groups = self.begin_run(feed, &RecordMeta::message(stream, Side::A, base, capture_ns), &key, run);
                 self.mark(RecordKind::StreamBegin, stream, (base, capture_ns), groups.as_bytes(), now);
             }
             StoreItem::StreamEnd { stream, capture_ns } => {
@@ -258,8 +264,7 @@ impl StoreWorker {
 
     fn mark(&mut self, kind: RecordKind, stream: StreamId, (sequence, capture_ns): (u64, i64), body: &[u8], now: i64) {
         let meta = RecordMeta { kind, side: Side::A, flags: 0, stream, sequence, capture_ns, send_ns: NO_TIME };
-        // The writer counts records that it cannot store.
-        let _ = self.writer.append(&meta, body, now);
+        import::append((&mut self.comparison, &mut self.writer), &meta, body, now);
     }
 
     /// Stores records that the arbiter has copied, in the arbiter's order.
@@ -268,7 +273,10 @@ impl StoreWorker {
         let mut records = CopiedRecords(self.parts.areas.packet(token));
         while let (envelope, Some(record)) = (records.take_envelope(), records.next()) {
             if let Some(envelope) = envelope {
-                self.writer.set_envelope(envelope.as_ref());
+                match &mut self.comparison {
+                    Some(comparison) => comparison.importer.set_envelope(envelope.as_ref()),
+                    None => self.writer.set_envelope(envelope.as_ref()),
+                }
             }
             let stream = store_stream(feed, streams_max, record.stream);
             let blank = RecordMeta {
@@ -280,16 +288,16 @@ impl StoreWorker {
                 capture_ns: 0,
                 send_ns: NO_TIME,
             };
-            let _ = match record.kind {
+            match record.kind {
                 Copied::Message { side, capture_ns, clock, send_ns, late_fill, body } => {
                     self.taken[stream.0 as usize] += 1;
                     let flags = clock_flag(clock) | if late_fill { FLAG_LATE_FILL } else { 0 };
                     let meta = RecordMeta { side, flags, capture_ns, send_ns: send_ns.unwrap_or(NO_TIME), ..blank };
-                    self.writer.append(&meta, body, now)
+                    import::append((&mut self.comparison, &mut self.writer), &meta, body, now)
                 }
                 Copied::Gap { last, capture_ns } => {
                     let meta = RecordMeta { kind: RecordKind::Gap, capture_ns, ..blank };
-                    self.writer.append(&meta, &last.to_le_bytes(), now)
+                    import::append((&mut self.comparison, &mut self.writer), &meta, &last.to_le_bytes(), now)
                 }
             };
         }
@@ -433,7 +441,10 @@ impl StoreWorker {
     }
 
     fn close_if_stopped(&mut self, now: i64) {
-        if self.stopped && !self.closing && self.parts.inputs.iter().all(LinkReceiver::is_empty) {
+        if self.stopped && !self.closing && self.parts.inputs.iter().all(LinkReceiver::is_empty) && !self.is_comparing()
+        {
+            let lines = self.comparison.as_ref().map(|comparison| comparison.importer.lines());
+            lines.into_iter().flatten().for_each(|(line, _)| self.tell(line));
             self.closing = true;
             self.give_up_at = now + GIVE_UP_NS;
             self.writer.close(now);
@@ -479,8 +490,10 @@ impl Worker for StoreWorker {
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
         self.check_clock(turn.now);
         let mut work = self.reports(turn.now);
+        let (placed, takes_more) = if self.comparison.is_some() { self.place_compared(turn) } else { (0, true) };
+        work += placed;
         let mut inputs = std::mem::take(&mut self.parts.inputs);
-        for (feed, link) in inputs.iter_mut().enumerate() {
+        for (feed, link) in inputs.iter_mut().enumerate().filter(|_| takes_more) {
             work += self.take(feed, link, turn.now);
         }
         self.parts.inputs = inputs;
@@ -519,7 +532,8 @@ impl Worker for StoreWorker {
 
     fn deadline(&self) -> Option<i64> {
         let give_up = (self.closing && !self.closed).then_some(self.give_up_at);
-        self.writer.deadline().into_iter().chain(give_up).min()
+        let flush = self.comparison.as_ref().and_then(|comparison| comparison.flush_at);
+        self.writer.deadline().into_iter().chain(give_up).chain(flush).min()
     }
 
     /// A store of files makes its feeds wait for the disk, and this needs the links.
@@ -536,6 +550,7 @@ impl Worker for StoreWorker {
     }
 
     fn finish(&mut self) {
+        self.end_import();
         self.files.stop();
         // The last reports of the thread for files: in a short run, recovery ends only now.
         while let Some(report) = self.files.try_report() {

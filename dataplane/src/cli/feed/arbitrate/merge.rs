@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use clap::ValueEnum;
 use foldhash::HashMap;
 
+use super::checksums::Checksums;
 use super::limits::{self, OtherGroups};
 use super::output::Output;
 use super::report::NamedStream;
@@ -102,6 +103,8 @@ pub struct Merge<'a> {
     ethernet: Vec<u8>,
     /// For each input, the group in the keys of its paths.
     paths: [KnownPaths<u16>; 2],
+    /// If the messages are stored, and there is a second side.
+    checksums: Option<Checksums>,
 }
 
 /// The arbiter, and all that a packet changes after it has a side and a channel.
@@ -160,6 +163,7 @@ impl Feeder<'_> {
 
 impl<'a> Merge<'a> {
     pub fn new(arbiter: &'a mut Arbiter, output: &'a mut Output, layout: Layout, args: &Args) -> Merge<'a> {
+        let has_choice = args.out.is_some() && layout.sides.as_ref().is_none_or(|sides| !sides.has_one);
         let sink = Timed {
             output,
             shifts: Shifts::of(layout.offset.ns),
@@ -185,6 +189,7 @@ impl<'a> Merge<'a> {
             others: OtherGroups::default(),
             ethernet: Vec::new(),
             paths: Default::default(),
+            checksums: has_choice.then(Checksums::default),
         }
     }
 
@@ -206,7 +211,9 @@ impl<'a> Merge<'a> {
                 [None, Some(b_ns)] => (b_ns, 1),
                 [None, None] => break,
             };
-            self.feeder.now = self.feeder.now.max(self.feeder.sink.shifts.common(Side(at as u8), time_ns));
+            let common_ns = self.feeder.sink.shifts.common(Side(at as u8), time_ns);
+            self.feeder.now = self.feeder.now.max(common_ns);
+            self.feeder.sink.output.common_ns = common_ns;
             self.feeder.sink.output.packet_ns = time_ns;
             match &mut inputs[at] {
                 Input::Captures(files) => {
@@ -269,6 +276,9 @@ impl<'a> Merge<'a> {
     fn frame(&mut self, at: usize, head: FilePacket<'_>, files: &inputs::Merge) {
         let Feeder { arbiter, sink, now, .. } = &mut self.feeder;
         arbiter.set_clock(head.clock);
+        if self.checksums.as_mut().is_some_and(|checksums| checksums.is_damaged(at, &head)) {
+            return self.any_frame(at, head, files.lane(), true);
+        }
         let is_taken = self.paths[at].take(
             (&head, 0),
             self.layout.protocol,
@@ -289,12 +299,12 @@ impl<'a> Merge<'a> {
         );
         match is_taken {
             Some(()) => self.frames[at].add_known(),
-            None => self.any_frame(at, head, files.lane()),
+            None => self.any_frame(at, head, files.lane(), false),
         }
     }
 
     #[inline(never)]
-    fn any_frame(&mut self, at: usize, head: FilePacket<'_>, lane: u32) {
+    fn any_frame(&mut self, at: usize, head: FilePacket<'_>, lane: u32, is_damaged: bool) {
         let is_apart = self.layout.reads_sides_apart();
         let is_own = |side: &Side| !is_apart || side.index() == at;
         let Merge { feeder, layout: Layout { protocol, channels, sides, .. }, frames, ethernet, paths, .. } = self;
@@ -315,6 +325,9 @@ impl<'a> Merge<'a> {
         let (headers_do, mut taken) = (feeder.sink.output.store.is_none(), None);
         let mut envelopes = Envelopes::default();
         let rest = frames[at].datagram(bytes, link, *protocol, headers_do, |segment, view| {
+            if is_damaged {
+                return Err(Reason::Checksum.label());
+            }
             let channel = channels.channel(own, Origin::Group(view.to()), segment.session.protocol);
             if may_learn && !channel.is_resent {
                 paths[at].learn(view, (interface, 0), &segment.session, channel.number);
@@ -335,7 +348,7 @@ impl<'a> Merge<'a> {
             feeder.packet(&arrival, frame, channel.is_resent || copy.is_none());
             Ok(())
         });
-        if let Some(reason) = rest {
+        if let Some(reason) = is_damaged.then_some(Reason::Checksum).or(rest) {
             let to = destination(bytes, link);
             if let Some(reason) = taken.map(|_| reason).or_else(|| channels.unplaced(to, reason, self.any_group)) {
                 let side = match (sides, to) {

@@ -1,5 +1,7 @@
 //! `sluice feed arbitrate`: merges the A and B captures of one feed and reports the messages that both have lost.
 
+mod checksums;
+mod equal_packets;
 pub(super) mod for_gaps;
 mod gap_list;
 mod limits;
@@ -25,9 +27,11 @@ use super::protocol::{self, Transport};
 use super::segments::{STREAMS_MAX, TrailerArg, print_left_out};
 use super::sides::one_file::{self, Sides};
 use super::sides::{self, NamedGroups};
+use crate::appliance::import_inputs::ImportInputs;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::config::Feed;
 use crate::feed::arbiter::findings::Findings;
+use crate::feed::arbiter::unplaced::Reason;
 use crate::feed::arbiter::{
     Arbiter, ArbiterReport, ArbiterSettings, STREAMS_MAX_FILES, StreamReport, WINDOW_MESSAGES_DEFAULT,
     WINDOW_MESSAGES_MAX,
@@ -36,6 +40,7 @@ use crate::feed::channels::{Channels, ClockOffset, Survey};
 use crate::feed::session_runs::JUMP_MAX_DEFAULT;
 use crate::feed::split::{ExpectedLoss, TRUTH_FORMAT};
 use crate::feed::truth::compare;
+use crate::store::import::Importer;
 use crate::sys::process::stop;
 use crate::units::Side;
 use crate::values;
@@ -203,7 +208,8 @@ fn merge_and_report(args: Args, places: Option<Vec<(SocketAddr, u16)>>) -> Outco
         Ok(layout) => layout,
         Err(nothing) => return nothing_found(&args, vec![*nothing]),
     };
-    let mut inputs = Vec::new();
+    let (mut inputs, mut import) = (Vec::new(), ImportInputs::default());
+    stores.iter().flatten().for_each(|store| import.add_store(&store.reader));
     for (files, store) in paths.iter().zip(&mut stores).filter(|(files, _)| !files.is_empty()) {
         inputs.push(match store {
             Some(store) => Input::Store(Box::new(store.records())),
@@ -214,35 +220,50 @@ fn merge_and_report(args: Args, places: Option<Vec<(SocketAddr, u16)>>) -> Outco
         inputs.push(Input::Captures(Box::new(inputs::open(&paths[0], args.trailer.trailer)?)));
     }
     let mut output = open_output(args.out.as_deref(), args.zstd, paths.iter().flatten())?;
+    for input in inputs.iter_mut().filter(|_| args.out.is_some()) {
+        match input {
+            Input::Captures(files) => files.add_to(&mut import),
+            Input::Store(_) => output.equal_packets = Some(Default::default()),
+        }
+    }
+    output.begin_import(&import)?;
     let mut arbiter = args.arbiter(JUMP_MAX_DEFAULT);
     arbiter.continue_after(output.stored_runs.clone(), Feed::resume_max_default().nanos());
     let mut merge = Merge::new(&mut arbiter, &mut output, layout, &args);
     let read = merge.run(inputs);
     let found = merge.finish();
+    let (interrupted, nothing) = (stop::asked(), found.nothing(&paths, &stores));
+    let (merged, mut findings) = (arbiter.report(), Findings::default());
+    arbiter.findings(&mut findings);
+    let has_no_message = merged.streams.iter().all(|stream| stream.counts.offered == 0);
+    let is_misread = has_no_message
+        && findings.unplaced.reasons().any(|(reason, packets)| reason == Reason::Unnumbered && packets > 0);
+    let is_read = !interrupted && read.iter().all(|read| read.unread.is_empty());
     // If the store fails, the report shows the messages until then.
-    let stored = output.check().and(output.close(args.out.as_deref()));
-    let interrupted = stop::asked();
+    let stored = output.finish(is_read, nothing.is_empty() && !is_misread).and(output.close(args.out.as_deref()));
     if !interrupted {
-        let nothing = found.nothing(&paths, &stores);
         if !nothing.is_empty() {
-            let mut findings = Findings::default();
-            arbiter.findings(&mut findings);
-            if let Some(out) = args.out.as_deref().filter(|_| findings.unplaced != Default::default()) {
+            stored?;
+            if let Some(out) = args.out.as_deref().filter(|_| prints_report && findings.unplaced != Default::default())
+            {
                 eprintln!("sluice: {} has the datagrams as unplaced packets", out.display());
             }
             return nothing_found(&args, nothing);
         }
         found.shared_session(&paths)?;
     }
-    let merged = arbiter.report();
     let truth = truth.map(|truth| compare(&truth, &merged));
-    let ArbiterReport { streams, unattributed, .. } = merged;
-    let mut findings = Findings::default();
-    arbiter.findings(&mut findings);
+    let ArbiterReport { mut streams, unattributed, .. } = merged;
     let mut lines = findings.lines();
     lines.extend(found.lines(&streams, &findings, &args));
     lines.extend(found.other_feeds().filter(|_| args.protocol == Transport::Auto).map(|line| (line, true)));
     lines.extend(stores.iter().flatten().flat_map(Store::lines));
+    lines.extend(is_misread.then(|| ("no packet has a numbered message: check the protocol".into(), true)));
+    if let Some(importer) = &output.importer {
+        lines.extend(importer.lines());
+        // The list of gaps finds its times by the arbiter's names.
+        streams.iter_mut().filter(|_| !args.csv).for_each(|stream| name_as_stored(stream, importer));
+    }
     let report = Report {
         streams: streams.into_iter().map(|stream| found.named(stream)).collect(),
         unattributed,
@@ -283,6 +304,15 @@ fn merge_and_report(args: Args, places: Option<Vec<(SocketAddr, u16)>>) -> Outco
         _ if !covered || !is_whole => Exit::Damage,
         _ => Exit::Done,
     })
+}
+
+/// Gives a stream of the report the run that it has in the store.
+fn name_as_stored(stream: &mut StreamReport, importer: &Importer) {
+    if let Some((session, run)) = stream.stream.rsplit_once("/r")
+        && let Some(run) = run.parse().ok().and_then(|run| importer.stored_run(stream.key, run))
+    {
+        stream.stream = format!("{session}/r{run}");
+    }
 }
 
 /// Reads the inputs a first time, unless one of them is a pipe. `Err` if an input with both sides has no feed.

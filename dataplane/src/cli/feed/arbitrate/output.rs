@@ -3,17 +3,17 @@
 use std::fs::Metadata;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
 
+use super::equal_packets::EqualPackets;
+use crate::appliance::import_inputs::ImportInputs;
 use crate::cli::Failure;
 use crate::feed::arbiter::unplaced::Unplaced;
 use crate::feed::arbiter::{Arrival, STREAMS_MAX_FILES, Sink, StoredRuns};
+use crate::store::import::{Importer, Step};
 use crate::store::streams::groups::SideGroups;
-use crate::store::streams::sessions::{StoredSessions, newest_runs};
 use crate::store::unplaced::{UNPLACED_STREAMS, unplaced_key, unplaced_place, unplaced_record};
 use crate::store::{
-    Codec, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, StoreError, SyncPolicy, SyncSettings, SyncStore,
-    clock_flag, session_key,
+    Codec, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, StoreError, SyncPolicy, SyncSettings, SyncStore, clock_flag,
 };
 use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
@@ -35,12 +35,16 @@ pub struct Output {
     latest_ns: Option<i64>,
     /// Capture time of the current packet. It counts until there is a message.
     pub packet_ns: i64,
-    /// What the store had before. A session leaves the list after the line that it is stored again.
-    earlier: StoredSessions,
+    /// The same without the offset between the sides' clocks.
+    pub common_ns: i64,
+    /// The comparison with the records that the store had before.
+    pub importer: Option<Box<Importer>>,
+    /// The ids of the imports that end with this one, and whether each had begun before.
+    imports: Vec<(String, bool)>,
     /// The runs that the arbiter continues.
     pub stored_runs: StoredRuns,
-    /// For each stream that is a new run of an earlier session: this session.
-    new_runs: Vec<Option<SessionKey>>,
+    /// If an input is a store: it has the unplaced packets of all sides.
+    pub equal_packets: Option<EqualPackets>,
     groups: SideGroups,
     /// The first record of a stream, and its body. It waits for the next record, whose time can be earlier.
     begin: Option<(RecordMeta, String)>,
@@ -70,17 +74,19 @@ pub fn open_output<'a>(
     // The runs of the parts would be unknown, so messages could be stored twice.
     path.map(crate::store::without_parts).transpose().map_err(store_failure)?;
     let opened = path.map(|path| SyncStore::resume(path, settings)).transpose().map_err(store_failure)?;
-    let (store, earlier) = opened.unzip();
-    let earlier = earlier.unwrap_or_default();
+    let (store, stored_runs, importer) =
+        opened.map(|(store, runs, importer)| (Some(store), runs, importer)).unwrap_or_default();
     Ok(Output {
         store,
         error: None,
         appended: 0,
         latest_ns: None,
         packet_ns: 0,
-        stored_runs: Arc::new(OnceLock::from(newest_runs(&earlier))),
-        earlier,
-        new_runs: vec![None; STREAMS_MAX_FILES],
+        common_ns: 0,
+        stored_runs,
+        importer,
+        imports: Vec::new(),
+        equal_packets: None,
         groups: SideGroups::default(),
         begin: None,
         clock_flag: 0,
@@ -98,11 +104,7 @@ impl Output {
             self.write_begin(meta.capture_ns);
         }
         if meta.kind == RecordKind::Message {
-            self.appended += 1;
             self.latest_ns = self.latest_ns.max(Some(meta.capture_ns));
-            if let Some(session) = self.new_runs[meta.stream.0 as usize] {
-                self.say_if_stored_again(&session, &meta);
-            }
         }
         self.write(&meta, body);
     }
@@ -116,31 +118,39 @@ impl Output {
     }
 
     fn write(&mut self, meta: &RecordMeta, body: &[u8]) {
-        if let (Some(store), None) = (&mut self.store, &self.error) {
-            self.error = store.append(meta, body).err();
+        let (Some(store), None) = (&mut self.store, &self.error) else { return };
+        if let Some(importer) = &mut self.importer {
+            importer.push(meta, body);
+            return self.write_compared(false);
+        }
+        self.appended += u64::from(meta.kind == RecordKind::Message);
+        self.error = store.append(meta, body).err();
+    }
+
+    /// Writes the records that the comparison has placed. With `flush`, it places all.
+    fn write_compared(&mut self, flush: bool) {
+        let Output { store: Some(store), importer: Some(importer), error, appended, .. } = self else { return };
+        while error.is_none() {
+            let step = importer.step(flush, &mut |step| match step {
+                Step::Key(stream, key) => store.stream_begin_key(stream, key),
+                Step::Record(meta, body, envelope) if error.is_none() => {
+                    store.set_envelope(envelope);
+                    *appended += u64::from(meta.kind == RecordKind::Message);
+                    *error = store.append(meta, body).err();
+                }
+                Step::Record(..) | Step::Known(_) => {}
+            });
+            match step {
+                Ok(true) => {}
+                Ok(false) => return,
+                Err(failed) => *error = Some(failed),
+            }
         }
     }
 
     fn write_begin(&mut self, latest_ns: i64) {
         if let Some((meta, groups)) = self.begin.take() {
             self.write(&RecordMeta { capture_ns: meta.capture_ns.min(latest_ns), ..meta }, groups.as_bytes());
-        }
-    }
-
-    /// A message is stored again if the store had its session at its time, and with its number.
-    fn say_if_stored_again(&mut self, session: &SessionKey, message: &RecordMeta) {
-        let Some(earlier) = self.earlier.get(session) else {
-            self.new_runs[message.stream.0 as usize] = None;
-            return;
-        };
-        let has_number = earlier.sequences.is_some_and(|(first, last)| (first..=last).contains(&message.sequence));
-        if has_number && (earlier.first_ns..=earlier.newest.last_ns).contains(&message.capture_ns) {
-            let (name, run) = (session_key(session), u64::from(earlier.newest.run));
-            eprintln!(
-                "sluice: the store already has this session, up to {name}/r{run}: it is stored again as {name}/r{} and later runs",
-                run + 1
-            );
-            self.earlier.remove(session);
         }
     }
 
@@ -152,21 +162,43 @@ impl Output {
     /// Stores an unplaced packet. The name of the protocol stands for the feed in its key.
     pub fn unplaced(&mut self, feed: &str, packet: Unplaced<'_>) {
         let Some(store) = &mut self.store else { return };
+        if self.equal_packets.as_mut().is_some_and(|packets| packets.is_copy(&packet, self.common_ns)) {
+            return;
+        }
         let place = unplaced_place(&packet);
         let (stream, next) = (StreamId((STREAMS_MAX_FILES + place) as u32), &mut self.unplaced_next[place]);
         if *next == 0 {
             let key = unplaced_key(feed, &packet);
             *next = store.known_runs().next_raw(&key);
             store.stream_begin_key(stream, &key);
+            self.importer.iter_mut().for_each(|importer| importer.begin_frames(stream, &key));
         }
         let meta = unplaced_record(&packet, stream, *next);
         *next += 1;
         self.append(meta, packet.frame);
     }
 
-    /// Returns the error of the store, if there is one.
-    pub fn check(&mut self) -> Result<(), Failure> {
-        self.error.take().map_or(Ok(()), |error| Err(store_failure(error)))
+    /// Writes into the manifest that an import begins.
+    pub fn begin_import(&mut self, inputs: &ImportInputs) -> Result<(), Failure> {
+        let Some(store) = &mut self.store else { return Ok(()) };
+        let before = store.notes().imports();
+        let ids = inputs.begin(store.notes()).map_err(store_failure)?.into_iter();
+        self.imports = ids.map(|id| (id.clone(), before.iter().any(|import| import.id == id))).collect();
+        Ok(())
+    }
+
+    /// Writes the last records. Returns the error of the store, if there is one.
+    ///
+    /// The import ends if all inputs were read and stored. With a wrong protocol it finds no feed, and ends no earlier import.
+    pub fn finish(&mut self, is_read: bool, has_feed: bool) -> Result<(), Failure> {
+        self.write_compared(true);
+        let Some(store) = &mut self.store else { return Ok(()) };
+        self.error.take().map_or_else(|| store.flush(), Err).map_err(store_failure)?;
+        if is_read && store.counters().stored_data == store.counters().appended_data {
+            let ended = self.imports.iter().filter(|(_, is_earlier)| has_feed || !is_earlier);
+            ended.for_each(|(id, _)| store.notes().import_ends(id));
+        }
+        Ok(())
     }
 
     /// Seals the store. Returns the number of stored messages, if there is a store.
@@ -188,7 +220,9 @@ impl Sink for Output {
 
     #[inline(always)]
     fn set_envelope(&mut self, envelope: Option<&Envelope<'_>>) {
-        if let Some(store) = &mut self.store {
+        if let Some(importer) = &mut self.importer {
+            importer.set_envelope(envelope);
+        } else if let Some(store) = &mut self.store {
             store.set_envelope(envelope);
         }
     }
@@ -199,13 +233,15 @@ impl Sink for Output {
 
     fn stream_begin(&mut self, stream: StreamId, key: &SessionKey, run: u32, base: u64) {
         self.write_begin(self.packet_ns);
+        let meta = RecordMeta { capture_ns: self.packet_ns, ..self.event(RecordKind::StreamBegin, stream, base) };
         let Some(store) = &mut self.store else { return };
         // An arbiter counts from 0, unless it knows the stored runs of the session.
         let stored = self.stored_runs.get().and_then(|stored| stored.get(key));
         let first = if stored.is_some() { 0 } else { store.known_runs().next_run(key) };
-        store.stream_begin(stream, key, first.saturating_add(run));
-        self.new_runs[stream.0 as usize] = stored.filter(|stored| run > stored.run).map(|_| *key);
-        let meta = RecordMeta { capture_ns: self.packet_ns, ..self.event(RecordKind::StreamBegin, stream, base) };
+        match &mut self.importer {
+            Some(importer) => importer.begin(0, &meta, *key, first.saturating_add(run)),
+            None => store.stream_begin(stream, key, first.saturating_add(run)),
+        }
         self.begin = Some((meta, self.groups.to_string()));
     }
 
@@ -217,7 +253,7 @@ impl Sink for Output {
         let meta = RecordMeta { flags, send_ns, ..RecordMeta::message(stream, a.side, from, a.capture_ns) };
         // The short path: a whole packet, of a stream that has begun and needs no comparison with earlier runs.
         let is_whole = from < to && to - from == u64::from(segment.count);
-        if !(is_whole && self.begin.is_none() && self.error.is_none() && self.new_runs[stream.0 as usize].is_none()) {
+        if !(is_whole && self.begin.is_none() && self.error.is_none() && self.importer.is_none()) {
             return self.append_each(&meta, segment, to);
         }
         self.appended += to - from;
@@ -250,7 +286,9 @@ impl Sink for Output {
     }
 
     fn stream_end(&mut self, stream: StreamId) {
-        self.append(self.event(RecordKind::StreamEnd, stream, 0), &[]);
+        // Heartbeats count: the next part of the capture measures its pause from here.
+        let end = self.event(RecordKind::StreamEnd, stream, 0);
+        self.append(RecordMeta { capture_ns: end.capture_ns.max(self.common_ns), ..end }, &[]);
     }
 
     fn side_state(&mut self, _session: &SessionKey, _side: Side, _live: bool) {}

@@ -157,7 +157,8 @@ pub fn find(
             Ok(())
         });
     })?;
-    if frames.matched == 0 {
+    // A store keeps the datagrams as unplaced packets.
+    if frames.matched == 0 && (!takes_one_side || frames.samples.is_empty()) {
         return Ok(Err(Box::new(Nothing::explain(&frames.seen, &frames.samples, "arbitrate", file, transport))));
     }
     copies.finish();

@@ -147,3 +147,42 @@ fn packets_without_a_number_are_stored() {
     assert!(merged.err.contains("20 packets unplaced (unnumbered)"), "{merged:?}");
     assert_eq!(folder.stored("s")[1..], ["unplaced/cboe-pitch/A/unnumbered 10", "unplaced/cboe-pitch/B/unnumbered 10"]);
 }
+
+#[test]
+fn one_file_with_a_wrong_protocol_is_kept() {
+    let folder = Folder::new();
+    folder.capture("a", mold_packets(1, 1, 1..=20));
+    folder.ends(6, "feed arbitrate a --protocol opra --out s");
+    assert_eq!(folder.stored("s"), ["unplaced/opra/A/misfit 20"]);
+}
+
+#[test]
+fn a_protocol_that_finds_no_message_is_a_fault() {
+    let Some(folder) = Folder::with_cases() else { return };
+    let ran = folder.ends(3, "feed arbitrate day/data/miax-three-sessions.pcap.xz --protocol ice-impact --out s");
+    assert!(ran.err.contains("no packet has a numbered message"), "{ran:?}");
+}
+
+/// Sets the UDP checksum of a frame with IPv4 (RFC 768).
+fn with_checksum((at_us, mut frame): Timed) -> Timed {
+    frame[40..42].fill(0);
+    let words = frame[26..].chunks(2).map(|pair| usize::from(pair[0]) << 8 | usize::from(*pair.get(1).unwrap_or(&0)));
+    let sum = words.sum::<usize>() + 17 + frame.len() - 34;
+    frame[40..42].copy_from_slice(&(!((sum % 0xffff) as u16)).to_be_bytes());
+    (at_us, frame)
+}
+
+#[test]
+fn a_copy_with_a_wrong_checksum_gives_way_to_the_other_side() {
+    let folder = Folder::new();
+    let [mut a, mut b] =
+        [1, 2].map(|group| Vec::from_iter(mold_packets(group, 1, 1..=20).into_iter().map(with_checksum)));
+    *a[9].1.last_mut().expect("a message") ^= 1;
+    // All of B's checksums are wrong, as after a change of addresses.
+    b.iter_mut().for_each(|(_, frame)| frame[41] ^= 1);
+    folder.capture("a", a.clone());
+    folder.capture("b", b);
+    folder.ends(0, "feed arbitrate a b --out s");
+    assert!(folder.stored("s")[0].ends_with("/r0 20"));
+    assert_eq!(raw_frames(&folder, "s"), [a[9].1.clone()]);
+}

@@ -1,6 +1,7 @@
 //! Streams in a store: runs that outlive a process, very many short ones, their groups, and unplaced packets.
 
 mod contents;
+mod imports;
 mod many;
 mod restarts;
 

@@ -12,7 +12,7 @@ fn the_parts_of_a_rotated_capture_are_one_run_with_a_gap() {
         for part in parts {
             let [Some(a), Some(b)] = part.map(|name| case(&format!("{name}.pcap.xz"))) else { return };
             let output = folder.store(writer, "cme-mdp3", [&a, &b]);
-            assert!(output.status.success() && !text(&output.stderr).contains("stored again"), "{output:?}");
+            assert!(output.status.success(), "{output:?}");
         }
         assert_eq!((folder.runs().len(), folder.gaps()), (1, vec![(1200, 1209)]), "{writer}");
         assert!(folder.printed("store info s").contains(", 10 absent, "));
@@ -30,9 +30,8 @@ fn a_run_continues_after_its_last_message_gap_or_base() {
         folder.store_frames(writer, "moldudp64", [messages(103..120), vec![heartbeat(121)]].concat());
         folder.store_frames(writer, "moldudp64", [heartbeat(121), heartbeat(121)]);
         folder.store_frames(writer, "moldudp64", messages(121..140));
-        let said = folder.store_frames(writer, "moldudp64", messages(130..150));
+        folder.store_frames(writer, "moldudp64", messages(130..150));
         folder.store_frames(writer, "moldudp64", messages(160..170));
-        assert!(!said.contains("stored again"), "{said}");
         assert_eq!(folder.gaps(), [(100, 102), (120, 120), (150, 159)], "{writer}");
         assert_eq!(folder.runs(), [(0, 17 + 29 + 10)], "{writer}");
     }
@@ -85,17 +84,6 @@ fn a_silent_session_that_lost_its_place_continues_its_run() {
     assert_eq!((folder.runs(), folder.gaps()), (vec![(0, 10), (0, 5), (0, 5)], vec![(6, 8)]));
     let first = rows(&folder.printed("store query s --stream FIRST --format jsonl"));
     assert_eq!(first.iter().filter(|row| row["kind"] == "stream_begin").count(), 2);
-}
-
-#[test]
-fn only_a_repeated_capture_is_called_stored_again() {
-    let folder = Folder::new();
-    let store = |frames| folder.store_frames("arbitrate", "moldudp64", frames).contains("stored again");
-    let next_hour = messages(1..50).into_iter().map(|(at_ns, frame)| (at_ns + 3600 * SECOND, frame)).collect();
-    // A later part first, then the earlier one, the same again, and a new start of the sender.
-    let said = [messages(100..150), messages(1..50), messages(1..50), next_hour].map(store);
-    assert_eq!(said, [false, false, true, false]);
-    assert_eq!(folder.runs(), [(0, 50), (1, 49), (2, 49), (3, 49)]);
 }
 
 #[test]

@@ -322,9 +322,11 @@ pub fn udp_or_cut(frame: &[u8], link: LinkType) -> Result<Datagram<'_>, Stop> {
 
 /// The Internet checksum's running sum (RFC 1071) over `bytes`, an odd last byte padded with zero.
 fn checksum_sum(bytes: &[u8]) -> u64 {
-    let pairs = bytes.chunks_exact(2);
-    let odd = pairs.remainder().first().map_or(0, |byte| u64::from(*byte) << 8);
-    pairs.map(|pair| u64::from(u16::from_be_bytes([pair[0], pair[1]]))).sum::<u64>() + odd
+    // The sum is the same with wider words, and in the other byte order (section 2).
+    let (words, rest) = bytes.as_chunks::<4>();
+    let last = rest.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
+    let sum = words.iter().map(|word| u64::from(u32::from_le_bytes(*word))).sum::<u64>() + last;
+    checksum_fold(sum).swap_bytes().into()
 }
 
 fn checksum_fold(mut sum: u64) -> u16 {

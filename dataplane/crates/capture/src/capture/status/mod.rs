@@ -95,6 +95,13 @@ impl CaptureStatus {
         !self.queues.is_empty() && self.queues.iter().all(|queue| queue.counters.get(QueueCounter::Ended) == 1)
     }
 
+    /// Whether all files were read. Live feeds do not count.
+    #[doc(hidden)]
+    pub fn files_ended(&self) -> bool {
+        let mut files = self.queues.iter().filter(|queue| queue.source.starts_with(&super::plan::files_of("")));
+        files.all(|queue| queue.counters.get(QueueCounter::Ended) == 1)
+    }
+
     /// Damage in files, one line for each place.
     pub fn damage(&self) -> Vec<String> {
         self.damage.lock().expect("another thread panicked while it held this lock").clone()

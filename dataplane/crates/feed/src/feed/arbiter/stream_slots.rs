@@ -33,6 +33,20 @@ pub struct StoredRun {
     pub last_ns: i64,
     /// The fingerprints of the messages just below `next`, lowest first; 0 for one that is missing. It may be empty.
     pub tail: Vec<u64>,
+    /// The packets come from files, and the store compares their messages with all that it has.
+    pub is_compared: bool,
+}
+
+impl StoredRun {
+    /// Whether only the store can place a file that begins at `first`. It may fill gaps, or repeat an older run.
+    fn needs_comparison(&self, first: u64, is_heartbeat: bool, pause_ns: i64) -> bool {
+        let known = self.tail.iter().rev().take_while(|print| **print != 0).count() as u64;
+        self.is_compared
+            && match self.next.checked_sub(first) {
+                Some(repeated) => repeated > known && !(is_heartbeat && pause_ns > 0),
+                None => self.run > 0 && pause_ns < 0,
+            }
+    }
 }
 
 /// The sessions of a store. They are set when the store is open, before the first packet.
@@ -278,6 +292,7 @@ impl Arbiter {
         let pause_ns = claim.capture_ns.saturating_sub(stored.last_ns);
         let same = session.protocol.names_session() || pause_ns.saturating_abs() <= self.stream_slots.resume_max_ns;
         let begins = claim.reset || (claim.first <= FIRST_MAX && claim.first < stored.next);
+        let begins = begins || stored.needs_comparison(claim.first, segment.count == 0, pause_ns);
         if same && !begins && goes_on(self, owner, stored.next) {
             self.sessions[at].session.runs.number_from(stored.run);
             return Beginning { continues: Some(stored.next), owner };

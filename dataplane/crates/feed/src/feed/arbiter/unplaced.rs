@@ -25,10 +25,11 @@ pub enum Reason {
     Cut,
     Limit,
     Other,
+    Checksum,
 }
 
 impl Reason {
-    pub const ALL: [Reason; 8] = [
+    pub const ALL: [Reason; 9] = [
         Reason::Differs,
         Reason::Old,
         Reason::Unnumbered,
@@ -37,6 +38,7 @@ impl Reason {
         Reason::Cut,
         Reason::Limit,
         Reason::Other,
+        Reason::Checksum,
     ];
 
     pub fn label(self) -> &'static str {
@@ -49,6 +51,7 @@ impl Reason {
             Reason::Cut => "cut",
             Reason::Limit => "limit",
             Reason::Other => "other",
+            Reason::Checksum => "checksum",
         }
     }
 
@@ -65,12 +68,13 @@ impl Reason {
             Reason::Cut => "only a part arrived: check the snap length and the MTU",
             Reason::Limit => "too many streams were open: raise streams_max, or split the groups between feeds",
             Reason::Other => "no packet of their group fits the protocol: it may be another feed",
+            Reason::Checksum => "the UDP checksum is wrong, so only the other side's copy counts",
         }
     }
 
     /// Whether it points to a fault. The others change neither health nor exit code.
     pub fn is_fault(self) -> bool {
-        !matches!(self, Reason::Old | Reason::Unnumbered | Reason::Other)
+        !matches!(self, Reason::Old | Reason::Unnumbered | Reason::Other | Reason::Checksum)
     }
 
     /// For a frame of a feed's group without a datagram. `None`: it is no packet of a feed, such as IGMP.

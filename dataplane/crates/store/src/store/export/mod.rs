@@ -129,7 +129,7 @@ pub fn export(
     new.file().sync_data().map_err(|source| failed("sync", source))?;
     new.keep_on_error();
     exported.read_back(format, &partial, Packing::None)?;
-    new.commit(out, Durability::None).map_err(|source| failed("rename", source))?;
+    new.commit(out, Durability::DataAndName).map_err(|source| failed("rename", source))?;
     Ok(exported)
 }
 

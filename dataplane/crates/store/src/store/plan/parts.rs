@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use super::{Opened, StoreParts, open, with_writer};
+use super::{Earlier, Importer, Opened, StampSource, StoreParts, open, with_writer};
 use crate::config::Store;
 use crate::feed::arbiter::StoredRuns;
 use crate::store::answer::parts::{COUNT_NAME, number_of};
@@ -54,9 +54,11 @@ pub fn open_store(
     let mut shares = Share::of(count, writers.len() as u64).into_iter().filter(|_| count > 1);
     let stored: Vec<StoredRuns> = writers.iter().flat_map(|(_, stored)| stored).flatten().cloned().collect();
     let (mut runs, parts) = (BTreeMap::new(), writers.len());
+    let of_files = writers.iter().filter(|(parts, _)| parts.stamp_source == StampSource::File);
+    let mut earlier: Vec<Earlier> = of_files.map(|_| Earlier::default()).collect();
     let mut open_part = |part: &Store, writer: Option<&StoreParts>| -> Result<Opened, StoreError> {
         let runs = (!stored.is_empty()).then_some(&mut runs);
-        open(part, writer, destinations(part)?, shares.next(), runs)
+        open(part, writer, destinations(part)?, shares.next(), runs, &mut earlier)
     };
     let (mut workers, mut views) = (Vec::new(), Vec::new());
     let own = resting.first().filter(|part| part.path == store.path).map(|part| open_part(part, None)).transpose()?;
@@ -72,6 +74,7 @@ pub fn open_store(
         let view = opened.view(part, &[], 0).0;
         views.push(StoreView { _resting: Some(Mutex::new(opened.files)), ..view });
     }
+    workers.iter_mut().zip(earlier).for_each(|(worker, earlier)| worker.compare_with(Importer::new(earlier)));
     if parts > 1 {
         note_count(&store.path, parts)?;
     }

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use super::{StoreWorker, ids_per_feed};
 use crate::feed::arbiter::StoredRuns;
-use crate::store::stream_key;
 use crate::store::streams::groups::SideGroups;
+use crate::store::{RecordMeta, stream_key};
 use crate::units::{Side, StreamId};
 use crate::wire::framing::segment::SessionKey;
 
@@ -40,18 +40,26 @@ impl StoreWorker {
 
     /// Registers a run. Returns the body of its first record.
     #[cold]
-    pub(super) fn begin_run(&mut self, feed: usize, stream: StreamId, session: &SessionKey, run: u32) -> String {
+    pub(super) fn begin_run(&mut self, feed: usize, begin: &RecordMeta, session: &SessionKey, run: u32) -> String {
         // An arbiter counts from 0, unless it knows the stored runs of the session.
         let is_known = self.starts[feed].stored.get().is_some_and(|stored| stored.contains_key(session));
         let first = if is_known { 0 } else { self.files.known_runs().next_run(session) };
-        let key = stream_key(session, first.saturating_add(run));
-        if self.parts.feeds.len() > 1 && !self.starts[feed].is_shared && self.is_of_other_feed(feed, &key) {
+        let run = first.saturating_add(run);
+        match &mut self.comparison {
+            Some(comparison) => comparison.importer.begin(feed, begin, *session, run),
+            None => self.register_run(begin.stream, &stream_key(session, run)),
+        }
+        self.take_groups(feed, session).to_string()
+    }
+
+    pub(super) fn register_run(&mut self, stream: StreamId, key: &str) {
+        let feed = (stream.0 / ids_per_feed(self.parts.streams_max)) as usize;
+        if self.parts.feeds.len() > 1 && !self.starts[feed].is_shared && self.is_of_other_feed(feed, key) {
             self.starts[feed].is_shared = true;
             let name = &self.parts.feeds[feed];
             self.tell(format!("feed \"{name}\" and another feed both write {key}: give each its own store"));
         }
-        self.register(stream, &key);
-        self.take_groups(feed, session).to_string()
+        self.register(stream, key);
     }
 
     fn is_of_other_feed(&self, feed: usize, key: &str) -> bool {

@@ -1,6 +1,6 @@
 //! Copies from a frame into the open block: for an item of a link, or for an arbiter on this core.
 
-use super::{StoreWorker, raw_stream, store_stream};
+use super::{StoreWorker, import, raw_stream, store_stream};
 use crate::feed::arbiter::output::{MessageSpan, StoreItem};
 use crate::runtime::direct::DirectStore;
 use crate::runtime::link::LinkSender;
@@ -11,7 +11,7 @@ use crate::sys::file::AlignedBuffer;
 use crate::sys::xdp::frame::{Areas, FrameToken};
 use crate::units::Side;
 use crate::wire::framing::envelope::{Envelope, Envelopes, range_in};
-use crate::wire::framing::segment::{Framing, Protocol};
+use crate::wire::framing::segment::{Framing, Messages, Protocol};
 
 /// Loads the bytes that the store will copy for an item into the cache.
 #[inline]
@@ -36,23 +36,21 @@ fn set_envelope(
             let head = &frame[start..start + head];
             writer.set_envelope(Some(&Envelope::plain(protocol, framing, span.first, span.count as u16, head)));
         }
-        _ => find_envelope(writer, protocol, (token, frame), span),
+        _ => writer.set_envelope(find_envelope(protocol, (token, frame), span).as_ref()),
     }
 }
 
-/// The same for a datagram with padding or with several packets, and for a part of a packet.
+/// The envelope for a datagram with padding or with several packets, and for a part of a packet.
 #[inline(never)]
-fn find_envelope(
-    writer: &mut StoreWriter<AlignedBuffer>,
+fn find_envelope<'a>(
     protocol: Protocol,
-    (token, frame): (&FrameToken, &[u8]),
+    (token, frame): (&FrameToken, &'a [u8]),
     span: &MessageSpan,
-) {
+) -> Option<Envelope<'a>> {
     let ([start, bytes], mut envelopes) = (token.payload.map(usize::from), Envelopes::default());
     let (payload, end) = (&frame[start..start + bytes], (span.offset + span.bytes) as usize);
     let mut segments = protocol.segments(payload).flatten();
-    let found = segments.find_map(|it| envelopes.next(payload, &it).filter(|_| range_in(frame, it.block).end >= end));
-    writer.set_envelope(found.as_ref());
+    segments.find_map(|it| envelopes.next(payload, &it).filter(|_| range_in(frame, it.block).end >= end))
 }
 
 impl DirectStore for StoreWorker {
@@ -75,6 +73,10 @@ impl DirectStore for StoreWorker {
             send_ns: span.send_ns.unwrap_or(NO_TIME),
         };
         self.taken[stream.0 as usize] += u64::from(span.count);
+        if let Some(comparison) = &mut self.comparison {
+            comparison.importer.set_envelope(find_envelope(self.protocols[feed], (token, packet), span).as_ref());
+            return comparison.push_all(meta, Messages::new(block, span.framing), now);
+        }
         // Only IEX-TP and MoldUDP64 have the first two framings. With constants, their envelopes stay in registers.
         let (writer, frame) = (&mut self.writer, (token, packet));
         match span.framing {
@@ -91,6 +93,7 @@ impl DirectStore for StoreWorker {
             let key = raw_key(&self.parts.feeds[feed], side);
             self.raw_next[feed][side.index()] = self.files.known_runs().next_raw(&key);
             self.register(stream, &key);
+            self.comparison.iter_mut().for_each(|comparison| comparison.importer.begin_frames(stream, &key));
         }
         let next = &mut self.raw_next[feed][side.index()];
         let wire_bytes = i64::from(token.bytes) + i64::from(token.cut);
@@ -100,6 +103,6 @@ impl DirectStore for StoreWorker {
         let meta = RecordMeta { kind, side, flags, stream, sequence: *next, capture_ns, send_ns };
         *next += 1;
         self.taken[stream.0 as usize] += 1;
-        let _ = self.writer.append(&meta, self.parts.areas.packet(token), now);
+        import::append((&mut self.comparison, &mut self.writer), &meta, self.parts.areas.packet(token), now);
     }
 }

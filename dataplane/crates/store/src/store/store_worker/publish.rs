@@ -36,6 +36,11 @@ impl StoreWorker {
             counters.set(StoreCounter::Lost(cause), self.writer.losses().count(cause).data_records);
         }
         self.writer.stream_books(&mut self.scratch);
+        if let Some(comparison) = &self.comparison {
+            for ([stored, _, in_flight], (waiting, known)) in self.scratch.iter_mut().zip(&comparison.counts) {
+                (*stored, *in_flight) = (*stored + known, *in_flight + waiting);
+            }
+        }
         for ((cell, &taken), &[stored, lost, in_flight]) in self.streams.iter().zip(&self.taken).zip(&self.scratch) {
             if taken > 0 {
                 cell.write([taken, stored, lost, in_flight]);

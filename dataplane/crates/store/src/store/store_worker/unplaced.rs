@@ -1,6 +1,6 @@
 //! Stores unplaced packets as raw records: a stream for each feed, side and reason.
 
-use super::{StoreWorker, ids_per_feed};
+use super::{StoreWorker, ids_per_feed, import};
 use crate::feed::arbiter::unplaced::{Reason, Unplaced};
 #[doc(hidden)]
 pub use crate::store::status::counters::UNPLACED_STREAMS;
@@ -41,13 +41,13 @@ impl StoreWorker {
                 let key = unplaced_key(&self.parts.feeds[feed], &packet);
                 *next = self.files.known_runs().next_raw(&key);
                 self.writer.stream_begin(stream, &key);
+                self.comparison.iter_mut().for_each(|comparison| comparison.importer.begin_frames(stream, &key));
                 self.has_new_names = true;
             }
             let meta = unplaced_record(&packet, stream, *next);
             *next += 1;
             self.taken[stream.0 as usize] += 1;
-            // The writer counts records that it cannot store.
-            let _ = self.writer.append(&meta, packet.frame, now);
+            import::append((&mut self.comparison, &mut self.writer), &meta, packet.frame, now);
         }
     }
 }

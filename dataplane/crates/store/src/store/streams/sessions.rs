@@ -13,7 +13,7 @@ use crate::store::{FoundRecord, QueryResult, Reader, RecordKind, SegmentSummary,
 use crate::wire::framing::segment::SessionKey;
 use crate::wire::tri::RangeClass;
 
-/// Messages at the end of a run whose fingerprints are read. The parts of a rotated capture can overlap by so many.
+/// Messages at the end of a run whose fingerprints are read. After a restart, a side can be late by so many.
 const TAIL_MESSAGES: u64 = 1024;
 /// Fingerprints of all sessions together: 8 MiB.
 const TAILS_MAX: u64 = 1 << 20;
@@ -26,13 +26,8 @@ const SEGMENTS_MAX: usize = 16;
 
 /// What a store has of a session.
 #[derive(Default)]
-#[doc(hidden)]
-pub struct StoredSession {
-    pub newest: StoredRun,
-    /// The earliest capture time of the segments with the session.
-    pub first_ns: i64,
-    /// The lowest and the highest sequence of the messages of all its runs.
-    pub sequences: Option<(u64, u64)>,
+struct StoredSession {
+    newest: StoredRun,
     /// The last segment with the newest run, and the highest sequence of the run's records.
     segment: usize,
     top: u64,
@@ -42,14 +37,7 @@ pub struct StoredSession {
     prints: Vec<(u64, u64)>,
 }
 
-#[doc(hidden)]
-pub type StoredSessions = BTreeMap<SessionKey, StoredSession>;
-
-/// The newest run of each session, for an arbiter.
-#[doc(hidden)]
-pub fn newest_runs(sessions: &StoredSessions) -> BTreeMap<SessionKey, StoredRun> {
-    sessions.iter().map(|(key, session)| (*key, session.newest.clone())).collect()
-}
+type StoredSessions = BTreeMap<SessionKey, StoredSession>;
 
 /// Adds the runs of one part. A session that has moved continues where it stood last.
 #[cfg(feature = "capture")]
@@ -62,13 +50,22 @@ pub(in crate::store) fn add_newest(all: &mut BTreeMap<SessionKey, StoredRun>, pa
     }
 }
 
-/// Reads the sessions of a store. A part that cannot be read only makes the result less exact.
-pub(in crate::store) fn read(directory: &Path, files: &KnownFiles) -> StoredSessions {
+/// The segments with records, the oldest first.
+pub(in crate::store) fn in_order<'a>(directory: &Path, files: &'a KnownFiles) -> Vec<(PathBuf, &'a SegmentSummary)> {
     let indexed = files.indexed.iter().map(|entry| (directory.join(entry.name()), &entry.summary));
     let mut segments: Vec<(PathBuf, &SegmentSummary)> =
         indexed.chain(files.others.iter().map(|(path, summary)| (path.clone(), summary))).collect();
     segments.sort_by_key(|(_, summary)| summary.arrivals);
-    let mut sessions = StoredSessions::new();
+    segments
+}
+
+/// Reads the newest run of each session, for an arbiter. A part that cannot be read only makes the result less exact.
+pub(in crate::store) fn read(
+    directory: &Path,
+    files: &KnownFiles,
+    is_compared: bool,
+) -> BTreeMap<SessionKey, StoredRun> {
+    let (segments, mut sessions) = (in_order(directory, files), StoredSessions::new());
     for (place, (_, summary)) in segments.iter().enumerate() {
         add_totals(&mut sessions, place, summary);
     }
@@ -80,16 +77,14 @@ pub(in crate::store) fn read(directory: &Path, files: &KnownFiles) -> StoredSess
     newest_first.sort_by_key(|session| Reverse(session.read_ns));
     let mut room = TAILS_MAX;
     newest_first.into_iter().for_each(|session| session.finish(&mut room));
-    end.sessions
+    end.sessions.into_iter().map(|(key, session)| (key, StoredRun { is_compared, ..session.newest })).collect()
 }
 
 fn add_totals(sessions: &mut StoredSessions, place: usize, summary: &SegmentSummary) {
     for totals in &summary.streams {
         let Some((key, run)) = parse_key(&totals.key) else { continue };
         let (data, marks) = (totals.class(RangeClass::Data).span(), totals.class(RangeClass::Mark).span());
-        let session = sessions.entry(key).or_insert(StoredSession { first_ns: i64::MAX, ..StoredSession::default() });
-        session.first_ns = session.first_ns.min(summary.time_span.0);
-        session.sequences = session.sequences.into_iter().chain(data).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+        let session = sessions.entry(key).or_default();
         if run > session.newest.run {
             (session.newest, session.top) = (StoredRun { run, ..StoredRun::default() }, 0);
         }

@@ -76,7 +76,7 @@ struct Contents {
 
 /// The store of one side.
 pub struct Store {
-    reader: Reader,
+    pub reader: Reader,
     contents: Contents,
 }
 

@@ -1,0 +1,238 @@
+//! The runs and frames that a store had before an import. Finds runs by time, and their messages by number.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::Path;
+
+use super::blocks::{Blocks, Entry, FrameName, TimedBlock, has_frames};
+use crate::store::known_streams::KnownFiles;
+use crate::store::streams::sessions::in_order;
+use crate::store::{NO_TIME, RecordKind, StoreError, StreamTotals, parse_key};
+use crate::units::NANOS_PER_SECOND;
+use crate::wire::framing::segment::SessionKey;
+use crate::wire::tri::RangeClass;
+
+/// The clocks of two captures can differ by so much, and so long can a run pause. It is the default of `resume_max`.
+pub(super) const NEAR_NS: i64 = 600 * NANOS_PER_SECOND;
+/// So many runs before a time and after it are compared, and so many of the newest.
+const NEIGHBOURS: usize = 4;
+/// Messages that one search reads: 12 KiB for each run that is being compared.
+const PAGE_MESSAGES: u64 = 256;
+/// Equal frames with one capture time are counted if fewer stored frames lie between them.
+const FRAMES_COUNTED: usize = 1 << 16;
+/// The blocks of so many seconds stay listed. Each input can have its own clock.
+const SECONDS_LISTED: usize = 64;
+
+/// A run of the store: its session and its number.
+pub(super) type RunName = (SessionKey, u32);
+
+/// How far a run reaches.
+#[derive(Clone, Copy)]
+pub(super) struct Extent {
+    pub base: u64,
+    /// The number after its last message or gap.
+    pub next: u64,
+    /// Its lowest and its highest message. Without any, event records stand for them.
+    pub first: Entry,
+    pub last: Entry,
+}
+
+#[derive(Default)]
+struct Run {
+    totals: Vec<(usize, StreamTotals)>,
+    /// `Some` once it was read.
+    extent: Option<Option<Extent>>,
+}
+
+struct Segment {
+    times: (i64, i64),
+    has_frames: bool,
+    /// Its runs, until their extents are read.
+    unread: Vec<RunName>,
+}
+
+/// The messages of a run around the one that was searched last.
+#[derive(Default)]
+pub(super) struct Page {
+    first: Option<u64>,
+    messages: Vec<Entry>,
+}
+
+/// All parts of a store, as they were when it was locked.
+#[derive(Default)]
+pub(in crate::store) struct Earlier {
+    blocks: Blocks,
+    segments: Vec<Segment>,
+    runs: BTreeMap<RunName, Run>,
+    /// The runs with a known extent: by their first capture time, and by their first send time.
+    by_time: [BTreeSet<(SessionKey, i64, u32)>; 2],
+    seconds: HashMap<i64, Vec<TimedBlock>>,
+    /// How often the import has brought each stored frame: the newest frames, and those before.
+    brought: [HashMap<FrameName, usize>; 2],
+}
+
+impl Earlier {
+    /// Adds the segments of a part.
+    pub fn add(&mut self, directory: &Path, files: &KnownFiles) {
+        for (path, summary) in in_order(directory, files) {
+            let mut unread = Vec::new();
+            for totals in &summary.streams {
+                let Some(name) = parse_key(&totals.key) else { continue };
+                self.runs.entry(name).or_default().totals.push((self.segments.len(), totals.clone()));
+                unread.push(name);
+            }
+            let has_frames = summary.streams.iter().any(|totals| has_frames(&totals.key));
+            self.segments.push(Segment { times: summary.time_span, has_frames, unread });
+            self.blocks.paths.push(path);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.segments.is_empty()
+    }
+
+    /// The numbers of a session's runs, the highest first.
+    pub(super) fn runs_of(&self, session: SessionKey) -> impl Iterator<Item = u32> {
+        self.runs.range((session, 0)..=(session, u32::MAX)).rev().map(|((_, run), _)| *run)
+    }
+
+    /// No record of the run has a later capture time.
+    pub(super) fn latest_ns(&self, name: RunName) -> Option<i64> {
+        self.runs.get(&name)?.totals.iter().map(|(segment, _)| self.segments[*segment].times.1).max()
+    }
+
+    /// Reads the extents of all runs near these capture times.
+    pub(super) fn survey(&mut self, from: i64, to: i64) -> Result<(), StoreError> {
+        let (from, to) = (from.saturating_sub(NEAR_NS), to.saturating_add(NEAR_NS));
+        let near = self.segments.iter_mut().filter(|segment| segment.times.0 <= to && segment.times.1 >= from);
+        let names: Vec<RunName> = near.flat_map(|segment| std::mem::take(&mut segment.unread)).collect();
+        names.into_iter().try_for_each(|name| self.extent(name).map(drop))
+    }
+
+    /// The runs of a session that can have messages of these capture times and send times.
+    pub(super) fn candidates(&self, session: SessionKey, times: [(i64, i64); 2]) -> BTreeSet<u32> {
+        let mut runs: BTreeSet<u32> = self.runs_of(session).take(NEIGHBOURS).collect();
+        for (known, (from, to)) in self.by_time.iter().zip(times).filter(|(_, (from, _))| *from != NO_TIME) {
+            let at = |time_ns| (session, time_ns, 0);
+            let before = known.range(at(i64::MIN)..at(from)).rev().take(NEIGHBOURS);
+            let after = known.range(at(to)..at(i64::MAX)).take(NEIGHBOURS);
+            runs.extend(before.chain(known.range(at(from)..at(to.max(from)))).chain(after).map(|(.., run)| *run));
+        }
+        runs
+    }
+
+    /// `None` if the store has no readable record of the run.
+    pub(super) fn extent(&mut self, name: RunName) -> Result<Option<Extent>, StoreError> {
+        let Some(run) = self.runs.get_mut(&name) else { return Ok(None) };
+        if run.extent.is_none()
+            && let Some(Extent { first, .. }) = *run.extent.insert(run.read_extent(&mut self.blocks)?)
+        {
+            self.by_time[0].insert((name.0, first.capture_ns, name.1));
+            self.by_time[1].insert((name.0, first.send_ns, name.1));
+        }
+        Ok(run.extent.flatten())
+    }
+
+    /// The stored message with this number. `page` must be used for this run only.
+    pub(super) fn message(&mut self, name: RunName, page: &mut Page, number: u64) -> Result<Option<Entry>, StoreError> {
+        let first = number - number % PAGE_MESSAGES;
+        if page.first != Some(first) {
+            let read = |run: &Run| run.entries(&mut self.blocks, (first, first + (PAGE_MESSAGES - 1)));
+            let mut messages = self.runs.get(&name).map(read).transpose()?.unwrap_or_default();
+            messages.retain(|entry| entry.kind == RecordKind::Message);
+            messages.sort_by_key(|entry| entry.sequence);
+            *page = Page { first: Some(first), messages };
+        }
+        Ok(page.messages.binary_search_by_key(&number, |entry| entry.sequence).ok().map(|at| page.messages[at]))
+    }
+
+    /// Whether the store has this frame. Each stored frame stands for one frame of the import.
+    pub(super) fn take_frame(&mut self, name: FrameName) -> Result<bool, StoreError> {
+        let from = name.0.saturating_sub(name.0.rem_euclid(NANOS_PER_SECOND));
+        if !self.seconds.contains_key(&from) {
+            self.list_second(from)?;
+        }
+        let mut stored = 0;
+        for (block, ..) in self.seconds[&from].iter().filter(|(_, min, max)| (*min..=*max).contains(&name.0)) {
+            let frames = &self.blocks.block(*block)?.frames;
+            stored += frames.partition_point(|own| *own <= name) - frames.partition_point(|own| *own < name);
+        }
+        if stored == 0 {
+            return Ok(false);
+        }
+        let [newest, before] = &mut self.brought;
+        if newest.len() >= FRAMES_COUNTED {
+            *before = std::mem::take(newest);
+        }
+        let brought = newest.entry(name).or_insert_with(|| before.get(&name).copied().unwrap_or(0));
+        *brought += 1;
+        Ok(*brought <= stored)
+    }
+
+    fn list_second(&mut self, from: i64) -> Result<(), StoreError> {
+        let (to, mut blocks) = (from.saturating_add(NANOS_PER_SECOND), Vec::new());
+        for (at, Segment { times, has_frames, .. }) in self.segments.iter().enumerate() {
+            if *has_frames && times.0 <= to && times.1 >= from {
+                blocks.extend(self.blocks.between(at, from, to)?);
+            }
+        }
+        if self.seconds.len() >= SECONDS_LISTED {
+            self.seconds.clear();
+        }
+        self.seconds.insert(from, blocks);
+        Ok(())
+    }
+}
+
+impl Run {
+    /// The entries of the segments whose messages reach into `first..=last`.
+    fn entries(&self, blocks: &mut Blocks, (first, last): (u64, u64)) -> Result<Vec<Entry>, StoreError> {
+        let (mut found, mut read) = (Vec::new(), None);
+        for (segment, totals) in &self.totals {
+            // The table of a segment can have a key twice.
+            if messages(totals).any(|(min, max)| min <= last && max >= first) && read.replace(segment) != Some(segment)
+            {
+                found.extend(blocks.entries((*segment, &totals.key), (first, last), usize::MAX)?);
+            }
+        }
+        Ok(found)
+    }
+
+    fn read_extent(&self, blocks: &mut Blocks) -> Result<Option<Extent>, StoreError> {
+        let top_of = |totals: &StreamTotals| totals.classes.iter().map(|class| class.max).max().unwrap_or(0);
+        let highest = self.totals.iter().max_by_key(|(_, totals)| top_of(totals));
+        let (Some(oldest), Some(highest)) = (self.totals.first(), highest) else { return Ok(None) };
+        let top = top_of(&highest.1);
+        let mut ends = blocks.entries((highest.0, &highest.1.key), (top, top), usize::MAX)?;
+        // A base is the only number that a record names without using it.
+        let top_is_free = !ends.is_empty() && ends.iter().all(|entry| entry.kind == RecordKind::StreamBegin);
+        ends.extend(blocks.entries((oldest.0, &oldest.1.key), (0, u64::MAX), 1)?);
+        let spans = self.totals.iter().flat_map(|(_, totals)| messages(totals));
+        let span = spans.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+        for number in span.into_iter().flat_map(<[u64; 2]>::from) {
+            ends.extend(self.entries(blocks, (number, number))?);
+        }
+        // Both ends can be damaged.
+        let mut others = self
+            .totals
+            .iter()
+            .flat_map(|(_, totals)| messages(totals))
+            .flat_map(|(min, max)| (min..=max).step_by(((max - min) / PAGE_MESSAGES + 1) as usize));
+        while ends.is_empty()
+            && let Some(number) = others.next()
+        {
+            ends = self.entries(blocks, (number, number))?;
+        }
+        let base = ends.iter().map(|entry| entry.sequence).chain(span.map(|(min, _)| min)).min().unwrap_or(top);
+        if ends.iter().any(|entry| entry.kind == RecordKind::Message) {
+            ends.retain(|entry| entry.kind == RecordKind::Message);
+        }
+        ends.sort_by_key(|entry| (entry.sequence, entry.capture_ns));
+        let next = top.saturating_add(u64::from(!top_is_free));
+        Ok(ends.first().zip(ends.last()).map(|(&first, &last)| Extent { base, next, first, last }))
+    }
+}
+
+/// The lowest and the highest number of the messages in order, and of the late fills.
+fn messages(totals: &StreamTotals) -> impl Iterator<Item = (u64, u64)> {
+    [RangeClass::Data, RangeClass::Late].into_iter().filter_map(|class| totals.class(class).span())
+}

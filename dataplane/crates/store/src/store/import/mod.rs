@@ -1,0 +1,226 @@
+//! Adds capture files to a store that has records. Each message is stored once, and messages that the store lacks fill its gaps.
+//!
+//! It stands between an arbiter and the writer. Records wait in it until the messages after them show which stored run is theirs.
+//! Never does: change a segment; leave out a message whose bytes the store does not have; work on live packets.
+
+mod blocks;
+mod earlier;
+mod matching;
+mod placing;
+
+use std::collections::{BTreeMap, HashMap};
+
+use xxhash_rust::xxh3::xxh3_128;
+
+pub(super) use self::earlier::Earlier;
+use self::placing::{Context, Incoming, Session};
+use crate::store::{RecordKind, RecordMeta, StoreError};
+use crate::units::{StreamId, counted};
+use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::segment::SessionKey;
+
+/// Memory of the waiting records. The older half is placed when it is full, so each decision sees about 40,000 later messages.
+const HELD_BYTES_MAX: usize = 16 << 20;
+
+/// A task for the writer.
+pub enum Step<'a> {
+    /// The next records of the stream have this key.
+    Key(StreamId, &'a str),
+    /// A record to append, with its body and its envelope.
+    Record(&'a RecordMeta, &'a [u8], Option<&'a Envelope<'a>>),
+    /// The store has a message or a frame of this stream.
+    Known(StreamId),
+}
+
+/// A waiting record.
+struct Held {
+    meta: RecordMeta,
+    hash: u128,
+    /// Its place in `Importer::runs`. A whole frame has none.
+    run: Option<usize>,
+    body_bytes: usize,
+    /// The first sequence of its packet.
+    first: u64,
+    envelope_bytes: usize,
+}
+
+/// The first of some equal warnings, and their number.
+#[derive(Default)]
+struct Warnings(Option<String>, u64);
+
+impl Warnings {
+    fn add(&mut self, line: impl FnOnce() -> String) {
+        self.0.get_or_insert_with(line);
+        self.1 += 1;
+    }
+
+    fn line(&self, remedy: &str) -> Option<String> {
+        let more =
+            if self.1 > 1 { format!(" (likewise in {})", counted(self.1 - 1, "more run")) } else { String::new() };
+        Some(format!("{}{more}: {remedy}", self.0.as_ref()?))
+    }
+}
+
+#[derive(Default)]
+struct Summary {
+    known: u64,
+    filled: u64,
+    below: Warnings,
+    differing: Warnings,
+}
+
+/// The comparison of one import with its store.
+#[derive(Default)]
+pub struct Importer {
+    earlier: Earlier,
+    sessions: Vec<Session>,
+    /// By feed and session.
+    session_places: HashMap<(usize, SessionKey), usize>,
+    /// Each with the place of its session.
+    runs: Vec<(Incoming, usize)>,
+    run_places: HashMap<(usize, SessionKey, u32), usize>,
+    /// For each stream number, the place of its run.
+    streams: Vec<usize>,
+    /// For each stream of whole frames: its key, and the frames that were left out.
+    frames: HashMap<StreamId, (String, u64)>,
+    held: Vec<Held>,
+    bytes: Vec<u8>,
+    /// The first sequence of the current packet, and its encoded envelope.
+    envelope: (u64, Vec<u8>),
+    /// The records and bytes that are placed, and the records whose runs are known.
+    placed: (usize, usize),
+    due: usize,
+    summary: Summary,
+}
+
+impl Importer {
+    /// `None` for an empty store: it needs no comparison.
+    pub(super) fn new(earlier: Earlier) -> Option<Box<Importer>> {
+        (!earlier.is_empty()).then(|| Box::new(Importer { earlier, ..Importer::default() }))
+    }
+
+    /// Names the run that the record `begin` will open.
+    pub fn begin(&mut self, feed: usize, begin: &RecordMeta, session: SessionKey, run: u32) {
+        let of_session = *self.session_places.entry((feed, session)).or_insert(self.sessions.len());
+        let is_first = of_session == self.sessions.len();
+        if is_first {
+            self.sessions.push(Session { newest: self.earlier.runs_of(session).next(), ..Session::default() });
+        }
+        let place = *self.run_places.entry((feed, session, run)).or_insert(self.runs.len());
+        if place == self.runs.len() {
+            self.runs.push((Incoming::new(session, run, is_first, *begin), of_session));
+        }
+        let stream = begin.stream.0 as usize;
+        self.streams.resize(self.streams.len().max(stream + 1), 0);
+        self.streams[stream] = place;
+    }
+
+    /// Names a stream of raw frames or unplaced packets. The caller registers it with the writer.
+    pub fn begin_frames(&mut self, stream: StreamId, key: &str) {
+        self.frames.insert(stream, (key.into(), 0));
+    }
+
+    /// Sets the packet of the next messages.
+    pub fn set_envelope(&mut self, envelope: Option<&Envelope<'_>>) {
+        self.envelope.1.clear();
+        if let Some(envelope) = envelope {
+            self.envelope.0 = envelope.first;
+            envelope.encode(envelope.first, &mut self.envelope.1);
+        }
+    }
+
+    /// Takes a record.
+    pub fn push(&mut self, meta: &RecordMeta, body: &[u8]) {
+        let run = (meta.kind != RecordKind::Raw).then(|| self.streams[meta.stream.0 as usize]);
+        let envelope = if meta.kind == RecordKind::Message { &self.envelope.1[..] } else { &[] };
+        let (body_bytes, first, envelope_bytes) = (body.len(), self.envelope.0, envelope.len());
+        self.bytes.extend_from_slice(body);
+        self.bytes.extend_from_slice(envelope);
+        self.held.push(Held { meta: *meta, hash: xxh3_128(body), run, body_bytes, first, envelope_bytes });
+    }
+
+    /// Whether no record waits.
+    pub fn is_empty(&self) -> bool {
+        self.held.is_empty()
+    }
+
+    /// Places one record, and returns whether one was due. With `flush`, no record waits for later ones.
+    pub fn step(&mut self, flush: bool, out: &mut dyn FnMut(Step<'_>)) -> Result<bool, StoreError> {
+        if self.due == 0 {
+            let is_full = self.bytes.len() + size_of_val(&self.held[..]) >= HELD_BYTES_MAX;
+            if self.is_empty() || !(flush || is_full) {
+                return Ok(false);
+            }
+            self.find_runs(if flush { self.held.len() } else { self.held.len().div_ceil(2) })?;
+        }
+        let Importer { earlier, summary, placed: (records, bytes), .. } = self;
+        let held = &self.held[*records];
+        let (body, envelope) = self.bytes[*bytes..][..held.body_bytes + held.envelope_bytes].split_at(held.body_bytes);
+        let placed = match held.run.map(|run| &mut self.runs[run]) {
+            Some((run, session)) => {
+                let (session, now_ns) = (&mut self.sessions[*session], held.meta.capture_ns);
+                run.place(held, body, &mut Context { earlier, session, summary, out, now_ns })?
+            }
+            None => {
+                let (key, known) = self.frames.get_mut(&held.meta.stream).expect("the stream has begun");
+                let is_known = earlier.take_frame(blocks::frame_name(key, held.meta.capture_ns, body))?;
+                if is_known {
+                    *known += 1;
+                    out(Step::Known(held.meta.stream));
+                }
+                (!is_known).then(|| RecordMeta { sequence: held.meta.sequence - *known, ..held.meta })
+            }
+        };
+        if let Some(meta) = placed {
+            out(Step::Record(
+                &meta,
+                body,
+                Envelope::decode(held.first, envelope).as_ref().map(|(envelope, _)| envelope),
+            ));
+        }
+        (*records, *bytes) = (*records + 1, *bytes + body.len() + envelope.len());
+        if *records == self.due {
+            self.held.drain(..*records);
+            self.bytes.drain(..*bytes);
+            (self.placed, self.due) = ((0, 0), 0);
+        }
+        Ok(true)
+    }
+
+    /// Finds the stored runs for the first `due` records.
+    fn find_runs(&mut self, due: usize) -> Result<(), StoreError> {
+        let mut of_runs: BTreeMap<usize, Vec<&Held>> = BTreeMap::new();
+        for (at, held) in self.held.iter().enumerate() {
+            if let Some(run) = held.run.filter(|run| at < due || of_runs.contains_key(run)) {
+                of_runs.entry(run).or_default().push(held);
+            }
+        }
+        for (run, records) in of_runs {
+            let (run, session) = &mut self.runs[run];
+            if self.sessions[*session].newest.is_some() {
+                run.find_pieces(&records, &mut self.sessions[*session], &mut self.earlier)?;
+            }
+        }
+        self.due = due;
+        Ok(())
+    }
+
+    /// The number that a run of the first feed has in the store.
+    pub fn stored_run(&self, session: SessionKey, run: u32) -> Option<u32> {
+        Some(self.runs[*self.run_places.get(&(0, session, run))?].0.pieces.first()?.run)
+    }
+
+    /// Lines for the user, and whether each points to a fault.
+    pub fn lines(&self) -> Vec<(String, bool)> {
+        let Summary { known, filled, below, differing } = &self.summary;
+        let count = |what: &str, count: u64, unit| (count > 0).then(|| format!("{what} {}", counted(count, unit)));
+        let lines = [
+            count("the store already had", *known, "message"),
+            count("the store already had", self.frames.values().map(|(_, known)| known).sum(), "whole frame"),
+            count("gaps of the store were filled with", *filled, "message"),
+            below.line("\"sluice feed arbitrate STORE FILE --out NEW\" makes one run of both"),
+        ];
+        let fault = differing.line("check that the store and the input are of the same feed");
+        lines.into_iter().flatten().map(|line| (line, false)).chain(fault.map(|line| (line, true))).collect()
+    }
+}

@@ -1,0 +1,224 @@
+//! Gives each record of an import its place: nowhere, in a gap, at the end of a stored run, or in a new run.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use super::earlier::{Earlier, Extent, Page};
+use super::{Held, Step, Summary};
+use crate::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, StoreError, stream_key};
+use crate::units::Side;
+use crate::wire::framing::segment::SessionKey;
+
+/// The run numbers of a session.
+#[derive(Default)]
+pub(super) struct Session {
+    /// The highest one before the import.
+    pub newest: Option<u32>,
+    /// Stored runs that are pieces of a run of the import.
+    pub matched: BTreeSet<u32>,
+    pub created: BTreeSet<u32>,
+    /// The arbiter has used a number for a run that the store has under another one.
+    pub is_renumbered: bool,
+}
+
+/// A run of the store that has a part of a run of the import.
+pub(super) struct Piece {
+    pub run: u32,
+    pub base: u64,
+    next: u64,
+    /// Its numbers before the import.
+    pub stored: Range<u64>,
+    page: Page,
+}
+
+/// A run as the arbiter gives it.
+pub(super) struct Incoming {
+    pub session: SessionKey,
+    pub run: u32,
+    /// It is the first run of its session in this import.
+    pub is_first: bool,
+    pub begin: RecordMeta,
+    groups: Vec<u8>,
+    pub pieces: Vec<Piece>,
+    /// A stored run that seems to be its later part.
+    pub above: Option<u32>,
+    /// The piece for messages that differ from the stored ones, and whether the last stored message did.
+    apart: Option<usize>,
+    differs: bool,
+    /// The piece whose key its stream has in the writer.
+    open: Option<usize>,
+    has_messages: bool,
+    /// A gap and its last number. It waits, because only a message shows which run this is.
+    gap: Option<(RecordMeta, u64)>,
+}
+
+/// All that the placing of one record works with.
+pub(super) struct Context<'a> {
+    pub earlier: &'a mut Earlier,
+    pub session: &'a mut Session,
+    pub summary: &'a mut Summary,
+    pub out: &'a mut dyn FnMut(Step<'_>),
+    /// The capture time of the record.
+    pub now_ns: i64,
+}
+
+impl Piece {
+    pub fn stored(run: u32, &Extent { base, next, .. }: &Extent) -> Piece {
+        Piece { run, base, next, stored: base..next, page: Page::default() }
+    }
+}
+
+impl Incoming {
+    pub fn new(session: SessionKey, run: u32, is_first: bool, begin: RecordMeta) -> Incoming {
+        let (groups, pieces, above, apart, differs, open, has_messages, gap) = Default::default();
+        Incoming { session, run, is_first, begin, groups, pieces, above, apart, differs, open, has_messages, gap }
+    }
+
+    /// Writes the event records that a record needs. Returns the record if it is a message to store.
+    pub fn place(&mut self, held: &Held, body: &[u8], cx: &mut Context<'_>) -> Result<Option<RecordMeta>, StoreError> {
+        let meta = held.meta;
+        match meta.kind {
+            RecordKind::Message => return self.message(held, cx),
+            RecordKind::StreamBegin => (self.begin, self.groups, self.has_messages) = (meta, body.into(), false),
+            RecordKind::Gap => {
+                let last = body.first_chunk().map_or(meta.sequence, |last| u64::from_le_bytes(*last));
+                self.gap.get_or_insert((meta, last)).1 = last;
+            }
+            RecordKind::StreamEnd => self.end(cx),
+            _ => unreachable!("an arbiter gives no other records"),
+        }
+        Ok(None)
+    }
+
+    fn message(&mut self, held: &Held, cx: &mut Context<'_>) -> Result<Option<RecordMeta>, StoreError> {
+        let (meta, number) = (held.meta, held.meta.sequence);
+        self.write_gap(cx);
+        for piece in self.pieces.iter_mut().filter(|piece| piece.stored.contains(&number)) {
+            let Some(stored) = cx.earlier.message((self.session, piece.run), &mut piece.page, number)? else {
+                continue;
+            };
+            self.differs = stored.hash != held.hash;
+            if !self.differs {
+                self.has_messages = true;
+                cx.summary.known += 1;
+                (cx.out)(Step::Known(meta.stream));
+                return Ok(None);
+            }
+        }
+        let at = match self.piece_for(number) {
+            _ if self.differs => self.set_apart(number, cx),
+            Some(at) => at,
+            None => self.create(if Some(self.run) == cx.session.newest { number } else { self.begin.sequence }, cx),
+        };
+        self.extend(at, number, self.event(RecordKind::Gap, cx.now_ns), cx);
+        self.has_messages = true;
+        let piece = &mut self.pieces[at];
+        let late = if number < piece.next { FLAG_LATE_FILL } else { 0 };
+        piece.next = piece.next.max(number.saturating_add(1));
+        cx.summary.filled += u64::from(piece.stored.contains(&number));
+        Ok(Some(RecordMeta { flags: meta.flags & !FLAG_LATE_FILL | late, ..meta }))
+    }
+
+    /// The oldest piece around a number, or else the one that ends next below it.
+    fn piece_for(&self, number: u64) -> Option<usize> {
+        let pieces =
+            self.pieces.iter().enumerate().filter(|(at, piece)| piece.base <= number && self.apart != Some(*at));
+        pieces.min_by_key(|(_, piece)| (number.checked_sub(piece.next), piece.run)).map(|(at, _)| at)
+    }
+
+    /// Adds a new run. It keeps the arbiter's number if it can, because reports and rings have that one.
+    fn create(&mut self, base: u64, cx: &mut Context<'_>) -> usize {
+        let Session { newest, created, is_renumbered, .. } = cx.session;
+        let is_free = !*is_renumbered && Some(self.run) > *newest && !created.contains(&self.run);
+        let highest = created.last().copied().max(*newest);
+        let run = highest.filter(|_| !is_free).map_or(self.run, |run| run.saturating_add(1));
+        created.insert(run);
+        self.pieces.push(Piece { run, base, next: base, stored: 0..0, page: Page::default() });
+        self.pieces.len() - 1
+    }
+
+    /// The piece for a message that differs. It begins again after equal messages, because these are not lost.
+    fn set_apart(&mut self, number: u64, cx: &mut Context<'_>) -> usize {
+        let at = self.apart.unwrap_or_else(|| {
+            let at = self.create(number, cx);
+            let [old, new] = [0, at].map(|at| stream_key(&self.session, self.pieces[at].run));
+            cx.summary
+                .differing
+                .add(|| format!("message {number} differs from that in {old}, so it is stored in {new}"));
+            at
+        });
+        self.apart = Some(at);
+        if number > self.pieces[at].next {
+            self.close(cx);
+            self.pieces[at].next = number;
+        }
+        at
+    }
+
+    fn event(&self, kind: RecordKind, capture_ns: i64) -> RecordMeta {
+        RecordMeta { kind, ..RecordMeta::message(self.begin.stream, Side::A, 0, capture_ns) }
+    }
+
+    /// Opens a piece, and records the numbers from its end to below `to` as a gap.
+    fn extend(&mut self, at: usize, to: u64, gap: RecordMeta, cx: &mut Context<'_>) {
+        let sequence = self.pieces[at].next;
+        if self.open != Some(at) {
+            self.close(cx);
+            self.open = Some(at);
+            let capture_ns = if self.has_messages { gap.capture_ns } else { self.begin.capture_ns };
+            (cx.out)(Step::Key(self.begin.stream, &stream_key(&self.session, self.pieces[at].run)));
+            (cx.out)(Step::Record(&RecordMeta { sequence, capture_ns, ..self.begin }, &self.groups, None));
+        }
+        if to > sequence {
+            (cx.out)(Step::Record(&RecordMeta { sequence, ..gap }, &(to - 1).to_le_bytes(), None));
+            self.pieces[at].next = to;
+        }
+    }
+
+    fn close(&mut self, cx: &mut Context<'_>) {
+        if self.open.take().is_some() {
+            (cx.out)(Step::Record(&self.event(RecordKind::StreamEnd, cx.now_ns), &[], None));
+        }
+    }
+
+    /// Records those parts of the waiting gap that lie in no piece.
+    fn write_gap(&mut self, cx: &mut Context<'_>) {
+        let Some((gap, last)) = self.gap.take() else { return };
+        let (mut number, end) = (gap.sequence, last.saturating_add(1));
+        if let Some(at) = self.apart.filter(|_| self.differs) {
+            return self.extend(at, end, gap, cx);
+        }
+        if self.pieces.is_empty() {
+            self.create(self.begin.sequence, cx);
+        }
+        while number < end {
+            let to = self.pieces.iter().map(|piece| piece.base).filter(|base| *base > number).fold(end, u64::min);
+            if let Some(at) = self.piece_for(to - 1).filter(|at| self.pieces[*at].next < to) {
+                self.extend(at, to, gap, cx);
+            }
+            number = to;
+        }
+    }
+
+    fn end(&mut self, cx: &mut Context<'_>) {
+        self.write_gap(cx);
+        if self.pieces.is_empty() {
+            self.create(self.begin.sequence, cx);
+        }
+        // Heartbeats show that the run has lasted until now. The next part of the capture needs this time.
+        let is_later = cx.earlier.latest_ns((self.session, self.pieces[0].run)) < Some(cx.now_ns);
+        if self.open.is_none() && is_later && (!self.has_messages || !self.session.protocol.names_session()) {
+            self.extend(0, 0, self.event(RecordKind::Gap, cx.now_ns), cx);
+        }
+        self.close(cx);
+        self.pieces.iter_mut().for_each(|piece| piece.page = Page::default());
+        let is_new = |(at, piece): &(usize, &Piece)| Some(piece.run) > cx.session.newest && self.apart != Some(*at);
+        if let Some((_, new)) = self.pieces.iter().enumerate().find(is_new)
+            && let Some(old) =
+                self.pieces.iter().find(|old| old.stored.start > new.base).map(|old| old.run).or(self.above)
+        {
+            let [old, new] = [old, new.run].map(|run| stream_key(&self.session, run));
+            cx.summary.below.add(|| format!("messages below the beginning of {old} are stored as {new}"));
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! An import can be killed, repeated or overlapped. Each message is in the store once.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use sluice::store::{QueryResult, Reader, RecordKind, Select};
+
+use super::*;
+
+type Frames = Vec<(i64, Vec<u8>)>;
+
+/// A packet of Cboe PITCH ("Sequenced Unit Header": length, count, unit, sequence), with no message or one.
+fn pitch(sequence: u32, count: u8, at_ns: i64) -> (i64, Vec<u8>) {
+    let message = [&[6, 0x20][..], &sequence.to_le_bytes()].concat().repeat(count.into());
+    (at_ns, frame(1, &[&[8 + 6 * count, 0, count, 1][..], &sequence.to_le_bytes(), &message].concat()))
+}
+
+fn later(frames: Frames, by_ns: i64) -> Frames {
+    frames.into_iter().map(|(at_ns, frame)| (at_ns + by_ns, frame)).collect()
+}
+
+/// The sorted numbers of all messages in the store, and those in gaps that no message has.
+fn numbers(folder: &Folder) -> (Vec<u64>, BTreeSet<u64>) {
+    let (mut reader, mut all, mut gaps) = (Reader::open(&folder.path("s")).unwrap(), Vec::new(), BTreeSet::new());
+    let mut query = reader.query(Select::All);
+    while let Some(result) = query.step().unwrap() {
+        let QueryResult::Record(found) = result else { continue };
+        let (stream, first) = (found.stream, found.header.sequence);
+        match found.header.kind {
+            RecordKind::Gap => gaps.extend((first..=found.header.sequence_last(found.body)).map(|at| (stream, at))),
+            RecordKind::Message => {
+                gaps.remove(&(stream, first));
+                all.push(first);
+            }
+            _ => {}
+        }
+    }
+    all.sort_unstable();
+    (all, gaps.into_iter().map(|(_, number)| number).collect())
+}
+
+#[test]
+fn a_repeat_adds_only_what_is_missing() {
+    for writer in WRITERS {
+        let folder = Folder::new();
+        folder.store_frames(writer, "moldudp64", messages((1..10).chain(20..1490).chain(1495..1500)));
+        let said = folder.store_frames(writer, "moldudp64", messages((1..15).chain(16..2000).chain(2001..2100)));
+        assert!(said.contains("filled with 14 messages"), "{said}");
+        assert_eq!((folder.runs(), numbers(&folder).1), (vec![(0, 2097)], [15, 2000].into()), "{writer}");
+        // The clock of this capture has TAI.
+        folder.store_frames(writer, "moldudp64", later(messages(1..2100), 37 * SECOND));
+        assert_eq!(numbers(&folder), ((1..2100).collect(), [].into()), "{writer}");
+        let segments = folder.segments();
+        folder.store_frames(writer, "moldudp64", messages(1..2100));
+        assert_eq!(folder.segments(), segments, "{writer}");
+        assert!(folder.printed("store verify s").contains(": whole"));
+    }
+}
+
+#[test]
+fn parts_in_any_order_give_each_message_once() {
+    for protocol in ["moldudp64", "cme-mdp3", "cboe-pitch"] {
+        let (folder, mut sent) = (Folder::new(), BTreeSet::new());
+        let packet = |at: u64| match protocol {
+            "moldudp64" => messages(at..at + 1).remove(0),
+            "cme-mdp3" => cme(at as u32, at as i64 * 1_000_000),
+            _ => pitch(at as u32, 1, at as i64 * 1_000_000),
+        };
+        for part in [300..400, 500..600, 420..450, 200..250, 600..650, 100..700, 620..750] {
+            let said = folder.store_frames("arbitrate", protocol, part.clone().map(packet));
+            assert_eq!(said.contains("feed arbitrate STORE FILE --out NEW"), part.start < 300, "{part:?}: {said}");
+            sent.extend(part.clone());
+            let (stored, lost) = numbers(&folder);
+            assert!(stored.iter().eq(&sent) && lost.is_disjoint(&sent), "{protocol} {part:?}: {:?}", folder.runs());
+        }
+        assert_eq!(folder.runs(), [(0, 450), (1, 100), (2, 100)], "{protocol}");
+    }
+}
+
+#[test]
+fn equal_loops_are_told_apart_by_their_times() {
+    let folder = Folder::new();
+    let packet = |at: u32| {
+        let (number, at_ns) = (at % 20 + 1, i64::from(at / 20) * SECOND + i64::from(at % 20) * 1_000_000);
+        let (header, message) = (cme(number, at_ns).1, cme(number, number.into()).1);
+        (at_ns, frame(1, &[&header[42..54], &message[54..]].concat()))
+    };
+    folder.store_frames("arbitrate", "cme-mdp3", (0..405).filter(|at| *at != 66).map(packet));
+    folder.store_frames("arbitrate", "cme-mdp3", later((30..600).map(packet).collect(), 5 * SECOND));
+    folder.store_frames("arbitrate", "cme-mdp3", (600..640).map(packet));
+    assert_eq!(json(&folder.output("store export s --out e.pcap --json"))["rebuilt_headers"], 0);
+    assert_eq!(folder.runs(), (0..32).map(|run| (run, 20)).collect::<Vec<_>>());
+}
+
+#[test]
+fn other_bytes_with_a_stored_number_are_kept() {
+    let folder = Folder::new();
+    let changed = |numbers: std::ops::Range<usize>| {
+        let mut frames = messages(1..100);
+        numbers.for_each(|at| frames[at - 1].1 = frame(1, &mold::packet(at as u64, 1, |at| mold::body(at + 7))));
+        frames
+    };
+    folder.store_frames("arbitrate", "moldudp64", messages(1..100));
+    folder.capture("a", changed(50..52));
+    let output = folder.store("arbitrate", "moldudp64", ["a"; 2]);
+    assert!(output.status.code() == Some(3) && text(&output.stderr).contains("message 50 differs"), "{output:?}");
+    folder.store("arbitrate", "moldudp64", ["a"; 2]);
+    // A restart of the sender, with the same first messages.
+    for _ in 0..2 {
+        folder.store_frames("arbitrate", "moldudp64", later(changed(80..100), 60 * SECOND));
+    }
+    assert_eq!(folder.runs(), [(0, 99), (1, 2), (2, 99)]);
+}
+
+#[test]
+fn a_repeat_brings_back_a_deleted_segment() {
+    let folder = Folder::new();
+    for part in [1..100, 100..200, 200..300] {
+        folder.store_frames("arbitrate", "moldudp64", messages(part));
+    }
+    std::fs::remove_file(&folder.segments()[1]).unwrap();
+    folder.store_frames("arbitrate", "moldudp64", messages(1..300));
+    assert_eq!(numbers(&folder).0, (1..300).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_killed_import_ends_with_its_repeat() {
+    let folder = Folder::new();
+    let day = |packets| (0..packets).map(|at| (at * 1000, frame(1, &mold::packet(1 + 30 * at as u64, 30, mold::body))));
+    folder.capture("day", day(8000));
+    folder.capture("b", day(1));
+    let mut command = Command::new(SLUICE);
+    command.args("feed arbitrate - b --protocol moldudp64 --out s".split(' ')).current_dir(folder.path(""));
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let bytes = std::fs::read(folder.path("day")).unwrap();
+    child.stdin.as_mut().unwrap().write_all(&bytes[..bytes.len() * 3 / 4]).unwrap();
+    wait("a block", || Reader::open(&folder.path("s")).is_ok_and(|reader| reader.times().is_some()));
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert_eq!(folder.output("store verify s").status.code(), Some(3));
+    // `day` begins with all of `b`.
+    folder.printed("feed arbitrate day --out s");
+    assert_eq!(folder.runs(), [(0, 240_000)]);
+    folder.printed("store verify s");
+}
+
+#[test]
+fn unplaced_packets_are_stored_once() {
+    let day: Frames = (1..=20).map(|at| pitch(if at % 2 == 0 { 0 } else { at / 2 + 1 }, 1, at.into())).collect();
+    let records = |folder: &Folder, store: &str| {
+        Reader::open(&folder.path(store)).unwrap().streams().iter().map(|stream| stream.data_records).sum::<u64>()
+    };
+    for writer in WRITERS {
+        let folder = Folder::new();
+        for packets in [10, 20] {
+            folder.store_frames(writer, "cboe-pitch", day[..packets].to_vec());
+        }
+        assert_eq!(records(&folder, "s"), 10 + 20, "{writer}");
+        folder.capture("other", later(day.clone(), 5000));
+        for words in ["other other --protocol cboe-pitch --out box", "s box --out both", "box s --out both"] {
+            folder.printed(&format!("feed arbitrate {words}"));
+        }
+        assert_eq!(records(&folder, "both"), 10 + 20, "{writer}");
+    }
+}
+
+#[test]
+fn heartbeats_keep_a_run_open_for_the_next_part() {
+    let folder = Folder::new();
+    let beats = |seconds: std::ops::Range<i64>| seconds.map(|second| pitch(101, 0, second * SECOND));
+    let first: Frames = (1..=100).map(|at| pitch(at, 1, at.into())).chain(beats(1..1200)).collect();
+    let last = (101..=200).map(|at| pitch(at, 1, 2400 * SECOND + i64::from(at))).collect();
+    for part in [first, beats(1200..2400).collect(), last, beats(1200..2400).collect()] {
+        assert_eq!(folder.store_frames("arbitrate", "cboe-pitch", part), "");
+    }
+    assert_eq!(folder.runs(), [(0, 200)]);
+}
