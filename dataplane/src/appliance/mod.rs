@@ -2,6 +2,7 @@
 //!
 //! Never does: read a frame or a record.
 
+mod channel_keys;
 pub(crate) mod coverage_summary;
 pub mod daily_report;
 pub mod directories;

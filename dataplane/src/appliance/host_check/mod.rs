@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 
 use self::holder::Holder;
 use self::start::Start;
+use super::channel_keys::ChannelKeys;
 use super::groups;
 use super::interface::{queues, vlans};
 use crate::appliance::exit::{Exit, Failure};
@@ -174,6 +175,8 @@ pub(crate) fn check_for(config: &Config, start: &Start, cpus: &[usize], before: 
     files::check(config, start, &writer, &mut problems);
     if before == Before::Answer {
         destinations::check(config, start, &writer, before, &mut problems);
+        // The start logs these itself. This process may lack the rights to read a store.
+        problems.warnings.extend(ChannelKeys::find(config).map(|keys| keys.warnings).unwrap_or_default());
     }
     rings::check(config, start, &writer, &mut problems);
     sockets::check(config, start, &mut problems);

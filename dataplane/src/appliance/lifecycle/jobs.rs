@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
+use super::channel_watch::ChannelWatch;
+use crate::appliance::channel_keys::ChannelKeys;
 use crate::appliance::exit::Failure;
 use crate::appliance::hand_over;
 use crate::appliance::import_inputs::ImportInputs;
@@ -31,6 +33,7 @@ pub struct Jobs {
     pub workers: Vec<(String, Box<dyn Worker>)>,
     pub capture: FullPlan,
     pub stores: Vec<Arc<StoreView>>,
+    pub channels: ChannelWatch,
     pub rings: RingStatus,
     pub ledger: Option<(Arc<LedgerStatus>, Reload)>,
     /// Set before the stop if all files were read. The stores then end their imports.
@@ -47,6 +50,7 @@ impl Jobs {
         // Set when the stores are open. It is needed when the first stream begins.
         let runs: Arc<OnceLock<BTreeMap<String, Vec<KnownRuns>>>> = Arc::default();
         let stored = stored_runs(config);
+        let mut keys = ChannelKeys::find(config)?;
         let mut producers = producers(config, doorbells);
         let publisher = |feed: &config::Feed| {
             let (runs, name) = (Arc::clone(&runs), feed.name.clone());
@@ -62,12 +66,21 @@ impl Jobs {
                 None => publisher_with_runs(feed, first),
             }
         };
-        let (mut capture, faults, servers) =
-            plan_with_faults(config, counts, doorbells, &stored, |queue| open_queue(interfaces, queue), publisher)
-                .map_err(Failure::usage)?;
+        let (mut capture, faults, servers) = plan_with_faults(
+            config,
+            counts,
+            doorbells,
+            &stored,
+            &mut keys.feeds,
+            |queue| open_queue(interfaces, queue),
+            publisher,
+        )
+        .map_err(Failure::usage)?;
         let mut workers = std::mem::take(&mut capture.workers);
         let files_read = Arc::default();
         let stores = plan_stores(config, doorbells, &stored, &files_read, &mut capture, &mut workers)?;
+        keys.record();
+        let channels = ChannelWatch::new(config, &keys.feeds, &stores);
         workers.extend(producers.into_values().map(|(core, producer)| (core, Box::new(producer) as Box<dyn Worker>)));
         let known = |feed: &config::Feed| {
             let parts = stores.iter().filter(|part| Some(part.name()) == feed.store.as_deref());
@@ -82,7 +95,15 @@ impl Jobs {
             workers.extend(planned.workers);
             (planned.status, planned.reload)
         });
-        Ok(Jobs { workers, capture: (capture, faults, servers), stores, rings: rings.status, ledger, files_read })
+        Ok(Jobs {
+            workers,
+            capture: (capture, faults, servers),
+            stores,
+            channels,
+            rings: rings.status,
+            ledger,
+            files_read,
+        })
     }
 }
 

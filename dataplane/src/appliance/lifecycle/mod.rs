@@ -1,5 +1,6 @@
 //! Starts, runs and stops the process.
 
+mod channel_watch;
 mod jobs;
 mod monitors;
 mod run;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use self::channel_watch::ChannelWatch;
 use self::monitors::Monitors;
 use super::interface::HostInterface;
 use super::interface::open::InterfaceGuards;
@@ -30,6 +32,7 @@ pub struct Appliance {
     interfaces: Vec<HostInterface>,
     capture: Arc<CaptureStatus>,
     stores: Vec<Arc<StoreView>>,
+    channels: ChannelWatch,
     ledger: Option<Arc<LedgerStatus>>,
     reload: Option<Reload>,
     /// No other job than the ledger server.

@@ -31,6 +31,7 @@ impl Appliance {
         announcements.begin(clock::monotonic_ns());
         loop {
             self.capture.collect_losses();
+            self.channels.tell();
             self.side_changes(&mut sides);
             match signals.wait(CHECK_EVERY) {
                 Ok(Some(Signal::Stop)) => return Ending::Signal,

@@ -44,7 +44,7 @@ impl Appliance {
         let doorbells = doorbells(config)?;
         let interfaces = look_up(config, &mut kept)?;
         let counts: QueueCounts = interfaces.iter().map(|i| (i.config.name.clone(), i.queues)).collect();
-        let Jobs { workers, capture, stores, rings, ledger, files_read } =
+        let Jobs { workers, capture, stores, channels, rings, ledger, files_read } =
             Jobs::plan(config, &counts, &doorbells, &interfaces)?;
         let guards = hold(config, &interfaces)?;
         let names: Vec<(&str, &str)> = workers.iter().map(|(core, worker)| (core.as_str(), worker.name())).collect();
@@ -71,6 +71,7 @@ impl Appliance {
         sources.add(Arc::new(topology.watching(launched.pulses(), config.control.stall.0)));
         sources.add(board.clone());
         control.show(sources.clone());
+        channels.tell();
         launched.go();
         board.run(&sources);
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
@@ -79,6 +80,7 @@ impl Appliance {
             interfaces,
             capture,
             stores,
+            channels,
             ledger,
             reload,
             files_read,

@@ -63,7 +63,8 @@ impl Appliance {
         // Before the workers stop: they then empty the receive rings, and no socket closes while the program uses it.
         detach(&self.interfaces);
         self.stores.iter().flat_map(|store| &store.handover).for_each(|handover| handover.backlog().release_input());
-        let drained = self.launched.stop(self.drain);
+        // The queues stop before the stores, so the manifests get the last packets.
+        let drained = self.launched.stop_with(self.drain, || self.channels.tell());
         end_deliveries(&self.stores, ending, signals);
         let status = Value::Object(self.sources.status());
         if let Some(reporter) = self.monitors.reporter {

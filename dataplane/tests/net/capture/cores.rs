@@ -22,6 +22,8 @@ struct Exchange {
     sides: [Veth; 2],
     channels: Vec<Publisher>,
     protocol: &'static str,
+    /// The channels as the configuration lists them.
+    order: [u8; CHANNELS as usize],
 }
 
 fn group(channel: u8) -> Ipv4Addr {
@@ -31,7 +33,12 @@ fn group(channel: u8) -> Ipv4Addr {
 impl Exchange {
     fn new(body_bytes: usize) -> Exchange {
         let channels = (0..CHANNELS).map(|channel| Publisher::new(100 + u32::from(channel), body_bytes)).collect();
-        Exchange { sides: ["a", "b"].map(|name| Veth::new(name, 1, 1500)), channels, protocol: "iex-tp" }
+        Exchange {
+            sides: ["a", "b"].map(|name| Veth::new(name, 1, 1500)),
+            channels,
+            protocol: "iex-tp",
+            order: [0, 1, 2, 3],
+        }
     }
 
     /// Sends packets of two messages on each channel. `of_b` gives the group of a channel on side B.
@@ -48,7 +55,7 @@ impl Exchange {
 
     /// Starts a capture on these cores, or on one. Both queues are on the core "rx".
     fn capture(&self, directory: &Path, cores: &[&str], feed: &str, store: &str) -> Run {
-        let groups = (0..CHANNELS).map(|channel| format!("{}:{PORT}", group(channel))).collect();
+        let groups = self.order.iter().map(|&channel| format!("{}:{PORT}", group(channel))).collect();
         let sides = self.sides.iter().map(|side| side.inside.as_str()).collect();
         let mut text =
             Config { sides, groups, feed: &format!("link = 1024\n{feed}"), store, ..Config::default() }.text();
@@ -133,6 +140,33 @@ fn streams_continue_and_stay_one_feed_when_the_cores_change() {
         done(directory, &["store", "verify", "store"]);
         fs::remove_dir_all(directory.join("store/part-1")).expect("it is there");
         assert_eq!(output(directory, &["store", "query", "store"]).status.code(), Some(3), "the last part is missing");
+    });
+}
+
+#[test]
+fn a_channel_keeps_its_stream_at_another_position_and_in_another_part() {
+    netns::run(|| {
+        if !has_two_cpus() {
+            return;
+        }
+        let (folder, mut exchange) = (workspace(), Exchange { protocol: "moldudp64", ..Exchange::new(20) });
+        let (directory, two) = (folder.path(), &["rx", "work"][..]);
+        let senders = exchange.sides.each_ref().map(|side| Raw::sender(&side.outside));
+        for (first, cores, order) in [(1, two, [0, 1, 2, 3]), (21, two, [0, 2, 1, 3]), (41, &[], [3, 0, 2, 1])] {
+            exchange.order = order;
+            let run = exchange.capture(directory, cores, "", "segment = \"8MiB\"");
+            for channel in 0..CHANNELS {
+                let payload = mold::packet(first, 10, |number| [&[channel][..], &mold::body(number)].concat());
+                senders.iter().for_each(|sender| sender.send(&Udp::to(group(channel), PORT, &payload).frame()));
+            }
+            run.until("all packets have come", |status| emitted(status) == 40);
+            run.stop();
+        }
+        let found = stored(directory, "store");
+        let channels = found.values().map(|bodies| bodies.values().map(|body| body[0]).collect::<Vec<u8>>());
+        assert_eq!(channels.collect::<Vec<_>>(), [1, 2, 3, 0].map(|channel| [channel; 30]), "{:?}", found.keys());
+        let rows = done(directory, &["store", "query", "store", "--format", "jsonl"]);
+        assert_eq!(rows.matches("\"kind\":\"gap\"").count(), 4 * 2);
     });
 }
 

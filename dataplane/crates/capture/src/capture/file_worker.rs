@@ -17,7 +17,8 @@ use super::source::file::FileSource;
 use super::source::times::WrongTimes;
 use super::stats::{QueueCounter, RejectReason, SideCounter};
 use crate::feed::arbiter::unplaced::Reason;
-use crate::feed::channels::{Channels, Origin, is_service};
+use crate::feed::channels::known::Known;
+use crate::feed::channels::{Channels, Named, Origin, Survey, is_service};
 use crate::feed::seen::Seen;
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::link::{LinkReceiver, LinkSender};
@@ -67,6 +68,8 @@ struct OpenSide {
     ended: bool,
     /// Its list of groups gives the places. A first reading gives them if any side has no list.
     is_listed: bool,
+    /// The number in the keys for each group of its list.
+    numbers: Vec<u16>,
     times: WrongTimes,
     /// The frames of a side without a list that belong to no group of the feed.
     others: Seen,
@@ -83,6 +86,7 @@ pub struct FileWorker {
     sides: Vec<OpenSide>,
     /// Until the groups of the files are known.
     first_reading: Option<FirstReading>,
+    known: Known,
     channels: Channels,
     /// A first reading has found the channels. A pipe has none.
     was_read: bool,
@@ -122,6 +126,7 @@ impl FileWorker {
         let sides = sides
             .into_iter()
             .map(|side| OpenSide {
+                numbers: (0..side.groups.len()).map(|place| if side.by_group { place as u16 } else { 0 }).collect(),
                 side,
                 source: None,
                 next: None,
@@ -142,6 +147,7 @@ impl FileWorker {
             areas,
             sides,
             first_reading: None,
+            known: Known::default(),
             channels: Channels::default(),
             was_read: false,
             link,
@@ -151,6 +157,34 @@ impl FileWorker {
             waiting: None,
             stopped: false,
             damage,
+        }
+    }
+
+    /// Continues the keys of a store. `number` takes a side and a position in its list. `known` is for sides without a list.
+    pub(super) fn with_numbers(
+        mut self,
+        known: Known,
+        mut number: impl FnMut(usize, usize) -> Option<u16>,
+    ) -> FileWorker {
+        for (side, open) in self.sides.iter_mut().enumerate() {
+            open.numbers.iter_mut().enumerate().for_each(|(place, own)| *own = number(side, place).unwrap_or(*own));
+        }
+        FileWorker { known, ..self }
+    }
+
+    /// Finds the channels of sides without a list. If the store has no key for one, nothing is read.
+    fn find_channels(&mut self, survey: Survey, places: Vec<(SocketAddr, u16)>) {
+        let named =
+            Named { places, known: std::mem::take(&mut self.known), protocol: Some(self.protocol), ..Named::default() };
+        match survey.channels(&named, self.protocol.by_group()) {
+            Ok(channels) => self.channels = channels,
+            Err(error) => self.sides.iter_mut().for_each(|open| open.end(Some(error.clone()), &self.damage)),
+        }
+        let Channels { notes, warnings, unproved, limit, .. } = &self.channels;
+        notes.iter().chain(limit).for_each(|note| crate::log::info!(worker = self.name, "{note}"));
+        warnings.iter().for_each(|line| crate::log::warn!(worker = self.name, "{line}"));
+        for line in unproved {
+            crate::log::warn!(worker = self.name, "{line}: they are stored apart; list the groups to merge them");
         }
     }
 
@@ -282,23 +316,22 @@ fn classify(frame: &[u8], open: &OpenSide, protocol: Protocol, channels: &mut Ch
     let listed = open.side.place(&view, protocol).ok_or(RejectReason::Unmatched)?;
     let messages = count_messages(protocol, view.payload).map_err(RejectReason::Segment)?;
     let group = match open.is_listed {
-        true => listed,
+        true => open.numbers[listed],
         false => channels.channel(open.side.side, Origin::Group(view.to()), protocol).number,
     };
     Ok(Found { group, payload_offset: view.payload_offset, payload_bytes: view.payload.len() as u32, messages })
 }
 
 impl FileSide {
-    /// The place that the side's list gives to a datagram, 0 without a list. `None` if the datagram is not for this side.
-    fn place(&self, view: &UdpView<'_>, protocol: Protocol) -> Option<u16> {
+    /// The position of a datagram's group in the side's list, 0 without a list. `None` if the datagram is not for this side.
+    fn place(&self, view: &UdpView<'_>, protocol: Protocol) -> Option<usize> {
         if self.vlan.is_some_and(|vlan| vlan != view.vlan_id()) {
             return None;
         }
         if self.groups.is_empty() {
             return (!(protocol.by_group() && is_service(view))).then_some(0);
         }
-        let place = self.groups.iter().position(|group| *group == view.to())?;
-        Some(if self.by_group { place as u16 } else { 0 })
+        self.groups.iter().position(|group| *group == view.to())
     }
 }
 
@@ -354,7 +387,11 @@ impl Worker for FileWorker {
             self.first_reading = FirstReading::begin(self.sides.iter().map(|open| &open.side));
         }
         if self.first_reading.is_none() {
-            self.sides.iter_mut().for_each(|open| open.is_listed = !open.side.groups.is_empty());
+            // The store's numbers count more than the positions in one side's list.
+            if self.known.channels.is_empty() {
+                self.sides.iter_mut().for_each(|open| open.is_listed = !open.side.groups.is_empty());
+            }
+            self.find_channels(Survey::default(), Vec::new());
         }
         Ok(Vec::new())
     }
@@ -365,12 +402,9 @@ impl Worker for FileWorker {
             if reading.step(sides(), self.protocol) {
                 self.first_reading = Some(reading);
             } else {
-                (self.channels, self.was_read) = (reading.channels(sides(), self.protocol), true);
-                self.channels
-                    .notes
-                    .iter()
-                    .chain(&self.channels.limit)
-                    .for_each(|note| crate::log::info!(worker = self.name, "{note}"));
+                let lists = sides().filter(|side| side.by_group).flat_map(|side| side.groups.iter().copied().zip(0..));
+                self.find_channels(reading.survey, lists.collect());
+                self.was_read = true;
             }
             self.count_free();
             return 1;

@@ -1,15 +1,19 @@
 //! Creates the workers of the capture, and the links between them, from the configuration.
 
+#[doc(hidden)]
+pub mod channels;
 mod views;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use self::channels::{AllChannels, FeedChannels};
 pub use self::views::{FeedView, QueueView, SideView};
 use super::arbiter_worker::{ArbiterParts, ArbiterWorker, Loss, ReportRequest, TimeSource};
 use super::file_worker::{FileSide, FileWorker};
 use super::queue_worker::faults::FrameFaults;
+use super::queue_worker::heard::Heard;
 use super::queue_worker::{Destination, FeedPort, FrameQueue, QueueWorker};
 use super::received::{MissingMessages, RxItem};
 use super::recover_worker::server_status::ServerView;
@@ -24,7 +28,6 @@ use crate::runtime::link::{Doorbell, LinkReceiver, LinkSender, link};
 use crate::runtime::worker::Worker;
 use crate::sys::xdp::frame::{Areas, FrameToken};
 use crate::units::{AreaId, Side};
-use crate::wire::framing::segment::Protocol;
 
 /// Places for lost ranges on their way to the control thread, which reads them only for the status. A range is complete before it is sent.
 /// But two causes that alternate make a range for each change. 640 KiB.
@@ -129,7 +132,9 @@ pub fn plan(
     open: impl FnMut(&PlannedQueue) -> Result<Box<dyn FrameQueue>, String>,
     publisher: impl FnMut(&Feed) -> Option<Box<dyn Publisher>>,
 ) -> Result<CapturePlan, String> {
-    plan_with_faults(config, queue_counts, doorbells, &BTreeMap::new(), open, publisher).map(|(plan, ..)| plan)
+    let channels = &mut channels::of_config(config)?;
+    plan_with_faults(config, queue_counts, doorbells, &BTreeMap::new(), channels, open, publisher)
+        .map(|(plan, ..)| plan)
 }
 
 /// A plan, the second table of counters of each receive queue (the first items of [`CapturePlan::queues`]), and the request servers.
@@ -143,13 +148,14 @@ pub fn plan_with_faults(
     queue_counts: &QueueCounts,
     doorbells: &BTreeMap<String, Arc<Doorbell>>,
     stored: &BTreeMap<String, StoredRuns>,
+    channels: &mut AllChannels,
     mut open: impl FnMut(&PlannedQueue) -> Result<Box<dyn FrameQueue>, String>,
     mut publisher: impl FnMut(&Feed) -> Option<Box<dyn Publisher>>,
 ) -> Result<FullPlan, String> {
     let (whole, config) = (config, &config.in_parts());
     let sources = sources(whole, queue_counts)?;
     let areas = Areas::new(sources.len() + config.feeds.len());
-    let mut builder = Builder::new(config, doorbells, areas.clone(), sources.len());
+    let mut builder = Builder::new(config, doorbells, channels, areas.clone(), sources.len());
     let mut servers = Vec::new();
     for (index, source) in sources.iter().enumerate() {
         match source {
@@ -210,6 +216,7 @@ struct FeedLinks {
 struct Builder<'a> {
     config: &'a Config,
     doorbells: &'a BTreeMap<String, Arc<Doorbell>>,
+    channels: &'a mut AllChannels,
     areas: Areas,
     sources: usize,
     links: Vec<FeedLinks>,
@@ -224,7 +231,13 @@ struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
-    fn new(config: &'a Config, doorbells: &'a BTreeMap<String, Arc<Doorbell>>, areas: Areas, sources: usize) -> Self {
+    fn new(
+        config: &'a Config,
+        doorbells: &'a BTreeMap<String, Arc<Doorbell>>,
+        channels: &'a mut AllChannels,
+        areas: Areas,
+        sources: usize,
+    ) -> Self {
         let ends = config.stores.iter().map(|store| {
             let returns = (0..areas.count()).map(|_| None).collect();
             (store.name.clone(), StoreLink { name: store.name.clone(), inputs: Vec::new(), feeds: Vec::new(), returns })
@@ -232,6 +245,7 @@ impl<'a> Builder<'a> {
         Builder {
             config,
             doorbells,
+            channels,
             store_links: ends.collect(),
             areas,
             sources,
@@ -276,9 +290,8 @@ impl<'a> Builder<'a> {
         Ok(receivers)
     }
 
-    fn protocol(&self, feed: &Feed) -> Result<Protocol, String> {
-        let unknown = |error| format!("feed \"{}\": {error}", feed.name);
-        self.config.protocol(feed.protocol).map_err(unknown)
+    fn channels(&mut self, feed: &Feed) -> &mut FeedChannels {
+        self.channels.get_mut(&feed.name).expect("it has every feed")
     }
 
     fn feed_port(&mut self, feed: usize) -> Result<FeedPort, String> {
@@ -286,7 +299,7 @@ impl<'a> Builder<'a> {
         let (sender, receiver) = link(config.queue_link() as usize, self.doorbell(&config.core)?);
         self.links[feed].inputs.push(receiver);
         Ok(FeedPort {
-            protocol: self.protocol(config)?,
+            protocol: self.channels(config).protocol,
             raw: config.store.is_some() && config.record != Record::Merged,
             link: sender,
         })
@@ -307,6 +320,7 @@ impl<'a> Builder<'a> {
         for (port, &feed) in served.iter().enumerate().filter(|(_, feed)| feeds[**feed].part().unwrap_or(0) == 0) {
             destinations.extend(self.destinations(port, &feeds[feed], interface)?);
         }
+        let (destinations, heard) = destinations.into_iter().unzip();
         let tokens_max = queue.tokens_max();
         let returns = self.return_links(id, tokens_max as usize, core, &served)?;
         let ports = served.iter().map(|&feed| self.feed_port(feed)).collect::<Result<_, _>>()?;
@@ -321,15 +335,19 @@ impl<'a> Builder<'a> {
         let name = format!("rx {} queue {}", interface.name, planned.queue);
         let worker = QueueWorker::new(name, id, queue, self.areas.clone(), destinations, ports, returns, writer);
         let worker = worker.with_trailer(interface.trailer.map(Trailer::format));
-        let worker = worker.with_nic_time(interface.stamp == Stamp::Hardware);
+        let worker = worker.with_nic_time(interface.stamp == Stamp::Hardware).with_heard(heard);
         self.faults.push(worker.faults());
         self.workers.push((core.clone(), Box::new(worker)));
         Ok(())
     }
 
-    fn destinations(&mut self, port: usize, feed: &Feed, interface: &Interface) -> Result<Vec<Destination>, String> {
+    fn destinations(
+        &mut self,
+        port: usize,
+        feed: &Feed,
+        interface: &Interface,
+    ) -> Result<Vec<(Destination, Arc<Heard>)>, String> {
         let mut destinations = Vec::new();
-        let by_group = groups_are_streams(feed, self.protocol(feed)?);
         for (index, side) in feed.sides.iter().enumerate() {
             if side.interface.as_deref() != Some(&interface.name) {
                 continue;
@@ -339,14 +357,11 @@ impl<'a> Builder<'a> {
                 let (writer, reader) = counters();
                 let (vlan, side, port) = (side.vlan, Side(index as u8), port + feed.part_of(place));
                 self.sides.push(SideView { feed: feed.name.clone(), side, queue: self.queues.len(), counters: reader });
-                destinations.push(Destination {
-                    to,
-                    vlan,
-                    feed: port,
-                    side,
-                    group: if by_group { place as u16 } else { 0 },
-                    counters: writer,
-                });
+                let (channel, heard) = (self.channels(feed).at(index, place), Arc::<Heard>::default());
+                let channel = channel.ok_or_else(|| format!("feed \"{}\" has too many sides", feed.name))?;
+                channel.heard[index].push(heard.clone());
+                destinations
+                    .push((Destination { to, vlan, feed: port, side, group: channel.number, counters: writer }, heard));
             }
         }
         Ok(destinations)
@@ -356,7 +371,7 @@ impl<'a> Builder<'a> {
         let config = &self.config.feeds[feed];
         let id = AreaId(index as u16);
         let core = config.sides[0].core.clone().unwrap_or_else(|| config.core.clone());
-        let by_group = groups_are_streams(config, self.protocol(config)?);
+        let by_group = self.channels(config).by_group;
         let mut sides = Vec::new();
         for (index, side) in config.sides.iter().enumerate() {
             let (writer, reader) = counters();
@@ -402,6 +417,9 @@ impl<'a> Builder<'a> {
             writer,
             self.damage.clone(),
         );
+        let channels = self.channels(config);
+        let known = std::mem::take(&mut channels.known);
+        let worker = worker.with_numbers(known, |side, place| Some(channels.at(side, place)?.number));
         self.workers.push((core, Box::new(worker)));
         Ok(())
     }
@@ -501,7 +519,7 @@ impl<'a> Builder<'a> {
                 config.name,
                 config.part().map_or(String::new(), |part| format!(" part {part}"))
             ),
-            protocol: self.protocol(config)?,
+            protocol: self.channels(config).protocol,
             arbiter,
             time: if files { TimeSource::Packets } else { TimeSource::Live },
             merged: config.record != Record::Raw,
@@ -538,14 +556,6 @@ impl<'a> Builder<'a> {
             requests: self.requests,
         }
     }
-}
-
-/// Whether the position of a group in its side's list is a part of the stream's name. MoldUDP64 names its sessions, but several channels
-/// can use the same session. If two sides list the same channels, the position separates them.
-fn groups_are_streams(feed: &Feed, protocol: Protocol) -> bool {
-    let counts: Vec<usize> = feed.sides.iter().map(|side| side.groups.len()).collect();
-    let alike = counts.len() > 1 && counts.iter().all(|count| *count == counts[0]);
-    protocol.by_group() || (protocol == Protocol::MoldUdp64 && alike)
 }
 
 /// The settings of a feed's arbiter. For files, only the order, the window and the end of the input decide, unless `hold` and

@@ -2,6 +2,8 @@
 
 mod destinations;
 pub(crate) mod faults;
+#[doc(hidden)]
+pub mod heard;
 pub(super) mod ports;
 
 use std::any::Any;
@@ -11,6 +13,7 @@ use std::sync::Arc;
 pub use self::destinations::Destination;
 use self::destinations::Destinations;
 use self::faults::FrameFaults;
+use self::heard::Heard;
 use self::ports::Port;
 use super::received::RxItem;
 use super::received::batch::Header;
@@ -93,6 +96,8 @@ pub struct QueueWorker {
     area: Option<FrameArea>,
     areas: Areas,
     destinations: Destinations,
+    /// For each destination.
+    heard: Vec<Arc<Heard>>,
     ports: Vec<Port>,
     /// The ports have looked for their arbiters, which happens in the first turn.
     has_routes: bool,
@@ -153,6 +158,7 @@ impl QueueWorker {
             areas,
             faults: Arc::new(FrameFaults::new(destinations.len())),
             destinations: Destinations::new(destinations),
+            heard: Vec::new(),
             has_routes: false,
             filled: Vec::with_capacity(feeds.len()),
             ports: feeds.into_iter().map(Port::new).collect(),
@@ -182,6 +188,11 @@ impl QueueWorker {
     /// Counts frames without a timestamp of the NIC.
     pub fn with_nic_time(self, nic_time: bool) -> QueueWorker {
         QueueWorker { nic_time, ..self }
+    }
+
+    /// Notes when datagrams come to each destination.
+    pub(super) fn with_heard(self, heard: Vec<Arc<Heard>>) -> QueueWorker {
+        QueueWorker { heard, ..self }
     }
 
     /// Its second table of counters.
@@ -257,11 +268,15 @@ impl QueueWorker {
     }
 
     /// The hot path: adds the header and the fingerprints of a usual packet to the batch of its feed, and returns the feed. Only the store
-    /// and the publisher will read the frame again. `None`, and no change, for any other frame and for a full link.
+    /// and the publisher will read the frame again. `None` for any other frame and for a full link.
     #[inline(always)]
     fn read(&mut self, token: &mut FrameToken, link_type: LinkType) -> Option<usize> {
         let frame = self.area.as_ref().expect("started").packet(token);
         let (place, payload) = self.destinations.of_frame(frame, link_type)?;
+        // Also for a heartbeat without a number, and for a packet that this host drops.
+        if let Some(heard) = self.heard.get(place) {
+            heard.note(token.capture_ns);
+        }
         let to = &mut self.destinations.list[place];
         let port = Some(&mut self.ports[to.feed]).filter(|port| port.has_place())?;
         let messages = port.protocol.specialise(

@@ -178,11 +178,18 @@ impl Launched {
     /// # Errors
     /// The names of workers that did not finish in time; their cores end all the same.
     pub fn stop(self, bound: Duration) -> Result<(), Vec<String>> {
+        self.stop_with(bound, || ())
+    }
+
+    /// As [`Launched::stop`], and calls `before_stage` before it stops each stage.
+    #[doc(hidden)]
+    pub fn stop_with(self, bound: Duration, before_stage: impl Fn()) -> Result<(), Vec<String>> {
         let mut late = Vec::new();
         let mut stages = self.stages.clone();
         stages.sort_unstable();
         stages.dedup();
         for &stage in &stages {
+            before_stage();
             let expected = self.stages.iter().filter(|&&s| s == stage).count();
             self.shared.stop_stage.store(stage, Ordering::Release);
             self.wake_all();

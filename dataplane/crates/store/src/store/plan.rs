@@ -114,6 +114,7 @@ impl Opened {
             coverage: self.files.coverage.clone(),
             handed: self.handover.as_ref().map(|handover| handover.counts()).unwrap_or_default(),
             handover: self.handover.clone(),
+            notes: self.files.notes().clone(),
             search: settings.search.clone(),
             share: self.share.clone(),
             _resting: None,

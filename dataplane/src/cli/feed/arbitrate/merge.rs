@@ -466,7 +466,7 @@ impl Found {
             let flag = format!("--trailer {}", name.get_name());
             format!("the frames have the time of a tap or a switch: {flag} uses it instead of the time in the file")
         });
-        self.layout.channels.notes.iter().cloned().chain(hint).collect()
+        self.layout.channels.notes.iter().chain(&self.layout.channels.warnings).cloned().chain(hint).collect()
     }
 
     /// The answer for each input without a feed.

@@ -329,8 +329,10 @@ fn layout(
     let protocol = protocol::settled(args.protocol, &sampled)?;
     // A truth file has the places of its own source.
     if let Some(out) = args.out.as_deref().filter(|_| args.truth.is_none()) {
-        named.places = places.unwrap_or_else(|| stored::places(out, protocol.fixed()));
+        named.known = crate::store::streams::channels::known(out).map_err(|error| Failure::host(error.to_string()))?;
+        (named.places, named.protocol) = (places.unwrap_or_default(), protocol.fixed());
     }
+    stores.iter().flatten().try_for_each(|store| store.add_groups(&mut named))?;
     if paths[1].is_empty() {
         if stores[0].is_some() {
             return Err(Failure::usage(format!(
@@ -358,8 +360,16 @@ fn layout(
         a.keep_common_raises(b);
         b.keep_common_raises(a);
     }
-    let survey = if has_pipe { Survey::default() } else { survey };
-    Ok(Ok(Layout::new(protocol, sides::channels(survey, &named, protocol)?, None)))
+    let mut channels = sides::channels(survey, &named, protocol)?;
+    if has_pipe {
+        channels.follow_stores(&named);
+    }
+    if let Some(line) = channels.unproved.first() {
+        return Err(Failure::usage(format!(
+            "{line}: if they are, give their groups with --pair GROUP:PORT,GROUP:PORT"
+        )));
+    }
+    Ok(Ok(Layout::new(protocol, channels, None)))
 }
 
 /// Reports the inputs without a feed.

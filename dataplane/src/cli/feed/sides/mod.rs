@@ -52,7 +52,7 @@ fn resent(text: &str) -> Result<(SocketAddr, Option<SocketAddr>), String> {
 impl NamedGroups {
     /// Refuses a group with two meanings.
     pub(super) fn checked(&self) -> Result<Named, Failure> {
-        let named = Named { pairs: self.pair.clone(), resent: self.resent.clone(), places: Vec::new() };
+        let named = Named { pairs: self.pair.clone(), resent: self.resent.clone(), ..Named::default() };
         let mut groups: Vec<SocketAddr> = self.pair.concat();
         groups.extend(self.resent.iter().map(|(group, _)| group));
         groups.extend(self.resent.iter().filter_map(|(_, channel)| channel.filter(|group| named.is_resent(*group))));

@@ -2,6 +2,7 @@
 
 mod answers;
 mod channels;
+mod keys;
 mod large;
 mod runs;
 mod stores;
@@ -90,13 +91,18 @@ impl Folder {
         let side =
             |(name, file)| format!("[[feed.side]]\nname = '{name}'\nsource = 'file'\nfile = '{file}'\ncore = 'all'\n");
         let sides: String = ["A", "B"].into_iter().zip(files).map(side).collect();
+        self.configure(protocol, &sides);
+        self.output("run run.toml")
+    }
+
+    /// Writes `run.toml` with these sections of the sides.
+    fn configure(&self, protocol: &str, sides: &str) {
         let config = format!(
             "[control]\nlisten = '127.0.0.1:0'\n[process]\nlock_memory = false\n[[core]]\nname = 'all'\ncpu = 0\n\
              [[feed]]\nname = 'feed'\nprotocol = '{protocol}'\ncore = 'all'\nstore = 'main'\n{sides}\
              [[store]]\nname = 'main'\npath = 's'\ncore = 'all'\nsegment = '16MiB'\nblocks_in_flight = 8\n"
         );
         std::fs::write(self.path("run.toml"), config).expect("written");
-        self.output("run run.toml")
     }
 
     /// The key and the number of messages or packets of each stream of a store, by key.

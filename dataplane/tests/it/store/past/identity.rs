@@ -21,6 +21,21 @@ fn a_store_of_another_feed_is_refused() {
 }
 
 #[test]
+fn a_store_with_another_channel_under_one_key_is_refused() {
+    let (site, ring) = (Site::with_segments(1), Shm::new("past-other-keys"));
+    let second = Stream { key: "moldudp64/SESSION001/g2/r0", ..FIRST_DAY };
+    site.segment(Stream { content: 1, ..second }).messages(1..=100).close();
+    let (mut publisher, (session, run)) = (FIRST_DAY.publish(&ring, 1..=50), parse_key(second.key).expect("a key"));
+    let (stream, side, clock, capture_ns) = (StreamId(1), Side::A, CaptureClock::Recorder, second.time(50));
+    publisher.stream_begin(stream, &session, run, 50, capture_ns);
+    let body = &second.body(50);
+    publisher.message(&PublishedMessage { stream, side, sequence: 50, capture_ns, clock, send_ns: None, body });
+    publisher.turn(51);
+    let errors = site.expect(ring.text(), &["--from", "oldest"], 2, "");
+    assert!(errors.contains("has another message 50 in moldudp64/SESSION001/g2/r0"), "{errors}");
+}
+
+#[test]
 fn a_store_that_several_feeds_write_gets_time_for_the_first_flush() {
     let (site, ring) = (Site::new(), Shm::new("past-shared"));
     let _ring = FIRST_DAY.publish(&ring, 1..=1_000);

@@ -154,7 +154,7 @@ fn in_two_parts<'a>(mut streams: impl Iterator<Item = (usize, &'a StreamReport)>
     })
 }
 
-/// The position of a group is a part of a MoldUDP64 stream's name. So sides in different order make two streams of one session.
+/// The groups at one position are one channel of MoldUDP64. So sides in different order make two streams of one session.
 /// Channels can also share a session. But then at least one of them has several sides, or all have the same side.
 fn at_two_places<'a>(streams: impl Iterator<Item = &'a StreamReport>) -> Option<Notice> {
     let mut sessions: BTreeMap<_, Vec<&StreamReport>> = BTreeMap::new();

@@ -2,7 +2,7 @@
 
 use super::FileSide;
 use crate::capture::source::file::FileSource;
-use crate::feed::channels::{Channels, Named, Origin, Survey};
+use crate::feed::channels::{Origin, Survey};
 use crate::wire::framing::segment::Protocol;
 use crate::wire::packet;
 
@@ -12,7 +12,7 @@ const STEP_FRAMES: usize = 1024;
 pub(super) struct FirstReading {
     /// For each side; `None` after its end.
     sources: Vec<Option<FileSource>>,
-    survey: Survey,
+    pub survey: Survey,
 }
 
 impl FirstReading {
@@ -42,12 +42,5 @@ impl FirstReading {
             }
         }
         true
-    }
-
-    /// The channels. A side that has a list of groups keeps its places.
-    pub fn channels<'a>(self, sides: impl Iterator<Item = &'a FileSide>, protocol: Protocol) -> Channels {
-        let places = sides.filter(|side| side.by_group).flat_map(|side| side.groups.iter().copied().zip(0..)).collect();
-        let named = Named { places, ..Named::default() };
-        self.survey.channels(&named, protocol.by_group()).expect("only a group of resent packets can fail")
     }
 }

@@ -4,16 +4,19 @@
 //! So a key never depends on the packet that came first.
 
 mod clocks;
+pub mod known;
 mod sets;
 mod survey;
 
 use core::net::{IpAddr, SocketAddr};
+use std::collections::BTreeMap;
 
 use foldhash::HashMap;
 
 #[doc(hidden)]
 pub use self::clocks::ClockOffset;
 use self::clocks::Times;
+use self::known::{GroupSet, Known};
 #[doc(hidden)]
 pub use self::survey::{Origin, Survey};
 use crate::feed::arbiter::unplaced::Reason;
@@ -25,7 +28,7 @@ use crate::wire::packet::destination::Destination;
 /// The most groups that get a place. Further ones share the last one.
 const PLACES_MAX: usize = u16::MAX as usize;
 
-/// What the user says about the groups.
+/// What the user and the stores say about the groups.
 #[derive(Clone, Debug, Default)]
 #[doc(hidden)]
 pub struct Named {
@@ -33,8 +36,14 @@ pub struct Named {
     pub pairs: Vec<[SocketAddr; 2]>,
     /// Groups of resent packets, each with a group of the channel that it repairs.
     pub resent: Vec<(SocketAddr, Option<SocketAddr>)>,
-    /// Groups whose place is given: by a list, or by the store that gets their messages.
+    /// Groups whose place is given: by a list, or by the tables that get their messages.
     pub places: Vec<(SocketAddr, u16)>,
+    /// The channels of the store that gets the messages. They count more than `places`.
+    pub known: Known,
+    /// The protocol under which this store has the groups that no survey has seen. `None`: IEX-TP or MoldUDP64.
+    pub protocol: Option<Protocol>,
+    /// The groups of the sessions in the stores that are inputs.
+    pub stored: BTreeMap<Origin, GroupSet>,
 }
 
 impl Named {
@@ -67,12 +76,18 @@ pub struct Channels {
     /// For each side, its last origin, and the place for a group that no survey has seen.
     recent: [Option<(Origin, Channel)>; SIDES_MAX],
     next: [u16; SIDES_MAX],
+    /// The other side of a pipe is a store of several sessions.
+    follows_store: bool,
     /// A channel has groups that are no complete copies of each other.
     pub has_parts: bool,
     /// Groups that have only the packets which came first on them.
     pub first_copies: Vec<SocketAddr>,
     /// Lines for the user.
     pub notes: Vec<String>,
+    /// Lines about channels that the store does not know.
+    pub warnings: Vec<String>,
+    /// Lines that each name two channels of different sides. They stay apart, but can be copies.
+    pub unproved: Vec<String>,
     /// The line for an input with too many groups.
     pub limit: Option<String>,
     times: Vec<(Origin, [Times; 2])>,
@@ -85,6 +100,31 @@ impl Origin {
 }
 
 impl Channels {
+    /// Keeps a number from the groups that no survey has seen.
+    fn reserve(&mut self, number: u16) {
+        self.next = self.next.map(|next| next.max(number.saturating_add(1)));
+    }
+
+    fn add_unseen(&mut self, group: SocketAddr, number: u16) {
+        self.by_origin.entry(Origin::Group(group)).or_insert(Channel { number, is_resent: false });
+        self.reserve(number);
+    }
+
+    /// For a pipe beside a store: the store's groups get its numbers. Other groups are other channels.
+    /// Only a store of one channel takes the first other group as its copy. The arbiter names both if they differ.
+    pub fn follow_stores(&mut self, named: &Named) {
+        for (origin, groups) in &named.stored {
+            let Some(&channel) = self.by_origin.get(origin) else { continue };
+            let pairs = named.pairs.iter().filter(|pair| pair.iter().any(|group| groups.contains(group)));
+            self.by_origin.extend(groups.iter().chain(pairs.flatten()).map(|group| (Origin::Group(*group), channel)));
+        }
+        if named.known.channels.is_empty() && named.pairs.is_empty() && named.stored.len() == 1 {
+            self.next = [self.by_origin.values().map(|channel| channel.number).min().unwrap_or(0); SIDES_MAX];
+        } else {
+            self.follows_store = !named.stored.is_empty();
+        }
+    }
+
     /// The channel of an origin. Groups that no survey has seen get their places in the order in which they come on each side.
     #[inline(always)]
     pub fn channel(&mut self, side: Side, origin: Origin, protocol: Protocol) -> Channel {
@@ -104,6 +144,10 @@ impl Channels {
             };
             let channel = Channel { number, is_resent: false };
             if origin.group().is_some() && self.by_origin.len() < PLACES_MAX {
+                if let (Origin::Group(group), true) = (origin, self.follows_store && protocol.by_group()) {
+                    let next = "give a file instead of the pipe, or name its channel with --pair";
+                    self.warnings.push(format!("{group} is no group of the store, so it is another channel: {next}"));
+                }
                 // The other side may have this group too.
                 self.by_origin.insert(origin, channel);
             }

@@ -1,10 +1,13 @@
 //! Joins the origins of a survey into channels, and gives each channel its place.
 
+mod stored;
+
 use core::net::SocketAddr;
 use std::collections::BTreeMap;
 
 use super::survey::{GROUPS_MAX, Heard, Origin, Relation, Survey};
 use super::{Channel, Channels, Named};
+use crate::wire::framing::segment::Protocol;
 
 /// The origins of a survey while they are joined. Each set is a channel.
 struct Sets<'a> {
@@ -21,13 +24,13 @@ impl Survey {
     /// The channels. `by_group`: the packets do not name their stream.
     ///
     /// # Errors
-    /// A group of resent packets fits no channel, or several.
+    /// A group of resent packets fits no channel, or several. Or the store has no number left.
     pub fn channels(mut self, named: &Named, by_group: bool) -> Result<Channels, String> {
         let was_read = !self.heard.is_empty();
         let resent = named.resent.iter().flat_map(|&(group, channel)| [Some(group), channel]).flatten();
         let groups: Vec<SocketAddr> = named.pairs.iter().flatten().copied().chain(resent).collect();
         let mut channels = Channels::default();
-        for group in groups {
+        for group in groups.into_iter().filter(|group| !named.stored.values().any(|stored| stored.contains(group))) {
             let at = self.add(Origin::Group(group));
             if was_read && at.is_some_and(|at| self.heard[at].is_silent()) {
                 channels.notes.push(format!("{group} is named, but the input has no packet of the feed to it"));
@@ -35,16 +38,18 @@ impl Survey {
         }
         let mut sets = Sets::new(&self, named, by_group);
         sets.join_by_contents(&mut channels);
+        sets.join_by_groups();
         sets.join_by_numbers(by_group, &mut channels);
-        sets.join_sides(by_group);
+        sets.join_sides(by_group, &mut channels);
         sets.place(by_group, &mut channels);
-        for &(group, number) in &named.places {
-            channels.by_origin.entry(Origin::Group(group)).or_insert(Channel { number, is_resent: false });
-            channels.next = channels.next.map(|next| next.max(number.saturating_add(1)));
-        }
+        sets.continue_in_store(by_group, &mut channels)?;
+        named.places.iter().for_each(|&(group, number)| channels.add_unseen(group, number));
         for &(group, channel) in &named.resent {
             let number = match channel {
-                Some(channel) => channels.by_origin.get(&Origin::Group(channel)).map_or(0, |channel| channel.number),
+                Some(channel) => {
+                    let mut own = (0..self.heard.len()).filter(|&at| sets.groups(&[at]).contains(&channel));
+                    own.find_map(|at| channels.by_origin.get(&self.heard[at].origin)).map_or(0, |own| own.number)
+                }
                 None => sets.place_of_resent(group, &channels)?,
             };
             channels.by_origin.insert(Origin::Group(group), Channel { number, is_resent: true });
@@ -74,6 +79,14 @@ impl<'a> Sets<'a> {
         for pair in &named.pairs {
             if let [Some(a), Some(b)] = pair.map(|group| sets.find(group)) {
                 sets.join(a, b);
+            }
+        }
+        // A store has an origin for each session of a group.
+        for (a, b) in sets.pairs(Relation::Unknown).into_iter().filter(|_| !named.stored.is_empty()) {
+            let [ours, theirs] = [a, b].map(|at| sets.groups(&[at]));
+            let both_ways = &mut named.pairs.iter().flat_map(|[one, other]| [(one, other), (other, one)]);
+            if both_ways.any(|(one, other)| ours.contains(one) && theirs.contains(other)) {
+                sets.try_join(a, b);
             }
         }
         sets
@@ -152,11 +165,17 @@ impl<'a> Sets<'a> {
         }
     }
 
+    /// Whether only groups or contents can match an origin. The keys of two stores can differ, and only IEX-TP names its channel.
+    fn needs_proof(&self, at: usize) -> bool {
+        matches!(self.heard(at).origin, Origin::Stored(_, session) if session.protocol != Protocol::IexTp)
+    }
+
     /// Without common samples, a session's name joins two groups if their numbers agree with it.
     fn join_by_numbers(&mut self, by_group: bool, channels: &mut Channels) {
         for (a, b) in self.pairs(Relation::Unknown) {
             let (one, other) = (self.heard(a), self.heard(b));
             let fits = match (one.origin, other.origin) {
+                _ if self.needs_proof(a) || self.needs_proof(b) => false,
                 (Origin::Stored(_, one), Origin::Stored(_, other)) => one == other,
                 _ => !by_group && one.may_be_one_with(other),
             };
@@ -169,8 +188,8 @@ impl<'a> Sets<'a> {
     }
 
     /// Pairs the channels that only side A has with those that only side B has, in the order of their addresses. If they are no
-    /// copies, the arbiter names them.
-    fn join_sides(&mut self, by_group: bool) {
+    /// copies, the arbiter names them. If it has nothing to compare, they stay apart.
+    fn join_sides(&mut self, by_group: bool, channels: &mut Channels) {
         let sides = |set: &[usize]| set.iter().fold(0, |sides, &at| sides | self.heard(at).sides);
         let sets = self.sorted();
         let only = |side: u8| sets.iter().filter(|set| sides(set) == side).map(|set| set[0]).collect::<Vec<usize>>();
@@ -186,10 +205,25 @@ impl<'a> Sets<'a> {
                     && !self.named_apart(a, b)
                     && (!some_match || (may_be_one && !self.differ(a, b)))
             };
-            if let Some(at) = of_b.iter().position(fits) {
-                self.join(a, of_b.remove(at));
+            let Some(b) = of_b.iter().position(fits).map(|at| of_b.remove(at)) else { continue };
+            if self.differ(a, b) || !self.is_unproved(a, b) {
+                self.join(a, b);
+            } else {
+                let (a, b) = (self.name(a), self.name(b));
+                channels
+                    .unproved
+                    .push(format!("no group or message shows that {a} (side A) and {b} (side B) are one channel"));
             }
         }
+    }
+
+    /// Whether two sets without common samples could put two channels into one stream unnoticed.
+    fn is_unproved(&self, a: usize, b: usize) -> bool {
+        let both =
+            |test: fn(&Heard, &Heard) -> bool| self.any(a, b, |one, other| test(self.heard(one), self.heard(other)));
+        let is_named = self.heard(a).sessions().all(|session| session.protocol == Protocol::IexTp);
+        let is_far = both(|one, other| one.has_messages() && other.has_messages()) && !both(Heard::may_be_one_with);
+        self.needs_proof(a) || self.needs_proof(b) || (is_far && !is_named)
     }
 
     /// The sets in the order of their lowest address.
@@ -226,7 +260,7 @@ impl<'a> Sets<'a> {
             taken.sort_unstable();
             let number = given.into_iter().chain(0..u16::MAX).find(|at| taken.binary_search(at).is_err()).unwrap_or(0);
             placed.push((set[0], number));
-            channels.next = channels.next.map(|next| next.max(number.saturating_add(1)));
+            channels.reserve(number);
             channels
                 .by_origin
                 .extend(set.iter().map(|&at| (self.heard(at).origin, Channel { number, is_resent: false })));

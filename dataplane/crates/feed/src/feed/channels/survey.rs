@@ -1,6 +1,7 @@
 //! Collects what shows the channels of an input: samples of each group's messages, and the places where its numbers jump.
 
 use core::net::SocketAddr;
+use std::collections::BTreeSet;
 
 use foldhash::{HashMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -318,6 +319,24 @@ impl Heard {
             }
         }
         (alike, unlike)
+    }
+
+    pub fn sessions(&self) -> impl Iterator<Item = SessionKey> {
+        self.spans.iter().map(|span| span.session)
+    }
+
+    /// For each session, sequences and fingerprints, lowest first. Cut packets and numbers with several messages are left out.
+    pub fn samples(&self) -> impl Iterator<Item = (SessionKey, Vec<(u64, u64)>)> {
+        self.spans.iter().map(|span| {
+            let clear = self.early.iter().chain(&self.spread).filter(|(_, (low, high))| low == high && low & 1 == 1);
+            let samples = clear.map(|(number, (print, _))| (number.wrapping_sub(span.salt), *print));
+            let own: BTreeSet<_> = samples.filter(|(sequence, _)| (span.low..span.high).contains(sequence)).collect();
+            (span.session, own.into_iter().collect())
+        })
+    }
+
+    pub fn has_messages(&self) -> bool {
+        self.messages > 0
     }
 
     pub fn is_silent(&self) -> bool {

@@ -1,6 +1,6 @@
 //! Opens a reader, and finds its place in each part.
 
-use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::path::Path;
 use std::time::Duration;
 
@@ -158,7 +158,7 @@ impl<H: Host> Reader<H> {
         }
         named.iter().for_each(|key| note_protocol(&mut self.protocols, key));
         if self.has_ring() {
-            self.sample_ring(now_ns)?;
+            self.sample_ring(named.iter().filter(|key| self.streams.wants(key)).count(), now_ns)?;
         }
         if let Begin::After(position) = begin {
             self.check_position(position, named)?;
@@ -175,20 +175,27 @@ impl<H: Host> Reader<H> {
         Ok(())
     }
 
-    /// Compares an old message of the ring with the store.
-    fn sample_ring(&mut self, now_ns: i64) -> Result<(), HistoryError> {
+    /// Compares an old message of each of the ring's streams with the store.
+    fn sample_ring(&mut self, streams: usize, now_ns: i64) -> Result<(), HistoryError> {
         let mut ring = match self.host.open(&self.live.path, StartAt::Oldest, &unseen(&self.settings.ring)) {
             Err(error) if error.is_not_yet() => return Ok(()),
             ring => ring?,
         };
+        let mut samples = BTreeMap::new();
         glance::<H>(&mut ring, SAMPLE_RECORDS_MAX, |record| {
             let is_message = record.record == Some(FeedRecord::Message);
             if let Some(key) = record.stream.filter(|key| is_message && self.streams.wants(key)) {
-                self.check.open(key.into(), &record.meta, record.body, now_ns);
+                if !self.check.has_sample() {
+                    self.check.open(key.into(), &record.meta, record.body, now_ns);
+                }
+                if !samples.contains_key(key) {
+                    samples.insert(key.to_owned(), super::identity::sample(key.into(), &record.meta, record.body));
+                }
             }
-            !self.check.has_sample()
+            samples.len() < streams.max(1)
         })?;
-        self.check_store(now_ns).map(drop)
+        self.check_store(now_ns)?;
+        samples.values().try_for_each(|sample| self.check_channel(sample))
     }
 
     fn begin(&mut self, begin: &Begin, seen: &Seen) -> Result<(), HistoryError> {

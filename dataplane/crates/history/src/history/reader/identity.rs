@@ -59,6 +59,10 @@ pub(super) fn check_protocol<'a>(key: &str, named: impl Iterator<Item = &'a str>
     Err(foreign_position(key, &format!("the ring has {}", listed(named.into_iter()))))
 }
 
+pub(super) fn sample(key: String, meta: &FeedMeta, body: &[u8]) -> Sample {
+    Sample { key, sequence: meta.sequence, capture_ns: meta.capture_ns, digest: Some(digest(body)) }
+}
+
 /// The comparison of the ring with the store.
 #[derive(Default)]
 pub(super) struct Check {
@@ -78,8 +82,7 @@ impl Check {
     }
 
     pub fn open(&mut self, key: String, meta: &FeedMeta, body: &[u8], now_ns: i64) {
-        let sample = Sample { key, sequence: meta.sequence, capture_ns: meta.capture_ns, digest: Some(digest(body)) };
-        (self.has_sample, self.open) = (true, Some((sample, now_ns)));
+        (self.has_sample, self.open) = (true, Some((sample(key, meta, body), now_ns)));
     }
 }
 
@@ -134,6 +137,14 @@ impl<H: Host> Reader<H> {
         };
         self.check.open = Some((sample, since_ns));
         result
+    }
+
+    /// Refuses a store that has another channel under the key of a sample. Two hosts can number the same channels differently.
+    pub(super) fn check_channel(&mut self, sample: &Sample) -> Result<(), HistoryError> {
+        match self.compare(sample)? {
+            Fit::Other(what) => Err(foreign_store(&self.store.path, &self.live.path, &sample.key, &what)),
+            _ => Ok(()),
+        }
     }
 
     /// Refuses a position of another feed. `named`: the keys in the ring.

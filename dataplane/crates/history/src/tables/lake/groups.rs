@@ -53,7 +53,7 @@ impl Lake {
     pub fn two_indexes(&self, group: SocketAddr) -> String {
         let result = "the views repeat its messages, and show wrong gaps";
         format!(
-            "{group} belongs to two streams in {}: {result}; list the groups in the same order on every box",
+            "{group} belongs to two streams in {}: {result}; list the groups in the same order on every box, and begin a new store there",
             self.name()
         )
     }

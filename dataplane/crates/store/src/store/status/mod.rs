@@ -61,6 +61,8 @@ pub struct StoreView {
     pub(super) handed: Arc<HandedOver>,
     #[doc(hidden)]
     pub handover: Option<Arc<Handover>>,
+    #[doc(hidden)]
+    pub notes: Arc<crate::store::coverage::Notes>,
     pub(super) search: Option<String>,
     pub(super) share: Option<Share>,
     /// The thread for files of a part without a writer.

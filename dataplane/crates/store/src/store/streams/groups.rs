@@ -13,7 +13,7 @@ use crate::store::{QueryResult, Reader, RecordKind, Select, StoreError, StreamTo
 use crate::sys::durable::{self, Durability};
 use crate::sys::file;
 use crate::units::{SIDES_MAX, Side};
-use crate::wire::tri::RangeClass;
+use crate::wire::tri::{RangeClass, RecordHeader};
 
 /// The name of the file in the store's directory.
 const FILE_NAME: &str = "streams.groups";
@@ -72,6 +72,23 @@ pub fn of_streams(reader: &mut Reader) -> Vec<SideGroups> {
     groups
 }
 
+/// The capture time, the key and the groups of each beginning of a stream. The lines of the file come first, with the lowest time.
+#[cfg(feature = "capture")]
+pub(super) fn beginnings(reader: &mut Reader) -> Vec<(i64, String, SideGroups)> {
+    let mut found = Vec::new();
+    each_beginning(reader, |stream, header, groups| found.push((header.capture_ns, stream, groups)));
+    let found = found
+        .into_iter()
+        .map(|(capture_ns, stream, groups)| (capture_ns, reader.streams()[stream].key.clone(), groups));
+    let found: Vec<_> = found.collect();
+    // A line can have the sides of two channels that an earlier release has put under one key.
+    let keys: HashSet<&String> = found.iter().map(|(_, key, _)| key).collect();
+    let lines = read_file(reader.path()).into_iter().filter(|(key, _)| !keys.contains(key));
+    let mut all: Vec<_> = lines.map(|(key, groups)| (i64::MIN, key, groups)).collect();
+    all.extend(found);
+    all
+}
+
 /// The groups of each stream of an answer.
 #[cfg(feature = "cli")]
 #[doc(hidden)]
@@ -83,8 +100,8 @@ pub fn of_answer(answer: &mut crate::store::Answer) -> Vec<SideGroups> {
     groups
 }
 
-/// Calls `take` with the stream, the base and the groups of each record that begins a stream.
-fn each_beginning(reader: &mut Reader, mut take: impl FnMut(usize, u64, SideGroups)) {
+/// Calls `take` with the stream, the header and the groups of each record that begins a stream.
+fn each_beginning(reader: &mut Reader, mut take: impl FnMut(usize, &RecordHeader, SideGroups)) {
     for segment in 0..reader.segments().len() {
         for (first, last) in first_chunks(reader, segment).unwrap_or_default() {
             let mut query = reader.query(Select::Arrival { first, last });
@@ -93,7 +110,7 @@ fn each_beginning(reader: &mut Reader, mut take: impl FnMut(usize, u64, SideGrou
                     && found.header.kind == RecordKind::StreamBegin
                     && let Some(groups) = str::from_utf8(found.body).ok().and_then(SideGroups::parse)
                 {
-                    take(found.stream, found.header.sequence, groups);
+                    take(found.stream, &found.header, groups);
                 }
             }
         }
@@ -146,7 +163,7 @@ pub(in crate::store) fn read_file(directory: &Path) -> Vec<(String, SideGroups)>
 /// Adds the streams to the store's file that begin in a sealed segment, and do not end there.
 pub(in crate::store) fn keep_open(directory: &Path, segment: &Path) -> Result<(), StoreError> {
     let (mut reader, mut begun) = (Reader::open(segment)?, HashMap::new());
-    each_beginning(&mut reader, |stream, base, groups| _ = begun.insert(stream, (base, groups)));
+    each_beginning(&mut reader, |stream, header, groups| _ = begun.insert(stream, (header.sequence, groups)));
     // The last entry of a key counts. An end is a mark with the sequence 0.
     let totals = reader.segments().iter().flat_map(|segment| &segment.summary.streams);
     let lowest_marks: HashMap<&str, u64> =

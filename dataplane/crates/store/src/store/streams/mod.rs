@@ -2,6 +2,9 @@
 //!
 //! Never does: change a segment.
 
+#[cfg(feature = "capture")]
+#[doc(hidden)]
+pub mod channels;
 #[doc(hidden)]
 pub mod groups;
 #[cfg(feature = "capture")]

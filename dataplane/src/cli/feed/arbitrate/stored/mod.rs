@@ -14,8 +14,9 @@ use crate::cli::Failure;
 use crate::cli::feed::nothing::{Nothing, quoted};
 use crate::cli::path_kind::Kind;
 use crate::feed::arbiter::unplaced::Reason;
-use crate::feed::channels::{Origin, Survey};
-use crate::store::streams::groups;
+use crate::feed::channels::{Named, Origin, Survey};
+use crate::store::streams::groups::SideGroups;
+use crate::store::streams::{channels, groups};
 use crate::store::{
     FLAG_LATE_FILL, FoundRecord, NO_TIME, QueryResult, Reader, RecordKind, Select, StoreError, UNPLACED_PREFIX,
     parse_key,
@@ -23,7 +24,7 @@ use crate::store::{
 use crate::sys::process::stop;
 use crate::units::{Side, counted};
 use crate::wire::framing::envelope::Envelope;
-use crate::wire::framing::segment::{Framing, Protocol, Segment, SegmentKind, SessionKey};
+use crate::wire::framing::segment::{Framing, Segment, SegmentKind, SessionKey};
 use crate::wire::tri::RecordHeader;
 
 /// The most bytes of late records that wait in memory. Further ones only fill gaps, when their time comes.
@@ -48,6 +49,7 @@ struct Stream {
     key: String,
     content: Content,
     group: Option<SocketAddr>,
+    groups: SideGroups,
     /// Its highest message.
     last: Option<u64>,
     /// The stream of the session's run before it.
@@ -82,21 +84,6 @@ pub struct Store {
 
 fn failure(error: StoreError) -> Failure {
     Failure::host(error.to_string())
-}
-
-/// The place of each group whose packets the store at `path` has. `protocol`: `None` for those that name their stream.
-///
-/// A later part of a capture may lack a channel. The others must not take its key.
-pub fn places(path: &Path, protocol: Option<Protocol>) -> Vec<(SocketAddr, u16)> {
-    let Ok(mut reader) = Reader::open(path) else { return Vec::new() };
-    let (groups, mut places) = (groups::of_streams(&mut reader), BTreeMap::new());
-    let is_wanted = |own: Protocol| protocol.map_or(!own.by_group(), |protocol| protocol == own);
-    for (stream, groups) in reader.streams().iter().zip(groups) {
-        if let Some((session, _)) = parse_key(&stream.key).filter(|(session, _)| is_wanted(session.protocol)) {
-            places.extend(groups.sides().map(|(_, group)| (group, session.group())));
-        }
-    }
-    places.into_iter().collect()
 }
 
 impl Content {
@@ -168,6 +155,7 @@ impl Store {
             key: stream.key.clone(),
             content: Content::of(&stream.key),
             group: groups.0[side.index()].or_else(|| groups.sides().next().map(|(_, group)| group)),
+            groups,
             last: stream.sequences.map(|(_, last)| last),
             follows: None,
             is_restart: false,
@@ -185,6 +173,21 @@ impl Store {
             damage: Vec::new(),
         };
         Ok(Some(Store { reader, contents }))
+    }
+
+    /// Adds the groups of its sessions: those that have sent, and the others of their configured channel.
+    pub fn add_groups(&self, named: &mut Named) -> Result<(), Failure> {
+        let configured = channels::recorded(self.reader.path()).map_err(failure)?;
+        for stream in &self.contents.streams {
+            let Content::Run(session, _) = stream.content else { continue };
+            let groups = named.stored.entry(Origin::Stored(self.contents.side, session)).or_default();
+            groups.extend(stream.groups.sides().map(|(_, group)| group));
+            let mut own = configured.iter().filter(|own| own.number == session.group());
+            if let Some(own) = own.rfind(|own| own.all_groups().any(|group| groups.contains(group))) {
+                groups.extend(&own.groups);
+            }
+        }
+        Ok(())
     }
 
     /// The first reading. The second one reports damage.

@@ -1,0 +1,109 @@
+//! The channels of a configured feed: their groups, their numbers in the keys, and when their packets came.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::capture::queue_worker::heard::Heard;
+use crate::config::{Config, Feed};
+use crate::feed::channels::known::{Apart, GroupSet, Known, Numbered, Wanted};
+use crate::units::SIDES_MAX;
+use crate::wire::framing::segment::Protocol;
+
+/// The channels of each feed, by its name.
+pub type AllChannels = BTreeMap<String, FeedChannels>;
+
+/// The groups at one position of the sides' lists. If the lists differ in length, each group stands alone.
+pub struct ListedChannel {
+    /// By side.
+    pub groups: [Option<SocketAddr>; SIDES_MAX],
+    /// The group in the keys of its streams.
+    pub number: u16,
+    pub part: usize,
+    /// By side, one for each receive queue. The plan adds them.
+    pub heard: [Vec<Arc<Heard>>; SIDES_MAX],
+}
+
+impl ListedChannel {
+    pub fn group_set(&self) -> GroupSet {
+        self.groups.into_iter().flatten().collect()
+    }
+}
+
+/// The channels of one feed.
+pub struct FeedChannels {
+    pub protocol: Protocol,
+    pub listed: Vec<ListedChannel>,
+    /// Each side has a list of groups. Otherwise only its files show the channels.
+    pub is_listed: bool,
+    /// For such files: what their store knows.
+    pub(super) known: Known,
+    /// The lists show which groups are one channel, and the packets may not.
+    pub(super) by_group: bool,
+    /// For each side, the index in `listed` of its first group.
+    firsts: Vec<usize>,
+}
+
+/// The channels of all feeds, with the numbers that a new store gives them.
+///
+/// # Errors
+/// A protocol is unknown.
+pub fn of_config(config: &Config) -> Result<AllChannels, String> {
+    let of_feed = |feed: &Feed| {
+        let protocol = config.protocol(feed.protocol).map_err(|error| format!("feed \"{}\": {error}", feed.name))?;
+        Ok((feed.name.clone(), FeedChannels::new(feed, protocol)))
+    };
+    config.feeds.iter().map(of_feed).collect()
+}
+
+impl FeedChannels {
+    fn new(feed: &Feed, protocol: Protocol) -> FeedChannels {
+        let alike = feed.sides.windows(2).all(|sides| sides[0].groups.len() == sides[1].groups.len());
+        // MoldUDP64 names its sessions, but several channels can use the same session.
+        let by_group = protocol.by_group() || (protocol == Protocol::MoldUdp64 && alike && feed.sides.len() > 1);
+        let (mut listed, mut firsts) = (Vec::new(), Vec::new());
+        for (index, side) in feed.sides.iter().enumerate().take(SIDES_MAX) {
+            let first = if alike { 0 } else { listed.len() };
+            firsts.push(first);
+            for (place, group) in side.destinations().enumerate() {
+                if first + place == listed.len() {
+                    let (number, part) = (if by_group { place as u16 } else { 0 }, feed.part_of(place));
+                    listed.push(ListedChannel { groups: [None; SIDES_MAX], number, part, heard: Default::default() });
+                }
+                listed[first + place].groups[index] = Some(group);
+            }
+        }
+        let is_listed = feed.sides.iter().all(|side| !side.groups.is_empty());
+        FeedChannels { protocol, listed, is_listed, known: Known::default(), by_group, firsts }
+    }
+
+    /// The channel of the group at this position of a side's list.
+    pub(super) fn at(&mut self, side: usize, place: usize) -> Option<&mut ListedChannel> {
+        self.listed.get_mut(self.firsts.get(side)? + place)
+    }
+
+    /// Gives the channels the numbers that they have in a store. The result is in the order of `listed`, or empty without lists.
+    ///
+    /// # Errors
+    /// As [`Known::number`].
+    pub fn continue_in(&mut self, known: &Known) -> Result<Vec<Numbered>, String> {
+        if !self.is_listed {
+            self.known = known.clone();
+            return Ok(Vec::new());
+        }
+        let protocol = self.protocol;
+        // Channels with numbers of their own may share a session, so the session alone cannot name a new one.
+        let has_numbers = known.channels.iter().any(|known| known.protocol == protocol.name() && known.number > 0);
+        let names_itself = !self.by_group && (protocol == Protocol::IexTp || !has_numbers);
+        let apart = match () {
+            () if protocol.by_group() => Apart::Number,
+            () if names_itself || self.firsts.iter().any(|first| *first > 0) => Apart::Nothing,
+            () => Apart::Channel,
+        };
+        let wanted =
+            |own: &ListedChannel| Wanted { protocol, groups: own.group_set(), position: own.number, names_itself };
+        let numbered = known.number(&self.listed.iter().map(wanted).collect::<Vec<_>>(), |_, _| apart, |_| None)?;
+        self.listed.iter_mut().zip(&numbered).for_each(|(own, numbered)| own.number = numbered.number);
+        Ok(numbered)
+    }
+}

@@ -1,0 +1,127 @@
+//! The sets of a survey and the stores around it: those that are inputs, and the one that gets the messages.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Sets;
+use crate::feed::channels::known::{Apart, GroupSet, Known, KnownChannel, Wanted, listed};
+use crate::feed::channels::survey::Origin;
+use crate::feed::channels::{Channel, Channels};
+use crate::wire::framing::segment::{Protocol, SessionKey};
+
+impl Sets<'_> {
+    pub(super) fn groups(&self, set: &[usize]) -> GroupSet {
+        let origins = || set.iter().map(|&at| self.heard(at).origin);
+        let stored = origins().filter_map(|origin| self.named.stored.get(&origin)).flatten().copied();
+        origins().filter_map(Origin::group).chain(stored).collect()
+    }
+
+    fn sessions(&self, set: &[usize]) -> BTreeSet<SessionKey> {
+        set.iter().flat_map(|&at| self.heard(at).sessions()).collect()
+    }
+
+    /// An origin as users know it.
+    pub(super) fn name(&self, at: usize) -> String {
+        match (self.heard(at).origin, listed(&self.groups(&[at]))) {
+            (Origin::Group(_), groups) => groups,
+            (Origin::Stored(_, session), groups) if groups.is_empty() => format!("{session} without groups"),
+            (Origin::Stored(_, session), groups) => format!("{session} of {groups}"),
+        }
+    }
+
+    /// Joins the origins that a store shows to be one channel, unless their messages differ.
+    pub(super) fn join_by_groups(&mut self) {
+        let (mut of_owners, mut stored) = (BTreeMap::new(), BTreeMap::<_, Vec<usize>>::new());
+        for at in self.members.concat() {
+            match self.heard(at).origin {
+                Origin::Stored(side, session) => stored.entry((session.in_group(0), side)).or_default().push(at),
+                Origin::Group(group) => {
+                    let session = self.heard(at).sessions().next();
+                    if let Some(owner) = session.and_then(|own| self.named.known.owner(own.protocol, &group)) {
+                        self.try_join(*of_owners.entry(owner).or_insert(at), at);
+                    }
+                }
+            }
+        }
+        // A match is unique in both directions, so one of two stores is enough.
+        let mut done = BTreeSet::new();
+        for ((session, _), own) in stored.into_iter().filter(|((session, _), _)| done.insert(*session)) {
+            self.join_with_store(&session, &own);
+        }
+    }
+
+    /// Looks for the other origins of a session among `own`, which are its channels in one store.
+    fn join_with_store(&mut self, session: &SessionKey, own: &[usize]) {
+        let protocol = session.protocol;
+        let channel = |(number, &at): (u16, &usize)| KnownChannel {
+            protocol: protocol.name().into(),
+            number,
+            groups: self.groups(&[at]),
+            ..KnownChannel::default()
+        };
+        let known = Known { channels: (0..).zip(own).map(channel).collect(), ..Known::default() };
+        let is_other = |at: &usize| self.heard(*at).sessions().any(|has| has == *session) && !own.contains(at);
+        let others: Vec<usize> = self.members.iter().flatten().copied().filter(is_other).collect();
+        let wanted = |&at: &usize| Wanted { protocol, groups: self.groups(&[at]), position: 0, names_itself: false };
+        let apart =
+            |a: usize, b: usize| match self.named_apart(others[a], others[b]) || self.differ(others[a], others[b]) {
+                true => Apart::Number,
+                false => Apart::Nothing,
+            };
+        let found = known.find(&others.iter().map(wanted).collect::<Vec<_>>(), &apart);
+        for (other, found) in others.into_iter().zip(found) {
+            if let Some(found) = found {
+                self.try_join(own[usize::from(found.number)], other);
+            }
+        }
+    }
+
+    /// Replaces the numbers of a new store by those of the store that gets the messages.
+    pub(super) fn continue_in_store(&self, by_group: bool, channels: &mut Channels) -> Result<(), String> {
+        let known = &self.named.known;
+        let (Some(messages), false) = (&known.messages, known.channels.is_empty() && known.others.is_empty()) else {
+            return Ok(());
+        };
+        let (mut sets, mut wanted) = (Vec::new(), Vec::new());
+        for set in self.sorted() {
+            let (sessions, position) = (self.sessions(&set), channels.by_origin[&self.heard(set[0]).origin].number);
+            let of_sessions = sessions.first().map(|session| session.protocol);
+            let protocol = of_sessions.or(self.named.protocol).unwrap_or(Protocol::MoldUdp64);
+            let is_unused = !sessions.is_empty() && !sessions.iter().any(|own| messages.has(&own.in_group(position)));
+            let names_itself = protocol == Protocol::IexTp || (!protocol.by_group() && is_unused);
+            wanted.push(Wanted { protocol, groups: self.groups(&set), position, names_itself });
+            sets.push((set, sessions));
+        }
+        let apart = |a: usize, b: usize| {
+            let has_own_number = |at: usize| {
+                let (set, sessions) = &sets[at];
+                sessions.is_empty() || (by_group && self.heard(set[0]).origin.group().is_some())
+            };
+            let collide = has_own_number(a) || has_own_number(b) || !sets[a].1.is_disjoint(&sets[b].1);
+            if collide { Apart::Number } else { Apart::Nothing }
+        };
+        let proved = |at: usize| {
+            let samples = sets[at].0.iter().flat_map(|&member| self.heard(member).samples());
+            let numbers: BTreeSet<u16> =
+                samples.flat_map(|(session, own)| messages.copies_of(&session, &own)).collect();
+            numbers.first().copied().filter(|_| numbers.len() == 1)
+        };
+        for ((set, _), numbered) in sets.iter().zip(known.number(&wanted, apart, proved)?) {
+            let channel = Channel { number: numbered.number, is_resent: false };
+            channels.by_origin.extend(set.iter().map(|&at| (self.heard(at).origin, channel)));
+            channels.reserve(channel.number);
+            channels.warnings.extend(numbered.warning);
+        }
+        self.add_unseen(channels);
+        Ok(())
+    }
+
+    /// Adds the store's groups that no survey has seen. A pipe has no survey.
+    fn add_unseen(&self, channels: &mut Channels) {
+        let protocols = self.named.protocol.map_or([Protocol::IexTp, Protocol::MoldUdp64], |protocol| [protocol; 2]);
+        let fits = |known: &&KnownChannel| protocols.iter().any(|protocol| protocol.name() == known.protocol);
+        for known in self.named.known.channels.iter().rev().filter(fits) {
+            known.all_groups().for_each(|group| channels.add_unseen(*group, known.number));
+        }
+        self.named.known.others.iter().filter(fits).for_each(|other| channels.reserve(other.number));
+    }
+}
