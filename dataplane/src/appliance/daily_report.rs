@@ -241,11 +241,14 @@ impl Shared {
     fn report(&self, end: PartEnd) -> FullReport {
         // Under the same lock. Otherwise, counters from before midnight could miss messages with which the next day began.
         let mut recorder = self.recorder.lock().expect("another thread panicked while it held this lock");
-        let day = recorder.report(&self.counts(), clock::utc_ns(), end);
+        let (counts, restarts) = (self.counts(), self.capture.restarts());
+        recorder.set_restarts(&restarts);
+        let not_running = self.losses().not_running_of_day(&restarts);
+        let day = recorder.report(&counts, clock::utc_ns(), end);
         let lost_here = self.losses().of_day(&self.capture.host_losses());
         let (unplaced, today) = (self.losses().unplaced_of_day(self.capture.unplaced()), recorder.day());
         drop(recorder);
-        FullReport { day, lost_here, unplaced, coverage: self.stores.coverage(today) }
+        FullReport { day, lost_here, not_running, unplaced, coverage: self.stores.coverage(today) }
     }
 
     /// Ends the day: writes its last report, and begins the next day with the same counters.
@@ -254,14 +257,18 @@ impl Shared {
         let (counts, losses) = (self.counts(), self.capture.host_losses());
         let (now, old) = (clock::utc_ns(), recorder.day());
         let (lost_here, unplaced) = (self.losses().of_day(&losses), self.capture.unplaced());
+        let restarts = self.capture.restarts();
+        recorder.set_restarts(&restarts);
+        let not_running = self.losses().not_running_of_day(&restarts);
         let report = FullReport {
             day: recorder.report(&counts, now, PartEnd::DayOver),
             lost_here,
+            not_running,
             unplaced: self.losses().unplaced_of_day(unplaced.clone()),
             coverage: Vec::new(),
         };
         recorder.begin(counts, now);
-        self.losses().begin(losses, unplaced);
+        self.losses().begin(losses, unplaced, restarts);
         self.take_up(&mut recorder);
         tracing::info!(day = %old, next = %recorder.day(), "the day is over: its data-quality report is complete");
         drop(recorder);
@@ -414,7 +421,13 @@ mod tests {
         let started_ns = crate::capture::quality::parse_instant(&started).expect("a moment");
         let settings = RecorderSettings { day_begins_s: 0, stamps: Vec::new(), pid: 1, started_ns };
         let day = Recorder::new(settings).report(&QualityCounters::default(), started_ns + 5, PartEnd::Running);
-        FullReport { day, lost_here: Vec::new(), unplaced: Default::default(), coverage: Vec::new() }
+        FullReport {
+            day,
+            lost_here: Vec::new(),
+            not_running: Vec::new(),
+            unplaced: Default::default(),
+            coverage: Vec::new(),
+        }
     }
 
     #[test]

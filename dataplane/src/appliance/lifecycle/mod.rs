@@ -3,6 +3,7 @@
 mod channel_watch;
 mod jobs;
 mod monitors;
+mod nic_drops;
 mod run;
 pub(crate) mod start;
 pub mod stop;

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use super::nic_drops::NicDrops;
 use crate::appliance::daily_report::Reporter;
 use crate::appliance::exit::Failure;
 use crate::appliance::interface::{HostInterface, filters};
@@ -26,6 +27,7 @@ use crate::sys::xdp::program::{Reason, XdpProgram};
 pub struct Monitors {
     pub vitals: Arc<ProcessMetrics>,
     pub links: Arc<Links>,
+    pub nic_drops: Mutex<NicDrops>,
     pub reporter: Option<Reporter>,
 }
 
@@ -62,7 +64,8 @@ pub fn watch(
     if let Some(reporter) = &reporter {
         sources.add(reporter.source());
     }
-    Ok(Monitors { vitals, links, reporter })
+    let nic_drops = Mutex::new(NicDrops::new(vitals.started_utc_ns()));
+    Ok(Monitors { vitals, links, nic_drops, reporter })
 }
 
 /// The sides of an interface whose frames its NIC will drop.

@@ -76,12 +76,14 @@ impl Appliance {
     /// Whether all files were read, or the source of ledgers has failed or ended.
     fn ended(&self) -> Option<Ending> {
         let ledger = self.ledger.as_ref().map(|ledger| ledger.fanout.end.get().cloned());
+        // The stop has a time limit, so files wait here for a slow disk.
+        let files_ended = self.capture.ended() && !self.stores.iter().any(|store| store.awaits_disk());
         match ledger {
             Some(Some(Err(reason))) => Some(Ending::Fault(format!("ledger.serve: the source failed: {reason}"))),
             // The end of the ledgers does not stop the other jobs.
-            Some(Some(Ok(()))) if self.only_ledgers || self.capture.ended() => Some(Ending::EndOfInput),
+            Some(Some(Ok(()))) if self.only_ledgers || files_ended => Some(Ending::EndOfInput),
             Some(_) => None,
-            None => self.capture.ended().then_some(Ending::EndOfInput),
+            None => files_ended.then_some(Ending::EndOfInput),
         }
     }
 
@@ -100,9 +102,13 @@ impl Appliance {
         }
     }
 
-    /// Reads how many frames the NICs have lost.
+    /// Reads how many frames the NICs have lost, and notes new drops in the stores.
     pub(super) fn read_missed(&self) {
         super::monitors::read_nics(&self.interfaces, &self.monitors.links, &self.capture);
+        if !self.interfaces.is_empty() {
+            let mut drops = self.monitors.nic_drops.lock().expect("no thread panics while it holds this lock");
+            drops.check(&self.capture.host_losses(), &self.stores, clock::utc_ns());
+        }
     }
 
     /// Logs changes of the captured links. Returns a message if an interface was removed.

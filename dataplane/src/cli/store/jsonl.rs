@@ -7,6 +7,7 @@ use crate::feed::rows::text::{is_bare, push_eight_digits, push_hex, push_pair, p
 use crate::store::export::send_unix_ns;
 use crate::store::{FoundRecord, NO_TIME, RecordKind, clock_name};
 use crate::units::NANOS_PER_SECOND;
+use crate::wire::tri::FLAG_NOT_RUNNING;
 
 /// Format of 64-bit integers.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,6 +87,9 @@ impl Lines {
         self.capture.push(out, b",\"capture_time\":", header.capture_ns);
         out.extend_from_slice(b",\"capture_unix_ns\":");
         out.extend_from_within(capture);
+        if header.flags & FLAG_NOT_RUNNING != 0 {
+            push_name(out, b",\"cause\":\"", "not_running");
+        }
         if let Some(clock) = clock_name(header.flags) {
             push_name(out, b",\"clock\":\"", clock);
         }

@@ -233,6 +233,16 @@ fn conservation_with_every_kind_of_loss() {
     let lost = reported_lost(&finished);
     assert!(!lost.is_empty());
     holds_the_truth(&reread(directory.path()), &sides, &finished.report, &lost, false);
+    // Each sequence is in one record: a message, a gap or a loss. Only a late fill can be in two.
+    let stored = crate::support::pipeline::reread_torn(directory.path())
+        .0
+        .remove(&finished.report.streams[0].stream)
+        .expect("stored");
+    let messages = stored.messages.iter().map(|message| (message.0, message.0));
+    let all = messages.chain(stored.gaps).chain(stored.lost).map(|(first, last)| Range { first, last });
+    let (all, counts): (Vec<Range>, _) = (all.collect(), finished.report.streams[0].counts);
+    assert_eq!(all.iter().map(|range| range.count()).sum::<u64>(), counts.frontier - counts.base + counts.late_fill);
+    assert_eq!(joined(all), [Range { first: counts.base, last: counts.frontier - 1 }]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ pub mod clock_step;
 pub mod faults;
 pub mod health;
 mod host_loss;
+mod not_running;
 pub mod privilege;
 pub mod readme;
 pub mod refusals;

@@ -470,6 +470,8 @@ pub struct Stored {
     /// When each gap was declared.
     pub gap_times: Vec<i64>,
     pub raw: Vec<(u64, i64, Vec<u8>)>,
+    /// The ranges in records of kind 7.
+    pub lost: Vec<(u64, u64)>,
     pub begins: usize,
 }
 
@@ -508,6 +510,7 @@ pub fn reread_torn(directory: &Path) -> (BTreeMap<String, Stored>, Vec<String>) 
                 stored.gaps.push((sequence, found.header.sequence_last(body)));
                 stored.gap_times.push(found.header.capture_ns);
             }
+            RecordKind::Lost => stored.lost.push((sequence, found.header.sequence_last(body))),
             RecordKind::StreamBegin => stored.begins += 1,
             _ => {}
         }

@@ -3,6 +3,9 @@
 //! Never does: open a socket or a file, read a clock, allocate per packet.
 
 #[cfg(feature = "capture")]
+#[doc(hidden)]
+pub mod absent;
+#[cfg(feature = "capture")]
 pub mod erf;
 #[cfg(feature = "ring")]
 pub mod feed_record;

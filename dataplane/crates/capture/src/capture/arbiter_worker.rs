@@ -10,9 +10,9 @@ mod report_request;
 mod sink;
 mod store_link;
 mod unplaced;
+mod unsent;
 
 use std::any::Any;
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 use std::sync::Arc;
@@ -22,8 +22,9 @@ use self::header_link::HeaderReceiver;
 use self::recent_gaps::RecentGaps;
 pub use self::report_request::ReportRequest;
 pub use self::sink::{COPY_FRAME_BYTES, Loss};
-use self::sink::{Packing, Staged, events_max, staged_max};
+use self::sink::{Packing, Staged, staged_max};
 use self::unplaced::{FeedFindings, Keeper};
+use self::unsent::Unsent;
 // Paths of earlier releases.
 #[doc(hidden)]
 pub use self::report_request::ReportRequest as ReportDesk;
@@ -147,7 +148,7 @@ struct Outlet {
     stamps: CaptureTimes,
     losses: LinkSender<Loss>,
     /// Events that found the link to the store full. No message may pass them, because the store must know a stream before its messages.
-    unsent: VecDeque<StoreItem<FrameToken>>,
+    unsent: Unsent,
     /// The groups of the stream that begins next. `None`: the store does not get them.
     groups: Option<[Option<SocketAddr>; SIDES_MAX]>,
     /// For each stream, the range that it is losing now.
@@ -204,7 +205,10 @@ impl CaptureTimes {
 
 impl ArbiterWorker {
     /// A worker from its parts.
-    pub fn new(parts: ArbiterParts) -> ArbiterWorker {
+    pub fn new(mut parts: ArbiterParts) -> ArbiterWorker {
+        if parts.time == TimeSource::Live {
+            parts.arbiter.set_live();
+        }
         let outlet = Outlet {
             merged: parts.merged,
             raw: parts.raw,
@@ -218,7 +222,7 @@ impl ArbiterWorker {
             bursts: (0..parts.arbiter.settings().speaking_sides()).map(|_| Bursts::default()).collect(),
             stamps: CaptureTimes::default(),
             losses: parts.losses,
-            unsent: VecDeque::with_capacity(events_max(parts.arbiter.settings().streams_max)),
+            unsent: Unsent::new(parts.arbiter.settings().streams_max),
             groups: None,
             open_losses: vec![None; parts.arbiter.settings().streams_max],
             losing: false,

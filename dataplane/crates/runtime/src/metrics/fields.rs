@@ -18,3 +18,8 @@ pub fn word(value: &Value) -> &str {
 pub fn number(value: &Value) -> u64 {
     value.as_u64().unwrap_or(0)
 }
+
+/// The messages in a stream's gaps, except those that were sent while sluice was stopped.
+pub(crate) fn lost_on_every_side(stream: &Value) -> u64 {
+    number(&stream["gap"]).saturating_sub(number(&stream["not_running"]))
+}

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use serde_json::Value;
 
-use super::fields::{items, number, word};
+use super::fields::{items, lost_on_every_side, number, word};
 pub use super::number_text::{bucketed, nanos};
 use super::text as lines;
 use crate::units::counted;
@@ -247,11 +247,12 @@ fn feed(feed: &Value, text: &mut String) {
     for stream in streams {
         let _ = writeln!(
             text,
-            "  {} (run {}): {}, {} lost on every side in {}, {}, {}, {} late",
+            "  {} (run {}): {}, {} lost on every side{} in {}, {}, {}, {} late",
             word(&stream["stream"]),
             stream["run"],
             counted(number(&stream["unique"]), "message"),
-            stream["gap"],
+            lost_on_every_side(stream),
+            not_running(number(&stream["not_running"])),
             counted(items(&stream["gaps"]).len() as u64, "gap"),
             counted(number(&stream["duplicate"]), "duplicate"),
             counted(number(&stream["late_fill"]), "late fill"),
@@ -283,6 +284,10 @@ fn feed(feed: &Value, text: &mut String) {
     }
 }
 
+fn not_running(messages: u64) -> String {
+    if messages == 0 { String::new() } else { format!(" and {messages} not captured while sluice was stopped") }
+}
+
 /// The requests of a feed for lost messages.
 fn recover(requests: &Value, text: &mut String) {
     let [sent, messages, unanswered, not_asked, unrequested] =
@@ -306,19 +311,20 @@ fn many_streams(streams: &[Value], text: &mut String) {
     let of_sides =
         |stream: &Value| items(&stream["sides"]).iter().map(|side| number(&side["lost"])).collect::<Vec<u64>>();
     let mut most: Vec<&Value> =
-        streams.iter().filter(|stream| number(&stream["gap"]) + of_sides(stream).iter().sum::<u64>() > 0).collect();
+        streams.iter().filter(|stream| lost_on_every_side(stream) + of_sides(stream).iter().sum::<u64>() > 0).collect();
     let _ = writeln!(
         text,
-        "  {} streams: {}, {} lost on every side; {} lost nothing on any side (--json lists all)",
+        "  {} streams: {}, {} lost on every side{}; {} lost nothing on any side (--json lists all)",
         streams.len(),
         counted(sum("unique") + sum("late_fill"), "message"),
-        sum("gap"),
+        streams.iter().map(lost_on_every_side).sum::<u64>(),
+        not_running(sum("not_running")),
         counted((streams.len() - most.len()) as u64, "stream")
     );
-    most.sort_by_key(|stream| std::cmp::Reverse((number(&stream["gap"]), of_sides(stream).iter().sum::<u64>())));
+    most.sort_by_key(|stream| std::cmp::Reverse((lost_on_every_side(stream), of_sides(stream).iter().sum::<u64>())));
     for stream in most.into_iter().take(STREAMS_SHOWN) {
         let sides = of_sides(stream).iter().map(u64::to_string).collect::<Vec<_>>().join(" / ");
-        let (name, run, gap) = (word(&stream["stream"]), &stream["run"], &stream["gap"]);
+        let (name, run, gap) = (word(&stream["stream"]), &stream["run"], lost_on_every_side(stream));
         let _ = writeln!(text, "  {name} (run {run}): {gap} lost on every side; on each side {sides}");
     }
 }

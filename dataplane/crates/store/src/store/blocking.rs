@@ -169,7 +169,7 @@ impl SyncStore {
             single,
             ..WriterSettings::default()
         };
-        let mut writer = StoreWriter::new(writer_settings, buffers);
+        let mut writer = StoreWriter::new(writer_settings, buffers).with_loss_records();
         let now = clock::monotonic_ns();
         let tai_offset_s = clock::tai_offset_seconds() as i16;
         writer.set_clock(ClockState { stamp_source: settings.stamp_source, epoch: 0, tai_offset_s }, now);
@@ -349,6 +349,7 @@ impl SyncStore {
             self.trouble.push(error.to_string());
             self.wait_for(StoreWriter::is_closed)?;
         }
+        self.writer.note_end(self.io.files().notes());
         self.io.files().stop();
         while let Some(report) = self.io.files().try_report() {
             self.note(&report);
@@ -437,6 +438,7 @@ impl SyncStore {
             }
             reports.into_iter().flatten().for_each(|event| self.keep(event));
             if moved == 0 {
+                self.writer.note_progress(self.io.files().notes());
                 return Ok(());
             }
         }

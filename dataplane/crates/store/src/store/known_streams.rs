@@ -38,7 +38,8 @@ impl KnownRuns {
     fn add(&mut self, summary: &SegmentSummary) {
         for stream in &summary.streams {
             if stream.key.starts_with(RAW_PREFIX) || stream.key.starts_with(UNPLACED_PREFIX) {
-                if let Some((_, last)) = stream.class(RangeClass::Data).span() {
+                // A loss record has the numbers of dropped frames.
+                for (_, last) in [RangeClass::Data, RangeClass::Mark].iter().filter_map(|&of| stream.class(of).span()) {
                     let next = self.raw.entry(stream.key.to_string()).or_insert(1);
                     *next = (*next).max(last.saturating_add(1));
                 }

@@ -1,6 +1,7 @@
 //! The store worker: takes frames and events from the arbiters, copies them into blocks, and writes the blocks with the core's io_uring. It
 //! returns each frame in the same turn.
 
+mod absent;
 mod begin;
 mod direct;
 mod import;
@@ -36,7 +37,9 @@ use crate::sys::clock;
 use crate::sys::file::AlignedBuffer;
 use crate::sys::xdp::frame::{Areas, FrameToken};
 use crate::units::{SIDES_MAX, Side, StreamId};
+use crate::wire::absent::Absent;
 use crate::wire::framing::segment::Protocol;
+use crate::wire::tri::FLAG_NOT_RUNNING;
 
 /// Items taken from each link per turn: more than several queues bring in theirs. So the link becomes empty under full load too, and
 /// queue workers on this core can call the store directly again.
@@ -52,7 +55,7 @@ const FREE_BLOCKS_FOR_FILES: usize = 2;
 const SYNC_TAG: u64 = 1 << 40;
 /// How often the state of the clock is read. TAI − UTC changes at most twice a year, but someone can set the clock at any time.
 const CLOCK_EVERY_NS: i64 = 1_000_000_000;
-/// How long a full disk may delay the stop. After that, blocks that are not being written count as lost.
+/// How long a full or broken disk may delay the stop. Then waiting blocks count as lost. A slow disk has all of `drain`.
 const GIVE_UP_NS: i64 = 3_000_000_000;
 /// How long a file waits for a full disk. Retention runs every 5 s.
 const ROOM_WAIT_NS: i64 = 7_000_000_000;
@@ -112,6 +115,8 @@ pub struct StoreWorker {
     taken: Vec<u64>,
     /// For each number, the part of `taken` that belongs to its earlier streams.
     taken_before: Vec<u64>,
+    /// For each number: lower sequences were sent while sluice was stopped.
+    running_from: Vec<u64>,
     scratch: Vec<[u64; 3]>,
     starts: Vec<FeedStart>,
     /// The protocol of each feed, from its newest stream.
@@ -131,6 +136,8 @@ pub struct StoreWorker {
     shortage: Shortage,
     /// Since when a file waits for a free block.
     waits_since: Option<i64>,
+    /// For the control thread: the disk works, and has not finished.
+    pub(super) awaits_disk: Arc<AtomicBool>,
     stopped: bool,
     closing: bool,
     give_up_at: i64,
@@ -156,7 +163,7 @@ impl StoreWorker {
             .map_err(|source| StoreError::io("make the block pool for", &parts.settings.path, source))?;
         Ok(StoreWorker {
             name: format!("store {}", parts.settings.name),
-            writer: StoreWriter::new(settings, pool),
+            writer: StoreWriter::new(settings, pool).with_loss_records(),
             files,
             comparison: None,
             imports: Default::default(),
@@ -166,6 +173,7 @@ impl StoreWorker {
             counters,
             taken: vec![0; streams.len()],
             taken_before: vec![0; streams.len()],
+            running_from: vec![0; streams.len()],
             scratch: vec![[0; 3]; streams.len()],
             streams,
             starts: vec![FeedStart::default(); parts.feeds.len()],
@@ -183,6 +191,7 @@ impl StoreWorker {
             clock_at: 0,
             shortage: Shortage::default(),
             waits_since: None,
+            awaits_disk: Arc::new(true.into()),
             stopped: false,
             closing: false,
             give_up_at: i64::MAX,
@@ -233,6 +242,9 @@ impl StoreWorker {
                 }
             }
             StoreItem::StreamBegin { stream, key, run, base, capture_ns } => {
+                if let Some(absent) = Absent::of(item) {
+                    return self.absent(feed, absent, now);
+                }
                 if let Some(group) = item.as_group() {
                     return self.note_group(feed, &key, group);
                 }
@@ -296,7 +308,8 @@ impl StoreWorker {
                     import::append((&mut self.comparison, &mut self.writer), &meta, body, now)
                 }
                 Copied::Gap { last, capture_ns } => {
-                    let meta = RecordMeta { kind: RecordKind::Gap, capture_ns, ..blank };
+                    let flags = if last < self.running_from[stream.0 as usize] { FLAG_NOT_RUNNING } else { 0 };
+                    let meta = RecordMeta { kind: RecordKind::Gap, flags, capture_ns, ..blank };
                     import::append((&mut self.comparison, &mut self.writer), &meta, &last.to_le_bytes(), now)
                 }
             };
@@ -450,7 +463,10 @@ impl StoreWorker {
             self.writer.close(now);
         }
         if self.closing && !self.closed && now >= self.give_up_at {
-            self.writer.give_up(now);
+            self.give_up_at = now + PUBLISH_EVERY_NS;
+            if self.writer.is_failing() {
+                self.writer.give_up(now);
+            }
         }
         if self.closing && !self.closed && self.writer.is_closed() {
             self.publish(now);
@@ -550,7 +566,16 @@ impl Worker for StoreWorker {
     }
 
     fn finish(&mut self) {
+        if !self.closed {
+            // The time of `drain` is over.
+            let now = clock::monotonic_ns();
+            self.writer.close(now);
+            while self.writer.compress_step(now) {}
+            self.writer.give_up(now);
+            self.publish(now);
+        }
         self.end_import();
+        self.writer.note_end(self.files.notes());
         self.files.stop();
         // The last reports of the thread for files: in a short run, recovery ends only now.
         while let Some(report) = self.files.try_report() {

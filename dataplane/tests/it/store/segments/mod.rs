@@ -1,6 +1,7 @@
 //! The store on a real file system.
 
 mod damage;
+mod loss_records;
 mod model;
 mod queries;
 mod recovery;

@@ -16,7 +16,7 @@ fn machine(settings: WriterSettings, blocks: usize) -> StoreWriter<Vec<u8>> {
     writer
 }
 
-fn grant(number: u64) -> SegmentGrant {
+pub fn grant(number: u64) -> SegmentGrant {
     let stamp_source = StampSource::Software;
     let info = SegmentInfo { uuid: [number as u8; 16], number, created_ns: 0, block_bytes: 8192, stamp_source };
     SegmentGrant { info, begin: 4096 }

@@ -4,6 +4,7 @@ mod contents;
 mod imports;
 mod many;
 mod restarts;
+mod time;
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};

@@ -55,6 +55,12 @@ fn a_full_disk_loses_exactly_the_reported_messages_and_writing_resumes() {
         assert!(losses.iter().any(|loss| loss["cause"] == "no_space"), "{losses:?}");
         let ranges: u64 = losses.iter().map(|loss| number(loss, "last") - number(loss, "first") + 1).sum();
         assert_eq!(report["stores"][0]["lost"].as_u64(), Some(ranges), "the ranges hold every loss: {losses:?}");
+        let streams = crate::support::pipeline::reread_torn(&directory.join("store")).0;
+        let recorded: Vec<(u64, u64)> = streams.into_values().flat_map(|stream| stream.lost).collect();
+        for (first, last) in losses.iter().map(|loss| (number(loss, "first"), number(loss, "last"))) {
+            let is_recorded = |sequence| recorded.iter().any(|range| (range.0..=range.1).contains(&sequence));
+            assert!((first..=last).all(is_recorded), "{first}..{last} is not in {recorded:?}");
+        }
         // The holes that a re-read finds are these and the marks that were lost beside them.
         let verified = output(directory, &["store", "verify", "store", "--json"]);
         let verified: Value = serde_json::from_slice(&verified.stdout).expect("JSON");

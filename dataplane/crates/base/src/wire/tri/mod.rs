@@ -17,6 +17,8 @@ pub use self::record::{
     BODY_BYTES_MAX, FLAG_CUT, FLAG_DEVICE_TIME, FLAG_LATE_FILL, FLAG_NIC_TIME, FLAGS_MASK, NO_TIME, RangeClass,
     RecordHeader, RecordKind, Records, clock_flag, clock_name, is_cut,
 };
+#[doc(hidden)]
+pub use self::record::{Extent, FLAG_NOT_RUNNING};
 pub use self::segment::{
     BlockEntry, SegmentIndex, SegmentInfo, SegmentRange, TRAILER_BYTES, TRAILER_MAGIC, Trailer, UuidText,
 };

@@ -15,8 +15,38 @@ pub const FLAG_CUT: u16 = 2;
 pub const FLAG_DEVICE_TIME: u16 = 4;
 /// Record flag: the capture time is the NIC's.
 pub const FLAG_NIC_TIME: u16 = 8;
+/// Flag of a gap: its messages were sent while sluice was stopped.
+#[doc(hidden)]
+pub const FLAG_NOT_RUNNING: u16 = 16;
 /// Record flags have twelve bits.
 pub const FLAGS_MASK: u16 = 0x0fff;
+
+/// The lowest and highest sequence of some records, and their earliest and latest capture time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub struct Extent {
+    pub first: u64,
+    pub last: u64,
+    pub from_ns: i64,
+    pub to_ns: i64,
+}
+
+impl Extent {
+    /// Records with one capture time.
+    pub fn at(first: u64, last: u64, capture_ns: i64) -> Extent {
+        Extent { first, last, from_ns: capture_ns, to_ns: capture_ns }
+    }
+
+    pub fn is_followed_by(&self, next: &Extent) -> bool {
+        self.last.checked_add(1) == Some(next.first)
+    }
+
+    /// The smallest extent that contains both.
+    pub fn joined(self, other: &Extent) -> Extent {
+        let (first, last) = (self.first.min(other.first), self.last.max(other.last));
+        Extent { first, last, from_ns: self.from_ns.min(other.from_ns), to_ns: self.to_ns.max(other.to_ns) }
+    }
+}
 
 /// The flag for this clock.
 #[inline]

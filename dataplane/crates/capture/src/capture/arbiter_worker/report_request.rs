@@ -129,11 +129,13 @@ impl ReportRequest {
         in_two_parts(streams.clone()).or_else(|| at_two_places(streams.map(|(_, stream)| stream)))
     }
 
-    /// Never waits: returns false while a reader holds the lock. Allocates only for a new notice.
+    /// Never waits: returns false while a reader holds the lock. Allocates only for a new notice or a resumed session.
     pub(super) fn put_findings(&self, new: &FeedFindings) -> bool {
         let Ok(mut shown) = self.findings.try_lock() else { return false };
         let known = shown.found.notices.len();
         shown.found.notices.extend_from_slice(&new.found.notices[known..]);
+        let known = shown.found.resumed.len();
+        shown.found.resumed.extend_from_slice(&new.found.resumed[known..]);
         (shown.found.unplaced, shown.found.summed) = (new.found.unplaced, new.found.summed);
         (shown.not_stored, shown.gaps) = (new.not_stored, new.gaps);
         true

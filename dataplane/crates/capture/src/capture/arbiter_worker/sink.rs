@@ -12,8 +12,10 @@ use crate::feed::arbiter::{Arrival, Sink};
 use crate::sys::clock;
 use crate::sys::xdp::frame::FrameToken;
 use crate::units::{CaptureClock, SIDES_MAX, Side, StreamId};
+use crate::wire::absent::{Absent, Cause, Owner};
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Messages, SessionKey};
+use crate::wire::tri::Extent;
 
 /// Size of a copy frame. The longest message fits with its header, and many short messages share a frame.
 pub const COPY_FRAME_BYTES: u32 = crate::config::COPY_FRAME_BYTES;
@@ -42,9 +44,10 @@ pub enum Staged {
     Event(StoreItem<FrameToken>),
 }
 
-/// Most events that wait at once. For each number: the end of a stream, and the groups and the beginning of the next.
+/// Most events that wait at once. For each number: a loss and the end of a stream. Then the groups, the beginning
+/// and the missed messages of the next.
 pub fn events_max(streams_max: usize) -> usize {
-    (2 + SIDES_MAX) * streams_max
+    (4 + SIDES_MAX) * streams_max
 }
 
 /// Most parts for one packet. The copy pool limits the frames with copies.
@@ -100,7 +103,7 @@ impl Outlet {
             None => {
                 self.counters.add(ArbiterCounter::LostCopyPool, u64::from(messages));
                 let bytes = std::mem::take(&mut self.packing.bytes);
-                self.lose_records(&bytes, "copy_pool");
+                self.lose_records(&bytes, Cause::CopyPool, Outlet::stage_loss);
                 self.packing.bytes = bytes;
             }
         }
@@ -248,6 +251,11 @@ impl Sink for Outlet {
             self.gaps.push(TimedGap { session, run, first, last, time_ns: capture_ns });
         }
         self.pack(CopiedRecord { stream, sequence: first, kind: Copied::Gap { last, capture_ns } });
+    }
+
+    fn not_running(&mut self, stream: StreamId, extent: Extent) {
+        let absent = Absent { owner: Owner::Stream(stream), cause: Cause::NotRunning, records: 0, extent };
+        self.stage(Staged::Event(absent.item()));
     }
 
     fn stream_end(&mut self, stream: StreamId) {

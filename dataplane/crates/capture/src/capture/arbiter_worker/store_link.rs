@@ -7,6 +7,8 @@ use crate::feed::arbiter::output::{Copied, CopiedRecords, MessageSpan, StoreItem
 use crate::runtime::link::LinkSender;
 use crate::sys::xdp::frame::{Areas, FramePool, FrameToken};
 use crate::units::{Side, StreamId};
+use crate::wire::absent::{Absent, Cause, Owner};
+use crate::wire::tri::Extent;
 
 impl Outlet {
     /// Sends output that belongs to no packet (after a timeout, or at the end).
@@ -80,7 +82,7 @@ impl Outlet {
             store.put(StoreItem::Frame { token, side, messages: None, raw: true });
             self.counters.add(ArbiterCounter::HandedRaw, 1);
         } else {
-            self.counters.add(ArbiterCounter::LostRaw, 1);
+            self.lose_frame(side, token.capture_ns);
             self.release(token);
         }
     }
@@ -97,9 +99,7 @@ impl Outlet {
             self.counters.add(ArbiterCounter::Handed, messages);
             self.counters.add(ArbiterCounter::HandedRaw, u64::from(raw));
         } else {
-            self.counters.add(ArbiterCounter::LostLinkFull, messages);
-            self.counters.add(ArbiterCounter::LostRaw, u64::from(raw));
-            self.lose(span.stream, "link_full", span.first, span.first + messages - 1);
+            self.lose_span(&span, side, token.capture_ns);
             self.release(token);
         }
     }
@@ -117,33 +117,18 @@ impl Outlet {
                     let _ = self.losses.push(loss);
                 }
             }
-            StoreItem::StreamEnd { stream, .. } if !self.send_events() && self.withdraw(stream) => return,
+            StoreItem::StreamEnd { stream, .. } if !self.send_events() && self.unsent.withdraw(stream) => {
+                return self.counters.add(ArbiterCounter::LostMarks, 2);
+            }
             _ => {}
         }
-        self.unsent.push_back(event);
+        self.unsent.push(event);
         self.send_events();
-    }
-
-    /// Gives up a stream that ends while its beginning still waits. All its messages count as lost. So the waiting events have a limit.
-    fn withdraw(&mut self, ended: StreamId) -> bool {
-        let begins = |event: &StoreItem<_>| matches!(event, StoreItem::StreamBegin { stream, .. } if *stream == ended);
-        let Some(begin) = self.unsent.iter().rposition(begins) else { return false };
-        let groups = self.unsent.range(..begin).rev().take_while(|event| event.as_group().is_some()).count();
-        self.unsent.drain(begin - groups..=begin);
-        self.counters.add(ArbiterCounter::LostMarks, 2);
-        true
     }
 
     /// Sends the waiting events. Returns false if the link is full before.
     pub fn send_events(&mut self) -> bool {
-        let Some(store) = &mut self.store else { return true };
-        while let Some(event) = self.unsent.pop_front() {
-            if let Err(event) = store.push(event) {
-                self.unsent.push_front(event);
-                return false;
-            }
-        }
-        true
+        self.store.as_mut().is_none_or(|store| self.unsent.send(store))
     }
 
     /// Whether there is space for the usual output of one packet: half of the link to the store, and half of the copy pool.
@@ -160,8 +145,40 @@ impl Outlet {
         self.store.as_mut().filter(|store| events_sent && !store.is_full())
     }
 
+    /// A raw frame has found the link full.
     #[cold]
-    fn lose(&mut self, stream: StreamId, cause: &'static str, first: u64, last: u64) {
+    fn lose_frame(&mut self, side: Side, capture_ns: i64) {
+        self.counters.add(ArbiterCounter::LostRaw, 1);
+        let extent = Extent::at(0, 0, capture_ns);
+        self.unsent.push_loss(&Absent { owner: Owner::Side(side), cause: Cause::LinkFull, records: 1, extent });
+    }
+
+    /// A frame with new messages has found the link full.
+    #[cold]
+    fn lose_span(&mut self, span: &MessageSpan, side: Side, capture_ns: i64) {
+        let MessageSpan { stream, first, count: records, .. } = *span;
+        let (cause, extent) = (Cause::LinkFull, Extent::at(first, first + u64::from(records) - 1, capture_ns));
+        self.counters.add(ArbiterCounter::LostLinkFull, records.into());
+        self.list_loss(stream, cause.label(), first, extent.last);
+        self.unsent.push_loss(&Absent { owner: Owner::Stream(stream), cause, records, extent });
+        if self.raw {
+            self.lose_frame(side, capture_ns);
+        }
+    }
+
+    /// Puts a loss after the staged output, which can have the beginning of its stream.
+    pub fn stage_loss(&mut self, loss: &Absent) {
+        if let Some(Staged::Event(event)) = self.staged.last_mut()
+            && let Some(known) = Absent::of(event).filter(|known| known.is_followed_by(loss))
+        {
+            *event = known.joined(loss).item();
+        } else if self.merged {
+            self.stage(Staged::Event(loss.item()));
+        }
+    }
+
+    /// Adds lost messages to the list in the status.
+    fn list_loss(&mut self, stream: StreamId, cause: &'static str, first: u64, last: u64) {
         let open = &mut self.open_losses[stream.0 as usize];
         match open {
             Some(open) if open.cause == cause && open.last + 1 == first => open.last = last,
@@ -175,13 +192,21 @@ impl Outlet {
         self.losing = true;
     }
 
-    /// Counts the records of a copy frame as lost.
-    pub fn lose_records(&mut self, records: &[u8], cause: &'static str) {
+    /// Counts the records of a copy frame as lost. `send` takes each loss for the store.
+    #[cold]
+    pub fn lose_records(&mut self, records: &[u8], cause: Cause, send: fn(&mut Outlet, &Absent)) {
         for record in CopiedRecords(records) {
-            match record.kind {
-                Copied::Message { .. } => self.lose(record.stream, cause, record.sequence, record.sequence),
-                Copied::Gap { .. } => self.counters.add(ArbiterCounter::LostMarks, 1),
-            }
+            let extent = match record.kind {
+                Copied::Message { capture_ns, .. } => {
+                    self.list_loss(record.stream, cause.label(), record.sequence, record.sequence);
+                    Extent::at(record.sequence, record.sequence, capture_ns)
+                }
+                Copied::Gap { last, capture_ns } => {
+                    self.counters.add(ArbiterCounter::LostMarks, 1);
+                    Extent::at(record.sequence, last, capture_ns)
+                }
+            };
+            send(self, &Absent { owner: Owner::Stream(record.stream), cause, records: 1, extent });
         }
     }
 
@@ -208,7 +233,7 @@ impl Outlet {
             self.counters.add(ArbiterCounter::Handed, u64::from(messages));
         } else {
             self.counters.add(ArbiterCounter::LostLinkFull, u64::from(messages));
-            self.lose_records(areas.packet(&token), "link_full");
+            self.lose_records(areas.packet(&token), Cause::LinkFull, |outlet, loss| outlet.unsent.push_loss(loss));
             self.release(token);
         }
     }

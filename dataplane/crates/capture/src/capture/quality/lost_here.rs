@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::restart::{NotRunning, Restart};
 use super::unplaced::UnplacedPackets;
 use super::{DayReport, text};
 use crate::capture::host_loss::HostLoss;
@@ -15,6 +16,9 @@ pub struct FullReport {
     /// Summed over the queues and the processes. A report of an earlier release has none.
     #[serde(default)]
     pub lost_here: Vec<HostLoss>,
+    /// One for each feed and restart that has missed messages.
+    #[serde(default)]
+    pub not_running: Vec<NotRunning>,
     #[serde(default)]
     pub unplaced: UnplacedPackets,
     /// For each store of a live feed.
@@ -37,7 +41,7 @@ impl FullReport {
     }
 
     pub fn text(&self) -> String {
-        let mut text = text::render(&self.day, &self.lost_here, &self.unplaced);
+        let mut text = text::render(&self.day, &self.lost_here, &self.not_running, &self.unplaced);
         for DayCoverage { store, lines, .. } in &self.coverage {
             text += &format!("\nstore {store}\n  {}\n", lines.join("\n  "));
         }
@@ -56,18 +60,33 @@ pub struct LossRecorder {
     /// The same two for unplaced packets.
     earlier_unplaced: UnplacedPackets,
     base_unplaced: UnplacedPackets,
+    /// The same two for restarts.
+    earlier_stops: Vec<NotRunning>,
+    base_restarts: Vec<Restart>,
 }
 
 impl LossRecorder {
     /// Begins a day. `losses` are those since the start of the process.
-    pub fn begin(&mut self, losses: Vec<HostLoss>, unplaced: UnplacedPackets) {
-        *self = LossRecorder { base: losses, base_unplaced: unplaced, ..LossRecorder::default() };
+    pub fn begin(&mut self, losses: Vec<HostLoss>, unplaced: UnplacedPackets, restarts: Vec<Restart>) {
+        *self =
+            LossRecorder { base: losses, base_unplaced: unplaced, base_restarts: restarts, ..LossRecorder::default() };
     }
 
     /// Adds the losses in the day's file.
     pub fn take_up(&mut self, file: &[u8]) {
-        let parts = serde_json::from_slice(file).map(|report: FullReport| (report.lost_here, report.unplaced));
-        (self.earlier, self.earlier_unplaced) = parts.unwrap_or_default();
+        let parts = serde_json::from_slice(file)
+            .map(|report: FullReport| (report.lost_here, report.unplaced, report.not_running));
+        (self.earlier, self.earlier_unplaced, self.earlier_stops) = parts.unwrap_or_default();
+    }
+
+    /// The messages that the day's restarts have missed.
+    pub fn not_running_of_day(&self, restarts: &[Restart]) -> Vec<NotRunning> {
+        let mut own: Vec<NotRunning> = restarts.iter().map(|restart| restart.not_running.clone()).collect();
+        for (own, Restart { not_running: before, .. }) in own.iter_mut().zip(&self.base_restarts) {
+            (own.messages, own.gaps) =
+                (own.messages.saturating_sub(before.messages), own.gaps.saturating_sub(before.gaps));
+        }
+        self.earlier_stops.iter().cloned().chain(own).filter(|stop| stop.messages > 0).collect()
     }
 
     /// The day's unplaced packets, from those since the start of the process.
@@ -116,7 +135,7 @@ mod tests {
         let mut recorder = LossRecorder::default();
         let lost_here = recorder.of_day(&[cut(0, 5), cut(1, 2)]);
         assert_eq!(frames(&lost_here), [Some(7)]);
-        recorder.begin(vec![cut(0, 5), cut(1, 2)], UnplacedPackets::default());
+        recorder.begin(vec![cut(0, 5), cut(1, 2)], UnplacedPackets::default(), Vec::new());
         assert_eq!(recorder.of_day(&[cut(0, 5), cut(1, 2)]), [], "they were lost yesterday");
         assert_eq!(frames(&recorder.of_day(&[cut(0, 5), cut(1, 3), cut(2, 10)])), [Some(11)]);
 
@@ -125,9 +144,14 @@ mod tests {
         let mut next = LossRecorder::default();
         next.take_up(day.json().as_bytes());
         assert_eq!(next.of_day(&[]), [], "the file of an earlier release");
-        let file =
-            FullReport { day: day.clone(), lost_here, unplaced: UnplacedPackets::default(), coverage: Vec::new() }
-                .json();
+        let file = FullReport {
+            day: day.clone(),
+            lost_here,
+            not_running: Vec::new(),
+            unplaced: UnplacedPackets::default(),
+            coverage: Vec::new(),
+        }
+        .json();
         assert_eq!(serde_json::from_str::<DayReport>(&file).expect("an earlier release reads it"), day);
         next.take_up(file.as_bytes());
         assert_eq!(frames(&next.of_day(&[cut(0, 1)])), [Some(8)]);

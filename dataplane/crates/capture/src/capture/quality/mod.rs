@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use self::restart::Restart;
 use super::plan::{FeedView, SideView};
 use super::stats::{ArbiterCounter, SideCounter};
 use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED};
@@ -14,6 +15,7 @@ use crate::units::Side;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod lost_here;
+pub(crate) mod restart;
 mod text;
 pub(crate) mod unplaced;
 
@@ -360,7 +362,7 @@ impl DayReport {
 
     /// As text.
     pub fn text(&self) -> String {
-        text::render(self, &[], &unplaced::UnplacedPackets::default())
+        text::render(self, &[], &[], &unplaced::UnplacedPackets::default())
     }
 }
 
@@ -408,6 +410,7 @@ pub struct Recorder {
     from_ns: i64,
     /// The day's first timestamp of each feed.
     firsts_ns: Vec<Option<i64>>,
+    restarts: Vec<Restart>,
 }
 
 impl Recorder {
@@ -422,6 +425,7 @@ impl Recorder {
             base: QualityCounters::default(),
             from_ns,
             firsts_ns: Vec::new(),
+            restarts: Vec::new(),
         }
     }
 
@@ -471,6 +475,12 @@ impl Recorder {
         }
     }
 
+    /// Names the sessions and runs that this process continues. They do not count again after an earlier part of the day.
+    #[doc(hidden)]
+    pub fn set_restarts(&mut self, restarts: &[Restart]) {
+        self.restarts = restarts.to_vec();
+    }
+
     /// The day's report as of now.
     pub fn report(&mut self, counters: &QualityCounters, utc_ns: i64, end: PartEnd) -> DayReport {
         self.look(counters.feeds.iter().map(|feed| feed.stamps_ns));
@@ -512,12 +522,20 @@ impl Recorder {
         };
         let stamps = self.settings.stamps.iter().find(|(feed, _)| *feed == now.feed);
         let came = now.stamps_ns.1 != base.stamps_ns.1;
+        let mut terms = now.terms.minus(&base.terms);
+        let mut earlier = self.earlier.iter().flat_map(|part| &part.feeds);
+        if let Some(restart) = self.restarts.get(at)
+            && earlier.any(|feed| feed.feed == now.feed && (feed.terms.runs > 0 || feed.last.is_some()))
+        {
+            (terms.sessions, terms.runs) =
+                ((terms.sessions - restart.sessions).max(0), (terms.runs - restart.runs).max(0));
+        }
         FeedDay {
             feed: now.feed.clone(),
             stamps: stamps.map_or("software", |(_, stamps)| stamps).to_string(),
             first: self.firsts_ns.get(at).copied().flatten().map(instant),
             last: came.then(|| instant(now.stamps_ns.1)),
-            terms: now.terms.minus(&base.terms),
+            terms,
             gaps_truncated: now.gaps_truncated,
             held: now.held,
             in_flight: now.in_flight,

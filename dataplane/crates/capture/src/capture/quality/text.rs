@@ -2,12 +2,13 @@
 
 use std::fmt::Write;
 
+use super::restart::NotRunning;
 use super::unplaced::UnplacedPackets;
-use super::{ClockDay, DayReport, FeedDay, PartEnd};
+use super::{ClockDay, DayReport, FeedDay, PartEnd, instant};
 use crate::capture::host_loss::HostLoss;
 
 /// Writes the report of a day.
-pub fn render(report: &DayReport, lost_here: &[HostLoss], unplaced: &UnplacedPackets) -> String {
+pub fn render(report: &DayReport, lost_here: &[HostLoss], stops: &[NotRunning], unplaced: &UnplacedPackets) -> String {
     let mut text = format!("data quality of {}, from {} UTC on\n", report.day, report.day_begins);
     for part in &report.parts {
         let end = match part.end {
@@ -20,7 +21,8 @@ pub fn render(report: &DayReport, lost_here: &[HostLoss], unplaced: &UnplacedPac
     }
     for feed in &report.feeds {
         let own: Vec<&HostLoss> = lost_here.iter().filter(|loss| loss.feeds.contains(&feed.feed)).collect();
-        self::feed(feed, &own, &mut text);
+        let stops: Vec<&NotRunning> = stops.iter().filter(|stop| stop.feed == feed.feed).collect();
+        self::feed(feed, &own, &stops, &mut text);
         if let Some((packets, reasons)) = unplaced.of(&feed.feed) {
             let _ = writeln!(text, "  {:<12} {packets:>15}  packets: {reasons}", "unplaced");
         }
@@ -29,7 +31,7 @@ pub fn render(report: &DayReport, lost_here: &[HostLoss], unplaced: &UnplacedPac
     text
 }
 
-fn feed(feed: &FeedDay, lost_here: &[&HostLoss], text: &mut String) {
+fn feed(feed: &FeedDay, lost_here: &[&HostLoss], stops: &[&NotRunning], text: &mut String) {
     let terms = &feed.terms;
     let _ = writeln!(text, "\nfeed {} (timestamps: {})", feed.feed, feed.stamps);
     let nothing = "no message arrived".to_string();
@@ -37,12 +39,16 @@ fn feed(feed: &FeedDay, lost_here: &[&HostLoss], text: &mut String) {
     let _ = writeln!(text, "  first message    {first}\n  last message     {last}");
     let truncated = if feed.gaps_truncated { ", at least; the list of ranges is full" } else { "" };
     let here = if lost_here.is_empty() { "" } else { "; this host lost frames, see below" };
+    let gap_messages = terms.gap_messages - stops.iter().map(|stop| stop.messages as i64).sum::<i64>();
+    // One range can have messages of both causes.
+    let gaps = terms.gaps - stops.iter().map(|stop| stop.gaps as i64).sum::<i64>();
+    let gaps = if stops.is_empty() { gaps } else { gaps.max(i64::from(gap_messages > 0)) };
     for (name, value, what) in [
         ("sessions", terms.sessions, crate::units::counted(terms.runs.unsigned_abs(), "run")),
         ("offered", terms.offered, "messages received on all sides".into()),
         ("messages", terms.messages, "merged in order, each once".into()),
         ("duplicates", terms.duplicates, "messages that had already arrived".into()),
-        ("gaps", terms.gaps, format!("of {} messages, lost on every side{truncated}{here}", terms.gap_messages)),
+        ("gaps", gaps, format!("of {gap_messages} messages, lost on every side{truncated}{here}")),
         ("filled late", terms.late_fills, "messages that arrived after they were counted as lost".into()),
         ("late", terms.late, "other late messages".into()),
         (
@@ -81,6 +87,11 @@ fn feed(feed: &FeedDay, lost_here: &[&HostLoss], text: &mut String) {
             terms.reordered,
             terms.dropped_here
         );
+    }
+    for stop in stops {
+        let (messages, from, to) =
+            (crate::units::counted(stop.messages, "message"), instant(stop.from_ns), instant(stop.to_ns));
+        let _ = writeln!(text, "  {messages} not captured while sluice was stopped, from {from} to {to}");
     }
     for loss in lost_here {
         let _ = writeln!(text, "  lost on this host: {}", loss.line());

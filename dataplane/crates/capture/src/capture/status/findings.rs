@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::capture::metrics::{FEED_GAP, FEED_UNIQUE, NOT_STORED, UNPLACED};
 use crate::capture::plan::FeedView;
+use crate::capture::quality::restart::Restart;
 use crate::feed::arbiter::ArbiterReport;
 use crate::feed::arbiter::findings::Notice;
 use crate::feed::arbiter::unplaced::Reason;
@@ -28,7 +29,7 @@ pub(super) fn samples(feed: &FeedView, report: Option<&ArbiterReport>, out: &mut
 }
 
 /// Adds the keys of a feed in `/status`.
-pub(super) fn add_json(feed: &FeedView, json: &mut Value) {
+pub(super) fn add_json(feed: &FeedView, report: Option<&ArbiterReport>, json: &mut Value) {
     let findings = feed.desk.findings();
     let counts =
         findings.found.unplaced.reasons().map(|(reason, packets)| (reason.label().to_string(), json!(packets)));
@@ -45,6 +46,12 @@ pub(super) fn add_json(feed: &FeedView, json: &mut Value) {
         json!({"stream": stream, "first": gap.first, "last": gap.last, "time_ns": gap.time_ns})
     });
     (json["last_gaps"], json["first_gap_ns"]) = (gaps.collect(), json!(findings.gaps.first_ns));
+    let Restart { not_running, streams, .. } = Restart::of(feed, report);
+    json["not_running"] = json!((not_running.messages > 0).then_some(not_running));
+    for stream in json.pointer_mut("/report/streams").and_then(Value::as_array_mut).into_iter().flatten() {
+        let missed = stream["stream"].as_str().and_then(|name| streams.get(name));
+        stream["not_running"] = json!(missed.copied().unwrap_or(0));
+    }
 }
 
 pub(super) fn health(feed: &FeedView, out: &mut Vec<Sign>) {

@@ -145,6 +145,12 @@ impl CaptureStatus {
         (feeds, self.queues.iter().map(|queue| queue.counters.get(QueueCounter::Unstamped)).sum())
     }
 
+    /// The effect of this process's start on each feed, by the last reports.
+    #[doc(hidden)]
+    pub fn restarts(&self) -> Vec<quality::restart::Restart> {
+        self.feeds.iter().map(|feed| quality::restart::Restart::of(feed, feed.desk.newest().as_deref())).collect()
+    }
+
     /// The unplaced packets since the start.
     #[cfg(feature = "cli")]
     #[doc(hidden)]
@@ -359,7 +365,7 @@ fn feed_json(feed: &FeedView, report: Option<&ArbiterReport>) -> Value {
     });
     name_recover_side(&mut json["report"], feed.sides.len());
     add_json(ArbiterCounter::FIELDS, &feed.counters, &mut json);
-    findings::add_json(feed, &mut json);
+    findings::add_json(feed, report, &mut json);
     json
 }
 

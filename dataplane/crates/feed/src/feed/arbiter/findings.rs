@@ -3,6 +3,7 @@
 use core::net::SocketAddr;
 use std::fmt;
 
+use super::resumed::Resumed;
 use super::unplaced::UnplacedCounts;
 use crate::units::{Side, counted};
 use crate::wire::framing::segment::SessionKey;
@@ -108,6 +109,7 @@ pub struct Findings {
     pub unplaced: UnplacedCounts,
     pub notices: Vec<Notice>,
     pub summed: Summed,
+    pub resumed: Vec<Resumed>,
 }
 
 impl Findings {
@@ -115,6 +117,7 @@ impl Findings {
     pub fn add(&mut self, other: &Findings) {
         self.unplaced.add(&other.unplaced);
         other.notices.iter().for_each(|notice| tell(&mut self.notices, *notice));
+        self.resumed.extend_from_slice(&other.resumed);
         self.summed.sessions += other.summed.sessions;
         self.summed.runs += other.summed.runs;
         self.summed.gaps += other.summed.gaps;

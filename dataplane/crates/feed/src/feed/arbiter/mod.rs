@@ -19,6 +19,7 @@ pub mod publish;
 pub mod reorder_window;
 mod report;
 mod resent;
+mod resumed;
 mod settings;
 #[doc(hidden)]
 pub mod short_path;
@@ -65,6 +66,7 @@ use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Segment, SessionKey};
 #[doc(inline)]
 pub use crate::wire::output;
+use crate::wire::tri::Extent;
 
 /// How long a run stays open after every live side has left it. The last packets of an old numbering can arrive after the first
 /// ones of the new numbering.
@@ -137,6 +139,9 @@ pub trait Sink {
     fn missing(&mut self, _stream: StreamId, _key: &SessionKey, _first: u64, _last: u64) {}
     /// `first..=last` is lost on every side; before the message that follows it.
     fn gap(&mut self, stream: StreamId, first: u64, last: u64);
+    /// These messages were sent while no process ran. The call comes directly after the beginning of their stream.
+    #[doc(hidden)]
+    fn not_running(&mut self, _stream: StreamId, _missed: Extent) {}
     /// The run is over; nothing of the stream follows.
     fn stream_end(&mut self, stream: StreamId);
     /// A side of a session went down or came back. All sides begin live, without a call.
@@ -305,6 +310,7 @@ impl Arbiter {
     #[doc(hidden)]
     pub fn findings(&self, out: &mut Findings) {
         (out.unplaced, out.summed) = (self.outbox.counts, self.stream_slots.summed);
+        out.resumed.extend_from_slice(&self.stream_slots.resumed[out.resumed.len()..]);
         out.notices.extend_from_slice(&self.notices[out.notices.len()..]);
     }
 

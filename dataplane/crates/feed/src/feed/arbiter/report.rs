@@ -279,7 +279,9 @@ impl Stream {
 
     fn side_report(&self, side: Side, residual: &[Range]) -> SideReport {
         let state = &self.sides[side.index()];
-        let (base, frontier) = (self.counts.base, self.counts.frontier);
+        // No side has lost the messages that were sent while no process ran.
+        let frontier = self.counts.frontier;
+        let base = self.missed.map_or(self.counts.base, |missed| frontier.min(missed.last + 1));
         let detector = &state.detector;
         let spoke = self.entered.has(side);
         let (begin, end) = if spoke { (detector.base(), detector.expected()) } else { (frontier, frontier) };

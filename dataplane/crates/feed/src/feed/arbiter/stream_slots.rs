@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 
 use super::findings::{Notice, Summed, tell};
 use super::fingerprints::Cursor;
 use super::report::StreamReport;
+use super::resumed::Resumed;
 use super::stream::SideSet;
 use super::{Arbiter, Leads, Live, Packet, SIDE_TIMEOUT_NS_LIVE, Sink, Stream};
 use crate::feed::session_runs::{FIRST_MAX, PACKET_MESSAGES};
@@ -84,6 +85,10 @@ pub(super) struct StreamSlots {
     remembered: HashMap<SessionKey, Remembered>,
     oldest_first: VecDeque<SessionKey>,
     pub stored: StoredRuns,
+    /// The stored sessions that have come again, each once.
+    pub resumed: Vec<Resumed>,
+    pub resumed_keys: HashSet<SessionKey>,
+    pub is_live: bool,
     /// The longest pause after which a run without a session id continues the stored one.
     pub resume_max_ns: i64,
     /// The reports of former streams: the first `reports_max` that pass `is_kept`, and the sum of all others.
@@ -108,6 +113,9 @@ impl Default for StreamSlots {
             remembered: HashMap::default(),
             oldest_first: VecDeque::new(),
             stored: StoredRuns::default(),
+            resumed: Vec::new(),
+            resumed_keys: HashSet::default(),
+            is_live: false,
             resume_max_ns: RESUME_MAX_NS,
             reports: Vec::new(),
             reports_max: 0,

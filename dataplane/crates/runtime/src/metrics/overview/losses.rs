@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use serde_json::{Value, json};
 
-use super::{Answer, Level, Row, amount, loss_level, period, sum};
-use crate::metrics::fields::{items, number, word};
+use super::{Answer, Level, Row, amount, loss_level, moment, period, sum};
+use crate::metrics::fields::{items, lost_on_every_side, number, word};
 use crate::metrics::health_sign::HealthReason;
 use crate::values::day::instant;
 
@@ -15,6 +15,7 @@ pub(super) const TOPIC: &str = "losses";
 const GAPS_MAX: usize = 6;
 /// A search for a gap also shows so many messages before and after it.
 const CONTEXT_MESSAGES: u64 = 5;
+const NEXT_STEP: &str = "check this host, then the network that the sides share";
 
 struct Losses<'a> {
     status: &'a Value,
@@ -76,7 +77,7 @@ impl<'a> Losses<'a> {
         let name = word(&feed["feed"]);
         let subject = format!("feed {name}");
         let streams = items(&feed["report"]["streams"]);
-        let lost: Vec<u64> = streams.iter().map(|stream| number(&stream["gap"])).filter(|lost| *lost > 0).collect();
+        let lost: Vec<u64> = streams.iter().map(lost_on_every_side).filter(|lost| *lost > 0).collect();
         let times = [&feed["first_gap_ns"], &feed["last_gaps"][0]["time_ns"]];
         // The gaps come without a request, but their sum needs the arbiter's answer.
         if feed["report"].is_null() && !feed["first_gap_ns"].is_null() {
@@ -85,11 +86,19 @@ impl<'a> Losses<'a> {
         if !lost.is_empty() {
             let state = format!("{} lost on every side", amount(lost.iter().sum(), "message"));
             let place = if streams.len() > 1 {
-                format!("in {} of {} streams", lost.len(), streams.len())
+                format!("in {} of {} streams; ", lost.len(), streams.len())
             } else {
                 String::new()
             };
-            self.add(&subject, state, &place, times);
+            self.add(&subject, state, &format!("{place}{NEXT_STEP}"), times);
+        }
+        let stop = &feed["not_running"];
+        if let (Some(from_ns), Some(to_ns)) = (stop["from_ns"].as_i64(), stop["to_ns"].as_i64()) {
+            let [from, to] = [from_ns, to_ns].map(|utc_ns| moment(utc_ns, self.now_ns));
+            let messages = amount(number(&stop["messages"]), "message");
+            let state = format!("{messages} not captured while sluice was stopped, from {from} to {to}");
+            let remedy = "take them from the store of another host, and restart outside of the session";
+            self.rows.push(Row::new(Level::Warn, &subject, state, remedy));
         }
         let (raw, unplaced) = (format!("{name} raw"), format!("{name} unplaced"));
         for (count, unit, state, sign) in [

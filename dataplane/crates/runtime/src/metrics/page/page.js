@@ -247,7 +247,7 @@
       const ofSides = (cell) => letters.map((letter, index) => (index < feed.sides.length && stream.sides[index] ? cell(stream.sides[index], letter) : "–"));
       return [
         feed.feed, `${stream.stream}${stream.closed ? " (closed)" : ""}`, field(`${name}/emitted`, stream.unique + stream.late_fill),
-        loss(`${name}/gap`, stream.gap), `${count(list(stream.gaps).length)}${stream.truncated ? "+" : ""}`,
+        loss(`${name}/gap`, stream.gap - (stream.not_running ?? 0)), `${count(list(stream.gaps).length)}${stream.truncated ? "+" : ""}`,
         ...ofSides((side, letter) => field(`${name}/${letter}/lost`, side.lost)), count(stream.late),
         percentile(stream.lead_a_over_b, stream.lead_a_over_b.p50_ns),
         ...ofSides((side) => percentile(side.capture_minus_send, side.capture_minus_send.p99_ns)),
@@ -392,7 +392,7 @@
     const process = status.appliance?.pid;
     if (history.length && history.at(-1).process !== process) history.length = 0;
     const counts = new Map(list(status.overview.counts).map(({ id, count, unit }) => [id, { count, unit }]));
-    const lost = new Map(feedsOf(status).map((feed) => [feed.feed, sum(streamsOf(feed), (stream) => stream.gap)]));
+    const lost = new Map(feedsOf(status).map((feed) => [feed.feed, sum(streamsOf(feed), (stream) => stream.gap - (stream.not_running ?? 0))]));
     history.push({ at: performance.now(), process, counts, lost });
     if (history.length > CHART_SECONDS + 2) history.shift();
     latest = status;

@@ -1,6 +1,6 @@
 //! Metrics, status and health of a running store.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
@@ -65,6 +65,7 @@ pub struct StoreView {
     pub notes: Arc<crate::store::coverage::Notes>,
     pub(super) search: Option<String>,
     pub(super) share: Option<Share>,
+    pub(super) awaits_disk: Arc<AtomicBool>,
     /// The thread for files of a part without a writer.
     pub(super) _resting: Option<Mutex<Files>>,
     /// The lock of the store's own directory, if that has no segments.
@@ -95,6 +96,18 @@ impl StoreView {
     /// The runs that the store had at its start.
     pub fn known_runs(&self) -> &KnownRuns {
         &self.known_runs
+    }
+
+    /// Whether the disk works, and has not finished a block or a new segment.
+    #[doc(hidden)]
+    pub fn awaits_disk(&self) -> bool {
+        self.awaits_disk.load(Ordering::Relaxed)
+    }
+
+    /// Whether it stores the feed with this name.
+    #[doc(hidden)]
+    pub fn has_feed(&self, name: &str) -> bool {
+        self.feeds.iter().any(|feed| feed == name)
     }
 
     /// Sets other limits. They apply after some seconds.

@@ -71,6 +71,7 @@ impl StoreWorker {
     pub(super) fn register(&mut self, stream: StreamId, key: &str) {
         self.writer.stream_begin(stream, key);
         self.taken_before[stream.0 as usize] = self.taken[stream.0 as usize];
+        self.running_from[stream.0 as usize] = 0;
         self.has_new_names = true;
     }
 }

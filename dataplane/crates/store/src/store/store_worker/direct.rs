@@ -9,7 +9,7 @@ use crate::store::{FLAG_CUT, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, cl
 use crate::sync::prefetch;
 use crate::sys::file::AlignedBuffer;
 use crate::sys::xdp::frame::{Areas, FrameToken};
-use crate::units::Side;
+use crate::units::{Side, StreamId};
 use crate::wire::framing::envelope::{Envelope, Envelopes, range_in};
 use crate::wire::framing::segment::{Framing, Messages, Protocol};
 
@@ -53,6 +53,22 @@ fn find_envelope<'a>(
     segments.find_map(|it| envelopes.next(payload, &it).filter(|_| range_in(frame, it.block).end >= end))
 }
 
+impl StoreWorker {
+    /// Gives numbers to the next raw frames of a side. Returns their stream and the first number.
+    #[inline]
+    pub(super) fn number_frames(&mut self, feed: usize, side: Side, frames: u32) -> (StreamId, u64) {
+        let stream = raw_stream(feed, self.parts.streams_max, side);
+        if self.raw_next[feed][side.index()] == 0 {
+            let key = raw_key(&self.parts.feeds[feed], side);
+            self.raw_next[feed][side.index()] = self.files.known_runs().next_raw(&key);
+            self.register(stream, &key);
+            self.comparison.iter_mut().for_each(|comparison| comparison.importer.begin_frames(stream, &key));
+        }
+        let next = &mut self.raw_next[feed][side.index()];
+        (stream, std::mem::replace(next, *next + u64::from(frames)))
+    }
+}
+
 impl DirectStore for StoreWorker {
     fn feed_of(&self, link: &LinkSender<StoreItem<FrameToken>>) -> Option<usize> {
         self.parts.inputs.iter().position(|input| link.leads_to(input))
@@ -88,20 +104,13 @@ impl DirectStore for StoreWorker {
     }
 
     fn raw(&mut self, feed: usize, token: &FrameToken, side: Side, now: i64) {
-        let stream = raw_stream(feed, self.parts.streams_max, side);
-        if self.raw_next[feed][side.index()] == 0 {
-            let key = raw_key(&self.parts.feeds[feed], side);
-            self.raw_next[feed][side.index()] = self.files.known_runs().next_raw(&key);
-            self.register(stream, &key);
-            self.comparison.iter_mut().for_each(|comparison| comparison.importer.begin_frames(stream, &key));
-        }
-        let next = &mut self.raw_next[feed][side.index()];
+        let (stream, sequence) = self.number_frames(feed, side, 1);
         let wire_bytes = i64::from(token.bytes) + i64::from(token.cut);
         let (cut, send_ns) = if token.cut > 0 { (FLAG_CUT, wire_bytes) } else { (0, NO_TIME) };
         let flags = cut | clock_flag(token.clock);
         let (kind, capture_ns) = (RecordKind::Raw, token.capture_ns);
-        let meta = RecordMeta { kind, side, flags, stream, sequence: *next, capture_ns, send_ns };
-        *next += 1;
+        let meta = RecordMeta { kind, side, flags, stream, sequence, capture_ns, send_ns };
+        self.writer.watch_time(&meta, now);
         self.taken[stream.0 as usize] += 1;
         import::append((&mut self.comparison, &mut self.writer), &meta, self.parts.areas.packet(token), now);
     }

@@ -1,5 +1,7 @@
 //! Counters, stream names and log lines that the worker publishes for the control thread.
 
+use std::sync::atomic::Ordering;
+
 use super::StoreWorker;
 use crate::store::status::counters::StoreCounter;
 use crate::store::{LossRange, LostCause};
@@ -11,6 +13,8 @@ impl StoreWorker {
     /// Publishes the counters and the lost ranges.
     pub(super) fn publish(&mut self, now: i64) {
         self.check_space(now);
+        self.writer.note_progress(self.files.notes());
+        self.awaits_disk.store(self.writer.awaits_disk(), Ordering::Relaxed);
         let counts = self.writer.counters();
         let counters = &mut self.counters;
         counters.set(StoreCounter::Appended, counts.appended_data);

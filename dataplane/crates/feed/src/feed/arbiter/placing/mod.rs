@@ -225,6 +225,7 @@ impl Arbiter {
             _ => Beginning { continues: None, owner: self.stream_slots.new_owner() },
         };
         let base = continues.or(base).or(self.settings.start_session.then_some(first_number));
+        let missed = self.resume(key, continues, claim);
         let handle = self.add_stream();
         let live = &mut self.sessions[at];
         let mut left = SideSet::default();
@@ -233,7 +234,7 @@ impl Arbiter {
         let (run_id, returned) = (live.session.runs.open_on(side, rank, claim, handle), live.returned);
         let (stream, mut cx) = self.stream(at, rank, now, sink);
         (stream.key, stream.run_id, stream.owner) = (key, run_id, owner);
-        (stream.left, stream.behind) = (left, returned);
+        (stream.left, stream.behind, stream.missed) = (left, returned, missed);
         stream.open(&mut cx, claim.first, base);
         Some(rank)
     }

@@ -147,6 +147,11 @@ impl Stream {
         }
         self.gaps.push_above(self.next, to - 1);
         self.counts.gap += to - self.next;
+        // A gap has one cause.
+        if let Some(missed) = self.missed.filter(|missed| (self.next..to - 1).contains(&missed.last)) {
+            cx.sink.gap(self.id, self.next, missed.last);
+            self.next = missed.last + 1;
+        }
         cx.sink.gap(self.id, self.next, to - 1);
         self.next = to;
     }

@@ -31,6 +31,7 @@ use crate::measure::histogram::Histogram;
 use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Protocol, Segment, SegmentKind, SessionId, SessionKey};
+use crate::wire::tri::Extent;
 
 /// The window's index of a stream that holds little, in messages.
 const INDEX_IDLE: u32 = 1024;
@@ -137,6 +138,8 @@ pub struct Stream {
     next: u64,
     /// Messages below this one were looked for with [`Sink::missing`].
     asked: u64,
+    /// The messages that were sent while no process ran.
+    pub(super) missed: Option<Extent>,
     pub(super) counts: StreamCounts,
     pub(super) gaps: Intervals,
     pub(super) index: Index,
@@ -220,6 +223,7 @@ impl Stream {
             begun: false,
             next: 0,
             asked: 0,
+            missed: None,
             counts: StreamCounts::default(),
             gaps: Intervals::growing(settings.gaps_max),
             index,
@@ -380,6 +384,9 @@ impl Stream {
             self.begun = true;
             cx.sink.set_groups(cx.groups);
             cx.sink.stream_begin(self.id, &self.key, self.run_id, self.counts.base);
+            if let Some(missed) = self.missed {
+                cx.sink.not_running(self.id, missed);
+            }
         }
     }
 

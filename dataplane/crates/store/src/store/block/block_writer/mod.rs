@@ -4,24 +4,28 @@
 //! A block goes free → filling → sealed (→ compressed) → writing → free. It gets its place in a segment only when its write
 //! is issued. So a block can wait while the disk is full.
 
+mod clock_steps;
+mod loss_records;
 mod open_segment;
 mod segments;
 pub mod settings;
 
 use std::collections::VecDeque;
 
+use self::clock_steps::{ClockSteps, LastTime};
+use self::loss_records::{Dropped, LossRecords, Row};
 use self::open_segment::OpenSegment;
 use self::settings::{BlockBuffer, Counters, Op, SegmentGrant, WriterSettings};
 use crate::store::RecordMeta;
 use crate::store::block::block_fill::{BLOCK_OVERHEAD_BYTES, ClockState, Fill, Run, StreamName};
 use crate::store::block::block_loss::{LossLog, LostCause};
 use crate::store::headers::write::Headers;
-use crate::units::StreamId;
+use crate::units::{SIDES_MAX, StreamId};
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Framing, Messages};
 use crate::wire::tri::{
-    BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Codec, HEADER_BYTES, KEY_BYTES_MAX, RECORD_HEADER_BYTES, SECTOR_BYTES,
-    StampSource,
+    BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Codec, Extent, FLAG_LATE_FILL, HEADER_BYTES, KEY_BYTES_MAX, RECORD_HEADER_BYTES,
+    RecordKind, SECTOR_BYTES, StampSource,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,6 +74,8 @@ enum Progress {
 #[derive(Clone, Copy, Debug)]
 struct Order {
     arrival_first: u64,
+    /// The index after its last record; 0 if its write has failed.
+    arrival_end: u64,
     progress: Progress,
 }
 
@@ -82,6 +88,7 @@ struct Stream {
     stored_before: u64,
     block: u64,
     local: u16,
+    times: [LastTime; SIDES_MAX],
 }
 
 /// Writes records to segments. `B` is the memory of a block.
@@ -111,6 +118,8 @@ pub struct StoreWriter<B> {
     full_until: Option<i64>,
     /// Set by the first failed sync: no later record counts as durable.
     durable_stop: Option<u64>,
+    /// The index after the newest durable record.
+    synced_next: u64,
     no_space: bool,
     /// The disk was too full for the last new segment. This stays set until a new segment is made, even if the current segment still has
     /// space.
@@ -120,6 +129,8 @@ pub struct StoreWriter<B> {
     closed: bool,
     given_up: bool,
     losses: LossLog,
+    unwritten: LossRecords,
+    steps: ClockSteps,
     counters: Counters,
     scratch: Vec<u8>,
 }
@@ -177,12 +188,15 @@ impl<B: BlockBuffer> StoreWriter<B> {
             asked: false,
             full_until: None,
             durable_stop: None,
+            synced_next: 0,
             no_space: false,
             segment_no_space: false,
             segment_broken: false,
             closed: false,
             given_up: false,
             losses: LossLog::new(settings.loss_ranges_max),
+            unwritten: LossRecords::default(),
+            steps: ClockSteps::default(),
             counters: Counters::default(),
             scratch: match settings.codec {
                 Codec::None => Vec::new(),
@@ -205,11 +219,13 @@ impl<B: BlockBuffer> StoreWriter<B> {
             self.streams.resize_with(place + 1, || None);
         }
         self.losses.add_stream(stream);
+        self.unwritten.add_stream(place);
         self.stream_serial += 1;
         self.registered += usize::from(self.streams[place].is_none());
         let name = StreamName { id: stream, serial: self.stream_serial, key: key.into() };
         let stored_before = self.streams[place].as_ref().map_or(0, |before| before.stored_before + before.stored);
-        self.streams[place] = Some(Stream { name, stored: 0, lost: 0, stored_before, block: 0, local: 0 });
+        self.streams[place] =
+            Some(Stream { name, stored: 0, lost: 0, stored_before, block: 0, local: 0, times: Default::default() });
     }
 
     /// The newest stream of each number, with its stored and its lost data records.
@@ -249,14 +265,14 @@ impl<B: BlockBuffer> StoreWriter<B> {
     pub fn append(&mut self, meta: &RecordMeta, body: &[u8], now: i64) -> Result<(), LostCause> {
         self.count_appended(meta, 1);
         if body.len() > self.body_bytes_max() {
-            return Err(self.lose(LostCause::TooLong, meta, 1, now));
+            return Err(self.lose(LostCause::TooLong, meta, 1, body, now));
         }
         let slot = match self.room(body.len(), now) {
             Ok(slot) => slot,
-            Err(cause) => return Err(self.lose(cause, meta, 1, now)),
+            Err(cause) => return Err(self.lose(cause, meta, 1, body, now)),
         };
         let (slot, local) =
-            self.local(slot, meta.stream, now, body.len()).map_err(|cause| self.lose(cause, meta, 1, now))?;
+            self.local(slot, meta.stream, now, body.len()).map_err(|cause| self.lose(cause, meta, 1, body, now))?;
         let slot = &mut self.slots[slot];
         slot.fill.push(&mut slot.buffer, &mut self.headers, local, meta, body);
         self.arrival_next += 1;
@@ -275,6 +291,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         now: i64,
     ) -> Result<(), LostCause> {
         self.count_appended(meta, count);
+        self.watch_time(meta, now);
         // The short path: nearly every packet is of a stream that the open block knows, and fits into its open chunk.
         if let (Some(slot), Some(Some(stream))) = (self.filling, self.streams.get(meta.stream.0 as usize))
             && let Slot { fill, buffer, .. } = &mut self.slots[slot]
@@ -297,7 +314,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
                 panic!("a segment's block ends {} messages early", run.left);
             };
             if length > self.body_bytes_max() {
-                outcome = Err(self.lose(LostCause::TooLong, &run.meta, 1, now));
+                outcome = Err(self.lose(LostCause::TooLong, &run.meta, 1, &[], now));
                 run.messages.next();
                 run.meta.sequence += 1;
                 run.left -= 1;
@@ -312,7 +329,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
                     self.arrival_next += u64::from(before - run.left);
                 }
                 Err(cause) => {
-                    outcome = Err(self.lose(cause, &run.meta, run.left, now));
+                    outcome = Err(self.lose(cause, &run.meta, run.left, &[], now));
                     run.left = 0;
                 }
             }
@@ -330,22 +347,28 @@ impl<B: BlockBuffer> StoreWriter<B> {
     }
 
     #[cold]
-    fn lose(&mut self, cause: LostCause, meta: &RecordMeta, count: u32, now: i64) -> LostCause {
+    fn lose(&mut self, cause: LostCause, meta: &RecordMeta, count: u32, body: &[u8], now: i64) -> LostCause {
         // Arrival indexes have no gaps inside a block, so the open block ends here.
-        if let Some(slot) = self.filling.take() {
-            self.seal(slot);
+        if self.filling.is_some() {
+            self.end_block();
             self.issue(now);
         }
         self.arrival_next += u64::from(count);
-        if meta.kind.is_data() {
-            let known = self.streams.get_mut(meta.stream.0 as usize).and_then(Option::as_mut);
-            let name = known.map(|known| {
-                known.lost += u64::from(count);
-                &known.name
-            });
-            self.losses.data(cause, meta.stream, name, meta.sequence, meta.sequence + u64::from(count) - 1);
+        let mut known = self.streams.get_mut(meta.stream.0 as usize).and_then(Option::as_mut);
+        let last = if meta.kind.is_data() {
+            let last = meta.sequence + u64::from(count) - 1;
+            known.iter_mut().for_each(|known| known.lost += u64::from(count));
+            self.losses.data(cause, meta.stream, known.as_ref().map(|known| &known.name), meta.sequence, last);
+            Some(last)
         } else {
             self.losses.marks(cause, u64::from(count));
+            body.first_chunk().filter(|_| meta.kind == RecordKind::Gap).map(|last| u64::from_le_bytes(*last))
+        };
+        if let (Some(known), Some(last)) = (known, last) {
+            let row = (meta.flags & FLAG_LATE_FILL == 0).then_some(Row::After(self.block_serial));
+            let extent = Extent::at(meta.sequence, last, meta.capture_ns);
+            let loss = Dropped { name: known.name.clone(), reason: cause as u8, extent, row };
+            self.unwritten.add(loss, now + self.settings.retry_ns);
         }
         cause
     }
@@ -354,29 +377,52 @@ impl<B: BlockBuffer> StoreWriter<B> {
     #[inline]
     fn room(&mut self, body_bytes: usize, now: i64) -> Result<usize, LostCause> {
         self.headers.limit(self.body_bytes_max() - body_bytes);
-        if let Some(slot) = self.filling {
-            if self.slots[slot].fill.fits(body_bytes + self.headers.room()) {
-                return Ok(slot);
-            }
-            self.filling = None;
-            self.seal(slot);
-            self.issue(now);
+        match self.filling {
+            Some(slot) if self.slots[slot].fill.fits(body_bytes + self.headers.room()) => Ok(slot),
+            _ => self.next_block(body_bytes, now),
         }
-        self.open_block(now)
     }
 
-    fn open_block(&mut self, now: i64) -> Result<usize, LostCause> {
+    fn next_block(&mut self, body_bytes: usize, now: i64) -> Result<usize, LostCause> {
         if self.closed {
             return Err(LostCause::Closed);
         }
-        let Some(slot) = self.free.pop() else { return Err(self.waiting_cause()) };
-        self.block_serial += 1;
-        self.filling = Some(slot);
-        let (arrival, clock) = (self.arrival_next, self.clock);
-        let slot_state = &mut self.slots[slot];
-        slot_state.state = SlotState::Filling;
-        slot_state.fill.begin(arrival, now, clock);
-        Ok(slot)
+        let sealed = self.sealed.len();
+        self.end_block();
+        let slot = self.open_block(body_bytes, now);
+        if self.sealed.len() > sealed {
+            self.issue(now);
+        }
+        slot.ok_or_else(|| self.waiting_cause())
+    }
+
+    /// Opens a block with room for a body of this length. Waiting loss records come first, and can fill blocks.
+    fn open_block(&mut self, body_bytes: usize, now: i64) -> Option<usize> {
+        loop {
+            let at = self.free.pop()?;
+            self.block_serial += 1;
+            self.filling = Some(at);
+            let clock = ClockState { epoch: self.clock.epoch.wrapping_add(self.steps.count as u8), ..self.clock };
+            self.slots[at].state = SlotState::Filling;
+            self.slots[at].fill.begin(self.arrival_next, now, clock);
+            if self.unwritten.due.is_none() || self.put_losses(at, body_bytes) {
+                return Some(at);
+            }
+            self.end_block();
+        }
+    }
+
+    /// Whether the disk is full, or no segment can be made. Otherwise it works, however slowly.
+    #[cfg(feature = "capture")]
+    pub(crate) fn is_failing(&self) -> bool {
+        self.is_short_of_space() || self.segment_broken || self.closing.iter().any(|segment| segment.seal_tries > 0)
+    }
+
+    /// Whether the disk works, and has not finished a block or the segment for the next one.
+    #[cfg(feature = "capture")]
+    pub(crate) fn awaits_disk(&self) -> bool {
+        let has_blocks = self.free.len() + usize::from(self.filling.is_some()) < self.slots.len();
+        (has_blocks || self.asked) && !self.is_failing()
     }
 
     /// Why sealed blocks wait.
@@ -423,14 +469,16 @@ impl<B: BlockBuffer> StoreWriter<B> {
 
     /// Seals the open block now, if it has a record.
     pub fn flush(&mut self, now: i64) {
-        if let Some(slot) = self.filling {
-            if self.slots[slot].fill.records == 0 {
-                return;
-            }
-            self.filling = None;
-            self.seal(slot);
-        }
+        self.end_block();
         self.issue(now);
+    }
+
+    /// Seals the open block, if there is one.
+    fn end_block(&mut self) {
+        if let Some(at) = self.filling.take() {
+            self.seal(at);
+            self.arrival_next += std::mem::take(&mut self.unwritten.jump);
+        }
     }
 
     fn seal(&mut self, at: usize) {
@@ -450,7 +498,12 @@ impl<B: BlockBuffer> StoreWriter<B> {
         slot.reached = 0;
         slot.empty_writes = 0;
         slot.order = self.orders_begin + self.orders.len() as u64;
-        self.orders.push_back(Order { arrival_first: slot.fill.arrival_first, progress: Progress::Pending });
+        let arrival_end = self.arrival_next;
+        self.orders.push_back(Order {
+            arrival_first: slot.fill.arrival_first,
+            arrival_end,
+            progress: Progress::Pending,
+        });
         self.sealed.push_back(at);
     }
 

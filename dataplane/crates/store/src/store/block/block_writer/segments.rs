@@ -1,12 +1,14 @@
 //! From sealed blocks to sealed segments: gives each block its place, and handles the results of writes, syncs and seals.
 
+use super::loss_records::{Dropped, Row};
 use super::open_segment::{OpenSegment, reserved_index};
 use super::settings::{BlockBuffer, DiskError, Op, SegmentGrant, SyncPolicy};
 use super::{BlockPosition, Progress, Slot, SlotState, StoreWriter};
-use crate::store::block::block_loss::{LossLog, LostCause};
+use crate::store::block::block_loss::LostCause;
 use crate::wire::tri::{
-    BLOCK_STREAMS_MAX, BlockEntry, BlockHeader, BlockKind, CHUNK_ENTRY_BYTES, Codec, HEADER_BYTES, RANGE_ENTRY_BYTES,
-    Records, SECTOR_BYTES, STREAM_ENTRY_BYTES, SegmentIndex, SegmentInfo, encode_stream, pad,
+    BLOCK_STREAMS_MAX, BlockEntry, BlockHeader, BlockKind, CHUNK_ENTRY_BYTES, Codec, Extent, FLAG_LATE_FILL,
+    HEADER_BYTES, RANGE_ENTRY_BYTES, RecordKind, Records, SECTOR_BYTES, STREAM_ENTRY_BYTES, SegmentIndex, SegmentInfo,
+    encode_stream, pad,
 };
 
 /// A write without progress fails after this many tries in a row. The kernel can sometimes write 0 bytes.
@@ -211,6 +213,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         self.counters.written_bytes += place.bytes as u64;
         self.counters.written_blocks += 1;
         self.free.push(at);
+        self.unwritten.on_written(at);
         self.write_serial += 1;
         self.orders[(order - self.orders_begin) as usize].progress =
             Progress::Written { segment: place.segment, serial: self.write_serial };
@@ -225,31 +228,50 @@ impl<B: BlockBuffer> StoreWriter<B> {
         if slot.reached >= slot.place.filled_bytes {
             self.written(at, now);
         } else {
-            self.failed(at, LostCause::WriteError);
+            self.failed(at, LostCause::WriteError, now);
         }
     }
 
-    fn failed(&mut self, at: usize, cause: LostCause) {
+    fn failed(&mut self, at: usize, cause: LostCause, now: i64) {
         let slot = &mut self.slots[at];
         let (place, order, placed) = (slot.place, slot.order, slot.state != SlotState::Sealed);
         slot.state = SlotState::Free;
         self.free.push(at);
         self.counters.failed_blocks += 1;
-        let slot = &self.slots[at];
-        self.losses.marks(cause, u64::from(slot.fill.records - slot.fill.data_records));
-        lose_data(&mut self.losses, cause, slot);
-        for range in slot.fill.data_ranges() {
-            let name = &slot.fill.locals[usize::from(range.local)].name;
-            let stream = self.streams[name.id.0 as usize].as_mut();
-            if let Some(stream) = stream.filter(|stream| stream.name.serial == name.serial) {
-                stream.lost += u64::from(range.count);
-            }
-        }
-        self.orders[(order - self.orders_begin) as usize].progress = Progress::Settled;
+        self.lose_block(at, cause, now + self.settings.retry_ns);
+        let order = &mut self.orders[(order - self.orders_begin) as usize];
+        (order.progress, order.arrival_end) = (Progress::Settled, 0);
         if placed {
             let segment = self.segment_mut(place.segment);
             segment.in_flight -= 1;
             segment.failed_blocks.push(place.ordinal);
+        }
+    }
+
+    /// Counts the records of a block that will not be written. Their loss records are `due` at that time.
+    fn lose_block(&mut self, at: usize, cause: LostCause, due: i64) {
+        let Slot { fill, buffer, stored_bytes, codec, order, .. } = &self.slots[at];
+        self.losses.marks(cause, u64::from(fill.records - fill.data_records));
+        self.unwritten.on_failed(at, self.closed, due);
+        let mut records = &buffer[HEADER_BYTES..HEADER_BYTES + stored_bytes];
+        if *codec == Codec::Zstd {
+            self.scratch.resize(fill.records_bytes(), 0);
+            zstd::bulk::decompress_to_buffer(records, &mut self.scratch[..]).expect("we packed it");
+            records = &self.scratch;
+        }
+        let records = Records::new(records).map(|record| record.expect("we wrote it"));
+        for (header, body) in records.filter(|(header, _)| !fill.is_header(header.local)) {
+            let name = &fill.locals[usize::from(header.local)].name;
+            if header.kind.is_data() {
+                self.losses.data(cause, name.id, Some(name), header.sequence, header.sequence);
+                let streams = self.streams[name.id.0 as usize].iter_mut();
+                streams.filter(|stream| stream.name.serial == name.serial).for_each(|stream| stream.lost += 1);
+            } else if header.kind != RecordKind::Gap {
+                continue;
+            }
+            let row = (header.flags & FLAG_LATE_FILL == 0).then_some(Row::Block(*order));
+            let extent = Extent::at(header.sequence, header.sequence_last(body), header.capture_ns);
+            self.unwritten.add(Dropped { name: name.clone(), reason: cause as u8, extent, row }, due);
         }
     }
 
@@ -288,10 +310,6 @@ impl<B: BlockBuffer> StoreWriter<B> {
             if matches!(order.progress, Progress::Written { segment, serial: s } if segment == number && s <= serial) {
                 order.progress = Progress::Settled;
             }
-        }
-        while self.orders.front().is_some_and(|order| order.progress == Progress::Settled) {
-            self.orders.pop_front();
-            self.orders_begin += 1;
         }
     }
 
@@ -360,15 +378,17 @@ impl<B: BlockBuffer> StoreWriter<B> {
                 self.ops.push_back(Op::Seal { segment: segment.info.number, footer, end: segment.next_offset });
             }
         }
-        while self.orders.front().is_some_and(|order| order.progress == Progress::Settled) {
-            self.orders.pop_front();
+        while let Some(order) = self.orders.pop_front_if(|order| order.progress == Progress::Settled) {
             self.orders_begin += 1;
+            if self.durable_stop.is_none() {
+                self.synced_next = self.synced_next.max(order.arrival_end);
+            }
         }
         self.settle_close(now);
     }
 
     fn settle_close(&mut self, now: i64) {
-        if !self.closed || !self.sealed.is_empty() {
+        if !self.closed || !self.sealed.is_empty() || self.awaits_losses() {
             return;
         }
         if let Some(mut segment) = self.active.take() {
@@ -391,6 +411,9 @@ impl<B: BlockBuffer> StoreWriter<B> {
 
     /// Does everything that is due at `now`: flush, the next segment, a sync, another try on a full disk.
     pub fn on_tick(&mut self, now: i64) {
+        if self.unwritten.due.is_some_and(|due| now >= due) {
+            self.write_losses(now);
+        }
         if let Some(slot) = self.filling
             && self.slots[slot].fill.records > 0
             && now - self.slots[slot].fill.begun >= self.settings.flush_ns
@@ -426,7 +449,8 @@ impl<B: BlockBuffer> StoreWriter<B> {
             self.closing.iter().filter(|segment| !segment.sealing).filter_map(|segment| segment.seal_again).min();
         // A core asks in each loop iteration. Plain numbers stay in registers; a flattened iterator does not.
         let due = |time: Option<i64>| time.unwrap_or(i64::MAX);
-        let first = due(flush).min(due(rotate)).min(due(sync)).min(due(retry)).min(due(seal));
+        let first =
+            due(flush).min(due(rotate)).min(due(sync)).min(due(retry)).min(due(seal)).min(due(self.unwritten.due));
         (first < i64::MAX).then_some(first)
     }
 
@@ -434,9 +458,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
     /// [`StoreWriter::is_closed`].
     pub fn close(&mut self, now: i64) {
         self.flush(now);
-        if let Some(slot) = self.filling.take() {
-            self.seal(slot);
-        }
+        self.write_losses(now);
         self.closed = true;
         self.issue(now);
         self.settle(now);
@@ -452,7 +474,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
             if slot.state == SlotState::Retry && slot.reached >= slot.place.filled_bytes {
                 self.written(at, now);
             } else {
-                self.failed(at, if slot.state == SlotState::Retry { LostCause::NoSpace } else { cause });
+                self.failed(at, if slot.state == SlotState::Retry { LostCause::NoSpace } else { cause }, now);
             }
         }
         self.asked = false;
@@ -467,6 +489,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
     pub fn is_closed(&self) -> bool {
         self.closed
             && self.sealed.is_empty()
+            && !self.may_write_losses()
             && self.active.is_none()
             && self.closing.is_empty()
             && self.ops.is_empty()
@@ -498,35 +521,5 @@ fn slot_header<B>(slot: &Slot<B>, info: &SegmentInfo, block_index: u32, end: usi
         arrival_last: fill.arrival_first + u64::from(fill.records + fill.header_records) - 1,
         time_min,
         time_max,
-    }
-}
-
-/// Counts the data of a block that will not be written, with exact ranges. They come from its range table if that has no gaps, otherwise
-/// from the records.
-fn lose_data<B: BlockBuffer>(losses: &mut LossLog, cause: LostCause, slot: &Slot<B>) {
-    let fill = &slot.fill;
-    let data = fill.data_ranges();
-    if data.clone().all(|range| range.max - range.min + 1 == u64::from(range.count)) {
-        for range in data {
-            let name = &fill.locals[usize::from(range.local)].name;
-            losses.data(cause, name.id, Some(name), range.min, range.max);
-        }
-        return;
-    }
-    let stored = &slot.buffer[HEADER_BYTES..HEADER_BYTES + slot.stored_bytes];
-    let unpacked;
-    let records = match slot.codec {
-        Codec::None => stored,
-        Codec::Zstd => {
-            unpacked = zstd::bulk::decompress(stored, fill.records_bytes()).expect("we packed it");
-            &unpacked
-        }
-    };
-    for record in Records::new(records) {
-        let (header, _) = record.expect("we wrote it");
-        if header.kind.is_data() && !fill.is_header(header.local) {
-            let name = &fill.locals[usize::from(header.local)].name;
-            losses.data(cause, name.id, Some(name), header.sequence, header.sequence);
-        }
     }
 }
