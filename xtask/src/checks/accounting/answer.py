@@ -47,5 +47,9 @@ class Answer:
     alarming: Cause = INCOMPLETE
     # The causes for which this reader has no words: a capture file cannot show a gap.
     mute: Cause = Cause.NONE
+    # The late fills among the rows whose gap record is deleted.
+    fills_without_gap: set[bytes] = field(default_factory=set)
+    # Only a cursor has these: the stored messages that it loses with their gap record.
+    passed: set[bytes] = field(default_factory=set)
     # Only `coverage` has these: the spans that it calls complete.
     proved: list[Span] | None = None

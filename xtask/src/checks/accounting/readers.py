@@ -102,13 +102,19 @@ class Readers:
         for record in map(json.loads, lines.splitlines()):
             kind, stream, number = record.get("kind"), record.get("stream"), record.get("sequence")
             if kind == "message":
-                bodies = self._exchange.protocol.split(bytes.fromhex(record["body"]))
+                bodies = list(self._exchange.protocol.split(bytes.fromhex(record["body"])))
                 answer.rows += (Row(stream, number, body, record["capture_ns"]) for body in bodies)
                 if record["flags"] & LATE_FILL:
-                    answer.spans = [piece for span in answer.spans for piece in _without(span, stream, number)]
+                    spans = [piece for span in answer.spans for piece in _without(span, stream, number)]
+                    if spans == answer.spans:
+                        answer.fills_without_gap.update(bodies)
+                    answer.spans = spans
             elif kind == "gap":
                 cause = INCOMPLETE | Cause.PRUNED if record["flags"] & NOT_HELD else GAP
                 answer.spans.append(Span(cause, stream, range(number, record["last"] + 1)))
+            elif kind == "lost":
+                last = int.from_bytes(bytes.fromhex(record["body"])[:8], "little")
+                answer.spans.append(Span(Cause.LOST_ON_THIS_HOST, stream, range(number, last + 1)))
             elif "cause" in record:
                 answer.spans += _damage(record["cause"])
             elif kind not in ("stream_begin", "stream_end", None):
@@ -158,7 +164,11 @@ class Readers:
 
     def _cursor(self) -> Answer:
         """Read some records, and let a second process continue."""
-        answer = Answer(incomplete=False, mute=WARNINGS)
+        # A cursor that has passed a gap does not get its fills. It can report them with exit code 3.
+        passed = self.query.fills_without_gap
+        answer = Answer(incomplete=False, mute=WARNINGS, passed=passed)
+        if passed:
+            answer.alarming |= Cause.PRUNED
         words = "ring", "tail", "no-ring", "--store", self._store, "--from", "oldest", "--json"
         count = self._random.randint(1, 1 + len(self.query.rows) // 3)
         for limit in ("--count", count), ():

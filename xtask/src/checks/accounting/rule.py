@@ -80,11 +80,13 @@ class Account:
 
     def _absent(self, message: Message) -> Iterator[Breach]:
         answer, excuse = self._answer, message.excuse
+        if message.body in answer.passed and self._exchange.harm:
+            excuse |= GAP | self._exchange.harm
         spans = [span for span in answer.spans if self._covers(span, message)]
         example = f"{message} at {message.packet.time_ns} ({excuse.name}); reported: {spans[:2]}"
         if not excuse:
             yield "a message is lost without a cause", example
-        elif self._needs_no_report(message):
+        elif self._needs_no_report(message, excuse):
             return
         elif not spans:
             yield "a loss is not reported", example
@@ -99,9 +101,9 @@ class Account:
             return False
         return message.packet.time_ns in span.times_ns if span.numbers == ALL else message.sequence in span.numbers
 
-    def _needs_no_report(self, message: Message) -> bool:
+    def _needs_no_report(self, message: Message, excuse: Cause) -> bool:
         """Tell whether the message is outside of what the answer claims to have."""
-        excuse, packet, rests_ns = message.excuse, message.packet, self._exchange.rests_ns
+        packet, rests_ns = message.packet, self._exchange.rests_ns
         if excuse & self._answer.mute:
             return True
         if any(self._covers(span, message) for span in self._answer.proved or []):
