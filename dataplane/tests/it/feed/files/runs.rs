@@ -75,18 +75,28 @@ fn random_day(folder: &Folder, protocol: &str, seed: u64) -> Vec<(u64, u64)> {
     missing.into_iter().collect()
 }
 
-/// `SLUICE_DAYS` sets the number of days.
+/// `SLUICE_DAYS` sets the seeds, such as `0..300`. The files of a wrong day are kept.
 #[test]
 fn both_commands_find_the_true_losses_of_random_days() {
     let mut wrong = Vec::new();
-    for seed in 0..std::env::var("SLUICE_DAYS").map_or(18, |days| days.parse().expect("a number")) {
-        let (folder, protocol) = (Folder::new(), ["cme-mdp3", "moldudp64", "cboe-pitch"][seed as usize % 3]);
+    let seeds = std::env::var("SLUICE_DAYS").unwrap_or_else(|_| "0..18".into());
+    let seeds: Vec<u64> = seeds.split("..").map(|seed| seed.parse().expect("a number")).collect();
+    // In the last two days, a side returns early in a run.
+    for seed in (seeds[0]..seeds[1]).chain([137, 191]) {
+        let (mut folder, protocol) = (Folder::new(), ["cme-mdp3", "moldudp64", "cboe-pitch"][seed as usize % 3]);
         let (truth, files) = (random_day(&folder, protocol, seed), ["a b", "both"][seed as usize % 2]);
         for verb in ["gaps", "arbitrate"] {
             let list = folder.output(&format!("feed {verb} {files} --csv --protocol {protocol}"));
             let found = lost(&list, "all");
             if (list.code, &found) != (0, &truth) {
-                wrong.push(format!("seed {seed}, {verb}: {} lost for {}: {:?}", found.len(), truth.len(), list.err));
+                folder.0.disable_cleanup(true);
+                let path = folder.0.path().display();
+                wrong.push(format!(
+                    "seed {seed} in {path}, {verb}: {} lost for {}: {:?}",
+                    found.len(),
+                    truth.len(),
+                    list.err
+                ));
             }
         }
     }

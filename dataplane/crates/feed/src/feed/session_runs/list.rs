@@ -233,7 +233,12 @@ impl RunList {
                         let is_below_mark = Some(new.id) == self.raised && claim.first < new.opening_first;
                         send_ns <= old.last_ns || is_tail || is_below_mark
                     }
-                    None => new.opening_ns > send_ns.saturating_sub(RESTART_NS_MIN),
+                    None => {
+                        let is_recent = |ns: i64| ns > send_ns.saturating_sub(RESTART_NS_MIN);
+                        // The others had these numbers long ago, so they are those of a later run.
+                        let is_stale = old.has_passed(claim) && !is_recent(old.last_ns);
+                        is_recent(self.runs[rank.min(own.rank + 1)].opening_ns) && !is_stale
+                    }
                 };
             return if still || (lags && (rank > own.rank || claim.by_capture)) {
                 RunMatch::In(own.rank)
@@ -336,6 +341,12 @@ impl RunList {
         let run = &self.runs[rank];
         if run.has_passed(claim) {
             return false;
+        }
+        // The sender's clock was set back, or the packet is of another time.
+        if claim.send_ns.is_some_and(|send_ns| send_ns < run.opening_ns.saturating_sub(RESTART_NS_MIN))
+            && place == RunMatch::In(rank)
+        {
+            return true;
         }
         if claim.first > run.end {
             // Some publishers write the same offset into every segment: it speaks neither for nor against one.
