@@ -170,6 +170,37 @@ fn a_channel_keeps_its_stream_at_another_position_and_in_another_part() {
     });
 }
 
+#[test]
+fn the_manifest_of_each_part_has_its_channels_and_their_packets() {
+    netns::run(|| {
+        if !has_two_cpus() {
+            return;
+        }
+        let (folder, exchange) = (workspace(), Exchange { protocol: "moldudp64", ..Exchange::new(20) });
+        let run = exchange.capture(folder.path(), &["rx", "work"], "record = \"both\"", "segment = \"8MiB\"");
+        // Only one channel sends: a message on side A, then a heartbeat on side B.
+        for (side, (first, count)) in exchange.sides.iter().zip([(1, 1), (2, 0)]) {
+            Raw::sender(&side.outside).send(&Udp::to(group(1), PORT, &mold::packet(first, count, mold::body)).frame());
+            run.until("it has come", |status| status["capture"]["feeds"][0]["segments"] == first);
+        }
+        run.stop();
+        let has = |part: u8, wanted: &[u8]| {
+            let read = |name| fs::read(folder.path().join(format!("store/part-{part}/segments.{name}")));
+            ["manifest", "spans"].into_iter().flat_map(read).any(|all| all.windows(wanted.len()).any(|at| at == wanted))
+        };
+        for channel in 0..CHANNELS {
+            let groups = format!("A={0}:{PORT} B={0}:{PORT}", group(channel));
+            assert!(has(channel % 2, groups.as_bytes()) && !has(1 - channel % 2, groups.as_bytes()), "{groups}");
+        }
+        let rows = done(folder.path(), &["store", "query", "store", "--format", "jsonl"]);
+        let frames = rows.lines().flat_map(serde_json::from_str::<Value>).filter(|row| row["kind"] == "raw");
+        let times: Vec<i64> = frames.filter_map(|row| row["capture_ns"].as_i64()).collect();
+        // The manifest has the two times as JSON, until they move to the spans.
+        let (json, words) = (format!("[{},{}]", times[0], times[1]), [times[0], times[1]].map(i64::to_le_bytes));
+        assert!(has(1, json.as_bytes()) || has(1, words.as_flattened()), "{rows}");
+    });
+}
+
 /// The messages and gaps that `ring tail --json` has printed, as first and last sequence, by stream.
 fn printed(lines: &str) -> BTreeMap<String, Vec<(u64, u64)>> {
     let mut streams: BTreeMap<String, Vec<(u64, u64)>> = BTreeMap::new();
