@@ -217,7 +217,7 @@ fn prune_deletes_down_to_the_bound() {
     let output = sluice(&["store", "prune", path, "--max-bytes", "4k", "--force"]);
     assert_eq!(output.status.code(), Some(0), "{output:?}");
     assert!(text(&output.stdout).contains("1 segment deleted"), "{output:?}");
-    assert_eq!(std::fs::read_dir(path).unwrap().count(), 0);
+    assert_eq!(list(directory.path()).unwrap(), []);
 }
 
 #[test]

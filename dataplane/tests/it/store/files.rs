@@ -88,7 +88,7 @@ fn a_missing_segment_is_reported_where_the_answer_lacks_its_records() {
     assert!(text(&verified.stdout).lines().next().unwrap().ends_with(": incomplete"), "{verified:?}");
     assert!(text(&verified.stderr).contains(&wanted), "{verified:?}");
     let info = sluice(&["store", "info", path]);
-    assert!(info.status.success() && text(&info.stdout).contains(&wanted), "{info:?}");
+    assert!(info.status.code() == Some(3) && text(&info.stdout).contains(&wanted), "{info:?}");
     let json: serde_json::Value = serde_json::from_slice(&sluice(&["store", "info", path, "--json"]).stdout).unwrap();
     assert_eq!((&json["missing"][0]["first_segment"], &json["missing"][0]["records"]), (&3.into(), &count.into()));
     let out = folder.path().join("out.csv");

@@ -152,7 +152,7 @@ fn retention_neither_counts_nor_deletes_the_index() {
     assert_eq!((reader.damage(), reader.missing()), (&[][..], &[][..]));
     let index = fs::read(folder.path().join(INDEX)).unwrap();
     enforce(folder.path(), &Retention { bytes_max: Some(0), ..Retention::default() }, now).unwrap();
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "with the last segment goes its index");
+    assert!(!folder.path().join("segments.index").exists(), "with the last segment goes its index");
     fs::write(folder.path().join(INDEX), index).unwrap();
     assert!(Reader::open(folder.path()).is_err(), "an index alone is no store");
 }

@@ -83,6 +83,13 @@ impl Keeper {
         }
         let unread = part.files.iter().filter(|(name, file)| file.sealed && !keeper.known.contains_key(name));
         keeper.unread = unread.map(|(_, file)| file.path.clone()).collect();
+        let delivered = part.found.whole().filter(|known| known.is_open).map_or(0, |_| part.delivered());
+        if delivered > keeper.state.newest.number && delivered < part.floor {
+            // The writer was killed after a destination had taken a segment away, and before the manifest had it.
+            keeper.state.arrival_next = keeper.state.arrival_next.max(keeper.state.durable_next);
+            keeper.state.durable_next = keeper.state.newest.arrival_next;
+            keeper.first_number = delivered.saturating_add(1);
+        }
         keeper.forget_below(part.floor);
         Ok(keeper)
     }
@@ -99,7 +106,7 @@ impl Keeper {
             state.facts.push(Fact::new(Kind::Vanished, "", (there, state.durable_next - 1), times));
             state.durable_next = there;
         }
-        self.first_number = number.max(state.newest.number.saturating_add(1));
+        self.first_number = number.max(state.newest.number.saturating_add(1)).max(self.first_number);
         (self.first_number, state.arrival_next)
     }
 
@@ -268,7 +275,11 @@ impl Keeper {
         loop {
             let has_work = !self.unread.is_empty() && self.trouble.is_none();
             let sealed = inbox.recv_timeout(if has_work { Duration::ZERO } else { LOOK_EVERY });
-            self.unread.extend(std::mem::take(&mut lock(&self.notes.inbox).sealed));
+            let by_name = std::mem::take(&mut lock(&self.notes.inbox).sealed);
+            for (path, edge) in by_name {
+                edge.into_iter().for_each(|edge| self.note(edge));
+                self.unread.insert(path);
+            }
             let now = clock::monotonic_ns();
             let is_due = now >= due_at;
             let mut result = match sealed {
@@ -314,10 +325,13 @@ pub(crate) struct Running {
 impl Running {
     /// Tells that a segment has its final name. Never waits.
     pub(crate) fn sealed(&self, path: &Path) {
-        let thread = self.thread.as_ref().zip(File::open(path).ok());
-        if thread.is_none_or(|((sealed, _), file)| sealed.try_send((path.into(), file)).is_err()) {
-            lock(&self.notes.inbox).sealed.push(path.into());
-        }
+        let Some((sealed, _)) = &self.thread else { return };
+        let edge = match File::open(path).map(|file| sealed.try_send((path.into(), file))) {
+            Ok(Ok(())) => return,
+            Ok(Err(full)) => segment::read_edge(&full.into_inner().1, path),
+            Err(_) => None,
+        };
+        lock(&self.notes.inbox).sealed.push((path.into(), edge));
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 
 use super::fact::{Fact, Kind};
-use super::manifest::ManifestFile;
+use super::manifest::{Edge, ManifestFile};
 use super::watch::Watch;
 use crate::store::StoreError;
 use crate::sys::clock;
@@ -70,7 +70,7 @@ pub struct Import {
 pub(super) struct Inbox {
     pub(super) channels: BTreeMap<String, Watch>,
     pub(super) closed: Vec<Fact<'static>>,
-    pub(super) sealed: Vec<PathBuf>,
+    pub(super) sealed: Vec<(PathBuf, Option<Edge>)>,
     pub(super) ended: Vec<String>,
 }
 

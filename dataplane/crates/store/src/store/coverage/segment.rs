@@ -14,11 +14,9 @@ use crate::store::segments::segment::missing_footer;
 use crate::store::segments::summary::SegmentSummary;
 use crate::sys::file::read_at;
 use crate::wire::tri::{
-    BlockEntry, BlockError, Codec, FLAG_LATE_FILL, HEADER_BYTES, RangeClass, RecordHeader, RecordKind, Records,
-    SegmentIndex, SegmentRange,
+    BlockEntry, BlockError, Codec, FLAG_LATE_FILL, FLAG_NOT_RUNNING, HEADER_BYTES, RangeClass, RecordHeader,
+    RecordKind, Records, SegmentIndex, SegmentInfo, SegmentRange,
 };
-
-const FLAG_NOT_RUNNING: u16 = 16;
 
 /// The facts of a segment.
 pub(super) struct Content {
@@ -81,11 +79,21 @@ pub(super) fn read(file: &File, path: &Path, is_sealed: bool, is_growing: bool) 
         }
     }
     let metadata = file.metadata().map_err(|source| StoreError::io("stat", path, source))?;
-    let summary = SegmentSummary::of(&index);
-    let arrival_next = if summary.blocks == 0 { 0 } else { summary.arrivals.1.saturating_add(1) };
-    let edge = Edge { number: info.number, tag: tag_of(&info.uuid), arrival_next, to_ns: summary.time_span.1 };
+    let edge = edge_of(&info, &index);
     let modified_ns = metadata.mtime().saturating_mul(1_000_000_000).saturating_add(metadata.mtime_nsec());
     Ok(Content { subject: Subject { edge, file_bytes: metadata.len(), modified_ns }, facts: reading.facts, damage })
+}
+
+fn edge_of(info: &SegmentInfo, index: &SegmentIndex) -> Edge {
+    let summary = SegmentSummary::of(index);
+    let arrival_next = if summary.blocks == 0 { 0 } else { summary.arrivals.1.saturating_add(1) };
+    Edge { number: info.number, tag: tag_of(&info.uuid), arrival_next, to_ns: summary.time_span.1 }
+}
+
+/// The end of a sealed segment, from its footer.
+pub(super) fn read_edge(file: &File, path: &Path) -> Option<Edge> {
+    let info = read_info(file, path).ok()?;
+    Some(edge_of(&info, &read_footer(file, path, &info).ok()??))
 }
 
 /// Whether a stream has numbers that a user expects without gaps.
