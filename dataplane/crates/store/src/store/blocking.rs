@@ -241,6 +241,12 @@ impl SyncStore {
         self.writer.set_envelope(envelope);
     }
 
+    /// Begins a new clock epoch if this packet shows a step back. [`SyncStore::append_run`] does so itself.
+    #[doc(hidden)]
+    pub fn watch_time(&mut self, meta: &RecordMeta) {
+        self.writer.watch_time(meta, self.now);
+    }
+
     /// Appends one record. Waits for a free block.
     pub fn append(&mut self, meta: &RecordMeta, body: &[u8]) -> Result<(), StoreError> {
         if !self.writer.has_room(body.len()) {

@@ -20,7 +20,7 @@ use crate::wire::tri::{
 };
 
 pub(super) mod envelopes;
-mod narrow;
+pub(super) mod narrow;
 
 /// Selects the records of a query.
 ///
@@ -132,14 +132,6 @@ impl Reader {
     /// Starts a query.
     pub fn query(&mut self, select: Select) -> Query<'_> {
         Query { search: Search::new(self, select), reader: self }
-    }
-
-    /// The blocks of a single file that can have selected records.
-    #[cfg(feature = "capture")]
-    pub(super) fn blocks_of(&self, select: &Select) -> Result<Vec<crate::wire::tri::BlockEntry>, StoreError> {
-        let Some(segment) = self.segments().first() else { return Ok(Vec::new()) };
-        let index = segment.index.load()?;
-        Ok(candidates(segment, index, select).into_iter().map(|block| index.index.blocks[block as usize]).collect())
     }
 
     /// Whether a hole may have selected records.

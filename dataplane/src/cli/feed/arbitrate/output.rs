@@ -112,6 +112,7 @@ impl Output {
     /// Stores the messages of a packet one by one, from that of `meta` on, below `to`.
     #[inline(never)]
     fn append_each(&mut self, meta: &RecordMeta, segment: &Segment<'_>, to: u64) {
+        self.importer.iter_mut().for_each(|importer| importer.note_arrival());
         for (sequence, body) in (meta.sequence..to).zip(segment.part(meta.sequence, to).1) {
             self.append(RecordMeta { sequence, ..*meta }, body);
         }
@@ -138,6 +139,7 @@ impl Output {
                     *appended += u64::from(meta.kind == RecordKind::Message);
                     *error = store.append(meta, body).err();
                 }
+                Step::Arrival(meta) => store.watch_time(meta),
                 Step::Record(..) | Step::Known(_) => {}
             });
             match step {

@@ -175,3 +175,14 @@ fn heartbeats_keep_a_run_open_for_the_next_part() {
     }
     assert_eq!(folder.runs(), [(0, 200)]);
 }
+
+#[test]
+fn a_later_part_shows_a_step_of_its_clock() {
+    for writer in WRITERS {
+        let folder = Folder::new();
+        folder.store_frames(writer, "moldudp64", messages(1..10));
+        folder.store_frames(writer, "moldudp64", [messages(10..20), later(messages(20..30), -SECOND)].concat());
+        let reader = Reader::open(&folder.path("s")).unwrap();
+        assert_eq!(reader.segments()[1].summary.clock_epoch, 1, "{writer}");
+    }
+}

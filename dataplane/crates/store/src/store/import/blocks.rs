@@ -2,12 +2,13 @@
 //!
 //! An import has nearly the order of the store, so most blocks are read once. A damaged record counts as missing.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
+use crate::store::query::narrow::{blocks_with, candidates};
 use crate::store::{FoundRecord, QueryResult, RAW_PREFIX, Reader, RecordKind, Select, StoreError, is_unplaced};
 
 /// Records in memory: 48 MiB.
@@ -50,11 +51,29 @@ pub(super) struct Block {
     pub frames: Vec<FrameName>,
 }
 
+/// An open segment.
+struct Open {
+    reader: Reader,
+    /// The ids of each stream. A segment of snapshot loops has thousands, so a search would be slow.
+    ids: Vec<Vec<usize>>,
+}
+
+impl Open {
+    fn new(mut reader: Reader) -> Open {
+        reader.selects_both = true;
+        let mut ids = vec![Vec::new(); reader.streams().len()];
+        for (id, stream) in reader.segments().iter().flat_map(|segment| &segment.to_stream).enumerate() {
+            ids.get_mut(*stream).into_iter().for_each(|ids| ids.push(id));
+        }
+        Open { reader, ids }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Blocks {
     pub paths: Vec<PathBuf>,
     /// The one that was used last comes first.
-    readers: VecDeque<(usize, Reader)>,
+    readers: VecDeque<(usize, Open)>,
     cached: HashMap<BlockName, Arc<Block>>,
     oldest_first: VecDeque<BlockName>,
     records: usize,
@@ -80,7 +99,7 @@ impl Block {
 
 impl Blocks {
     /// `None` if retention has deleted the segment meanwhile.
-    fn reader(&mut self, segment: usize) -> Result<Option<&mut Reader>, StoreError> {
+    fn reader(&mut self, segment: usize) -> Result<Option<&mut Open>, StoreError> {
         let known = self.readers.iter().position(|(own, _)| *own == segment).and_then(|at| self.readers.remove(at));
         let path = &self.paths[segment];
         // The writer seals the segment of a killed process at the same time.
@@ -88,11 +107,10 @@ impl Blocks {
             Err(_) if !path.exists() => Reader::open(&path.with_extension("")),
             opened => opened,
         };
-        let mut reader = match known.map_or_else(open, |(_, reader)| Ok(reader)) {
+        let reader = match known.map_or_else(|| open().map(Open::new), |(_, reader)| Ok(reader)) {
             Err(error) if error.is_not_found() => return Ok(None),
             reader => reader?,
         };
-        reader.selects_both = true;
         self.readers.truncate(READERS_MAX - 1);
         self.readers.push_front((segment, reader));
         Ok(Some(&mut self.readers[0].1))
@@ -103,7 +121,7 @@ impl Blocks {
             return Ok(Arc::clone(block));
         }
         let ((segment, first, last), mut block) = (name, Block::default());
-        if let Some(reader) = self.reader(segment)? {
+        if let Some(Open { reader, .. }) = self.reader(segment)? {
             let keys = reader.streams().iter().enumerate().filter(|(_, stream)| has_frames(&stream.key));
             let keys: Vec<(usize, String)> = keys.map(|(at, stream)| (at, stream.key.clone())).collect();
             let mut query = reader.query(Select::Arrival { first, last });
@@ -133,9 +151,13 @@ impl Blocks {
         blocks_max: usize,
     ) -> Result<Vec<Entry>, StoreError> {
         let mut found = Vec::new();
-        let Some(reader) = self.reader(segment)? else { return Ok(found) };
+        let Some(Open { reader, ids }) = self.reader(segment)? else { return Ok(found) };
         let Some(stream) = reader.stream_with_key(key) else { return Ok(found) };
-        for entry in reader.blocks_of(&Select::Sequence { stream, first, last })?.iter().take(blocks_max) {
+        let index = reader.index(0)?;
+        let blocks: BTreeSet<u32> =
+            ids[stream].iter().flat_map(|id| blocks_with(index, &index.ranges[*id], first, last)).collect();
+        let blocks: Vec<_> = blocks.into_iter().take(blocks_max).map(|at| index.index.blocks[at as usize]).collect();
+        for entry in blocks {
             let block = self.block((segment, entry.arrival_first, entry.arrival_last))?;
             let place = |entry: &Entry| (entry.stream as usize, entry.sequence);
             let rest = &block.entries[block.entries.partition_point(|entry| place(entry) < (stream, first))..];
@@ -146,8 +168,12 @@ impl Blocks {
 
     /// The blocks of a segment with a capture time in `from..=to`.
     pub fn between(&mut self, segment: usize, from: i64, to: i64) -> Result<Vec<TimedBlock>, StoreError> {
-        let Some(reader) = self.reader(segment)? else { return Ok(Vec::new()) };
-        let blocks = reader.blocks_of(&Select::Time { from, to, stream: None })?.into_iter();
+        let Some(file) = self.reader(segment)?.and_then(|open| open.reader.segments().first()) else {
+            return Ok(Vec::new());
+        };
+        let index = file.index.load()?;
+        let blocks = candidates(file, index, &Select::Time { from, to, stream: None }).into_iter();
+        let blocks = blocks.map(|at| index.index.blocks[at as usize]);
         Ok(blocks.map(|at| ((segment, at.arrival_first, at.arrival_last), at.time_min, at.time_max)).collect())
     }
 }

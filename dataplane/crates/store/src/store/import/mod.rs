@@ -26,6 +26,8 @@ const HELD_BYTES_MAX: usize = 16 << 20;
 pub enum Step<'a> {
     /// The next records of the stream have this key.
     Key(StreamId, &'a str),
+    /// The next record begins a packet that the arbiter has not held. Its time can show a step of the clock.
+    Arrival(&'a RecordMeta),
     /// A record to append, with its body and its envelope.
     Record(&'a RecordMeta, &'a [u8], Option<&'a Envelope<'a>>),
     /// The store has a message or a frame of this stream.
@@ -36,6 +38,7 @@ pub enum Step<'a> {
 struct Held {
     meta: RecordMeta,
     hash: u128,
+    is_arrival: bool,
     /// Its place in `Importer::runs`. A whole frame has none.
     run: Option<usize>,
     body_bytes: usize,
@@ -90,6 +93,7 @@ pub struct Importer {
     /// The records and bytes that are placed, and the records whose runs are known.
     placed: (usize, usize),
     due: usize,
+    is_arrival: bool,
     summary: Summary,
 }
 
@@ -129,6 +133,11 @@ impl Importer {
         }
     }
 
+    /// Makes the next message or frame a [`Step::Arrival`].
+    pub fn note_arrival(&mut self) {
+        self.is_arrival = true;
+    }
+
     /// Takes a record.
     pub fn push(&mut self, meta: &RecordMeta, body: &[u8]) {
         let run = (meta.kind != RecordKind::Raw).then(|| self.streams[meta.stream.0 as usize]);
@@ -136,7 +145,8 @@ impl Importer {
         let (body_bytes, first, envelope_bytes) = (body.len(), self.envelope.0, envelope.len());
         self.bytes.extend_from_slice(body);
         self.bytes.extend_from_slice(envelope);
-        self.held.push(Held { meta: *meta, hash: xxh3_128(body), run, body_bytes, first, envelope_bytes });
+        let is_arrival = meta.kind.is_data() && std::mem::take(&mut self.is_arrival);
+        self.held.push(Held { is_arrival, meta: *meta, hash: xxh3_128(body), run, body_bytes, first, envelope_bytes });
     }
 
     /// Whether no record waits.
@@ -172,6 +182,9 @@ impl Importer {
             }
         };
         if let Some(meta) = placed {
+            if held.is_arrival {
+                out(Step::Arrival(&meta));
+            }
             out(Step::Record(
                 &meta,
                 body,

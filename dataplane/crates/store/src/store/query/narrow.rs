@@ -41,7 +41,7 @@ fn may_hold(segment: &Segment, select: &Select) -> bool {
 }
 
 /// The blocks of a segment that can have selected records, in the order of the file.
-pub(super) fn candidates(segment: &Segment, index: &LoadedIndex, select: &Select) -> Vec<u32> {
+pub(in crate::store) fn candidates(segment: &Segment, index: &LoadedIndex, select: &Select) -> Vec<u32> {
     match *select {
         Select::All => (0..index.index.blocks.len() as u32).collect(),
         Select::Sequence { stream, first, last } => by_sequence(segment, index, stream, first, last),
@@ -71,7 +71,7 @@ fn by_sequence(segment: &Segment, index: &LoadedIndex, stream: usize, first: u64
 }
 
 /// The blocks of the ranges that have a sequence in `first..=last`.
-fn blocks_with(index: &LoadedIndex, ranges: &StreamRanges, first: u64, last: u64) -> Vec<u32> {
+pub(in crate::store) fn blocks_with(index: &LoadedIndex, ranges: &StreamRanges, first: u64, last: u64) -> Vec<u32> {
     let range = |place: &u32| &index.index.ranges[*place as usize];
     let meets = |place: &&u32| range(place).max >= first && range(place).min <= last;
     let data = &ranges.by_class[RangeClass::Data as usize];

@@ -110,7 +110,10 @@ impl DirectStore for StoreWorker {
         let flags = cut | clock_flag(token.clock);
         let (kind, capture_ns) = (RecordKind::Raw, token.capture_ns);
         let meta = RecordMeta { kind, side, flags, stream, sequence, capture_ns, send_ns };
-        self.writer.watch_time(&meta, now);
+        match &mut self.comparison {
+            Some(comparison) => comparison.importer.note_arrival(),
+            None => self.writer.watch_time(&meta, now),
+        }
         self.taken[stream.0 as usize] += 1;
         import::append((&mut self.comparison, &mut self.writer), &meta, self.parts.areas.packet(token), now);
     }

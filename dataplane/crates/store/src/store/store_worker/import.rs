@@ -35,6 +35,7 @@ impl Comparison {
 
     #[cold]
     pub fn push_all(&mut self, meta: RecordMeta, bodies: Messages<'_>, now: i64) {
+        self.importer.note_arrival();
         for (body, sequence) in bodies.zip(meta.sequence..=u64::MAX) {
             self.push(&RecordMeta { sequence, ..meta }, body, now);
         }
@@ -121,6 +122,7 @@ impl StoreWorker {
                 counts[meta.stream.0 as usize].0 -= u64::from(meta.kind.is_data());
                 let _ = self.writer.append(meta, body, now);
             }
+            Step::Arrival(meta) => self.writer.watch_time(meta, now),
             Step::Known(stream) => {
                 let (waiting, known) = &mut counts[stream.0 as usize];
                 (*waiting, *known) = (*waiting - 1, *known + 1);
