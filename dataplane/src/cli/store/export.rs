@@ -291,6 +291,8 @@ impl Job<'_> {
         unit: &str,
     ) -> Exit {
         let args = self.args;
+        let frames = messages.map(|_| exported.records);
+        messages.unwrap_or_default().count_records(&mut exported);
         exported.damage = exported.damage.drain(..).map(|damage| self.source.shown(damage)).collect();
         let damage: Vec<_> = exported.damage.iter().map(super::damage_json).collect();
         let missing: Vec<_> = answer.missing().into_iter().map(super::missing_json).collect();
@@ -298,7 +300,7 @@ impl Job<'_> {
             true => json!({
                 "out": args.out, "records": exported.records, "read_back": exported.read_back,
                 "skipped": exported.skipped, "sides": exported.sides, "damage": damage, "missing": missing,
-                "messages": messages.map(|messages| messages.all),
+                "frames": frames,
                 "rebuilt_headers": messages.map(|messages| messages.without_header + messages.apart),
             })
             .to_string(),

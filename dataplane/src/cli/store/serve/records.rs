@@ -230,7 +230,9 @@ impl Opened<'_> {
         self.each_record(format.of().0.is_capture(), |found, envelope| {
             export.put(QueryResult::Record(*found), envelope, |_| ()).map_err(unwritten)
         })?;
-        self.records = export.finish().map_err(unwritten)?.0.records;
+        let (mut exported, messages) = export.finish().map_err(unwritten)?;
+        messages.unwrap_or_default().count_records(&mut exported);
+        self.records = exported.records;
         Ok(())
     }
 

@@ -102,18 +102,19 @@ impl Site {
     }
 }
 
-/// Asserts that each stored message of a one-sided capture comes back in the datagram that brought it.
-pub fn assert_only_sent(protocol: &str, capture: &Path) {
+/// Asserts that each stored message comes back in a datagram of the capture.
+pub fn assert_only_sent(protocol: &str, capture: &Path, store: &Path) {
     let (site, capture) = (Site::new(protocol), capture.to_str().unwrap());
-    let (packets, rebuilt) = site.export(&[&site.arbitrate("store", &[capture])]);
-    let sent: BTreeSet<Packet> = read(capture).into_iter().collect();
-    assert_eq!((packets.iter().find(|packet| !sent.contains(*packet)), rebuilt), (None, 0), "{protocol}");
+    let (packets, rebuilt) = site.export(&[store.to_str().unwrap()]);
+    let sent: BTreeSet<Vec<u8>> = read(capture).into_iter().map(|(_, payload)| payload).collect();
+    assert_eq!((packets.iter().find(|packet| !sent.contains(&packet.1)), rebuilt), (None, 0), "{protocol}");
 }
 
 #[test]
 fn real_packets_come_back_byte_for_byte() {
     let Some(data) = support::data() else { return };
-    let mut files = 0;
+    // Each file starts the program twice, so a sample of each market is the default.
+    let (step, mut files) = (if std::env::var_os("SLUICE_ALL_FRAMINGS").is_some() { 1 } else { 8 }, BTreeMap::new());
     for (path, expected) in captures(&data).into_iter().filter(|(path, _)| !path.ends_with("made-ab.pcap")) {
         let with_messages = expected["packets"].as_array().unwrap().iter().filter(|row| row[7].as_u64() > Some(0));
         // The first copy of each packet, by channel, session and sequence.
@@ -124,14 +125,17 @@ fn real_packets_come_back_byte_for_byte() {
         if times.is_empty() {
             continue;
         }
+        let count = files.entry(path.parent().unwrap().to_owned()).and_modify(|count| *count += 1).or_insert(0);
+        if *count % step != 0 {
+            continue;
+        }
         let (site, path) = (Site::new(expected["protocol"].as_str().unwrap()), path.to_str().unwrap());
         let (packets, rebuilt) = site.export(&[&site.arbitrate("store", &[path])]);
         let sent: BTreeSet<Packet> = read(path).into_iter().collect();
         assert!(rebuilt == 0 && packets.iter().all(|packet| sent.contains(packet)), "{path}");
         assert_eq!(packets.len(), times.len(), "{path}");
-        files += 1;
     }
-    assert!(files > 100, "{files}");
+    assert!(files.len() >= 17, "{files:?}");
 }
 
 #[test]

@@ -30,6 +30,8 @@ pub struct FrameToken {
     pub payload: [u16; 2],
 }
 
+const _: () = assert!(size_of::<FrameToken>() == 32);
+
 impl FrameToken {
     /// Notes the place of the UDP payload.
     #[inline(always)]

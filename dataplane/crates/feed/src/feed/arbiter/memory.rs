@@ -40,7 +40,7 @@ impl ArbiterSettings {
             reserved: slots * SLOT_MEMORY_BYTES
                 + self.fingerprints_bytes(0)
                 + u64::from(self.suspect_slots()) * size_of::<Kept>() as u64
-                + (4 * BODY_BYTES_MAX
+                + (6 * BODY_BYTES_MAX
                     + 2 * size_of::<Vec<u8>>()
                     + 1024
                     + self.sides * SUSPECTS_PER_SIDE_MAX * size_of::<UnconfirmedPacket>()) as u64,

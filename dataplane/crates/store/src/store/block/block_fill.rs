@@ -203,7 +203,7 @@ impl Fill {
     ) {
         let end = meta.sequence + u64::from(count);
         let next_offset = &mut self.locals[usize::from(local)].next_offset;
-        if !headers.note_usual(self.chunk_records, meta.sequence, count, next_offset) {
+        if !headers.note_usual(self.chunk_records, meta, count, next_offset) {
             // The copy lets `meta` stay in registers on the short path.
             self.note_packet(headers, local, &{ *meta }, count);
         }
@@ -286,7 +286,7 @@ impl Fill {
         let sequence = self.arrival_first + u64::from(self.records + self.header_records);
         let meta = RecordMeta::message(self.header_name.id, Side::A, sequence, self.chunk_time.1);
         let (head, body) = buffer[self.at..].split_first_chunk_mut().expect("reserved space");
-        let bytes = headers.finish(self.chunk_records, body);
+        let bytes = headers.finish(body);
         *head = record_header(local, &RecordMeta { kind: RecordKind::Raw, ..meta }, bytes).encode();
         let (chunk, class) = (self.chunks.len() as u16, RangeClass::Data);
         self.ranges.push(RangeEntry { local, chunk, class, count: 1, min: sequence, max: sequence });

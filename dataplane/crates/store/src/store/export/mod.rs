@@ -71,7 +71,7 @@ impl Format {
 /// The result of an export, with the number of records that were read back.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Exported {
-    /// Records written: frames for captures, all records for tables.
+    /// Records written: messages and raw frames for captures, all records for tables.
     pub records: u64,
     /// Of these, records of each side, in the order of the sides.
     pub sides: Vec<u64>,
@@ -87,11 +87,22 @@ pub struct Exported {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[doc(hidden)]
 pub struct ExportedMessages {
-    pub all: u64,
+    /// For each side, those in the frame of an earlier message.
+    joined: [u64; SIDES_MAX],
     /// With a rebuilt header, because the store has none.
     pub without_header: u64,
     /// With a rebuilt header, because other messages of their datagram are not in the export.
     pub apart: u64,
+}
+
+impl ExportedMessages {
+    /// Makes the counted frames of a capture its records. Call it after the file was read back.
+    pub fn count_records(&self, exported: &mut Exported) {
+        let joined: u64 = self.joined.iter().sum();
+        exported.read_back += if exported.read_back > 0 { joined } else { 0 };
+        exported.records += joined;
+        exported.sides.iter_mut().zip(self.joined).for_each(|(records, joined)| *records += joined);
+    }
 }
 
 enum Writer {
@@ -134,7 +145,7 @@ pub fn export(
 }
 
 /// Writes the selected records to `writer`. Errors name `path`. Calls `progress` with the number of records written. Check the result
-/// with [`Exported::read_back`].
+/// with [`Exported::read_back`]. In a capture, each message has a frame of its own.
 ///
 /// # Errors
 /// When a write fails. Damaged parts of the store are no error: see [`Exported::damage`].
@@ -150,6 +161,9 @@ pub fn write_to(
     let mut export = Export::new(reader.streams(), rows);
     let mut query = reader.query(select);
     while let Some((result, envelope)) = query.step_with_envelope(format.is_capture())? {
+        if let Writer::Capture(capture) = &mut export.rows {
+            capture.end_datagram(&export.keys, &mut export.exported)?;
+        }
         export.put(result, envelope.as_ref(), &mut progress)?;
     }
     Ok(export.finish()?.0)
@@ -209,7 +223,7 @@ impl Export {
         Ok(())
     }
 
-    /// Writes the end of the format.
+    /// Writes the end of the format. The result counts the frames of a capture: see [`ExportedMessages::count_records`].
     #[doc(hidden)]
     pub fn finish(mut self) -> Result<(Exported, Option<ExportedMessages>), StoreError> {
         let messages = match self.rows {

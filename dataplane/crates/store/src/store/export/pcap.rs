@@ -111,7 +111,7 @@ impl<W: Write> Capture<W> {
             }
             // The first record of its packet has its bytes.
             (_, Some(envelope)) if envelope.delimiter == Delimiter::Whole && !begins(found, envelope) => {
-                self.messages.all += 1
+                self.messages.joined[header.side.index()] += 1
             }
             (_, Some(envelope)) => {
                 if !self.datagram.continues_with(found, envelope) {
@@ -135,7 +135,7 @@ impl<W: Write> Capture<W> {
     }
 
     /// Writes the messages that wait for the rest of their datagram.
-    fn end_datagram(&mut self, keys: &[String], exported: &mut Exported) -> Result<(), StoreError> {
+    pub(super) fn end_datagram(&mut self, keys: &[String], exported: &mut Exported) -> Result<(), StoreError> {
         if self.datagram.messages.is_empty() {
             return Ok(());
         }
@@ -143,7 +143,7 @@ impl<W: Write> Capture<W> {
         self.note_offset(&datagram);
         if datagram.is_complete() && datagram.payload.len() <= UdpHeader::PAYLOAD_BYTES_MAX {
             let first = &datagram.messages[0];
-            self.messages.all += datagram.messages.len() as u64;
+            self.messages.joined[first.header.side.index()] += datagram.messages.len() as u64 - 1;
             std::mem::swap(&mut self.payload, &mut datagram.payload);
             self.write_payload((first.stream, &keys[first.stream]), &first.header, exported)?;
         } else {
@@ -190,7 +190,6 @@ impl<W: Write> Capture<W> {
             exported.skipped += 1;
             return Ok(());
         }
-        self.messages.all += 1;
         *(if head.is_some() { &mut self.messages.apart } else { &mut self.messages.without_header }) += 1;
         self.write_payload((stream, key), header, exported)
     }

@@ -13,7 +13,8 @@ use crate::wire::tri::{RecordHeader, RecordKind, Records};
 #[derive(Default)]
 pub(crate) struct ChunkEnvelopes {
     records: Vec<RecordHeader>,
-    starts: Vec<u8>,
+    /// For each record: a group begins with it.
+    starts: Vec<bool>,
     /// The entries that are not read yet, with their bytes in reverse order.
     entries: Vec<u8>,
     /// The record and the kind of the next entry.
@@ -39,8 +40,17 @@ impl ChunkEnvelopes {
         let Some((starts, entries)) = parts.filter(|_| key.is_some_and(|(_, key)| key == KEY)) else {
             return ChunkEnvelopes::default();
         };
+        let mut group_ns = None;
+        let is_start = |(at, record): (usize, &RecordHeader)| {
+            let has_bit = starts.get(at / 8).is_some_and(|bits| bits >> (at % 8) & 1 == 1);
+            let is_start =
+                record.kind == RecordKind::Message && (has_bit || group_ns.is_some_and(|ns| ns != record.capture_ns));
+            group_ns = if is_start { Some(record.capture_ns) } else { group_ns };
+            is_start
+        };
+        let starts = records.iter().enumerate().map(is_start).collect();
         let entries = entries.iter().rev().copied().collect();
-        let mut chunk = ChunkEnvelopes { records, starts: starts.to_vec(), entries, ..ChunkEnvelopes::default() };
+        let mut chunk = ChunkEnvelopes { records, starts, entries, ..ChunkEnvelopes::default() };
         chunk.next_entry(0);
         chunk
     }
@@ -58,10 +68,6 @@ impl ChunkEnvelopes {
     /// The envelope of that record.
     pub(crate) fn envelope(&self) -> Option<Envelope<'_>> {
         Some(Envelope::decode(self.records.get(self.group.0)?.sequence, &self.envelope)?.0)
-    }
-
-    fn is_start(&self, record: usize) -> bool {
-        self.starts.get(record / 8).is_some_and(|bits| bits >> (record % 8) & 1 == 1)
     }
 
     fn number(&mut self) -> Option<u64> {
@@ -83,9 +89,9 @@ impl ChunkEnvelopes {
     fn next_group(&mut self, keys: &[(u32, String)]) -> Option<()> {
         let start = self.group.1;
         let first = *self.records.get(start)?;
-        let ends = |at: &usize| self.is_start(*at) || self.records[*at].kind != RecordKind::Message;
+        let ends = |at: &usize| self.starts[*at] || self.records[*at].kind != RecordKind::Message;
         self.group = (start, (start + 1..self.records.len()).find(ends).unwrap_or(self.records.len()));
-        if !self.is_start(start) {
+        if !self.starts[start] {
             return Some(());
         }
         let key = &keys.get(usize::from(first.local))?.1;

@@ -65,6 +65,8 @@ pub(crate) struct Headers {
     /// The chunk has a message with an envelope.
     is_open: bool,
     starts: [u8; STARTS_BYTES],
+    /// The capture time of the last group.
+    capture_ns: i64,
     entries: Vec<u8>,
     /// The record of the last entry.
     entry_record: u32,
@@ -84,6 +86,7 @@ impl Headers {
             is_open: false,
             starts: [0; STARTS_BYTES],
             entries: Vec::with_capacity(block_bytes),
+            capture_ns: 0,
             entry_record: 0,
             group: None,
             last: Vec::with_capacity(ENVELOPE_BYTES_MAX),
@@ -145,13 +148,13 @@ impl Headers {
 
     /// The short path of [`Headers::note`]: a complete packet with a derived header that continues its stream's offsets.
     #[inline(always)]
-    pub(crate) fn note_usual(&mut self, record: u32, sequence: u64, count: u32, next_offset: &mut u64) -> bool {
+    pub(crate) fn note_usual(&mut self, record: u32, meta: &RecordMeta, count: u32, next_offset: &mut u64) -> bool {
         let Packet { kind, count: all, first, length, offset } = self.packet;
-        if !(kind == Kind::Derived && offset == *next_offset && count == u32::from(all) && sequence == first) {
+        if !(kind == Kind::Derived && offset == *next_offset && count == u32::from(all) && meta.sequence == first) {
             return false;
         }
         *next_offset = offset.wrapping_add(length.into());
-        self.start(record);
+        self.start(record, meta.capture_ns);
         true
     }
 
@@ -162,7 +165,7 @@ impl Headers {
         let is_inside = index.saturating_add(count.into()) <= self.packet.count.into();
         let (packet, source) = match is_inside {
             true => (self.packet, (local, meta.side, meta.capture_ns)),
-            false if self.is_open => (NO_PACKET, (0, Side::A, 0)),
+            false if self.is_open => (NO_PACKET, (0, Side::A, meta.capture_ns)),
             false => return,
         };
         let continued = self.group.filter(|group| {
@@ -173,8 +176,12 @@ impl Headers {
             continued.map_or((record, (self.entries.len(), self.entry_record)), |it| (it.records.0, it.before));
         let next_sequence = meta.sequence.wrapping_add(count.into());
         self.group = Some(Group { packet, source, records: (start, record + count), next_sequence, before });
-        self.is_open = true;
-        self.start(start);
+        if !std::mem::replace(&mut self.is_open, true) {
+            self.capture_ns = meta.capture_ns;
+        }
+        if continued.is_none() {
+            self.start(start, meta.capture_ns);
+        }
         match packet.kind {
             Kind::Derived if record + count - start == u32::from(packet.count) => {
                 // The packet is complete now, so it needs no entry for a part.
@@ -202,9 +209,12 @@ impl Headers {
         }
     }
 
+    /// Begins a group. Another capture time shows that without a bit, except for the first group.
     #[inline(always)]
-    fn start(&mut self, record: u32) {
-        self.starts[record as usize / 8] |= 1 << (record % 8);
+    fn start(&mut self, record: u32, capture_ns: i64) {
+        if std::mem::replace(&mut self.capture_ns, capture_ns) == capture_ns {
+            self.starts[record as usize / 8] |= 1 << (record % 8);
+        }
     }
 
     fn entry(&mut self, record: u32, kind: u64, numbers: &[u64]) {
@@ -239,9 +249,9 @@ impl Headers {
         self.last.truncate(bytes);
     }
 
-    /// Writes the body for a chunk with so many other records, and returns its length. The next chunk begins.
-    pub(crate) fn finish(&mut self, records: u32, out: &mut [u8]) -> usize {
-        let starts = &self.starts[..records.div_ceil(8) as usize];
+    /// Writes the body, and returns its length. The next chunk begins.
+    pub(crate) fn finish(&mut self, out: &mut [u8]) -> usize {
+        let starts = &self.starts[..self.starts.iter().rposition(|bits| *bits != 0).map_or(0, |last| last + 1)];
         let mut at = 0;
         for part in [&[starts.len() as u8], starts, &self.entries] {
             out[at..at + part.len()].copy_from_slice(part);

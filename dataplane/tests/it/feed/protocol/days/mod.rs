@@ -100,14 +100,16 @@ impl Day {
         std::fs::write(path, file).expect("room");
     }
 
-    /// Gives the day to `feed gaps` and `feed arbitrate`, and reads the store. The export of one side must have its payloads.
+    /// Gives the day to `feed gaps` and `feed arbitrate`, and reads the store. Its export must have the day's payloads.
     pub fn play(&self) -> Outcome {
         let folder = tempfile::tempdir().expect("room");
         let [a, b] = ["a.pcap", "b.pcap"].map(|name| folder.path().join(name));
         self.write(&a, 0);
         self.write(&b, LAG_NS);
-        super::read_back::assert_only_sent(self.protocol, &a);
-        play_files(self.protocol, &a, &b)
+        let store = folder.path().join("store");
+        let outcome = play_into(self.protocol, &a, &b, &store);
+        super::read_back::assert_only_sent(self.protocol, &a, &store);
+        outcome
     }
 
     /// As [`Day::play`], for the capture that `store export` makes of the day's store.
@@ -131,8 +133,11 @@ pub fn real(protocol: &str, a: &Path, b: &Path) -> Outcome {
 
 fn play_files(protocol: &str, a: &Path, b: &Path) -> Outcome {
     let folder = tempfile::tempdir().expect("room");
-    let store = folder.path().join("store");
-    let [a, b, out] = [a, b, store.as_path()].map(|path| path.to_str().expect("UTF-8"));
+    play_into(protocol, a, b, &folder.path().join("store"))
+}
+
+fn play_into(protocol: &str, a: &Path, b: &Path, store: &Path) -> Outcome {
+    let [a, b, out] = [a, b, store].map(|path| path.to_str().expect("UTF-8"));
     let gaps = sluice(&["feed", "gaps", "--json", "--protocol", protocol, a]);
     let merged = sluice(&["feed", "arbitrate", "--json", "--protocol", protocol, "--out", out, a, b]);
     let mut outcome = Outcome {
@@ -144,7 +149,7 @@ fn play_files(protocol: &str, a: &Path, b: &Path) -> Outcome {
         arbitrate: json(&merged),
         said: text(&gaps.stderr) + &text(&merged.stderr),
     };
-    outcome.read(&store);
+    outcome.read(store);
     outcome
 }
 
