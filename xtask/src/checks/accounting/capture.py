@@ -30,7 +30,7 @@ class Settings:
     release: str | None = None
 
     def toml(self, *, manifest: bool) -> str:
-        """Write the configuration. Its memory is small, and a busy host reaches none of its time limits."""
+        """Write the configuration. Its memory is small, and its time limits suit a busy host."""
         cores = {f"c{at}": cpu for at, cpu in enumerate(cpus()[: self.cores])}
         one_core: dict[str, object] = {"core": "c0"} if len(cores) == 1 else {}
         text = _section("[control]", listen=f"127.0.0.1:{PORT}", stall="1h", drain="1h")
@@ -63,7 +63,7 @@ class Settings:
             fingerprints=65536,
             copy_frames=64,
             streams_max=16,
-            side_timeout="1h",
+            side_timeout="10s",
             **(one_core or {"cores": list(cores)}),
         )
         for side in self.sides:

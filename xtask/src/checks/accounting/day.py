@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from capture import STORE, Capture, Settings
-from exchange import SIDES, Cause, Exchange, Packet, excuse
+from exchange import GAP, SIDES, Cause, Exchange, Packet, excuse
 from host import Host, wait
 from rule import Verdict
 
@@ -35,13 +35,23 @@ class Day:
     def running(self) -> Capture:
         """Give the capture. If none runs, start one: it misses one burst, and gets the next."""
         if not self._capture:
-            excuse(self.packets(), Cause.NOT_RUNNING)
+            self._miss(self.packets())
+            for channel in self.settings.channels:
+                missed = self.exchange.unwatched.pop(channel, [])
+                if self.settings.release:
+                    # The gaps of an earlier release do not name their cause.
+                    excuse(missed, GAP)
             self.stores[STORE] = self.exchange
             self.sending |= set(self.settings.channels)
             self._sent_before_start = len(self.exchange.messages)
             self._capture = Capture(self.host, self.settings)
             self.burst()
         return self._capture
+
+    def _miss(self, packets: list[Packet]) -> None:
+        excuse(packets, Cause.NOT_RUNNING)
+        for packet in packets:
+            self.exchange.unwatched.setdefault(packet.run.channel, []).append(packet)
 
     def packets(self, rounds: int = ROUNDS, *, large: bool = False) -> list[Packet]:
         """Make the next packets of all channels."""
@@ -55,7 +65,7 @@ class Day:
         for packet in packets:
             packet.keeps_header = not capture.settings.release
             if packet.run.channel not in capture.settings.channels:
-                excuse([packet], Cause.NOT_RUNNING)
+                self._miss([packet])
             elif packet.run.channel == self.dead:
                 excuse([packet], Cause.SILENT)
             elif not heard:

@@ -15,7 +15,7 @@ from exchange import CHANNELS, FIRST_CHANNELS, SIDES, Cause, Packet, excuse
 from host import wait
 
 # A channel counts as silent when the others were live for 10 s without it.
-SILENCE_SECONDS = 12
+SILENCE_SECONDS = 14
 
 Action = Callable[[Day, Random], None]
 LIVE: dict[str, Action] = {}
@@ -311,10 +311,13 @@ def deleted_last_segment(day: Day, random: Random) -> None:
 
 @_event
 def zeroed_segment(day: Day, random: Random) -> None:
-    """Replace the bytes of a segment with zeros, as a power cut can."""
+    """Replace the bytes of a segment with zeros, as a power cut can. Its date can stay the same."""
     path = random.choice(_with_messages(day))
     before = path.stat()
     day.exchange.lose_segment(path.read_bytes(), Cause.DAMAGED)
     path.write_bytes(bytes(before.st_size))
-    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+    later_ns = random.choice((0, 1))
+    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns + later_ns))
+    if not later_ns:
+        day.exchange.hidden = Cause.DAMAGED
     _perhaps_start(day, random)

@@ -97,6 +97,10 @@ class Exchange:
         self.messages: list[Message] = []
         # Readers may report these causes although no message is missing: a deleted segment can have only marks.
         self.harm = Cause.NONE
+        # The causes that only the contents of the segments show, and not their names, sizes and dates.
+        self.hidden = Cause.NONE
+        # The packets of each channel since a capture last had it in its configuration.
+        self.unwatched: dict[int, list[Packet]] = {}
         # At these times no packet was on its way.
         self.rests_ns: list[int] = []
 

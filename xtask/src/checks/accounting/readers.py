@@ -27,6 +27,7 @@ WORDS = {
     "this host": Cause.LOST_ON_THIS_HOST,
     "import": Cause.IMPORT_NOT_ENDED,
     "prune": Cause.PRUNED,
+    "retention": Cause.PRUNED,
     "silent": Cause.SILENT,
 }
 WARNINGS = Cause.PRUNED | Cause.SILENT
@@ -73,6 +74,12 @@ def _coverage_span(span: dict[str, Any], channel: int | None) -> Span:
     return Span(cause, span["stream"], numbers, times_ns, channel)
 
 
+def _reopened(span: Span, end_ns: int) -> Span:
+    """`coverage` prints an unknown end as the end of the store."""
+    is_open = span.cause in INCOMPLETE and span.times_ns.stop == end_ns
+    return span._replace(times_ns=range(span.times_ns.start, ALL.stop)) if is_open else span
+
+
 class Readers:
     """The readers of one store."""
 
@@ -93,6 +100,7 @@ class Readers:
             "tables": self._tables,
             "verify": self._verify,
             "coverage": self._coverage,
+            "coverage --time": lambda: self._coverage(self._start_ns()),
         }
 
     def _command(self, verb: str, *flags: object) -> CompletedProcess[bytes]:
@@ -115,8 +123,8 @@ class Readers:
             elif kind == "lost":
                 last = int.from_bytes(bytes.fromhex(record["body"])[:8], "little")
                 answer.spans.append(Span(Cause.LOST_ON_THIS_HOST, stream, range(number, last + 1)))
-            elif "cause" in record:
-                answer.spans += _damage(record["cause"])
+            elif record.get("marker") == "records are missing":
+                answer.spans += _damage(record["details"]["cause"])
             elif kind not in ("stream_begin", "stream_end", None):
                 raise ProgramError(f"a record that nobody sent: {record}")
         return answer
@@ -127,8 +135,11 @@ class Readers:
         done = self._command("query", "--format", "jsonl")
         return self._add_records(_ending(done), done.stdout)
 
+    def _start_ns(self) -> int:
+        return self._random.choice(self._exchange.rests_ns[:-1] or self._exchange.rests_ns)
+
     def _query_from(self) -> Answer:
-        from_ns = self._random.choice(self._exchange.rests_ns[:-1] or self._exchange.rests_ns)
+        from_ns = self._start_ns()
         done = self._command("query", "--format", "jsonl", "--time", f"{from_ns}..")
         return self._add_records(
             replace(_ending(done), from_ns=from_ns, alarming=INCOMPLETE | Cause.PRUNED), done.stdout
@@ -197,13 +208,24 @@ class Readers:
         incomplete = self._command("verify").returncode == 3
         return Answer(incomplete, self.query.rows, [Span(INCOMPLETE)] if incomplete else [], mute=GAP | WARNINGS)
 
-    def _coverage(self) -> Answer:
-        report = json.loads(self._command("coverage", "--json").stdout)
+    def _coverage(self, from_ns: int = 0) -> Answer:
+        times = ("--time", f"{from_ns}..") if from_ns else ()
+        report = json.loads(self._command("coverage", "--json", *times).stdout)
         spans = [_coverage_span(span, None) for span in report["spans"]]
         for channel in report["channels"]:
             named = {CHANNEL_OF_GROUP.get(side[2:], -1) for side in channel["groups"].split()}
             if len(named) != 1:
                 raise ProgramError(f"{channel['channel']} has the groups {channel['groups']!r}")
             spans += (_coverage_span(span, min(named)) for span in channel["spans"])
-        lacking, proved = [span for span in spans if span.cause], [span for span in spans if not span.cause]
-        return Answer(not report["complete"], self.query.rows, lacking, alarming=~Cause.SILENT, proved=proved)
+        end_ns = max((span.times_ns.stop for span in spans), default=0)
+        lacking = [_reopened(span, end_ns) for span in spans if span.cause]
+        lacking += (Span(Cause.PRUNED) for line in report["warnings"] if _cause(line) == Cause.PRUNED)
+        return Answer(
+            incomplete=not report["complete"],
+            rows=[row for row in self.query.rows if row.capture_ns >= from_ns],
+            spans=lacking,
+            from_ns=from_ns,
+            alarming=~Cause.SILENT if from_ns else ~WARNINGS,
+            mute=self._exchange.hidden,
+            proved=[span for span in spans if not span.cause],
+        )

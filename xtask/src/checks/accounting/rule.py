@@ -108,6 +108,9 @@ class Account:
             return True
         if any(self._covers(span, message) for span in self._answer.proved or []):
             return False
+        # The operator has removed this channel for good.
+        if packet in self._exchange.unwatched.get(packet.run.channel, ()):
+            return True
         # Retention moves the beginning of the store. Between two rests, the order of arrival is not known.
         if excuse & Cause.PRUNED and bisect(rests_ns, packet.time_ns) <= bisect(rests_ns, self._oldest_ns):
             return True
