@@ -308,7 +308,10 @@ pub fn unhex(text: &str) -> Vec<u8> {
 /// disjoint and together exactly what the arbiter gave out.
 #[track_caller]
 pub fn check_store(report: &Value, directory: &Path) {
-    let found = stored(directory, "store");
+    let query = output(directory, &["store", "query", "store", "--format", "jsonl"]);
+    let exit = if report["stores"][0]["lost"] == 0 { 0 } else { 3 };
+    assert_eq!(query.status.code(), Some(exit), "{}", String::from_utf8_lossy(&query.stderr));
+    let found = read_rows(&String::from_utf8_lossy(&query.stdout));
     let losses = report["stores"][0]["losses"].as_array().expect("losses");
     assert_eq!(report["capture"]["not_handed_to_store"], Value::Array(Vec::new()), "no link to the store was full");
     let mut messages = 0;

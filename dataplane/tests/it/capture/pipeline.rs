@@ -103,6 +103,11 @@ fn holds_the_truth(
         let told = joined(stored_ranges.iter().chain(lost).chain(&stream.gaps).copied());
         let whole = Range { first: stream.counts.base, last: stream.counts.frontier - 1 };
         assert_eq!(told, [whole], "run {run}: stored, lost and gaps do not make up the whole");
+        // A loss record also has the sequences of dropped gap records.
+        let recorded = joined(stored.lost.iter().map(|&(first, last)| Range { first, last }));
+        assert_eq!(intervals::intersection(&recorded, lost), *lost, "run {run}: lost without a record");
+        let wrong = intervals::intersection(&recorded, &ranges(ordered));
+        assert_eq!(wrong, [], "run {run}: stored and in a loss record");
         if in_order && lost.is_empty() {
             let gaps: Vec<Range> = stored.gaps.iter().map(|&(first, last)| Range { first, last }).collect();
             assert_eq!(joined(gaps), stream.gaps, "run {run}: gap records");
@@ -233,16 +238,6 @@ fn conservation_with_every_kind_of_loss() {
     let lost = reported_lost(&finished);
     assert!(!lost.is_empty());
     holds_the_truth(&reread(directory.path()), &sides, &finished.report, &lost, false);
-    // Each sequence is in one record: a message, a gap or a loss. Only a late fill can be in two.
-    let stored = crate::support::pipeline::reread_torn(directory.path())
-        .0
-        .remove(&finished.report.streams[0].stream)
-        .expect("stored");
-    let messages = stored.messages.iter().map(|message| (message.0, message.0));
-    let all = messages.chain(stored.gaps).chain(stored.lost).map(|(first, last)| Range { first, last });
-    let (all, counts): (Vec<Range>, _) = (all.collect(), finished.report.streams[0].counts);
-    assert_eq!(all.iter().map(|range| range.count()).sum::<u64>(), counts.frontier - counts.base + counts.late_fill);
-    assert_eq!(joined(all), [Range { first: counts.base, last: counts.frontier - 1 }]);
 }
 
 #[test]

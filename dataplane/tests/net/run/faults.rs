@@ -368,7 +368,8 @@ fn a_full_disk_under_load_loses_only_the_reported_messages_and_all_jobs_continue
         let durable = status["ledger"]["durable"].as_u64().expect("a sequence");
         let report = run.stop();
         check_store(&report, directory);
-        done(directory, &["store", "verify", "store"]);
+        let verified = crate::appliance::output(directory, &["store", "verify", "store"]);
+        assert_eq!(verified.status.code(), Some(3), "the store lacks records");
         done(directory, &["ledger", "export", "ledgers", "--out", "dump"]);
         let kept = directory.join(format!("dump/ledger-{durable}.xdr"));
         assert!(kept.exists(), "ledger {durable} was durable");

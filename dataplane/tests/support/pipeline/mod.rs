@@ -477,7 +477,11 @@ pub struct Stored {
 
 /// Reads a sealed store again, by key, after every checksum has been verified.
 pub fn reread(directory: &Path) -> BTreeMap<String, Stored> {
-    let (streams, damage) = reread_torn(directory);
+    let (streams, mut damage) = reread_torn(directory);
+    if streams.values().any(|stream| !stream.lost.is_empty()) {
+        let recorded = damage.extract_if(.., |line| line.contains("lost on this host: the ")).count();
+        assert!(recorded > 0, "verify does not report the loss records");
+    }
     assert_eq!(damage, Vec::<String>::new(), "a store without damage");
     streams
 }

@@ -264,6 +264,19 @@ fn a_segment_that_cannot_be_made_is_a_write_error() {
 }
 
 #[test]
+fn a_full_disk_stays_the_cause_until_a_block_is_free() {
+    let mut writer = machine(WriterSettings::default(), 2);
+    writer.segment_failed(DiskError::NoSpace);
+    append(&mut writer, 1..=15, 0);
+    writer.segment_ready(grant(1), 0);
+    assert_eq!(writer.append(&message(16), &[1; 1000], 0), Err(LostCause::NoSpace));
+    let (slot, bytes, _) = writes(&ops(&mut writer))[0];
+    writer.on_write(slot, Ok(bytes), 0);
+    append(&mut writer, 17..=23, 0);
+    assert_eq!(writer.append(&message(24), &[1; 1000], 0), Err(LostCause::DiskSlow));
+}
+
+#[test]
 fn a_run_that_does_not_fit_is_split_over_blocks_and_its_rest_counted() {
     let mut writer = machine(WriterSettings { sync: SyncPolicy::Never, ..WriterSettings::default() }, 2);
     writer.segment_ready(grant(1), 0);

@@ -126,6 +126,8 @@ pub struct StoreWriter<B> {
     segment_no_space: bool,
     /// The last new segment could not be made, for another reason than a full disk.
     segment_broken: bool,
+    /// Why the last record found no block. The cause outlasts a full disk until a block is free.
+    stall: LostCause,
     closed: bool,
     given_up: bool,
     losses: LossLog,
@@ -192,6 +194,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
             no_space: false,
             segment_no_space: false,
             segment_broken: false,
+            stall: LostCause::DiskSlow,
             closed: false,
             given_up: false,
             losses: LossLog::new(settings.loss_ranges_max),
@@ -393,7 +396,8 @@ impl<B: BlockBuffer> StoreWriter<B> {
         if self.sealed.len() > sealed {
             self.issue(now);
         }
-        slot.ok_or_else(|| self.waiting_cause())
+        self.stall = if slot.is_some() { LostCause::DiskSlow } else { self.waiting_cause() };
+        slot.ok_or(self.stall)
     }
 
     /// Opens a block with room for a body of this length. Waiting loss records come first, and can fill blocks.
@@ -432,7 +436,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         } else if self.segment_broken && self.active.is_none() {
             LostCause::WriteError
         } else {
-            LostCause::DiskSlow
+            self.stall
         }
     }
 
