@@ -84,6 +84,16 @@ fn each_reader_reports_a_deleted_end() {
     }
     let streams: Value = serde_json::from_str(&get(&Server::start(&folder.join("s"), &[]), "streams").1).unwrap();
     assert!(streams["damage"][0].is_object(), "{streams}");
+
+    // The next start writes a gap over the deleted messages.
+    let next = sequences(sealed(&folder.join("s")).last().unwrap()).1 + 1;
+    let mut store = SyncStore::create(&folder.join("s"), SyncSettings::default()).unwrap();
+    store.stream_begin_key(StreamId(0), "moldudp64/2024031501/r0");
+    let meta = RecordMeta::message(StreamId(0), Side::A, 160, BEGIN_NS + 160_000_000);
+    store.append(&RecordMeta { kind: RecordKind::Gap, sequence: next, ..meta }, &159_u64.to_le_bytes()).unwrap();
+    store.append(&meta, b"later").unwrap();
+    store.close().unwrap();
+    assert!(ended(folder, "ring tail ring --store s --from oldest", 3).contains(&format!("{next}..=150")));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use crate::history::streams::Streams;
 use crate::history::{HistoryError, published, ring_key};
 use crate::store::coverage::{self, Cause};
 use crate::store::scan::{Damage, LostSequences};
+use crate::store::{RecordKind, Select};
 use crate::wire::feed_record::FeedMeta;
 
 /// The part of a gap that begins at `first`: the late `fill`, or the messages before it. The body of a fill goes into `body`.
@@ -123,6 +124,11 @@ impl<H: Host> Reader<H> {
             // Either the reader has passed these messages, or they are late fills or doubled.
             return Ok(self.streams.is_below_floor(stream, last));
         }
+        if let Some(last) = lost.last
+            && self.is_in_recorded_gap(key, first.max(lost.first), last)?
+        {
+            return Ok(false);
+        }
         let end = lost.last.map_or(first, |last| last.saturating_add(1));
         let is_stored = self.store.sequences(key).is_some_and(|(_, highest)| highest >= end);
         if !is_stored && lost.last.is_none() && !self.live.has_stream(stream) {
@@ -145,6 +151,20 @@ impl<H: Host> Reader<H> {
             self.queue_gap(stream, first, last);
         }
         Ok(true)
+    }
+
+    /// Whether a gap record covers these sequences. A start behind a lost end writes one, and it looks like a gap of the feed.
+    fn is_in_recorded_gap(&mut self, key: &str, first: u64, last: u64) -> Result<bool, HistoryError> {
+        for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
+            let Some((stream, _)) = records.stream(key) else { continue };
+            let gap = records.find(Select::Sequence { stream, first: last, last }, |found| {
+                (found.header.kind == RecordKind::Gap && found.header.sequence <= first).then_some(())
+            })?;
+            if gap.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Makes a gap ready that no record shows. It gets the last known time.
