@@ -105,7 +105,9 @@ impl Site {
 /// Asserts that each stored message comes back in a datagram of the capture.
 pub fn assert_only_sent(protocol: &str, capture: &Path, store: &Path) {
     let (site, capture) = (Site::new(protocol), capture.to_str().unwrap());
-    let (packets, rebuilt) = site.export(&[store.to_str().unwrap()]);
+    // These have several streams in a datagram. With two sides, one stream can wait while the others continue.
+    let one_side = ["tmx-xmt", "twse"].contains(&protocol).then(|| site.arbitrate("store", &[capture]));
+    let (packets, rebuilt) = site.export(&[one_side.as_deref().or(store.to_str()).unwrap()]);
     let sent: BTreeSet<Vec<u8>> = read(capture).into_iter().map(|(_, payload)| payload).collect();
     assert_eq!((packets.iter().find(|packet| !sent.contains(&packet.1)), rebuilt), (None, 0), "{protocol}");
 }
