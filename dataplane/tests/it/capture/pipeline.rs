@@ -554,7 +554,8 @@ fn a_store_continues_after_a_restart_and_after_a_kill() {
     assert_eq!(files(&store, ".tri").len(), 3);
     let (repaired, damage) = reread_torn(&store);
     let name = newest.file_name().expect("a name").to_string_lossy();
-    assert!(damage.iter().all(|line| line.contains(&*name)) && damage.len() == 1, "the tear, and only it: {damage:?}");
+    let [lost, tear] = &damage[..] else { panic!("{damage:?}") };
+    assert!(lost.contains("damaged") && lost.ends_with("..=4000") && tear.contains(&*name), "{damage:?}");
     for (id, sides) in [(1, &first_sides), (3, &third_sides)] {
         let stored = &repaired[&format!("iex-tp/0x8004/1/0x{id:08x}/r0")];
         assert_eq!(stored.messages.len(), sides.bodies.len(), "session {id}");

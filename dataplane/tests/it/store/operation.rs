@@ -219,16 +219,12 @@ fn a_lower_limit_over_thousands_of_segments_loses_no_new_record() {
     }
     let closed = store.close().unwrap();
     assert_eq!((closed.counters.stored_data, closed.losses.len()), (sequence, 0));
-    let total = || list(folder.path()).unwrap().iter().map(|file| file.disk_bytes).sum::<u64>();
+    let sealed = || list(folder.path()).unwrap().into_iter().filter(|file| file.sealed);
+    let total = || sealed().map(|file| file.disk_bytes).sum::<u64>();
     // A slow disk can leave some deletions for the next start.
-    for attempt in 0..20 {
-        if total() > 1 << 20 {
-            let store = SyncStore::create(folder.path(), settings).unwrap();
-            // On a busy host, a close at once comes before the first deletion.
-            std::thread::sleep(std::time::Duration::from_millis(100 * attempt));
-            store.close().unwrap();
-        }
-    }
+    let store = SyncStore::create(folder.path(), settings).unwrap();
+    crate::support::wait::wait("the store keeps its limit", || total() <= 1 << 20);
+    store.close().unwrap();
     assert!(total() <= 1 << 20, "{}", total());
 }
 

@@ -204,6 +204,7 @@ impl Part {
             (Some(one), None, _) => Some(format!("segment {one} is missing")),
             (Some(one), Some(other), _) => Some(format!("segments {one} to {other} are missing")),
             (None, _, Some((_, damage))) => Some(damage.clone()),
+            _ if !gone.is_empty() => Some("a segment has fewer records than at its seal".into()),
             _ => jump.after.is_none().then(|| "the manifest names records behind the last one".into()),
         };
         let is_explained = !losses.is_empty() || jump.is_pending;
