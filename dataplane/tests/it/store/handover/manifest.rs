@@ -16,6 +16,7 @@ fn an_upload_gets_the_manifest_only_on_request_and_a_command_never() {
     run(folder, 0);
     assert!(has_only_segments(&up) && coverage(0).contains("the end is not proved"));
 
+    ["store", "up"].into_iter().for_each(|name| fs::remove_dir_all(folder.join(name)).expect("there"));
     configure(folder, &format!("{both}\nupload_manifest = true"));
     run(folder, 0);
     assert!(coverage(0).starts_with("Complete") && has_only_segments(&folder.join("copies")));

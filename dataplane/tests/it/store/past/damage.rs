@@ -43,9 +43,9 @@ fn damage_in_the_first_and_in_the_last_segment_is_reported() {
     assert_eq!(played(&site, &[]), (3, 3, "lost 1..200 201..400".into()));
     let (site, ring) = (Site::with_segments(4), Shm::new("past-last"));
     site.zero(3);
-    site.expect(NO_RING, &OLDEST, 3, "1..300 ?");
+    site.expect(NO_RING, &OLDEST, 3, "1..300 lost 301..400");
     site.expect(NO_RING, &["--from", "350"], 3, "?");
-    assert_eq!(played(&site, &[]), (3, 3, "1..300 lost 301..301".into()));
+    assert_eq!(played(&site, &[]), (3, 3, "1..300 lost 301..400".into()));
     // The ring has what the store has lost, or a part of it.
     let mut publisher = FIRST_DAY.publish(&ring, 1..=400);
     site.expect(ring.text(), &OLDEST, 0, "1..400");

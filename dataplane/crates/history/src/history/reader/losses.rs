@@ -2,7 +2,7 @@
 
 use super::head::Head;
 use super::{Begin, Host, Reader};
-use crate::history::fills::Fill;
+use crate::history::fills::{Fill, is_late};
 use crate::history::streams::Streams;
 use crate::history::{HistoryError, published, ring_key};
 use crate::store::coverage::{self, Cause};
@@ -134,6 +134,10 @@ impl<H: Host> Reader<H> {
         if !is_stored && lost.last.is_none() && !self.live.has_stream(stream) {
             return Ok(false);
         }
+        // The damage of an emptied part comes first. The stream must not pass the messages that other parts still have.
+        if self.has_parts() && self.has_unread_before(key, next, lost.first)? {
+            return Ok(is_stored);
+        }
         if next.is_none() {
             // In a common order the gap comes at once. A later run can still bring a beginning of the stream.
             let in_ring = self.live.with_sequence().find(|extent| extent.stream == stream);
@@ -151,6 +155,26 @@ impl<H: Host> Reader<H> {
             self.queue_gap(stream, first, last);
         }
         Ok(true)
+    }
+
+    /// Whether the next message of a stream in some part is below `end`.
+    fn has_unread_before(&mut self, key: &str, next: Option<u64>, end: u64) -> Result<bool, HistoryError> {
+        for records in self.store.parts.iter_mut().filter_map(|part| part.records.as_mut()) {
+            let (Some((stream, _)), offset) = (records.stream(key), records.next_arrival()) else { continue };
+            let select = match next {
+                Some(first) if first >= end => break,
+                Some(first) => Select::Sequence { stream, first, last: end - 1 },
+                None => Select::Time { from: self.from_ns.unwrap_or(i64::MIN), to: i64::MAX, stream: Some(stream) },
+            };
+            let is_before = records.find(select, |found| {
+                let is_message = found.header.kind == RecordKind::Message && !is_late(&found.header);
+                is_message.then_some(found.arrival >= offset && found.header.sequence < end)
+            })?;
+            if is_before == Some(true) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether a gap record covers these sequences. A start behind a lost end writes one, and it looks like a gap of the feed.

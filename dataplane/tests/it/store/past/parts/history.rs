@@ -39,6 +39,8 @@ fn a_hole_across_a_move_and_a_missing_or_doubled_part_are_reported() {
     let site = three_starts();
     fs::remove_file(&segments(&site, "part-1")[0]).expect("deleted");
     expect(&site, NO_RING, &OLDEST, 3, ["1..300", "1..100 lost 101..200 201..300", "1..300", "1..300"]);
+    let inside = ["--from", "2024-03-15T13:30:00.050Z", "--stream", "L-01"];
+    expect(&site, NO_RING, &inside, 3, ["", "50..100 lost 101..200 201..300", "", ""]);
 
     let site = Site::new();
     Capture::start(&site, None, Cores::Parts(2)).send_all(1..=10).stop();
