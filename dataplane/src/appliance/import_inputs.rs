@@ -87,8 +87,8 @@ impl ImportInputs {
         }
     }
 
-    /// Writes the import into the manifest. Returns the ids that end with it: its own, and those of the imports that it covers.
-    pub fn begin(&self, notes: &Notes) -> Result<Vec<String>, StoreError> {
+    /// Writes the import into the manifest. Returns the imports that can end with it: itself, then those that it covers.
+    pub fn begin(&self, notes: &Notes) -> Result<Vec<Import>, StoreError> {
         let times = self.0.iter().map(|input| input.times).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
         let Some(times) = times else { return Ok(Vec::new()) };
         let mut words: Vec<String> = self.0.iter().filter_map(|input| input.word(input.bytes)).collect();
@@ -101,9 +101,9 @@ impl ImportInputs {
         let names: Vec<_> = self.0.iter().take(NAMES_MAX).map(|input| input.path.to_string_lossy()).collect();
         let name = names.join(", ") + if self.0.len() > NAMES_MAX { " and more" } else { "" };
         let is_covered = |other: &String| other.split(' ').all(|word| self.0.iter().any(|input| input.covers(word)));
-        let others = notes.imports().into_iter().map(|other| other.id).filter(|other| *other != id);
-        let ids = others.filter(is_covered).chain([id.clone()]).collect();
-        notes.import_begins(Import { id, name, times })?;
-        Ok(ids)
+        let mut imports = notes.imports();
+        imports.retain(|other| other.id == id || is_covered(&other.id));
+        imports.insert(0, notes.import_begins(id, name, times)?);
+        Ok(imports)
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::store::coverage::{self, Cause, Import, Loss, Watched};
+use sluice::store::coverage::{self, Cause, Loss, Watched};
 use sluice::store::retention::list;
 use sluice::store::{Codec, FLAG_LATE_FILL, RecordKind, RecordMeta, SyncSettings, SyncStore};
 use sluice::units::{Side, StreamId};
@@ -148,6 +148,14 @@ fn a_repair_forgets_no_deleted_segment() {
 }
 
 #[test]
+fn the_fuzzer_reaches_the_parser_of_the_channels() {
+    for (number, accepted) in [(1, 1), (0, 0), (65_536, 0)] {
+        let line = format!("moldudp64\t{number}\t239.1.1.1:30001\t\tday\n");
+        assert_eq!(coverage::parse_any(line.as_bytes()), accepted);
+    }
+}
+
+#[test]
 fn no_changed_byte_of_manifest_or_spans_changes_the_answer() {
     let folder = Folder::with(2);
     for name in ["segments.manifest", "segments.spans"] {
@@ -214,8 +222,7 @@ fn a_loss_that_only_the_manifest_has_outlives_a_restart_and_can_be_filled() {
 fn an_import_that_did_not_end_can_be_forgotten() {
     let folder = Folder::with(0);
     let mut store = folder.write(1..=100);
-    let import = Import { id: "1".into(), name: "day.pcap".into(), times: (SECOND, 200 * SECOND) };
-    store.notes().import_begins(import).unwrap();
+    store.notes().import_begins("1".into(), "day.pcap".into(), (SECOND, 200 * SECOND)).unwrap();
     store.close().unwrap();
     for (forgets, code) in [(false, 3), (true, 0)] {
         coverage::repair(&folder.store(), forgets).unwrap();

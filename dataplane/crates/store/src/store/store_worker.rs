@@ -105,7 +105,7 @@ pub struct StoreWorker {
     files: Files,
     comparison: Option<import::Comparison>,
     /// The imports that end with this run, and whether all files were read.
-    imports: (Vec<String>, Arc<AtomicBool>),
+    imports: (Vec<crate::store::coverage::Import>, Arc<AtomicBool>),
     backlog: Option<Arc<Backlog>>,
     /// Deliveries that end with this worker.
     handover: Option<Arc<Handover>>,

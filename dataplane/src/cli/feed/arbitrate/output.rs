@@ -9,7 +9,8 @@ use crate::appliance::import_inputs::ImportInputs;
 use crate::cli::Failure;
 use crate::feed::arbiter::unplaced::Unplaced;
 use crate::feed::arbiter::{Arrival, STREAMS_MAX_FILES, Sink, StoredRuns};
-use crate::store::import::{Importer, Step};
+use crate::store::coverage::Import;
+use crate::store::import::{Importer, Step, end_reached};
 use crate::store::streams::groups::SideGroups;
 use crate::store::unplaced::{UNPLACED_STREAMS, unplaced_key, unplaced_place, unplaced_record};
 use crate::store::{
@@ -39,8 +40,8 @@ pub struct Output {
     pub common_ns: i64,
     /// The comparison with the records that the store had before.
     pub importer: Option<Box<Importer>>,
-    /// The ids of the imports that end with this one, and whether each had begun before.
-    imports: Vec<(String, bool)>,
+    /// This import, then the earlier ones that can end with it.
+    imports: Vec<Import>,
     /// The runs that the arbiter continues.
     pub stored_runs: StoredRuns,
     /// If an input is a store: it has the unplaced packets of all sides.
@@ -183,9 +184,7 @@ impl Output {
     /// Writes into the manifest that an import begins.
     pub fn begin_import(&mut self, inputs: &ImportInputs) -> Result<(), Failure> {
         let Some(store) = &mut self.store else { return Ok(()) };
-        let before = store.notes().imports();
-        let ids = inputs.begin(store.notes()).map_err(store_failure)?.into_iter();
-        self.imports = ids.map(|id| (id.clone(), before.iter().any(|import| import.id == id))).collect();
+        self.imports = inputs.begin(store.notes()).map_err(store_failure)?;
         Ok(())
     }
 
@@ -197,8 +196,12 @@ impl Output {
         let Some(store) = &mut self.store else { return Ok(()) };
         self.error.take().map_or_else(|| store.flush(), Err).map_err(store_failure)?;
         if is_read && store.counters().stored_data == store.counters().appended_data {
-            let ended = self.imports.iter().filter(|(_, is_earlier)| has_feed || !is_earlier);
-            ended.for_each(|(id, _)| store.notes().import_ends(id));
+            if !has_feed {
+                self.imports.truncate(1);
+            }
+            for line in end_reached(&self.imports, self.importer.as_deref(), store.notes()) {
+                eprintln!("sluice: {line}");
+            }
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::Write;
 
+use rand::{RngExt, SeedableRng};
 use sluice::store::{QueryResult, Reader, RecordKind, Select};
 
 use super::*;
@@ -138,10 +139,82 @@ fn a_killed_import_ends_with_its_repeat() {
     child.kill().unwrap();
     child.wait().unwrap();
     assert_eq!(folder.output("store verify s").status.code(), Some(3));
+    folder.capture("short", day(10));
+    assert!(text(&folder.output("feed arbitrate short --out s").stderr).contains("came further"));
+    let mut child = command.spawn().unwrap();
+    child.stdin.take().unwrap().write_all(&std::fs::read(folder.path("short")).unwrap()).unwrap();
+    child.wait().unwrap();
+    assert_eq!(folder.output("store verify s").status.code(), Some(3));
+    // The repeat need not reach the records of another import.
+    folder.store_frames("arbitrate", "moldudp64", messages(240_001..240_011));
     // `day` begins with all of `b`.
     folder.printed("feed arbitrate day --out s");
-    assert_eq!(folder.runs(), [(0, 240_000)]);
+    assert_eq!(folder.runs(), [(0, 240_010)]);
     folder.printed("store verify s");
+}
+
+#[test]
+fn a_short_failed_import_ends_with_its_repeat() {
+    for writer in WRITERS {
+        let folder = Folder::new();
+        folder.capture("a", messages(100..200));
+        folder.output("feed arbitrate --side-a a absent --side-b a --protocol moldudp64 --out s");
+        assert_eq!(folder.output("store verify s").status.code(), Some(3));
+        folder.store_frames(writer, "moldudp64", messages(100..200));
+        folder.printed("store verify s");
+        assert_eq!(folder.runs(), [(0, 100)], "{writer}");
+    }
+}
+
+#[test]
+fn the_run_that_was_sent_last_continues() {
+    for writer in WRITERS {
+        let folder = Folder::new();
+        for part in [300..400, 200..250, 400..450, 250..300, 100..500] {
+            folder.store_frames(writer, "moldudp64", messages(part));
+        }
+        let restart =
+            (1..50).map(|at| (60 * SECOND + at as i64, frame(1, &mold::packet(at, 1, |at| mold::body(at + 7)))));
+        folder.store_frames(writer, "moldudp64", messages(500..550).into_iter().chain(restart));
+        assert_eq!((folder.runs(), folder.gaps()), (vec![(0, 250), (1, 100), (2, 100), (3, 49)], vec![]), "{writer}");
+    }
+}
+
+/// Imports parts of a day whose numbering restarts after each 300 packets, then the whole day twice.
+fn import_day_with_restarts(protocol: &str, parts: &[std::ops::Range<u32>]) {
+    let (folder, mut sent) = (Folder::new(), BTreeSet::new());
+    let packet = |at: u32| {
+        let (number, at_ns) = (at % 300 + 1, i64::from(at / 300) * SECOND + i64::from(at) * 1_000_000);
+        match protocol {
+            "cme-mdp3" => cme(number, at_ns),
+            _ => (at_ns, frame(1, &mold::packet(number.into(), 1, |_| mold::body(at.into())))),
+        }
+    };
+    for part in parts.iter().cloned().chain([0..900, 0..900]) {
+        folder.store_frames("arbitrate", protocol, part.clone().map(packet));
+        sent.extend(part.clone());
+        let mut expected: Vec<u64> = sent.iter().map(|at| u64::from(at % 300 + 1)).collect();
+        expected.sort_unstable();
+        assert!(numbers(&folder).0 == expected, "{protocol}, {part:?} of {parts:?}: {:?}", folder.runs());
+    }
+}
+
+#[test]
+fn a_hidden_restart_doubles_no_message() {
+    import_day_with_restarts("cme-mdp3", &[0..100, 450..556]);
+    import_day_with_restarts("moldudp64", &[20..150, 500..550]);
+}
+
+#[test]
+fn random_overlapping_parts_give_each_message_once() {
+    for seed in 0..8 {
+        let mut random = rand_pcg::Pcg64Mcg::seed_from_u64(seed);
+        let parts = [(); 5].map(|()| {
+            let first = random.random_range(0..750_u32);
+            first..first + random.random_range(20..150_u32)
+        });
+        import_day_with_restarts(["cme-mdp3", "moldudp64"][seed as usize % 2], &parts);
+    }
 }
 
 #[test]

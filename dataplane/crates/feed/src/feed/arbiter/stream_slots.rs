@@ -26,8 +26,10 @@ pub(crate) const RESUME_MAX_NS: i64 = 600 * NANOS_PER_SECOND;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[doc(hidden)]
 pub struct StoredRun {
-    /// The number of its newest run.
+    /// The number of the run that was sent last.
     pub run: u32,
+    /// The number after those of all its runs.
+    pub next_run: u32,
     /// The sequence after the last message or gap of this run.
     pub next: u64,
     /// The capture time of its last record.
@@ -36,16 +38,18 @@ pub struct StoredRun {
     pub tail: Vec<u64>,
     /// The packets come from files, and the store compares their messages with all that it has.
     pub is_compared: bool,
+    /// An import has not ended. The store must see each repeated message, as the proof that ends it.
+    pub has_open_import: bool,
 }
 
 impl StoredRun {
     /// Whether only the store can place a file that begins at `first`. It may fill gaps, or repeat an older run.
     fn needs_comparison(&self, first: u64, is_heartbeat: bool, pause_ns: i64) -> bool {
-        let known = self.tail.iter().rev().take_while(|print| **print != 0).count() as u64;
+        let known = self.tail.iter().rev().take_while(|print| **print != 0 && !self.has_open_import).count() as u64;
         self.is_compared
             && match self.next.checked_sub(first) {
                 Some(repeated) => repeated > known && !(is_heartbeat && pause_ns > 0),
-                None => self.run > 0 && pause_ns < 0,
+                None => self.next_run > 1 && pause_ns < 0,
             }
     }
 }
@@ -131,6 +135,12 @@ impl StreamSlots {
     pub fn new_owner(&mut self) -> u64 {
         self.owners += 1;
         self.owners
+    }
+
+    /// The number for the run after this one. The store can have older runs with higher numbers.
+    pub fn run_after(&self, key: &SessionKey, run: u32) -> u32 {
+        let stored = self.stored.get().and_then(|all| all.get(key));
+        run.wrapping_add(1).max(stored.map_or(0, |stored| stored.next_run))
     }
 
     /// The next number of a session that has no slot now.
@@ -282,7 +292,8 @@ impl Arbiter {
             (!claim.reset && (claim.first >= next || names_last)) || (found.equal > 0 && found.other.is_none())
         };
         if let Some(&known) = self.stream_slots.remembered.get(&session) {
-            let continues = goes_on(self, known.owner, known.next) && known.run.wrapping_add(1) == known.next_run;
+            let continues = goes_on(self, known.owner, known.next)
+                && self.stream_slots.run_after(&session, known.run) == known.next_run;
             let live = &mut self.sessions[at];
             live.earlier_runs = known.runs - usize::from(continues);
             live.session.runs.number_from(if continues { known.run } else { known.next_run });
@@ -305,7 +316,7 @@ impl Arbiter {
             self.sessions[at].session.runs.number_from(stored.run);
             return Beginning { continues: Some(stored.next), owner };
         }
-        let run = stored.run.saturating_add(1);
+        let run = stored.next_run;
         self.sessions[at].session.runs.number_from(run);
         if !begins && pause_ns > 0 {
             tell(&mut self.notices, Notice::UnknownLoss { session, run, first: claim.first });

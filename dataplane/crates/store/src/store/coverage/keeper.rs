@@ -107,6 +107,7 @@ impl Keeper {
             state.durable_next = there;
         }
         self.first_number = number.max(state.newest.number.saturating_add(1)).max(self.first_number);
+        self.notes.writer_begins(state.arrival_next);
         (self.first_number, state.arrival_next)
     }
 
@@ -226,7 +227,7 @@ impl Keeper {
         let mut file = lock(notes.file.as_ref().expect("of a directory"));
         let (old, mut new) = (&file.manifest, self.state.clone());
         new.facts.append(&mut open);
-        new.imports = old.imports.iter().filter(|import| !ended.contains(&import.id)).cloned().collect();
+        new.imports = old.imports.iter().filter(|import| !ended.contains(import)).cloned().collect();
         new.written_ns = old.written_ns;
         let is_urgent = (new.newest, new.pruned) != (old.newest, old.pruned) || !new.losses().eq(old.losses());
         if is_urgent || is_due && (new != *old || self.trouble.is_some() || old.written_ns == 0) {

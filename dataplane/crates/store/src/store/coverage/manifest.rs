@@ -87,6 +87,11 @@ impl Found {
         if let Found::Whole(manifest) = self { Some(manifest) } else { None }
     }
 
+    #[cfg(feature = "capture")]
+    pub(crate) fn has_imports(&self) -> bool {
+        self.whole().is_some_and(|manifest| !manifest.imports.is_empty())
+    }
+
     /// Whether both name the same losses and imports.
     pub(crate) fn agrees_with(&self, other: &Found) -> bool {
         match (self, other) {

@@ -33,6 +33,8 @@ pub fn parse_any(bytes: &[u8]) -> usize {
         serde_json::from_slice::<manifest::Manifest>(bytes).is_ok(),
         spans::read_heads(&mut entries, bytes.len() as u64).is_ok(),
         fact::Fact::parse_all(bytes).is_some(),
+        #[cfg(feature = "capture")]
+        !super::streams::channels::parse_all(bytes).is_empty(),
     ];
     accepted.into_iter().filter(|&is_accepted| is_accepted).count()
 }

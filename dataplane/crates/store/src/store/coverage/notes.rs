@@ -63,6 +63,9 @@ pub struct Import {
     pub name: String,
     /// Capture times around all its records. An unknown end is `i64::MIN` or `i64::MAX`.
     pub times: (i64, i64),
+    /// The first arrival index of its writer, and that of the next writer or `u64::MAX`.
+    #[serde(default)]
+    pub arrivals: (u64, u64),
 }
 
 /// The notes that the manifest does not have yet.
@@ -71,7 +74,8 @@ pub(super) struct Inbox {
     pub(super) channels: BTreeMap<String, Watch>,
     pub(super) closed: Vec<Fact<'static>>,
     pub(super) sealed: Vec<(PathBuf, Option<Edge>)>,
-    pub(super) ended: Vec<String>,
+    pub(super) ended: Vec<Import>,
+    arrival_first: u64,
 }
 
 /// The way from a writer to the manifest of its store or part.
@@ -109,23 +113,36 @@ impl Notes {
         self.file.as_ref().map(|file| lock(file).manifest.imports.clone()).unwrap_or_default()
     }
 
-    /// Writes an import into the manifest, and waits for the disk. It replaces one with the same id.
-    pub fn import_begins(&self, mut import: Import) -> Result<(), StoreError> {
-        let Some(mut file) = self.file.as_ref().map(lock) else { return Ok(()) };
-        file.manifest.imports.retain(|known| known.id != import.id);
+    /// The directory of the manifest.
+    pub fn directory(&self) -> Option<PathBuf> {
+        self.file.as_ref().map(|file| lock(file).directory.clone())
+    }
+
+    /// The records from this arrival index on belong to no earlier import.
+    pub(super) fn writer_begins(&self, arrival: u64) {
+        lock(&self.inbox).arrival_first = arrival;
+        let Some(mut file) = self.file.as_ref().map(lock) else { return };
+        file.manifest.imports.iter_mut().for_each(|import| import.arrivals.1 = import.arrivals.1.min(arrival));
+        file.manifest.imports.dedup();
+    }
+
+    /// Writes an import into the manifest, and waits for the disk.
+    pub fn import_begins(&self, id: String, name: String, times: (i64, i64)) -> Result<Import, StoreError> {
+        let mut import = Import { id, name, times, arrivals: (lock(&self.inbox).arrival_first, u64::MAX) };
+        let Some(mut file) = self.file.as_ref().map(lock) else { return Ok(import) };
         if file.manifest.imports.len() >= IMPORTS_MAX {
             let command = format!("sluice store repair {} --forget-imports", file.directory.display());
             return Err(StoreError::Unsupported(format!(
-                "{IMPORTS_MAX} imports did not end: repeat them, or run `{command}`"
+                "{IMPORTS_MAX} imports did not end: run `{command}`, then repeat them"
             )));
         }
         import.name.truncate(import.name.floor_char_boundary(NAME_BYTES_MAX));
-        file.manifest.imports.push(import);
-        file.write()
+        file.manifest.imports.push(import.clone());
+        file.write().map(|()| import)
     }
 
     /// Ends an import when the store has closed.
-    pub fn import_ends(&self, id: &str) {
-        lock(&self.inbox).ended.push(id.into());
+    pub fn import_ends(&self, import: &Import) {
+        lock(&self.inbox).ended.push(import.clone());
     }
 }

@@ -1,11 +1,12 @@
 //! The runs and frames that a store had before an import. Finds runs by time, and their messages by number.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 
 use super::blocks::{Blocks, Entry, FrameName, TimedBlock, has_frames};
 use crate::store::known_streams::KnownFiles;
-use crate::store::streams::sessions::in_order;
+use crate::store::streams::sessions::{imported, in_order};
 use crate::store::{NO_TIME, RecordKind, StoreError, StreamTotals, parse_key};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::framing::segment::SessionKey;
@@ -45,6 +46,8 @@ struct Run {
 
 struct Segment {
     times: (i64, i64),
+    arrival_first: u64,
+    is_imported: bool,
     has_frames: bool,
     /// Its runs, until their extents are read.
     unread: Vec<RunName>,
@@ -63,7 +66,7 @@ pub(in crate::store) struct Earlier {
     blocks: Blocks,
     segments: Vec<Segment>,
     runs: BTreeMap<RunName, Run>,
-    /// The runs with a known extent: by their first capture time, and by their first send time.
+    /// The runs with a known extent: by the capture times of both ends, and by their send times.
     by_time: [BTreeSet<(SessionKey, i64, u32)>; 2],
     seconds: HashMap<i64, Vec<TimedBlock>>,
     /// How often the import has brought each stored frame: the newest frames, and those before.
@@ -73,6 +76,7 @@ pub(in crate::store) struct Earlier {
 impl Earlier {
     /// Adds the segments of a part.
     pub fn add(&mut self, directory: &Path, files: &KnownFiles) {
+        let imported = imported(files);
         for (path, summary) in in_order(directory, files) {
             let mut unread = Vec::new();
             for totals in &summary.streams {
@@ -81,7 +85,8 @@ impl Earlier {
                 unread.push(name);
             }
             let has_frames = summary.streams.iter().any(|totals| has_frames(&totals.key));
-            self.segments.push(Segment { times: summary.time_span, has_frames, unread });
+            let (arrival_first, is_imported) = (summary.arrivals.0, imported.contains(&summary.arrivals.0));
+            self.segments.push(Segment { times: summary.time_span, arrival_first, is_imported, has_frames, unread });
             self.blocks.paths.push(path);
         }
     }
@@ -100,6 +105,65 @@ impl Earlier {
         self.runs.get(&name)?.totals.iter().map(|(segment, _)| self.segments[*segment].times.1).max()
     }
 
+    /// Whether the run can have records near these capture times.
+    pub(super) fn is_near(&self, name: RunName, (from, to): (i64, i64)) -> bool {
+        let mut times =
+            self.runs.get(&name).into_iter().flat_map(|run| &run.totals).map(|(at, _)| self.segments[*at].times);
+        times.any(|(min, max)| min <= to.saturating_add(NEAR_NS) && max >= from.saturating_sub(NEAR_NS))
+    }
+
+    /// The run of a session that was sent last. It has the highest number, unless an import has added older messages.
+    pub fn last_sent(&mut self, session: SessionKey) -> Result<Option<u32>, StoreError> {
+        // Runs that begin in one segment are in order. A live run follows all before it, whatever its clock says.
+        let (mut rivals, mut seen) = (Vec::new(), None);
+        for (name, run) in self.runs.range((session, 0)..=(session, u32::MAX)).rev() {
+            let at = run.totals[0].0;
+            if seen.replace(at) != Some(at) {
+                rivals.push((name.1, self.segments[at].times.0, self.latest_ns(*name)));
+            }
+            if !self.segments[at].is_imported {
+                break;
+            }
+        }
+        let Some(&(highest, from_ns, _)) = rivals.first() else { return Ok(None) };
+        rivals.retain(|(.., to_ns)| *to_ns >= Some(from_ns));
+        rivals.sort_by_key(|(.., to_ns)| Reverse(*to_ns));
+        let mut last = (None, highest);
+        for &(run, _, to_ns) in &rivals {
+            if rivals.len() > 1 && to_ns >= last.0 {
+                last = last.max((self.extent((session, run))?.map(|extent| extent.last.capture_ns), run));
+            }
+        }
+        Ok(Some(last.1))
+    }
+
+    /// Whether an import came as far as the segments of a part with these arrival indexes.
+    ///
+    /// `reached` has the highest stored number that it brought of each run. Its `times` count for a segment with only frames.
+    pub(super) fn is_reached(
+        &self,
+        part: &Path,
+        (first, next): (u64, u64),
+        reached: &BTreeMap<RunName, Option<u64>>,
+        times: Option<(i64, i64)>,
+    ) -> bool {
+        let is_meant = |at: usize| {
+            (first..next).contains(&self.segments[at].arrival_first) && self.blocks.paths[at].parent() == Some(part)
+        };
+        let mut only_frames: BTreeSet<usize> =
+            (0..self.segments.len()).filter(|at| is_meant(*at) && self.segments[*at].has_frames).collect();
+        for (name, run) in &self.runs {
+            for (at, totals) in run.totals.iter().filter(|(at, _)| is_meant(*at)) {
+                let Some(highest) = messages(totals).map(|(_, max)| max).max() else { continue };
+                if reached.get(name).copied().flatten() < Some(highest) {
+                    return false;
+                }
+                only_frames.remove(at);
+            }
+        }
+        only_frames.iter().all(|at| times.is_some_and(|(from, to)| (from..=to).contains(&self.segments[*at].times.1)))
+    }
+
     /// Reads the extents of all runs near these capture times.
     pub(super) fn survey(&mut self, from: i64, to: i64) -> Result<(), StoreError> {
         let (from, to) = (from.saturating_sub(NEAR_NS), to.saturating_add(NEAR_NS));
@@ -113,8 +177,8 @@ impl Earlier {
         let mut runs: BTreeSet<u32> = self.runs_of(session).take(NEIGHBOURS).collect();
         for (known, (from, to)) in self.by_time.iter().zip(times).filter(|(_, (from, _))| *from != NO_TIME) {
             let at = |time_ns| (session, time_ns, 0);
-            let before = known.range(at(i64::MIN)..at(from)).rev().take(NEIGHBOURS);
-            let after = known.range(at(to)..at(i64::MAX)).take(NEIGHBOURS);
+            let before = known.range(at(i64::MIN)..at(from)).rev().take(2 * NEIGHBOURS);
+            let after = known.range(at(to)..at(i64::MAX)).take(2 * NEIGHBOURS);
             runs.extend(before.chain(known.range(at(from)..at(to.max(from)))).chain(after).map(|(.., run)| *run));
         }
         runs
@@ -124,10 +188,10 @@ impl Earlier {
     pub(super) fn extent(&mut self, name: RunName) -> Result<Option<Extent>, StoreError> {
         let Some(run) = self.runs.get_mut(&name) else { return Ok(None) };
         if run.extent.is_none()
-            && let Some(Extent { first, .. }) = *run.extent.insert(run.read_extent(&mut self.blocks)?)
+            && let Some(Extent { first, last, .. }) = *run.extent.insert(run.read_extent(&mut self.blocks)?)
         {
-            self.by_time[0].insert((name.0, first.capture_ns, name.1));
-            self.by_time[1].insert((name.0, first.send_ns, name.1));
+            self.by_time[0].extend([first, last].map(|end| (name.0, end.capture_ns, name.1)));
+            self.by_time[1].extend([first, last].map(|end| (name.0, end.send_ns, name.1)));
         }
         Ok(run.extent.flatten())
     }

@@ -8,8 +8,10 @@ use super::placing::{Incoming, Piece, Session};
 use super::{Held, RecordKind, RecordMeta, StoreError};
 use crate::store::NO_TIME;
 
-/// A comparison ends when so many more messages differ than are equal.
+/// The comparison with a run of another time ends when so many more messages differ than are equal.
 const DIFFERENCES_MAX: u64 = 64;
+/// By one clock, the copies of a message are usually so close.
+const CLOSE_NS: u64 = 10_000_000;
 
 /// A stored run, compared with the messages that wait.
 struct Compared {
@@ -19,6 +21,19 @@ struct Compared {
     different: u64,
     /// The least time between two equal messages.
     shift_ns: u64,
+    /// Equal less different messages: of those that are close in time, and of those that are far.
+    balance: [i64; 2],
+}
+
+impl Compared {
+    /// Whether it has messages of this run and of another one. A missing part has then hidden a restart.
+    fn is_mixed(&self) -> bool {
+        self.shift_ns == 0 && self.balance[0] > 0 && self.balance[1] < 0
+    }
+}
+
+pub(super) fn is_far(stored: &Entry, meta: &RecordMeta) -> bool {
+    since(stored, meta).unsigned_abs() > CLOSE_NS
 }
 
 /// The time from a stored record to one of the import. The sender's clock is the same in all captures, so it comes first.
@@ -48,18 +63,20 @@ impl Incoming {
         let times = [(first.capture_ns, last.capture_ns), (first.send_ns, last.send_ns)];
         let mut runs = earlier.candidates(self.session, times);
         runs.extend(session.matched.last().map(|run| run.saturating_add(1)));
+        runs.insert(self.run);
         let mut all = Vec::new();
         for run in runs.into_iter().filter(|run| self.pieces.iter().all(|piece| piece.run != *run)) {
-            all.extend(self.compare(run, &messages, earlier)?);
+            all.extend(self.compare(run, &messages, times[0], earlier)?);
         }
         all.sort_by_key(|found| (found.shift_ns, session.matched.contains(&found.run)));
         for found in &all {
-            if self.is_copy(found, (&first, &last), session) {
+            if found.is_mixed() || self.is_copy(found, (&first, &last), session) {
                 self.add_piece(found, session);
             }
         }
         if self.pieces.iter().all(|piece| piece.base > first.sequence) {
-            self.find_room(&all, &first, session, earlier);
+            let last_sent = if self.is_joined() { earlier.last_sent(self.session)? } else { None };
+            self.find_room(&all, &first, last_sent, session, earlier);
         }
         Ok(())
     }
@@ -67,22 +84,34 @@ impl Incoming {
     fn add_piece(&mut self, found: &Compared, session: &mut Session) {
         session.matched.insert(found.run);
         session.is_renumbered |= found.run != self.run;
-        self.pieces.push(Piece::stored(found.run, &found.extent));
+        self.pieces.push(Piece::stored(found.run, &found.extent, found.shift_ns == 0, found.is_mixed()));
     }
 
-    fn compare(&self, run: u32, messages: &[&Held], earlier: &mut Earlier) -> Result<Option<Compared>, StoreError> {
+    fn compare(
+        &self,
+        run: u32,
+        messages: &[&Held],
+        times: (i64, i64),
+        earlier: &mut Earlier,
+    ) -> Result<Option<Compared>, StoreError> {
         let Some(extent) = earlier.extent((self.session, run))? else { return Ok(None) };
-        let mut found = Compared { run, extent, equal: 0, different: 0, shift_ns: u64::MAX };
+        let mut found = Compared { run, extent, equal: 0, different: 0, shift_ns: u64::MAX, balance: [0; 2] };
+        let is_near = earlier.is_near((self.session, run), times);
         let mut page = Page::default();
         for held in messages.iter().filter(|held| (extent.base..extent.next).contains(&held.meta.sequence)) {
             match earlier.message((self.session, run), &mut page, held.meta.sequence)? {
                 Some(stored) if stored.hash == held.hash => {
                     // Some framings have a whole packet in its first message. The others are empty in each run.
-                    found.equal += u64::from(held.body_bytes > 0 || since(&stored, &held.meta) == 0);
+                    let counts = held.body_bytes > 0 || since(&stored, &held.meta) == 0;
+                    found.equal += u64::from(counts);
+                    found.balance[usize::from(is_far(&stored, &held.meta))] += i64::from(counts);
                     found.shift_ns = found.shift_ns.min(since(&stored, &held.meta).unsigned_abs());
                 }
-                Some(_) if found.different > found.equal + DIFFERENCES_MAX => break,
-                Some(_) => found.different += 1,
+                Some(_) if !is_near && found.different > found.equal + DIFFERENCES_MAX => break,
+                Some(stored) => {
+                    found.different += 1;
+                    found.balance[usize::from(is_far(&stored, &held.meta))] -= 1;
+                }
                 None => {}
             }
         }
@@ -109,7 +138,14 @@ impl Incoming {
     }
 
     /// Adds the run that lacks the record `first` at its time: in a gap, or at its end.
-    fn find_room(&mut self, all: &[Compared], first: &RecordMeta, session: &mut Session, earlier: &Earlier) {
+    fn find_room(
+        &mut self,
+        all: &[Compared],
+        first: &RecordMeta,
+        last_sent: Option<u32>,
+        session: &mut Session,
+        earlier: &Earlier,
+    ) {
         let (number, is_named) = (first.sequence, self.session.protocol.names_session());
         let is_only = is_named && self.is_joined() && earlier.runs_of(self.session).nth(1).is_none();
         let is_near = |pause_ns: i64| pause_ns >= 0 && (is_named || pause_ns <= NEAR_NS);
@@ -124,8 +160,8 @@ impl Incoming {
             let fits = match number {
                 _ if number < extent.base => false,
                 _ if *run == self.run || since(&extent.first, first) == 0 => true,
-                // The arbiter has decided about the end of the newest run.
-                _ if number >= extent.next => follows && self.is_joined() && Some(*run) != session.newest,
+                // The arbiter has decided about the end of the last run.
+                _ if number >= extent.next => follows && self.is_joined() && Some(*run) != last_sent,
                 _ if number < extent.first.sequence => is_only || following == Some(*run),
                 _ if number > extent.last.sequence => is_only || follows,
                 _ => is_only || (current == Some(*run) && pause_ns <= 0),

@@ -14,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 pub(super) use self::earlier::Earlier;
 use self::placing::{Context, Incoming, Session};
+use crate::store::coverage::{Import, Notes};
 use crate::store::{RecordKind, RecordMeta, StoreError};
 use crate::units::{StreamId, counted};
 use crate::wire::framing::envelope::Envelope;
@@ -69,6 +70,7 @@ struct Summary {
     known: u64,
     filled: u64,
     below: Warnings,
+    mixed: Warnings,
     differing: Warnings,
 }
 
@@ -94,7 +96,32 @@ pub struct Importer {
     placed: (usize, usize),
     due: usize,
     is_arrival: bool,
+    /// The earliest and the latest capture time of the records.
+    times: Option<(i64, i64)>,
     summary: Summary,
+}
+
+/// Ends the imports whose last stored records have come again. Returns a line for each other one.
+pub fn end_reached(imports: &[Import], importer: Option<&Importer>, notes: &Notes) -> Vec<String> {
+    let (Some(part), mut lines) = (notes.directory(), Vec::new()) else { return Vec::new() };
+    let mut reached = BTreeMap::new();
+    for (run, _) in importer.iter().flat_map(|importer| &importer.runs) {
+        for piece in &run.pieces {
+            let highest = reached.entry((run.session, piece.run)).or_insert(None);
+            *highest = piece.reached.max(*highest);
+        }
+    }
+    for import in imports {
+        match importer.is_none_or(|own| own.earlier.is_reached(&part, import.arrivals, &reached, own.times)) {
+            true => notes.import_ends(import),
+            false => lines.push(format!(
+                "an earlier import of {} came further, and has not ended: repeat it with all its input",
+                import.name
+            )),
+        }
+    }
+    lines.dedup();
+    lines
 }
 
 impl Importer {
@@ -143,6 +170,8 @@ impl Importer {
         let run = (meta.kind != RecordKind::Raw).then(|| self.streams[meta.stream.0 as usize]);
         let envelope = if meta.kind == RecordKind::Message { &self.envelope.1[..] } else { &[] };
         let (body_bytes, first, envelope_bytes) = (body.len(), self.envelope.0, envelope.len());
+        let (from, to) = self.times.unwrap_or((i64::MAX, i64::MIN));
+        self.times = Some((from.min(meta.capture_ns), to.max(meta.capture_ns)));
         self.bytes.extend_from_slice(body);
         self.bytes.extend_from_slice(envelope);
         let is_arrival = meta.kind.is_data() && std::mem::take(&mut self.is_arrival);
@@ -225,13 +254,14 @@ impl Importer {
 
     /// Lines for the user, and whether each points to a fault.
     pub fn lines(&self) -> Vec<(String, bool)> {
-        let Summary { known, filled, below, differing } = &self.summary;
+        let Summary { known, filled, below, mixed, differing } = &self.summary;
         let count = |what: &str, count: u64, unit| (count > 0).then(|| format!("{what} {}", counted(count, unit)));
         let lines = [
             count("the store already had", *known, "message"),
             count("the store already had", self.frames.values().map(|(_, known)| known).sum(), "whole frame"),
             count("gaps of the store were filled with", *filled, "message"),
             below.line("\"sluice feed arbitrate STORE FILE --out NEW\" makes one run of both"),
+            mixed.line("import all parts into a new store to get the runs of the sender"),
         ];
         let fault = differing.line("check that the store and the input are of the same feed");
         lines.into_iter().flatten().map(|line| (line, false)).chain(fault.map(|line| (line, true))).collect()

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::earlier::{Earlier, Extent, Page};
+use super::matching::is_far;
 use super::{Held, Step, Summary};
 use crate::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, StoreError, stream_key};
 use crate::units::Side;
@@ -22,13 +23,22 @@ pub(super) struct Session {
 }
 
 /// A run of the store that has a part of a run of the import.
+#[derive(Default)]
 pub(super) struct Piece {
     pub run: u32,
     pub base: u64,
     next: u64,
     /// Its numbers before the import.
     pub stored: Range<u64>,
+    /// The highest of them that the import has brought.
+    pub reached: Option<u64>,
     page: Page,
+    /// It has a message of the import with exactly the same time.
+    has_same_clock: bool,
+    /// It also has messages of another run of the sender.
+    is_mixed: bool,
+    /// The import is among the numbers of that other run, so the piece takes no message.
+    is_foreign: bool,
 }
 
 /// A run as the arbiter gives it.
@@ -48,6 +58,8 @@ pub(super) struct Incoming {
     /// The piece whose key its stream has in the writer.
     open: Option<usize>,
     has_messages: bool,
+    /// The number after its highest message.
+    next: u64,
     /// A gap and its last number. It waits, because only a message shows which run this is.
     gap: Option<(RecordMeta, u64)>,
 }
@@ -63,15 +75,38 @@ pub(super) struct Context<'a> {
 }
 
 impl Piece {
-    pub fn stored(run: u32, &Extent { base, next, .. }: &Extent) -> Piece {
-        Piece { run, base, next, stored: base..next, page: Page::default() }
+    pub fn stored(run: u32, &Extent { base, next, .. }: &Extent, has_same_clock: bool, is_mixed: bool) -> Piece {
+        Piece {
+            run,
+            base,
+            next,
+            stored: base..next,
+            has_same_clock,
+            is_mixed,
+            is_foreign: is_mixed,
+            ..Piece::default()
+        }
     }
 }
 
 impl Incoming {
     pub fn new(session: SessionKey, run: u32, is_first: bool, begin: RecordMeta) -> Incoming {
         let (groups, pieces, above, apart, differs, open, has_messages, gap) = Default::default();
-        Incoming { session, run, is_first, begin, groups, pieces, above, apart, differs, open, has_messages, gap }
+        Incoming {
+            session,
+            run,
+            is_first,
+            begin,
+            groups,
+            pieces,
+            above,
+            apart,
+            differs,
+            open,
+            has_messages,
+            next: begin.sequence,
+            gap,
+        }
     }
 
     /// Writes the event records that a record needs. Returns the record if it is a message to store.
@@ -93,36 +128,59 @@ impl Incoming {
     fn message(&mut self, held: &Held, cx: &mut Context<'_>) -> Result<Option<RecordMeta>, StoreError> {
         let (meta, number) = (held.meta, held.meta.sequence);
         self.write_gap(cx);
+        let mut is_known = false;
         for piece in self.pieces.iter_mut().filter(|piece| piece.stored.contains(&number)) {
             let Some(stored) = cx.earlier.message((self.session, piece.run), &mut piece.page, number)? else {
                 continue;
             };
-            self.differs = stored.hash != held.hash;
-            if !self.differs {
-                self.has_messages = true;
-                cx.summary.known += 1;
-                (cx.out)(Step::Known(meta.stream));
-                return Ok(None);
+            let is_equal = stored.hash == held.hash;
+            piece.is_foreign =
+                piece.has_same_clock && is_far(&stored, &meta) && (!is_equal || piece.is_mixed || piece.is_foreign);
+            if is_equal && !piece.is_foreign {
+                (is_known, piece.reached) = (true, piece.reached.max(Some(number)));
             }
+            self.differs = !is_known && (self.differs || !piece.is_foreign);
+        }
+        let next = self.next.max(number.saturating_add(1));
+        if is_known {
+            (self.has_messages, self.next) = (true, next);
+            cx.summary.known += 1;
+            (cx.out)(Step::Known(meta.stream));
+            return Ok(None);
         }
         let at = match self.piece_for(number) {
             _ if self.differs => self.set_apart(number, cx),
             Some(at) => at,
-            None => self.create(if Some(self.run) == cx.session.newest { number } else { self.begin.sequence }, cx),
+            None if self.foreign().is_some() => {
+                let old = stream_key(&self.session, self.foreign().unwrap_or_default());
+                cx.summary.mixed.add(|| format!("{old} has messages from before and after a restart"));
+                self.create(self.next.min(number), cx)
+            }
+            None => self.create(if Some(self.run) <= cx.session.newest { number } else { self.begin.sequence }, cx),
         };
         self.extend(at, number, self.event(RecordKind::Gap, cx.now_ns), cx);
-        self.has_messages = true;
+        (self.has_messages, self.next) = (true, next);
         let piece = &mut self.pieces[at];
         let late = if number < piece.next { FLAG_LATE_FILL } else { 0 };
         piece.next = piece.next.max(number.saturating_add(1));
-        cx.summary.filled += u64::from(piece.stored.contains(&number));
+        if piece.stored.contains(&number) {
+            cx.summary.filled += 1;
+            piece.reached = piece.reached.max(Some(number));
+        }
         Ok(Some(RecordMeta { flags: meta.flags & !FLAG_LATE_FILL | late, ..meta }))
+    }
+
+    fn foreign(&self) -> Option<u32> {
+        self.pieces.iter().find(|piece| piece.is_foreign).map(|piece| piece.run)
     }
 
     /// The oldest piece around a number, or else the one that ends next below it.
     fn piece_for(&self, number: u64) -> Option<usize> {
         let pieces =
             self.pieces.iter().enumerate().filter(|(at, piece)| piece.base <= number && self.apart != Some(*at));
+        // A piece that ends below the last message would get a gap for messages that the foreign piece has.
+        let lowest_end = self.foreign().map_or(0, |_| self.next.min(number));
+        let pieces = pieces.filter(|(_, piece)| !piece.is_foreign && piece.next >= lowest_end);
         pieces.min_by_key(|(_, piece)| (number.checked_sub(piece.next), piece.run)).map(|(at, _)| at)
     }
 
@@ -133,7 +191,7 @@ impl Incoming {
         let highest = created.last().copied().max(*newest);
         let run = highest.filter(|_| !is_free).map_or(self.run, |run| run.saturating_add(1));
         created.insert(run);
-        self.pieces.push(Piece { run, base, next: base, stored: 0..0, page: Page::default() });
+        self.pieces.push(Piece { run, base, next: base, ..Piece::default() });
         self.pieces.len() - 1
     }
 

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::StoreWorker;
 use crate::runtime::worker::Turn;
-use crate::store::coverage::Notes;
-use crate::store::import::{Importer, Step};
+use crate::store::coverage::{Import, Notes};
+use crate::store::import::{Importer, Step, end_reached};
 use crate::store::{RecordMeta, StoreError, StoreWriter};
 use crate::sys::file::AlignedBuffer;
 use crate::wire::framing::segment::Messages;
@@ -64,11 +64,11 @@ impl StoreWorker {
         self.comparison = importer.map(|importer| Comparison { importer, counts, flush_at: None, has_failed: false });
     }
 
-    /// `begin` writes an import into the manifest. The ids that it returns end if `is_read` is set and all records are stored.
+    /// `begin` writes an import into the manifest. Those that it returns can end if `is_read` is set and all records are stored.
     #[doc(hidden)]
     pub fn begin_import(
         &mut self,
-        begin: impl FnOnce(&Notes) -> Result<Vec<String>, StoreError>,
+        begin: impl FnOnce(&Notes) -> Result<Vec<Import>, StoreError>,
         is_read: Arc<AtomicBool>,
     ) -> Result<(), StoreError> {
         self.imports = (begin(self.files.notes())?, is_read);
@@ -76,10 +76,13 @@ impl StoreWorker {
     }
 
     pub(super) fn end_import(&self) {
-        let (ids, is_read) = &self.imports;
+        let (imports, is_read) = &self.imports;
         let has_failed = self.comparison.as_ref().is_some_and(|comparison| comparison.has_failed);
         if is_read.load(Ordering::Relaxed) && self.closed && !has_failed && self.writer.losses().data_records() == 0 {
-            ids.iter().for_each(|id| self.files.notes().import_ends(id));
+            let importer = self.comparison.as_ref().map(|comparison| &*comparison.importer);
+            for line in end_reached(imports, importer, self.files.notes()) {
+                crate::log::warn!("{line}");
+            }
         }
     }
 

@@ -40,7 +40,11 @@ pub fn recorded(store: &Path) -> Result<Vec<KnownChannel>, StoreError> {
         }
         read => read.map_err(|source| StoreError::io("read", &path, io::Error::other(source)))?,
     };
-    Ok(String::from_utf8_lossy(&bytes).split_inclusive('\n').filter_map(parse).collect())
+    Ok(parse_all(&bytes))
+}
+
+pub(in crate::store) fn parse_all(bytes: &[u8]) -> Vec<KnownChannel> {
+    String::from_utf8_lossy(bytes).split_inclusive('\n').filter_map(parse).collect()
 }
 
 fn parse(line: &str) -> Option<KnownChannel> {

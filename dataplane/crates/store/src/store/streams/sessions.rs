@@ -3,15 +3,17 @@
 //! The totals of the segments give run and number. Only the end of the store is read, for fingerprints and exact times.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::feed::arbiter::StoredRun;
 use crate::feed::fingerprint::fingerprint;
+use crate::store::coverage::manifest::Found;
+use crate::store::import::Earlier;
 use crate::store::known_streams::KnownFiles;
 use crate::store::{FoundRecord, QueryResult, Reader, RecordKind, SegmentSummary, Select, parse_key};
 use crate::wire::framing::segment::SessionKey;
-use crate::wire::tri::RangeClass;
+use crate::wire::tri::{RangeClass, StampSource};
 
 /// Messages at the end of a run whose fingerprints are read. After a restart, a side can be late by so many.
 const TAIL_MESSAGES: u64 = 1024;
@@ -28,6 +30,8 @@ const SEGMENTS_MAX: usize = 16;
 #[derive(Default)]
 struct StoredSession {
     newest: StoredRun,
+    /// The run that was sent last, if imports can have changed the order. Higher runs are older.
+    last_sent: Option<u32>,
     /// The last segment with the newest run, and the highest sequence of the run's records.
     segment: usize,
     top: u64,
@@ -44,9 +48,12 @@ type StoredSessions = BTreeMap<SessionKey, StoredSession>;
 pub(in crate::store) fn add_newest(all: &mut BTreeMap<SessionKey, StoredRun>, part: BTreeMap<SessionKey, StoredRun>) {
     let place = |run: &StoredRun| (run.run, run.next, run.last_ns);
     for (session, run) in part {
-        if all.get(&session).is_none_or(|known| place(known) < place(&run)) {
-            all.insert(session, run);
+        let known = all.entry(session).or_insert_with(|| run.clone());
+        let next_run = known.next_run.max(run.next_run);
+        if place(known) < place(&run) {
+            *known = run;
         }
+        known.next_run = next_run;
     }
 }
 
@@ -59,6 +66,13 @@ pub(in crate::store) fn in_order<'a>(directory: &Path, files: &'a KnownFiles) ->
     segments
 }
 
+/// The first arrival indexes of the segments from files. With the times of a device, only the header shows this.
+pub(in crate::store) fn imported(files: &KnownFiles) -> BTreeSet<u64> {
+    let indexed = files.indexed.iter().map(|entry| (entry.info.stamp_source, &entry.summary));
+    let all = indexed.chain(files.others.iter().map(|(_, summary)| (summary.stamp_source, summary)));
+    all.filter(|(source, _)| *source == StampSource::File).map(|(_, summary)| summary.arrivals.0).collect()
+}
+
 /// Reads the newest run of each session, for an arbiter. A part that cannot be read only makes the result less exact.
 pub(in crate::store) fn read(
     directory: &Path,
@@ -66,8 +80,12 @@ pub(in crate::store) fn read(
     is_compared: bool,
 ) -> BTreeMap<SessionKey, StoredRun> {
     let (segments, mut sessions) = (in_order(directory, files), StoredSessions::new());
+    let mut earlier = Earlier::default();
+    if !imported(files).is_empty() {
+        earlier.add(directory, files);
+    }
     for (place, (_, summary)) in segments.iter().enumerate() {
-        add_totals(&mut sessions, place, summary);
+        add_totals(&mut sessions, place, summary, &mut earlier);
     }
     let mut end = StoreEnd { sessions, bytes: END_BYTES, lookups: LOOKUPS_MAX };
     for (place, (path, _)) in segments.iter().enumerate().rev().take(SEGMENTS_MAX) {
@@ -77,16 +95,28 @@ pub(in crate::store) fn read(
     newest_first.sort_by_key(|session| Reverse(session.read_ns));
     let mut room = TAILS_MAX;
     newest_first.into_iter().for_each(|session| session.finish(&mut room));
-    end.sessions.into_iter().map(|(key, session)| (key, StoredRun { is_compared, ..session.newest })).collect()
+    let has_open_import = is_compared && Found::read(directory).is_ok_and(|found| found.has_imports());
+    end.sessions
+        .into_iter()
+        .map(|(key, session)| (key, StoredRun { is_compared, has_open_import, ..session.newest }))
+        .collect()
 }
 
-fn add_totals(sessions: &mut StoredSessions, place: usize, summary: &SegmentSummary) {
+fn add_totals(sessions: &mut StoredSessions, place: usize, summary: &SegmentSummary, earlier: &mut Earlier) {
     for totals in &summary.streams {
         let Some((key, run)) = parse_key(&totals.key) else { continue };
         let (data, marks) = (totals.class(RangeClass::Data).span(), totals.class(RangeClass::Mark).span());
-        let session = sessions.entry(key).or_default();
+        let session = sessions.entry(key).or_insert_with(|| StoredSession {
+            last_sent: earlier.last_sent(key).ok().flatten(),
+            ..StoredSession::default()
+        });
+        let next_run = session.newest.next_run.max(run.saturating_add(1));
+        session.newest.next_run = next_run;
+        if session.last_sent.is_some_and(|last| run > last) {
+            continue;
+        }
         if run > session.newest.run {
-            (session.newest, session.top) = (StoredRun { run, ..StoredRun::default() }, 0);
+            (session.newest, session.top) = (StoredRun { run, next_run, ..StoredRun::default() }, 0);
         }
         if run < session.newest.run {
             continue;

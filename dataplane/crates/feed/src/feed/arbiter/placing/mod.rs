@@ -232,6 +232,7 @@ impl Arbiter {
         let newer = live.session.runs.as_slice()[rank..].iter().map(|run| &self.streams[run.handle as usize]);
         newer.for_each(|stream| stream.entered.iter().for_each(|side| left.insert(side)));
         let (run_id, returned) = (live.session.runs.open_on(side, rank, claim, handle), live.returned);
+        live.session.runs.number_from(self.stream_slots.run_after(&key, run_id));
         let (stream, mut cx) = self.stream(at, rank, now, sink);
         (stream.key, stream.run_id, stream.owner) = (key, run_id, owner);
         (stream.left, stream.behind, stream.missed) = (left, returned, missed);
