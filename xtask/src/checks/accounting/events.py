@@ -98,6 +98,8 @@ def kill(day: Day, random: Random) -> None:
     day.send(packets)
     excuse(packets, Cause.NOT_RUNNING)
     day.kill()
+    # The manifest can end a moment before the process.
+    day.exchange.harm |= Cause.NOT_RUNNING
     if packets or day.settings.uploads:
         day.running()
 

@@ -133,10 +133,10 @@ class Exchange:
         return [self.messages[int(index)] for index in LABEL.findall(data)]
 
     def lose_segment(self, data: bytes, cause: Cause) -> None:
-        """Excuse the messages of a segment. The records of earlier losses can go with it."""
+        """Excuse the messages of a segment. The proof of earlier losses can go with it."""
         self.harm |= cause
-        never_stored = [message for message in self.messages if message.excuse & (GAP | Cause.LOST_ON_THIS_HOST)]
-        for message in self.found_in(data) + never_stored:
+        lost_earlier = [message for message in self.messages if message.excuse & ~Cause.PRUNED]
+        for message in self.found_in(data) + lost_earlier:
             message.excuse |= cause
 
     def restore_segments(self) -> None:
