@@ -325,7 +325,7 @@ impl Search {
         let index = segment.index.load()?;
         self.blocks = candidates(segment, index, &self.select).into_iter();
         let behind_footer = |damage| Hole::behind_footer(segment.info.number, &segment.summary, &index.index, damage);
-        let hole = index.damage.as_ref().map(behind_footer);
+        let hole = index.damage.as_ref().map(behind_footer).map(|hole| hole.with_gaps_and_fills(&segment.summary));
         if let Some(Hole { at, damage, .. }) = hole.filter(|hole| reader.concerns(&hole.extent, &self.select)) {
             let place = self.ahead.partition_point(|(known, _)| *known <= at);
             damage.into_iter().for_each(|damage| self.ahead.insert(place, (at, damage)));

@@ -13,10 +13,11 @@ use super::report::Cause;
 use super::segment::is_numbered;
 use super::stream::Numbers;
 use crate::store::answer::parts::number_of;
-use crate::store::segments::holes::{Spot, times_between, whole_file};
+use crate::store::segments::holes::{Hole, Spot, times_between, whole_file};
 use crate::store::segments::scan::{Damage, LostSequences};
-use crate::store::{LostCause, StoreError};
+use crate::store::{LostCause, SegmentSummary, StoreError};
 use crate::values::day::instant;
+use crate::wire::tri::RangeClass;
 
 const ALWAYS: (i64, i64) = (i64::MIN, i64::MAX);
 const END: Spot = (u64::MAX, 0);
@@ -92,16 +93,43 @@ impl Lack {
     pub(crate) fn damage(&self, part: &Part) -> Damage {
         let named = self.facts.iter().filter(|fact| is_numbered(&fact.key) || crate::store::is_unplaced(&fact.key));
         let sum = named.clone().map(|fact| count(fact.numbers)).reduce(u64::saturating_add);
-        let lost = named.map(|fact| LostSequences {
-            stream: fact.key.to_string(),
-            first: fact.numbers.0,
-            last: Some(fact.numbers.1),
-        });
+        let lost = named.map(sequences);
         let records = sum.filter(|_| self.reach == Reach::Named && !self.is_of_files()).or(self.records);
         let since = (self.times.0 != i64::MIN).then(|| format!(" (from {})", instant(self.times.0)));
         let what = format!("{}: {}{}", self.cause.text(), self.detail, since.unwrap_or_default());
         Damage { records, lost: lost.collect(), ..whole_file(&part.path, 0, what) }
     }
+}
+
+impl Hole {
+    /// Adds the gaps and late fills of a segment that has lost all records. Its totals name only the messages in order.
+    pub(crate) fn with_gaps_and_fills(mut self, listed: &SegmentSummary) -> Hole {
+        let in_order: u64 = listed.streams.iter().map(|totals| totals.class(RangeClass::Data).records).sum();
+        if let [damage] = &mut self.damage[..]
+            && damage.records == Some(listed.records)
+            && in_order < listed.records
+            && let Some(Ok(part)) = damage.file.parent().map(Part::open)
+        {
+            let (mut absent, own) = (Absent::default(), Source::Segment { number: self.at.0, is_sealed: true });
+            let take =
+                |source, facts: &[Fact<'_>]| absent.take(if source == own { Source::Gone } else { source }, facts);
+            // After an error the damage only names fewer sequences.
+            _ = part.each(|_| false, take);
+            let gone = absent.gone.iter().filter(|(first, _)| meet((**first, **first), listed.arrivals));
+            let facts = gone.flat_map(|(_, facts)| &facts[1..]).filter(|fact| is_numbered(&fact.key));
+            let as_stored = |fact: &Fact<'static>| Fact { kind: Kind::Stored, ..fact.clone() };
+            if facts.clone().any(|fact| fact.kind != Kind::Stored) {
+                damage.lost.retain(|lost| !is_numbered(&lost.stream));
+                damage.lost.extend(absent.still(facts.map(as_stored).collect()).iter().map(sequences));
+                self.extent.sequences.clone_from(&damage.lost);
+            }
+        }
+        self
+    }
+}
+
+fn sequences(fact: &Fact<'_>) -> LostSequences {
+    LostSequences { stream: fact.key.to_string(), first: fact.numbers.0, last: Some(fact.numbers.1) }
 }
 
 impl Part {

@@ -22,8 +22,8 @@ pub use notes::{Import, Loss, Notes, Progress, Watched};
 pub use overview::{complete_from, read};
 pub use report::{Cause, Channel, Report, Span};
 pub use selected::{pruned_start, warnings};
-pub(super) use upkeep::note_pruned;
 pub use upkeep::{copy_for, repair};
+pub(super) use upkeep::{each_absent, note_pruned};
 
 /// Parses bytes as each of the formats, with and without their checksums. Returns how many accept them. For the fuzzer.
 pub fn parse_any(bytes: &[u8]) -> usize {

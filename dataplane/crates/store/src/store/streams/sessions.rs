@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::feed::arbiter::StoredRun;
 use crate::feed::fingerprint::fingerprint;
+use crate::store::coverage::each_absent;
 use crate::store::coverage::manifest::Found;
 use crate::store::import::Earlier;
 use crate::store::known_streams::KnownFiles;
@@ -90,6 +91,15 @@ pub(in crate::store) fn read(
     let mut end = StoreEnd { sessions, bytes: END_BYTES, lookups: LOOKUPS_MAX };
     for (place, (path, _)) in segments.iter().enumerate().rev().take(SEGMENTS_MAX) {
         end.read_segment(place, path);
+    }
+    // A destination can have the deleted segments, so the gap of a restart must begin behind them. An import stores them again.
+    if !is_compared {
+        let present = segments.iter().map(|(_, summary)| summary.arrivals.1.saturating_add(1)).collect();
+        each_absent(directory, &present, SEGMENTS_MAX, |key, last, time_ns| {
+            if let Some((key, run)) = parse_key(key) {
+                end.sessions.entry(key).or_default().take_absent(run, last, time_ns);
+            }
+        });
     }
     let mut newest_first: Vec<&mut StoredSession> = end.sessions.values_mut().collect();
     newest_first.sort_by_key(|session| Reverse(session.read_ns));
@@ -197,6 +207,19 @@ impl StoredSession {
                 self.prints.push((header.sequence, fingerprint(found.body)));
             }
             _ => {}
+        }
+    }
+
+    /// Takes the end of a range that a deleted or damaged segment had.
+    fn take_absent(&mut self, run: u32, last: u64, time_ns: i64) {
+        let newest = &mut self.newest;
+        newest.next_run = newest.next_run.max(run.saturating_add(1));
+        if run > newest.run && time_ns >= self.read_ns.unwrap_or(newest.last_ns) {
+            (newest.run, newest.next) = (run, 0);
+            self.prints.clear();
+        }
+        if run == newest.run && last >= newest.next {
+            (newest.next, self.read_ns) = (last.saturating_add(1), self.read_ns.max(Some(time_ns)));
         }
     }
 
