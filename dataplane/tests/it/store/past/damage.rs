@@ -44,7 +44,7 @@ fn damage_in_the_first_and_in_the_last_segment_is_reported() {
     let (site, ring) = (Site::with_segments(4), Shm::new("past-last"));
     site.zero(3);
     site.expect(NO_RING, &OLDEST, 3, "1..300 lost 301..400");
-    site.expect(NO_RING, &["--from", "350"], 3, "?");
+    site.expect(NO_RING, &["--from", "350"], 3, "lost 350..400");
     assert_eq!(played(&site, &[]), (3, 3, "1..300 lost 301..400".into()));
     // The ring has what the store has lost, or a part of it.
     let mut publisher = FIRST_DAY.publish(&ring, 1..=400);
