@@ -12,6 +12,14 @@ from pathlib import Path
 
 from trial import ACTIONS, THEMES, Event, Faults, choose, first_settings, play, shrink
 
+# Seeds with events that have shown a fault. They run after one seed for each event.
+REGRESSIONS = {
+    5: "sender_clock:1 new_numbering:3",
+    47: "stop_on_full_disk:903 stop:0",
+    165: "zeroed_segment:273",
+    220: "deleted_last_segment:758",
+}
+
 
 def _event(text: str) -> Event:
     name, _, seed = text.partition(":")
@@ -22,7 +30,7 @@ def _event(text: str) -> Event:
 
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="accounting", description=__doc__)
-    parser.add_argument("--seeds", type=int, default=len(THEMES), help="run this many; the default has each event")
+    parser.add_argument("--seeds", type=int, help="run this many, instead of the fixed seeds")
     parser.add_argument("--seed", type=int, nargs="+", help="run only these seeds")
     parser.add_argument("--events", type=_event, nargs="*", metavar="NAME:SEED", help="replace the events of the seed")
     parser.add_argument("--jobs", type=int, default=3 * len(os.sched_getaffinity(0)), help="seeds at the same time")
@@ -50,8 +58,11 @@ def _main() -> int:
         os.environ[name] = str(Path(os.environ[name]).resolve(strict=True))
     if arguments.keep:
         arguments.keep.mkdir(parents=True)
-    seeds = arguments.seed or range(arguments.seeds)
+    seeds = arguments.seed or list(range(arguments.seeds or len(THEMES)))
     days = [choose(seed) if arguments.events is None else arguments.events for seed in seeds]
+    if not (arguments.seed or arguments.seeds or arguments.events):
+        seeds += REGRESSIONS
+        days += ([_event(text) for text in events.split()] for events in REGRESSIONS.values())
     failed = []
     with ProcessPoolExecutor(arguments.jobs) as pool:
         results = pool.map(partial(_play, arguments.keep), seeds, days)

@@ -325,7 +325,7 @@ impl Search {
         let index = segment.index.load()?;
         self.blocks = candidates(segment, index, &self.select).into_iter();
         let behind_footer = |damage| Hole::behind_footer(segment.info.number, &segment.summary, &index.index, damage);
-        let hole = index.damage.as_ref().map(behind_footer).map(|hole| hole.with_gaps_and_fills(&segment.summary));
+        let hole = index.damage.as_ref().map(behind_footer);
         if let Some(Hole { at, damage, .. }) = hole.filter(|hole| reader.concerns(&hole.extent, &self.select)) {
             let place = self.ahead.partition_point(|(known, _)| *known <= at);
             damage.into_iter().for_each(|damage| self.ahead.insert(place, (at, damage)));
@@ -336,14 +336,18 @@ impl Search {
     /// Reports a segment that cannot be read, or was deleted meanwhile. The query continues with the next one.
     fn unreadable(&mut self, reader: &Reader, error: &StoreError) -> Advance {
         (self.block, self.blocks, self.next_segment) = (None, Vec::new().into_iter(), self.segment + 1);
-        let Segment { path, summary, .. } = &reader.segments()[self.segment];
+        let Segment { path, summary, info, .. } = &reader.segments()[self.segment];
         let damage = match error {
             _ if error.is_not_found() => whole_file(path, 0, "the segment was deleted during the query".into()),
             StoreError::Format { source, .. } => whole_file(path, summary.bytes, source.to_string()),
             _ => whole_file(path, summary.bytes, error.to_string()),
         };
         let lost = Extent::of(summary).sequences;
-        Advance::Damage(Box::new(Damage { records: Some(summary.records), lost, ..damage }))
+        let mut damage = Damage { records: Some(summary.records), lost, ..damage };
+        if !error.is_not_found() {
+            damage.add_gaps_and_fills(info.number, summary);
+        }
+        Advance::Damage(Box::new(damage))
     }
 
     fn open_block(&mut self, reader: &mut Reader, block: u32) -> Result<Advance, StoreError> {

@@ -13,7 +13,7 @@ use super::report::Cause;
 use super::segment::is_numbered;
 use super::stream::Numbers;
 use crate::store::answer::parts::number_of;
-use crate::store::segments::holes::{Hole, Spot, times_between, whole_file};
+use crate::store::segments::holes::{Spot, times_between, whole_file};
 use crate::store::segments::scan::{Damage, LostSequences};
 use crate::store::{LostCause, SegmentSummary, StoreError};
 use crate::values::day::instant;
@@ -101,30 +101,21 @@ impl Lack {
     }
 }
 
-impl Hole {
-    /// Adds the gaps and late fills of a segment that has lost all records. Its totals name only the messages in order.
-    pub(crate) fn with_gaps_and_fills(mut self, listed: &SegmentSummary) -> Hole {
+impl Damage {
+    /// Adds the gaps and late fills of a segment that cannot be read. Its totals name only the messages in order.
+    pub(crate) fn add_gaps_and_fills(&mut self, number: u64, listed: &SegmentSummary) {
         let in_order: u64 = listed.streams.iter().map(|totals| totals.class(RangeClass::Data).records).sum();
-        if let [damage] = &mut self.damage[..]
-            && damage.records == Some(listed.records)
-            && in_order < listed.records
-            && let Some(Ok(part)) = damage.file.parent().map(Part::open)
-        {
-            let (mut absent, own) = (Absent::default(), Source::Segment { number: self.at.0, is_sealed: true });
-            let take =
-                |source, facts: &[Fact<'_>]| absent.take(if source == own { Source::Gone } else { source }, facts);
-            // After an error the damage only names fewer sequences.
-            _ = part.each(|_| false, take);
-            let gone = absent.gone.iter().filter(|(first, _)| meet((**first, **first), listed.arrivals));
-            let facts = gone.flat_map(|(_, facts)| &facts[1..]).filter(|fact| is_numbered(&fact.key));
-            let as_stored = |fact: &Fact<'static>| Fact { kind: Kind::Stored, ..fact.clone() };
-            if facts.clone().any(|fact| fact.kind != Kind::Stored) {
-                damage.lost.retain(|lost| !is_numbered(&lost.stream));
-                damage.lost.extend(absent.still(facts.map(as_stored).collect()).iter().map(sequences));
-                self.extent.sequences.clone_from(&damage.lost);
-            }
+        let Some(Ok(part)) = self.file.parent().filter(|_| in_order < listed.records).map(Part::open) else { return };
+        let (mut absent, own) = (Absent::default(), Source::Segment { number, is_sealed: true });
+        // After an error the damage only names fewer sequences.
+        _ = part.each(|_| false, |source, facts| absent.take(if source == own { Source::Gone } else { source }, facts));
+        let gone = absent.gone.iter().filter(|(first, _)| meet((**first, **first), listed.arrivals));
+        let facts = gone.flat_map(|(_, facts)| &facts[1..]).filter(|fact| is_numbered(&fact.key));
+        if facts.clone().any(|fact| fact.kind != Kind::Stored) {
+            let joined = absent.still(facts.map(|fact| Fact { kind: Kind::Stored, ..fact.clone() }).collect());
+            self.lost.retain(|lost| !is_numbered(&lost.stream));
+            self.lost.extend(joined.iter().map(sequences));
         }
-        self
     }
 }
 

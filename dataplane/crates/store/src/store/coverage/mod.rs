@@ -2,6 +2,8 @@
 //!
 //! A [`keeper`] writes the manifest and the spans. [`lacks`] holds the segments against them: each reader gets its verdict there.
 
+#[cfg(feature = "capture")]
+pub(super) mod absent;
 mod channels;
 mod fact;
 pub(super) mod keeper;
@@ -22,8 +24,8 @@ pub use notes::{Import, Loss, Notes, Progress, Watched};
 pub use overview::{complete_from, read};
 pub use report::{Cause, Channel, Report, Span};
 pub use selected::{pruned_start, warnings};
+pub(super) use upkeep::note_pruned;
 pub use upkeep::{copy_for, repair};
-pub(super) use upkeep::{each_absent, note_pruned};
 
 /// Parses bytes as each of the formats, with and without their checksums. Returns how many accept them. For the fuzzer.
 pub fn parse_any(bytes: &[u8]) -> usize {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::feed::arbiter::StoredRun;
 use crate::feed::fingerprint::fingerprint;
-use crate::store::coverage::each_absent;
+use crate::store::coverage::absent::each_absent;
 use crate::store::coverage::manifest::Found;
 use crate::store::import::Earlier;
 use crate::store::known_streams::KnownFiles;
