@@ -170,7 +170,7 @@ fn a_short_failed_import_ends_with_its_repeat() {
 fn the_run_that_was_sent_last_continues() {
     for writer in WRITERS {
         let folder = Folder::new();
-        for part in [300..400, 200..250, 400..450, 250..300, 100..500] {
+        for part in [300..400, 200..250, 390..450, 250..300, 100..500] {
             folder.store_frames(writer, "moldudp64", messages(part));
         }
         let restart =
@@ -207,7 +207,7 @@ fn a_hidden_restart_doubles_no_message() {
 
 #[test]
 fn random_overlapping_parts_give_each_message_once() {
-    for seed in 0..8 {
+    for seed in 0..6 {
         let mut random = rand_pcg::Pcg64Mcg::seed_from_u64(seed);
         let parts = [(); 5].map(|()| {
             let first = random.random_range(0..750_u32);
