@@ -40,6 +40,7 @@ fuzz_target!(|input: &[u8]| {
     let _ = SegmentInfo::parse(input);
     let _ = Trailer::parse(input);
     assert!(Records::new(input).count() <= input.len() / 32 + 1);
+    sluice::store::count_envelopes(input);
     let block = forge(input);
     let _ = SegmentIndex::parse_footer(&block);
     if let Ok(header) = BlockHeader::parse(&block)

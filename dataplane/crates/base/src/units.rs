@@ -57,10 +57,8 @@ pub struct AreaId(pub u16);
 pub struct StreamId(pub u32);
 
 /// Whose clock a capture time comes from.
-// Four bytes, so that a frame's token has no padding. The compiler copies padding in pieces that overlap, and each piece waits
-// for the one before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[repr(u32)]
+#[repr(u64)]
 pub enum CaptureClock {
     /// The recorder's: the kernel's clock, or the time that a capture file states.
     #[default]

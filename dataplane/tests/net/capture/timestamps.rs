@@ -124,7 +124,7 @@ fn a_frame_without_a_time_of_the_nic_has_the_kernels() {
         for (name, mtu) in [("v", 1_500), ("w", 9_000)] {
             let before = clock::utc_ns();
             for token in bound(OBJECT, name, mtu, 0) {
-                assert_eq!(token.clock, CaptureClock::Recorder, "veth answers 0");
+                assert_eq!(token.clock(), CaptureClock::Recorder, "veth answers 0");
                 assert!((before..=clock::utc_ns()).contains(&token.capture_ns));
             }
         }
@@ -136,7 +136,7 @@ fn the_nics_time_of_a_frame_is_its_capture_time() {
     netns::run(|| {
         for (name, mtu) in [("v", 1_500), ("w", 9_000)] {
             for token in bound(&object_with_nic_time(), name, mtu, 37) {
-                assert_eq!((token.clock, token.capture_ns), (CaptureClock::Nic, i64::from(MADE_UP_NS) - 37));
+                assert_eq!((token.clock(), token.capture_ns), (CaptureClock::Nic, i64::from(MADE_UP_NS) - 37));
             }
         }
     });

@@ -221,7 +221,7 @@ impl FileWorker {
                         (packet.original_bytes as usize).saturating_sub(packet.data.len()) + start + data.len() - bytes;
                     let mut token = filling.into_token(bytes, open.last_ns);
                     token.cut = u16::try_from(cut).unwrap_or(u16::MAX);
-                    token.clock = clock;
+                    token.set_clock(clock);
                     open.next = Some(token);
                 }
                 Ok(None) => {

@@ -222,14 +222,17 @@ impl QueueWorker {
     #[inline]
     fn take_times(&mut self, batch: &mut [FrameToken]) {
         if self.nic_time {
-            let missing = batch.iter().filter(|token| token.clock != CaptureClock::Nic).count();
+            let missing = batch.iter().filter(|token| token.clock() != CaptureClock::Nic).count();
             self.counters.add(QueueCounter::NicMissing, missing as u64);
         }
         let Some(trailer) = self.trailer else { return };
         let (area, link_type) = (self.area.as_ref().expect("started"), self.queue.link_type());
         for token in batch {
             match trailer.time(area.packet(token), link_type, token.capture_ns) {
-                Ok(time_ns) => (token.capture_ns, token.clock) = (time_ns, CaptureClock::Device),
+                Ok(time_ns) => {
+                    token.capture_ns = time_ns;
+                    token.set_clock(CaptureClock::Device);
+                }
                 Err(fault) => self.trailer_faults.add(fault),
             }
         }

@@ -74,7 +74,7 @@ pub use error::StoreError;
 #[doc(hidden)]
 pub use error::some_keys;
 #[doc(hidden)]
-pub use headers::is_header;
+pub use headers::{count_envelopes, is_header};
 pub use query::{FoundRecord, Query, QueryCost, QueryResult, Select};
 #[cfg(feature = "ring")]
 #[doc(hidden)]

@@ -24,15 +24,51 @@ pub struct FrameToken {
     pub bytes: u32,
     /// Capture time, UTC ns since the Unix epoch.
     pub capture_ns: i64,
-    /// The clock that gave the time.
-    pub clock: CaptureClock,
+    pub(super) clock: ShortClock,
     /// The start of the UDP payload in the packet, and its bytes. Both are 0 until a worker has found it.
     pub payload: [u16; 2],
 }
 
 const _: () = assert!(size_of::<FrameToken>() == 32);
 
+/// A [`CaptureClock`] in four bytes, so that a token has no padding. The compiler copies padding in pieces that overlap, and each
+/// piece waits for the one before.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(u32)]
+pub(super) enum ShortClock {
+    Recorder,
+    Device,
+    Nic,
+}
+
+impl From<CaptureClock> for ShortClock {
+    #[inline(always)]
+    fn from(clock: CaptureClock) -> ShortClock {
+        match clock {
+            CaptureClock::Recorder => ShortClock::Recorder,
+            CaptureClock::Device => ShortClock::Device,
+            CaptureClock::Nic => ShortClock::Nic,
+        }
+    }
+}
+
 impl FrameToken {
+    /// The clock that gave the time.
+    #[inline(always)]
+    pub fn clock(&self) -> CaptureClock {
+        match self.clock {
+            ShortClock::Recorder => CaptureClock::Recorder,
+            ShortClock::Device => CaptureClock::Device,
+            ShortClock::Nic => CaptureClock::Nic,
+        }
+    }
+
+    /// Names the clock that gave the time.
+    #[inline(always)]
+    pub fn set_clock(&mut self, clock: CaptureClock) {
+        self.clock = clock.into();
+    }
+
     /// Notes the place of the UDP payload.
     #[inline(always)]
     #[doc(hidden)]
@@ -211,7 +247,7 @@ impl Filling<'_> {
             offset: self.frame * self.pool.frame_bytes,
             bytes: bytes as u32,
             capture_ns,
-            clock: CaptureClock::Recorder,
+            clock: ShortClock::Recorder,
             payload: [0; 2],
         }
     }

@@ -112,8 +112,7 @@ impl Outlet {
         let block = |token, span: &MessageSpan| &areas.packet(token)[span.offset as usize..][..span.bytes as usize];
         new().for_each(|(token, _, span)| crate::sync::prefetch::prefetch(block(token, span)));
         for (token, side, span) in new() {
-            let (FrameToken { capture_ns, clock, .. }, MessageSpan { stream, send_ns, .. }) = (token, *span);
-            let (capture_ns, clock) = (*capture_ns, *clock);
+            let (capture_ns, clock, MessageSpan { stream, send_ns, .. }) = (token.capture_ns, token.clock(), *span);
             for (sequence, body) in (span.first..).zip(Messages::new(block(token, span), span.framing)) {
                 publisher.message(&PublishedMessage { stream, side, sequence, capture_ns, clock, send_ns, body });
             }

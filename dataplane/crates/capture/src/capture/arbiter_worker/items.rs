@@ -75,7 +75,7 @@ impl ArbiterWorker {
         let worst = || found.max_by_key(|reason| reason.map(Reason::is_fault));
         let exact = |given| if given == Reason::Other { Some(given) } else { worst().unwrap_or(Some(given)) };
         if let Some(reason) = RxItem::reason(reason).and_then(exact) {
-            self.arbiter.set_clock(token.clock);
+            self.arbiter.set_clock(token.clock());
             let frame = Frame { bytes: self.areas.packet(&token), cut: token.cut, to: None, envelope: None };
             self.arbiter.unplace(side, token.capture_ns, frame, reason);
             self.arbiter.take_unplaced(|packet| self.outlet.keep(packet, now));
@@ -96,7 +96,7 @@ impl ArbiterWorker {
         let to = packet::udp(packet, LinkType::Ethernet).ok().map(|view| view.to());
         let (frame, mut messages) = (Frame { bytes: packet, cut: token.cut, to, envelope: None }, 0);
         let (whole, mut envelopes) = (payload, Envelopes::default());
-        self.arbiter.set_clock(token.clock);
+        self.arbiter.set_clock(token.clock());
         loop {
             let next = self.protocol.next(payload);
             // A datagram can hold several packets of the feed. The source has seen one that is readable; others may not be.
@@ -137,7 +137,7 @@ impl ArbiterWorker {
         self.outlet.counters.add(ArbiterCounter::Segments, 1);
         self.outlet.counters.add(ArbiterCounter::Messages, u64::from(segment.count));
         self.outlet.block_offset = offset_in(packet, segment.block);
-        self.arbiter.set_clock(token.clock);
+        self.arbiter.set_clock(token.clock());
         let arrival = Arrival { side, capture_ns: token.capture_ns, segment };
         let envelope = Envelope::alone(&packet[..bytes as usize], &segment);
         self.arbiter.on_answer(stream, (&arrival, envelope.as_ref()), now, &mut self.outlet);
@@ -170,7 +170,7 @@ impl Outlet {
         self.bursts[side.index()].packet(token.capture_ns, count, token.bytes);
         let InOrder::Next(stream) = found else { return Some(None) };
         if let Some(publisher) = &mut self.publisher {
-            let FrameToken { capture_ns, clock, .. } = *token;
+            let (capture_ns, clock) = (token.capture_ns, token.clock());
             for (sequence, body) in (first..).zip(segment.messages()) {
                 publisher.message(&PublishedMessage { stream, side, sequence, capture_ns, clock, send_ns, body });
             }

@@ -15,6 +15,18 @@ pub fn is_header(key: &str) -> bool {
     key.starts_with("header/")
 }
 
+/// Reads any bytes as a chunk, and counts the records that have an envelope. For the fuzzer.
+#[doc(hidden)]
+pub fn count_envelopes(chunk: &[u8]) -> usize {
+    let keys = [KEY, "moldudp64/A/r0", "iex-tp/0x8004/1/0x43810000/r0", "eobi/r0"].map(|key| (0, key.to_owned()));
+    let mut envelopes = read::ChunkEnvelopes::new(chunk, &keys);
+    let has_envelope = |record: &usize| {
+        envelopes.seek(*record, &keys);
+        envelopes.envelope().is_some()
+    };
+    (0..crate::wire::tri::Records::new(chunk).count()).filter(has_envelope).count()
+}
+
 /// Whether the usual headers of a stream follow from its key and its records.
 #[inline]
 fn has_derived_headers(key: &str) -> bool {

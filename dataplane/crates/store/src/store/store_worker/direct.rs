@@ -82,7 +82,7 @@ impl DirectStore for StoreWorker {
         let meta = RecordMeta {
             kind: RecordKind::Message,
             side,
-            flags: clock_flag(token.clock) | if span.late_fill { FLAG_LATE_FILL } else { 0 },
+            flags: clock_flag(token.clock()) | if span.late_fill { FLAG_LATE_FILL } else { 0 },
             stream,
             sequence: span.first,
             capture_ns: token.capture_ns,
@@ -107,7 +107,7 @@ impl DirectStore for StoreWorker {
         let (stream, sequence) = self.number_frames(feed, side, 1);
         let wire_bytes = i64::from(token.bytes) + i64::from(token.cut);
         let (cut, send_ns) = if token.cut > 0 { (FLAG_CUT, wire_bytes) } else { (0, NO_TIME) };
-        let flags = cut | clock_flag(token.clock);
+        let flags = cut | clock_flag(token.clock());
         let (kind, capture_ns) = (RecordKind::Raw, token.capture_ns);
         let meta = RecordMeta { kind, side, flags, stream, sequence, capture_ns, send_ns };
         match &mut self.comparison {

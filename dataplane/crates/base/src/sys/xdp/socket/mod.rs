@@ -265,7 +265,7 @@ impl XskQueue {
                     offset,
                     bytes,
                     capture_ns,
-                    clock,
+                    clock: clock.into(),
                     payload: [0; 2],
                 });
                 taken += 1;
@@ -295,7 +295,7 @@ impl XskQueue {
             prefetch(own);
             let capture_ns = time_ns as i64 - if clock == CaptureClock::Nic { nic_ahead_ns } else { tai_offset_ns };
             let (offset, bytes) = (offset + METADATA_BYTES as u32, bytes - METADATA_BYTES as u32);
-            take(FrameToken { area, cut: 0, frame, offset, bytes, capture_ns, clock, payload: [0; 2] });
+            take(FrameToken { area, cut: 0, frame, offset, bytes, capture_ns, clock: clock.into(), payload: [0; 2] });
             taken += 1;
         }
         self.staged_from += taken;
@@ -477,7 +477,7 @@ impl XskQueue {
             offset: slot * frame_bytes,
             bytes,
             capture_ns,
-            clock,
+            clock: clock.into(),
             payload: [0; 2],
         })
     }
