@@ -129,7 +129,9 @@ impl<'a> CauseTotal<'a> {
 fn next_step(cause: Cause) -> &'static str {
     match cause {
         Cause::Complete => "",
-        Cause::Damaged => "\"sluice store verify\" names the files. Restore segments from a copy",
+        Cause::Damaged => {
+            "\"sluice store verify\" names the files. Restore lost segments from a copy, or import them again"
+        }
         Cause::LostOnThisHost => {
             "check the disk's space and speed. \"sluice feed arbitrate\" merges in another box's copy"
         }

@@ -24,7 +24,7 @@ pub struct Args {
     /// One JSON object with all spans, instead of text.
     #[arg(long)]
     json: bool,
-    /// End with 3 if messages are missing, for any cause. A silent channel is only a warning.
+    /// End with 3 if messages are missing, for any cause, or if the end is not proved. A silent channel is only a warning.
     #[arg(long)]
     check: bool,
 }
@@ -60,7 +60,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     let report = coverage::read(&args.path, args.period.times()).map_err(failure)?;
     let summary = Summary::new(&report, args.period.times());
     print(&if args.json { vec![json(&summary)] } else { summary.lines() })?;
-    Ok(match args.check && !report.complete {
+    Ok(match args.check && !(report.complete && report.end_proved) {
         _ if summary.is_empty() => Exit::NothingFound,
         true => Exit::Damage,
         false => Exit::Done,

@@ -285,3 +285,65 @@ fn each_number_is_in_the_span_of_its_fate_with_its_time() {
         }
     }
 }
+
+#[test]
+fn a_deleted_segment_is_whole_again_with_its_messages_but_not_with_those_of_another_day() {
+    for (later_ns, is_whole) in [(0, true), (86_400 * SECOND, false)] {
+        let folder = Folder::with(2);
+        fs::remove_file(folder.segment(2)).unwrap();
+        let mut store = folder.write([]);
+        for meta in (101..=200).map(message) {
+            store.append(&RecordMeta { capture_ns: meta.capture_ns + later_ns, ..meta }, b"tick").unwrap();
+        }
+        store.close().unwrap();
+        let is_complete = coverage::read(&folder.store(), None).unwrap().complete;
+        assert_eq!([folder.is_whole(), folder.query("").0 == 0, is_complete], [is_whole; 3]);
+    }
+}
+
+#[test]
+fn a_kill_during_a_loss_loses_the_waiting_blocks_too() {
+    let (running, killed) = (Folder::with(1), Folder::with(0));
+    let mut store = running.write([]);
+    let loss = Loss { stream: KEY.into(), first: 131, last: 150, reason: 1, times: (131 * SECOND, 150 * SECOND) };
+    while !store.notes().progress(|progress| (progress.arrival_next, progress.unwritten) = (150, vec![loss.clone()])) {}
+    crate::support::wait::wait("the manifest has the loss", || running.spans().len() > 1);
+    assert_eq!(running.spans(), [(Cause::Complete, 1, 100), (Cause::LostOnThisHost, 131, 150)]);
+    fs::create_dir(killed.store()).unwrap();
+    for file in [running.segment(1), running.store().join("segments.manifest"), running.store().join("segments.spans")]
+    {
+        fs::copy(&file, killed.store().join(file.file_name().unwrap())).unwrap();
+    }
+    for _start in 0..2 {
+        assert_eq!((killed.query("--sequence 1..110").0, killed.spans()[1]), (3, (Cause::LostOnThisHost, 101, 150)));
+        killed.write([]).close().unwrap();
+    }
+}
+
+#[test]
+fn a_second_session_that_begins_late_is_incomplete() {
+    for base in [1, 1_001] {
+        let folder = Folder::with(0);
+        for (day, base) in [(0, 1), (1, base)] {
+            let mut store = SyncStore::create(&folder.store(), settings()).unwrap();
+            store.stream_begin_key(StreamId(0), &format!("moldudp64/DAY{day}/r0"));
+            let meta = RecordMeta { capture_ns: day * 86_400 * SECOND, ..message(base) };
+            store.append(&RecordMeta { kind: RecordKind::StreamBegin, ..meta }, b"A=239.1.1.1:1").unwrap();
+            store.append(&meta, b"tick").unwrap();
+            store.close().unwrap();
+        }
+        let report = coverage::read(&folder.store(), None).unwrap();
+        assert_eq!((report.complete, report.warnings.len()), (base == 1, usize::from(base == 1)), "{report:?}");
+    }
+}
+
+#[test]
+fn an_emptied_part_is_missing_until_a_repair() {
+    let folder = Folder::with(0);
+    write(&folder.store().join("part-0"), 1..=100).close().unwrap();
+    fs::create_dir(folder.store().join("part-1")).unwrap();
+    fs::write(folder.store().join("parts"), "2\n").unwrap();
+    assert!(folder.query("").0 == 3 && !coverage::read(&folder.store(), None).unwrap().complete);
+    coverage::repair(&folder.store(), false).unwrap();
+    assert!(folder.is_whole());
+}

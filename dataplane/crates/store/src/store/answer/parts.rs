@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::store::coverage::manifest;
 use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::Damage;
 use crate::store::segments::segment::patiently;
@@ -80,13 +81,23 @@ pub fn list(store: &Path) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
     if end >= PARTS_MAX {
         return Err(StoreError::Unsupported(format!("{}: a store has at most {PARTS_MAX} parts", path(end).display())));
     }
-    let absent = (0..end.max(noted.unwrap_or(0))).filter(|number| !numbers.contains(number));
+    // A disk that is not mounted looks so. A writer makes a part's manifest before it raises the number.
+    let is_emptied = |number: usize| {
+        let has_manifests = || numbers.iter().any(|&other| path(other).join(manifest::NAME).exists());
+        Some(number) < noted && is_empty(&path(number)) && has_manifests()
+    };
+    let absent = (0..end.max(noted.unwrap_or(0))).filter(|&number| !numbers.contains(&number) || is_emptied(number));
     let mut missing: Vec<Damage> = absent.map(|number| missing_damage(&path(number))).collect();
     if noted.is_none() {
         let what = "the number of parts cannot be read, so the last parts can be missing: write it into this file";
         missing.push(whole_file(&store.join(COUNT_NAME), 0, what.into()));
     }
     Ok((std::iter::once(store.into()).chain(numbers.into_iter().map(path)).collect(), missing))
+}
+
+fn is_empty(directory: &Path) -> bool {
+    let names = || fs::read_dir(directory).map(|entries| entries.flatten().map(|entry| entry.file_name()));
+    !directory.join(manifest::NAME).exists() && names().is_ok_and(|mut names| names.all(|name| name == "lost+found"))
 }
 
 /// The error for a store in which no part has a segment.

@@ -26,10 +26,12 @@ pub(crate) enum Kind {
     Silent,
     /// The first number counts frames. No key.
     NicDrops,
+    /// The first number counts packets that can have messages, and are in no stream. No key.
+    Unplaced,
 }
 
 /// By their numbers in a file.
-const KINDS: [Kind; 11] = [
+const KINDS: [Kind; 12] = [
     Kind::Records,
     Kind::Stored,
     Kind::Filled,
@@ -41,6 +43,7 @@ const KINDS: [Kind; 11] = [
     Kind::Watched,
     Kind::Silent,
     Kind::NicDrops,
+    Kind::Unplaced,
 ];
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -20,6 +20,8 @@ use crate::values::day::instant;
 use crate::wire::tri::RangeClass;
 
 const ALWAYS: (i64, i64) = (i64::MIN, i64::MAX);
+/// Two captures of the same messages differ by less, also if one has TAI.
+const SAME_TIME_NS: i64 = 60_000_000_000;
 const END: Spot = (u64::MAX, 0);
 
 /// Records of one segment whose arrival indexes follow each other.
@@ -42,7 +44,7 @@ pub(crate) enum Reach {
     Unknown,
 }
 
-/// Records that a part should have.
+/// Records that a part should have. With [`Cause::Complete`], an import has stored their messages again.
 #[derive(Clone, Debug)]
 pub(crate) struct Lack {
     pub(crate) cause: Cause,
@@ -240,7 +242,16 @@ impl Part {
             lack.times = gone.iter().map(|facts| facts[0].times).reduce(around).unwrap_or(lack.times);
             lack.reach = Reach::Named;
         }
-        lack.facts = absent.still(gone.into_iter().flat_map(|facts| &facts[1..]).cloned().collect());
+        let had: Vec<_> = gone.into_iter().flat_map(|facts| &facts[1..]).cloned().collect();
+        let has_messages =
+            |facts: &[Fact<'_>]| facts.iter().any(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled));
+        let can_heal = lack.reach == Reach::Named && has_messages(&had);
+        lack.facts = absent.still(had);
+        if can_heal && !has_messages(&lack.facts) {
+            lack.cause = Cause::Complete;
+        } else if lack.facts.iter().any(|fact| absent.reused.contains(&*fact.key)) {
+            lack.reach = Reach::Skipped;
+        }
         lost.into_iter().chain([lack]).collect()
     }
 }
@@ -254,6 +265,15 @@ struct Absent {
     gone: BTreeMap<u64, Vec<Fact<'static>>>,
     /// What the streams of both have got since then.
     later: HashMap<String, Numbers>,
+    /// Around the sequences and the times that each stream had in such segments.
+    had: HashMap<String, Fact<'static>>,
+    /// The streams that got these sequences at another time: a new run has taken the key.
+    reused: BTreeSet<String>,
+}
+
+fn is_other_run(had: &Fact<'_>, new: &Fact<'_>) -> bool {
+    let near = (had.times.0.saturating_sub(SAME_TIME_NS), had.times.1.saturating_add(SAME_TIME_NS));
+    meet(had.numbers, new.numbers) && !meet(near, new.times)
 }
 
 impl Absent {
@@ -270,6 +290,10 @@ impl Absent {
                 (Source::Gone, Kind::Stored | Kind::Filled | Kind::Gap | Kind::RestartGap) => {
                     self.gone.get_mut(&arrival)
                 }
+                (_, Kind::Stored) if self.had.get(&*fact.key).is_some_and(|had| is_other_run(had, fact)) => {
+                    self.reused.insert(fact.key.to_string());
+                    continue;
+                }
                 (_, Kind::Stored | Kind::Filled) => {
                     self.later.get_mut(&*fact.key).into_iter().for_each(|later| later.add(fact.numbers));
                     continue;
@@ -278,6 +302,10 @@ impl Absent {
             };
             list.into_iter().for_each(|list| list.push(fact.owned()));
             self.later.entry(fact.key.to_string()).or_default();
+            if !fact.is_loss() {
+                let had = self.had.entry(fact.key.to_string()).or_insert_with(|| fact.owned());
+                (had.numbers, had.times) = (around(had.numbers, fact.numbers), around(had.times, fact.times));
+            }
         }
     }
 

@@ -13,7 +13,7 @@ use crate::store::segments::segment::patiently;
 use crate::sys::durable::{self, Durability};
 use crate::sys::file::{self, SmallFileError};
 
-pub(super) const NAME: &str = "segments.manifest";
+pub(crate) const NAME: &str = "segments.manifest";
 const MAGIC: u64 = u64::from_le_bytes(*b"TRIMANIF");
 const VERSION: u64 = 1;
 const HEAD_BYTES: usize = 48;

@@ -11,7 +11,7 @@ use super::part::{Part, Source};
 use super::report::{Cause, Report, Span};
 use super::segment::is_numbered;
 use super::spans::Spans;
-use super::stream::{Stream, uncovered};
+use super::stream::{Stream, has_pause, uncovered};
 use crate::store::answer::parts;
 use crate::store::segments::scan::ScanMode;
 use crate::store::streams::groups;
@@ -21,6 +21,10 @@ use crate::values::day::instant;
 
 /// Most channels that the warnings name.
 const SILENT_SHOWN: usize = 5;
+/// A warning names an asked time of this length in which no channel has a message.
+const QUIET_NS: i64 = 10_000_000_000;
+/// A longer time without a message in an import can be a file that was left out.
+const IMPORT_PAUSE_NS: i64 = 3_600_000_000_000;
 
 #[derive(Default)]
 struct Overview {
@@ -28,8 +32,10 @@ struct Overview {
     streams: HashMap<String, Stream>,
     /// The facts of the writers.
     notes: Vec<Fact<'static>>,
-    /// Around all records.
-    times: Option<(i64, i64)>,
+    /// The times of the records that are there.
+    recorded: Vec<(i64, i64)>,
+    /// Another part still has older records than `kept_from`.
+    is_uneven: bool,
     /// Retention has taken records before this time.
     kept_from: Option<i64>,
     /// A writer is running.
@@ -54,9 +60,9 @@ pub fn read(path: &Path, times: Option<(i64, i64)>) -> Result<Report, StoreError
     if !is_store {
         return Err(StoreError::NoStore(path.into()));
     }
-    if asked.0 == i64::MIN {
-        all.report.warnings.extend(complete_from(path).map(pruned_text));
-    }
+    let uneven = all.kept_from.and_then(|_| complete_from(path));
+    all.is_uneven = uneven.is_some();
+    all.report.warnings.extend(uneven.filter(|_| asked.0 == i64::MIN).map(pruned_text));
     Ok(all.finish(asked, times.is_some()))
 }
 
@@ -81,9 +87,11 @@ impl Overview {
             }
             (Kind::Groups, _) => {
                 let (key, groups) = fact.key.rsplit_once('\t').unwrap_or_default();
-                self.streams.entry(key.into()).or_default().groups.push((fact.times.0, groups.into()));
+                let stream = self.streams.entry(key.into()).or_default();
+                stream.groups.push((fact.times.0, groups.into()));
+                stream.bases.push(fact.numbers.0);
             }
-            (Kind::Watched | Kind::Silent | Kind::NicDrops, _) => self.notes.push(fact.owned()),
+            (Kind::Watched | Kind::Silent | Kind::NicDrops | Kind::Unplaced, _) => self.notes.push(fact.owned()),
             _ => {}
         }
     }
@@ -104,11 +112,12 @@ impl Overview {
                 .for_each(|stream| stream.groups.push((i64::MIN, groups.to_string())));
         }
         let times = present.iter().map(|stretch| stretch.times).reduce(around);
-        self.times = self.times.into_iter().chain(times).reduce(around);
+        self.recorded.extend(present.iter().map(|stretch| stretch.times));
         self.kept_from =
             self.kept_from.max(part.kept_from(present.first().map(|first| (first.arrivals.0, first.times.0))));
         let lacks = part.lacks(present.clone(), &filling)?;
-        let told: BTreeSet<&String> = lacks.iter().map(|lack| &lack.detail).collect();
+        let told: BTreeSet<&String> =
+            lacks.iter().filter(|lack| lack.cause != Cause::Complete).map(|lack| &lack.detail).collect();
         for (&number, damage) in faults.segments.iter().filter(|(_, damage)| !told.contains(damage)) {
             let before = present[..present.partition_point(|stretch| stretch.at.0 < number)].last();
             let after = present.get(present.partition_point(|stretch| stretch.at.0 <= number));
@@ -116,7 +125,7 @@ impl Overview {
             let to = after.map_or(i64::MAX, |after| after.times.0);
             self.report.spans.push(Span::during(Cause::Damaged, (from.min(to), from.max(to)), damage.clone()));
         }
-        lacks.into_iter().for_each(|lack| self.add_lack(lack));
+        lacks.into_iter().filter(|lack| lack.cause != Cause::Complete).for_each(|lack| self.add_lack(lack));
         let path = part.path.display();
         if faults.has_bad_spans {
             let command = part.repair_command();
@@ -144,65 +153,118 @@ impl Overview {
         }
     }
 
-    fn finish(self, asked: (i64, i64), has_range: bool) -> Report {
-        let Overview { mut report, streams, mut notes, times, kept_from, is_live } = self;
-        notes.iter_mut().for_each(|note| note.times.0 = note.times.0.max(kept_from.unwrap_or(i64::MIN)));
-        notes.retain(|note| note.times.0 <= note.times.1);
-        notes.sort_by_key(|note| note.times);
-        let drops: Vec<&Fact<'_>> = notes.iter().filter(|note| note.kind == Kind::NicDrops).collect();
-        let damaged: Vec<&Span> = report.spans.iter().filter(|span| span.cause == Cause::Damaged).collect();
-        let mut channels = Channels::default();
-        for (key, mut stream) in streams {
-            let explain = |times: (i64, i64)| match damaged.iter().find(|span| meet(span.times(), times)) {
-                Some(span) => Some((Cause::Damaged, span.detail.clone())),
-                // The stream was in another part then. The store's own span or warning tells this.
-                None if kept_from.is_some_and(|from| times.0 < from) => None,
-                // A program that uses the library numbers its records as it likes.
-                None => parse_key(&key).map(|_| (Cause::LostOnThisHost, "the store has no record of the cause".into())),
-            };
-            let groups = std::mem::take(&mut stream.groups);
-            let mut spans = stream.spans(&key, explain);
-            spans.iter_mut().filter(|span| span.cause == Cause::LostOnAllSides).for_each(|gap| name_drops(gap, &drops));
-            channels.add_stream(&key, groups, spans);
+    fn watched(&self) -> impl Iterator<Item = (i64, i64)> {
+        self.notes.iter().filter(|note| note.kind == Kind::Watched).map(|note| note.times)
+    }
+
+    /// The cause of sequences that a stream skips without a fact. `next` is the cause behind them.
+    fn explain(&self, key: &str, times: (i64, i64), next: Cause) -> Option<(Cause, String)> {
+        match self.report.spans.iter().find(|span| span.cause == Cause::Damaged && meet(span.times(), times)) {
+            Some(span) => Some((Cause::Damaged, span.detail.clone())),
+            // The stream was in another part then. The store's own span or warning tells this.
+            None if self.kept_from.is_some_and(|from| times.0 < from) => None,
+            // They still wait for the disk.
+            None if self.is_live && next == Cause::LostOnThisHost => None,
+            // A program that uses the library numbers its records as it likes.
+            None => parse_key(key).map(|_| (Cause::LostOnThisHost, "the store has no record of the cause".into())),
         }
-        for note in &notes {
+    }
+
+    /// Nothing captured in the times of `idle`.
+    fn channels(&mut self, idle: &[(i64, i64)]) -> Channels {
+        let (streams, mut channels) = (std::mem::take(&mut self.streams), Channels::default());
+        let drops: Vec<&Fact<'_>> = self.notes.iter().filter(|note| note.kind == Kind::NicDrops).collect();
+        for (key, mut stream) in streams {
+            let (groups, bases) = (std::mem::take(&mut stream.groups), BTreeSet::from_iter(stream.bases.clone()));
+            let mut spans = stream.spans(&key, |times, next| self.explain(&key, times, next));
+            for gap in spans.iter_mut().filter(|span| span.cause == Cause::LostOnAllSides) {
+                if gap.first.is_some_and(|first| bases.contains(&first)) && has_pause(idle, gap.times()) {
+                    gap.detail = "possible cause: no capture or file has this time".into();
+                }
+                name_drops(gap, &drops);
+            }
+            channels.add_stream(&key, groups, bases.first().copied(), spans);
+        }
+        for note in &self.notes {
+            let silent = || Span::during(Cause::Silent, note.times, silent_text(note).into());
             match note.kind {
                 Kind::Watched => channels.add_watch(&note.key, note.times),
-                Kind::Silent => {
-                    channels.add_span(&note.key, Span::during(Cause::Silent, note.times, silent_text(note).into()))
-                }
+                Kind::Silent => channels.add_span(&note.key, silent()),
                 _ => {}
             }
         }
-        report.spans.retain(|span| meet(span.times(), asked));
-        if let Some(from) = kept_from.filter(|&from| asked.0 != i64::MIN && asked.0 < from) {
-            report.spans.push(Span::during(Cause::Pruned, (asked.0, from.min(asked.1)), pruned_text(from)));
-        }
-        let mut known: Vec<(i64, i64)> = report.spans.iter().map(Span::times).collect();
-        report.channels = channels.finish(asked, &mut known);
-        // An open end becomes the store's own.
-        let own = notes.iter().map(|note| note.times).chain(times).reduce(around).unwrap_or_default();
-        let closed = |(from, to): (i64, i64)| {
-            (if from == i64::MIN { own.0.min(to) } else { from }, if to == i64::MAX { own.1.max(from) } else { to })
+        channels
+    }
+
+    /// Judges the parts of a time that have no span. `is_asked`: the user has named this time.
+    fn add_blanks(&mut self, times: (i64, i64), idle: &[(i64, i64)], is_asked: bool) {
+        let spans = self.report.channels.iter().flat_map(|channel| &channel.spans).chain(&self.report.spans);
+        let spans: Vec<_> = spans.map(Span::times).collect();
+        let length = |times: &(i64, i64)| times.1.saturating_sub(times.0);
+        let mut pauses = uncovered(times, self.watched().chain(spans.iter().copied()).collect());
+        pauses.retain(|&pause| has_pause(idle, pause) || length(&pause) > IMPORT_PAUSE_NS);
+        let mut warn = |what: &str, all: &[(i64, i64)]| {
+            let Some(&(from, to)) = all.iter().max_by_key(|times| length(times)) else { return };
+            let more = (all.len() > 1).then(|| format!(", and in {}", counted(all.len() as u64 - 1, "shorter time")));
+            self.report.warnings.push(format!(
+                "{what} from {} to {}{}",
+                instant(from),
+                instant(to),
+                more.unwrap_or_default()
+            ));
         };
-        if has_range {
-            let (from, to) = closed(asked);
-            // With an open end, records before the first message or behind the last one are no reason for an alarm.
-            let is_asked = |times: &(i64, i64)| {
-                !(asked.0 == i64::MIN && times.0 == own.0 && times.1 < to
-                    || asked.1 == i64::MAX && times.1 == own.1 && times.0 > from)
-            };
-            let rest = uncovered((from, if is_live { to.min(own.1).max(from) } else { to }), known);
-            let pause = |times| Span::during(Cause::NotRunning, times, "the store has no capture of this time".into());
-            report.spans.extend(rest.into_iter().filter(is_asked).map(pause));
-            if is_live && to > own.1 {
-                report.end_proved = false;
-                report.warnings.push(format!("the capture is running, and has reached {}", instant(own.1)));
-            }
+        if !is_asked {
+            pauses.retain(|pause| length(pause) >= QUIET_NS);
+            return warn("the store has no capture", &pauses);
+        }
+        let mut quiet = uncovered(times, [spans, pauses.clone()].concat());
+        quiet.retain(|quiet| length(quiet) >= QUIET_NS);
+        warn("no channel has a message", &quiet);
+        let pause = |times| Span::during(Cause::NotRunning, times, "the store has no capture of this time".into());
+        self.report.spans.extend(pauses.into_iter().map(pause));
+    }
+
+    fn finish(mut self, asked: (i64, i64), has_range: bool) -> Report {
+        let kept_from = self.kept_from.unwrap_or(i64::MIN);
+        let of_writers = self.notes.iter_mut().filter(|note| note.kind != Kind::Unplaced);
+        of_writers.for_each(|note| note.times.0 = note.times.0.max(kept_from));
+        self.notes.retain(|note| note.times.0 <= note.times.1);
+        self.notes.sort_by_key(|note| note.times);
+        let captured: Vec<_> = self.watched().chain(self.recorded.iter().copied()).collect();
+        let own = captured.iter().copied().reduce(around);
+        let idle = uncovered((i64::MIN, i64::MAX), captured);
+        self.report.channels = self.channels(&idle).finish(asked, &idle);
+        self.report.spans.retain(|span| meet(span.times(), asked));
+        if asked.0 != i64::MIN && asked.0 < kept_from {
+            // Retention goes by the order of the imports, so an older day can still be there.
+            let spans = self.report.channels.iter().flat_map(|channel| &channel.spans).map(Span::times);
+            let kept = spans.filter(|times| !self.is_uneven && times.1 < kept_from).collect();
+            let pruned = |times| Span::during(Cause::Pruned, times, pruned_text(kept_from));
+            self.report.spans.extend(uncovered((asked.0, kept_from.min(asked.1)), kept).into_iter().map(pruned));
+        }
+        // An open end becomes the store's own.
+        let (begin, end) = own.unwrap_or_default();
+        let closed = |(from, to): (i64, i64)| {
+            (if from == i64::MIN { begin.min(to) } else { from }, if to == i64::MAX { end.max(from) } else { to })
+        };
+        let (from, to) = closed(asked);
+        self.add_blanks((from, if self.is_live { to.min(end).max(from) } else { to }), &idle, has_range);
+        let Overview { mut report, notes, is_live, .. } = self;
+        if is_live && to > end {
+            report.end_proved = false;
+            report.warnings.push(format!("the capture is running, and has reached {}", instant(end)));
         }
         report.spans.iter_mut().for_each(|span| (span.from_ns, span.to_ns) = closed(span.times()));
         report.spans.sort_by_key(Span::times);
-        report.warnings.extend(silent_lines(notes.iter().filter(|note| meet(note.times, asked))));
+        let notes = notes.iter().filter(|note| meet(note.times, asked));
+        let unplaced = notes.clone().filter(|note| note.kind == Kind::Unplaced).map(|note| note.numbers.0);
+        report.warnings.extend(unplaced.reduce(u64::saturating_add).map(|packets| {
+            format!(
+                "{} can have more messages: see `sluice store query --unplaced`",
+                counted(packets, "unplaced packet")
+            )
+        }));
+        report.warnings.extend(silent_lines(notes));
         let mut spans = report.channels.iter().flat_map(|channel| &channel.spans).chain(&report.spans);
         report.complete = !spans.any(|span| span.cause.is_incomplete());
         report

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::fact::Fact;
+use super::fact::{Fact, Kind};
 use super::manifest::{Edge, Found, Manifest};
 use super::segment::{self, Content, tag_of};
 use super::spans::{self, Head, Spans};
@@ -113,7 +113,38 @@ impl Part {
         let pruned = part.found.whole().map_or(0, |manifest| manifest.pruned.number);
         let oldest = part.files.keys().next().map(|name| name.0).filter(|&number| number != u64::MAX);
         part.floor = oldest.unwrap_or_else(|| pruned.max(part.delivered()).saturating_add(1));
+        part.widen_losses();
         part
+    }
+
+    /// A writer drops records only when all its blocks wait for the disk. If it was killed then, these blocks are lost too.
+    fn widen_losses(&mut self) {
+        let Some(manifest) = self.found.whole().filter(|manifest| manifest.is_open && !self.is_live) else { return };
+        // For each stream: its first lost sequence, and the last written one before it with its time.
+        let mut streams = BTreeMap::<String, (u64, Option<(u64, i64)>)>::new();
+        for loss in manifest.losses().filter(|loss| !loss.key.is_empty()) {
+            let (first, _) = streams.entry(loss.key.to_string()).or_insert((u64::MAX, None));
+            *first = loss.numbers.0.min(*first);
+        }
+        if streams.is_empty() {
+            return;
+        }
+        let take = |_, facts: &[Fact<'_>]| {
+            for fact in facts.iter().filter(|fact| fact.kind != Kind::Filled) {
+                if let Some((_, top)) = streams.get_mut(&*fact.key).filter(|(first, _)| fact.numbers.1 < *first) {
+                    *top = (*top).max(Some((fact.numbers.1, fact.times.1)));
+                }
+            }
+        };
+        let (Ok(_), Found::Whole(manifest)) = (self.each(|_| true, take), &mut self.found) else { return };
+        for loss in manifest.facts.iter_mut().filter(|fact| fact.is_loss()) {
+            if let Some(&(first, Some((top, time)))) = streams.get(&*loss.key)
+                && first == loss.numbers.0
+                && top + 1 < first
+            {
+                (loss.numbers.0, loss.times.0) = (top + 1, time.min(loss.times.0));
+            }
+        }
     }
 
     /// Whether other segments have the numbers of a manifest whose newest segment is absent.

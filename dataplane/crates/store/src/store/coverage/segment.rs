@@ -66,6 +66,7 @@ pub(super) fn read(file: &File, path: &Path, is_sealed: bool, is_growing: bool) 
         let times = blocks.iter().map(|block| (block.time_min, block.time_max)).reduce(around).unwrap_or_default();
         let arrivals = (blocks[0].arrival_first, blocks[blocks.len() - 1].arrival_last);
         reading.facts.push(Fact::new(Kind::Records, "", arrivals, times));
+        reading.facts.extend(unplaced(&index, ranges));
         reading.open.clear();
         let ranges = reading.useful(ranges.iter().copied());
         let edges = edges(&ranges);
@@ -82,6 +83,16 @@ pub(super) fn read(file: &File, path: &Path, is_sealed: bool, is_growing: bool) 
     let edge = edge_of(&info, &index);
     let modified_ns = metadata.mtime().saturating_mul(1_000_000_000).saturating_add(metadata.mtime_nsec());
     Ok(Content { subject: Subject { edge, file_bytes: metadata.len(), modified_ns }, facts: reading.facts, damage })
+}
+
+/// The packets that did not fit their protocol, or differed from their copy.
+fn unplaced(index: &SegmentIndex, ranges: &[SegmentRange]) -> Option<Fact<'static>> {
+    let is_doubtful =
+        |key: &str| crate::store::is_unplaced(key) && (key.ends_with("/misfit") || key.ends_with("/differs"));
+    let own = ranges.iter().filter(|range| is_doubtful(&index.streams[range.stream as usize]));
+    let blocks = own.clone().map(|range| &index.blocks[range.block as usize]);
+    let times = blocks.map(|block| (block.time_min, block.time_max)).reduce(around)?;
+    Some(Fact::new(Kind::Unplaced, "", (own.map(|range| u64::from(range.count)).sum(), 0), times))
 }
 
 fn edge_of(info: &SegmentInfo, index: &SegmentIndex) -> Edge {

@@ -70,6 +70,8 @@ pub(super) struct Stream {
     claims: Vec<Claim>,
     /// Its groups at each of its beginnings, with the time.
     pub(super) groups: Vec<(i64, String)>,
+    /// The first sequence of each beginning.
+    pub(super) bases: Vec<u64>,
 }
 
 impl Stream {
@@ -81,8 +83,12 @@ impl Stream {
         }
     }
 
-    /// The spans in the order of their sequences. `explain` gets the times of sequences that no fact names.
-    pub(super) fn spans(mut self, key: &str, explain: impl Fn((i64, i64)) -> Option<(Cause, String)>) -> Vec<Span> {
+    /// The spans in the order of their sequences. `explain` gets the times of sequences that no fact names, and the cause behind them.
+    pub(super) fn spans(
+        mut self,
+        key: &str,
+        explain: impl Fn((i64, i64), Cause) -> Option<(Cause, String)>,
+    ) -> Vec<Span> {
         // A fill can outlive its gap and the messages around it.
         let lowest = self.claims.iter().filter(|claim| claim.kind != Kind::Filled).map(|claim| claim.numbers.0).min();
         self.claims.sort_by_key(|claim| (claim.cause, claim.kind == Kind::Filled));
@@ -107,7 +113,12 @@ impl Stream {
                     times,
                     detail: detail.into(),
                 };
-                joined.extend(explain(times).map(skipped));
+                let restart =
+                    self.bases.contains(&claim.numbers.0).then(|| (Cause::NotRunning, "the stream began again".into()));
+                let explained = explain(times, claim.cause);
+                joined.extend(
+                    explained.map(|why| restart.filter(|_| why.0 == Cause::LostOnThisHost).unwrap_or(why)).map(skipped),
+                );
             }
             if !joined.last_mut().is_some_and(|last| last.join(&claim)) {
                 joined.push(claim);
@@ -165,4 +176,9 @@ pub(super) fn uncovered((from, to): (i64, i64), mut covered: Vec<(i64, i64)>) ->
         next = next.max(times.1);
     }
     rest
+}
+
+/// Whether a time overlaps one of `pauses`, which are in order and apart.
+pub(super) fn has_pause(pauses: &[(i64, i64)], (from, to): (i64, i64)) -> bool {
+    pauses.get(pauses.partition_point(|pause| pause.1 <= from)).is_some_and(|pause| pause.0 < to)
 }

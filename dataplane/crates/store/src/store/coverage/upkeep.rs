@@ -19,7 +19,7 @@ pub fn repair(path: &Path, forget_imports: bool) -> Result<Vec<String>, StoreErr
         let _lock = lock_directory(&part)?;
         let (files, name) = (list(&part)?, part.display());
         let is_absent = matches!(Found::read(&part)?, Found::Nothing);
-        if files.is_empty() && is_absent {
+        if files.is_empty() && is_absent && part == path {
             continue;
         }
         let mut first = Keeper::open(&part, &files)?;

@@ -89,7 +89,7 @@ impl Reader {
         let names = if self.single { Vec::new() } else { patiently(|| remains(&self.path, oldest))? };
         let damage = |(number, path): (u64, PathBuf)| {
             let what = match path.is_file() {
-                true => "the segment has lost all its records; delete this file to accept the loss",
+                true => "the segment has lost all its records; restore it if you have a copy, and delete this file",
                 false => "the name of the segment leads to no file",
             };
             (number, whole_file(&path, 0, what.into()))

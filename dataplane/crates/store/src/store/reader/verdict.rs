@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Reader;
 use crate::store::StoreError;
+use crate::store::coverage::Cause;
 use crate::store::coverage::lacks::{Reach, Stretch, meet};
 use crate::store::coverage::part::Part;
 use crate::store::coverage::segment::{follows, pieces};
@@ -60,8 +61,13 @@ impl Reader {
     pub(super) fn add_lacks(&mut self, files: &[SegmentFile], present: Present) -> Result<(), StoreError> {
         let skipped = self.holes.extract_if(.., |hole| hole.damage.is_empty());
         let skipped: BTreeMap<u64, Extent> = skipped.map(|hole| (hole.extent.arrivals.1, hole.extent)).collect();
-        let (part, of_files) = (Part::new(&self.path, self.live, self.manifest.clone(), files), self.holes.len());
-        for lack in part.lacks(present.stretches, &present.filling)? {
+        let part = Part::new(&self.path, self.live, self.manifest.clone(), files);
+        let (mut lacks, mut healed) = (part.lacks(present.stretches, &present.filling)?, BTreeSet::new());
+        healed.extend(lacks.extract_if(.., |lack| lack.cause == Cause::Complete).map(|lack| lack.at.0));
+        self.missing.retain(|missing| !healed.contains(&missing.last.saturating_add(1)));
+        self.holes.retain(|hole| !healed.contains(&hole.at.0) || hole.damage.iter().any(|it| it.file != self.path));
+        let of_files = self.holes.len();
+        for lack in lacks {
             let mut damage = lack.damage(&part);
             let shows = |hole: &&mut Hole| {
                 meet(hole.extent.arrivals, lack.arrivals) && hole.damage.iter().any(|damage| damage.records != Some(0))
