@@ -170,8 +170,11 @@ fn a_short_failed_import_ends_with_its_repeat() {
 fn the_run_that_was_sent_last_continues() {
     for writer in WRITERS {
         let folder = Folder::new();
-        for part in [300..400, 200..250, 390..450, 250..300, 100..500] {
-            folder.store_frames(writer, "moldudp64", messages(part));
+        for part in [300..400, 200..250, 400..450, 250..300, 100..500] {
+            // The report shows the choice of the arbiter. In a live start, no comparison corrects it.
+            folder.capture("a", messages(part));
+            let report = folder.printed("feed arbitrate a a --protocol moldudp64 --out s");
+            assert!(report.contains("lost 0 in 0 gaps"), "{report}");
         }
         let restart =
             (1..50).map(|at| (60 * SECOND + at as i64, frame(1, &mold::packet(at, 1, |at| mold::body(at + 7)))));
