@@ -64,6 +64,7 @@ impl Appliance {
                 && status["ledger"]["latest"].as_u64()? > 1;
             all.then_some(())
         });
+        until("the import has ended", || Reader::open(&store).ok()?.damage().is_empty().then_some(()));
         appliance
     }
 

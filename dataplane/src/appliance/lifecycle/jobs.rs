@@ -1,7 +1,6 @@
 //! Plans the workers of the three jobs from the configuration.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use super::channel_watch::ChannelWatch;
@@ -22,6 +21,7 @@ use crate::ring::feed::publish_worker::PublishWorker;
 use crate::ring::replication::metrics::RingStatus;
 use crate::runtime::link::Doorbell;
 use crate::runtime::worker::Worker;
+use crate::store::coverage::FileProgress;
 use crate::store::plan::parts::open_store;
 use crate::store::plan::{StoreParts, StoreView};
 use crate::store::{KnownRuns, StampSource, StoreError};
@@ -37,7 +37,7 @@ pub struct Jobs {
     pub rings: RingStatus,
     pub ledger: Option<(Arc<LedgerStatus>, Reload)>,
     /// Set before the stop if all files were read. The stores then end their imports.
-    pub files_read: Arc<AtomicBool>,
+    pub files_read: Arc<FileProgress>,
 }
 
 impl Jobs {
@@ -133,7 +133,7 @@ fn plan_stores(
     config: &Config,
     doorbells: &BTreeMap<String, Arc<Doorbell>>,
     stored: &BTreeMap<String, StoredRuns>,
-    files_read: &Arc<AtomicBool>,
+    files_read: &Arc<FileProgress>,
     planned: &mut CapturePlan,
     workers: &mut Vec<(String, Box<dyn Worker>)>,
 ) -> Result<Vec<Arc<StoreView>>, Failure> {

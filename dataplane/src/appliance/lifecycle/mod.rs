@@ -11,7 +11,6 @@ mod watchdog;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use self::channel_watch::ChannelWatch;
@@ -25,6 +24,7 @@ use crate::metrics::health::HealthBoard;
 use crate::metrics::server::ControlServer;
 use crate::metrics::table::Sources;
 use crate::runtime::launch::Launched;
+use crate::store::coverage::FileProgress;
 use crate::store::plan::StoreView;
 
 /// The running process.
@@ -38,7 +38,7 @@ pub struct Appliance {
     reload: Option<Reload>,
     /// No other job than the ledger server.
     only_ledgers: bool,
-    files_read: Arc<AtomicBool>,
+    files_read: Arc<FileProgress>,
     sources: Sources,
     control: ControlServer,
     board: Arc<HealthBoard>,

@@ -1,5 +1,6 @@
 //! The control loop: watches the cores, the links and the NICs until there is a reason to end.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Appliance;
@@ -64,6 +65,10 @@ impl Appliance {
                 }
                 timestamps.look(&self.interfaces, &self.capture);
                 self.read_missed();
+                // Other jobs can outlive the files.
+                if !self.files_read.is_stored.load(Ordering::Relaxed) && self.capture.files_are_stored() {
+                    self.files_read.is_stored.store(true, Ordering::Relaxed);
+                }
             }
             if let Some(removed) = links.as_mut().and_then(|links| self.link_events(links, &mut announcements)) {
                 return Ending::Fault(removed);

@@ -57,7 +57,9 @@ impl Appliance {
     pub(crate) fn stop_after(self, ending: &Ending, signals: Option<&Signals>) -> (Value, Result<(), Vec<String>>) {
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
         self.board.drain();
-        self.files_read.store(self.capture.files_ended() && !matches!(ending, Ending::Fault(_)), Ordering::Relaxed);
+        self.files_read
+            .is_read
+            .store(self.capture.files_ended() && !matches!(ending, Ending::Fault(_)), Ordering::Relaxed);
         // Before the detach: some drivers lose frames in it.
         self.read_missed();
         // Before the workers stop: they then empty the receive rings, and no socket closes while the program uses it.

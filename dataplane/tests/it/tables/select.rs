@@ -95,7 +95,7 @@ fn a_long_number_has_the_symbol_of_its_last_definition_in_any_stream() {
 
     // The same definition, cut by its sender.
     fs::remove_file(&newest).expect("there");
-    fs::remove_file(store.join("segments.index")).ok();
+    ["index", "manifest", "spans"].iter().for_each(|end| _ = fs::remove_file(store.join(format!("segments.{end}"))));
     add_segment(&store, "moldudp64/DEFINE/r0", [(7, hour(7), message(1, 0, &[2, 0], &[]))]);
     let (_, told) = run(folder, 3, query);
     assert!(told.contains("1 definition could not be decoded"), "{told}");

@@ -12,7 +12,7 @@ pub mod unplaced;
 
 use std::fs::File;
 use std::os::fd::{AsFd, RawFd};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use self::begin::FeedStart;
@@ -33,6 +33,7 @@ use crate::metrics::counter::CounterWriter;
 use crate::runtime::direct::DirectStore;
 use crate::runtime::link::{Doorbell, LinkReceiver, LinkSender};
 use crate::runtime::worker::{Turn, Worker};
+use crate::store::coverage::FileProgress;
 use crate::sys::clock;
 use crate::sys::file::AlignedBuffer;
 use crate::sys::xdp::frame::{Areas, FrameToken};
@@ -105,7 +106,7 @@ pub struct StoreWorker {
     files: Files,
     comparison: Option<import::Comparison>,
     /// The imports that end with this run, and whether all files were read.
-    imports: (Vec<crate::store::coverage::Import>, Arc<AtomicBool>),
+    imports: (Vec<crate::store::coverage::Import>, Arc<FileProgress>),
     backlog: Option<Arc<Backlog>>,
     /// Deliveries that end with this worker.
     handover: Option<Arc<Handover>>,
@@ -137,7 +138,7 @@ pub struct StoreWorker {
     /// Since when a file waits for a free block.
     waits_since: Option<i64>,
     /// For the control thread: the disk works, and has not finished.
-    pub(super) awaits_disk: Arc<AtomicBool>,
+    pub(super) awaits_disk: Arc<FileProgress>,
     stopped: bool,
     closing: bool,
     give_up_at: i64,
@@ -530,6 +531,7 @@ impl Worker for StoreWorker {
         if turn.now >= self.publish_at {
             self.publish_at = turn.now + PUBLISH_EVERY_NS;
             self.publish(turn.now);
+            self.end_import();
         }
         work
     }

@@ -255,6 +255,10 @@ fn a_destination_that_has_worked_does_not_stop_a_start() {
     run(folder, 0);
     fs::remove_dir_all(folder.join("mount")).expect("there");
     symlink("nowhere", folder.join("mount")).expect("linked");
+    // A repeated file would make no new segment.
+    fs::remove_file(folder.join("a.pcapng")).expect("there");
+    let next_day = format!("feed generate --protocol deep --messages {MESSAGES} --session 2 --out a.pcapng");
+    done(command_in(folder, &next_day.split(' ').collect::<Vec<_>>()));
     let before = segments(&folder.join("store")).len();
     let (status, told) = run(folder, 3);
     assert!(told.contains("until then its segments wait"), "{told}");

@@ -10,6 +10,21 @@ use crate::feed::arbiter::ArbiterReport;
 use crate::metrics::table::StoredCounts;
 
 impl CaptureStatus {
+    /// Whether there are feeds of files, and no message of them is unread or on its way.
+    #[doc(hidden)]
+    pub fn files_are_stored(&self) -> bool {
+        if !self.feeds.iter().any(|feed| feed.from_files) || !self.files_ended() {
+            return false;
+        }
+        let (reports, stores) = (self.reports(), (self.stored)());
+        let is_on_its_way = |(term, value): &(&str, u64)| ["held", "pending", "in_flight"].contains(term) && *value > 0;
+        self.feeds.iter().zip(&reports).filter(|(feed, _)| feed.from_files).all(|(feed, (_, report))| {
+            let (store, mut table) = (stores.iter().find(|store| store.feed == feed.name), Vec::new());
+            self.feed_identities(feed, report.as_deref(), store, &mut table);
+            report.is_some() && table.iter().all(|row| row.residue == 0 && !row.right.iter().any(is_on_its_way))
+        })
+    }
+
     pub(super) fn conservation_of(&self, reports: &[(String, Option<Arc<ArbiterReport>>)]) -> Vec<Identity> {
         let mut table = Vec::new();
         let xdp = (self.xdp)();

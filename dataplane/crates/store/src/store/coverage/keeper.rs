@@ -213,7 +213,8 @@ impl Keeper {
         let mut open: Vec<Fact<'static>> = watches.chain(progress.unwritten.iter().map(lost)).collect();
         let room = WAITING_MAX.saturating_sub(self.state.facts.len());
         self.state.facts.extend(inbox.closed.drain(..).take(room));
-        let ended = if self.state.is_open || !progress.unwritten.is_empty() {
+        let is_synced = inbox.ended_at.is_some_and(|next| next <= self.state.durable_next.max(self.state.arrival_next));
+        let ended = if (self.state.is_open && !is_synced) || !progress.unwritten.is_empty() {
             Vec::new()
         } else {
             std::mem::take(&mut inbox.ended)
@@ -229,7 +230,8 @@ impl Keeper {
         new.facts.append(&mut open);
         new.imports = old.imports.iter().filter(|import| !ended.contains(import)).cloned().collect();
         new.written_ns = old.written_ns;
-        let is_urgent = (new.newest, new.pruned) != (old.newest, old.pruned) || !new.losses().eq(old.losses());
+        let is_urgent =
+            (new.newest, new.pruned) != (old.newest, old.pruned) || !new.losses().eq(old.losses()) || !ended.is_empty();
         if is_urgent || is_due && (new != *old || self.trouble.is_some() || old.written_ns == 0) {
             file.manifest = new;
             file.write()?;

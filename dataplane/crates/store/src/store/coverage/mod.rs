@@ -20,7 +20,7 @@ mod stream;
 mod upkeep;
 mod watch;
 
-pub use notes::{Import, Loss, Notes, Progress, Watched};
+pub use notes::{FileProgress, Import, Loss, Notes, Progress, Watched};
 pub use overview::{complete_from, read};
 pub use report::{Cause, Channel, Report, Span};
 pub use selected::{pruned_start, warnings};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
@@ -68,6 +69,15 @@ pub struct Import {
     pub arrivals: (u64, u64),
 }
 
+/// How far the files of a capture are. The control loop sets it.
+#[derive(Debug, Default)]
+pub struct FileProgress {
+    /// The stop came after their end.
+    pub is_read: AtomicBool,
+    /// All their messages are stored, and the process goes on.
+    pub is_stored: AtomicBool,
+}
+
 /// The notes that the manifest does not have yet.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
@@ -75,6 +85,8 @@ pub(super) struct Inbox {
     pub(super) closed: Vec<Fact<'static>>,
     pub(super) sealed: Vec<(PathBuf, Option<Edge>)>,
     pub(super) ended: Vec<Import>,
+    /// They end before the store closes, once the records before this arrival index are synced.
+    pub(super) ended_at: Option<u64>,
     arrival_first: u64,
 }
 
@@ -144,5 +156,10 @@ impl Notes {
     /// Ends an import when the store has closed.
     pub fn import_ends(&self, import: &Import) {
         lock(&self.inbox).ended.push(import.clone());
+    }
+
+    /// Lets these imports end as soon as the records before an arrival index are synced.
+    pub(crate) fn imports_end_at(&self, arrival_next: u64) {
+        lock(&self.inbox).ended_at = Some(arrival_next);
     }
 }

@@ -1,11 +1,11 @@
 //! A run over files is an import. Its records are compared with those of the store, and the manifest learns whether it has ended.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use super::StoreWorker;
 use crate::runtime::worker::Turn;
-use crate::store::coverage::{Import, Notes};
+use crate::store::coverage::{FileProgress, Import, Notes};
 use crate::store::import::{Importer, Step, end_reached};
 use crate::store::{RecordMeta, StoreError, StoreWriter};
 use crate::sys::file::AlignedBuffer;
@@ -64,25 +64,33 @@ impl StoreWorker {
         self.comparison = importer.map(|importer| Comparison { importer, counts, flush_at: None, has_failed: false });
     }
 
-    /// `begin` writes an import into the manifest. Those that it returns can end if `is_read` is set and all records are stored.
+    /// `begin` writes an import into the manifest. Those that it returns can end when the files are read and all records are stored.
     #[doc(hidden)]
     pub fn begin_import(
         &mut self,
         begin: impl FnOnce(&Notes) -> Result<Vec<Import>, StoreError>,
-        is_read: Arc<AtomicBool>,
+        files: Arc<FileProgress>,
     ) -> Result<(), StoreError> {
-        self.imports = (begin(self.files.notes())?, is_read);
+        self.imports = (begin(self.files.notes())?, files);
         Ok(())
     }
 
-    pub(super) fn end_import(&self) {
-        let (imports, is_read) = &self.imports;
+    /// Ends the imports once, when their files are read and all records are written.
+    pub(super) fn end_import(&mut self) {
+        let (imports, files) = &self.imports;
+        let is_due = if self.closed { &files.is_read } else { &files.is_stored };
+        if imports.is_empty() || !is_due.load(Ordering::Relaxed) {
+            return;
+        }
         let has_failed = self.comparison.as_ref().is_some_and(|comparison| comparison.has_failed);
-        if is_read.load(Ordering::Relaxed) && self.closed && !has_failed && self.writer.losses().data_records() == 0 {
+        let is_idle = self.parts.inputs.iter().all(|link| link.is_empty()) && !self.is_comparing();
+        let is_written = self.closed || (is_idle && self.writer.in_flight_data() == 0);
+        if is_written && !has_failed && self.writer.losses().data_records() == 0 {
             let importer = self.comparison.as_ref().map(|comparison| &*comparison.importer);
-            for line in end_reached(imports, importer, self.files.notes()) {
+            for line in end_reached(&std::mem::take(&mut self.imports.0), importer, self.files.notes()) {
                 crate::log::warn!("{line}");
             }
+            self.files.notes().imports_end_at(self.writer.arrival_next());
         }
     }
 
