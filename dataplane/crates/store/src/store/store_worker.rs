@@ -12,7 +12,7 @@ pub mod unplaced;
 
 use std::fs::File;
 use std::os::fd::{AsFd, RawFd};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use self::begin::FeedStart;
@@ -138,7 +138,7 @@ pub struct StoreWorker {
     /// Since when a file waits for a free block.
     waits_since: Option<i64>,
     /// For the control thread: the disk works, and has not finished.
-    pub(super) awaits_disk: Arc<FileProgress>,
+    pub(super) awaits_disk: Arc<AtomicBool>,
     stopped: bool,
     closing: bool,
     give_up_at: i64,
