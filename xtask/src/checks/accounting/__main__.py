@@ -61,7 +61,7 @@ def _main() -> int:
     seeds = arguments.seed or list(range(arguments.seeds or len(THEMES)))
     days = [choose(seed) if arguments.events is None else arguments.events for seed in seeds]
     if not (arguments.seed or arguments.seeds or arguments.events):
-        seeds += REGRESSIONS
+        seeds += list(REGRESSIONS)
         days += ([_event(text) for text in events.split()] for events in REGRESSIONS.values())
     failed = []
     with ProcessPoolExecutor(arguments.jobs) as pool:
