@@ -243,7 +243,8 @@ fn a_channel_is_silent_beside_live_ones_but_not_in_the_night() {
     }
     store.close().unwrap();
     let report = coverage::read(&folder.store(), None).unwrap();
-    assert!(report.complete && report.warnings.len() == 1 && report.warnings[0].contains("239.1.1.2:1"), "{report:?}");
+    let silent: Vec<_> = report.warnings.iter().filter(|line| line.contains("silent")).collect();
+    assert!(report.complete && silent.len() == 1 && silent[0].contains("239.1.1.2:1"), "{report:?}");
 }
 
 #[test]

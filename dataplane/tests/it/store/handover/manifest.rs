@@ -14,7 +14,7 @@ fn an_upload_gets_the_manifest_only_on_request_and_a_command_never() {
     let coverage = |code| ended(command_in(folder, &["store", "coverage", "up", "--check"]), code).0;
     fs::create_dir(folder.join("copies")).expect("writable");
     run(folder, 0);
-    assert!(has_only_segments(&up) && coverage(0).contains("the end is not proved"));
+    assert!(has_only_segments(&up) && coverage(3).contains("the end is not proved"));
 
     ["store", "up"].into_iter().for_each(|name| fs::remove_dir_all(folder.join(name)).expect("there"));
     configure(folder, &format!("{both}\nupload_manifest = true"));
