@@ -8,6 +8,7 @@ pub mod answer;
 pub mod arbitrate;
 mod capture_file;
 pub mod decode;
+mod gap_rows;
 pub mod gaps;
 pub mod generate;
 pub(crate) mod inputs;

@@ -5,9 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 use super::columns::{ALL, Column, OTHER, OWN, Role, SYMBOLS, Table, Type};
 use super::schema::{Block, Content, Encoding, Field, Header, Schema, Template, Word};
 use super::schemas::{BuiltIn, Schemas};
-use super::stream::header_fields;
-use crate::store::{StoreError, StreamInfo};
+use crate::store::{StoreError, StreamInfo, parse_key};
 use crate::values::near;
+use crate::wire::framing;
+use crate::wire::framing::segment::Protocol;
 
 /// Names that no table of messages may have: the fixed tables, and a printed view.
 const TABLES_TAKEN: [&str; 5] = ["other", "unplaced", "ranges", "symbols", "gaps"];
@@ -208,5 +209,13 @@ fn finish_block(block: &mut Block, columns: &[Column], first: usize) {
         if let Content::Entries { block, .. } = &mut tail.content {
             finish_block(block, columns[tail.column].members(), 0);
         }
+    }
+}
+
+/// The named fields in the headers of a stream.
+pub(super) fn header_fields(key: &str) -> &'static [(String, framing::field::Field)] {
+    match parse_key(key).map(|(session, _)| session.protocol) {
+        Some(Protocol::Described(plan)) => &plan.get().header_fields,
+        _ => &[],
     }
 }

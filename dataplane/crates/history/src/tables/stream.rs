@@ -203,14 +203,6 @@ impl Stream {
     }
 }
 
-/// The named fields in the headers of a stream.
-pub(super) fn header_fields(key: &str) -> &'static [(String, Field)] {
-    match parse_key(key).map(|(session, _)| session.protocol) {
-        Some(Protocol::Described(plan)) => &plan.get().header_fields,
-        _ => &[],
-    }
-}
-
 /// A key without its run, and the run. Each box counts its own runs.
 pub(super) fn name_and_run(key: &str) -> (&str, u32) {
     key.rsplit_once("/r").and_then(|(name, run)| Some((name, run.parse().ok()?))).unwrap_or((key, 0))

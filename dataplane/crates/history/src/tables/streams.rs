@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::layout::Layout;
+use super::layout::header_fields;
 use super::schemas::BuiltIn;
-use super::stream::{Stream, header_fields};
+use super::stream::Stream;
 use crate::store::scan::Damage;
 use crate::store::{Answer, FoundRecord, QueryResult, Selection, StoreError, StreamInfo, is_unplaced};
 

@@ -24,7 +24,7 @@ use crate::wire::tri::RECORD_HEADER_BYTES;
 use crate::{
     feed::arbiter::StoredRuns,
     store::import::{Earlier, Importer},
-    store::streams::sessions,
+    store::sessions,
 };
 
 /// Appends between two readings of the clock: a reading takes about 30 ns, an append 20 ns.
@@ -355,7 +355,7 @@ impl SyncStore {
             self.trouble.push(error.to_string());
             self.wait_for(StoreWriter::is_closed)?;
         }
-        self.writer.note_end(self.io.files().notes());
+        self.io.files().notes().insist(|notes| self.writer.note_progress(notes));
         self.io.files().stop();
         while let Some(report) = self.io.files().try_report() {
             self.note(&report);

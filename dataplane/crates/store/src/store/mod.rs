@@ -25,6 +25,8 @@ mod headers;
 #[doc(hidden)]
 pub mod import;
 mod known_streams;
+#[doc(hidden)]
+pub mod parts;
 #[cfg(feature = "capture")]
 pub mod plan;
 pub mod prune;
@@ -33,6 +35,9 @@ mod reader;
 pub mod retention;
 pub mod segment_files;
 pub mod segments;
+#[cfg(feature = "capture")]
+#[doc(hidden)]
+pub mod sessions;
 mod settled;
 #[cfg(feature = "capture")]
 pub mod status;
@@ -59,12 +64,6 @@ pub use crate::store::segments::missing::MissingSegments;
 pub use crate::store::segments::scan;
 pub use crate::store::segments::segment::{LazyIndex, LoadedIndex, Segment};
 pub use crate::store::segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub use answer::parts::list as parts_of;
-#[cfg(feature = "ring")]
-#[doc(hidden)]
-pub use answer::parts::{self, has_parts};
 #[cfg(all(feature = "capture", feature = "ring"))]
 #[doc(hidden)]
 pub use answer::whole::WholeStore;
@@ -75,6 +74,12 @@ pub use error::StoreError;
 pub use error::some_keys;
 #[doc(hidden)]
 pub use headers::{count_envelopes, is_header};
+#[cfg(feature = "ring")]
+#[doc(hidden)]
+pub use parts::has_parts;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use parts::list as parts_of;
 pub use query::{FoundRecord, Query, QueryCost, QueryResult, Select};
 #[cfg(feature = "ring")]
 #[doc(hidden)]

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::store::StoreError;
-use crate::store::answer::parts;
 use crate::store::coverage::note_pruned;
+use crate::store::parts;
 use crate::store::retention::delivered::{self, Entry, Label};
 use crate::store::retention::{BOUNDS, Removed, Retention, missing, over_bytes, reachable, remove};
 use crate::store::segments::file_list::{SegmentFile, list, number_in};

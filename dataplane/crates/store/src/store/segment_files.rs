@@ -28,6 +28,7 @@ use crate::store::retention::{self, Coverage, Removed, Retention, RetentionTask}
 use crate::store::segments::file_list::{self, SegmentFile};
 use crate::store::segments::index_file::{IndexWriter, IndexedSegments};
 use crate::store::segments::inventory::Inventory;
+use crate::store::segments::lock::lock_directory;
 pub use crate::store::segments::recover::recover;
 use crate::store::segments::recover::{holds_bytes, set_aside};
 use crate::store::segments::scan::Damage;
@@ -45,8 +46,6 @@ use crate::wire::tri::{SECTOR_BYTES, SegmentInfo, UuidText};
 const RETRY: Duration = Duration::from_millis(200);
 /// How often retention checks its limits.
 const RETENTION_NS: i64 = retention::SWEEP_EVERY_NS;
-/// How often the start tries to lock the directory: a reader can hold the lock for a moment.
-const LOCK_TRIES: u32 = 25;
 /// Time limit for one turn of deletions or of reading the directory, so that requests wait no longer.
 const TURN_NS: i64 = 5_000_000;
 /// Free space, in segments, below which a waiting segment can be deleted: the next one, and one for a file system that frees space late.
@@ -311,17 +310,6 @@ fn refuse_existing(path: &Path) -> Result<(), StoreError> {
         }
     }
     Ok(())
-}
-
-pub(super) fn lock_directory(directory: &Path) -> Result<file::Lock, StoreError> {
-    for _ in 0..LOCK_TRIES {
-        match file::lock_exclusive(directory) {
-            Ok(Some(lock)) => return Ok(lock),
-            Ok(None) => clock::sleep(Duration::from_millis(10)),
-            Err(source) => return Err(StoreError::io("lock", directory, source)),
-        }
-    }
-    Err(StoreError::Locked(directory.into()))
 }
 
 struct OpenSegment {

@@ -577,7 +577,7 @@ impl Worker for StoreWorker {
             self.publish(now);
         }
         self.end_import();
-        self.writer.note_end(self.files.notes());
+        self.files.notes().insist(|notes| self.writer.note_progress(notes));
         self.files.stop();
         // The last reports of the thread for files: in a short run, recovery ends only now.
         while let Some(report) = self.files.try_report() {

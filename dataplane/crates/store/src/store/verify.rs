@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use crate::store::RecordKind;
 use crate::store::StoreError;
-use crate::store::answer::parts;
 use crate::store::is_header;
+use crate::store::parts;
 use crate::store::reader::Reader;
 use crate::store::segments::copies::SegmentCopy;
 use crate::store::segments::missing::MissingSegments;

@@ -6,10 +6,10 @@ use super::merge::{Found, Input, Merge};
 use super::output::open_output;
 use super::{Args, Layout};
 use crate::cli::Failure;
+use crate::cli::feed::inputs;
 use crate::cli::feed::protocol::Transport;
-use crate::cli::feed::segments::STREAMS_MAX;
+use crate::cli::feed::segments::{STREAMS_MAX, TrailerArg};
 use crate::cli::feed::sides::one_file::Sides;
-use crate::cli::feed::{gaps, inputs};
 use crate::feed::arbiter::findings::Findings;
 use crate::feed::arbiter::unplaced::Reason;
 use crate::feed::arbiter::{STREAMS_MAX_FILES, SUM_OF_ENDED, StreamReport};
@@ -26,12 +26,17 @@ pub struct Merged {
 }
 
 /// Reads the files of `feed gaps` again, and merges them.
-pub fn merge(given: &gaps::Args, protocol: Transport, channels: Channels, sides: Sides) -> Result<Merged, Failure> {
-    let args = Args { trailer: given.trailer, ..Args::of(["--csv", "files"])? };
+pub fn merge(
+    (files, trailer, jump_max): (&[String], TrailerArg, u64),
+    protocol: Transport,
+    channels: Channels,
+    sides: Sides,
+) -> Result<Merged, Failure> {
+    let args = Args { trailer, ..Args::of(["--csv", "files"])? };
     let layout = Layout::new(protocol, channels, Some(sides));
-    let open = |_| Ok(Input::Captures(Box::new(inputs::open(&given.files, given.trailer.trailer)?)));
+    let open = |_| Ok(Input::Captures(Box::new(inputs::open(files, trailer.trailer)?)));
     let inputs = (0..=usize::from(layout.reads_sides_apart())).map(open).collect::<Result<_, Failure>>()?;
-    let (mut arbiter, mut output) = (args.arbiter(given.jump_max), open_output(None, 0, std::iter::empty())?);
+    let (mut arbiter, mut output) = (args.arbiter(jump_max), open_output(None, 0, std::iter::empty())?);
     arbiter.keep_reports(STREAMS_MAX, |_| true);
     let mut merge = Merge::new(&mut arbiter, &mut output, layout, &args);
     merge.run(inputs);

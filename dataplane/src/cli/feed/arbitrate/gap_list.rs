@@ -5,7 +5,7 @@ use foldhash::HashMap;
 use super::merge::Found;
 use super::report::NamedStream;
 use crate::cli::Failure;
-use crate::cli::feed::gaps::csv::{ALL, GapRows, Source};
+use crate::cli::feed::gap_rows::{ALL, GapRows, Source};
 use crate::cli::feed::sides::listed;
 use crate::feed::arbiter::{SUM_OF_ENDED, StreamReport};
 use crate::feed::gap::edges::GapTimes;

@@ -1,6 +1,5 @@
 //! `sluice feed gaps`: reports gaps, duplicates and reordering of every stream in capture files.
 
-pub(super) mod csv;
 mod runs;
 mod scan;
 mod sessions;
@@ -8,11 +7,11 @@ pub(super) mod table;
 
 use serde::Serialize;
 
-use self::csv::GapRows;
 use self::scan::Scan;
 use self::sessions::{Copies, Repairs, Stream};
 use super::arbitrate::for_gaps;
 use super::capture_file::FileDamage;
+use super::gap_rows::GapRows;
 use super::inputs::{self, Inputs, Unread};
 use super::interface::{LiveArgs, LiveReport};
 use super::nothing::Nothing;
@@ -128,7 +127,9 @@ pub fn run(args: Args) -> Outcome {
     let Scan { scanner, frames, lanes, groups, resent, bursts, .. } = scan;
     let joined = scanner.joined(channels.of_places(&groups, protocol.fixed()));
     let merges = can_read_again && joined.iter().any(runs::needs_merge);
-    let merged = merges.then(|| for_gaps::merge(&args, protocol, channels.clone(), sides)).transpose()?;
+    let merged = merges
+        .then(|| for_gaps::merge((&args.files, args.trailer, args.jump_max), protocol, channels.clone(), sides))
+        .transpose()?;
     read.interrupted |= merges && stop::asked();
     let merged = merged.filter(|_| !read.interrupted);
     let mut lines = rejected(&joined, scanner.left_out(), merged.is_some());

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 
 use serde::Serialize;
 
-use super::csv::{ALL, GapRows, Source};
 use super::runs;
 use super::scan::Resent;
 use crate::cli::feed::arbitrate::for_gaps::Merged;
+use crate::cli::feed::gap_rows::{ALL, GapRows, Source};
 use crate::cli::feed::sides::listed;
 use crate::feed::arbiter::StreamReport;
 use crate::feed::channels::{Channels, Named, Origin};

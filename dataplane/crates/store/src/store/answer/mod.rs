@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 pub use self::selection::Selection;
-use crate::store::coverage;
 use crate::store::query::envelopes::Enveloped;
 use crate::store::query::{Next, Search};
 use crate::store::segments::scan::{Damage, ScanMode};
@@ -12,9 +11,8 @@ use crate::store::segments::stream_totals::{merge, span, stream_place};
 #[cfg(feature = "cli")]
 use crate::store::{MissingSegments, QueryCost, Select};
 use crate::store::{QueryResult, Reader, StoreError, StreamInfo};
+use crate::store::{coverage, parts};
 
-#[doc(hidden)]
-pub mod parts;
 mod selection;
 #[cfg(all(feature = "capture", feature = "ring"))]
 pub(super) mod whole;

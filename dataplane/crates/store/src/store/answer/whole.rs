@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use super::parts;
+use crate::store::parts;
 use crate::store::segments::scan::{Damage, ScanMode};
 use crate::store::segments::stream_totals::{merge, stream_place};
 use crate::store::{Reader, StoreError, StreamInfo};

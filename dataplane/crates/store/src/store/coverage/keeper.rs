@@ -311,7 +311,7 @@ impl Keeper {
         self.tell(result);
         let Manifest { newest, durable_next, arrival_next, .. } = self.state;
         let is_unused = (newest.number, durable_next, arrival_next) == (0, 0, 0) && self.notes.imports().is_empty();
-        let is_part = crate::store::answer::parts::number_of(&self.directory).is_some();
+        let is_part = crate::store::parts::number_of(&self.directory).is_some();
         if is_unused && !is_part && lock(&self.notes.inbox).channels.is_empty() && !spans::has_entries(&self.directory)
         {
             [manifest::NAME, spans::NAME].iter().for_each(|name| _ = fs::remove_file(self.directory.join(name)));

@@ -12,7 +12,7 @@ use super::part::{Faults, Part, Source};
 use super::report::Cause;
 use super::segment::is_numbered;
 use super::stream::Numbers;
-use crate::store::answer::parts::number_of;
+use crate::store::parts::number_of;
 use crate::store::segments::holes::{Spot, times_between, whole_file};
 use crate::store::segments::scan::{Damage, LostSequences};
 use crate::store::{LostCause, SegmentSummary, StoreError};

@@ -7,13 +7,12 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::fact::{Fact, Kind, around, put, words};
-use super::notes::Import;
 use crate::store::StoreError;
+pub(super) use crate::store::segments::file_list::MANIFEST_NAME as NAME;
 use crate::store::segments::segment::patiently;
 use crate::sys::durable::{self, Durability};
 use crate::sys::file::{self, SmallFileError};
 
-pub(crate) const NAME: &str = "segments.manifest";
 const MAGIC: u64 = u64::from_le_bytes(*b"TRIMANIF");
 const VERSION: u64 = 1;
 const HEAD_BYTES: usize = 48;
@@ -203,4 +202,18 @@ impl ManifestFile {
         }
         Ok(())
     }
+}
+
+/// An import that has not ended.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Import {
+    /// From the content of its inputs. At most 4 KiB.
+    pub id: String,
+    /// Its inputs, for the user.
+    pub name: String,
+    /// Capture times around all its records. An unknown end is `i64::MIN` or `i64::MAX`.
+    pub times: (i64, i64),
+    /// The first arrival index of its writer, and that of the next writer or `u64::MAX`.
+    #[serde(default)]
+    pub arrivals: (u64, u64),
 }

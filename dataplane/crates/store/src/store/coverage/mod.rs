@@ -20,12 +20,14 @@ mod stream;
 mod upkeep;
 mod watch;
 
-pub use notes::{FileProgress, Import, Loss, Notes, Progress, Watched};
+pub use manifest::Import;
+pub use notes::{FileProgress, Loss, Notes, Progress};
 pub use overview::{complete_from, read};
 pub use report::{Cause, Channel, Report, Span};
 pub use selected::{pruned_start, warnings};
 pub(super) use upkeep::note_pruned;
 pub use upkeep::{copy_for, repair};
+pub use watch::Watched;
 
 /// Parses bytes as each of the formats, with and without their checksums. Returns how many accept them. For the fuzzer.
 pub fn parse_any(bytes: &[u8]) -> usize {

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use serde::{Deserialize, Serialize};
-
 use super::fact::{Fact, Kind};
-use super::manifest::{Edge, ManifestFile};
-use super::watch::Watch;
+use super::manifest::{Edge, Import, ManifestFile};
+use super::watch::{Watch, Watched};
 use crate::store::StoreError;
 use crate::sys::clock;
 
+/// Tries to note the last progress, 1 ms apart. The manifest's thread needs only the time of a copy.
+const END_TRIES_MAX: u32 = 5000;
 /// Most imports that have begun and not ended.
 const IMPORTS_MAX: usize = 1_000;
 /// A longer name of an import is cut.
@@ -42,31 +42,6 @@ pub struct Progress {
     pub arrival_next: u64,
     /// The losses whose record of kind 7 is not in a file yet.
     pub unwritten: Vec<Loss>,
-}
-
-/// A configured channel of a running capture. Times are UTC ns.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Watched {
-    /// Its first and its last packet in this process, on any side. Heartbeats count.
-    pub packets: Option<(i64, i64)>,
-    /// The last packet of any channel of its feed, in all parts.
-    pub feed_last_ns: Option<i64>,
-    /// It is silent when the others were live for so long without it: 10 s, or three heartbeats if that is longer.
-    pub silent_after_ns: i64,
-}
-
-/// An import that has not ended.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Import {
-    /// From the content of its inputs. At most 4 KiB.
-    pub id: String,
-    /// Its inputs, for the user.
-    pub name: String,
-    /// Capture times around all its records. An unknown end is `i64::MIN` or `i64::MAX`.
-    pub times: (i64, i64),
-    /// The first arrival index of its writer, and that of the next writer or `u64::MAX`.
-    #[serde(default)]
-    pub arrivals: (u64, u64),
 }
 
 /// How far the files of a capture are. The control loop sets it.
@@ -107,6 +82,17 @@ impl Notes {
     /// Changes the progress. Never waits: returns false if another thread is copying it. Only this call is for a core.
     pub fn progress(&self, update: impl FnOnce(&mut Progress)) -> bool {
         self.progress.try_lock().map(|mut progress| update(&mut progress)).is_ok()
+    }
+
+    /// Repeats a change of the progress until it succeeds, at the end of a writer.
+    pub(crate) fn insist(&self, mut note: impl FnMut(&Notes) -> bool) {
+        // A poisoned lock never opens.
+        for _ in 0..END_TRIES_MAX {
+            if note(self) {
+                return;
+            }
+            clock::sleep(std::time::Duration::from_millis(1));
+        }
     }
 
     /// Tells the state of the channel with these groups. It is watched from the first call until the store closes.

@@ -12,7 +12,7 @@ use super::report::{Cause, Report, Span};
 use super::segment::is_numbered;
 use super::spans::Spans;
 use super::stream::{Stream, has_pause, uncovered};
-use crate::store::answer::parts;
+use crate::store::parts;
 use crate::store::segments::scan::ScanMode;
 use crate::store::streams::groups;
 use crate::store::{Reader, StoreError, parse_key};

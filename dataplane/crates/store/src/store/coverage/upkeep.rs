@@ -6,9 +6,9 @@ use super::keeper::Keeper;
 use super::manifest::{self, Edge, Found, Manifest};
 use super::spans::{self, Spans, Subject};
 use crate::store::StoreError;
-use crate::store::answer::parts;
-use crate::store::segment_files::lock_directory;
+use crate::store::parts;
 use crate::store::segments::file_list::list;
+use crate::store::segments::lock::lock_directory;
 use crate::sys::file;
 
 /// Makes the manifests and spans of a store whole again. It changes no segment, and forgets no loss that it can still read.

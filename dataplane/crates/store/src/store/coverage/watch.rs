@@ -1,7 +1,6 @@
 //! Finds the times in which a channel was watched, and in which it was silent. No I/O.
 
 use super::fact::{Fact, Kind};
-use super::notes::Watched;
 
 /// A longer time between two looks at a feed's last packet was a pause of the whole feed, such as a night.
 const LIVE_STEP_NS: i64 = 3_000_000_000;
@@ -47,4 +46,15 @@ impl Watch {
         let watched = Fact::new(Kind::Watched, groups, (first as u64, last as u64), self.times);
         std::iter::once(watched).chain(self.silence(groups).filter(|_| is_silent))
     }
+}
+
+/// A configured channel of a running capture. Times are UTC ns.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Watched {
+    /// Its first and its last packet in this process, on any side. Heartbeats count.
+    pub packets: Option<(i64, i64)>,
+    /// The last packet of any channel of its feed, in all parts.
+    pub feed_last_ns: Option<i64>,
+    /// It is silent when the others were live for so long without it: 10 s, or three heartbeats if that is longer.
+    pub silent_after_ns: i64,
 }

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
 use crate::store::query::narrow::{blocks_with, candidates};
-use crate::store::{FoundRecord, QueryResult, RAW_PREFIX, Reader, RecordKind, Select, StoreError, is_unplaced};
+use crate::store::{
+    FoundRecord, NO_TIME, QueryResult, RAW_PREFIX, Reader, RecordKind, RecordMeta, Select, StoreError, is_unplaced,
+};
 
 /// Records in memory: 48 MiB.
 const RECORDS_MAX: usize = 1 << 20;
@@ -175,5 +177,20 @@ impl Blocks {
         let blocks = candidates(file, index, &Select::Time { from, to, stream: None }).into_iter();
         let blocks = blocks.map(|at| index.index.blocks[at as usize]);
         Ok(blocks.map(|at| ((segment, at.arrival_first, at.arrival_last), at.time_min, at.time_max)).collect())
+    }
+}
+
+/// By one clock, the copies of a message are usually so close.
+const CLOSE_NS: u64 = 10_000_000;
+
+pub(super) fn is_far(stored: &Entry, meta: &RecordMeta) -> bool {
+    since(stored, meta).unsigned_abs() > CLOSE_NS
+}
+
+/// The time from a stored record to one of the import. The sender's clock is the same in all captures, so it comes first.
+pub(super) fn since(stored: &Entry, meta: &RecordMeta) -> i64 {
+    match stored.send_ns != NO_TIME && meta.send_ns != NO_TIME {
+        true => meta.send_ns.saturating_sub(stored.send_ns),
+        false => meta.capture_ns.saturating_sub(stored.capture_ns),
     }
 }

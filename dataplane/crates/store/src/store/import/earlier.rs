@@ -2,12 +2,11 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::blocks::{Blocks, Entry, FrameName, TimedBlock, has_frames};
 use crate::store::known_streams::KnownFiles;
-use crate::store::streams::sessions::{imported, in_order};
-use crate::store::{NO_TIME, RecordKind, StoreError, StreamTotals, parse_key};
+use crate::store::{NO_TIME, RecordKind, SegmentSummary, StampSource, StoreError, StreamTotals, parse_key};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::framing::segment::SessionKey;
 use crate::wire::tri::RangeClass;
@@ -299,4 +298,20 @@ impl Run {
 /// The lowest and the highest number of the messages in order, and of the late fills.
 fn messages(totals: &StreamTotals) -> impl Iterator<Item = (u64, u64)> {
     [RangeClass::Data, RangeClass::Late].into_iter().filter_map(|class| totals.class(class).span())
+}
+
+/// The first arrival indexes of the segments from files. With the times of a device, only the header shows this.
+pub(in crate::store) fn imported(files: &KnownFiles) -> BTreeSet<u64> {
+    let indexed = files.indexed.iter().map(|entry| (entry.info.stamp_source, &entry.summary));
+    let all = indexed.chain(files.others.iter().map(|(_, summary)| (summary.stamp_source, summary)));
+    all.filter(|(source, _)| *source == StampSource::File).map(|(_, summary)| summary.arrivals.0).collect()
+}
+
+/// The segments with records, the oldest first.
+pub(in crate::store) fn in_order<'a>(directory: &Path, files: &'a KnownFiles) -> Vec<(PathBuf, &'a SegmentSummary)> {
+    let indexed = files.indexed.iter().map(|entry| (directory.join(entry.name()), &entry.summary));
+    let mut segments: Vec<(PathBuf, &SegmentSummary)> =
+        indexed.chain(files.others.iter().map(|(path, summary)| (path.clone(), summary))).collect();
+    segments.sort_by_key(|(_, summary)| summary.arrivals);
+    segments
 }

@@ -2,7 +2,7 @@
 //!
 //! Equal messages alone are no proof, because the loops of a snapshot channel can all be equal.
 
-use super::blocks::Entry;
+use super::blocks::{is_far, since};
 use super::earlier::{Earlier, Extent, NEAR_NS, Page};
 use super::placing::{Incoming, Piece, Session};
 use super::{Held, RecordKind, RecordMeta, StoreError};
@@ -10,8 +10,6 @@ use crate::store::NO_TIME;
 
 /// The comparison with a run of another time ends when so many more messages differ than are equal.
 const DIFFERENCES_MAX: u64 = 64;
-/// By one clock, the copies of a message are usually so close.
-const CLOSE_NS: u64 = 10_000_000;
 
 /// A stored run, compared with the messages that wait.
 struct Compared {
@@ -29,18 +27,6 @@ impl Compared {
     /// Whether it has messages of this run and of another one. A missing part has then hidden a restart.
     fn is_mixed(&self) -> bool {
         self.shift_ns == 0 && self.balance[0] > 0 && self.balance[1] < 0
-    }
-}
-
-pub(super) fn is_far(stored: &Entry, meta: &RecordMeta) -> bool {
-    since(stored, meta).unsigned_abs() > CLOSE_NS
-}
-
-/// The time from a stored record to one of the import. The sender's clock is the same in all captures, so it comes first.
-fn since(stored: &Entry, meta: &RecordMeta) -> i64 {
-    match stored.send_ns != NO_TIME && meta.send_ns != NO_TIME {
-        true => meta.send_ns.saturating_sub(stored.send_ns),
-        false => meta.capture_ns.saturating_sub(stored.capture_ns),
     }
 }
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use xxhash_rust::xxh3::xxh3_128;
 
-pub(super) use self::earlier::Earlier;
+pub(super) use self::earlier::{Earlier, imported, in_order};
 use self::placing::{Context, Incoming, Session};
 use crate::store::coverage::{Import, Notes};
 use crate::store::{RecordKind, RecordMeta, StoreError};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use super::blocks::is_far;
 use super::earlier::{Earlier, Extent, Page};
-use super::matching::is_far;
 use super::{Held, Step, Summary};
 use crate::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, StoreError, stream_key};
 use crate::units::Side;

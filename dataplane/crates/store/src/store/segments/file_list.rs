@@ -11,6 +11,8 @@ use crate::store::StoreError;
 pub const SEALED_SUFFIX: &str = ".tri";
 /// Suffix of a segment that is being written, or that a crash left.
 pub const PARTIAL_SUFFIX: &str = ".tri.partial";
+/// The file beside the segments that says what they should have.
+pub(crate) const MANIFEST_NAME: &str = "segments.manifest";
 /// Suffix that a writer adds to a sealed file without records.
 pub(crate) const EMPTY_SUFFIX: &str = ".empty";
 

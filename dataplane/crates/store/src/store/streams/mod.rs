@@ -1,4 +1,4 @@
-//! What a store knows of its streams beside their records: their groups, and where each session stands.
+//! What a store knows of its streams beside their records: their groups and their channels.
 //!
 //! Never does: change a segment.
 
@@ -7,6 +7,3 @@
 pub mod channels;
 #[doc(hidden)]
 pub mod groups;
-#[cfg(feature = "capture")]
-#[doc(hidden)]
-pub mod sessions;

@@ -16,8 +16,6 @@ const WAITING_MAX: usize = 65_536;
 const BODY_BYTES: usize = 9;
 /// After the close, so many blocks with loss records may fail. A broken disk must not delay the stop.
 const LAST_FAILURES_MAX: u32 = 2;
-/// Tries to note the last progress, 1 ms apart. The manifest's thread needs only the time of a copy.
-const END_TRIES_MAX: u32 = 5000;
 
 /// A row of dropped records with no stored one between them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -137,17 +135,6 @@ impl<B: BlockBuffer> StoreWriter<B> {
                 progress.unwritten.extend(unlisted.map(|(reason, extent)| loss(Default::default(), reason, extent)));
             }
         })
-    }
-
-    /// As [`StoreWriter::note_progress`], but waits.
-    pub(crate) fn note_end(&mut self, notes: &Notes) {
-        // A poisoned lock never opens.
-        for _ in 0..END_TRIES_MAX {
-            if self.note_progress(notes) {
-                return;
-            }
-            crate::sys::clock::sleep(std::time::Duration::from_millis(1));
-        }
     }
 
     /// Takes a loss that happened before the writer. Its sender has counted it.

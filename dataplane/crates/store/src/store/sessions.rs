@@ -3,18 +3,18 @@
 //! The totals of the segments give run and number. Only the end of the store is read, for fingerprints and exact times.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::path::Path;
 
 use crate::feed::arbiter::StoredRun;
 use crate::feed::fingerprint::fingerprint;
 use crate::store::coverage::absent::each_absent;
 use crate::store::coverage::manifest::Found;
-use crate::store::import::Earlier;
+use crate::store::import::{Earlier, imported, in_order};
 use crate::store::known_streams::KnownFiles;
 use crate::store::{FoundRecord, QueryResult, Reader, RecordKind, SegmentSummary, Select, parse_key};
 use crate::wire::framing::segment::SessionKey;
-use crate::wire::tri::{RangeClass, StampSource};
+use crate::wire::tri::RangeClass;
 
 /// Messages at the end of a run whose fingerprints are read. After a restart, a side can be late by so many.
 const TAIL_MESSAGES: u64 = 1024;
@@ -56,22 +56,6 @@ pub(in crate::store) fn add_newest(all: &mut BTreeMap<SessionKey, StoredRun>, pa
         }
         known.next_run = next_run;
     }
-}
-
-/// The segments with records, the oldest first.
-pub(in crate::store) fn in_order<'a>(directory: &Path, files: &'a KnownFiles) -> Vec<(PathBuf, &'a SegmentSummary)> {
-    let indexed = files.indexed.iter().map(|entry| (directory.join(entry.name()), &entry.summary));
-    let mut segments: Vec<(PathBuf, &SegmentSummary)> =
-        indexed.chain(files.others.iter().map(|(path, summary)| (path.clone(), summary))).collect();
-    segments.sort_by_key(|(_, summary)| summary.arrivals);
-    segments
-}
-
-/// The first arrival indexes of the segments from files. With the times of a device, only the header shows this.
-pub(in crate::store) fn imported(files: &KnownFiles) -> BTreeSet<u64> {
-    let indexed = files.indexed.iter().map(|entry| (entry.info.stamp_source, &entry.summary));
-    let all = indexed.chain(files.others.iter().map(|(_, summary)| (summary.stamp_source, summary)));
-    all.filter(|(source, _)| *source == StampSource::File).map(|(_, summary)| summary.arrivals.0).collect()
 }
 
 /// Reads the newest run of each session, for an arbiter. A part that cannot be read only makes the result less exact.

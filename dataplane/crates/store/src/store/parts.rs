@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::store::coverage::manifest;
+use crate::store::segments::file_list::MANIFEST_NAME;
 use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::Damage;
 use crate::store::segments::segment::patiently;
@@ -83,7 +83,7 @@ pub fn list(store: &Path) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
     }
     // A disk that is not mounted looks so. A writer makes a part's manifest before it raises the number.
     let is_emptied = |number: usize| {
-        let has_manifests = || numbers.iter().any(|&other| path(other).join(manifest::NAME).exists());
+        let has_manifests = || numbers.iter().any(|&other| path(other).join(MANIFEST_NAME).exists());
         Some(number) < noted && is_empty(&path(number)) && has_manifests()
     };
     let absent = (0..end.max(noted.unwrap_or(0))).filter(|&number| !numbers.contains(&number) || is_emptied(number));
@@ -97,7 +97,7 @@ pub fn list(store: &Path) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
 
 fn is_empty(directory: &Path) -> bool {
     let names = || fs::read_dir(directory).map(|entries| entries.flatten().map(|entry| entry.file_name()));
-    !directory.join(manifest::NAME).exists() && names().is_ok_and(|mut names| names.all(|name| name == "lost+found"))
+    !directory.join(MANIFEST_NAME).exists() && names().is_ok_and(|mut names| names.all(|name| name == "lost+found"))
 }
 
 /// The error for a store in which no part has a segment.
