@@ -1,11 +1,17 @@
-//! `--csv` of `feed gaps` and `feed arbitrate`: one row for each gap.
+//! The lists of gaps of `feed gaps` and `feed arbitrate`: as text, and with `--csv` as one row for each gap.
 
 use std::io::{self, BufWriter, StdoutLock, Write};
 
 use crate::cli::Failure;
 use crate::cli::shown::time_text;
 use crate::feed::intervals::Range;
+use crate::units::counted;
 
+/// Most gap ranges of a stream in memory, 16 bytes each. A day with a bad connection has fewer. The numbers of gaps and of missing messages
+/// are exact in any case.
+pub(super) const RANGES_MAX: usize = 1 << 22;
+/// Most gap ranges of a stream in the text.
+const RANGES_SHOWN: usize = 5;
 /// The side of a gap that no side could fill.
 pub const ALL: &str = "all";
 
@@ -46,5 +52,20 @@ fn text(field: &str) -> String {
     match field.contains([',', '"', '\n', '\r']) {
         true => format!("\"{guard}{}\"", field.replace('"', "\"\"")),
         false => format!("{guard}{field}"),
+    }
+}
+
+/// The first of `count` gaps, and where to find the others. `truncated`: `gaps` has only the last ones.
+pub fn ranges(gaps: &[Range], count: u64, truncated: bool) -> String {
+    let range = |range: &Range| match range.first == range.last {
+        true => range.first.to_string(),
+        false => format!("{}–{}", range.first, range.last),
+    };
+    let listed: Vec<String> = gaps.iter().take(RANGES_SHOWN).map(range).collect();
+    let (listed, more) = (listed.join(", "), count - listed.len() as u64);
+    match (more, truncated) {
+        (0, _) => listed,
+        (_, false) => format!("{listed} and {} (--json lists all)", counted(more, "more range")),
+        (_, true) => format!("{listed} and {} (--json lists the last {})", counted(more, "more range"), gaps.len()),
     }
 }

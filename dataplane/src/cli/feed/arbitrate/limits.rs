@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use crate::cli::feed::gaps::RANGES_MAX;
+use crate::cli::feed::gap_rows::RANGES_MAX;
 use crate::cli::feed::protocol;
 use crate::feed::arbiter::{RUNS_MAX_DEFAULT, SUM_OF_ENDED, StreamReport};
 use crate::feed::recognise::{Answer, GROUPS_MAX, SAMPLES_MAX, Sample, recognise};

@@ -20,7 +20,7 @@ use self::merge::{Input, Merge};
 use self::output::open_output;
 use self::report::{Report, print_missing, print_report};
 use self::stored::Store;
-use super::gaps::RANGES_MAX;
+use super::gap_rows::RANGES_MAX;
 use super::inputs::{self, Inputs};
 use super::nothing::{Nothing, quoted};
 use super::protocol::{self, Transport};

@@ -3,7 +3,7 @@
 mod runs;
 mod scan;
 mod sessions;
-pub(super) mod table;
+mod table;
 
 use serde::Serialize;
 
@@ -11,7 +11,7 @@ use self::scan::Scan;
 use self::sessions::{Copies, Repairs, Stream};
 use super::arbitrate::for_gaps;
 use super::capture_file::FileDamage;
-use super::gap_rows::GapRows;
+use super::gap_rows::{GapRows, RANGES_MAX};
 use super::inputs::{self, Inputs, Unread};
 use super::interface::{LiveArgs, LiveReport};
 use super::nothing::Nothing;
@@ -26,10 +26,6 @@ use crate::feed::gap::GapScanner;
 use crate::metrics::fields::counted;
 use crate::sys::process::stop;
 use crate::wire::framing::segment::{Protocol, SegmentError};
-
-/// Most gap ranges of a stream in memory, 16 bytes each. A day with a bad connection has fewer. The numbers of gaps and of missing messages
-/// are exact in any case.
-pub(super) const RANGES_MAX: usize = 1 << 22;
 
 /// Arguments of `sluice feed gaps`.
 #[derive(clap::Args, Debug)]

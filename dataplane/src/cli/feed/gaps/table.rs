@@ -4,15 +4,13 @@ use std::collections::HashMap;
 
 use super::Report;
 use super::sessions::Stream;
+use crate::cli::feed::gap_rows::ranges;
 use crate::cli::feed::segments::print_rows;
 use crate::cli::feed::sides::listed;
 use crate::feed::gap::StreamGaps;
-use crate::feed::intervals::Range;
 use crate::metrics::text;
 use crate::units::counted;
 
-/// Most gap ranges of a stream in the text.
-const RANGES_SHOWN: usize = 5;
 /// Most streams with a row of their own. If there are more, each group has a row with the sums of its streams.
 const STREAMS_SHOWN: usize = 20;
 
@@ -133,20 +131,5 @@ fn print_copies(report: &Report) {
     if !others.is_empty() {
         let lost = counted(others.iter().map(|copies| copies.lost_on_all).sum(), "message");
         println!("{} with copies: {lost} lost on all of them", counted(others.len() as u64, "more session"));
-    }
-}
-
-/// The first of `count` gaps, and where to find the others. `truncated`: `gaps` has only the last ones.
-pub fn ranges(gaps: &[Range], count: u64, truncated: bool) -> String {
-    let range = |range: &Range| match range.first == range.last {
-        true => range.first.to_string(),
-        false => format!("{}–{}", range.first, range.last),
-    };
-    let listed: Vec<String> = gaps.iter().take(RANGES_SHOWN).map(range).collect();
-    let (listed, more) = (listed.join(", "), count - listed.len() as u64);
-    match (more, truncated) {
-        (0, _) => listed,
-        (_, false) => format!("{listed} and {} (--json lists all)", counted(more, "more range")),
-        (_, true) => format!("{listed} and {} (--json lists the last {})", counted(more, "more range"), gaps.len()),
     }
 }
