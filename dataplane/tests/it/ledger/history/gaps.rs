@@ -132,6 +132,8 @@ fn a_gap_and_the_close_time_are_metrics_and_health_reasons() {
     let meta = site.meta(HISTORY, 29);
     let at = if meta[7] == 0 { 8 } else { 20 } + 32 + 4 + 32 + 32;
     assert_eq!(meta[at..at + 8], 1_451_692_802_u64.to_be_bytes());
+    // Earlier ledgers have the same close time.
+    appliance.control("/metrics", "\nsluice_ledger_gaps 1");
     let metrics = appliance.control("/metrics", "\nsluice_ledger_latest_close_time_seconds 1451692802");
     assert!(
         metrics.contains("\nsluice_ledger_gaps 1") && metrics.contains("\nsluice_ledger_missing_ledgers 6"),

@@ -143,9 +143,10 @@ fn many_clients_get_complete_answers_with_few_descriptors() {
     write_store(folder.path(), SESSION, 2_400);
     fs::remove_file(folder.path().join("segments.index")).unwrap();
     let server = Server::start_with(super::table::limited(Some(40)), folder.path(), &["--clients", "8"]);
+    // On a busy host, the server can replace a client before it has read the request.
+    let again = ["--fail", "--retry", "30", "--retry-all-errors"];
     std::thread::scope(|scope| {
-        let clients: Vec<_> =
-            (0..12).map(|_| scope.spawn(|| server.curl("?format=pcap", &["--fail", "--retry", "30"]))).collect();
+        let clients: Vec<_> = (0..12).map(|_| scope.spawn(|| server.curl("?format=pcap", &again))).collect();
         for client in clients {
             let (code, status, body) = client.join().unwrap();
             // The header of a pcap file, and for each message those of the record, Ethernet, IP, UDP and MoldUDP64.
