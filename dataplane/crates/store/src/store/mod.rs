@@ -77,7 +77,6 @@ pub use headers::{count_envelopes, is_header};
 #[cfg(feature = "ring")]
 #[doc(hidden)]
 pub use parts::has_parts;
-#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use parts::list as parts_of;
 pub use query::{FoundRecord, Query, QueryCost, QueryResult, Select};
