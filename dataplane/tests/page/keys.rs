@@ -86,9 +86,14 @@ fn every_key_that_a_text_reads_is_in_a_real_status() {
     let ring = appliance.status().expect("it answers")["capture"]["feeds"][0]["publish"].clone();
     let _reader = Sluice::start(&["ring", "tail", ring.as_str().expect("a path"), "--follow"]);
     let status = until("the reader is listed", || appliance.status().filter(|it| it["ring"]["readers"][0].is_object()));
-    let elsewhere =
-        [status_keys::OF_HOST_LOSS, status_keys::OF_RECOVERY, status_keys::OF_FINDINGS, status_keys::OF_SLOW_CLIENTS]
-            .concat();
+    let elsewhere = [
+        status_keys::OF_HOST_LOSS,
+        status_keys::OF_RECOVERY,
+        status_keys::OF_FINDINGS,
+        status_keys::OF_SLOW_CLIENTS,
+        status_keys::OF_RESTART,
+    ]
+    .concat();
     let mut real: BTreeSet<String> = elsewhere.into_iter().map(String::from).collect();
     status_keys::collect(&status, &mut real);
     status_keys::collect(&status_of_a_relay(), &mut real);

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::appliance::{CONTROL, Config, Publisher, Run, done, emitted, output, streams, workspace};
 use crate::support::netns::{self, Raw, Veth};
+use crate::support::status_keys;
 
 #[test]
 fn the_gap_of_a_restart_is_no_loss_of_the_network() {
@@ -31,6 +32,7 @@ fn the_gap_of_a_restart_is_no_loss_of_the_network() {
         let stat = String::from_utf8(output(folder.path(), &["stat", "--control", CONTROL]).stdout).expect("text");
         let report = done(folder.path(), &["report", "config.toml"]).split_whitespace().collect::<Vec<_>>().join(" ");
         let status = run.stop();
+        status_keys::assert_has(&status, status_keys::OF_RESTART);
         let missed = "500 messages not captured while sluice was stopped, from ";
         for part in [missed, ": 3 messages lost on every side", "side A: 3 lost, 0 of", "side B: 3 lost, 0 of"] {
             assert!(stat.contains(part), "{part}: {stat}");

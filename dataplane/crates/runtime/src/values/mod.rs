@@ -4,7 +4,7 @@
 
 mod address;
 mod count;
-#[cfg(feature = "capture")]
+#[cfg(any(feature = "capture", feature = "store"))]
 #[doc(hidden)]
 pub mod day;
 mod duration;
