@@ -64,7 +64,9 @@ impl Appliance {
                 && status["ledger"]["latest"].as_u64()? > 1;
             all.then_some(())
         });
-        until("the import has ended", || Reader::open(&store).ok()?.damage().is_empty().then_some(()));
+        until("the import has ended", || {
+            sluice::store::Answer::open(&store, &Default::default()).ok()?.known_damage().is_empty().then_some(())
+        });
         appliance
     }
 

@@ -223,6 +223,9 @@ fn an_import_that_did_not_end_can_be_forgotten() {
     let folder = Folder::with(0);
     let mut store = folder.write(1..=100);
     store.notes().import_begins("1".into(), "day.pcap".into(), (SECOND, 200 * SECOND)).unwrap();
+    store.flush().unwrap();
+    assert!(sluice::store::Reader::open(&folder.store()).unwrap().damage().is_empty(), "a follower only waits");
+    assert_eq!((folder.query("").0, folder.is_whole()), (3, false));
     store.close().unwrap();
     for (forgets, code) in [(false, 3), (true, 0)] {
         coverage::repair(&folder.store(), forgets).unwrap();

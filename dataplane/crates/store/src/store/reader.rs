@@ -75,6 +75,8 @@ pub struct Reader {
     empty: Vec<PathBuf>,
     copies: Vec<SegmentCopy>,
     missing: Vec<MissingSegments>,
+    /// The capture times that a running import has not finished. A reader that follows the store only waits for them.
+    pub(super) coming: Option<((i64, i64), Damage)>,
     /// In the order of the store.
     pub(super) holes: Vec<Hole>,
     /// The number of segments at the beginning that are sealed, and whose arrival indexes rise.
@@ -143,6 +145,7 @@ impl Reader {
             empty: Vec::new(),
             copies: Vec::new(),
             missing: Vec::new(),
+            coming: None,
             holes: Vec::new(),
             ordered: 0,
             wanted,

@@ -81,6 +81,7 @@ pub fn verify_while(path: &Path, mut go_on: impl FnMut(u64, u64) -> bool) -> Res
 /// Adds the result of one part. After `go_on` has stopped an earlier part, it reads nothing.
 fn verify_part(out: &mut Verified, mut reader: Reader, go_on: &mut impl FnMut(u64) -> bool) -> Result<(), StoreError> {
     out.damage.extend_from_slice(reader.damage());
+    out.damage.extend(reader.coming.take().map(|(_, damage)| damage));
     out.empty.extend_from_slice(reader.empty());
     out.copies.extend_from_slice(reader.copies());
     out.missing.extend_from_slice(reader.missing());

@@ -121,6 +121,11 @@ impl Answer {
             }
         }
         self.of_parts = of_parts.into_iter().chain(self.doubled().filter(|_| !selection.unplaced)).collect();
+        for (times, damage) in self.parts.iter().filter_map(|part| part.reader.coming.as_ref()) {
+            let is_selected =
+                selection.arrival.is_none() && selection.time.is_none_or(|time| coverage::lacks::meet(time, *times));
+            self.of_parts.extend(is_selected.then(|| damage.clone()));
+        }
         let is_by_time = selection.sequence.is_none() && selection.arrival.is_none();
         self.times = is_by_time.then(|| selection.time.unwrap_or((i64::MIN, i64::MAX)));
         self.of_parts.extend(selection.time.and_then(|(start, _)| coverage::pruned_start(&self.path, start)));

@@ -42,6 +42,8 @@ pub(crate) enum Reach {
     Skipped,
     /// They can be of each stream.
     Unknown,
+    /// A running import still brings them.
+    Coming,
 }
 
 /// Records that a part should have. With [`Cause::Complete`], an import has stored their messages again.
@@ -163,9 +165,11 @@ impl Part {
             }
         }
         for import in manifest.into_iter().flat_map(|manifest| &manifest.imports) {
-            let next = if self.is_live { "wait for its end, or start it again" } else { "start it again" };
+            let is_running = self.is_live && import.arrivals.1 == u64::MAX;
+            let (reach, next) =
+                if is_running { (Reach::Coming, "wait for its end") } else { (Reach::Unknown, "start it again") };
             let detail = format!("the store has only a part of {}; {next}", import.name);
-            lacks.push(Lack { cause: Cause::ImportNotEnded, detail, times: import.times, ..last.clone() });
+            lacks.push(Lack { cause: Cause::ImportNotEnded, detail, reach, times: import.times, ..last.clone() });
         }
         if let Found::Broken(why) = &self.found {
             let detail = format!("the manifest {why}, so nothing is proved; run `{}`", self.repair_command());

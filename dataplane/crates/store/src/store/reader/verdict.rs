@@ -66,6 +66,8 @@ impl Reader {
         healed.extend(lacks.extract_if(.., |lack| lack.cause == Cause::Complete).map(|lack| lack.at.0));
         self.missing.retain(|missing| !healed.contains(&missing.last.saturating_add(1)));
         self.holes.retain(|hole| !healed.contains(&hole.at.0) || hole.damage.iter().any(|it| it.file != self.path));
+        let coming = lacks.extract_if(.., |lack| lack.reach == Reach::Coming).last();
+        self.coming = coming.map(|lack| (lack.times, lack.damage(&part)));
         let of_files = self.holes.len();
         for lack in lacks {
             let mut damage = lack.damage(&part);
