@@ -26,7 +26,7 @@ fn late_starts(mut streams: Vec<Ends>, idle: &[(i64, i64)]) -> Vec<Span> {
     let late = |(before, stream): (&Ends, &Ends)| {
         let times = Some((before.times.1, stream.times.0)).filter(|times| times.0 < times.1)?;
         let base = stream.base.filter(|&base| base > 1 && base - 1 != before.last)?;
-        // Other protocols can go on at any number after a reset.
+        // Other protocols can continue at any number after a reset.
         let begins_at_one = ["moldudp64/", "iex-tp/"].iter().any(|protocol| stream.key.starts_with(protocol));
         let cause = match has_pause(idle, times) {
             true => Cause::NotRunning,
@@ -45,7 +45,7 @@ struct Entry {
     spans: Vec<Span>,
     watched: Vec<(i64, i64)>,
     streams: Vec<Ends>,
-    /// The groups under which its stream went on.
+    /// The groups that its stream had later.
     successor: Option<String>,
 }
 
@@ -132,7 +132,7 @@ impl Channels {
         let mut channels = Vec::new();
         for (owner, Entry { newest, mut spans, watched, streams, .. }) in joined {
             spans.extend(late_starts(streams, idle));
-            // Where a stream goes on after a restart, its numbers show what is lost.
+            // If a stream continues after a restart, its sequences show which messages are lost.
             let covered: Vec<_> = spans.iter().map(Span::times).chain(watched.iter().copied()).collect();
             let pauses = watched.iter().copied().reduce(around).map(|all| uncovered(all, covered));
             let pause = |times| Span::during(Cause::NotRunning, times, "no sequence shows what was sent".into());

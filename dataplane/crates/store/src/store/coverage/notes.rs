@@ -49,7 +49,7 @@ pub struct Progress {
 pub struct FileProgress {
     /// The stop came after their end.
     pub is_read: AtomicBool,
-    /// All their messages are stored, and the process goes on.
+    /// All their messages are stored, and the process still runs other jobs.
     pub is_stored: AtomicBool,
 }
 

@@ -55,7 +55,7 @@ impl ChunkEnvelopes {
         chunk
     }
 
-    /// Goes on to a record of the chunk. After a malformed entry, no record has an envelope.
+    /// Moves forward to a record of the chunk. The records after an invalid entry have no envelope.
     pub(crate) fn seek(&mut self, record: usize, keys: &[(u32, String)]) {
         while self.group.1 <= record {
             self.envelope.clear();

@@ -76,7 +76,7 @@ pub(crate) struct Headers {
 }
 
 impl Headers {
-    /// An envelope may take a quarter of a block. Otherwise few messages would fit beside it.
+    /// An envelope can use at most a quarter of a block, so that enough space remains for messages.
     pub(crate) fn new(block_bytes: usize) -> Headers {
         Headers {
             packet: NO_PACKET,
