@@ -1,0 +1,222 @@
+"""Starts a capture program, reads its CPU time, and proves what it has stored."""
+
+import contextlib
+import ctypes
+import json
+import os
+import shutil
+import signal
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from .traffic import PORT, Feed, address
+from .wire import INTERFACE, MEMORY, PROGRAM_CPU, SENDER_CPU, Wire, run
+
+# The files of the running trial.
+FOLDER = MEMORY / "trial"
+STORE, REPORT, RING, PCAP, LOG = (FOLDER / name for name in ("store", "report.json", "ring", "out.pcap", "log"))
+SLUICE_READY = "running; stop with"
+# For a start and for a stop. Under callgrind on a busy host they take about 10 s.
+PATIENCE_SECONDS = 120
+PR_SET_PDEATHSIG = 1
+# Longer than a nap.
+REST_SECONDS = 0.005
+# The smallest default ring takes so many frames.
+RING_FRAMES = 32_768
+RECORD_HEAD_BYTES, SEGMENT_MIB_MIN = 32, 4
+WORKERS = ("queue", "arbiter", "store")
+
+
+@dataclass(frozen=True)
+class Case:
+    """A feed, and how sluice takes it."""
+
+    feed: Feed = field(default_factory=Feed)
+    publishes: bool = False
+    stores: bool = True
+    record: str = "merged"
+    segment_mib: int = 64
+    # More lines for these tables of the configuration.
+    core: str = ""
+    interface: str = ""
+    feed_keys: str = ""
+    # The workers of the measured core. The others have a core on the sender's CPU.
+    measured: tuple[str, ...] = WORKERS
+
+
+CASES = {
+    "tops": Case(),
+    "groups": Case(Feed(groups=48, lag=200)),
+    "mold": Case(Feed("moldudp64", vlan=100)),
+    "cme": Case(Feed("cme-mdp3")),
+    "publish": Case(publishes=True),
+}
+
+
+def configuration(case: Case) -> str:
+    """Return a configuration that 4b3a5073 accepts too."""
+    core = {worker: "measured" if worker in case.measured else "other" for worker in WORKERS}
+    lines = []
+    for name, cpu in (("measured", PROGRAM_CPU), ("other", SENDER_CPU)):
+        if name in core.values():
+            lines += ["[[core]]", f'name = "{name}"', f"cpu = {cpu}", case.core]
+    lines += ["[[interface]]", f'name = "{INTERFACE}"', f'cores = ["{core["queue"]}"]', case.interface]
+    if case.stores:
+        lines += ["[[store]]", 'name = "main"', f'path = "{STORE}"', f'core = "{core["store"]}"']
+        lines += [f'segment = "{case.segment_mib}MiB"']
+    lines += ["[[feed]]", 'name = "bench"', f'protocol = "{case.feed.protocol}"', f'core = "{core["arbiter"]}"']
+    lines += ['store = "main"', f'record = "{case.record}"'] if case.stores else []
+    lines += [f'publish = "{RING}"' if case.publishes else "", case.feed_keys]
+    for side, name in enumerate("AB"):
+        groups = json.dumps([f"{address(side, group)}:{PORT}" for group in range(case.feed.groups)])
+        lines += ["[[feed.side]]", f'name = "{name}"', f'interface = "{INTERFACE}"', f"groups = {groups}"]
+        lines += [f"vlan = {case.feed.vlan}", 'join = "off"'] if case.feed.vlan else []
+    return "\n".join([*lines, "[control]", 'listen = "127.0.0.1:0"', ""])
+
+
+def segment_mib(wire: Wire) -> int:
+    """Return a size of which the messages fill a little more than two segments.
+
+    sluice allocates two segments at its start, and one more for each full one. With this size it pays during the
+    trial for about as many pages as it writes, like the other programs.
+    """
+    packets = wire.lap.packets
+    stored_bytes = wire.laps * (packets.message_bytes + RECORD_HEAD_BYTES * packets.messages)
+    return max(SEGMENT_MIB_MIN, int(stored_bytes / 2.05) >> 20)
+
+
+def sluice_command(program: Path, case: Case) -> list[str | Path]:
+    """Write the configuration, and return the command that runs it."""
+    path = MEMORY / "run.toml"
+    path.write_text(configuration(case))
+    return [program, "run", path, "--report", REPORT]
+
+
+def new_folder() -> None:
+    """Delete the files of the last trial."""
+    shutil.rmtree(FOLDER, ignore_errors=True)
+    FOLDER.mkdir()
+
+
+class LossError(RuntimeError):
+    """A capture lacks frames or messages."""
+
+
+class Process:
+    """A running program. It ends with this script."""
+
+    def __init__(self, command: Sequence[str | Path], cpus: set[int]) -> None:
+        def prepare() -> None:
+            os.sched_setaffinity(0, cpus)
+            ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+
+        self.name = Path(command[0]).name
+        environment = {**os.environ, "SLUICE_LOG": "info"}
+        with LOG.open("wb") as file:
+            self.child = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=environment, preexec_fn=prepare
+            )
+
+    def failure(self, what: str) -> RuntimeError:
+        """Return an error with the end of the log."""
+        return RuntimeError(f"{self.name} {what}: {LOG.read_text(errors='replace')[-2000:]}")
+
+    def await_words(self, words: str) -> None:
+        """Wait until the log has these words."""
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while words not in LOG.read_text(errors="replace"):
+            if self.child.poll() is not None or time.monotonic() > deadline:
+                raise self.failure("does not start")
+            time.sleep(0.005)
+
+    def cpu_ns(self) -> int:
+        """Return the CPU time of all threads, also of the kernel's workers and of threads that have ended."""
+        clock = ctypes.c_int()
+        if ctypes.CDLL(None).clock_getcpuclockid(self.child.pid, ctypes.byref(clock)) != 0:
+            raise self.failure("has ended")
+        return time.clock_gettime_ns(clock.value)
+
+    def threads(self, file: str) -> Iterator[tuple[str, str]]:
+        """Yield the name of each thread, and one of its files in /proc."""
+        for thread in Path(f"/proc/{self.child.pid}/task").iterdir():
+            # The kernel's workers can end at any time.
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                yield (thread / "comm").read_text().strip(), (thread / file).read_text()
+
+    def status(self) -> str:
+        """Return its file `status` in /proc."""
+        return Path(f"/proc/{self.child.pid}/status").read_text()
+
+    def core_ns(self) -> int:
+        """Return the CPU time of sluice's measured core. Other threads write its files."""
+        return sum(int(text.split()[0]) for name, text in self.threads("schedstat") if name == "sluice-measured")
+
+    def settle(self, seconds: float = REST_SECONDS) -> None:
+        """Wait until the program has used less than a tenth of a CPU for so long, and no thread waits for a CPU."""
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while time.monotonic() < deadline:
+            before_ns = self.cpu_ns()
+            time.sleep(seconds)
+            is_running = any(text.rpartition(") ")[2].startswith("R") for _, text in self.threads("stat"))
+            if not is_running and self.cpu_ns() - before_ns < seconds * 1e8:
+                return
+        raise self.failure("does not come to rest")
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Stop all threads for a time, so that frames wait in the ring."""
+        self.child.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.child.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        yield
+        self.child.send_signal(signal.SIGCONT)
+
+    def stop(self) -> int:
+        """Send Ctrl-C, and return the exit code."""
+        self.child.send_signal(signal.SIGINT)
+        return self.child.wait(PATIENCE_SECONDS)
+
+
+@contextlib.contextmanager
+def started(command: Sequence[str | Path], ready: str, on_both_cpus: bool = False) -> Iterator[Process]:
+    """Start a program on the last CPU, and wait for the words `ready`."""
+    process = Process(command, {SENDER_CPU, PROGRAM_CPU} if on_both_cpus else {PROGRAM_CPU})
+    try:
+        process.await_words(ready)
+        yield process
+    finally:
+        process.child.kill()
+        process.child.wait()
+
+
+def send_full_rings(wire: Wire, process: Process, frames: int, rest_seconds: float = REST_SECONDS) -> None:
+    """Send frames while the program is paused, a ring at a time. So all its batches are full."""
+    for sent in range(0, frames, RING_FRAMES):
+        with process.paused():
+            wire.send(min(RING_FRAMES, frames - sent))
+        process.settle(rest_seconds)
+
+
+def lost_of_store(sluice: Path, wire: Wire, record: str = "merged") -> float:
+    """Return the share that is lost: of the messages in the store, or of the frames of both sides. 0 is proved."""
+    report = json.loads(REPORT.read_text())
+    # A program of `--also` reports like one queue.
+    received = sum(queue["received"] for queue in (report["capture"]["queues"] if "capture" in report else [report]))
+    streams = json.loads(run(sluice, "store", "info", "--json", STORE))["streams"]
+    messages = wire.sent // wire.lap.frames * wire.lap.packets.messages
+    records = {"merged": messages, "raw": wire.sent, "both": messages + wire.sent}[record]
+    lost = max(1 - received / wire.sent, abs(1 - sum(stream["data_records"] for stream in streams) / records))
+    if not lost:
+        run(sluice, "store", "verify", STORE)
+    return float(lost)
+
+
+def require_complete(sluice: Path, wire: Wire, process: Process) -> None:
+    """Stop the capture. It must have received each frame and stored each message."""
+    code = process.stop()
+    if code != 0:
+        raise process.failure(f"ended with exit code {code}")
+    if lost := lost_of_store(sluice, wire):
+        raise LossError(f"{process.name} lost {100 * lost:.4f} % of {wire.sent} frames")
