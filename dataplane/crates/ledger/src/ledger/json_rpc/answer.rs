@@ -85,6 +85,16 @@ impl<'a> Answer<'a> {
         format!("HTTP/1.1 {status}\r\n{fields}{OPEN_TO_ALL}{connection}\r\n\r\n")
     }
 
+    /// Writes bytes that fill the chunk, or need a larger buffer.
+    #[cold]
+    #[inline(never)]
+    fn write_long(&mut self, bytes: &[u8]) -> io::Result<()> {
+        bytes.chunks(CHUNK_BYTES).try_for_each(|piece| {
+            self.waiting.extend_from_slice(piece);
+            self.send_if_full()
+        })
+    }
+
     fn send_if_full(&mut self) -> io::Result<()> {
         if self.waiting.len() < CHUNK_BYTES { Ok(()) } else { self.send_waiting() }
     }
@@ -111,9 +121,21 @@ impl<'a> Answer<'a> {
 
 impl Write for Answer<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let piece = &bytes[..bytes.len().min(CHUNK_BYTES)];
-        self.waiting.extend_from_slice(piece);
-        self.send_if_full().map(|()| piece.len())
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    /// JSON comes in pieces of a few bytes: a quote, a name, one digit of a hash. They need no loop, and a single byte no `memcpy`.
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        if self.waiting.len() + bytes.len() >= CHUNK_BYTES.min(self.waiting.capacity()) {
+            return self.write_long(bytes);
+        }
+        match *bytes {
+            [one] => self.waiting.push(one),
+            [first, second] => self.waiting.extend_from_slice(&[first, second]),
+            _ => self.waiting.extend_from_slice(bytes),
+        }
+        Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {
