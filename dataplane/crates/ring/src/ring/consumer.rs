@@ -501,14 +501,19 @@ impl<T: Record> RingConsumer<T> {
 
     /// Waits for the next record, at most `timeout`. Checks the producer meanwhile, and returns each change of its state once.
     ///
+    /// It pauses for a fast producer as [`RingConsumer::recv_batch`] does. A single record never waits.
+    ///
     /// # Errors
     /// Only for a reader that follows: it cannot read the new ring.
+    #[inline(always)]
     pub fn recv(&mut self, wait: Wait, timeout: Duration) -> Result<Received<T>, RingError> {
+        self.pace.keep_distance(&self.reader.view, self.reader.cursor);
         let mut waiting = Waiting::new(wait, timeout);
         loop {
             if let Some(record) = self.try_recv() {
                 return Ok(Received::Record { sequence: self.cursor().wrapping_sub(1), record });
             }
+            self.pace.has_caught_up = true;
             if let Some(end) = self.reader.idle(&mut waiting)? {
                 return Ok(end);
             }

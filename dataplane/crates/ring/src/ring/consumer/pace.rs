@@ -1,4 +1,4 @@
-//! Keeps a reader of batches some records behind a fast producer.
+//! Keeps a reader some records behind a fast producer.
 //!
 //! A reader that has reached the producer polls the cache line that the producer writes next. Each record then moves between the two
 //! cores several times, and both run at a fraction of their rate. After a short pause they use different lines.
@@ -16,10 +16,10 @@ const RECORD_NS_MAX: u64 = 200;
 /// Fewest slots of a ring whose readers pause. The records of a pause must fill only a small part of it.
 const CAPACITY_MIN: u64 = 4_096;
 
-/// What a reader of batches knows about the producer's rate.
+/// The reader's knowledge of the producer's rate.
 #[derive(Default, Debug)]
 pub(super) struct Pace {
-    /// The last batch had room for more records.
+    /// The last call found the ring empty.
     pub has_caught_up: bool,
     /// The cursor and the time when the rate was judged last.
     judged: (u64, i64),
@@ -29,17 +29,20 @@ impl Pace {
     /// Pauses if the reader has reached a fast producer that still writes.
     #[inline(always)]
     pub fn keep_distance(&mut self, view: &MappedRing, cursor: u64) {
+        if !self.has_caught_up {
+            return;
+        }
         if self.may_pause(view, cursor) {
             self.pause_if_fast(cursor);
         }
+        self.has_caught_up = false;
     }
 
-    /// Whether two records have come since the reader caught up. It reads only slots that the batch reads too.
+    /// Whether two records have come since the reader caught up. It reads only slots that the reader needs next.
     #[inline(always)]
     fn may_pause(&self, view: &MappedRing, cursor: u64) -> bool {
         let is_there = |sequence| slots::sequence(view.slot(sequence)) == sequence;
-        self.has_caught_up
-            && cursor.wrapping_sub(self.judged.0) >= RECORDS_MIN
+        cursor.wrapping_sub(self.judged.0) >= RECORDS_MIN
             && view.geometry.capacity >= CAPACITY_MIN
             && is_there(cursor)
             && is_there(cursor.wrapping_add(1))
@@ -87,13 +90,16 @@ mod tests {
 
     #[test]
     fn short_bursts_small_rings_and_slow_readers_do_not_wait() {
-        let may_pause = |has_caught_up, first, capacity| {
-            Pace { has_caught_up, judged: (first, 0) }.may_pause(&ring(capacity, 1_010), 1_000)
+        let judges = |has_caught_up, first, capacity| {
+            let mut pace = Pace { has_caught_up, judged: (first, 0) };
+            pace.keep_distance(&ring(capacity, 1_010), 1_000);
+            assert!(!pace.has_caught_up, "one empty ring gives at most one pause");
+            pace.judged.0 == 1_000
         };
-        assert!(may_pause(true, 936, 4_096));
-        assert!(!may_pause(true, 937, 4_096), "63 records");
-        assert!(!may_pause(true, 936, 2_048), "the producer could overwrite records");
-        assert!(!may_pause(false, 936, 4_096), "the reader is behind already");
+        assert!(judges(true, 936, 4_096));
+        assert!(!judges(true, 937, 4_096), "63 records");
+        assert!(!judges(true, 936, 2_048), "the producer could overwrite records");
+        assert!(!judges(false, 936, 4_096), "the reader is behind already");
     }
 
     #[test]
