@@ -1,16 +1,19 @@
 //! The compared products behind one interface. Each has space for 4,096 records, and its sender waits for a slow reader.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::measure::{Pair, ReceiveAll, SendAll};
 
-/// Word 0: when it was sent; words 1 to 7: its number.
+/// Word 0: when it was sent, in a paced measurement; words 1 to 7: its number.
 pub type Record = [u64; 8];
 
 /// Records in a ring.
 const CAPACITY: usize = 4_096;
+/// Longest wait of one call of sluice's `recv`.
+const RECV_TIMEOUT: Duration = Duration::from_micros(100);
 
 /// The end that sends.
 pub trait Sender {
@@ -161,10 +164,14 @@ impl Sender for InFile<sluice::ring::RingProducer<Record>> {
     }
 }
 
+/// `recv` is the call for a reader that spins. ringfire's `recv_blocking` is no faster than its `try_recv` in a loop.
 impl Receiver for sluice::ring::RingConsumer<Record> {
     #[inline(always)]
     fn receive(&mut self) -> Option<Record> {
-        self.try_recv()
+        match self.recv(sluice::ring::Wait::Spin, RECV_TIMEOUT) {
+            Ok(sluice::ring::Received::Record { record, .. }) => Some(record),
+            _ => None,
+        }
     }
 }
 

@@ -174,17 +174,18 @@ impl Pair {
     }
 }
 
+/// Without a pace, neither end reads the clock for each record: that would take longer than the ring does.
 fn run_sender(sender: &mut impl Sender, paced: bool, records: u64) {
     let began = Instant::now();
     for number in 0..records {
+        let mut record: Record = [number; 8];
         if paced {
             let due = PACE * number as u32;
             while began.elapsed() < due {
                 spin_loop();
             }
+            record[0] = ticks();
         }
-        let mut record: Record = [number; 8];
-        record[0] = ticks();
         sender.send(&record);
     }
 }
@@ -192,7 +193,7 @@ fn run_sender(sender: &mut impl Sender, paced: bool, records: u64) {
 fn run_receiver(receiver: &mut impl Receiver, paced: bool, records: u64, scale: f64) -> Value {
     let mut times = Vec::with_capacity(if paced { records as usize } else { 0 });
     let (mut expected, mut lost, mut wrong, mut looks, mut heard) = (0, 0, 0_u64, 0, Instant::now());
-    let (mut first, mut last) = (0, 0);
+    let mut first = 0;
     let (began, waited) = (Instant::now(), waited_ns());
     while expected < records {
         let Some(record) = receiver.receive() else {
@@ -203,19 +204,19 @@ fn run_receiver(receiver: &mut impl Receiver, paced: bool, records: u64, scale: 
             spin_loop();
             continue;
         };
-        last = ticks();
         if paced {
-            times.push(last.saturating_sub(record[0]));
+            times.push(ticks().saturating_sub(record[0]));
         } else if expected % u64::from(LOOKS) == 0 {
             heard = Instant::now();
         }
         if record[1] == 0 {
-            first = last;
+            first = ticks();
         }
         wrong += u64::from(record[7] != record[1]);
         lost += record[1].saturating_sub(expected);
         expected = record[1] + 1;
     }
+    let last = ticks();
     lost += records.saturating_sub(expected);
     let waited_percent = (waited_ns() - waited) as f64 * 100.0 / began.elapsed().as_nanos() as f64;
     if !paced {
