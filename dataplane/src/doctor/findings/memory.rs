@@ -1,6 +1,6 @@
 //! Memory for buffers: free memory, the limit for locked memory, huge pages, swap.
 
-use super::{Report, Rule, bytes};
+use super::{Report, Rule, bytes, xdp};
 use crate::needs::verdict::{self, Locking, Memory};
 use crate::needs::{self, Kind, shown};
 
@@ -59,9 +59,25 @@ fn room(report: &mut Report<'_>) {
     }
 }
 
+/// Recommends `huge_pages` for each interface in copy mode: they make the kernel's copy faster. Returns whether it found one.
+fn recommend_huge_pages(report: &mut Report<'_>) -> bool {
+    let mut slower = report.interfaces.clone();
+    slower.retain(|interface| !interface.section.huge_pages && xdp::is_in_copy_mode(interface));
+    for interface in &slower {
+        let seen = "the kernel copies each frame, and this is slower with pages of 4 KiB";
+        let remedy = report.set(format_args!(
+            "set huge_pages = true in [[interface]] \"{}\"; the doctor then shows how many pages to reserve",
+            interface.section.name
+        ));
+        report.warn(&HUGE, interface.name(), seen, remedy);
+    }
+    !slower.is_empty()
+}
+
 fn huge_pages(report: &mut Report<'_>) {
     let host = report.host;
     let Some(config) = report.config else { return };
+    let are_recommended = recommend_huge_pages(report);
     let umem: u64 = report
         .interfaces
         .iter()
@@ -79,7 +95,10 @@ fn huge_pages(report: &mut Report<'_>) {
         .sum();
     let needed = umem + demanded;
     if needed == 0 {
-        return report.ok(&HUGE, "", "the configuration does not use them");
+        if !are_recommended {
+            report.ok(&HUGE, "", "the configuration does not use them");
+        }
+        return;
     }
     let Some(free) = report.known(&HUGE, "", "huge pages of 2 MiB", &host.memory.huge_pages_free).copied() else {
         return;

@@ -224,6 +224,30 @@ fn the_frames_follow_the_driver_of_the_captured_host() {
 }
 
 #[test]
+fn huge_pages_are_recommended_only_in_copy_mode() {
+    for (zero_copy, mode, trial, huge_pages, warnings) in [
+        ("off", "native", "zero_copy", false, 2),
+        ("prefer", "native", "copy", false, 2),
+        ("prefer", "generic", "zero_copy", false, 2),
+        ("prefer", "native", "zero_copy", false, 0),
+        ("require", "native", "copy", false, 0),
+        ("off", "native", "zero_copy", true, 0),
+    ] {
+        let mut files = files("ice");
+        let config = files.get_mut("sluice.toml").expect("a configuration");
+        *config = config
+            .replace("zero_copy = \"require\"", &format!("zero_copy = \"{zero_copy}\""))
+            .replace("mode = \"native\"", &format!("mode = \"{mode}\""))
+            .replace("huge_pages = true", &format!("huge_pages = {huge_pages}"));
+        let calls = files.get_mut("calls.json").expect("calls");
+        *calls = calls.replace("\"zero_copy\"\n", &format!("\"{trial}\"\n"));
+        let mut found = levels(&files);
+        found.retain(|(id, level)| id == "memory.huge_pages" && *level == Level::Warn);
+        assert_eq!(found.len(), warnings, "{zero_copy}, {mode}, trial {trial}, huge_pages = {huge_pages}");
+    }
+}
+
+#[test]
 fn a_wrong_clock_of_a_nic_fails_only_if_it_is_used() {
     let level = |stamp: &str| {
         let mut files = files("mlx5");
