@@ -18,14 +18,19 @@ pub struct Args {
 
 pub fn run(name: &str, args: Args) -> Result<(), String> {
     as_root()?;
-    play(name, &crate::release::python::environment()?, &args.flags)
+    play(name, &crate::release::python::environment()?, &sluice()?, &args.flags)
+}
+
+/// The program under test: the one that the user has named, or else that of the integration tests.
+pub fn sluice() -> Result<PathBuf, String> {
+    std::env::var_os("SLUICE_PROGRAM").map_or_else(crate::docs::binary, |path| Ok(path.into()))
 }
 
 /// The step of `cargo xtask verify`, with both tests. On a host that lacks something it counts as skipped.
-pub fn step(tally: &mut Tally, environment: Result<PathBuf, String>) -> Result<(), String> {
+pub fn step(tally: &mut Tally, environment: Result<PathBuf, String>, sluice: &Path) -> Result<(), String> {
     match as_root().and(environment) {
         Ok(programs) => ["accounting", "promise"].into_iter().try_for_each(|name| {
-            play(name, &programs, &[]).and_then(|()| lint(name, &programs)).map(|()| tally.passed += 1)
+            play(name, &programs, sluice, &[]).and_then(|()| lint(name, &programs)).map(|()| tally.passed += 1)
         }),
         Err(reason) if shell::is_ci() => Err(format!("this test must run with CI=true: {reason}")),
         Err(reason) => {
@@ -39,12 +44,9 @@ fn as_root() -> Result<(), String> {
     shell::is_root().then_some(()).ok_or_else(|| "needs root".into())
 }
 
-fn play(name: &str, programs: &Path, flags: &[String]) -> Result<(), String> {
+fn play(name: &str, programs: &Path, sluice: &Path, flags: &[String]) -> Result<(), String> {
     let mut test = shell::command(programs.join("python"));
-    if std::env::var_os("SLUICE_PROGRAM").is_none() {
-        test.env("SLUICE_PROGRAM", crate::docs::binary()?);
-    }
-    shell::run(test.arg("-B").arg(format!("{FOLDER}/{name}")).args(flags))
+    shell::run(test.env("SLUICE_PROGRAM", sluice).arg("-B").arg(format!("{FOLDER}/{name}")).args(flags))
 }
 
 /// Checks the format and the types. The step `python` runs `ruff check` on all Python files.

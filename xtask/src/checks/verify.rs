@@ -3,14 +3,22 @@
 //! for Python, SQL engines, and other programs.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use crate::checks::accounting;
 use crate::checks::steps::{self, Steps, Tally, cargo_test, stream};
 use crate::checks::test::{INTEGRATION, OUTSIDE};
 use crate::{bench, setup, shell};
 
 /// Time for cargo to start the tests on virtual networks. A build that started before them would hold its lock.
 const HEAD_START: Duration = Duration::from_secs(5);
+
+type Step = fn(&mut Tally) -> Result<(), String>;
+
+/// Steps that can run beside any other step, also beside each other.
+const IN_EITHER: [(&str, Step); 2] =
+    [("engines", crate::checks::engines::step), ("stellar", crate::checks::stellar::step)];
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -58,19 +66,32 @@ fn tests(steps: &mut Steps, python: Result<PathBuf, String>, released: Option<&P
             steps.step("deny", crate::checks::deny::step);
         },
     );
-    steps.both(|steps| _ = steps.step("net", net), |steps| in_idle_time(steps, python.as_deref().ok(), released));
-    steps.step("accounting", |tally| crate::checks::accounting::step(tally, python.clone()));
-    // Each of these steps uses about one CPU.
+    // Asked now, because the builds in idle time hold cargo's lock.
+    let sluice = accounting::sluice();
+    steps.both(
+        |steps| {
+            steps.step("net", net);
+            steps.step("accounting", |tally| accounting::step(tally, python.clone(), &sluice?));
+        },
+        |steps| in_idle_time(steps, python.as_deref().ok(), released),
+    );
+    // Each of these steps uses about one CPU. The list that ends first continues with the steps that can run in either.
+    let taken = AtomicUsize::new(0);
+    let in_either = |steps: &mut Steps| {
+        while let Some((name, step)) = IN_EITHER.get(taken.fetch_add(1, Ordering::Relaxed)) {
+            steps.step(name, step);
+        }
+    };
     steps.both(
         |steps| {
             steps.step("install", crate::release::install::step);
             steps.step("vm", crate::vm::step);
+            in_either(steps);
         },
         |steps| {
             steps.step("library", crate::release::library::step);
             steps.step("python", |tally| crate::release::python::step(tally, python));
-            steps.step("engines", crate::checks::engines::step);
-            steps.step("stellar", crate::checks::stellar::step);
+            in_either(steps);
         },
     );
     steps.step("bench smoke", |_| match bench::targets()?.is_empty() {
@@ -79,7 +100,8 @@ fn tests(steps: &mut Steps, python: Result<PathBuf, String>, released: Option<&P
     });
 }
 
-/// Steps that only compute, beside the tests on virtual networks. Those tests mostly wait, but must get a CPU at once.
+/// Steps that only compute, beside the tests on virtual networks and the accounting test. Those tests mostly wait, but
+/// must get a CPU at once.
 fn in_idle_time(steps: &mut Steps, python: Option<&Path>, released: Option<&Path>) {
     if !steps.step("idle priority", |_| take_only_idle_time()) {
         return;

@@ -52,7 +52,7 @@ fn rustdoc(name: &str, root: &Path, dependencies: &[OsString]) -> Result<PathBuf
 
 /// The flags that name what today's crates and their tests depend on. The releases use nothing else.
 fn dependencies() -> Result<Vec<OsString>, String> {
-    // After `cargo xtask lint` this builds nothing. A lint fails it, but the dependencies come first.
+    // `cargo xtask lint` shares this build. A lint fails it, but the dependencies come first.
     let mut clippy = shell::cargo(&CLIPPY[..1]);
     clippy.arg("--message-format=json").args(&CLIPPY[1..]).stderr(std::process::Stdio::inherit());
     let messages = clippy.output().map_err(|error| format!("cannot start cargo: {error}"))?.stdout;

@@ -19,9 +19,10 @@ pub fn build(target: &Path) -> Result<PathBuf, String> {
     Ok(target.join("library"))
 }
 
-/// Makes a debug build, for a test.
+/// Makes a debug build, for a test. That test has little data, so optimising our crates would take more time than it saves.
 pub fn build_quick() -> Result<PathBuf, String> {
-    shell::run(&mut shell::cargo(&["build", "--quiet", "--locked", "-p", "sluice-capi"]))?;
+    let unoptimised = ["base", "store"].map(|name| format!("--config=profile.dev.package.sluice-{name}.opt-level=0"));
+    shell::run(shell::cargo(&["build", "--quiet", "--locked", "-p", "sluice-capi"]).args(unoptimised))?;
     Ok(shell::target_folder().join("debug"))
 }
 
