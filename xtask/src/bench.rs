@@ -10,6 +10,7 @@ mod build;
 mod criterion;
 mod figures;
 mod host;
+mod live;
 mod peers;
 mod stats;
 
@@ -31,19 +32,22 @@ pub struct Args {
     smoke: bool,
 }
 
-/// Comparisons.
+/// Comparisons and counts.
 #[derive(clap::Subcommand)]
 enum Between {
     /// Compare two commits: build both, and run their benchmarks in turns.
     Ab(ab::Args),
     /// Compare sluice with programs of Debian and crates of the registry. Needs root.
     Peers(peers::Args),
+    /// Count the live core's instructions for a frame. Needs root. SLUICE_PROGRAM names a program that is built already.
+    Instructions(live::InstructionsArgs),
 }
 
 pub fn run(args: Args) -> Result<(), String> {
     match args.between {
         Some(Between::Ab(args)) => return ab::run(args),
         Some(Between::Peers(args)) => return peers::run(args),
+        Some(Between::Instructions(args)) => return live::instructions(args),
         None => {}
     }
     if args.name.as_deref() == Some("figures") {
@@ -55,7 +59,8 @@ pub fn run(args: Args) -> Result<(), String> {
         // In the test profile, because the tests have built it.
         let mut cargo = shell::cargo(&["test", "-p", "sluice", "--all-features"]);
         cargo.args(benches.iter().flat_map(|bench| ["--bench", &bench.name]));
-        return shell::run(cargo.arg("--").args(argument));
+        shell::run(cargo.arg("--").args(argument))?;
+        return if args.name.is_none() { live::smoke() } else { Ok(()) };
     }
     let program = benches.iter().any(Bench::needs_program).then(|| program(&tree)).transpose()?;
     benches.iter().try_for_each(|bench| {

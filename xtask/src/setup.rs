@@ -24,6 +24,8 @@ pub enum Group {
     Guest,
     /// To build the XDP program again. `cargo build` does not need this: the built program is committed.
     Xdp,
+    /// To count instructions.
+    Instructions,
     /// For single commands.
     Other,
 }
@@ -31,8 +33,16 @@ pub enum Group {
 /// Groups of `cargo xtask verify`.
 pub const VERIFY: &[Group] = &[Group::Build, Group::Network, Group::Verify, Group::Package, Group::Guest, Group::Xdp];
 /// All groups.
-pub const ALL: &[Group] =
-    &[Group::Build, Group::Network, Group::Verify, Group::Package, Group::Guest, Group::Xdp, Group::Other];
+pub const ALL: &[Group] = &[
+    Group::Build,
+    Group::Network,
+    Group::Verify,
+    Group::Package,
+    Group::Guest,
+    Group::Xdp,
+    Group::Instructions,
+    Group::Other,
+];
 
 /// What shows that a package is installed.
 enum Probe {
@@ -115,6 +125,7 @@ const NEEDS: &[Need] = &[
         Probe::File(&["/usr/bin/llc-22", "/usr/lib/llvm-22/bin/llc"]),
         "builds the XDP program again",
     ),
+    need(Group::Instructions, "valgrind", Probe::Program("valgrind"), "counts for \"cargo xtask bench instructions\""),
     need(Group::Other, "fio", Probe::Program("fio"), "measures the disk for \"cargo xtask bench figures\""),
     need(
         Group::Verify,

@@ -34,7 +34,7 @@ pub struct Args {
     /// Keep the built dependencies and programs in target/bench-ab, so that the next comparison is faster.
     #[arg(long)]
     keep: bool,
-    /// Write the result to bench/results. The host must be idle.
+    /// Write the result to bench/results, and its figures to docs/benchmarks.md. The host must be idle.
     #[arg(long)]
     record: bool,
 }
@@ -85,6 +85,7 @@ fn compare(args: &Args, sides: &[Side; 2], folder: &Path) -> Result<(), String> 
         let part: String = words.flat_map(|word| ["-", word]).collect();
         let path = host::write_record(&record(args, &programs, &rows, &idleness), "figures", &part)?;
         println!("recorded in {}", path.display());
+        super::peers::publish()?;
     }
     Ok(())
 }
@@ -328,7 +329,7 @@ impl Program {
             Kind::Driver(_) => Ok(reported(&shell::output(bench.env(build::PROGRAM, &self.path))?)),
             Kind::Script(script) => {
                 let mut python = shell::command("python3");
-                python.arg(script).arg(&self.path).args(only).env("SLUICE_DATA", shell::data_folder());
+                python.arg("-B").arg(script).arg(&self.path).args(only).env("SLUICE_DATA", shell::data_folder());
                 Ok(reported(&shell::output(&mut python)?))
             }
         }

@@ -1,6 +1,6 @@
 //! `cargo xtask bench peers`: compares sluice with programs of Debian and crates of the registry, in one session, in shuffled order.
 //!
-//! Captures use a veth pair (`bench/peers/capture.py`), and rings two processes (`bench/peers`, a workspace of its own). Ledgers use
+//! Captures use a tap device (`bench/peers/live.py`), and rings two processes (`bench/peers`, a workspace of its own). Ledgers use
 //! two namespaces (`bench/peers/ledger.py`). These programs print a line for each trial. This command makes a record
 //! of them. Each table of the page comes from the newest record that has it.
 
@@ -9,19 +9,24 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use serde_json::{Value, json};
 
-use super::{figures, host};
+use super::{figures, host, live};
 use crate::shell;
 
 mod cells;
+mod chart;
+mod commits;
 mod page;
+mod summary;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Run only these parts, with commas between them: raw (captures of all programs), stages (sluice with more and more work),
-    /// rings, ledgers. The page keeps the other tables.
-    #[arg(long, value_parser = PARTS, value_delimiter = ',')]
+    /// Run only these parts, with commas between them: live (highest rate and receive cost of all capture programs), paced (the
+    /// same at a low rate), keys (sluice with other keys), compilers (loss on a busy host), delay (from the wire to a reader), rings,
+    /// ledgers. The page keeps the other tables.
+    #[arg(long, value_parser = parts(), value_delimiter = ',')]
     only: Vec<String>,
     /// Number of trials for each cell of the tables; ledgers get half as many. The page shows the number.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
@@ -29,7 +34,11 @@ pub struct Args {
     /// Measure this program in captures and ledgers, and do not build one.
     #[arg(long, value_name = "PROGRAM")]
     sluice: Option<PathBuf>,
-    /// Captures: leave out the table of other conditions, such as compilers on the same CPUs.
+    /// Captures: one more program for the same turns. COMMAND is the path of another sluice, or a command with {interface} and
+    /// {store} (see bench/README.md). Its figures are printed, and not recorded.
+    #[arg(long, value_name = "NAME=COMMAND")]
+    also: Vec<String>,
+    /// Leave out the part compilers.
     #[arg(long)]
     without_conditions: bool,
     /// Run two short trials of each cell and record nothing, to test this command.
@@ -41,12 +50,14 @@ pub struct Args {
     /// The folder with `corestreamd` and `benchrunner` of remote-core-poc. Without it only sluice streams ledgers.
     #[arg(long, value_name = "DIR")]
     ledger_peer: Option<PathBuf>,
-    /// Write the page from the records in bench/results again, and measure nothing.
+    /// Write the pages and the chart from the records in bench/results again, and measure nothing.
     #[arg(long)]
     render: bool,
 }
 
-const PARTS: [&str; 4] = ["raw", "stages", "rings", "ledgers"];
+const PARTS: [&str; 7] = ["live", "paced", "keys", "compilers", "delay", "rings", "ledgers"];
+/// Earlier names of parts, and the parts that they select.
+const OLD_PARTS: [(&str, &[&str]); 2] = [("raw", &["live", "paced", "compilers"]), ("stages", &["keys"])];
 /// The name of each record has this after its day and commit.
 const RECORD_MARK: &str = "-peers";
 /// Time limit for the build of Aeron.
@@ -54,14 +65,33 @@ const AERON_PATIENCE: Duration = Duration::from_secs(600);
 /// Time limit for all trials of one program.
 const PATIENCE: Duration = Duration::from_secs(3_600);
 
+fn parts() -> PossibleValuesParser {
+    let old = OLD_PARTS.map(|(name, _)| PossibleValue::new(name).hide(true));
+    PossibleValuesParser::new(PARTS.map(PossibleValue::new).into_iter().chain(old))
+}
+
+impl Args {
+    fn wants(&self, part: &str) -> bool {
+        let selects =
+            |only: &String| only == part || OLD_PARTS.iter().any(|(old, new)| old == only && new.contains(&part));
+        (self.only.is_empty() || self.only.iter().any(selects)) && !(self.without_conditions && part == "compilers")
+    }
+
+    /// Whether `--also` has added this tool.
+    fn has_added(&self, tool: &str) -> bool {
+        self.also.iter().any(|also| also.split('=').next() == Some(tool))
+    }
+}
+
 pub fn run(args: Args) -> Result<(), String> {
     if args.render {
         return publish();
     }
-    let wanted = |part: &str| args.only.is_empty() || args.only.iter().any(|only| only == part);
+    let wanted = |part: &str| args.wants(part);
     let mut record = host::facts();
     let (mut trials, mut about) = (Vec::new(), Vec::new());
-    let captures = wanted("raw") || wanted("stages");
+    let tap_parts: Vec<&str> = page::TAP_TABLES.into_iter().filter(|part| wanted(part)).collect();
+    let captures = !tap_parts.is_empty();
     if (captures || wanted("ledgers")) && !shell::is_root() {
         return Err("captures and ledgers need root (namespaces, XDP): run as root, or use --only rings".into());
     }
@@ -69,8 +99,7 @@ pub fn run(args: Args) -> Result<(), String> {
     let rings = if wanted("rings") { Some(build_rings(!args.without_aeron, &mut about)?) } else { None };
     let measure = || {
         if captures {
-            let tables = PARTS[..2].iter().filter(|part| wanted(part)).copied().collect::<Vec<_>>().join(",");
-            read_trials(&mut capture_command(&args, &sluice, &tables), "raw", &mut trials, &mut about)?;
+            read_trials(&mut capture_command(&args, &sluice, &tap_parts), "live", &mut trials, &mut about)?;
         }
         if wanted("ledgers") {
             read_trials(&mut ledger_command(&args, &sluice), "ledger", &mut trials, &mut about)?;
@@ -81,14 +110,20 @@ pub fn run(args: Args) -> Result<(), String> {
     let ((), idleness) = host::measured(!args.short, measure)?;
     record["load_before"] = json!(idleness.load_before);
     record["steal_percent"] = json!(idleness.steal_percent);
-    record["label"] = json!("A virtual machine with virtual interfaces (veth), no network card");
+    record["label"] = json!("A virtual machine with virtual interfaces, no network card");
     record["about"] = json!(about);
-    record["cells"] = json!(cells::cells(&trials));
+    let mut cells = cells::cells(&trials);
+    record["cells"] = json!(cells);
     record["controls"] = json!(cells::controls(&trials));
+    println!("{}", page::page(&[page::Record::of(record.clone(), "this run".into())?]));
     if args.short {
-        println!("{}", page::page(&[page::Record::of(record, "no record".into())?]));
         return Ok(());
     }
+    if 2 * trials.iter().filter(|trial| trial["valid"] == true).count() < trials.len() {
+        return Err("nothing was recorded, because most trials were not valid: measure again on an idle host".into());
+    }
+    cells.retain(|cell| !args.has_added(&cell.tool));
+    record["cells"] = json!(cells);
     let parts: String = args.only.iter().flat_map(|part| ["-", part]).collect();
     println!("recorded in {}", host::write_record(&record, "cells", &format!("{RECORD_MARK}{parts}"))?.display());
     publish()
@@ -107,17 +142,14 @@ fn program(args: &Args, record: &mut Value) -> Result<PathBuf, String> {
     Ok(program)
 }
 
-fn capture_command(args: &Args, sluice: &Path, tables: &str) -> Command {
-    let mut python = shell::command("python3");
-    python.args(["bench/peers/capture.py", "--veth", "--tables", tables, "--sluice"]).arg(sluice);
-    python.arg("--out").arg(shell::target_folder().join("bench-peers"));
+fn capture_command(args: &Args, sluice: &Path, parts: &[&str]) -> Command {
+    let mut python = live::script("peers/live.py", sluice);
+    python.args(parts);
     match args.short {
-        true => python.args(["--rates", "10k,20k", "--seconds", "0.2", "--rounds", "2", "--refutations", "1"]),
+        true => python.args(["--packets", "1000", "--rounds", "2"]),
         false => python.args(["--rounds", &args.rounds.to_string()]),
     };
-    if args.without_conditions {
-        python.args(["--refutations", "0"]);
-    }
+    python.args(args.also.iter().flat_map(|also| ["--also", also]));
     python
 }
 
@@ -212,7 +244,9 @@ fn read_trials(
                 trials.push(value);
             }
             "about" => {
-                value["table"] = json!(table);
+                if value["table"].is_null() {
+                    value["table"] = json!(table);
+                }
                 about.push(value);
             }
             _ => {}
@@ -222,18 +256,28 @@ fn read_trials(
         }
     }
     let status = child.wait().map_err(|error| format!("\"{line}\": {error}"))?;
-    about.push(json!({"command": without_folders(&line), "seconds": started.elapsed().as_secs()}));
+    let recorded = line.split(" --also ").next().unwrap_or_default();
+    about.push(json!({"command": without_folders(recorded), "seconds": started.elapsed().as_secs()}));
     status.success().then_some(()).ok_or_else(|| format!("\"{line}\" failed ({status})"))
 }
 
 fn brief(trial: &Value) -> String {
     let word = |name: &str| trial[name].as_str().unwrap_or_default().to_string();
     let figure = |name: &str| trial[name].as_f64().map(|value| format!(" {name} {}", figures::number(value)));
-    let found: String =
-        ["rate", "lost_ppm", "cpu_us_per_frame", "p50_ns", "p99_ns", "records_per_second", "delay_p50_ms"]
-            .iter()
-            .filter_map(|name| figure(name))
-            .collect();
+    let found: String = [
+        "frames_per_second",
+        "lost_ppm",
+        "receive_ns",
+        "core_ns",
+        "p50_us",
+        "p50_ns",
+        "p99_ns",
+        "records_per_second",
+        "delay_p50_ms",
+    ]
+    .iter()
+    .filter_map(|name| figure(name))
+    .collect();
     let invalid = if trial["valid"] == true { String::new() } else { format!("; INVALID: {}", word("why")) };
     format!("{} {} {}:{found}{invalid}", word("table"), word("case"), word("tool"))
 }
@@ -241,22 +285,75 @@ fn brief(trial: &Value) -> String {
 /// A command line without the folders of one run.
 fn without_folders(command: &str) -> String {
     let name = |word: &str| word.rsplit('/').next().unwrap_or(word).to_string();
-    let words = command.split(' ').map(|word| if word.starts_with('/') { name(word) } else { word.into() });
+    let words = command.split(' ').map(|word| match word.split_once("=/") {
+        Some((key, path)) => format!("{key}={}", name(path)),
+        None if word.starts_with('/') => name(word),
+        None => word.into(),
+    });
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Writes the page of all records.
-fn publish() -> Result<(), String> {
+/// The records with `mark` in their name.
+fn records<T>(mark: &str, read: impl Fn(Value, String) -> Result<T, String>) -> Result<Vec<T>, String> {
     let folder = shell::root().join("bench/results");
-    let mut records = Vec::new();
-    for name in shell::file_names(&folder)?.iter().filter(|name| name.contains(RECORD_MARK)) {
-        let record = serde_json::from_str(&shell::read(&folder.join(name))?).map_err(|error| error.to_string());
-        let source = format!("[{name}](../../bench/results/{name})");
-        let record = record.and_then(|record| page::Record::of(record, source));
-        records.push(record.map_err(|error| format!("bench/results/{name}: {error}"))?);
+    let record = |name: String| {
+        let value = serde_json::from_str(&shell::read(&folder.join(&name))?).map_err(|error| error.to_string());
+        value.and_then(|value| read(value, name.clone())).map_err(|error| format!("bench/results/{name}: {error}"))
+    };
+    shell::file_names(&folder)?.into_iter().filter(|name| name.contains(mark)).map(record).collect()
+}
+
+/// The files that show the records, and their texts.
+fn rendered() -> Result<Vec<(&'static str, String)>, String> {
+    let peers = records(RECORD_MARK, page::Record::of)?;
+    let commits = records(commits::RECORD_MARK, commits::Record::of)?;
+    let mut files = vec![("docs/benchmarks/peers.md", page::page(&peers))];
+    files.extend(summary::chart(&peers).map(|chart| (summary::CHART, chart)));
+    let pages = [
+        ("README.md", vec![summary::readme(&peers)]),
+        ("docs/benchmarks.md", vec![summary::costs(&peers), summary::delays(&peers), commits::table(&commits)]),
+    ];
+    for (name, parts) in pages {
+        let text = summary::inserted(&shell::read(&shell::root().join(name))?, &parts);
+        files.push((name, text.ok_or_else(|| format!("{name} lacks the comments around a generated part"))?));
     }
-    let text = page::page(&records);
-    shell::write(&shell::root().join("docs/benchmarks/peers.md"), &text)?;
-    println!("{text}\nthe tables are in docs/benchmarks/peers.md");
-    Ok(())
+    Ok(files)
+}
+
+/// Writes the pages and the chart from the records.
+pub fn publish() -> Result<(), String> {
+    rendered()?.into_iter().try_for_each(|(name, text)| {
+        println!("writing {name}");
+        shell::write(&shell::root().join(name), &text)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pages_show_the_newest_records() {
+        for (name, text) in rendered().expect("records") {
+            let is_current = shell::read(&shell::root().join(name)).is_ok_and(|found| found == text);
+            assert!(is_current, "{name} is stale: run \"cargo xtask bench peers --render\"");
+        }
+    }
+
+    #[test]
+    fn earlier_names_of_parts_still_select() {
+        let wanted = |words: &[&str]| {
+            let found = <Args as clap::Args>::augment_args(clap::Command::new("peers")).get_matches_from(words);
+            let args = <Args as clap::FromArgMatches>::from_arg_matches(&found).expect("arguments");
+            PARTS.into_iter().filter(|part| args.wants(part)).collect::<Vec<_>>()
+        };
+        assert_eq!(wanted(&["peers"]), PARTS);
+        assert_eq!(wanted(&["peers", "--only", "stages,delay"]), ["keys", "delay"]);
+        assert_eq!(wanted(&["peers", "--only", "raw", "--without-conditions"]), ["live", "paced"]);
+    }
+
+    #[test]
+    fn a_recorded_command_has_no_folders() {
+        assert_eq!(without_folders("/a/b x/y --also old=/c/d -w /e/f"), "b x/y --also old=d -w f");
+    }
 }

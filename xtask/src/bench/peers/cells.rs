@@ -8,8 +8,18 @@ use serde_json::Value;
 use crate::bench::stats::{self, Verdict};
 
 /// The figures of a trial that a record keeps.
-const FIGURES: [&str; 20] = [
-    "reached",
+const FIGURES: [&str; 27] = [
+    "frames_per_second",
+    "kernel_ns",
+    "process_ns",
+    "core_ns",
+    "receive_ns",
+    "rate_ratio",
+    "cost_ratio",
+    "p50_us",
+    "p90_us",
+    "p99_us",
+    "p999_us",
     "calls_per_1000_frames",
     "delay_p50_ms",
     "delay_p99_ms",
@@ -20,9 +30,6 @@ const FIGURES: [&str; 20] = [
     "cpu_ms_per_ledger",
     "wire_percent",
     "lost_ppm",
-    "cpu_us_per_frame",
-    "cpu_with_stop_us_per_frame",
-    "busy_seconds",
     "p50_ns",
     "p90_ns",
     "p99_ns",
@@ -40,7 +47,7 @@ const CONTROL: [&str; 2] = ["sluice", "sluice again"];
 pub struct Cell {
     pub table: String,
     pub case: String,
-    /// Frames/s; none for rings.
+    /// Frames/s; none for rings, and at the highest rate.
     pub rate: Option<u64>,
     pub tool: String,
     pub command: String,
@@ -101,17 +108,12 @@ pub fn cells(trials: &[Value]) -> Vec<Cell> {
 
 /// The controls of the tables of captures and of rings.
 pub fn controls(trials: &[Value]) -> Vec<Control> {
-    let of = |table: &str, case: Option<&str>| -> Vec<&Value> {
-        let wanted = |trial: &&Value| trial["table"] == table && case.is_none_or(|case| trial["case"] == case);
-        trials.iter().filter(wanted).collect()
-    };
-    let (raw, ring) = (of("raw", Some("base")), of("ring", None));
-    let rates: BTreeSet<u64> = raw.iter().filter_map(|trial| trial["rate"].as_u64()).collect();
+    let of = |table: &str| -> Vec<&Value> { trials.iter().filter(|trial| trial["table"] == table).collect() };
+    let (live, ring) = (of("live"), of("ring"));
     let cases: BTreeSet<&str> = ring.iter().filter_map(|trial| trial["case"].as_str()).collect();
     let mut controls = Vec::new();
-    for rate in &rates {
-        let trials: Vec<&Value> = raw.iter().filter(|trial| trial["rate"] == *rate).copied().collect();
-        controls.extend(control(&trials, "cpu_us_per_frame", stats::ERROR_MAX / rates.len() as f64));
+    for figure in ["frames_per_second", "receive_ns"] {
+        controls.extend(control(&live, figure, stats::ERROR_MAX / 2.0));
     }
     for figure in ["p50_ns", "records_per_second"] {
         for case in &cases {
@@ -158,7 +160,7 @@ mod tests {
 
     fn trials(again: f64) -> Vec<Value> {
         let trial = |tool: &str, round: usize, cpu: f64, valid: bool| {
-            json!({"table": "raw", "case": "base", "tool": tool, "rate": 100_000, "round": round, "cpu_us_per_frame": cpu,
+            json!({"table": "live", "case": "tops", "tool": tool, "rate": 100_000, "round": round, "receive_ns": cpu,
                    "lost_ppm": 7, "valid": valid, "command": "x -w out.pcap"})
         };
         let round = |round: usize| {
@@ -178,7 +180,7 @@ mod tests {
         let cells = cells(&trials(1.0));
         let cell = cells.iter().find(|cell| cell.tool == "tcpdump").expect("a cell of tcpdump");
         assert_eq!((cells.len(), cell.trials, cell.valid, cell.rate), (3, 10, 9, Some(100_000)));
-        assert_eq!(cell.figures["cpu_us_per_frame"], [5.0, 1.0, 9.0]);
+        assert_eq!(cell.figures["receive_ns"], [5.0, 1.0, 9.0]);
         assert!(!cell.figures.contains_key("p50_ns"));
     }
 

@@ -1,0 +1,160 @@
+"""The capture programs of the comparison, and one trial of such a program."""
+
+import contextlib
+import json
+import re
+import shlex
+import shutil
+import subprocess
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from . import capture
+from .capture import PCAP, STORE, Case, Process
+from .wire import INTERFACE, PROGRAM_CPU, Wire, build
+
+# This holds more than 500,000 of the frames. sluice's ring holds 65,536.
+BUFFER_MIB = 128
+HUGE_PAGES = Path("/sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages")
+# With a tap device a frame takes 4 KiB. The ring needs 128 pages, and the UMEM has some more frames.
+HUGE_PAGES_NEEDED = 192
+# libpcap delivers its last block after a timeout of 1 s.
+PCAP_DRAIN_SECONDS = 1.1
+# Each program as its manual recommends: the command, the words that show its start, and the wait for its last frames.
+DEBIAN = {
+    "tcpdump": (f"-i {INTERFACE} -n -Z root -B {BUFFER_MIB * 1024} -s 0 -w {PCAP}", "listening on", PCAP_DRAIN_SECONDS),
+    "dumpcap": (f"-i {INTERFACE} -q -P -B {BUFFER_MIB} -s 65535 -w {PCAP}", "File:", 0.6),
+    "netsniff-ng": (f"-i {INTERFACE} -o {PCAP} -S {BUFFER_MIB}MiB -b {PROGRAM_CPU} -s -A -Q", "Running!", 0.3),
+    "xdpdump": (f"-i {INTERFACE} --load-xdp-program --use-pcap --perf-wakeup 64 -w {PCAP}", "listening on", 0),
+}
+
+
+@dataclass(frozen=True)
+class Tool:
+    """A capture program."""
+
+    command: Callable[[], Sequence[str | Path]]
+    # Returns the lost share of the sent frames, from the program's files.
+    lost: Callable[[Wire], float]
+    ready: str = "listening on"
+    drain_seconds: float = 0
+    version: str = ""
+    needs_huge_pages: bool = False
+
+
+def version_of(program: str | Path) -> str:
+    """Return the first line of `--version`. Some programs print it as an error."""
+    done = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
+    return (done.stdout or done.stderr).strip().partition("\n")[0]
+
+
+def lost_of_pcap(wire: Wire) -> float:
+    """Return the share of the sent frames that the pcap file lacks."""
+    return 1 - wire.count_captured(PCAP) / wire.sent
+
+
+def sluice_tool(program: Path, case: Case) -> Tool:
+    """Return `sluice run`."""
+    return Tool(
+        command=lambda: capture.sluice_command(program, case),
+        lost=lambda wire: capture.lost_of_store(program, wire, case.record),
+        ready=capture.SLUICE_READY,
+        version=version_of(program),
+        needs_huge_pages="huge_pages" in case.interface,
+    )
+
+
+def other_tool(sluice: Path, case: Case, command: str) -> Tool:
+    """Return a program of `--also`."""
+    words = [word.format(interface=INTERFACE, store=STORE) for word in shlex.split(command)]
+    if len(words) == 1:
+        return sluice_tool(Path(words[0]), case)
+    return Tool(lambda: words, lambda wire: capture.lost_of_store(sluice, wire))
+
+
+def debian_tool(name: str) -> Tool:
+    """Return a program of Debian."""
+    flags, ready, drain_seconds = DEBIAN[name]
+    # Its output must not wait in a buffer.
+    command = ["stdbuf", "-oL", name, *flags.split()]
+    return Tool(lambda: command, lost_of_pcap, ready, drain_seconds, version_of(name))
+
+
+def peers(sluice: Path, case: Case) -> dict[str, Tool]:
+    """Return sluice, the installed programs of Debian, and the two limits."""
+    floor = build("floor")
+    return {
+        "sluice": sluice_tool(sluice, case),
+        "sluice again": sluice_tool(sluice, case),
+        "sluice, huge pages": sluice_tool(sluice, replace(case, interface="huge_pages = true")),
+        **{name: debian_tool(name) for name in DEBIAN if shutil.which(name)},
+        "floor": Tool(lambda: [floor, INTERFACE, PCAP], lost_of_pcap),
+        "drop": Tool(lambda: [floor, INTERFACE], lambda _: 0),
+    }
+
+
+@contextlib.contextmanager
+def huge_pages() -> Iterator[None]:
+    """Add huge pages to the host's pool for a time."""
+    before = int(HUGE_PAGES.read_text())
+    try:
+        HUGE_PAGES.write_text(str(before + HUGE_PAGES_NEEDED))
+        yield
+    finally:
+        HUGE_PAGES.write_text(str(before))
+
+
+@contextlib.contextmanager
+def system_calls(process: Process, found: dict[str, float], frames: int) -> Iterator[None]:
+    """Count the system calls of all threads with perf. Each thread's count begins when the frames do."""
+    log = capture.FOLDER / "perf"
+    command = ["perf", "stat", "-x,", "-e", "raw_syscalls:sys_enter", "-p", str(process.child.pid), "--"]
+    # perf starts this command when it counts, and prints the count when the command ends.
+    command += ["sh", "-c", "echo counting; read -r _"]
+    with (
+        log.open("w") as file,
+        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=file) as perf,
+    ):
+        assert perf.stdout
+        perf.stdout.readline()
+        yield
+    count = re.search(r"^(\d+),", log.read_text(), re.MULTILINE)
+    if not count:
+        raise RuntimeError(f"perf cannot count system calls: {log.read_text()[:200]}")
+    found["calls_per_1000_frames"] = 1000 * int(count[1]) / frames
+
+
+def core_ns(process_ns: int, thread_ns: int) -> int:
+    """Return the time without the writing of files. A program of `--also` reports that time as `write_ns`."""
+    if thread_ns or not capture.REPORT.exists():
+        return thread_ns
+    return process_ns - int(json.loads(capture.REPORT.read_text()).get("write_ns", process_ns))
+
+
+def measure(tool: Tool, wire: Wire, rate: float, counts_calls: bool = False) -> dict[str, float]:
+    """Send all frames to a new capture, `rate` in a second or at full speed. Times are for one frame."""
+    frames, found = wire.laps * wire.lap.frames, dict[str, float]()
+    with contextlib.ExitStack() as stack:
+        if tool.needs_huge_pages:
+            stack.enter_context(huge_pages())
+        process = stack.enter_context(capture.started(tool.command(), tool.ready))
+        if tool.needs_huge_pages and re.search(r"HugetlbPages:\s+0 ", process.status()):
+            raise process.failure("got no huge pages")
+        process.settle()
+        with system_calls(process, found, frames) if counts_calls else contextlib.nullcontext():
+            before = process.cpu_ns(), process.core_ns()
+            wire.send(frames, rate)
+            time.sleep(tool.drain_seconds)
+            process.settle()
+            process_ns, thread_ns = process.cpu_ns() - before[0], process.core_ns() - before[1]
+        process.stop()
+    if core := core_ns(process_ns, thread_ns):
+        found["core_ns"] = core / frames
+    return found | {
+        "frames_per_second": 1e9 * frames / wire.progress.elapsed_ns,
+        "lost_ppm": 1e6 * tool.lost(wire),
+        "kernel_ns": wire.progress.kernel_ns / frames,
+        "process_ns": process_ns / frames,
+    }
