@@ -336,7 +336,7 @@ impl Demo {
                 side.remove("interface");
                 side.insert("source".into(), "file".into());
                 side.insert("file".into(), file.into());
-                side.insert("core".into(), "rx".into());
+                side.insert("core".into(), "work".into());
                 side.remove("groups");
             }
         }

@@ -346,7 +346,7 @@ mod tests {
         let config = config::parse(include_str!("../../../config/demo.toml")).expect("parses");
         let text = explain(&config);
         for part in
-            ["core rx (cpu 0", "rx sluice-a", "arbiter deep: 2 sides", "store demo", "-> store demo", "total at most"]
+            ["core work (cpu 1", "rx sluice-a", "arbiter deep: 2 sides", "store demo", "-> store demo", "total at most"]
         {
             assert!(text.contains(part), "{part} in\n{text}");
         }

@@ -7,6 +7,7 @@ mod arbiter;
 mod arbiter_runs;
 mod day;
 mod history;
+mod lanes;
 mod ledger;
 mod ledger_restart;
 mod ledger_slow;

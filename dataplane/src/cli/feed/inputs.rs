@@ -8,6 +8,7 @@ pub use super::capture_file::is_pipe;
 use super::capture_file::{CaptureFile, FileDamage, has_cpus, print_damage};
 use super::segments::{self, PROGRESS_PACKETS};
 use crate::appliance::import_inputs::ImportInputs;
+use crate::capture::source::cursor::{Cursor, Skipped};
 use crate::capture::source::file::{FilePacket, SourceError};
 use crate::capture::source::times::WrongTimes;
 use crate::cli::{Exit, Failure};
@@ -154,7 +155,7 @@ pub fn open(files: &[String], trailer: Option<Trailer>) -> Result<Merge, Failure
     }
     let bar = segments::progress_bar(waiting.iter().map(|file| file.bytes).sum());
     Ok(Merge {
-        waiting: waiting.into_iter().peekable(),
+        waiting: waiting.into_iter(),
         open: Vec::new(),
         current: None,
         is_alone: false,
@@ -240,7 +241,7 @@ impl Open {
 
 /// The files in their order. Some are open.
 pub struct Merge {
-    waiting: std::iter::Peekable<std::vec::IntoIter<Waiting>>,
+    waiting: std::vec::IntoIter<Waiting>,
     open: Vec<Open>,
     /// The open file of [`Merge::head`].
     current: Option<usize>,
@@ -259,7 +260,7 @@ impl Merge {
     /// Reads every packet.
     pub fn run(mut self, mut take: impl FnMut(Packet<'_>)) -> Inputs {
         while let Some(at) = self.earliest() {
-            let alone = self.open.len() == 1 && self.waiting.peek().is_none();
+            let alone = self.open.len() == 1 && self.waiting.as_slice().is_empty();
             if !self.go_on(at, alone, &mut take) {
                 self.end(at);
             }
@@ -270,7 +271,7 @@ impl Merge {
     /// The open file with the earliest packet. Opens files when their time comes.
     fn earliest(&mut self) -> Option<usize> {
         while !self.inputs.interrupted {
-            let next_ns = self.waiting.peek().map(|file| file.first_ns.unwrap_or(i64::MIN));
+            let next_ns = self.waiting.as_slice().first().map(|file| file.first_ns.unwrap_or(i64::MIN));
             let earliest = (0..self.open.len()).min_by_key(|at| (self.open[*at].now_ns, self.open[*at].place));
             match (earliest, next_ns) {
                 (Some(at), Some(next_ns)) if self.open[at].now_ns <= next_ns || self.open.len() >= OPEN_MAX => {
@@ -310,13 +311,36 @@ impl Merge {
             self.end(at);
         }
         self.current = self.earliest();
-        self.is_alone = self.current.is_some() && self.open.len() == 1 && self.waiting.peek().is_none();
+        self.is_alone = self.current.is_some() && self.open.len() == 1 && self.waiting.as_slice().is_empty();
     }
 
     /// The current packet; `None` at the end.
     #[inline(always)]
     pub fn head(&self) -> Option<FilePacket<'_>> {
         self.open[self.current?].file.head()
+    }
+
+    /// A cursor at the current packet, while no other file covers the same time.
+    pub fn cursor(&self) -> Option<Cursor<'_>> {
+        let ([Open { file, .. }], false) = (&self.open[..], self.inputs.interrupted) else { return None };
+        let mut cursor = file.source.cursor(&self.head()?)?;
+        cursor.until_ns = self.waiting.as_slice().first().map_or(Some(i64::MAX), |next| next.first_ns)?;
+        Some(cursor)
+    }
+
+    /// Makes the packet of a cursor the current one.
+    pub fn skip(&mut self, skipped: Skipped) {
+        let open = &mut self.open[0];
+        open.file.head().inspect(|head| open.times.note(head));
+        open.times.skip_to(skipped.last_ns);
+        open.last_ns = skipped.last_ns;
+        let before = open.file.source.packets();
+        open.file.source.skip(skipped);
+        open.advance();
+        if open.file.source.packets() / PROGRESS_PACKETS > before / PROGRESS_PACKETS {
+            self.show_progress(0);
+            self.is_alone &= !self.inputs.interrupted;
+        }
     }
 
     /// The lane of the current packet.
@@ -338,7 +362,7 @@ impl Merge {
                 None => import.add_path(name.as_ref(), self.trailer),
             }
         }
-        self.waiting = files.into_iter().peekable();
+        self.waiting = files.into_iter();
     }
 
     /// Shows no progress. Two inputs that are read at the same time need only one bar.
@@ -389,7 +413,9 @@ impl Merge {
         }
         if !alone {
             open.advance();
-            self.show_progress(at);
+            if open.file.source.packets().is_multiple_of(PROGRESS_PACKETS) {
+                self.show_progress(at);
+            }
             return self.open[at].file.head().is_some() && !self.inputs.interrupted;
         }
         let Open { file: capture, times, .. } = open;
@@ -410,13 +436,11 @@ impl Merge {
         false
     }
 
-    /// From time to time: updates the progress bar, and checks for a signal.
+    /// Updates the progress bar, and checks for a signal.
     fn show_progress(&mut self, at: usize) {
         let CaptureFile { source, pipe, .. } = &self.open[at].file;
-        if source.packets().is_multiple_of(PROGRESS_PACKETS) {
-            self.bar.set_position(self.read + source.progress().0);
-            self.inputs.interrupted |= !pipe && stop::asked();
-        }
+        self.bar.set_position(self.read + source.progress().0);
+        self.inputs.interrupted |= !pipe && stop::asked();
     }
 
     /// Closes a file, and keeps its damage.

@@ -97,11 +97,11 @@ impl Frames {
         rest
     }
 
-    /// Counts a frame of a [known path](super::known_paths).
+    /// Counts frames of a [known path](super::known_paths).
     #[inline(always)]
-    pub(super) fn add_known(&mut self) {
-        self.read += 1;
-        self.matched += 1;
+    pub(super) fn add_known(&mut self, frames: u64) {
+        self.read += frames;
+        self.matched += frames;
     }
 
     #[cold]

@@ -4,24 +4,14 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
-use sluice::capture::plan::{CapturePlan, QueueCounts, plan};
-use sluice::capture::queue_worker::FrameQueue;
-use sluice::config::Config;
 use sluice::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
 use sluice::feed::gap::{GapDetector, GapScanner, GapSettings};
 use sluice::feed::generate::{Product, Settings};
 use sluice::feed::session_runs::PacketRange;
 use sluice::feed::split::SideSplit;
-use sluice::runtime::link::Doorbell;
-use sluice::runtime::worker::{TAG_BITS, Turn, Worker};
-use sluice::store::StampSource;
-use sluice::store::plan::{StoreParts, StoreView, store_worker};
 use sluice::sys::clock;
-use sluice::sys::io_uring::CoreRing;
 use sluice::units::{CaptureClock, Side, StreamId};
 use sluice::wire::framing::iextp;
 use sluice::wire::framing::segment::{Segment, SessionKey};
@@ -29,7 +19,7 @@ use sluice::wire::packet::{self, LinkType};
 
 use crate::support::feed::{Packet, Publisher};
 use crate::support::memory_queue::{Facts, Faults, MemoryQueue, Pace, Scripted};
-use crate::support::pipeline::{Lines, PATIENT, Sides, live_config, number, sides};
+use crate::support::pipeline::{ByHand, Lines, PATIENT, Sides, live_config, number, sides};
 use crate::support::wait::BOUND;
 
 thread_local! {
@@ -94,92 +84,6 @@ fn lossy_sides(messages: u64) -> Sides {
     sides(&settings, 31, &[split(0), split(15_000)])
 }
 
-/// Workers and ring of one core, driven by hand.
-struct ByHand {
-    workers: Vec<Box<dyn Worker>>,
-    ring: CoreRing,
-    fault: Option<(u16, String)>,
-    store: Arc<StoreView>,
-    _capture: CapturePlan,
-}
-
-impl ByHand {
-    fn start(config: &Config, mut queues: Vec<MemoryQueue>) -> ByHand {
-        let bells: BTreeMap<String, Arc<Doorbell>> =
-            config.cores.iter().map(|core| (core.name.clone(), Doorbell::new().expect("an eventfd"))).collect();
-        let counts: QueueCounts = config.interfaces.iter().map(|interface| (interface.name.clone(), 1)).collect();
-        queues.reverse();
-        let mut capture = plan(
-            config,
-            &counts,
-            &bells,
-            |wanted| {
-                let mut queue = queues.pop().expect("a queue for each side");
-                queue.set_area(wanted.area);
-                Ok(Box::new(queue) as Box<dyn FrameQueue>)
-            },
-            |_| None,
-        )
-        .expect("a good plan");
-        let mut workers: Vec<Box<dyn Worker>> =
-            std::mem::take(&mut capture.workers).into_iter().map(|(_, worker)| worker).collect();
-        let end = capture.stores.remove(0);
-        let parts = StoreParts {
-            settings: config.stores[0].clone(),
-            inputs: end.inputs,
-            feeds: end.feeds,
-            streams_max: config.feeds[0].streams_max,
-            returns: end.returns,
-            areas: capture.areas.clone(),
-            stamp_source: StampSource::Software,
-            doorbell: bells["disk"].clone(),
-        };
-        let (worker, store) = store_worker(parts).expect("a store");
-        workers.push(worker);
-        let mut ring = CoreRing::new(256).expect("io_uring");
-        ring.enable(&[], 0).expect("enabled");
-        let mut hand = ByHand { workers, ring, fault: None, store, _capture: capture };
-        for (place, worker) in hand.workers.iter_mut().enumerate() {
-            let mut turn = Turn::new(clock::monotonic_ns(), &mut hand.ring, place as u16, &mut hand.fault);
-            worker.start(&mut turn).expect("started");
-        }
-        hand
-    }
-
-    /// One turn of each worker, then submissions and completions: what a core's round is.
-    fn round(&mut self) -> usize {
-        let now = clock::monotonic_ns();
-        let mut work = 0;
-        for place in 0..self.workers.len() {
-            let (worker, later) = self.workers[place..].split_first_mut().expect("a worker");
-            let mut turn = Turn::new(now, &mut self.ring, place as u16, &mut self.fault);
-            turn.later = later;
-            work += worker.turn(&mut turn);
-        }
-        self.ring.submit().expect("submitted");
-        while let Some(completion) = self.ring.next_completion() {
-            let place = (completion.user_data >> TAG_BITS) as u16;
-            let tag = completion.user_data & ((1 << TAG_BITS) - 1);
-            let mut turn = Turn::new(now, &mut self.ring, place, &mut self.fault);
-            self.workers[usize::from(place)].complete(&mut turn, tag, completion.result);
-        }
-        work
-    }
-
-    /// Rounds until `count` packets a side have come and nothing moves any more.
-    fn until(&mut self, facts: &[Arc<Facts>], count: u64) {
-        facts.iter().for_each(|facts| facts.released.store(count, Relaxed));
-        let mut idle = 0;
-        for _ in 0..10_000_000_u64 {
-            idle = if self.round() == 0 { idle + 1 } else { 0 };
-            if idle > 20 && facts.iter().all(|facts| facts.get(|f| &f.redirected) >= count) {
-                return;
-            }
-        }
-        panic!("{count} packets did not pass");
-    }
-}
-
 #[test]
 fn a_segment_on_its_way_from_queue_to_disk_allocates_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -194,13 +98,13 @@ fn a_segment_on_its_way_from_queue_to_disk_allocates_nothing() {
     let feed = format!("{PATIENT}window = 4096\n");
     let lines = Lines { protocol: "iex-tp", feed: &feed, store };
     let config = live_config(directory.path(), &lines, 4_096, "239.192.0.1:10378");
-    let mut hand = ByHand::start(&config, queues);
+    let mut hand = ByHand::start(&config, queues, |_| None);
     // The start: streams begin, the first segment is made, one of each block's tables is filled.
-    hand.until(&facts, least / 4);
+    hand.until(&facts, least / 4, 20);
     let blocks = |hand: &ByHand| number(&hand.store.status()["written_blocks"]);
     let written = blocks(&hand);
     let before = allocations();
-    hand.until(&facts, least);
+    hand.until(&facts, least, 20);
     let allocated = allocations() - before;
     let written = blocks(&hand) - written;
     assert!(written > 5, "{written} blocks were written meanwhile");

@@ -1,11 +1,12 @@
 //! The complete pipeline in one process, without root: memory queues or files, arbiter and store on their own threads; and a reader
 //! of the written store.
 
+mod by_hand;
 mod tampering;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ use sluice::wire::pcap::PcapWriter;
 
 use crate::support::memory_queue::{Facts, Faults, MemoryQueue, Scripted};
 
+#[allow(unused_imports)] // Not each test program uses it.
+pub use by_hand::ByHand;
 use tampering::{Blocker, SlowDisk, Thief, rob};
 
 /// Bound of every wait: far beyond what any of them takes on a busy machine.
@@ -191,10 +194,8 @@ pub struct Tampering {
     pub core_blocks: Arc<AtomicBool>,
     /// While set, the arbiter's core makes no turn.
     pub arbiter_blocks: Arc<AtomicBool>,
-    /// The store takes no direct calls from its core.
+    /// No frame takes a lane.
     pub links_only: bool,
-    /// Counts these calls.
-    pub direct_calls: Arc<AtomicU64>,
 }
 
 pub struct Running {
@@ -289,8 +290,8 @@ fn plan_stores(
         };
         let (worker, view) = store_worker(parts).expect("a store");
         workers.push((settings.core.clone(), Box::new(Blocker(tampering.core_blocks.clone()))));
-        let calls = (!tampering.links_only).then(|| tampering.direct_calls.clone());
-        let disk = SlowDisk { inner: worker, calls, stalls: tampering.disk_stalls.clone(), held: Vec::new() };
+        let links_only = tampering.links_only;
+        let disk = SlowDisk { inner: worker, links_only, stalls: tampering.disk_stalls.clone(), held: Vec::new() };
         workers.push((settings.core, Box::new(disk)));
         views.push(view);
     }

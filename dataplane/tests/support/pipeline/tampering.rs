@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use sluice::feed::arbiter::output::{MessageSpan, StoreItem};
-use sluice::runtime::direct::DirectStore;
+use sluice::feed::arbiter::output::StoreItem;
+use sluice::runtime::lending::LendingStore;
 use sluice::runtime::link::{LinkReceiver, LinkSender};
 use sluice::runtime::worker::Turn;
 use sluice::sys::xdp::frame::FrameToken;
@@ -74,35 +74,13 @@ pub(super) struct SlowDisk {
     pub(super) inner: Box<dyn Worker>,
     pub(super) stalls: Arc<AtomicBool>,
     pub(super) held: Vec<(u64, i32)>,
-    /// Counts direct calls; `None`: takes none.
-    pub(super) calls: Option<Arc<AtomicU64>>,
-}
-
-impl SlowDisk {
-    fn called(&mut self) -> &mut dyn DirectStore {
-        self.calls.as_ref().expect("it takes calls").fetch_add(1, Ordering::Relaxed);
-        self.inner.as_store().expect("a store")
-    }
-}
-
-impl DirectStore for SlowDisk {
-    fn feed_of(&self, _: &LinkSender<StoreItem<FrameToken>>) -> Option<usize> {
-        // These pipelines have one feed.
-        Some(0)
-    }
-
-    fn messages(&mut self, feed: usize, token: &FrameToken, side: Side, span: &MessageSpan, now: i64) {
-        self.called().messages(feed, token, side, span, now);
-    }
-
-    fn raw(&mut self, feed: usize, token: &FrameToken, side: Side, now: i64) {
-        self.called().raw(feed, token, side, now);
-    }
+    /// The store lends no block, so no frame takes a lane.
+    pub(super) links_only: bool,
 }
 
 impl Worker for SlowDisk {
-    fn as_store(&mut self) -> Option<&mut dyn DirectStore> {
-        self.calls.is_some().then_some(self)
+    fn as_store(&mut self) -> Option<&mut dyn LendingStore> {
+        self.inner.as_store().filter(|_| !self.links_only)
     }
 
     fn name(&self) -> &str {

@@ -11,53 +11,26 @@ const BITS_MAX: u32 = 42;
 /// The beginning of the last bucket: a percentile or an edge with this value only means "longer". Samples count with at most
 /// this much in the mean.
 pub const LONGEST_NS: i64 = 1 << BITS_MAX;
-/// Rows of one sign: the values 0–127 exactly, then one for each power of two from 2^7 to 2^41, then one for the last bucket.
-const SIGN_ROWS: usize = (BITS_MAX - SUB_BITS) as usize + 2;
-const SIGN_BUCKETS: usize = SIGN_ROWS * SUB;
+/// A row has a sign, and the low six bits of an exponent.
+const ROWS: usize = 128;
+/// Rows that can have a sample: 0, and for each sign the powers of two up to the last bucket.
+const ROWS_MAX: usize = 1 + 2 * (BITS_MAX as usize + 1);
 /// Rows that a new histogram has room for. Six such histograms leave an idle stream below its limit of memory.
 const ROWS_IDLE: usize = 6;
-/// Samples that are added to the buckets together. With this number a histogram without its buckets has 64 bytes.
-const BATCH: usize = 15;
+const NO_ROW: u8 = u8::MAX;
 
 /// Counts of signed nanoseconds. Recording a value needs only a few instructions.
 #[derive(Clone, Debug)]
+#[repr(C)]
 pub struct Histogram {
-    rows: Box<Rows>,
+    /// The rows that have a sample.
+    counts: Vec<[u64; SUB]>,
     minimum: i64,
     maximum: i64,
     /// Sum of the samples, each cut to ±2^42: two million of the longest fit.
     sum: i64,
-    /// Buckets of the newest samples, which `rows` does not have yet. With hundreds of histograms, `rows` is not in the cache.
-    batch: [u16; BATCH],
-    batched: u16,
-}
-
-/// The rows that have a sample. The buckets of negative magnitudes have the lower numbers.
-#[derive(Clone, Debug)]
-struct Rows {
-    /// For each row, its index in `counts` + 1; 0: it has no sample.
-    index: [u8; 2 * SIGN_ROWS],
-    counts: Vec<[u64; SUB]>,
-}
-
-impl Rows {
-    #[inline]
-    fn count(&mut self, place: usize) {
-        let row = place / SUB;
-        match self.counts.get_mut(usize::from(self.index[row]).wrapping_sub(1)) {
-            Some(counts) => counts[place % SUB] += 1,
-            None => self.count_in_new_row(place),
-        }
-    }
-
-    #[cold]
-    fn count_in_new_row(&mut self, place: usize) {
-        if self.counts.len() == self.counts.capacity() {
-            self.counts.reserve_exact(self.index.len() - self.counts.len());
-        }
-        self.counts.push(std::array::from_fn(|bucket| u64::from(bucket == place % SUB)));
-        self.index[place / SUB] = self.counts.len() as u8;
-    }
+    /// For each row, its index in `counts`.
+    rows: [u8; ROWS],
 }
 
 /// The summary of a histogram, for reports. All values are in ns; without samples they are 0.
@@ -91,29 +64,23 @@ impl Histogram {
     /// The most bytes of its rows.
     #[cfg(feature = "capture")]
     #[doc(hidden)]
-    pub const BYTES_MAX: usize = 2 * SIGN_BUCKETS * size_of::<u64>();
+    pub const BYTES_MAX: usize = ROWS_MAX * SUB * size_of::<u64>();
 
     /// An empty histogram. It allocates 6 KiB here, and a second time if its samples spread over more than six powers of two.
     pub fn new() -> Histogram {
-        let rows = Box::new(Rows { index: [0; 2 * SIGN_ROWS], counts: Vec::with_capacity(ROWS_IDLE) });
-        Histogram { rows, minimum: i64::MAX, maximum: i64::MIN, sum: 0, batch: [0; BATCH], batched: 0 }
+        let counts = Vec::with_capacity(ROWS_IDLE);
+        Histogram { counts, minimum: i64::MAX, maximum: i64::MIN, sum: 0, rows: [NO_ROW; ROWS] }
     }
 
     /// Empties it.
     pub fn clear(&mut self) {
-        self.rows.index.fill(0);
-        self.rows.counts.clear();
-        (self.minimum, self.maximum, self.sum, self.batched) = (i64::MAX, i64::MIN, 0, 0);
+        self.counts.clear();
+        (self.minimum, self.maximum, self.sum, self.rows) = (i64::MAX, i64::MIN, 0, [NO_ROW; ROWS]);
     }
 
     /// Counts one sample.
     #[inline(always)]
     pub fn record(&mut self, value_ns: i64) {
-        let place = bucket(value_ns.unsigned_abs()) + if value_ns < 0 { 0 } else { SIGN_BUCKETS };
-        match self.batch.get_mut(usize::from(self.batched)) {
-            Some(free) => (*free, self.batched) = (place as u16, self.batched + 1),
-            None => self.add_batch(place),
-        }
         // Branches are faster than `min` and `max` here: new extremes are rare, so two writes are usually skipped.
         if value_ns < self.minimum {
             self.minimum = value_ns;
@@ -121,30 +88,36 @@ impl Histogram {
         if value_ns > self.maximum {
             self.maximum = value_ns;
         }
-        self.sum = self.sum.wrapping_add(value_ns.clamp(-LONGEST_NS, LONGEST_NS));
+        let value_ns = value_ns.clamp(-LONGEST_NS, LONGEST_NS);
+        self.sum = self.sum.wrapping_add(value_ns);
+        let place = bucket(value_ns);
+        match self.counts.get_mut(usize::from(self.rows[place / SUB])) {
+            Some(row) => row[place % SUB] += 1,
+            None => self.count_in_new_row(place),
+        }
     }
 
-    #[inline(never)]
-    fn add_batch(&mut self, newest: usize) {
-        self.batch.iter().for_each(|&place| self.rows.count(usize::from(place)));
-        self.rows.count(newest);
-        self.batched = 0;
+    #[cold]
+    fn count_in_new_row(&mut self, place: usize) {
+        if self.counts.len() == self.counts.capacity() {
+            self.counts.reserve_exact(ROWS_MAX - self.counts.len());
+        }
+        self.rows[place / SUB] = self.counts.len() as u8;
+        self.counts.push(std::array::from_fn(|bucket| u64::from(bucket == place % SUB)));
     }
 
-    /// The edge nearest zero and the count of each bucket with samples, in ascending order. An edge can come more than once.
+    /// The edge nearest zero and the count of each bucket with samples, in ascending order.
     fn filled(&self) -> Vec<(i64, u64)> {
-        let rows = self.rows.index.iter().enumerate().filter(|(_, index)| **index > 0);
-        let counted = rows.flat_map(|(row, index)| (row * SUB..).zip(&self.rows.counts[usize::from(*index) - 1]));
-        let batched = self.batch[..usize::from(self.batched)].iter().map(|&place| (usize::from(place), &1));
-        let value = |place| if place < SIGN_BUCKETS { -edge(place) } else { edge(place - SIGN_BUCKETS) };
-        let filled = counted.chain(batched).filter(|(_, count)| **count > 0);
-        let mut filled: Vec<(i64, u64)> = filled.map(|(place, count)| (value(place), *count)).collect();
+        let rows = self.rows.iter().enumerate().filter(|(_, index)| **index != NO_ROW);
+        let counted = rows.flat_map(|(row, index)| (row * SUB..).zip(&self.counts[usize::from(*index)]));
+        let filled = counted.filter(|(_, count)| **count > 0);
+        let mut filled: Vec<(i64, u64)> = filled.map(|(place, count)| (edge(place), *count)).collect();
         filled.sort_unstable();
         filled
     }
 
     pub fn samples(&self) -> u64 {
-        self.rows.counts.as_flattened().iter().sum::<u64>() + u64::from(self.batched)
+        self.counts.as_flattened().iter().sum()
     }
 
     /// The non-empty buckets in ascending order of value: (edge nearest zero in ns, count). Each is at most 12.5 % wide.
@@ -214,26 +187,21 @@ fn width(value: i64, bits: u32) -> i64 {
     1 << value.unsigned_abs().max(1).ilog2().saturating_sub(bits)
 }
 
-#[inline]
-fn bucket(magnitude: u64) -> usize {
-    if magnitude < SUB as u64 {
-        return magnitude as usize;
-    }
-    let top = 63 - magnitude.leading_zeros();
-    if top >= BITS_MAX {
-        return SIGN_BUCKETS - SUB;
-    }
-    let fraction = (magnitude >> (top - SUB_BITS)) as usize & (SUB - 1);
-    SUB + (top - SUB_BITS) as usize * SUB + fraction
+/// The bucket of a value up to ±[`LONGEST_NS`]: the first bits of its floating-point form (IEEE 754, binary64).
+///
+/// The factor 4 gives 1 the exponent 1025, so the low bits of an exponent are 0 only for 0. A negative value has all bits inverted.
+#[inline(always)]
+fn bucket(value: i64) -> usize {
+    let bits = ((4 * value) as f64).to_bits() as i64;
+    ((bits >> (f64::MANTISSA_DIGITS - 1 - SUB_BITS)) ^ (bits >> 63)) as usize % (ROWS * SUB)
 }
 
-/// The smallest magnitude of a bucket.
+/// The value of a bucket that is nearest to zero.
 fn edge(place: usize) -> i64 {
-    if place < SUB {
-        return place as i64;
+    if place >= ROWS * SUB / 2 {
+        return -edge(ROWS * SUB - 1 - place);
     }
-    let (octave, fraction) = ((place - SUB) / SUB, (place - SUB) % SUB);
-    ((SUB + fraction) as i64) << octave
+    (((SUB + place % SUB) as i64) << (place / SUB)) >> (SUB_BITS + 1)
 }
 
 #[cfg(test)]
@@ -241,20 +209,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_edge_lies_in_its_own_bucket_and_buckets_ascend() {
-        for place in 0..=SIGN_BUCKETS - SUB {
-            assert_eq!(bucket(edge(place) as u64), place);
-            if place > 0 {
-                assert_eq!(bucket(edge(place) as u64 - 1), place - 1);
-            }
+    fn a_bucket_has_the_first_eight_bits_of_its_values() {
+        let edges = (0..=BITS_MAX - SUB_BITS).flat_map(|shift| (0..2 * SUB as i64).map(move |bits| bits << shift));
+        for value in edges.flat_map(|edge| [edge, edge - 1, -edge, 1 - edge]).filter(|it| it.abs() <= LONGEST_NS) {
+            assert_eq!(edge(bucket(value)), value - value % width(value, SUB_BITS), "{value}");
         }
-        assert_eq!(bucket(u64::MAX), SIGN_BUCKETS - SUB);
     }
 
     #[test]
     fn each_sample_is_visible_at_once() {
         let mut histogram = Histogram::new();
-        for count in 1..=3 * BATCH as u64 {
+        for count in 1..=45 {
             [-3, 5, 5].into_iter().for_each(|value| histogram.record(value));
             assert_eq!(histogram.buckets().collect::<Vec<_>>(), [(-3, count), (5, 2 * count)]);
             assert_eq!((histogram.samples(), histogram.summary().negative), (3 * count, count));

@@ -1,10 +1,10 @@
 //! The arbiter worker of one feed: takes frames from the queue workers, merges the sides, and passes the messages to the store.
 
 mod batches;
-pub(super) mod direct;
 #[doc(hidden)]
 pub mod header_link;
 mod items;
+pub(super) mod lanes;
 mod recent_gaps;
 mod report_request;
 mod sink;
@@ -111,8 +111,10 @@ pub struct ArbiterWorker {
     /// For each input, its headers if it is from a queue.
     headers: Vec<Option<HeaderReceiver>>,
     poller: LinkPoller,
-    /// A queue on this core has brought a batch since the last turn.
-    was_called: bool,
+    /// The inputs that queues on this core have filled since the last turn, in this order.
+    announced: Vec<usize>,
+    /// Such a queue has used the lanes since then.
+    has_used_lanes: bool,
     /// These three are empty between turns. `batch` is `None` while it is in use.
     batch: Option<Batch>,
     spans: Vec<(Side, Option<MessageSpan>)>,
@@ -247,7 +249,8 @@ impl ArbiterWorker {
             areas: parts.areas,
             headers: parts.inputs.iter().map(|_| None).collect(),
             poller: LinkPoller::new(parts.inputs.len()),
-            was_called: false,
+            announced: Vec::with_capacity(parts.inputs.len()),
+            has_used_lanes: false,
             batch: Some(Batch::new(BATCH_ITEMS)),
             spans: Vec::with_capacity(BATCH_ITEMS),
             free: Vec::with_capacity(BATCH_ITEMS),
@@ -303,7 +306,7 @@ impl ArbiterWorker {
         };
         let (mut batch, mut free) = (self.batch.take().expect("not in use"), std::mem::take(&mut self.free));
         let taken = headers.receive(&mut self.inputs[input], &mut batch);
-        self.take_batch(&mut batch, None, &mut free, now);
+        self.take_batch(&mut batch, &mut free, now);
         self.outlet.release_all(&mut free);
         (self.batch, self.free) = (Some(batch), free);
         taken
@@ -421,8 +424,13 @@ impl Worker for ArbiterWorker {
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
         let mut work = self.outlet.take_returned();
         self.room_at = None;
-        let (mut poller, was_called) = (std::mem::take(&mut self.poller), std::mem::take(&mut self.was_called));
-        work += poller.visit(self.inputs.len(), turn.now, was_called, |input| self.take(input, turn.now));
+        let is_busy = std::mem::take(&mut self.has_used_lanes) || !self.announced.is_empty();
+        for at in 0..self.announced.len() {
+            work += self.take(self.announced[at], turn.now);
+        }
+        self.announced.clear();
+        let mut poller = std::mem::take(&mut self.poller);
+        work += poller.visit(self.inputs.len(), turn.now, is_busy, |input| self.take(input, turn.now));
         self.poller = poller;
         if self.time == TimeSource::Live && self.arbiter.deadline().is_some_and(|deadline| deadline <= turn.now) {
             self.arbiter.on_tick(turn.now, &mut self.outlet);

@@ -5,6 +5,7 @@ pub(crate) mod faults;
 pub(super) mod gate;
 #[doc(hidden)]
 pub mod heard;
+mod lanes;
 pub(super) mod ports;
 mod refusals;
 
@@ -17,6 +18,7 @@ use self::destinations::Destinations;
 use self::faults::FrameFaults;
 use self::gate::Gate;
 use self::heard::Heard;
+use self::lanes::LaneUse;
 use self::ports::Port;
 use self::refusals::RefusalLog;
 use super::received::RxItem;
@@ -32,6 +34,7 @@ use crate::sync::prefetch::prefetch_frame;
 use crate::sys::xdp::frame::{Areas, FrameArea, FrameToken};
 use crate::units::{AreaId, CaptureClock};
 use crate::wire::framing::segment::{Protocol, Segment, SegmentError, SegmentKind};
+use crate::wire::packet::lent::{Lent, LentFrame};
 use crate::wire::packet::trailer::{TrailerFaults, TrailerFormat};
 use crate::wire::packet::{self, LinkType, UdpView};
 
@@ -53,6 +56,12 @@ pub trait FrameQueue: Send {
     fn area(&self) -> FrameArea;
     /// Adds at most `max` received frames to `out`. Never waits.
     fn receive(&mut self, out: &mut Vec<FrameToken>, max: usize) -> usize;
+    /// Shows the next Ethernet frames to `read`, which returns how many of the first ones it has taken. These need no token, and are
+    /// free again. `None`: the source cannot lend.
+    #[doc(hidden)]
+    fn lend(&mut self, _read: &mut dyn FnMut(&mut [LentFrame<'_>], CaptureClock) -> usize) -> Option<Lent> {
+        None
+    }
     /// Takes a frame back.
     fn recycle(&mut self, token: FrameToken);
     /// Takes several frames back, in one call.
@@ -113,9 +122,10 @@ pub struct QueueWorker {
     ports: Vec<Port>,
     /// The ports have looked for their arbiters, which happens in the first turn.
     has_routes: bool,
+    lanes: Option<LaneUse>,
     /// The ports with frames in this turn.
     filled: Vec<usize>,
-    /// Frames that are done with in this turn.
+    /// Returned frames on their way to the queue.
     free: Vec<FrameToken>,
     returns: Vec<LinkReceiver<FrameToken>>,
     poller: LinkPoller,
@@ -174,6 +184,7 @@ impl QueueWorker {
             destinations: Destinations::new(destinations),
             refusals: RefusalLog::new(),
             has_routes: false,
+            lanes: None,
             filled: Vec::with_capacity(feeds.len()),
             ports: feeds.into_iter().map(Port::new).collect(),
             free: Vec::with_capacity(BATCH_FRAMES),
@@ -329,14 +340,12 @@ impl QueueWorker {
         self.add(feed, token);
     }
 
-    /// Gives each feed its batch, and frees the frames that are done with.
+    /// Gives each feed its batch.
     #[inline]
     fn deliver(&mut self, turn: &mut Turn<'_>) {
         for feed in self.filled.drain(..) {
-            self.ports[feed].deliver(turn, &mut self.free);
+            self.ports[feed].deliver(turn);
         }
-        self.tokens_out -= self.free.len() as u32;
-        self.queue.recycle_all(self.free.drain(..));
     }
 
     /// The general path, for any frame. Returns the frame if it must wait.
@@ -367,7 +376,9 @@ impl QueueWorker {
             }
         };
         if waiting.is_none() {
-            self.intakes[place].gate.note(verdict);
+            let gate = &mut self.intakes[place].gate;
+            gate.note(verdict);
+            self.lanes.iter_mut().for_each(|lanes| lanes.checksums[place] = gate.usual());
         }
         waiting
     }
@@ -518,22 +529,27 @@ impl Worker for QueueWorker {
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
         if !std::mem::replace(&mut self.has_routes, true) {
             self.ports.iter_mut().for_each(|port| port.find_route(turn.later));
+            self.lanes = LaneUse::of(&self.ports, &self.intakes);
         }
         let freed = self.take_returned(turn.now, self.empty_turns == 0);
         let mut batch = std::mem::take(&mut self.batch);
-        if batch.is_empty() {
-            self.tokens_out += self.queue.receive(&mut batch, BATCH_FRAMES) as u32;
+        let (in_lanes, others) = if batch.is_empty() { self.use_lanes(turn) } else { (0, 0) };
+        if others > 0 {
+            self.tokens_out += self.queue.receive(&mut batch, others) as u32;
             self.take_times(&mut batch);
         }
-        let taken = batch.len();
-        let (passed, bytes) = if taken > 0 { self.dispatch(&mut batch) } else { (0, 0) };
+        let taken = in_lanes + batch.len();
+        let (passed, bytes) = if !batch.is_empty() { self.dispatch(&mut batch) } else { (0, 0) };
         self.batch = std::mem::replace(&mut self.waiting, batch);
         if passed > 0 {
             self.counters.add(QueueCounter::Received, passed as u64);
             self.counters.add(QueueCounter::Bytes, bytes);
             self.deliver(turn);
         }
-        self.queue.refill();
+        // Spare frames would take the places in the fill ring that the next full batch of the lanes needs.
+        if in_lanes < BATCH_FRAMES || freed > 0 {
+            self.queue.refill();
+        }
         self.count_free();
         if turn.now >= self.losses_at {
             self.losses_at = turn.now + LOSSES_EVERY_NS;
@@ -544,7 +560,7 @@ impl Worker for QueueWorker {
         if taken > 0 {
             self.busy_ns = turn.now;
         }
-        passed + freed
+        in_lanes + passed + freed
     }
 
     fn deadline(&self) -> Option<i64> {

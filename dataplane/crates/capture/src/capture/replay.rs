@@ -3,6 +3,7 @@
 use hdrhistogram::Histogram;
 
 use super::source::file::{FileSource, SourceError};
+use crate::feed::arbiter::lanes::{Pass, Path};
 use crate::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
 use crate::feed::gap::{GapScanner, GapSettings};
 use crate::feed::messages::{Message, Value};
@@ -14,6 +15,8 @@ use crate::sys::process::{cpu, stop};
 use crate::units::{Side, StreamId};
 use crate::wire::framing::segment::{Framing, Messages, Protocol, Segment, SessionKey};
 use crate::wire::framing::{emdi, iextp, moldudp64, sola};
+use crate::wire::packet::checksum::Usual;
+use crate::wire::packet::lent::{LENT_MAX, LentFrame};
 use crate::wire::packet::{self, LinkType};
 
 /// Packets that are timed together. Two readings of the clock take about 50 ns, so this adds less than 0.5 ns to a packet.
@@ -166,9 +169,13 @@ impl Image {
     }
 
     #[inline(always)]
+    fn frame(&self, packet: &Packet) -> &[u8] {
+        &self.bytes[packet.start..packet.start + packet.bytes as usize]
+    }
+
+    #[inline(always)]
     fn parse(&self, protocol: Protocol, packet: &Packet) -> Segment<'_> {
-        let frame = &self.bytes[packet.start..packet.start + packet.bytes as usize];
-        let Ok(payload) = packet::udp_with(frame, packet.link, |view| view.payload) else {
+        let Ok(payload) = packet::udp_with(self.frame(packet), packet.link, |view| view.payload) else {
             unreachable!("parsed at the load")
         };
         let payload = &payload[packet.begins as usize..];
@@ -353,6 +360,28 @@ impl Sink for Counting {
     fn side_state(&mut self, _: &SessionKey, _: Side, _: bool) {}
 }
 
+/// Gives each packet to the arbiter on side A, then on side B. It takes a lane if it can, as in a capture.
+fn merge(arbiter: &mut Arbiter, image: &Image, (packets, segments): (&[Packet], &[Segment<'_>]), sink: &mut Counting) {
+    let mut frames = [LentFrame::new(&[], 0, 0); LENT_MAX];
+    for (copies, packet) in frames.as_chunks_mut().0.iter_mut().zip(packets) {
+        let bytes = if packet.link == LinkType::Ethernet { image.frame(packet) } else { &[] };
+        *copies = [0, 1].map(|side| LentFrame::new(bytes, packet.capture_ns, side));
+    }
+    let (frames, protocol) = (&mut frames[..2 * packets.len()], image.protocol);
+    let mut pass = Pass::of_files(protocol, i64::MIN, &[Usual::Any], None);
+    let (mut done, mut opened) = (0, None);
+    loop {
+        done += arbiter.pass(&mut frames[done..], &mut pass);
+        let Some(frame @ &LentFrame { capture_ns, input, .. }) = frames.get(done) else { break };
+        let (side, is_new) = (Side(input as u8), opened.replace(done) != Some(done));
+        if !is_new || arbiter.open_lane(frame, protocol, Path { side, ..Path::default() }).is_none() {
+            arbiter.on_segment(&Arrival { side, capture_ns, segment: segments[done / 2] }, capture_ns, sink);
+            done += 1;
+        }
+    }
+    sink.emitted += pass.new;
+}
+
 struct Run {
     scanner: GapScanner,
     arbiter: Option<Arbiter>,
@@ -448,11 +477,8 @@ impl Run {
         }
         let decoded = clock::monotonic_ns();
         if let Some(arbiter) = &mut self.arbiter {
-            for (segment, packet) in segments.iter().zip(packets) {
-                for side in [Side::A, Side::B] {
-                    let arrival = Arrival { side, capture_ns: packet.capture_ns, segment: *segment };
-                    arbiter.on_segment(&arrival, packet.capture_ns, &mut self.sink);
-                }
+            for (packets, segments) in packets.chunks(LENT_MAX / 2).zip(segments.chunks(LENT_MAX / 2)) {
+                merge(arbiter, image, (packets, segments), &mut self.sink);
             }
         }
         let arbitrated = if self.arbiter.is_some() { clock::monotonic_ns() } else { decoded };

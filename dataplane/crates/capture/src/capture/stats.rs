@@ -147,3 +147,10 @@ pub type XdpReader = Box<dyn Fn() -> Vec<XdpQueue> + Send + Sync>;
 
 /// Reads how many messages of each feed the store has.
 pub type StoreBooks = Box<dyn Fn() -> Vec<StoredCounts> + Send + Sync>;
+
+impl ArbiterCounter {
+    /// The counter of new messages.
+    pub(super) fn of_new(is_stored: bool) -> ArbiterCounter {
+        if is_stored { ArbiterCounter::Handed } else { ArbiterCounter::NotStored }
+    }
+}

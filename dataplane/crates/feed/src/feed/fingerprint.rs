@@ -19,12 +19,30 @@ const KEYS: [[u64; 2]; 3] = [
 #[inline(always)]
 #[doc(hidden)]
 pub fn fingerprint(body: &[u8]) -> u64 {
-    let (Some(head), Some(tail), ..=BYTES_MAX) = (body.first_chunk(), body.last_chunk(), body.len()) else {
-        return of_any_length(body);
-    };
-    let last = body.len() - PIECE;
-    let middle = body[last / 2..].first_chunk().expect("a whole piece");
-    let sum = mixed(head, KEYS[0]).wrapping_add(mixed(middle, KEYS[1])).wrapping_add(mixed(tail, KEYS[2]));
+    pieces(body).map_or_else(|| of_any_length(body), of_pieces)
+}
+
+/// Copies a message, and returns its fingerprint. One load serves both.
+#[inline(always)]
+pub(super) fn copy_with_fingerprint(body: &[u8], to: &mut [u8]) -> u64 {
+    let Some((pieces, last)) = pieces(body) else { return copy_of_any_length(body, to) };
+    for (at, piece) in [0, last / 2, last].into_iter().zip(pieces) {
+        *to[at..].first_chunk_mut().expect("a whole piece") = piece;
+    }
+    of_pieces((pieces, last))
+}
+
+/// The three pieces of a message of the usual length, and where the last one begins.
+#[inline(always)]
+fn pieces(body: &[u8]) -> Option<([[u8; PIECE]; 3], usize)> {
+    let last = Some(body.len().wrapping_sub(PIECE)).filter(|last| *last <= BYTES_MAX - PIECE)?;
+    let piece = |at: usize| *body[at..].first_chunk().expect("a whole piece");
+    Some(([piece(0), piece(last / 2), piece(last)], last))
+}
+
+#[inline(always)]
+fn of_pieces(([head, middle, tail], last): ([[u8; PIECE]; 3], usize)) -> u64 {
+    let sum = mixed(&head, KEYS[0]).wrapping_add(mixed(&middle, KEYS[1])).wrapping_add(mixed(&tail, KEYS[2]));
     sum.wrapping_add(2 * last as u64) | 1
 }
 
@@ -39,6 +57,12 @@ fn mixed(piece: &[u8; PIECE], [low, high]: [u64; 2]) -> u64 {
 #[inline(never)]
 fn of_any_length(body: &[u8]) -> u64 {
     xxh3_64(body) | 1
+}
+
+#[inline(never)]
+fn copy_of_any_length(body: &[u8], to: &mut [u8]) -> u64 {
+    to.copy_from_slice(body);
+    of_any_length(body)
 }
 
 #[cfg(test)]

@@ -2,9 +2,9 @@
 //!
 //! Never does: know what a worker does.
 
-#[cfg(feature = "capture")]
-pub mod direct;
 pub mod launch;
+#[cfg(feature = "capture")]
+pub mod lending;
 pub mod link;
 #[cfg(feature = "capture")]
 #[doc(hidden)]

@@ -84,14 +84,14 @@ pub trait Worker: Send {
         None
     }
 
-    /// The worker itself, if earlier workers of its job and core may call it directly.
+    /// The worker itself, if earlier workers of its job and core may use its lanes.
     fn as_any(&mut self) -> Option<&mut dyn Any> {
         None
     }
 
     /// The same for a store.
     #[cfg(feature = "capture")]
-    fn as_store(&mut self) -> Option<&mut dyn super::direct::DirectStore> {
+    fn as_store(&mut self) -> Option<&mut dyn super::lending::LendingStore> {
         None
     }
 

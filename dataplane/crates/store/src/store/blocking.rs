@@ -287,6 +287,14 @@ impl SyncStore {
         Ok(())
     }
 
+    /// The open block, for the lanes of an arbiter with these streams. The record after a full block needs [`SyncStore::append_run`].
+    #[cfg(feature = "cli")]
+    #[inline]
+    #[doc(hidden)]
+    pub fn lend(&mut self, streams: std::ops::Range<usize>) -> Option<crate::wire::tri::fill::loan::Loan<'_>> {
+        self.writer.lend(streams, crate::units::CaptureClock::Recorder)
+    }
+
     fn append_each(&mut self, meta: &RecordMeta, framing: Framing, block: &[u8]) -> Result<(), StoreError> {
         for (sequence, body) in (meta.sequence..).zip(Messages::new(block, framing)) {
             self.append(&RecordMeta { sequence, ..*meta }, body)?;

@@ -4,9 +4,11 @@
 //! Never does: keep a frame after a turn; write a sector twice; stop the capture.
 
 use crate::config::capture::protocols;
-use crate::units::{Side, StreamId};
+use crate::units::Side;
 use crate::wire::framing::key_text::{escaped, unescape, without_padding};
 use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
+#[doc(inline)]
+pub use crate::wire::tri::fill::{ClockState, RecordMeta};
 pub use crate::wire::tri::{Codec, FLAG_CUT, FLAG_LATE_FILL, NO_TIME, RecordKind, StampSource, clock_flag, clock_name};
 
 mod answer;
@@ -51,7 +53,6 @@ mod old_paths;
 #[doc(hidden)]
 pub use old_paths::*;
 
-pub use crate::store::block::block_fill::ClockState;
 pub use crate::store::block::block_loss::{LOSS_RANGES_MAX, LossCount, LossLog, LossRange, LostCause};
 pub use crate::store::block::block_writer::StoreWriter;
 pub use crate::store::block::block_writer::settings::{
@@ -88,32 +89,6 @@ pub use reader::{Reader, StreamInfo, Wanted};
 #[doc(hidden)]
 pub use store_worker::unplaced;
 pub use verify::{Verified, verify, verify_while};
-
-/// A record without its body.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RecordMeta {
-    /// The kind of the record.
-    pub kind: RecordKind,
-    /// The side that delivered it.
-    pub side: Side,
-    /// Twelve bits: [`FLAG_LATE_FILL`], and for raw frames [`FLAG_CUT`].
-    pub flags: u16,
-    /// The stream, registered with `stream_begin`.
-    pub stream: StreamId,
-    /// Its sequence in the stream. For a gap, the first missing one; the first eight bytes of the body are the last one, little-endian.
-    pub sequence: u64,
-    /// Capture time, UTC ns.
-    pub capture_ns: i64,
-    /// The publisher's send time, UTC ns, or [`NO_TIME`]. For a raw frame with [`FLAG_CUT`]: its length on the wire.
-    pub send_ns: i64,
-}
-
-impl RecordMeta {
-    /// A merged message without a send time.
-    pub fn message(stream: StreamId, side: Side, sequence: u64, capture_ns: i64) -> RecordMeta {
-        RecordMeta { kind: RecordKind::Message, side, flags: 0, stream, sequence, capture_ns, send_ns: NO_TIME }
-    }
-}
 
 /// The key of a stream in the store: its session and run, for example `iex-tp/0x8004/1/0x43810000/r0`.
 ///

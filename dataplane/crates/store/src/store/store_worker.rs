@@ -3,7 +3,7 @@
 
 mod absent;
 mod begin;
-mod direct;
+mod frames;
 mod import;
 pub mod publish;
 mod shortage;
@@ -30,7 +30,7 @@ use crate::config::Store;
 use crate::feed::arbiter::output::{Copied, CopiedRecords, StoreItem};
 use crate::feed::arbiter::unplaced::UNPLACED_PACKETS;
 use crate::metrics::counter::CounterWriter;
-use crate::runtime::direct::DirectStore;
+use crate::runtime::lending::LendingStore;
 use crate::runtime::link::{Doorbell, LinkReceiver, LinkSender};
 use crate::runtime::worker::{Turn, Worker};
 use crate::store::coverage::FileProgress;
@@ -43,7 +43,7 @@ use crate::wire::framing::segment::Protocol;
 use crate::wire::tri::FLAG_NOT_RUNNING;
 
 /// Items taken from each link per turn: more than several queues bring in theirs. So the link becomes empty under full load too, and
-/// queue workers on this core can call the store directly again.
+/// queues on this core can use lanes again.
 const BATCH_ITEMS: usize = 512;
 /// After so many items, a batch ends if it has needed a new block. Only the next turn can get free blocks again.
 const SHORT_BATCH_ITEMS: usize = 128;
@@ -219,7 +219,7 @@ impl StoreWorker {
         for taken in 0..BATCH_ITEMS {
             let waits = self.file_waits(now) || (taken >= SHORT_BATCH_ITEMS && self.writer.free_blocks() < free);
             if taken % AHEAD_ITEMS == 0 && !link.is_empty() {
-                link.look_ahead(AHEAD_ITEMS, |item| direct::prefetch(&self.parts.areas, item));
+                link.look_ahead(AHEAD_ITEMS, |item| frames::prefetch(&self.parts.areas, item));
             }
             let Some(item) = link.peek().filter(|_| !waits) else { return taken };
             self.store(feed, item, now);
@@ -241,7 +241,7 @@ impl StoreWorker {
                     None => {}
                 }
                 if raw {
-                    self.raw(feed, token, side, now);
+                    self.raw_token(feed, token, side, now);
                 }
             }
             StoreItem::StreamBegin { stream, key, run, base, capture_ns } => {
@@ -559,8 +559,8 @@ impl Worker for StoreWorker {
     }
 
     /// A store of files makes its feeds wait for the disk, and this needs the links.
-    fn as_store(&mut self) -> Option<&mut dyn DirectStore> {
-        (self.parts.stamp_source != StampSource::File).then_some(self)
+    fn as_store(&mut self) -> Option<&mut dyn LendingStore> {
+        (self.parts.stamp_source != StampSource::File && self.comparison.is_none()).then_some(self)
     }
 
     fn stop(&mut self, _turn: &mut Turn<'_>) {

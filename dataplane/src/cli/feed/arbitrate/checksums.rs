@@ -8,14 +8,19 @@ use foldhash::HashMap;
 
 use crate::capture::source::file::FilePacket;
 use crate::wire::packet;
-use crate::wire::packet::checksum::Checksum;
+use crate::wire::packet::checksum::{Checksum, Usual};
 
 /// The most paths that are checked.
 const PATHS_MAX: usize = 1 << 14;
 
-/// For each input, source and group: its right checksums minus its wrong ones.
+/// The past of each path: an input, a source and a group.
 #[derive(Default)]
-pub struct Checksums(HashMap<(usize, IpAddr, IpAddr), i8>);
+pub struct Checksums {
+    /// Its place, and its right checksums minus its wrong ones.
+    paths: HashMap<(usize, IpAddr, IpAddr), (u16, i8)>,
+    /// For each place, the checksums that leave this balance as it is.
+    pub usual: Vec<Usual>,
+}
 
 impl Checksums {
     /// Whether the frame has a wrong UDP checksum, although most earlier ones of its path were right or unfilled.
@@ -23,11 +28,26 @@ impl Checksums {
     pub fn is_damaged(&mut self, input: usize, frame: &FilePacket<'_>) -> bool {
         let Ok(view) = packet::udp(frame.data, frame.link) else { return false };
         let (path, is_right) = ((input, view.src, view.dst), Checksum::of(frame.data, &view) != Checksum::Wrong);
-        if self.0.len() >= PATHS_MAX && !self.0.contains_key(&path) {
+        if self.paths.len() >= PATHS_MAX && !self.paths.contains_key(&path) {
             return false;
         }
-        let balance = self.0.entry(path).or_default();
+        let (place, balance) = self.paths.entry(path).or_insert_with(|| {
+            self.usual.push(Usual::Nothing);
+            (self.usual.len() as u16 - 1, 0)
+        });
         *balance = balance.saturating_add(if is_right { 1 } else { -1 });
+        self.usual[usize::from(*place)] = match *balance {
+            i8::MAX => Usual::NotWrong,
+            i8::MIN => Usual::Wrong,
+            _ => Usual::Nothing,
+        };
         !is_right && *balance >= 0
+    }
+
+    /// The place of a frame's path, if that has usual checksums.
+    pub fn steady_place(&self, input: usize, frame: &FilePacket<'_>) -> Option<u16> {
+        let view = packet::udp(frame.data, frame.link).ok()?;
+        let (place, _) = self.paths.get(&(input, view.src, view.dst))?;
+        Some(*place).filter(|place| self.usual[usize::from(*place)] != Usual::Nothing)
     }
 }

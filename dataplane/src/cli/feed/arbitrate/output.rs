@@ -19,6 +19,7 @@ use crate::store::{
 use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Segment, SessionKey};
+use crate::wire::tri::fill::loan::Loan;
 
 /// Smallest segment of a stored result.
 const SEGMENT_BYTES_MIN: u64 = 16 << 20;
@@ -160,6 +161,21 @@ impl Output {
     /// A record without a time of its own.
     fn event(&self, kind: RecordKind, stream: StreamId, sequence: u64) -> RecordMeta {
         RecordMeta { kind, ..RecordMeta::message(stream, Side::A, sequence, self.latest_ns.unwrap_or(self.packet_ns)) }
+    }
+
+    /// The open block for lanes, or no block without a store. `None` while the next record needs more than a place.
+    #[inline]
+    pub fn lend(&mut self) -> Option<Option<Loan<'_>>> {
+        let Some(store) = &mut self.store else { return Some(None) };
+        store.lend(0..STREAMS_MAX_FILES).filter(|_| self.begin.is_none() && self.importer.is_none()).map(Some)
+    }
+
+    /// Counts the messages that lanes have written. The latest one has this capture time.
+    #[inline]
+    pub fn count_lanes(&mut self, messages: u64, latest_ns: i64) {
+        if messages > 0 && self.store.is_some() {
+            (self.appended, self.latest_ns) = (self.appended + messages, self.latest_ns.max(Some(latest_ns)));
+        }
     }
 
     /// Stores an unplaced packet. The name of the protocol stands for the feed in its key.

@@ -123,7 +123,7 @@ impl<'a> Scan<'a> {
             },
         );
         match is_known {
-            Some(()) => self.frames[file].add_known(),
+            Some(()) => self.frames[file].add_known(1),
             None => self.any_packet(packet, file, lane),
         }
     }

@@ -69,18 +69,24 @@ pub fn recognise_header(payload: &[u8]) -> bool {
 /// Errors: [`SegmentError::Short`] below 20 bytes; [`SegmentError::Spans`] if the messages do not fit.
 #[inline(always)]
 pub fn parse(payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
+    let segment = parse_header(payload)?;
+    let mut messages = Messages::new(segment.block, Framing::U16Be);
+    for _ in 0..segment.count {
+        messages.next().ok_or(SegmentError::Spans)?;
+    }
+    Ok(Segment { block: &segment.block[..segment.block.len() - messages.rest().len()], ..segment })
+}
+
+/// As [`parse`], without a check of the messages. The block has all bytes after the header.
+#[inline(always)]
+#[doc(hidden)]
+pub fn parse_header(payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
     let header = Header::read(payload).ok_or(SegmentError::Short)?;
     let (kind, count) = match header.count {
         0 => (SegmentKind::Heartbeat, 0),
         END_OF_SESSION => (SegmentKind::EndOfSession, 0),
         count => (SegmentKind::Data, count),
     };
-    let rest = &payload[HEADER_BYTES..];
-    let mut messages = Messages::new(rest, Framing::U16Be);
-    for _ in 0..count {
-        messages.next().ok_or(SegmentError::Spans)?;
-    }
-    let block = &rest[..rest.len() - messages.rest().len()];
     Ok(Segment {
         session: SessionKey {
             protocol: Protocol::MoldUdp64,
@@ -95,7 +101,7 @@ pub fn parse(payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
         send_ns: None,
         reset: false,
         framing: Framing::U16Be,
-        block,
+        block: &payload[HEADER_BYTES..],
     })
 }
 

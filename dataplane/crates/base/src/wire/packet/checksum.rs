@@ -8,6 +8,8 @@ use super::{UDP_BYTES, UdpView};
 
 /// The protocol number of UDP.
 const UDP: u64 = 17;
+/// Bytes of two IPv4 addresses.
+const V4_BYTES: usize = 8;
 /// Words that are added without a loop. They are enough for an IPv4 frame of 162 bytes.
 const CHAIN_WORDS: usize = 16;
 
@@ -52,6 +54,54 @@ impl Checksum {
     }
 }
 
+/// The checksums that a lane takes: those that would change nothing in the test of its group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum Usual {
+    Any,
+    NotWrong,
+    NotRight,
+    Wrong,
+    Unfilled,
+    Nothing,
+}
+
+impl Usual {
+    #[inline(always)]
+    pub fn has(self, checksum: Checksum) -> bool {
+        match self {
+            Usual::Any => true,
+            Usual::NotWrong => checksum != Checksum::Wrong,
+            Usual::NotRight => checksum != Checksum::Right,
+            Usual::Wrong => checksum == Checksum::Wrong,
+            Usual::Unfilled => checksum == Checksum::Unfilled,
+            Usual::Nothing => false,
+        }
+    }
+
+    /// Tests the end of an IPv4 packet without options: its two addresses, the UDP header and the payload.
+    #[inline(always)]
+    pub fn has_v4(self, packet: &[u8]) -> bool {
+        let Some(&[.., low, high]) = packet.first_chunk::<{ V4_BYTES + UDP_BYTES }>() else { return false };
+        match (self, u16::from_le_bytes([low, high])) {
+            (Usual::Any, _) => true,
+            (usual, 0) => usual.has(Checksum::Unfilled),
+            (Usual::NotWrong, _)
+                if sum(length_and_protocol(packet.len() - V4_BYTES), packet).is_multiple_of(0xffff) =>
+            {
+                true
+            }
+            (usual, field) => usual.has_field(field, packet),
+        }
+    }
+
+    #[inline(never)]
+    fn has_field(self, field: u16, packet: &[u8]) -> bool {
+        let (addresses, datagram) = packet.split_at(V4_BYTES);
+        self.has(Checksum::of_field(field, sum(length_and_protocol(datagram.len()), addresses), datagram))
+    }
+}
+
 /// The sum of the pseudo-header, and the UDP header with its payload. Padding and trailers are no part of them.
 #[inline(always)]
 fn summed<'a>(frame: &'a [u8], view: &UdpView<'_>) -> Option<(u64, &'a [u8])> {
@@ -63,8 +113,13 @@ fn summed<'a>(frame: &'a [u8], view: &UdpView<'_>) -> Option<(u64, &'a [u8])> {
 /// The sum of the pseudo-header of a UDP datagram with so many bytes (RFC 768; RFC 8200, section 8.1).
 #[inline(always)]
 pub(super) fn pseudo_header(src: IpAddr, dst: IpAddr, bytes: usize) -> u64 {
+    address(src) + address(dst) + length_and_protocol(bytes)
+}
+
+#[inline(always)]
+fn length_and_protocol(bytes: usize) -> u64 {
     // Modulo 0xffff, this shift swaps the bytes.
-    address(src) + address(dst) + ((UDP + bytes as u64) << 8)
+    (UDP + bytes as u64) << 8
 }
 
 #[inline(always)]
@@ -89,12 +144,24 @@ pub(super) fn sum(mut sum: u64, bytes: &[u8]) -> u64 {
             loop {
                 match words.len() {
                     $($count => return chain(sum, last, &words[..$count]),)*
-                    _ => (sum, words) = (chain(sum, 0, &words[..CHAIN_WORDS]), &words[CHAIN_WORDS..]),
+                    _ => (sum, words) = add_long(sum, words),
                 }
             }
         };
     }
     by_length!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15)
+}
+
+/// Adds groups of [`CHAIN_WORDS`], and returns the other words. The compiler uses vectors here, which have no carry: so the upper
+/// halves of the words get a sum of their own.
+#[inline(never)]
+fn add_long(sum: u64, words: &[[u8; 8]]) -> (u64, &[[u8; 8]]) {
+    let (long, rest) = words.split_at(words.len() - words.len() % CHAIN_WORDS);
+    let (mut whole, mut high) = (0u64, 0u64);
+    for word in long.iter().map(|word| u64::from_le_bytes(*word)) {
+        (whole, high) = (whole.wrapping_add(word), high + (word >> 32));
+    }
+    (chain(sum, whole.wrapping_sub(high << 32) + high, &[]), rest)
 }
 
 #[inline(always)]

@@ -11,6 +11,11 @@ pub mod checksum;
 pub mod destination;
 #[cfg(feature = "capture")]
 pub mod layers;
+#[doc(hidden)]
+pub mod lent;
+#[cfg(feature = "capture")]
+#[doc(hidden)]
+pub mod template;
 #[cfg(feature = "capture")]
 pub mod trailer;
 #[cfg(feature = "capture")]

@@ -194,6 +194,21 @@ impl RecordHeader {
         out
     }
 
+    /// The bytes of a header whose length is 0, with another sequence and length.
+    #[cfg(feature = "capture")]
+    #[inline(always)]
+    pub(super) fn renumbered(
+        empty: &[u8; RECORD_HEADER_BYTES],
+        sequence: u64,
+        body_bytes: u16,
+    ) -> [u8; RECORD_HEADER_BYTES] {
+        let first = u64::from_le_bytes(*empty.first_chunk().expect("four words")) | u64::from(body_bytes);
+        let mut out = *empty;
+        out[..8].copy_from_slice(&first.to_le_bytes());
+        out[8..16].copy_from_slice(&sequence.to_le_bytes());
+        out
+    }
+
     /// Reads a header; `None` for an unknown kind or side.
     #[inline]
     pub fn parse(bytes: &[u8; RECORD_HEADER_BYTES]) -> Option<RecordHeader> {

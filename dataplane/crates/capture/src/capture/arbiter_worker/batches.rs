@@ -8,14 +8,10 @@ use crate::capture::stats::ArbiterCounter;
 use crate::feed::arbiter::InOrder;
 use crate::feed::arbiter::output::{MessageSpan, StoreItem};
 use crate::feed::arbiter::publish::PublishedMessage;
-use crate::runtime::direct::DirectStore;
 use crate::runtime::link::LinkSender;
 use crate::sys::xdp::frame::{Areas, FrameToken};
 use crate::units::Side;
 use crate::wire::framing::segment::{Messages, Protocol};
-
-/// The feed's store and its number for the feed, if the caller has it on its core.
-pub(super) type Called<'a, 'b> = Option<(&'a mut (dyn DirectStore + 'b), usize)>;
 
 /// For each packet of a run: its side, and its messages if they are new.
 type Spans = [(Side, Option<MessageSpan>)];
@@ -23,7 +19,7 @@ type Spans = [(Side, Option<MessageSpan>)];
 impl ArbiterWorker {
     /// Merges all packets of a batch. A packet out of order ends a run, and takes the general path. The next run begins after it.
     /// Frames that are no longer in use go to `free`.
-    pub(super) fn take_batch(&mut self, batch: &mut Batch, mut store: Called, free: &mut Vec<FrameToken>, now: i64) {
+    pub(super) fn take_batch(&mut self, batch: &mut Batch, free: &mut Vec<FrameToken>, now: i64) {
         let (mut tokens, mut headers, mut prints) = (batch.tokens.drain(..), &batch.headers[..], &batch.prints[..]);
         let mut spans = std::mem::take(&mut self.spans);
         while !headers.is_empty() {
@@ -36,7 +32,7 @@ impl ArbiterWorker {
             if !run.is_empty() {
                 let messages = self.outlet.count_run(tokens.as_slice(), run, &spans);
                 self.outlet.publish_spans(&self.areas, tokens.as_slice(), &spans);
-                self.outlet.store_run((&mut tokens, &spans, messages), &mut store, free, now);
+                self.outlet.store_run((&mut tokens, &spans, messages), free);
             }
             let Some((token, (header, later))) = tokens.next().zip(later.split_first()) else { break };
             self.take_other(token, header, now);
@@ -90,19 +86,25 @@ impl Outlet {
     /// Counts a run. Returns the number of its new messages.
     #[inline]
     fn count_run(&mut self, tokens: &[FrameToken], headers: &[Header], spans: &Spans) -> u64 {
-        let (mut messages, mut new) = (0, 0);
-        for ((token, header), (side, span)) in tokens.iter().zip(headers).zip(spans) {
-            let count = header.messages() as u32;
-            self.bursts[side.index()].packet(token.capture_ns, count, token.bytes);
-            messages += u64::from(count);
-            new += u64::from(count) * u64::from(span.is_some());
+        let packets = tokens.iter().zip(headers);
+        self.count_packets(
+            packets.map(|(token, header)| (header.side, token.capture_ns, header.messages() as u32, token.bytes)),
+        );
+        spans.iter().map(|(_, span)| span.as_ref().map_or(0, |span| u64::from(span.count))).sum()
+    }
+
+    /// Counts packets by their side, capture time, messages and bytes.
+    #[inline(always)]
+    pub(super) fn count_packets(&mut self, packets: impl DoubleEndedIterator<Item = (Side, i64, u32, u32)> + Clone) {
+        let (mut segments, mut messages) = (0, 0);
+        for (side, capture_ns, count, bytes) in packets.clone() {
+            self.bursts[side.index()].packet(capture_ns, count, bytes);
+            (segments, messages) = (segments + 1, messages + u64::from(count));
         }
-        let with_messages = tokens.iter().zip(headers).filter(|(_, header)| header.messages() > 0);
-        let mut times = with_messages.map(|(token, _)| token.capture_ns);
+        let mut times = packets.filter(|(_, _, count, _)| *count > 0).map(|(_, capture_ns, ..)| capture_ns);
         [times.next(), times.next_back()].into_iter().flatten().for_each(|capture_ns| self.stamps.add(capture_ns));
-        self.counters.add(ArbiterCounter::Segments, headers.len() as u64);
+        self.counters.add(ArbiterCounter::Segments, segments);
         self.counters.add(ArbiterCounter::Messages, messages);
-        new
     }
 
     #[inline]
@@ -119,31 +121,24 @@ impl Outlet {
         }
     }
 
-    /// Takes the frames of a run with so many new `messages`. It calls the store only if no earlier item waits for it.
+    /// Takes the frames of a run with so many new `messages`.
     #[inline]
     fn store_run(
         &mut self,
         (tokens, spans, messages): (&mut Drain<'_, FrameToken>, &Spans, u64),
-        called: &mut Called,
         free: &mut Vec<FrameToken>,
-        now: i64,
     ) {
         let (merged, raw, frames) =
             (self.merged && self.store.is_some(), self.raw && self.store.is_some(), spans.len());
-        let link = self.store.as_mut().filter(|_| self.unsent.is_empty());
-        match (link, called) {
+        match self.store.as_mut().filter(|_| self.unsent.is_empty()) {
             _ if !merged && !raw => free.extend(tokens.take(frames)),
-            (Some(link), Some((store, feed))) if link.is_empty() => {
-                store.frames(*feed, &tokens.as_slice()[..frames], spans, (merged, raw), now);
-                free.extend(tokens.take(frames));
-            }
-            (Some(link), _) if link.has_places(frames) => {
+            Some(link) if link.has_places(frames) => {
                 send_run(link, (tokens, spans), (merged, raw), free);
                 self.has_sent = true;
             }
             _ => return self.send_each(tokens, spans),
         }
-        self.counters.add(if merged { ArbiterCounter::Handed } else { ArbiterCounter::NotStored }, messages);
+        self.counters.add(ArbiterCounter::of_new(merged), messages);
         self.counters.add(ArbiterCounter::HandedRaw, if raw { frames as u64 } else { 0 });
     }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use crate::wire::packet::UdpView;
-use crate::wire::packet::checksum::Checksum;
+use crate::wire::packet::checksum::{Checksum, Usual};
 
 /// So many right checksums in a row begin the test, and so many wrong ones end it. A replayed capture can have only wrong ones.
 pub(super) const ROW: u8 = 16;
@@ -69,7 +69,7 @@ impl Gate {
     }
 
     #[inline(always)]
-    fn names(&self, sender: IpAddr) -> bool {
+    pub(super) fn names(&self, sender: IpAddr) -> bool {
         // `contains` would write the address to memory for each datagram.
         let is_sender = |named: &IpAddr| *named == sender;
         v4_bits(sender) == Some(self.first_v4) || self.senders.is_empty() || self.senders.iter().any(is_sender)
@@ -81,11 +81,18 @@ impl Gate {
             return true;
         }
         std::hint::cold_path();
-        matches!(self.test, Test::Off)
-            || matches!(
-                (Checksum::of(frame, view), self.test),
-                (Checksum::Unfilled, _) | (Checksum::Wrong, Test::Waiting(0))
-            )
+        matches!(self.test, Test::Off) || self.usual().has(Checksum::of(frame, view))
+    }
+
+    /// The checksums that pass, and leave the gate as it is.
+    #[inline(always)]
+    pub(super) fn usual(&self) -> Usual {
+        match self.test {
+            Test::Off => Usual::Any,
+            Test::Steady => Usual::NotWrong,
+            Test::Waiting(0) => Usual::NotRight,
+            Test::Waiting(_) | Test::Failing(_) => Usual::Unfilled,
+        }
     }
 
     /// Decides on any datagram. The checksums of a foreign sender say nothing about the group.

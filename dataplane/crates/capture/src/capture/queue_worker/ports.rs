@@ -1,14 +1,13 @@
-//! The way from a queue to each of its feeds: a call on the same core, otherwise a link.
+//! The link from a queue to each of its feeds.
 
 use super::{BATCH_FRAMES, FeedPort, QueueWorker};
 use crate::capture::arbiter_worker::ArbiterWorker;
-use crate::capture::arbiter_worker::direct::Route;
 use crate::capture::arbiter_worker::header_link::{self, HeaderSender};
+use crate::capture::arbiter_worker::lanes::Route;
 use crate::capture::received::RxItem;
 use crate::capture::received::batch::Batch;
 use crate::runtime::link::LinkSender;
 use crate::runtime::worker::{Turn, Worker};
-use crate::sys::xdp::frame::FrameToken;
 use crate::wire::framing::segment::Protocol;
 
 /// A feed of the queue, and its frames of this turn.
@@ -16,8 +15,8 @@ pub(super) struct Port {
     pub protocol: Protocol,
     pub raw: bool,
     pub batch: Batch,
-    /// Its arbiter, if that is on this core. Then the link stays empty.
-    route: Option<Route>,
+    /// Its arbiter and its store, if both are on this core. Then the usual frames take lanes.
+    pub route: Option<Route>,
     link: LinkSender<RxItem>,
     headers: Option<HeaderSender>,
 }
@@ -35,19 +34,19 @@ impl Port {
     /// Whether the arbiter can take one more frame.
     #[inline(always)]
     pub fn has_place(&self) -> bool {
-        self.route.is_some() || self.link.has_places(self.batch.tokens.len() + 1)
+        self.link.has_places(self.batch.tokens.len() + 1)
     }
 
     /// Whether more than half of the link is free.
     pub fn is_half_free(&self) -> bool {
-        self.route.is_some() || self.link.has_places(self.batch.tokens.len() + self.link.capacity() / 2 + 1)
+        self.link.has_places(self.batch.tokens.len() + self.link.capacity() / 2 + 1)
     }
 
-    /// Gives the batch to the arbiter. Frames that can return to the queue at once go to `free`.
+    /// Gives the batch to the arbiter.
     #[inline]
-    pub fn deliver(&mut self, turn: &mut Turn<'_>, free: &mut Vec<FrameToken>) {
+    pub fn deliver(&mut self, turn: &mut Turn<'_>) {
         if let Some(route) = self.route {
-            return route.call(turn.later, &mut self.batch, free, turn.now);
+            route.announce(turn.later);
         }
         if let Some(headers) = &mut self.headers {
             headers.send(&mut self.batch);

@@ -8,7 +8,8 @@ use crate::sys::clock;
 use crate::sys::net::interface::Interface;
 use crate::sys::xdp::frame::{FrameArea, FrameToken};
 use crate::sys::xdp::socket::{XskQueue, XskSettings};
-use crate::units::NANOS_PER_SECOND;
+use crate::units::{CaptureClock, NANOS_PER_SECOND};
+use crate::wire::packet::lent::{Lent, LentFrame};
 
 /// How often TAI − UTC is read. A leap second is announced a day before, and chrony sets the value once after its start.
 const TAI_OFFSET_EVERY_NS: i64 = NANOS_PER_SECOND;
@@ -76,6 +77,11 @@ impl FrameQueue for AfXdpQueue {
     fn receive(&mut self, out: &mut Vec<FrameToken>, max: usize) -> usize {
         let queue = self.queue.as_mut().expect("open");
         queue.receive(max, self.tai_offset_ns, |token| out.push(token))
+    }
+
+    fn lend(&mut self, read: &mut dyn FnMut(&mut [LentFrame<'_>], CaptureClock) -> usize) -> Option<Lent> {
+        let queue = self.queue.as_mut().expect("open");
+        self.settings.stamped.then(|| queue.lend(self.tai_offset_ns, read))
     }
 
     fn recycle(&mut self, token: FrameToken) {

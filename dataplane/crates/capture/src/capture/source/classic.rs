@@ -101,20 +101,25 @@ impl Classic {
     }
 
     /// The short path of [`Classic::next`], for the usual version and byte order: the record and the header after it are in the buffer,
-    /// and show no damage. Otherwise nothing changes.
+    /// and show no damage. Returns the packet's place in `rest`, and the length of its record.
     #[inline(always)]
-    pub(super) fn ordinary(&mut self, input: &mut Input) -> Option<Located> {
+    pub(super) fn ordinary(&self, rest: &[u8]) -> Option<(Located, usize)> {
         if self.header.order != ByteOrder::Little || self.header.version.1 != 4 || is_erf(self.header.link) {
             return None;
         }
-        let (header, rest) = (PcapHeader { order: ByteOrder::Little, version: (2, 4), ..self.header }, input.rest());
+        let header = PcapHeader { order: ByteOrder::Little, version: (2, 4), ..self.header };
         let record = header.record(rest.first_chunk()?);
         let next = header.record(rest.get(self.head_bytes + record.captured_bytes as usize..)?.first_chunk()?);
         if !(record.fraction_ok && record.captured_bytes > 0 && lengths_ok(&record) && may_follow(&record, &next)) {
             return None;
         }
-        self.records += 1;
-        Some(self.take(input, &record))
+        Some((self.located(0, &record), self.head_bytes + record.captured_bytes as usize))
+    }
+
+    /// Counts records that [`Classic::ordinary`] has read. The last one has this time.
+    #[inline(always)]
+    pub(super) fn count(&mut self, records: u64, last_ns: Option<i64>) {
+        (self.records, self.last_ns) = (self.records + records, last_ns);
     }
 
     /// The next record.
@@ -186,17 +191,16 @@ impl Classic {
                 );
             }
         }
-        Ok(Next::Packet(self.take(input, &record)))
+        self.last_ns = Some(record.capture_ns);
+        Ok(Next::Packet(self.located(input.consume(bytes), &record)))
     }
 
-    /// Consumes a record that is in the buffer.
+    /// The packet of the record that begins at `at`.
     #[inline(always)]
-    fn take(&mut self, input: &mut Input, record: &PcapRecord) -> Located {
-        let bytes = record.captured_bytes as usize;
-        self.last_ns = Some(record.capture_ns);
+    fn located(&self, at: usize, record: &PcapRecord) -> Located {
         Located {
-            at: input.consume(self.head_bytes + bytes) + self.head_bytes,
-            bytes,
+            at: at + self.head_bytes,
+            bytes: record.captured_bytes as usize,
             original_bytes: record.original_bytes,
             capture_ns: Some(record.capture_ns),
             interface: 0,

@@ -56,10 +56,29 @@ pub struct FileSource {
     faults: TrailerFaults,
 }
 
-enum Format {
+pub(super) enum Format {
     Pcap(Classic),
     Pcapng(Section),
     Erf(Erf),
+}
+
+impl Format {
+    /// The packet at the start of `rest`, and the length of its record, if it needs nothing but its header.
+    #[inline(always)]
+    pub(super) fn ordinary(&self, rest: &[u8]) -> Option<(Located, usize)> {
+        match self {
+            Format::Pcap(classic) => classic.ordinary(rest),
+            Format::Pcapng(section) => section.ordinary(rest),
+            Format::Erf(_) => None,
+        }
+    }
+
+    #[inline(always)]
+    fn count_ordinary(&mut self, records: u64, last_ns: Option<i64>) {
+        if let Format::Pcap(classic) = self {
+            classic.count(records, last_ns);
+        }
+    }
 }
 
 impl FileSource {
@@ -143,6 +162,25 @@ impl FileSource {
     #[doc(hidden)]
     pub fn last_frame(&self) -> &[u8] {
         self.input.bytes(self.last.0, self.last.1)
+    }
+
+    /// A cursor at `last`, the packet that came last. `None` unless that is a whole Ethernet frame with the time of the file.
+    #[cfg(feature = "cli")]
+    #[doc(hidden)]
+    pub fn cursor<'a>(&'a self, last: &FilePacket<'a>) -> Option<super::cursor::Cursor<'a>> {
+        let is_whole = last.link == LinkType::Ethernet && last.data.len() == last.original_bytes as usize;
+        (is_whole && last.stamped && self.trailer.is_none() && !self.ended).then(|| {
+            super::cursor::Cursor::new(last.data, last.capture_ns, (&self.format, last.interface), self.input.rest())
+        })
+    }
+
+    /// Goes to a cursor that has advanced: its packet is the next one.
+    #[cfg(feature = "cli")]
+    #[doc(hidden)]
+    pub fn skip(&mut self, skipped: super::cursor::Skipped) {
+        self.input.consume(skipped.bytes);
+        self.packets += skipped.packets - 1;
+        self.format.count_ordinary(skipped.packets - 1, Some(skipped.last_ns));
     }
 
     /// The next packet, `None` at the end.
@@ -229,12 +267,9 @@ impl FileSource {
     #[inline(always)]
     fn locate_ordinary(&mut self) -> Option<Located> {
         self.input.prefetch(self.last.1);
-        match &mut self.format {
-            _ if self.ended => None,
-            Format::Pcap(classic) => classic.ordinary(&mut self.input),
-            Format::Pcapng(section) => section.ordinary(&mut self.input),
-            Format::Erf(_) => None,
-        }
+        let (packet, record_bytes) = self.format.ordinary(self.input.rest()).filter(|_| !self.ended)?;
+        self.format.count_ordinary(1, packet.capture_ns);
+        Some(Located { at: self.input.consume(record_bytes) + packet.at, ..packet })
     }
 
     /// The place of the next packet in the buffer.

@@ -40,12 +40,11 @@ impl Section {
         Section { order, begun, interfaces: Vec::new(), skipped: false, doubtful: false }
     }
 
-    /// The short path of [`next`], for the usual byte order: an enhanced packet block is in the buffer, and shows no damage. Otherwise
-    /// nothing changes.
+    /// The short path of [`next`], for the usual byte order: an enhanced packet block is in the buffer, and shows no damage. Returns
+    /// the packet's place in `rest`, and the length of its block.
     #[inline(always)]
-    pub(super) fn ordinary(&self, input: &mut Input) -> Option<Located> {
+    pub(super) fn ordinary(&self, rest: &[u8]) -> Option<(Located, usize)> {
         const HEAD_BYTES: usize = 28;
-        let rest = input.rest();
         let head = rest.first_chunk::<HEAD_BYTES>()?.as_chunks::<4>().0;
         let field = |number: usize| u32::from_le_bytes(head[number]);
         let (kind, length, number, captured, original_bytes) = (field(0), field(1), field(2), field(5), field(6));
@@ -56,15 +55,16 @@ impl Section {
         }
         let interface = self.interfaces.get(number as usize)?.as_ref().filter(|interface| !is_erf(interface.link))?;
         let capture_ns = interface.unit.nanoseconds(u64::from(field(3)) << 32 | u64::from(field(4)))?;
-        Some(Located {
-            at: input.consume(length as usize) + HEAD_BYTES,
+        let packet = Located {
+            at: HEAD_BYTES,
             bytes: captured as usize,
             original_bytes,
             capture_ns: Some(capture_ns),
             interface: number,
             section: self.begun.saturating_sub(1),
             link: interface.link,
-        })
+        };
+        Some((packet, length as usize))
     }
 
     /// Reads one complete block. The `at` of a packet counts from the block's first byte.

@@ -11,7 +11,7 @@ use crate::feed::session_runs::PacketRange;
 use crate::wire::framing::segment::{Framing, Segment};
 
 /// Fingerprints in a page.
-const PAGE: usize = 64;
+pub(super) const PAGE: usize = 64;
 /// Fingerprints between two bytes that are in different pages of the kernel.
 const TOUCH_EVERY: usize = 4096 / size_of::<u64>();
 
@@ -114,7 +114,7 @@ impl Fingerprints {
         None
     }
 
-    /// The page of `sequence`, for writing.
+    /// Finds, moves or makes the page of `sequence`.
     #[inline(never)]
     fn open(&mut self, owner: u64, sequence: u64) -> Cursor {
         let found = self.find(owner, sequence);
@@ -137,20 +137,41 @@ impl Fingerprints {
     /// The fingerprint of a message; 0 if it is unknown.
     #[inline(always)]
     pub fn get(&self, owner: u64, cursor: &mut Cursor, sequence: u64) -> u64 {
-        if !self.is_at(cursor, sequence) {
-            let Some(found) = self.find(owner, sequence) else { return 0 };
-            *cursor = found;
-        }
-        self.prints[self.offset(cursor.serial, sequence)]
+        self.page(owner, cursor, sequence).map_or(0, |page| page[sequence as usize % PAGE])
     }
 
     #[inline(always)]
     pub fn set(&mut self, owner: u64, cursor: &mut Cursor, sequence: u64, print: u64) {
+        self.page_mut(owner, cursor, sequence)[sequence as usize % PAGE] = print;
+    }
+
+    /// The page of `sequence`; `None` if the table does not have it.
+    #[inline(always)]
+    pub fn page(&self, owner: u64, cursor: &mut Cursor, sequence: u64) -> Option<&[u64; PAGE]> {
+        if !self.is_at(cursor, sequence) {
+            *cursor = self.find(owner, sequence)?;
+        }
+        self.prints.as_chunks().0.get((cursor.serial & self.mask) as usize)
+    }
+
+    /// The page of `sequence`, for writing.
+    #[inline(always)]
+    pub fn page_mut(&mut self, owner: u64, cursor: &mut Cursor, sequence: u64) -> &mut [u64; PAGE] {
         if !self.is_at(cursor, sequence) {
             *cursor = self.open(owner, sequence);
         }
-        let offset = self.offset(cursor.serial, sequence);
-        self.prints[offset] = print;
+        &mut self.prints.as_chunks_mut().0[(cursor.serial & self.mask) as usize]
+    }
+
+    /// Makes these messages unknown again.
+    #[cold]
+    pub fn forget(&mut self, owner: u64, numbers: Range<u64>) {
+        let mut cursor = Cursor::default();
+        for sequence in numbers {
+            if self.get(owner, &mut cursor, sequence) != 0 {
+                self.set(owner, &mut cursor, sequence, 0);
+            }
+        }
     }
 
     /// The offsets of a packet's messages, if all are in the cursor's page.

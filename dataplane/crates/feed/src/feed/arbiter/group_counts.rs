@@ -92,6 +92,7 @@ impl Arbiter {
     /// Updates the counts of the channels. Takes time in proportion to the streams, and allocates nothing.
     #[doc(hidden)]
     pub fn count_groups(&mut self) {
+        self.count_all_lanes();
         let (tally, sides) = (&mut self.tally, self.settings.speaking_sides());
         tally.channels.iter_mut().for_each(|channel| channel.all = channel.former);
         for live in &self.sessions {

@@ -15,6 +15,8 @@ pub mod findings;
 mod fingerprints;
 #[doc(hidden)]
 pub mod group_counts;
+#[doc(hidden)]
+pub mod lanes;
 mod memory;
 mod placing;
 pub mod publish;
@@ -56,6 +58,7 @@ pub use super::gap::STREAMS_MAX_FILES;
 use self::findings::{Findings, Notice};
 use self::fingerprints::Fingerprints;
 use self::group_counts::GroupTally;
+use self::lanes::Lanes;
 use self::reorder_window::{BODY_BYTES_MAX, SlotPool};
 use self::short_path::Steady;
 use self::stream::{Context, SideSet};
@@ -217,6 +220,7 @@ pub struct Arbiter {
     deadline: i64,
     /// Grows with each change that is not limited to one session. See [`Steady`].
     epoch: u64,
+    lanes: Lanes,
     unattributed: Unattributed,
 }
 
@@ -248,6 +252,7 @@ impl Arbiter {
             ended: SideSet::default(),
             deadline: i64::MAX,
             epoch: 1,
+            lanes: Lanes::default(),
             unattributed: Unattributed::default(),
             doubt: settings.doubt(),
             settings,
@@ -307,7 +312,7 @@ impl Arbiter {
     /// Looks for sides that have sent beside each other for some seconds, and have never met.
     #[doc(hidden)]
     pub fn compare_sides(&mut self) {
-        self.epoch += 1;
+        self.new_epoch();
         (0..self.sessions.len()).for_each(|at| self.check_strangers(at, SIDE_TIMEOUT_NS_LIVE));
     }
 
@@ -378,7 +383,8 @@ impl Arbiter {
         if now < self.deadline {
             return;
         }
-        (self.deadline, self.epoch) = (i64::MAX, self.epoch + 1);
+        self.deadline = i64::MAX;
+        self.new_epoch();
         for at in 0..self.sessions.len() {
             self.time_out(at, now, sink);
             self.close_left(at, now, LINGER_NS, sink);
@@ -394,7 +400,7 @@ impl Arbiter {
     /// The end of one side's input: from now on it counts as down.
     pub fn end_side<S: Sink>(&mut self, side: Side, now: i64, sink: &mut S) {
         self.ended.insert(side);
-        self.epoch += 1;
+        self.new_epoch();
         for at in 0..self.sessions.len() {
             if self.sessions[at].live.has(side) {
                 self.die(at, side, now, sink);
@@ -404,6 +410,7 @@ impl Arbiter {
 
     /// The end of all input: rejects unconfirmed packets, passes on all held messages, ends every stream.
     pub fn finish<S: Sink>(&mut self, now: i64, sink: &mut S) {
+        self.new_epoch();
         for at in 0..self.sessions.len() {
             self.settle_all(at, now, sink);
             self.check_strangers(at, 0);
@@ -417,6 +424,12 @@ impl Arbiter {
             }
         }
         self.deadline = i64::MAX;
+    }
+
+    /// Comes before each change that is not limited to one session.
+    fn new_epoch(&mut self) {
+        self.epoch += 1;
+        self.close_all_lanes();
     }
 
     fn due_in(&mut self, after_ns: Option<i64>, now: i64) {

@@ -23,6 +23,7 @@ impl Arbiter {
         sink: &mut S,
     ) {
         self.on_tick(now, sink);
+        self.new_epoch();
         let segment = &arrival.segment;
         // Another session or run may have the stream's number by now.
         let asker = self.streams.get(stream.0 as usize).filter(|stream| stream.has_asked_beyond(segment.first));
@@ -44,6 +45,7 @@ impl Arbiter {
     #[doc(hidden)]
     pub fn on_resent<S: Sink>(&mut self, arrival: &Arrival<'_>, frame: Frame<'_>, now: i64, sink: &mut S) -> u64 {
         self.on_tick(now, sink);
+        self.new_epoch();
         let segment = &arrival.segment;
         let reaches = |at: usize| {
             let runs = self.sessions[at].session.runs.as_slice();
@@ -66,7 +68,6 @@ impl Arbiter {
         now: i64,
         sink: &mut S,
     ) -> u64 {
-        self.epoch += 1;
         let segment = &arrival.segment;
         let (Some((at, rank)), Some(claim)) = (place, PacketRange::of(segment, arrival.capture_ns)) else {
             self.unattributed.segments += 1;

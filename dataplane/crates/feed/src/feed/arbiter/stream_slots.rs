@@ -206,7 +206,7 @@ impl Arbiter {
         if !full && self.stream_slots.over < self.stream_slots.over_max {
             return true;
         }
-        self.epoch += 1;
+        self.new_epoch();
         if let Some(at) = own.filter(|&at| self.has_closed_run(at)) {
             self.free_oldest_run(at);
         } else if now >= self.stream_slots.search_at {

@@ -3,7 +3,7 @@
 use super::messages_from;
 use crate::feed::intervals::{Intervals, Known};
 use crate::feed::lane::Lane;
-use crate::feed::session_runs::{PacketRange, SteadyRun};
+use crate::feed::session_runs::{PacketRange, SteadyRun, Stretch};
 use crate::wire::framing::segment::{Segment, SegmentKind};
 
 /// Exact counts of gaps, duplicates and reordering for one side and stream. A large jump costs no extra time.
@@ -111,6 +111,14 @@ impl GapDetector {
         self.counts.heartbeats += u64::from(claim.end == claim.first);
         self.counts.messages += claim.end - claim.first;
         (self.expected, self.expected_offset) = (claim.end, claim.offset_end);
+    }
+
+    /// Counts the packets of an arbiter's lane.
+    pub(in crate::feed) fn take_stretch(&mut self, stretch: &Stretch) {
+        self.counts.segments += stretch.packets;
+        self.counts.heartbeats += stretch.heartbeats;
+        self.counts.messages += stretch.end - stretch.first;
+        (self.expected, self.expected_offset) = (stretch.end, stretch.end_offset);
     }
 
     /// Counts segments that came in order.

@@ -98,6 +98,31 @@ impl SteadyRun {
     }
 }
 
+/// Packets that have continued a side exactly, and that the side's run, stream and detector do not know yet.
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(C)]
+pub(in crate::feed) struct Stretch {
+    /// The side's next sequence and offset, and its latest time.
+    pub end: u64,
+    pub end_offset: u64,
+    pub last_ns: i64,
+    pub packets: u64,
+    /// Messages of which these packets had the first copy.
+    pub new: u64,
+    /// The end offset and the time of the newest packet that came at the end of the run.
+    pub front: (u64, i64),
+    pub heartbeats: u64,
+    /// The sequence at which it begins.
+    pub first: u64,
+}
+
+impl Stretch {
+    /// The empty stretch after this one.
+    pub fn following(&self) -> Stretch {
+        Stretch { packets: 0, new: 0, front: (0, i64::MIN), heartbeats: 0, first: self.end, ..*self }
+    }
+}
+
 /// The runs of one session in order of their opening send time, and which of them each side is in.
 #[derive(Clone, Debug)]
 pub struct RunList {
@@ -490,6 +515,25 @@ impl RunList {
         self.runs.last_mut().expect("the packet's run").note(claim);
         let own = &mut self.sides[side.index()];
         (own.end, own.end_offset, own.last_ns) = (claim.end, claim.offset_end, own.last_ns.max(claim.time_ns()));
+        (own.below, own.repeats) = (0, false);
+    }
+
+    /// The empty stretch that `claim` would continue. `None` unless more packets in order can only move the ends of side and run.
+    pub(in crate::feed) fn stretch(&self, side: Side, claim: &PacketRange) -> Option<Stretch> {
+        let (own, run) = (&self.sides[side.index()], self.runs.last()?);
+        let stretch =
+            Stretch { end: own.end, end_offset: claim.offset.unwrap_or(0), last_ns: own.last_ns, ..Stretch::default() };
+        (claim.stamp().is_none() || run.messages_ns <= own.last_ns).then(|| stretch.following())
+    }
+
+    /// Counts the packets of a stretch, as [`RunList::accept_in_order`] counts each. `is_timed`: their times show the runs.
+    pub(in crate::feed) fn accept_stretch(&mut self, side: Side, stretch: &Stretch, is_timed: bool) {
+        let (run, own) = (self.runs.last_mut().expect("the run of the packets"), &mut self.sides[side.index()]);
+        run.end = run.end.max(stretch.end);
+        if is_timed {
+            (run.end_offset, run.last_ns) = (run.end_offset.max(stretch.front.0), run.last_ns.max(stretch.front.1));
+        }
+        (own.end, own.end_offset, own.last_ns) = (stretch.end, stretch.end_offset, stretch.last_ns);
         (own.below, own.repeats) = (0, false);
     }
 

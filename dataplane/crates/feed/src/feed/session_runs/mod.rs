@@ -11,6 +11,7 @@ mod repeats;
 mod side;
 
 pub(super) use index::SessionIndex;
+pub(super) use list::Stretch;
 pub use list::{Run, RunList, RunMatch, SteadyRun};
 pub use side::RESTART_NS_MIN;
 pub(super) use side::{Contents, FIRST_MAX, NEAR, PACKET_MESSAGES};

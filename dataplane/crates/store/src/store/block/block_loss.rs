@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::store::block::block_fill::StreamName;
 use crate::units::StreamId;
+use crate::wire::tri::fill::StreamName;
 
 /// Most ranges in the list. A slow disk adds one range for each stream, so this is enough for thousands of such events. The counters stay
 /// exact when the list is full; `unlisted_records` counts the records in no range.

@@ -1,6 +1,5 @@
 //! Writes the blocks of a segment.
 
-pub(crate) mod block_fill;
 pub(crate) mod block_loss;
 #[doc(hidden)]
 pub mod block_writer;

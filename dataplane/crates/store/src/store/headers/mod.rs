@@ -3,10 +3,8 @@
 //! Never does: refer to another chunk. So no deleted segment, lost block or narrow query can make a header wrong.
 
 pub(super) mod read;
-pub(super) mod write;
 
-/// The key of the header records.
-pub(super) const KEY: &str = "header/packets";
+use crate::wire::tri::headers::KEY;
 
 /// Whether a key names header records. Readers hide these streams.
 #[inline]
@@ -26,20 +24,3 @@ pub fn count_envelopes(chunk: &[u8]) -> usize {
     };
     (0..crate::wire::tri::Records::new(chunk).count()).filter(has_envelope).count()
 }
-
-/// Whether the usual headers of a stream follow from its key and its records.
-#[inline]
-fn has_derived_headers(key: &str) -> bool {
-    key.starts_with("iex-tp/") || key.starts_with("moldudp64/")
-}
-
-/// The kind of an entry is in so many low bits of its first number.
-const KIND_BITS: u32 = 2;
-/// The messages came without an envelope.
-const UNKNOWN: u64 = 0;
-/// A complete packet with a derived header: its stream offset.
-const OFFSET: u64 = 1;
-/// A part of such a packet: index of the first message, count, payload length, stream offset.
-const PART: u64 = 2;
-/// An envelope, as its differences from the one before.
-const STORED: u64 = 3;

@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use super::{KEY, KIND_BITS, OFFSET, PART, STORED, UNKNOWN, has_derived_headers};
 use crate::store::parse_key;
 use crate::wire::framing::envelope::{Envelope, toggle_known};
 use crate::wire::framing::segment::{Framing, Protocol, SessionKey};
 use crate::wire::framing::{iextp, moldudp64};
+use crate::wire::tri::headers::{KEY, KIND_BITS, OFFSET, PART, STORED, UNKNOWN, has_derived_headers};
 use crate::wire::tri::{RecordHeader, RecordKind, Records};
 
 /// The envelopes of one chunk. It reads only forwards, and holds one envelope at a time.

@@ -69,6 +69,7 @@ impl StoreWorker {
 
     /// Gives a number to a stream.
     pub(super) fn register(&mut self, stream: StreamId, key: &str) {
+        self.writer.count_lanes(stream.0 as usize..stream.0 as usize + 1, &mut self.taken);
         self.writer.stream_begin(stream, key);
         self.taken_before[stream.0 as usize] = self.taken[stream.0 as usize];
         self.running_from[stream.0 as usize] = 0;

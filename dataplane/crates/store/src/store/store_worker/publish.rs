@@ -39,6 +39,7 @@ impl StoreWorker {
         for cause in LostCause::ALL {
             counters.set(StoreCounter::Lost(cause), self.writer.losses().count(cause).data_records);
         }
+        self.writer.count_lanes(0..self.taken.len(), &mut self.taken);
         self.writer.stream_books(&mut self.scratch);
         if let Some(comparison) = &self.comparison {
             for ([stored, _, in_flight], (waiting, known)) in self.scratch.iter_mut().zip(&comparison.counts) {

@@ -6,6 +6,7 @@
 //!
 //! Never does: trust a descriptor. The packet of an impossible one is dropped and counted.
 
+mod lend;
 mod open;
 mod settings;
 mod wake;
@@ -530,6 +531,11 @@ impl XskQueue {
         if !self.free.is_empty() {
             self.refill();
         }
+        self.wake_driver();
+    }
+
+    #[inline]
+    fn wake_driver(&mut self) {
         if self.settings.busy_poll.is_some() {
             self.poll_driver();
         } else if self.settings.need_wakeup && self.fill.needs_wakeup() && self.wake_limit.allows(clock::monotonic_ns) {

@@ -42,6 +42,7 @@ impl Arbiter {
                 None => return self.refuse_at_limit(arrival, frame),
             },
         };
+        self.close_lanes(at);
         let live = &mut self.sessions[at];
         live.steady = Steady::default();
         live.groups[side.index()] = live.groups[side.index()].or(frame.to);

@@ -44,7 +44,7 @@ impl Contents for &Segment<'_> {
 
 /// Whether a packet has messages, or is a heartbeat. The short path takes no others.
 #[inline(always)]
-pub(super) fn has_usual_kind(segment: &Segment<'_>) -> bool {
+pub(in crate::feed::arbiter) fn has_usual_kind(segment: &Segment<'_>) -> bool {
     segment.kind == if segment.count == 0 { SegmentKind::Heartbeat } else { SegmentKind::Data }
 }
 

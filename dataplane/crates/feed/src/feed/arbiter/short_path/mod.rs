@@ -23,12 +23,12 @@ pub(super) struct Steady {
 
 /// What a packet of a steady side is compared with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Limits {
-    stream: u32,
+pub(super) struct Limits {
+    pub stream: u32,
     /// The stream has passed on all messages from here to its next one.
-    passed_from: u64,
+    pub passed_from: u64,
     /// A send time may lie so far ahead of its capture time.
-    ahead_ns: i64,
+    pub ahead_ns: i64,
 }
 
 impl Arbiter {
@@ -92,6 +92,7 @@ impl Arbiter {
 
     #[inline(never)]
     fn note_steady(&mut self, at: usize, side: Side) -> Option<()> {
+        self.close_lanes(at);
         let limits = self.limits(at, side)?;
         let steady = &mut self.sessions[at].steady;
         (steady.epochs[side.index()], steady.limits) = (self.epoch, limits);
@@ -99,7 +100,7 @@ impl Arbiter {
     }
 
     /// `None` unless the side is in the newest run, and neither it nor its session waits for anything.
-    fn limits(&self, at: usize, side: Side) -> Option<Limits> {
+    pub(super) fn limits(&self, at: usize, side: Side) -> Option<Limits> {
         let Live { session, live, returned, said_end, .. } = &self.sessions[at];
         if !(live.has(side) && returned.is_empty() && said_end.is_empty() && session.suspects().is_empty()) {
             return None;

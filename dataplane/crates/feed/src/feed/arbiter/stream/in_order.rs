@@ -3,7 +3,7 @@
 use super::Stream;
 use crate::feed::arbiter::fingerprints::Fingerprints;
 use crate::feed::arbiter::short_path::contents::Contents;
-use crate::feed::session_runs::PacketRange;
+use crate::feed::session_runs::{PacketRange, Stretch};
 use crate::units::{Side, StreamId};
 
 /// A packet that continues its side exactly.
@@ -24,6 +24,19 @@ impl Stream {
             !self.closed && !self.starting && self.calm && self.behind.is_empty() && self.counts.frontier == self.next;
         let is_steady = settled && self.entered.has(side) && self.sides[side.index()].detector.is_at(end);
         is_steady.then(|| self.counts.base.max(self.gaps.outside_from()))
+    }
+
+    /// Counts the packets of a lane, as [`Stream::in_order`] counts each. The lane has moved `next`, and has noted the times.
+    pub(in crate::feed::arbiter) fn count_stretch(&mut self, from: Side, stretch: &Stretch) {
+        let (side, messages) = (&mut self.sides[from.index()], stretch.end - stretch.first);
+        side.detector.take_stretch(stretch);
+        side.frontier = side.frontier.max(stretch.end);
+        side.wins += stretch.new;
+        self.counts.offered += messages;
+        self.counts.unique += stretch.new;
+        self.counts.duplicate += messages - stretch.new;
+        self.agreed |= messages > stretch.new;
+        (self.counts.next, self.counts.frontier) = (self.next, self.next);
     }
 
     /// Counts the next data packet or heartbeat of a side as [`Stream::deliver`] does, while the stream has

@@ -20,7 +20,14 @@ impl Stream {
 
     /// As [`Stream::stamps`], also for a packet whose bytes are not at hand.
     #[inline(always)]
-    pub(super) fn note_times(&mut self, side: Side, capture_ns: i64, end: u64, won: bool, contents: impl Contents) {
+    pub(in crate::feed::arbiter) fn note_times(
+        &mut self,
+        side: Side,
+        capture_ns: i64,
+        end: u64,
+        won: bool,
+        contents: impl Contents,
+    ) {
         if won && self.first_arrivals < RECENT_IDLE {
             self.first_arrivals += 1;
             if self.first_arrivals == RECENT_IDLE {

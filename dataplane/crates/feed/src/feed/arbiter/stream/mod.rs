@@ -135,7 +135,7 @@ pub struct Stream {
     starting: bool,
     started_ns: i64,
     begun: bool,
-    next: u64,
+    pub(super) next: u64,
     /// Messages below this one were looked for with [`Sink::missing`].
     asked: u64,
     /// The messages that were sent while no process ran.

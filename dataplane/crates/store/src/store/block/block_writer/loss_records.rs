@@ -3,9 +3,9 @@
 use super::settings::BlockBuffer;
 use super::{Slot, SlotState, StoreWriter};
 use crate::store::RecordMeta;
-use crate::store::block::block_fill::StreamName;
 use crate::store::coverage::{Loss, Notes};
 use crate::units::Side;
+use crate::wire::tri::fill::StreamName;
 use crate::wire::tri::{Extent, RecordKind};
 
 /// With so many waiting losses, a stream's newest one grows over the next. A full disk needs one or two for each stream.

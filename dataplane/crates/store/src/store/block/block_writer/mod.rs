@@ -5,6 +5,8 @@
 //! is issued. So a block can wait while the disk is full.
 
 mod clock_steps;
+#[cfg(feature = "capture")]
+mod lending;
 mod loss_records;
 mod open_segment;
 mod segments;
@@ -12,17 +14,17 @@ pub mod settings;
 
 use std::collections::VecDeque;
 
-use self::clock_steps::{ClockSteps, LastTime};
+use self::clock_steps::ClockSteps;
 use self::loss_records::{Dropped, LossRecords, Row};
 use self::open_segment::OpenSegment;
 use self::settings::{BlockBuffer, Counters, Op, SegmentGrant, WriterSettings};
 use crate::store::RecordMeta;
-use crate::store::block::block_fill::{BLOCK_OVERHEAD_BYTES, ClockState, Fill, Run, StreamName};
 use crate::store::block::block_loss::{LossLog, LostCause};
-use crate::store::headers::write::Headers;
-use crate::units::{SIDES_MAX, StreamId};
+use crate::units::StreamId;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Framing, Messages};
+use crate::wire::tri::fill::{BLOCK_OVERHEAD_BYTES, ClockState, Fill, Run, Stream, StreamName};
+use crate::wire::tri::headers::Headers;
 use crate::wire::tri::{
     BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Codec, Extent, FLAG_LATE_FILL, HEADER_BYTES, KEY_BYTES_MAX, RECORD_HEADER_BYTES,
     RecordKind, SECTOR_BYTES, StampSource,
@@ -77,18 +79,6 @@ struct Order {
     /// The index after its last record; 0 if its write has failed.
     arrival_end: u64,
     progress: Progress,
-}
-
-struct Stream {
-    name: StreamName,
-    /// Its data records in completed writes, and its lost ones.
-    stored: u64,
-    lost: u64,
-    /// Data records in completed writes, of all earlier streams with its number.
-    stored_before: u64,
-    block: u64,
-    local: u16,
-    times: [LastTime; SIDES_MAX],
 }
 
 /// Writes records to segments. `B` is the memory of a block.
@@ -227,8 +217,16 @@ impl<B: BlockBuffer> StoreWriter<B> {
         self.registered += usize::from(self.streams[place].is_none());
         let name = StreamName { id: stream, serial: self.stream_serial, key: key.into() };
         let stored_before = self.streams[place].as_ref().map_or(0, |before| before.stored_before + before.stored);
-        self.streams[place] =
-            Some(Stream { name, stored: 0, lost: 0, stored_before, block: 0, local: 0, times: Default::default() });
+        self.streams[place] = Some(Stream {
+            name,
+            stored: 0,
+            lost: 0,
+            stored_before,
+            from_lanes: 0,
+            block: 0,
+            local: 0,
+            times: Default::default(),
+        });
     }
 
     /// The newest stream of each number, with its stored and its lost data records.

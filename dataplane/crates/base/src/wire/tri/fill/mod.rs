@@ -1,22 +1,51 @@
 //! The block that is being filled: the place of the next record, and the index area that grows with it. No I/O.
 
+#[cfg(feature = "capture")]
+pub mod loan;
+
 use std::sync::Arc;
 
-use crate::store::headers::write::{CHUNK_BYTES_MAX, Headers, NO_OFFSET};
-use crate::store::{RecordKind, RecordMeta, headers};
-use crate::units::{Side, StreamId};
-use crate::wire::framing::segment::Messages;
-use crate::wire::tri::{
+use super::headers::{self, CHUNK_BYTES_MAX, Headers, NO_OFFSET};
+use super::{
     BLOCK_STREAMS_MAX, CHUNK_BYTES, CHUNK_ENTRY_BYTES, ChunkEntry, FLAG_DEVICE_TIME, FLAG_NIC_TIME, HEADER_BYTES,
-    KEY_BYTES_MAX, NO_TIME, RANGE_ENTRY_BYTES, RECORD_HEADER_BYTES, RangeClass, RangeEntry, RecordHeader,
+    KEY_BYTES_MAX, NO_TIME, RANGE_ENTRY_BYTES, RECORD_HEADER_BYTES, RangeClass, RangeEntry, RecordHeader, RecordKind,
     STREAM_ENTRY_BYTES, StampSource, chunk_checksum, is_cut,
 };
+use crate::units::{SIDES_MAX, Side, StreamId};
+use crate::wire::framing::segment::Messages;
 
 /// Most bytes that one more record can add to the index area: the open chunk's entry, a range, a stream with the longest key.
 const RESERVE_BYTES: usize = CHUNK_ENTRY_BYTES + RANGE_ENTRY_BYTES + STREAM_ENTRY_BYTES + KEY_BYTES_MAX;
 
 /// Bytes of a block that can never hold records.
-pub(crate) const BLOCK_OVERHEAD_BYTES: usize = HEADER_BYTES + RESERVE_BYTES;
+pub const BLOCK_OVERHEAD_BYTES: usize = HEADER_BYTES + RESERVE_BYTES;
+
+/// A record without its body.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RecordMeta {
+    /// The kind of the record.
+    pub kind: RecordKind,
+    /// The side that delivered it.
+    pub side: Side,
+    /// Twelve bits: [`FLAG_LATE_FILL`](super::FLAG_LATE_FILL), and for raw frames [`FLAG_CUT`](super::FLAG_CUT).
+    pub flags: u16,
+    /// The stream, registered with `stream_begin`.
+    pub stream: StreamId,
+    /// Its sequence in the stream. For a gap, the first missing one; the first eight bytes of the body are the last one, little-endian.
+    pub sequence: u64,
+    /// Capture time, UTC ns.
+    pub capture_ns: i64,
+    /// The publisher's send time, UTC ns, or [`NO_TIME`]. For a raw frame with [`FLAG_CUT`](super::FLAG_CUT): its length on the wire.
+    pub send_ns: i64,
+}
+
+impl RecordMeta {
+    /// A merged message without a send time.
+    #[inline]
+    pub fn message(stream: StreamId, side: Side, sequence: u64, capture_ns: i64) -> RecordMeta {
+        RecordMeta { kind: RecordKind::Message, side, flags: 0, stream, sequence, capture_ns, send_ns: NO_TIME }
+    }
+}
 
 /// The state of the clock when it gave a block its timestamps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -31,17 +60,52 @@ pub struct ClockState {
 
 /// A stream as it was registered. Another stream can get its number while its blocks still wait for the disk.
 #[derive(Clone, Debug)]
-pub(crate) struct StreamName {
-    pub(crate) id: StreamId,
+pub struct StreamName {
+    pub id: StreamId,
     /// Counts the registrations of the writer.
-    pub(crate) serial: u64,
-    pub(crate) key: Arc<str>,
+    pub serial: u64,
+    pub key: Arc<str>,
+}
+
+/// A stream of a writer.
+pub struct Stream {
+    pub name: StreamName,
+    /// Its data records in completed writes, and its lost ones.
+    pub stored: u64,
+    pub lost: u64,
+    /// Data records in completed writes, of all earlier streams with its number.
+    pub stored_before: u64,
+    /// Messages that lanes have appended, and that the writer's owner has not counted yet.
+    pub from_lanes: u64,
+    /// The newest block that has the stream, and its place there.
+    pub block: u64,
+    pub local: u16,
+    pub times: [LastTime; SIDES_MAX],
+}
+
+/// The last packet of a side in a stream.
+#[derive(Clone, Copy, Default)]
+pub struct LastTime {
+    pub capture_ns: i64,
+    /// The flags of its clock, and the steps before it. Only times of the same clock and epoch are compared.
+    pub clock: (u16, u32),
+}
+
+impl LastTime {
+    /// Whether the clock was set back since an earlier packet.
+    #[inline(always)]
+    pub fn steps_back(self, before: LastTime) -> bool {
+        /// A recorder with several queues mixes packets within some milliseconds. A leap second must count.
+        const DISORDER_NS_MAX: i64 = 100 * crate::units::NANOS_PER_MILLI;
+        let went_back = self.capture_ns < before.capture_ns && self.clock == before.clock;
+        went_back && before.capture_ns.saturating_sub(self.capture_ns) > DISORDER_NS_MAX
+    }
 }
 
 /// A stream inside the block: for each class the chunk (plus one) that its newest range belongs to, and that range.
 #[derive(Clone, Debug)]
-pub(crate) struct LocalStream {
-    pub(crate) name: StreamName,
+pub struct LocalStream {
+    pub name: StreamName,
     chunk_tag: [u32; 3],
     range: [u32; 3],
     /// The stream offset that its next packet in the chunk should have.
@@ -49,15 +113,15 @@ pub(crate) struct LocalStream {
 }
 
 /// The messages of one segment that are still to be appended.
-pub(crate) struct Run<'a> {
-    pub(crate) meta: RecordMeta,
-    pub(crate) messages: Messages<'a>,
-    pub(crate) left: u32,
+pub struct Run<'a> {
+    pub meta: RecordMeta,
+    pub messages: Messages<'a>,
+    pub left: u32,
 }
 
 /// The state of the block that is being filled. The vectors are reused for each block.
 #[derive(Debug)]
-pub(crate) struct Fill {
+pub struct Fill {
     at: usize,
     capacity: usize,
     /// The index area so far, and the space for the open chunk's header record.
@@ -65,26 +129,26 @@ pub(crate) struct Fill {
     chunk_begin: usize,
     chunk_records: u32,
     chunk_time: (i64, i64),
-    pub(crate) chunks: Vec<ChunkEntry>,
-    pub(crate) ranges: Vec<RangeEntry>,
-    pub(crate) locals: Vec<LocalStream>,
+    pub chunks: Vec<ChunkEntry>,
+    pub ranges: Vec<RangeEntry>,
+    pub locals: Vec<LocalStream>,
     /// The stream of the header records, and its place in `locals`.
     header_name: StreamName,
     header_local: Option<u16>,
     /// Header records have arrival indexes, but no other counter includes them.
-    pub(crate) header_records: u32,
-    pub(crate) records: u32,
-    pub(crate) data_records: u32,
+    pub header_records: u32,
+    pub records: u32,
+    pub data_records: u32,
     /// Of those, records with a timestamp from hardware.
     hardware_records: u32,
-    pub(crate) arrival_first: u64,
-    pub(crate) begun: i64,
-    pub(crate) clock: ClockState,
+    pub arrival_first: u64,
+    pub begun: i64,
+    pub clock: ClockState,
 }
 
 impl Fill {
     /// A fill for blocks of `capacity` bytes. Its tables have memory for the usual case.
-    pub(crate) fn new(capacity: usize) -> Fill {
+    pub fn new(capacity: usize) -> Fill {
         let chunks = capacity / CHUNK_BYTES + 2;
         Fill {
             at: HEADER_BYTES,
@@ -109,7 +173,7 @@ impl Fill {
     }
 
     /// Begins a new block. Its first record has this arrival index.
-    pub(crate) fn begin(&mut self, arrival_first: u64, now: i64, clock: ClockState) {
+    pub fn begin(&mut self, arrival_first: u64, now: i64, clock: ClockState) {
         self.at = HEADER_BYTES;
         self.index_bytes = 0;
         self.chunk_begin = HEADER_BYTES;
@@ -128,13 +192,13 @@ impl Fill {
     }
 
     /// Bytes of the records so far.
-    pub(crate) fn records_bytes(&self) -> usize {
+    pub fn records_bytes(&self) -> usize {
         self.at - HEADER_BYTES
     }
 
     /// Whether a body of this length still fits.
     #[inline]
-    pub(crate) fn fits(&self, body_bytes: usize) -> bool {
+    pub fn fits(&self, body_bytes: usize) -> bool {
         self.at + RECORD_HEADER_BYTES + body_bytes <= self.records_end()
     }
 
@@ -144,22 +208,23 @@ impl Fill {
     }
 
     /// Whether the table of streams is full. One place stays free for the header records.
-    pub(crate) fn has_all_streams(&self) -> bool {
+    #[inline]
+    pub fn has_all_streams(&self) -> bool {
         self.locals.len() + 1 >= BLOCK_STREAMS_MAX
     }
 
     /// Whether a place in the table of streams is that of the header records.
-    pub(crate) fn is_header(&self, local: u16) -> bool {
+    pub fn is_header(&self, local: u16) -> bool {
         self.header_local == Some(local)
     }
 
     /// The ranges of messages and raw frames.
-    pub(crate) fn data_ranges(&self) -> impl Iterator<Item = &RangeEntry> + Clone {
+    pub fn data_ranges(&self) -> impl Iterator<Item = &RangeEntry> + Clone {
         self.ranges.iter().filter(|range| range.class != RangeClass::Mark && !self.is_header(range.local))
     }
 
     /// Adds a stream to the block. Returns its place in the block's table.
-    pub(crate) fn add_stream(&mut self, name: &StreamName) -> u16 {
+    pub fn add_stream(&mut self, name: &StreamName) -> u16 {
         self.index_bytes += STREAM_ENTRY_BYTES + name.key.len();
         self.locals.push(LocalStream { name: name.clone(), chunk_tag: [0; 3], range: [0; 3], next_offset: NO_OFFSET });
         (self.locals.len() - 1) as u16
@@ -167,14 +232,7 @@ impl Fill {
 
     /// Appends one record that [`Fill::fits`].
     #[inline]
-    pub(crate) fn push(
-        &mut self,
-        buffer: &mut [u8],
-        headers: &mut Headers,
-        local: u16,
-        meta: &RecordMeta,
-        body: &[u8],
-    ) {
+    pub fn push(&mut self, buffer: &mut [u8], headers: &mut Headers, local: u16, meta: &RecordMeta, body: &[u8]) {
         let header = record_header(local, meta, body.len());
         let last = header.sequence_last(body);
         self.at = put_record(buffer, self.at, &header, body);
@@ -185,14 +243,14 @@ impl Fill {
 
     /// Whether `count` messages in a packet's `bytes` fit into the block, and do not complete the open chunk.
     #[inline(always)]
-    pub(crate) fn fits_chunk(&self, headers: &Headers, count: u32, bytes: usize) -> bool {
+    pub fn fits_chunk(&self, headers: &Headers, count: u32, bytes: usize) -> bool {
         let end = self.at + count as usize * RECORD_HEADER_BYTES + bytes;
         end < self.chunk_begin + CHUNK_BYTES && end + headers.room() + self.index_bytes + RESERVE_BYTES < self.capacity
     }
 
     /// Appends all messages of a packet that [`Fill::fits_chunk`].
     #[inline(always)]
-    pub(crate) fn push_packet(
+    pub fn push_packet(
         &mut self,
         buffer: &mut [u8],
         headers: &mut Headers,
@@ -203,7 +261,7 @@ impl Fill {
     ) {
         let end = meta.sequence + u64::from(count);
         let next_offset = &mut self.locals[usize::from(local)].next_offset;
-        if !headers.note_usual(self.chunk_records, meta, count, next_offset) {
+        if !headers.note_usual(self.chunk_records, meta, count, (next_offset, &mut self.index_bytes)) {
             // The copy lets `meta` stay in registers on the short path.
             self.note_packet(headers, local, &{ *meta }, count);
         }
@@ -217,7 +275,7 @@ impl Fill {
     }
 
     /// Appends messages of `run` until it is done, or until the chunk or the block is full. The first one [`Fill::fits`].
-    pub(crate) fn push_run(&mut self, buffer: &mut [u8], headers: &mut Headers, local: u16, run: &mut Run<'_>) {
+    pub fn push_run(&mut self, buffer: &mut [u8], headers: &mut Headers, local: u16, run: &mut Run<'_>) {
         let chunk_end = self.chunk_begin + if headers.room() > 0 { CHUNK_BYTES_MAX } else { CHUNK_BYTES };
         let first = run.meta;
         while let Some(body) = run.messages.next() {
@@ -249,12 +307,23 @@ impl Fill {
     /// Counts `count` records of one stream, kind and time in the open chunk.
     #[inline(always)]
     fn note(&mut self, local: u16, meta: &RecordMeta, first: u64, last: u64, count: u32) {
-        self.records += count;
-        self.data_records += if meta.kind.is_data() { count } else { 0 };
-        self.hardware_records += if meta.flags & (FLAG_DEVICE_TIME | FLAG_NIC_TIME) != 0 { count } else { 0 };
+        self.count(meta.kind, meta.flags, count);
         self.chunk_records += count;
         self.chunk_time = (self.chunk_time.0.min(meta.capture_ns), self.chunk_time.1.max(meta.capture_ns));
-        let class = RangeClass::of(meta.kind, meta.flags);
+        self.note_range(local, RangeClass::of(meta.kind, meta.flags), (first, last), count);
+    }
+
+    /// Adds records to the totals of the block.
+    #[inline(always)]
+    fn count(&mut self, kind: RecordKind, flags: u16, records: u32) {
+        self.records += records;
+        self.data_records += if kind.is_data() { records } else { 0 };
+        self.hardware_records += if flags & (FLAG_DEVICE_TIME | FLAG_NIC_TIME) != 0 { records } else { 0 };
+    }
+
+    /// Adds `count` records to the stream's range in the open chunk.
+    #[inline(always)]
+    fn note_range(&mut self, local: u16, class: RangeClass, (first, last): (u64, u64), count: u32) {
         let tag = self.chunks.len() as u32 + 1;
         let stream = &mut self.locals[usize::from(local)];
         if stream.chunk_tag[class as usize] == tag {
@@ -316,20 +385,20 @@ impl Fill {
     }
 
     /// Closes the last chunk: no more records.
-    pub(crate) fn finish(&mut self, buffer: &mut [u8], headers: &mut Headers) {
+    pub fn finish(&mut self, buffer: &mut [u8], headers: &mut Headers) {
         if self.chunk_records > 0 {
             self.close_chunk(buffer, headers);
         }
     }
 
     /// Where the block's times come from: hardware only if each message and frame has its time from there.
-    pub(crate) fn stamp_source(&self) -> StampSource {
+    pub fn stamp_source(&self) -> StampSource {
         let hardware = self.hardware_records > 0 && self.hardware_records == self.data_records;
         if hardware { StampSource::Hardware } else { self.clock.stamp_source }
     }
 
     /// Earliest and latest capture time of the finished block.
-    pub(crate) fn times(&self) -> (i64, i64) {
+    pub fn times(&self) -> (i64, i64) {
         self.chunks.iter().fold((i64::MAX, i64::MIN), |(min, max), c| (min.min(c.time_min), max.max(c.time_max)))
     }
 }

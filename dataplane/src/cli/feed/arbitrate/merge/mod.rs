@@ -1,5 +1,7 @@
 //! Gives the packets of both sides to the arbiter in the order of their timestamps, and notes where they came from.
 
+mod lanes;
+
 use std::net::SocketAddr;
 
 use clap::ValueEnum;
@@ -105,6 +107,8 @@ pub struct Merge<'a> {
     paths: [KnownPaths<u16>; 2],
     /// If the messages are stored, and there is a second side.
     checksums: Option<Checksums>,
+    /// The protocol of the lane that opened last.
+    lane_protocol: Option<Protocol>,
 }
 
 /// The arbiter, and all that a packet changes after it has a side and a channel.
@@ -190,6 +194,7 @@ impl<'a> Merge<'a> {
             ethernet: Vec::new(),
             paths: Default::default(),
             checksums: has_choice.then(Checksums::default),
+            lane_protocol: None,
         }
     }
 
@@ -205,16 +210,16 @@ impl<'a> Merge<'a> {
         }
         let mut times = [0, 1].map(|at| if at < inputs.len() { self.advance(&mut inputs, at) } else { None });
         while self.feeder.sink.output.error.is_none() {
+            if self.merge_buffered(&mut inputs) {
+                times = [0, 1].map(|at| inputs[at].time_ns());
+            }
             let (time_ns, at) = match times {
                 [Some(a_ns), Some(b_ns)] if b_ns.saturating_sub(self.layout.offset.order_ns) < a_ns => (b_ns, 1),
                 [Some(a_ns), _] => (a_ns, 0),
                 [None, Some(b_ns)] => (b_ns, 1),
                 [None, None] => break,
             };
-            let common_ns = self.feeder.sink.shifts.common(Side(at as u8), time_ns);
-            self.feeder.now = self.feeder.now.max(common_ns);
-            self.feeder.sink.output.common_ns = common_ns;
-            self.feeder.sink.output.packet_ns = time_ns;
+            self.set_time(at, time_ns);
             match &mut inputs[at] {
                 Input::Captures(files) => {
                     if let Some(head) = files.head() {
@@ -233,6 +238,14 @@ impl<'a> Merge<'a> {
         }
         let finish = |input| if let Input::Captures(files) = input { Some(files.finish()) } else { None };
         inputs.into_iter().filter_map(finish).collect()
+    }
+
+    /// The packet of the input `at` is the current one.
+    #[inline(always)]
+    fn set_time(&mut self, at: usize, time_ns: i64) {
+        let Feeder { sink, now, .. } = &mut self.feeder;
+        let common_ns = sink.shifts.common(Side(at as u8), time_ns);
+        (*now, sink.output.common_ns, sink.output.packet_ns) = (common_ns.max(*now), common_ns, time_ns);
     }
 
     /// Returns the time of the input's next packet.
@@ -298,7 +311,7 @@ impl<'a> Merge<'a> {
             },
         );
         match is_taken {
-            Some(()) => self.frames[at].add_known(),
+            Some(()) => self.frames[at].add_known(1),
             None => self.any_frame(at, head, files.lane(), false),
         }
     }

@@ -1,14 +1,33 @@
 //! Collects the header record of the open chunk. No I/O, and no allocation for a packet.
 
-use super::{KEY, KIND_BITS, OFFSET, PART, STORED, UNKNOWN, has_derived_headers};
-use crate::store::RecordMeta;
+use super::fill::RecordMeta;
 use crate::units::Side;
 use crate::wire::framing::envelope::{Delimiter, Envelope, FIXED_BYTES, toggle_known};
 use crate::wire::framing::iextp;
 use crate::wire::tri::{CHUNK_BYTES, RANGE_ENTRY_BYTES, RECORD_HEADER_BYTES, STREAM_ENTRY_BYTES};
 
+/// The key of the header records.
+pub const KEY: &str = "header/packets";
+
+/// Whether the usual headers of a stream follow from its key and its records.
+#[inline]
+pub fn has_derived_headers(key: &str) -> bool {
+    key.starts_with("iex-tp/") || key.starts_with("moldudp64/")
+}
+
+/// The kind of an entry is in so many low bits of its first number.
+pub const KIND_BITS: u32 = 2;
+/// The messages came without an envelope.
+pub const UNKNOWN: u64 = 0;
+/// A complete packet with a derived header: its stream offset.
+pub const OFFSET: u64 = 1;
+/// A part of such a packet: index of the first message, count, payload length, stream offset.
+pub const PART: u64 = 2;
+/// An envelope, as its differences from the one before.
+pub const STORED: u64 = 3;
+
 /// A chunk can grow to this size to keep a packet together. A cut packet needs an entry in both chunks.
-pub(crate) const CHUNK_BYTES_MAX: usize = 2 * CHUNK_BYTES;
+pub const CHUNK_BYTES_MAX: usize = 2 * CHUNK_BYTES;
 /// One bit for each record that can begin in a chunk.
 const STARTS_BYTES: usize = CHUNK_BYTES_MAX / RECORD_HEADER_BYTES / 8;
 /// The longest entry without an envelope: numbers of 2, 3, 3, 3 and 10 bytes.
@@ -16,9 +35,11 @@ const ENTRY_BYTES_MAX: usize = 21;
 /// The space of a header record with its index entries, and with one entry for messages without an envelope.
 const BASE_BYTES: usize =
     RECORD_HEADER_BYTES + 1 + STARTS_BYTES + RANGE_ENTRY_BYTES + STREAM_ENTRY_BYTES + KEY.len() + ENTRY_BYTES_MAX;
+/// The most space that a packet with a derived header can add to a block.
+pub(super) const DERIVED_ROOM: usize = BASE_BYTES + ENTRY_BYTES_MAX;
 const ENVELOPE_BYTES_MAX: usize = FIXED_BYTES + u16::MAX as usize;
 /// The next stream offset of a stream without a derived header in the chunk. The arbiter takes no packet with this offset.
-pub(crate) const NO_OFFSET: u64 = u64::MAX;
+pub const NO_OFFSET: u64 = u64::MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
@@ -55,7 +76,7 @@ struct Group {
 
 /// The header record of the open chunk.
 #[derive(Debug)]
-pub(crate) struct Headers {
+pub struct Headers {
     packet: Packet,
     /// The encoded envelope of a stored packet.
     envelope: Vec<u8>,
@@ -77,7 +98,7 @@ pub(crate) struct Headers {
 
 impl Headers {
     /// An envelope can use at most a quarter of a block, so that enough space remains for messages.
-    pub(crate) fn new(block_bytes: usize) -> Headers {
+    pub fn new(block_bytes: usize) -> Headers {
         Headers {
             packet: NO_PACKET,
             envelope: Vec::with_capacity(ENVELOPE_BYTES_MAX),
@@ -95,7 +116,7 @@ impl Headers {
 
     /// Sets the packet of the next messages.
     #[inline(always)]
-    pub(crate) fn set(&mut self, envelope: Option<&Envelope<'_>>) {
+    pub fn set(&mut self, envelope: Option<&Envelope<'_>>) {
         let Some(envelope) = envelope else { return self.forget() };
         let (length, offset) = match (envelope.delimiter, envelope.tail, iextp::Header::read(envelope.head)) {
             (Delimiter::IexTp, [], Some(header)) if header.reserved == 0 => (header.payload_length, header.offset),
@@ -103,7 +124,7 @@ impl Headers {
             _ => return self.set_stored(*envelope),
         };
         self.packet = Packet { kind: Kind::Derived, count: envelope.count, first: envelope.first, length, offset };
-        self.room = BASE_BYTES + ENTRY_BYTES_MAX;
+        self.room = DERIVED_ROOM;
     }
 
     #[inline(never)]
@@ -122,7 +143,7 @@ impl Headers {
 
     /// Gives up the packet's envelope if it needs more space. A message is never lost for its header.
     #[inline]
-    pub(crate) fn limit(&mut self, room_max: usize) {
+    pub fn limit(&mut self, room_max: usize) {
         if self.room > room_max {
             self.forget();
         }
@@ -130,37 +151,73 @@ impl Headers {
 
     /// The space that a block must have besides that for the next record.
     #[inline(always)]
-    pub(crate) fn room(&self) -> usize {
+    pub fn room(&self) -> usize {
         self.room
     }
 
     /// The space that the record will take at most; 0 if the chunk needs none.
-    pub(crate) fn reserved(&self) -> usize {
+    #[inline]
+    pub fn reserved(&self) -> usize {
         if self.is_open { BASE_BYTES + self.entries.len() } else { 0 }
     }
 
     /// Whether more messages of a packet are expected at this record.
-    pub(crate) fn is_in_packet(&self, record: u32) -> bool {
+    pub fn is_in_packet(&self, record: u32) -> bool {
         self.group.is_some_and(|Group { packet, records, next_sequence, .. }| {
             records.1 == record && next_sequence.wrapping_sub(packet.first) < packet.count.into()
         })
     }
 
-    /// The short path of [`Headers::note`]: a complete packet with a derived header that continues its stream's offsets.
+    /// The short path of [`Headers::note`]: a complete packet with a derived header.
     #[inline(always)]
-    pub(crate) fn note_usual(&mut self, record: u32, meta: &RecordMeta, count: u32, next_offset: &mut u64) -> bool {
+    pub(super) fn note_usual(
+        &mut self,
+        record: u32,
+        meta: &RecordMeta,
+        count: u32,
+        (next_offset, index_bytes): (&mut u64, &mut usize),
+    ) -> bool {
         let Packet { kind, count: all, first, length, offset } = self.packet;
-        if !(kind == Kind::Derived && offset == *next_offset && count == u32::from(all) && meta.sequence == first) {
+        if !(kind == Kind::Derived && count == u32::from(all) && meta.sequence == first) {
             return false;
         }
-        *next_offset = offset.wrapping_add(length.into());
-        self.start(record, meta.capture_ns);
+        self.note_derived(record, meta.capture_ns, (offset, length), next_offset, index_bytes);
         true
+    }
+
+    /// Notes a complete packet with a derived header. `index_bytes` grows by the space that this reserves.
+    #[inline(always)]
+    pub(super) fn note_derived(
+        &mut self,
+        record: u32,
+        capture_ns: i64,
+        (offset, length): (u64, u16),
+        next_offset: &mut u64,
+        index_bytes: &mut usize,
+    ) {
+        let expected = std::mem::replace(next_offset, offset.wrapping_add(length.into()));
+        if offset != expected {
+            *index_bytes += self.note_other_offset(record, capture_ns, offset, expected);
+        }
+        self.start(record, capture_ns);
+    }
+
+    /// The first packet of a stream in the chunk, or one after a gap. Returns the space that it reserves.
+    #[inline(never)]
+    fn note_other_offset(&mut self, record: u32, capture_ns: i64, offset: u64, expected: u64) -> usize {
+        let before = self.reserved();
+        if !std::mem::replace(&mut self.is_open, true) {
+            self.capture_ns = capture_ns;
+        }
+        if offset != 0 || expected != NO_OFFSET {
+            self.entry(record, OFFSET, &[offset]);
+        }
+        self.reserved() - before
     }
 
     /// Notes `count` messages of one stream, the first of which is the chunk's `record`.
     #[inline]
-    pub(crate) fn note(&mut self, record: u32, meta: &RecordMeta, count: u32, stream: (u16, &str, &mut u64)) {
+    pub fn note(&mut self, record: u32, meta: &RecordMeta, count: u32, stream: (u16, &str, &mut u64)) {
         let ((local, key, next_offset), index) = (stream, meta.sequence.wrapping_sub(self.packet.first));
         let is_inside = index.saturating_add(count.into()) <= self.packet.count.into();
         let (packet, source) = match is_inside {
@@ -217,15 +274,20 @@ impl Headers {
         }
     }
 
+    #[inline(always)]
     fn entry(&mut self, record: u32, kind: u64, numbers: &[u64]) {
         let distance = record - std::mem::replace(&mut self.entry_record, record);
-        for mut number in [u64::from(distance) << KIND_BITS | kind].into_iter().chain(numbers.iter().copied()) {
-            while number >= 0x80 {
-                self.entries.push(number as u8 | 0x80);
-                number >>= 7;
-            }
-            self.entries.push(number as u8);
+        self.push_number(u64::from(distance) << KIND_BITS | kind);
+        numbers.iter().for_each(|number| self.push_number(*number));
+    }
+
+    #[inline(always)]
+    fn push_number(&mut self, mut number: u64) {
+        while number >= 0x80 {
+            self.entries.push(number as u8 | 0x80);
+            number >>= 7;
         }
+        self.entries.push(number as u8);
     }
 
     /// For each eight bytes of the envelope: a mask of those that have changed, and their values.
@@ -250,7 +312,7 @@ impl Headers {
     }
 
     /// Writes the body, and returns its length. The next chunk begins.
-    pub(crate) fn finish(&mut self, out: &mut [u8]) -> usize {
+    pub fn finish(&mut self, out: &mut [u8]) -> usize {
         let starts = &self.starts[..self.starts.iter().rposition(|bits| *bits != 0).map_or(0, |last| last + 1)];
         let mut at = 0;
         for part in [&[starts.len() as u8], starts, &self.entries] {

@@ -1,17 +1,19 @@
-//! Copies from a frame into the open block: for an item of a link, or for an arbiter on this core.
+//! Copies from a frame into the open block, or lends the block to the lanes of an arbiter on this core.
 
 use super::{StoreWorker, import, raw_stream, store_stream};
 use crate::feed::arbiter::output::{MessageSpan, StoreItem};
-use crate::runtime::direct::DirectStore;
+use crate::runtime::lending::LendingStore;
 use crate::runtime::link::LinkSender;
 use crate::store::StoreWriter;
 use crate::store::{FLAG_CUT, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, clock_flag, raw_key};
 use crate::sync::prefetch;
 use crate::sys::file::AlignedBuffer;
 use crate::sys::xdp::frame::{Areas, FrameToken};
-use crate::units::{Side, StreamId};
+use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::{Envelope, Envelopes, range_in};
 use crate::wire::framing::segment::{Framing, Messages, Protocol};
+use crate::wire::packet::lent::LentFrame;
+use crate::wire::tri::fill::loan::Loan;
 
 /// Loads the bytes that the store will copy for an item into the cache.
 #[inline]
@@ -67,15 +69,9 @@ impl StoreWorker {
         let next = &mut self.raw_next[feed][side.index()];
         (stream, std::mem::replace(next, *next + u64::from(frames)))
     }
-}
-
-impl DirectStore for StoreWorker {
-    fn feed_of(&self, link: &LinkSender<StoreItem<FrameToken>>) -> Option<usize> {
-        self.parts.inputs.iter().position(|input| link.leads_to(input))
-    }
 
     #[inline(always)]
-    fn messages(&mut self, feed: usize, token: &FrameToken, side: Side, span: &MessageSpan, now: i64) {
+    pub(super) fn messages(&mut self, feed: usize, token: &FrameToken, side: Side, span: &MessageSpan, now: i64) {
         let stream = store_stream(feed, self.parts.streams_max, span.stream);
         let packet = self.parts.areas.packet(token);
         let block = &packet[span.offset as usize..(span.offset + span.bytes) as usize];
@@ -103,18 +99,48 @@ impl DirectStore for StoreWorker {
         let _ = self.writer.append_run(&meta, span.count, span.framing, block, now);
     }
 
-    fn raw(&mut self, feed: usize, token: &FrameToken, side: Side, now: i64) {
-        let (stream, sequence) = self.number_frames(feed, side, 1);
-        let wire_bytes = i64::from(token.bytes) + i64::from(token.cut);
-        let (cut, send_ns) = if token.cut > 0 { (FLAG_CUT, wire_bytes) } else { (0, NO_TIME) };
-        let flags = cut | clock_flag(token.clock());
-        let (kind, capture_ns) = (RecordKind::Raw, token.capture_ns);
-        let meta = RecordMeta { kind, side, flags, stream, sequence, capture_ns, send_ns };
+    pub(super) fn raw_token(&mut self, feed: usize, token: &FrameToken, side: Side, now: i64) {
+        let mut meta = self.raw_record(feed, side, (token.capture_ns, token.clock()), now);
+        if token.cut > 0 {
+            (meta.flags, meta.send_ns) = (meta.flags | FLAG_CUT, i64::from(token.bytes) + i64::from(token.cut));
+        }
+        import::append((&mut self.comparison, &mut self.writer), &meta, self.parts.areas.packet(token), now);
+    }
+
+    /// Counts the next raw frame of a side.
+    #[inline(always)]
+    fn raw_record(
+        &mut self,
+        feed: usize,
+        side: Side,
+        (capture_ns, clock): (i64, CaptureClock),
+        now: i64,
+    ) -> RecordMeta {
+        let ((stream, sequence), flags) = (self.number_frames(feed, side, 1), clock_flag(clock));
+        let meta = RecordMeta { kind: RecordKind::Raw, side, flags, stream, sequence, capture_ns, send_ns: NO_TIME };
         match &mut self.comparison {
             Some(comparison) => comparison.importer.note_arrival(),
             None => self.writer.watch_time(&meta, now),
         }
         self.taken[stream.0 as usize] += 1;
-        import::append((&mut self.comparison, &mut self.writer), &meta, self.parts.areas.packet(token), now);
+        meta
+    }
+}
+
+impl LendingStore for StoreWorker {
+    fn feed_of(&self, link: &LinkSender<StoreItem<FrameToken>>) -> Option<usize> {
+        self.parts.inputs.iter().position(|input| link.leads_to(input))
+    }
+
+    fn lend(&mut self, feed: usize, clock: CaptureClock) -> Option<Loan<'_>> {
+        let first = store_stream(feed, self.parts.streams_max, StreamId(0)).0 as usize;
+        self.writer.lend(first..first + self.parts.streams_max as usize, clock)
+    }
+
+    fn raw(&mut self, feed: usize, frames: &[LentFrame<'_>], clock: CaptureClock, now: i64) {
+        for frame in frames {
+            let meta = self.raw_record(feed, frame.side, (frame.capture_ns, clock), now);
+            let _ = self.writer.append(&meta, frame.bytes, now);
+        }
     }
 }

@@ -1,0 +1,180 @@
+//! Lanes: the usual packet goes from its bytes to its records in one pass.
+//!
+//! A *lane* is one side of one session, while the session waits for nothing. It has all that the side's next frame must agree with.
+//! While it is open, it owns the side's position. Runs, detectors and counters get their values before other code reads them.
+//! So the arbiter closes the lanes of a session before any other path works on it, and all lanes at each new epoch.
+
+mod pass;
+mod table;
+
+use self::table::{Table, Way};
+use super::Arbiter;
+use super::fingerprints::Cursor;
+use super::publish::Publisher;
+use super::short_path::Steady;
+use crate::feed::session_runs::{PacketRange, Stretch};
+use crate::units::{CaptureClock, Side};
+use crate::wire::framing::iextp;
+use crate::wire::framing::segment::{Protocol, SessionKey};
+use crate::wire::packet::checksum::Usual;
+use crate::wire::packet::lent::LentFrame;
+use crate::wire::packet::template::{Template, Untagged};
+use crate::wire::tri::fill::loan::Loan;
+
+/// A lane opens only below this sequence and offset. So no number in it can overflow.
+const NUMBERS_END: u64 = 1 << 62;
+
+/// What a caller knows about the sender and the destination of a frame.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Path {
+    pub side: Side,
+    /// The position of the group in the side's list.
+    pub group: u16,
+    /// The caller's number for it: an index of [`Pass::checksums`].
+    pub place: u16,
+    /// How far its capture clock is ahead of the arbiter's. Records keep the time of the frame.
+    pub shift_ns: i64,
+}
+
+/// One pass over some frames: what they share, and where their new messages go.
+pub struct Pass<'a, 'b> {
+    pub protocol: Protocol,
+    pub clock: CaptureClock,
+    /// The arbiter's time.
+    pub now: i64,
+    /// The frames are of files, so their capture times move `now`.
+    pub has_own_time: bool,
+    /// For each place, the UDP checksums that need no other path.
+    pub checksums: &'a [Usual],
+    /// `None` if the messages are not stored.
+    pub block: Option<Loan<'a>>,
+    pub publisher: Option<&'a mut (dyn Publisher + 'b)>,
+    /// The new messages so far, and their latest capture time.
+    pub new: u64,
+    pub latest_ns: i64,
+}
+
+impl<'a> Pass<'a, '_> {
+    /// A pass over the frames of capture files.
+    pub fn of_files(protocol: Protocol, now: i64, checksums: &'a [Usual], block: Option<Loan<'a>>) -> Self {
+        let (clock, has_own_time) = (CaptureClock::Recorder, true);
+        Pass { protocol, clock, now, has_own_time, checksums, block, publisher: None, new: 0, latest_ns: i64::MIN }
+    }
+}
+
+/// The fields are in the order in which a frame needs them.
+#[derive(Clone, Copy)]
+#[repr(C, align(64))]
+struct Lane {
+    template: Template,
+    way: Way,
+    /// The next lane with the same hash.
+    chained: u32,
+    stream: u32,
+    /// A send time may lie so far ahead of its capture time.
+    ahead_ns: i64,
+    /// The arbiter's time at the side's newest packet.
+    heard_ns: i64,
+    page: Cursor,
+    path: Path,
+    stretch: Stretch,
+    /// As its packets name it.
+    session: SessionKey,
+    /// Its times show the runs of the session.
+    is_timed: bool,
+}
+
+/// The lanes of an arbiter.
+#[derive(Default)]
+pub(super) struct Lanes {
+    table: Table,
+    /// The sessions that have had an open lane in this epoch, and for each session whether it is among them.
+    used: Vec<usize>,
+    is_used: Vec<bool>,
+}
+
+impl Arbiter {
+    /// Opens the lane that a frame continues. `None` if its session waits for something, or if the frame needs the general path.
+    #[inline(never)]
+    pub fn open_lane(&mut self, frame: &LentFrame<'_>, protocol: Protocol, path: Path) -> Option<()> {
+        let (untagged, side) = (Untagged::of(frame.bytes)?, path.side);
+        let segment = pass::segment(protocol, untagged.payload())?;
+        let at =
+            self.index.find(&segment.session.in_group(path.group)).filter(|_| side.index() < self.settings.sides)?;
+        self.count_lanes(at);
+        let (limits, runs) = (self.limits(at, side)?, &self.sessions[at].session.runs);
+        let claim = PacketRange::of(&segment, frame.capture_ns.wrapping_sub(path.shift_ns))?;
+        let stream = &self.streams[limits.stream as usize];
+        let is_in_order = runs.is_next(side, &claim, limits.ahead_ns)
+            && claim.first >= limits.passed_from
+            && runs.as_slice().last()?.end == stream.next;
+        // The store derives an IEX-TP header only if this byte is 0.
+        let is_derived = protocol != Protocol::IexTp || iextp::Header::read(untagged.payload())?.reserved == 0;
+        if !(is_in_order && is_derived && (stream.next | claim.offset_end) < NUMBERS_END) {
+            return None;
+        }
+        let lane = Lane {
+            template: Template::of(frame.bytes, protocol)?,
+            way: Way::of(untagged, frame.input, protocol),
+            chained: 0,
+            stream: limits.stream,
+            ahead_ns: limits.ahead_ns,
+            heard_ns: 0,
+            page: stream.sides[side.index()].cursor,
+            path,
+            stretch: runs.stretch(side, &claim)?,
+            session: segment.session,
+            is_timed: claim.send_ns.is_some() || claim.by_capture,
+        };
+        self.lanes.table.open(at * self.settings.sides + side.index(), lane, untagged)?;
+        // So the short path checks the session again, and closes its lanes.
+        self.sessions[at].steady = Steady::default();
+        self.lanes.note_used(at);
+        Some(())
+    }
+
+    /// Gives a session the packets that its lanes have taken. They stay open.
+    fn count_lanes(&mut self, at: usize) {
+        let (live, sides) = (&mut self.sessions[at], self.settings.sides);
+        for lane in self.lanes.table.open_ones(at * sides..(at + 1) * sides).filter(|lane| lane.stretch.packets > 0) {
+            let (side, stream) = (lane.path.side, &mut self.streams[lane.stream as usize]);
+            live.session.runs.accept_stretch(side, &lane.stretch, lane.is_timed);
+            live.heard_ns[side.index()] = lane.heard_ns;
+            stream.count_stretch(side, &lane.stretch);
+            stream.sides[side.index()].cursor = lane.page;
+            lane.stretch = lane.stretch.following();
+        }
+    }
+
+    pub(super) fn count_all_lanes(&mut self) {
+        (0..self.lanes.used.len()).for_each(|used| self.count_lanes(self.lanes.used[used]));
+    }
+
+    /// Gives a session back to the other paths.
+    #[inline]
+    pub(super) fn close_lanes(&mut self, at: usize) {
+        if self.lanes.is_used.get(at) == Some(&true) {
+            self.count_lanes(at);
+            (at * self.settings.sides..(at + 1) * self.settings.sides).for_each(|lane| self.lanes.table.close(lane));
+        }
+    }
+
+    pub(super) fn close_all_lanes(&mut self) {
+        while let Some(at) = self.lanes.used.pop() {
+            self.close_lanes(at);
+            self.lanes.is_used[at] = false;
+        }
+    }
+}
+
+impl Lanes {
+    fn note_used(&mut self, session: usize) {
+        if self.is_used.len() <= session {
+            self.is_used.resize(session + 1, false);
+            self.used.reserve(self.is_used.len() - self.used.len());
+        }
+        if !std::mem::replace(&mut self.is_used[session], true) {
+            self.used.push(session);
+        }
+    }
+}

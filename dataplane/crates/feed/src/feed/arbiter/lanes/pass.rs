@@ -1,0 +1,240 @@
+//! The hot path: one frame, from its bytes to its records. All steps are inlined, so that the packet's numbers stay in registers.
+//!
+//! A step that fails returns `None`. Then nothing has changed, and the frame takes another path.
+
+use super::table::Way;
+use super::{Lane, Pass};
+use crate::feed::arbiter::fingerprints::{Fingerprints, PAGE};
+use crate::feed::arbiter::publish::{PublishedMessage, Publisher};
+use crate::feed::arbiter::short_path::contents::has_usual_kind;
+use crate::feed::arbiter::{Arbiter, Stream};
+use crate::feed::fingerprint::{copy_with_fingerprint, fingerprint};
+use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::segment::{Protocol, Segment};
+use crate::wire::framing::{iextp, moldudp64};
+use crate::wire::packet::lent::LentFrame;
+use crate::wire::packet::template::{Template, Untagged};
+use crate::wire::tri::NO_TIME;
+use crate::wire::tri::fill::loan::{NewPacket, PacketHeader};
+
+impl Arbiter {
+    /// Takes frames while each continues an open lane, and is the next packet of its stream or a proved copy. Returns their number.
+    ///
+    /// Counters and reports include them after the next [`Arbiter::count_groups`] or [`Arbiter::finish`].
+    #[inline(never)]
+    pub fn pass(&mut self, frames: &mut [LentFrame<'_>], pass: &mut Pass<'_, '_>) -> usize {
+        pass.protocol.specialise(
+            #[inline(always)]
+            |protocol| {
+                for (taken, frame) in frames.iter_mut().enumerate() {
+                    if self.take(protocol, frame, pass).is_none() {
+                        return taken;
+                    }
+                }
+                frames.len()
+            },
+        )
+    }
+
+    #[inline(always)]
+    fn take(&mut self, protocol: Protocol, frame: &mut LentFrame<'_>, pass: &mut Pass<'_, '_>) -> Option<()> {
+        // One comparison shows sender, group and session.
+        let untagged = Untagged::of(frame.bytes)?;
+        let segment = &segment(protocol, untagged.payload())?;
+        let bits = Template::bits(untagged, protocol)?;
+        let lane = self.lanes.table.find(
+            untagged,
+            Way::of(untagged, frame.input, protocol),
+            #[inline(always)]
+            |lane| lane.template.matches(&bits) && (has_derived_header(protocol) || lane.session == segment.session),
+        )?;
+
+        // A gap, a restart or a timer that is due needs the general path. So does a damaged datagram: the other side has a good copy.
+        let capture_ns = frame.capture_ns.wrapping_sub(lane.path.shift_ns);
+        let now = if pass.has_own_time { pass.now.max(capture_ns) } else { pass.now };
+        let time_ns = lane.time_if_next(protocol, segment, capture_ns).filter(|_| now < self.deadline)?;
+        pass.checksums.get(usize::from(lane.path.place))?.has_v4(untagged.summed()).then_some(())?;
+
+        let stream = self.streams.get_mut(lane.stream as usize)?;
+        let (end, side) = (segment.first + u64::from(segment.count), lane.path.side);
+        let end_offset = segment.offset.map_or(0, |offset| offset + segment.block.len() as u64);
+        if segment.count == 0 {
+            // A heartbeat.
+            (segment.block.is_empty() || !has_derived_header(protocol)).then_some(())?;
+            lane.stretch.heartbeats += 1;
+            if segment.first == stream.next {
+                lane.stretch.front = (end_offset, time_ns);
+            }
+        } else if segment.first == stream.next {
+            // The first copy.
+            let packet = (segment, untagged.payload(), frame.capture_ns);
+            lane.keep(protocol, packet, stream, &mut self.prints, pass)?;
+            (stream.next, lane.stretch.front) = (end, (end_offset, time_ns));
+            lane.stretch.new += u64::from(segment.count);
+            stream.note_times(side, capture_ns, end, true, segment);
+        } else {
+            // The second copy is dropped only if each of its messages is equal to the first.
+            (end <= stream.next).then_some(())?;
+            lane.prove(protocol, segment, stream.owner, &self.prints)?;
+            stream.note_times(side, capture_ns, end, false, segment);
+        }
+
+        if let Some(send_ns) = segment.send_ns {
+            stream.sides[side.index()].capture_minus_send.record(capture_ns.wrapping_sub(send_ns));
+        }
+        (lane.stretch.end, lane.stretch.end_offset, lane.stretch.last_ns) = (end, end_offset, time_ns);
+        lane.stretch.packets += 1;
+        (lane.heard_ns, pass.now) = (now, now);
+        (frame.messages, frame.side, frame.place) = (segment.count as u16, side, lane.path.place);
+        Some(())
+    }
+}
+
+/// Whether the template has the session, and the store derives the header. These protocols leave their lengths to the lane.
+#[inline(always)]
+fn has_derived_header(protocol: Protocol) -> bool {
+    matches!(protocol, Protocol::IexTp | Protocol::MoldUdp64)
+}
+
+/// The packet of a datagram that has only one, with messages or a heartbeat.
+#[inline(always)]
+pub(super) fn segment(protocol: Protocol, payload: &[u8]) -> Option<Segment<'_>> {
+    let fills = |segment: &Segment<'_>| iextp::HEADER_BYTES + segment.block.len() == payload.len();
+    let segment = match protocol {
+        Protocol::IexTp => protocol.parse_again(payload).ok().filter(fills)?,
+        Protocol::MoldUdp64 => moldudp64::parse_header(payload).ok()?,
+        _ => protocol.only_header(payload)?,
+    };
+    (has_usual_kind(&segment) && segment.count <= u16::MAX.into()).then_some(segment)
+}
+
+impl Lane {
+    /// The side's latest time with this packet, if the packet continues the side exactly.
+    #[inline(always)]
+    fn time_if_next(&self, protocol: Protocol, segment: &Segment<'_>, capture_ns: i64) -> Option<i64> {
+        let (at, time_ns) = (&self.stretch, segment.send_ns.unwrap_or(capture_ns));
+        if segment.first != at.end || segment.offset.is_some_and(|offset| offset != at.end_offset) {
+            return None;
+        }
+        // Most other protocols have a send time in each packet or in none. The lane takes the kind that has opened it.
+        if !has_derived_header(protocol) && self.is_timed != (segment.send_ns.is_some() || protocol.tells_no_session())
+        {
+            return None;
+        }
+        if protocol == Protocol::MoldUdp64 || (protocol != Protocol::IexTp && !self.is_timed) {
+            return Some(at.last_ns.max(time_ns));
+        }
+        // An earlier time can show a restart, and a time in the future a forged packet.
+        let is_plausible = time_ns.checked_sub(capture_ns).is_some_and(|ahead_ns| ahead_ns <= self.ahead_ns);
+        (time_ns >= at.last_ns && is_plausible).then_some(time_ns)
+    }
+
+    /// Notes the fingerprints of new messages, and stores and publishes them.
+    #[inline(always)]
+    fn keep(
+        &mut self,
+        protocol: Protocol,
+        (segment, payload, capture_ns): (&Segment<'_>, &[u8], i64),
+        stream: &Stream,
+        prints: &mut Fingerprints,
+        pass: &mut Pass<'_, '_>,
+    ) -> Option<()> {
+        let (Segment { first, count, send_ns, .. }, side, owner) = (*segment, self.path.side, stream.owner);
+        let kept = match &mut pass.block {
+            Some(block) => {
+                let envelope;
+                let header = match protocol {
+                    Protocol::IexTp => {
+                        PacketHeader::Derived { offset: segment.offset?, length: segment.block.len() as u16 }
+                    }
+                    Protocol::MoldUdp64 => PacketHeader::Derived { offset: 0, length: 0 },
+                    _ => {
+                        envelope = Envelope::alone(payload, segment)?;
+                        PacketHeader::Stored(&envelope)
+                    }
+                };
+                let send_ns = send_ns.unwrap_or(NO_TIME);
+                block.append(
+                    &NewPacket { stream: stream.id, side, first, count, capture_ns, send_ns, header },
+                    #[inline(always)]
+                    |space| {
+                        self.note_each(
+                            (protocol, segment),
+                            (prints, owner),
+                            #[inline(always)]
+                            |sequence, body| Some(copy_with_fingerprint(body, space.record(sequence, body.len())?)),
+                        )
+                    },
+                )
+            }
+            None => self.note_each(
+                (protocol, segment),
+                (prints, owner),
+                #[inline(always)]
+                |_, body| Some(fingerprint(body)),
+            ),
+        };
+        if kept.is_none() {
+            // A fingerprint proves that its message was kept.
+            prints.forget(owner, first..first + u64::from(count));
+            return None;
+        }
+        if let Some(publisher) = &mut pass.publisher {
+            let (stream, clock) = (stream.id, pass.clock);
+            let message = PublishedMessage { stream, side, sequence: first, capture_ns, clock, send_ns, body: &[] };
+            publish(&mut **publisher, message, segment);
+        }
+        pass.new += u64::from(count);
+        pass.latest_ns = pass.latest_ns.max(capture_ns);
+        Some(())
+    }
+
+    /// Writes the fingerprint that `read` returns for each message into the table.
+    #[inline(always)]
+    fn note_each(
+        &mut self,
+        (protocol, segment): (Protocol, &Segment<'_>),
+        (prints, owner): (&mut Fingerprints, u64),
+        mut read: impl FnMut(u64, &[u8]) -> Option<u64>,
+    ) -> Option<()> {
+        let (mut messages, mut sequence, end) =
+            (segment.messages(), segment.first, segment.first + u64::from(segment.count));
+        let mut page = prints.page_mut(owner, &mut self.page, sequence);
+        loop {
+            page[sequence as usize % PAGE] = read(sequence, messages.next()?)?;
+            sequence += 1;
+            if sequence == end {
+                return (messages.rest().is_empty() || !has_derived_header(protocol)).then_some(());
+            }
+            if sequence.is_multiple_of(PAGE as u64) {
+                page = prints.page_mut(owner, &mut self.page, sequence);
+            }
+        }
+    }
+
+    /// Whether each message has the fingerprint of its first copy.
+    #[inline(always)]
+    fn prove(&mut self, protocol: Protocol, segment: &Segment<'_>, owner: u64, prints: &Fingerprints) -> Option<()> {
+        let (mut messages, mut sequence, end) =
+            (segment.messages(), segment.first, segment.first + u64::from(segment.count));
+        let mut page = prints.page(owner, &mut self.page, sequence)?;
+        loop {
+            (page[sequence as usize % PAGE] == fingerprint(messages.next()?)).then_some(())?;
+            sequence += 1;
+            if sequence == end {
+                return (messages.rest().is_empty() || !has_derived_header(protocol)).then_some(());
+            }
+            if sequence.is_multiple_of(PAGE as u64) {
+                page = prints.page(owner, &mut self.page, sequence)?;
+            }
+        }
+    }
+}
+
+/// Publishes each message of a packet. `first` has all but the body.
+#[inline(always)]
+fn publish(publisher: &mut dyn Publisher, first: PublishedMessage<'_>, segment: &Segment<'_>) {
+    for (sequence, body) in (first.sequence..).zip(segment.messages()) {
+        publisher.message(&PublishedMessage { sequence, body, ..first });
+    }
+}

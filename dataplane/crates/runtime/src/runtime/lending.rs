@@ -1,0 +1,18 @@
+//! A store that lends its open block to the lanes of an arbiter on its core. The trait is here because no job uses another job.
+
+use super::link::LinkSender;
+use crate::sys::xdp::frame::FrameToken;
+use crate::units::CaptureClock;
+use crate::wire::output::StoreItem;
+use crate::wire::packet::lent::LentFrame;
+use crate::wire::tri::fill::loan::Loan;
+
+/// Lanes use it only while their link to the store is empty. So the order of the records stays the same.
+pub trait LendingStore {
+    /// The number of the feed that writes to `link`, if this store reads it.
+    fn feed_of(&self, link: &LinkSender<StoreItem<FrameToken>>) -> Option<usize>;
+    /// The open block, if there is one.
+    fn lend(&mut self, feed: usize, clock: CaptureClock) -> Option<Loan<'_>>;
+    /// Stores the frames that lanes have taken, as raw frames.
+    fn raw(&mut self, feed: usize, frames: &[LentFrame<'_>], clock: CaptureClock, now: i64);
+}

@@ -1,0 +1,38 @@
+//! Lends the open block to the lanes of an arbiter.
+
+use std::ops::Range;
+
+use super::settings::BlockBuffer;
+use super::{Slot, StoreWriter};
+use crate::units::CaptureClock;
+use crate::wire::tri::clock_flag;
+use crate::wire::tri::fill::loan::Loan;
+
+impl<B: BlockBuffer> StoreWriter<B> {
+    /// The open block, for the streams with these numbers. `None` if no block is open: the next record that is appended opens one.
+    #[inline]
+    #[doc(hidden)]
+    pub fn lend(&mut self, streams: Range<usize>, clock: CaptureClock) -> Option<Loan<'_>> {
+        let (flags, known) = (clock_flag(clock), self.streams.len());
+        let watched = self.watched(flags);
+        let Slot { fill, buffer, .. } = &mut self.slots[self.filling?];
+        Some(Loan {
+            fill,
+            headers: &mut self.headers,
+            buffer,
+            block: self.block_serial,
+            streams: &mut self.streams[streams.start.min(known)..streams.end.min(known)],
+            flags,
+            watched,
+            totals: [&mut self.arrival_next, &mut self.counters.appended_data],
+            uncounted: 0,
+        })
+    }
+
+    /// Adds the messages that lanes have appended since the last call to `counts`, which has a place for each stream's number.
+    pub(crate) fn count_lanes(&mut self, streams: Range<usize>, counts: &mut [u64]) {
+        for (stream, count) in self.streams.iter_mut().zip(counts).take(streams.end).skip(streams.start) {
+            *count += stream.as_mut().map_or(0, |stream| std::mem::take(&mut stream.from_lanes));
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! The same frames through the whole capture, with lanes and without. Stores, published messages, reports and counters must be equal.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64Mcg;
+use sluice::capture::status::CaptureStatus;
+use sluice::config::capture::protocols;
+use sluice::config::{self, Config};
+use sluice::feed::arbiter::publish::{PublishCounts, PublishedMessage, Publisher};
+use sluice::store::plan::store_books;
+use sluice::store::{QueryResult, Reader, RecordKind, Select, verify};
+use sluice::sys::clock;
+use sluice::units::{NANOS_PER_MILLI, Side, StreamId};
+use sluice::wire::framing::segment::{Protocol, SessionKey};
+use sluice::wire::framing::{iextp, write};
+use sluice::wire::packet::{UdpHeader, VLAN_NONE};
+
+use crate::support::feed::{EPOCH_NS, session};
+use crate::support::memory_queue::{Faults, MemoryQueue, Pace, Scripted};
+use crate::support::pipeline::ByHand;
+
+const PROTOCOLS: [&str; 5] = ["iex-tp", "moldudp64", "cme-mdp3", "sola", "t7-fast"];
+const GROUPS: u8 = 3;
+const PACKETS: usize = 2_500;
+const SENDER: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
+
+/// One session of a group.
+struct Source {
+    key: SessionKey,
+    feed: u8,
+    group: u8,
+    next: u64,
+    offset: u64,
+}
+
+impl Source {
+    /// The next packet. Some are heartbeats, and some have long or very many messages.
+    fn payload(&mut self, random: &mut Pcg64Mcg, send_ns: i64) -> Vec<u8> {
+        let protocol = self.key.protocol;
+        let (count, longest) = match random.random_range(0..40) {
+            0 if write::has_heartbeats(protocol) => (0, 0),
+            1 => (random.random_range(1..3), 300),
+            2 if protocol != Protocol::Sola => (random.random_range(30..70), 12),
+            _ => (random.random_range(1..4), 50),
+        };
+        let mut body = |_| (0..random.random_range(0..=longest)).map(|_| random.random()).collect::<Vec<u8>>();
+        let bodies: Vec<Vec<u8>> = (0..count).map(|at| write::message_of(protocol, &body(at))).collect();
+        let (count, mut payload) = (if write::numbers_messages(protocol) { count } else { count.min(1) }, Vec::new());
+        if protocol == Protocol::IexTp {
+            bodies.iter().for_each(|body| iextp::write_message(body, &mut payload));
+            let (first, offset, payload_length, count) = (self.next, self.offset, payload.len() as u16, count as u16);
+            let header =
+                iextp::Header { first, offset, payload_length, count, send_ns, ..iextp::Header::of(&self.key) };
+            self.offset += u64::from(payload_length);
+            payload.splice(..0, header.encode());
+        } else {
+            let messages: Vec<&[u8]> = bodies.iter().map(Vec::as_slice).collect();
+            let packet = write::Packet { first: self.next, count, send_ns: Some(send_ns), messages: &messages };
+            assert!(write::write(&self.key, &packet, &mut payload), "{packet:?}");
+        }
+        self.next += u64::from(count);
+        payload
+    }
+}
+
+/// Two feeds on one queue.
+struct World {
+    protocols: [&'static str; 2],
+    record: &'static str,
+    frames: Vec<Scripted>,
+}
+
+fn group(feed: u8, side: u8, group: u8) -> Ipv4Addr {
+    Ipv4Addr::new(239, 1 + feed, side, 1 + group)
+}
+
+/// The frame of a side, with one of the faults that networks and senders have in `faults` of 10,000 frames.
+fn frame(random: &mut Pcg64Mcg, mut header: UdpHeader, mut payload: Vec<u8>, faults: u32) -> Vec<u8> {
+    let fault = random.random_ratio(faults, 10_000).then(|| random.random_range(0..10));
+    let (at, bit) = (random.random_range(0..payload.len()), 1 << random.random_range(0..8));
+    match fault {
+        Some(0 | 1) => payload[at] ^= bit,
+        Some(2) => payload.truncate(at),
+        Some(3) => payload.extend([0, 0]),
+        Some(4) => payload.extend([1, 0, 7]),
+        Some(5) => header.src = Ipv4Addr::new(10, 0, 0, 2),
+        Some(6) => header.vlan = 9,
+        _ => {}
+    }
+    let mut frame = Vec::new();
+    header.write_frame(&payload, &mut frame);
+    let at = random.random_range(12..frame.len());
+    match fault {
+        Some(7 | 8) => frame[at] ^= bit,
+        Some(9) => frame.truncate(at),
+        _ => {}
+    }
+    frame
+}
+
+fn world(seed: u64) -> World {
+    let random = &mut Pcg64Mcg::seed_from_u64(seed);
+    let names = [seed, seed / 5 + seed + 1].map(|at| PROTOCOLS[at as usize % PROTOCOLS.len()]);
+    let (faults, lag_ns) = ([5, 20, 60][random.random_range(0..3)], [0, 30_000, 2_000_000][random.random_range(0..3)]);
+    let mut sources: Vec<Source> = Vec::new();
+    for (feed, name) in (0..).zip(names) {
+        let protocol = protocols::find(name).expect("known");
+        // The last two sessions share a group.
+        for (id, group) in (0..=GROUPS).map(|id| (u32::from(10 * feed + id), id.min(GROUPS - 1))) {
+            let key = if protocol == Protocol::IexTp { session(id) } else { write::key_of(protocol, id, id) };
+            if sources.last().is_none_or(|last| (last.key, last.group) != (key, group)) {
+                sources.push(Source { key, feed, group, next: protocol.first_number(), offset: 0 });
+            }
+        }
+    }
+    // Each side has right checksums or none, and up to two VLAN tags.
+    let ways = [0; 2].map(|_| (random.random_ratio(3, 4), random.random_range(0..3)));
+    let (mut frames, mut now_ns, mut at) = (Vec::new(), EPOCH_NS, 0);
+    for _ in 0..PACKETS {
+        at = if random.random_ratio(1, 3) { random.random_range(0..sources.len()) } else { at };
+        let (source, is_silent) = (&mut sources[at], random.random_ratio(1, 800));
+        now_ns += if is_silent { 2_000 * NANOS_PER_MILLI } else { random.random_range(0..40_000) };
+        if is_silent && random.random() {
+            (source.next, source.offset) = (source.key.protocol.first_number(), 0);
+        }
+        let payload = source.payload(random, now_ns);
+        for (side, (has_checksums, tags)) in (0..).zip(ways) {
+            let (dst, vlan) = (group(source.feed, side, source.group), if tags > 0 { 7 } else { VLAN_NONE });
+            let header =
+                UdpHeader { src_mac: [2; 6], vlan, src: SENDER, dst, src_port: 1, dst_port: 5000, identification: 0 };
+            let mut frame = frame(random, header, payload.clone(), faults);
+            let checksum_at = if tags > 0 { 44 } else { 40 };
+            frame.iter_mut().skip(checksum_at).take(if has_checksums { 0 } else { 2 }).for_each(|byte| *byte = 0);
+            frame.splice(12..12, [0x88, 0xa8, 0, 5].into_iter().filter(|_| tags == 2));
+            let [is_lost, is_double, is_late] = [0; 3].map(|_| random.random_ratio(faults, 10_000));
+            let delay_ns = i64::from(side) * lag_ns + if is_late { random.random_range(0..3_000_000) } else { 0 };
+            let packet = Scripted { capture_ns: now_ns + 1_000 + delay_ns, frame: frame.into() };
+            frames.extend(std::iter::repeat_n(packet, usize::from(!is_lost) + usize::from(is_double)));
+        }
+    }
+    frames.sort_by_key(|frame| frame.capture_ns);
+    World { protocols: names, record: ["merged", "merged", "both"][random.random_range(0..3)], frames }
+}
+
+fn configuration(world: &World, store: &Path) -> Config {
+    let mut text = format!(
+        "[[core]]\nname = \"one\"\ncpu = 0\n[[interface]]\nname = \"i\"\ncores = [\"one\"]\nframes = 1024\nring = 256\n\
+         [[store]]\nname = \"s\"\npath = {store:?}\ncore = \"one\"\nsegment = \"16MiB\"\nblock = \"128KiB\"\n\
+         blocks_in_flight = 64\nflush = \"1h\"\n"
+    );
+    for (feed, protocol) in (0..).zip(world.protocols) {
+        text += &format!(
+            "[[feed]]\nname = \"f{feed}\"\nprotocol = \"{protocol}\"\ncore = \"one\"\nstore = \"s\"\nrecord = \"{}\"\n\
+             window = 512\nfingerprints = 0\nhold = \"5ms\"\n",
+            world.record
+        );
+        for side in 0..2 {
+            let groups: Vec<String> = (0..GROUPS).map(|at| format!("{}:5000", group(feed, side, at))).collect();
+            text += &format!("[[feed.side]]\nname = \"s{side}\"\ninterface = \"i\"\ngroups = {groups:?}\n");
+            text += &format!("join_from = [\"{SENDER}\"]\n");
+        }
+    }
+    config::parse(&text).unwrap_or_else(|error| panic!("{error}\n{text}"))
+}
+
+/// Lines that must be equal, by what they describe.
+type Lines = BTreeMap<String, Vec<String>>;
+
+/// Writes down what a feed publishes.
+struct Witness(Arc<Mutex<Lines>>, String);
+
+impl Witness {
+    fn tell(&self, line: String) {
+        self.0.lock().expect("no panic").entry(self.1.clone()).or_default().push(line);
+    }
+}
+
+impl Publisher for Witness {
+    fn start(&mut self) -> Result<(), String> {
+        Ok(())
+    }
+    fn stream_begin(&mut self, stream: StreamId, key: &SessionKey, run: u32, base: u64, _: i64) {
+        self.tell(format!("begin {stream:?} {key} {run} {base}"));
+    }
+    fn message(&mut self, message: &PublishedMessage<'_>) {
+        self.tell(format!("{message:?}"));
+    }
+    fn gap(&mut self, stream: StreamId, first: u64, last: u64, _: i64) {
+        self.tell(format!("gap {stream:?} {first} {last}"));
+    }
+    fn stream_end(&mut self, stream: StreamId, _: i64) {
+        self.tell(format!("end {stream:?}"));
+    }
+    fn side_state(&mut self, key: &SessionKey, side: Side, live: bool, _: i64) {
+        self.tell(format!("side {key} {side} {live}"));
+    }
+    fn turn(&mut self, _: i64) {}
+    fn counts(&self) -> PublishCounts {
+        PublishCounts::default()
+    }
+}
+
+/// Each record of a verified store, with its envelope. Marks have the time of the host, which is left out.
+fn add_records(store: &Path, lines: &mut Lines) {
+    let damage = verify(store, |_, _| ()).expect("a readable store").damage;
+    assert!(damage.is_empty(), "{damage:?}");
+    let mut reader = Reader::open(store).expect("opens");
+    let keys: Vec<String> = reader.streams().iter().map(|stream| stream.key.clone()).collect();
+    let mut query = reader.query(Select::All);
+    while let Some((step, envelope)) = query.step_with_envelope(true).expect("readable") {
+        let QueryResult::Record(mut found) = step else { panic!("{step:?}") };
+        found.header.local = 0;
+        found.header.capture_ns *= i64::from(matches!(found.header.kind, RecordKind::Message | RecordKind::Raw));
+        let line = format!("{:?} {:?} {envelope:?}", found.header, found.body);
+        lines.entry(keys[found.stream].clone()).or_default().push(line);
+    }
+}
+
+/// Returns all results, and the frames that lanes have taken.
+fn capture(world: &World, seed: u64, has_lanes: bool) -> (Lines, u64) {
+    let (folder, published) = (tempfile::tempdir().expect("a directory"), Arc::<Mutex<Lines>>::default());
+    let queue = MemoryQueue::new(world.frames.clone(), 1024, 256, Pace::Released, Faults::default());
+    let witness =
+        |feed: &config::Feed| Some(Box::new(Witness(published.clone(), feed.name.clone())) as Box<dyn Publisher>);
+    let facts = [queue.facts()];
+    let mut hand = ByHand::start(&configuration(world, folder.path()), vec![queue], witness);
+    let (mut random, mut released, start_ns) = (Pcg64Mcg::seed_from_u64(seed), 0, clock::monotonic_ns());
+    hand.has_lanes = has_lanes;
+    while released < world.frames.len() {
+        // Timers are due at the same frames in both runs: they have a turn before the frames come.
+        hand.now = Some(start_ns + world.frames[released].capture_ns - EPOCH_NS);
+        hand.until(&facts, released as u64, 1);
+        released = (released + random.random_range(1..150)).min(world.frames.len());
+        hand.until(&facts, released as u64, 1);
+    }
+    hand.stop();
+    let (plan, stores) = (hand.capture, [hand.store]);
+    let books = Box::new(move || store_books(&stores));
+    let status =
+        CaptureStatus::new(plan.queues, plan.sides, plan.feeds, plan.damage, Box::new(Vec::new), Vec::new(), books);
+    let mut lines = std::mem::take(&mut *published.lock().expect("no panic"));
+    let of = |text: String| text.lines().map(String::from).collect();
+    lines.insert("reports".into(), of(format!("{:#?}", status.reports())));
+    let counters = status.status().1;
+    for part in ["queues", "sides", "conservation"] {
+        lines.insert(part.into(), of(format!("{:#}", counters[part])));
+    }
+    add_records(folder.path(), &mut lines);
+    (lines, facts[0].get(|facts| &facts.in_lanes))
+}
+
+#[test]
+fn lanes_store_publish_and_count_the_same_as_the_other_paths() {
+    let (mut frames, mut in_lanes) = (0, 0);
+    for seed in crate::seeds(10) {
+        let world = world(seed);
+        let ((with, taken), (without, none)) = (capture(&world, seed, true), capture(&world, seed, false));
+        assert!(with.keys().eq(without.keys()) && none == 0, "SLUICE_SEED={seed}: {:?}", (with.keys(), without.keys()));
+        for ((what, with), without) in with.iter().zip(without.values()) {
+            let at = (0..with.len().max(without.len())).find(|at| with.get(*at) != without.get(*at));
+            let around = |lines: &[String], at: usize| {
+                lines[at.saturating_sub(3).min(lines.len())..lines.len().min(at + 1)].join("\n")
+            };
+            if let Some(at) = at {
+                panic!(
+                    "SLUICE_SEED={seed}: {what}, line {at}:\n{}\nwithout lanes:\n{}",
+                    around(with, at),
+                    around(without, at)
+                );
+            }
+        }
+        eprintln!("seed {seed}: {:?}, {taken} of {} frames in lanes", world.protocols, world.frames.len());
+        (frames, in_lanes) = (frames + world.frames.len() as u64, in_lanes + taken);
+    }
+    assert!(4 * in_lanes > frames, "lanes took {in_lanes} of {frames} frames");
+}
