@@ -11,6 +11,7 @@ use sluice::capture::status::CaptureStatus;
 use sluice::config::capture::protocols;
 use sluice::config::{self, Config};
 use sluice::feed::arbiter::publish::{PublishCounts, PublishedMessage, Publisher};
+use sluice::metrics::table::Source as _;
 use sluice::store::plan::store_books;
 use sluice::store::{QueryResult, Reader, RecordKind, Select, verify};
 use sluice::sys::clock;
