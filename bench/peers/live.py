@@ -212,7 +212,8 @@ class Session:
     def delay(self) -> None:
         """Measure the delay from the wire to a reader."""
         for rate, packets in delay.PACKETS_BY_RATE.items():
-            self.wire.load(traffic.lap_of(traffic.Feed(packets_max=self.args.packets or packets)), 1)
+            feed = traffic.Feed(first_packet=delay.FIRST_PACKET, packets_max=self.args.packets or packets)
+            self.wire.load(traffic.lap_of(feed), 1)
             readers = delay.readers(self.args.sluice).items()
             reads = {name: functools.partial(read, self.wire, rate) for name, read in readers}
             trials = {name: functools.partial(undisturbed, self.wire, read) for name, read in reads.items()}

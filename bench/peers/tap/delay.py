@@ -15,6 +15,8 @@ from .wire import INTERFACE, PROGRAM_CPU, Wire, build, call, pointer, run
 
 # Frames a second of both sides, and the packets of a trial. At the lower rate a core that parks sleeps between frames.
 PACKETS_BY_RATE = {5_000: 5_000, 50_000: 40_000}
+# Earlier packets of the sample have up to 53 messages. From here on most have one, so both rates get similar packets.
+FIRST_PACKET = 10_000
 # The first packets open the stream, and do not count.
 FIRST_SHARE = 0.02
 PERCENTILES = {"p50_us": 0.5, "p90_us": 0.9, "p99_us": 0.99, "p999_us": 0.999}

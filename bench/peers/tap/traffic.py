@@ -83,10 +83,10 @@ def as_mold(iex: bytes, session: bytes, sequence: int) -> bytes:
 
 
 @functools.cache
-def iex_packets(groups: int, count_max: int | None) -> Packets:
+def iex_packets(groups: int, first: int, end: int | None) -> Packets:
     """Return real TOPS packets, with a channel for each group. Each first message keeps its age."""
     payloads, offsets, counts = [], [0] * groups, [0] * groups
-    for number, real in enumerate(real_payloads(TOPS)[:count_max]):
+    for number, real in enumerate(real_payloads(TOPS)[first:end]):
         group, send_ns = number % groups, number * PACKET_NS
         kind, _, session, size, count, _, _, real_ns = IEX.unpack_from(real)
         payload = bytearray(real)
@@ -104,10 +104,10 @@ def iex_packets(groups: int, count_max: int | None) -> Packets:
     return Packets(payloads, fields, sum(counts), sum(offsets) - 2 * sum(counts))
 
 
-def mold_packets(groups: int, count_max: int | None) -> Packets:
+def mold_packets(groups: int, first: int, end: int | None) -> Packets:
     """Return the real TOPS messages in MoldUDP64 packets, with a session for each group."""
     payloads, counts = [], [0] * groups
-    for number, real in enumerate(real_payloads(TOPS)[:count_max]):
+    for number, real in enumerate(real_payloads(TOPS)[first:end]):
         group = number % groups
         payloads.append(as_mold(real, b"BENCH%05d" % group, 1 + counts[group]))
         counts[group] += IEX.unpack_from(real)[4]
@@ -116,16 +116,16 @@ def mold_packets(groups: int, count_max: int | None) -> Packets:
     return Packets(payloads, fields, sum(counts), message_bytes)
 
 
-def cme_packets(groups: int, count_max: int | None) -> Packets:
+def cme_packets(groups: int, first: int, end: int | None) -> Packets:
     """Return real MDP 3 packets. The sample has both sides, and each packet is taken once. It is one record."""
-    bodies = list({MDP.unpack_from(real)[0]: real[MDP.size :] for real in real_payloads(CME)}.values())[:count_max]
+    bodies = list({MDP.unpack_from(real)[0]: real[MDP.size :] for real in real_payloads(CME)}.values())[first:end]
     payloads = [MDP.pack(1 + number // groups, number * PACKET_NS) + body for number, body in enumerate(bodies)]
     send_time = Field(4, 8, len(payloads) * PACKET_NS, is_time=True)
     fields = [[Field(0, 4, len(payloads[group::groups])), send_time] for group in range(groups)]
     return Packets(payloads, fields, len(payloads), sum(map(len, payloads)))
 
 
-PROTOCOLS: dict[str, Callable[[int, int | None], Packets]] = {
+PROTOCOLS: dict[str, Callable[[int, int, int | None], Packets]] = {
     "iex-tp": iex_packets,
     "moldudp64": mold_packets,
     "cme-mdp3": cme_packets,
@@ -143,7 +143,8 @@ class Feed:
     vlan: int = 0
     # Side A lacks one of so many packets.
     lacks_one_of: int = 0
-    # A test takes only the first packets of the sample.
+    # A lap can leave out the start of the sample, and have fewer packets.
+    first_packet: int = 0
     packets_max: int | None = None
 
     @property
@@ -181,7 +182,8 @@ def headers(side: int, group: int, vlan: int, payload_bytes: int) -> bytes:
 @functools.cache
 def lap_of(feed: Feed) -> Lap:
     """Return the frames of both sides, in the order of the wire."""
-    packets = PROTOCOLS[feed.protocol](feed.groups, feed.packets_max)
+    end = feed.packets_max and feed.first_packet + feed.packets_max
+    packets = PROTOCOLS[feed.protocol](feed.groups, feed.first_packet, end)
     count, records = len(packets.payloads), []
     for turn in range(count + feed.lag):
         is_lacking = feed.lacks_one_of and turn % feed.lacks_one_of == feed.lacks_one_of // 2
