@@ -105,7 +105,7 @@ fn frame(random: &mut Pcg64Mcg, mut header: UdpHeader, mut payload: Vec<u8>, fau
 
 fn world(seed: u64) -> World {
     let random = &mut Pcg64Mcg::seed_from_u64(seed);
-    let names = [seed, seed / 5 + seed + 1].map(|at| PROTOCOLS[at as usize % PROTOCOLS.len()]);
+    let names = [seed, seed + 1 + seed / 5 % 4].map(|at| PROTOCOLS[at as usize % PROTOCOLS.len()]);
     let (faults, lag_ns) = ([5, 20, 60][random.random_range(0..3)], [0, 30_000, 2_000_000][random.random_range(0..3)]);
     let mut sources: Vec<Source> = Vec::new();
     for (feed, name) in (0..).zip(names) {

@@ -19,7 +19,7 @@ pub const PIP: [&str; 6] = ["-m", "pip", "install", "--quiet", "--disable-pip-ve
 const DUCKDB_1: (&str, &str) = ("duckdb==1.5.5", "../duckdb-1");
 
 /// Scripts that are older than the check by `ruff`, and do not pass it. The list does not grow.
-const UNCHECKED: [&str; 14] = [
+const UNCHECKED: [&str; 13] = [
     "bench/nic/faults.py",
     "bench/nic/lab/frames.py",
     "bench/nic/lab/generator.py",
@@ -32,7 +32,6 @@ const UNCHECKED: [&str; 14] = [
     "bench/nic/trex/imix.py",
     "bench/nic/trex/play.py",
     "bench/nic/trex/streams.py",
-    "bench/peers/capture.py",
     "xtask/src/golden.py",
 ];
 

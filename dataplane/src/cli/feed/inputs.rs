@@ -8,7 +8,7 @@ pub use super::capture_file::is_pipe;
 use super::capture_file::{CaptureFile, FileDamage, has_cpus, print_damage};
 use super::segments::{self, PROGRESS_PACKETS};
 use crate::appliance::import_inputs::ImportInputs;
-use crate::capture::source::cursor::{Cursor, Skipped};
+use crate::capture::source::file::cursor::{Cursor, Skipped};
 use crate::capture::source::file::{FilePacket, SourceError};
 use crate::capture::source::times::WrongTimes;
 use crate::cli::{Exit, Failure};

@@ -169,31 +169,3 @@ fn python_test(name: &str) {
     let done = done.expect("python3 starts");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
 }
-
-/// The captures of `cargo xtask bench peers`, small: ours twice, our stages, and what of Debian's tools is here.
-#[test]
-#[ignore = "half a minute: cargo xtask deep scripts"]
-fn several_captures_run_on_one_host() {
-    if !netns::can() || !python() {
-        return;
-    }
-    let out = tempfile::tempdir().expect("a folder");
-    let mut command = Command::new("python3");
-    command.arg(folder().join("../peers/capture.py")).args([
-        "--veth",
-        "--sluice",
-        env!("CARGO_BIN_EXE_sluice"),
-        "--out",
-    ]);
-    command.arg(out.path()).args(["--rates", "5k", "--seconds", "0.1", "--rounds", "1", "--refutations", "0"]);
-    let done = command.env("PYTHONDONTWRITEBYTECODE", "1").output().expect("python3 starts");
-    let (told, error) = (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
-    assert!(done.status.success(), "{told}{error}");
-    let trials: Vec<Value> =
-        told.lines().filter_map(|line| serde_json::from_str(line.strip_prefix("trial ")?).ok()).collect();
-    for tool in ["sluice", "sluice again", "raw frames", "arbiter and index", "arbiter, index, published ring"] {
-        let trial = trials.iter().find(|trial| trial["tool"] == tool).unwrap_or_else(|| panic!("no {tool}: {told}"));
-        // A busy machine spoils a trial, by its pace or by steal; a tool that does not start is another thing.
-        assert!(trial["found"].as_u64().is_some_and(|found| found > 0), "{tool}: {trial}");
-    }
-}

@@ -30,6 +30,9 @@ pub mod pcap;
 pub mod query;
 #[cfg(feature = "ring")]
 pub mod ring;
+#[cfg(feature = "capture")]
+#[doc(hidden)]
+pub mod template;
 #[cfg(feature = "store")]
 pub mod tri;
 #[cfg(any(feature = "runtime", feature = "ledger-client"))]

@@ -2,12 +2,18 @@
 //!
 //! Markets send far more in some milliseconds than their busiest second suggests. These peaks show how large rings and buffers must be.
 
+use std::ops::Range;
+
 /// The windows, ns.
 pub const WINDOWS_NS: [i64; 2] = [100_000, 1_000_000];
 /// Packets that are remembered: 16 million a second for a whole window. With more, the oldest ones are dropped early.
 const PACKETS_MAX: usize = 1 << 14;
-/// A packet counts with at most so many messages and bytes, so that the sums of a window fit 32 bits. A datagram has 65,535 bytes.
-const AMOUNT_MAX: u32 = u32::MAX / PACKETS_MAX as u32;
+/// Packets that are tested together.
+const BATCH: usize = 32;
+/// The most packets of a window. The start of a batch's first window must still be remembered.
+const WINDOW_PACKETS_MAX: u64 = (PACKETS_MAX - BATCH) as u64;
+/// A packet counts with at most so many messages and bytes, so that the sums of a window fit 31 bits. A datagram has 65,535 bytes.
+const AMOUNT_MAX: u32 = i32::MAX as u32 / PACKETS_MAX as u32;
 
 /// The peaks of one window.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
@@ -28,24 +34,23 @@ pub struct Peak {
     pub bytes_at_ns: i64,
 }
 
-/// The time of a packet, and the sums of all packets up to it. The sums wrap.
-#[derive(Clone, Copy)]
-struct Totals {
-    at_ns: i64,
-    messages: u32,
-    bytes: u32,
+/// For each packet: its time, and 0 minus the messages and bytes up to it. These two share one word, and wrap.
+type Packets = [[u64; PACKETS_MAX]; 2];
+
+#[inline(always)]
+fn amounts(messages: u64, bytes: u64) -> u64 {
+    messages << 32 | bytes
 }
 
-impl Totals {
-    /// Time, messages and bytes after an earlier packet.
-    #[inline(always)]
-    fn since(self, earlier: Totals) -> (u64, u64, u64) {
-        let (messages, bytes) = (self.messages.wrapping_sub(earlier.messages), self.bytes.wrapping_sub(earlier.bytes));
-        (self.at_ns.wrapping_sub(earlier.at_ns) as u64, messages.into(), bytes.into())
-    }
+/// Time, messages and bytes from one packet to a later one.
+#[inline(always)]
+fn between([times, left]: &Packets, old: u64, new: u64) -> (u64, u64, u64) {
+    let (old, new) = (old as usize % PACKETS_MAX, new as usize % PACKETS_MAX);
+    let amounts = left[old].wrapping_sub(left[new]);
+    (times[new].wrapping_sub(times[old]), amounts >> 32, u64::from(amounts as u32))
 }
 
-/// A window that ends with the newest packet.
+/// A window that ends with the newest packet that was tested.
 #[derive(Clone, Copy, Default)]
 struct Window {
     /// Number of a packet before the window. Later ones may be before it too.
@@ -54,42 +59,73 @@ struct Window {
 }
 
 impl Window {
+    /// Notes the peaks of the windows that end with these packets.
+    ///
+    /// A window without a new peak has at most `peak.packets` packets. So one old packet usually shows that there is none.
+    #[inline(never)]
+    fn test(&mut self, packets: &Packets, numbers: Range<u64>) {
+        if numbers.end - numbers.start == BATCH as u64 && self.is_calm(packets, numbers.start) == Some(true) {
+            return;
+        }
+        for newest in numbers {
+            let (peak, old) = (&self.peak, self.before.max(newest - self.peak.packets));
+            let (age_ns, messages, bytes) = between(packets, old, newest);
+            if age_ns < peak.window_ns as u64 || messages > peak.messages || bytes > peak.bytes {
+                self.update(packets, newest);
+            }
+        }
+    }
+
+    /// That test for a whole batch, in vectors: a time that is too short, or an amount that is too large, sets a sign bit.
+    #[inline(always)]
+    fn is_calm(&self, [times, left]: &Packets, first: u64) -> Option<bool> {
+        let signs = |values: &[u64; PACKETS_MAX], limit: u64| {
+            let batch = |from: u64| values[from as usize % PACKETS_MAX..].first_chunk::<BATCH>();
+            let pairs = batch(first)?.iter().zip(batch(first - self.peak.packets)?);
+            Some(pairs.fold(0, |signs, (new, old)| signs | new.wrapping_sub(*old).wrapping_add(limit)))
+        };
+        let of_times = signs(times, self.peak.window_ns.wrapping_neg() as u64)? & 1 << 63;
+        Some(of_times | signs(left, amounts(self.peak.messages, self.peak.bytes))? & amounts(1 << 31, 1 << 31) == 0)
+    }
+
     /// Finds the start of the window, and notes new peaks.
     #[inline(never)]
-    fn update(&mut self, packets: &[Totals; PACKETS_MAX], newest: u64) {
-        let (now, peak) = (packets[newest as usize % PACKETS_MAX], &mut self.peak);
-        let since = |number: u64| now.since(packets[number as usize % PACKETS_MAX]);
-        self.before = self.before.max(newest - (peak.packets + 1).min(PACKETS_MAX as u64 - 1));
+    fn update(&mut self, packets: &Packets, newest: u64) {
+        let (peak, at_ns) = (&mut self.peak, packets[0][newest as usize % PACKETS_MAX] as i64);
+        let since = |number: u64| between(packets, number, newest);
+        self.before = self.before.max(newest - (peak.packets + 1).min(WINDOW_PACKETS_MAX));
         while since(self.before + 1).0 >= peak.window_ns as u64 {
             self.before += 1;
         }
         let (_, messages, bytes) = since(self.before);
         if messages > peak.messages {
-            (peak.messages, peak.messages_at_ns) = (messages, now.at_ns);
+            (peak.messages, peak.messages_at_ns) = (messages, at_ns);
         }
         if newest - self.before > peak.packets {
-            (peak.packets, peak.packets_at_ns) = (newest - self.before, now.at_ns);
+            (peak.packets, peak.packets_at_ns) = (newest - self.before, at_ns);
         }
         if bytes > peak.bytes {
-            (peak.bytes, peak.bytes_at_ns) = (bytes, now.at_ns);
+            (peak.bytes, peak.bytes_at_ns) = (bytes, at_ns);
         }
     }
 }
 
 /// Finds the peaks of one side while its packets go by. Its memory is fixed: 256 KiB.
 pub struct Bursts {
-    packets: Box<[Totals; PACKETS_MAX]>,
-    /// Number of the newest packet. The first one has 1.
-    newest: u64,
+    packets: Box<Packets>,
+    /// The number of the next packet. The first one has 1.
+    next: u64,
     windows: [Window; 2],
 }
 
 impl Default for Bursts {
     fn default() -> Self {
         let window = |window_ns| Window { peak: Peak { window_ns, ..Peak::default() }, ..Window::default() };
-        let packets = vec![Totals { at_ns: i64::MIN, messages: 0, bytes: 0 }; PACKETS_MAX];
-        let Ok(packets) = packets.try_into() else { unreachable!("the lengths are equal") };
-        Bursts { packets, newest: 0, windows: WINDOWS_NS.map(window) }
+        let Ok(mut packets) = Box::<Packets>::try_from(vec![[0; PACKETS_MAX]; 2]) else {
+            unreachable!("the lengths are equal")
+        };
+        packets[0].fill(i64::MIN as u64);
+        Bursts { packets, next: 1, windows: WINDOWS_NS.map(window) }
     }
 }
 
@@ -97,28 +133,28 @@ impl Bursts {
     /// Counts a packet. One that was captured before the last one counts as captured with it.
     #[inline(always)]
     pub fn packet(&mut self, at_ns: i64, messages: u32, bytes: u32) {
-        let last = self.packets[self.newest as usize % PACKETS_MAX];
-        let now = Totals {
-            at_ns: last.at_ns.max(at_ns),
-            messages: last.messages.wrapping_add(messages.min(AMOUNT_MAX)),
-            bytes: last.bytes.wrapping_add(bytes.min(AMOUNT_MAX)),
-        };
-        self.newest += 1;
-        self.packets[self.newest as usize % PACKETS_MAX] = now;
-        for window in &mut self.windows {
-            // A window without a new peak has at most `peak.packets` packets. So one old packet usually shows that there is none.
-            let peak = &window.peak;
-            let old = window.before.max(self.newest - peak.packets);
-            let (age_ns, messages, bytes) = now.since(self.packets[old as usize % PACKETS_MAX]);
-            if age_ns < peak.window_ns as u64 || messages > peak.messages || bytes > peak.bytes {
-                window.update(&self.packets, self.newest);
-            }
+        let amounts = amounts(messages.min(AMOUNT_MAX).into(), bytes.min(AMOUNT_MAX).into());
+        let ([times, left], [last, next]) =
+            (&mut *self.packets, [self.next - 1, self.next].map(|it| it as usize % PACKETS_MAX));
+        (times[next], left[next]) = (at_ns.max(times[last] as i64) as u64, left[last].wrapping_sub(amounts));
+        self.next += 1;
+        if self.next.is_multiple_of(BATCH as u64) {
+            self.test_batch();
         }
+    }
+
+    #[inline(never)]
+    fn test_batch(&mut self) {
+        let numbers = (self.next - BATCH as u64).max(1)..self.next;
+        self.windows.iter_mut().for_each(|window| window.test(&self.packets, numbers.clone()));
     }
 
     /// The peaks so far, the shortest window first.
     pub fn peaks(&self) -> [Peak; 2] {
-        self.windows.map(|window| window.peak)
+        self.windows.map(|mut window| {
+            window.test(&self.packets, (self.next - self.next % BATCH as u64).max(1)..self.next);
+            window.peak
+        })
     }
 }
 
@@ -144,7 +180,7 @@ mod tests {
     proptest! {
         #[test]
         fn peaks_are_those_of_every_window(
-            packets in prop::collection::vec((0_i64..200_000, 0_u32..40, 60_u32..1_500), 1..120),
+            packets in prop::collection::vec((0_i64..200_000, 0_u32..40, 60_u32..1_500), 1..600),
         ) {
             let mut now_ns = 0;
             let packets: Vec<(i64, u32, u32)> = packets.into_iter().map(|(pause_ns, messages, bytes)| {
@@ -173,7 +209,7 @@ mod tests {
     fn more_packets_than_are_remembered_stop_nothing() {
         let mut bursts = Bursts::default();
         (0..3 * PACKETS_MAX).for_each(|_| bursts.packet(5, 1, 100));
-        assert_eq!(bursts.peaks()[1].packets, PACKETS_MAX as u64 - 1);
+        assert_eq!(bursts.peaks()[1].packets, WINDOW_PACKETS_MAX);
         bursts.packet(2_000_000, 7, 100);
         assert_eq!(bursts.peaks()[1].packets_at_ns, 5);
     }

@@ -27,7 +27,7 @@ pub fn fingerprint(body: &[u8]) -> u64 {
 pub(super) fn copy_with_fingerprint(body: &[u8], to: &mut [u8]) -> u64 {
     let Some((pieces, last)) = pieces(body) else { return copy_of_any_length(body, to) };
     for (at, piece) in [0, last / 2, last].into_iter().zip(pieces) {
-        *to[at..].first_chunk_mut().expect("a whole piece") = piece;
+        to[at..at + PIECE].copy_from_slice(&piece);
     }
     of_pieces((pieces, last))
 }
@@ -36,7 +36,7 @@ pub(super) fn copy_with_fingerprint(body: &[u8], to: &mut [u8]) -> u64 {
 #[inline(always)]
 fn pieces(body: &[u8]) -> Option<([[u8; PIECE]; 3], usize)> {
     let last = Some(body.len().wrapping_sub(PIECE)).filter(|last| *last <= BYTES_MAX - PIECE)?;
-    let piece = |at: usize| *body[at..].first_chunk().expect("a whole piece");
+    let piece = |at: usize| body[at..at + PIECE].try_into().expect("a whole piece");
     Some(([piece(0), piece(last / 2), piece(last)], last))
 }
 

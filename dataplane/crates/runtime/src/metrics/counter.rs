@@ -73,6 +73,16 @@ impl<I: CounterIndex> CounterWriter<I> {
         cell.store(cell.load(Ordering::Relaxed).wrapping_add(amount), Ordering::Relaxed);
     }
 
+    /// As [`CounterWriter::add`], with one look-up of the table.
+    #[inline(always)]
+    #[doc(hidden)]
+    pub fn add_both(&mut self, amounts: [(I, u64); 2]) {
+        let lines = &self.lines[..];
+        for (cell, amount) in amounts.map(|(index, amount)| (cell(lines, index.index()), amount)) {
+            cell.store(cell.load(Ordering::Relaxed).wrapping_add(amount), Ordering::Relaxed);
+        }
+    }
+
     #[inline]
     pub fn set(&mut self, index: I, value: u64) {
         cell(&self.lines, index.index()).store(value, Ordering::Relaxed);

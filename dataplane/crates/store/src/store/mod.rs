@@ -7,9 +7,9 @@ use crate::config::capture::protocols;
 use crate::units::Side;
 use crate::wire::framing::key_text::{escaped, unescape, without_padding};
 use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
-#[doc(inline)]
-pub use crate::wire::tri::fill::{ClockState, RecordMeta};
 pub use crate::wire::tri::{Codec, FLAG_CUT, FLAG_LATE_FILL, NO_TIME, RecordKind, StampSource, clock_flag, clock_name};
+#[doc(inline)]
+pub use crate::wire::tri::{RecordMeta, fill::ClockState};
 
 mod answer;
 pub mod block;

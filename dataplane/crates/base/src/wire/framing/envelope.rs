@@ -78,6 +78,21 @@ struct Known {
 }
 
 impl Known {
+    /// Takes the values out of a header by XOR, or puts them back.
+    #[inline(always)]
+    fn toggle(self, head: &mut [u8], first: u64, send_ns: i64) {
+        let (first, send_ns) = match self.is_big {
+            true => ((first as u32).swap_bytes(), send_ns.swap_bytes()),
+            false => (first as u32, send_ns),
+        };
+        if let Some(place) = head.get_mut(usize::from(self.sequence_at)..).and_then(<[u8]>::first_chunk_mut) {
+            *place = (u32::from_le_bytes(*place) ^ first).to_le_bytes();
+        }
+        if let Some(place) = head.get_mut(usize::from(self.time_at)..).and_then(<[u8]>::first_chunk_mut) {
+            *place = (i64::from_le_bytes(*place) ^ send_ns).to_le_bytes();
+        }
+    }
+
     #[inline(always)]
     fn of(protocol: Protocol) -> Known {
         let Protocol::Described(plan) = protocol else {
@@ -175,14 +190,34 @@ impl<'a> Envelope<'a> {
     /// Appends the envelope for its message `sequence`. The layout is in `docs/formats/tri.md`.
     #[inline]
     pub fn encode(&self, sequence: u64, out: &mut Vec<u8>) {
-        let [lead, head, tail] = [self.lead, self.head, self.tail].map(|part| part.len() as u16);
-        let numbers = [self.index(sequence), self.count, lead, head, tail, self.before, self.after];
-        out.extend_from_slice(numbers.map(u16::to_le_bytes).as_flattened());
-        let flags = if self.shares_head { SHARES_HEAD } else { 0 } | if self.known.is_big { BIG } else { 0 };
-        out.extend_from_slice(&[self.delimiter as u8 | flags, self.known.sequence_at, self.known.time_at]);
+        out.extend_from_slice(&self.fixed(sequence));
         for part in [self.lead, self.head, self.tail].into_iter().filter(|part| !part.is_empty()) {
             out.extend_from_slice(part);
         }
+    }
+
+    #[inline(always)]
+    fn fixed(&self, sequence: u64) -> [u8; FIXED_BYTES] {
+        let [lead, head, tail] = [self.lead, self.head, self.tail].map(|part| part.len() as u16);
+        let numbers = [self.index(sequence), self.count, lead, head, tail, self.before, self.after];
+        let flags = if self.shares_head { SHARES_HEAD } else { 0 } | if self.known.is_big { BIG } else { 0 };
+        let mut fixed = [0; FIXED_BYTES];
+        fixed[..FLAGS_AT].copy_from_slice(numbers.map(u16::to_le_bytes).as_flattened());
+        fixed[FLAGS_AT..].copy_from_slice(&[self.delimiter as u8 | flags, self.known.sequence_at, self.known.time_at]);
+        fixed
+    }
+
+    /// Whether [`toggle_known`] would make `encoded` of it, for its first message. Always false unless it is only a short header.
+    #[inline(always)]
+    pub fn is_toggled(&self, encoded: &[u8], send_ns: i64) -> bool {
+        let Some((fixed, parts)) = encoded.split_first_chunk() else { return false };
+        let mut buffer = [0; 64];
+        let Some(head) = buffer.get_mut(..self.head.len()).filter(|_| *fixed == self.fixed(self.first)) else {
+            return false;
+        };
+        head.copy_from_slice(self.head);
+        self.known.toggle(head, self.first, send_ns);
+        head == parts
     }
 
     /// Reads what [`Envelope::encode`] wrote for the message `sequence`. Also returns the bytes after it.
@@ -206,15 +241,14 @@ impl<'a> Envelope<'a> {
 pub fn toggle_known(encoded: &mut [u8], sequence: u64, send_ns: i64) {
     let Some((fixed, parts)) = encoded.split_first_chunk_mut::<FIXED_BYTES>() else { return };
     let [index, lead] = [0, 4].map(|at| u16::from_le_bytes([fixed[at], fixed[at + 1]]));
-    let (first, is_big) = (sequence.wrapping_sub(index.into()) as u32, fixed[FLAGS_AT] & BIG != 0);
-    let mut toggle = |at: u8, value: &[u8]| {
-        let at = usize::from(lead) + usize::from(at);
-        if let Some(place) = parts.get_mut(at..at + value.len()) {
-            place.iter_mut().zip(value).for_each(|(byte, value)| *byte ^= value);
-        }
-    };
-    toggle(fixed[FLAGS_AT + 1], &if is_big { first.to_be_bytes() } else { first.to_le_bytes() });
-    toggle(fixed[FLAGS_AT + 2], &if is_big { send_ns.to_be_bytes() } else { send_ns.to_le_bytes() });
+    let [.., flags, sequence_at, time_at] = *fixed;
+    if let Some(head) = parts.get_mut(usize::from(lead)..) {
+        Known { sequence_at, time_at, is_big: flags & BIG != 0 }.toggle(
+            head,
+            sequence.wrapping_sub(index.into()),
+            send_ns,
+        );
+    }
 }
 
 /// Finds the envelopes of one datagram.

@@ -147,8 +147,20 @@ pub(super) fn parse_header(payload: &[u8]) -> Result<Segment<'_>, SegmentError> 
         return Err(SegmentError::Version);
     }
     let end = HEADER_BYTES + usize::from(header.payload_length);
-    let block = payload.get(HEADER_BYTES..end).ok_or(SegmentError::Length)?;
-    Ok(Segment {
+    Ok(segment(&header, payload.get(HEADER_BYTES..end).ok_or(SegmentError::Length)?))
+}
+
+/// The packet whose header states the length of this payload. The caller checks the version and the messages.
+#[inline(always)]
+#[doc(hidden)]
+pub fn parse_exact(payload: &[u8]) -> Option<Segment<'_>> {
+    let (header, block) = (Header::read(payload)?, &payload[HEADER_BYTES..]);
+    (usize::from(header.payload_length) == block.len()).then(|| segment(&header, block))
+}
+
+#[inline(always)]
+fn segment<'a>(header: &Header, block: &'a [u8]) -> Segment<'a> {
+    Segment {
         session: SessionKey {
             protocol: Protocol::IexTp,
             protocol_id: header.protocol_id,
@@ -163,7 +175,7 @@ pub(super) fn parse_header(payload: &[u8]) -> Result<Segment<'_>, SegmentError> 
         reset: false,
         framing: Framing::U16Le,
         block,
-    })
+    }
 }
 
 /// Appends one message to a segment's block: its u16 length and its body. Asserts a body of at most 65,535 bytes.

@@ -12,6 +12,8 @@ const UDP: u64 = 17;
 const V4_BYTES: usize = 8;
 /// Words that are added without a loop. They are enough for an IPv4 frame of 162 bytes.
 const CHAIN_WORDS: usize = 16;
+/// From so many words on, vectors are faster than the chain, which waits for each carry.
+const VECTOR_WORDS: usize = 64;
 
 /// The checksum field of a UDP datagram.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -144,6 +146,7 @@ pub(super) fn sum(mut sum: u64, bytes: &[u8]) -> u64 {
             loop {
                 match words.len() {
                     $($count => return chain(sum, last, &words[..$count]),)*
+                    ..VECTOR_WORDS => (sum, words) = (chain(sum, 0, &words[..CHAIN_WORDS]), &words[CHAIN_WORDS..]),
                     _ => (sum, words) = add_long(sum, words),
                 }
             }

@@ -14,8 +14,6 @@ pub mod layers;
 #[doc(hidden)]
 pub mod lent;
 #[cfg(feature = "capture")]
-#[doc(hidden)]
-pub mod template;
 #[cfg(feature = "capture")]
 pub mod trailer;
 #[cfg(feature = "capture")]

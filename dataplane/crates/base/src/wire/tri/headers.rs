@@ -1,6 +1,6 @@
 //! Collects the header record of the open chunk. No I/O, and no allocation for a packet.
 
-use super::fill::RecordMeta;
+use super::RecordMeta;
 use crate::units::Side;
 use crate::wire::framing::envelope::{Delimiter, Envelope, FIXED_BYTES, toggle_known};
 use crate::wire::framing::iextp;
@@ -125,6 +125,21 @@ impl Headers {
         };
         self.packet = Packet { kind: Kind::Derived, count: envelope.count, first: envelope.first, length, offset };
         self.room = DERIVED_ROOM;
+    }
+
+    /// As [`Headers::set`]. Returns [the room](Headers::room); `None` if the envelope is too long.
+    #[cfg(feature = "capture")]
+    #[inline(always)]
+    pub(super) fn set_if_room(&mut self, envelope: &Envelope<'_>) -> Option<usize> {
+        self.set(Some(envelope));
+        Some(self.room).filter(|room| *room > 0)
+    }
+
+    /// Whether a whole packet needs no entry, because its envelope is that of the last entry.
+    #[cfg(feature = "capture")]
+    #[inline(always)]
+    pub(super) fn has_last(&self, envelope: &Envelope<'_>, send_ns: i64) -> bool {
+        envelope.is_toggled(&self.last, send_ns)
     }
 
     #[inline(never)]
@@ -268,7 +283,7 @@ impl Headers {
 
     /// Begins a group. Another capture time shows that without a bit, except for the first group.
     #[inline(always)]
-    fn start(&mut self, record: u32, capture_ns: i64) {
+    pub(super) fn start(&mut self, record: u32, capture_ns: i64) {
         if std::mem::replace(&mut self.capture_ns, capture_ns) == capture_ns {
             self.starts[record as usize / 8] |= 1 << (record % 8);
         }

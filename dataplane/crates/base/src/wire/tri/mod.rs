@@ -22,7 +22,7 @@ pub use self::record::{
     RecordHeader, RecordKind, Records, clock_flag, clock_name, is_cut,
 };
 #[doc(hidden)]
-pub use self::record::{Extent, FLAG_NOT_RUNNING};
+pub use self::record::{Extent, FLAG_NOT_RUNNING, RecordMeta};
 pub use self::segment::{
     BlockEntry, SegmentIndex, SegmentInfo, SegmentRange, TRAILER_BYTES, TRAILER_MAGIC, Trailer, UuidText,
 };

@@ -1,7 +1,7 @@
 //! Records: the 32-byte header before each body, and a walk over the records of a chunk.
 
 use super::{BlockError, RECORD_HEADER_BYTES};
-use crate::units::{CaptureClock, SIDES_MAX, Side};
+use crate::units::{CaptureClock, SIDES_MAX, Side, StreamId};
 
 /// Largest body of a record: its length has 24 bits.
 pub const BODY_BYTES_MAX: usize = (1 << 24) - 1;
@@ -149,6 +149,33 @@ impl RangeClass {
             RecordKind::Message | RecordKind::Raw => RangeClass::Late,
             _ => RangeClass::Mark,
         }
+    }
+}
+
+/// A record without its body.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RecordMeta {
+    /// The kind of the record.
+    pub kind: RecordKind,
+    /// The side that delivered it.
+    pub side: Side,
+    /// Twelve bits: [`FLAG_LATE_FILL`], and for raw frames [`FLAG_CUT`].
+    pub flags: u16,
+    /// The stream, registered with `stream_begin`.
+    pub stream: StreamId,
+    /// Its sequence in the stream. For a gap, the first missing one; the first eight bytes of the body are the last one, little-endian.
+    pub sequence: u64,
+    /// Capture time, UTC ns.
+    pub capture_ns: i64,
+    /// The publisher's send time, UTC ns, or [`NO_TIME`]. For a raw frame with [`FLAG_CUT`]: its length on the wire.
+    pub send_ns: i64,
+}
+
+impl RecordMeta {
+    /// A merged message without a send time.
+    #[inline]
+    pub fn message(stream: StreamId, side: Side, sequence: u64, capture_ns: i64) -> RecordMeta {
+        RecordMeta { kind: RecordKind::Message, side, flags: 0, stream, sequence, capture_ns, send_ns: NO_TIME }
     }
 }
 

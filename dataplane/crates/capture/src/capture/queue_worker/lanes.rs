@@ -138,8 +138,7 @@ impl Borrower<'_> {
         let (mut bytes, mut heartbeats) = (0, 0);
         for frame in frames {
             let to = &mut self.destinations.list[usize::from(frame.place)];
-            to.counters.add(SideCounter::Segments, 1);
-            to.counters.add(SideCounter::Messages, frame.messages.into());
+            to.counters.add_both([(SideCounter::Segments, 1), (SideCounter::Messages, frame.messages.into())]);
             self.intakes[usize::from(frame.place)].heard.note(frame.capture_ns);
             bytes += frame.bytes.len() as u64;
             heartbeats += u64::from(frame.messages == 0);

@@ -3,6 +3,10 @@
 //! The first bytes decide the format, not the name. Joined files are read one after the other. Damage is reported with its offset in the
 //! uncompressed stream. All complete packets before and after it are read.
 
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod cursor;
+
 use std::fs::File;
 use std::io::{self, Read};
 
@@ -56,7 +60,7 @@ pub struct FileSource {
     faults: TrailerFaults,
 }
 
-pub(super) enum Format {
+enum Format {
     Pcap(Classic),
     Pcapng(Section),
     Erf(Erf),
@@ -65,7 +69,7 @@ pub(super) enum Format {
 impl Format {
     /// The packet at the start of `rest`, and the length of its record, if it needs nothing but its header.
     #[inline(always)]
-    pub(super) fn ordinary(&self, rest: &[u8]) -> Option<(Located, usize)> {
+    fn ordinary(&self, rest: &[u8]) -> Option<(Located, usize)> {
         match self {
             Format::Pcap(classic) => classic.ordinary(rest),
             Format::Pcapng(section) => section.ordinary(rest),
@@ -167,17 +171,16 @@ impl FileSource {
     /// A cursor at `last`, the packet that came last. `None` unless that is a whole Ethernet frame with the time of the file.
     #[cfg(feature = "cli")]
     #[doc(hidden)]
-    pub fn cursor<'a>(&'a self, last: &FilePacket<'a>) -> Option<super::cursor::Cursor<'a>> {
+    pub fn cursor<'a>(&'a self, last: &FilePacket<'a>) -> Option<cursor::Cursor<'a>> {
         let is_whole = last.link == LinkType::Ethernet && last.data.len() == last.original_bytes as usize;
-        (is_whole && last.stamped && self.trailer.is_none() && !self.ended).then(|| {
-            super::cursor::Cursor::new(last.data, last.capture_ns, (&self.format, last.interface), self.input.rest())
-        })
+        (is_whole && last.stamped && self.trailer.is_none() && !self.ended)
+            .then(|| cursor::Cursor::new(last.data, last.capture_ns, (&self.format, last.interface), self.input.rest()))
     }
 
     /// Goes to a cursor that has advanced: its packet is the next one.
     #[cfg(feature = "cli")]
     #[doc(hidden)]
-    pub fn skip(&mut self, skipped: super::cursor::Skipped) {
+    pub fn skip(&mut self, skipped: cursor::Skipped) {
         self.input.consume(skipped.bytes);
         self.packets += skipped.packets - 1;
         self.format.count_ordinary(skipped.packets - 1, Some(skipped.last_ns));

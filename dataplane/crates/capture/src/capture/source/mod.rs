@@ -4,9 +4,6 @@
 
 pub mod af_xdp;
 mod classic;
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub mod cursor;
 mod erf;
 mod errors;
 pub mod file;

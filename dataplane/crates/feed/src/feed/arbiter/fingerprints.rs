@@ -47,6 +47,8 @@ pub(super) struct Fingerprints {
     newest: Vec<u64>,
     /// The serial number of the next page. It begins so high that 0 is too old.
     made: u64,
+    /// Pages from this serial number on are in the newer half of the circle.
+    young: u64,
     /// Pages − 1.
     mask: u64,
 }
@@ -73,6 +75,7 @@ impl Fingerprints {
             labels: vec![Label::default(); pages],
             newest: vec![0; pages],
             made: 2 * pages as u64,
+            young: (2 * pages - pages / 2) as u64,
             mask: pages as u64 - 1,
         }
     }
@@ -87,7 +90,7 @@ impl Fingerprints {
     /// Whether the cursor has the page of `sequence`, and this page cannot have moved.
     #[inline(always)]
     fn is_at(&self, cursor: &Cursor, sequence: u64) -> bool {
-        (cursor.number == sequence / PAGE as u64) & (self.made - cursor.serial <= self.mask / 2 + 1)
+        (cursor.number == sequence / PAGE as u64) & (cursor.serial >= self.young)
     }
 
     #[inline(always)]
@@ -130,7 +133,7 @@ impl Fingerprints {
         let hash = self.hash(owner, number);
         let older = std::mem::replace(&mut self.newest[hash], serial);
         self.labels[(serial & self.mask) as usize] = Label { owner, number, older };
-        self.made += 1;
+        (self.made, self.young) = (self.made + 1, self.young + 1);
         Cursor { number, serial }
     }
 

@@ -1,8 +1,8 @@
 //! Lends the frames of two capture files to the lanes of the arbiter, in the order of their timestamps.
 
 use super::{Feeder, Input, Merge, TRAILER_FRAMES};
-use crate::capture::source::cursor::Cursor;
 use crate::capture::source::file::FilePacket;
+use crate::capture::source::file::cursor::Cursor;
 use crate::cli::feed::inputs;
 use crate::feed::arbiter::lanes::{Pass, Path};
 use crate::units::Side;

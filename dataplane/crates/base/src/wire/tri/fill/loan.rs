@@ -2,29 +2,36 @@
 //!
 //! A lane writes records behind the end of the block. They count only after the lane has checked the whole packet.
 
-use super::{Fill, LastTime, RESERVE_BYTES, RecordMeta, Stream};
-use crate::units::{Side, StreamId};
+use super::{Fill, LastTime, RESERVE_BYTES, Stream, StreamName};
+use crate::units::{SIDES_MAX, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::segment::{Framing, Messages};
 use crate::wire::tri::headers::{CHUNK_BYTES_MAX, DERIVED_ROOM, Headers};
-use crate::wire::tri::{CHUNK_BYTES, RECORD_HEADER_BYTES, RangeClass, RecordHeader, RecordKind};
+use crate::wire::tri::{CHUNK_BYTES, RECORD_HEADER_BYTES, RangeClass, RecordHeader, RecordKind, RecordMeta};
 
-/// The parts of a writer that new messages change.
-pub struct Loan<'a> {
+/// The open block of a writer.
+pub struct Block<'a> {
     pub fill: &'a mut Fill,
     pub headers: &'a mut Headers,
     pub buffer: &'a mut [u8],
-    /// The serial number of the block.
-    pub block: u64,
-    /// The streams of the feed, by their numbers in its arbiter.
-    pub streams: &'a mut [Option<Stream>],
-    /// The flag of the clock that gave all capture times.
-    pub flags: u16,
-    /// That clock, if the writer looks for its steps.
-    pub watched: Option<(u16, u32)>,
+    pub serial: u64,
     /// The writer's next arrival index, and its count of data records.
     pub totals: [&'a mut u64; 2],
-    /// Records that these and the block's totals do not have yet.
-    pub uncounted: u32,
+}
+
+/// The parts of a writer that new messages change.
+pub struct Loan<'a> {
+    block: Block<'a>,
+    /// The streams of the feed, by their numbers in its arbiter.
+    streams: &'a mut [Option<Stream>],
+    /// The flag of the clock that gave all capture times.
+    flags: u16,
+    /// That clock, if the writer looks for its steps.
+    watched: Option<(u16, u32)>,
+    /// The records of a packet with a derived header must end before this byte.
+    end: usize,
+    /// The records of the open chunk that the totals have.
+    counted: u32,
 }
 
 /// A whole packet whose messages are the next ones of their stream.
@@ -69,53 +76,73 @@ impl<'a> FreeSpace<'a> {
     }
 }
 
-impl Loan<'_> {
-    /// Appends a packet: `write` writes a record for each message. `None`, and no change, if it fails or if the writer must take the packet
-    /// itself: at the end of a block, and at a step of the clock.
+impl<'a> Loan<'a> {
+    #[inline]
+    pub fn new(
+        block: Block<'a>,
+        streams: &'a mut [Option<Stream>],
+        flags: u16,
+        watched: Option<(u16, u32)>,
+    ) -> Loan<'a> {
+        let (end, counted) = (block.fill.end_of_packet(DERIVED_ROOM), block.fill.chunk_records);
+        Loan { block, streams, flags, watched, end, counted }
+    }
+
+    /// Appends a packet: `write` writes a record for each of its `messages`. `None`, and no record, if that fails or if the writer must take
+    /// the packet itself: at the end of a block, and at a step of the clock.
     #[inline(always)]
     pub fn append(
         &mut self,
         packet: &NewPacket<'_>,
+        messages: Messages<'_>,
         write: impl FnOnce(&mut FreeSpace<'_>) -> Option<()>,
     ) -> Option<()> {
         let NewPacket { side, first, count, capture_ns, send_ns, .. } = *packet;
-        let (fill, stream) = (&mut *self.fill, self.streams.get_mut(packet.stream.0 as usize)?.as_mut()?);
-        let time = self.watched.map(|clock| LastTime { capture_ns, clock });
-        if time.is_some_and(|time| time.steps_back(stream.times[side.index()])) {
-            return None;
+        let (Block { fill, headers, buffer, serial, .. }, flags) = (&mut self.block, self.flags);
+        let stream = self.streams.get_mut(packet.stream.0 as usize)?.as_mut()?;
+        if let Some(clock) = self.watched {
+            let (time, last) = (LastTime { capture_ns, clock }, &mut stream.times[side.index() % SIDES_MAX]);
+            *last = Some(time).filter(|time| !time.steps_back(*last))?;
         }
-        let is_in_block = stream.block == self.block;
-        let local = if is_in_block { stream.local } else { fill.next_local()? };
-        let meta = RecordMeta {
-            side,
-            flags: self.flags,
-            send_ns,
-            ..RecordMeta::message(stream.name.id, side, first, capture_ns)
+        let entry_room = match packet.header {
+            PacketHeader::Stored(envelope) if !headers.has_last(envelope, send_ns) => {
+                Some(headers.set_if_room(envelope)?)
+            }
+            _ => None,
         };
-        let end = fill.end_of_packet(self.headers, packet.header)?;
-        let header = super::record_header(local, &RecordMeta { sequence: 0, ..meta }, 0).encode();
-        let mut space = FreeSpace { free: self.buffer.get_mut(fill.at..end)?, header };
+        let room = entry_room.unwrap_or(DERIVED_ROOM);
+        if stream.block != *serial {
+            (stream.local, stream.block) =
+                (fill.add_stream_for(&stream.name, (messages.rest(), messages.framing()), count, room)?, *serial);
+            self.end = fill.end_of_packet(DERIVED_ROOM);
+        }
+        let end = entry_room.map_or(self.end, |room| fill.end_of_packet(room));
+        let meta = RecordMeta { flags, send_ns, ..RecordMeta::message(stream.name.id, side, first, capture_ns) };
+        let header = super::record_header(stream.local, &meta, 0).encode();
+        let mut space = FreeSpace { free: buffer.get_mut(fill.at..end)?, header };
         write(&mut space)?;
 
         fill.at = end - space.free.len();
-        if !is_in_block {
-            (stream.block, stream.local) = (self.block, fill.add_stream(&stream.name));
-        }
-        if let Some(time) = time {
-            stream.times[side.index()] = time;
-        }
         stream.from_lanes += u64::from(count);
+        let (local, last) = (stream.local, first + u64::from(count - 1));
         match packet.header {
             PacketHeader::Derived { offset, length } => {
-                let (next, index_bytes) = (&mut fill.locals[usize::from(local)].next_offset, &mut fill.index_bytes);
-                self.headers.note_derived(fill.chunk_records, capture_ns, (offset, length), next, index_bytes);
+                if !fill.continue_range(headers, local, (count, last), (offset, length), capture_ns) {
+                    fill.begin_range(headers, local, (count, first), (offset, length), capture_ns);
+                    self.end = fill.end_of_packet(DERIVED_ROOM);
+                }
             }
-            PacketHeader::Stored(_) => fill.note_packet(self.headers, local, &meta, count),
+            PacketHeader::Stored(_) => {
+                match entry_room {
+                    Some(_) => fill.note_packet(headers, local, &{ meta }, count),
+                    None => headers.start(fill.chunk_records, capture_ns),
+                }
+                fill.note_range(local, RangeClass::Data, (first, last), count);
+                self.end = fill.end_of_packet(DERIVED_ROOM);
+            }
         }
-        fill.note_range(local, RangeClass::Data, (first, first + u64::from(count - 1)), count);
         fill.chunk_time = (fill.chunk_time.0.min(capture_ns), fill.chunk_time.1.max(capture_ns));
         fill.chunk_records += count;
-        self.uncounted += count;
         if fill.at - fill.chunk_begin >= CHUNK_BYTES {
             self.close_chunk();
         }
@@ -125,14 +152,15 @@ impl Loan<'_> {
     #[cold]
     fn close_chunk(&mut self) {
         self.count();
-        self.fill.close_chunk(self.buffer, self.headers);
+        self.block.fill.close_chunk(self.block.buffer, self.block.headers);
+        (self.end, self.counted) = (self.block.fill.end_of_packet(DERIVED_ROOM), 0);
     }
 
     #[inline]
     fn count(&mut self) {
-        let records = std::mem::take(&mut self.uncounted);
-        self.fill.count(RecordKind::Message, self.flags, records);
-        self.totals.iter_mut().for_each(|total| **total += u64::from(records));
+        let records = self.block.fill.chunk_records - self.counted;
+        self.block.fill.count(RecordKind::Message, self.flags, records);
+        self.block.totals.iter_mut().for_each(|total| **total += u64::from(records));
     }
 }
 
@@ -144,23 +172,58 @@ impl Drop for Loan<'_> {
 }
 
 impl Fill {
-    /// The place that the next new stream gets in the block.
+    /// The records of a packet must end before this byte. Then the packet stays in one chunk, and its header finds `room`.
     #[inline(always)]
-    fn next_local(&self) -> Option<u16> {
-        (!self.has_all_streams()).then_some(self.locals.len() as u16)
+    fn end_of_packet(&self, room: usize) -> usize {
+        self.records_end().saturating_sub(room).min(self.chunk_begin + CHUNK_BYTES_MAX)
     }
 
-    /// The records of a packet must end before this byte. Then the packet stays in one chunk, and its header finds space.
+    /// Adds a stream to the block, if its packet is sure to follow.
+    #[cold]
+    fn add_stream_for(
+        &mut self,
+        name: &StreamName,
+        (block, framing): (&[u8], Framing),
+        count: u32,
+        room: usize,
+    ) -> Option<u16> {
+        let mut messages = Messages::new(block, framing);
+        let is_whole = messages.by_ref().take(count as usize).count() == count as usize && messages.rest().is_empty();
+        let end = self.at + count as usize * RECORD_HEADER_BYTES + block.len() + RESERVE_BYTES;
+        (is_whole && end <= self.end_of_packet(room) && !self.has_all_streams()).then(|| self.add_stream(name))
+    }
+
+    /// The usual packet continues the range and the offsets of its stream in the chunk. Returns false, and changes nothing, for others.
     #[inline(always)]
-    fn end_of_packet(&self, headers: &mut Headers, header: PacketHeader<'_>) -> Option<usize> {
-        let room = match header {
-            PacketHeader::Derived { .. } => DERIVED_ROOM,
-            PacketHeader::Stored(envelope) => {
-                headers.set(Some(envelope));
-                Some(headers.room()).filter(|room| *room > 0)?
-            }
-        };
-        let block_end = self.capacity.checked_sub(self.index_bytes + RESERVE_BYTES + room)?;
-        Some(block_end.min(self.chunk_begin + CHUNK_BYTES_MAX))
+    fn continue_range(
+        &mut self,
+        headers: &mut Headers,
+        local: u16,
+        (count, last): (u32, u64),
+        (offset, length): (u64, u16),
+        capture_ns: i64,
+    ) -> bool {
+        const DATA: usize = RangeClass::Data as usize;
+        let Some(stream) = self.locals.get_mut(usize::from(local)) else { return false };
+        let is_next = stream.next_offset == offset && stream.chunk_tag[DATA] == self.chunks.len() as u32 + 1;
+        let (true, Some(range)) = (is_next, self.ranges.get_mut(stream.range[DATA] as usize)) else { return false };
+        (range.count, range.max) = (range.count + count, range.max.max(last));
+        stream.next_offset = offset + u64::from(length);
+        headers.start(self.chunk_records, capture_ns);
+        true
+    }
+
+    #[inline(never)]
+    fn begin_range(
+        &mut self,
+        headers: &mut Headers,
+        local: u16,
+        (count, first): (u32, u64),
+        header: (u64, u16),
+        capture_ns: i64,
+    ) {
+        let next_offset = &mut self.locals[usize::from(local)].next_offset;
+        headers.note_derived(self.chunk_records, capture_ns, header, next_offset, &mut self.index_bytes);
+        self.note_range(local, RangeClass::Data, (first, first + u64::from(count - 1)), count);
     }
 }

@@ -9,7 +9,7 @@ use super::headers::{self, CHUNK_BYTES_MAX, Headers, NO_OFFSET};
 use super::{
     BLOCK_STREAMS_MAX, CHUNK_BYTES, CHUNK_ENTRY_BYTES, ChunkEntry, FLAG_DEVICE_TIME, FLAG_NIC_TIME, HEADER_BYTES,
     KEY_BYTES_MAX, NO_TIME, RANGE_ENTRY_BYTES, RECORD_HEADER_BYTES, RangeClass, RangeEntry, RecordHeader, RecordKind,
-    STREAM_ENTRY_BYTES, StampSource, chunk_checksum, is_cut,
+    RecordMeta, STREAM_ENTRY_BYTES, StampSource, chunk_checksum, is_cut,
 };
 use crate::units::{SIDES_MAX, Side, StreamId};
 use crate::wire::framing::segment::Messages;
@@ -19,33 +19,6 @@ const RESERVE_BYTES: usize = CHUNK_ENTRY_BYTES + RANGE_ENTRY_BYTES + STREAM_ENTR
 
 /// Bytes of a block that can never hold records.
 pub const BLOCK_OVERHEAD_BYTES: usize = HEADER_BYTES + RESERVE_BYTES;
-
-/// A record without its body.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RecordMeta {
-    /// The kind of the record.
-    pub kind: RecordKind,
-    /// The side that delivered it.
-    pub side: Side,
-    /// Twelve bits: [`FLAG_LATE_FILL`](super::FLAG_LATE_FILL), and for raw frames [`FLAG_CUT`](super::FLAG_CUT).
-    pub flags: u16,
-    /// The stream, registered with `stream_begin`.
-    pub stream: StreamId,
-    /// Its sequence in the stream. For a gap, the first missing one; the first eight bytes of the body are the last one, little-endian.
-    pub sequence: u64,
-    /// Capture time, UTC ns.
-    pub capture_ns: i64,
-    /// The publisher's send time, UTC ns, or [`NO_TIME`]. For a raw frame with [`FLAG_CUT`](super::FLAG_CUT): its length on the wire.
-    pub send_ns: i64,
-}
-
-impl RecordMeta {
-    /// A merged message without a send time.
-    #[inline]
-    pub fn message(stream: StreamId, side: Side, sequence: u64, capture_ns: i64) -> RecordMeta {
-        RecordMeta { kind: RecordKind::Message, side, flags: 0, stream, sequence, capture_ns, send_ns: NO_TIME }
-    }
-}
 
 /// The state of the clock when it gave a block its timestamps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -4,6 +4,7 @@
 //! While it is open, it owns the side's position. Runs, detectors and counters get their values before other code reads them.
 //! So the arbiter closes the lanes of a session before any other path works on it, and all lanes at each new epoch.
 
+mod packet;
 mod pass;
 mod table;
 
@@ -18,7 +19,7 @@ use crate::wire::framing::iextp;
 use crate::wire::framing::segment::{Protocol, SessionKey};
 use crate::wire::packet::checksum::Usual;
 use crate::wire::packet::lent::LentFrame;
-use crate::wire::packet::template::{Template, Untagged};
+use crate::wire::template::{Template, Untagged};
 use crate::wire::tri::fill::loan::Loan;
 
 /// A lane opens only below this sequence and offset. So no number in it can overflow.
@@ -49,7 +50,7 @@ pub struct Pass<'a, 'b> {
     /// `None` if the messages are not stored.
     pub block: Option<Loan<'a>>,
     pub publisher: Option<&'a mut (dyn Publisher + 'b)>,
-    /// The new messages so far, and their latest capture time.
+    /// The new messages so far. With files, also their latest capture time.
     pub new: u64,
     pub latest_ns: i64,
 }
@@ -98,7 +99,7 @@ impl Arbiter {
     #[inline(never)]
     pub fn open_lane(&mut self, frame: &LentFrame<'_>, protocol: Protocol, path: Path) -> Option<()> {
         let (untagged, side) = (Untagged::of(frame.bytes)?, path.side);
-        let segment = pass::segment(protocol, untagged.payload())?;
+        let segment = packet::segment(protocol, untagged.payload())?;
         let at =
             self.index.find(&segment.session.in_group(path.group)).filter(|_| side.index() < self.settings.sides)?;
         self.count_lanes(at);
@@ -108,8 +109,8 @@ impl Arbiter {
         let is_in_order = runs.is_next(side, &claim, limits.ahead_ns)
             && claim.first >= limits.passed_from
             && runs.as_slice().last()?.end == stream.next;
-        // The store derives an IEX-TP header only if this byte is 0.
-        let is_derived = protocol != Protocol::IexTp || iextp::Header::read(untagged.payload())?.reserved == 0;
+        // The store derives an IEX-TP header only if its reserved byte is 0.
+        let is_derived = protocol != Protocol::IexTp || untagged.payload().starts_with(&[iextp::VERSION, 0]);
         if !(is_in_order && is_derived && (stream.next | claim.offset_end) < NUMBERS_END) {
             return None;
         }

@@ -2,18 +2,16 @@
 //!
 //! A step that fails returns `None`. Then nothing has changed, and the frame takes another path.
 
-use super::table::Way;
+use super::packet::{has_derived_header, segment};
 use super::{Lane, Pass};
 use crate::feed::arbiter::fingerprints::{Fingerprints, PAGE};
 use crate::feed::arbiter::publish::{PublishedMessage, Publisher};
-use crate::feed::arbiter::short_path::contents::has_usual_kind;
 use crate::feed::arbiter::{Arbiter, Stream};
 use crate::feed::fingerprint::{copy_with_fingerprint, fingerprint};
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Protocol, Segment};
-use crate::wire::framing::{iextp, moldudp64};
 use crate::wire::packet::lent::LentFrame;
-use crate::wire::packet::template::{Template, Untagged};
+use crate::wire::template::Untagged;
 use crate::wire::tri::NO_TIME;
 use crate::wire::tri::fill::loan::{NewPacket, PacketHeader};
 
@@ -21,38 +19,74 @@ impl Arbiter {
     /// Takes frames while each continues an open lane, and is the next packet of its stream or a proved copy. Returns their number.
     ///
     /// Counters and reports include them after the next [`Arbiter::count_groups`] or [`Arbiter::finish`].
-    #[inline(never)]
     pub fn pass(&mut self, frames: &mut [LentFrame<'_>], pass: &mut Pass<'_, '_>) -> usize {
-        pass.protocol.specialise(
-            #[inline(always)]
-            |protocol| {
-                for (taken, frame) in frames.iter_mut().enumerate() {
-                    if self.take(protocol, frame, pass).is_none() {
-                        return taken;
-                    }
-                }
-                frames.len()
-            },
-        )
+        match pass.has_own_time {
+            false => self.take_kind::<false>(frames, pass),
+            true => self.take_kind::<true>(frames, pass),
+        }
+    }
+
+    /// Each kind of protocol and of time gets its own copy of the loop, without the branches of the others.
+    #[inline(always)]
+    fn take_kind<const OWN_TIME: bool>(&mut self, frames: &mut [LentFrame<'_>], pass: &mut Pass<'_, '_>) -> usize {
+        match pass.protocol {
+            Protocol::IexTp => self.take_all::<OWN_TIME>(frames, pass, || Protocol::IexTp, segment),
+            Protocol::MoldUdp64 => self.take_all::<OWN_TIME>(frames, pass, || Protocol::MoldUdp64, segment),
+            Protocol::Described(id) if id.get().is_bare() => {
+                let plan = id.get();
+                self.take_all::<OWN_TIME>(
+                    frames,
+                    pass,
+                    || Protocol::Described(id),
+                    #[inline(always)]
+                    |protocol, payload| plan.parse_bare(protocol, payload),
+                )
+            }
+            other => {
+                let protocol = || if has_derived_header(other) { unreachable!("matched above") } else { other };
+                self.take_all::<OWN_TIME>(frames, pass, protocol, segment)
+            }
+        }
+    }
+
+    #[inline(never)]
+    fn take_all<const OWN_TIME: bool>(
+        &mut self,
+        frames: &mut [LentFrame<'_>],
+        pass: &mut Pass<'_, '_>,
+        protocol: impl Fn() -> Protocol,
+        read: impl Fn(Protocol, &[u8]) -> Option<Segment<'_>>,
+    ) -> usize {
+        // A timer that is due comes first.
+        if pass.now >= self.deadline {
+            return 0;
+        }
+        let all = frames.len();
+        for (taken, frame) in frames.iter_mut().enumerate() {
+            if self.take::<OWN_TIME>(frame, pass, protocol(), &read).is_none() {
+                return taken;
+            }
+        }
+        all
     }
 
     #[inline(always)]
-    fn take(&mut self, protocol: Protocol, frame: &mut LentFrame<'_>, pass: &mut Pass<'_, '_>) -> Option<()> {
+    fn take<const OWN_TIME: bool>(
+        &mut self,
+        frame: &mut LentFrame<'_>,
+        pass: &mut Pass<'_, '_>,
+        protocol: Protocol,
+        read: &impl Fn(Protocol, &[u8]) -> Option<Segment<'_>>,
+    ) -> Option<()> {
         // One comparison shows sender, group and session.
         let untagged = Untagged::of(frame.bytes)?;
-        let segment = &segment(protocol, untagged.payload())?;
-        let bits = Template::bits(untagged, protocol)?;
-        let lane = self.lanes.table.find(
-            untagged,
-            Way::of(untagged, frame.input, protocol),
-            #[inline(always)]
-            |lane| lane.template.matches(&bits) && (has_derived_header(protocol) || lane.session == segment.session),
-        )?;
+        let segment = &read(protocol, untagged.payload())?;
+        let lane = self.lanes.table.find(frame, untagged, protocol, &segment.session)?;
 
-        // A gap, a restart or a timer that is due needs the general path. So does a damaged datagram: the other side has a good copy.
-        let capture_ns = frame.capture_ns.wrapping_sub(lane.path.shift_ns);
-        let now = if pass.has_own_time { pass.now.max(capture_ns) } else { pass.now };
-        let time_ns = lane.time_if_next(protocol, segment, capture_ns).filter(|_| now < self.deadline)?;
+        // A gap or a restart needs the general path. So does a damaged datagram: the other side has a good copy.
+        let capture_ns = frame.capture_ns.wrapping_sub(if OWN_TIME { lane.path.shift_ns } else { 0 });
+        let time_ns =
+            lane.time_if_next(protocol, segment, capture_ns).filter(|_| !OWN_TIME || capture_ns < self.deadline)?;
         pass.checksums.get(usize::from(lane.path.place))?.has_v4(untagged.summed()).then_some(())?;
 
         let stream = self.streams.get_mut(lane.stream as usize)?;
@@ -71,6 +105,10 @@ impl Arbiter {
             lane.keep(protocol, packet, stream, &mut self.prints, pass)?;
             (stream.next, lane.stretch.front) = (end, (end_offset, time_ns));
             lane.stretch.new += u64::from(segment.count);
+            pass.new += u64::from(segment.count);
+            if OWN_TIME {
+                pass.latest_ns = pass.latest_ns.max(frame.capture_ns);
+            }
             stream.note_times(side, capture_ns, end, true, segment);
         } else {
             // The second copy is dropped only if each of its messages is equal to the first.
@@ -84,28 +122,13 @@ impl Arbiter {
         }
         (lane.stretch.end, lane.stretch.end_offset, lane.stretch.last_ns) = (end, end_offset, time_ns);
         lane.stretch.packets += 1;
-        (lane.heard_ns, pass.now) = (now, now);
+        if OWN_TIME {
+            pass.now = pass.now.max(capture_ns);
+        }
+        lane.heard_ns = pass.now;
         (frame.messages, frame.side, frame.place) = (segment.count as u16, side, lane.path.place);
         Some(())
     }
-}
-
-/// Whether the template has the session, and the store derives the header. These protocols leave their lengths to the lane.
-#[inline(always)]
-fn has_derived_header(protocol: Protocol) -> bool {
-    matches!(protocol, Protocol::IexTp | Protocol::MoldUdp64)
-}
-
-/// The packet of a datagram that has only one, with messages or a heartbeat.
-#[inline(always)]
-pub(super) fn segment(protocol: Protocol, payload: &[u8]) -> Option<Segment<'_>> {
-    let fills = |segment: &Segment<'_>| iextp::HEADER_BYTES + segment.block.len() == payload.len();
-    let segment = match protocol {
-        Protocol::IexTp => protocol.parse_again(payload).ok().filter(fills)?,
-        Protocol::MoldUdp64 => moldudp64::parse_header(payload).ok()?,
-        _ => protocol.only_header(payload)?,
-    };
-    (has_usual_kind(&segment) && segment.count <= u16::MAX.into()).then_some(segment)
 }
 
 impl Lane {
@@ -156,6 +179,7 @@ impl Lane {
                 let send_ns = send_ns.unwrap_or(NO_TIME);
                 block.append(
                     &NewPacket { stream: stream.id, side, first, count, capture_ns, send_ns, header },
+                    segment.messages(),
                     #[inline(always)]
                     |space| {
                         self.note_each(
@@ -184,8 +208,6 @@ impl Lane {
             let message = PublishedMessage { stream, side, sequence: first, capture_ns, clock, send_ns, body: &[] };
             publish(&mut **publisher, message, segment);
         }
-        pass.new += u64::from(count);
-        pass.latest_ns = pass.latest_ns.max(capture_ns);
         Some(())
     }
 
@@ -231,10 +253,12 @@ impl Lane {
     }
 }
 
-/// Publishes each message of a packet. `first` has all but the body.
+/// Publishes each message of a packet. `message` is the first one, without its body.
 #[inline(always)]
-fn publish(publisher: &mut dyn Publisher, first: PublishedMessage<'_>, segment: &Segment<'_>) {
-    for (sequence, body) in (first.sequence..).zip(segment.messages()) {
-        publisher.message(&PublishedMessage { sequence, body, ..first });
+fn publish<'a>(publisher: &mut dyn Publisher, mut message: PublishedMessage<'a>, segment: &Segment<'a>) {
+    for body in segment.messages() {
+        message.body = body;
+        publisher.message(&message);
+        message.sequence += 1;
     }
 }

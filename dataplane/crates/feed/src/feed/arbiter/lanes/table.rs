@@ -3,8 +3,10 @@
 use std::ops::Range;
 
 use super::Lane;
-use crate::wire::framing::segment::Protocol;
-use crate::wire::packet::template::Untagged;
+use super::packet::{has_derived_header, segment};
+use crate::wire::framing::segment::{Protocol, SessionKey};
+use crate::wire::packet::lent::LentFrame;
+use crate::wire::template::Untagged;
 
 /// Hashes. The largest feeds have some hundred groups on each side.
 const SLOTS: usize = 1 << 12;
@@ -34,56 +36,83 @@ impl Way {
 
     #[inline(always)]
     fn slot(self, frame: Untagged<'_>) -> usize {
-        let key = (frame.destination() ^ self.tags).wrapping_add(u64::from(self.input) << 32);
+        let key = frame.destination() ^ self.tags ^ u64::from(self.input);
         (key.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SLOTS.ilog2())) as usize
     }
 }
 
-/// Each side of each session has a fixed number here. The table takes its memory with the first lane, and grows with the sessions.
-#[derive(Default)]
+/// Each side of each session has a fixed number here. The table grows with the sessions.
 pub(super) struct Table {
     /// The first lane of each hash.
-    slots: Vec<u32>,
+    slots: [u32; SLOTS],
     lanes: Vec<Lane>,
     /// For each lane, its hash while it is open.
     open_at: Vec<Option<u16>>,
 }
 
+impl Default for Table {
+    fn default() -> Table {
+        Table { slots: [NO_LANE; SLOTS], lanes: Vec::new(), open_at: Vec::new() }
+    }
+}
+
 impl Table {
-    /// The first open lane of the frame's way that passes the test.
+    /// The open lane of a packet. `untagged` and `session` are those of the frame.
     #[inline(always)]
-    pub fn find(&mut self, frame: Untagged<'_>, way: Way, is_its: impl Fn(&Lane) -> bool) -> Option<&mut Lane> {
-        let mut number = *self.slots.get(way.slot(frame))? as usize;
-        loop {
-            let lane = self.lanes.get(number)?;
-            if lane.way == way && is_its(lane) {
-                return Some(&mut self.lanes[number]);
-            }
-            std::hint::cold_path();
-            number = lane.chained as usize;
+    pub fn find(
+        &mut self,
+        frame: &LentFrame<'_>,
+        untagged: Untagged<'_>,
+        protocol: Protocol,
+        session: &SessionKey,
+    ) -> Option<&mut Lane> {
+        let way = Way::of(untagged, frame.input, protocol);
+        let first = self.slots[way.slot(untagged)];
+        if self.lanes.get(first as usize)?.serves(untagged, way, protocol, session) {
+            return Some(&mut self.lanes[first as usize]);
         }
+        self.find_later(first, frame, protocol)
+    }
+
+    /// It reads the frame again, so that the caller keeps nothing in memory for it.
+    #[cold]
+    #[inline(never)]
+    fn find_later(&mut self, first: u32, frame: &LentFrame<'_>, protocol: Protocol) -> Option<&mut Lane> {
+        let untagged = Untagged::of(frame.bytes)?;
+        let number = protocol.specialise(
+            #[inline(always)]
+            |protocol| {
+                let (way, session) =
+                    (Way::of(untagged, frame.input, protocol), segment(protocol, untagged.payload())?.session);
+                self.chain(first).skip(1).find(|at| self.lanes[*at].serves(untagged, way, protocol, &session))
+            },
+        )?;
+        Some(&mut self.lanes[number])
     }
 
     /// Opens a lane for frames like this one, in place of an earlier one with its number.
     pub fn open(&mut self, number: usize, lane: Lane, frame: Untagged<'_>) -> Option<()> {
         if self.lanes.len() <= number {
-            self.slots.resize(SLOTS, NO_LANE);
             self.lanes.resize(number + 1, lane);
             self.open_at.resize(number + 1, None);
         }
         self.close(number);
         let slot = lane.way.slot(frame);
-        (self.chain(slot).count() < CHAIN_MAX).then_some(())?;
-        self.lanes[number] = Lane { chained: std::mem::replace(&mut self.slots[slot], number as u32), ..lane };
-        self.open_at[number] = Some(slot as u16);
+        let chained = self.slots[slot];
+        (self.chain(chained).count() < CHAIN_MAX).then_some(())?;
+        (self.lanes[number], self.open_at[number]) = (Lane { chained, ..lane }, Some(slot as u16));
+        self.slots[slot] = number as u32;
         Some(())
     }
 
     pub fn close(&mut self, number: usize) {
         let Some(slot) = self.open_at.get_mut(number).and_then(Option::take).map(usize::from) else { return };
-        let before = self.chain(slot).find(|before| self.lanes[*before].chained as usize == number);
-        let after = self.lanes[number].chained;
-        *before.map_or(&mut self.slots[slot], |before| &mut self.lanes[before].chained) = after;
+        let (first, after) = (self.slots[slot], self.lanes[number].chained);
+        let before = self.chain(first).find(|before| self.lanes[*before].chained as usize == number);
+        match before {
+            Some(before) => self.lanes[before].chained = after,
+            None => self.slots[slot] = after,
+        }
     }
 
     /// The open lanes with these numbers.
@@ -93,8 +122,18 @@ impl Table {
         lanes.filter_map(|(lane, slot)| slot.map(|_| lane))
     }
 
-    fn chain(&self, slot: usize) -> impl Iterator<Item = usize> {
+    fn chain(&self, first: u32) -> impl Iterator<Item = usize> {
         let number = |lane: u32| (lane != NO_LANE).then_some(lane as usize);
-        std::iter::successors(number(self.slots[slot]), move |lane| number(self.lanes[*lane].chained))
+        std::iter::successors(number(first), move |lane| number(self.lanes[*lane].chained))
+    }
+}
+
+impl Lane {
+    /// Whether a frame has the sender, the group and the session of this lane.
+    #[inline(always)]
+    fn serves(&self, frame: Untagged<'_>, way: Way, protocol: Protocol, session: &SessionKey) -> bool {
+        self.template.matches(frame, protocol)
+            && self.way == way
+            && (has_derived_header(protocol) || self.session == *session)
     }
 }

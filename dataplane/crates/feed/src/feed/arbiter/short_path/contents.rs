@@ -37,8 +37,9 @@ impl Contents for &Segment<'_> {
     #[inline(always)]
     fn age_ns(self) -> Option<i64> {
         let send_ns = self.send_ns.filter(|_| self.session.protocol == Protocol::IexTp)?;
-        let time = self.messages().next()?.get(MESSAGE_TIME_OFFSET..)?.first_chunk()?;
-        Some(send_ns.wrapping_sub(i64::from_le_bytes(*time)))
+        let [low, high, _, _, time @ ..] = *self.block.first_chunk::<{ 2 + MESSAGE_TIME_OFFSET + 8 }>()?;
+        let has_time = usize::from(u16::from_le_bytes([low, high])) >= MESSAGE_TIME_OFFSET + time.len();
+        has_time.then(|| send_ns.wrapping_sub(i64::from_le_bytes(time)))
     }
 }
 

@@ -43,12 +43,10 @@ impl Stream {
             if let Some(age_ns) = contents.age_ns() {
                 self.send_minus_message.record(age_ns);
             }
-        } else if recent.0 >> 2 == tag >> 2 {
-            match (recent.0 as u8 & 3, side) {
-                (0, Side::B) => self.lead.record(capture_ns.wrapping_sub(recent.1)),
-                (1, Side::A) => self.lead.record(recent.1.wrapping_sub(capture_ns)),
-                _ => return,
-            }
+        } else if recent.0 == tag ^ 1 && side.0 <= Side::B.0 {
+            // The other one of the first two sides was first.
+            let lead_ns = capture_ns.wrapping_sub(recent.1);
+            self.lead.record(if side == Side::B { lead_ns } else { lead_ns.wrapping_neg() });
             recent.0 = u64::MAX;
         }
     }

@@ -6,7 +6,7 @@ use super::settings::BlockBuffer;
 use super::{Slot, StoreWriter};
 use crate::units::CaptureClock;
 use crate::wire::tri::clock_flag;
-use crate::wire::tri::fill::loan::Loan;
+use crate::wire::tri::fill::loan::{Block, Loan};
 
 impl<B: BlockBuffer> StoreWriter<B> {
     /// The open block, for the streams with these numbers. `None` if no block is open: the next record that is appended opens one.
@@ -16,17 +16,9 @@ impl<B: BlockBuffer> StoreWriter<B> {
         let (flags, known) = (clock_flag(clock), self.streams.len());
         let watched = self.watched(flags);
         let Slot { fill, buffer, .. } = &mut self.slots[self.filling?];
-        Some(Loan {
-            fill,
-            headers: &mut self.headers,
-            buffer,
-            block: self.block_serial,
-            streams: &mut self.streams[streams.start.min(known)..streams.end.min(known)],
-            flags,
-            watched,
-            totals: [&mut self.arrival_next, &mut self.counters.appended_data],
-            uncounted: 0,
-        })
+        let totals = [&mut self.arrival_next, &mut self.counters.appended_data];
+        let block = Block { fill, headers: &mut self.headers, buffer, serial: self.block_serial, totals };
+        Some(Loan::new(block, &mut self.streams[streams.start.min(known)..streams.end.min(known)], flags, watched))
     }
 
     /// Adds the messages that lanes have appended since the last call to `counts`, which has a place for each stream's number.

@@ -2,7 +2,7 @@
 //!
 //! Only for Ethernet with at most two VLAN tags, IPv4 without options, and UDP. Positions are those of a frame without tags.
 
-use super::{ETHERNET_BYTES, FAST_HEADER_BYTES, IPV4_BYTES, LinkType, UDP_BYTES, VLAN_BYTES, tunnel};
+use super::packet::{self, ETHERNET_BYTES, FAST_HEADER_BYTES, IPV4_BYTES, LinkType, UDP_BYTES, VLAN_BYTES, tunnel};
 use crate::wire::framing::segment::Protocol;
 
 const TYPE_AT: usize = 12;
@@ -12,7 +12,8 @@ const GROUP_AT: usize = 30;
 const PORT_AT: usize = 36;
 const UDP_LENGTH_AT: usize = 38;
 /// The compared bytes begin here. So the headers below the feed's fill two vectors of 16 bytes.
-const FROM: usize = FAST_HEADER_BYTES - 32;
+const FROM: usize = FAST_HEADER_BYTES - NETWORK_BITS.len();
+const TEMPLATE_BYTES: usize = 48;
 
 #[rustfmt::skip]
 const NETWORK_BITS: [u8; 32] = [
@@ -22,14 +23,22 @@ const NETWORK_BITS: [u8; 32] = [
     0, 0, 255, 255, 0, 0, 0, 0, // UDP (RFC 768): destination port
 ];
 
-/// Bytes at the start of a protocol's header that name the session. Other protocols have their own code for that.
+/// The bits that are compared. IEX-TP and MoldUDP64 begin with their session. Other protocols have their own code for that.
 #[inline(always)]
-fn session_bytes(protocol: Protocol) -> usize {
+fn mask(protocol: Protocol) -> &'static [u8] {
+    const fn with_session(bytes: usize) -> [u8; TEMPLATE_BYTES] {
+        let (mut mask, mut at) = ([0; TEMPLATE_BYTES], 0);
+        while at < NETWORK_BITS.len() + bytes {
+            mask[at] = if at < NETWORK_BITS.len() { NETWORK_BITS[at] } else { 255 };
+            at += 1;
+        }
+        mask
+    }
     match protocol {
         // Version, reserved byte, message protocol, channel, session.
-        Protocol::IexTp => 12,
-        Protocol::MoldUdp64 => 10,
-        _ => 0,
+        Protocol::IexTp => &const { with_session(12) },
+        Protocol::MoldUdp64 => &const { with_session(10) },
+        _ => &NETWORK_BITS,
     }
 }
 
@@ -66,7 +75,7 @@ impl<'a> Untagged<'a> {
         &self.bytes[FAST_HEADER_BYTES..]
     }
 
-    /// The bytes that its UDP checksum covers, for [`super::checksum::Usual::has_v4`].
+    /// The bytes that its UDP checksum covers, for [`packet::checksum::Usual::has_v4`].
     #[inline(always)]
     pub fn summed(self) -> &'a [u8] {
         &self.bytes[SOURCE_AT..]
@@ -81,37 +90,38 @@ impl<'a> Untagged<'a> {
 }
 
 /// The shared bits of a frame. All others are 0.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy)]
 #[repr(align(16))]
-pub struct Template([[u8; 16]; 3]);
+pub struct Template([u8; TEMPLATE_BYTES]);
 
 impl Template {
     /// `None` unless the general parser finds the same datagram in the frame.
     pub fn of(frame: &[u8], protocol: Protocol) -> Option<Template> {
-        let (untagged, view) = (Untagged::of(frame)?, super::udp(frame, LinkType::Ethernet).ok()?);
-        let is_plain = super::plain(untagged.bytes, LinkType::Ethernet).is_some();
-        let tags = frame[TYPE_AT..untagged.bytes.as_ptr().addr() - frame.as_ptr().addr() + TYPE_AT].chunks(VLAN_BYTES);
-        let has_vlans = tags.into_iter().all(|tag| tunnel::is_vlan(u16::from_be_bytes([tag[0], tag[1]])));
-        Template::bits(untagged, protocol)
-            .filter(|_| is_plain && has_vlans && std::ptr::eq(view.payload, untagged.payload()))
+        let (untagged, view) = (Untagged::of(frame)?, packet::udp(frame, LinkType::Ethernet).ok()?);
+        let tags = &frame[TYPE_AT..][..untagged.bytes.as_ptr().addr() - frame.as_ptr().addr()];
+        let has_vlans = tags.chunks(VLAN_BYTES).all(|tag| tunnel::is_vlan(u16::from_be_bytes([tag[0], tag[1]])));
+        let is_plain = has_vlans && packet::plain(untagged.bytes, LinkType::Ethernet).is_some();
+        let (mut bits, mask) = ([0; TEMPLATE_BYTES], mask(protocol));
+        let bytes = untagged.bytes[FROM..].get(..mask.len())?;
+        (0..mask.len()).for_each(|at| bits[at] = bytes[at] & mask[at]);
+        (is_plain && std::ptr::eq(view.payload, untagged.payload())).then_some(Template(bits))
     }
 
-    /// The bits of a frame that are compared.
+    /// Whether a frame has these bits. The compiler makes three vector comparisons of a whole template, but not of a shorter one.
     #[inline(always)]
-    pub fn bits(frame: Untagged<'_>, protocol: Protocol) -> Option<Template> {
-        let (mut bits, session) = (Template::default(), session_bytes(protocol));
-        let bytes = frame.bytes[FROM..].get(..if session == 0 { NETWORK_BITS.len() } else { size_of::<Template>() })?;
-        for (at, (bits, byte)) in bits.0.as_flattened_mut().iter_mut().zip(bytes).enumerate() {
-            let of_session = if at < NETWORK_BITS.len() + session { 255 } else { 0 };
-            *bits = byte & NETWORK_BITS.get(at).copied().unwrap_or(of_session);
+    pub fn matches(&self, frame: Untagged<'_>, protocol: Protocol) -> bool {
+        let mask = mask(protocol);
+        let Some(bytes) = frame.bytes.get(FROM..FROM + mask.len()) else { return false };
+        if mask.len() == TEMPLATE_BYTES {
+            let mut differences = 0;
+            for at in 0..TEMPLATE_BYTES {
+                differences |= bytes[at] & mask[at] ^ self.0[at];
+            }
+            return differences == 0;
         }
-        Some(bits)
-    }
-
-    /// As `==`. The compiler makes three vector comparisons of this.
-    #[inline(always)]
-    pub fn matches(&self, other: &Template) -> bool {
-        let pairs = self.0.as_flattened().iter().zip(other.0.as_flattened());
-        pairs.fold(0, |differences, (own, other)| differences | (own ^ other)) == 0
+        let word = |bytes: &[u8], at: usize| u64::from_le_bytes(bytes.as_chunks().0[at]);
+        let differences =
+            (0..mask.len() / 8).fold(0, |all, at| all | word(bytes, at) & word(mask, at) ^ word(&self.0, at));
+        differences == 0
     }
 }

@@ -1,6 +1,6 @@
 //! Walks ahead in the buffer of a capture file, so that lanes can borrow many frames at once. The file moves on afterwards.
 
-use super::file::Format;
+use super::Format;
 use crate::sync::prefetch::prefetch;
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::packet::LinkType;
@@ -11,7 +11,7 @@ const STEP_NS: u64 = 3_600 * NANOS_PER_SECOND as u64;
 /// About a dozen small packets. They may be in the cache of another CPU.
 const AHEAD_BYTES: usize = 2048;
 
-/// The place of a cursor. See [`super::file::FileSource::skip`].
+/// The place of a cursor. See [`super::FileSource::skip`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Skipped {
     /// Packets that the cursor has left.
