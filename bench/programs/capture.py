@@ -62,17 +62,20 @@ def measure(program: Path, wire: Wire, name: str, packets: int | None) -> dict[s
     lap = traffic.lap_of(replace(case.feed, packets_max=packets))
     laps = 1 if packets else max(1, round(frames / lap.frames))
     wire.load(lap, laps + (name == WITH_FULL_RING))
-    frames = laps * lap.frames
+    first_frames = min(capture.FIRST_FRAMES, lap.frames // 2)
+    frames = laps * lap.frames - first_frames
     capture.new_folder()
     command = capture.sluice_command(program, replace(case, core='idle = "nap"'))
     with capture.started(command, capture.SLUICE_READY, on_both_cpus=case.measured != WORKERS) as process:
-        process.settle()
+        wire.send(first_frames, rate)
+        process.settle(capture.START_SECONDS)
         before_ns = process.core_ns()
+        xdp_before_ns = xdp_ns(process)
         wire.send(frames, rate)
         process.settle()
         found = {"core": (process.core_ns() - before_ns) / frames}
         if name in WITH_XDP:
-            found["xdp"] = xdp_ns(process) / frames
+            found["xdp"] = (xdp_ns(process) - xdp_before_ns) / frames
             found["sum"] = found["core"] + found["xdp"]
         if name == WITH_FULL_RING:
             before_ns = process.core_ns()

@@ -16,12 +16,11 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "peers"))
 from tap import capture, traffic
+from tap.capture import FIRST_FRAMES
 from tap.wire import MEMORY, Wire, enter_namespaces, run
 
 # One lap of TOPS has 115,000 frames. A case with shorter laps repeats them.
 FRAMES_MIN = 100_000
-# These frames open the streams, and do not count.
-FIRST_FRAMES = 4096
 # Longer than a nap.
 REST_SECONDS = 0.05
 PROFILES = capture.FOLDER / "callgrind"

@@ -26,6 +26,8 @@ PR_SET_PDEATHSIG = 1
 REST_SECONDS = 0.005
 # The smallest default ring takes so many frames.
 RING_FRAMES = 32_768
+# These frames open the streams, and do not count. A new stream holds its messages for 20 ms.
+FIRST_FRAMES, START_SECONDS = 4096, 0.05
 RECORD_HEAD_BYTES, SEGMENT_MIB_MIN = 32, 4
 WORKERS = ("queue", "arbiter", "store")
 

@@ -546,7 +546,7 @@ impl Worker for QueueWorker {
             self.counters.add(QueueCounter::Bytes, bytes);
             self.deliver(turn);
         }
-        // Spare frames would take the places in the fill ring that the next full batch of the lanes needs.
+        // Lanes return their frames themselves.
         if in_lanes < BATCH_FRAMES || freed > 0 {
             self.queue.refill();
         }
@@ -560,7 +560,9 @@ impl Worker for QueueWorker {
         if taken > 0 {
             self.busy_ns = turn.now;
         }
-        in_lanes + passed + freed
+        // After a stop of the lanes, more frames may wait. So the turn counts as full, and the core does not nap.
+        let is_cut_short = passed > 0 && passed == others;
+        freed + if is_cut_short { BATCH_FRAMES.max(in_lanes + passed) } else { in_lanes + passed }
     }
 
     fn deadline(&self) -> Option<i64> {

@@ -169,8 +169,10 @@ impl DriverFacts {
     /// Whether chunks of 2,048 bytes are known to lose no frame. The table says nothing about a vendor's module, or about zero-copy
     /// that a later kernel adds.
     pub fn is_safe_with_small_chunks(&self) -> bool {
+        // A driver that reports no zero-copy never sees a chunk (`xp_assign_dev`, net/xdp/xsk_buff_pool.c).
+        let only_copies = self.features.is_some_and(|features| !features.zero_copy);
         !self.out_of_tree
-            && self.row().is_some_and(|row| match row.chunk_use {
+            && self.row().map_or(only_copies, |row| match row.chunk_use {
                 ChunkUse::Complete => true,
                 ChunkUse::RoundedDown => false,
                 ChunkUse::Copied => !self.features.is_some_and(|features| features.zero_copy),

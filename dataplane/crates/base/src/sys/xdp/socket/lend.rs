@@ -2,12 +2,25 @@
 
 use std::mem::MaybeUninit;
 
-use super::{BATCH, Buffer, METADATA_BYTES, TIME_NS_END, XskQueue, prefetch};
+use xsk_rs::FrameDesc;
+
+use super::{BATCH, Buffer, METADATA_BYTES, Memory, TIME_NS_END, XskQueue};
+use crate::sync::prefetch::Upcoming;
 
 use crate::units::CaptureClock;
 use crate::wire::packet::lent::{LENT_MAX, Lent, LentFrame};
 
+/// Places for staged descriptors. They move to the front only when the end is near.
+pub(super) const STAGED_MAX: usize = 8 * BATCH;
+
 const _: () = assert!(BATCH <= LENT_MAX);
+
+impl Memory {
+    #[inline(always)]
+    fn upcoming(self, frame: &FrameDesc) -> Upcoming {
+        Upcoming::at(self.base.wrapping_add(frame.addr()))
+    }
+}
 
 impl XskQueue {
     /// Shows the next frames to `read`, which returns how many of the first ones it has taken. The others stay for the next call, or
@@ -15,8 +28,10 @@ impl XskQueue {
     #[inline]
     #[doc(hidden)]
     pub fn lend(&mut self, tai_offset_ns: i64, read: impl FnOnce(&mut [LentFrame<'_>], CaptureClock) -> usize) -> Lent {
+        self.lends = true;
         self.wake_driver();
-        if self.staged_from == self.staged_to && !self.stage(BATCH) {
+        self.stage_ahead();
+        if self.staged_from == self.staged_to {
             return Lent::default();
         }
         let mut frames = [const { MaybeUninit::uninit() }; BATCH];
@@ -24,8 +39,36 @@ impl XskQueue {
         // SAFETY: `usual_frames` has written so many.
         let frames = unsafe { std::slice::from_raw_parts_mut(frames.as_mut_ptr().cast::<LentFrame<'_>>(), count) };
         let taken = if count > 0 { read(frames, clock).min(count) } else { 0 };
+        let has_stopped = taken < BATCH.min(self.staged_to - self.staged_from);
         self.give_back(taken);
-        Lent { taken, has_stopped: self.staged_from < self.staged_to }
+        Lent { taken, has_stopped }
+    }
+
+    /// The places in the fill ring that free frames may take. Frames that wait for a lane keep theirs.
+    #[inline]
+    pub(super) fn fill_places(&mut self) -> usize {
+        if self.lends { self.fill.nb_free_exact().saturating_sub(self.available()) as usize } else { usize::MAX }
+    }
+
+    /// Stages two batches, as far as they have come. Loads the frames of the first one that no lane has loaded.
+    #[inline]
+    fn stage_ahead(&mut self) {
+        if self.staged_from == self.staged_to || self.staged_from + 2 * BATCH > STAGED_MAX {
+            let from = std::mem::take(&mut self.staged_from);
+            self.staged.copy_within(from..self.staged_to, 0);
+            (self.staged_to, self.loaded_to) =
+                (self.staged_to - from, self.loaded_to.min(self.staged_to).saturating_sub(from));
+        }
+        let free = &mut self.staged[self.staged_to..self.staged_from + 2 * BATCH];
+        // SAFETY: these are descriptors of this UMEM that were looked at already; the ring overwrites them.
+        let count = unsafe { self.receive.consume(free) };
+        self.staged_to += count;
+        self.wake_limit.moved(count);
+        let end = self.staged_to.min(self.staged_from + BATCH);
+        // All at once, so that the waits for their pages overlap.
+        let cold = &self.staged[self.loaded_to.clamp(self.staged_from, end)..end];
+        cold.iter().for_each(|descriptor| self.memory.upcoming(descriptor).load());
+        self.loaded_to = self.loaded_to.max(end);
     }
 
     /// Describes the staged frames while they are usual. Returns their number and their clock.
@@ -62,11 +105,10 @@ impl XskQueue {
                 break;
             }
             let at = memory.base.wrapping_add(offset);
-            // `stage` has loaded the first line. Most frames have three.
-            [64, 128].into_iter().for_each(|line| prefetch(at.wrapping_add(line)));
             // SAFETY: the bytes lie in that frame too. Nobody writes it before `give_back`.
             let bytes = unsafe { std::slice::from_raw_parts(at.add(METADATA_BYTES), bytes - METADATA_BYTES) };
-            frame.write(LentFrame::new(bytes, time_ns as i64 - ahead_ns, input));
+            let upcoming = memory.upcoming(staged.get(count + BATCH).unwrap_or(descriptor));
+            frame.write(LentFrame { upcoming, ..LentFrame::new(bytes, time_ns as i64 - ahead_ns, input) });
             count += 1;
         }
         (count, clock)
@@ -84,6 +126,7 @@ impl XskQueue {
         self.free.extend(left.filter(|frame| std::mem::take(&mut with_kernel[*frame])).map(|frame| frame as u32));
         self.wake_limit.moved(filled);
         self.staged_from += frames;
+        self.loaded_to = self.loaded_to.max(self.staged_to.min(self.staged_from + BATCH));
         self.counters.received += frames as u64;
     }
 }

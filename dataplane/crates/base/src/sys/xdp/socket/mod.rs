@@ -130,6 +130,10 @@ pub struct XskQueue {
     staged: Box<[FrameDesc]>,
     staged_from: usize,
     staged_to: usize,
+    /// The staged frames before this one are on their way into the cache.
+    loaded_to: usize,
+    /// Its owner has used [`XskQueue::lend`].
+    lends: bool,
     scratch: Box<[FrameDesc]>,
     assembly: Option<Assembly>,
     /// First frames of the free jumbo slots.
@@ -231,7 +235,7 @@ impl XskQueue {
             umem,
             memory,
             frame_shift: settings.frames.frame_bytes.ilog2(),
-            staged: vec![descriptors[0]; BATCH].into(),
+            staged: vec![descriptors[0]; lend::STAGED_MAX].into(),
             scratch: vec![descriptors[0]; BATCH].into(),
             free: (0..settings.frame_count).rev().collect(),
             with_kernel: vec![false; settings.frame_count as usize].into(),
@@ -239,6 +243,8 @@ impl XskQueue {
             descriptors: descriptors.into(),
             staged_from: 0,
             staged_to: 0,
+            loaded_to: 0,
+            lends: false,
             assembly: None,
             counters: XskCounters::default(),
             wake_limit: WakeLimit::default(),
@@ -335,9 +341,9 @@ impl XskQueue {
 
     /// Puts the free frames into the fill ring, as far as it has space. Returns their number.
     pub fn refill(&mut self) -> usize {
-        let mut filled = 0;
-        while !self.free.is_empty() {
-            let wanted = self.free.len().min(BATCH);
+        let (mut filled, places) = (0, if self.free.is_empty() { 0 } else { self.fill_places() });
+        while !self.free.is_empty() && filled < places {
+            let wanted = self.free.len().min(BATCH).min(places - filled);
             let room = (self.fill.nb_free(wanted as u32) as usize).min(wanted);
             if room == 0 {
                 break;
@@ -423,7 +429,7 @@ impl XskQueue {
         let wanted = max.min(BATCH);
         // SAFETY: `staged` holds descriptors of this UMEM, all of them looked at already; the ring overwrites them.
         self.staged_to = unsafe { self.receive.consume(&mut self.staged[..wanted]) };
-        self.staged_from = 0;
+        (self.staged_from, self.loaded_to) = (0, self.staged_to);
         self.wake_limit.moved(self.staged_to);
         // All at once, so that the waits for their pages overlap.
         self.staged[..self.staged_to].iter().for_each(|frame| self.memory.prefetch(frame));

@@ -78,6 +78,8 @@ impl Arbiter {
         protocol: Protocol,
         read: &impl Fn(Protocol, &[u8]) -> Option<Segment<'_>>,
     ) -> Option<()> {
+        frame.upcoming.load();
+
         // One comparison shows sender, group and session.
         let untagged = Untagged::of(frame.bytes)?;
         let segment = &read(protocol, untagged.payload())?;
