@@ -62,6 +62,8 @@ pub struct Facts {
     pub home_min: AtomicU64,
     /// Packets of the script that have not come yet.
     pub left: AtomicU64,
+    /// Frames in the receive ring.
+    pub waiting: AtomicU64,
     /// Frames that lanes have taken.
     pub in_lanes: AtomicU64,
     /// Packets that may come, at any pace.
@@ -189,6 +191,7 @@ impl MemoryQueue {
 
     fn tell_home(&self) {
         let home = self.pool.as_ref().map_or(0, FramePool::free) + self.ring.len();
+        self.facts.waiting.store(self.ring.len() as u64, Ordering::Relaxed);
         self.facts.home.store(home as u64, Ordering::Relaxed);
         self.facts.home_min.fetch_min(home as u64, Ordering::Relaxed);
     }

@@ -1,5 +1,6 @@
 //! The workers of a capture on the test's thread, turn by turn.
 
+use sluice::capture::queue_worker::BATCH_FRAMES;
 use sluice::config::Feed;
 use sluice::feed::arbiter::publish::Publisher;
 use sluice::runtime::worker::{TAG_BITS, Turn};
@@ -76,7 +77,10 @@ impl ByHand {
         facts.iter().for_each(|facts| facts.released.store(count, std::sync::atomic::Ordering::Relaxed));
         let mut idle = 0;
         for _ in 0..10_000_000_u64 {
-            idle = if self.round() == 0 { idle + 1 } else { 0 };
+            let work = self.round();
+            let is_behind = facts.iter().any(|facts| facts.get(|f| &f.waiting) > 0);
+            assert!(work >= BATCH_FRAMES || !is_behind, "after {work} items a core would nap, but frames wait");
+            idle = if work == 0 { idle + 1 } else { 0 };
             if idle >= idle_rounds && facts.iter().all(|facts| facts.get(|f| &f.redirected) >= count) {
                 return;
             }

@@ -115,6 +115,9 @@ pub struct Bursts {
     packets: Box<Packets>,
     /// The number of the next packet. The first one has 1.
     next: u64,
+    /// The two values of the newest packet.
+    last_ns: i64,
+    left: u64,
     windows: [Window; 2],
 }
 
@@ -125,7 +128,7 @@ impl Default for Bursts {
             unreachable!("the lengths are equal")
         };
         packets[0].fill(i64::MIN as u64);
-        Bursts { packets, next: 1, windows: WINDOWS_NS.map(window) }
+        Bursts { packets, next: 1, last_ns: i64::MIN, left: 0, windows: WINDOWS_NS.map(window) }
     }
 }
 
@@ -134,9 +137,9 @@ impl Bursts {
     #[inline(always)]
     pub fn packet(&mut self, at_ns: i64, messages: u32, bytes: u32) {
         let amounts = amounts(messages.min(AMOUNT_MAX).into(), bytes.min(AMOUNT_MAX).into());
-        let ([times, left], [last, next]) =
-            (&mut *self.packets, [self.next - 1, self.next].map(|it| it as usize % PACKETS_MAX));
-        (times[next], left[next]) = (at_ns.max(times[last] as i64) as u64, left[last].wrapping_sub(amounts));
+        (self.last_ns, self.left) = (self.last_ns.max(at_ns), self.left.wrapping_sub(amounts));
+        let ([times, left], next) = (&mut *self.packets, self.next as usize % PACKETS_MAX);
+        (times[next], left[next]) = (self.last_ns as u64, self.left);
         self.next += 1;
         if self.next.is_multiple_of(BATCH as u64) {
             self.test_batch();

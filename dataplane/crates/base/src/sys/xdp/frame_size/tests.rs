@@ -61,6 +61,8 @@ fn only_a_driver_that_is_known_to_be_safe_gets_small_chunks() {
         assert_eq!(chosen(AUTO, &driver(name), 1500), Ok((2048, false)), "{name}");
         assert_eq!(chosen(AUTO, &DriverFacts { out_of_tree: true, ..driver(name) }, 1500), Ok((4096, false)));
     }
+    let only_copies = DriverFacts { features: Some(XdpFeatures { zero_copy: false, ..ZERO_COPY }), ..driver("tun") };
+    assert_eq!(chosen(AUTO, &only_copies, 1500), Ok((2048, false)));
     let with_later_zero_copy = DriverFacts { features: Some(ZERO_COPY), ..driver("bnxt_en") };
     assert_eq!(chosen(AUTO, &with_later_zero_copy, 1500), Ok((4096, false)));
 }
