@@ -24,6 +24,8 @@ use sluice::store::plan::{StoreParts, StoreView, store_worker};
 use sluice::sync::prefetch::prefetch;
 use sluice::sys::process::cpu;
 use sluice::sys::xdp::frame::{FrameArea, FramePool, FrameToken};
+use sluice::units::CaptureClock;
+use sluice::wire::packet::lent::{LENT_MAX, Lent, LentFrame};
 
 use super::traffic::{ADDRESSES, PORT, Template, Traffic, templates};
 use super::{FRAME_BYTES, Medium, PATIENCE, assert_complete, is_test, store_section, thread_cpu};
@@ -55,6 +57,17 @@ struct MemoryQueue {
     begun: Duration,
 }
 
+impl MemoryQueue {
+    fn begin_round(&mut self) {
+        if self.waiting.len() == 0
+            && let Ok(round) = self.rounds.try_recv()
+        {
+            self.free.reserve(round.len());
+            (self.waiting, self.begun) = (round.into_iter(), thread_cpu());
+        }
+    }
+}
+
 impl FrameQueue for MemoryQueue {
     fn open(&mut self) -> Result<Vec<RawFd>, String> {
         Ok(Vec::new())
@@ -66,16 +79,25 @@ impl FrameQueue for MemoryQueue {
 
     /// Loads the beginning of each frame, as an AF_XDP queue does.
     fn receive(&mut self, out: &mut Vec<FrameToken>, max: usize) -> usize {
-        if self.waiting.len() == 0
-            && let Ok(round) = self.rounds.try_recv()
-        {
-            self.free.reserve(round.len());
-            (self.waiting, self.begun) = (round.into_iter(), thread_cpu());
-        }
+        self.begin_round();
         let count = self.waiting.len().min(max);
         self.waiting.as_slice()[..count].iter().for_each(|token| prefetch(&self.area.packet(token)[..1]));
         out.extend(self.waiting.by_ref().take(count));
         count
+    }
+
+    fn lend(&mut self, read: &mut dyn FnMut(&mut [LentFrame<'_>], CaptureClock) -> usize) -> Option<Lent> {
+        self.begin_round();
+        let (tokens, mut frames) = (self.waiting.as_slice(), [LentFrame::new(&[], 0, 0); LENT_MAX]);
+        for (at, (frame, token)) in frames.iter_mut().zip(tokens).enumerate() {
+            let upcoming = self.area.packet(tokens.get(at + LENT_MAX).unwrap_or(token)).as_ptr().addr();
+            *frame = LentFrame { upcoming, ..LentFrame::new(self.area.packet(token), token.capture_ns, token.area.0) };
+        }
+        let count = tokens.len().min(LENT_MAX);
+        let taken = if count > 0 { read(&mut frames[..count], CaptureClock::Recorder) } else { 0 };
+        self.free.extend(self.waiting.by_ref().take(taken));
+        self.refill();
+        Some(Lent { taken, has_stopped: taken < count })
     }
 
     fn recycle(&mut self, token: FrameToken) {

@@ -7,4 +7,4 @@
 
 pub mod feed;
 
-use sluice_base::{measure, units, wire};
+use sluice_base::{measure, sync, units, wire};

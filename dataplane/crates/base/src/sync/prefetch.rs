@@ -16,29 +16,19 @@ pub fn prefetch(bytes: &[u8]) {
     let _ = (bytes, LINE_BYTES);
 }
 
-/// The place of a frame that will be needed soon. It gives no access to the bytes.
+/// Loads the first three lines of the frame at this address. Most frames have no more.
 #[cfg(feature = "capture")]
-#[derive(Clone, Copy, Debug)]
+#[inline(always)]
 #[doc(hidden)]
-pub struct Upcoming(usize);
-
-#[cfg(feature = "capture")]
-impl Upcoming {
-    #[inline(always)]
-    pub fn at(frame: *const u8) -> Upcoming {
-        Upcoming(frame.addr())
+pub fn prefetch_frame_at(address: usize) {
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    for line in 0..3 {
+        let at = std::ptr::without_provenance(address.wrapping_add(line * LINE_BYTES));
+        // SAFETY: as in `prefetch`.
+        unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(at) };
     }
-
-    /// Loads its first three lines into the cache. Most frames have no more.
-    #[inline(always)]
-    pub fn load(self) {
-        #[cfg(all(target_arch = "x86_64", not(miri)))]
-        for line in 0..3 {
-            let at = std::ptr::without_provenance(self.0.wrapping_add(line * LINE_BYTES));
-            // SAFETY: as in `prefetch`.
-            unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(at) };
-        }
-    }
+    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+    let _ = address;
 }
 
 /// As [`prefetch`], for a frame. Most frames have two to four lines, and no branch depends on that: a short one repeats its last line.

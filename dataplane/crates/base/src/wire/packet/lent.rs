@@ -1,6 +1,5 @@
 //! Frames that a queue or a file lends to the lanes of an arbiter. They stay where they are.
 
-use crate::sync::prefetch::Upcoming;
 use crate::units::Side;
 
 /// Most frames of one loan.
@@ -12,8 +11,8 @@ pub struct LentFrame<'a> {
     pub bytes: &'a [u8],
     /// Capture time, UTC ns.
     pub capture_ns: i64,
-    /// A frame of the next loan. The lane loads it meanwhile, so that work and waiting overlap.
-    pub upcoming: Upcoming,
+    /// The address of a frame of the next loan. The lane loads it meanwhile, so that work and waiting overlap.
+    pub upcoming: usize,
     /// The queue or the file that has it. A lane serves one input.
     pub input: u16,
     /// The lane that takes the frame writes these: its number of messages, its side, and the caller's number for its destination.
@@ -25,15 +24,7 @@ pub struct LentFrame<'a> {
 impl<'a> LentFrame<'a> {
     #[inline(always)]
     pub fn new(bytes: &'a [u8], capture_ns: i64, input: u16) -> LentFrame<'a> {
-        LentFrame {
-            bytes,
-            capture_ns,
-            upcoming: Upcoming::at(bytes.as_ptr()),
-            input,
-            messages: 0,
-            side: Side::A,
-            place: 0,
-        }
+        LentFrame { bytes, capture_ns, upcoming: bytes.as_ptr().addr(), input, messages: 0, side: Side::A, place: 0 }
     }
 }
 

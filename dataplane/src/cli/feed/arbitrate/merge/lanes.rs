@@ -27,6 +27,8 @@ impl Merge<'_> {
             if inputs::Merge::head(files).is_some() { inputs::Merge::cursor(files).map(Some) } else { Some(None) }
         };
         let (files, mut cursors) = ([&**a, &**b], [cursor(a)?, cursor(b)?]);
+        // Some files have no ordinary packets. They must not pay for a whole array.
+        (gather(&mut { cursors }, self.layout.offset.order_ns, &mut [LentFrame::new(&[], 0, 0)]) > 0).then_some(())?;
         let mut frames = [LentFrame::new(&[], 0, 0); LENT_MAX];
         loop {
             let count = gather(&mut cursors, self.layout.offset.order_ns, &mut frames);

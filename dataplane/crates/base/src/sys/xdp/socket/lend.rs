@@ -2,10 +2,7 @@
 
 use std::mem::MaybeUninit;
 
-use xsk_rs::FrameDesc;
-
-use super::{BATCH, Buffer, METADATA_BYTES, Memory, TIME_NS_END, XskQueue};
-use crate::sync::prefetch::Upcoming;
+use super::{BATCH, Buffer, METADATA_BYTES, TIME_NS_END, XskQueue, prefetch};
 
 use crate::units::CaptureClock;
 use crate::wire::packet::lent::{LENT_MAX, Lent, LentFrame};
@@ -14,13 +11,6 @@ use crate::wire::packet::lent::{LENT_MAX, Lent, LentFrame};
 pub(super) const STAGED_MAX: usize = 8 * BATCH;
 
 const _: () = assert!(BATCH <= LENT_MAX);
-
-impl Memory {
-    #[inline(always)]
-    fn upcoming(self, frame: &FrameDesc) -> Upcoming {
-        Upcoming::at(self.base.wrapping_add(frame.addr()))
-    }
-}
 
 impl XskQueue {
     /// Shows the next frames to `read`, which returns how many of the first ones it has taken. The others stay for the next call, or
@@ -67,7 +57,9 @@ impl XskQueue {
         let end = self.staged_to.min(self.staged_from + BATCH);
         // All at once, so that the waits for their pages overlap.
         let cold = &self.staged[self.loaded_to.clamp(self.staged_from, end)..end];
-        cold.iter().for_each(|descriptor| self.memory.upcoming(descriptor).load());
+        for frame in cold.iter().map(|descriptor| self.memory.base.wrapping_add(descriptor.addr())) {
+            [0, 64, 128].into_iter().for_each(|line| prefetch(frame.wrapping_add(line)));
+        }
         self.loaded_to = self.loaded_to.max(end);
     }
 
@@ -107,7 +99,7 @@ impl XskQueue {
             let at = memory.base.wrapping_add(offset);
             // SAFETY: the bytes lie in that frame too. Nobody writes it before `give_back`.
             let bytes = unsafe { std::slice::from_raw_parts(at.add(METADATA_BYTES), bytes - METADATA_BYTES) };
-            let upcoming = memory.upcoming(staged.get(count + BATCH).unwrap_or(descriptor));
+            let upcoming = memory.base.addr().wrapping_add(staged.get(count + BATCH).unwrap_or(descriptor).addr());
             frame.write(LentFrame { upcoming, ..LentFrame::new(bytes, time_ns as i64 - ahead_ns, input) });
             count += 1;
         }

@@ -23,6 +23,7 @@ pub struct Skipped {
 }
 
 /// A whole Ethernet frame of a file, and the way to the next ones of its interface.
+#[derive(Clone, Copy)]
 pub struct Cursor<'a> {
     pub frame: &'a [u8],
     pub capture_ns: i64,

@@ -8,6 +8,7 @@ use crate::feed::arbiter::fingerprints::{Fingerprints, PAGE};
 use crate::feed::arbiter::publish::{PublishedMessage, Publisher};
 use crate::feed::arbiter::{Arbiter, Stream};
 use crate::feed::fingerprint::{copy_with_fingerprint, fingerprint};
+use crate::sync::prefetch::prefetch_frame_at;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Protocol, Segment};
 use crate::wire::packet::lent::LentFrame;
@@ -78,7 +79,7 @@ impl Arbiter {
         protocol: Protocol,
         read: &impl Fn(Protocol, &[u8]) -> Option<Segment<'_>>,
     ) -> Option<()> {
-        frame.upcoming.load();
+        prefetch_frame_at(frame.upcoming);
 
         // One comparison shows sender, group and session.
         let untagged = Untagged::of(frame.bytes)?;
