@@ -9,21 +9,18 @@ use crate::needs::steering::{self, Flow};
 
 /// CPU time in ns. docs/operating/size.md has the same table, and a test compares the two.
 ///
-/// The first five are for a packet of any side: `cargo xtask bench ab OLD NEW --part capture`, real frames on veth, Intel Xeon.
-/// `STORE` is the difference of an arbiter's core with and without its store.
+/// The first five are for a packet of any side: `cargo xtask bench ab OLD NEW --part capture`, real frames on a tap device, AMD EPYC.
 mod cost {
     /// The XDP program.
-    pub const XDP: u32 = 68;
-    /// Queue, arbiter and store on one core.
-    pub const TOGETHER: u32 = 231;
-    /// A queue whose arbiter is on another core.
-    pub const QUEUE: u32 = 161;
-    /// That arbiter, with the store on its core.
-    pub const ARBITER: u32 = 192;
-    /// The store's share of `TOGETHER` and of `ARBITER`.
-    pub const STORE: u32 = 58;
-    /// Publishing, for a message: the difference of `sluice run` on capture files with and without `publish`.
-    pub const PUBLISH: u32 = 53;
+    pub const XDP: u32 = 130;
+    /// Queue, arbiter and store on one core, in a lane.
+    pub const TOGETHER: u32 = 158;
+    /// Each of them without a lane.
+    pub const QUEUE: u32 = 216;
+    pub const ARBITER: u32 = 181;
+    pub const STORE: u32 = 120;
+    /// Publishing, for a message: the difference of a core with and without `publish`.
+    pub const PUBLISH: u32 = 38;
 }
 
 /// Messages in a packet: IEX's sample of TOPS has 1.7.
@@ -50,15 +47,14 @@ struct Load {
 /// The steps of one packet, with their cores and costs.
 fn steps<'a>(config: &'a Config, flow: &Flow<'a>, queue_core: &'a str) -> Vec<(&'a str, Role, f64)> {
     let Flow { feed, core, .. } = *flow;
-    let (queue, arbiter) = match queue_core == core {
-        true => (cost::XDP, cost::TOGETHER),
-        false => (cost::XDP + cost::QUEUE, cost::ARBITER),
+    let store = config.stores.iter().find(|store| feed.store.as_ref() == Some(&store.name));
+    let store_core = store.map(|store| if store.core.is_empty() { core } else { &store.core });
+    let (queue, arbiter, store) = match queue_core == core && store_core.is_none_or(|it| it == core) {
+        true => (cost::XDP, cost::TOGETHER, 0),
+        false => (cost::XDP + cost::QUEUE, cost::ARBITER, cost::STORE),
     };
-    let mut steps =
-        vec![(queue_core, Role::Queue, queue.into()), (core, Role::Arbiter, (arbiter - cost::STORE).into())];
-    if let Some(store) = config.stores.iter().find(|store| feed.store.as_ref() == Some(&store.name)) {
-        steps.push((if store.core.is_empty() { core } else { &store.core }, Role::Store, cost::STORE.into()));
-    }
+    let mut steps = vec![(queue_core, Role::Queue, queue.into()), (core, Role::Arbiter, arbiter.into())];
+    steps.extend(store_core.map(|core| (core, Role::Store, store.into())));
     if feed.publish.is_some() {
         // Only the first copy of a message is published. The link to `publish_core` costs about as much as a ring.
         let ns = f64::from(cost::PUBLISH) * MESSAGES_PER_PACKET / feed.sides.len() as f64;
@@ -169,10 +165,14 @@ mod tests {
         let (both, parts, half) = ("[\"x\", \"y\"]", "cores = [\"x\", \"y\"]", 4 * (XDP + TOGETHER));
         assert_eq!(times("[\"x\"]", "core = \"x\"", ", core = \"x\""), named(&[("x", 2 * half)]));
         assert_eq!(times(both, parts, ""), named(&[("x", half), ("y", half)]));
-        assert_eq!(times("[\"x\"]", parts, ""), named(&[("x", half + 4 * (XDP + QUEUE)), ("y", 4 * ARBITER)]));
-        let apart =
-            [("s", 8 * STORE), ("x", 4 * (XDP + QUEUE)), ("y", 4 * (XDP + QUEUE)), ("z", 8 * (ARBITER - STORE))];
+        assert_eq!(
+            times("[\"x\"]", parts, ""),
+            named(&[("x", half + 4 * (XDP + QUEUE)), ("y", 4 * (ARBITER + STORE))])
+        );
+        let apart = [("s", 8 * STORE), ("x", 4 * (XDP + QUEUE)), ("y", 4 * (XDP + QUEUE)), ("z", 8 * ARBITER)];
         assert_eq!(times(both, "core = \"z\"", ", core = \"s\""), named(&apart));
+        let store_apart = [("s", 8 * STORE), ("x", 8 * (XDP + QUEUE + ARBITER))];
+        assert_eq!(times("[\"x\"]", "core = \"x\"", ", core = \"s\""), named(&store_apart));
         let one_ring = format!("{parts}\npublish = \"/r\"\npublish_core = \"p\"");
         let published = [("p", 8 * PUBLISH), ("x", half + 4 * PUBLISH), ("y", half + 4 * PUBLISH)];
         assert_eq!(times(both, &one_ring, ""), named(&published));
@@ -187,9 +187,9 @@ mod tests {
         let rows = [
             format!("| XDP program | {XDP} ns |"),
             format!("| queue, arbiter and store on one core | {TOGETHER} ns |"),
-            format!("| a queue whose arbiter is on another core | {QUEUE} ns |"),
-            format!("| that arbiter, with its store | {ARBITER} ns |"),
-            format!("| the store's share of these | {STORE} ns |"),
+            format!("| otherwise: the queue | {QUEUE} ns |"),
+            format!("| otherwise: the arbiter | {ARBITER} ns |"),
+            format!("| otherwise: the store | {STORE} ns |"),
             format!("| `publish`, for a message | {PUBLISH} ns |"),
             format!("| a packet | {XDP} + {TOGETHER} | {packet} ns |"),
             format!("| one core | 10⁹ ÷ {packet} | {million:.2} million packets/s |"),
