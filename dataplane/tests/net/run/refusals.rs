@@ -87,9 +87,9 @@ fn frame_bytes_sets_the_size_unless_the_mtu_is_too_large() {
     });
 }
 
-/// A bridge is in no table of drivers, and has no XDP.
+/// A bridge is in no table of drivers, and has no XDP. The kernel copies its frames, so small chunks lose none.
 #[test]
-fn an_unknown_driver_gets_the_safe_size_and_one_without_xdp_no_other_advice() {
+fn a_driver_without_xdp_gets_small_chunks_and_no_other_advice() {
     netns::run(|| {
         let folder = workspace();
         ip("link add bridge0 up type bridge");
@@ -99,7 +99,7 @@ fn an_unknown_driver_gets_the_safe_size_and_one_without_xdp_no_other_advice() {
         let run = Run::start(folder.path(), &Config { interface: "ring = 1024\nframes = 8192", ..on("bridge0") });
         run.until("it answers", |_| true);
         let log = run.log();
-        assert!(log.contains("\"chunk_bytes\":4096") && !log.contains("ethtool -L"), "{log}");
+        assert!(log.contains("\"chunk_bytes\":2048") && !log.contains("ethtool -L"), "{log}");
         run.stop();
     });
 }
