@@ -11,10 +11,14 @@ const BITS_MAX: u32 = 42;
 /// The beginning of the last bucket: a percentile or an edge with this value only means "longer". Samples count with at most
 /// this much in the mean.
 pub const LONGEST_NS: i64 = 1 << BITS_MAX;
-/// A row has a sign, and the low six bits of an exponent.
-const ROWS: usize = 128;
-/// Rows that can have a sample: 0, and for each sign the powers of two up to the last bucket.
-const ROWS_MAX: usize = 1 + 2 * (BITS_MAX as usize + 1);
+/// A row has the sign and the exponent of an `f32`.
+const ROWS: usize = 512;
+/// The buckets of negative values follow those of the others.
+const NEGATIVE: usize = ROWS * SUB / 2;
+/// The exponent of 1 in an `f32`.
+const BIAS: usize = f32::MAX_EXP as usize - 1;
+/// Rows that can have a sample: 0, and for each sign the powers of two below the last bucket.
+const ROWS_MAX: usize = 1 + 2 * BITS_MAX as usize;
 /// Rows that a new histogram has room for. Six such histograms leave an idle stream below its limit of memory.
 const ROWS_IDLE: usize = 6;
 const NO_ROW: u8 = u8::MAX;
@@ -27,8 +31,10 @@ pub struct Histogram {
     counts: Vec<[u64; SUB]>,
     minimum: i64,
     maximum: i64,
-    /// Sum of the samples, each cut to ±2^42: two million of the longest fit.
+    /// Sum of the samples in the rows: two million of the longest fit.
     sum: i64,
+    /// The counts of the last bucket, above and below zero.
+    longest: [u64; 2],
     /// For each row, its index in `counts`.
     rows: [u8; ROWS],
 }
@@ -69,13 +75,14 @@ impl Histogram {
     /// An empty histogram. It allocates 6 KiB here, and a second time if its samples spread over more than six powers of two.
     pub fn new() -> Histogram {
         let counts = Vec::with_capacity(ROWS_IDLE);
-        Histogram { counts, minimum: i64::MAX, maximum: i64::MIN, sum: 0, rows: [NO_ROW; ROWS] }
+        Histogram { counts, minimum: i64::MAX, maximum: i64::MIN, sum: 0, longest: [0; 2], rows: [NO_ROW; ROWS] }
     }
 
     /// Empties it.
     pub fn clear(&mut self) {
         self.counts.clear();
-        (self.minimum, self.maximum, self.sum, self.rows) = (i64::MAX, i64::MIN, 0, [NO_ROW; ROWS]);
+        (self.minimum, self.maximum, self.sum) = (i64::MAX, i64::MIN, 0);
+        (self.longest, self.rows) = ([0; 2], [NO_ROW; ROWS]);
     }
 
     /// Counts one sample.
@@ -88,13 +95,13 @@ impl Histogram {
         if value_ns > self.maximum {
             self.maximum = value_ns;
         }
-        let value_ns = value_ns.clamp(-LONGEST_NS, LONGEST_NS);
-        self.sum = self.sum.wrapping_add(value_ns);
         let place = bucket(value_ns);
         match self.counts.get_mut(usize::from(self.rows[place / SUB])) {
             Some(row) => row[place % SUB] += 1,
+            None if place % NEGATIVE >= bucket(LONGEST_NS) => return self.longest[place / NEGATIVE] += 1,
             None => self.count_in_new_row(place),
         }
+        self.sum = self.sum.wrapping_add(value_ns);
     }
 
     #[cold]
@@ -112,12 +119,13 @@ impl Histogram {
         let counted = rows.flat_map(|(row, index)| (row * SUB..).zip(&self.counts[usize::from(*index)]));
         let filled = counted.filter(|(_, count)| **count > 0);
         let mut filled: Vec<(i64, u64)> = filled.map(|(place, count)| (edge(place), *count)).collect();
+        filled.extend([LONGEST_NS, -LONGEST_NS].into_iter().zip(self.longest).filter(|(_, count)| *count > 0));
         filled.sort_unstable();
         filled
     }
 
     pub fn samples(&self) -> u64 {
-        self.counts.as_flattened().iter().sum()
+        self.counts.as_flattened().iter().chain(&self.longest).sum()
     }
 
     /// The non-empty buckets in ascending order of value: (edge nearest zero in ns, count). Each is at most 12.5 % wide.
@@ -161,6 +169,7 @@ impl Histogram {
                 |&(value, _): &(i64, u64)| if value.abs() == LONGEST_NS { value } else { three_digits(value) };
             found.map_or(self.maximum, rounded).clamp(self.minimum, self.maximum)
         };
+        let longest = self.longest[0].wrapping_sub(self.longest[1]) as i64;
         Summary {
             samples,
             negative: values.iter().filter(|(value, _)| *value < 0).map(|(_, count)| count).sum(),
@@ -170,7 +179,7 @@ impl Histogram {
             p99_ns: percentile(990),
             p999_ns: percentile(999),
             max_ns: self.maximum,
-            mean_ns: self.sum / samples as i64,
+            mean_ns: self.sum.wrapping_add(longest.wrapping_mul(LONGEST_NS)) / samples as i64,
         }
     }
 }
@@ -187,21 +196,19 @@ fn width(value: i64, bits: u32) -> i64 {
     1 << value.unsigned_abs().max(1).ilog2().saturating_sub(bits)
 }
 
-/// The bucket of a value up to ±[`LONGEST_NS`]: the first bits of its floating-point form (IEEE 754, binary64).
-///
-/// The factor 4 gives 1 the exponent 1025, so the low bits of an exponent are 0 only for 0. A negative value has all bits inverted.
+/// The bucket of a value: the first bits of its floating-point form (IEEE 754, binary32). This rounds the value to 24 bits.
 #[inline(always)]
 fn bucket(value: i64) -> usize {
-    let bits = ((4 * value) as f64).to_bits() as i64;
-    ((bits >> (f64::MANTISSA_DIGITS - 1 - SUB_BITS)) ^ (bits >> 63)) as usize % (ROWS * SUB)
+    ((value as f32).to_bits() >> (f32::MANTISSA_DIGITS - 1 - SUB_BITS)) as usize
 }
 
 /// The value of a bucket that is nearest to zero.
 fn edge(place: usize) -> i64 {
-    if place >= ROWS * SUB / 2 {
-        return -edge(ROWS * SUB - 1 - place);
+    match place {
+        0 => 0,
+        NEGATIVE.. => -edge(place - NEGATIVE),
+        _ => (((SUB + place % SUB) as i64) << (place / SUB - BIAS)) >> SUB_BITS,
     }
-    (((SUB + place % SUB) as i64) << (place / SUB)) >> (SUB_BITS + 1)
 }
 
 #[cfg(test)]
@@ -211,9 +218,19 @@ mod tests {
     #[test]
     fn a_bucket_has_the_first_eight_bits_of_its_values() {
         let edges = (0..=BITS_MAX - SUB_BITS).flat_map(|shift| (0..2 * SUB as i64).map(move |bits| bits << shift));
-        for value in edges.flat_map(|edge| [edge, edge - 1, -edge, 1 - edge]).filter(|it| it.abs() <= LONGEST_NS) {
+        let before = |edge: i64| edge - 1 - (edge >> (f32::MANTISSA_DIGITS - 1));
+        let values = edges.flat_map(|edge| [edge, before(edge), -edge, -before(edge)]);
+        for value in values.filter(|value| value.abs() <= LONGEST_NS) {
             assert_eq!(edge(bucket(value)), value - value % width(value, SUB_BITS), "{value}");
         }
+    }
+
+    #[test]
+    fn the_longest_samples_are_cut_in_the_mean() {
+        let mut histogram = Histogram::new();
+        [i64::MAX, LONGEST_NS, i64::MIN, 4000].into_iter().for_each(|value| histogram.record(value));
+        assert_eq!((histogram.samples(), histogram.summary().mean_ns), (4, LONGEST_NS / 4 + 1000));
+        assert_eq!(histogram.buckets().collect::<Vec<_>>(), [(-LONGEST_NS, 1), (3840, 1), (LONGEST_NS, 2)]);
     }
 
     #[test]

@@ -85,21 +85,21 @@ impl Usual {
     #[inline(always)]
     pub fn has_v4(self, packet: &[u8]) -> bool {
         let Some(&[.., low, high]) = packet.first_chunk::<{ V4_BYTES + UDP_BYTES }>() else { return false };
-        match (self, u16::from_le_bytes([low, high])) {
-            (Usual::Any, _) => true,
-            (usual, 0) => usual.has(Checksum::Unfilled),
-            (Usual::NotWrong, _)
-                if sum(length_and_protocol(packet.len() - V4_BYTES), packet).is_multiple_of(0xffff) =>
-            {
-                true
-            }
-            (usual, field) => usual.has_field(field, packet),
+        let field = u16::from_le_bytes([low, high]);
+        let adds_up = || sum(length_and_protocol(packet.len() - V4_BYTES), packet).is_multiple_of(0xffff);
+        match self {
+            Usual::NotWrong => field == 0 || adds_up() || self.has_field(packet),
+            Usual::Any => true,
+            _ if field == 0 => self.has(Checksum::Unfilled),
+            _ => self.has_field(packet),
         }
     }
 
     #[inline(never)]
-    fn has_field(self, field: u16, packet: &[u8]) -> bool {
+    #[cold]
+    fn has_field(self, packet: &[u8]) -> bool {
         let (addresses, datagram) = packet.split_at(V4_BYTES);
+        let field = u16::from_le_bytes([datagram[6], datagram[7]]);
         self.has(Checksum::of_field(field, sum(length_and_protocol(datagram.len()), addresses), datagram))
     }
 }

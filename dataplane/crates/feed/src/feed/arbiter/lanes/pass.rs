@@ -62,10 +62,10 @@ impl Arbiter {
         if pass.now >= self.deadline {
             return 0;
         }
-        let all = frames.len();
-        for (taken, frame) in frames.iter_mut().enumerate() {
+        let (all, mut rest) = (frames.len(), frames.iter_mut());
+        while let Some(frame) = rest.next() {
             if self.take::<OWN_TIME>(frame, pass, protocol(), &read).is_none() {
-                return taken;
+                return all - rest.len() - 1;
             }
         }
         all
@@ -94,6 +94,7 @@ impl Arbiter {
 
         let stream = self.streams.get_mut(lane.stream as usize)?;
         let (end, side) = (segment.first + u64::from(segment.count), lane.path.side);
+        (frame.messages, frame.side, frame.place) = (segment.count as u16, side, lane.path.place);
         let end_offset = segment.offset.map_or(0, |offset| offset + segment.block.len() as u64);
         if segment.count == 0 {
             // A heartbeat.
@@ -129,7 +130,6 @@ impl Arbiter {
             pass.now = pass.now.max(capture_ns);
         }
         lane.heard_ns = pass.now;
-        (frame.messages, frame.side, frame.place) = (segment.count as u16, side, lane.path.place);
         Some(())
     }
 }
