@@ -1,5 +1,7 @@
 //! A signed histogram of nanoseconds with logarithmic buckets, cheap enough for every packet.
 
+use crate::sync::prefetch::prefetch_value;
+
 /// log2 of the buckets per power of two. The middle of a bucket is at most 0.4 % off, and 0.9 % with three digits.
 const SUB_BITS: u32 = 7;
 /// Buckets per power of two: a *row*.
@@ -28,7 +30,9 @@ const NO_ROW: u8 = u8::MAX;
 #[repr(C)]
 pub struct Histogram {
     /// The rows that have a sample.
-    counts: Vec<[u64; SUB]>,
+    counts: Vec<u64>,
+    /// The index in `counts` of the newest sample. The next sample counts it: until then the cache can load the line.
+    pending: usize,
     minimum: i64,
     maximum: i64,
     /// Sum of the samples in the rows: two million of the longest fit.
@@ -74,15 +78,16 @@ impl Histogram {
 
     /// An empty histogram. It allocates 6 KiB here, and a second time if its samples spread over more than six powers of two.
     pub fn new() -> Histogram {
-        let counts = Vec::with_capacity(ROWS_IDLE);
-        Histogram { counts, minimum: i64::MAX, maximum: i64::MIN, sum: 0, longest: [0; 2], rows: [NO_ROW; ROWS] }
+        let counts = Vec::with_capacity(ROWS_IDLE * SUB);
+        let (minimum, maximum, pending) = (i64::MAX, i64::MIN, usize::MAX);
+        Histogram { counts, pending, minimum, maximum, sum: 0, longest: [0; 2], rows: [NO_ROW; ROWS] }
     }
 
     /// Empties it.
     pub fn clear(&mut self) {
         self.counts.clear();
         (self.minimum, self.maximum, self.sum) = (i64::MAX, i64::MIN, 0);
-        (self.longest, self.rows) = ([0; 2], [NO_ROW; ROWS]);
+        (self.pending, self.longest, self.rows) = (usize::MAX, [0; 2], [NO_ROW; ROWS]);
     }
 
     /// Counts one sample.
@@ -96,36 +101,44 @@ impl Histogram {
             self.maximum = value_ns;
         }
         let place = bucket(value_ns);
-        match self.counts.get_mut(usize::from(self.rows[place / SUB])) {
-            Some(row) => row[place % SUB] += 1,
+        let mut at = usize::from(self.rows[place / SUB]) * SUB + place % SUB;
+        match self.counts.get(at) {
+            Some(count) => prefetch_value(count),
             None if place % NEGATIVE >= bucket(LONGEST_NS) => return self.longest[place / NEGATIVE] += 1,
-            None => self.count_in_new_row(place),
+            None => at = self.add_row(place),
+        }
+        if let Some(count) = self.counts.get_mut(std::mem::replace(&mut self.pending, at)) {
+            *count += 1;
         }
         self.sum = self.sum.wrapping_add(value_ns);
     }
 
+    /// Returns the index of the bucket in `counts`.
     #[cold]
-    fn count_in_new_row(&mut self, place: usize) {
-        if self.counts.len() == self.counts.capacity() {
-            self.counts.reserve_exact(ROWS_MAX - self.counts.len());
+    fn add_row(&mut self, place: usize) -> usize {
+        let begin = self.counts.len();
+        if begin == self.counts.capacity() {
+            self.counts.reserve_exact(ROWS_MAX * SUB - begin);
         }
-        self.rows[place / SUB] = self.counts.len() as u8;
-        self.counts.push(std::array::from_fn(|bucket| u64::from(bucket == place % SUB)));
+        self.rows[place / SUB] = (begin / SUB) as u8;
+        self.counts.resize(begin + SUB, 0);
+        begin + place % SUB
     }
 
     /// The edge nearest zero and the count of each bucket with samples, in ascending order.
     fn filled(&self) -> Vec<(i64, u64)> {
         let rows = self.rows.iter().enumerate().filter(|(_, index)| **index != NO_ROW);
-        let counted = rows.flat_map(|(row, index)| (row * SUB..).zip(&self.counts[usize::from(*index)]));
-        let filled = counted.filter(|(_, count)| **count > 0);
-        let mut filled: Vec<(i64, u64)> = filled.map(|(place, count)| (edge(place), *count)).collect();
+        let places = rows.flat_map(|(row, index)| (row * SUB..(row + 1) * SUB).zip(usize::from(*index) * SUB..));
+        let counted = places.map(|(place, at)| (place, self.counts[at] + u64::from(at == self.pending)));
+        let filled = counted.filter(|(_, count)| *count > 0);
+        let mut filled: Vec<(i64, u64)> = filled.map(|(place, count)| (edge(place), count)).collect();
         filled.extend([LONGEST_NS, -LONGEST_NS].into_iter().zip(self.longest).filter(|(_, count)| *count > 0));
         filled.sort_unstable();
         filled
     }
 
     pub fn samples(&self) -> u64 {
-        self.counts.as_flattened().iter().chain(&self.longest).sum()
+        self.counts.iter().chain(&self.longest).sum::<u64>() + u64::from(!self.counts.is_empty())
     }
 
     /// The non-empty buckets in ascending order of value: (edge nearest zero in ns, count). Each is at most 12.5 % wide.

@@ -8,7 +8,7 @@
 pub mod latest;
 #[cfg(feature = "runtime")]
 pub mod parked;
-#[cfg(any(feature = "capture", feature = "ledger"))]
+#[cfg(feature = "runtime")]
 pub mod prefetch;
 #[cfg(feature = "ring")]
 pub mod reader_registry;

@@ -16,6 +16,18 @@ pub fn prefetch(bytes: &[u8]) {
     let _ = (bytes, LINE_BYTES);
 }
 
+/// Loads the line at which a value begins.
+#[inline(always)]
+pub(crate) fn prefetch_value<T>(value: &T) {
+    // SAFETY: as in `prefetch`.
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(std::ptr::from_ref(value).cast());
+    }
+    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+    let _ = value;
+}
+
 /// Loads the first three lines of the frame at this address. Most frames have no more.
 #[cfg(feature = "capture")]
 #[inline(always)]

@@ -1,18 +1,18 @@
 //! The flags that name the groups of a capture, and the first reading that finds its channels.
 
+mod first_reading;
 pub(super) mod one_file;
 
 use std::net::SocketAddr;
 use std::thread::Builder;
 
+pub(super) use self::first_reading::survey;
 use super::capture_file::has_cpus;
-use super::inputs::{self, Merge, Packet};
-use super::known_paths::KnownPaths;
+use super::inputs;
 use super::protocol::Transport;
-use super::segments::Frames;
 use crate::cli::Failure;
 use crate::config::Trailer;
-use crate::feed::channels::{Channels, Named, Origin, Survey};
+use crate::feed::channels::{Channels, Named, Survey};
 use crate::feed::copies::Route;
 use crate::units::Side;
 use crate::wire::framing::segment::Protocol;
@@ -69,33 +69,6 @@ impl NamedGroups {
 pub fn route(view: &UdpView<'_>, interface: u32, file: u32) -> Route {
     let (destination, port, source, vlan) = (view.dst, view.dst_port, view.src, view.vlan[0]);
     Route { destination, port, source, vlan, interface, file }
-}
-
-/// Reads the captures of one side into a survey. The second reading reports damage.
-pub(super) fn survey(survey: &mut Survey, side: Side, files: Merge, transport: Transport) {
-    let (mut frames, mut paths) = (Frames::default(), KnownPaths::default());
-    files.run(
-        #[inline(always)]
-        |Packet { packet, .. }| {
-            let is_known = paths.take(
-                (&packet, 0),
-                transport,
-                #[inline(always)]
-                |at, segment, _| {
-                    survey.note_at(at, side, &segment, packet.capture_ns);
-                    Some(())
-                },
-            );
-            if is_known.is_none() {
-                frames.datagram(packet.data, packet.link, transport, true, |segment, view| {
-                    if let Some(at) = survey.note(side, Origin::Group(view.to()), &segment, packet.capture_ns) {
-                        paths.learn(view, (packet.interface, 0), &segment.session, at);
-                    }
-                    Ok(())
-                });
-            }
-        },
-    );
 }
 
 /// The survey of the captures of side A and side B. Two threads read them at the same time.

@@ -96,9 +96,9 @@ impl Outlet {
     /// Counts packets by their side, capture time, messages and bytes.
     #[inline(always)]
     pub(super) fn count_packets(&mut self, packets: impl DoubleEndedIterator<Item = (Side, i64, u32, u32)> + Clone) {
-        let (mut segments, mut messages) = (0, 0);
+        let (mut segments, mut messages, bursts) = (0, 0, &mut self.bursts[..]);
         for (side, capture_ns, count, bytes) in packets.clone() {
-            self.bursts[side.index()].packet(capture_ns, count, bytes);
+            bursts[side.index()].packet(capture_ns, count, bytes);
             (segments, messages) = (segments + 1, messages + u64::from(count));
         }
         let mut times = packets.filter(|(_, _, count, _)| *count > 0).map(|(_, capture_ns, ..)| capture_ns);

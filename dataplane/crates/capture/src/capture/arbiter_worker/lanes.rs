@@ -104,10 +104,11 @@ impl Reached<'_> {
 }
 
 impl Outlet {
-    #[inline]
+    /// A function of its own has all registers for its loop.
+    #[inline(never)]
     fn count_lent(&mut self, frames: &[LentFrame<'_>]) {
-        let packets =
-            frames.iter().map(|frame| (frame.side, frame.capture_ns, frame.messages.into(), frame.bytes.len() as u32));
-        self.count_packets(packets);
+        // A lent frame has one buffer of a few KiB.
+        let bytes = |frame: &LentFrame<'_>| u32::from(frame.bytes.len() as u16);
+        self.count_packets(frames.iter().map(|it| (it.side, it.capture_ns, it.messages.into(), bytes(it))));
     }
 }

@@ -133,15 +133,16 @@ impl Borrower<'_> {
         Some((to.feed, Path { side: to.side, group: to.group, place: place.try_into().ok()?, shift_ns: 0 }))
     }
 
-    #[inline]
+    #[inline(never)]
     fn count(&mut self, frames: &[LentFrame<'_>]) {
         let (mut bytes, mut heartbeats) = (0, 0);
-        for frame in frames {
-            let to = &mut self.destinations.list[usize::from(frame.place)];
-            to.counters.add_both([(SideCounter::Segments, 1), (SideCounter::Messages, frame.messages.into())]);
-            self.intakes[usize::from(frame.place)].heard.note(frame.capture_ns);
-            bytes += frame.bytes.len() as u64;
-            heartbeats += u64::from(frame.messages == 0);
+        let (intakes, list) = (self.intakes, &mut self.destinations.list[..self.intakes.len()]);
+        for &LentFrame { bytes: frame, capture_ns, messages, place, .. } in frames {
+            let amounts = [(SideCounter::Segments, 1), (SideCounter::Messages, messages.into())];
+            list[usize::from(place)].counters.add_both(amounts);
+            intakes[usize::from(place)].heard.note(capture_ns);
+            bytes += frame.len() as u64;
+            heartbeats += u64::from(messages == 0);
         }
         self.counters.add(QueueCounter::DataSegments, frames.len() as u64 - heartbeats);
         self.counters.add(QueueCounter::Heartbeats, heartbeats);

@@ -73,6 +73,7 @@ impl XskQueue {
         tai_offset_ns: i64,
     ) -> (usize, CaptureClock) {
         let (memory, shift, input) = (self.memory, self.frame_shift, self.settings.area.0);
+        let frame_bytes = 1_usize << shift;
         let (staged, with_kernel) = (&self.staged[self.staged_from..self.staged_to], &self.with_kernel[..]);
         let first = Buffer::of(&staged[0], shift).filter(|it| with_kernel.get(it.frame as usize) == Some(&true));
         let stamp = first.and_then(|Buffer { offset, bytes, .. }| memory.take_stamp(offset, bytes));
@@ -85,10 +86,11 @@ impl XskQueue {
         // SAFETY: the callers have checked that the 16 bytes lie in a frame that has come from the kernel, and has no token.
         let metadata = |offset: usize| unsafe { memory.base.add(offset).cast::<[u64; 2]>().read_unaligned() };
         let [_, usual] = metadata(staged[0].addr());
-        let mut count = 0;
-        for (descriptor, frame) in staged.iter().zip(frames) {
+        // Without a whole next batch, the lanes load nothing new.
+        let (mut count, later) = (0, staged.get(BATCH..2 * BATCH).unwrap_or(staged));
+        for ((descriptor, later), frame) in staged.iter().zip(later).zip(frames) {
             let (offset, bytes) = (descriptor.addr(), descriptor.lengths().data());
-            let is_inside = bytes > METADATA_BYTES && (offset ^ (offset + bytes - 1)) >> shift == 0;
+            let is_inside = bytes > METADATA_BYTES && (offset & (frame_bytes - 1)) + bytes <= frame_bytes;
             if !is_inside || with_kernel.get(offset >> shift) != Some(&true) || descriptor.has_more_frames() {
                 break;
             }
@@ -99,7 +101,7 @@ impl XskQueue {
             let at = memory.base.wrapping_add(offset);
             // SAFETY: the bytes lie in that frame too. Nobody writes it before `give_back`.
             let bytes = unsafe { std::slice::from_raw_parts(at.add(METADATA_BYTES), bytes - METADATA_BYTES) };
-            let upcoming = memory.base.addr().wrapping_add(staged.get(count + BATCH).unwrap_or(descriptor).addr());
+            let upcoming = memory.base.addr().wrapping_add(later.addr());
             frame.write(LentFrame { upcoming, ..LentFrame::new(bytes, time_ns as i64 - ahead_ns, input) });
             count += 1;
         }
@@ -117,8 +119,10 @@ impl XskQueue {
         let with_kernel = &mut self.with_kernel[..];
         self.free.extend(left.filter(|frame| std::mem::take(&mut with_kernel[*frame])).map(|frame| frame as u32));
         self.wake_limit.moved(filled);
+        if self.staged_to - self.staged_from >= 2 * BATCH {
+            self.loaded_to = self.loaded_to.max(self.staged_from + frames + BATCH);
+        }
         self.staged_from += frames;
-        self.loaded_to = self.loaded_to.max(self.staged_to.min(self.staged_from + BATCH));
         self.counters.received += frames as u64;
     }
 }
