@@ -9,27 +9,48 @@ use xxhash_rust::xxh3::xxh3_64;
 const PIECE: usize = 16;
 const BYTES_MAX: usize = 3 * PIECE;
 /// Hexadecimal digits of π. Each piece has its own two, so that pieces cannot change places.
-const KEYS: [[u64; 2]; 3] = [
+const KEYS: Keys = Keys([
     [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344],
     [0xa409_3822_299f_31d0, 0x082e_fa98_ec4e_6c89],
     [0x4528_21e6_38d0_1377, 0xbe54_66cf_34e9_0c6c],
-];
+]);
+
+pub(super) struct Keys([[u64; 2]; 3]);
 
 /// The fingerprint of a message. It is never 0.
 #[inline(always)]
 #[doc(hidden)]
 pub fn fingerprint(body: &[u8]) -> u64 {
-    pieces(body).map_or_else(|| of_any_length(body), of_pieces)
+    KEYS.fingerprint(body)
 }
 
-/// Copies a message, and returns its fingerprint. One load serves both.
-#[inline(always)]
-pub(super) fn copy_with_fingerprint(body: &[u8], to: &mut [u8]) -> u64 {
-    let Some((pieces, last)) = pieces(body) else { return copy_of_any_length(body, to) };
-    for (at, piece) in [0, last / 2, last].into_iter().zip(pieces) {
-        to[at..at + PIECE].copy_from_slice(&piece);
+impl Keys {
+    /// For a loop. A key in memory takes one instruction, but a constant of 64 bits takes two.
+    #[inline(always)]
+    pub fn in_memory() -> Keys {
+        std::hint::black_box(KEYS)
     }
-    of_pieces((pieces, last))
+
+    #[inline(always)]
+    pub fn fingerprint(&self, body: &[u8]) -> u64 {
+        pieces(body).map_or_else(|| of_any_length(body), |pieces| self.of_pieces(pieces))
+    }
+
+    /// Copies a message, and returns its fingerprint. One load serves both.
+    #[inline(always)]
+    pub fn copy_with_fingerprint(&self, body: &[u8], to: &mut [u8]) -> u64 {
+        let Some((pieces, last)) = pieces(body) else { return copy_of_any_length(body, to) };
+        for (at, piece) in [0, last / 2, last].into_iter().zip(pieces) {
+            to[at..at + PIECE].copy_from_slice(&piece);
+        }
+        self.of_pieces((pieces, last))
+    }
+
+    #[inline(always)]
+    fn of_pieces(&self, ([head, middle, tail], last): ([[u8; PIECE]; 3], usize)) -> u64 {
+        let sum = mixed(&head, self.0[0]).wrapping_add(mixed(&middle, self.0[1])).wrapping_add(mixed(&tail, self.0[2]));
+        sum.wrapping_add(2 * last as u64) | 1
+    }
 }
 
 /// The three pieces of a message of the usual length, and where the last one begins.
@@ -38,12 +59,6 @@ fn pieces(body: &[u8]) -> Option<([[u8; PIECE]; 3], usize)> {
     let last = Some(body.len().wrapping_sub(PIECE)).filter(|last| *last <= BYTES_MAX - PIECE)?;
     let piece = |at: usize| body[at..at + PIECE].try_into().expect("a whole piece");
     Some(([piece(0), piece(last / 2), piece(last)], last))
-}
-
-#[inline(always)]
-fn of_pieces(([head, middle, tail], last): ([[u8; PIECE]; 3], usize)) -> u64 {
-    let sum = mixed(&head, KEYS[0]).wrapping_add(mixed(&middle, KEYS[1])).wrapping_add(mixed(&tail, KEYS[2]));
-    sum.wrapping_add(2 * last as u64) | 1
 }
 
 /// Multiplies the halves of a piece, and joins the halves of the product.

@@ -9,10 +9,12 @@ use crate::metrics::counter::CounterWriter;
 use crate::runtime::worker::Turn;
 use crate::units::CaptureClock;
 use crate::wire::packet::checksum::Usual;
-use crate::wire::packet::lent::{Lent, LentFrame};
+use crate::wire::packet::lent::{LENT_MAX, LentFrame};
 use crate::wire::packet::trailer::TrailerFormat;
 use crate::wire::packet::{self, LinkType};
 
+/// While full batches wait, a turn takes so many. They need as long as one or two batches on the other paths.
+const LOANS_PER_TURN: usize = 4;
 /// Lanes that take so many frames between two others are worth a turn of their own.
 const WORTH_FRAMES: usize = 8;
 /// Opening a lane costs as much as some frames. If other paths close it again and again, only one of so many frames may open one.
@@ -65,7 +67,7 @@ impl QueueWorker {
             return (0, BATCH_FRAMES);
         };
         let mut borrower = Borrower { lanes, destinations, intakes, ports, counters };
-        let lent = queue.lend(&mut |frames, clock| {
+        let mut read = |frames: &mut [LentFrame<'_>], clock| {
             let taken = match trailer {
                 Some(trailer) => borrower.take(with_device_time(frames, *trailer), CaptureClock::Device, turn),
                 None => borrower.take(frames, clock, turn),
@@ -74,8 +76,15 @@ impl QueueWorker {
                 borrower.counters.add(QueueCounter::NicMissing, taken as u64);
             }
             taken
-        });
-        let Some(Lent { taken, has_stopped }) = lent else { return (0, BATCH_FRAMES) };
+        };
+        let (mut taken, mut has_stopped) = (0, false);
+        for batches in 0..LOANS_PER_TURN {
+            if has_stopped || taken < batches * LENT_MAX {
+                break;
+            }
+            let Some(lent) = queue.lend(&mut read) else { return (0, BATCH_FRAMES) };
+            (taken, has_stopped) = (taken + lent.taken, lent.has_stopped);
+        }
         if taken >= WORTH_FRAMES || (taken > 0 && !has_stopped) {
             lanes.others = 1;
         }

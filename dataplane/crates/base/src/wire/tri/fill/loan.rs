@@ -68,9 +68,9 @@ impl<'a> FreeSpace<'a> {
     /// Begins a record, and returns the place of its body, which is a part of a datagram. `None` if it does not fit.
     #[inline(always)]
     pub fn record(&mut self, sequence: u64, body_bytes: usize) -> Option<&'a mut [u8]> {
-        let (header, rest) = std::mem::take(&mut self.free).split_first_chunk_mut()?;
-        let body;
-        (body, self.free) = rest.split_at_mut_checked(body_bytes)?;
+        let record;
+        (record, self.free) = std::mem::take(&mut self.free).split_at_mut_checked(RECORD_HEADER_BYTES + body_bytes)?;
+        let (header, body) = record.split_first_chunk_mut()?;
         *header = RecordHeader::renumbered(&self.header, sequence, body_bytes as u16);
         Some(body)
     }
@@ -141,7 +141,11 @@ impl<'a> Loan<'a> {
                 self.end = fill.end_of_packet(DERIVED_ROOM);
             }
         }
-        fill.chunk_time = (fill.chunk_time.0.min(capture_ns), fill.chunk_time.1.max(capture_ns));
+        if capture_ns < fill.chunk_time.0 {
+            std::hint::cold_path();
+            fill.chunk_time.0 = capture_ns;
+        }
+        fill.chunk_time.1 = fill.chunk_time.1.max(capture_ns);
         fill.chunk_records += count;
         if fill.at - fill.chunk_begin >= CHUNK_BYTES {
             self.close_chunk();

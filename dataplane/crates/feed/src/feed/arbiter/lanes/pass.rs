@@ -7,7 +7,7 @@ use super::{Lane, Pass};
 use crate::feed::arbiter::fingerprints::{Fingerprints, PAGE};
 use crate::feed::arbiter::publish::{PublishedMessage, Publisher};
 use crate::feed::arbiter::{Arbiter, Stream};
-use crate::feed::fingerprint::{copy_with_fingerprint, fingerprint};
+use crate::feed::fingerprint::Keys;
 use crate::sync::prefetch::prefetch_frame_at;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Protocol, Segment};
@@ -62,9 +62,9 @@ impl Arbiter {
         if pass.now >= self.deadline {
             return 0;
         }
-        let (all, mut rest) = (frames.len(), frames.iter_mut());
+        let (all, mut rest, keys) = (frames.len(), frames.iter_mut(), Keys::in_memory());
         while let Some(frame) = rest.next() {
-            if self.take::<OWN_TIME>(frame, pass, protocol(), &read).is_none() {
+            if self.take::<OWN_TIME>(frame, pass, &keys, protocol(), &read).is_none() {
                 return all - rest.len() - 1;
             }
         }
@@ -76,6 +76,7 @@ impl Arbiter {
         &mut self,
         frame: &mut LentFrame<'_>,
         pass: &mut Pass<'_, '_>,
+        keys: &Keys,
         protocol: Protocol,
         read: &impl Fn(Protocol, &[u8]) -> Option<Segment<'_>>,
     ) -> Option<()> {
@@ -106,7 +107,7 @@ impl Arbiter {
         } else if segment.first == stream.next {
             // The first copy.
             let packet = (segment, untagged.payload(), frame.capture_ns);
-            lane.keep(protocol, packet, stream, &mut self.prints, pass)?;
+            lane.keep(protocol, packet, stream, (&mut self.prints, keys), pass)?;
             (stream.next, lane.stretch.front) = (end, (end_offset, time_ns));
             lane.stretch.new += u64::from(segment.count);
             pass.new += u64::from(segment.count);
@@ -117,7 +118,7 @@ impl Arbiter {
         } else {
             // The second copy is dropped only if each of its messages is equal to the first.
             (end <= stream.next).then_some(())?;
-            lane.prove(protocol, segment, stream.owner, &self.prints)?;
+            lane.prove(protocol, segment, stream.owner, (&self.prints, keys))?;
             stream.note_times(side, capture_ns, end, false, segment);
         }
 
@@ -162,7 +163,7 @@ impl Lane {
         protocol: Protocol,
         (segment, payload, capture_ns): (&Segment<'_>, &[u8], i64),
         stream: &Stream,
-        prints: &mut Fingerprints,
+        (prints, keys): (&mut Fingerprints, &Keys),
         pass: &mut Pass<'_, '_>,
     ) -> Option<()> {
         let (Segment { first, count, send_ns, .. }, side, owner) = (*segment, self.path.side, stream.owner);
@@ -189,7 +190,9 @@ impl Lane {
                             (protocol, segment),
                             (prints, owner),
                             #[inline(always)]
-                            |sequence, body| Some(copy_with_fingerprint(body, space.record(sequence, body.len())?)),
+                            |sequence, body| {
+                                Some(keys.copy_with_fingerprint(body, space.record(sequence, body.len())?))
+                            },
                         )
                     },
                 )
@@ -198,7 +201,7 @@ impl Lane {
                 (protocol, segment),
                 (prints, owner),
                 #[inline(always)]
-                |_, body| Some(fingerprint(body)),
+                |_, body| Some(keys.fingerprint(body)),
             ),
         };
         if kept.is_none() {
@@ -239,12 +242,18 @@ impl Lane {
 
     /// Whether each message has the fingerprint of its first copy.
     #[inline(always)]
-    fn prove(&mut self, protocol: Protocol, segment: &Segment<'_>, owner: u64, prints: &Fingerprints) -> Option<()> {
+    fn prove(
+        &mut self,
+        protocol: Protocol,
+        segment: &Segment<'_>,
+        owner: u64,
+        (prints, keys): (&Fingerprints, &Keys),
+    ) -> Option<()> {
         let (mut messages, mut sequence, end) =
             (segment.messages(), segment.first, segment.first + u64::from(segment.count));
         let mut page = prints.page(owner, &mut self.page, sequence)?;
         loop {
-            (page[sequence as usize % PAGE] == fingerprint(messages.next()?)).then_some(())?;
+            (page[sequence as usize % PAGE] == keys.fingerprint(messages.next()?)).then_some(())?;
             sequence += 1;
             if sequence == end {
                 return (messages.rest().is_empty() || !has_derived_header(protocol)).then_some(());
