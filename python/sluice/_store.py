@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 from sluice import _native, _values
 from sluice._native import Message
 from sluice._reports import DamageError, loss
-from sluice._table import SchemaFiles, TableStream, schemas_of
+from sluice._table import Prices, SchemaFiles, TableStream, Times, schemas_of
 from sluice._values import Numbers, Path, Time
 
 if TYPE_CHECKING:
@@ -242,16 +242,21 @@ class Store:
         time: Time | None = None,
         stream: str | None = None,
         skip_damage: bool = False,
+        prices: Prices = "decimal",
+        times: Times = "ns",
     ) -> Any:  # noqa: ANN401
         """Return the messages of one type as a `pyarrow.Table`, with the columns of `sluice store tables`.
 
         name: one of `Store.tables`, such as "trade".
         symbol: one symbol or several. None: all. A number of an instrument gets its symbol from the definitions.
         start, end, time, stream, skip_damage: as in `Store.query`.
+        prices: "float" gives floats in place of exact decimals, also in groups.
+        times: "timestamp" gives timestamps in UTC for the columns with nanoseconds since 1970.
 
-        Gaps of the feed among the selected records give a `LossWarning`.
+        Gaps of the feed among the selected records give a `LossWarning`. So do messages that no schema describes.
         """
-        return self.scan(name, symbol, start, end, time=time, stream=stream, skip_damage=skip_damage).read_all()
+        rows = self.scan(name, symbol, start, end, time=time, stream=stream, skip_damage=skip_damage)
+        return rows.read_all(prices=prices, times=times)
 
     def scan(
         self,
@@ -281,5 +286,6 @@ def store(path: Path, schemas: SchemaFiles = None) -> Store:
     """Open a store to read it. A capture can write to it at the same time.
 
     schemas: the SBE files of the feed, for `Store.table`. IEX and ITCH 5.0 need none.
+        If the store has several protocols, write "PROTOCOL=FILE".
     """
     return Store(path, schemas)

@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from sluice import _native
+from sluice._columns import converted
 from sluice._native import Schemas
 from sluice._reports import DamageError, loss
 from sluice._values import Path
@@ -15,6 +16,8 @@ from sluice._values import Path
 if TYPE_CHECKING:
     from typing_extensions import CapsuleType
 
+Prices = Literal["decimal", "float"]
+Times = Literal["ns", "timestamp"]
 SchemaFiles = Schemas | Path | Iterable[Path] | None
 
 
@@ -47,6 +50,11 @@ class TableStream:
         """The sequences that the feed has lost among the records of the last reading. They can be of any table."""
         return self._reading.lost if self._reading is not None else 0
 
+    @property
+    def warnings(self) -> list[str]:
+        """The messages of the last reading that have no table, or whose schema may be the wrong one."""
+        return self._reading.schema_warnings if self._reading is not None else []
+
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> CapsuleType:
         """Return the rows for programs that read Arrow's PyCapsule interface."""
         self._reading = _native.TableReading(*self._arguments)
@@ -58,8 +66,13 @@ class TableStream:
     def __repr__(self) -> str:
         return f"<sluice.TableStream '{self._arguments[0]}' table={self._arguments[3]!r}>"
 
-    def read_all(self) -> Any:  # noqa: ANN401
-        """Return all rows as a `pyarrow.Table`. Gaps of the feed, and skipped damage, give a `LossWarning`."""
+    def read_all(self, *, prices: Prices = "decimal", times: Times = "ns") -> Any:  # noqa: ANN401
+        """Return all rows as a `pyarrow.Table`. Gaps, unknown messages and skipped damage give a `LossWarning`.
+
+        prices, times: as in `Store.table`.
+        """
+        if prices not in ("decimal", "float") or times not in ("ns", "timestamp"):
+            raise ValueError('prices is "decimal" or "float", and times is "ns" or "timestamp"')
         try:
             import pyarrow
         except ImportError as error:
@@ -74,4 +87,6 @@ class TableStream:
             loss(f"the table is incomplete: {self.damage[0]}")
         if self.lost:
             loss(f"the feed has gaps here: the store lacks {self.lost} of its sequence numbers, of any table")
-        return table
+        for text in self.warnings:
+            loss(text)
+        return converted(table, floats=prices == "float", timestamps=times == "timestamp")

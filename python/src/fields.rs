@@ -30,10 +30,19 @@ pub struct Schemas {
 impl Schemas {
     #[new]
     #[pyo3(signature = (*paths))]
-    fn new(paths: Vec<PathBuf>) -> PyResult<Schemas> {
+    fn new(py: Python<'_>, paths: Vec<PathBuf>) -> PyResult<Schemas> {
         let mut all = sluice::history::Schemas::default();
         paths.iter().try_for_each(|path| all.add_file(path)).map_err(wrong)?;
-        let paths = paths.iter().map(std::path::absolute).collect::<Result<_, _>>()?;
+        let absolute = |path: &PathBuf| {
+            let (owner, file) = sluice::history::Schemas::owner_and_file(path);
+            let mut whole = std::ffi::OsString::from(owner.map_or(String::new(), |owner| format!("{owner}=")));
+            whole.push(std::path::absolute(file)?);
+            PyResult::Ok(PathBuf::from(whole))
+        };
+        let paths = paths.iter().map(absolute).collect::<Result<_, _>>()?;
+        for warning in all.warnings() {
+            py.import("warnings")?.call_method1("warn", (warning,))?;
+        }
         Ok(Schemas { paths, all, idle: Mutex::default() })
     }
 

@@ -43,13 +43,36 @@ class Tables(Case):
         self.assertRegex(outputs[4], r" 740 \W+ 6\.63826[45]")
         self.assertGreater((self.folder / "awp.png").stat().st_size, 10_000)
 
+    def test_prices_can_be_floats_and_times_timestamps(self) -> None:
+        store = sluice.store(whole())
+        exact, easy = store.table("trade"), store.table("trade", prices="float", times="timestamp")
+        self.assertEqual(easy["price"].to_pylist(), [float(price) for price in exact["price"].to_pylist()])
+        for name in ("timestamp_ns", "_capture_ns"):
+            self.assertEqual(easy[name], exact[name].cast(pyarrow.timestamp("ns", "UTC")))
+        self.assertEqual(easy["trade_id"], exact["trade_id"])
+        self.assertRaisesRegex(ValueError, "prices is", store.table, "trade", prices="double")
+
+    @needs_data
+    def test_messages_of_unknown_types_give_a_warning(self) -> None:
+        capture = DATA / "feeds/Cme.Mdp3.Sbe.v1.6.Cme.Mdp3.Sbe.v6.1.pcap"
+        run("feed", "arbitrate", capture, "--out", self.folder / "cme")
+        schemas = pickle.loads(pickle.dumps(sluice.Schemas(f"cme-mdp3={DATA}/sbe/schemas/cme-mdp3-v13.xml")))
+        with self.assertWarnsRegex(sluice.LossWarning, "20140 messages with a type that no schema has"):
+            sluice.store(self.folder / "cme", schemas).table("MDIncrementalRefreshTradeSummary48")
+        store = sluice.store(self.folder / "cme", DATA / "sbe/schemas/cme-mdp3-v9.xml")
+        with self.assertWarnsRegex(sluice.LossWarning, "194 messages of version 6"):
+            table = store.table("MDIncrementalRefreshTradeSummary42", prices="float", times="timestamp")
+        self.assertEqual(sum(entry["MDEntryPx"] for row in table["NoMDEntries"].to_pylist() for entry in row), 90961.75)
+        self.assertEqual(table.schema.field("TransactTime").type, pyarrow.timestamp("ns", "UTC"))
+
     def test_a_table_is_that_of_the_parquet_files_and_of_the_sql(self) -> None:
         store, lake = sluice.store(whole()), self.folder / "lake"
         run("store", "tables", whole(), "--out", lake, "--feed", "deep", "--box", "a")
         written = {path.parts[-4]: path for path in lake.glob("deep/*/*/*/*.parquet")}
         self.assertLessEqual({"price_level", "trade"}, written.keys() & store.tables)
         for name in written.keys() - {"ranges"}:
-            self.assertEqual(store.table(name), pyarrow.parquet.ParquetFile(written[name]).read(), name)
+            file = pyarrow.parquet.ParquetFile(written[name]).read().drop_columns("_content")
+            self.assertEqual(store.table(name), file, name)
         symbols = sorted(set(store.table("trade")["symbol"].to_pylist()))[:2]
         rows = pickle.loads(pickle.dumps(store.scan("trade", symbol=symbols)))
         with duckdb.connect() as database:

@@ -71,6 +71,9 @@ fn tables(config: &Config, store: &Store, url: &str) -> Deliver {
     let schemas = store.schemas.iter().map(|path| ("schema", path.display().to_string()));
     let protocols = (!config.protocols.is_empty()).then(|| ("protocols", all_to_toml(&config.protocols)));
     words.extend(flags.into_iter().chain(schemas).chain(protocols).map(|(flag, value)| format!("--{flag}={value}")));
+    let mut feeds = config.feeds.iter().filter(|feed| feed.store.as_deref() == Some(&store.name));
+    let first = feeds.next().map(|feed| feed.protocol);
+    words.extend(feeds.any(|feed| Some(feed.protocol) != first).then(|| "--mixed".into()));
     words.push("--".into());
     let mut convert = command_within(words, None, Some(TABLES_OF_DAMAGE as i32));
     Box::new(move |segment, patience| {

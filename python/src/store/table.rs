@@ -29,6 +29,7 @@ pub struct TableReading {
     warnings: Vec<String>,
     damage: DamageList,
     lost: Arc<AtomicU64>,
+    doubts: Arc<Mutex<Vec<String>>>,
 }
 
 #[pymethods]
@@ -46,7 +47,8 @@ impl TableReading {
         let answer = in_thread(py, move || TableAnswer::open(&path, &selection, &schemas, &table, &symbols))?;
         let answer = answer.map_err(|error| asked.refused(error))?;
         let (tables, warnings, answer) = (answer.tables(), answer.warnings(), Mutex::new(Some(answer)));
-        Ok(TableReading { answer, tables, warnings, damage: DamageList::default(), lost: Arc::default() })
+        let (damage, lost, doubts) = Default::default();
+        Ok(TableReading { answer, tables, warnings, damage, lost, doubts })
     }
 
     /// The damaged parts that the program has reached so far.
@@ -61,14 +63,21 @@ impl TableReading {
         self.lost.load(Ordering::Relaxed)
     }
 
+    /// The messages that have no table, or whose schema may be the wrong one. Complete at the end.
+    #[getter]
+    fn schema_warnings(&self) -> Vec<String> {
+        self.doubts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// The result as a capsule of Arrow's PyCapsule interface.
     fn arrow<'py>(&self, py: Python<'py>, skip_damage: bool, is_main_thread: bool) -> PyResult<Bound<'py, PyCapsule>> {
         let answer = self.answer.lock().unwrap_or_else(PoisonError::into_inner).take();
         let mut answer = answer.ok_or_else(|| wrong("the table was read before: select it again"))?;
-        let (schema, lost) = (answer.arrow_schema(), Arc::clone(&self.lost));
+        let (schema, lost, doubts) = (answer.arrow_schema(), Arc::clone(&self.lost), Arc::clone(&self.doubts));
         let next = move || {
             let step = answer.step();
             lost.store(answer.lost(), Ordering::Relaxed);
+            *doubts.lock().unwrap_or_else(PoisonError::into_inner) = answer.schema_warnings();
             match step {
                 // An empty batch is sent too: so the thread sees that the program has stopped reading.
                 Ok(Some(Ok(_))) => Part::Rows(Ok(answer.take_batch())),

@@ -22,6 +22,8 @@ import urllib.request
 from decimal import Decimal, InvalidOperation
 from pathlib import Path
 
+import engine_cases as cases
+
 S3, TRINO = "127.0.0.1:8333", 8085
 VARIABLES = {
     "AWS_ENDPOINT": f"http://{S3}",
@@ -33,7 +35,7 @@ VARIABLES = {
     "NO_PROXY": "*",
     "no_proxy": "*",
 }
-FEEDS = ["tops", "deep", "cme", "itch", "own-feed", "released", "mixed"]
+FEEDS = ["tops", "deep", "cme", "itch", "own-feed", "released", "mixed", *cases.FEEDS]
 TOPS, DEEP = "20180127_IEXTP1_TOPS1.6.pcap", "DEEP10.first-7884.pcap"
 SECOND = 10**9
 # 2018-01-27T16:02:00Z.
@@ -106,7 +108,15 @@ class Site:
                 f"lake/it's/{feed}/{file.relative_to(folder)}", "--upload-file", file
             ), file
         if os.path.isdir("copy"):
-            shutil.copytree(folder, f"copy/{feed}")
+            shutil.copytree(folder, f"copy/{feed}", dirs_exist_ok=True)
+
+    def break_date(self, feed, *tables):
+        """A query of another date must not open these files."""
+        folder = Path(tempfile.mkdtemp(dir="."))
+        for table in tables:
+            (folder / table / "date=2019-01-01/box=a").mkdir(parents=True)
+            (folder / table / "date=2019-01-01/box=a/x.parquet").write_text("broken")
+        self.copy_tables(folder, feed)
 
     def two_boxes(self, feed, capture, repeats=1):
         """Returns the run, the first and the last sequence of each gap that both boxes have."""
@@ -602,8 +612,10 @@ def main():
     ):
         if "spark" in args.engines:
             os.mkdir("copy")
+        parts = iex, cme, made, released
+        parts += cases.copies, cases.columns, cases.itch, cases.iex, cases.cme
         queries, wanted = zip(
-            *iex(site), *cme(site), *made(site), *released(site), strict=True
+            *(query for part in parts for query in part(site)), strict=True
         )
         for engine in args.engines:
             answers = ENGINES[engine](site, args.programs, queries)

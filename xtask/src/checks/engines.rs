@@ -9,8 +9,8 @@ use crate::shell;
 /// From conda-forge: DuckDB's wheel has no client for S3.
 const PROGRAMS: [&str; 2] = ["duckdb-cli=1.5.1", "duckdb-extension-httpfs=1.5.1"];
 const CLUSTER_PROGRAMS: [&str; 1] = ["trino-server"];
-/// From the Python package index. chdb is ClickHouse as a library.
-const PACKAGES: [&str; 2] = ["chdb==4.5.1", "chdb-core==26.11.1"];
+/// From the Python package index. chdb is ClickHouse as a library, and itchfeed another reader of ITCH.
+const PACKAGES: [&str; 4] = ["chdb==4.5.1", "chdb-core==26.11.1", "itchfeed==1.6.4", "tzdata"];
 const CLUSTER_PACKAGES: [&str; 2] = ["pyspark==4.3.0", "trino==0.340.0"];
 
 #[derive(clap::Args)]
@@ -73,7 +73,7 @@ fn check(folder: &std::path::Path, cluster: bool) -> Result<(), String> {
         "ip link set lo up && exec \"$@\"",
         "sh",
     ]);
-    script.arg(folder.join("python/bin/python")).arg("xtask/src/checks/engines.py");
+    script.arg(folder.join("python/bin/python")).args(["-B", "xtask/src/checks/engines.py"]);
     script.arg("--program").arg(crate::docs::binary()?).arg("--data").arg(shell::data_folder());
     script.arg("--weed").arg(s3::server().unwrap_or_default()).arg("--programs").arg(folder.join("programs/bin"));
     shell::run(script.args(&["duckdb", "clickhouse", "spark", "trino"][..if cluster { 4 } else { 2 }]))

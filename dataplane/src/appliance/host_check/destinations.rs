@@ -72,7 +72,8 @@ pub(super) fn check(config: &Config, start: &Start, writer: &Writer, before: Bef
                 // The conversion reads them after the process has given up its privileges.
                 report(
                     "schemas",
-                    files::refused(schema, Use::Read, start, writer).map(|what| (what, Exit::Host)),
+                    files::refused(crate::tables::Schemas::owner_and_file(schema).1, Use::Read, start, writer)
+                        .map(|what| (what, Exit::Host)),
                     false,
                 );
             }

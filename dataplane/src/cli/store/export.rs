@@ -242,6 +242,7 @@ impl Job<'_> {
             Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe => return Ok(Exit::Done),
             exported => exported.map_err(failure)?,
         };
+        kept.warn();
         exported.damage.extend(kept.doubts());
         if has_others && exported.records == 0 && exported.damage.is_empty() {
             return Err(args.messages.nothing_in(&args.records, &answer, true));

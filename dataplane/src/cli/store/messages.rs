@@ -77,6 +77,10 @@ impl Kept {
         self.0.as_mut().map_or(Ok(true), |filter| filter.keeps(found))
     }
 
+    pub fn warn(&self) {
+        self.0.iter().for_each(|filter| super::warn(&filter.warnings()));
+    }
+
     /// The messages that it could not judge.
     pub fn doubts(&mut self) -> impl Iterator<Item = Damage> {
         std::iter::from_fn(|| self.0.as_mut()?.doubt())
@@ -108,8 +112,9 @@ pub(super) fn write_table<E>(
     output.finish(answer).map(|()| all).map_err(Stopped::Output)
 }
 
-/// A table has no rows for gaps, so the user gets a line about them.
+/// A table has no rows for gaps and for unknown messages, so the user gets a line about them.
 pub(super) fn say_lost(answer: &TableAnswer) {
+    super::warn(&answer.schema_warnings());
     if answer.lost() > 0 {
         let lost = counted(answer.lost(), "sequence number");
         eprintln!(

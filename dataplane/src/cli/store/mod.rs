@@ -15,6 +15,7 @@ use crate::store::{Answer, MissingSegments, Reader, SegmentCopy, has_parts};
 use crate::units::counted;
 
 mod coverage;
+mod day_file;
 pub mod export;
 pub mod info;
 pub(super) mod interrupt;
@@ -102,7 +103,11 @@ fn judge_store(damage: &[Damage], missing: &[MissingSegments], aloud: bool) -> E
 
 /// Prints what can be missing in an answer that counts as complete.
 pub(super) fn print_warnings(answer: &Answer) {
-    answer.warnings().iter().for_each(|warning| eprintln!("sluice: warning: {warning}"));
+    warn(&answer.warnings());
+}
+
+fn warn<'a>(warnings: impl IntoIterator<Item = &'a String>) {
+    warnings.into_iter().for_each(|warning| eprintln!("sluice: warning: {warning}"));
 }
 
 /// Prints the damage of an answer if `aloud` is set. Returns the exit code. `partial`: the user has asked for what there is.

@@ -169,6 +169,7 @@ fn print_records(args: &Args, source: &Source, schemas: Schemas, opened_at: i64)
             return Ok(judge(&answer, &damage, args.partial, true));
         }
     }
+    kept.warn();
     damage.extend(kept.doubts().map(|doubt| source.shown(doubt)));
     let (ended_at, cost) = (clock::monotonic_ns(), answer.cost());
     if !write(&mut out, &mut rows)? || !output::written(out.flush())? {

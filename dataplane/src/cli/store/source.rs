@@ -1,11 +1,12 @@
-//! The store of a command. A capture file in its place is merged into a temporary store first.
+//! The store of a command. A capture file or a day file in its place goes into a temporary store first.
 
 use std::fs::{self, File};
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
+use super::day_file;
+use crate::capture::source::day_file::DayFile;
 use crate::cli::feed::arbitrate::store_capture;
 use crate::cli::feed::protocol::{self, Transport};
 use crate::cli::path_kind::Kind;
@@ -19,6 +20,8 @@ use crate::values::path_argument;
 #[derive(clap::Args, Debug)]
 pub(crate) struct Decoding {
     /// An SBE schema of the feed (XML). Give it once for each version. IEX and ITCH 5.0 need none.
+    ///
+    /// If the input has several protocols, write PROTOCOL=FILE or STREAM=FILE.
     #[arg(long, value_name = "FILE", value_parser = path_argument())]
     schema: Vec<PathBuf>,
     /// The protocol of a capture file, or of a store whose configuration has its own: a name, or FILE.toml.
@@ -30,6 +33,7 @@ impl Decoding {
     pub(super) fn schemas(&self) -> Result<Schemas, Failure> {
         let mut schemas = Schemas::default();
         self.schema.iter().try_for_each(|path| schemas.add_file(path)).map_err(super::failure)?;
+        super::warn(schemas.warnings());
         Ok(schemas)
     }
 }
@@ -50,22 +54,23 @@ struct Capture {
 impl Source {
     /// `Err` inside: the capture has no feed, and this is reported.
     pub fn open(path: &Path, decoding: &Decoding) -> Result<Result<Source, Exit>, Failure> {
-        Source::open_in(path, decoding, None, Vec::new())
+        Source::open_in(path, decoding, None)
     }
 
-    /// The temporary store is in `beside`, or else in `TMPDIR`. The groups in `places` keep these places in the keys of its streams.
-    pub fn open_in(
-        path: &Path,
-        decoding: &Decoding,
-        beside: Option<&Path>,
-        places: Vec<(SocketAddr, u16)>,
-    ) -> Result<Result<Source, Exit>, Failure> {
-        if Kind::of(path) != Some(Kind::Capture) {
+    /// The temporary store is in `beside`, or else in `TMPDIR`.
+    pub fn open_in(path: &Path, decoding: &Decoding, beside: Option<&Path>) -> Result<Result<Source, Exit>, Failure> {
+        let kind = Kind::of(path);
+        let day_file = if kind.is_none() && path.is_file() { DayFile::open(path) } else { None };
+        if kind != Some(Kind::Capture) && day_file.is_none() {
             return Ok(Ok(Source { path: path.into(), capture: None }));
         }
         let folder = beside.filter(|folder| folder.is_dir()).map_or_else(std::env::temp_dir, Path::to_path_buf);
         let named = folder.join(format!(".sluice-{}.tri", uuid::Uuid::new_v4().simple()));
-        let (merged, store) = (store_capture(path, &named, decoding.protocol, places), File::open(&named));
+        let merged = match day_file {
+            Some(file) => day_file::store(file, path, &named),
+            None => store_capture(path, &named, decoding.protocol),
+        };
+        let store = File::open(&named);
         for left in [named.with_extension("tri.partial"), named.clone()] {
             let _ = fs::remove_file(left);
         }

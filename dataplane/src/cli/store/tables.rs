@@ -20,7 +20,7 @@ use crate::values::path_argument;
 /// The exit code is 3 if the store is damaged or incomplete. The tables then have the rest.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// A store's directory, one .tri file, or a capture file.
+    /// A store's directory, one .tri file, a capture file, or a day file of Nasdaq's ITCH.
     #[arg(value_parser = path_argument())]
     pub(crate) path: PathBuf,
     /// A directory, or s3://BUCKET/PREFIX, gs://… or az://….
@@ -40,6 +40,9 @@ pub struct Args {
     /// A running capture passes a sealed segment on. Damage then has an exit code of its own.
     #[arg(long, hide = true)]
     sealed: bool,
+    /// Its store has feeds of several protocols.
+    #[arg(long, hide = true)]
+    mixed: bool,
     /// Threads that decode [default: one for each CPU, at most 12].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     threads: Option<u16>,
@@ -57,7 +60,7 @@ pub struct Args {
 /// Arguments of `sluice store sql`.
 ///
 /// For each table it prints TABLE_boxes, with the rows of all boxes, and the view TABLE, with each message once. The view `gaps` has
-/// the messages that no box has. Run the SQL again after a new message type or a new schema; in Spark and Trino also after a new day.
+/// the messages that no box has, and `trades` the trades of IEX, ITCH and CME. Run the SQL again after a new message type or a new schema; in Spark and Trino also after a new day.
 #[derive(clap::Args, Debug)]
 pub struct SqlArgs {
     /// The directory or the bucket that `store tables` has written.
@@ -90,20 +93,10 @@ fn location(text: &str) -> Result<Location, Failure> {
 
 pub(super) fn print_sql(args: &SqlArgs) -> Outcome {
     let lake = Lake::new(location(&args.destination)?, &args.feed);
-    let (sql, unknown) = lake.sql(args.engine, args.seen_as.as_deref()).map_err(failure)?;
-    output::written(std::io::stdout().write_all(sql.as_bytes()))?;
-    if unknown.is_empty() {
-        let disputed = lake.groups("").map_err(failure)?.disputed;
-        return disputed
-            .map_or(Ok(Exit::Done), |group| Err(Failure { message: lake.two_indexes(group), exit: Exit::Damage }));
-    }
-    let what = "convert their segments again, or delete these folders";
-    let message = format!(
-        "the SQL lacks {}, because no schema in {} has them: {what}",
-        unknown.join(", ").escape_debug(),
-        lake.name()
-    );
-    Err(Failure { message, exit: Exit::Damage })
+    let sql = lake.sql(args.engine, args.seen_as.as_deref()).map_err(failure)?;
+    output::written(std::io::stdout().write_all(sql.text.as_bytes()))?;
+    super::warn(&sql.warnings);
+    sql.fault.map_or(Ok(Exit::Done), |message| Err(Failure { message, exit: Exit::Damage }))
 }
 
 #[cfg(not(feature = "parquet"))]
@@ -121,15 +114,14 @@ mod converting {
     use super::{Args, failure, location};
     use crate::appliance::hand_over::{TABLES_OF_DAMAGE, is_within};
     use crate::cli::store::source::Source;
-    use crate::cli::store::{damage_json, judge, progress_bar, say_left_out};
-    use crate::cli::{Exit, Failure, Outcome, listen_for_stop};
+    use crate::cli::store::{damage_json, judge, progress_bar, say_left_out, warn};
+    use crate::cli::{Failure, Outcome, listen_for_stop};
     use crate::config::capture::protocols;
     use crate::store::coverage::Cause;
     use crate::store::{Answer, Selection, StoreError};
     use crate::sys::process::{cpu, stop};
     use crate::tables::lake::Lake;
     use crate::tables::lake::convert::{Conversion, Converted};
-    use crate::tables::lake::groups::indexes_in;
     use crate::units::counted;
 
     /// Each thread takes about 30 MiB. With this many, a conversion stays below 512 MiB.
@@ -139,7 +131,10 @@ mod converting {
         if let Some(text) = &args.protocols {
             protocols::know_all(text).map_err(Failure::usage)?;
         }
-        let (schemas, place) = (args.decoding.schemas()?, location(&args.out)?);
+        let (mut schemas, place) = (args.decoding.schemas()?, location(&args.out)?);
+        if args.mixed {
+            schemas.expect_other_protocols();
+        }
         if let Some(directory) = place.directory() {
             if is_within(directory, &args.path) {
                 return Err(Failure::usage(format!(
@@ -153,11 +148,11 @@ mod converting {
         listen_for_stop()?;
         let directory = place.directory().map(Path::to_path_buf);
         let lake = Lake::new(place, &args.feed);
-        let source = match open(&args, &lake, directory.as_deref())? {
+        let source = match Source::open_in(&args.path, &args.decoding, directory.as_deref())? {
             Ok(source) => source,
             Err(exit) => return Ok(exit),
         };
-        let Opened { source, answer, name, moved } = source;
+        let mut answer = Answer::open(&source.path, &Selection::default()).map_err(|error| failure(error.into()))?;
         answer.readers().for_each(say_left_out);
         let bar = progress_bar(false);
         let conversion = Conversion {
@@ -166,11 +161,11 @@ mod converting {
             schemas: &schemas,
             threads: args.threads.map_or_else(|| cpu::allowed().len().clamp(1, THREADS_MAX), usize::from),
             force: args.force,
-            name,
+            name: source.capture_name()?,
             progress: &|done, all| bar.update(|state| _ = (state.set_len(all), state.set_pos(done))),
             is_over: &stop::asked,
         };
-        let converted = conversion.run(&answer);
+        let converted = conversion.run(&mut answer);
         bar.finish_and_clear();
         let mut converted = converted.map_err(failure)?;
         converted.damage = converted.damage.drain(..).map(|damage| source.shown(damage)).collect();
@@ -182,48 +177,13 @@ mod converting {
         } else {
             print(&lake.name(), &converted);
         }
-        moved.inspect(|group| eprintln!("sluice: {}", lake.two_indexes(*group)));
+        warn(&converted.warnings);
         let exit = judge(&answer, &converted.damage, args.partial || args.sealed, true);
         // The capture has counted its own losses, and the tables have all of such a segment.
         if args.sealed && !converted.damage.iter().all(|damage| Cause::LostOnThisHost.explains(damage)) {
             return Ok(TABLES_OF_DAMAGE);
         }
-        // A store would convert its sealed segment again after exit code 3, with the same result.
-        let has_wrong_views = moved.is_some() && !args.partial && !args.sealed;
-        source.judge(Ok(exit), args.partial).map(|exit| if has_wrong_views { Exit::Damage } else { exit })
-    }
-
-    struct Opened {
-        source: Source,
-        answer: Answer,
-        /// Of a capture.
-        name: Option<String>,
-        /// A group that has another place in the lake.
-        moved: Option<std::net::SocketAddr>,
-    }
-
-    /// Opens the store. The streams of a capture get the names that their groups have in the lake.
-    fn open(args: &Args, lake: &Lake, beside: Option<&Path>) -> Result<Result<Opened, Exit>, Failure> {
-        let known = lake.groups(&args.box_name).map_err(failure)?;
-        // Another box can have other groups for the same channels. So its places count only if it has a group of this capture.
-        let mut given = &known.own;
-        loop {
-            let source = match Source::open_in(&args.path, &args.decoding, beside, given.clone().into_iter().collect())?
-            {
-                Ok(source) => source,
-                Err(exit) => return Ok(Err(exit)),
-            };
-            let mut answer =
-                Answer::open(&source.path, &Selection::default()).map_err(|error| failure(error.into()))?;
-            let (places, name) = (indexes_in(&mut answer), source.capture_name()?);
-            let moved = known.moved(&places);
-            if moved.is_some() && name.is_some() && *given != known.all {
-                given = &known.all;
-                continue;
-            }
-            lake.keep_groups(&args.box_name, &known, places).map_err(failure)?;
-            return Ok(Ok(Opened { source, answer, name, moved }));
-        }
+        source.judge(Ok(exit), args.partial)
     }
 
     fn print(lake: &str, converted: &Converted) {
@@ -250,11 +210,6 @@ mod converting {
             eprintln!(
                 "sluice: {} could not be decoded: their tables lack them, and the table \"other\" has them",
                 counted(*bad, "message")
-            );
-        }
-        if converted.other.contains_key("no_schema") {
-            eprintln!(
-                "sluice: some messages have no schema, so they are bytes in the table \"other\": add --schema with the venue's SBE file"
             );
         }
     }

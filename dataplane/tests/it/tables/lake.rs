@@ -116,6 +116,8 @@ fn days_ranges_and_unplaced_packets_have_their_files() {
         "trade/date=2024-03-15",
         "unplaced/date=2024-03-15",
     ];
+    let (breaks, folders): (Vec<_>, Vec<_>) = folders.into_iter().partition(|folder| folder.contains("trade_break"));
+    assert_eq!(breaks, ["f/trade_break/date=2024-03-14/box=b/empty.parquet"]);
     assert_eq!(folders, want.map(|folder| format!("f/{folder}/box=b")));
     let ranges = batches(&lake, "ranges");
     assert_eq!((longs(&ranges, "_first"), longs(&ranges, "_last")), (vec![1, 3, 7, 5], vec![2, 4, 8, 5]));
@@ -241,12 +243,7 @@ fn a_channel_keeps_its_name_in_each_capture_and_on_each_box() {
     for (name, bytes) in [("whole", &whole[24..]), ("first", &whole[24..middle]), ("second", &whole[middle..])] {
         fs::write(folder.join(format!("{name}.pcap")), [&whole[..24], bytes].concat()).expect("written");
     }
-    for (lake, captures) in
-        [("rotated", [("first", "a"), ("second", "a")]), ("boxes", [("whole", "a"), ("first", "b")])]
-    {
-        for (name, host) in captures {
-            run(folder, 0, &format!("store tables {name}.pcap --protocol cme-mdp3 --out {lake} --feed f --box {host}"));
-        }
+    let has_nine_channels = |lake: &str| {
         // The numbers of the channels are far from each other.
         let ranges = batches(&folder.join(lake), "ranges");
         let mut streams: Vec<(String, i64)> =
@@ -255,15 +252,21 @@ fn a_channel_keeps_its_name_in_each_capture_and_on_each_box() {
         assert!(streams.windows(2).all(|two| two[0].0 != two[1].0 || two[1].1 - two[0].1 < 100), "{lake}: {streams:?}");
         streams.dedup_by(|one, other| one.0 == other.0);
         assert_eq!(streams.len(), 9, "{lake}");
-    }
-    // A store has its own places, and each of these lacks other channels.
-    for (name, host, code) in [("first", "a", 0), ("second", "b", 3)] {
-        run(folder, 0, &format!("feed arbitrate {name}.pcap --protocol cme-mdp3 --out {name}"));
-        for command in [format!("tables {name} --out stores --feed f --box {host}"), "sql stores --feed f".into()] {
-            let (_, told) = run(folder, code, &format!("store {command}"));
-            assert_eq!(told.contains("belongs to two streams"), code == 3, "{told}");
+    };
+    for (lake, captures) in
+        [("rotated", [("first", "a"), ("second", "a")]), ("boxes", [("whole", "a"), ("first", "b")])]
+    {
+        for (name, host) in captures {
+            run(folder, 0, &format!("store tables {name}.pcap --protocol cme-mdp3 --out {lake} --feed f --box {host}"));
         }
+        has_nine_channels(lake);
     }
+    // A store has its own positions, and each of these lacks other channels.
+    for (name, host) in [("first", "a"), ("second", "b")] {
+        run(folder, 0, &format!("feed arbitrate {name}.pcap --protocol cme-mdp3 --out {name}"));
+        run(folder, 0, &format!("store tables {name} --out stores --feed f --box {host}"));
+    }
+    has_nine_channels("stores");
     // Without this file, the channels of the next capture could get other names.
     fs::write(folder.join("rotated/f/.sluice/groups/a.json"), "{").expect("cut");
     let (_, told) = run(folder, 2, "store tables second.pcap --protocol cme-mdp3 --out rotated --feed f --box a");

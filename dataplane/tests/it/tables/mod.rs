@@ -2,6 +2,8 @@
 
 mod built_in;
 #[cfg(feature = "parquet")]
+mod cases;
+#[cfg(feature = "parquet")]
 mod lake;
 mod layouts;
 mod sbe;

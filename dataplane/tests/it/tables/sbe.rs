@@ -58,6 +58,8 @@ fn assert_same(got: &Json, want: &Json, schema: &str, place: &str) {
                 assert!(places.any(|bit| bits >> bit & 1 == 1), "{place}: {name}");
             }
         }
+        // The reference prints an optional text of zeros as an empty one.
+        (Json::Null, Json::String(text)) => assert_eq!(text, "", "{place}"),
         _ => assert_eq!(got, want, "{place}"),
     }
 }

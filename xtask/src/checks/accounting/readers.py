@@ -15,9 +15,10 @@ import duckdb
 from answer import ALL, Answer, Row, Span
 from exchange import CHANNEL_OF_GROUP, GAP, INCOMPLETE, Cause, Exchange
 from host import Host, ProgramError, get, wait
-from wire import read_pcap
+from wire import frame, read_pcap, write_pcap
 
 PORT = 8463
+LATER_NS = 3_000
 # Exit codes: complete, incomplete, no records.
 CODES = (0, 3, 6)
 # Flags of a record.
@@ -194,9 +195,10 @@ class Readers:
         return answer
 
     def _tables(self) -> Answer:
-        """Read the views with DuckDB. The messages have no schema, so they are in the table `other`."""
+        """Read the views of two boxes with DuckDB. The messages have no schema, so they are in the table `other`."""
         lake = f"{self._store}.lake"
         answer = _ending(self._command("tables", "--out", lake, "--feed", "feed", "--box", "box", "--threads", 1))
+        self._second_box(lake)
         views = self._host.run("store", "sql", lake, "--feed", "feed", "--engine", "duckdb").stdout.decode()
         with duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False}) as engine:
             engine.execute(views)
@@ -205,9 +207,19 @@ class Readers:
             # The view names no run. The range that follows the gap does.
             gaps = engine.execute("""
                 select g._stream || '/r' || r._run, g._first, g._last from feed.gaps g join feed.ranges r
-                on r._stream = g._stream and r._first = g._last + 1 and r._first_ns = g._before_ns""")
+                on r._stream = g._stream and r._first = g._last + 1 and r.box = 'box'
+                and g._before_ns - r._first_ns in (0, ?)""", [LATER_NS])
             answer.spans += (Span(GAP, stream, range(first, last + 1)) for stream, first, last in gaps.fetchall())
         return replace(answer, mute=WARNINGS)
+
+    def _second_box(self, lake: str) -> None:
+        """Add a box with a later clock. It lacks the first channel, so the others have other positions there."""
+        packets = list(read_pcap(self._command("export", "--format", "pcap", "--out", "-").stdout))
+        kept = (packet for packet in packets if CHANNEL_OF_GROUP.get(packet[1], 0) > 0)
+        if frames := [(capture_ns + LATER_NS, frame(group, payload)) for capture_ns, group, payload in kept]:
+            (self._host.folder / f"{lake}.pcap").write_bytes(write_pcap(frames))
+            flags = "--out", lake, "--feed", "feed", "--box", "second", "--protocol", self._exchange.protocol.name
+            self._host.run("store", "tables", f"{lake}.pcap", *flags, "--threads", 1, codes=CODES)
 
     def _verify(self) -> Answer:
         incomplete = self._command("verify").returncode == 3

@@ -120,10 +120,10 @@ impl TableAnswer {
             self.filter.select(
                 &found,
                 #[inline(always)]
-                |stream, part| {
+                |stream, part, layout| {
                     if let Some(left) = self.rows_left.checked_sub(1) {
                         self.rows_left = left;
-                        stream.append(&found.header, head, part, &mut self.rows);
+                        stream.append(&found.header, head, part, layout, &mut self.rows);
                     }
                 },
             )?;
@@ -151,6 +151,12 @@ impl TableAnswer {
     #[doc(hidden)]
     pub fn warnings(&self) -> Vec<String> {
         self.answer.warnings()
+    }
+
+    /// The messages so far that have no table, or whose schema may be the wrong one.
+    #[doc(hidden)]
+    pub fn schema_warnings(&self) -> Vec<String> {
+        self.filter.warnings()
     }
 
     /// The names of all tables of the store.

@@ -1,11 +1,14 @@
 //! The columns of a table. All types are those that DuckDB, ClickHouse, Spark and Trino read alike.
 
+use serde::{Deserialize, Serialize};
+
 /// Most digits of a decimal in the engines.
 pub(super) const DIGITS_MAX: u8 = 38;
 /// Most digits of a decimal that Parquet stores as a 64-bit number.
 pub(super) const SHORT_DIGITS: u8 = 18;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[doc(hidden)]
 pub enum Type {
     Int32,
@@ -75,26 +78,32 @@ impl Type {
 }
 
 /// What the values of a column mean to sluice.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[doc(hidden)]
 pub enum Role {
+    #[default]
     None,
     /// Each value is near the one before it.
     Rising,
     /// A value of sluice that many rows in a row have. It is never null.
     Label,
+    /// A value of sluice that cannot be compressed.
+    Hash,
     Symbol,
+    /// The share class of the symbol beside it.
+    Class,
     /// The number of an instrument. With `by_stream`, it holds only in the stream that has defined it.
     Instrument {
         by_stream: bool,
     },
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct Column {
     pub name: String,
     pub kind: Type,
+    #[serde(skip)]
     pub role: Role,
 }
 
@@ -127,6 +136,9 @@ pub struct Table {
 
 /// In SQL, the rows of all boxes have the name of their table, and this.
 pub(super) const ALL: &str = "_boxes";
+
+/// The column of a file with the hash of each message.
+pub(super) const CONTENT: &str = "_content";
 
 /// The number of columns before the fields of a message.
 pub(super) const OWN: usize = 9;
@@ -183,6 +195,8 @@ impl Table {
             long("_last"),
             long("_first_ns"),
             long("_last_ns"),
+            text("_cause"),
+            Column::new("_format", Type::Int32, Role::None),
         ];
         let instrument = Column::new("instrument", Type::Decimal { digits: 20, scale: 0 }, Role::None);
         vec![

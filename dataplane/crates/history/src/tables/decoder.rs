@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::cells::{Fields, Rows};
 use super::columns::OWN;
-use super::layout::Layout;
-use super::schemas::{BuiltIn, Schemas};
+use super::layout::{Layout, Pinned, Source};
+use super::schemas::{BuiltIn, Owner, Schemas};
 use super::stream::Stream;
 use crate::store::RecordKind;
 
@@ -72,13 +72,19 @@ impl Decoder {
         if self.streams.len() == STREAMS_MAX {
             self.streams.clear();
         }
-        let stream = Stream::new(key);
-        let built_in = stream.built_in;
+        let built_in = self.schemas.built_in([key].into_iter()).pop();
         let place = self.prepared.iter().position(|known| known.built_in == built_in).unwrap_or_else(|| {
-            let layout = Arc::new(Layout::new(&self.schemas, built_in.as_slice()));
+            let layout = Arc::new(Layout::new(&self.schemas, built_in.as_slice(), &Pinned::new()));
             self.prepared.push(Prepared { built_in, rows: layout.tables.iter().map(|_| None).collect(), layout });
             self.prepared.len() - 1
         });
+        // One record does not show whether a schema fits its stream. But IEX has no SBE.
+        let families = self.prepared[place].layout.families_where(|_, family| match &family.source {
+            Source::User(owner @ Owner::Named(_)) => owner.has(key) == Some(true),
+            Source::User(_) => built_in != Some(BuiltIn::Iex),
+            Source::BuiltIn(_) => true,
+        });
+        let stream = Stream::new(key).with_families(families);
         self.streams.insert(key.into(), (stream, place));
     }
 }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use super::columns::{Column, Table};
 use super::layout::Layout;
 use super::message::Unread;
-use super::schemas::{BuiltIn, Schemas};
-use super::stream::{Part, Stream};
+use super::schemas::Schemas;
+use super::stream::{Part, Stream, send_time};
 use super::streams::Streams;
 use super::symbols::{Symbols, Verdict};
+use super::tally::Tally;
 use crate::store::scan::Damage;
 use crate::store::{Answer, FLAG_LATE_FILL, FoundRecord, RecordKind, Selection, StoreError, StreamInfo};
 use crate::units::counted;
@@ -20,7 +21,7 @@ const SYMBOLS_MAX: usize = 1_000;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub fn table_names(schemas: &Schemas, streams: &[StreamInfo]) -> Vec<String> {
-    Layout::new(schemas, &BuiltIn::needed(streams)).names()
+    Layout::of_streams(schemas, streams).names()
 }
 
 #[doc(hidden)]
@@ -30,9 +31,11 @@ pub struct Filter {
     streams: Streams,
     table: Option<usize>,
     symbols: Option<Symbols>,
-    /// Messages that may be selected ones: those that could not be read, and those whose number has no definition.
+    /// Messages that may be selected ones: they could not be read, their number has no definition, or they name only an order.
     unread: u64,
     undefined: u64,
+    anonymous: u64,
+    tally: Tally,
     /// Messages in the gaps, and those that came later.
     lost: u64,
     filled: u64,
@@ -65,7 +68,8 @@ impl Filter {
         let symbols =
             (!symbols.is_empty()).then(|| Symbols::new(store, answer, selection.time, layout.clone(), symbols));
         let (infos, streams) = (answer.streams().to_vec(), Streams::new(store, layout));
-        Ok(Filter { store: store.into(), infos, streams, table, symbols, unread: 0, undefined: 0, lost: 0, filled: 0 })
+        let (store, (unread, undefined, anonymous, tally, lost, filled)) = (store.into(), Default::default());
+        Ok(Filter { store, infos, streams, table, symbols, unread, undefined, anonymous, tally, lost, filled })
     }
 
     pub(super) fn layout(&self) -> &Arc<Layout> {
@@ -81,7 +85,7 @@ impl Filter {
     pub(super) fn select(
         &mut self,
         found: &FoundRecord<'_>,
-        mut each: impl FnMut(&Stream, &Part<'_>),
+        mut each: impl FnMut(&Stream, &Part<'_>, &Layout),
     ) -> Result<(), StoreError> {
         let header = &found.header;
         if matches!(header.kind, RecordKind::Gap | RecordKind::Lost) {
@@ -98,27 +102,30 @@ impl Filter {
             #[inline(always)]
             |part| {
                 let is_of_table = self.table.is_none_or(|table| table == stream.table(&part));
+                // The table `other` shows the reasons itself. The schemas of other tables do not matter.
+                if is_of_table == part.message.is_ok() || self.table.is_none() {
+                    self.tally.note(&part);
+                }
                 let verdict = match (&part.message, &mut self.symbols) {
                     (_, None) if is_of_table => Verdict::Yes,
                     (Ok(message), Some(symbols)) if is_of_table => {
-                        let mut verdict = Verdict::No;
-                        message.instruments(|instrument| {
-                            match symbols.verdict(stream, &instrument, header.capture_ns) {
-                                Ok(own) => verdict = verdict.max(own),
-                                Err(error) => result = Err(error),
-                            }
+                        let (mut verdict, ns) = (Verdict::No, send_time(header).unwrap_or(header.capture_ns));
+                        self.anonymous += u64::from(message.template.is_anonymous);
+                        message.instruments(|instrument| match symbols.verdict(stream, &instrument, ns) {
+                            Ok(own) => verdict = verdict.max(own),
+                            Err(error) => result = Err(error),
                         });
                         verdict
                     }
                     (Ok(_), _) => Verdict::No,
                     (Err(unread), _) => {
                         let may_be_of_table = matches!(unread, Unread::Bad(of) if of.is_none() || *of == self.table);
-                        self.unread += u64::from(is_of_table || may_be_of_table);
+                        self.unread += u64::from((is_of_table || may_be_of_table) && !part.hides_others);
                         Verdict::No
                     }
                 };
                 match verdict {
-                    Verdict::Yes => each(stream, &part),
+                    Verdict::Yes => each(stream, &part, layout),
                     Verdict::Unknown => self.undefined += 1,
                     Verdict::No => {}
                 }
@@ -132,13 +139,18 @@ impl Filter {
     #[doc(hidden)]
     pub fn keeps(&mut self, found: &FoundRecord<'_>) -> Result<bool, StoreError> {
         let mut is_kept = matches!(found.header.kind, RecordKind::Gap | RecordKind::Lost);
-        self.select(found, |_, _| is_kept = true)?;
+        self.select(found, |_, _, _| is_kept = true)?;
         Ok(is_kept)
     }
 
     /// The messages so far that it could not judge. Each is returned once.
     #[doc(hidden)]
     pub fn doubt(&mut self) -> Option<Damage> {
+        let (file, lost) = (self.store.clone(), Vec::new());
+        let damage = |what| Some(Damage { file, offset: 0, bytes: 0, what, records: None, lost });
+        if let packets @ 1.. = std::mem::take(&mut self.tally.hiding) {
+            return damage(Tally::hidden(packets));
+        }
         let (count, why) = match (self.unread, self.undefined, &self.symbols) {
             (1.., ..) => (std::mem::take(&mut self.unread), "could not be decoded (see the table \"other\")".into()),
             (_, 1.., Some(symbols)) => {
@@ -149,10 +161,19 @@ impl Filter {
                 );
                 (std::mem::take(&mut self.undefined), why)
             }
+            _ if self.anonymous > 0 => {
+                let why = "may be of the symbol, but name only an order or a trade: join their tables by its id";
+                (std::mem::take(&mut self.anonymous), why.into())
+            }
             _ => return self.symbols.as_mut()?.hidden.take(),
         };
-        let what = format!("{} {why}", counted(count, "message"));
-        Some(Damage { file: self.store.clone(), offset: 0, bytes: 0, what, records: None, lost: Vec::new() })
+        damage(format!("{} {why}", counted(count, "message")))
+    }
+
+    /// What is doubtful about the schemas of the messages so far.
+    #[doc(hidden)]
+    pub fn warnings(&self) -> Vec<String> {
+        self.tally.warnings(self.layout())
     }
 
     /// The messages that are missing in the gaps among the records so far.

@@ -1,10 +1,10 @@
 //! The tables of several schemas, and the choice of the template for a message.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::columns::{ALL, Column, OTHER, OWN, Role, SYMBOLS, Table, Type};
+use super::columns::{ALL, CONTENT, Column, OTHER, OWN, Role, SYMBOLS, Table, Type};
 use super::schema::{Block, Content, Encoding, Field, Header, Schema, Template, Word};
-use super::schemas::{BuiltIn, Schemas};
+use super::schemas::{BuiltIn, Owner, Schemas, protocols};
 use crate::store::{StoreError, StreamInfo, parse_key};
 use crate::values::near;
 use crate::wire::framing;
@@ -15,17 +15,35 @@ const TABLES_TAKEN: [&str; 5] = ["other", "unplaced", "ranges", "symbols", "gaps
 /// The columns that the folders give.
 const COLUMNS_TAKEN: [&str; 2] = ["date", "box"];
 
+/// The columns that each table has in files, after its own ones. The names of the tables are in small letters.
+pub(super) type Pinned = BTreeMap<String, Vec<Column>>;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Source {
+    User(Owner),
+    BuiltIn(BuiltIn),
+}
+
 /// The versions of one schema.
 #[derive(Debug)]
 pub(super) struct Family {
     pub id: i64,
     pub header: Header,
-    pub built_in: Option<BuiltIn>,
+    pub source: Source,
     /// By the template's id, oldest version first.
     templates: Vec<Vec<Template>>,
 }
 
 impl Family {
+    /// Whether it is a fixed layout of the user.
+    pub fn is_own_layout(&self) -> bool {
+        matches!(self.source, Source::User(_)) && self.header.schema.is_none()
+    }
+
+    pub fn templates(&self) -> impl Iterator<Item = &Template> {
+        self.templates.iter().flatten()
+    }
+
     /// The template of this version; else that of the next newer one; else the newest. Venues delete templates, and move fields.
     #[inline(always)]
     pub fn template(&self, id: i64, version: Option<i64>) -> Option<&Template> {
@@ -40,17 +58,22 @@ pub(crate) struct Layout {
     pub(super) families: Vec<Family>,
     /// The named fields of the packets' headers. They are the last columns of each table of messages.
     pub(super) header_fields: BTreeSet<String>,
+    /// The column before those has the hash of each message.
+    pub(super) has_content: bool,
 }
 
 impl Layout {
-    /// The user's schemas, and the built-in ones of `needed`. A fixed layout of the user replaces the built-in ones.
-    pub(crate) fn new(schemas: &Schemas, needed: &[BuiltIn]) -> Layout {
-        let mut all: Vec<(Option<BuiltIn>, Schema)> = schemas.each().map(|schema| (None, schema.clone())).collect();
-        all.sort_by_key(|(_, schema)| (schema.id, schema.version));
-        if all.iter().all(|(_, schema)| schema.header.schema.is_some()) {
-            let needed = BuiltIn::ALL.into_iter().filter(|built_in| needed.contains(built_in));
-            all.extend(needed.map(|built_in| (Some(built_in), built_in.schema().clone())));
-        }
+    /// The user's schemas, and the built-in ones of `needed`.
+    pub(super) fn new(schemas: &Schemas, needed: &[BuiltIn], pinned: &Pinned) -> Layout {
+        let given = schemas.each().map(|given| (given.owner.clone(), (*given.schema).clone()));
+        Layout::of(given.collect(), needed, pinned)
+    }
+
+    pub(super) fn of(mut given: Vec<(Owner, Schema)>, needed: &[BuiltIn], pinned: &Pinned) -> Layout {
+        given.sort_by_key(|(_, schema)| (schema.id, schema.version));
+        let given = given.into_iter().map(|(owner, schema)| (Source::User(owner), schema));
+        let built_in = needed.iter().map(|built_in| (Source::BuiltIn(*built_in), built_in.schema().clone()));
+        let mut all: Vec<(Source, Schema)> = given.chain(built_in).collect();
         let (mut tables, mut by_name) = (Table::fixed(), HashMap::new());
         for template in all.iter_mut().flat_map(|(_, schema)| &mut schema.templates) {
             let mut name = plain_name(&template.name, &TABLES_TAKEN);
@@ -58,16 +81,18 @@ impl Layout {
                 name.push('_');
             }
             template.table = *by_name.entry(name.to_ascii_lowercase()).or_insert_with(|| {
-                tables.push(Table::of_messages(&name));
+                let mut table = Table::of_messages(&name);
+                table.columns.extend(pinned.get(&name.to_ascii_lowercase()).into_iter().flatten().cloned());
+                tables.push(table);
                 tables.len() - 1
             });
             add_block(&mut template.block, &mut tables[template.table].columns);
         }
         let mut families: Vec<Family> = Vec::new();
-        for (built_in, Schema { id, header, templates, .. }) in all {
-            let is_its = |family: &Family| (family.id, family.header, family.built_in) == (id, header, built_in);
+        for (source, Schema { id, header, templates, .. }) in all {
+            let is_its = |family: &Family| (family.id, family.header, &family.source) == (id, header, &source);
             let place = families.iter().position(is_its).unwrap_or_else(|| {
-                families.push(Family { id, header, built_in, templates: Vec::new() });
+                families.push(Family { id, header, source, templates: Vec::new() });
                 families.len() - 1
             });
             let by_id = &mut families[place].templates;
@@ -77,21 +102,33 @@ impl Layout {
                 by_id[template.id].push(template);
             }
         }
-        Layout { tables, families, header_fields: BTreeSet::new() }
+        Layout { tables, families, header_fields: BTreeSet::new(), has_content: false }
     }
 
     /// The layout for the streams of a store.
     pub(super) fn of_streams(schemas: &Schemas, streams: &[StreamInfo]) -> Layout {
-        let names = streams.iter().flat_map(|stream| header_fields(&stream.key)).map(|(name, _)| name.clone());
-        Layout::new(schemas, &BuiltIn::needed(streams)).with_header_fields(names.collect())
+        let schemas = schemas.for_input(&protocols(streams));
+        let needed = schemas.built_in(streams.iter().map(|stream| stream.key.as_str()));
+        Layout::new(&schemas, &needed, &Pinned::new()).with_last_columns(false, header_names(streams))
     }
 
-    pub(super) fn with_header_fields(mut self, header_fields: BTreeSet<String>) -> Layout {
+    /// Adds the columns after the fields of each message.
+    pub(super) fn with_last_columns(mut self, has_content: bool, header_fields: BTreeSet<String>) -> Layout {
+        let content = has_content.then(|| Column::new(CONTENT, Type::Int32, Role::Hash));
         let column = |name| Column::new(&format!("_header_{name}"), Type::Int64, Role::None);
         for place in [OTHER].into_iter().chain(SYMBOLS + 1..self.tables.len()) {
-            self.tables[place].columns.extend(header_fields.iter().map(column));
+            self.tables[place].columns.extend(content.clone().into_iter().chain(header_fields.iter().map(column)));
         }
-        Layout { header_fields, ..self }
+        Layout { header_fields, has_content, ..self }
+    }
+
+    /// The places of the schemas that a stream has. A fixed layout of the user replaces the built-in ones.
+    pub(super) fn families_where(&self, has: impl Fn(usize, &Family) -> bool) -> Vec<usize> {
+        let mut places: Vec<usize> = (0..self.families.len()).filter(|at| has(*at, &self.families[*at])).collect();
+        if places.iter().any(|at| self.families[*at].is_own_layout()) {
+            places.retain(|at| matches!(self.families[*at].source, Source::User(_)));
+        }
+        places
     }
 
     /// The tables that have rows of a store's records.
@@ -136,7 +173,11 @@ fn column_for(name: &str, kind: &Type, role: Role, columns: &mut Vec<Column>, us
     let mut names = (1..).map(|count| if count == 1 { plain.clone() } else { format!("{plain}_{count}") });
     let place =
         names.find_map(|name| match columns.iter().position(|column| column.name.eq_ignore_ascii_case(&name)) {
-            Some(place) => (!used.contains(&place) && columns[place].kind.widen(kind)).then_some(place),
+            Some(place) => (!used.contains(&place) && columns[place].kind.widen(kind)).then(|| {
+                let column = &mut columns[place];
+                column.role = if column.role == Role::None { role } else { column.role };
+                place
+            }),
             None => {
                 columns.push(Column { name, kind: kind.clone(), role });
                 Some(columns.len() - 1)
@@ -210,6 +251,11 @@ fn finish_block(block: &mut Block, columns: &[Column], first: usize) {
             finish_block(block, columns[tail.column].members(), 0);
         }
     }
+}
+
+/// The names of the fields in the headers of some streams.
+pub(super) fn header_names(streams: &[StreamInfo]) -> BTreeSet<String> {
+    streams.iter().flat_map(|stream| header_fields(&stream.key)).map(|(name, _)| name.clone()).collect()
 }
 
 /// The named fields in the headers of a stream.

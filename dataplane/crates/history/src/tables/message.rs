@@ -5,7 +5,7 @@
 use super::cells::{Cells, Values};
 use super::columns::Role;
 use super::layout::Family;
-use super::schema::{Block, Content, Encoding, Field, Tail, Template};
+use super::schema::{Block, Content, Counts, Encoding, Field, Outline, Tail, Template};
 
 /// Why bytes are in the table `other`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,6 +45,7 @@ pub(super) struct Message<'a> {
 
 /// The instrument of a message, or of one entry.
 pub(super) struct Instrument<'a> {
+    /// With its share class: `BRK.A`.
     pub symbol: Option<&'a [u8]>,
     /// With whether it holds only in its stream.
     pub number: Option<(i128, bool)>,
@@ -81,20 +82,37 @@ impl<'a> Message<'a> {
         Ok((message, header.bytes + end.ok_or(bad)?))
     }
 
+    /// Its version, if that is not the one of its schema.
+    #[inline(always)]
+    pub fn other_version(&self) -> Option<i64> {
+        (self.version != self.template.version).then_some(self.version)
+    }
+
+    /// The bytes after its last field.
+    #[inline(always)]
+    pub fn spare_bytes(&self) -> usize {
+        self.block_length.saturating_sub(self.template.block.bytes)
+    }
+
     /// Calls `each` for the message, and for each entry of its groups, that names an instrument.
     #[inline(always)]
-    pub fn instruments(&self, mut each: impl FnMut(Instrument<'a>)) {
+    pub fn instruments(&self, mut each: impl FnMut(Instrument<'_>)) {
         self.walk(
             #[inline(always)]
             |block, bytes| {
                 let has = |field: &&Field| field.since <= self.version && field.end <= bytes.len();
-                let symbol = block.symbol.as_ref().filter(has).map(|field| unpadded(&bytes[field.at..field.end]));
+                let text = |field: &Option<Field>| {
+                    let text = field.as_ref().filter(has).map(|field| unpadded(&bytes[field.at..field.end]));
+                    text.filter(|text| !text.is_empty())
+                };
                 let number = block.instrument.as_ref().filter(has).and_then(|field| {
                     let Encoding::Number { number, null, .. } = field.encoding else { return None };
                     let bits = number.read(bytes).filter(|bits| Some(*bits) != null)?;
                     Some((number.value(bits), field.role == Role::Instrument { by_stream: true }))
                 });
-                let symbol = symbol.filter(|symbol| !symbol.is_empty());
+                let symbol = text(&block.symbol);
+                let with_class = symbol.zip(text(&block.class)).map(|(root, class)| [root, b".", class].concat());
+                let symbol = with_class.as_deref().or(symbol);
                 if symbol.is_some() || number.is_some() {
                     each(Instrument { symbol, number });
                 }
@@ -187,6 +205,35 @@ impl<'a> Message<'a> {
     }
 }
 
+impl Outline {
+    /// The length of the message at the start of `bytes`, whose header has `header` bytes.
+    pub fn length(&self, header: usize, bytes: &[u8]) -> Option<usize> {
+        self.end(self.message, bytes.get(..header)?, bytes, header, &mut bytes.len(), 0)
+    }
+
+    /// The end of the block at `at`, with its groups and data. `head` has its counts.
+    fn end(&self, counts: Counts, head: &[u8], bytes: &[u8], at: usize, left: &mut usize, depth: u8) -> Option<usize> {
+        const DEPTH_MAX: u8 = 8;
+        let mut at = at.checked_add(counts.block_length.read(head)? as usize)?;
+        for _ in 0..counts.groups.read(head)? {
+            let (header, entries, inner) = self.group.filter(|_| depth < DEPTH_MAX)?;
+            let head = bytes.get(at..)?.get(..header)?;
+            at += header;
+            for _ in 0..entries.read(head)? {
+                // Entries without bytes would otherwise take time without a limit.
+                *left = left.checked_sub(1)?;
+                at = self.end(inner, head, bytes, at, left, depth + 1)?;
+            }
+        }
+        for _ in 0..counts.data.read(head)? {
+            let length = self.data?;
+            let data = length.read(bytes.get(at..)?)? as usize;
+            at = (at + length.at as usize + usize::from(length.bytes)).checked_add(data)?;
+        }
+        (at <= bytes.len()).then_some(at)
+    }
+}
+
 #[inline(always)]
 fn is_within_limits(block: &Block, bytes: &[u8]) -> bool {
     for &(number, null, low, high) in &block.limits {
@@ -251,7 +298,7 @@ fn append_fields(fields: &[Field], absent: &[usize], block: &[u8], version: i64,
                 Some(bits) if Some(bits) != *null => cells.push_number(number.value(bits).wrapping_mul(*factor)),
                 _ => cells.push_null(),
             },
-            Encoding::Text if field.is_optional && bytes == [0] => cells.push_null(),
+            Encoding::Text if field.is_optional && bytes.first() == Some(&0) => cells.push_null(),
             Encoding::Text => cells.push_text(unpadded(bytes)),
             Encoding::Constant(text) => cells.push_bytes(text.as_bytes()),
             Encoding::Bytes => cells.push_bytes(bytes),
@@ -264,12 +311,12 @@ fn append_fields(fields: &[Field], absent: &[usize], block: &[u8], version: i64,
                     Err(_) => cells.push_bytes(number.value(bits).to_string().as_bytes()),
                 }
             }
-            Encoding::Float(number) => {
+            Encoding::Float(number, null) => {
                 let bits = number.read(block).unwrap_or_default();
                 let float =
                     if number.bytes == 4 { f32::from_bits(bits as u32).into() } else { f64::from_bits(bits as u64) };
                 match &mut cells.values {
-                    Values::Floats(values) if !float.is_nan() => values.push(float),
+                    Values::Floats(values) if !float.is_nan() && Some(float) != *null => values.push(float),
                     _ => cells.push_null(),
                 }
             }

@@ -20,6 +20,7 @@ mod schemas;
 mod stream;
 mod streams;
 mod symbols;
+mod tally;
 
 pub use answer::TableAnswer;
 pub use cells::{Entries, Fields, Value};

@@ -1,9 +1,10 @@
 //! The schemas that a user gives, and the built-in ones.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-use super::schema::{self, Schema};
+use super::schema::{self, Rules, Schema};
 use crate::store::{StoreError, StreamInfo, parse_key};
 use crate::sys::file::read_small;
 use crate::wire::framing::iextp;
@@ -15,54 +16,140 @@ const SCHEMAS_MAX: usize = 256;
 
 /// The schemas of a feed: SBE files of its venue, in any number of versions. IEX and ITCH 5.0 need none.
 #[derive(Clone, Debug, Default)]
-pub struct Schemas(Vec<Arc<(Schema, String)>>);
+pub struct Schemas(Vec<Given>);
+
+#[derive(Clone, Debug)]
+pub(super) struct Given {
+    pub schema: Arc<Schema>,
+    pub text: Arc<str>,
+    pub owner: Owner,
+    warnings: Arc<[String]>,
+}
+
+/// The streams that a schema belongs to.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Owner {
+    /// Those of the protocol, or of the key, that the user has named.
+    Named(String),
+    /// All of them, if the input has only one protocol. Otherwise as [`Owner::Fitting`].
+    Input,
+    /// Each stream in which most of the first messages fit it.
+    Fitting,
+}
+
+impl Owner {
+    pub fn name(&self) -> Option<&str> {
+        if let Owner::Named(name) = self { Some(name) } else { None }
+    }
+
+    /// Whether it has the stream with this key. `None` if its messages must show that.
+    pub fn has(&self, key: &str) -> Option<bool> {
+        match self {
+            Owner::Named(name) => {
+                Some(key.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
+            }
+            Owner::Input => Some(true),
+            Owner::Fitting => None,
+        }
+    }
+}
 
 impl Schemas {
-    /// Adds the schema in an XML file.
+    /// Adds the schema in an XML file. With `PROTOCOL=FILE` or `STREAM=FILE`, it belongs only to these streams.
     ///
     /// # Errors
     /// [`StoreError::Unsupported`] with the line and the cause. Also if another file has the same id and version.
     pub fn add_file(&mut self, path: &Path) -> Result<(), StoreError> {
+        let (owner, path) = Schemas::owner_and_file(path);
         let name = path.display().to_string();
         let bytes = read_small(path, BYTES_MAX).map_err(|error| refusal(&name, error))?;
-        self.add(&name, &bytes, false)
+        self.add(&name, &bytes, owner.map_or(Owner::Input, |owner| Owner::Named(owner.into())), false)
     }
 
-    /// Adds a schema. With `gives_way`, a schema with the same id and version stays instead.
-    pub(crate) fn add(&mut self, name: &str, bytes: &[u8], gives_way: bool) -> Result<(), StoreError> {
+    /// The two parts of `PROTOCOL=FILE`. The name of a file that exists is never split.
+    #[doc(hidden)]
+    pub fn owner_and_file(path: &Path) -> (Option<&str>, &Path) {
+        let is_key = |text: &str| {
+            text.starts_with(|c: char| c.is_ascii_alphabetic())
+                && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c))
+        };
+        match path.to_str().and_then(|text| text.split_once('=')) {
+            Some((owner, file)) if is_key(owner) && !path.exists() => (Some(owner), Path::new(file)),
+            _ => (None, path),
+        }
+    }
+
+    /// What is doubtful in the files, each with its line.
+    #[doc(hidden)]
+    pub fn warnings(&self) -> impl Iterator<Item = &String> {
+        self.0.iter().flat_map(|given| given.warnings.iter())
+    }
+
+    /// The input is one part of a store with several protocols. So it does not show to which protocol a schema belongs.
+    #[doc(hidden)]
+    pub fn expect_other_protocols(&mut self) {
+        self.0.iter_mut().filter(|given| given.owner == Owner::Input).for_each(|given| given.owner = Owner::Fitting);
+    }
+
+    /// Adds a schema. With `gives_way`, a schema with the same id, version and owner stays instead.
+    pub(super) fn add(&mut self, name: &str, bytes: &[u8], owner: Owner, gives_way: bool) -> Result<(), StoreError> {
         if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
             return Err(refusal(name, "the file is UTF-16: save it as UTF-8"));
         }
         // Some venues have other encodings in their descriptions.
-        let text = String::from_utf8_lossy(bytes).into_owned();
-        let schema = Schema::parse(&text).map_err(|bad| refusal(name, format!("line {}: {}", bad.line, bad.what)))?;
+        let text = String::from_utf8_lossy(bytes);
+        let (schema, warnings) = Schema::read(&text, Rules::Current)
+            .map_err(|bad| refusal(name, format!("line {}: {}", bad.line, bad.what)))?;
         let (id, version) = (schema.id, schema.version);
-        match self.0.iter().find(|known| (known.0.id, known.0.version) == (id, version)) {
-            Some(known) if gives_way || known.1 == text => Ok(()),
-            Some(_) => Err(refusal(name, format!("another schema has id {id} and version {version} too: give one"))),
+        let is_same = |known: &&Given| {
+            let is_twin =
+                known.owner.name() == owner.name() || (gives_way && owner.name().is_none() && *known.text == text);
+            (known.schema.id, known.schema.version) == (id, version) && is_twin
+        };
+        match self.0.iter().find(is_same) {
+            Some(known) if gives_way || *known.text == text => Ok(()),
+            Some(_) => {
+                let next = "give one, or name the protocol of each: PROTOCOL=FILE";
+                Err(refusal(name, format!("another schema has id {id} and version {version} too: {next}")))
+            }
             None if self.0.len() == SCHEMAS_MAX => Err(refusal(name, format!("a feed has at most {SCHEMAS_MAX}"))),
             None => {
-                self.0.push(Arc::new((schema, text)));
+                let warnings = warnings.iter().map(|warning| format!("schema {name}: {warning}")).collect();
+                self.0.push(Given { schema: schema.into(), text: text.into(), owner, warnings });
                 Ok(())
             }
         }
     }
 
-    pub(super) fn each(&self) -> impl Iterator<Item = &Schema> {
-        self.0.iter().map(|known| &known.0)
+    pub(super) fn each(&self) -> impl Iterator<Item = &Given> {
+        self.0.iter()
     }
 
-    /// A file name for each schema, and its text, in the order of the names.
-    #[cfg(all(feature = "cli", feature = "parquet"))]
-    pub(super) fn files(&self) -> std::collections::BTreeMap<String, &str> {
-        self.0.iter().map(|known| (format!("id-{}-version-{}.xml", known.0.id, known.0.version), &*known.1)).collect()
+    /// The schemas as an input with these protocols has them. An SBE schema is not likely to be that of IEX or ITCH.
+    pub(super) fn for_input(&self, protocols: &BTreeSet<&str>) -> Schemas {
+        let has_built_in = [Protocol::IexTp, Protocol::MoldUdp64].iter().any(|known| protocols.contains(known.name()));
+        let mut schemas = self.clone();
+        for given in schemas.0.iter_mut().filter(|given| given.owner == Owner::Input) {
+            if protocols.len() > 1 || (has_built_in && given.schema.header.schema.is_some()) {
+                given.owner = Owner::Fitting;
+            }
+        }
+        schemas
+    }
+
+    /// The built-in schemas that the streams with these keys can have. A fixed layout of the user replaces them.
+    pub(super) fn built_in<'a>(&self, keys: impl Iterator<Item = &'a str> + Clone) -> Vec<BuiltIn> {
+        let replaces = |given: &Given, key| given.schema.header.schema.is_none() && given.owner.has(key) == Some(true);
+        let is_needed = |built_in: &BuiltIn| {
+            keys.clone().any(|key| BuiltIn::of(key) == Some(*built_in) && !self.each().any(|it| replaces(it, key)))
+        };
+        BuiltIn::ALL.into_iter().filter(is_needed).collect()
     }
 }
 
-/// Whether two schemas differ only in what decoding does not read, such as comments.
-#[cfg(all(feature = "cli", feature = "parquet"))]
-pub(super) fn decode_alike(stored: &[u8], text: &str) -> bool {
-    Schema::parse(&String::from_utf8_lossy(stored)) == Schema::parse(text)
+/// The names of the protocols of some streams.
+pub(super) fn protocols(streams: &[StreamInfo]) -> BTreeSet<&'static str> {
+    streams.iter().filter_map(|stream| Some(parse_key(&stream.key)?.0.protocol.name())).collect()
 }
 
 fn refusal(name: &str, what: impl std::fmt::Display) -> StoreError {
@@ -86,12 +173,6 @@ impl BuiltIn {
             Protocol::MoldUdp64 => Some(BuiltIn::Itch),
             _ => None,
         }
-    }
-
-    /// The schemas that these streams can have.
-    pub(super) fn needed(streams: &[StreamInfo]) -> Vec<BuiltIn> {
-        let is_needed = |built_in: &BuiltIn| streams.iter().any(|stream| BuiltIn::of(&stream.key) == Some(*built_in));
-        BuiltIn::ALL.into_iter().filter(is_needed).collect()
     }
 
     pub(super) fn schema(self) -> &'static Schema {

@@ -2,9 +2,8 @@
 
 use super::cells::{Cells, Rows};
 use super::columns::{OTHER, OWN, UNPLACED};
-use super::layout::{Family, Layout};
+use super::layout::Layout;
 use super::message::{Message, Unread};
-use super::schemas::BuiltIn;
 use crate::store::{NO_TIME, RecordKind, is_unplaced, parse_key};
 use crate::wire::framing::field::Field;
 use crate::wire::framing::plan::Plan;
@@ -20,6 +19,8 @@ enum Holds {
     Packet(&'static Plan, Framing),
     /// The messages of a packet. Only the schema shows where each one ends.
     Uncut,
+    /// The frame of a packet without a number: a snapshot, or definitions that are repeated.
+    Unnumbered(&'static Plan, Framing),
     /// A frame, or the bytes of a protocol that this process does not know.
     Unknown,
 }
@@ -29,8 +30,8 @@ pub(super) struct Stream {
     /// Its key without the run.
     pub name: String,
     pub run: u32,
-    /// The built-in schema that it has.
-    pub built_in: Option<BuiltIn>,
+    /// The places of its schemas in the layout.
+    pub families: Vec<usize>,
     /// For each of the layout's header fields: its position in this stream's headers.
     pub header_fields: Vec<Option<Field>>,
     holds: Holds,
@@ -50,6 +51,8 @@ pub(super) struct Part<'a> {
     pub place: u32,
     pub bytes: &'a [u8],
     pub message: Result<Message<'a>, Unread>,
+    /// Its end is unknown, so its bytes can have further messages.
+    pub hides_others: bool,
 }
 
 impl Stream {
@@ -73,7 +76,7 @@ impl Stream {
         Stream {
             name: name.into(),
             run,
-            built_in: BuiltIn::of(key),
+            families: Vec::new(),
             header_fields: Vec::new(),
             holds,
             offset: plan.map_or(0, |plan| plan.form().schema_offset.into()),
@@ -82,17 +85,36 @@ impl Stream {
         }
     }
 
+    /// Reads its frames as packets of this protocol that have no number.
+    pub fn read_unnumbered(&mut self, plan: &'static Plan) {
+        if let Some(framing) = plan.messages() {
+            (self.holds, self.offset) = (Holds::Unnumbered(plan, framing), plan.form().schema_offset.into());
+        }
+    }
+
+    pub fn with_families(&self, families: Vec<usize>) -> Stream {
+        Stream { families, ..self.clone() }
+    }
+
+    pub fn is_unplaced(&self) -> bool {
+        self.is_unplaced
+    }
+
     /// Calls `each` with the messages of a record. Each byte of the record is in one of them, except lengths and padding.
     #[inline(always)]
     pub fn parts(&self, layout: &Layout, kind: RecordKind, body: &[u8], mut each: impl FnMut(Part<'_>)) {
-        let part = |message| Part { later: 0, place: 0, bytes: body, message };
+        let part = |message| Part { later: 0, place: 0, bytes: body, message, hides_others: false };
         match self.holds {
             Holds::Message if kind == RecordKind::Message => {
                 each(part(self.read(layout, body, true).map(|read| read.0)))
             }
+            Holds::Unnumbered(plan, framing) if kind == RecordKind::Raw => {
+                each(part(Err(Unread::Raw)));
+                self.unnumbered(layout, plan, framing, body, &mut each)
+            }
             _ if kind == RecordKind::Raw => each(part(Err(Unread::Raw))),
             _ if kind != RecordKind::Message => {}
-            Holds::Message | Holds::Unknown => each(part(Err(Unread::NoSchema))),
+            Holds::Message | Holds::Unnumbered(..) | Holds::Unknown => each(part(Err(Unread::NoSchema))),
             // The first record of a packet with several numbers has all its bytes.
             Holds::Packet(..) | Holds::Uncut if body.is_empty() => {}
             Holds::Packet(plan, framing) => self.packet(layout, plan, framing, body, &mut each),
@@ -112,7 +134,7 @@ impl Stream {
         let mut part = |index: u32, bytes: &[u8], is_message: bool| {
             let message = if is_message { self.read(layout, bytes, true) } else { Err(Unread::Bad(None)) };
             let (later, place) = if has_numbers { (index.into(), 0) } else { (0, index) };
-            each(Part { later, place, bytes, message: message.map(|read| read.0) });
+            each(Part { later, place, bytes, message: message.map(|read| read.0), hides_others: false });
         };
         if has_numbers && !is_packed {
             return part(0, body, true);
@@ -129,9 +151,21 @@ impl Stream {
 
     fn uncut(&self, layout: &Layout, mut rest: &[u8], each: &mut dyn FnMut(Part<'_>)) {
         for place in 0.. {
-            let read = self.read(layout, rest, false);
-            let (bytes, after) = rest.split_at(read.map_or(rest.len(), |(_, length)| self.offset + length));
-            each(Part { later: 0, place, bytes, message: read.map(|read| read.0) });
+            let (read, own) = (self.read(layout, rest, false), rest.get(self.offset..).unwrap_or_default());
+            let mut headers = self.families.iter().map(|place| &layout.families[*place].header);
+            // A message can have more groups than its schema knows, so its own counts come first.
+            let outlined = headers.clone().find_map(|header| header.outline?.length(header.bytes, own));
+            let length = match read {
+                Ok((_, length)) => Some(outlined.unwrap_or(0).max(length)),
+                Err(unread) => outlined.filter(|_| unread != Unread::NoSchema),
+            };
+            let (bytes, after) = rest.split_at(length.map_or(rest.len(), |length| self.offset + length));
+            let is_last = headers.any(|header| {
+                let block = header.block_length.and_then(|length| length.read(own));
+                block.is_some_and(|block| own.len().checked_sub(header.bytes) == Some(block as usize))
+            });
+            let hides_others = length.is_none() && !is_last && (place > 0 || !matches!(read, Err(Unread::NoSchema)));
+            each(Part { later: 0, place, bytes, message: read.map(|read| read.0), hides_others });
             if is_padding(after) {
                 return;
             }
@@ -139,11 +173,19 @@ impl Stream {
         }
     }
 
+    /// Only the messages that can be decoded. The table `unplaced` has the whole frame.
+    fn unnumbered(&self, layout: &Layout, plan: &Plan, framing: Framing, frame: &[u8], each: &mut dyn FnMut(Part<'_>)) {
+        for (place, bytes) in (0..).zip(Messages::new(plan.after_header(udp_payload(frame)), framing)) {
+            if let Ok((message, _)) = self.read(layout, bytes, true) {
+                each(Part { later: 0, place, bytes, message: Ok(message), hides_others: false });
+            }
+        }
+    }
+
     #[inline(always)]
     fn read<'a>(&self, layout: &'a Layout, bytes: &'a [u8], is_cut: bool) -> Result<(Message<'a>, usize), Unread> {
-        let is_own = |family: &&Family| family.built_in.is_none() || family.built_in == self.built_in;
         let mut unread = Unread::NoSchema;
-        for family in layout.families.iter().filter(is_own) {
+        for family in self.families.iter().map(|place| &layout.families[*place]) {
             match Message::read(family, bytes.get(self.offset..).unwrap_or_default(), is_cut) {
                 Ok(read) => return Ok(read),
                 Err(Unread::NoSchema) => {}
@@ -166,7 +208,7 @@ impl Stream {
 
     /// Adds the row of a part to the rows of its table. `head` is the header of its packet, or empty.
     #[inline(always)]
-    pub fn append(&self, header: &RecordHeader, head: &[u8], part: &Part<'_>, rows: &mut Rows) {
+    pub fn append(&self, header: &RecordHeader, head: &[u8], part: &Part<'_>, layout: &Layout, rows: &mut Rows) {
         let [stream, run, sequence, place, side, capture, send, time, hash]: &mut [Cells; OWN] =
             rows.cells.first_chunk_mut().expect("the own columns");
         let send_ns = send_time(header);
@@ -178,10 +220,14 @@ impl Stream {
         capture.push_number(header.capture_ns.into());
         send.push_option(send_ns);
         time.push_number(header.capture_ns.div_euclid(1_000).into());
-        // Without it, the boxes could not tell a copy from a message of a later numbering.
+        // The views need it for a date that has files of release 0.2.0.
         let needs_hash = send_ns.is_none() && !self.has_session;
-        hash.push_option(needs_hash.then(|| (xxhash_rust::xxh3::xxh3_64(part.bytes) as i32).into()));
+        hash.push_option(needs_hash.then(|| hash_of(part.bytes).into()));
         self.append_fields(header.wire_bytes, part, rows);
+        if layout.has_content && !self.is_unplaced {
+            let place = rows.cells.len() - layout.header_fields.len() - 1;
+            rows.cells[place].push_number(hash_of(part.bytes).into());
+        }
         for (field, cells) in self.header_fields.iter().rev().zip(rows.cells.iter_mut().rev()) {
             cells.push_option(field.and_then(|field| field.find(head)).map(|value| value as i64));
         }
@@ -213,6 +259,20 @@ pub(super) fn name_and_run(key: &str) -> (&str, u32) {
 pub(super) fn send_time(header: &RecordHeader) -> Option<i64> {
     const { assert!(NO_TIME < 0) };
     (header.send_ns > 0).then_some(header.send_ns)
+}
+
+#[inline(always)]
+pub(super) fn hash_of(bytes: &[u8]) -> i32 {
+    xxhash_rust::xxh3::xxh3_64(bytes) as i32
+}
+
+/// Empty in a build that reads no frames.
+fn udp_payload(frame: &[u8]) -> &[u8] {
+    #[cfg(feature = "capture")]
+    if let Ok(view) = crate::wire::packet::udp(frame, crate::wire::packet::LinkType::Ethernet) {
+        return view.payload;
+    }
+    &frame[..0]
 }
 
 fn is_padding(bytes: &[u8]) -> bool {

@@ -1,18 +1,21 @@
 //! The streams of a store, each prepared when its first record comes. And a second reader, to look at other records.
 
+use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::layout::Layout;
-use super::layout::header_fields;
+use super::layout::{Family, Layout, Source, header_fields};
+use super::message::Unread;
 use super::schemas::BuiltIn;
 use super::stream::Stream;
 use crate::store::scan::Damage;
-use crate::store::{Answer, FoundRecord, QueryResult, Selection, StoreError, StreamInfo, is_unplaced};
+use crate::store::{Answer, FoundRecord, QueryResult, Selection, StoreError, StreamInfo, is_unplaced, parse_key};
+use crate::wire::framing::plan::Plan;
+use crate::wire::framing::segment::Protocol;
 
-/// The first messages of a stream that show whether it has ITCH.
-const SAMPLED: u32 = 256;
+/// The first records of a stream that show whether a schema fits it.
+const SAMPLED: usize = 256;
 
 /// Reads a store again.
 pub(super) struct Lookup {
@@ -52,11 +55,13 @@ pub(super) struct Streams {
     pub layout: Arc<Layout>,
     known: Vec<Option<Stream>>,
     lookup: Lookup,
+    /// The streams that have another name in the tables, by their keys.
+    pub names: Arc<HashMap<String, String>>,
 }
 
 impl Streams {
     pub fn new(store: &Path, layout: Arc<Layout>) -> Streams {
-        Streams { layout, known: Vec::new(), lookup: Lookup::new(store) }
+        Streams { layout, known: Vec::new(), lookup: Lookup::new(store), names: Arc::default() }
     }
 
     /// Forgets the places of the streams.
@@ -68,32 +73,72 @@ impl Streams {
     #[inline(always)]
     pub fn get(&mut self, place: usize, all: &[StreamInfo]) -> Result<(&Stream, &Layout), StoreError> {
         if self.known.get(place).is_none_or(Option::is_none) {
-            self.prepare(place, &all[place].key)?;
+            self.prepare(place, all)?;
         }
         Ok((self.known[place].as_ref().expect("prepared"), &self.layout))
     }
 
-    /// Many exchanges use MoldUDP64, and a few of their messages look like ITCH. So most messages of a stream must fit.
     #[cold]
-    fn prepare(&mut self, place: usize, key: &str) -> Result<(), StoreError> {
+    fn prepare(&mut self, place: usize, all: &[StreamInfo]) -> Result<(), StoreError> {
+        let key = all[place].key.as_str();
         let mut stream = Stream::new(key);
+        self.names.get(key).inspect(|name| stream.name.clone_from(name));
+        let mut owned = key;
         if !is_unplaced(key) {
             let find = |name| header_fields(key).iter().find(|(own, _)| own == name).map(|(_, field)| *field);
             stream.header_fields = self.layout.header_fields.iter().map(find).collect();
+        } else if let Some(plan) = plan_of_unnumbered(key, all) {
+            stream.read_unnumbered(plan);
+            owned = &plan.form().name;
         }
-        if stream.built_in == Some(BuiltIn::Itch) {
-            let (mut all, mut fit) = (0, 0);
+        let has = |family: &Family| match &family.source {
+            Source::User(owner) => owner.has(owned),
+            Source::BuiltIn(own) if BuiltIn::of(key) != Some(*own) => Some(false),
+            // Many exchanges use MoldUDP64, and a few of their messages look like ITCH.
+            Source::BuiltIn(own) => (*own == BuiltIn::Iex).then_some(true),
+        };
+        let mut records = Vec::new();
+        if self.layout.families.iter().any(|family| has(family).is_none()) {
             self.lookup.scan(&Selection::of_stream(key), |_, found| {
-                stream.parts(&self.layout, found.header.kind, found.body, |part| {
-                    all += 1;
-                    fit += u32::from(part.message.is_ok());
-                });
-                Ok(if all < SAMPLED { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+                records.push((found.header.kind, found.body.to_vec()));
+                Ok(if records.len() < SAMPLED { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
             })?;
-            stream.built_in = stream.built_in.filter(|_| 2 * fit > all);
         }
+        let fits = |place: usize, family: &Family| {
+            let (tried, mut balance) = (stream.with_families(vec![place]), 0);
+            for (kind, body) in &records {
+                tried.parts(&self.layout, *kind, body, |part| {
+                    balance += match part.message {
+                        Ok(_) => 1,
+                        Err(Unread::Raw) => 0,
+                        // It has the schema's id.
+                        Err(Unread::UnknownType | Unread::Bad(Some(_))) if family.header.schema.is_some() => 1,
+                        Err(_) => -1,
+                    }
+                });
+            }
+            balance > 0
+        };
+        stream.families =
+            self.layout.families_where(|place, family| has(family).unwrap_or_else(|| fits(place, family)));
         self.known.resize(self.known.len().max(place + 1), None);
         self.known[place] = Some(stream);
         Ok(())
+    }
+}
+
+/// Whether a stream has the packets without a number.
+pub(super) fn is_unnumbered(key: &str) -> bool {
+    is_unplaced(key) && key.ends_with("/unnumbered")
+}
+
+/// The protocol of the packets without a number. An import names it in the key. A live capture names only the feed.
+fn plan_of_unnumbered(key: &str, all: &[StreamInfo]) -> Option<&'static Plan> {
+    let feed = key.split('/').nth(1).filter(|_| is_unnumbered(key))?;
+    let mut protocols = all.iter().filter_map(|stream| Some(parse_key(&stream.key)?.0.protocol));
+    let named = protocols.clone().find(|protocol| protocol.name() == feed);
+    match named.or_else(|| protocols.next().filter(|first| protocols.all(|other| other == *first)))? {
+        Protocol::Described(plan) => Some(plan.get()),
+        _ => None,
     }
 }

@@ -1,6 +1,7 @@
 //! Finds the messages of some symbols. If a message has only a number, the definitions in the store give its symbol.
 //!
 //! A definition is a message with both. The last one before a message counts, or else the first one after it.
+//! The times are those of the views: send times, or else capture times.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
@@ -9,8 +10,8 @@ use std::sync::Arc;
 
 use super::layout::Layout;
 use super::message::{Instrument, Unread};
-use super::stream::{Stream, name_and_run};
-use super::streams::{Lookup, Streams};
+use super::stream::{Stream, name_and_run, send_time};
+use super::streams::{Lookup, Streams, is_unnumbered};
 use crate::store::scan::Damage;
 use crate::store::{Answer, Selection, StoreError};
 use crate::units::{NANOS_PER_SECOND, counted};
@@ -37,20 +38,29 @@ struct Definitions {
     found: Vec<Option<i64>>,
     /// The wanted symbols without one.
     missing: usize,
+    /// The search has gone back to this capture time. Its next step is so long.
+    read_from: i64,
+    step_ns: i64,
 }
 
 impl Definitions {
-    fn new(symbols: usize) -> Definitions {
-        Definitions { changes: HashMap::new(), found: vec![None; symbols], missing: symbols }
+    fn new(symbols: usize, read_from: i64) -> Definitions {
+        let found = vec![None; symbols];
+        Definitions { changes: HashMap::new(), found, missing: symbols, read_from, step_ns: STEP_NS }
     }
 
     fn has_all(&self, before_ns: i64) -> bool {
         self.found.iter().all(|found| found.is_some_and(|ns| ns <= before_ns))
     }
 
-    fn verdict(&self, number: i128, capture_ns: i64) -> Verdict {
+    /// Whether the number has only later definitions, and the first of them is a wanted one.
+    fn is_wanted_later(&self, number: i128, ns: i64) -> bool {
+        self.changes.get(&number).is_some_and(|changes| changes[0].1 && changes[0].0 > ns)
+    }
+
+    fn verdict(&self, number: i128, at_ns: i64) -> Verdict {
         match self.changes.get(&number) {
-            Some(changes) if changes[changes.partition_point(|(ns, _)| *ns <= capture_ns).max(1) - 1].1 => Verdict::Yes,
+            Some(changes) if changes[changes.partition_point(|(ns, _)| *ns <= at_ns).max(1) - 1].1 => Verdict::Yes,
             None if self.missing > 0 => Verdict::Unknown,
             _ => Verdict::No,
         }
@@ -64,8 +74,8 @@ pub(super) struct Symbols {
     held: (i64, i64),
     selected: (i64, i64),
     keys: Vec<String>,
-    everywhere: Option<Definitions>,
-    by_stream: HashMap<String, Definitions>,
+    /// By the name of their stream. The empty name has those of all streams.
+    definitions: HashMap<String, Definitions>,
     lookup: Lookup,
     streams: Streams,
     /// The first place where a definition may be hidden. A number would then keep its earlier symbol.
@@ -86,8 +96,7 @@ impl Symbols {
             held,
             selected: time.map_or(held, |(first, last)| (first.max(held.0), last.min(held.1))),
             keys: answer.streams().iter().map(|stream| stream.key.clone()).collect(),
-            everywhere: None,
-            by_stream: HashMap::new(),
+            definitions: HashMap::new(),
             lookup: Lookup::new(store),
             streams: Streams::new(store, layout),
             hidden: None,
@@ -99,60 +108,63 @@ impl Symbols {
     }
 
     #[inline(always)]
-    pub fn verdict(
-        &mut self,
-        stream: &Stream,
-        instrument: &Instrument<'_>,
-        capture_ns: i64,
-    ) -> Result<Verdict, StoreError> {
+    pub fn verdict(&mut self, stream: &Stream, instrument: &Instrument<'_>, ns: i64) -> Result<Verdict, StoreError> {
         match (instrument.symbol, instrument.number) {
             (Some(symbol), _) if place_of(&self.wanted, symbol).is_some() => Ok(Verdict::Yes),
-            (None, Some((number, by_stream))) => Ok(self.definitions(stream, by_stream)?.verdict(number, capture_ns)),
+            (None, Some((number, by_stream))) => self.of_number(if by_stream { &stream.name } else { "" }, number, ns),
             _ => Ok(Verdict::No),
         }
     }
 
-    fn definitions(&mut self, stream: &Stream, by_stream: bool) -> Result<&Definitions, StoreError> {
-        if !by_stream {
-            if self.everywhere.is_none() {
-                self.everywhere = Some(self.search_around()?);
-            }
-            return Ok(self.everywhere.as_ref().expect("searched"));
+    fn of_number(&mut self, scope: &str, number: i128, ns: i64) -> Result<Verdict, StoreError> {
+        let is_open = |all: &Definitions| all.read_from > self.held.0 && all.is_wanted_later(number, ns);
+        if let Some(all) = self.definitions.get(scope).filter(|all| !is_open(all)) {
+            return Ok(all.verdict(number, ns));
         }
-        if !self.by_stream.contains_key(&stream.name) {
-            let definitions = self.search_stream(&stream.name)?;
-            self.by_stream.insert(stream.name.clone(), definitions);
+        let mut all = self.definitions.remove(scope).map_or_else(|| self.search_around(scope), Ok)?;
+        // The number can have had another symbol before.
+        while all.read_from > self.held.0 && all.is_wanted_later(number, ns) {
+            self.step_back(scope, &mut all)?;
         }
-        Ok(&self.by_stream[&stream.name])
-    }
-
-    /// Reads a session from its start until it has defined the symbols.
-    fn search_stream(&mut self, name: &str) -> Result<Definitions, StoreError> {
-        let mut all = Definitions::new(self.wanted.len());
-        let is_run = |key: &&String| name_and_run(key).0 == name;
-        for key in self.keys.iter().filter(is_run).cloned().collect::<Vec<_>>() {
-            if all.missing > 0 {
-                self.read(&Selection::of_stream(key), true, true, &mut all)?;
-            }
-        }
-        Ok(all)
+        Ok(self.definitions.entry(scope.into()).or_insert(all).verdict(number, ns))
     }
 
     /// Reads the selected time; then earlier times, back to a definition of each symbol; then later ones if there is none.
-    fn search_around(&mut self) -> Result<Definitions, StoreError> {
-        let mut all = Definitions::new(self.wanted.len());
-        let ((begin, end), mut step) = (self.selected, STEP_NS);
-        self.read(&Selection::between(begin, end), false, false, &mut all)?;
-        let mut first = begin;
-        while first > self.held.0 && !all.has_all(begin) {
-            let last = first - 1;
-            (first, step) = (first.saturating_sub(step), step.saturating_mul(2));
-            self.read(&Selection::between(first, last), false, false, &mut all)?;
+    fn search_around(&mut self, scope: &str) -> Result<Definitions, StoreError> {
+        let (begin, end) = self.selected;
+        let mut all = Definitions::new(self.wanted.len(), begin);
+        self.read_between(scope, (begin, end), false, &mut all)?;
+        while all.read_from > self.held.0 && !all.has_all(begin) {
+            self.step_back(scope, &mut all)?;
         }
         if all.missing > 0 && end < self.held.1 {
-            self.read(&Selection::between(end + 1, i64::MAX), false, true, &mut all)?;
+            self.read_between(scope, (end + 1, i64::MAX), true, &mut all)?;
         }
         Ok(all)
+    }
+
+    fn step_back(&mut self, scope: &str, all: &mut Definitions) -> Result<(), StoreError> {
+        let last = all.read_from - 1;
+        (all.read_from, all.step_ns) = (all.read_from.saturating_sub(all.step_ns), all.step_ns.saturating_mul(2));
+        self.read_between(scope, (all.read_from, last), false, all)
+    }
+
+    /// Reads the runs of one stream. Or all streams, and the packets without a number.
+    fn read_between(
+        &mut self,
+        scope: &str,
+        time: (i64, i64),
+        ends_early: bool,
+        all: &mut Definitions,
+    ) -> Result<(), StoreError> {
+        let has_some = |key: &&String| if scope.is_empty() { is_unnumbered(key) } else { name_and_run(key).0 == scope };
+        let keys = self.keys.iter().filter(has_some).cloned().map(Some);
+        for stream in scope.is_empty().then_some(None).into_iter().chain(keys).collect::<Vec<_>>() {
+            let mut selection = Selection::between(time.0, time.1);
+            selection.stream = stream;
+            self.read(&selection, !scope.is_empty(), ends_early, all)?;
+        }
+        Ok(())
     }
 
     /// Adds the selected definitions of one kind. With `ends_early` it stops when each symbol has one.
@@ -167,7 +179,8 @@ impl Symbols {
         let mut bad = 0;
         self.streams.clear();
         let damage = self.lookup.scan(selection, |streams, found| {
-            let ((stream, layout), ns) = (self.streams.get(found.stream, streams)?, found.header.capture_ns);
+            let (stream, layout) = self.streams.get(found.stream, streams)?;
+            let ns = send_time(&found.header).unwrap_or(found.header.capture_ns);
             stream.parts(layout, found.header.kind, found.body, |part| {
                 if let Err(Unread::Bad(Some(table))) = part.message {
                     bad += u64::from(layout.tables[table].has_definitions());

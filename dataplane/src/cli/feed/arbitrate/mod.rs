@@ -13,7 +13,6 @@ mod timed;
 
 use std::ffi::OsStr;
 use std::io::ErrorKind;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use self::merge::{Input, Merge};
@@ -180,31 +179,23 @@ impl Layout {
 }
 
 pub fn run(args: Args) -> Outcome {
-    merge_and_report(args, None)
+    merge_and_report(args, true)
 }
 
 /// Stores the messages of one capture in the file `out`, for another command. It reports only on standard error.
 ///
-/// The groups in `places` keep these places in the keys.
-pub(crate) fn store_capture(
-    capture: &Path,
-    out: &Path,
-    protocol: Transport,
-    places: Vec<(SocketAddr, u16)>,
-) -> Outcome {
+pub(crate) fn store_capture(capture: &Path, out: &Path, protocol: Transport) -> Outcome {
     let args = Args::of(["--out".as_ref(), out, "--".as_ref(), capture])?;
-    let outcome = merge_and_report(Args { protocol, ..args }, Some(places));
+    let outcome = merge_and_report(Args { protocol, ..args }, false);
     if stop::asked() { Err(Failure { message: "interrupted".into(), exit: Exit::Damage }) } else { outcome }
 }
 
-/// `places` are those of [`store_capture`].
-fn merge_and_report(args: Args, places: Option<Vec<(SocketAddr, u16)>>) -> Outcome {
-    let prints_report = places.is_none();
+fn merge_and_report(args: Args, prints_report: bool) -> Outcome {
     let truth = args.truth.as_deref().map(read_truth).transpose()?;
     crate::cli::listen_for_stop()?;
     let paths = args.paths();
     let mut stores = [Store::open(Side::A, &paths[0], &args)?, Store::open(Side::B, &paths[1], &args)?];
-    let layout = match layout(&args, &paths, &mut stores, places)? {
+    let layout = match layout(&args, &paths, &mut stores)? {
         Ok(layout) => layout,
         Err(nothing) => return nothing_found(&args, vec![*nothing]),
     };
@@ -320,7 +311,6 @@ fn layout(
     args: &Args,
     paths: &[Vec<String>; 2],
     stores: &mut [Option<Store>; 2],
-    places: Option<Vec<(SocketAddr, u16)>>,
 ) -> Result<Result<Layout, Box<Nothing>>, Failure> {
     let mut named = args.named.checked()?;
     let captures = paths.iter().zip(&*stores).filter(|(_, store)| store.is_none());
@@ -330,7 +320,7 @@ fn layout(
     // A truth file has the places of its own source.
     if let Some(out) = args.out.as_deref().filter(|_| args.truth.is_none()) {
         named.known = crate::store::streams::channels::known(out).map_err(|error| Failure::host(error.to_string()))?;
-        (named.places, named.protocol) = (places.unwrap_or_default(), protocol.fixed());
+        named.protocol = protocol.fixed();
     }
     stores.iter().flatten().try_for_each(|store| store.add_groups(&mut named))?;
     if paths[1].is_empty() {

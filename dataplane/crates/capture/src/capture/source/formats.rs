@@ -59,7 +59,7 @@ fn by_content(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
     if is_itch(bytes) {
         return Some((
             "a file of NASDAQ ITCH messages without packets or sequence numbers",
-            "it cannot show gaps; give the capture of the multicast feed",
+            "it cannot show gaps; give the capture of the multicast feed, or read its tables with \"sluice store query FILE --table trade\"",
         ));
     }
     let text = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
@@ -89,7 +89,7 @@ fn by_content(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
 
 /// Whether the bytes are `{ u16 length, message }` as in the exchange's daily files: three messages with the right length for their type
 /// ("Nasdaq TotalView-ITCH 5.0", §1; earlier versions differ by some bytes).
-fn is_itch(bytes: &[u8]) -> bool {
+pub(super) fn is_itch(bytes: &[u8]) -> bool {
     let mut rest = bytes;
     for _ in 0..3 {
         let [high, low, kind, ..] = *rest else { return false };

@@ -4,6 +4,9 @@
 
 pub mod af_xdp;
 mod classic;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod day_file;
 mod erf;
 mod errors;
 pub mod file;

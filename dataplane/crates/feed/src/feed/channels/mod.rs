@@ -36,7 +36,7 @@ pub struct Named {
     pub pairs: Vec<[SocketAddr; 2]>,
     /// Groups of resent packets, each with a group of the channel that it repairs.
     pub resent: Vec<(SocketAddr, Option<SocketAddr>)>,
-    /// Groups whose place is given: by a list, or by the tables that get their messages.
+    /// Groups whose place is given by a list.
     pub places: Vec<(SocketAddr, u16)>,
     /// The channels of the store that gets the messages. They count more than `places`.
     pub known: Known,

@@ -85,7 +85,9 @@ impl OpenGroup {
 
 /// The columns that [`DictionaryColumn`] writes. `sorted` is the place of a column for [`is_sorted_list`].
 fn own_columns(table: &Table, sorted: Option<usize>) -> impl Iterator<Item = &Column> {
-    let is_own = |column: &Column| column.role != Role::Rising && (column.kind.is_short() || column.kind == Type::Text);
+    let is_own = |column: &Column| {
+        !matches!(column.role, Role::Rising | Role::Hash) && (column.kind.is_short() || column.kind == Type::Text)
+    };
     let others = table.columns.iter().enumerate().filter(move |(place, _)| Some(*place) != sorted);
     others.map(|(_, column)| column).filter(move |column| is_own(column))
 }
@@ -178,6 +180,10 @@ fn with_encodings(
             (Type::Int32 | Type::Int64 | Type::Time, Role::Rising) => properties
                 .set_column_dictionary_enabled(path.clone(), false)
                 .set_column_encoding(path, Encoding::DELTA_BINARY_PACKED),
+            (_, Role::Hash) => properties
+                .set_column_dictionary_enabled(path.clone(), false)
+                .set_column_compression(path.clone(), Compression::UNCOMPRESSED)
+                .set_column_statistics_enabled(path, EnabledStatistics::None),
             (Type::Bytes, _) => properties
                 .set_column_dictionary_enabled(path.clone(), false)
                 .set_column_statistics_enabled(path, EnabledStatistics::None),

@@ -8,10 +8,12 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::catalog::Declared;
+use super::channels::Naming;
 use super::done::{Done, Notes, Written};
 use super::files::{Files, Finished};
-use super::slice::{Portion, SliceReader, slices};
-use super::spool::Spool;
+use super::slice::{Names, Portion, SliceReader, slices};
+use super::spool::{Spool, Spooled};
 use super::{Lake, LakeError};
 use crate::config::capture::protocols::to_toml;
 use crate::store::scan::Damage;
@@ -19,13 +21,15 @@ use crate::store::segments::file_list::segment_name;
 use crate::store::{Answer, Segment, StoreError, parse_key};
 use crate::sys::process::signal;
 use crate::tables::columns::{OTHER, SYMBOLS};
-use crate::tables::layout::Layout;
+use crate::tables::formats::parquet::ParquetFile;
+use crate::tables::layout::{Layout, Source};
 use crate::tables::message::Unread;
-use crate::tables::schemas::{BuiltIn, Schemas};
+use crate::tables::schemas::Schemas;
+use crate::tables::tally::Tally;
 use crate::wire::framing::segment::Protocol;
 
 /// It rises when the same segment and schemas give other columns or rows. Then a run converts all segments again.
-const FORMAT: u32 = 1;
+pub(super) const FORMAT: u32 = 2;
 
 #[doc(hidden)]
 pub struct Conversion<'a> {
@@ -55,8 +59,11 @@ pub struct Converted {
     pub rows: BTreeMap<String, u64>,
     /// The rows of the table `other`, by their reason.
     pub other: BTreeMap<&'static str, u64>,
+    pub warnings: Vec<String>,
     #[serde(skip)]
     pub damage: Vec<Damage>,
+    #[serde(skip)]
+    tally: Tally,
 }
 
 /// A segment to convert.
@@ -64,6 +71,7 @@ struct Job {
     path: PathBuf,
     name: String,
     arrivals: (u64, u64),
+    names: Names,
     /// Its note, without the counts.
     done: Done,
     earlier: Option<Done>,
@@ -73,18 +81,13 @@ type Sent = Result<Portion, StoreError>;
 
 impl Conversion<'_> {
     /// Converts the segments of an answer with the default selection.
-    pub fn run(&self, answer: &Answer) -> Result<Converted, LakeError> {
-        let schemas = self.lake.with_stored(self.schemas)?;
-        let needed = BuiltIn::needed(answer.streams());
-        let layout = Arc::new(Layout::of_streams(&schemas, answer.streams()));
-        self.lake.keep(self.schemas, &needed, self.force)?;
-        self.lake.keep_header_fields(&layout.header_fields)?;
-        let mut of_schemas = Xxh3::new();
+    pub fn run(&self, answer: &mut Answer) -> Result<Converted, LakeError> {
+        let Declared { layout, schemas: mut of_schemas, warnings } =
+            self.lake.declare(self.schemas, answer.streams(), self.force)?;
         of_schemas.update(&FORMAT.to_le_bytes());
-        schemas.files().values().for_each(|text| of_schemas.update(text.as_bytes()));
-
+        let (layout, mut naming) = (Arc::new(layout), Naming::new(self.lake, self.box_name, answer)?);
         let mut notes = Notes::new(self.lake, self.box_name);
-        let mut result = Converted { damage: answer.known_damage(), ..Converted::default() };
+        let mut result = Converted { damage: answer.known_damage(), warnings, ..Converted::default() };
         let (mut jobs, mut records) = (Vec::new(), 0);
         for (reader, segment) in
             answer.readers().flat_map(|reader| reader.segments().iter().map(move |segment| (reader, segment)))
@@ -109,12 +112,25 @@ impl Conversion<'_> {
                     result.complete_before += 1;
                 }
                 _ => {
+                    match naming.names(&job.path, &job.name) {
+                        Ok(names) => {
+                            job.done.is_damaged = names.twins.is_some();
+                            result.damage.extend(names.twins.map(|twins| of_segment(&job, twins)));
+                            job.names = names.by_key.into();
+                        }
+                        // The conversion reports it.
+                        Err(LakeError::Store(error)) if is_of_one_segment(&error) => {}
+                        Err(error) => return Err(error),
+                    }
                     records += segment.summary.records;
                     jobs.push(job);
                 }
             }
         }
         self.convert_all(&jobs, &layout, records, &mut notes, &mut result)?;
+        let reasons = Unread::LABELS.into_iter().zip(result.tally.unread);
+        result.other = reasons.filter(|(_, rows)| *rows > 0).collect();
+        result.warnings.extend(result.tally.warnings(&layout));
         // A damaged part can be in several slices, and the store knows some before.
         let mut seen = BTreeSet::new();
         result.damage.retain(|damage| damage.records != Some(0) && seen.insert(damage.to_string()));
@@ -140,7 +156,14 @@ impl Conversion<'_> {
         let uuid = uuid::Uuid::from_bytes(segment.info.uuid).to_string();
         let (name, id) = self.name.clone().map_or((own, uuid), |name| (name.clone(), name));
         let done = Done { segment: id, decoder: format!("{:016x}", decoder.digest()), ..Done::default() };
-        Job { path: segment.path.clone(), name, arrivals: segment.summary.arrivals, done, earlier: None }
+        Job {
+            path: segment.path.clone(),
+            name,
+            arrivals: segment.summary.arrivals,
+            names: Names::default(),
+            done,
+            earlier: None,
+        }
     }
 
     /// Thread `n` reads each slice whose number leaves the remainder `n`. So the caller knows who has the next one.
@@ -152,7 +175,7 @@ impl Conversion<'_> {
         notes: &mut Notes<'_>,
         result: &mut Converted,
     ) -> Result<(), LakeError> {
-        let all = jobs.iter().flat_map(|job| slices(job.arrivals).map(move |slice| (job.path.as_path(), slice)));
+        let all = jobs.iter().flat_map(|job| slices(job.arrivals).map(move |slice| (job, slice)));
         let threads = all.clone().take(self.threads).count();
         std::thread::scope(|scope| {
             let mut receivers: Vec<Receiver<Sent>> = Vec::new();
@@ -168,10 +191,15 @@ impl Conversion<'_> {
             let (mut turns, mut read) = (receivers.iter().cycle(), 0);
             for job in jobs {
                 let (mut files, mut done) = (
-                    Files::new(layout, self.name.as_deref().unwrap_or_default(), Spool::new(&self.lake.place)?),
+                    Files::new(
+                        layout,
+                        self.name.as_deref().unwrap_or_default(),
+                        job.names.clone(),
+                        Spool::new(&self.lake.place)?,
+                    ),
                     job.done.clone(),
                 );
-                let (mut unread, mut failed) = ([0; 4], None);
+                let (mut tally, mut failed) = (Tally::default(), None);
                 for receiver in slices(job.arrivals).map(|_| turns.next().expect("a thread")) {
                     loop {
                         self.check_stop()?;
@@ -183,7 +211,7 @@ impl Conversion<'_> {
                         (done.records, read) = (done.records + portion.records, read + portion.records);
                         done.is_damaged |= portion.damage.iter().any(|damage| damage.records != Some(0));
                         result.damage.append(&mut portion.damage);
-                        unread.iter_mut().zip(portion.unread).for_each(|(all, more)| *all += more);
+                        tally.add(std::mem::take(&mut portion.tally));
                         files.add(portion)?;
                         (self.progress)(read, records);
                         if ends_slice {
@@ -191,15 +219,17 @@ impl Conversion<'_> {
                         }
                     }
                 }
+                if tally.hiding > 0 {
+                    done.is_damaged = true;
+                    result.damage.push(of_segment(job, Tally::hidden(tally.hiding)));
+                }
                 match failed {
-                    // Retention can delete a segment meanwhile. The others are still converted.
-                    Some(error) if error.is_not_found() || matches!(error, StoreError::Format { .. }) => {
+                    Some(error) if is_of_one_segment(&error) => {
                         result.damage.push(of_segment(job, format!("it is not converted: {error}")));
                     }
                     Some(error) => return Err(error.into()),
                     None if self.publish(job, done, (layout, files.finish()?), notes, result)? => {
-                        let reasons = Unread::LABELS.into_iter().zip(unread).filter(|(_, rows)| *rows > 0);
-                        reasons.for_each(|(reason, rows)| *result.other.entry(reason).or_default() += rows);
+                        result.tally.add(tally)
                     }
                     None => {}
                 }
@@ -233,6 +263,11 @@ impl Conversion<'_> {
         // A run that was killed can have left a file of `other`, but no note.
         let mut replaced: BTreeSet<String> = files.iter().map(|file| folder(OTHER, &file.date)).collect();
         replaced.extend(job.earlier.iter().flat_map(|earlier| earlier.files.keys().cloned()));
+        if let Some(trades) =
+            files.iter().find(|file| ["trade", "order_executed"].contains(&&*layout.tables[file.table].name))
+        {
+            self.begin_breaks(layout, &trades.date)?;
+        }
         for Finished { table, date, rows, content } in files {
             let folder = folder(table, &date);
             content.publish(place, &key(&folder), self.is_over).or_else(|error| self.check_stop().and(Err(error)))?;
@@ -251,6 +286,26 @@ impl Conversion<'_> {
         result.converted += 1;
         Ok(true)
     }
+
+    /// Gives the table of broken trades a file without rows. Otherwise SQL that is older than the first break would keep broken trades.
+    fn begin_breaks(&self, layout: &Layout, date: &str) -> Result<(), LakeError> {
+        let mut built_in = layout.families.iter().filter(|family| matches!(family.source, Source::BuiltIn(_)));
+        let Some(template) = built_in.find_map(|family| family.template(b'B'.into(), None)) else { return Ok(()) };
+        let (Lake { place, feed }, table) = (self.lake, &layout.tables[template.table]);
+        let folder = format!("{feed}/{}", table.name);
+        if self.lake.has_file(&folder, 2)? {
+            return Ok(());
+        }
+        let spool = Spool::new(place)?;
+        let file = ParquetFile::new(table, Spooled::new(&spool)).and_then(ParquetFile::finish);
+        let key = format!("{folder}/date={date}/box={}/empty.parquet", self.box_name);
+        file.map_err(|source| spool.failed(source))?.publish(place, &key, self.is_over)
+    }
+}
+
+/// Retention can delete a segment meanwhile. The others are still converted.
+fn is_of_one_segment(error: &StoreError) -> bool {
+    error.is_not_found() || matches!(error, StoreError::Format { .. })
 }
 
 /// Whether an earlier conversion has all that a new one would give.
@@ -263,11 +318,11 @@ fn of_segment(job: &Job, what: String) -> Damage {
 }
 
 /// Sends the portions of each slice. An error takes the place of its last portion.
-fn read_slices<'a>(slices: impl Iterator<Item = (&'a Path, (u64, u64))>, layout: &Arc<Layout>, out: &SyncSender<Sent>) {
+fn read_slices<'a>(slices: impl Iterator<Item = (&'a Job, (u64, u64))>, layout: &Arc<Layout>, out: &SyncSender<Sent>) {
     let mut open: Option<(&Path, SliceReader)> = None;
-    for (path, slice) in slices {
+    for (Job { path, names, .. }, slice) in slices {
         let known = open.take().filter(|(known, _)| *known == path).map(|(_, reader)| Ok(reader));
-        let read = known.unwrap_or_else(|| SliceReader::open(path, layout)).and_then(|mut reader| {
+        let read = known.unwrap_or_else(|| SliceReader::open(path, layout, names)).and_then(|mut reader| {
             let is_wanted = reader.read(slice, |portion| out.send(Ok(portion)).is_ok())?;
             open = Some((path, reader));
             Ok(is_wanted)

@@ -7,9 +7,11 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
-use super::slice::{Content, DAY_NS, Definition, Piece, Portion, Unbroken};
+use super::convert::FORMAT;
+use super::slice::{Content, Definition, Names, Piece, Portion, Unbroken, date_of};
 use super::spool::{Spool, Spooled};
 use crate::store::StoreError;
+use crate::store::coverage::Cause;
 use crate::tables::cells::Rows;
 use crate::tables::columns::{RANGES, SYMBOLS};
 use crate::tables::formats::parquet::{OpenGroup, ParquetFile};
@@ -25,6 +27,8 @@ const WAITING_BYTES: usize = 48 << 20;
 const COLUMN_BYTES: usize = 256;
 /// Most definitions that are remembered, so that the table `symbols` has few repetitions.
 const DEFINED_MAX: usize = 256 * 1024;
+/// Most gaps of a stream that are remembered for their causes. A range ends soon after the gap before it.
+const GAPS_MAX: usize = 4 * 1024;
 
 struct OpenFile {
     writer: ParquetFile<Spooled>,
@@ -53,11 +57,15 @@ pub(super) struct Files<'a> {
     waiting_bytes: usize,
     /// The last range of each stream. The next portion can continue it.
     ranges: BTreeMap<String, Unbroken>,
-    defined: HashMap<(String, i128), Vec<u8>>,
+    /// The symbol of each number, with the run and the day of its last row.
+    defined: HashMap<(String, i128), (Vec<u8>, u32, i64)>,
+    /// For each stream and the last sequence of a gap: its first sequence, and its cause.
+    gaps: HashMap<String, BTreeMap<u64, (u64, Cause)>>,
+    names: Names,
 }
 
 impl<'a> Files<'a> {
-    pub fn new(layout: &'a Layout, capture: &'a str, spool: Arc<Spool>) -> Files<'a> {
+    pub fn new(layout: &'a Layout, capture: &'a str, names: Names, spool: Arc<Spool>) -> Files<'a> {
         Files {
             layout,
             capture,
@@ -66,11 +74,16 @@ impl<'a> Files<'a> {
             waiting_bytes: 0,
             ranges: BTreeMap::new(),
             defined: HashMap::default(),
+            gaps: HashMap::default(),
+            names,
         }
     }
 
     pub fn add(&mut self, portion: Portion) -> Result<(), StoreError> {
         portion.pieces.into_iter().try_for_each(|piece| self.add_piece(piece))?;
+        for (key, first, last, cause) in portion.gaps {
+            self.gaps.entry(key).or_default().insert(last, (first, cause));
+        }
         let mut ended = Vec::new();
         for (key, range) in portion.ranges {
             if !self.ranges.get_mut(&key).is_some_and(|last| last.extend(&range)) {
@@ -78,6 +91,9 @@ impl<'a> Files<'a> {
             }
         }
         self.add_ranges(ended)?;
+        for gaps in self.gaps.values_mut() {
+            (GAPS_MAX..gaps.len()).for_each(|_| _ = gaps.pop_first());
+        }
         self.add_definitions(portion.definitions)
     }
 
@@ -86,21 +102,28 @@ impl<'a> Files<'a> {
         for (key, Unbroken { day, first, last, first_ns, last_ns }) in ranges {
             let cells = &mut by_day.entry(day).or_insert_with(|| Rows::new(&self.layout.tables[RANGES])).cells;
             let (name, run) = name_and_run(&key);
-            cells[0].push_bytes(name.as_bytes());
+            cells[0].push_bytes(self.names.get(&key).map_or(name, String::as_str).as_bytes());
             cells[1].push_bytes(self.capture.as_bytes());
             let numbers = [(run as i32).into(), first.into(), last.into(), first_ns.into(), last_ns.into()];
             cells[2..].iter_mut().zip(numbers).for_each(|(cells, number)| cells.push_number(number));
+            let gap = self.gaps.get(&key).and_then(|gaps| gaps.range(first.checked_sub(1)?..).next());
+            match gap.filter(|(_, (begin, _))| *begin < first).map(|(_, (_, cause))| serde_json::json!(cause)) {
+                Some(serde_json::Value::String(cause)) => cells[7].push_bytes(cause.as_bytes()),
+                _ => cells[7].push_null(),
+            }
+            cells[8].push_number(FORMAT.into());
         }
         self.add_rows(RANGES, by_day)
     }
 
     fn add_definitions(&mut self, definitions: Vec<Definition>) -> Result<(), StoreError> {
         let mut by_day = BTreeMap::new();
-        for Definition { scope, day, ns, number, symbol } in definitions {
+        for Definition { scope, run, day, ns, number, symbol } in definitions {
             if self.defined.len() == DEFINED_MAX {
                 self.defined.clear();
             }
-            if self.defined.insert((scope.clone(), number), symbol.clone()).is_none_or(|before| before != symbol) {
+            let own = (symbol.clone(), run, day);
+            if self.defined.insert((scope.clone(), number), own.clone()) != Some(own) {
                 let cells = &mut by_day.entry(day).or_insert_with(|| Rows::new(&self.layout.tables[SYMBOLS])).cells;
                 cells[0].push_bytes(scope.as_bytes());
                 cells[1].push_number(ns.into());
@@ -165,14 +188,7 @@ impl<'a> Files<'a> {
         self.add_ranges(ranges)?;
         let finish = |((table, day), mut file): ((usize, i64), OpenFile)| {
             file.write_waiting(self.layout, table)?;
-            let time =
-                jiff::Timestamp::from_nanosecond(i128::from(day) * i128::from(DAY_NS)).map_err(io::Error::other)?;
-            Ok(Finished {
-                table,
-                date: time.strftime("%Y-%m-%d").to_string(),
-                rows: file.rows,
-                content: file.writer.finish()?,
-            })
+            Ok(Finished { table, date: date_of(day), rows: file.rows, content: file.writer.finish()? })
         };
         let files = self.files.into_iter().map(finish).collect::<io::Result<Vec<Finished>>>();
         let mut files = files.map_err(|source| self.spool.failed(source))?;

@@ -2,26 +2,25 @@
 //!
 //! Never does: take a lock; show an engine a file that is not complete.
 
+mod catalog;
+mod channels;
 #[cfg(feature = "parquet")]
 #[doc(hidden)]
 pub mod convert;
-#[cfg(feature = "parquet")]
+mod copies;
 mod done;
 #[cfg(feature = "parquet")]
 mod files;
-#[doc(hidden)]
-pub mod groups;
 #[cfg(feature = "parquet")]
 mod slice;
 #[cfg(feature = "parquet")]
 mod spool;
 #[doc(hidden)]
 pub mod sql;
-mod views;
+mod trades;
+#[doc(hidden)]
+pub mod views;
 
-use std::collections::BTreeSet;
-
-use super::schemas::{BuiltIn, Schemas};
 use crate::disk::location::{Location, LocationError};
 use crate::store::StoreError;
 
@@ -60,71 +59,14 @@ impl Lake {
         self.place.name(&self.feed)
     }
 
-    /// Adds the schemas of earlier conversions to `given`. So all machines, and all later days, have the same columns.
-    fn with_stored(&self, given: &Schemas) -> Result<Schemas, LakeError> {
-        let mut schemas = given.clone();
-        let (mut names, _) = self.place.list_folder(&self.own("schemas"))?;
-        names.sort_unstable();
-        for name in names.iter().filter(|name| name.ends_with(".xml")) {
-            let key = self.own(&format!("schemas/{name}"));
-            if let Some(bytes) = self.place.get(&key)? {
-                schemas.add(&self.place.name(&key), &bytes, true)?;
+    /// Whether a Parquet file is this many folders below a folder. An engine refuses a table without one.
+    fn has_file(&self, folder: &str, depth: usize) -> Result<bool, LakeError> {
+        let (files, folders) = self.place.list_folder(folder)?;
+        for inner in folders.iter().filter(|_| depth > 0) {
+            if self.has_file(&format!("{folder}/{inner}"), depth - 1)? {
+                return Ok(true);
             }
         }
-        Ok(schemas)
-    }
-
-    /// The built-in schemas of earlier conversions.
-    fn built_in(&self) -> Result<Vec<BuiltIn>, LakeError> {
-        let (names, _) = self.place.list_folder(&self.own("built-in"))?;
-        Ok(BuiltIn::ALL.into_iter().filter(|built_in| names.contains(&marker(*built_in))).collect())
-    }
-
-    /// The named fields of the headers in earlier conversions. A file that is still being written has a dot in its name.
-    fn header_fields(&self) -> Result<BTreeSet<String>, LakeError> {
-        Ok(self.place.list_folder(&self.own("header"))?.0.into_iter().filter(|name| !name.contains('.')).collect())
-    }
-
-    #[cfg(feature = "parquet")]
-    fn keep_header_fields(&self, names: &BTreeSet<String>) -> Result<(), LakeError> {
-        if names.is_empty() {
-            return Ok(());
-        }
-        for name in names.difference(&self.header_fields()?) {
-            let note = "The tables of this feed have a column for this field of the header.\n";
-            self.place.put(&self.own(&format!("header/{name}")), note.into())?;
-        }
-        Ok(())
-    }
-
-    /// Stores what declares the tables. A changed schema needs `force`, because the earlier files have the old one.
-    #[cfg(feature = "parquet")]
-    fn keep(&self, given: &Schemas, built_in: &[BuiltIn], force: bool) -> Result<(), LakeError> {
-        for (name, text) in given.files() {
-            let key = self.own(&format!("schemas/{name}"));
-            match self.place.get(&key)? {
-                Some(stored) if stored == text.as_bytes() => {}
-                Some(stored) if !force && !super::schemas::decode_alike(&stored, text) => {
-                    let next = "give yours a higher version; or give --force, and convert all earlier segments again";
-                    let what =
-                        format!("{} has the same id and version, but other messages: {next}", self.place.name(&key));
-                    return Err(StoreError::Unsupported(what).into());
-                }
-                _ => self.place.put(&key, text.into())?,
-            }
-        }
-        let stored = self.built_in()?;
-        for built_in in built_in.iter().filter(|built_in| !stored.contains(built_in)) {
-            let note = "The tables of this feed have messages of this built-in schema.\n";
-            self.place.put(&self.own(&format!("built-in/{}", marker(*built_in))), note.into())?;
-        }
-        Ok(())
-    }
-}
-
-fn marker(built_in: BuiltIn) -> String {
-    match built_in {
-        BuiltIn::Iex => "iex".into(),
-        BuiltIn::Itch => "itch".into(),
+        Ok(depth == 0 && files.iter().any(|name| name.ends_with(".parquet")))
     }
 }

@@ -13,12 +13,14 @@ use crate::store::coverage::Cause;
 use crate::store::scan::{Damage, ScanMode};
 use crate::store::{FoundRecord, QueryResult, Reader, RecordKind, Select, StoreError, StreamInfo};
 use crate::tables::cells::Rows;
-use crate::tables::columns::{OTHER, Table};
+use crate::tables::columns::Table;
 use crate::tables::formats::parquet::{Group, OpenGroup};
 use crate::tables::layout::Layout;
 use crate::tables::stream::send_time;
 use crate::tables::streams::Streams;
+use crate::tables::tally::Tally;
 use crate::units::NANOS_PER_SECOND;
+use crate::wire::tri::FLAG_NOT_RUNNING;
 
 /// Records of a slice.
 const RECORDS: u64 = 256 * 1024;
@@ -31,12 +33,21 @@ const GROUP_ROWS_MIN: usize = 16 * 1024;
 const BATCH_ROWS: usize = 2 * 1024;
 pub(super) const DAY_NS: i64 = 86_400 * NANOS_PER_SECOND;
 
+/// The name of a day, which counts from 1970: `2018-01-27`.
+pub(super) fn date_of(day: i64) -> String {
+    let time = jiff::Timestamp::from_second(day * (DAY_NS / NANOS_PER_SECOND));
+    time.expect("a day of a time in nanoseconds").strftime("%Y-%m-%d").to_string()
+}
+
 /// The arrival indexes of the slices of a segment. The first and the last one are open, so that they meet all damage.
 pub(super) fn slices((first, last): (u64, u64)) -> impl Iterator<Item = (u64, u64)> + Clone {
     let count = last.saturating_sub(first) / RECORDS + 1;
     let begin = move |slice: u64| if slice == 0 { 0 } else { first + slice * RECORDS };
     (0..count).map(move |slice| (begin(slice), if slice + 1 == count { u64::MAX } else { begin(slice + 1) - 1 }))
 }
+
+/// The streams that have another name in the lake, by their keys.
+pub(super) type Names = Arc<std::collections::HashMap<String, String>>;
 
 /// Rows of one table and one day. Days count from 1970.
 pub(super) struct Piece {
@@ -118,6 +129,8 @@ impl Unbroken {
 pub(super) struct Definition {
     /// The stream in which it holds; empty for all streams.
     pub scope: String,
+    /// The run of that stream. Each run and each day has its own rows.
+    pub run: u32,
     pub day: i64,
     /// The send time if there is one, because all boxes have the same.
     pub ns: i64,
@@ -131,11 +144,12 @@ pub(super) struct Portion {
     pub pieces: Vec<Piece>,
     /// With the keys of their streams.
     pub ranges: Vec<(String, Unbroken)>,
+    /// The sequences that the store lacks: the key, the first and the last one, and why.
+    pub gaps: Vec<(String, u64, u64, Cause)>,
     pub definitions: Vec<Definition>,
     pub damage: Vec<Damage>,
     pub records: u64,
-    /// The rows of the table `other`, by their reason.
-    pub unread: [u64; 4],
+    pub tally: Tally,
     pub ends_slice: bool,
 }
 
@@ -164,12 +178,14 @@ struct OpenPortion {
 }
 
 impl SliceReader {
-    pub fn open(segment: &Path, layout: &Arc<Layout>) -> Result<SliceReader, StoreError> {
+    pub fn open(segment: &Path, layout: &Arc<Layout>, names: &Names) -> Result<SliceReader, StoreError> {
         let mut reader = Reader::open_part(segment, ScanMode::Index, None)?;
         reader.selects_both = true;
+        let mut streams = Streams::new(segment, Arc::clone(layout));
+        streams.names = Arc::clone(names);
         let open = OpenPortion {
             infos: reader.streams().to_vec(),
-            streams: Streams::new(segment, Arc::clone(layout)),
+            streams,
             portion: Portion::default(),
             bytes: 0,
             pieces: Vec::new(),
@@ -218,6 +234,14 @@ impl OpenPortion {
         let header = &found.header;
         self.portion.records += 1;
         if !header.kind.is_data() {
+            let cause = match header.kind {
+                RecordKind::Gap if header.flags & FLAG_NOT_RUNNING != 0 => Cause::NotRunning,
+                RecordKind::Gap => Cause::LostOnAllSides,
+                RecordKind::Lost => Cause::LostOnThisHost,
+                _ => return Ok(()),
+            };
+            let key = self.infos[found.stream].key.clone();
+            self.portion.gaps.push((key, header.sequence, header.sequence_last(found.body), cause));
             return Ok(());
         }
         // By the send time, all boxes put a message into the same day.
@@ -245,6 +269,28 @@ impl OpenPortion {
             found.body,
             #[inline(always)]
             |part| {
+                if let Some(message) = part.message.as_ref().ok().filter(|message| message.template.defines) {
+                    message.instruments(|instrument| {
+                        let (Some(symbol), Some((number, by_stream))) = (instrument.symbol, instrument.number) else {
+                            return;
+                        };
+                        let all = &mut self.portion.definitions;
+                        let known =
+                            self.defined.entry((by_stream.then_some(found.stream), number)).or_insert(usize::MAX);
+                        if all.get(*known).is_none_or(|known| known.symbol != symbol || known.day != day) {
+                            *known = all.len();
+                            let (scope, run) =
+                                if by_stream { (stream.name.clone(), stream.run) } else { Default::default() };
+                            all.push(Definition { scope, run, day, ns, number, symbol: symbol.into() });
+                        }
+                    });
+                }
+                // A packet without a number can repeat numbered messages. So only its frame is a row.
+                match (stream.is_unplaced(), &part.message) {
+                    (true, Ok(_)) => return,
+                    (true, Err(_)) => {}
+                    (false, _) => self.portion.tally.note(&part),
+                }
                 let table = stream.table(&part);
                 let place = match self.of_day[table] {
                     Some(place) => place,
@@ -255,30 +301,13 @@ impl OpenPortion {
                     })),
                 };
                 let piece = &mut self.pieces[place];
-                stream.append(header, head, &part, &mut piece.batch);
+                stream.append(header, head, &part, layout, &mut piece.batch);
                 if piece.batch.len() == BATCH_ROWS
                     && let Err(source) = piece.end_batch(&layout.tables[table], BATCH_ROWS)
                 {
                     result = Err(not_encoded(&layout.tables[table], source));
                 }
                 self.bytes += part.bytes.len();
-                match &part.message {
-                    Ok(message) if message.template.defines => message.instruments(|instrument| {
-                        let (Some(symbol), Some((number, by_stream))) = (instrument.symbol, instrument.number) else {
-                            return;
-                        };
-                        let all = &mut self.portion.definitions;
-                        let known =
-                            self.defined.entry((by_stream.then_some(found.stream), number)).or_insert(usize::MAX);
-                        if all.get(*known).is_none_or(|known| known.symbol != symbol) {
-                            *known = all.len();
-                            let scope = if by_stream { stream.name.clone() } else { String::new() };
-                            all.push(Definition { scope, day, ns, number, symbol: symbol.into() });
-                        }
-                    }),
-                    Err(unread) if table == OTHER => self.portion.unread[unread.place()] += 1,
-                    _ => {}
-                }
             },
         );
         result

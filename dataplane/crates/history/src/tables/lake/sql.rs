@@ -34,7 +34,7 @@ impl Engine {
             .collect()
     }
 
-    fn kind(self, kind: &Type) -> String {
+    pub(super) fn kind(self, kind: &Type) -> String {
         let choose = |names: [&str; 4]| names[self as usize].to_string();
         let members = |members: &[Column]| match self {
             Engine::Duckdb => format!("struct({})", self.columns(members, " ").join(", ")),
@@ -75,15 +75,7 @@ impl Engine {
             |partitions: &str| format!("create table {full} (\n  {},\n  {partitions}\n)", columns.join(",\n  "));
         match self {
             Engine::Duckdb => {
-                let null =
-                    |column: &Column| format!("null::{} as {}", self.kind(&column.kind), self.name(&column.name));
-                let nulls: Vec<String> = table.columns.iter().map(null).collect();
-                let options =
-                    "union_by_name = true, hive_partitioning = true, hive_types = {'date': 'date', 'box': 'varchar'}";
-                vec![format!(
-                    "create or replace view {full} as\nselect\n  {}\nwhere false\nunion all by name\nselect * from read_parquet({files}, {options})",
-                    nulls.join(",\n  ")
-                )]
+                vec![format!("create or replace view {full} as\n{}", self.read_parquet(table, folder, ""))]
             }
             Engine::Clickhouse => {
                 let function = match folder.split_once("://") {
@@ -114,6 +106,52 @@ impl Engine {
         }
     }
 
+    /// DuckDB takes the columns from `schema`, so it opens no file for them. Version 1.5 cannot read the names of the folders then.
+    /// Only a value that is computed here selects files: so `more` are further columns, in which `{date}` is the date.
+    fn read_parquet(self, table: &Table, folder: &str, more: &str) -> String {
+        // The name of the file has this column.
+        let inner = |name: &str| if name.eq_ignore_ascii_case("filename") { format!("_{name}") } else { name.into() };
+        let declared = table.columns.iter().map(|Column { name, kind, .. }| {
+            format!("'{name}': {{name: '{}', type: '{}', default_value: null}}", inner(name), self.kind(kind))
+        });
+        let names = table.columns.iter().map(|Column { name, .. }| match inner(name) {
+            inner if inner == *name => self.name(name),
+            inner => format!("{} as {}", self.name(&inner), self.name(name)),
+        });
+        let date = "cast(regexp_extract(filename, '/date=([^/]+)/box=[^/]+/[^/]+$', 1) as date)";
+        format!(
+            "select {},\n  {date} as \"date\",\n  regexp_extract(filename, '/box=([^/]+)/[^/]+$', 1) as \"box\"{}\n\
+             from read_parquet({}, hive_partitioning = false, filename = true, schema = map {{\n  {}}})",
+            names.collect::<Vec<_>>().join(", "),
+            more.replace("{date}", date),
+            self.text(&format!("{folder}/*/*/*.parquet")),
+            declared.collect::<Vec<_>>().join(",\n  ")
+        )
+    }
+
+    /// The rows of a declared table, with a column `trading_date` that is so many days after `date`.
+    pub(super) fn with_trading_date(self, rows: &str, table: &Table, folder: &str, days: i32) -> String {
+        let date = match self {
+            Engine::Duckdb => {
+                return self.read_parquet(table, folder, &format!(",\n  {{date}} + {days} as trading_date"));
+            }
+            Engine::Clickhouse => format!("addDays(`date`, {days})"),
+            Engine::Spark => format!("date_add(`date`, {days})"),
+            Engine::Trino => format!("date_add('day', {days}, \"date\")"),
+        };
+        format!("select *, {date} as trading_date from {rows}")
+    }
+
+    /// The quotient of two whole numbers, without its fraction.
+    pub(super) fn quotient(self, number: &str, divisor: &str) -> String {
+        match self {
+            Engine::Duckdb => format!("({number} // {divisor})"),
+            Engine::Clickhouse => format!("intDiv({number}, {divisor})"),
+            Engine::Spark => format!("({number} div {divisor})"),
+            Engine::Trino => format!("({number} / {divisor})"),
+        }
+    }
+
     /// The folder of the feed as this engine writes it. `server` is that of an S3 bucket, if it is not Amazon's.
     pub(super) fn address(self, folder: &str, server: &str) -> String {
         match (self, folder.split_once("://")) {
@@ -124,15 +162,16 @@ impl Engine {
         }
     }
 
-    /// The join that gives a row for each entry of a group of `m`. Also the names of the entry's columns.
-    pub(super) fn entries(self, group: &Column) -> (String, Vec<String>) {
+    /// A row for each entry of a group of `rows`, whose columns are those of `m`. Also the names of the entry's columns.
+    pub(super) fn entries(self, rows: &str, group: &Column) -> (String, Vec<String>) {
         let list = format!("m.{}", self.name(&group.name));
         let names: Vec<String> = group.members().iter().map(|member| self.name(&member.name)).collect();
         let join = match self {
-            Engine::Duckdb => format!("cross join unnest({list}) as entries(_entry)"),
-            Engine::Clickhouse => format!("array join {list} as _entry"),
-            Engine::Spark => format!("lateral view explode({list}) entries as _entry"),
-            Engine::Trino => format!("cross join unnest({list}) as _entry({})", names.join(", ")),
+            // A join would keep a filter from selecting files.
+            Engine::Duckdb => format!("(select *, unnest({list}) as _entry from {rows} m) m"),
+            Engine::Clickhouse => format!("{rows} m\narray join {list} as _entry"),
+            Engine::Spark => format!("{rows} m\nlateral view explode({list}) entries as _entry"),
+            Engine::Trino => format!("{rows} m\ncross join unnest({list}) as _entry({})", names.join(", ")),
         };
         (join, names.iter().map(|name| format!("_entry.{name}")).collect())
     }

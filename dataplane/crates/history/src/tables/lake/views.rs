@@ -1,13 +1,17 @@
-//! The SQL for a lake: its tables, views without the copies of several boxes, the symbols, and the gaps.
+//! The SQL for a lake: its tables, and views without the copies of several boxes.
 
 use std::collections::HashSet;
 
+use super::copies::{self, KEY, TIME};
 use super::sql::Engine;
 use super::{Lake, LakeError};
 use crate::store::StoreError;
 use crate::tables::columns::{ALL, Column, OWN, RANGES, Role, SYMBOLS, Table, Type, UNPLACED};
 use crate::tables::layout::Layout;
-use crate::tables::schemas::Schemas;
+
+/// Most dates that a warning names.
+const DATES_NAMED: usize = 10;
+const NUMBERINGS: &str = "_numberings";
 
 /// Each definition holds until the next one of its number. The first one also holds before its time.
 const SYMBOLS_VIEW: &str = "select _scope, instrument, symbol,
@@ -21,45 +25,21 @@ from (
 where symbol_before is null or symbol_before <> symbol
 window w as (partition by _scope, instrument order by _ns, symbol)";
 
-/// Each box, and each capture file, counts its own runs. So runs that overlap in time have one numbering, and only they can fill each other's holes.
-const GAPS_VIEW: &str = "with runs as (
-  select _stream, box, _capture, _run, {date}, min(_first_ns) as begin_ns, max(_last_ns) as end_ns
-  from {all} group by _stream, box, _capture, _run, {date}
-), marked as (
-  select _stream, box, _capture, _run, {date}, begin_ns, end_ns,
-    case when begin_ns <= max(end_ns) over (partition by _stream order by begin_ns, end_ns, box, _capture, _run
-      rows between unbounded preceding and 1 preceding) then 0 else 1 end as is_new
-  from runs
-), numberings as (
-  select _stream, box, _capture, _run, {date}, sum(is_new) over (partition by _stream order by begin_ns, end_ns, box, _capture, _run
-    rows between unbounded preceding and current row) as numbering
-  from marked
-), held as (
-  select r._stream as _stream, n.numbering as numbering, r._first as _first, r._last as _last,
-    r._first_ns as _first_ns, r._last_ns as _last_ns
-  from {all} r
-  join numberings n on r._stream = n._stream and r.box = n.box and r._capture = n._capture and r._run = n._run
-    and r.{date} = n.{date}
-), holes as (
-  select _stream, _first as next_number, _first_ns as next_ns, max(_last) over w as seen, max(_last_ns) over w as seen_ns
-  from held
-  window w as (partition by _stream, numbering order by _first, _last rows between unbounded preceding and 1 preceding)
-  union all
-  select _stream, lowest, begin_ns, lag(highest) over v, lag(end_ns) over v
-  from (
-    select _stream, numbering, min(_first) as lowest, max(_last) as highest, min(_first_ns) as begin_ns, max(_last_ns) as end_ns
-    from held group by _stream, numbering
-  ) x
-  window v as (partition by _stream order by numbering)
-)
-select _stream, seen + 1 as _first, next_number - 1 as _last, next_number - seen - 1 as missing,
-  seen_ns as _after_ns, next_ns as _before_ns
-from holes where next_number > seen + 1";
+/// The SQL, and what the user must know about it.
+pub struct Sql {
+    pub text: String,
+    pub warnings: Vec<String>,
+    /// Why its views lack rows, or repeat some.
+    pub fault: Option<String>,
+}
 
-struct Script {
-    engine: Engine,
+pub(super) struct Script<'a> {
+    pub engine: Engine,
+    pub layout: &'a Layout,
     schema: String,
-    has_symbols: bool,
+    /// The folder of the feed as the engine writes it, and the tables that have files.
+    top: String,
+    folders: &'a [String],
     /// The names of tables and views, in small letters.
     taken: HashSet<String>,
     statements: Vec<String>,
@@ -67,12 +47,9 @@ struct Script {
 
 impl Lake {
     /// The statements for the tables that have files. `seen_as` is the destination as the engine reaches it.
-    ///
-    /// Also returns the tables that no schema describes.
-    pub fn sql(&self, engine: Engine, seen_as: Option<&str>) -> Result<(String, Vec<String>), LakeError> {
+    pub fn sql(&self, engine: Engine, seen_as: Option<&str>) -> Result<Sql, LakeError> {
         let refusal = |what: String| Err(StoreError::Unsupported(what).into());
-        let layout = Layout::new(&self.with_stored(&Schemas::default())?, &self.built_in()?)
-            .with_header_fields(self.header_fields()?);
+        let layout = &self.layout()?;
         let mut folders = Vec::new();
         for folder in self.place.list_folder(&self.feed)?.1.into_iter().filter(|folder| !folder.starts_with('.')) {
             if self.has_file(&format!("{}/{folder}", self.feed), 2)? {
@@ -94,47 +71,105 @@ impl Lake {
             return refusal(format!("{top}: engines take *, ?, [ and {{ as patterns: give another path with --as"));
         }
         let schema = self.feed.replace(['-', '.'], "_");
-        let has_symbols = folders.contains(&layout.tables[SYMBOLS].name);
         let taken =
             layout.tables.iter().flat_map(|table| ["", ALL].map(|end| table.name.to_ascii_lowercase() + end)).collect();
-        let mut script = Script { engine, has_symbols, taken, statements: vec![engine.create_schema(&schema)], schema };
-        for (place, table) in layout.tables.iter().enumerate().filter(|(_, table)| folders.contains(&table.name)) {
-            script.add(place, table, &format!("{top}/{}", table.name));
-        }
-        folders.retain(|folder| layout.tables.iter().all(|table| table.name != *folder));
-        folders.sort_unstable();
-        Ok((script.statements.iter().map(|statement| format!("{statement};\n\n")).collect(), folders))
-    }
-
-    /// Whether a Parquet file is this many folders below a folder. An engine refuses a table without one.
-    fn has_file(&self, folder: &str, depth: usize) -> Result<bool, LakeError> {
-        let (files, folders) = self.place.list_folder(folder)?;
-        for inner in folders.iter().filter(|_| depth > 0) {
-            if self.has_file(&format!("{folder}/{inner}"), depth - 1)? {
-                return Ok(true);
+        let statements = vec![engine.create_schema(&schema)];
+        let mut script = Script { engine, layout, top, folders: &folders, taken, statements, schema };
+        // The views of the messages need these two.
+        for table in
+            [RANGES, SYMBOLS].into_iter().chain((0..layout.tables.len()).filter(|it| ![RANGES, SYMBOLS].contains(it)))
+        {
+            if script.has(table) {
+                script.add(table);
             }
         }
-        Ok(depth == 0 && files.iter().any(|name| name.ends_with(".parquet")))
+        if script.has(RANGES) {
+            script.add_trades();
+        }
+        let text = script.statements.iter().map(|statement| format!("{statement};\n\n")).collect();
+        folders.retain(|folder| layout.tables.iter().all(|table| table.name != *folder));
+        folders.sort_unstable();
+        self.judge(text, &folders)
+    }
+
+    /// `unknown` are the tables that no schema describes.
+    fn judge(&self, text: String, unknown: &[String]) -> Result<Sql, LakeError> {
+        let mut sql = Sql { text, warnings: Vec::new(), fault: None };
+        let (dates, has_more) = self.released_dates()?;
+        if !dates.is_empty() {
+            let mut named: Vec<&str> = dates.iter().take(DATES_NAMED).map(String::as_str).collect();
+            named.extend((has_more || dates.len() > DATES_NAMED).then_some("more dates"));
+            let result =
+                "the views find their copies by the send time, and not by the content; convert their segments again";
+            sql.warnings.push(format!("release 0.2.0 wrote files of {}: {result}", named.join(", ").escape_debug()));
+            sql.fault = self.dispute()?;
+        }
+        if !unknown.is_empty() {
+            let (unknown, next) = (unknown.join(", "), "convert their segments again, or delete these folders");
+            let (unknown, name) = (unknown.escape_debug(), self.name());
+            sql.fault = Some(format!("the SQL lacks {unknown}, because no schema in {name} has them: {next}"));
+        }
+        Ok(sql)
     }
 }
 
-impl Script {
+impl Script<'_> {
     fn full(&self, name: &str) -> String {
         format!("{}.{}", self.engine.name(&self.schema), self.engine.name(name))
     }
 
-    fn view(&mut self, name: &str, query: &str) {
+    /// Whether a table has files.
+    pub fn has(&self, table: usize) -> bool {
+        self.folders.contains(&self.layout.tables[table].name)
+    }
+
+    pub fn folder(&self, table: usize) -> String {
+        format!("{}/{}", self.top, self.layout.tables[table].name)
+    }
+
+    /// Unplaced packets and ranges are what one box has seen, so they are not merged.
+    fn name_of_rows(&self, table: usize) -> String {
+        format!("{}{}", self.layout.tables[table].name, if matches!(table, UNPLACED | RANGES) { "" } else { ALL })
+    }
+
+    /// The rows of all boxes.
+    pub fn rows(&self, table: usize) -> String {
+        self.full(&self.name_of_rows(table))
+    }
+
+    pub fn view(&mut self, name: &str, query: &str) {
         self.statements.push(format!("create or replace view {} as\n{query}", self.full(name)));
     }
 
-    fn add(&mut self, place: usize, table: &Table, folder: &str) {
-        // Unplaced packets and ranges are what one box has seen, so they are not merged.
-        let all = if matches!(place, UNPLACED | RANGES) { table.name.clone() } else { format!("{}{ALL}", table.name) };
-        self.statements.extend(self.engine.declare((&self.schema, &all), table, folder));
-        let (all, date) = (self.full(&all), self.engine.name("date"));
+    /// Adds a view for other views, unless it exists. Returns its full name.
+    pub fn helper(&mut self, name: &str, query: &str) -> String {
+        if self.taken.insert(name.to_ascii_lowercase()) {
+            self.view(name, query);
+        }
+        self.full(name)
+    }
+
+    /// The tables of the schemas keep their names.
+    pub fn free_name(&mut self, mut name: String) -> String {
+        while !self.taken.insert(name.to_ascii_lowercase()) {
+            name.push('_');
+        }
+        name
+    }
+
+    fn add(&mut self, place: usize) {
+        let (table, all, date) = (&self.layout.tables[place], self.rows(place), self.engine.name("date"));
+        self.statements.extend(self.engine.declare(
+            (&self.schema, &self.name_of_rows(place)),
+            table,
+            &self.folder(place),
+        ));
         match place {
             UNPLACED => {}
-            RANGES => self.view("gaps", &GAPS_VIEW.replace("{all}", &all).replace("{date}", &date)),
+            RANGES => {
+                let numberings = self.helper(NUMBERINGS, &copies::numberings(self.engine, &all, &date));
+                self.view("gaps", &copies::gaps(&all, &numberings, &date));
+            }
             SYMBOLS => self.view(&table.name, &SYMBOLS_VIEW.replace("{all}", &all)),
             _ => self.add_merged(table, &all),
         }
@@ -161,42 +196,51 @@ impl Script {
             .into_iter()
             .chain(time.filter(|column| column.members().is_empty()))
             .map(|column| column.name.as_str());
-        let key = ["date", "_stream", "_sequence", "_part", "_send_ns", "_hash"].into_iter().chain(more);
-        let key: Vec<String> = key.map(|name| self.engine.name(name)).collect();
-        let merged = format!(
-            "select {}\nfrom (\n  select *, row_number() over (partition by {} order by box, _capture_ns) as _copy\n  from {all}\n) x\nwhere _copy = 1",
-            self.names(&table.columns).join(", "),
-            key.join(", ")
+        let key: Vec<String> = ["date"].into_iter().chain(more).map(|name| self.engine.name(name)).collect();
+        let numbered = match self.has(RANGES) {
+            true => copies::numbered(all, &self.full(NUMBERINGS), &key[0], TIME),
+            // Raw frames have no numbers.
+            false => format!("(select *, 0 as _is_current, 0 as _numbering from {all}) r"),
+        };
+        let columns: Vec<Column> = table.columns.iter().filter(|column| column.role != Role::Hash).cloned().collect();
+        let merged = copies::once(
+            self.engine,
+            &self.names(&columns).join(", "),
+            &numbered,
+            &format!("{}, {KEY}", key.join(", ")),
         );
-        self.view(&table.name, &self.with_symbol(merged, &table.columns));
+        self.view(&table.name, &self.with_symbol(merged, &columns));
         let has_instrument = |column: &&Column| matches!(column.kind, Type::List(_)) && column.names_instrument();
         for group in fields.iter().filter(has_instrument) {
-            self.add_entries(table, group);
+            self.add_entries(&table.name, &columns, group);
         }
     }
 
     /// One row for each entry of a group, with the other fields of its message.
-    fn add_entries(&mut self, table: &Table, group: &Column) {
+    fn add_entries(&mut self, table: &str, all: &[Column], group: &Column) {
         let is_free = |name: &str| group.members().iter().all(|member| !member.name.eq_ignore_ascii_case(name));
         let is_kept = |column: &&Column| !matches!(column.kind, Type::List(_)) && is_free(&column.name);
-        let mut columns: Vec<Column> = table.columns.iter().filter(is_kept).cloned().collect();
-        let (join, entry) = self.engine.entries(group);
+        let mut columns: Vec<Column> = all.iter().filter(is_kept).cloned().collect();
+        let (join, entry) = self.engine.entries(&self.full(table), group);
         let mut selected: Vec<String> = self.names(&columns).iter().map(|name| format!("m.{name} as {name}")).collect();
         selected
             .extend(entry.iter().zip(self.names(group.members())).map(|(value, name)| format!("{value} as {name}")));
         columns.extend_from_slice(group.members());
-        let query = format!("select {}\nfrom {} m\n{join}", selected.join(", "), self.full(&table.name));
-        let mut name = format!("{}_{}", table.name, group.name);
-        while !self.taken.insert(name.to_ascii_lowercase()) {
-            name.push('_');
-        }
+        let query = format!("select {}\nfrom {join}", selected.join(", "));
+        let name = self.free_name(format!("{table}_{}", group.name));
         self.view(&name, &self.with_symbol(query, &columns));
     }
 
-    /// Adds the column `symbol` to a query that has only the number of an instrument.
+    /// Adds the column `symbol` to a query that has only the number of an instrument. With a share class, it adds `full_symbol`.
     fn with_symbol(&self, query: String, columns: &[Column]) -> String {
+        let with_role = |role| columns.iter().find(|column| column.role == role).map(|it| self.engine.name(&it.name));
+        let is_free = columns.iter().all(|column| !column.name.eq_ignore_ascii_case("full_symbol"));
+        if let (Some(root), Some(class), true) = (with_role(Role::Symbol), with_role(Role::Class), is_free) {
+            let full = format!("case when {class} <> '' then concat({root}, '.', {class}) else {root} end");
+            return format!("select *, {full} as full_symbol from (\n{query}\n) y");
+        }
         let has_symbol = columns.iter().any(|column| column.name.eq_ignore_ascii_case("symbol"));
-        let Some((number, by_stream)) = self.instrument("t", columns).filter(|_| self.has_symbols && !has_symbol)
+        let Some((number, by_stream)) = self.instrument("t", columns).filter(|_| self.has(SYMBOLS) && !has_symbol)
         else {
             return query;
         };

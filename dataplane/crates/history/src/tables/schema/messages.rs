@@ -4,14 +4,14 @@ use std::collections::HashMap;
 
 use super::types::{BLOCK_BYTES_MAX, DEPTH_MAX, Types, name, refuse_include};
 use super::xml::Element;
-use super::{Block, Content, Encoding, Field, Header, Refusal, Schema, Tail, Template};
+use super::{Block, Content, Counts, Encoding, Field, Header, Number, Outline, Refusal, Rules, Schema, Tail, Template};
 use crate::tables::columns::Role;
 
 /// Most fields of a message or a group, with the members of their composites.
 const FIELDS_MAX: usize = 1_000;
 const MESSAGES_MAX: usize = 2_000;
 
-pub(super) fn schema(root: &Element) -> Result<Schema, Refusal> {
+pub(super) fn schema(root: &Element, rules: Rules) -> Result<Schema, Refusal> {
     if root.name != "messageSchema" {
         return Err(root.refuse(format!("an SBE schema begins with <messageSchema>, not with <{}>", root.name)));
     }
@@ -21,7 +21,7 @@ pub(super) fn schema(root: &Element) -> Result<Schema, Refusal> {
         Some("bigEndian") => true,
         Some(other) => return Err(root.refuse(format!("byteOrder=\"{other}\" must be littleEndian or bigEndian"))),
     };
-    let types = Types::new(root, is_big)?;
+    let types = Types::new(root, is_big, rules)?;
     let number = |attribute| root.number(attribute, u32::MAX as usize).map(|number| number.unwrap_or(0) as i64);
     let (id, version, header) = (number("id")?, number("version")?, header(root, &types)?);
     // SBE 2.0 has the messages in an element of their own.
@@ -39,7 +39,10 @@ pub(super) fn schema(root: &Element) -> Result<Schema, Refusal> {
             return Err(message.refuse(format!("the schema has more than {MESSAGES_MAX} messages")));
         }
         let block = block(message, &types, 0)?;
-        templates.push(Template { id, name: name(message)?, version, defines: defines(&block), block, table: 0 });
+        let defines = has(&block, &|block| block.symbol.is_some() && block.instrument.is_some());
+        let is_anonymous = !has(&block, &|block| block.symbol.is_some() || block.instrument.is_some())
+            && has(&block, &|block| block.fields.iter().any(names_order));
+        templates.push(Template { id, name: name(message)?, version, defines, is_anonymous, block, table: 0 });
     }
     if templates.is_empty() {
         return Err(root.refuse("the schema has no <message>".into()));
@@ -47,9 +50,15 @@ pub(super) fn schema(root: &Element) -> Result<Schema, Refusal> {
     Ok(Schema { id, version, header, templates })
 }
 
-fn defines(block: &Block) -> bool {
-    let in_group = |tail: &Tail| matches!(&tail.content, Content::Entries { block, .. } if defines(block));
-    block.symbol.is_some() && block.instrument.is_some() || block.tail.iter().any(in_group)
+/// Whether a block, or one of its groups, passes a test.
+fn has(block: &Block, test: &dyn Fn(&Block) -> bool) -> bool {
+    let in_group = |tail: &Tail| matches!(&tail.content, Content::Entries { block, .. } if has(block, test));
+    test(block) || block.tail.iter().any(in_group)
+}
+
+fn names_order(field: &Field) -> bool {
+    let name = field.name.to_ascii_lowercase().replace('_', "");
+    ["orderid", "orderref", "ordernumber", "tradeid", "executionid", "matchid"].iter().any(|word| name.contains(word))
 }
 
 fn header(root: &Element, types: &Types<'_>) -> Result<Header, Refusal> {
@@ -63,7 +72,25 @@ fn header(root: &Element, types: &Types<'_>) -> Result<Header, Refusal> {
         schema: member("schemaId"),
         version: member("version"),
         has_exact_lengths: root.get("exactLengths") == Some("true"),
+        outline: outline(&header, root, types),
     })
+}
+
+fn outline(header: &Field, root: &Element, types: &Types<'_>) -> Option<Outline> {
+    let counts = |header: &Field| {
+        let [block_length, groups, data] =
+            ["blockLength", "numGroups", "numVarDataFields"].map(|name| types.member(header, name));
+        Some(Counts { block_length: block_length?, groups: groups?, data: data? })
+    };
+    let message = counts(header)?;
+    let group = types.named("groupSizeEncoding", root).ok();
+    let group = group.and_then(|group| Some((group.end, types.member(&group, "numInGroup")?, counts(&group)?)));
+    // With several kinds of data, only the template knows the size of a length.
+    let mut lengths = types.of_data().filter_map(|name| types.member(&types.named(name, root).ok()?, "length"));
+    // Without any, it is one byte, as in Deribit's schema. If that is wrong, no header with the schema's id follows.
+    let first = lengths.next().unwrap_or(Number { at: 0, bytes: 1, is_signed: false, is_big: false });
+    let data = lengths.all(|other| other == first).then_some(first);
+    Some(Outline { message, group, data })
 }
 
 fn block(element: &Element, types: &Types<'_>, depth: usize) -> Result<Block, Refusal> {
@@ -102,8 +129,9 @@ fn note(block: &mut Block, field: &Field, since: i64) -> usize {
     let own = || Field { since, ..field.clone() };
     match field.role {
         Role::Symbol => _ = block.symbol.get_or_insert_with(own),
+        Role::Class => _ = block.class.get_or_insert_with(own),
         Role::Instrument { .. } => _ = block.instrument.get_or_insert_with(own),
-        Role::None | Role::Rising | Role::Label => {}
+        Role::None | Role::Rising | Role::Label | Role::Hash => {}
     }
     match &field.encoding {
         Encoding::Composite { fields, .. } => fields.iter().map(|member| note(block, member, since)).sum(),

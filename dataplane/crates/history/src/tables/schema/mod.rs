@@ -27,9 +27,24 @@ pub(super) struct Schema {
     pub templates: Vec<Template>,
 }
 
+/// The rules for the types of columns.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Rules {
+    Current,
+    /// Those of release 0.2.0, for the columns of its files. It knew fewer decimals, and no `length` in a field.
+    Released,
+}
+
 impl Schema {
     pub fn parse(text: &str) -> Result<Schema, Refusal> {
-        messages::schema(&xml::parse(text.trim_start_matches('\u{feff}'))?)
+        Schema::read(text, Rules::Current).map(|(schema, _)| schema)
+    }
+
+    /// Also returns warnings, each with its line.
+    pub fn read(text: &str, rules: Rules) -> Result<(Schema, Vec<String>), Refusal> {
+        let (root, mut warnings) = (xml::parse(text.trim_start_matches('\u{feff}'))?, Vec::new());
+        root.warn(&mut warnings);
+        Ok((messages::schema(&root, rules)?, warnings))
     }
 }
 
@@ -43,6 +58,25 @@ pub(super) struct Header {
     pub version: Option<Number>,
     /// A longer message belongs to another feed.
     pub has_exact_lengths: bool,
+    pub outline: Option<Outline>,
+}
+
+/// Shows the end of a message without its template (SBE 2.0, "Message header schema"). Deribit's packets have no other lengths.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Outline {
+    pub message: Counts,
+    /// The header of each group: its bytes, its number of entries, and what each entry has.
+    pub group: Option<(usize, Number, Counts)>,
+    /// The length before data.
+    pub data: Option<Number>,
+}
+
+/// The length of a block, and the numbers of groups and of data after it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Counts {
+    pub block_length: Number,
+    pub groups: Number,
+    pub data: Number,
 }
 
 /// One message type.
@@ -55,6 +89,8 @@ pub(super) struct Template {
     pub block: Block,
     /// It, or one of its groups, has both a symbol and the number of an instrument.
     pub defines: bool,
+    /// It names an order or a trade, but no instrument.
+    pub is_anonymous: bool,
     /// Its place among the tables of a layout.
     pub table: usize,
 }
@@ -73,6 +109,7 @@ pub(super) struct Block {
     pub limits: Vec<(Number, Option<i64>, i128, i128)>,
     /// The fields that name an instrument. Their positions count from the start of the block.
     pub symbol: Option<Field>,
+    pub class: Option<Field>,
     pub instrument: Option<Field>,
     /// The columns of its table that it does not have.
     pub absent: Vec<usize>,
@@ -102,7 +139,7 @@ impl Word {
         let text =
             Word { column, at: field.at as u32, is_big: false, left: 0, right: 0, mask: -1, null: None, factor: 1 };
         match field.encoding {
-            Encoding::Text if field.end - field.at == 8 => Some(text),
+            Encoding::Text if field.end - field.at == 8 && !field.is_optional => Some(text),
             Encoding::Number { number: Number { at, bytes, is_signed, is_big }, null, factor, .. } if is_short => {
                 let (before, right) = (8 * (at - at.min(last)) as u8, 64 - 8 * bytes);
                 let (left, mask) = (
@@ -142,8 +179,8 @@ pub(super) enum Encoding {
         factor: i128,
         limits: Option<(i128, i128)>,
     },
-    /// The bits of a float of 4 or 8 bytes.
-    Float(Number),
+    /// The bits of a float of 4 or 8 bytes, and its null value.
+    Float(Number, Option<f64>),
     /// `names` is in the order of the values.
     Enum {
         number: Number,

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::xml::Element;
-use super::{Encoding, Field, Number, Refusal};
+use super::{Encoding, Field, Number, Refusal, Rules};
 use crate::tables::columns::{DIGITS_MAX, Role, SHORT_DIGITS, Type};
 
 /// Most composites, or groups, inside each other.
@@ -18,14 +18,18 @@ const NAME_BYTES_MAX: usize = 128;
 /// The exponents of decimals whose values fit into a column.
 const EXPONENTS: std::ops::RangeInclusive<i32> = -18..=18;
 
-/// The names of the fields that have the number of an instrument, in small letters and without `_`.
+/// The names of the fields with the number of an instrument, its symbol and its share class: in small letters, and without `_`.
 const INSTRUMENTS: [&str; 4] = ["securityid", "instrumentid", "symbolindex", "stocklocate"];
+
+const SYMBOLS: [&str; 2] = ["symbol", "mnemonic"];
+const CLASSES: [&str; 2] = ["symbolsfx", "symbolsuffix"];
 
 type Names = Arc<[(i64, String)]>;
 
 pub(super) struct Types<'a> {
     by_name: HashMap<&'a str, &'a Element>,
     is_big: bool,
+    rules: Rules,
     fields: Cell<usize>,
     /// The values of each enum. Many fields can share them.
     enums: RefCell<HashMap<*const Element, Names>>,
@@ -38,6 +42,8 @@ struct Around {
     depth: usize,
     is_optional: bool,
     is_time: bool,
+    /// The `length` of a field.
+    length: Option<usize>,
 }
 
 /// A primitive type, with the attributes of its element.
@@ -87,13 +93,13 @@ impl Simple<'_> {
 }
 
 impl<'a> Types<'a> {
-    pub fn new(root: &'a Element, is_big: bool) -> Result<Types<'a>, Refusal> {
+    pub fn new(root: &'a Element, is_big: bool, rules: Rules) -> Result<Types<'a>, Refusal> {
         let mut by_name = HashMap::new();
         for element in root.children.iter().filter(|child| child.name == "types").flat_map(|types| &types.children) {
             refuse_include(element)?;
             by_name.insert(element.need("name")?, element);
         }
-        Ok(Types { by_name, is_big, fields: Cell::new(0), enums: RefCell::default() })
+        Ok(Types { by_name, is_big, rules, fields: Cell::new(0), enums: RefCell::default() })
     }
 
     /// The number with this name in a composite, such as `templateId` in the header.
@@ -111,6 +117,12 @@ impl<'a> Types<'a> {
     pub fn named(&self, name: &str, place: &Element) -> Result<Field, Refusal> {
         let field = self.by_type_name(name, place, Around::default())?;
         field.ok_or_else(|| place.refuse(format!("the type {name} has only constants")))
+    }
+
+    /// The names of the composites for data of variable length.
+    pub fn of_data(&self) -> impl Iterator<Item = &str> {
+        let is_data = |element: &Element| element.children.iter().any(|member| member.get("name") == Some("varData"));
+        self.by_name.iter().filter(move |(_, element)| is_data(element)).map(|(name, _)| *name)
     }
 
     /// Whether the data of variable length with this type is text.
@@ -133,23 +145,32 @@ impl<'a> Types<'a> {
         let around = Around {
             is_optional: around.is_optional || element.get("presence") == Some("optional"),
             is_time: around.is_time || element.get("semanticType") == Some("UTCTimestamp"),
+            length: match (element.name.as_str(), self.rules) {
+                ("field" | "ref", Rules::Current) => element.number("length", BLOCK_BYTES_MAX)?,
+                _ => None,
+            },
             ..around
         };
         self.count(element)?;
         let field = match element.name.as_str() {
-            _ if element.get("presence") == Some("constant") => constant(element, around),
+            _ if is_constant(element) => constant(element, around),
             "field" | "ref" => self.by_type_name(element.need("type")?, element, around)?,
             _ => self.of_type(element, around)?,
         };
         let Some(field) = field else { return Ok(None) };
         let name = name(element)?;
+        let bytes = field.end - field.at;
+        let has_length = matches!(field.encoding, Encoding::Text | Encoding::Bytes | Encoding::Constant(_));
+        if let Some(length) = around.length.filter(|length| !has_length && ![1, bytes].contains(length)) {
+            return Err(element.refuse(format!("{name} has length=\"{length}\", but its type has {bytes} bytes")));
+        }
         let since = element.number("sinceVersion", u32::MAX as usize)?.unwrap_or(0) as i64;
         if field.end > BLOCK_BYTES_MAX {
             return Err(element.refuse(format!("{name} ends behind byte {BLOCK_BYTES_MAX}")));
         }
         // In a composite, `sinceVersion` only says when the type was added.
         let since = if element.name == "field" { since } else { 0 };
-        Ok(Some(Field { role: role(&name, &field, around.is_time), name, since, ..field }))
+        Ok(Some(Field { role: role(element, &name, &field, around.is_time)?, name, since, ..field }))
     }
 
     /// Counts a field against the limit.
@@ -176,7 +197,7 @@ impl<'a> Types<'a> {
         let around = Around { is_time: around.is_time || is_time, ..around };
         let simple = || self.simple(element.need("encodingType")?, element, around.at);
         match element.name.as_str() {
-            "type" if element.get("presence") == Some("constant") => Ok(constant(element, around)),
+            "type" if is_constant(element) => Ok(constant(element, around)),
             "type" => self.of_simple(&self.of_element(element, around.at)?, around).map(Some),
             "composite" => self.composite(element, around),
             "enum" => self.of_enum(element, &simple()?, around).map(Some),
@@ -225,14 +246,20 @@ impl<'a> Types<'a> {
 
     fn of_simple(&self, simple: &Simple<'_>, around: Around) -> Result<Field, Refusal> {
         let length = simple.element.map(|element| element.number("length", BLOCK_BYTES_MAX)).transpose()?;
-        let (length, number) = (length.flatten().unwrap_or(1), simple.number);
+        let number = simple.number;
+        // Some schemas give a number its size in bytes as the length. `inner_field` checks that.
+        let length = around.length.filter(|_| number.bytes == 1).or(length.flatten()).unwrap_or(1);
         let bytes = length * usize::from(number.bytes);
         let around = Around { is_optional: around.is_optional || simple.get("presence") == Some("optional"), ..around };
         let is_encoded = number.bytes == 1 && simple.get("characterEncoding").is_some();
         Ok(match simple.primitive {
             _ if simple.is_character() || is_encoded && length != 1 => leaf(around, bytes, Encoding::Text, Type::Text),
             _ if length != 1 => leaf(around, bytes, Encoding::Bytes, Type::Bytes),
-            "float" | "double" => leaf(around, bytes, Encoding::Float(number), Type::Float),
+            "float" | "double" => {
+                let null = simple.get("nullValue").filter(|_| around.is_optional).and_then(|text| text.parse().ok());
+                let null = null.map(|null: f64| if number.bytes == 4 { (null as f32).into() } else { null });
+                leaf(around, bytes, Encoding::Float(number, null), Type::Float)
+            }
             _ => self.integer(simple, around)?,
         })
     }
@@ -281,17 +308,24 @@ impl<'a> Types<'a> {
         if around.depth == DEPTH_MAX {
             return Err(element.refuse(format!("more than {DEPTH_MAX} composites are inside each other")));
         }
-        if let Some(decimal) = self.decimal(element, around)? {
-            return Ok(Some(decimal));
+        let decimal = self.mantissa(element);
+        let sent = element.children.iter().filter(|member| !is_constant(member));
+        if let Some((mantissa, exponent)) = decimal.filter(|_| sent.count() == 1) {
+            let offset = mantissa.number("offset", BLOCK_BYTES_MAX)?.unwrap_or(0);
+            let field = self.decimal(mantissa, exponent, Around { at: around.at + offset, ..around })?;
+            return Ok(Some(Field { at: around.at, ..field }));
         }
         let (mut fields, mut next, mut end) = (Vec::new(), around.at, around.at);
         for member in &element.children {
             let at = member.number("offset", BLOCK_BYTES_MAX)?.map_or(next, |offset| around.at + offset);
             // The first member shows whether an optional composite is null (SBE 1.0, "Null value of a composite type").
             let is_optional = around.is_optional && fields.is_empty();
-            if let Some(field) =
-                self.inner_field(member, Around { at, depth: around.depth + 1, is_optional, ..around })?
-            {
+            let inner = Around { at, depth: around.depth + 1, is_optional, ..around };
+            let field = match decimal.filter(|(mantissa, _)| std::ptr::eq(*mantissa, member)) {
+                Some((_, exponent)) => Some(Field { name: name(member)?, ..self.decimal(member, exponent, inner)? }),
+                None => self.inner_field(member, inner)?,
+            };
+            if let Some(field) = field {
                 (next, end) = (field.end, end.max(field.end));
                 fields.push(field);
             }
@@ -301,22 +335,25 @@ impl<'a> Types<'a> {
         Ok(has_fields.then(|| leaf(around, end - around.at, encoding, Type::Struct(Vec::new()))))
     }
 
-    /// A composite of a mantissa and a constant exponent.
-    fn decimal(&self, element: &Element, around: Around) -> Result<Option<Field>, Refusal> {
-        let member = |name: &str| {
-            let is = |member: &&Element| member.get("name").is_some_and(|own| own.eq_ignore_ascii_case(name));
-            element.children.iter().filter(|member| member.name == "type").find(is)
+    /// The mantissa of a composite, and its constant exponent. Coinbase names the mantissa `price`, so the only number counts too.
+    fn mantissa<'e>(&self, composite: &'e Element) -> Option<(&'e Element, &'e Element)> {
+        let is = |member: &Element, name: &str| member.get("name").is_some_and(|own| own.eq_ignore_ascii_case(name));
+        let members = composite.children.iter().filter(|member| member.name == "type");
+        let exponent = members.clone().find(|member| is(member, "exponent") && is_constant(member))?;
+        let mut numbers = members.filter(|member| {
+            let is_integer = member.get("primitiveType").is_some_and(|primitive| primitive.contains("int"));
+            is_integer && !is_constant(member) && member.get("length").is_none_or(|length| length == "1")
+        });
+        let named = numbers.clone().find(|member| is(member, "mantissa"));
+        let mantissa = match self.rules {
+            Rules::Current => named.or_else(|| numbers.next().filter(|_| numbers.next().is_none())),
+            Rules::Released => named.filter(|_| composite.children.len() == 2),
         };
-        let (2, Some(mantissa), Some(exponent)) = (element.children.len(), member("mantissa"), member("exponent"))
-        else {
-            return Ok(None);
-        };
-        let is_constant = |member: &Element| member.get("presence") == Some("constant");
-        let offset = mantissa.number("offset", BLOCK_BYTES_MAX)?.unwrap_or(0);
-        let simple = self.of_element(mantissa, around.at + offset)?;
-        if !is_constant(exponent) || is_constant(mantissa) || !simple.primitive.contains("int") {
-            return Ok(None);
-        }
+        Some((mantissa?, exponent))
+    }
+
+    fn decimal(&self, mantissa: &Element, exponent: &Element, around: Around) -> Result<Field, Refusal> {
+        let simple = self.of_element(mantissa, around.at)?;
         let power =
             exponent.text.trim().parse::<i32>().ok().filter(|power| EXPONENTS.contains(power)).ok_or_else(|| {
                 let (low, high) = (EXPONENTS.start(), EXPONENTS.end());
@@ -332,8 +369,12 @@ impl<'a> Types<'a> {
         let null = simple.null(around.is_optional)?;
         let encoding = Encoding::Number { number, null, factor: 10i128.pow(up.into()), limits };
         let around = Around { is_optional: null.is_some(), ..around };
-        Ok(Some(leaf(around, offset + usize::from(number.bytes), encoding, kind)))
+        Ok(leaf(around, number.bytes.into(), encoding, kind))
     }
+}
+
+fn is_constant(element: &Element) -> bool {
+    element.get("presence") == Some("constant")
 }
 
 fn leaf(around: Around, bytes: usize, encoding: Encoding, kind: Type) -> Field {
@@ -349,18 +390,24 @@ fn constant(element: &Element, around: Around) -> Option<Field> {
     (element.get("column") == Some("true")).then(|| leaf(around, 0, Encoding::Constant(text), Type::Text))
 }
 
-fn role(name: &str, field: &Field, is_time: bool) -> Role {
+fn role(element: &Element, name: &str, field: &Field, is_time: bool) -> Result<Role, Refusal> {
     let name = name.to_ascii_lowercase().replace('_', "");
-    match (&field.encoding, &field.kind) {
-        (Encoding::Text, _) if name == "symbol" => Role::Symbol,
-        (Encoding::Number { number, .. }, _) if INSTRUMENTS.contains(&name.as_str()) => {
+    let is = |role: &str, names: &[&str]| element.get("role").map_or(names.contains(&name.as_str()), |own| own == role);
+    Ok(match (&field.encoding, &field.kind) {
+        (Encoding::Text, _) if is("symbol", &SYMBOLS) => Role::Symbol,
+        (Encoding::Text, _) if is("class", &CLASSES) => Role::Class,
+        (Encoding::Number { number, .. }, _) if is("instrument", &INSTRUMENTS) => {
             // So few numbers are given out again in each session.
             Role::Instrument { by_stream: number.bytes <= 2 }
+        }
+        _ if element.get("role").is_some_and(|role| role != "none") => {
+            let what = "role must be \"symbol\" or \"class\" for a text, \"instrument\" for a number, or \"none\"";
+            return Err(element.refuse(what.into()));
         }
         (Encoding::Number { .. }, Type::Int64) if name.contains("time") || name.ends_with("id") => Role::Rising,
         _ if is_time => Role::Rising,
         _ => field.role,
-    }
+    })
 }
 
 pub(super) fn name(element: &Element) -> Result<String, Refusal> {

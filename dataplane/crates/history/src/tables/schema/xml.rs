@@ -4,11 +4,23 @@ use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Reader, XmlVersion};
 
 use super::Refusal;
+use crate::values::near;
 
 /// Most elements inside each other.
 const DEPTH_MAX: usize = 32;
 /// Most attributes of an element. The library compares each with all before it.
 const ATTRIBUTES_MAX: usize = 64;
+/// Later elements get no warning.
+const WARNINGS_MAX: usize = 10;
+
+/// The attributes in `sbe.xsd` of SBE 1.0 and 2.0, and those of a fixed layout.
+#[rustfmt::skip]
+const ATTRIBUTES: [&str; 29] = [
+    "alignment", "blockLength", "byteOrder", "characterEncoding", "deprecated", "description", "dimensionType", "encodingType", "epoch",
+    "headerType", "id", "length", "maxValue", "minValue", "name", "nullValue", "offset", "package", "presence", "primitiveType",
+    "semanticType", "semanticVersion", "sinceVersion", "timeUnit", "type", "valueRef", "version", "xmlns", "schemaLocation",
+];
+const OWN_ATTRIBUTES: [&str; 4] = ["checked", "column", "exactLengths", "role"];
 
 /// Names are without their namespace, because each venue has another prefix.
 #[derive(Debug, Default)]
@@ -18,6 +30,8 @@ pub(super) struct Element {
     pub text: String,
     pub children: Vec<Element>,
     attributes: Vec<(String, String)>,
+    /// Its attributes that have no namespace, and that neither SBE nor sluice knows.
+    unknown: Vec<String>,
 }
 
 impl Element {
@@ -41,6 +55,21 @@ impl Element {
 
     pub fn refuse(&self, what: String) -> Refusal {
         Refusal { line: self.line, what }
+    }
+
+    /// Adds a warning for each unknown attribute in it.
+    pub fn warn(&self, warnings: &mut Vec<String>) {
+        let known: Vec<String> = ATTRIBUTES.iter().chain(&OWN_ATTRIBUTES).map(|name| name.to_string()).collect();
+        for name in &self.unknown {
+            let next = near(name, &known).map_or(String::new(), |near| format!(": did you mean {near}?"));
+            let (name, line, element) = (name.escape_debug(), self.line, self.name.escape_debug());
+            warnings.push(format!("line {line}: sluice ignores the unknown attribute {name} of <{element}>{next}"));
+        }
+        for child in &self.children {
+            if warnings.len() < WARNINGS_MAX {
+                child.warn(warnings);
+            }
+        }
     }
 }
 
@@ -98,6 +127,10 @@ fn element(start: &BytesStart<'_>, line: usize) -> Result<Element, Refusal> {
         let attribute = attribute.map_err(|error| element.refuse(error.to_string()))?;
         if place == ATTRIBUTES_MAX {
             return Err(element.refuse(format!("<{}> has more than {ATTRIBUTES_MAX} attributes", element.name)));
+        }
+        let name = text(attribute.key.as_ref());
+        if !name.contains(':') && !ATTRIBUTES.iter().chain(&OWN_ATTRIBUTES).any(|known| *known == name) {
+            element.unknown.push(name);
         }
         // A description can have anything. Decoding does not need it.
         if attribute.key.local_name().as_ref() != b"description" {

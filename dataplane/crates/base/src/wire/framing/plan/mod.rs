@@ -242,6 +242,12 @@ impl Plan {
         self.messages.map(Framing::Length)
     }
 
+    /// The bytes after the header of a packet.
+    #[doc(hidden)]
+    pub fn after_header<'a>(&self, payload: &'a [u8]) -> &'a [u8] {
+        payload.get(self.header..).unwrap_or_default()
+    }
+
     /// Appends the type of a message as text, if the form has its position.
     pub fn message_type(&self, message: &[u8], out: &mut Vec<u8>) -> bool {
         let Some(part) = self.message_type else { return false };
