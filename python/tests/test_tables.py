@@ -39,6 +39,7 @@ class Tables(Case):
             ended = subprocess.run(words, cwd=self.folder, env=environment, capture_output=True, text=True)
             self.assertEqual(ended.returncode, 0, ended.stderr)
             outputs.append(ended.stdout)
+        self.assertRegex(outputs.pop(0), r"2018-01-27 16:02:00( +│ +6\.\d+){4} +│ +\d+")
         self.assertEqual((outputs[0].count(",AWP,"), outputs[2]), (740, "740 6.638265\n"))
         self.assertRegex(outputs[4], r" 740 \W+ 6\.63826[45]")
         self.assertGreater((self.folder / "awp.png").stat().st_size, 10_000)

@@ -65,7 +65,7 @@ def columns(site):
     """Keep the symbol of a message, and the meaning of a column."""
     site.tables("memx.pcap", "memx", "a", "--protocol=memoir", f"--schema={site.data}/sbe/schemas/memx-memoir-depth-1.3.xml")
     prices = [("BAC", 29), ("BAC.PRL", 1_100), ("BRK.A", 540_000), ("BRK.B", 355)]
-    yield "select symbol, price from memx.Trade order by 1", prices
+    yield "select symbol, Price from memx.Trade order by 1", prices
     yield "select full_symbol from memx.InstrumentDirectory order by 1", [row[:1] for row in prices]
     site.tables("itch-days.pcap", "days", "a", "--protocol=moldudp64")
     site.break_date("days", "order_executed", "ranges")

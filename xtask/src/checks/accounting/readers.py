@@ -13,7 +13,7 @@ from typing import Any
 import duckdb
 
 from answer import ALL, Answer, Row, Span
-from exchange import CHANNEL_OF_GROUP, GAP, INCOMPLETE, Cause, Exchange
+from exchange import CHANNEL_OF_GROUP, GAP, INCOMPLETE, Cause, Exchange, group
 from host import Host, ProgramError, get, wait
 from wire import frame, read_pcap, write_pcap
 
@@ -213,10 +213,10 @@ class Readers:
         return replace(answer, mute=WARNINGS)
 
     def _second_box(self, lake: str) -> None:
-        """Add a box with a later clock. It lacks the first channel, so the others have other positions there."""
-        packets = list(read_pcap(self._command("export", "--format", "pcap", "--out", "-").stdout))
-        kept = (packet for packet in packets if CHANNEL_OF_GROUP.get(packet[1], 0) > 0)
-        if frames := [(capture_ns + LATER_NS, frame(group, payload)) for capture_ns, group, payload in kept]:
+        """Add a box with a later clock, and only side B. It lacks the first channel, so its positions differ."""
+        packets = read_pcap(self._command("export", "--format", "pcap", "--out", "-").stdout)
+        sent = ((time_ns + LATER_NS, CHANNEL_OF_GROUP.get(to, 0), payload) for time_ns, to, payload in packets)
+        if frames := [(time_ns, frame(group(channel, "B"), payload)) for time_ns, channel, payload in sent if channel]:
             (self._host.folder / f"{lake}.pcap").write_bytes(write_pcap(frames))
             flags = "--out", lake, "--feed", "feed", "--box", "second", "--protocol", self._exchange.protocol.name
             self._host.run("store", "tables", f"{lake}.pcap", *flags, "--threads", 1, codes=CODES)

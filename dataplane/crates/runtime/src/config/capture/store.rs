@@ -90,7 +90,7 @@ pub struct Store {
     /// This host's name in the tables. Without it: the host name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tables_box: Option<String>,
-    /// The SBE schemas (XML files) for the tables. IEX and ITCH 5.0 need none.
+    /// The SBE schemas (XML files) for the tables, each as `FILE` or `PROTOCOL=FILE`. IEX and ITCH 5.0 need none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schemas: Vec<PathBuf>,
     /// The process is unhealthy when a sealed segment has waited this long for `upload`, `on_seal` or `tables`; `"0s"`: no limit.

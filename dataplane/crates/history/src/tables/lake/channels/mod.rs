@@ -26,6 +26,7 @@ struct KnownGroups {
     /// Of one box, and of all.
     own: Positions,
     all: Positions,
+    each: Vec<Positions>,
     /// A group that has different positions on two boxes.
     disputed: Option<SocketAddr>,
 }
@@ -53,8 +54,9 @@ impl Lake {
             known.disputed = known.disputed.or(moved.map(|(group, _)| *group));
             known.all.extend(&positions);
             if *name == own {
-                known.own = positions;
+                known.own.clone_from(&positions);
             }
+            known.each.push(positions);
         }
         Ok(known)
     }

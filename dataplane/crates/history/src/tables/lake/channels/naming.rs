@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use super::KnownGroups;
 use super::samples::{self, Relation, SampleFiles, Sampled};
+use super::{KnownGroups, Positions};
 use crate::store::scan::ScanMode;
 use crate::store::streams::groups::of_answer;
 use crate::store::{Answer, Reader, StoreError, parse_key, session_key};
@@ -138,8 +138,8 @@ impl<'a> Naming<'a> {
 
     /// Each channel gets the position of its copy; else that of its groups; else its own or the next one that is free.
     fn positions(&self, channels: &[Channel], sampled: &[Sampled], evidence: &[Evidence]) -> Vec<u16> {
-        let (mut positions, mut taken) = (vec![None; channels.len()], BTreeSet::new());
-        let KnownGroups { own, all, .. } = &self.known;
+        let (mut positions, mut taken) = (vec![None; channels.len()], BTreeMap::new());
+        let KnownGroups { own, all, each, .. } = &self.known;
         // Another box can have other groups for the same channels. So its positions count only if it has a group of this input.
         let shares_group = sampled.iter().flat_map(|it| &it.groups).any(|group| all.contains_key(group));
         let listed: BTreeSet<u16> = if shares_group { all } else { own }.values().copied().collect();
@@ -147,21 +147,30 @@ impl<'a> Naming<'a> {
             for (at, (Channel { key, .. }, Evidence { copies, others })) in channels.iter().zip(evidence).enumerate() {
                 let (session, groups) = (&sampled[at].session, &sampled[at].groups);
                 let remembered = [own, all].into_iter().flat_map(|known| groups.iter().filter_map(|it| known.get(it)));
-                let is_free = |position: &u16| !taken.contains(&(session, *position));
-                let is_possible = |position: &u16| is_free(position) && !others.contains(position);
+                let is_free = |position: &u16| !taken.contains_key(&(session, *position));
+                // A file with few packets can show the two sides of a channel as two channels.
+                let is_other_side = |position: &u16| {
+                    let has = |known: &Positions, groups: &[SocketAddr]| {
+                        groups.iter().any(|it| known.get(it) == Some(position))
+                    };
+                    let holder: &[SocketAddr] = taken.get(&(session, *position)).copied().unwrap_or_default();
+                    each.iter().any(|known| has(known, groups) && has(known, holder))
+                };
+                let is_possible =
+                    |position: &u16| (is_free(position) || is_other_side(position)) && !others.contains(position);
                 let is_listed =
                     |position: &u16| key.protocol.by_group() && !groups.is_empty() && listed.contains(position);
-                let is_new = |position: &u16| is_possible(position) && !is_listed(position);
+                let is_new = |position: &u16| is_free(position) && is_possible(position) && !is_listed(position);
                 let position = match step {
                     _ if positions[at].is_some() => None,
-                    0 => remembered.filter(|position| copies.contains(position)).chain(copies).copied().find(is_free),
+                    0 => remembered.filter(|position| copies.contains(position)).chain(copies).copied().next(),
                     1 => remembered.copied().find(is_possible),
                     2 => Some(key.group()).filter(is_new),
                     _ => (0..u16::MAX).find(is_new),
                 };
                 if let Some(position) = position {
                     positions[at] = Some(position);
-                    taken.insert((session, position));
+                    taken.insert((session, position), &groups[..]);
                 }
             }
         }
