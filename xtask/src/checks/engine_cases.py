@@ -215,6 +215,9 @@ def cme(site):
         (times[0], summary(times[0], (1, 515025, 3, 1, new, 1), (2, 111, 4, 2, new, 1), (3, 7, 5, 0, new, 1))),
         (times[0], summary(times[0], (1, 515050, 6, 1, new, 2), (1, 515075, 7, 1, new, 2), (1, 515000, 8, 2, new, 3))),
         (times[1], summary(times[1], (1, 515075, 7, 0, delete, 2), (1, 514975, 8, 0, change, 3), (1, 1, 9, 0, change, 4))),
+        (times[1], summary(times[1], (2, 21, 21, 0, new, 9), (2, 22, 22, 0, new, 9), (2, 23, 23, 0, new, 9), (2, 24, 24, 0, new, 9))),
+        (times[1], summary(times[1], (2, 32, 22, 0, change, 9), (2, 34, 24, 0, change, 9), (2, 33, 23, 0, change, 9))),
+        (times[1], summary(times[1], (2, 21, 21, 0, delete, 9), (2, 33, 23, 0, delete, 9))),
         (times[2], summary(times[2], (1, 516000, 10, 1, new, 1), (1, 516025, 11, 1, new, 2))),
         (times[3], summary(times[3], (1, 516000, 10, 0, delete, 1))),
         (times[4], summary(times[4], (1, 517000, 12, 2, new, 1))),
@@ -237,6 +240,8 @@ def cme(site):
         ("2024-03-08", 516025, times[2], "ESH4", "5160.25", 11, "buy", 2),
         ("2024-03-11", 517000, times[4], "ESH4", 5170, 12, "sell", 1),
         ("2024-03-11", 518000, times[5], "ESH4", 5180, 13, "sell", 2),
+        ("2024-03-07", 32, times[1], "ZNH4", 32, 22, "?", 9),
+        ("2024-03-07", 34, times[1], "ZNH4", 34, 24, "?", 9),
     ]
     site.break_date("futures", "MDIncrementalRefreshTradeSummary48", "ranges")
     entries = "futures.MDIncrementalRefreshTradeSummary48_NoMDEntries"

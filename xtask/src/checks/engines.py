@@ -46,8 +46,8 @@ PATIENCE = 300
 class Site:
     """Makes the stores, and writes their tables to the bucket and to a directory."""
 
-    def __init__(self, program, data):
-        self.program, self.data = program, data
+    def __init__(self, program, data, has_trino=False):
+        self.program, self.data, self.has_trino = program, data, has_trino
 
     def run(self, *words):
         done = subprocess.run(
@@ -108,10 +108,12 @@ class Site:
                 f"lake/it's/{feed}/{file.relative_to(folder)}", "--upload-file", file
             ), file
         if os.path.isdir("copy"):
-            shutil.copytree(folder, f"copy/{feed}", dirs_exist_ok=True)
+            shutil.copytree(folder, f"copy/{feed}")
 
     def break_date(self, feed, *tables):
-        """A query of another date must not open these files."""
+        """A query of another date must not open these files. Only DuckDB and ClickHouse promise that."""
+        if os.path.isdir("copy") or self.has_trino:
+            return
         folder = Path(tempfile.mkdtemp(dir="."))
         for table in tables:
             (folder / table / "date=2019-01-01/box=a").mkdir(parents=True)
@@ -604,7 +606,7 @@ def main():
     parser.add_argument("engines", nargs="+", choices=ENGINES)
     args = parser.parse_args()
     os.environ.update(VARIABLES)
-    site, failed = Site(args.program, args.data), False
+    site, failed = Site(args.program, args.data, "trino" in args.engines), False
     with (
         tempfile.TemporaryDirectory() as folder,
         contextlib.chdir(folder),

@@ -58,7 +58,13 @@ pub(super) fn store(mut file: DayFile, path: &Path, out: &Path) -> Outcome {
     let mut store = SyncStore::create(out, settings).map_err(failure)?;
     store.stream_begin_key(StreamId(0), &format!("moldudp64/{}/r0", session(&name, date)));
     let (bar, mut sequence, mut time_ns, mut has_end) = (progress_bar(false), 0, 0, false);
+    let mut has_more = false;
     while let Some(message) = file.message()? {
+        // They are of another day, whose date is unknown.
+        if has_end {
+            has_more = true;
+            break;
+        }
         // Each message has its time since midnight in bytes 5 to 10 (TotalView-ITCH 5.0, §1).
         let own = message.get(5..11).map(|bytes| bytes.iter().fold(0, |high, byte| high << 8 | i64::from(*byte)));
         (sequence, time_ns) = (sequence + 1, own.filter(|own| *own < DAY_NS).unwrap_or(time_ns));
@@ -80,8 +86,9 @@ pub(super) fn store(mut file: DayFile, path: &Path, out: &Path) -> Outcome {
         return Err(Failure::host(format!("the temporary store in {} lacks messages: make room there", out.display())));
     }
     let no_end = || (!has_end).then(|| "it ends before the event \"end of messages\"".to_string());
-    let Some(what) = file.damage().or_else(no_end) else { return Ok(Exit::Done) };
-    eprintln!("sluice: {}: the file is cut after message {sequence}: {what}", path.display());
+    let more = has_more.then(|| "more messages follow the event \"end of messages\"".to_string());
+    let Some(what) = more.or_else(|| file.damage()).or_else(no_end) else { return Ok(Exit::Done) };
+    eprintln!("sluice: {}: the file is read only up to message {sequence}: {what}", path.display());
     Ok(Exit::Damage)
 }
 

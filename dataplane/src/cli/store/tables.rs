@@ -173,7 +173,7 @@ mod converting {
             let mut report = serde_json::to_value(&converted).expect("a report is plain data");
             report["out"] = lake.name().into();
             report["damage"] = converted.damage.iter().map(damage_json).collect();
-            println!("{report}");
+            say(&format!("{report}\n"));
         } else {
             print(&lake.name(), &converted);
         }
@@ -184,6 +184,11 @@ mod converting {
             return Ok(TABLES_OF_DAMAGE);
         }
         source.judge(Ok(exit), args.partial)
+    }
+
+    /// The tables are the result. So a reader that has gone does not change the exit code.
+    fn say(text: &str) {
+        let _ = std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes());
     }
 
     fn print(lake: &str, converted: &Converted) {
@@ -198,14 +203,15 @@ mod converting {
         if being_written > 0 {
             line += &format!("; {being_written} left for a later run, because a capture still writes there");
         }
-        println!("{line}");
+        line.push('\n');
         let width = converted.rows.keys().map(String::len).max().unwrap_or(0);
         for (table, rows) in &converted.rows {
             let reasons: Vec<String> =
                 converted.other.iter().map(|(reason, rows)| format!("{rows} {reason}")).collect();
             let reasons = if table == "other" { format!(" ({})", reasons.join(", ")) } else { String::new() };
-            println!("  {table:width$}  {rows:>12}{reasons}");
+            line += &format!("  {table:width$}  {rows:>12}{reasons}\n");
         }
+        say(&line);
         if let Some(bad) = converted.other.get("bad_message") {
             eprintln!(
                 "sluice: {} could not be decoded: their tables lack them, and the table \"other\" has them",

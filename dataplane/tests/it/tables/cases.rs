@@ -162,6 +162,27 @@ fn a_column_of_release_0_2_keeps_its_type() {
 }
 
 #[test]
+fn a_channel_is_named_by_its_messages_and_never_by_a_guess() {
+    let Some(folder) = inputs() else { return };
+    let folder = folder.path();
+    let convert = |name: &str, host: &str, code| {
+        run(folder, code, &format!("store tables {name}.pcap --protocol cme-mdp3 --out l --feed f --box {host}")).1
+    };
+    // Side B of the second day, with another group.
+    let mut capture = fs::read(folder.join("v2.pcap")).expect("there");
+    let frame = (capture.len() - 24) / 2;
+    [0, frame].into_iter().for_each(|at| capture[24 + at + 16 + 33] = 9);
+    fs::write(folder.join("b2.pcap"), capture).expect("written");
+    convert("v1", "a", 0);
+    convert("b2", "b", 0);
+    let told = convert("v2", "a", 3);
+    assert!(told.contains("the channel cme-mdp3/g2 has the name cme-mdp3 in other files"), "{told}");
+    convert("v1", "a --force", 0);
+    let batches = super::lake::batches(&folder.join("l"), "ranges");
+    assert_eq!(super::lake::texts(&batches, "_stream"), ["cme-mdp3/g2"; 3]);
+}
+
+#[test]
 fn a_day_file_gives_its_whole_messages() {
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();
@@ -187,6 +208,7 @@ fn a_day_file_gives_its_whole_messages() {
         assert_eq!(ask("01302020.NASDAQ_ITCH50", &day[..day.len() - cut], 3).len(), 4);
     }
     assert_eq!(ask("01302020.NASDAQ_ITCH50", &[&day[..], &[0, 0, 7]].concat(), 3).len(), 5);
+    assert_eq!(ask("01302020.NASDAQ_ITCH50", &day.repeat(2), 3).len(), 5);
     for _ in 0..2 {
         run(folder, 3, "store tables 01302020.NASDAQ_ITCH50 --out l --feed f --box a");
     }

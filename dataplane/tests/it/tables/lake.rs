@@ -30,7 +30,7 @@ fn files(top: &Path) -> BTreeMap<String, Vec<u8>> {
 }
 
 /// The rows of a table in the lake of the feed `f`.
-fn batches(lake: &Path, table: &str) -> Vec<RecordBatch> {
+pub fn batches(lake: &Path, table: &str) -> Vec<RecordBatch> {
     let folder = lake.join("f").join(table);
     let open = |name: String| ParquetRecordBatchReaderBuilder::try_new(File::open(folder.join(name)).expect("there"));
     let readers = files(&folder).into_keys().map(|name| open(name).and_then(|file| file.build()).expect("Parquet"));
@@ -41,7 +41,7 @@ fn longs(batches: &[RecordBatch], column: &str) -> Vec<i64> {
     batches.iter().flat_map(|batch| batch[column].as_primitive::<Int64Type>().values().to_vec()).collect()
 }
 
-fn texts(batches: &[RecordBatch], column: &str) -> Vec<String> {
+pub fn texts(batches: &[RecordBatch], column: &str) -> Vec<String> {
     batches
         .iter()
         .flat_map(|batch| batch[column].as_string::<i32>().iter().flatten().map(String::from).collect::<Vec<_>>())

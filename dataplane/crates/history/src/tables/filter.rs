@@ -36,6 +36,7 @@ pub struct Filter {
     undefined: u64,
     anonymous: u64,
     tally: Tally,
+    unused: Vec<String>,
     /// Messages in the gaps, and those that came later.
     lost: u64,
     filled: u64,
@@ -68,8 +69,9 @@ impl Filter {
         let symbols =
             (!symbols.is_empty()).then(|| Symbols::new(store, answer, selection.time, layout.clone(), symbols));
         let (infos, streams) = (answer.streams().to_vec(), Streams::new(store, layout));
+        let unused = schemas.without_streams(answer.streams());
         let (store, (unread, undefined, anonymous, tally, lost, filled)) = (store.into(), Default::default());
-        Ok(Filter { store, infos, streams, table, symbols, unread, undefined, anonymous, tally, lost, filled })
+        Ok(Filter { store, infos, streams, table, symbols, unread, undefined, anonymous, tally, unused, lost, filled })
     }
 
     pub(super) fn layout(&self) -> &Arc<Layout> {
@@ -173,7 +175,7 @@ impl Filter {
     /// What is doubtful about the schemas of the messages so far.
     #[doc(hidden)]
     pub fn warnings(&self) -> Vec<String> {
-        self.tally.warnings(self.layout())
+        [self.unused.clone(), self.tally.warnings(self.layout())].concat()
     }
 
     /// The messages that are missing in the gaps among the records so far.

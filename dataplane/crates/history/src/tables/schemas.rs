@@ -125,6 +125,14 @@ impl Schemas {
         self.0.iter()
     }
 
+    /// A warning for each named owner that has none of these streams.
+    pub(super) fn without_streams(&self, streams: &[StreamInfo]) -> Vec<String> {
+        let has_none = |given: &&Given| streams.iter().all(|stream| given.owner.has(&stream.key) == Some(false));
+        let owners: BTreeSet<&str> = self.each().filter(has_none).filter_map(|given| given.owner.name()).collect();
+        let all = protocols(streams).into_iter().collect::<Vec<_>>().join(", ");
+        owners.iter().map(|owner| format!("a schema belongs to {owner}, but the input has only {all}")).collect()
+    }
+
     /// The schemas as an input with these protocols has them. An SBE schema is not likely to be that of IEX or ITCH.
     pub(super) fn for_input(&self, protocols: &BTreeSet<&str>) -> Schemas {
         let has_built_in = [Protocol::IexTp, Protocol::MoldUdp64].iter().any(|known| protocols.contains(known.name()));

@@ -120,7 +120,7 @@ mod writing {
         ) -> Result<Declared, LakeError> {
             let changed = self.changed(given, force)?;
             // Another host can write the file at the same time. Then its columns come first.
-            let mut warnings = Vec::new();
+            let mut warnings = given.without_streams(streams);
             let (schemas, built_in, layout) = loop {
                 let (mut catalog, before) = self.catalog(&self.stored(Schemas::default(), &Owner::Fitting)?)?;
                 catalog.protocols.extend(protocols(streams).into_iter().map(String::from));

@@ -85,7 +85,7 @@ impl Conversion<'_> {
         let Declared { layout, schemas: mut of_schemas, warnings } =
             self.lake.declare(self.schemas, answer.streams(), self.force)?;
         of_schemas.update(&FORMAT.to_le_bytes());
-        let (layout, mut naming) = (Arc::new(layout), Naming::new(self.lake, self.box_name, answer)?);
+        let (layout, mut naming) = (Arc::new(layout), Naming::new(self, answer)?);
         let mut notes = Notes::new(self.lake, self.box_name);
         let mut result = Converted { damage: answer.known_damage(), warnings, ..Converted::default() };
         let (mut jobs, mut records) = (Vec::new(), 0);
@@ -114,8 +114,8 @@ impl Conversion<'_> {
                 _ => {
                     match naming.names(&job.path, &job.name) {
                         Ok(names) => {
-                            job.done.is_damaged = names.twins.is_some();
-                            result.damage.extend(names.twins.map(|twins| of_segment(&job, twins)));
+                            job.done.is_damaged = !names.faults.is_empty();
+                            result.damage.extend(names.faults.into_iter().map(|fault| of_segment(&job, fault)));
                             job.names = names.by_key.into();
                         }
                         // The conversion reports it.

@@ -125,8 +125,8 @@ impl Script<'_> {
     }
 
     /// Joins one row for each id, with some aggregates. The names of its columns begin with `name`.
-    fn join(&mut self, name: &str, rows: &[String], calendar: Calendar, id: Option<&str>, aggregates: &str) -> String {
-        let keys: Vec<&str> = SCOPE.into_iter().chain(id).collect();
+    fn join(&mut self, name: &str, rows: &[String], calendar: Calendar, ids: &[&str], aggregates: &str) -> String {
+        let keys: Vec<&str> = SCOPE.into_iter().chain(ids.iter().copied()).collect();
         let named: Vec<String> = keys.iter().map(|key| format!("{key} as {name}_key_{key}")).collect();
         let equal: Vec<String> = keys.iter().map(|key| format!("{name}_key_{key} = {key}")).collect();
         let (numbered, keys) = (self.numbered(rows, calendar), keys.join(", "));
@@ -210,13 +210,13 @@ impl Script<'_> {
         if !orders.is_empty() {
             let aggregates =
                 "min(own_symbol) as order_symbol, min(own_price) as order_price, min(own_side) as order_side";
-            from += &self.join("order", &orders, Calendar::NewYork, Some("resting"), aggregates);
+            from += &self.join("order", &orders, Calendar::NewYork, &["resting"], aggregates);
             let aggressor = "case order_side when 'buy' then 'sell' when 'sell' then 'buy' end";
             order = ["coalesce(own_symbol, order_symbol)", "coalesce(own_price, order_price)", aggressor];
         }
         let breaks = self.select(built_in, &[("B", "{trade_id} as id".into(), "")]);
         if !breaks.is_empty() {
-            from += &self.join("break", &breaks, Calendar::NewYork, Some("id"), "min(own_ns) as break_ns");
+            from += &self.join("break", &breaks, Calendar::NewYork, &["id"], "min(own_ns) as break_ns");
             kept = "\nwhere break_ns is null";
         }
         Some((from, order, kept))
@@ -253,7 +253,7 @@ impl Script<'_> {
                 "select _scope as _stream, trading_date, _ns, {number} as locate, symbol from {view} where _scope <> ''"
             );
             let names = format!("select _stream, trading_date, _ns, locate as instrument, symbol from ({names}) s");
-            from += &self.join("name", &[names], Calendar::NewYork, None, "max_by(symbol, _ns) as name_symbol");
+            from += &self.join("name", &[names], Calendar::NewYork, &[], "max_by(symbol, _ns) as name_symbol");
             symbol = format!("coalesce({symbol}, name_symbol)");
         }
         // A message has the time since midnight in New York.
@@ -323,26 +323,30 @@ window w as (partition by defined order by defined_ns, defined_symbol, factor)",
         (!all.is_empty()).then(|| self.helper("_cme_definitions", &query))
     }
 
-    /// MDP 3.0, "Trade Summary" and "Trade Correction". Several entries can share an id. Then a cancel has the price of its entry,
-    /// and a correction has its size.
+    /// MDP 3.0, "Trade Summary" and "Trade Correction". Several entries can share an id. Then the size shows which one is meant.
     fn cme(&mut self) -> Option<String> {
         let tables = self.tables_named("MDIncrementalRefreshTradeSummary");
         let entries: Vec<String> = tables.into_iter().filter_map(|table| self.entries(table)).collect();
         let numbered = (!entries.is_empty()).then(|| self.numbered(&entries, Calendar::Chicago))?;
         let columns = "_stream, _sequence, trading_date, _numbering, _ns, own_ns, instrument, own_price, amount, own_side, act, turn, id";
         let key = format!("trading_date, {KEY}, instrument, turn, own_price");
-        let (changed, deleted) =
-            ("case when act = 'Change' then turn end", "case when act = 'Delete' then own_price end");
-        let aggregates = format!(
-            "count(distinct case when act = 'New' then turn end) as news, max({changed}) as last_change,
-  max_by(own_price, {changed}) as new_price, max_by(amount, {changed}) as new_amount,
-  min({deleted}) as deleted_low, max({deleted}) as deleted_high, count(distinct case when act = 'Delete' then turn end) as deletes"
-        );
+        let aggregates = |name: &str| {
+            let (changed, deleted) =
+                ("case when act = 'Change' then turn end", "case when act = 'Delete' then own_price end");
+            format!(
+                "count(distinct case when act = 'New' then turn end) as {name}_news, max({changed}) as {name}_change,
+  max_by(own_price, {changed}) as {name}_price, max_by(amount, {changed}) as {name}_amount,
+  min({deleted}) as {name}_low, max({deleted}) as {name}_high"
+            )
+        };
         let mut from = format!("(\n{}\n) t", copies::once(self.engine, columns, &numbered, &key));
-        from += &self.join("fix", &entries, Calendar::Chicago, Some("id"), &aggregates);
-        let is_changed = "last_change is not null and (news <= 1 or new_amount = amount)";
-        let [raw, size] = [("new_price", "own_price"), ("new_amount", "amount")]
-            .map(|(new, own)| format!("case when {is_changed} then {new} else {own} end"));
+        from += &self.join("fix", &entries, Calendar::Chicago, &["id"], &aggregates("fix"));
+        from += &self.join("twin", &entries, Calendar::Chicago, &["id", "amount"], &aggregates("twin"));
+        let changed = |name: &str| {
+            let own = if name == "price" { "own_price" } else { name };
+            format!("coalesce(case when fix_news <= 1 then fix_{name} when twin_news = 1 then twin_{name} end, {own})")
+        };
+        let (raw, size) = (changed("price"), changed("amount"));
         let (mut symbol, mut price) = ("null", "null".to_string());
         if let Some(definitions) = self.definitions() {
             from += &format!(
@@ -353,8 +357,8 @@ window w as (partition by defined order by defined_ns, defined_symbol, factor)",
         let aggressor = "case own_side when 'Buy' then 'buy' when 'Sell' then 'sell' end";
         Some(format!(
             "{}\nfrom {from}
-where (act = 'New' or news = 0 and turn = last_change)
-  and (deleted_low is null or deletes < news and own_price not between deleted_low and deleted_high)",
+where (act = 'New' or fix_news = 0 and turn = fix_change)
+  and (fix_low is null or fix_news > 1 and (twin_low is null or twin_news > 1 and own_price <> twin_low and own_price <> twin_high))",
             self.row(["own_ns", symbol, &price, &raw, &size, aggressor])
         ))
     }

@@ -10,6 +10,7 @@ use super::{KnownGroups, Positions};
 use crate::store::scan::ScanMode;
 use crate::store::streams::groups::of_answer;
 use crate::store::{Answer, Reader, StoreError, parse_key, session_key};
+use crate::tables::lake::convert::Conversion;
 use crate::tables::lake::{Lake, LakeError};
 use crate::wire::framing::segment::SessionKey;
 
@@ -19,6 +20,9 @@ const ATTEMPTS: usize = 4;
 pub struct Naming<'a> {
     lake: &'a Lake,
     box_name: &'a str,
+    /// The positions in a file follow from its addresses. Those in a store follow from a list that other boxes can share.
+    is_capture: bool,
+    force: bool,
     known: KnownGroups,
     /// The groups of the input's streams, by their keys.
     groups: HashMap<String, Vec<SocketAddr>>,
@@ -27,8 +31,8 @@ pub struct Naming<'a> {
 /// The names of the streams of a segment, by their keys.
 pub struct Names {
     pub by_key: HashMap<String, String>,
-    /// Two streams of the lake that have the messages of one of its channels.
-    pub twins: Option<String>,
+    /// Why the views can repeat messages, or miss a join.
+    pub faults: Vec<String>,
 }
 
 /// A channel of the segment.
@@ -43,13 +47,23 @@ struct Channel {
 struct Evidence {
     copies: BTreeSet<u16>,
     others: BTreeSet<u16>,
+    /// Another session with its messages: a day file, and the capture of that day.
+    session: Option<String>,
 }
 
 impl<'a> Naming<'a> {
-    pub fn new(lake: &'a Lake, box_name: &'a str, answer: &mut Answer) -> Result<Naming<'a>, LakeError> {
+    pub fn new(conversion: &Conversion<'a>, answer: &mut Answer) -> Result<Naming<'a>, LakeError> {
+        let Conversion { lake, box_name, force, .. } = *conversion;
         let groups = of_answer(answer).into_iter().map(|groups| groups.sides().map(|(_, group)| group).collect());
         let groups = answer.streams().iter().map(|stream| stream.key.clone()).zip(groups).collect();
-        Ok(Naming { lake, box_name, known: lake.groups(box_name)?, groups })
+        Ok(Naming {
+            lake,
+            box_name,
+            is_capture: conversion.name.is_some(),
+            force,
+            known: lake.groups(box_name)?,
+            groups,
+        })
     }
 
     /// Names the streams of a segment, and stores its samples and its groups.
@@ -62,10 +76,11 @@ impl<'a> Naming<'a> {
         for attempt in 0.. {
             let others = files.others()?;
             let evidence = self.evidence(&mut reader, &channels, &sampled, &others)?;
-            let positions = self.positions(&channels, &sampled, &evidence);
+            let positions =
+                self.positions(&channels, &sampled, &evidence, self.trusts_positions(&channels, &sampled, &files)?);
             if written.as_ref() == Some(&positions) {
-                self.keep_groups(&sampled)?;
-                return Ok(names(&reader, &channels, &positions, &evidence));
+                let names = self.named(&reader, &channels, &sampled, &evidence);
+                return self.keep_groups(&sampled).map(|()| names);
             }
             match attempt {
                 0 => {}
@@ -131,20 +146,57 @@ impl<'a> Naming<'a> {
                     Relation::Other | Relation::Unknown => {}
                 }
             }
+            let is_day_file = |it: &Sampled| it.groups.is_empty() && it.session.starts_with("moldudp64/");
+            for other in others.iter().filter(|it| it.session != own.session && is_day_file(it) != is_day_file(own)) {
+                if evidence.session.is_none()
+                    && samples::relation(reader, (&channel.runs, during), &other.samples)? == Relation::Copy
+                {
+                    evidence.session = Some(other.session.clone());
+                }
+            }
             all.push(evidence);
         }
         Ok(all)
     }
 
+    /// Whether the position of a new channel can be that of another box with other groups. Samples show it later if this is wrong.
+    fn trusts_positions(
+        &self,
+        channels: &[Channel],
+        sampled: &[Sampled],
+        files: &SampleFiles<'_>,
+    ) -> Result<bool, LakeError> {
+        let all = &self.known.all;
+        let is_known = |own: &Sampled| own.groups.iter().any(|group| all.contains_key(group));
+        let mut new =
+            channels.iter().zip(sampled).filter(|(channel, own)| channel.key.protocol.by_group() && !is_known(own));
+        let (true, Some(known), Some(group)) =
+            (self.is_capture, all.keys().next(), new.find_map(|(_, own)| own.groups.first()))
+        else {
+            return Ok(!sampled.iter().any(is_known));
+        };
+        // Release 0.2.0 left no samples.
+        let (released, _) = self.lake.released_dates()?;
+        let Some(date) = files.dates().find(|date| released.contains(date)) else { return Ok(false) };
+        let is_only = channels.len() == 1 && self.known.own.is_empty() && all.values().all(|position| *position == 0);
+        if is_only || self.force {
+            return Ok(is_only);
+        }
+        let what = format!(
+            "{group} can be a copy of {known}, or of another group in the files that release 0.2.0 wrote for {date}"
+        );
+        Err(StoreError::Unsupported(format!("{what}: convert their inputs again first, or give --force")).into())
+    }
+
     /// Each channel gets the position of its copy; else that of its groups; else its own or the next one that is free.
-    fn positions(&self, channels: &[Channel], sampled: &[Sampled], evidence: &[Evidence]) -> Vec<u16> {
+    fn positions(&self, channels: &[Channel], sampled: &[Sampled], evidence: &[Evidence], trusts: bool) -> Vec<u16> {
         let (mut positions, mut taken) = (vec![None; channels.len()], BTreeMap::new());
         let KnownGroups { own, all, each, .. } = &self.known;
-        // Another box can have other groups for the same channels. So its positions count only if it has a group of this input.
-        let shares_group = sampled.iter().flat_map(|it| &it.groups).any(|group| all.contains_key(group));
-        let listed: BTreeSet<u16> = if shares_group { all } else { own }.values().copied().collect();
+        let listed: BTreeSet<u16> = if trusts { own } else { all }.values().copied().collect();
         for step in 0..4 {
-            for (at, (Channel { key, .. }, Evidence { copies, others })) in channels.iter().zip(evidence).enumerate() {
+            for (at, (Channel { key, .. }, Evidence { copies, others, .. })) in
+                channels.iter().zip(evidence).enumerate()
+            {
                 let (session, groups) = (&sampled[at].session, &sampled[at].groups);
                 let remembered = [own, all].into_iter().flat_map(|known| groups.iter().filter_map(|it| known.get(it)));
                 let is_free = |position: &u16| !taken.contains_key(&(session, *position));
@@ -163,7 +215,7 @@ impl<'a> Naming<'a> {
                 let is_new = |position: &u16| is_free(position) && is_possible(position) && !is_listed(position);
                 let position = match step {
                     _ if positions[at].is_some() => None,
-                    0 => remembered.filter(|position| copies.contains(position)).chain(copies).copied().next(),
+                    0 => copies.first().copied(),
                     1 => remembered.copied().find(is_possible),
                     2 => Some(key.group()).filter(is_new),
                     _ => (0..u16::MAX).find(is_new),
@@ -177,6 +229,30 @@ impl<'a> Naming<'a> {
         positions.into_iter().zip(channels).map(|(position, channel)| position.unwrap_or(channel.key.group())).collect()
     }
 
+    fn named(&self, reader: &Reader, channels: &[Channel], sampled: &[Sampled], evidence: &[Evidence]) -> Names {
+        let (mut by_key, mut faults) = (HashMap::new(), Vec::new());
+        for ((Channel { key, runs }, Sampled { position, groups, .. }), evidence) in
+            channels.iter().zip(sampled).zip(evidence)
+        {
+            let name = |position: u16| session_key(&key.in_group(position));
+            let own = name(*position);
+            if *position != key.group() {
+                by_key.extend(runs.iter().map(|run| (reader.streams()[*run].key.clone(), own.clone())));
+            }
+            let before = groups.iter().filter_map(|group| self.known.own.get(group)).filter(|_| !self.force);
+            let others: BTreeSet<&u16> =
+                evidence.copies.iter().chain(before).filter(|other| *other != position).collect();
+            faults.extend(others.into_iter().map(|other| {
+                let next = "the views take it for two; convert the inputs with that name again, with --force";
+                format!("the channel {own} has the name {} in other files: {next}", name(*other))
+            }));
+            faults.extend(evidence.session.iter().map(|other| {
+                format!("{own} has the messages of {other}, so the views repeat them: give day files their own --feed")
+            }));
+        }
+        Names { by_key, faults }
+    }
+
     fn keep_groups(&mut self, sampled: &[Sampled]) -> Result<(), LakeError> {
         let positions = || sampled.iter().flat_map(|it| it.groups.iter().map(|group| (*group, it.position)));
         let before = self.known.own.clone();
@@ -188,19 +264,4 @@ impl<'a> Naming<'a> {
         }
         Ok(())
     }
-}
-
-fn names(reader: &Reader, channels: &[Channel], positions: &[u16], evidence: &[Evidence]) -> Names {
-    let mut names = Names { by_key: HashMap::new(), twins: None };
-    for ((Channel { key, runs }, position), Evidence { copies, .. }) in channels.iter().zip(positions).zip(evidence) {
-        let name = |position: u16| session_key(&key.in_group(position));
-        if *position != key.group() {
-            names.by_key.extend(runs.iter().map(|run| (reader.streams()[*run].key.clone(), name(*position))));
-        }
-        if let Some(other) = copies.iter().find(|other| *other != position) {
-            let next = "the views repeat its messages; convert the inputs of one of them again, with --force";
-            names.twins = Some(format!("{} and {} are one channel: {next}", name(*position), name(*other)));
-        }
-    }
-    names
 }

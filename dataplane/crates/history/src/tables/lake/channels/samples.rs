@@ -120,6 +120,10 @@ impl<'a> SampleFiles<'a> {
         SampleFiles { lake, input: format!("{input}.json"), days }
     }
 
+    pub fn dates(&self) -> impl Iterator<Item = String> {
+        self.days.keys().map(|day| date_of(*day))
+    }
+
     fn folder(&self, day: i64) -> String {
         self.lake.own(&format!("samples/{}", date_of(day)))
     }
