@@ -7,6 +7,7 @@ The day file is made up: 8,000 stocks, whose orders are added, executed and dele
 
 import argparse
 import datetime
+import functools
 import importlib
 import json
 import os
@@ -19,10 +20,10 @@ from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
-STOCKS, ORDERS_OF_BLOCK, RUNS = 8_000, 100_000, 7
+STOCKS, ORDERS_OF_BLOCK, RUNS = 8_000, 100_000, 3
 NAME, DATE = "01302020.NASDAQ_ITCH50", datetime.date(2020, 1, 30)
 QUERIES = {
-    "view": f"select count(*), sum(size) from f.order_executed where date = date '{DATE}'",
+    "view": f"select count(*), sum(size) from f.add_order where date = date '{DATE}'",
     "trades": f"select count(*), sum(price * size) from f.trades where trading_date = date '{DATE}'",
 }
 
@@ -67,7 +68,7 @@ def engines() -> dict[str, Callable[[], Callable[[str], object]]]:
     found = {}
     for engine, (name, start) in starts.items():
         try:
-            found[engine] = lambda module=importlib.import_module(name), start=start: start(module)
+            found[engine] = functools.partial(start, importlib.import_module(name))
         except ImportError:
             print(f"{engine} is not installed")
     return found

@@ -18,7 +18,7 @@ from zoneinfo import ZoneInfo
 from itch import messages as reference
 from itch.parser import MessageParser
 
-FEEDS = "sides miax pair channels memx days versions nasdaq plus breaks futures".split()
+FEEDS = ["sides", "miax", "pair", "channels", "memx", "days", "versions", "nasdaq", "plus", "breaks", "futures"]
 SECOND = 10**9
 HOUR = 3600 * SECOND
 NEW_YORK, CHICAGO = ZoneInfo("America/New_York"), ZoneInfo("America/Chicago")
@@ -63,7 +63,9 @@ def copies(site):
 
 def columns(site):
     """Keep the symbol of a message, and the meaning of a column."""
-    site.tables("memx.pcap", "memx", "a", "--protocol=memoir", f"--schema={site.data}/sbe/schemas/memx-memoir-depth-1.3.xml")
+    site.tables(
+        "memx.pcap", "memx", "a", "--protocol=memoir", f"--schema={site.data}/sbe/schemas/memx-memoir-depth-1.3.xml"
+    )
     prices = [("BAC", 29), ("BAC.PRL", 1_100), ("BRK.A", 540_000), ("BRK.B", 355)]
     yield "select symbol, Price from memx.Trade order by 1", prices
     yield "select full_symbol from memx.InstrumentDirectory order by 1", [row[:1] for row in prices]
@@ -123,7 +125,10 @@ def reference_trades(file, midnight_ns):
         if isinstance(message, reference.StockDirectoryMessage):
             names[message.stock_locate] = message.stock.decode().strip()
         elif isinstance(message, reference.AddOrderMessage):
-            orders[message.order_reference_number] = message.price, {b"B": "sell", b"S": "buy"}[message.buy_sell_indicator]
+            orders[message.order_reference_number] = (
+                message.price,
+                {b"B": "sell", b"S": "buy"}[message.buy_sell_indicator],
+            )
         elif isinstance(message, reference.OrderReplaceMessage):
             orders[message.new_order_reference_number] = message.price, "?"
         elif isinstance(message, reference.BrokenTradeMessage):
@@ -131,7 +136,9 @@ def reference_trades(file, midnight_ns):
         elif hasattr(message, "match_number"):
             is_execution = hasattr(message, "executed_shares")
             price, side = orders.get(message.order_reference_number, (-10_000, "?")) if is_execution else (0, "?")
-            own = (getattr(message, name) for name in ("execution_price", "cross_price", "price") if hasattr(message, name))
+            own = (
+                getattr(message, name) for name in ("execution_price", "cross_price", "price") if hasattr(message, name)
+            )
             size = message.executed_shares if is_execution else message.shares
             if size and getattr(message, "printable", b"Y") == b"Y":
                 time_ns, symbol = midnight_ns + message.timestamp, names[message.stock_locate]
@@ -191,7 +198,10 @@ def iex(site):
 
 def cme(site):
     """Apply factors, cancels and corrections, and turn the date in Chicago. The positions are those of schema 9."""
-    yield "select count(*), sum(size), count(price) from cme.trades where trading_date = date '2016-11-14'", [(355, 1085, 0)]
+    yield (
+        "select count(*), sum(size), count(price) from cme.trades where trading_date = date '2016-11-14'",
+        [(355, 1085, 0)],
+    )
 
     def definition(number, symbol, factor, fraction):
         block = bytearray(216)
@@ -214,8 +224,16 @@ def cme(site):
         (times[0], definition(2, b"ZNH4", 10**7, 32)),
         (times[0], summary(times[0], (1, 515025, 3, 1, new, 1), (2, 111, 4, 2, new, 1), (3, 7, 5, 0, new, 1))),
         (times[0], summary(times[0], (1, 515050, 6, 1, new, 2), (1, 515075, 7, 1, new, 2), (1, 515000, 8, 2, new, 3))),
-        (times[1], summary(times[1], (1, 515075, 7, 0, delete, 2), (1, 514975, 8, 0, change, 3), (1, 1, 9, 0, change, 4))),
-        (times[1], summary(times[1], (2, 21, 21, 0, new, 9), (2, 22, 22, 0, new, 9), (2, 23, 23, 0, new, 9), (2, 24, 24, 0, new, 9))),
+        (
+            times[1],
+            summary(times[1], (1, 515075, 7, 0, delete, 2), (1, 514975, 8, 0, change, 3), (1, 1, 9, 0, change, 4)),
+        ),
+        (
+            times[1],
+            summary(
+                times[1], (2, 21, 21, 0, new, 9), (2, 22, 22, 0, new, 9), (2, 23, 23, 0, new, 9), (2, 24, 24, 0, new, 9)
+            ),
+        ),
         (times[1], summary(times[1], (2, 32, 22, 0, change, 9), (2, 34, 24, 0, change, 9), (2, 33, 23, 0, change, 9))),
         (times[1], summary(times[1], (2, 21, 21, 0, delete, 9), (2, 33, 23, 0, delete, 9))),
         (times[2], summary(times[2], (1, 516000, 10, 1, new, 1), (1, 516025, 11, 1, new, 2))),
@@ -246,4 +264,7 @@ def cme(site):
     site.break_date("futures", "MDIncrementalRefreshTradeSummary48", "ranges")
     entries = "futures.MDIncrementalRefreshTradeSummary48_NoMDEntries"
     yield f"select MDEntrySize, symbol from {entries} where date = date '2024-03-10'", [(13, "ESH4")]
-    yield f"select trading_date, raw_price, {TRADE} from futures.trades where trading_date >= date '2024-01-01' order by size", trades
+    yield (
+        f"select trading_date, raw_price, {TRADE} from futures.trades where trading_date >= date '2024-01-01' order by size",
+        trades,
+    )

@@ -205,10 +205,13 @@ class Readers:
             rows = engine.execute("select _stream || '/r' || _run, _sequence, body, _capture_ns from feed.other")
             answer.rows += (Row(*row) for row in rows.fetchall())
             # The view names no run. The range that follows the gap does.
-            gaps = engine.execute("""
+            gaps = engine.execute(
+                """
                 select g._stream || '/r' || r._run, g._first, g._last from feed.gaps g join feed.ranges r
                 on r._stream = g._stream and r._first = g._last + 1 and r.box = 'box'
-                and g._before_ns - r._first_ns in (0, ?)""", [LATER_NS])
+                and g._before_ns - r._first_ns in (0, ?)""",
+                [LATER_NS],
+            )
             answer.spans += (Span(GAP, stream, range(first, last + 1)) for stream, first, last in gaps.fetchall())
         return replace(answer, mute=WARNINGS)
 

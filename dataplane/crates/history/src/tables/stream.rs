@@ -39,7 +39,7 @@ pub(super) struct Stream {
     offset: usize,
     /// Its name shows when the numbers begin again.
     has_session: bool,
-    is_unplaced: bool,
+    pub is_unplaced: bool,
 }
 
 /// A message of a record, or bytes that could not be read.
@@ -94,10 +94,6 @@ impl Stream {
 
     pub fn with_families(&self, families: Vec<usize>) -> Stream {
         Stream { families, ..self.clone() }
-    }
-
-    pub fn is_unplaced(&self) -> bool {
-        self.is_unplaced
     }
 
     /// Calls `each` with the messages of a record. Each byte of the record is in one of them, except lengths and padding.

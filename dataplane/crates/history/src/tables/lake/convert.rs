@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::catalog::Declared;
 use super::channels::Naming;
 use super::done::{Done, Notes, Written};
-use super::files::{Files, Finished};
+use super::files::{FORMAT, Files, Finished};
 use super::slice::{Names, Portion, SliceReader, slices};
 use super::spool::{Spool, Spooled};
 use super::{Lake, LakeError};
@@ -27,9 +27,6 @@ use crate::tables::message::Unread;
 use crate::tables::schemas::Schemas;
 use crate::tables::tally::Tally;
 use crate::wire::framing::segment::Protocol;
-
-/// It rises when the same segment and schemas give other columns or rows. Then a run converts all segments again.
-pub(super) const FORMAT: u32 = 2;
 
 #[doc(hidden)]
 pub struct Conversion<'a> {
@@ -85,7 +82,8 @@ impl Conversion<'_> {
         let Declared { layout, schemas: mut of_schemas, warnings } =
             self.lake.declare(self.schemas, answer.streams(), self.force)?;
         of_schemas.update(&FORMAT.to_le_bytes());
-        let (layout, mut naming) = (Arc::new(layout), Naming::new(self, answer)?);
+        let (layout, mut naming) =
+            (Arc::new(layout), Naming::new(self.lake, self.box_name, answer, self.name.is_some(), self.force)?);
         let mut notes = Notes::new(self.lake, self.box_name);
         let mut result = Converted { damage: answer.known_damage(), warnings, ..Converted::default() };
         let (mut jobs, mut records) = (Vec::new(), 0);

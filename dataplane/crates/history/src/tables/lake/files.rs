@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
-use super::convert::FORMAT;
 use super::slice::{Content, Definition, Names, Piece, Portion, Unbroken, date_of};
 use super::spool::{Spool, Spooled};
 use crate::store::StoreError;
@@ -18,6 +17,8 @@ use crate::tables::formats::parquet::{OpenGroup, ParquetFile};
 use crate::tables::layout::Layout;
 use crate::tables::stream::name_and_run;
 
+/// It rises when the same segment and schemas give other columns or rows. Then a run converts all segments again.
+pub(super) const FORMAT: u32 = 2;
 /// Most files of a segment: one for each table and day.
 const FILES_MAX: usize = 10_000;
 /// The rows that wait in a file become a row group at this number. All files do that when they wait with this many bytes.

@@ -286,7 +286,7 @@ impl OpenPortion {
                     });
                 }
                 // A packet without a number can repeat numbered messages. So only its frame is a row.
-                match (stream.is_unplaced(), &part.message) {
+                match (stream.is_unplaced, &part.message) {
                     (true, Ok(_)) => return,
                     (true, Err(_)) => {}
                     (false, _) => self.portion.tally.note(&part),

@@ -10,7 +10,6 @@ use super::{KnownGroups, Positions};
 use crate::store::scan::ScanMode;
 use crate::store::streams::groups::of_answer;
 use crate::store::{Answer, Reader, StoreError, parse_key, session_key};
-use crate::tables::lake::convert::Conversion;
 use crate::tables::lake::{Lake, LakeError};
 use crate::wire::framing::segment::SessionKey;
 
@@ -52,18 +51,16 @@ struct Evidence {
 }
 
 impl<'a> Naming<'a> {
-    pub fn new(conversion: &Conversion<'a>, answer: &mut Answer) -> Result<Naming<'a>, LakeError> {
-        let Conversion { lake, box_name, force, .. } = *conversion;
+    pub fn new(
+        lake: &'a Lake,
+        box_name: &'a str,
+        answer: &mut Answer,
+        is_capture: bool,
+        force: bool,
+    ) -> Result<Naming<'a>, LakeError> {
         let groups = of_answer(answer).into_iter().map(|groups| groups.sides().map(|(_, group)| group).collect());
         let groups = answer.streams().iter().map(|stream| stream.key.clone()).zip(groups).collect();
-        Ok(Naming {
-            lake,
-            box_name,
-            is_capture: conversion.name.is_some(),
-            force,
-            known: lake.groups(box_name)?,
-            groups,
-        })
+        Ok(Naming { lake, box_name, is_capture, force, known: lake.groups(box_name)?, groups })
     }
 
     /// Names the streams of a segment, and stores its samples and its groups.
