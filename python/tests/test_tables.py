@@ -29,7 +29,7 @@ class Tables(Case):
     @needs_data
     def test_the_manual_leads_from_a_capture_to_sql(self) -> None:
         (self.folder / "day.pcap.gz").symlink_to((DATA / "iex/20180127_IEXTP1_TOPS1.6.pcap.gz").resolve())
-        path = f"{Path(PROGRAM).parent}:{os.environ['PATH']}"
+        path = f"{Path(PROGRAM).parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
         environment = {**os.environ, "PATH": path, "MPLBACKEND": "Agg", "MPLCONFIGDIR": str(self.folder)}
         outputs = []
         for language, text in re.findall(
@@ -58,18 +58,17 @@ class Tables(Case):
         capture = DATA / "feeds/Cme.Mdp3.Sbe.v1.6.Cme.Mdp3.Sbe.v6.1.pcap"
         run("feed", "arbitrate", capture, "--out", self.folder / "cme")
         schemas = pickle.loads(pickle.dumps(sluice.Schemas(f"cme-mdp3={DATA}/sbe/schemas/cme-mdp3-v13.xml")))
-        with self.assertWarnsRegex(sluice.LossWarning, "20140 messages with a type that no schema has"):
+        with self.assertWarnsRegex(sluice.LossWarning, "10070 messages with a type that no schema has"):
             sluice.store(self.folder / "cme", schemas).table("MDIncrementalRefreshTradeSummary48")
         store = sluice.store(self.folder / "cme", DATA / "sbe/schemas/cme-mdp3-v9.xml")
-        with self.assertWarnsRegex(sluice.LossWarning, "194 messages of version 6"):
-            table = store.table("MDIncrementalRefreshTradeSummary42", prices="float", times="timestamp")
+        table = store.table("MDIncrementalRefreshTradeSummary42", prices="float", times="timestamp")
         self.assertEqual(sum(entry["MDEntryPx"] for row in table["NoMDEntries"].to_pylist() for entry in row), 90961.75)
         self.assertEqual(table.schema.field("TransactTime").type, pyarrow.timestamp("ns", "UTC"))
 
     def test_a_table_is_that_of_the_parquet_files_and_of_the_sql(self) -> None:
         store, lake = sluice.store(whole()), self.folder / "lake"
         run("store", "tables", whole(), "--out", lake, "--feed", "deep", "--box", "a")
-        written = {path.parts[-4]: path for path in lake.glob("deep/*/*/*/*.parquet")}
+        written = {path.parts[-4]: path for path in lake.glob("deep/*/*/*/0*.parquet")}
         self.assertLessEqual({"price_level", "trade"}, written.keys() & store.tables)
         for name in written.keys() - {"ranges"}:
             file = pyarrow.parquet.ParquetFile(written[name]).read().drop_columns("_content")

@@ -77,7 +77,7 @@ impl TableReading {
         let next = move || {
             let step = answer.step();
             lost.store(answer.lost(), Ordering::Relaxed);
-            *doubts.lock().unwrap_or_else(PoisonError::into_inner) = answer.schema_warnings();
+            *doubts.lock().unwrap_or_else(PoisonError::into_inner) = answer.schema_warnings(false);
             match step {
                 // An empty batch is sent too: so the thread sees that the program has stopped reading.
                 Ok(Some(Ok(_))) => Part::Rows(Ok(answer.take_batch())),

@@ -78,7 +78,7 @@ impl Kept {
     }
 
     pub fn warn(&self) {
-        self.0.iter().for_each(|filter| super::warn(&filter.warnings()));
+        self.0.iter().for_each(|filter| super::warn(&filter.warnings(true)));
     }
 
     /// The messages that it could not judge.
@@ -114,7 +114,7 @@ pub(super) fn write_table<E>(
 
 /// A table has no rows for gaps and for unknown messages, so the user gets a line about them.
 pub(super) fn say_lost(answer: &TableAnswer) {
-    super::warn(&answer.schema_warnings());
+    super::warn(&answer.schema_warnings(true));
     if answer.lost() > 0 {
         let lost = counted(answer.lost(), "sequence number");
         eprintln!(

@@ -153,10 +153,10 @@ impl TableAnswer {
         self.answer.warnings()
     }
 
-    /// The messages so far that have no table, or whose schema may be the wrong one.
+    /// The messages so far that have no table, or whose schema may be the wrong one. `of_older`: also older ones than their schema.
     #[doc(hidden)]
-    pub fn schema_warnings(&self) -> Vec<String> {
-        self.filter.warnings()
+    pub fn schema_warnings(&self, of_older: bool) -> Vec<String> {
+        self.filter.warnings(of_older)
     }
 
     /// The names of all tables of the store.

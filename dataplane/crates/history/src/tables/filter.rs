@@ -174,8 +174,8 @@ impl Filter {
 
     /// What is doubtful about the schemas of the messages so far.
     #[doc(hidden)]
-    pub fn warnings(&self) -> Vec<String> {
-        [self.unused.clone(), self.tally.warnings(self.layout())].concat()
+    pub fn warnings(&self, of_older: bool) -> Vec<String> {
+        [self.unused.clone(), self.tally.warnings(self.layout(), of_older)].concat()
     }
 
     /// The messages that are missing in the gaps among the records so far.

@@ -19,6 +19,8 @@ pub(super) struct Tally {
     /// The messages without a schema of their own version, and these versions.
     other_versions: u64,
     versions: Vec<i64>,
+    /// One of them is newer than its schema.
+    has_newer: bool,
     /// For each table: the fewest bytes that a message had after its last field.
     spare: Vec<Option<usize>>,
 }
@@ -35,6 +37,7 @@ impl Tally {
         };
         if let Some(version) = message.other_version() {
             self.note_version(version, 1);
+            self.has_newer |= version > message.template.version;
         }
         if self.spare.get(message.template.table) != Some(&Some(0)) {
             self.note_spare(message.template.table, message.spare_bytes());
@@ -57,6 +60,7 @@ impl Tally {
     pub fn add(&mut self, other: Tally) {
         self.unread.iter_mut().zip(other.unread).for_each(|(all, more)| *all += more);
         (self.hiding, self.other_versions) = (self.hiding + other.hiding, self.other_versions + other.other_versions);
+        self.has_newer |= other.has_newer;
         other.versions.into_iter().for_each(|version| self.note_version(version, 0));
         for (table, bytes) in other.spare.into_iter().enumerate() {
             bytes.inspect(|bytes| self.note_spare(table, *bytes));
@@ -68,7 +72,8 @@ impl Tally {
         format!("{} can have more messages after one that the schema does not describe", counted(packets, "packet"))
     }
 
-    pub fn warnings(&self, layout: &Layout) -> Vec<String> {
+    /// `of_older`: also if newer schemas have read all those messages. SBE provides for that, so it is seldom wrong.
+    pub fn warnings(&self, layout: &Layout, of_older: bool) -> Vec<String> {
         let mut warnings = Vec::new();
         for (unread, why) in [
             (Unread::NoSchema, "no schema: give the venue's SBE file with --schema, or as PROTOCOL=FILE"),
@@ -78,7 +83,7 @@ impl Tally {
                 warnings.push(format!("the table \"other\" has {} with {why}", counted(messages, "message")));
             }
         }
-        if self.other_versions > 0 {
+        if self.other_versions > 0 && (of_older || self.has_newer) {
             let versions: Vec<String> = self.versions.iter().map(i64::to_string).collect();
             let (messages, versions) = (counted(self.other_versions, "message"), versions.join(" or "));
             warnings.push(format!(

@@ -128,7 +128,7 @@ impl Conversion<'_> {
         self.convert_all(&jobs, &layout, records, &mut notes, &mut result)?;
         let reasons = Unread::LABELS.into_iter().zip(result.tally.unread);
         result.other = reasons.filter(|(_, rows)| *rows > 0).collect();
-        result.warnings.extend(result.tally.warnings(&layout));
+        result.warnings.extend(result.tally.warnings(&layout, true));
         // A damaged part can be in several slices, and the store knows some before.
         let mut seen = BTreeSet::new();
         result.damage.retain(|damage| damage.records != Some(0) && seen.insert(damage.to_string()));
