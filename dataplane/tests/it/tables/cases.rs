@@ -53,7 +53,7 @@ fn each_message_is_a_row_or_is_counted() {
     let folder = folder.path();
     let deribit = "data/framings/deribit/sample_capture_v1_6.pcapng --protocol deribit --schema deribit.xml";
     assert_eq!(rows(folder, 0, &format!("{deribit} --table book")).len(), 1_064);
-    // Without its counts, nobody knows where an unknown message ends.
+    // Without `numGroups` in the header, sluice cannot find the end of an unknown message.
     let schema = fs::read_to_string(folder.join("deribit.xml")).expect("there");
     fs::write(folder.join("deribit.xml"), schema.replace("numGroups", "unused")).expect("written");
     for command in [format!("query {deribit} --table book"), format!("tables {deribit} --out l --feed f --box a")] {

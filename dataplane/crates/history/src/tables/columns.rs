@@ -90,7 +90,7 @@ pub enum Role {
     /// A value of sluice that cannot be compressed.
     Hash,
     Symbol,
-    /// The share class of the symbol beside it.
+    /// The share class of the symbol in the same row, such as the B of BRK B.
     Class,
     /// The number of an instrument. With `by_stream`, it holds only in the stream that has defined it.
     Instrument {

@@ -67,7 +67,7 @@ impl Tally {
         }
     }
 
-    /// Why the tables can lack messages that nobody has counted.
+    /// The warning for packets that sluice could not read to their end. The tables can lack their later messages.
     pub fn hidden(packets: u64) -> String {
         format!("{} can have more messages after one that the schema does not describe", counted(packets, "packet"))
     }

@@ -1,4 +1,4 @@
-//! The view `trades`: the same columns for IEX, ITCH and CME. The engine joins the tables, and nobody builds an order book.
+//! The view `trades`: the same columns for IEX, ITCH and CME. The SQL engine joins the tables. sluice builds no order book.
 //!
 //! Ids repeat. So each join is within one stream, numbering, instrument and trading date.
 
