@@ -21,7 +21,7 @@ groups:
             /metrics has not answered for a minute. If the process has ended, nothing is captured, stored or sent.
             First run "journalctl -u sluice": it shows the reason. systemd does not restart after a configuration
             error (exit code 2), or after 30 starts in 10 minutes.
-          runbook: /usr/share/doc/sluice/docs/runbooks/README.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#restart
 
       # Covers every reason for "unhealthy" in /healthz. If a more special alert fires too, begin with that one.
       - alert: SluiceUnhealthy
@@ -34,7 +34,7 @@ groups:
           description: >-
             For a minute it has lost data, or received none. First open /healthz: it lists each reason. The metric
             sluice_health_reasons has them too.
-          runbook: /usr/share/doc/sluice/docs/operating/monitor.md
+          runbook: /usr/share/doc/sluice/docs/monitor.md#health
 
       - alert: SluiceRestarted
         expr: changes(sluice_process_start_time_seconds[15m]) > 0
@@ -44,7 +44,7 @@ groups:
           description: >-
             Data that arrived during a restart is lost on this host. First read the last log lines before the restart:
             they name the core or the worker. The causes are a stuck core, a bug (panic), or a problem of the host.
-          runbook: /usr/share/doc/sluice/docs/runbooks/README.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#restart
 
       # An idle core runs its loop every 50 ms. No "for": after control.stall (default 10 s) the process ends.
       - alert: SluiceCoreStalls
@@ -56,7 +56,7 @@ groups:
             Data for this core waits, and is lost when its buffers are full. After control.stall the process ends and
             restarts. First check which other program uses this CPU. A system call that does not return is the other
             cause.
-          runbook: /usr/share/doc/sluice/docs/runbooks/stalled-core.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stalled-core
 
       - alert: SluiceCoreUnpinned
         expr: sluice_health_reasons{reason="core_unpinned"} > 0
@@ -67,7 +67,7 @@ groups:
           description: >-
             The CPU is offline, or has left the cpuset. The core shares other CPUs, so bursts can cause loss. First
             run "sluice stat": it names the core.
-          runbook: /usr/share/doc/sluice/docs/runbooks/stalled-core.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stalled-core
 
       - alert: SluiceDescriptorsUsedUp
         expr: sluice_process_open_descriptors > 0.8 * sluice_process_allowed_descriptors
@@ -78,7 +78,7 @@ groups:
           description: >-
             At the limit it refuses new connections. Existing connections continue. First find the client with the
             most connections; if all are needed, raise LimitNOFILE.
-          runbook: /usr/share/doc/sluice/docs/runbooks/subscriber-lagging.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#refused-connections
 
       - alert: SluiceLogIncomplete
         expr: increase(sluice_log_lost_lines_total[15m]) > 0
@@ -88,7 +88,7 @@ groups:
           description: >-
             Only log lines are lost, no data. dropped: the program that reads standard error is too slow; check it
             first. limited: one message was logged more than 256 times in 10 s; a line in the log names it.
-          runbook: /usr/share/doc/sluice/docs/operating/monitor.md
+          runbook: /usr/share/doc/sluice/docs/monitor.md#the-log
 
       - alert: SluiceReportNotWritten
         expr: increase(sluice_report_failed_writes_total[10m]) > 0
@@ -98,7 +98,7 @@ groups:
           description: >-
             The counters are still in memory, and the next successful write includes them. A restart before that loses
             them. First check the free space and the permissions of the directory in [report].
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#disk-full
 
   - name: sluice-capture
     rules:
@@ -130,7 +130,7 @@ groups:
             Nothing from {{ $labels.source }} was captured for 3 minutes. If the market is open, this data is lost.
             First check the link, then the multicast groups and VLAN tags. sluice_capture_xdp_frames_total shows
             whether frames reach the host.
-          runbook: /usr/share/doc/sluice/docs/runbooks/no-packets.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-packets
 
       - alert: SluiceLinkDown
         expr: sluice_capture_link_up == 0
@@ -142,7 +142,7 @@ groups:
             This interface receives nothing. A feed loses no messages while its other side arrives on another
             interface. First check the cable and the switch. Then check whether someone disabled the interface (ip
             link).
-          runbook: /usr/share/doc/sluice/docs/runbooks/no-packets.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-packets
 
       - alert: SluiceInterfaceLost
         expr: sluice_capture_interface_lost == 1
@@ -153,7 +153,7 @@ groups:
           description: >-
             Its sides get no packets, so their feeds lack a copy. First run "sluice stat": it shows whether the
             interface is still missing, or is back and needs a restart.
-          runbook: /usr/share/doc/sluice/docs/runbooks/no-packets.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-lost-interface
 
       - alert: SluiceLinkFlaps
         expr: increase(sluice_capture_link_changes_total[15m]) > 2
@@ -163,7 +163,7 @@ groups:
           description: >-
             Each time the link is down, this side loses all messages. First check the cable, the transceiver and the
             switch port.
-          runbook: /usr/share/doc/sluice/docs/runbooks/gaps-on-one-side.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#gaps-on-one-side
 
       # A switch itself sends fewer than 100 frames a second (LLDP, ARP, IGMP).
       - alert: SluiceNothingRedirected
@@ -180,7 +180,7 @@ groups:
             The feeds on this interface are not captured. {{ $value | humanize }} frames a second arrive for other
             addresses. First compare the groups and ports in the configuration with those of the exchange. Then check
             whether the cables of the two sides are swapped.
-          runbook: /usr/share/doc/sluice/docs/runbooks/no-packets.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-packets
 
       - alert: SluiceQueueWithoutSocket
         expr: >-
@@ -193,7 +193,7 @@ groups:
             {{ $value | humanize }} frames of a feed arrived on this queue and were not captured. The number of queues
             was changed while sluice ran. The process ends within a second, and systemd restarts it with the new
             number. First check that it runs again.
-          runbook: /usr/share/doc/sluice/docs/runbooks/no-packets.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-packets
 
       # The address belongs to a feed. Only the first fragment has a port, so the others can be for another port.
       - alert: SluiceFeedIsFragmented
@@ -207,7 +207,7 @@ groups:
           description: >-
             sluice does not capture IP fragments, so this side misses their messages. The sender's datagrams are
             longer than the MTU of the network path. First check the MTU on the path.
-          runbook: /usr/share/doc/sluice/docs/runbooks/lost-on-this-host.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#lost-on-this-host
 
       # The other reasons of this metric have alerts of their own.
       - alert: SluiceFramesSpoilt
@@ -222,7 +222,7 @@ groups:
             This host lost them, not the network. The same setting can hit both sides. First run "sluice stat": the
             line "lost on this host" has the cause and the fix. cut: the NIC's buffers are too small. too_long: the
             MTU is too small. vlan_removed: the NIC removes VLAN tags. nic_error: check the cable.
-          runbook: /usr/share/doc/sluice/docs/runbooks/lost-on-this-host.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#lost-on-this-host
 
       - alert: SluiceFramesAreNoSegments
         expr: sum by (instance, source, reason) (rate(sluice_capture_raw_only_frames_total[5m])) > 1
@@ -234,7 +234,7 @@ groups:
             {{ $value | humanize }} frames a second arrive for a feed, but are not packets of its protocol. Their
             messages are not counted. First check that the configured protocol and its version are those of the feed.
             Shortened or merged frames (snap length, offloads) are other causes.
-          runbook: /usr/share/doc/sluice/docs/runbooks/no-packets.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-packets
 
       - alert: SluiceStreamsUsedUp
         expr: >-
@@ -247,7 +247,7 @@ groups:
           description: >-
             {{ $value | humanize }} messages were rejected, because streams_max is reached. The packets
             of new sessions are only stored as unplaced. First raise the limit in the configuration, then restart sluice.
-          runbook: /usr/share/doc/sluice/docs/runbooks/no-packets.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-packets
 
       # If all sides are silent, the session is over.
       - alert: SluiceSideSilent
@@ -264,7 +264,7 @@ groups:
             It has sent nothing for side_timeout, but the other side delivers. No messages are missing yet. But there
             is no second copy: each message that the other side loses is lost. First check this side's link and
             network path.
-          runbook: /usr/share/doc/sluice/docs/runbooks/gaps-on-one-side.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-packets
 
       # Some groups are quiet by design: leave them out by their label. With group_timeout, SluiceUnhealthy fires too.
       - alert: SluiceGroupSilent
@@ -276,7 +276,7 @@ groups:
           description: >-
             Other groups of the feed are live. If this channel is silent on every side, its messages can be lost.
             First compare the address and the port with those of the exchange. Then check the join at the switch.
-          runbook: /usr/share/doc/sluice/docs/runbooks/silent-group.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#silent-group
 
       # The metric covers the last minute, so one burst of losses ends before "for".
       - alert: SluiceSideWeak
@@ -288,7 +288,7 @@ groups:
           description: >-
             It is a weak second copy. First run "sluice stat": it shows the losses of each group, and those of this
             host. Then check the network path of this side.
-          runbook: /usr/share/doc/sluice/docs/runbooks/gaps-on-one-side.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#gaps-on-one-side
 
       # One message in a thousand: a healthy side loses far fewer, and the other side can still replace them.
       # The metric is a gauge, so its values of two processes cannot be compared.
@@ -307,7 +307,7 @@ groups:
           description: >-
             The other side replaces them if it has them. First check sluice_capture_host_lost_frames_total of this
             side's interface. If it stands still, check the NIC's errors, then the network.
-          runbook: /usr/share/doc/sluice/docs/runbooks/gaps-on-one-side.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#gaps-on-one-side
 
       # Compares with the last scrape that is 5 minutes old, so failed scrapes hide nothing. "for" waits for late copies.
       - alert: SluiceMessagesLost
@@ -324,7 +324,7 @@ groups:
             These messages of the last 5 minutes are missing in the store and in the published ring. First run
             "sluice stat": it shows whether a restart, this host or the network lost them. /status has the exact ranges.
             Get them from the exchange's retransmission service, or from another site.
-          runbook: /usr/share/doc/sluice/docs/runbooks/gaps-on-one-side.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#lost-on-every-side
 
       - alert: SluiceRingMissedMessages
         expr: >-
@@ -336,7 +336,7 @@ groups:
           description: >-
             They came later than hold allows, so the readers of the ring saw a gap. A store has them. First raise hold
             above the delay between the sides.
-          runbook: /usr/share/doc/sluice/docs/runbooks/gaps-on-one-side.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#gaps-on-one-side
 
       - alert: SluicePacketsRefused
         expr: increase(sluice_capture_unplaced_packets_total{reason=~"sender|checksum"}[5m]) > 0
@@ -346,7 +346,7 @@ groups:
           description: >-
             They are stored as unplaced, and are not in the published ring. sender: join_from does not name it; the
             log has its address. checksum: the network path of this side damages packets.
-          runbook: /usr/share/doc/sluice/docs/runbooks/unplaced.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#unplaced-packets
 
       - alert: SluiceRecoverFails
         expr: sluice_capture_recover_server_failing == 1
@@ -357,7 +357,7 @@ groups:
           description: >-
             It sends none of the requested messages, so losses on every side stay gaps. First run "sluice stat": the
             health reason recover_fails names the server and the cause.
-          runbook: /usr/share/doc/sluice/docs/runbooks/gaps-on-one-side.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#lost-on-every-side
 
       - alert: SluiceFramesDropped
         expr: >-
@@ -376,7 +376,7 @@ groups:
             This side misses their messages. This host dropped them, not the network. First see which counter rises.
             rx_ring_full: the queue's core is too slow. rx_dropped: no buffer was free, or the frame was too long.
             link_full: the arbiter's core is too slow.
-          runbook: /usr/share/doc/sluice/docs/runbooks/stalled-core.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-slow-core
 
       - alert: SluiceNicMissesFrames
         expr: >-
@@ -388,7 +388,7 @@ groups:
           description: >-
             The NIC had no buffer for them. If they belong to a feed, this side misses their messages. First give the
             NIC a larger ring (ethtool -G), then give the queue its own core.
-          runbook: /usr/share/doc/sluice/docs/runbooks/stalled-core.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-slow-core
 
       # In zero-copy mode the driver drops frames if there is no buffer, and the socket does not count them.
       - alert: SluiceFillRingEmpty
@@ -400,7 +400,7 @@ groups:
             This happened {{ $value | humanize }} times in 5 minutes, and frames may be lost. First check rx_dropped.
             With zero-copy, only the NIC's own counters (ethtool -S) show the loss. The cause is a core that is too
             slow, or too few frames.
-          runbook: /usr/share/doc/sluice/docs/runbooks/stalled-core.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-slow-core
 
       # Only for interfaces that had zero-copy before a change of driver, kernel, MTU or queues.
       - alert: SluiceZeroCopyLost
@@ -416,7 +416,7 @@ groups:
             It did within the last 14 days. Now the kernel copies every frame, so large bursts can cause loss. First
             check what has changed: driver, kernel, MTU or number of queues. If the driver refuses the XDP program,
             the health reason generic_path in /healthz has the solution.
-          runbook: /usr/share/doc/sluice/docs/operating/capture.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-slow-core
 
       # The difference is above 0 while messages are being processed. With so little traffic it must be 0 at some time in 15 minutes.
       - alert: SluiceBooksDoNotBalance
@@ -432,7 +432,7 @@ groups:
             Messages in must equal messages out plus messages lost. Either a worker is stuck, or messages are missing
             and no counter explains them. First save /status: it shows which counters differ. If no core is stuck,
             this is a bug; report it.
-          runbook: /usr/share/doc/sluice/docs/operating/capture.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#report-a-bug
 
       - alert: SluiceRawFramesLost
         expr: >-
@@ -444,7 +444,7 @@ groups:
           description: >-
             The store misses these frames, because its core is too slow. Published messages are complete. First check
             what else runs on the store's core.
-          runbook: /usr/share/doc/sluice/docs/runbooks/stalled-core.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-slow-core
 
       - alert: SluicePublishRefused
         expr: >-
@@ -456,7 +456,7 @@ groups:
           description: >-
             Readers of the ring miss them; the store has them. The messages are too long for the ring, or
             publish_core is too slow. First raise publish_arena, or link with publish_core. Then restart between sessions.
-          runbook: /usr/share/doc/sluice/docs/operating/ring.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-slow-core
 
   - name: sluice-clock
     rules:
@@ -468,7 +468,7 @@ groups:
           description: >-
             No data is lost, but timestamps from before and after the step cannot be compared. First find the program
             that set the clock. sluice_clock_last_step_seconds has the size of the last step.
-          runbook: /usr/share/doc/sluice/docs/runbooks/clock-step.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#clock-step
 
       - alert: SluiceClockNotKept
         expr: sluice_clock_synchronized == 0
@@ -479,7 +479,7 @@ groups:
           description: >-
             No data is lost, but timestamps become less exact with time. First check that chrony, timesyncd, or ptp4l
             with phc2sys runs and has a time source.
-          runbook: /usr/share/doc/sluice/docs/runbooks/clock-step.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#clock-step
 
       - alert: SluiceClockUnreadable
         expr: sluice_clock_readable == 0
@@ -490,7 +490,7 @@ groups:
           description: >-
             Timestamps are still taken, but sluice cannot see whether the clock is synchronised. First check the unit:
             its system call filter, or ProtectClock=, blocks adjtimex.
-          runbook: /usr/share/doc/sluice/docs/runbooks/clock-step.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#clock-step
 
       # Only captures take timestamps from CLOCK_TAI.
       - alert: SluiceTaiOffsetUnset
@@ -502,7 +502,7 @@ groups:
           description: >-
             Timestamps are right now. But if a program sets the offset while sluice runs, stored times are wrong for
             up to a second. First configure chrony or ptp4l to set it, outside of trading hours.
-          runbook: /usr/share/doc/sluice/docs/runbooks/clock-step.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#clock-step
 
       - alert: SluiceUnstamped
         expr: increase(sluice_capture_unstamped_frames_total[5m]) > 0
@@ -514,7 +514,7 @@ groups:
             No data is lost. But {{ $value | humanize }} frames in 5 minutes have the time at which sluice read them,
             which is later than their arrival. First read the log: it gives the reason. The kernel or the driver does
             not support timestamps from the XDP program.
-          runbook: /usr/share/doc/sluice/docs/runbooks/clock-step.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#clock-step
 
       # Includes implausible sequence numbers. The log and the gap report show the reason of each.
       - alert: SluiceSegmentsRejected
@@ -528,7 +528,7 @@ groups:
           description: >-
             They are stored as unplaced, and are not in the published ring. No second packet confirmed their numbers,
             or they differ from the other side's. First run "sluice stat": it names the reason and the groups.
-          runbook: /usr/share/doc/sluice/docs/runbooks/unplaced.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#unplaced-packets
 
       - alert: SluiceUnplacedLost
         expr: >-
@@ -540,7 +540,7 @@ groups:
           description: >-
             They were beyond unplaced_rate, or the store was busy. First run "sluice stat": it gives the reason why packets are
             unplaced.
-          runbook: /usr/share/doc/sluice/docs/runbooks/unplaced.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#unplaced-packets
 
   - name: sluice-store
     rules:
@@ -552,7 +552,7 @@ groups:
           description: >-
             New messages are not stored and are lost for queries. Published rings still work. First free some space,
             and do not restart: the store continues by itself.
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#disk-full
 
       # With retain or free_min the store deletes old segments: set this limit below those.
       - alert: SluiceStoreFillsUp
@@ -565,7 +565,7 @@ groups:
             Less than 5 % of its file system is free. When it is full, messages are lost. First compare
             sluice_store_kept_bytes with the size of the disk: it shows how much the store itself uses. Then delete
             other files, or set retain or free_min.
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#disk-full
 
       - alert: SluiceStoreLoses
         expr: >-
@@ -578,7 +578,7 @@ groups:
           description: >-
             They are not on disk; /status has the exact ranges. First check the disk. disk_slow: it was slower than
             blocks_in_flight allows. no_space: it is full. write_error: a write failed.
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#disk-full
 
       - alert: SluiceStoreNotReached
         expr: >-
@@ -591,7 +591,7 @@ groups:
           description: >-
             The store misses them; published messages are complete. link_full: the store's core is too slow; first
             check what else runs on it. copy_pool: raise copy_frames.
-          runbook: /usr/share/doc/sluice/docs/runbooks/stalled-core.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-slow-core
 
       - alert: SluiceStoreWritesFail
         expr: >-
@@ -607,7 +607,7 @@ groups:
           description: >-
             {{ $value | humanize }} blocks, syncs or seals failed in 5 minutes. Their records can be lost. First read
             the kernel's log (dmesg) and the disk's own counters (smartctl).
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-failing-disk
 
       # For fsync = "interval" or "block". Remove this rule if it is "seal": then a complete segment is not yet durable.
       - alert: SluiceStoreNotDurable
@@ -622,7 +622,7 @@ groups:
           description: >-
             Records are written, but they are not safe on disk, because a sync or a seal failed. First check the disk.
             The store marks no further records as durable until sluice is restarted.
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-failing-disk
 
       - alert: SluiceStoreBehind
         expr: max_over_time(sluice_store_free_blocks[1m]) == 0
@@ -633,7 +633,7 @@ groups:
           description: >-
             The disk is slower than the data. New records are lost (disk_slow) until a write completes. First check
             what else uses the disk.
-          runbook: /usr/share/doc/sluice/docs/runbooks/stalled-core.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-slow-core
 
       - alert: SluiceStoreShort
         expr: sluice_store_covered_seconds and sluice_store_short == 1
@@ -643,7 +643,7 @@ groups:
           description: >-
             free_min deletes segments soon after their seal, so queries find almost nothing. First find the other files
             that fill the disk, and move them.
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#disk-full
 
       - alert: SluiceStoreShrinks
         expr: >-
@@ -657,7 +657,7 @@ groups:
           description: >-
             It covered more than twice as much within the last day, and free_min deletes its segments. First compare
             sluice_store_kept_bytes with the size of the disk: other files may fill it.
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#disk-full
 
       - alert: SluiceDeliveryFails
         expr: sluice_store_destination_waiting_segments and sluice_store_destination_failing == 1
@@ -668,7 +668,7 @@ groups:
           description: >-
             {{ $value | humanize }} segments wait. They are deleted when the disk is nearly full. First run "sluice stat":
             it shows the last error.
-          runbook: /usr/share/doc/sluice/docs/runbooks/undelivered.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#undelivered-segments
 
       - alert: SluiceDeliveryLate
         expr: sluice_store_destination_oldest_waiting_seconds and sluice_store_destination_late == 1
@@ -679,7 +679,7 @@ groups:
           description: >-
             The oldest segment has waited {{ $value | humanizeDuration }}. The link is too slow, or the command hangs.
             First run "sluice stat": it shows the waiting segments and the free space.
-          runbook: /usr/share/doc/sluice/docs/runbooks/undelivered.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#undelivered-segments
 
       - alert: SluiceSegmentsNotDelivered
         expr: >-
@@ -691,7 +691,7 @@ groups:
           description: >-
             They were damaged or deleted before their destination received them; the log names them and the cause. If they
             were deleted, first free some space, then repair the destination.
-          runbook: /usr/share/doc/sluice/docs/runbooks/undelivered.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#undelivered-segments
 
   - name: sluice-ring
     rules:
@@ -704,7 +704,7 @@ groups:
           description: >-
             It has had no connection to its source for a minute, so its readers get no new records. First check that
             the source runs and that its port is reachable. Then compare the two keys.
-          runbook: /usr/share/doc/sluice/docs/runbooks/mirror-stale.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
       - alert: SluiceMirrorSourceSilent
         expr: sluice_ring_mirror_source_silent == 1
@@ -715,7 +715,7 @@ groups:
           description: >-
             The connection is open, but not even heartbeats arrive. Readers on this host get no new records, and see
             that the ring is stale. First check "ring serve" on the source's host, then the network path.
-          runbook: /usr/share/doc/sluice/docs/runbooks/mirror-stale.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
       - alert: SluiceMirrorProducerGone
         expr: sluice_ring_mirror_source_producer_gone == 1
@@ -725,7 +725,7 @@ groups:
           summary: "the program that writes the ring of mirror {{ $labels.mirror }} on {{ $labels.instance }} has ended or hangs"
           description: >-
             There are no new records to copy. The network path works. First check that program on the source's host.
-          runbook: /usr/share/doc/sluice/docs/runbooks/mirror-stale.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
       # Half of the default ring of 65,536 records. Records are lost when a mirror is a complete ring behind.
       - alert: SluiceMirrorLags
@@ -738,7 +738,7 @@ groups:
             It was this far behind for a full minute. Records are lost when it is a complete ring behind. First check
             the network path for loss, then the load of the mirror's core. (Set the limit of this alert to half of the
             source's capacity.)
-          runbook: /usr/share/doc/sluice/docs/runbooks/mirror-stale.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
       - alert: SluiceMirrorLost
         expr: >-
@@ -750,7 +750,7 @@ groups:
           description: >-
             Its readers miss them. The source had overwritten them before it could send them again. First check the
             network path for loss. A larger ring at the source gives more time for repairs.
-          runbook: /usr/share/doc/sluice/docs/runbooks/mirror-stale.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
       # Heartbeats are datagrams too. A mirror that never received a datagram does not have the first metric.
       - alert: SluiceMirrorWithoutDatagrams
@@ -764,7 +764,7 @@ groups:
           description: >-
             No records are lost, but they can be later. First read the mirror's log: it names the likely cause. That is a
             firewall, the multicast route, an address that datagrams_from must list, the MTU or a narrow link.
-          runbook: /usr/share/doc/sluice/docs/runbooks/mirror-stale.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
       - alert: SluiceMirrorStrangers
         expr: >-
@@ -781,7 +781,7 @@ groups:
             {{ $value | humanize }} were dropped in 5 minutes. The ring has only records of the source. First check
             whether a second source uses the same group, or datagrams_from lacks an address of the source. Otherwise
             they are forged.
-          runbook: /usr/share/doc/sluice/docs/runbooks/mirror-stale.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
       - alert: SluiceServeWithoutRing
         expr: sluice_ring_serve_attached == 0 or sluice_ring_serve_producer_alive == 0 or sluice_ring_serve_producer_stalled == 1
@@ -792,7 +792,7 @@ groups:
           description: >-
             Mirrors get no new records. The ring's file is missing, or the program that writes it has ended or hangs.
             First check that program.
-          runbook: /usr/share/doc/sluice/docs/runbooks/mirror-stale.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
       - alert: SluiceServeLosesDatagrams
         expr: increase(sluice_ring_serve_failed_datagrams_total[5m]) > 0
@@ -803,7 +803,7 @@ groups:
           description: >-
             The kernel refused {{ $value | humanize }} in 5 minutes. Mirrors get these records later, over TCP. First
             check the route to the mirrors and the firewall of this host.
-          runbook: /usr/share/doc/sluice/docs/runbooks/mirror-stale.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
       - alert: SluiceServeOvertakesMirrors
         expr: >-
@@ -816,7 +816,7 @@ groups:
             It lost {{ $value | humanize }} ranges of records, because the ring had overwritten them. First open
             /status: it lists each mirror with its next sequence number. Then check the network path to the slowest
             one.
-          runbook: /usr/share/doc/sluice/docs/runbooks/mirror-stale.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
       # Half of the default ring of 65,536 records. Only registered readers are counted.
       - alert: SluiceRingReaderLags
@@ -830,7 +830,7 @@ groups:
           description: >-
             It loses records when it is a complete ring behind. Other readers are not affected. First run "sluice ring
             stat": it names the readers.
-          runbook: /usr/share/doc/sluice/docs/runbooks/subscriber-lagging.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#lagging-subscriber
 
       - alert: SluiceServeStrangers
         expr: increase(sluice_ring_serve_unauthenticated_connections_total[5m]) > 0
@@ -840,7 +840,7 @@ groups:
           description: >-
             No data was sent to them. First check the key_file of each mirror. If all are right, an unknown client
             tries to connect.
-          runbook: /usr/share/doc/sluice/docs/runbooks/mirror-stale.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
       - alert: SluiceServeRepairsThrottled
         expr: rate(sluice_ring_serve_delayed_naks_total[5m]) > 1
@@ -851,7 +851,7 @@ groups:
           description: >-
             Repairs are delayed, and records are lost if the delay is too long. First find the mirror with the most
             repairs: its network path loses datagrams, or its host is too slow.
-          runbook: /usr/share/doc/sluice/docs/runbooks/mirror-stale.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 
   - name: sluice-ledger
     rules:
@@ -865,7 +865,7 @@ groups:
           description: >-
             Subscribers have received no ledger for 3 minutes. First check sluice_ledger_source_latest_sequence. If it
             does not rise either, check the ledger node; for a relay, check the upstream server.
-          runbook: /usr/share/doc/sluice/docs/runbooks/no-ledgers.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-ledgers
 
       - alert: SluiceLedgerUpstreamLost
         expr: sluice_ledger_relay_connected == 0
@@ -876,7 +876,7 @@ groups:
           description: >-
             Its subscribers get no new ledgers. It tries to connect at least every 10 s. First check that the upstream
             server runs, then the network path, its certificate and the token.
-          runbook: /usr/share/doc/sluice/docs/runbooks/no-ledgers.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-ledgers
 
       - alert: SluiceLedgerRelayGap
         expr: >-
@@ -888,7 +888,7 @@ groups:
           description: >-
             Its subscribers miss them too. The relay was disconnected for longer than its upstream server stores
             ledgers. First raise retention at the upstream server; add an upstream that has the missing ledgers.
-          runbook: /usr/share/doc/sluice/docs/runbooks/no-ledgers.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-ledgers
 
       - alert: SluiceLedgerDiskFails
         expr: >-
@@ -901,7 +901,7 @@ groups:
           description: >-
             Live subscribers still receive ledgers. A subscriber that connects again later may miss some. First check
             the free space and the disk.
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#disk-full
 
       - alert: SluiceLedgerUnwrittenDropped
         expr: >-
@@ -913,7 +913,7 @@ groups:
           description: >-
             Subscribers that are not live miss them. The disk is too slow or full, and backlog_bytes is used up. First
             check the disk.
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#disk-full
 
       # Half of the default backlog_bytes of 1 GiB.
       - alert: SluiceLedgerDiskBehind
@@ -925,7 +925,7 @@ groups:
           description: >-
             Nothing is lost yet. Above backlog_bytes the oldest of them are deleted before they are written. First
             check what else uses the disk.
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#disk-full
 
       # For sync = "1s". Remove this rule if it is "seal": then a complete segment is not yet durable.
       - alert: SluiceLedgerNotDurable
@@ -936,7 +936,7 @@ groups:
           summary: "the last {{ $value }} ledgers on {{ $labels.instance }} are not safe on disk"
           description: >-
             A power failure would lose them. First check the disk: syncs fail or take too long.
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-failing-disk
 
       # A relay has 15 minutes to fill a gap.
       - alert: SluiceLedgerGap
@@ -948,7 +948,7 @@ groups:
           description: >-
             Clients cannot read these ledgers here. First check which they are, with "sluice ledger gaps". Then import
             them from another server, a backup or a data lake.
-          runbook: /usr/share/doc/sluice/docs/operating/ledger-history.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-ledgers
 
       - alert: SluiceLedgerCertificateExpires
         expr: sluice_ledger_certificate_expiry_seconds - time() < 14 * 86400
@@ -957,7 +957,7 @@ groups:
           summary: "the TLS certificate of {{ $labels.instance }} ends within 14 days, or has ended"
           description: >-
             Clients refuse an expired certificate. First check that its file was renewed, then reload sluice.
-          runbook: /usr/share/doc/sluice/docs/operating/ledger.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#refused-connections
 
       - alert: SluiceLedgerDiskLies
         expr: >-
@@ -970,7 +970,7 @@ groups:
           description: >-
             The disk returned other bytes than were written. sluice sent none of them, so subscribers that need these
             ledgers miss them. First check the disk's own counters (smartctl), and replace it if they show errors.
-          runbook: /usr/share/doc/sluice/docs/runbooks/disk-full.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-failing-disk
 
       - alert: SluiceSubscribersBehind
         expr: sluice_ledger_subscribers - sluice_ledger_live_subscribers > 0
@@ -982,7 +982,7 @@ groups:
             They receive stored ledgers, not live ones. A subscriber that is behind sluice_ledger_oldest_sequence is
             disconnected with code 4001 and misses ledgers. First check the network path and the load of these
             subscribers. sluice_ledger_slowest_bytes_per_second has the speed of the slowest live subscriber.
-          runbook: /usr/share/doc/sluice/docs/runbooks/subscriber-lagging.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#lagging-subscriber
 
       - alert: SluiceSubscriberFallsOut
         expr: >-
@@ -996,7 +996,7 @@ groups:
           description: >-
             When its next ledger is deleted, it is disconnected with code 4001 and misses ledgers. First raise
             retention to gain time, then find out why the subscriber is slow.
-          runbook: /usr/share/doc/sluice/docs/runbooks/subscriber-lagging.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#lagging-subscriber
 
       - alert: SluiceSubscribersOvertaken
         expr: increase(sluice_ledger_live_abandons_total[5m]) > 0
@@ -1007,7 +1007,7 @@ groups:
           description: >-
             This happened {{ $value | humanize }} times in 5 minutes. No ledger is missing: the subscriber gets it
             again from the disk, but later. First check the network path to the slow subscribers.
-          runbook: /usr/share/doc/sluice/docs/runbooks/subscriber-lagging.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#lagging-subscriber
 
       - alert: SluiceSubscribersFrozen
         expr: increase(sluice_ledger_write_timeouts_total[5m]) > 0
@@ -1017,7 +1017,7 @@ groups:
           description: >-
             They can connect again and continue with their next ledger. First check whether the subscriber's program
             hangs, then its network link.
-          runbook: /usr/share/doc/sluice/docs/runbooks/subscriber-lagging.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#lagging-subscriber
 
       - alert: SluiceSubscribersRefused
         expr: >-
@@ -1032,7 +1032,7 @@ groups:
             {{ $value | humanize }} clients were refused in 5 minutes and receive no ledgers. First look at the reason
             in the title: a limit is too low, or a token or certificate is wrong. If no subscriber of yours is
             missing, an unknown client tries to connect.
-          runbook: /usr/share/doc/sluice/docs/runbooks/subscriber-lagging.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#refused-connections
 
       - alert: SluiceLedgerCoresBehind
         expr: >-
@@ -1047,4 +1047,4 @@ groups:
             Ledgers arrive later, or uncompressed; none is lost. First check sluice_ledger_source_waits_total. If it
             rises, the source waits for the fan-out: set source_core. If not, the encoders are too slow: use more
             encoder_cores or a lower compress_level.
-          runbook: /usr/share/doc/sluice/docs/runbooks/stalled-core.md
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#a-slow-core

@@ -82,7 +82,8 @@ fn alerts_page(rules: &str) -> String {
         let time =
             Some(value("for: ")).filter(|time| !time.is_empty()).map_or(String::new(), |time| format!(", for {time}"));
         let runbook = value("runbook: /usr/share/doc/sluice/docs/");
-        page += &format!("| `{name}` | {level} | {summary}{time} | [{runbook}](../{runbook}) |\n");
+        let section = runbook.rsplit('#').next().unwrap_or_default().replace('-', " ");
+        page += &format!("| `{name}` | {level} | {summary}{time} | [{section}](../{runbook}) |\n");
     }
     page
 }

@@ -1,6 +1,6 @@
 //! The end of a command: its exit code, and the message of a failure.
 
-/// The exit code of a command (docs/runbooks/README.md says what to do for each).
+/// The exit code of a command (docs/concepts.md#exit-codes).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Exit {

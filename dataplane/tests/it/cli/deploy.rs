@@ -1,4 +1,4 @@
-//! Dashboard, alerts, runbooks and operating pages use only existing metrics and labels.
+//! Dashboard, alerts and the manual use only existing metrics and labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -84,15 +84,13 @@ fn names_are_found_and_judged() {
 fn documents_name_metrics_that_exist() {
     let known = known();
     let mut findings = Vec::new();
-    for folder in ["docs/runbooks", "docs/operating", "docs"] {
-        for entry in std::fs::read_dir(root().join(folder)).expect("a folder") {
-            let path = entry.expect("an entry").path();
-            // The functions of the C header begin as the metrics do.
-            let of_metrics = path.extension().is_some_and(|extension| extension == "md") && !path.ends_with("c.md");
-            if of_metrics {
-                let text = std::fs::read_to_string(&path).expect("text");
-                findings.extend(wrong(&text, &known).into_iter().map(|what| format!("{}: {what}", path.display())));
-            }
+    for entry in std::fs::read_dir(root().join("docs")).expect("a folder") {
+        let path = entry.expect("an entry").path();
+        // The functions of the C header begin as the metrics do.
+        let of_metrics = path.extension().is_some_and(|extension| extension == "md") && !path.ends_with("c.md");
+        if of_metrics {
+            let text = std::fs::read_to_string(&path).expect("text");
+            findings.extend(wrong(&text, &known).into_iter().map(|what| format!("{}: {what}", path.display())));
         }
     }
     findings.extend(wrong(&read("README.md"), &known).into_iter().map(|what| format!("README.md: {what}")));
@@ -184,11 +182,21 @@ fn every_alert_is_complete_and_uses_existing_metrics() {
         assert!(matches!(severity, "{severity: critical}" | "{severity: warning}"), "{name}: {severity}");
         assert!(value("summary").contains("$labels.instance"), "{name}");
         let runbook = value("runbook");
-        let page =
+        let link =
             runbook.strip_prefix(INSTALLED).unwrap_or_else(|| panic!("{name}: {runbook} is not below {INSTALLED}"));
-        assert!(root().join(page).is_file(), "{name}: there is no {page}");
-        assert!(speaks_of(&read(page), name, value("expr")), "{name}: {page} names neither it nor a metric of it");
+        let (page, anchor) = link.split_once('#').unwrap_or_else(|| panic!("{name}: {link} has no anchor"));
+        let page = read(page);
+        let text = section(&page, anchor).unwrap_or_else(|| panic!("{name}: there is no heading for {link}"));
+        assert!(speaks_of(text, name, value("expr")), "{name}: {link} names neither it nor a metric of it");
     }
+}
+
+/// The text between the heading with this anchor and the next heading. Headings must have only letters and spaces.
+fn section<'a>(page: &'a str, anchor: &str) -> Option<&'a str> {
+    page.split("\n##").find_map(|part| {
+        let (heading, text) = part.split_once('\n')?;
+        (heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-") == anchor).then_some(text)
+    })
 }
 
 /// Where the package puts the repository's documents.
@@ -213,10 +221,8 @@ fn rows(page: &str) -> BTreeSet<(String, String, String)> {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
         let alert = cells.get(1)?.strip_prefix('`')?.strip_suffix('`').filter(|name| name.starts_with("Sluice"))?;
         let (_, target) = cells.get(4)?.split_once("](")?;
-        let file = target.strip_suffix(')')?;
-        let page =
-            file.strip_prefix("../").map_or_else(|| format!("docs/operating/{file}"), |rest| format!("docs/{rest}"));
-        Some((alert.to_string(), cells[2].to_string(), page))
+        let link = target.strip_suffix(')')?.strip_prefix("../")?;
+        Some((alert.to_string(), cells[2].to_string(), format!("docs/{link}")))
     };
     page.lines().filter_map(row).collect()
 }

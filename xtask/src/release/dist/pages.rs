@@ -114,7 +114,7 @@ mod tests {
         put(&tree).expect("packs");
         assert_eq!(check(&tree), Ok(()));
         let there = tree.path(FOLDER);
-        for page in ["docs/runbooks/stalled-core.md", "docs/operating/doctor.md", "config/default.toml"] {
+        for page in ["docs/troubleshoot.md", "docs/reference/doctor.md", "config/default.toml"] {
             assert!(there.join(page).is_file(), "{page}");
         }
     }

@@ -10,7 +10,7 @@ use crate::metrics::table::Metric;
 pub(crate) const LOST_FRAMES: Metric = Metric::counter(
     "sluice_capture_host_lost_frames",
     &["source", "reason"],
-    "Frames that this host lost before the arbiter, by reason: see docs/runbooks/lost-on-this-host.md",
+    "Frames that this host lost before the arbiter, by reason: see docs/troubleshoot.md#lost-on-this-host",
 );
 
 /// A counted way to lose a frame, in the order of the frame's path.
