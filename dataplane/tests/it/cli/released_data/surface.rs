@@ -35,7 +35,7 @@ fn has_every_line_of(commit: &str) {
         let rest = line.strip_suffix(": required").or_else(|| line.strip_suffix(", required"));
         rest.is_some_and(|line| today.contains(line))
     };
-    // The one default that has changed on purpose: a core that only records naps. docs/operating/upgrade.md has it.
+    // The one default that has changed on purpose: a core that only records naps. CHANGELOG.md has it.
     let is_idle =
         |line: &str| line == "key core[].idle: string, default \"park\"" && today.contains("key core[].idle: string");
     let is_there = |line: &str| today.contains(line) || is_optional(line) || is_idle(line);
