@@ -8,11 +8,22 @@ use crate::config::schema::{reference, schema};
 
 /// The text before the tables.
 const HEAD: &str = "# Configuration\n\n\
-    `cargo xtask docs` writes this page from the program. How the sections work together, and \
-    working examples: [configure.md](../operating/configure.md). The same information as a schema for editors: \
-    [sluice.schema.json](sluice.schema.json).\n\n\
-    Durations are text: `\"250us\"`, `\"20ms\"`, `\"3s\"`, `\"1h\"`. Sizes are text or a number of bytes: `\"64KiB\"`, `\"1GiB\"`, \
-    `\"5TB\"`. You can leave out a key without a default. Unknown keys are errors.\n";
+    `cargo xtask docs` writes this page from the program. For working examples, see \
+    [install.md](../install.md#write-your-configuration). Editors with the TOML language server can use \
+    [sluice.schema.json](sluice.schema.json): begin your file with the line `#:schema ./sluice.schema.json`.\n\n\
+    The file is UTF-8 text of at most 4 MiB. It needs a `[[core]]`, and a feed, a ring section or `[ledger.serve]`. \
+    You can leave out a key without a default. Unknown keys are errors.\n\n\
+    The TOML and the command line accept the same forms of values. An ambiguous value is an error.\n\n\
+    | value | forms |\n\
+    | --- | --- |\n\
+    | duration | `250us`, `20ms`, `1.5s`, `1h 30min`, `7 days`. `m` is a minute, and `M` is an error |\n\
+    | size | `64KiB`, `10G`, `1.5TB`, `1_000_000`. K, M, G, T and P are powers of 1,000. With `i` they are powers of 1,024 |\n\
+    | rate, per second | `250`, `100k`, `1.5m`, `20k/s` |\n\
+    | time | `2024-03-15T13:30:00Z`, `2024-03-15 09:30 -04:00`, `2024-03-15 09:30 America/New_York`. Without a zone it is UTC |\n\
+    | time as a number | seconds, ms, µs or ns since 1970: the number of digits decides. A unit can follow: `1710509400s` |\n\
+    | range | `A..B` with both ends, `A..`, `..B`. A single time is the day, minute or second that it names |\n\
+    | address | `10.0.0.5`, `[::1]`, an interface (its first IPv4 address), or a host name (resolved within 5 s) |\n\
+    | path | `~` is the home directory. `$NAME` and `${NAME}` are variables, which must be set |\n";
 
 pub fn markdown() -> String {
     let schema = schema();

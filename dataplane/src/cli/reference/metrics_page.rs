@@ -82,7 +82,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    /// As docs/operating/monitor.md tells them: feed, side, queue, stream, reason; and the name of what a metric is about.
+    /// The labels: feed, side, queue, stream, reason; and the name of what a metric is about.
     const LABELS: &[&str] = &[
         "feed",
         "side",
