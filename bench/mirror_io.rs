@@ -1,6 +1,6 @@
 //! Datagrams of a mirror by plain calls and by io_uring, on the loopback, sender and receiver on one CPU each: one way
 //! from the stamp before the send to the return of the receive, spinning and parked; and what a datagram costs to send.
-//! `cargo xtask bench mirror_io`. Decides `docs/design/0011-mirror-io.md`.
+//! `cargo xtask bench mirror_io`. Decides `docs/decisions.md#mirror-io`.
 
 // A measurement may read the clock; the product reads it in `sys::clock` alone.
 #![allow(clippy::disallowed_methods)]

@@ -1,6 +1,6 @@
 //! The `sluice` binary: parses the command line and runs one command.
 
-/// The program's allocator: it takes huge pages, which the system's does not (docs/design/0034-huge-pages.md). Its settings are built in by
+/// The program's allocator: it takes huge pages, which the system's does not (docs/decisions.md#huge-pages). Its settings are built in by
 /// `.cargo/config.toml`; `MALLOC_CONF` in the environment overrides them.
 #[cfg(feature = "appliance")]
 #[global_allocator]

@@ -78,7 +78,7 @@ enum Task {
     Golden(golden::Args),
     /// Build a release: the Debian package, the tarball and their checksums.
     Dist(dist::Args),
-    /// Install the package on a minimal Debian with the commands of docs/operating/install.md, and run the service there.
+    /// Install the package on a minimal Debian with the commands of docs/install.md, and run the service there.
     Install(install::Args),
     /// Run the package on real NIC drivers, in an emulated host. Needs root.
     Vm(vm::Args),
@@ -93,7 +93,7 @@ enum Task {
     /// Check the dependencies: licences, sources, duplicates, known vulnerabilities.
     Deny(deny::Args),
     /// Run the tests that take long or need nightly Rust: loom, Miri, 100,000 seeds, fuzzing. Record each run in
-    /// docs/deep-runs.md.
+    /// bench/results/deep-runs.md.
     Deep(deep::Args),
 }
 
@@ -150,17 +150,17 @@ mod tests {
     #[test]
     fn the_documents_name_commands_that_exist() {
         let cli = Cli::command();
-        for page in ["README.md", "docs/development.md", "docs/benchmarks.md", "docs/operating/install.md", ".ci/run"] {
+        for page in ["README.md", "docs/contributing.md", "docs/benchmarks.md", "docs/install.md", ".ci/run"] {
             let text = std::fs::read_to_string(shell::root().join(page)).unwrap();
             for word in named(&text).filter(|word| !word.is_empty()) {
                 assert!(cli.find_subcommand(word).is_some(), "{page}: cargo xtask {word}");
             }
         }
-        let page = std::fs::read_to_string(shell::root().join("docs/development.md")).unwrap();
+        let page = std::fs::read_to_string(shell::root().join("docs/contributing.md")).unwrap();
         let known: Vec<&str> = named(&page).collect();
         for command in cli.get_subcommands().map(|command| command.get_name()) {
             // `verify` runs the test of the installation.
-            assert!(known.contains(&command) || command == "install", "docs/development.md lacks {command}");
+            assert!(known.contains(&command) || command == "install", "docs/contributing.md lacks {command}");
         }
     }
 }

@@ -1,5 +1,5 @@
 //! The privileges of `sluice run`. It opens everything with privileges, and gives up all of them before it is ready
-//! (docs/design/0048-privilege.md).
+//! (docs/decisions.md#privileges).
 
 use super::{directories, log};
 use crate::appliance::exit::Failure;

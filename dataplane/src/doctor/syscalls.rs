@@ -232,7 +232,7 @@ fn interface_calls(name: &str, trial: Option<bool>) -> Reading<InterfaceCalls> {
 }
 
 /// Binds a socket in zero-copy mode to queue 0, and closes it. Attaches no program and redirects no frames. Some drivers reset the queue
-/// for this (docs/design/0044-what-the-doctor-may-touch.md).
+/// for this (docs/decisions.md#the-doctor-changes-nothing).
 fn trial_bind(interface: &Interface, forced: bool) -> Trial {
     if interface.carries_default_route() && !forced {
         return Trial::LeftAlone("it has the default route".into());

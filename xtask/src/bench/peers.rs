@@ -307,7 +307,7 @@ fn records<T>(mark: &str, read: impl Fn(Value, String) -> Result<T, String>) -> 
 fn rendered() -> Result<Vec<(&'static str, String)>, String> {
     let peers = records(RECORD_MARK, page::Record::of)?;
     let commits = records(commits::RECORD_MARK, commits::Record::of)?;
-    let mut files = vec![("docs/benchmarks/peers.md", page::page(&peers))];
+    let mut files = vec![("bench/peers.md", page::page(&peers))];
     files.extend(summary::chart(&peers).map(|chart| (summary::CHART, chart)));
     let pages = [
         ("README.md", vec![summary::readme(&peers)]),

@@ -1,4 +1,4 @@
-//! `cargo xtask deep [PART]`: tests that take long or need nightly Rust. Each run gets a row in docs/deep-runs.md.
+//! `cargo xtask deep [PART]`: tests that take long or need nightly Rust. Each run gets a row in bench/results/deep-runs.md.
 //!
 //! Parts: `loom` (models of the lock-free code), `miri` (undefined behaviour, in code that needs no kernel), `seeds` (the
 //! simulations with 100,000 seeds), `fuzz` (each target for ten minutes), `dist` (builds the release package, and installs and
@@ -166,9 +166,9 @@ fn tests(cargo: &mut Command) -> Result<String, String> {
     }
 }
 
-/// Adds a row to docs/deep-runs.md.
+/// Adds a row to bench/results/deep-runs.md.
 fn record(part: &str, result: &str, minutes: f64) -> Result<(), String> {
-    let path = shell::root().join("docs/deep-runs.md");
+    let path = shell::root().join("bench/results/deep-runs.md");
     let head = "# Deep runs\n\nWritten by `cargo xtask deep`: what takes too long for every change.\n\n\
                 | date | part | result | minutes | commit | host |\n| --- | --- | --- | --- | --- | --- |\n";
     let mut text = std::fs::read_to_string(&path).unwrap_or_else(|_| head.into());

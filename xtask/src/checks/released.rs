@@ -87,7 +87,7 @@ fn compare(
         return Err(format!("\"{}\": {}", shell::shown(&tool), String::from_utf8_lossy(&output.stderr)));
     }
     if !output.status.success() {
-        return Err("programs of this release would not compile: see \"Released names\" in docs/development.md".into());
+        return Err("programs of this release would not compile: see \"Released names\" in docs/contributing.md".into());
     }
     tally.passed += 1;
     Ok(())

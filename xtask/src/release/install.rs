@@ -1,4 +1,4 @@
-//! `cargo xtask install`: installs the package on a minimal Debian, with the commands of docs/operating/install.md. Then systemd
+//! `cargo xtask install`: installs the package on a minimal Debian, with the commands of docs/install.md. Then systemd
 //! runs the service there.
 //!
 //! xtask starts itself again in new namespaces. Their mounts and network end with the process.
@@ -37,12 +37,12 @@ pub struct Args {
     inside: Option<PathBuf>,
 }
 
-/// Highest accepted value of `systemd-analyze security`, times ten, for the unit alone (docs/design/0041-systemd-unit.md) and
+/// Highest accepted value of `systemd-analyze security`, times ten, for the unit alone (docs/decisions.md#the-systemd-unit) and
 /// with each drop-in.
 const EXPOSURE_MAX: u32 = 28;
 const DROP_INS: [(&str, u32); 4] = [("10-cpuset", 28), ("20-capture", 28), ("20-ring", 19), ("20-ledger", 19)];
 
-const DOCUMENT: &str = "docs/operating/install.md";
+const DOCUMENT: &str = "docs/install.md";
 
 pub fn run(args: Args) -> Result<(), String> {
     if let Some(folder) = args.inside {

@@ -1,4 +1,4 @@
-//! The page docs/benchmarks/peers.md, made of records.
+//! The page bench/peers.md, made of records.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +67,7 @@ impl Record {
              time was stolen.",
             self.word("when").get(..10).unwrap_or("?"),
             program.map_or_else(commit, String::from),
-            self.link("../.."),
+            self.link(".."),
             self.word("cpu"),
             self.facts["cpus"],
             self.word("kernel"),
@@ -115,7 +115,7 @@ const COST_RATIO: (&str, &str) = ("cost ÷ tcpdump's", "cost_ratio");
 
 fn live(cells: &[&Cell], controls: &[&Control]) -> String {
     let text = "## Capture at the highest rate\n\nEach program takes real TOPS frames at its highest rate without loss. Times are for \
-        one frame. [Benchmarks](../benchmarks.md#capture) has the method. \"drop\" is an XDP program that drops each frame. \"floor\" \
+        one frame. [Benchmarks](../docs/benchmarks.md#capture) has the method. \"drop\" is an XDP program that drops each frame. \"floor\" \
         only copies frames from AF_XDP to a file. \"The core\" is the process without the writing of files. Ratios are those within a round.";
     let columns = [SENT, ("rate ÷ tcpdump's", "rate_ratio"), KERNEL, PROCESS, CORE, COST, COST_RATIO];
     let what = |control: &Control| if control.figure == COST.1 { "receive cost" } else { "rate" }.to_string();
@@ -141,7 +141,7 @@ fn compilers(cells: &[&Cell]) -> String {
 
 fn delay(cells: &[&Cell]) -> String {
     let text = "## From the wire to a reader\n\nThe delay from the sender's write until a reader has the packet's last message. \
-        [Benchmarks](../benchmarks.md#from-the-wire-to-a-reader) explains what two CPUs distort.";
+        [Benchmarks](../docs/benchmarks.md#from-the-wire-to-a-reader) explains what two CPUs distort.";
     let line = |cell: &&Cell| {
         [vec![grouped(cell.rate.unwrap_or_default()), cell.tool.clone()], values(cell, &DELAYS)].concat()
     };

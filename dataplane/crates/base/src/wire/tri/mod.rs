@@ -35,7 +35,7 @@ pub const HEADER_BYTES: usize = 128;
 /// Bytes before each record's body.
 pub const RECORD_HEADER_BYTES: usize = 32;
 /// A chunk of records ends with the first record at or beyond this many bytes. Small, because a query reads and
-/// checks one whole chunk; large, because each chunk costs an index entry and a hash start (measured: docs/design/0010-block-checksums.md).
+/// checks one whole chunk; large, because each chunk costs an index entry and a hash start (measured: docs/decisions.md#block-checksums).
 pub const CHUNK_BYTES: usize = 16 * 1024;
 /// Largest block that a reader accepts, so that a damaged length cannot make it allocate more.
 pub const BLOCK_BYTES_MAX: usize = 16 * 1024 * 1024;

@@ -271,7 +271,7 @@ impl Chunker {
     }
 
     /// Hashes `bytes` of the buffer. The bytes of an adopted buffer are in no cache, and the processor's own prefetch stops at each
-    /// page. So this function prefetches, which halves the time (docs/design/0034-huge-pages.md).
+    /// page. So this function prefetches, which halves the time (docs/decisions.md#huge-pages).
     fn update_hash(&mut self, from: usize, bytes: usize) {
         let piece = &self.buffer[from..from + bytes];
         if !self.adopted {

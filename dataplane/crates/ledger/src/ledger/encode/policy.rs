@@ -1,7 +1,7 @@
 //! Decides whether a chunk is compressed, and at which level. This depends on the configuration, the encoders' backlog, and the speed of
 //! the subscribers' links.
 //!
-//! docs/design/0032-ledger-sources-and-levels.md explains the numbers.
+//! docs/decisions.md#compression-levels explains the numbers.
 
 /// The configured compression.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

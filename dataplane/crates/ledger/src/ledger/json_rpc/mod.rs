@@ -1,7 +1,7 @@
 //! JSON-RPC for Stellar's own programs: the four methods of stellar-rpc that stored ledgers can answer.
 //!
 //! Each client has a thread with the lowest priority, which reads the segment files. So no client can delay the stream.
-//! See docs/design/0056-json-rpc-and-events.md.
+//! See docs/decisions.md#json-rpc-and-events.
 
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::os::fd::AsFd;

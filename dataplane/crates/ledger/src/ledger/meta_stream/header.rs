@@ -1,7 +1,7 @@
 //! The header inside a LedgerCloseMeta: its hash, the previous ledger's, and where a ledger of a batch ends.
 //!
 //! A batch has metas one after the other, without lengths. The header of the next one has the hash of the one before. So the end of a meta
-//! can be found without its transactions. See docs/design/0031-retention-and-lakes.md.
+//! can be found without its transactions. See docs/decisions.md#data-lakes.
 
 use sha2::{Digest, Sha256};
 

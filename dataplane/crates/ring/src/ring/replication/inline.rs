@@ -1,7 +1,7 @@
 //! Inline publish: the producer's own thread sends the datagram after it has published the record.
 //!
 //! This saves a switch to the serve worker's thread. A push then takes longer by the time of one send: 0.8 µs, or 1.8
-//! µs over the loopback, on this project's test host (`docs/design/0011-mirror-io.md`). The worker of
+//! µs over the loopback, on this project's test host (`docs/decisions.md#mirror-io`). The worker of
 //! [`super::step::Server`] does everything else: handshakes, repair, and heartbeats while the producer is idle.
 
 use std::sync::atomic::{AtomicBool, Ordering, fence};
