@@ -7,7 +7,7 @@ use crate::metrics::fields::counted;
 use crate::needs::Links;
 use crate::needs::steering::{self, Flow};
 
-/// CPU time in ns. docs/operating/size.md has the same table, and a test compares the two.
+/// CPU time in ns. docs/sizes.md has the same table, and a test compares the two.
 ///
 /// The first five are for a packet of any side: `cargo xtask bench ab OLD NEW --part capture`, real frames on a tap device, AMD EPYC.
 mod cost {
@@ -106,9 +106,7 @@ pub(super) fn rate(config: &Config) -> Vec<String> {
     lines.push(
         "this is arithmetic, not a measurement: evenly busy groups, on the queues that sluice steer gives them".into(),
     );
-    lines.push(
-        "the costs were measured on a virtual machine, without a NIC's driver: see docs/operating/size.md".into(),
-    );
+    lines.push("the costs were measured on a virtual machine, without a NIC's driver: see docs/sizes.md".into());
     if config.feeds.iter().any(|feed| has_other_work(config, feed)) {
         lines.push("raw frames and zstd take more time, which is not in these costs".into());
     }
@@ -181,7 +179,7 @@ mod tests {
     /// After a change of the costs, the message of this test has the new rows.
     #[test]
     fn the_sizing_page_follows_from_the_costs() {
-        let page = include_str!("../../../../docs/operating/size.md");
+        let page = include_str!("../../../../docs/sizes.md");
         let packet = XDP + TOGETHER;
         let (million, cores) = (1e3 / f64::from(packet), (60 * packet).div_ceil(1_000));
         let rows = [
@@ -197,6 +195,6 @@ mod tests {
             format!("| cores for 60 million | 60·10⁶ × {packet} ÷ 10⁹ | {cores} |"),
         ];
         let missing: Vec<String> = rows.into_iter().filter(|row| !page.contains(row)).collect();
-        assert!(missing.is_empty(), "size.md lacks these rows:\n{}", missing.join("\n"));
+        assert!(missing.is_empty(), "sizes.md lacks these rows:\n{}", missing.join("\n"));
     }
 }

@@ -116,9 +116,9 @@ fn each_example_states_the_needs_of_its_host() {
         let is_example = !["default", "first-start"].contains(&name.as_str()) && !name.starts_with("demo");
         assert!(!is_example || text.contains("\n# The host: "), "{}", path.display());
     }
-    let page = include_str!("../../../../docs/operating/configure.md");
+    let page = include_str!("../../../../docs/install.md");
     for name in sites {
-        assert!(page.contains(&format!("config/{name}.toml")), "configure.md does not name {name}");
+        assert!(page.contains(&format!("config/{name}.toml")), "install.md does not name {name}");
     }
 }
 
