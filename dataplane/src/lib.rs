@@ -72,5 +72,5 @@ pub use sluice_store::store;
 
 /// Compiles the examples of the manual.
 #[cfg(all(doctest, feature = "appliance"))]
-#[doc = include_str!("../../docs/library.md")]
+#[doc = include_str!("../../docs/rust.md")]
 struct ManualExamples;

@@ -118,7 +118,12 @@ class Batch:
     """Records of a feed as NumPy arrays."""
 
     records: npt.NDArray[np.void]
-    """One row per record, with the fields of `FEED_DTYPE`."""
+    """One row per record, with the fields of `FEED_DTYPE`.
+
+    The columns `kind` and `side` are numbers, but can also be compared with "message" or "A". A single row, and the
+    result of `numpy.concatenate`, have plain numbers. `Feed.streams` has the key of each `stream_index`. Read it after
+    each batch, because a later stream can get the same index.
+    """
     bodies: npt.NDArray[np.uint8]
     """The bytes of all messages, one after the other."""
     _ticket: tuple[int, int] = field(default=(0, 0), repr=False, compare=False)

@@ -67,7 +67,11 @@ class Feed(_native.Feed, Reader):
         return self._polled(self._read, timeout)
 
     async def aread(self, timeout: float | None = None) -> Message | None:
-        """Do the same as `read` in an event loop. A call that is cancelled has taken no record."""
+        """Do the same as `read` in an event loop. A call that is cancelled has taken no record.
+
+        Do not use `asyncio.to_thread(feed.read)` with a timeout: its thread continues, and takes a message.
+        A feed with a store reads files and writes its cursor in the event loop.
+        """
         return await self._await(self._read, timeout)
 
     def __aiter__(self) -> Feed:
@@ -79,7 +83,11 @@ class Feed(_native.Feed, Reader):
         return message
 
     def batches(self, size: int = 8192) -> Iterator[Batch]:
-        """Wait for records, then yield all that are there: at most `size` in a batch, gaps and other events too."""
+        """Wait for records, then yield all that are there: at most `size` in a batch, gaps and other events too.
+
+        Records that this reader was too slow for are a `LossWarning`, also with `events`. A batch counts as processed
+        when the loop asks for the next one.
+        """
         while (batch := self._batch(size, None)) is not None:
             yield batch
 
@@ -98,7 +106,8 @@ class Feed(_native.Feed, Reader):
     def save(self, processed: Message | Batch | None = None) -> None:
         """Write the position after this message or batch to the cursor file. Without one: after the last record.
 
-        All records before it count as processed too. An earlier record than the last one needs `autosave=False`.
+        All records before it count as processed too. An earlier record than the last one needs `autosave=False`, and
+        at most 1,048,576 records may have followed it. The message can be a copy that came back from another process.
         """
         self._save(None if processed is None else processed._ticket)
 
@@ -108,7 +117,10 @@ class Feed(_native.Feed, Reader):
         self._wake()
 
     def close(self) -> None:
-        """End each loop, write the position if `autosave` is on, and close all files."""
+        """End each loop, write the position if `autosave` is on, and close all files.
+
+        A signal handler can call it. `save` no longer works afterwards.
+        """
         self.stop()
         self.closed, self._bell = True, None
         self._release()
@@ -156,7 +168,7 @@ def feed(
     """Read a published feed: the file or directory that `publish` names in the configuration.
 
     start: "oldest" record in the ring, "latest", or "new" (the next one that is published).
-    ring_sequence: begin at this record of the ring, as `sluice ring stat` counts them.
+    ring_sequence: begin at this record of the ring, as `sluice ring stat` counts them. Not for a feed with parts.
     events: also yield gaps, begin and end of streams, sides that go up or down, and the number of records that this
         reader was too slow for. Without it the loop yields messages only, and each loss is a `LossWarning`.
     follow: wait for a feed that does not exist yet, and continue when its producer is restarted. Without it the loop
@@ -169,15 +181,20 @@ def feed(
 
     time: begin at this capture time: a text or a number as `sluice store query --time` takes it, a `date`, a `datetime`
         (without a zone: UTC) or a `numpy.datetime64`. `start` also takes all of these, except numbers.
-    sequence: begin at this message of the feed.
-    stream: only streams whose key contains this text.
+    sequence: begin at this message of the feed. With several streams it needs `stream`.
+    stream: only streams whose key contains this text. If no key contains it, there is an `AmbiguousWarning`.
     cursor: file for the position. The next start continues there, whatever the other arguments are. An older feed of
-        this process with the same file is closed. Another process with the same file is an error.
+        this process with the same file is closed, and its loop raises `ValueError`. If another process has the file,
+        this call raises `OSError`.
     autosave: write the position each second and at the end. A record counts as processed when the program asks for the
         next one, so after a crash the next start can repeat records, but misses none. With False only `Feed.save()`
         writes the position: for programs that process records later.
 
     A number as `start` is `sequence` with a store. Without a store it is `ring_sequence`, with an `AmbiguousWarning`.
+
+    Two faults of a feed with parts are a `LossWarning` also with `events`: the ring of one part has ended alone, or two
+    rings have the same stream. Lost records with unknown sequences, and a missing part of the store, raise
+    `DamageError`.
     """
     return Feed(
         path,

@@ -246,7 +246,11 @@ def ring(
     follow: wait for a ring that does not exist yet, and continue when its producer is restarted.
     name: the name of the producer's record type. A ring of another type or another exact size is then refused.
 
-    A dtype that does not fit the records is a `ValueError`. Lost records are a `LossWarning`.
+    A ring knows the size of its records, but not their fields. A dtype of another size is a `ValueError`, and so is a
+    record with data after the dtype's end. So is a packed dtype whose fields also fit with C's padding: add
+    `align=True`, or give `name` if the records are packed.
+
+    Lost records are a `LossWarning`. A lossless producer waits for this reader.
     """
     return Ring(path, dtype, start=start, follow=follow, size=size, name=name)
 

@@ -208,10 +208,15 @@ class Store:
         skip_damage: give what there is, and list the rest in `Query.damage`. Without it, missing records are an error.
         unplaced: select the unplaced packets instead of the messages. Their body is the whole frame.
         events: a loop also yields gaps and other events, as `sluice.feed` does. A table always has them.
-        columns: "export" gives the order and the types of `sluice store export` and `sluice store serve`.
+        columns: "export" gives the order and the types of `sluice store export` and `sluice store serve`. With
+            "compact", `stream`, `kind` and `side` are dictionaries, and `flags` is uint16.
 
         The result is an Arrow stream: pass it to `pyarrow.table`, `polars.DataFrame`, `pandas.DataFrame.from_arrow` or
-        DuckDB. Each of them reads it from the store again, batch by batch. A loop over it yields each `Message`.
+        DuckDB. Each of them reads it from the store again, batch by batch. A loop over it yields each `Message`. A
+        recovered message comes where it arrived, after its gap, with `late` set.
+
+        Records that are pruned after this call count as missing. After Ctrl-C, a table ends with its library's
+        exception, and `KeyboardInterrupt` follows.
         """
         if columns not in ("compact", "export"):
             raise ValueError(f'columns = {columns!r}, but it is "compact" or "export"')
@@ -251,7 +256,7 @@ class Store:
         symbol: one symbol or several. None: all. A number of an instrument gets its symbol from the definitions.
         start, end, time, stream, skip_damage: as in `Store.query`.
         prices: "float" gives floats in place of exact decimals, also in groups.
-        times: "timestamp" gives timestamps in UTC for the columns with nanoseconds since 1970.
+        times: "timestamp" gives timestamps in UTC for the columns with nanoseconds since 1970, except in groups.
 
         Gaps of the feed among the selected records give a `LossWarning`. So do messages that no schema describes.
         """
@@ -269,7 +274,10 @@ class Store:
         stream: str | None = None,
         skip_damage: bool = False,
     ) -> TableStream:
-        """Return the rows of `Store.table` as an Arrow stream. It needs neither pyarrow nor memory for all rows."""
+        """Return the rows of `Store.table` as an Arrow stream. It needs neither pyarrow nor memory for all rows.
+
+        It does not warn of gaps: read its `lost` and `damage` afterwards.
+        """
         if time is not None and (start, end) != (None, None):
             raise ValueError("give either a time, or start and end")
         symbols = [] if symbol is None else [symbol] if isinstance(symbol, str) else list(symbol)
@@ -287,5 +295,7 @@ def store(path: Path, schemas: SchemaFiles = None) -> Store:
 
     schemas: the SBE files of the feed, for `Store.table`. IEX and ITCH 5.0 need none.
         If the store has several protocols, write "PROTOCOL=FILE".
+
+    Python knows only the built-in protocols. Messages of your own `[[protocol]]` are in the table "other".
     """
     return Store(path, schemas)

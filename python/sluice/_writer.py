@@ -141,7 +141,8 @@ def writer(
     """Make a ring of records of `dtype`. Without a dtype, each record is a bytes object of any length.
 
     capacity: records that the ring holds, a power of two.
-    body_bytes: memory for the bodies of all records, a power of two. Without it, records of a dtype have no bodies.
+    body_bytes: memory for the bodies of all records, a power of two. Without it, records of a dtype have no bodies,
+        and a ring without a dtype has 16 MiB.
     name: name of the record type, for readers that check it.
     lossless: wait for readers that are too slow, so that they lose no record.
     keep: leave the file when the writer is closed.

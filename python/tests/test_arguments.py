@@ -155,7 +155,7 @@ class ColumnTests(Case):
             capture = self.folder / f"{side}.pcap"
             run("feed", "arbitrate", capture, capture, "--out", self.folder / side)
         self.assertEqual(sluice.store(self.folder / "b").streams[0].messages, MESSAGES)
-        example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/operating/python.md").read_text(), re.DOTALL)[1]
+        example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.DOTALL)[1]
         code = f"import os, sys; os.chdir(sys.argv[1])\n{example}\nprint(duckdb.__version__)"
         self.assertRegex(python(code, self.folder), r"(?s) 300\.0 .*\n2\.")
         self.assertRegex(python(code, self.folder, environment=duckdb_1()), r"(?s) 300\.0 .*\n1\.")

@@ -24,7 +24,7 @@ Columns = list[list[int]]
 
 def lines_of(*programs: str) -> list[str]:
     """Return the manual's lines for these programs."""
-    section = (ROOT / "docs/operating/store.md").read_text().split("## Over HTTP")[1].split("\n## ")[0]
+    section = (ROOT / "docs/store.md").read_text().split("## Over HTTP")[1].split("\n## ")[0]
     found = [re.findall(rf"`({program}\.[^`]*URL[^`]*)`", section) for program in programs]
     assert all(found), "the manual has a line for each program"
     return [line for lines in found for line in lines]

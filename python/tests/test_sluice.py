@@ -34,7 +34,7 @@ import pyarrow.compute as pc
 import sluice
 
 PROGRAM = os.environ.get("SLUICE", "sluice")
-MANUAL = Path(__file__).parents[2] / "docs/operating/python.md"
+MANUAL = Path(__file__).parents[2] / "docs/python.md"
 MESSAGES = 50_000
 """All of them fit into the ring: a slow reader loses none."""
 PATIENCE = 60.0

@@ -47,6 +47,11 @@ pub fn test(tally: &mut Tally, name: &str, test: impl FnOnce(&Path) -> Result<()
     Ok(())
 }
 
+/// A page for programmers in the sources of an earlier release. Its manual had other folders than today's.
+pub fn page(release: &Path, name: &str) -> PathBuf {
+    release.join("docs").join("operating").join(name)
+}
+
 /// The code blocks of a page in one language.
 pub fn blocks(page: &Path, language: &str) -> Result<Vec<String>, String> {
     let (text, fence) = (shell::read(page)?, format!("```{language}\n"));

@@ -211,9 +211,9 @@ fn c_examples_print_what_the_rust_reader_reads() {
     assert!(texts[3].iter().all(|text| text.lines().last() == Some(&*last) && text.lines().count() >= records));
 }
 
-/// The first program of docs/operating/c.md, for this ring.
+/// The first program of docs/c.md, for this ring.
 fn manual_program(folder: &Path, ring: &str) -> String {
-    let page = std::fs::read_to_string(root().join("docs/operating/c.md")).expect("the manual");
+    let page = std::fs::read_to_string(root().join("docs/c.md")).expect("the manual");
     let program = page.split("```c\n").nth(1).and_then(|rest| rest.split("```").next()).expect("a program");
     let path = folder.join("manual.c");
     assert!(program.contains("/dev/shm/deep"));

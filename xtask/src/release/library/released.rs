@@ -72,7 +72,7 @@ fn sources(release: &Path, feed: &Feed) -> Result<Vec<PathBuf>, String> {
     for folder in ["examples/c", "examples/cpp"].map(|folder| release.join(folder)) {
         sources.extend(shell::file_names(&folder)?.iter().map(|name| folder.join(name)));
     }
-    for (index, code) in earlier::blocks(&release.join("docs/operating/c.md"), "c")?.iter().enumerate() {
+    for (index, code) in earlier::blocks(&earlier::page(release, "c.md"), "c")?.iter().enumerate() {
         let program = if code.contains("int main") { code.clone() } else { format!("{HEAD}{code}}}\n") };
         let source = feed.folder.join(format!("manual-{index}.c"));
         shell::write(&source, &feed.in_example(&program))?;

@@ -24,7 +24,7 @@ pub fn examples(release: &Path, programs: &Path) -> Result<(), String> {
         ]))?;
     }
     std::fs::write(feed.folder.join("ticks"), ticks()).map_err(|error| format!("the ring of ticks: {error}"))?;
-    let mut examples = earlier::blocks(&release.join("docs/operating/python.md"), "python")?;
+    let mut examples = earlier::blocks(&earlier::page(release, "python.md"), "python")?;
     examples.extend(earlier::blocks(&release.join("python/README.md"), "python")?);
     let mut printed = Vec::new();
     for example in examples {

@@ -1,4 +1,4 @@
-//! What a store should have, and what it lacks. docs/formats/manifest.md describes the two files.
+//! What a store should have, and what it lacks. docs/formats/tri.md describes the two files.
 //!
 //! A [`keeper`] writes the manifest and the spans. [`lacks`] holds the segments against them: each reader gets its verdict there.
 
