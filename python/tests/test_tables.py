@@ -32,9 +32,7 @@ class Tables(Case):
         path = f"{Path(PROGRAM).parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
         environment = {**os.environ, "PATH": path, "MPLBACKEND": "Agg", "MPLCONFIGDIR": str(self.folder)}
         outputs = []
-        for language, text in re.findall(
-            r"```(sh|python)\n(.*?)```", (ROOT / "docs/operating/tables.md").read_text(), re.DOTALL
-        ):
+        for language, text in re.findall(r"```(sh|python)\n(.*?)```", (ROOT / "docs/tables.md").read_text(), re.DOTALL):
             words = ["sh", "-ec", text] if language == "sh" else [sys.executable, "-P", "-c", text]
             ended = subprocess.run(words, cwd=self.folder, env=environment, capture_output=True, text=True)
             self.assertEqual(ended.returncode, 0, ended.stderr)

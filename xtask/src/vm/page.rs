@@ -48,7 +48,7 @@ const START: &str = "\
 # Drivers that were run
 
 `cargo xtask vm --all` writes this page. It runs Linux's own drivers on NICs that QEMU emulates. **No hardware was tested.** The trials
-show correctness, not speed. For other drivers [only the sources were read](../operating/capture.md#1-choose-the-nic).
+show correctness, not speed. For other drivers [only the sources were read](../capture.md#choose-the-nic).
 
 systemd starts sluice from its Debian package. Sides A and B arrive on two NICs, and each side lacks 2 % of the packets. The generated
 frames have lengths up to the MTU. A trial passes only if the store has every sent message once, with the same bytes.

@@ -44,7 +44,7 @@ impl Listeners {
                 count => format!(" and {count} more"),
             };
             let what = format!(
-                "another socket has joined {}{more} on {}, but gets none of the packets that sluice captures: see docs/operating/capture.md#beside-another-program",
+                "another socket has joined {}{more} on {}, but gets none of the packets that sluice captures: see docs/capture.md#beside-another-program",
                 named.join(", "),
                 on.name
             );

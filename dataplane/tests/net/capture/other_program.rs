@@ -54,7 +54,7 @@ fn only_the_joins_of_other_sockets_are_warned_of() {
 #[test]
 fn the_manual_captures_beside_another_program() {
     netns::run(|| {
-        let manual = include_str!("../../../../docs/operating/capture.md").replace("eth1", "ai");
+        let manual = include_str!("../../../../docs/capture.md").replace("eth1", "ai");
         let section = manual.split_once("\n## Beside another program").expect("the section").1;
         let blocks: Vec<&str> = section.split("```").collect();
         let (folder, veth) = (workspace(), Veth::new("a", 1, 1500));

@@ -92,7 +92,7 @@ fn cause(seen: &Seen, samples: &[Sample], verb: &str, file: &str, transport: Tra
             ("sluice cannot read this link type: capture on the network interface itself", format!("capinfos {file}"))
         }
         _ if kinds.iter().any(|(kind, _)| matches!(kind, Kind::Udp(..) | Kind::UdpElsewhere)) => (
-            "this is not a feed, or sluice does not know its protocol; docs/operating/feeds.md shows how to describe \
+            "this is not a feed, or sluice does not know its protocol; docs/feeds.md shows how to describe \
                  another",
             look(" udp"),
         ),
