@@ -9,12 +9,13 @@ use crate::shell;
 pub const FOLDER: &str = "usr/share/doc/sluice";
 
 /// Files outside of docs/ that documents link to.
-const PAGES: [&str; 9] = [
+const PAGES: [&str; 10] = [
     "README.md",
     "CHANGELOG.md",
     "deploy/README.md",
     "bench/README.md",
     "bench/figures.md",
+    "bench/ledger-two-hosts.md",
     "bench/peers.md",
     "bench/nic/README.md",
     "dataplane/crates/history/src/tables/schema/iex.xml",

@@ -1,4 +1,4 @@
-//! The file of `--cursor`: one JSON object that is replaced as a whole. docs/operating/stellar.md has its form.
+//! The file of `--cursor`: one JSON object that is replaced as a whole. docs/formats/ledger.md has its form.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
