@@ -15,6 +15,7 @@ pub mod arguments;
 pub mod check;
 pub mod doctor;
 pub mod feed;
+mod init;
 pub mod ledger;
 pub mod path_kind;
 pub mod reference;
@@ -48,6 +49,8 @@ struct Program {
 enum Noun {
     /// Capture feeds, serve rings and serve ledgers, as a configuration file says.
     Run(run::Args),
+    /// Write a configuration that captures the feed of a capture file on this host. Needs no root.
+    Init(init::Args),
     /// Check a configuration file for errors. Needs no root.
     Check(check::Flags),
     /// Check whether this host, or a captured one, is ready for a configuration. Changes nothing.
@@ -105,6 +108,7 @@ pub fn main_with_version(version: &'static str) -> ExitCode {
 fn run_command(command: Noun) -> Outcome {
     match command {
         Noun::Run(args) => run::run(args),
+        Noun::Init(args) => init::run(args),
         Noun::Check(args) => check::run_flags(args),
         Noun::Doctor(args) => doctor::run_flags(args),
         Noun::Steer(args) => steer::run(args),

@@ -20,7 +20,7 @@ pub(crate) mod protocol;
 pub mod protocols;
 pub mod replay;
 pub(crate) mod segments;
-mod sides;
+pub(crate) mod sides;
 pub mod split;
 
 pub(crate) use protocol::nothing;

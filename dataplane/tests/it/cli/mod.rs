@@ -2,6 +2,7 @@
 
 pub mod deploy;
 pub mod doctor;
+mod init;
 pub mod interrupt;
 pub mod log;
 pub mod metrics;

@@ -1,4 +1,5 @@
 //! `sluice feed` on a live interface.
 
+mod init;
 pub mod live;
 pub mod play;

@@ -354,11 +354,7 @@ fn layout(
     if has_pipe {
         channels.follow_stores(&named);
     }
-    if let Some(line) = channels.unproved.first() {
-        return Err(Failure::usage(format!(
-            "{line}: if they are, give their groups with --pair GROUP:PORT,GROUP:PORT"
-        )));
-    }
+    sides::check_proved(&channels)?;
     Ok(Ok(Layout::new(protocol, channels, None)))
 }
 

@@ -1,7 +1,7 @@
 //! The flags that name the groups of a capture, and the first reading that finds its channels.
 
 mod first_reading;
-pub(super) mod one_file;
+pub(crate) mod one_file;
 
 use std::net::SocketAddr;
 use std::thread::Builder;
@@ -51,7 +51,7 @@ fn resent(text: &str) -> Result<(SocketAddr, Option<SocketAddr>), String> {
 
 impl NamedGroups {
     /// Refuses a group with two meanings.
-    pub(super) fn checked(&self) -> Result<Named, Failure> {
+    pub(crate) fn checked(&self) -> Result<Named, Failure> {
         let named = Named { pairs: self.pair.clone(), resent: self.resent.clone(), ..Named::default() };
         let mut groups: Vec<SocketAddr> = self.pair.concat();
         groups.extend(self.resent.iter().map(|(group, _)| group));
@@ -98,11 +98,17 @@ pub(super) fn survey_both(
 }
 
 /// The channels of a survey.
-pub(super) fn channels(survey: Survey, named: &Named, transport: Transport) -> Result<Channels, Failure> {
+pub(crate) fn channels(survey: Survey, named: &Named, transport: Transport) -> Result<Channels, Failure> {
     survey.channels(named, transport.fixed().is_some_and(Protocol::by_group)).map_err(Failure::usage)
 }
 
+/// Refuses two sides with channels that may be copies, but have no proof.
+pub(crate) fn check_proved(channels: &Channels) -> Result<(), Failure> {
+    let remedy = "if they are, give their groups with --pair GROUP:PORT,GROUP:PORT";
+    channels.unproved.first().map_or(Ok(()), |line| Err(Failure::usage(format!("{line}: {remedy}"))))
+}
+
 /// Some groups as one text.
-pub(super) fn listed<'a>(groups: impl IntoIterator<Item = &'a SocketAddr>) -> String {
+pub(crate) fn listed<'a>(groups: impl IntoIterator<Item = &'a SocketAddr>) -> String {
     groups.into_iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(" ")
 }

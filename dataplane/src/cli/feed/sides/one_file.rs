@@ -66,7 +66,8 @@ impl Extent {
     }
 }
 
-fn scanner() -> CopyScanner {
+/// A scanner for the first reading.
+pub fn scanner() -> CopyScanner {
     CopyScanner::new(GapSettings { streams_max: STREAMS_MAX, ..GapSettings::default() })
 }
 
@@ -84,6 +85,12 @@ impl Sides {
     /// The side of a copy of the first reading.
     pub fn of_copy(&self, route: Route, twin: usize) -> Option<Side> {
         *self.copies.get(&(route, twin))?
+    }
+
+    /// The side of a path of the first reading. Of several copies on the path, the first one counts.
+    pub fn of_path(&self, route: Route) -> Option<Side> {
+        let copy = [0, 1].into_iter().find_map(|twin| self.copies.get(&(route, twin)));
+        copy.or(self.groups.get(&route.to())).copied().unwrap_or(Some(Side::A))
     }
 
     /// The offset between the sides' clocks. It can be removed only if group and file show the side of each packet.

@@ -1,0 +1,226 @@
+//! Chooses the feeds, stores and cores for some channels on a host.
+//!
+//! All sides of a feed list the same channels, and a side has one interface and one VLAN. Other channels need another feed.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::channels::{Channel, Line};
+use super::host::Host;
+use super::notes::Notes;
+use crate::cli::Failure;
+use crate::cli::feed::sides::listed;
+use crate::wire::framing::segment::{Protocol, SessionKey};
+
+/// Packets a second that leave a core half idle. A packet takes 288 ns (docs/sizes.md).
+const CORE_RATE: u64 = 1_700_000;
+/// Most cores of a feed, as in a configuration.
+const CORES_MAX: usize = 64;
+/// sluice.service can write here.
+const STORES: &str = "/var/lib/sluice";
+
+pub struct Plan {
+    pub feeds: Vec<Feed>,
+    /// The path of each store. The core with the same index writes it.
+    pub stores: Vec<String>,
+    /// The CPU of each core.
+    pub cpus: Vec<usize>,
+    /// The only feed runs on all cores. Otherwise a core after those of the stores receives the frames.
+    pub has_parts: bool,
+    pub peak_rate: u64,
+}
+
+pub struct Feed {
+    pub name: String,
+    pub protocol: Protocol,
+    pub sides: Vec<Side>,
+    pub store: usize,
+    sessions: BTreeSet<SessionKey>,
+}
+
+pub struct Side {
+    pub port: Port,
+    /// One for each channel.
+    pub lines: Vec<Line>,
+}
+
+/// Where the frames of a side arrive.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Port {
+    /// The index in the host's interfaces.
+    pub interface: usize,
+    /// The VLAN, if only the tag separates the sides.
+    pub vlan: Option<u16>,
+    /// The host's interface for the VLAN of the groups.
+    pub join: Option<String>,
+}
+
+impl Plan {
+    pub fn new(
+        mut channels: Vec<Channel>,
+        host: &Host,
+        peak_rate: u64,
+        store: Option<String>,
+        notes: &mut Notes,
+    ) -> Result<Plan, Failure> {
+        let has_side_b = channels.iter().any(|channel| channel.lines[1].is_some());
+        match (has_side_b, host.interfaces.get(1)) {
+            (true, _) => name_single_groups(&channels, notes),
+            (false, None) => notes.warn("the capture has only one side: for both, add a capture of side B"),
+            (false, Some(second)) => {
+                let remedy = "add a capture of side B, name its groups with --pair, or give one --interface";
+                return Err(Failure::usage(format!("the capture has no side B for {}: {remedy}", second.name)));
+            }
+        }
+        if host.interfaces.len() == 1 {
+            drop_equal_sides(&mut channels, notes);
+        }
+        let mut feeds = feeds(channels, host, notes);
+        choose_stores(&mut feeds, host.cpus.count().max(1), notes);
+        feeds.iter().flat_map(|feed| &feed.sides).for_each(|side| side.warn_of_vlans(host, notes));
+
+        let first = store.unwrap_or_else(|| {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
+            format!("{STORES}/{}", feeds[0].name.replace(|c| !is_plain(c), "_"))
+        });
+        let count = feeds.iter().map(|feed| feed.store + 1).max().unwrap_or(1);
+        let stores: Vec<String> = (0..count).map(|at| numbered(&first, at)).collect();
+
+        let (wanted, free) = (peak_rate.div_ceil(CORE_RATE) as usize, host.cpus.count().saturating_sub(1));
+        let parts = if let [feed] = &feeds[..] { wanted.min(feed.channels()).min(free).min(CORES_MAX) } else { 1 };
+        let cores = if parts > 1 { parts } else { count + usize::from(wanted > 1 && free > count) };
+        if wanted > cores {
+            let what = format!("the capture has up to {peak_rate} packets a second, and the cores can be too slow");
+            notes.warn(format!("{what}: \"sluice run FILE --explain\" shows their highest rate"));
+        }
+        Ok(Plan { feeds, stores, cpus: host.cpus.choose(cores), has_parts: parts > 1, peak_rate })
+    }
+}
+
+/// `name`, `name-2`, `name-3`, …
+pub fn numbered(name: &str, index: usize) -> String {
+    if index == 0 { name.into() } else { format!("{name}-{}", index + 1) }
+}
+
+/// On one interface, two sides need different groups or VLANs. Otherwise one side takes both copies.
+fn drop_equal_sides(channels: &mut [Channel], notes: &mut Notes) {
+    let is_equal =
+        |lines: &[Option<Line>; 2]| matches!(lines, [Some(a), Some(b)] if (a.group, a.vlan) == (b.group, b.vlan));
+    let mut groups = Vec::new();
+    for lines in channels.iter_mut().map(|channel| &mut channel.lines).filter(|lines| is_equal(lines)) {
+        if let (Some(b), Some(a)) = (lines[1].take(), &mut lines[0]) {
+            a.senders.extend(b.senders);
+            groups.push(a.group);
+        }
+    }
+    if !groups.is_empty() {
+        let what = "one side takes both copies. For two sides, give a second --interface";
+        notes.warn(format!("both sides use {}, so {what}", listed(&groups)));
+    }
+}
+
+fn name_single_groups(channels: &[Channel], notes: &mut Notes) {
+    let single = channels.iter().filter(|channel| channel.sides().count() == 1);
+    let single: Vec<_> = single.flat_map(Channel::sides).map(|line| &line.group).collect();
+    if !single.is_empty() {
+        let what = "one side is configured. --pair GROUP_A,GROUP_B adds the other";
+        notes.warn(format!("no pair found for {}: {what}", listed(single)));
+    }
+}
+
+/// The feeds, the largest first.
+fn feeds(channels: Vec<Channel>, host: &Host, notes: &mut Notes) -> Vec<Feed> {
+    let shares_group = |channel: &Channel| matches!(&channel.lines, [Some(a), Some(b)] if a.group == b.group);
+    let needs_tags = host.interfaces.len() == 1 && channels.iter().any(shares_group);
+    let port = |side: usize, line: &Line| {
+        let interface = side.min(host.interfaces.len() - 1);
+        let join = host.interfaces[interface].vlans.get(&line.vlan).cloned();
+        Port { interface, vlan: needs_tags.then_some(line.vlan), join }
+    };
+    let mut feeds: Vec<Feed> = Vec::new();
+    for channel in channels {
+        name_further_copies(&channel, needs_tags, notes);
+        let lines = channel.lines.iter().enumerate();
+        let ports: Vec<Port> = lines.filter_map(|(side, line)| Some(port(side, line.as_ref()?))).collect();
+        let at = feeds.iter().position(|feed| feed.takes(&channel, &ports)).unwrap_or_else(|| {
+            let sides = ports.into_iter().map(|port| Side { port, lines: Vec::new() }).collect();
+            let (name, sessions) = Default::default();
+            feeds.push(Feed { name, protocol: channel.protocol, sides, store: 0, sessions });
+            feeds.len() - 1
+        });
+        feeds[at].sides.iter_mut().zip(channel.sides()).for_each(|(side, line)| side.lines.push(line.clone()));
+        feeds[at].sessions.extend(channel.sessions);
+    }
+    feeds.sort_by_key(|feed| Reverse(feed.sides.len() * feed.channels()));
+    feeds
+}
+
+fn name_further_copies(channel: &Channel, needs_tags: bool, notes: &mut Notes) {
+    let Some(first) = channel.sides().next() else { return };
+    let takes = |line: &Line, other: &Line| line.group == other.group && (!needs_tags || line.vlan == other.vlan);
+    for other in channel.others.iter().filter(|other| !channel.sides().any(|line| takes(line, other))) {
+        let vlan = if other.vlan == 0 { String::new() } else { format!(" on VLAN {}", other.vlan) };
+        let why = format!("a further copy of the channel of {}. It needs another [[feed.side]]", first.group);
+        notes.leave_out(format!("{}{vlan}", other.group), why);
+    }
+}
+
+/// Gives each feed its name, and the first store without its stream keys. Each store needs a core.
+fn choose_stores(feeds: &mut Vec<Feed>, stores_max: usize, notes: &mut Notes) {
+    for mut feed in std::mem::take(feeds) {
+        let is_free = |store: &usize| feeds.iter().all(|other| other.store != *store || !feed.shares_keys(other));
+        let Some(store) = (0..stores_max).find(is_free) else {
+            let why = "another feed with its own store and core is needed, but this host has no more CPUs";
+            feed.sides.iter().flat_map(|side| &side.lines).for_each(|line| notes.leave_out(line.group, why));
+            continue;
+        };
+        let earlier = feeds.iter().filter(|other| other.protocol == feed.protocol).count();
+        (feed.name, feed.store) = (numbered(feed.protocol.name(), earlier), store);
+        feeds.push(feed);
+    }
+}
+
+impl Feed {
+    pub fn channels(&self) -> usize {
+        self.sides[0].lines.len()
+    }
+
+    fn takes(&self, channel: &Channel, ports: &[Port]) -> bool {
+        // If the position in the lists is no part of a stream's key, the sessions must differ.
+        let by_position = self.protocol.by_group() || (self.protocol == Protocol::MoldUdp64 && ports.len() > 1);
+        self.protocol == channel.protocol
+            && self.sides.iter().map(|side| &side.port).eq(ports)
+            && (by_position || self.sessions.is_disjoint(&channel.sessions))
+    }
+
+    fn shares_keys(&self, other: &Feed) -> bool {
+        self.protocol == other.protocol && (self.protocol.by_group() || !self.sessions.is_disjoint(&other.sessions))
+    }
+}
+
+impl Side {
+    /// The VLANs of its groups for which the host has no interface.
+    pub fn missing_vlans(&self) -> BTreeSet<u16> {
+        self.lines.iter().map(|line| line.vlan).filter(|vlan| *vlan != 0 && self.port.join.is_none()).collect()
+    }
+
+    fn warn_of_vlans(&self, host: &Host, notes: &mut Notes) {
+        let name = &host.interfaces[self.port.interface].name;
+        for vlan in self.missing_vlans() {
+            let remedy = "if a switch sends the feed, create one and set \"join\" in the side";
+            notes.warn(format!("the capture has VLAN {vlan}, but {name} has no interface for it: {remedy}"));
+        }
+    }
+
+    /// The senders of its groups, if a group can only be joined with its sender (RFC 4607).
+    pub fn join_from(&self) -> BTreeSet<IpAddr> {
+        let is_source_specific = |line: &Line| match line.group.ip() {
+            IpAddr::V4(group) => group.octets()[0] == 232,
+            IpAddr::V6(group) => group.segments()[0] & 0xfff0 == 0xff30 && group.segments()[1] == 0,
+        };
+        let is_needed = self.lines.iter().any(is_source_specific);
+        let senders = self.lines.iter().flat_map(|line| &line.senders).copied();
+        senders.filter(|sender| is_needed && !sender.is_unspecified() && !sender.is_multicast()).collect()
+    }
+}

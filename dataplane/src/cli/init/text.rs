@@ -1,0 +1,183 @@
+//! Writes a plan as TOML, with a comment for each choice.
+
+use super::host::{Host, Nic};
+use super::notes::Notes;
+use super::plan::{Feed, Plan, Side, numbered};
+use crate::appliance::output::clean;
+use crate::config::capture::protocols::{about_name, to_toml};
+use crate::units::counted;
+use crate::wire::framing::segment::Protocol;
+
+/// The names of a feed's sides. Counters and stores name them by their position.
+pub const SIDES: [&str; 2] = ["A", "B"];
+/// Columns of a line, and the column of a comment after a key.
+const LINE_COLUMNS: usize = 120;
+const COMMENT_COLUMN: usize = 28;
+/// Items in a line of a long list.
+const ITEMS_PER_LINE: usize = 4;
+/// Most bytes of an interface's name (IFNAMSIZ, without the zero).
+const NAME_BYTES_MAX: usize = 15;
+
+#[derive(Default)]
+struct Text(String);
+
+impl Text {
+    fn section(&mut self, name: &str) {
+        self.0 += &format!("\n[[{name}]]\n");
+    }
+
+    /// `value` is TOML.
+    fn key(&mut self, key: &str, value: &str, why: &str) {
+        let (line, why) = (format!("{key} = {value}"), clean(why));
+        let commented = format!("{:width$} # {why}\n", line, width = COMMENT_COLUMN - 1);
+        if why.is_empty() || line.contains('\n') || commented.len() > LINE_COLUMNS {
+            self.comment(&why);
+            self.0 += &(line + "\n");
+        } else {
+            self.0 += &commented;
+        }
+    }
+
+    /// Wraps the text. A line break in it would end the comment, so control characters are removed.
+    fn comment(&mut self, text: &str) {
+        let mut line = String::new();
+        for word in clean(text).split_whitespace() {
+            if !line.is_empty() && line.len() + word.len() + 2 > LINE_COLUMNS {
+                self.0 += &format!("#{}\n", std::mem::replace(&mut line, "  ".into()));
+            }
+            line += &format!(" {word}");
+        }
+        if !line.is_empty() {
+            self.0 += &format!("#{line}\n");
+        }
+    }
+}
+
+fn string(text: &str) -> String {
+    toml::Value::from(text).to_string()
+}
+
+fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let items: Vec<String> = items.into_iter().map(|item| string(&item.to_string())).collect();
+    if items.len() <= ITEMS_PER_LINE {
+        return format!("[{}]", items.join(", "));
+    }
+    format!(
+        "[\n{}]",
+        items.chunks(ITEMS_PER_LINE).map(|line| format!("    {},\n", line.join(", "))).collect::<String>()
+    )
+}
+
+fn core_name(index: usize) -> String {
+    numbered("capture", index)
+}
+
+fn store_name(index: usize) -> String {
+    numbered("main", index)
+}
+
+pub fn configuration(plan: &Plan, host: &Host, files: &[String], notes: &Notes) -> String {
+    let mut text = Text::default();
+    text.comment(&format!("Written by \"sluice init\" from {}.", files.join(" and ")));
+    text.comment("Groups without a packet in the capture are missing: compare with the exchange's list.");
+    notes.lines().for_each(|line| text.comment(&format!("Note: {line}")));
+    for (index, cpu) in plan.cpus.iter().enumerate() {
+        text.section("core");
+        text.key("name", &string(&core_name(index)), &why_core(plan, index));
+        text.key("cpu", &cpu.to_string(), &host.cpus.why(*cpu));
+    }
+    for (index, nic) in host.interfaces.iter().enumerate() {
+        interface(&mut text, plan, nic, index);
+    }
+    plan.feeds.iter().for_each(|own| feed(&mut text, plan, host, own));
+    for (index, path) in plan.stores.iter().enumerate() {
+        text.section("store");
+        let why = if index > 0 { "two feeds have equal stream keys, so each needs its own store" } else { "" };
+        text.key("name", &string(&store_name(index)), why);
+        text.key("path", &string(path), "it grows without limit: retain = \"500GB\" deletes the oldest data");
+        if !plan.has_parts {
+            text.key("core", &string(&core_name(index)), "");
+        }
+    }
+    if let Protocol::Described(described) = plan.feeds[0].protocol
+        && about_name(&described.get().form().name).is_none()
+    {
+        text.0 += &format!("\n{}", to_toml(described.get().form()));
+    }
+    text.0
+}
+
+fn why_core(plan: &Plan, index: usize) -> String {
+    let rate = format!("the capture has up to {} a second", counted(plan.peak_rate, "packet"));
+    match (plan.cpus.len(), index) {
+        (1, _) => format!("one core receives, merges and stores; {rate}"),
+        (cores, 0) if plan.has_parts => format!("{cores} cores share the channels, because {rate}"),
+        _ if plan.has_parts => String::new(),
+        _ if index < plan.stores.len() => format!("merges and writes the store \"{}\"", store_name(index)),
+        _ => format!("only receives, because {rate}"),
+    }
+}
+
+fn interface(text: &mut Text, plan: &Plan, nic: &Nic, index: usize) {
+    let sides = plan.feeds.iter().flat_map(|feed| &feed.sides).filter(|side| side.port.interface == index);
+    if sides.count() == 0 {
+        return;
+    }
+    let (name, all) = (&nic.name, plan.cpus.len());
+    let cores = if plan.has_parts { 0..all } else { all - 1..all };
+    let queues = counted(nic.queues.into(), "receive queue");
+    let why = match nic.queues as usize == cores.len() {
+        true => format!("{name} has {queues}"),
+        false => format!("{name} has {queues}; one for each core is best: ethtool -L {name} combined {}", cores.len()),
+    };
+    text.section("interface");
+    text.key("name", &string(name), "");
+    text.key("cores", &list(cores.take(nic.queues as usize).map(core_name)), &why);
+}
+
+fn feed(text: &mut Text, plan: &Plan, host: &Host, feed: &Feed) {
+    text.section("feed");
+    text.key("name", &string(&feed.name), "");
+    text.key("protocol", &string(feed.protocol.name()), "the packets were read with this protocol");
+    match plan.has_parts {
+        true => text.key("cores", &list((0..plan.cpus.len()).map(core_name)), ""),
+        false => text.key("core", &string(&core_name(feed.store)), ""),
+    }
+    text.key("store", &string(&store_name(feed.store)), "");
+    let channels = counted(feed.channels() as u64, "channel");
+    for (index, own) in feed.sides.iter().enumerate() {
+        let why = match (index, feed.sides.len()) {
+            (0, 1) => format!("{channels} without a second side"),
+            (0, _) => channels.clone(),
+            _ => "the copies of side A's groups, in the same order".into(),
+        };
+        text.section("feed.side");
+        text.key("name", &string(SIDES[index]), "");
+        side(text, own, &host.interfaces[own.port.interface]);
+        text.key("groups", &list(own.lines.iter().map(|line| line.group)), &why);
+    }
+}
+
+fn side(text: &mut Text, side: &Side, nic: &Nic) {
+    text.key("interface", &string(&nic.name), "");
+    if let Some(vlan) = side.port.vlan {
+        let why = format!("only the tag separates the sides, so keep it: ethtool -K {} rxvlan off", nic.name);
+        text.key("vlan", &vlan.to_string(), &why);
+    }
+    if let Some(join) = &side.port.join {
+        text.key("join", &string(join), &format!("the groups are on VLAN {}", side.lines[0].vlan));
+    }
+    let missing = side.missing_vlans();
+    for vlan in &missing {
+        let name = Some(format!("{}.{vlan}", nic.name)).filter(|name| name.len() <= NAME_BYTES_MAX);
+        let name = clean(&name.unwrap_or(format!("vlan{vlan}")));
+        text.key("# join", &string(&name), &format!("VLAN {vlan} needs this, after you have created the interface"));
+    }
+    if missing.len() > 1 {
+        text.comment("A side joins on one VLAN: create all these interfaces, then run init again.");
+    }
+    let senders = side.join_from();
+    if !senders.is_empty() {
+        text.key("join_from", &list(senders), "source-specific groups need their senders: add the standby senders");
+    }
+}
