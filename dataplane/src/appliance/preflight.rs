@@ -86,8 +86,9 @@ pub(crate) fn judge(path: &Path, config: &Config, start: &Start) -> Judged {
 fn check_for(config: &Config, start: &Start, before: Before) -> Judged {
     let mut checked = check_file_for(config, start);
     let seen = host_check::check_for(config, start, &start.cpuset(), before);
-    checked.here.extend(seen.stops);
-    checked.expected.extend(seen.expected);
+    // The check of the host repeats some rules of the file. Each problem is listed once.
+    checked.here.extend(seen.stops.into_iter().filter(|(finding, _)| !checked.findings.contains(finding)));
+    checked.expected.extend(seen.expected.into_iter().filter(|finding| !checked.findings.contains(finding)));
     checked.warnings.extend(seen.warnings);
     Judged { checked, of_sluice: seen.of_sluice, doubts: seen.doubts, missing: seen.missing }
 }

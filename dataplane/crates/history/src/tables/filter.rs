@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::columns::{Column, Table};
-use super::layout::Layout;
+use super::layout::{DESCRIBE, Layout};
 use super::message::Unread;
 use super::schemas::Schemas;
 use super::stream::{Part, Stream, send_time};
@@ -62,7 +62,7 @@ impl Filter {
                 return refusal(format!("the table {} names no instrument: leave out the symbol", table.name));
             }
             None if !layout.tables.iter().any(has_symbols) => {
-                return refusal("sluice knows no symbol in this feed: give the venue's SBE schema".into());
+                return refusal(format!("sluice knows no symbol in this feed: {DESCRIBE}"));
             }
             _ => {}
         }

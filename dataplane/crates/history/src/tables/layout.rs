@@ -147,13 +147,17 @@ impl Layout {
             return Ok(place);
         }
         let next = match near(wanted, &names) {
-            _ if self.families.is_empty() => "sluice knows no message of this feed: give the venue's SBE schema".into(),
+            _ if self.families.is_empty() => format!("sluice knows no message of this feed: {DESCRIBE}"),
             Some(near) => format!("did you mean {near}?"),
             None => format!("the tables are {}", names.join(", ")),
         };
         Err(StoreError::Unsupported(format!("there is no table \"{}\": {next}", wanted.escape_debug())))
     }
 }
+
+/// The next step for a feed whose messages are unknown.
+pub(super) const DESCRIBE: &str =
+    "give the venue's SBE schema; for a feed without SBE, such as MIAX, write a fixed layout (docs/tables.md)";
 
 /// A name that each engine and each file system takes. Only sluice's own columns begin with `_`.
 fn plain_name(name: &str, taken: &[&str]) -> String {

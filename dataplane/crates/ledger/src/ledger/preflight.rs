@@ -17,6 +17,7 @@ use super::source::captive::{self, CaptiveSettings};
 use super::source::file;
 use super::transfer::names;
 use crate::access::open_secret;
+use crate::access::tokens::punctuation;
 use crate::config::{self, Config, Finding, KeyNames, LedgerServe, LedgerSource};
 use crate::disk::location::is_same;
 use crate::sys::file::unread;
@@ -155,6 +156,7 @@ pub fn warn_files(config: &Config) -> Vec<Finding> {
     let of_follow = |field: &str| field.starts_with("upstream") && serve.source != LedgerSource::Follow;
     let secrets = secrets.into_iter().filter(|(field, _)| !of_follow(field));
     let secrets = secrets.filter_map(|(field, path)| Some(finding(field, open_secret(path?)?)));
+    let secrets = secrets.chain(serve.tokens.as_deref().and_then(punctuation).map(|what| finding("tokens", what)));
     let certificates = [("cert", serve.cert.as_deref()), ("upstream_ca", serve.upstream_ca.as_deref())];
     let certificates = certificates.into_iter().filter(|(field, _)| !of_follow(field));
     let certificates = certificates.filter_map(|(field, path)| Some(finding(field, validity(path?)?)));

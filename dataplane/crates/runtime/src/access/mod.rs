@@ -115,7 +115,7 @@ impl Access {
         self.warn();
     }
 
-    /// Warns of secrets that every user of the host may read or write, and of a certificate's dates.
+    /// Warns of secrets that every user of the host may read or write, of quotes in tokens, and of a certificate's dates.
     #[doc(hidden)]
     pub fn warn(&self) {
         #[cfg(feature = "ledger-tls")]
@@ -136,7 +136,8 @@ impl Access {
         let tokens = self.tokens.as_ref().map(Tokens::path);
         let secrets = [("key", key), ("tokens", tokens)];
         let warning_of = |(what, path): (&str, Option<&Path>)| Some(format!("{what} {}", open_secret(path?)?));
-        secrets.into_iter().filter_map(warning_of).collect()
+        let punctuation = tokens.and_then(tokens::punctuation).map(|what| format!("tokens {what}"));
+        secrets.into_iter().filter_map(warning_of).chain(punctuation).collect()
     }
 }
 

@@ -146,6 +146,19 @@ fn read(path: &Path) -> Result<Vec<Hash>, TokensError> {
     if hashes.is_empty() { Err(TokensError::None { path: path.into() }) } else { Ok(hashes) }
 }
 
+/// A warning about the first line with quotes or a comma. They count as a part of the token, so clients without them are refused.
+/// Never quotes the file.
+#[doc(hidden)]
+pub fn punctuation(path: &Path) -> Option<String> {
+    let bytes = read_small(path, FILE_BYTES_MAX).ok()?;
+    let is_doubtful = |line: &[u8]| !line.starts_with(b"#") && line.iter().any(|byte| b"\"',".contains(byte));
+    let line = bytes.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii).position(is_doubtful)? + 1;
+    Some(format!(
+        "\"{}\" line {line}: quotes and commas count as a part of the token: write one token in each line, without them",
+        path.display()
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

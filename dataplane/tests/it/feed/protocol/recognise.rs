@@ -94,7 +94,14 @@ fn wild_send_times_lose_no_message() {
 #[test]
 fn a_part_of_a_name_or_a_market_leads_to_the_protocol() {
     let folder = tempfile::tempdir().expect("room");
-    for (written, meant) in [("mdp3", "cme-mdp3"), ("BrokerTec", "cme-mdp3"), ("nyse-pilar", "nyse-pillar")] {
+    for (written, meant) in [
+        ("mdp3", "cme-mdp3"),
+        ("BrokerTec", "cme-mdp3"),
+        ("nyse-pilar", "nyse-pillar"),
+        ("itch", "moldudp64?"),
+        ("NASDAQ-ITCH50", "moldudp64?"),
+        ("pitch", "cboe-pitch?"),
+    ] {
         let output = sluice_in(folder.path(), &["feed", "gaps", "--protocol", written, "day.pcap"]);
         let told = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(!output.status.success() && told.contains(&format!("did you mean {meant}")), "{written}: {told}");

@@ -31,7 +31,7 @@ pub const ABOUT: &[About] = &[
     about("iex-tp", "IEX: TOPS, DEEP, DEEP+", &["IEXG.TOPS"]),
     about(
         "moldudp64",
-        "Nasdaq (US, Nordic, Baltic), UTP SIP, FINRA, ASX, SGX, OSE, Borsa Istanbul, Japannext, Bruce",
+        "Nasdaq ITCH (US, Nordic, Baltic), UTP SIP, FINRA, ASX, SGX, OSE, Borsa Istanbul, Japannext, Bruce",
         &["XNAS.ITCH", "XBOS.ITCH", "XPSX.ITCH", "XNAS.BASIC", "XNAS.NLS", "XNAS.QBBO"],
     ),
     about("aspen", "IntelligentCross, CIX", &[]),
@@ -115,6 +115,10 @@ pub fn about_name(name: &str) -> Option<&'static About> {
 #[doc(hidden)]
 pub fn nearest(name: &str) -> Option<String> {
     let lower = name.to_lowercase();
+    // ITCH is a format of messages. "cboe-pitch" and "mitch" only contain its letters.
+    if lower.split(|letter: char| !letter.is_alphabetic()).any(|word| word == "itch") {
+        return Some("moldudp64".into());
+    }
     let holds = |text: &str| lower.len() > 2 && text.to_lowercase().contains(&lower);
     let of_market = |about: &&About| holds(about.markets) || about.datasets.iter().any(|dataset| holds(dataset));
     let mut names: Vec<&str> = ABOUT.iter().filter(|about| holds(about.name)).map(|about| about.name).collect();

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use super::Findings;
 use crate::config::capture::side::{Side, SourceKind};
-use crate::config::capture::{Idle, Record, Stamp, Through};
+use crate::config::capture::{Feed, Idle, Record, Stamp, Through};
 use crate::config::finding::Finding;
 use crate::config::listen::Listen;
 use crate::config::root::Config;
@@ -89,6 +89,20 @@ fn warn_cores(config: &Config, cpus: &[usize], warnings: &mut Findings) {
     }
 }
 
+/// The counters and the store name the sides A, B, … by their order. Warns of the first side that has the letter of another one.
+fn warn_side_order(feed: &Feed, warnings: &mut Findings) {
+    let letters = || ('A'..='Z').take(feed.sides.len()).map(String::from);
+    let is_other = |(side, own): &(&Side, String)| {
+        letters().any(|letter| letter != *own && letter.eq_ignore_ascii_case(&side.name))
+    };
+    if let Some((side, own)) = feed.sides.iter().zip(letters()).find(is_other) {
+        warnings.add(
+            format!("feed \"{}\" side \"{}\": name", feed.name, side.name),
+            format!("the counters and the store call this side {own}, by its place in the file: list A first, then B"),
+        );
+    }
+}
+
 fn warn_capture(config: &Config, warnings: &mut Findings) {
     for store in &config.stores {
         if !config.feeds.iter().any(|feed| feed.store.as_deref() == Some(store.name.as_str())) {
@@ -120,6 +134,7 @@ fn warn_capture(config: &Config, warnings: &mut Findings) {
                 "has no effect, because the feed has no store: nothing is recorded",
             );
         }
+        warn_side_order(feed, warnings);
         for side in &feed.sides {
             let keys = match side.source {
                 SourceKind::AfXdp => {
