@@ -6,10 +6,10 @@ use std::net::AddrParseError;
 use std::num::{ParseFloatError, ParseIntError};
 
 use clap::builder::StyledStr;
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory, Error, FromArgMatches};
 
-use super::Program;
+use super::{Program, help, next_step};
 use crate::values;
 
 /// Characters into which word processors and web pages change `--`.
@@ -23,14 +23,14 @@ pub(super) fn parse(version: &'static str) -> Program {
             Ok(parsed) => return parsed,
             Err(error) => match with_plain_number(&given, &error) {
                 Some(changed) => given = changed,
-                None => with_example(error).exit(),
+                None => with_example(&given, error).exit(),
             },
         }
     }
 }
 
 /// Parses the arguments. Words such as `csv` can have capital letters.
-fn parsed(given: &[OsString], version: &'static str) -> Result<Program, Error> {
+pub(super) fn parsed(given: &[OsString], version: &'static str) -> Result<Program, Error> {
     fn in_any_case(command: Command) -> Command {
         let words = |flag: Arg| {
             let takes_word = flag.get_action().takes_values() && !flag.get_possible_values().is_empty();
@@ -38,7 +38,7 @@ fn parsed(given: &[OsString], version: &'static str) -> Result<Program, Error> {
         };
         command.mut_args(words).mut_subcommands(in_any_case)
     }
-    let mut command = in_any_case(Program::command().version(version));
+    let mut command = in_any_case(help::command().version(version));
     let matches = command.try_get_matches_from_mut(given)?;
     Program::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
 }
@@ -65,6 +65,10 @@ fn with_two_dashes(mut given: Vec<OsString>) -> Vec<OsString> {
             command = verb;
             continue;
         }
+        if text == "-o" || text.starts_with("-o=") {
+            is_value = text == "-o";
+            continue;
+        }
         let Some(long) = text.strip_prefix("--").or_else(|| word(text)) else { continue };
         let (name, value) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
         let flag = flag(command, name);
@@ -84,8 +88,24 @@ fn word(text: &str) -> Option<&str> {
     (rest.len() > 1 && rest.starts_with(|c: char| c.is_ascii_alphabetic())).then_some(rest)
 }
 
+/// The flag with this name, or with this old name.
 fn flag<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
-    command.get_arguments().find(|flag| flag.get_long() == Some(name))
+    command.get_arguments().find(|flag| names(flag).any(|known| known == name))
+}
+
+fn names(flag: &Arg) -> impl Iterator<Item = &str> {
+    flag.get_long().into_iter().chain(flag.get_all_aliases().unwrap_or_default())
+}
+
+/// The command that the arguments begin with, and its words: `store query`.
+fn named<'a>(mut command: &'a Command, given: &[OsString]) -> (&'a Command, String) {
+    let mut words = Vec::new();
+    for argument in given.iter().skip(1) {
+        let Some(verb) = command.find_subcommand(argument) else { break };
+        words.push(verb.get_name());
+        command = verb;
+    }
+    (command, words.join(" "))
 }
 
 /// Whether the next argument is always the value of this flag.
@@ -97,16 +117,19 @@ fn needs_value(flag: &Arg) -> bool {
 fn with_plain_number(given: &[OsString], error: &Error) -> Option<Vec<OsString>> {
     error.source()?.downcast_ref::<ParseIntError>()?;
     let (flag, value) = (text_of(error, ContextKind::InvalidArg)?, text_of(error, ContextKind::InvalidValue)?);
-    let flag = flag.split(' ').next()?;
+    let all = Program::command();
+    // The error has the main name of the flag, also if the user wrote the old one.
+    let flag = self::flag(named(&all, given).0, flag.split(' ').next()?.strip_prefix("--")?)?;
     let plain = values::count(value).ok()?.to_string();
-    let joined = format!("{flag}={value}");
+    let (at, text) = names(flag).find_map(|name| {
+        let (flag, joined) = (format!("--{name}"), format!("--{name}={value}"));
+        match given.iter().position(|argument| *argument == *joined) {
+            Some(at) => Some((at, format!("{flag}={plain}"))),
+            None => Some((given.windows(2).position(|two| two[0] == *flag && two[1] == *value)? + 1, plain.clone())),
+        }
+    })?;
     let mut changed = given.to_vec();
-    let at = given.iter().position(|argument| *argument == *joined);
-    let behind = || given.windows(2).position(|two| two[0] == *flag && two[1] == *value);
-    match at {
-        Some(at) => changed[at] = OsString::from(format!("{flag}={plain}")),
-        None => changed[behind()? + 1] = OsString::from(&plain),
-    }
+    changed[at] = text.into();
     // If a number of only digits is refused, it is too large for the flag.
     (changed != given).then_some(changed)
 }
@@ -119,8 +142,12 @@ fn text_of(error: &Error, kind: ContextKind) -> Option<&str> {
 }
 
 /// Adds advice to an error that has none.
-fn with_example(mut error: Error) -> Error {
-    if let Some(tip) = example(&error).map(String::from).or_else(|| full_command(&error)) {
+fn with_example(given: &[OsString], mut error: Error) -> Error {
+    let tip = example(&error).map(String::from).or_else(|| full_command(&error)).or_else(|| other_flag(given, &error));
+    if let Some(tip) = tip {
+        // A name that only looks similar would lead away from the advice.
+        error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::SuggestedSubcommand);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(tip)]));
     }
     error
@@ -142,12 +169,24 @@ fn example(error: &Error) -> Option<&'static str> {
     })
 }
 
+/// The next step for a flag that this command does not have.
+fn other_flag(given: &[OsString], error: &Error) -> Option<String> {
+    let flag = text_of(error, ContextKind::InvalidArg).filter(|_| error.kind() == ErrorKind::UnknownArgument)?;
+    let all = Program::command();
+    let (command, words) = named(&all, given);
+    next_step::for_flag(command, &words, flag)
+}
+
 /// The full commands for an incomplete one: `store query` for `query`.
 fn full_command(error: &Error) -> Option<String> {
     let verb = text_of(error, ContextKind::InvalidSubcommand)?;
     let all = Program::command();
-    let nouns = all.get_subcommands().filter(|noun| noun.find_subcommand(verb).is_some());
-    let full: Vec<String> = nouns.map(|noun| format!("\"sluice {} {verb}\"", noun.get_name())).collect();
+    let of =
+        |noun: &Command| Some(format!("\"sluice {} {}\"", noun.get_name(), noun.find_subcommand(verb)?.get_name()));
+    let mut full: Vec<String> = all.get_subcommands().filter_map(of).collect();
+    if verb == "replay" {
+        full.insert(0, "\"sluice feed play\"".into());
+    }
     (!full.is_empty()).then(|| format!("did you mean {}?", full.join(" or ")))
 }
 
@@ -190,6 +229,8 @@ mod tests {
             "sluice ledger serve --pipe-cmd -source",
             "sluice ledger serve --pipe-cmd=-source --listen :1",
             "sluice ledger serve -h",
+            "sluice feed decode x -o -rows.csv",
+            "sluice feed decode x -o=rows.csv",
             "sluice ledger serve --synthetic-interval -5ms -h",
             "sluice ledger import - --data-dir d",
             "sluice ledger import -- -start",
@@ -244,7 +285,7 @@ mod tests {
             ("sluice serve", "\"sluice ring serve\" or \"sluice ledger serve\""),
         ] {
             let error = parsed(&split(line), "1").expect_err(line);
-            let text = with_example(error).to_string();
+            let text = with_example(&split(line), error).to_string();
             assert!(text.contains(part), "{line}: {text}");
         }
     }

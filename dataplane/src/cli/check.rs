@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::start_flag::{self, As, from_stdin};
-use super::{Exit, Failure, Outcome};
+use super::{Exit, Failure, Outcome, group_lines};
 use crate::appliance::host_check::start::Start;
 use crate::appliance::preflight;
 use crate::appliance::preflight::Checked;
@@ -66,6 +66,7 @@ pub(super) fn run_flags(Flags { args, start: given }: Flags) -> Outcome {
         Err(error) => return Err(Failure::usage(error.to_string())),
     };
     let preflight::Judged { mut checked, missing, .. } = preflight::judge(&path, &config, &start);
+    group_lines::add(&path, &mut checked.findings);
     if args.here && checked.wrong().chain(checked.of_host()).next().is_none() {
         checked.warnings.extend(super::doctor::failures(&path, &config, &start));
     }
@@ -128,7 +129,7 @@ fn as_json(config: &Config, checked: &Checked, start: &Start) -> Value {
 fn message(path: &Path, config: &Config, checked: &Checked, missing: &[Finding], for_here: bool) -> String {
     let verdict = match (checked.wrong().count(), checked.of_host().count()) {
         (0, here @ 1..) if here == missing.len() => format!(
-            "the file is right, but run would start without the sides that lack an interface ({} above with \"here:\")",
+            "the file is right, but run would start without the sides whose interface is missing ({} above with \"here:\")",
             counted(here as u64, "line")
         ),
         (wrong, here) => verdict(wrong as u64, here as u64, for_here),

@@ -13,10 +13,14 @@ use crate::sys::process::signal::Signals;
 
 pub mod arguments;
 pub mod check;
+mod completions;
 pub mod doctor;
 pub mod feed;
+mod group_lines;
+mod help;
 mod init;
 pub mod ledger;
+mod next_step;
 pub mod path_kind;
 pub mod reference;
 pub mod report;
@@ -35,9 +39,9 @@ pub use old_args::{Cli, Command};
 #[doc(hidden)]
 pub use old_paths::*;
 
-/// sluice: capture, ring and ledger dataplane on pinned cores.
+/// Check, capture and store market data feeds. Share messages in shared-memory rings, also between hosts. Stream Stellar ledgers.
 #[derive(Parser, Debug)]
-#[command(name = "sluice", version, about, long_about = None)]
+#[command(name = "sluice", version)]
 struct Program {
     /// The command.
     #[command(subcommand)]
@@ -53,7 +57,7 @@ enum Noun {
     Init(init::Args),
     /// Check a configuration file for errors. Needs no root.
     Check(check::Flags),
-    /// Check whether this host, or a captured one, is ready for a configuration. Changes nothing.
+    /// Check whether this host, or a saved copy of its settings, is ready for a configuration. Changes nothing.
     Doctor(doctor::Flags),
     /// Print the ethtool commands that send each group to a receive queue on the core of its arbiter. Changes nothing.
     Steer(steer::Args),
@@ -63,7 +67,7 @@ enum Noun {
     Report(report::Args),
     /// Watch a running process in this terminal: rates, counters, sides, stores, rings, ledgers, health.
     Top(top::Args),
-    /// Check, merge, decode and replay captures of data feeds.
+    /// Check, merge, decode and play captures of data feeds.
     #[command(subcommand)]
     Feed(feed::Command),
     /// Show, search, verify, export and prune a store, and write its tables.
@@ -75,6 +79,10 @@ enum Noun {
     /// Serve, follow, measure, export and import ledgers.
     #[command(subcommand)]
     Ledger(ledger::Verb),
+    /// Print the script that completes commands and flags in a shell.
+    Completions(completions::Args),
+    /// Print the version.
+    Version,
     /// Print a generated reference page.
     #[command(name = "__reference", hide = true)]
     Reference(reference::Args),
@@ -93,7 +101,7 @@ pub fn main_with_version(version: &'static str) -> ExitCode {
         Noun::Ledger(ledger::Verb::Serve(args)) => args.log_filter(),
         _ => None,
     });
-    let outcome = run_command(command);
+    let outcome = run_command(command, version);
     crate::appliance::log::flush();
     match outcome {
         Ok(exit) => ExitCode::from(exit as u8),
@@ -105,7 +113,7 @@ pub fn main_with_version(version: &'static str) -> ExitCode {
     }
 }
 
-fn run_command(command: Noun) -> Outcome {
+fn run_command(command: Noun, version: &str) -> Outcome {
     match command {
         Noun::Run(args) => run::run(args),
         Noun::Init(args) => init::run(args),
@@ -119,6 +127,8 @@ fn run_command(command: Noun) -> Outcome {
         Noun::Ring(command) => ring::run(command),
         Noun::Store(command) => store::run(command),
         Noun::Ledger(command) => ledger::run_verb(command),
+        Noun::Completions(args) => completions::run(&args),
+        Noun::Version => crate::appliance::output::print(&format!("sluice {version}\n")).map(|()| Exit::Done),
         Noun::Reference(args) => reference::run(args),
     }
 }

@@ -28,7 +28,7 @@ pub struct Args {
     /// Print cores with their workers, links, memory, threads, descriptors and ports. Start nothing.
     #[arg(long)]
     pub explain: bool,
-    /// End after this time ("10s").
+    /// End after this time, such as 10s.
     #[arg(long, value_name = "DURATION", value_parser = values::duration)]
     pub r#for: Option<Span>,
     /// At the end, write the last status as JSON to this file.

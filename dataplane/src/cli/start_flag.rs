@@ -8,8 +8,7 @@ use super::Failure;
 use crate::appliance::host_check::start::Start;
 
 /// The help of `--as`.
-pub(super) const HELP: &str =
-    "The start to judge. By default it is the service if sluice.service runs CONFIG, and otherwise the caller";
+pub(super) const HELP: &str = "Check for this kind of start. By default it is the service if sluice.service runs CONFIG, and otherwise the caller";
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum As {

@@ -20,16 +20,21 @@ pub fn command_line(page: &str) -> BTreeSet<String> {
         } else if let Some(name) = line.strip_prefix("## ") {
             (command, position) = (name, 0);
             lines.insert(format!("command {command}"));
+        } else if let Some(new) = line.strip_prefix("Old name of `").and_then(|rest| rest.strip_suffix("`.")) {
+            let (new, old) = (format!(" {new} "), format!(" {command} "));
+            let same = lines.iter().filter(|line| line.contains(&new)).map(|line| line.replacen(&new, &old, 1));
+            let same: Vec<String> = same.collect();
+            lines.extend(same);
         } else if let Some([argument, meaning, default]) = cells(line) {
             let Some(argument) = argument.strip_prefix('`').and_then(|text| text.strip_suffix('`')) else { continue };
             let flags: Vec<&str> = argument.split([' ', ',']).filter(|word| word.starts_with('-')).collect();
             let takes = argument.split(' ').any(|word| !word.is_empty() && !word.starts_with('-'));
-            let name = if flags.is_empty() {
+            // A short name has its own line, so that it does not change the line of the long one.
+            let mut names: Vec<String> = flags.iter().map(|flag| format!("flag {command} {flag}")).collect();
+            if flags.is_empty() {
                 position += 1;
-                format!("argument {command} {position}")
-            } else {
-                format!("flag {command} {}", flags.join(" "))
-            };
+                names.push(format!("argument {command} {position}"));
+            }
             let mut facts = Vec::new();
             if takes && !flags.is_empty() {
                 facts.push("takes a value".to_string());
@@ -42,8 +47,10 @@ pub fn command_line(page: &str) -> BTreeSet<String> {
                 "required" => facts.push("required".into()),
                 value => facts.push(format!("default {value}")),
             }
-            lines.insert(with_facts(&name, &facts));
-            lines.extend(choices(&meaning).map(|choice| format!("{name} = {choice}")));
+            for name in names {
+                lines.insert(with_facts(&name, &facts));
+                lines.extend(choices(&meaning).map(|choice| format!("{name} = {choice}")));
+            }
         }
     }
     lines
@@ -195,8 +202,16 @@ mod tests {
             "flag sluice run --to = csv",
             "flag sluice run --to = hex",
             "flag sluice run --to: takes a value, default csv",
-            "flag sluice run -j --json",
+            "flag sluice run --json",
+            "flag sluice run -j",
         ];
+        assert_eq!(command_line(page), set(&expected));
+    }
+
+    #[test]
+    fn the_old_name_of_a_command_has_its_flags() {
+        let page = "## sluice new\n\n| `--json` | JSON |  |\n\n## sluice old\n\nOld name of `sluice new`.\n";
+        let expected = ["command sluice new", "command sluice old", "flag sluice new --json", "flag sluice old --json"];
         assert_eq!(command_line(page), set(&expected));
     }
 

@@ -2,6 +2,7 @@
 
 use std::io::{self, IsTerminal, StdoutLock, Write};
 use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
 
 use super::capture_file::{CaptureFile, has_cpus, print_damage};
 use super::interface as live;
@@ -11,6 +12,7 @@ use super::protocol;
 use super::segments::progress_bar;
 use crate::capture::source::file::SourceError;
 use crate::cli::{Exit, Failure, Outcome};
+use crate::disk::output::{self, Output, OutputError, Writer};
 use crate::feed::rows::{Decoder, RowFormat};
 use crate::feed::seen;
 use crate::sys::process::stop;
@@ -35,8 +37,16 @@ pub struct Args {
     #[command(flatten)]
     pub live: LiveArgs,
     /// The format of the rows. The columns are the same in both.
-    #[arg(long, value_enum, default_value_t = Format::Csv)]
+    #[arg(long, value_enum, default_value_t = Format::Csv, default_value_if("json", "true", "jsonl"))]
     pub format: Format,
+    /// Print one JSON object in each line, as --format jsonl does.
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
+    /// Write the rows to this file instead of standard output. A name that ends in .gz or .zst is compressed.
+    ///
+    /// The command replaces only a file that it has written itself.
+    #[arg(long, value_name = "FILE", value_parser = crate::values::path_argument())]
+    out: Option<PathBuf>,
     /// How the feed numbers its packets: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto`
     /// finds it out from the first packets.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
@@ -66,6 +76,12 @@ pub fn run(args: Args) -> Outcome {
         Format::Csv => RowFormat::Csv,
         Format::Jsonl => RowFormat::Jsonl,
     };
+    let out = args.out.as_deref().filter(|out| out.as_os_str() != "-");
+    let writer = args.file.iter().fold(Writer::new("feed decode"), Writer::input);
+    if let Some(out) = out {
+        check_name(out, args.format)?;
+        writer.check(out).map_err(without_force)?;
+    }
     let protocol = protocol::settled(args.protocol, args.file.as_slice())?;
     protocol::print_others(protocol);
     let decoder = match protocol {
@@ -77,22 +93,57 @@ pub fn run(args: Args) -> Outcome {
             decoder
         }
     };
-    let ended = match args.file.as_deref() {
+    let input = match args.file.as_deref() {
         Some(file) => {
             crate::cli::listen_for_stop()?;
             // First, so that an error comes before the header line.
-            let open = CaptureFile::open(file, None)?;
-            decode_file(file, open, &mut Rows::new(decoder, protocol))
+            Some((file, CaptureFile::open(file, None)?))
         }
-        None => decode_live(&args.live, &mut Rows::new(decoder, protocol)),
+        None => None,
     };
-    match ended {
-        Ok(exit) => Ok(exit),
+    let target = match out {
+        Some(out) => Target::File(Box::new(writer.open(out).map_err(without_force)?)),
+        None => Target::Stdout(io::stdout().lock()),
+    };
+    let mut rows = Rows::new(decoder, protocol, target);
+    let ended = match input {
+        Some((file, open)) => decode_file(file, open, &mut rows),
+        None => decode_live(&args.live, &mut rows),
+    };
+    match (ended, rows.output) {
+        // A file that is not finished is removed, and an earlier one stays.
+        (Ok(Exit::NothingFound), _) => Ok(Exit::NothingFound),
+        (Ok(exit), Target::File(file)) if args.file.is_some() && stop::asked() => {
+            eprintln!("sluice: {} was not written, because it would be incomplete", file.path().display());
+            Ok(exit)
+        }
+        (Ok(exit), Target::File(file)) => Ok(file.finish().map(|()| exit)?),
+        (Ok(exit), Target::Stdout(_)) => Ok(exit),
         // The reader of the rows has closed the pipe (`| head`).
-        Err(Stop::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Exit::Done),
-        Err(Stop::Output(error)) => Err(Failure::host(format!("stdout: {error}"))),
-        Err(Stop::Refused(failure)) => Err(failure),
+        (Err(Stop::Output(error)), _) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Exit::Done),
+        (Err(Stop::Output(error)), Target::File(file)) => Err(file.failed(error).into()),
+        (Err(Stop::Output(error)), Target::Stdout(_)) => Err(Failure::host(format!("stdout: {error}"))),
+        (Err(Stop::Refused(failure)), _) => Err(failure),
     }
+}
+
+/// Refuses the name of another format, because programs could not read the file by its name.
+fn check_name(out: &Path, format: Format) -> Result<(), Failure> {
+    let what = match (output::kind(out).as_str(), format) {
+        ("json" | "jsonl" | "ndjson", Format::Csv) => "is the name of a JSON file: add --json",
+        ("csv", Format::Jsonl) => "is the name of a CSV file: for JSON, use a name that ends in .jsonl",
+        ("parquet" | "arrow" | "arrows" | "pcap" | "pcapng", _) => {
+            "\"feed decode\" writes only CSV and JSON: for this format, use \"sluice store export\""
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::usage(format!("{}: {what}", out.display())))
+}
+
+/// Removes the advice `--force`. In this command the flag allows an interface, and replaces no file.
+fn without_force(error: OutputError) -> Failure {
+    let failure = Failure::from(error);
+    Failure { message: failure.message.replace(", or give --force to replace it", ""), ..failure }
 }
 
 /// The reason why decoding ends early.
@@ -107,21 +158,27 @@ impl From<SourceError> for Stop {
     }
 }
 
-/// Writes rows to standard output.
+/// The destination of the rows.
+enum Target {
+    Stdout(StdoutLock<'static>),
+    File(Box<Output>),
+}
+
+/// Writes the rows.
 struct Rows {
     decoder: Decoder,
     protocol: protocol::Transport,
     /// The content of the input, until a packet of a feed was found.
     seen: seen::Seen,
-    output: StdoutLock<'static>,
+    output: Target,
     waiting: Vec<u8>,
 }
 
 impl Rows {
-    fn new(decoder: Decoder, protocol: protocol::Transport) -> Rows {
+    fn new(decoder: Decoder, protocol: protocol::Transport, output: Target) -> Rows {
         let mut waiting = Vec::with_capacity(2 * OUTPUT_BYTES);
         decoder.header(&mut waiting);
-        Rows { decoder, protocol, seen: seen::Seen::default(), output: io::stdout().lock(), waiting }
+        Rows { decoder, protocol, seen: seen::Seen::default(), output, waiting }
     }
 
     fn frame(&mut self, index: u64, data: &[u8], link: LinkType) -> Result<(), Stop> {
@@ -139,7 +196,11 @@ impl Rows {
 
     fn flush(&mut self) -> Result<(), Stop> {
         if !self.waiting.is_empty() {
-            self.output.write_all(&self.waiting).and_then(|()| self.output.flush()).map_err(Stop::Output)?;
+            let written = match &mut self.output {
+                Target::Stdout(out) => out.write_all(&self.waiting).and_then(|()| out.flush()),
+                Target::File(file) => file.write_all(&self.waiting),
+            };
+            written.map_err(Stop::Output)?;
             self.waiting.clear();
         }
         Ok(())
@@ -148,7 +209,8 @@ impl Rows {
 
 fn decode_file(path: &str, mut file: CaptureFile, rows: &mut Rows) -> Result<Exit, Stop> {
     // A bar would disturb rows on the same terminal.
-    let bar = progress_bar(file.source.progress().1.filter(|_| !io::stdout().is_terminal()));
+    let on_terminal = matches!(&rows.output, Target::Stdout(out) if out.is_terminal());
+    let bar = progress_bar(file.source.progress().1.filter(|_| !on_terminal));
     if has_cpus(2) {
         file.source.read_ahead();
     }

@@ -59,7 +59,7 @@ pub struct LiveArgs {
     #[arg(long = "group", value_name = "ADDRESS:PORT", value_delimiter = ',', requires = "interface",
           value_parser = group)]
     pub groups: Vec<SocketAddr>,
-    /// End after this time ("10s").
+    /// End after this time, such as 10s.
     #[arg(long = "for", value_name = "DURATION", requires = "interface")]
     pub bound: Option<Span>,
     /// Let the NIC take frames of any hardware address.

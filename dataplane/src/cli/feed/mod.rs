@@ -38,7 +38,8 @@ pub enum Command {
     Split(split::Args),
     /// Merge the A and B captures of one feed and report the messages that both have lost.
     Arbitrate(arbitrate::Args),
-    /// Run a capture from memory through the pipeline, and measure each stage.
+    /// Measure how fast this host processes a capture, for each stage. Sends nothing.
+    #[command(name = "bench", alias = "replay")]
     Replay(replay::Args),
     /// Decode every message of a capture, one row for each message.
     Decode(decode::Args),
@@ -46,7 +47,7 @@ pub enum Command {
     Generate(generate::Args),
     /// Send the frames of a capture on an interface.
     Play(play::Args),
-    /// Send lost messages again from a store, to capture boxes that ask for them.
+    /// Send lost messages again from a store, to capture hosts that ask for them.
     Answer(answer::Args),
     /// List the known protocols, or print one as TOML.
     Protocols(protocols::Args),

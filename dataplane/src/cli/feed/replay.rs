@@ -1,4 +1,4 @@
-//! `sluice feed replay`: runs a capture from memory through the stages and measures each of them.
+//! `sluice feed bench`: runs a capture from memory through the stages and measures each of them.
 
 use serde_json::json;
 
@@ -15,7 +15,7 @@ use crate::units::counted;
 use crate::values;
 use crate::wire::framing::segment::Protocol;
 
-/// Arguments of `sluice feed replay`.
+/// Arguments of `sluice feed bench`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// The capture file (pcap or pcapng, plain or compressed; "-" for standard input).
@@ -113,7 +113,7 @@ fn find_protocol(args: &Args, transport: Transport) -> Result<Option<Protocol>, 
         });
     })?;
     if found.is_none() {
-        Nothing::explain(&frames.seen, &frames.samples, "replay", &args.file, transport).print();
+        Nothing::explain(&frames.seen, &frames.samples, "bench", &args.file, transport).print();
     }
     Ok(found)
 }

@@ -40,7 +40,7 @@ pub struct Args {
     /// The capture: pcap or pcapng, plain or compressed; `-` reads standard input.
     pub file: String,
     /// The directory for a.pcap, b.pcap and truth.json. It is created if necessary. Earlier files of this command are replaced.
-    #[arg(long, value_parser = values::path_argument())]
+    #[arg(long = "out", alias = "out-dir", value_name = "DIR", value_parser = values::path_argument())]
     pub out_dir: PathBuf,
     /// Replace a.pcap, b.pcap and truth.json even if they are not earlier outputs of this command.
     #[arg(long)]
@@ -78,6 +78,9 @@ pub struct Args {
     /// Seed of all random values: the same seed gives the same files.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
+    /// Print the content of truth.json as one JSON object instead of text.
+    #[arg(long)]
+    pub(crate) json: bool,
     /// How the feed numbers its packets: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto`
     /// finds it out from the first packets.
     #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
@@ -153,18 +156,10 @@ pub fn run(args: Args) -> Outcome {
     for output in written.into_iter().chain([truth_file]) {
         output.finish()?;
     }
-    println!("{}", frames.told());
-    for side in &truth.sides {
-        println!(
-            "side {}: {} written, {} dropped",
-            side.side,
-            counted(side.packets_written, "packet"),
-            side.packets_dropped
-        );
+    match args.json {
+        true => println!("{}", serde_json::to_string(&truth).expect("a truth is plain data")),
+        false => print_summary(&frames, &truth, &path),
     }
-    let residual: u64 = truth.streams.iter().map(|s| crate::feed::intervals::count(&s.residual)).sum();
-    let (streams, lost) = (counted(truth.streams.len() as u64, "stream"), counted(residual, "message"));
-    println!("{streams}; {lost} lost on both sides; truth in {}", path.display());
     segments::print_trailer(&args.file, &source.trailer_faults());
     let damage = damage_of(&source);
     print_damage(&damage);
@@ -177,6 +172,21 @@ pub fn run(args: Args) -> Outcome {
         return Err(Failure { message, exit: Exit::NothingFound });
     }
     Ok(if damage.is_empty() { Exit::Done } else { Exit::Damage })
+}
+
+fn print_summary(frames: &Frames, truth: &ExpectedLoss, path: &Path) {
+    println!("{}", frames.told());
+    for side in &truth.sides {
+        println!(
+            "side {}: {} written, {} dropped",
+            side.side,
+            counted(side.packets_written, "packet"),
+            side.packets_dropped
+        );
+    }
+    let residual: u64 = truth.streams.iter().map(|s| crate::feed::intervals::count(&s.residual)).sum();
+    let (streams, lost) = (counted(truth.streams.len() as u64, "stream"), counted(residual, "message"));
+    println!("{streams}; {lost} lost on both sides; truth in {}", path.display());
 }
 
 /// The channels of a capture, as `feed arbitrate` will find them. A pipe is not read for this.

@@ -35,7 +35,7 @@ pub(super) enum Verb {
     Export(export::Args),
     /// Read plain files, a data lake or a meta stream into a data directory.
     Import(import::Args),
-    /// List the ledgers that a data lake or a data directory lacks, and the files that do not fit it. Changes nothing.
+    /// List the ledgers that are missing in a data lake or a data directory, and the files that do not fit it. Changes nothing.
     Gaps(gaps::Args),
     /// Delete all ledgers of a stopped server, for example after a reset of its test network.
     Reset(reset::Args),

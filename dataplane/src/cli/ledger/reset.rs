@@ -1,5 +1,7 @@
 //! `sluice ledger reset`: Delete all ledgers of a stopped server.
 
+use serde_json::json;
+
 use crate::cli::{Exit, Failure, Outcome};
 use crate::ledger::archive;
 use crate::units::counted;
@@ -9,6 +11,9 @@ use crate::values;
 pub(in crate::cli) struct Args {
     /// The server's data directory.
     data_dir: String,
+    /// Print the result as one JSON object instead of text.
+    #[arg(long)]
+    json: bool,
 }
 
 pub(super) fn run(args: &Args) -> Outcome {
@@ -22,6 +27,9 @@ pub(super) fn run(args: &Args) -> Outcome {
         }
     };
     let segments = archive::delete_all(&directory).map_err(Failure::host)?;
-    println!("{}: deleted {}", directory.display(), counted(segments, "segment"));
+    match args.json {
+        true => println!("{}", json!({"directory": directory.to_string_lossy(), "deleted_segments": segments})),
+        false => println!("{}: deleted {}", directory.display(), counted(segments, "segment")),
+    }
     Ok(Exit::Done)
 }

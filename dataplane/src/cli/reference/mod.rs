@@ -8,9 +8,9 @@ pub mod pages;
 
 use std::path::PathBuf;
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Command};
 
-use super::{Exit, Failure, Outcome, Program};
+use super::{Exit, Failure, Outcome, help};
 
 /// Arguments of `sluice __reference`.
 #[derive(clap::Args, Debug)]
@@ -60,7 +60,7 @@ pub fn run(args: Args) -> Outcome {
 
 /// The command line's reference: every command with its usage, options and defaults.
 pub fn cli_markdown() -> String {
-    let mut root = Program::command();
+    let mut root = help::command();
     // Adds the parts that clap creates when it parses: usage lines, the help and version options.
     root.build();
     let mut page = String::from(
@@ -82,6 +82,9 @@ fn command(command: &Command, parents: &str, page: &mut String) {
     }
     let usage = command.clone().render_usage().to_string();
     page.push_str(&format!("```text\n{}\n```\n", usage.trim_start_matches("Usage:").trim()));
+    if let Some(examples) = help::examples(command) {
+        page.push_str(&format!("\n```sh\n{examples}\n```\n"));
+    }
     if verbs().next().is_some() {
         page.push_str("\n| command | what it does |\n| --- | --- |\n");
         for verb in verbs() {
@@ -92,15 +95,28 @@ fn command(command: &Command, parents: &str, page: &mut String) {
     // -h and --version are the same for all commands.
     let args: Vec<&Arg> = command
         .get_arguments()
-        .filter(|arg| !arg.is_hide_set() && !matches!(arg.get_id().as_str(), "help" | "version"))
+        .filter(|arg| !arg.is_hide_set() || arg.get_help_heading() == Some(help::OLD))
+        .filter(|arg| !matches!(arg.get_id().as_str(), "help" | "version"))
         .collect();
     if !args.is_empty() {
         page.push_str("\n| argument | meaning | default |\n| --- | --- | --- |\n");
-        args.iter().for_each(|arg| page.push_str(&row(arg)));
+        args.iter().for_each(|arg| page.push_str(&(row(arg) + &old_rows(arg))));
+    }
+    for old in command.get_all_aliases() {
+        page.push_str(&format!("\n## {parents}{old}\n\nOld name of `{name}`.\n"));
     }
     for verb in verbs() {
         self::command(verb, &format!("{name} "), page);
     }
+}
+
+/// A row for each old name of a flag. The help does not show them.
+fn old_rows(arg: &Arg) -> String {
+    let old_row = |old: &str| {
+        let meaning = format!("Old name of `--{}`.", arg.get_long().unwrap_or_default());
+        row(&arg.clone().long(old.to_string()).short(None).long_help(meaning))
+    };
+    arg.get_all_aliases().unwrap_or_default().into_iter().map(old_row).collect()
 }
 
 fn row(arg: &Arg) -> String {
@@ -156,10 +172,18 @@ mod tests {
     #[test]
     fn every_command_and_option_is_on_the_page() {
         let page = cli_markdown();
-        for part in ["## sluice feed gaps\n", "## sluice store verify\n", "| `sluice feed play` |"] {
+        for part in [
+            "## sluice feed gaps\n",
+            "## sluice store verify\n",
+            "| `sluice feed play` |",
+            "| `--bind ADDRESS` | Old name of `--listen`. | required |",
+            "| `--seconds SECONDS` |",
+            "## sluice feed replay\n\nOld name of `sluice feed bench`.",
+            "```sh\nsluice store query ",
+        ] {
             assert!(page.contains(part), "{part:?} is missing");
         }
-        assert!(!page.contains("__reference"), "hidden commands stay hidden");
-        Program::command().debug_assert();
+        assert!(!page.contains("__reference") && !page.contains("planted"), "hidden commands and flags stay hidden");
+        help::command().debug_assert();
     }
 }

@@ -4,10 +4,10 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use clap::{Command, CommandFactory};
+use clap::Command;
 use clap_complete::Shell;
 
-use crate::cli::Program;
+use crate::cli::help;
 
 /// The shells that get completions.
 const SHELLS: [Shell; 3] = [Shell::Bash, Shell::Zsh, Shell::Fish];
@@ -50,13 +50,16 @@ pub fn write_completions(folder: &Path) -> io::Result<()> {
 }
 
 /// The command line without hidden commands, with complete names.
-fn visible() -> Command {
-    let whole = Program::command();
+pub(in crate::cli) fn visible() -> Command {
+    let whole = help::command();
     let verbs: Vec<Command> = whole.get_subcommands().filter(|verb| !verb.is_hide_set()).cloned().collect();
     let mut root =
         Command::new("sluice").version(env!("CARGO_PKG_VERSION")).subcommands(verbs).subcommand_required(true);
     if let Some(about) = whole.get_about() {
         root = root.about(about.clone());
+    }
+    if let Some(examples) = whole.get_after_help() {
+        root = root.after_help(examples.clone());
     }
     root = root.disable_help_subcommand(true);
     root.build();
@@ -69,9 +72,12 @@ fn write_page(command: &Command, parent: Option<&str>, folder: &Path) -> io::Res
         write_page(verb, Some(&name), folder)?;
     }
     let program = concat!("sluice ", env!("CARGO_PKG_VERSION"));
-    let man = clap_mangen::Man::new(command.clone()).source(program).manual("sluice");
+    let man = clap_mangen::Man::new(command.clone().after_help(None)).source(program).manual("sluice");
     let mut page = Vec::new();
     man.render(&mut page)?;
+    if let Some(examples) = help::examples(command) {
+        write!(page, ".SH EXAMPLES\n.nf\n{}\n.fi\n", examples.replace('\\', "\\e").replace('-', "\\-"))?;
+    }
     page.write_all(EXIT_STATUS.as_bytes())?;
     match parent {
         None => page.write_all(FILES.as_bytes())?,
@@ -101,7 +107,14 @@ mod tests {
         }
         assert!(!names.iter().any(|name| name.contains("reference") || name.contains("help")), "{names:?}");
         let page = std::fs::read_to_string(folder.path().join("sluice-feed-play.1")).expect("the page");
-        for part in ["sluice feed play", ".SH OPTIONS", "\\-\\-rate", "EXIT STATUS", ".BR sluice\\-feed (1)"] {
+        for part in [
+            "sluice feed play",
+            ".SH OPTIONS",
+            ".SH EXAMPLES\n.nf\nsluice feed play",
+            "\\-\\-rate",
+            "EXIT STATUS",
+            ".BR sluice\\-feed (1)",
+        ] {
             assert!(page.contains(part), "{part:?} is not in:\n{page}");
         }
     }

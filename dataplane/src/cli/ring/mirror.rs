@@ -25,8 +25,9 @@ pub struct Args {
     /// copy begins at the oldest record.
     #[arg(long, value_name = "START", default_value = "latest")]
     pub from: MirrorStart,
-    /// Join the group on the interface with this address [default: that of the route to the group].
-    #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0", hide_default_value = true, value_parser = values::interface)]
+    /// Join the group on this interface: its name or its address [default: that of the route to the group].
+    #[arg(long = "interface", alias = "iface", value_name = "IF", default_value = "0.0.0.0", hide_default_value = true,
+          value_parser = values::interface)]
     pub iface: Ipv4Addr,
     /// Ask for UDP unicast even if the source offers multicast.
     #[arg(long)]

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use serde_json::json;
+
 use super::history_failure as failure;
 use crate::cli::store::interrupt::Interrupt;
 use crate::cli::store::select::{Records, refused};
@@ -49,6 +51,9 @@ pub struct Args {
     /// End with exit code 0 although records are missing: play what there is.
     #[arg(long)]
     pub partial: bool,
+    /// Print the result as one JSON object instead of text.
+    #[arg(long)]
+    json: bool,
     /// Which records to play.
     #[command(flatten)]
     pub records: Records,
@@ -106,7 +111,10 @@ pub fn run(args: Args) -> Outcome {
     let result = play_answer(&mut answer, selection, &args.ring, &settings, &mut continues);
     is_made.store(false, Ordering::Relaxed);
     let (played, left_out) = result.map_err(failure)?;
-    println!("{}: {} played", args.ring.display(), counted(played.messages, "message"));
+    match args.json {
+        true => println!("{}", json!({"ring": args.ring.to_string_lossy(), "played": played.messages})),
+        false => println!("{}: {} played", args.ring.display(), counted(played.messages, "message")),
+    }
     let is_whole = [played.too_long, played.damage, left_out.late_fills, left_out.messages] == [0; 4];
     if played.finished && played.messages == 0 && is_whole {
         return Err(args.records.nothing_in(&answer));

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde_json::json;
+
 use super::history_failure as failure;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
 use crate::history::{HistoryError, RingRecorder};
@@ -39,6 +41,9 @@ pub struct Args {
     /// Wait for the ring if it does not exist yet. When its producer ends or is replaced, continue with the next ring.
     #[arg(long)]
     pub follow: bool,
+    /// Print the result as one JSON object instead of text.
+    #[arg(long)]
+    json: bool,
 }
 
 /// With `--follow`, waits for a ring that does not exist yet. `None`: a signal ended this.
@@ -75,7 +80,10 @@ pub fn run(args: Args) -> Outcome {
     let (taken, short) = (recorder.taken(), recorder.shortfall());
     let what = if recorder.is_feed() { "message" } else { "record" };
     let closed = recorder.close().map_err(failure)?;
-    println!("{}: {} recorded", args.out.display(), counted(taken.messages, what));
+    match args.json {
+        true => println!("{}", json!({"out": args.out.to_string_lossy(), "recorded": taken.messages})),
+        false => println!("{}: {} recorded", args.out.display(), counted(taken.messages, what)),
+    }
     for damage in &closed.damage {
         eprintln!("damage: {damage}");
     }

@@ -23,10 +23,10 @@ const DRAIN: Duration = Duration::from_secs(5);
 
 /// Problems name the flags of the two commands.
 const NAMES: KeyNames = KeyNames::Flags(&[
+    ("bind", "--listen"),
     ("core", "--spin"),
     ("cpu", "--core"),
     ("idle", "--spin"),
-    ("interface", "--iface"),
     ("linger", "--linger-us"),
     ("reconnect", "--reconnect-ms"),
     ("reconnect_max", "--reconnect-ms"),

@@ -18,14 +18,15 @@ pub struct Args {
     /// The ring's file. It may be created later, and replaced.
     #[arg(value_parser = values::path_argument())]
     pub ring: PathBuf,
-    /// Where mirrors connect (TCP), for example 0.0.0.0:7400.
-    #[arg(long, value_name = "ADDRESS", value_parser = values::listen)]
+    /// The address for mirrors (TCP), for example 0.0.0.0:7400.
+    #[arg(long = "listen", alias = "bind", value_name = "ADDRESS", value_parser = values::listen)]
     pub bind: SocketAddr,
     /// Send live records to this multicast group and port, once for all mirrors.
     #[arg(long, value_name = "GROUP:PORT", value_parser = values::socket_v4)]
     pub multicast: Option<SocketAddrV4>,
-    /// Send multicast from the interface with this address [default: that of the route to the group].
-    #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0", hide_default_value = true, value_parser = values::interface)]
+    /// Send multicast from this interface: its name or its address [default: that of the route to the group].
+    #[arg(long = "interface", alias = "iface", value_name = "IF", default_value = "0.0.0.0", hide_default_value = true,
+          value_parser = values::interface)]
     pub iface: Ipv4Addr,
     /// Send live records by UDP from this port to each mirror that asks for it.
     #[arg(long, value_name = "PORT")]

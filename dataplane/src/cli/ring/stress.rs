@@ -54,8 +54,8 @@ pub struct Args {
     /// reader.
     #[arg(long)]
     spin: bool,
-    /// Address of the interface of the multicast group.
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1", value_parser = values::interface)]
+    /// The interface of the multicast group: its name or its address.
+    #[arg(long = "interface", alias = "iface", value_name = "IF", default_value = "127.0.0.1", value_parser = values::interface)]
     iface: Ipv4Addr,
     /// CPUs to pin to: source end and mirror end, or producer, server, mirror and reader.
     #[arg(long, value_name = "A,B", value_delimiter = ',')]
@@ -71,8 +71,11 @@ pub struct LoadArgs {
     /// Records a second.
     #[arg(long, value_name = "N", default_value = "100000", value_parser = rate)]
     rate: u64,
-    /// Length of the run.
-    #[arg(long, value_name = "SECONDS", default_value = "5")]
+    /// End after this time, such as 2s [default: 5s].
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration, conflicts_with = "seconds")]
+    bound: Option<Duration>,
+    /// Old form of `--for`, with a number of seconds.
+    #[arg(long, value_name = "SECONDS", default_value = "5", hide = true, help_heading = crate::cli::help::OLD)]
     seconds: f64,
     /// Bytes of each record: 32, 56, 64, 120, 128, 248, 256, 504, 512, 1016 or 1024.
     #[arg(long, value_name = "BYTES", default_value = "56")]
@@ -90,7 +93,8 @@ pub struct LoadArgs {
 
 impl LoadArgs {
     fn load(&self) -> Load {
-        Load { rate: self.rate, seconds: self.seconds, size: self.size, even: self.even }
+        let seconds = self.bound.map_or(self.seconds, |bound| bound.as_secs_f64());
+        Load { rate: self.rate, seconds, size: self.size, even: self.even }
     }
 }
 
@@ -131,7 +135,7 @@ pub struct SourceArgs {
     #[arg(long)]
     spin: bool,
     /// Pin the producer to this CPU.
-    #[arg(long, value_name = "CPU")]
+    #[arg(long = "core", alias = "cpu", value_name = "CPU")]
     cpu: Option<usize>,
     /// The records to publish.
     #[command(flatten)]
@@ -154,7 +158,7 @@ pub struct ReaderArgs {
     #[arg(long)]
     spin: bool,
     /// Pin the reading thread to this CPU.
-    #[arg(long, value_name = "CPU")]
+    #[arg(long = "core", alias = "cpu", value_name = "CPU")]
     cpu: Option<usize>,
     /// Print one JSON object instead of text.
     #[arg(long)]

@@ -83,7 +83,10 @@ pub(super) fn store(mut file: DayFile, path: &Path, out: &Path) -> Outcome {
     bar.finish_and_clear();
     let closed = store.close().map_err(failure)?;
     if !closed.losses.is_empty() {
-        return Err(Failure::host(format!("the temporary store in {} lacks messages: make room there", out.display())));
+        return Err(Failure::host(format!(
+            "the temporary store in {} is missing messages: make room there",
+            out.display()
+        )));
     }
     let no_end = || (!has_end).then(|| "it ends before the event \"end of messages\"".to_string());
     let more = has_more.then(|| "more messages follow the event \"end of messages\"".to_string());

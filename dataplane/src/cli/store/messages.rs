@@ -21,10 +21,10 @@ pub(crate) struct Messages {
     /// A wrong name lists the tables. Hex dumps and capture files have the records of these messages.
     #[arg(long, value_name = "NAME")]
     pub table: Option<String>,
-    /// Only the messages of this symbol. Give it once for each symbol.
+    /// Only the messages of these symbols, such as AAPL,MSFT. You can also give the flag several times.
     ///
     /// If messages have only the number of an instrument, the definitions in the store give its symbol.
-    #[arg(long, value_name = "SYMBOL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "SYMBOL", value_delimiter = ',', value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub symbol: Vec<String>,
 }
 
@@ -64,7 +64,15 @@ impl Messages {
             none if none.is_empty() => none,
             symbols => format!(" of {}", symbols.escape_debug()),
         };
-        Failure { message: format!("the selected records have no message{symbols}{table}"), exit: Exit::NothingFound }
+        let capitals = self.symbol.join(",").to_uppercase();
+        let near = match capitals == self.symbol.join(",") {
+            true => String::new(),
+            false => format!("; capital letters matter: did you mean {}?", capitals.escape_debug()),
+        };
+        Failure {
+            message: format!("the selected records have no message{symbols}{table}{near}"),
+            exit: Exit::NothingFound,
+        }
     }
 }
 
@@ -118,7 +126,7 @@ pub(super) fn say_lost(answer: &TableAnswer) {
     if answer.lost() > 0 {
         let lost = counted(answer.lost(), "sequence number");
         eprintln!(
-            "sluice: the feed has gaps here: the store lacks {lost}, of any table; a query without --table lists the gaps"
+            "sluice: the feed has gaps here: the store is missing {lost}, of any table; a query without --table lists the gaps"
         );
     }
 }

@@ -35,7 +35,7 @@ pub mod verify;
 pub enum Command {
     /// Show the segments, streams, and ranges of sequence and time of a store.
     Info(info::Args),
-    /// Show whether a store has all messages of a time, and if not, why.
+    /// Show whether a store contains all messages of a time range, and why any are missing.
     Coverage(coverage::Args),
     /// Print records by stream and sequence range, or by time range.
     Query(query::Args),

@@ -46,12 +46,15 @@ pub struct Args {
     #[command(flatten)]
     pub(crate) decoding: Decoding,
     /// The format of the records.
-    #[arg(long, value_enum, default_value = "csv")]
+    #[arg(long, value_enum, default_value = "csv", default_value_if("json", "true", "jsonl"))]
     pub format: Format,
-    /// Format of 64-bit integers, such as capture_ns, in jsonl.
+    /// Print one JSON object in each line, as --format jsonl does.
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
+    /// Format of 64-bit integers, such as capture_ns, in JSON.
     #[arg(long, value_enum, default_value = "plain")]
     pub numbers: Numbers,
-    /// With --format jsonl: add the decoded messages of each record, under the key `messages`.
+    /// With --json: add the decoded messages of each record, under the key `messages`.
     #[arg(long, conflicts_with = "table")]
     pub(crate) fields: bool,
     /// Add the header of the packet that brought each message, in hexadecimal, as `header`.

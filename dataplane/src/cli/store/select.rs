@@ -30,7 +30,7 @@ pub struct Records {
     /// To continue an output that was cut off, begin with its last `arrival` plus one.
     #[arg(long, value_name = "A..B", conflicts_with_all = ["stream", "sequence", "time"], value_parser = range)]
     pub arrival: Option<(u64, u64)>,
-    /// Select the unplaced packets instead of the messages.
+    /// Select the unplaced (quarantined) packets instead of the messages.
     ///
     /// These are whole frames that the capture could neither store as messages nor prove to be copies.
     #[arg(long)]

@@ -26,7 +26,7 @@ pub struct Args {
     /// A directory, or s3://BUCKET/PREFIX, gs://… or az://….
     #[arg(long, value_name = "DEST", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     out: String,
-    /// The name of the feed. All boxes that capture it use the same one.
+    /// The name of the feed. All hosts that capture it use the same one.
     #[arg(long, value_name = "NAME", value_parser = folder_name)]
     feed: String,
     /// The name of the host that has captured the store.
@@ -214,7 +214,7 @@ mod converting {
         say(&line);
         if let Some(bad) = converted.other.get("bad_message") {
             eprintln!(
-                "sluice: {} could not be decoded: their tables lack them, and the table \"other\" has them",
+                "sluice: {} could not be decoded: they are missing in their tables, and the table \"other\" lists them",
                 counted(*bad, "message")
             );
         }

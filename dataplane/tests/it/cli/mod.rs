@@ -2,10 +2,12 @@
 
 pub mod deploy;
 pub mod doctor;
+pub mod help;
 mod init;
 pub mod interrupt;
 pub mod log;
 pub mod metrics;
+pub mod names;
 pub mod operator_input;
 pub mod output;
 pub mod output_files;

@@ -144,8 +144,11 @@ fn impossible_runs_are_refused() {
     for (words, part) in [
         ("--rate 0", "--rate 0"),
         ("--rate 100000001", "at most 100000000"),
-        ("--seconds 0", "--seconds 0"),
-        ("--seconds nan", "--seconds"),
+        ("--for 0s", "--for 0 s"),
+        ("--for 2", "the unit is missing"),
+        ("--for 1s --seconds 1", "cannot be used with"),
+        ("--seconds 0", "--for 0 s"),
+        ("--seconds nan", "--for"),
         ("--size 57", "--size 57"),
         ("--capacity 1000", "power of two"),
         ("--inline", "--mirror udp"),

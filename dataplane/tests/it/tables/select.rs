@@ -159,7 +159,7 @@ fn a_wrong_selection_says_what_helps() {
         (2, "--table system_event --symbol AWP", "the table system_event names no instrument"),
         (2, "--schema missing.xml", "schema missing.xml: No such file"),
         (6, "--table quote", "the selected records have no message in the table quote"),
-        (6, "--symbol awp", "the selected records have no message of awp"),
+        (6, "--symbol awp", "the selected records have no message of awp; capital letters matter: did you mean AWP?"),
         (6, "--table trade --time 2020", "no record was captured"),
     ] {
         for command in ["query store", "export store --out x.csv"] {
@@ -197,7 +197,7 @@ fn a_capture_with_one_side_is_read_and_its_gaps_and_its_damage_are_told() {
     let (report, _) = run(folder, 0, "feed arbitrate a.pcap --out store --json");
     let stored = serde_json::from_str::<serde_json::Value>(&report).expect("JSON")["stored"].as_u64().expect("a count");
     let (of_store, told) = run(folder, 0, "store query store --table price_level");
-    assert!(told.contains(&format!("the store lacks {} sequence numbers", 3_000 - stored)), "{told}");
+    assert!(told.contains(&format!("the store is missing {} sequence numbers", 3_000 - stored)), "{told}");
     assert_eq!(run(folder, 0, "store query a.pcap --table price_level").0, of_store);
 
     let bytes = fs::read(folder.join("a.pcap")).expect("written");

@@ -126,7 +126,7 @@ pub fn print_report(report: &Report, out: Option<&Path>, stores: &[Option<Store>
     print_leads(&report.leads);
     let none = &report.unattributed;
     if none.offered + none.segments > 0 {
-        println!("in no stream: {}, {}", counted(none.segments, "segment"), counted(none.offered, "message"));
+        println!("in no stream: {}, {}", counted(none.segments, "packet"), counted(none.offered, "message"));
     }
     for ((side, frames), store) in ["A", "B"].iter().zip(&report.frames).zip(stores) {
         println!("side {side}: {}", store.as_ref().map_or_else(|| frames.told(), Store::told));
@@ -228,7 +228,7 @@ fn print_stream(NamedStream { stream, groups, has_first_copies }: &NamedStream) 
     for (count, by) in forced.into_iter().filter(|(count, _)| *count > 0) {
         println!("  the arbiter stopped waiting {}, because of the limit \"{by}\"", counted(count, "time"));
     }
-    let heads = ["", "segments", "heartbeats", "messages", "lost", "recovered", "wins", "duplicates", "reordered"];
+    let heads = ["", "packets", "heartbeats", "messages", "lost", "recovered", "wins", "duplicates", "reordered"];
     let mut rows = vec![heads.map(str::to_string).to_vec()];
     for side in &stream.sides {
         let counts = &side.counts;

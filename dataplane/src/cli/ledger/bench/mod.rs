@@ -38,7 +38,7 @@ pub struct Args {
     /// remote: first ledger; 0: the open one, or else the next. stellar-core: first ledger to request.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub start: u32,
-    /// Last ledger; 0: run until a signal or --count ends it.
+    /// Last ledger; 0: run until a signal or --limit ends it.
     #[arg(long, value_name = "M", default_value_t = 0)]
     pub end: u32,
     /// Write a row for each ledger to FILE.
@@ -75,7 +75,7 @@ pub struct Args {
           default_missing_value = "true", action = clap::ArgAction::Set)]
     pub remote_compressible: bool,
     /// Number of ledgers to measure (default: 100 in loopback, else all).
-    #[arg(long, value_name = "LEDGERS")]
+    #[arg(long = "limit", alias = "count", value_name = "LEDGERS")]
     pub count: Option<u32>,
     /// Compare each ledger with the one that was sent, which is generated or read again.
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_value_t = false,

@@ -144,7 +144,7 @@ pub fn check(args: Args) -> Result<Settings, Failure> {
             let count = loopback(&args)?;
             (
                 Some(count),
-                Range::new(1, Some(count)).map_err(|error| Failure::usage(format!("--count {count}: {error}")))?,
+                Range::new(1, Some(count)).map_err(|error| Failure::usage(format!("--limit {count}: {error}")))?,
             )
         }
         _ => {
@@ -176,10 +176,10 @@ fn sizes(args: &Args) -> Result<(), Failure> {
         return refuse("--synthetic-size 0: a ledger has at least 1 byte");
     }
     if args.count == Some(0) {
-        return refuse("--count 0: a run has at least 1 ledger");
+        return refuse("--limit 0: a run has at least 1 ledger");
     }
     if let Some(count) = args.count.filter(|&count| count > COUNT_MAX) {
-        return refuse(format!("--count {count}: a run keeps the samples of at most {COUNT_MAX} ledgers"));
+        return refuse(format!("--limit {count}: a run keeps the samples of at most {COUNT_MAX} ledgers"));
     }
     if !(1..=SUBSCRIBERS_MAX).contains(&args.subscribers) {
         return refuse(format!("--subscribers {}: 1 to {SUBSCRIBERS_MAX}", args.subscribers));
@@ -208,7 +208,7 @@ fn loopback(args: &Args) -> Result<u32, Failure> {
         return refuse("--pipe-cmd with --file-dir, --verify or --replay: a command's ledgers are only streamed");
     }
     if args.start > 1 || args.end != 0 {
-        return refuse("--start and --end belong to the other modes: a loopback run has ledgers 1 to --count");
+        return refuse("--start and --end belong to the other modes: a loopback run has ledgers 1 to --limit");
     }
     if args.replay && args.baseline.is_some() {
         return refuse("--replay and --baseline: a replay has no source to wait for");
@@ -221,7 +221,7 @@ fn loopback(args: &Args) -> Result<u32, Failure> {
     }
     let count = args.count.unwrap_or(COUNT_DEFAULT);
     if count > SEQUENCE_MAX {
-        return refuse(format!("--count {count}: ledger {SEQUENCE_MAX} is the last that can be streamed"));
+        return refuse(format!("--limit {count}: ledger {SEQUENCE_MAX} is the last that can be streamed"));
     }
     Ok(count)
 }

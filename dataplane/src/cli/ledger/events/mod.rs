@@ -58,6 +58,9 @@ pub(in crate::cli) struct Args {
     /// Print topics and values as readable JSON (topicJson, valueJson), not as base64.
     #[arg(long)]
     readable: bool,
+    /// Print one JSON object for each event. This is the only format, so the flag changes nothing.
+    #[arg(long = "json")]
+    _json: bool,
     /// Only events of this contract (C…). Give it again for more contracts.
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',', help_heading = "Filters")]
     contract: Vec<String>,

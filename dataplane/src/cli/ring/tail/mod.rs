@@ -62,7 +62,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE", requires = "store", value_parser = values::path_argument())]
     pub cursor: Option<PathBuf>,
     /// End after this many records.
-    #[arg(long, value_name = "RECORDS")]
+    #[arg(long = "limit", alias = "count", value_name = "RECORDS")]
     pub count: Option<u64>,
     /// End after this time without a record (as `500ms`, `2s`).
     #[arg(long, value_name = "TIME", value_parser = duration)]

@@ -94,7 +94,7 @@ impl Load {
         }
         if !(self.seconds > 0.0 && self.seconds <= SECONDS_MAX) {
             return Err(StressError::Settings(format!(
-                "--seconds {}: must be above 0, at most {SECONDS_MAX}",
+                "--for {} s: must be above 0 s, at most {SECONDS_MAX} s",
                 self.seconds
             )));
         }
@@ -191,8 +191,8 @@ mod tests {
         for (bad, part) in [
             (load(0, 1.0, false), "--rate 0"),
             (load(RATE_MAX + 1, 1.0, false), "must be 1 to"),
-            (load(1, 0.0, false), "--seconds 0"),
-            (load(1, f64::NAN, false), "--seconds"),
+            (load(1, 0.0, false), "--for 0"),
+            (load(1, f64::NAN, false), "--for"),
             (load(1, 1e9, false), "at most 3600"),
             (Load { size: 57, ..load(1, 1.0, false) }, "--size 57"),
         ] {

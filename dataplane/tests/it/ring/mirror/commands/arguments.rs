@@ -52,7 +52,7 @@ fn flags_of_ringfire_are_accepted_and_wrong_ones_are_refused() {
     };
     let serve = ["ring", "serve", "/dev/shm/none", "--bind", "127.0.0.1:1"];
     let with = |more: &[&'static str]| [&serve[..], more].concat();
-    refused(&["ring", "serve", "/dev/shm/none"], "--bind");
+    refused(&["ring", "serve", "/dev/shm/none"], "--listen");
     refused(&with(&["--colour", "3"]), "--colour");
     refused(&with(&["--mtu", "many"]), "--mtu");
     refused(&with(&["--mtu", "10"]), "--mtu: is 10");

@@ -41,7 +41,7 @@ impl MirrorWorker {
                 self.tune(&socket);
                 socket.join(*group.ip(), self.parts.interface).map_err(|error| {
                     let interface = self.parts.interface;
-                    format!("joining {group} on {interface}: {error}; name an interface's own address (--iface)")
+                    format!("joining {group} on {interface}: {error}; name an interface's own address (--interface)")
                 })?;
                 self.group = Some(socket);
             }
@@ -119,7 +119,7 @@ impl MirrorWorker {
         self.fallbacks += 1;
         let cause = match cause {
             FallbackCause::Blocked => {
-                "no datagram arrives; check for a firewall, another interface (--iface) or another address (--datagrams-from)"
+                "no datagram arrives; check for a firewall, another interface (--interface) or another address (--datagrams-from)"
             }
             FallbackCause::Repairs => {
                 "most records came as repair; if the path drops long packets, lower --mtu at the source. Otherwise the link or this host is too slow"
@@ -148,7 +148,7 @@ impl MirrorWorker {
                 crate::log::warn!(
                     mirror = self.parts.name,
                     foreign = self.receiver.counters().foreign,
-                    "the source answers by TCP, but none of its datagrams arrive: every record comes as repair; check for a firewall, another interface (--iface) or another address (--datagrams-from)"
+                    "the source answers by TCP, but none of its datagrams arrive: every record comes as repair; check for a firewall, another interface (--interface) or another address (--datagrams-from)"
                 );
             }
             // The next frame of the stream opens it again, at the latest the next heartbeat.
