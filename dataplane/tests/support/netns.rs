@@ -70,7 +70,21 @@ impl Veth {
             let _ = std::fs::write(format!("/proc/sys/net/ipv6/conf/{link}/disable_ipv6"), "1");
             ip(&format!("link set {link} addrgenmode none up"));
         }
+        veth.wait_until_it_sends();
         veth
+    }
+
+    /// Sets the captured end up again.
+    pub fn plug_in(&self) {
+        ip(&format!("link set {} up", self.inside));
+        self.wait_until_it_sends();
+    }
+
+    /// After a carrier, a link drops its frames without an error until a kernel worker has activated its queue.
+    /// That worker also sets the state `UP` (`linkwatch_do_dev` in Linux's net/core/link_watch.c).
+    fn wait_until_it_sends(&self) {
+        let is_up = || command("ip", &format!("link show {}", self.outside)).contains(" state UP ");
+        super::wait::until("the link is up", || is_up().then_some(()));
     }
 
     /// Gives the captured end an address, so that the kernel answers for it.

@@ -125,7 +125,7 @@ fn faults(run: &Run, directory: &Path, side: &Veth, copy: &Shm) {
     run.until("it continues after the stop", |status| emitted(status) > before);
     ip(&format!("link set {} down", side.inside));
     clock::sleep(Duration::from_millis(300));
-    ip(&format!("link set {} up", side.inside));
+    side.plug_in();
     let received = queues(&run.status(), &side.inside, "received");
     run.until("the side comes back", |status| queues(status, &side.inside, "received") > received);
 }

@@ -177,7 +177,7 @@ fn a_directory_of_another_user_and_an_unknown_user_are_refused_with_a_remedy() {
         assert_eq!(code, Some(2), "{told}");
         assert!(told.contains("this host has no user \"no-such-user\""), "{told}");
         assert!(!directory.join("store").read_dir().expect("there").any(|_| true), "nothing was made");
-        ip(&format!("link set {} up", veth.inside));
+        veth.plug_in();
     });
 }
 

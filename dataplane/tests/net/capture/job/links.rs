@@ -32,8 +32,7 @@ fn an_interface_that_is_down_at_the_start_is_captured_once_it_is_up() {
         let veth = Veth::new("v", 2, 1500);
         ip(&format!("link set {} down", veth.inside));
         let run = Run::start(folder.path(), &Config { sides: sides([&veth]), ..Config::default() });
-        ip(&format!("link set {} up", veth.inside));
-        until("the link is up", || Interface::find(&veth.outside).expect("there").carrier.then_some(()));
+        veth.plug_in();
         let (sender, mut publisher) = (Raw::sender(&veth.outside), Publisher::new(7, 60));
         (0..10).for_each(|_| sender.send(&publisher.frame(1)));
         run.until("captured", |status| emitted(status) == 10);
@@ -84,8 +83,7 @@ fn a_link_that_goes_down_and_up_affects_only_its_side() {
         send(500);
         ip(&format!("link set {} down", a.inside));
         send(500);
-        ip(&format!("link set {} up", a.inside));
-        until("the link is back", || Interface::find(&a.outside).expect("there").carrier.then_some(()));
+        a.plug_in();
         let before = queues(&run.status(), &a.inside, "received");
         send(500);
         run.until("A receives again", |status| queues(status, &a.inside, "received") > before);

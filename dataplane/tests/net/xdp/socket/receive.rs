@@ -246,7 +246,7 @@ fn a_link_that_goes_down_and_comes_back_receives_again() {
         ));
         rig.sender.try_send(&numbered(1, 100));
         assert_eq!(rig.receive(0).len(), 0);
-        ip(&format!("link set {} up", veth.inside));
+        veth.plug_in();
         let up = |event| matches!(event, LinkEvent::State { interface, up: true, carrier: true } if interface == index);
         assert!(watch(&mut watcher, up));
         for index in 2..66 {
