@@ -74,7 +74,7 @@ impl<'a> Summary<'a> {
             _ if self.is_empty() => "No data: the store has nothing of this time.".into(),
             (true, true) => format!("Complete: {count}{time}."),
             (true, false) => format!("No loss found, but the end is not proved: {count}{time}."),
-            (false, _) if lacks(spans) => format!("Incomplete: each channel can lack messages{time}."),
+            (false, _) if lacks(spans) => format!("Incomplete: messages can be missing in each channel{time}."),
             (false, _) => format!("Incomplete: {harmed} of {count}{time}."),
         }
     }
@@ -141,11 +141,11 @@ fn next_step(cause: Cause, has_refusals: bool) -> &'static str {
             "\"sluice store verify\" names the files. Restore lost segments from a copy, or import them again"
         }
         Cause::LostOnThisHost => {
-            "check the disk's space and speed. \"sluice feed arbitrate\" merges in another box's copy"
+            "check the disk's space and speed. \"sluice feed arbitrate\" merges in another host's copy"
         }
-        Cause::NotRunning => "the service's log shows why. \"sluice feed arbitrate\" merges in another box's copy",
+        Cause::NotRunning => "the service's log shows why. \"sluice feed arbitrate\" merges in another host's copy",
         Cause::LostOnAllSides => {
-            "check the network and the NIC's drops. Ask another box or the exchange for these numbers"
+            "check the network and the NIC's drops. Ask another host or the exchange for these numbers"
         }
         Cause::ImportNotEnded => "run the same import again. It adds only what is missing",
         Cause::Pruned => "read this time from the uploaded copy. To keep more, raise retain or retain_age",
@@ -172,7 +172,7 @@ fn times_of<'a>(spans: impl Iterator<Item = &'a Span>, asked: Option<(i64, i64)>
 }
 
 /// Two times as `--time` takes them. An unknown end is left out.
-fn range_text((from, to): (i64, i64)) -> String {
+pub(crate) fn range_text((from, to): (i64, i64)) -> String {
     let text = |ns: i64| {
         let time = is_known(ns).then(|| UNIX_EPOCH + Duration::from_nanos(ns as u64));
         time.map_or(String::new(), |time| humantime::format_rfc3339_millis(time).to_string().replace('Z', ""))

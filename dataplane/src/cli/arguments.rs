@@ -17,7 +17,7 @@ const TYPOGRAPHIC: [char; 3] = ['\u{2013}', '\u{2014}', '\u{2212}'];
 
 /// Parses the arguments of this process. Ends it with a message when they are wrong.
 pub(super) fn parse(version: &'static str) -> Program {
-    let mut given = with_two_dashes(std::env::args_os().collect());
+    let mut given = with_two_dashes(super::file::with_command(std::env::args_os().collect()));
     loop {
         match parsed(&given, version) {
             Ok(parsed) => return parsed,

@@ -16,6 +16,7 @@ pub mod check;
 mod completions;
 pub mod doctor;
 pub mod feed;
+mod file;
 mod group_lines;
 mod help;
 mod init;

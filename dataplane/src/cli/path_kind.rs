@@ -72,7 +72,7 @@ pub(crate) fn refuse_others(path: &Path, wanted: &str, right: &[Kind]) -> Result
     Err(Failure::usage(format!("{} is {what}, not {wanted}: {next}", path.display())))
 }
 
-fn is_segment(path: &Path) -> bool {
+pub(super) fn is_segment(path: &Path) -> bool {
     has_suffix(path, SEALED_SUFFIX) || has_suffix(path, PARTIAL_SUFFIX)
 }
 

@@ -165,6 +165,13 @@ pub struct LeftOut {
     why: String,
 }
 
+impl LeftOut {
+    /// The multicast group, unless a usual service of a network has it.
+    pub fn possible_feed(&self) -> Option<SocketAddr> {
+        self.group.filter(|group| is_routed_group(group.ip()) && service(group.port()).is_none())
+    }
+}
+
 /// Most lines about other traffic. Each multicast group has a line in any case.
 const OTHERS_SHOWN: usize = 12;
 

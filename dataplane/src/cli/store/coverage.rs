@@ -1,4 +1,4 @@
-//! `sluice store coverage` shows what a store has and lacks. `sluice store repair` rebuilds its manifest.
+//! `sluice store coverage` shows which messages a store has, and which are missing. `sluice store repair` rebuilds its manifest.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use super::failure;
 use crate::appliance::coverage_summary::Summary;
 use crate::appliance::output;
+use crate::cli::feed::nothing::quoted;
 use crate::cli::{Exit, Outcome};
 use crate::store::coverage;
 use crate::values::{TimeRange, path_argument, time_range};
@@ -24,7 +25,7 @@ pub struct Args {
     /// One JSON object with all spans, instead of text.
     #[arg(long)]
     json: bool,
-    /// End with 3 if messages are missing, for any cause, or if the end is not proved. A silent channel is only a warning.
+    /// Give the verdict as the exit code: 1 if messages are missing, 3 if the end is not proved. A silent channel is only a warning.
     #[arg(long)]
     check: bool,
 }
@@ -59,11 +60,17 @@ pub struct RepairArgs {
 pub(super) fn run(args: &Args) -> Outcome {
     let report = coverage::read(&args.path, args.period.times()).map_err(failure)?;
     let summary = Summary::new(&report, args.period.times());
-    print(&if args.json { vec![json(&summary)] } else { summary.lines() })?;
-    Ok(match args.check && !(report.complete && report.end_proved) {
-        _ if summary.is_empty() => Exit::NothingFound,
-        true => Exit::Damage,
-        false => Exit::Done,
+    let mut lines = if args.json { vec![json(&summary)] } else { summary.lines() };
+    // Each cause of a loss has its own next step.
+    if report.complete && !args.json && !summary.is_empty() {
+        lines.push(format!("next: sluice store info {}  # show the streams", quoted(&args.path.to_string_lossy())));
+    }
+    print(&lines)?;
+    Ok(match () {
+        () if summary.is_empty() => Exit::NothingFound,
+        () if args.check && !report.complete => Exit::Difference,
+        () if args.check && !report.end_proved => Exit::Damage,
+        () => Exit::Done,
     })
 }
 

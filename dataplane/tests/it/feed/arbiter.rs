@@ -258,13 +258,13 @@ fn gaps_json_has_the_stated_shape() {
     assert_eq!(output.status.code(), Some(3), "the file ends inside a record");
     let report = json(&output);
     let keys = |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
-    assert_eq!(keys(&report), ["bursts", "damage", "frames", "streams"]);
+    assert_eq!(keys(&report), ["bursts", "damage", "frames", "streams", "verdict"]);
     assert_eq!(keys(&report["frames"]), ["matched", "read", "skipped"]);
     assert_eq!(keys(&report["damage"][0]), ["file", "offset", "what"]);
     let stream = &report["streams"][0];
     let mut wanted = vec!["protocol", "protocol_id", "channel", "session", "run", "segments", "heartbeats", "messages"];
     wanted.extend(["first_sequence", "last_sequence", "gaps", "duplicates", "reordered", "unconfirmed", "bytes_lost"]);
-    wanted.push("groups");
+    wanted.extend(["groups", "first_capture_ns", "last_capture_ns"]);
     wanted.sort();
     assert_eq!(keys(stream), wanted);
     assert_eq!((stream["messages"].as_u64(), stream["last_sequence"].as_u64()), (Some(53), Some(53)));

@@ -352,7 +352,8 @@ fn every_gap_is_counted_and_json_lists_all() {
     assert_eq!((listed.len() as u64, &listed[0], &listed[69_999]), (GAPS, &json!([2, 2]), &json!([140_000, 140_000])));
     let table = String::from_utf8(feed(&["gaps", &file]).stdout).expect("UTF-8");
     assert!(table.contains("lost 2, 4, 6, 8, 10 and 69995 more ranges (--json lists all)"), "{table}");
-    let row: Vec<&str> = table.lines().nth(1).expect("a row").split_whitespace().collect();
+    let row: Vec<&str> =
+        table.lines().find(|line| line.starts_with("iex-tp")).expect("a row").split_whitespace().collect();
     assert_eq!((row[7], row[8]), ("70000", "70000"), "{table}");
 }
 

@@ -1,14 +1,20 @@
-//! `sluice feed gaps`: reports gaps, duplicates and reordering of every stream in capture files.
+//! `sluice feed gaps`: judges whether captures are complete, and reports the gaps, duplicates and reordering of each stream.
 
+mod ends;
+mod next;
 mod runs;
 mod scan;
 mod sessions;
 mod table;
+mod verdict;
+
+use std::collections::HashSet;
 
 use serde::Serialize;
 
 use self::scan::Scan;
 use self::sessions::{Copies, Repairs, Stream};
+use self::verdict::{Marks, Reading, Verdict};
 use super::arbitrate::for_gaps;
 use super::capture_file::FileDamage;
 use super::gap_rows::{GapRows, RANGES_MAX};
@@ -33,7 +39,7 @@ pub struct Args {
     /// Captures of a feed: pcap or pcapng, plain or compressed; `-` reads standard input.
     ///
     /// Several files are read as one, in the order of their first timestamps. If the input has several copies of a feed, each copy has its
-    /// own result. Gaps are no failure. The exit code is 0 with and without gaps, 3 if a part of the input was not read, and 6 if it has no
+    /// own result. Without --check, gaps do not change the exit code. It is 3 if a part of the input was not read, and 6 if the input has no
     /// feed.
     #[arg(value_name = "FILE", required_unless_present = "interface", conflicts_with_all = ["interface", "source", "groups", "bound", "promiscuous", "replace", "force"])]
     pub files: Vec<String>,
@@ -43,6 +49,9 @@ pub struct Args {
     /// Print one JSON object instead of a table.
     #[arg(long)]
     pub json: bool,
+    /// Give the verdict as the exit code: 0 if the input is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
+    #[arg(long, conflicts_with = "interface")]
+    pub(crate) check: bool,
     /// Print every gap as a row of CSV instead of a table: group, side, first, last, count, and the times before and after it.
     #[arg(long, conflicts_with = "json")]
     pub(crate) csv: bool,
@@ -63,6 +72,7 @@ pub struct Args {
 /// The JSON report.
 #[derive(Serialize)]
 struct Report {
+    verdict: Verdict,
     streams: Vec<Stream>,
     /// Sessions with several copies in the input.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -120,7 +130,11 @@ pub fn run(args: Args) -> Outcome {
         read = scan.read_files(&args)?;
         scan.scanner.finish();
     }
-    let Scan { scanner, frames, lanes, groups, resent, bursts, .. } = scan;
+    let Scan { scanner, frames, lanes, groups, resent, bursts, marks, cut_packets, .. } = scan;
+    let marks: Marks = {
+        let channel = channels.of_places(&groups, protocol.fixed());
+        marks.into_iter().map(|(key, end)| (key.in_group(channel(key.group())), end)).collect()
+    };
     let joined = scanner.joined(channels.of_places(&groups, protocol.fixed()));
     let merges = can_read_again && joined.iter().any(runs::needs_merge);
     let merged = merges
@@ -145,7 +159,12 @@ pub fn run(args: Args) -> Outcome {
         GapRows::print(|rows| sessions.iter().try_for_each(|session| session.write_csv(rows, &named)))?;
     }
     let (mut streams, mut copies) = (Vec::new(), Vec::new());
-    sessions.into_iter().for_each(|session| session.report(&mut streams, &mut copies));
+    let judged = sessions.into_iter().filter_map(|session| session.report(&mut streams, &mut copies, &marks)).collect();
+    // The loss on all copies is counted from their lists.
+    if (args.csv || !copies.is_empty()) && streams.iter().any(|stream| stream.gaps.truncated) {
+        lines.push((format!("a stream has more than {RANGES_MAX} gaps: the list has only its last ones"), true));
+    }
+    let is_limited = lines.iter().any(|(_, is_fault)| *is_fault);
     let mut total = Frames::default();
     frames.iter().for_each(|frames| total.add(frames));
     let empty: Vec<Nothing> = names
@@ -155,11 +174,23 @@ pub fn run(args: Args) -> Outcome {
         .map(|(name, frames)| Nothing::explain(&frames.seen, &frames.samples, "gaps", name, protocol))
         .collect();
     let nothing_found = if total.matched == 0 { empty.clone() } else { Vec::new() };
+    let left_out = total.left_out(protocol);
+    let known: HashSet<_> = streams.iter().flat_map(|stream| &stream.groups).collect();
+    let others = left_out.iter().filter_map(LeftOut::possible_feed).filter(|group| !known.contains(group));
+    let is_damaged = !read.damage.is_empty() || !read.unread.is_empty();
+    let reading = Reading {
+        is_live: live.is_some(),
+        is_damaged,
+        is_limited: is_limited || !(is_damaged || read.complete()),
+        cut_packets,
+        other_groups: others.collect::<HashSet<_>>().len() as u64,
+    };
     let report = Report {
+        verdict: Verdict::new(judged, &reading),
         streams,
         copies,
         resent,
-        left_out: total.left_out(protocol),
+        left_out,
         frames: total,
         damage: read.damage.clone(),
         unread: read.unread.clone(),
@@ -183,12 +214,7 @@ pub fn run(args: Args) -> Outcome {
     }
     let mut exit = read.report();
     lines.iter().for_each(|(line, _)| eprintln!("sluice: {line}"));
-    if lines.iter().any(|(_, is_fault)| *is_fault) {
-        exit = Exit::Damage;
-    }
-    // The loss on all copies is counted from their lists.
-    if (args.csv || !report.copies.is_empty()) && report.streams.iter().any(|stream| stream.gaps.truncated) {
-        eprintln!("sluice: a stream has more than {RANGES_MAX} gaps: the list has only its last ones");
+    if is_limited {
         exit = Exit::Damage;
     }
     if let Some(Exit::Damage) = report.live.as_ref().map(LiveReport::print_lost) {
@@ -198,7 +224,10 @@ pub fn run(args: Args) -> Outcome {
         for nothing in empty.iter().filter(|nothing| nothing.frames > 0) {
             eprintln!("sluice: {}: no feed in its {}", nothing.input, counted(nothing.frames, "frame"));
         }
-        return Ok(exit);
+        if !args.json && !args.csv {
+            next::print(&args, &report, lanes.len());
+        }
+        return Ok(if args.check { report.verdict.exit() } else { exit });
     }
     empty.iter().for_each(Nothing::print);
     Ok(if exit == Exit::Done { Exit::NothingFound } else { exit })

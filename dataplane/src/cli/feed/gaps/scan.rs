@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use foldhash::HashMap;
 
-use super::{Args, RANGES_MAX};
+use super::{Args, RANGES_MAX, ends};
 use crate::capture::source::file::FilePacket;
 use crate::cli::Failure;
 use crate::cli::feed::inputs::{self, Inputs};
@@ -22,9 +22,9 @@ use crate::feed::gap::GapSettings;
 use crate::feed::groups::Groups;
 use crate::feed::intervals::Range;
 use crate::units::{CaptureClock, Side};
-use crate::wire::framing::segment::SessionKey;
-use crate::wire::packet::LinkType;
+use crate::wire::framing::segment::{Segment, SessionKey};
 use crate::wire::packet::trailer::TrailerFaults;
+use crate::wire::packet::{self, LinkType, PacketReason};
 
 /// Most groups whose load is measured, 256 KiB each.
 const BURSTS_MAX: usize = 64;
@@ -64,6 +64,10 @@ pub struct Scan<'a> {
     /// The first [`RANGES_MAX`] of them.
     pub resent: Vec<Resent>,
     pub bursts: Vec<(SocketAddr, Bursts)>,
+    /// For each session with an end mark: the number after its last message.
+    pub marks: HashMap<SessionKey, u64>,
+    /// Packets whose messages a snap length has cut off.
+    pub cut_packets: u64,
     paths: KnownPaths<Known>,
 }
 
@@ -72,8 +76,22 @@ impl<'a> Scan<'a> {
         let mut settings = GapSettings { gaps_max: RANGES_MAX, streams_max: STREAMS_MAX, ..GapSettings::default() };
         settings.doubt.jump_max = args.jump_max;
         let (scanner, frames) = (CopyScanner::new(settings), vec![Frames::default(); args.files.len().max(1)]);
-        let (lanes, groups, survey, resent, bursts, paths) = Default::default();
-        Scan { scanner, frames, lanes, protocol, named, known, groups, survey, resent, bursts, paths }
+        let (lanes, groups, survey, resent, bursts, marks, cut_packets, paths) = Default::default();
+        Scan {
+            scanner,
+            frames,
+            lanes,
+            protocol,
+            named,
+            known,
+            groups,
+            survey,
+            resent,
+            bursts,
+            marks,
+            cut_packets,
+            paths,
+        }
     }
 
     pub fn read_files(&mut self, args: &Args) -> Result<Inputs, Failure> {
@@ -104,7 +122,8 @@ impl<'a> Scan<'a> {
     /// Counts a frame. One of a known path needs no look-up.
     #[inline(always)]
     fn packet(&mut self, packet: FilePacket<'_>, file: usize, lane: u32) {
-        let (Scan { scanner, survey, bursts, paths, protocol, .. }, capture_ns) = (&mut *self, packet.capture_ns);
+        let (Scan { scanner, survey, bursts, marks, paths, protocol, .. }, capture_ns) =
+            (&mut *self, packet.capture_ns);
         survey.is_second_file = lane > 0;
         let is_known = paths.take(
             (&packet, lane),
@@ -119,6 +138,7 @@ impl<'a> Scan<'a> {
                 }
                 segment.session = segment.session.in_group(place);
                 scanner.on_seated(seat, &segment, capture_ns);
+                note_mark(marks, &segment);
                 Some(())
             },
         );
@@ -130,7 +150,7 @@ impl<'a> Scan<'a> {
 
     #[inline(never)]
     fn any_packet(&mut self, packet: FilePacket<'_>, file: usize, lane: u32) {
-        let Scan { scanner, frames, lanes, named, known, groups, survey, resent, bursts, paths, .. } = self;
+        let Scan { scanner, frames, lanes, named, known, groups, survey, resent, bursts, marks, paths, .. } = self;
         let (mut messages, mut group, capture_ns) = (0, None, packet.capture_ns);
         frames[file].datagram(packet.data, packet.link, self.protocol, true, |mut segment, view| {
             let (to, session) = (view.to(), segment.session);
@@ -152,6 +172,7 @@ impl<'a> Scan<'a> {
                 resent.extend(range.map(|range| Resent { group: to, session, range, capture_ns }));
             } else if let Some(seat) = scanner.seat(segment.session, &route(view, packet.interface, lane)) {
                 scanner.on_seated(seat, &segment, capture_ns);
+                note_mark(marks, &segment);
                 if packet.stamped {
                     paths.learn(view, (packet.interface, lane), &session, Known { place, seat, heard, load: group });
                 }
@@ -161,12 +182,21 @@ impl<'a> Scan<'a> {
         if let Some(group) = group {
             bursts[group].1.packet(capture_ns, messages, packet.original_bytes);
         }
+        let is_cut = || matches!(packet::udp(packet.data, packet.link), Err(PacketReason::Truncated));
+        self.cut_packets += u64::from(messages > 0 && is_cut());
     }
 
     fn live(&mut self, data: &[u8], link: LinkType, capture_ns: i64, clock: CaptureClock) {
         let (original_bytes, stamped, interface, section, index) = (data.len() as u32, true, 0, 0, 0);
         let packet = FilePacket { data, original_bytes, capture_ns, clock, stamped, interface, section, link, index };
         self.packet(packet, 0, 0);
+    }
+}
+
+#[inline(always)]
+fn note_mark(marks: &mut HashMap<SessionKey, u64>, segment: &Segment<'_>) {
+    if ends::is_mark(segment) {
+        marks.extend(segment.end().map(|end| (segment.session, end)));
     }
 }
 

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::runs;
 use super::scan::Resent;
+use super::verdict::{Judged, Marks};
 use crate::cli::feed::arbitrate::for_gaps::Merged;
 use crate::cli::feed::gap_rows::{ALL, GapRows, Source};
 use crate::cli::feed::sides::listed;
@@ -30,6 +31,15 @@ pub struct Stream {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copy: Option<String>,
     pub groups: Vec<SocketAddr>,
+    /// The capture times of its first and its last packet.
+    first_capture_ns: Option<i64>,
+    last_capture_ns: Option<i64>,
+}
+
+impl Stream {
+    pub fn times(&self) -> Option<(i64, i64)> {
+        self.first_capture_ns.zip(self.last_capture_ns)
+    }
 }
 
 /// A session with several copies.
@@ -206,25 +216,40 @@ impl Session<'_> {
         self.lost.iter().try_for_each(|(&run, gaps)| write(Source { group, side: ALL, stream, run }, gaps, None))
     }
 
-    /// Adds one entry for each stream or copy, and one for a session with copies.
-    pub fn report(self, streams: &mut Vec<Stream>, several: &mut Vec<Copies>) {
+    /// Adds one entry for each stream or copy, and one for a session with copies. Returns the session's verdict.
+    pub fn report(self, streams: &mut Vec<Stream>, several: &mut Vec<Copies>, marks: &Marks) -> Option<Judged> {
         let session = self.place.as_ref().map_or(self.name(), |place| format!("{} at {place}", self.name()));
-        let Session { joined: Joined { gaps, groups, .. }, place, labels, lost, .. } = self;
+        let Session { joined: Joined { key, gaps, groups, paths, .. }, place, labels, lost, .. } = self;
+        let (from, edges) = (streams.len(), |at: usize| paths.get(at).map_or(Vec::new(), |path| path.1.edges()));
+        let times = times(&(0..paths.len()).flat_map(edges).collect::<Vec<_>>());
         if gaps.copies.is_empty() {
-            let stream = |gaps| Stream { gaps, copy: place.clone(), groups: groups.iter().copied().collect() };
-            return streams.extend(gaps.streams.into_iter().map(stream));
+            streams.extend(rows(gaps.streams, &edges(0), place, groups.into_iter().collect()));
+            return Judged::new((key, session, times), &streams[from..], (1, None), marks);
         }
-        let lost_on_all = lost.values().map(|gaps| intervals::count(gaps)).sum();
-        several.push(Copies { session, copies: labels.clone(), lost_on_all, gaps_on_all: lost.into_iter().collect() });
-        for (copy, label) in gaps.copies.into_iter().zip(labels) {
-            let to = copy.route.to();
-            streams.extend(copy.streams.into_iter().map(|gaps| Stream {
-                gaps,
-                copy: Some(label.clone()),
-                groups: vec![to],
-            }));
+        let (sides, lost_on_all) = (labels.len(), lost.values().map(|gaps| intervals::count(gaps)).sum());
+        let gaps_on_all = lost.into_iter().collect();
+        several.push(Copies { session: session.clone(), copies: labels.clone(), lost_on_all, gaps_on_all });
+        for (at, (copy, label)) in gaps.copies.into_iter().zip(labels).enumerate() {
+            streams.extend(rows(copy.streams, &edges(at), Some(label), vec![copy.route.to()]));
         }
+        Judged::new((key, session, times), &streams[from..], (sides, Some(lost_on_all)), marks)
     }
+}
+
+/// The earliest and the latest capture time of some runs.
+fn times(runs: &[&Edges]) -> Option<(i64, i64)> {
+    let times = runs.iter().filter_map(|run| run.times()).flatten();
+    times.clone().min().zip(times.max())
+}
+
+/// The rows of one copy. They have no times if a merge has found other runs than the first reading.
+fn rows(runs: Vec<StreamGaps>, edges: &[&Edges], copy: Option<String>, groups: Vec<SocketAddr>) -> Vec<Stream> {
+    let are_same = runs.len() == edges.len();
+    let row = |(at, gaps)| {
+        let (first_capture_ns, last_capture_ns) = are_same.then(|| times(&edges[at..=at])).flatten().unzip();
+        Stream { gaps, copy: copy.clone(), groups: groups.clone(), first_capture_ns, last_capture_ns }
+    };
+    runs.into_iter().enumerate().map(row).collect()
 }
 
 /// Names each copy by the parts in which they differ.

@@ -9,12 +9,13 @@ use crate::cli::feed::segments::print_rows;
 use crate::cli::feed::sides::listed;
 use crate::feed::gap::StreamGaps;
 use crate::metrics::text;
-use crate::units::counted;
+use crate::units::{NANOS_PER_SECOND, counted};
 
 /// Most streams with a row of their own. If there are more, each group has a row with the sums of its streams.
 const STREAMS_SHOWN: usize = 20;
 
 pub(super) fn print(report: &Report) {
+    println!("{}\n", report.verdict.lines.join("\n"));
     let mut lossy: Vec<&Stream> = report.streams.iter().filter(|stream| !stream.gaps.gaps.is_empty()).collect();
     if report.streams.len() > STREAMS_SHOWN {
         print_sums(&report.streams);
@@ -60,7 +61,7 @@ const SUM: Option<fn(u64, u64) -> u64> = Some(u64::saturating_add);
 
 const COLUMNS: &[Column] = &[
     Column { head: "run", value: |stream| stream.gaps.run as u64, combine: None },
-    Column { head: "segments", value: |stream| stream.gaps.segments, combine: SUM },
+    Column { head: "packets", value: |stream| stream.gaps.segments, combine: SUM },
     Column { head: "heartbeats", value: |stream| stream.gaps.heartbeats, combine: SUM },
     Column { head: "messages", value: |stream| stream.gaps.messages, combine: SUM },
     Column { head: "first", value: |stream| stream.gaps.first_sequence, combine: None },
@@ -76,16 +77,26 @@ const COLUMNS: &[Column] = &[
 fn print_streams(streams: &[Stream]) {
     // A name with a path has the group already.
     let groups = streams.iter().any(|stream| stream.copy.is_none());
-    let heads = std::iter::once("stream").chain(COLUMNS.iter().map(|column| column.head));
+    let heads = std::iter::once("stream").chain(COLUMNS.iter().map(|column| column.head)).chain(["time (UTC)"]);
     let mut rows: Vec<Vec<String>> = vec![heads.chain(groups.then_some("groups")).map(String::from).collect()];
     for stream in streams {
         let numbers = COLUMNS.iter().map(|column| (column.value)(stream).to_string());
-        let cells = std::iter::once(name(stream)).chain(numbers);
+        let cells =
+            std::iter::once(name(stream)).chain(numbers).chain([stream.times().map_or(String::new(), clock_times)]);
         rows.push(cells.chain(groups.then(|| listed(&stream.groups))).collect());
     }
     if !streams.is_empty() {
         print_rows(&rows);
     }
+}
+
+/// Two times of day. The verdict has the date.
+fn clock_times((first_ns, last_ns): (i64, i64)) -> String {
+    let clock = |ns: i64| {
+        let second = ns.div_euclid(NANOS_PER_SECOND).rem_euclid(86_400);
+        format!("{:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60)
+    };
+    format!("{}..{}", clock(first_ns), clock(last_ns))
 }
 
 /// A row for each group or copy, and a line for all.

@@ -44,9 +44,10 @@ fn many_runs_are_summed_up_and_each_gap_has_the_times_of_its_run() {
     let folder = Folder::new();
     loops(&folder, 4200);
     let gaps = folder.ends(0, "feed gaps loops --protocol cme-mdp3").out;
-    let row: Vec<&str> = gaps.lines().nth(1).expect("a row").split_whitespace().collect();
+    let row: Vec<&str> =
+        gaps.lines().find(|line| line.starts_with("cme-mdp3")).expect("a row").split_whitespace().collect();
     assert_eq!(row[2..9], ["239.0.0.1:30000", "4200", "20958", "0", "20958", "42", "42"], "{gaps}");
-    assert!(gaps.lines().count() < 30, "{gaps}");
+    assert!(gaps.lines().count() < 40, "{gaps}");
     loops(&folder, 300);
     let merged = folder.ends(0, "feed arbitrate loops loops --protocol cme-mdp3").out;
     assert!(

@@ -84,7 +84,14 @@ fn a_third_copy_and_a_channel_with_one_copy_are_stored() {
 fn a_lossy_group_is_a_feed() {
     let Some(folder) = Folder::with_cases() else { return };
     let gaps = folder.ends(0, "feed gaps day/lossy-group.pcap.xz");
-    let row: Vec<&str> = gaps.out.lines().nth(2).expect("a second row").split_whitespace().collect();
+    let row: Vec<&str> = gaps
+        .out
+        .lines()
+        .filter(|line| line.starts_with("cme-mdp3"))
+        .nth(1)
+        .expect("a second row")
+        .split_whitespace()
+        .collect();
     assert_eq!((row[2], row[10]), ("239.10.1.2:20002", "238"), "{gaps:?}");
     // Also if no better group shows the protocol.
     folder.capture("alone", (1..=60).map(|at| cme_packet(1, 5 * at, 5000 * i64::from(at))));

@@ -7,6 +7,7 @@ mod large;
 mod runs;
 mod stores;
 mod unplaced;
+mod verdict;
 
 use std::path::{Path, PathBuf};
 

@@ -22,7 +22,7 @@ fn an_upload_gets_the_manifest_only_on_request_and_a_command_never() {
     assert!(coverage(0).starts_with("Complete") && has_only_segments(&folder.join("copies")));
     done(command_in(folder, &["store", "verify", "up"]));
     fs::remove_file(up.join(segments(&up).keys().last().expect("a segment"))).expect("there");
-    assert!(coverage(3).contains("damaged or deleted"));
+    assert!(coverage(1).contains("damaged or deleted"));
 
     configure(folder, "upload_manifest = true");
     ended(command_in(folder, &["check", "run.toml"]), 2);
@@ -38,7 +38,7 @@ fn a_command_that_moves_each_segment_away_raises_no_alarm() {
         assert!(status["missed_segments"] == 0 && !told.contains("ERROR") && !told.contains("missing"), "{told}");
         for words in [&["store", "coverage", "store", "--check"][..], &["store", "verify", "store"]] {
             let output = command_in(folder, words).output().expect("it starts");
-            assert_ne!(output.status.code(), Some(3), "{output:?}");
+            assert!(!matches!(output.status.code(), Some(1 | 3)), "{output:?}");
         }
     }
     assert!(has_only_segments(&folder.join("moved")));

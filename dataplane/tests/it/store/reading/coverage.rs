@@ -34,13 +34,16 @@ fn the_verdict_comes_first_and_the_text_is_short_for_100_channels() {
     }
     store.close().unwrap();
     let good = ended(folder, "store coverage s --check --time 2024-03-15T13:30:02.000..13:30:04.000", 0);
-    assert_eq!(good, "Complete: 100 channels, 2024-03-15T13:30:02.000..13:30:04.000 UTC.\n");
-    let bad = ended(folder, "store coverage s --check", 3);
+    assert_eq!(
+        good,
+        "Complete: 100 channels, 2024-03-15T13:30:02.000..13:30:04.000 UTC.\nnext: sluice store info s  # show the streams\n"
+    );
+    let bad = ended(folder, "store coverage s --check", 1);
     assert!(bad.starts_with("Incomplete: 40 of 100 channels") && bad.lines().count() <= 10, "{bad}");
     for part in ["lost on all sides: 40 spans in 40 channels, 40 messages", "/r0  7..7", "next: ", "complete: 60"] {
         assert!(bad.contains(part), "{part}: {bad}");
     }
-    assert!(ended(folder, "store coverage s --check --time 2023", 3).contains("sluice was not running"));
+    assert!(ended(folder, "store coverage s --check --time 2023", 1).contains("sluice was not running"));
 
     let server = Server::start(&folder.join("s"), &[]);
     let json = ended(folder, "store coverage s --json --time 2024-03-15", 0);
@@ -55,7 +58,8 @@ fn a_broken_manifest_names_the_command_that_repairs_it() {
     write_store(&folder.join("s"), SESSION, 120);
     rot(&folder.join("s/segments.manifest"), |bytes| bytes.fill(0));
     for line in ["store coverage s --check", "store verify s", "store info s"] {
-        assert!(ended(folder, line, 3).contains("sluice store repair"), "{line}");
+        let code = if line.ends_with("--check") { 1 } else { 3 };
+        assert!(ended(folder, line, code).contains("sluice store repair"), "{line}");
     }
     assert_eq!(ended(folder, "store query s --partial", 0).matches(",message,").count(), 120);
     ended(folder, "store repair s", 0);
@@ -80,7 +84,7 @@ fn each_reader_reports_a_deleted_end() {
         "ring tail ring --store s --from oldest",
         "ring play s ring --flat-out --readers=0 --capacity=4096 --arena=1MiB",
     ] {
-        ended(folder, line, 3);
+        ended(folder, line, if line.ends_with("--check") { 1 } else { 3 });
     }
     let streams: Value = serde_json::from_str(&get(&Server::start(&folder.join("s"), &[]), "streams").1).unwrap();
     assert!(streams["damage"][0].is_object(), "{streams}");
@@ -117,7 +121,7 @@ fn a_time_that_only_some_parts_still_have_is_incomplete() {
         let said = ended(folder, &format!("ring tail none --store s --from {from}"), code);
         assert_eq!(said.contains("some parts"), is_named, "{from}");
     }
-    assert!(ended(folder, &format!("store coverage s --check --time {early}.."), 3).contains("pruned"));
+    assert!(ended(folder, &format!("store coverage s --check --time {early}.."), 1).contains("pruned"));
     ended(folder, "store verify s", 0);
     let server = Server::start(&folder.join("s"), &[]);
     assert_eq!([early, late].map(|from| server.curl(&format!("?time={from}.."), &[]).1), [500, 200]);

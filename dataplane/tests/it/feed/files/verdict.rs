@@ -1,0 +1,115 @@
+//! `sluice FILE` says whether a capture or a store is complete.
+
+use std::ops::Range;
+
+use sluice::capture::source::file::FileSource;
+use sluice::wire::packet::LinkType;
+
+use super::{Folder, START_NS, Timed, cme_packet, frame, mold_packets, without, write};
+use crate::support::mold;
+
+const TOPS: &str = "data/iex/20180127_IEXTP1_TOPS1.6.pcap.gz";
+
+impl Folder {
+    /// Runs a command with `--check`. Its verdict must have each part.
+    #[track_caller]
+    fn judges(&self, code: i32, files: &str, parts: &[&str]) {
+        let text = self.ends(code, &format!("{files} --check")).out;
+        let verdict = text.split("\n\n").next().expect("a first part");
+        assert!(parts.iter().all(|part| verdict.contains(part)), "{parts:?}: {text}");
+    }
+
+    /// Writes some of the 57,719 packets of the real day.
+    fn part_of_the_day(&self, name: &str, packets: Range<usize>) {
+        let (mut source, mut frames) = (FileSource::open(&self.path(TOPS).to_string_lossy()).unwrap(), Vec::new());
+        while let Some(packet) = source.next().unwrap() {
+            frames.push((packet.capture_ns, packet.data.len(), packet.data.to_vec()));
+        }
+        write(&self.path(name), LinkType::Ethernet, frames.drain(packets));
+    }
+}
+
+/// MoldUDP64 1.00, "End of Session": the count is 0xFFFF, and the number is the next one.
+fn end_of_session(group: u8, next: u64) -> Timed {
+    (1000 * next as i64 + i64::from(group), frame(group, &mold::header(mold::SESSION, next, 0xffff)))
+}
+
+fn session(group: u8, lost: &[u64]) -> Vec<Timed> {
+    [mold_packets(group, 1, without(1..=20, lost)), vec![end_of_session(group, 21)]].concat()
+}
+
+/// Another program has counted the numbers of the halves.
+#[test]
+fn half_of_a_real_day_is_incomplete() {
+    let Some(folder) = Folder::with_cases() else { return };
+    folder.part_of_the_day("first", 0..28_859);
+    folder.part_of_the_day("second", 28_859..57_719);
+    folder.judges(0, TOPS, &["Complete: iex-tp, 1 channel, 1 side, 2018-01-27T"]);
+    folder.judges(1, "first", &["Incomplete: ", "..15:58:", "start  seen", "end    missing"]);
+    folder.judges(1, "second", &["Incomplete: ", "late: the feed sent 64675 numbers before", "end    seen"]);
+    folder.judges(0, "second first", &["Complete: "]);
+    let report = folder.ends(0, "feed gaps second --json").json();
+    assert_eq!(report["verdict"]["state"], "incomplete");
+    assert_eq!(report["verdict"]["sessions"][0]["missing_before"], 64_675);
+    let times = ["first_capture_ns", "last_capture_ns"].map(|key| report["streams"][0][key].as_i64().unwrap());
+    assert!(times[0] < times[1] && times[0] / 60_000_000_000 % 1440 == 15 * 60 + 58, "{times:?}");
+}
+
+#[test]
+fn only_a_loss_on_all_sides_makes_a_capture_incomplete() {
+    let folder = Folder::new();
+    folder.capture("filled", [session(1, &[1, 5]), session(2, &[6, 20])].concat());
+    folder.capture("lost", [session(1, &[5, 6]), session(2, &[6])].concat());
+    folder.capture("last-lost", session(1, &[20]));
+    folder.judges(0, "filled", &["moldudp64, 1 channel, 2 sides", "another side fills them"]);
+    folder.judges(1, "lost", &["lost   1 message on all sides"]);
+    folder.judges(1, "last-lost", &["lost   1 message"]);
+    assert_eq!(folder.ends(0, "lost").out, folder.ends(0, "feed gaps lost").out);
+    folder.ends(1, "--check lost");
+}
+
+#[test]
+fn the_last_event_of_itch_is_an_end_mark_but_similar_bytes_are_not() {
+    let folder = Folder::new();
+    let event = [&b"S"[..], &[0; 10], b"C"].concat();
+    for (name, last) in [("event", event.clone()), ("similar", [&b"A\0\x0c"[..], &event].concat())] {
+        let last = (9000, frame(1, &mold::packet(6, 1, |_| last.clone())));
+        folder.capture(name, [mold_packets(1, 1, 1..=5), vec![last]].concat());
+    }
+    folder.judges(0, "event --protocol moldudp64", &["end    seen"]);
+    folder.judges(1, "similar --protocol moldudp64", &["end    missing"]);
+}
+
+#[test]
+fn a_capture_is_not_complete_without_a_proof() {
+    let folder = Folder::new();
+    folder.capture("cme", (1..=20).map(|number| cme_packet(1, number, 100 * i64::from(number))));
+    folder.judges(3, "cme --protocol cme-mdp3", &["not proved", "cannot judge the end"]);
+    folder.capture("other", [session(1, &[]), vec![(0, frame(9, b"some other feed"))]].concat());
+    folder.judges(3, "other", &["not judged: 1 multicast group"]);
+    let cut = |(at_us, frame): Timed| (START_NS + 1000 * at_us, frame.len(), frame[..frame.len().min(64)].to_vec());
+    write(&folder.path("snapped"), LinkType::Ethernet, session(1, &[]).into_iter().map(cut));
+    folder.judges(1, "snapped --protocol moldudp64", &["cut off messages in 20 packets"]);
+    folder.capture("damaged", [session(1, &[]), vec![end_of_session(1, 21)]].concat());
+    let bytes = std::fs::read(folder.path("damaged")).unwrap();
+    std::fs::write(folder.path("damaged"), &bytes[..bytes.len() - 3]).unwrap();
+    folder.judges(1, "damaged", &["a file is damaged"]);
+}
+
+#[test]
+fn each_suggested_command_runs() {
+    let folder = Folder::new();
+    folder.ends(0, "feed generate --protocol tops --messages 2000 --out iex");
+    folder.capture("plain", session(1, &[]));
+    folder.capture("lossy", session(1, &[5]));
+    folder.capture("both", [session(1, &[5]), session(2, &[])].concat());
+    let verbs = ["store query", "feed decode", "feed gaps", "feed arbitrate", "store info"];
+    for (path, verb) in ["iex", "plain", "lossy", "both", "merged"].into_iter().zip(verbs) {
+        let text = folder.ends(0, path).out;
+        let next = text.lines().find_map(|line| line.strip_prefix("next: sluice ")).expect("a next command");
+        assert!(next.starts_with(verb), "{text}");
+        assert!(!folder.ends(0, next.split(['#', '|']).next().expect("a command").trim()).out.is_empty(), "{next}");
+    }
+    folder.judges(0, "merged", &["Complete: 1 channel"]);
+    assert!(folder.ends(4, "absent.pcap").err.contains("absent.pcap"));
+}
