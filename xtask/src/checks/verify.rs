@@ -71,7 +71,7 @@ fn tests(steps: &mut Steps, python: Result<PathBuf, String>, released: Option<&P
     steps.both(
         |steps| {
             steps.step("net", net);
-            steps.step("accounting", |tally| accounting::step(tally, python.clone(), &sluice?));
+            steps.step("accounting", |tally| accounting::step(tally, python.clone(), &sluice.clone()?));
         },
         |steps| in_idle_time(steps, python.as_deref().ok(), released),
     );
@@ -89,6 +89,7 @@ fn tests(steps: &mut Steps, python: Result<PathBuf, String>, released: Option<&P
             in_either(steps);
         },
         |steps| {
+            steps.step("demo", |tally| demo(tally, &sluice.clone()?));
             steps.step("library", crate::release::library::step);
             steps.step("python", |tally| crate::release::python::step(tally, python));
             in_either(steps);
@@ -148,6 +149,19 @@ fn net(tally: &mut Tally) -> Result<(), String> {
     let names = shell::output(list.args(["--list", "--format=terse"]))?;
     let names = names.lines().filter_map(|line| line.strip_suffix(": test"));
     names.for_each(|name| tally.skip(&format!("net {name}"), "needs root"));
+    Ok(())
+}
+
+/// Runs the demo as a user without root. It must print the line that the README shows.
+fn demo(tally: &mut Tally, sluice: &Path) -> Result<(), String> {
+    let xtask = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
+    let printed = shell::output(shell::command(xtask).args(["demo", "--files", "--binary"]).arg(sluice))?;
+    let result = printed.lines().find(|line| line.starts_with("Stored: ")).ok_or("the demo has no result")?;
+    let result = result.split_inclusive('.').next().unwrap_or(result);
+    if !shell::read(&shell::root().join("README.md"))?.contains(result) {
+        return Err(format!("README.md must show the result of the demo: {result}"));
+    }
+    tally.passed += 1;
     Ok(())
 }
 
