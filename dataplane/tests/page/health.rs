@@ -4,8 +4,6 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Output};
 
-use sluice::metrics::health_sign::HealthReason;
-
 use crate::support::ring::mirrors::{Shm, Sluice, Source, serve, tcp_address};
 use crate::support::wait::until;
 
@@ -74,14 +72,4 @@ fn a_mirror_and_a_relay_are_unhealthy_until_their_sources_come() {
     assert_eq!(lines("unhealthy: mirror"), 1, "one line when it begins\n{log}");
     assert_eq!(lines("over: mirror"), 1, "one when it ends\n{log}");
     assert_eq!(appliance.terminate(), Some(0));
-}
-
-#[test]
-fn the_manual_has_every_reason_with_what_it_does() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/monitor.md");
-    let text = std::fs::read_to_string(path).expect("the manual");
-    for reason in HealthReason::ALL {
-        let row = format!("| `{}` | {} |", reason.label(), reason.level().label().replace('_', " "));
-        assert!(text.contains(&row), "docs/operating/monitor.md has no row that begins with {row}");
-    }
 }

@@ -2,9 +2,13 @@
 //!
 //! Each page is generated from the program itself, so it cannot be wrong.
 
+mod columns_page;
 pub mod config_page;
+mod doctor_page;
+mod health_page;
 pub mod metrics_page;
 pub mod pages;
+mod protocols_page;
 
 use std::path::PathBuf;
 
@@ -36,6 +40,10 @@ const PAGES: &[Page] = &[
     ("cli", cli_markdown),
     ("config", crate::cli::reference::config_page::markdown),
     ("metrics", metrics_page::markdown),
+    ("doctor", doctor_page::markdown),
+    ("health", health_page::markdown),
+    ("protocols", protocols_page::markdown),
+    ("columns", columns_page::markdown),
     ("sluice.schema.json", || super::check::schema_text() + "\n"),
 ];
 

@@ -61,7 +61,7 @@ impl Rule {
 
     /// The page that describes it: a path in the repository, and below [`DOCUMENTS`].
     pub fn docs(&self) -> String {
-        format!("docs/operating/doctor.md#{}", self.id.replace('.', ""))
+        format!("docs/reference/doctor.md#{}", self.id.replace('.', ""))
     }
 }
 

@@ -11,7 +11,6 @@ use sluice::doctor::findings::rules;
 use sluice::doctor::text::text;
 use sluice::doctor::{HostRequests, HostSnapshot, Level, SyscallData, judge, judge_of, read};
 
-const PAGE: &str = include_str!("../../../../docs/operating/doctor.md");
 const HOSTS: [&str; 6] = ["ena", "i40e", "ice", "ixgbe", "mlx5", "virtio_net"];
 
 fn folder() -> PathBuf {
@@ -339,17 +338,14 @@ fn each_clock_rule_reports_a_clock_that_does_not_answer() {
 }
 
 #[test]
-fn every_rule_is_on_the_page_and_every_report_in_the_table() {
+fn every_report_is_in_the_table_with_rules_that_exist() {
     const REPORTS: &str = include_str!("../../doctor/README.md");
-    let headings: BTreeSet<&str> = PAGE.lines().filter_map(|line| line.strip_prefix("### ")).collect();
     let ids: BTreeSet<&str> = rules().map(|rule| rule.id).collect();
-    assert_eq!(headings, ids);
     for report in 1..=70 {
         assert!(REPORTS.contains(&format!("\n| {report} | ")), "report {report} is not in the table");
     }
-    for (line, cell) in PAGE
+    for (line, cell) in REPORTS
         .lines()
-        .chain(REPORTS.lines())
         .filter(|line| line.starts_with("| "))
         .flat_map(|line| line.split('`').skip(1).step_by(2).map(move |cell| (line, cell)))
     {

@@ -3,6 +3,9 @@
 //! Never does: run on a capture core; drop a message that it cannot decode.
 
 mod answer;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod built_in;
 mod cells;
 mod columns;
 mod decoder;

@@ -30,7 +30,7 @@ const AWAKE_NS_MAX: i64 = SECOND;
 const REASONS: Metric = Metric::gauge(
     "sluice_health_reasons",
     &["reason"],
-    "Current health reasons, by kind: see the table in docs/operating/monitor.md",
+    "Current health reasons, by kind: see the table in docs/reference/health.md",
 );
 const HEALTHY: Metric = Metric::gauge("sluice_health_healthy", &[], "Whether /healthz answers 200");
 const READY: Metric = Metric::gauge("sluice_health_ready", &[], "Whether /readyz answers 200");

@@ -26,7 +26,7 @@ impl Level {
 
 const SECOND: i64 = 1_000_000_000;
 
-/// One reason's properties, as a row of the table that `docs/operating/monitor.md` repeats.
+/// One reason's properties. `docs/reference/health.md` is generated from them.
 struct Row {
     label: &'static str,
     level: Level,

@@ -91,7 +91,8 @@ impl DriverRow {
 
 /// Intel's drivers have buffers of 3,072 bytes, and count 26 for header, check sequence and two tags. Most others have a page, minus
 /// 256 bytes before the frame and 320 behind it: 3,520 bytes.
-pub(crate) const DRIVERS: [DriverRow; 12] = [
+#[doc(hidden)]
+pub const DRIVERS: [DriverRow; 12] = [
     // Steps of 128 bytes. In 7.3 the size follows the MTU, not the chunk (`ice_rxq_pp_create`): at most 1,792 up to MTU 1754.
     // The MTU: `ice_max_xdp_frame_size`.
     row("ice", ChunkUse::Complete, "ice_setup_rx_ctx", 3_046).zero_copy((5, 5)).multi_buffer((6, 3)),
@@ -183,23 +184,5 @@ impl DriverFacts {
     pub fn lossy_at(&self, mtu: u32) -> Option<LossyMtus> {
         let row = self.row()?;
         row.lossy.filter(|lossy| mtu > row.note.single_buffer_mtu_max && mtu <= lossy.up_to)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::sys::xdp::frame_size::working_mtu;
-
-    #[test]
-    fn the_manual_has_every_row() {
-        let page = include_str!("../../../../../../docs/operating/doctor.md");
-        for row in &DRIVERS {
-            let (name, mtu) = (row.note.name, working_mtu(row.note.name));
-            let safe = DriverFacts { name: name.into(), ..DriverFacts::default() }.is_safe_with_small_chunks();
-            let (bytes, thousands, rest) = (if safe { "2,048" } else { "4,096" }, mtu / 1_000, mtu % 1_000);
-            let line = format!("| `{name}` | {bytes} | {thousands},{rest:03} | `{}` |", row.function);
-            assert!(page.contains(&line), "doctor.md lacks {line}");
-        }
     }
 }

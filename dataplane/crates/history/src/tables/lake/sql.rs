@@ -34,7 +34,7 @@ impl Engine {
             .collect()
     }
 
-    pub(super) fn kind(self, kind: &Type) -> String {
+    pub(crate) fn kind(self, kind: &Type) -> String {
         let choose = |names: [&str; 4]| names[self as usize].to_string();
         let members = |members: &[Column]| match self {
             Engine::Duckdb => format!("struct({})", self.columns(members, " ").join(", ")),

@@ -1,4 +1,4 @@
-//! `sluice feed protocols` and the manual claim exactly what the tests in this folder do.
+//! `sluice feed protocols` claims exactly what the tests in this folder do.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -54,19 +54,5 @@ fn real_packets_are_claimed_exactly_if_a_test_reads_some() {
         let read =
             captured.contains(claim["name"].as_str().expect("a name")) || days.iter().any(|file| file.contains(&call));
         assert_eq!(claim["real_packets"], read, "{claim}");
-    }
-}
-
-#[test]
-fn the_manual_has_the_same_table() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operating/feeds.md");
-    let page = std::fs::read_to_string(page).expect("the manual");
-    for claim in claims() {
-        let [name, markets] = ["name", "markets"].map(|key| claim[key].as_str().expect("text"));
-        let packets = (claim["real_packets"] == true).then_some("real packets");
-        let sources: Vec<&str> = claim["specification"].as_str().into_iter().chain(packets).collect();
-        let sources = if sources.is_empty() { "neither".to_string() } else { sources.join("; ") };
-        let row = format!("| `{name}` | {markets} | {sources} |");
-        assert!(page.contains(&row), "feeds.md lacks the row {row}");
     }
 }

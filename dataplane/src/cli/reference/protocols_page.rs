@@ -1,0 +1,56 @@
+//! The reference page of the built-in protocols: their markets, their tables and their tests.
+
+use crate::config::capture::checked::Checked;
+use crate::config::capture::protocols::{ABOUT, About};
+
+const SBE: &str = "with the venue's SBE schema";
+const LAYOUT: &str = "with your own layout";
+
+/// The protocols whose messages become typed tables.
+const DECODED: [(&str, &str); 10] = [
+    ("iex-tp", "built in, with `trades`"),
+    ("moldudp64", "built in for Nasdaq ITCH 5.0, with `trades`"),
+    ("cme-mdp3", "with the venue's SBE schema, with `trades`"),
+    ("b3-umdf", SBE),
+    ("coinbase-derivatives", SBE),
+    ("deribit", SBE),
+    ("memoir", SBE),
+    ("optiq", SBE),
+    ("cboe-pitch", LAYOUT),
+    ("nyse-pillar", LAYOUT),
+];
+
+pub(super) fn markdown() -> String {
+    format!(
+        include_str!("protocols_page.txt"),
+        count = ABOUT.len(),
+        protocols = ABOUT.iter().map(row).collect::<String>(),
+        datasets = ABOUT.iter().filter(|about| !about.datasets.is_empty()).map(datasets).collect::<String>(),
+    )
+}
+
+fn row(about: &About) -> String {
+    let decoded = DECODED.iter().find(|(name, _)| *name == about.name).map_or("no", |(_, how)| how);
+    let checked = Checked::of(about.name);
+    let tests: Vec<&str> =
+        checked.specification.as_deref().into_iter().chain(checked.packets.then_some("real packets")).collect();
+    let tests = if tests.is_empty() { "neither".to_string() } else { tests.join("; ") };
+    format!("| `{}` | {} | {decoded} | {tests} |\n", about.name, about.markets)
+}
+
+fn datasets(about: &About) -> String {
+    format!("| `{}` | `{}` |\n", about.name, about.datasets.join("`, `"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_decoded_protocol_exists() {
+        for (name, _) in DECODED {
+            assert!(ABOUT.iter().any(|about| about.name == name), "{name}");
+        }
+        assert!(markdown().lines().any(|line| line.starts_with("| `moldudp64` |") && line.contains("Nasdaq ITCH")));
+    }
+}
