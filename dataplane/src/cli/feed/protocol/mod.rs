@@ -239,8 +239,9 @@ fn samples(file: &str) -> Option<Vec<Sample>> {
         let Ok(Some(packet)) = source.next() else { break };
         let Ok(view) = packet::udp(packet.data, packet.link) else { continue };
         let to = SocketAddr::new(view.dst, view.dst_port);
+        // If many groups send in turn, the first ones have only one packet yet.
         if groups.len() == GROUPS_MAX && !groups.contains_key(&to) {
-            break;
+            continue;
         }
         let count = groups.entry(to).or_insert(0);
         *count += 1;
