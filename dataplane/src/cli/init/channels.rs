@@ -29,7 +29,7 @@ pub struct Line {
     /// 0: the frames have no tag.
     pub vlan: u16,
     pub senders: BTreeSet<IpAddr>,
-    packets: u64,
+    pub packets: u64,
 }
 
 type Member<'a> = (SocketAddr, &'a Group);
@@ -124,7 +124,7 @@ impl Channel {
 /// The lines of one side, in the order of their addresses.
 fn lines(set: &[Member<'_>], side: Option<Side>) -> Vec<Line> {
     let mut lines = BTreeMap::new();
-    for path in set.iter().flat_map(|(_, group)| &group.paths).filter(|path| path.side == side) {
+    for path in set.iter().flat_map(|(_, group)| &group.paths).filter(|path| path.sides.contains(&side)) {
         let (group, vlan) = (path.route.to(), if path.route.vlan == VLAN_NONE { 0 } else { path.route.vlan });
         let line = lines.entry((group, vlan)).or_insert(Line { group, vlan, senders: BTreeSet::new(), packets: 0 });
         line.senders.insert(path.route.source);

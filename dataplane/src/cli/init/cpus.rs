@@ -31,6 +31,12 @@ impl Cpus {
         }
     }
 
+    /// A host with one node, and without isolated CPUs.
+    #[cfg(test)]
+    pub fn plain(count: usize) -> Cpus {
+        Cpus { allowed: (0..count).collect(), ..Cpus::default() }
+    }
+
     pub fn count(&self) -> usize {
         self.allowed.len()
     }
@@ -78,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_small_host_keeps_its_first_cpu_free_if_it_can() {
-        let host = |count| Cpus { allowed: (0..count).collect(), ..Cpus::default() };
+        let host = Cpus::plain;
         assert_eq!([host(1).choose(1), host(2).choose(1), host(2).choose(3)], [vec![0], vec![1], vec![1, 0]]);
         assert_eq!(host(2).why(1), "CPU 0 stays free for the system");
     }

@@ -181,3 +181,58 @@ fn side(text: &mut Text, side: &Side, nic: &Nic) {
         text.key("join_from", &list(senders), "source-specific groups need their senders: add the standby senders");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::init::channels::{Channel, Line};
+    use crate::cli::init::cpus::Cpus;
+    use crate::config::capture::protocols::find;
+    use crate::config::{self, Config};
+
+    /// The checked configuration and the notes for a CME feed on VLAN 100. Only the first `pairs` channels have a side B.
+    fn written(cpus: usize, queues: u32, [channels, pairs]: [u8; 2], peak_rate: u64) -> (Config, String) {
+        let nic = |name: &str| Nic { name: name.into(), queues, vlans: [(100, format!("{name}.100"))].into() };
+        let host = Host { interfaces: vec![nic("eth1"), nic("eth2")], cpus: Cpus::plain(cpus) };
+        let line = |side, at| Line { group: ([239, side, 0, at], 1).into(), vlan: 100, senders: [].into(), packets: 1 };
+        let channel = |at| Channel {
+            protocol: find("cme-mdp3").expect("built in"),
+            sessions: [].into(),
+            lines: [Some(line(1, at)), (at < pairs).then(|| line(2, at))],
+            others: Vec::new(),
+        };
+        let mut notes = Notes::default();
+        let plan = Plan::new((0..channels).map(channel).collect(), &host, peak_rate, None, &mut notes).expect("a plan");
+        let config = config::parse(&configuration(&plan, &host, &[], &notes)).expect("parses");
+        assert_eq!(config::check(&config), []);
+        assert_eq!(config::warn_whole(&config, &Vec::from_iter(0..cpus)), []);
+        (config, notes.lines().collect())
+    }
+
+    #[test]
+    fn the_rate_and_the_host_decide_the_cores() {
+        // CPUs, queues, channels and rate; then all cores, those of the feed's parts, and those of an interface.
+        for (cpus, queues, channels, rate, expected) in [
+            (32, 64, 96, 100_000, [1, 0, 1]),
+            (32, 64, 96, 10_000_000, [6, 6, 6]),
+            (32, 2, 96, 10_000_000, [6, 6, 2]),
+            (4, 4, 96, 10_000_000, [3, 3, 3]),
+            (8, 4, 1, 2_000_000, [2, 0, 1]),
+            (2, 2, 96, 10_000_000, [1, 0, 1]),
+            (1, 1, 1, 1, [1, 0, 1]),
+        ] {
+            let (config, notes) = written(cpus, queues, [channels; 2], rate);
+            assert_eq!([config.cores.len(), config.feeds[0].cores.len(), config.interfaces[1].cores.len()], expected);
+            assert_eq!(notes.contains("too slow"), cpus < 8 && rate > 1, "{notes}");
+            assert_eq!(config.feeds[0].sides[1].join.as_deref(), Some("eth2.100"));
+        }
+    }
+
+    #[test]
+    fn a_channel_without_a_pair_needs_a_second_cpu() {
+        let (config, notes) = written(2, 1, [3, 2], 1);
+        assert!(config.stores.len() == 2 && !notes.contains("left out"), "{notes}");
+        let (config, notes) = written(1, 1, [3, 2], 1);
+        assert!(config.stores.len() == 1 && notes.contains("left out 239.1.0.2:1"), "{notes}");
+    }
+}

@@ -53,8 +53,8 @@ pub struct Group {
 pub struct Path {
     pub route: Route,
     pub packets: u64,
-    /// `None`: a third copy.
-    pub side: Option<Side>,
+    /// The side of each copy on this path. `None`: a further copy.
+    pub sides: Vec<Option<Side>>,
 }
 
 pub struct Traffic {
@@ -223,7 +223,7 @@ impl Reading {
             self.copies.finish();
             let sides = Sides::new(&self.copies.joined(channels.of_places(&self.places, transport.fixed())), named);
             let paths = self.groups.values_mut().flat_map(|group| &mut group.paths);
-            paths.for_each(|path| path.side = sides.of_path(path.route));
+            paths.for_each(|path| path.sides = sides.of_path(path.route));
         }
         for (to, group) in &mut self.groups {
             let Some(session) = group.sessions.first() else { continue };
@@ -240,7 +240,7 @@ impl Group {
         if let Some(path) = self.paths.iter_mut().find(|path| path.route == route) {
             path.packets += 1;
         } else if self.paths.iter().filter(|path| path.route.file == route.file).count() < PATHS_MAX {
-            self.paths.push(Path { route, packets: 1, side: Some(input) });
+            self.paths.push(Path { route, packets: 1, sides: vec![Some(input)] });
         }
         if self.sessions.len() < SESSIONS_MAX {
             self.sessions.insert(session);

@@ -3,8 +3,9 @@
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
+use sluice::capture::source::file::FileSource;
 use sluice::config::{self, Config};
-use sluice::wire::packet::LinkType;
+use sluice::wire::packet::{self, LinkType};
 use sluice::wire::pcap::PcapWriter;
 
 use crate::support::command::{sluice_in, sluice_line, text};
@@ -100,6 +101,23 @@ fn the_contents_pair_96_channels() {
     }
 }
 
+/// MIAX has no send times, so one packet of a group does not show the protocol.
+#[test]
+fn the_protocol_is_found_if_96_groups_send_in_turn() {
+    let Some(data) = data() else { return };
+    let real = data.join("feeds/Miax.Tom.Mach.v1.9.Miax.Tom.Mach.v1.9.Example.pcap");
+    let (mut source, mut payloads) = (FileSource::open(&real.to_string_lossy()).expect("a capture"), Vec::new());
+    while let Some(frame) = source.next().expect("no damage") {
+        payloads.push(packet::udp(frame.data, frame.link).expect("UDP").payload.to_vec());
+    }
+    let folder = Folder::new();
+    let payload = |channel: u8, number: u32| &payloads[100 * usize::from(channel) + number as usize];
+    let datagram = |channel, number| Udp::to(Ipv4Addr::new(239, 1, 0, channel), 14_310, payload(channel, number));
+    folder.capture("miax.pcap", |number| (1..=96).map(|channel| datagram(channel, number)).collect());
+    let (config, ..) = folder.init("miax.pcap");
+    assert_eq!((config.feeds[0].protocol.name(), config.feeds[0].sides[0].groups.len()), ("miax-mach", 96));
+}
+
 #[test]
 fn each_group_is_configured_or_named() {
     let folder = Folder::new();
@@ -159,9 +177,12 @@ fn vlans_and_senders_are_in_the_sides() {
     assert!(comments.contains("join = \"lo.200\"") && errors.contains("VLAN 200"), "{comments}\n{errors}");
 
     folder.capture("one.pcap", |number| vec![on(100, number)]);
-    let (config, _, errors) = folder.init("one.pcap one.pcap");
-    assert_eq!((groups(&config), config.feeds[0].sides[0].vlan), (vec![vec!["232.1.0.1".into()]], None));
-    assert!(errors.contains("one side takes both copies"), "{errors}");
+    folder.capture("twice.pcap", |number| vec![on(100, number); 2]);
+    for captures in ["one.pcap one.pcap", "twice.pcap"] {
+        let (config, _, errors) = folder.init(captures);
+        assert_eq!((groups(&config), config.feeds[0].sides[0].vlan), (vec![vec!["232.1.0.1".into()]], None));
+        assert!(errors.contains("one side takes both copies"), "{errors}");
+    }
 }
 
 #[test]

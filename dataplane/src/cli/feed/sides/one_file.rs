@@ -87,10 +87,10 @@ impl Sides {
         *self.copies.get(&(route, twin))?
     }
 
-    /// The side of a path of the first reading. Of several copies on the path, the first one counts.
-    pub fn of_path(&self, route: Route) -> Option<Side> {
-        let copy = [0, 1].into_iter().find_map(|twin| self.copies.get(&(route, twin)));
-        copy.or(self.groups.get(&route.to())).copied().unwrap_or(Some(Side::A))
+    /// The sides of the first copies on a path of the first reading.
+    pub fn of_path(&self, route: Route) -> Vec<Option<Side>> {
+        let copies: Vec<_> = (0..=2).filter_map(|twin| self.copies.get(&(route, twin)).copied()).collect();
+        if copies.is_empty() { vec![self.groups.get(&route.to()).copied().unwrap_or(Some(Side::A))] } else { copies }
     }
 
     /// The offset between the sides' clocks. It can be removed only if group and file show the side of each packet.
