@@ -44,7 +44,8 @@ pub struct Args {
 
 pub fn run(args: Args) -> Outcome {
     let config = config::load(&args.config).map_err(|error| Failure::usage(error.to_string()))?;
-    let checked = preflight::look(&config, Before::Start);
+    let mut checked = preflight::look(&config, Before::Start);
+    super::group_lines::add(&args.config, &mut checked.findings);
     if args.explain {
         // Also printed for a configuration with errors, because they can be errors of this host only.
         print!("{}", explain::explain(&config));

@@ -153,6 +153,8 @@ impl Reports<'_> {
         self.json("ledger export", "ledgers --out dump --end 2 --json")?;
         self.json("ledger gaps", "dump --json")?;
         self.json("ledger import", "dump --data-dir import --network-passphrase test --opaque --json")?;
+        self.json("ledger reset", "import --json")?;
+        self.json("ring play", "store played --rate 1m --arena 1MiB --partial --json")?;
         self.json("ledger bench", "--count 3 --synthetic-size 4096 --gate p99=1h --csv bench.csv --json")?;
         self.columns("ledger bench", &self.bytes("bench.csv")?);
         self.json("ring stress", "--mirror tcp --rate 1000 --seconds 1 --json")?;

@@ -55,6 +55,7 @@ mod tests {
 
     use super::*;
     use crate::cli::arguments::parsed;
+    use crate::cli::file::with_command;
 
     /// All commands that the help lists, by their full names.
     fn commands() -> BTreeMap<String, Command> {
@@ -81,13 +82,11 @@ mod tests {
             assert!(!lines.is_empty(), "{name} has no example");
             for line in lines {
                 assert!(line.starts_with(&name), "{name}: {line}");
-                // The parser takes a first argument as a file only if the file exists.
-                let line = line.replace("sluice day.pcap.gz", "sluice feed gaps day.pcap.gz");
                 // A quoted text with spaces is one word.
                 let parts = line.split('"').enumerate();
                 let line: String =
                     parts.map(|(at, part)| if at % 2 == 1 { part.replace(' ', "_") } else { part.into() }).collect();
-                parsed(&words(&line), "1").unwrap_or_else(|error| panic!("{line}: {error}"));
+                parsed(&with_command(words(&line)), "1").unwrap_or_else(|error| panic!("{line}: {error}"));
             }
         }
     }

@@ -130,7 +130,7 @@ fn captures() -> Vec<Broken> {
                 "interface \"eth1\": cores: no [[core]] is named \"no\"",
                 "interface \"eth1\": ring: is 100, but must be a power of two from 64 on, or 0 to let sluice choose",
                 "feed \"deep\": store: no [[store]] is named \"other\"",
-                "feed \"deep\" side \"A\": groups: \"233.215.21.4\" is not an IP address and port",
+                "feed \"deep\" side \"A\": groups: line 20: \"233.215.21.4\" is not an IP address and port",
                 "store \"main\": block: is 1KiB, but must be from 128KiB to 16MiB",
                 "store \"main\": block: is 1KiB, but must be a multiple of 4KiB",
             ],

@@ -90,7 +90,7 @@ fn moldudp64_is_recognised_and_a_wrong_flag_is_named() {
     let attempt = format!("sluice feed gaps --protocol moldudp64 {file}");
     assert_eq!((exit, &report["nothing_found"][0]["try"]), (6, &json!(attempt)), "{told}");
     assert!(told.contains("199 frames: 199 UDP to ") && told.contains(&attempt), "{told}");
-    for verb in ["decode", "replay"] {
+    for verb in ["decode", "bench"] {
         let output = feed(&[verb, "--protocol", "iex-tp", &file]);
         assert_eq!(code(&output), 6);
         assert!(errors(&output).contains(&format!("sluice feed {verb} --protocol moldudp64")), "{}", errors(&output));

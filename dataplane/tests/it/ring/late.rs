@@ -218,6 +218,8 @@ fn a_message_without_a_key_is_delivered_and_recorded() {
     assert!(recorded.status.success() && text(&recorded.stdout).contains("5 messages recorded"), "{recorded:?}");
     assert!(text(&recorded.stderr).contains("5 messages stored under \"unnamed/\""), "{recorded:?}");
     assert!(text(&sluice(&["store", "info", &store]).stdout).contains("unnamed/0x9/0/r0"));
+    let again = sluice(&["ring", "record", copy.text(), "-o", &format!("{store}2"), "--json"]);
+    assert_eq!(crate::support::command::json(&again)["recorded"], 5);
 }
 
 #[test]
