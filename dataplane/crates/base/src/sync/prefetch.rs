@@ -16,23 +16,16 @@ pub fn prefetch(bytes: &[u8]) {
     let _ = (bytes, LINE_BYTES);
 }
 
-/// Loads so many lines from an address on.
-#[inline(always)]
-fn prefetch_lines(address: usize, lines: usize) {
-    #[cfg(all(target_arch = "x86_64", not(miri)))]
-    for line in 0..lines {
-        let at = std::ptr::without_provenance(address.wrapping_add(line * LINE_BYTES));
-        // SAFETY: as in `prefetch`.
-        unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(at) };
-    }
-    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
-    let _ = (address, lines);
-}
-
 /// Loads the line at which a value begins.
 #[inline(always)]
 pub(crate) fn prefetch_value<T>(value: &T) {
-    prefetch_lines(std::ptr::from_ref(value).addr(), 1);
+    // SAFETY: as in `prefetch`.
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    unsafe {
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(std::ptr::from_ref(value).cast());
+    }
+    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+    let _ = value;
 }
 
 /// Loads the first three lines of the frame at this address. Most frames have no more.
@@ -40,15 +33,14 @@ pub(crate) fn prefetch_value<T>(value: &T) {
 #[inline(always)]
 #[doc(hidden)]
 pub fn prefetch_frame_at(address: usize) {
-    prefetch_lines(address, 3);
-}
-
-/// Loads the lines with the headers of a frame.
-#[cfg(feature = "capture")]
-#[inline(always)]
-#[doc(hidden)]
-pub fn prefetch_headers(frame: &[u8]) {
-    prefetch_lines(frame.as_ptr().addr(), 2);
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    for line in 0..3 {
+        let at = std::ptr::without_provenance(address.wrapping_add(line * LINE_BYTES));
+        // SAFETY: as in `prefetch`.
+        unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(at) };
+    }
+    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+    let _ = address;
 }
 
 /// As [`prefetch`], for a frame. Most frames have two to four lines, and no branch depends on that: a short one repeats its last line.

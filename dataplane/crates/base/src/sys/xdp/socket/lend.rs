@@ -10,9 +10,6 @@ use crate::wire::packet::lent::{LENT_MAX, Lent, LentFrame};
 /// Places for staged descriptors. They move to the front only when the end is near.
 pub(super) const STAGED_MAX: usize = 8 * BATCH;
 
-/// The first bytes of each frame are loaded before its length is read.
-const LOADED_BYTES: usize = 3 * 64;
-
 const _: () = assert!(BATCH <= LENT_MAX);
 
 impl XskQueue {
@@ -102,10 +99,6 @@ impl XskQueue {
                 break;
             }
             let at = memory.base.wrapping_add(offset);
-            if bytes > LOADED_BYTES {
-                std::hint::cold_path();
-                (LOADED_BYTES..bytes).step_by(64).for_each(|line| prefetch(at.wrapping_add(line)));
-            }
             // SAFETY: the bytes lie in that frame too. Nobody writes it before `give_back`.
             let bytes = unsafe { std::slice::from_raw_parts(at.add(METADATA_BYTES), bytes - METADATA_BYTES) };
             let upcoming = memory.base.addr().wrapping_add(later.addr());

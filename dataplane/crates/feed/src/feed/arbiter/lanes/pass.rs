@@ -8,7 +8,7 @@ use crate::feed::arbiter::fingerprints::{Fingerprints, PAGE};
 use crate::feed::arbiter::publish::{PublishedMessage, Publisher};
 use crate::feed::arbiter::{Arbiter, Stream};
 use crate::feed::fingerprint::Keys;
-use crate::sync::prefetch::{prefetch_frame_at, prefetch_headers};
+use crate::sync::prefetch::prefetch_frame_at;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Protocol, Segment};
 use crate::wire::packet::lent::LentFrame;
@@ -64,8 +64,6 @@ impl Arbiter {
         }
         let (all, mut rest, keys) = (frames.len(), frames.iter_mut(), Keys::in_memory());
         while let Some(frame) = rest.next() {
-            // Frames lie 2 or 4 KiB apart, so the first cache keeps only a few of them.
-            rest.as_slice().first().inspect(|next| prefetch_headers(next.bytes));
             if self.take::<OWN_TIME>(frame, pass, &keys, protocol(), &read).is_none() {
                 return all - rest.len() - 1;
             }
