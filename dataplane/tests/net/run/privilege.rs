@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::Signal;
 
 use crate::appliance::{Config, Publisher, Run, check_store, done, emitted, get, output, workspace};
-use crate::support::netns::{self, Raw, Veth, command, ip};
+use crate::support::netns::{self, Raw, Veth, command};
 use crate::support::wait::until;
 
 /// Bytes of each message: 3,000 of them are more than five segments of 512 KiB.
