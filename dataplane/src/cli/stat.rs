@@ -120,7 +120,12 @@ fn summary(status: &serde_json::Value) -> String {
     let line = |line: overview::Line<'_>| format!("{}{}\n", " ".repeat(line.indent), output::clean(&line.text));
     let Some(verdict) = overview::verdict(status) else { return tables::health(status) };
     let answers: String = overview::answers(status).into_iter().map(line).collect();
-    format!("{}{}\n{answers}\n", line(verdict), tables::health(status))
+    let host = status["process"]["host"].as_str().map_or(String::new(), |host| format!(" on {}", output::clean(host)));
+    let mut health = format!("The process{host} is {}", tables::health(status));
+    if verdict.level != Some("good") && status["health"]["healthy"] == true {
+        health = health.replacen('\n', ": the problem above does not fail its health check.\n", 1);
+    }
+    format!("{}{health}\n{answers}\n", line(verdict))
 }
 
 /// Sends one GET request. Returns the body.

@@ -4,6 +4,7 @@
 const assert = require("node:assert/strict");
 const { execFileSync } = require("node:child_process");
 const fs = require("node:fs");
+const os = require("node:os");
 const path = require("node:path");
 const { createRequire } = require("node:module");
 
@@ -30,7 +31,7 @@ async function until(what, look) {
 
 // Runs in the page: reading a key that the status does not have is an error. Only the jobs and a store's search are optional.
 function strictStatus() {
-  const optional = /^status(\.(then|appliance|capture|stores|ring|ledger)|\.stores\.\d+\.search)$/;
+  const optional = /^status(\.(then|appliance|capture|stores|ring|ledger|process)|\.stores\.\d+\.search)$/;
   const strict = (value, place) => (value === null || typeof value !== "object" ? value : new Proxy(value, {
     get(target, key) {
       if (typeof key === "symbol") return target[key];
@@ -59,6 +60,7 @@ async function open(browser, width, colorScheme, answer) {
   await page.addInitScript(() => addEventListener("securitypolicyviolation", (event) => console.error(`policy: ${event.violatedDirective}`)));
   await page.addInitScript(strictStatus);
   if (answer) await page.route("**/status", (route) => route.fulfill({ json: answer }));
+  if (answer && !answer.appliance) await page.route("**/history", (route) => route.fulfill({ json: { age_seconds: [], lines: [] } }));
   await page.goto(url);
   return { context, page, wrong };
 }
@@ -106,13 +108,16 @@ async function shows(page) {
 const unfold = (page) => page.$$eval("details", (all) => all.forEach((details) => details.setAttribute("open", "")));
 const visibleSections = (page) => page.$$eval("section:not([hidden]), details:not([hidden])", (all) => all.map((node) => node.id));
 
-// The page and "sluice stat" have the same verdict, and the same answers in the same order.
+// The page and "sluice stat" have the same verdict, causes and next steps.
 function agreesWithStat(page) {
   return until("the page and stat agree", async () => {
     const lines = execFileSync(sluice, ["stat", "--control", new URL(url).host], { encoding: "utf8" }).split("\n");
     assert.equal(await page.textContent("#verdict"), lines[0]);
-    const answers = await page.$$eval(".answer", (all) => all.map((node) => `${node.previousSibling.textContent} ${node.textContent}`));
-    assert.deepEqual(answers, lines.filter((line) => /^(Is|Do|How) .*\? /.test(line)));
+    assert.equal(lines[1], `The process on ${os.hostname()} is healthy, ready: the problem above does not fail its health check.`);
+    assert.ok(!lines.some((line) => /^source .* segments |data_segments/.test(line)), "packets are called packets");
+    const advice = await page.$$eval(".rows dd", (all) => all.map((node) => node.firstChild.data));
+    assert.ok(advice.length >= 2);
+    assert.deepEqual(advice, lines.flatMap((line) => line.match(/^ +(?:cause|next): (.*?)(?: \(docs.*)?$/)?.[1] ?? []));
     const clock = await page.textContent("#process p:nth-child(2)");
     assert.ok(lines.some((line) => line.split(/[,;]/)[0] === clock.split(/[,;]/)[0]), clock);
   });
@@ -158,8 +163,18 @@ async function looks(browser) {
     const lost = status.capture.feeds[0].report.streams[0].gap;
     const verdict = await page.textContent("#verdict");
     assert.ok(verdict.startsWith(`Data was lost: feed ${feedName}: ${lost} messages lost on every side.`), verdict);
-    assert.match(await page.textContent("#losses li"), /since 2024-03-15 13:\d\d:\d\d UTC/);
+    assert.match(await page.textContent("#losses li"), /^Yes, since 2024-03-15 13:\d\d:\d\d UTC/);
+    assert.match(await page.textContent("#losses dl"), /^Causeno input file contains themNext.* docs\/troubleshoot.md#gaps-on-one-side$/);
+    assert.equal(await page.textContent("h1"), os.hostname());
+    assert.equal(await page.title(), `${os.hostname()} · sluice: ${verdict}`);
+    const [group] = status.capture.feeds[0].report.streams[0].groups;
+    assert.match(group, /^2\d\d(\.\d+){3}:\d+$/);
+    for (const part of ["#gaps", "#stream-rows"]) assert.ok((await page.textContent(part)).includes(group), part);
     assert.equal(await page.locator("#gaps a").count(), 6);
+    if (width === 360) {
+      const [sides, gaps] = await Promise.all(["#sides", "#gaps"].map((part) => page.locator(part).boundingBox()));
+      assert.ok(sides.y + sides.height < 900 && gaps.y > sides.y && gaps.height < 450, `${sides.y}, ${gaps.height}`);
+    }
     assert.equal(await page.locator("details[open]").count(), 0);
     for (const words of ["upload of main", "mirror copy", "ring server out", "subscribers"]) assert.ok((await page.textContent("#followers")).includes(words), words);
     if (width === 1440 && scheme === "light") {
@@ -198,6 +213,26 @@ async function looks(browser) {
   assert.equal(grounds.size, 2, `light and dark have grounds of their own: ${[...grounds]}`);
 }
 
+// The files were read before the page opened. Its first picture has their messages and their losses.
+async function fullOnArrival(browser) {
+  const rates = await until("the server has a history", async () => {
+    const found = await (await fetch(`${url}history`)).json();
+    assert.ok(found.age_seconds.length >= 4);
+    return found;
+  });
+  assert.deepEqual(rates.lines.map(({ chart }) => chart), ["messages", "lost", "mirrored", "ledger_bytes", "ledger_bytes"]);
+  assert.ok(rates.lines.slice(0, 4).every(({ per_second }) => per_second.some(Boolean)), JSON.stringify(rates));
+  const { context, page, wrong } = await open(browser, 1280, "light");
+  for (const title of ["Messages a second", "Lost messages a second"]) {
+    const points = (await page.getAttribute(`[aria-label="${title}"] polyline`, "points")).split(" ").map((point) => point.split(",").map(Number));
+    assert.ok(points.length >= 4 && points.at(-1)[0] - points[0][0] > 250, `${title} fills its width: ${points}`);
+    assert.ok(new Set(points.map(([, y]) => y)).size > 1, `${title} is not flat: ${points}`);
+  }
+  assert.deepEqual(wrong, []);
+  await context.close();
+  console.log("ok full charts");
+}
+
 // Every text of the status replaced by markup: none of it becomes an element.
 async function hostile(browser) {
   const markup = '<img src=x onerror="window.hurt = 1"><script>window.hurt = 2</script>';
@@ -207,10 +242,11 @@ async function hostile(browser) {
     return value && typeof value === "object" ? Object.fromEntries(Object.entries(value).map(([name, part]) => [name, hurt(part, name)])) : value;
   };
   const status = await (await fetch(`${url}status`)).json();
-  status.health = { healthy: false, ready: false, stage: "running", reasons: [{ level: "unhealthy", reason: "x", what: "y", count: 1, for_seconds: 5 }] };
+  status.health = { healthy: false, ready: false, stage: "running", reasons: [] };
+  status.overview.notes = [{ level: "bad", state: "y", detail: "for 5 s" }];
   const { context, page, wrong } = await open(browser, 360, "dark", hurt(status));
   await until("the status is shown", async () => assert.ok((await page.textContent("#reasons")).includes("<img src=x onerror")));
-  for (const section of ["#verdict", "#losses", "#gaps", "#sides", "#followers", "#disk", "#charts", "#streams", "#columns", "#counters", "#process", "#equations"]) {
+  for (const section of ["h1", "#verdict", "#losses dl", "#gaps", "#sides", "#followers", "#disk", "#charts", "#streams", "#columns", "#counters", "#process", "#equations"]) {
     assert.ok((await page.textContent(section)).includes("<img src=x onerror"), section);
   }
   assert.equal(await page.textContent("#state"), "unhealthy");
@@ -231,7 +267,7 @@ async function hostile(browser) {
 async function starting(browser) {
   const { context, page, wrong } = await open(browser, 360, "light", {
     health: { stage: "starting", healthy: true, ready: false, reasons: [] },
-    overview: { level: "warn", verdict: "the process is starting.", answers: [], gaps: [], counts: [], process: [] },
+    overview: { level: "warn", verdict: "the process is starting.", notes: [], answers: [], gaps: [], counts: [], process: [] },
   });
   await until("the status is shown", async () => assert.equal(await page.textContent("#state"), "starting"));
   assert.deepEqual(await visibleSections(page), []);
@@ -245,12 +281,12 @@ async function starting(browser) {
 async function manyStreams(browser) {
   const status = await (await fetch(`${url}status`)).json();
   const { report } = status.capture.feeds[0];
-  delete status.ledger;
   const { context, page, wrong } = await open(browser, 1440, "light", status);
+  await page.route("**/history", (route) => route.fulfill({ json: { age_seconds: [1, 0], lines: [{ chart: "messages", name: "", per_second: [1, 2] }] } }));
   const rows = (count) => until(`${count} streams`, async () => assert.equal(await page.locator("#stream-rows tbody tr").count(), count));
   const height = () => page.evaluate(() => document.documentElement.scrollHeight);
   await rows(1);
-  assert.equal(await height(), 900);
+  await until("one screen", async () => assert.equal(await height(), 900));
   report.streams = Array.from({ length: 100 }, (_, index) => ({ ...report.streams[0], stream: `channel-${index}`, gap: index === 70 ? 3 : 0 }));
   await rows(100);
   assert.equal(await page.textContent("#stream-count"), "100 streams, 1 with losses");
@@ -258,6 +294,9 @@ async function manyStreams(browser) {
   assert.ok((await height()) < 1200, `${await height()} pixels`);
   await page.fill("#filter", "channel-4");
   await rows(11);
+  report.streams[8].groups = ["239.7.7.7:5000", null];
+  await page.fill("#filter", "239.7.7.7");
+  await rows(1);
   assert.deepEqual(wrong, []);
   await context.close();
   console.log("ok 100 streams");
@@ -291,13 +330,13 @@ async function reader(browser) {
   const row = page.locator("#followers li", { hasText: 'reader "<b>risk</b>"' });
   await until("all is well", async () => {
     assert.equal(await page.textContent("#verdict"), "Nothing is lost, and nothing is wrong.");
-    assert.match(await row.textContent(), /keeps up lag 256 in a ring of 1,024, no loss seen/);
+    assert.match(await row.textContent(), /keeps up lag 256 in a ring of 1,024;/);
   });
-  assert.deepEqual(await visibleSections(page), ["losses", "followers", "charts", "topology", "counters", "host"]);
+  assert.deepEqual(await visibleSections(page), ["followers", "charts", "topology", "counters", "host"]);
   console.log("ok keeps up");
   await until("the loss is shown", async () => {
     assert.equal(await page.textContent("#verdict"), 'Losing data: reader "<b>risk</b>": at least 256 records overwritten unread.');
-    assert.match(await row.textContent(), /loses records lag 1,280 in a ring of 1,024, lost at least 256;/);
+    assert.match(await row.textContent(), /loses records lag 1,280 in a ring of 1,024;/);
   });
   assert.equal(await row.getAttribute("data-level"), "bad");
   await agreesWithStat(page);
@@ -312,6 +351,7 @@ async function searches(browser) {
   for (const width of [1280, 360]) {
     const { context, page, wrong } = await open(browser, width, "light");
     await page.click("#search summary");
+    assert.equal(await page.locator("#searches [placeholder]").count(), 0, "no example looks like a value");
     await page.fill("#searches [name=sequence]", "5..900");
     await page.fill("#searches [name=limit]", "20");
     const [found] = await Promise.all([context.waitForEvent("page"), page.click("#searches button")]);
@@ -403,7 +443,7 @@ async function silent(browser) {
     assert.ok(await page.isVisible("#silent"));
     assert.ok((await page.textContent("#silent")).includes(words), await page.textContent("#silent"));
     assert.equal(await page.textContent("#state"), "no answer");
-    assert.equal(await page.title(), "sluice: no answer");
+    assert.equal(await page.title(), `${os.hostname()} · sluice: no answer`);
     assert.equal(await page.textContent("#verdict"), "The present state is unknown.");
   });
   process.kill(appliance, "SIGSTOP");
@@ -420,7 +460,7 @@ async function silent(browser) {
 (async () => {
   const browser = await chromium.launch({ executablePath: chromiumPath, args: ["--no-sandbox"] });
   try {
-    const steps = { appliance: [looks, hostile, starting, manyStreams, gapLink, searches, silent], reader: [reader], store: [timeLine, manySpans] };
+    const steps = { appliance: [looks, fullOnArrival, hostile, starting, manyStreams, gapLink, searches, silent], reader: [reader], store: [timeLine, manySpans] };
     for (const step of steps[part]) await step(browser);
   } finally {
     await browser.close();

@@ -74,7 +74,8 @@ fn status_of_a_relay() -> Value {
         (status["health"]["stage"] == "running" && status["ledger"].is_object()).then_some(status)
     });
     let answers = status["overview"]["answers"].to_string();
-    for words in ["ledger source: not connected.", &format!("on {rpc}"), "0 calls, 0 errors, 0 refused"] {
+    for words in ["#no-ledgers", "ledger source: not connected.", &format!("on {rpc}"), "0 calls, 0 errors, 0 refused"]
+    {
         assert!(answers.contains(words), "{words}: {answers}");
     }
     status

@@ -108,7 +108,7 @@ fn top_shows_the_status_and_leaves_the_terminal_as_it_was() {
 
     // It starts, its foot is on the last line, and its numbers are the status's.
     terminal.type_line(&top);
-    let screen = terminal.until("top", |text| text.starts_with("sluice ") && text.contains("Is anything lost?"));
+    let screen = terminal.until("top", |text| text.starts_with("sluice ") && text.contains("STREAM"));
     assert!(screen.lines().last().is_some_and(|line| line.starts_with("q quit  p pause")), "{screen}");
     let status = appliance.status().expect("it answers");
     let received = status["capture"]["queues"][0]["received"].as_u64().expect("a count");
@@ -117,9 +117,19 @@ fn top_shows_the_status_and_leaves_the_terminal_as_it_was() {
     let verdict = status["overview"]["verdict"].as_str().expect("a verdict");
     assert!(verdict.starts_with("Data was lost: "), "{verdict}");
     terminal.until("the verdict", |text| text.replace('\n', " ").contains(verdict));
+    let stream = &status["capture"]["feeds"][0]["report"]["streams"][0];
+    let (group, lost) = (stream["groups"][0].as_str().expect("a group"), stream["gap"].as_u64().expect("a count"));
+    for columns in ["50", "100", "80"] {
+        terminal.tmux(&["resize-window", "-x", columns, "-y", "24"]);
+        terminal.until("the stream and the next step on the first screen", |text| {
+            let is_row = |line: &str| line.contains(&format!("/r0  {group}")) && line.contains(&format!(" {lost} "));
+            let is_redrawn = text.contains("MISSING A") == (columns != "50");
+            is_redrawn && text.lines().any(is_row) && text.contains("next: add a capture")
+        });
+    }
     terminal.tmux(&["resize-window", "-x", "80", "-y", "100"]);
     for part in [
-        "healthy, but DATA WAS LOST".to_string(),
+        format!("sluice on {}", status["process"]["host"].as_str().expect("a name")),
         format!("{} packets", grouped(received)),
         format!("{} records", grouped(stored)),
         format!("process {}", appliance.sluice.pid()),
@@ -127,16 +137,15 @@ fn top_shows_the_status_and_leaves_the_terminal_as_it_was() {
         terminal.until(&part, |text| text.contains(&part));
     }
     terminal.until("a rate of ledgers", |text| {
-        text.lines().any(|line| line.starts_with("source synthetic") && line.contains("KiB/s"))
+        text.lines().any(|line| line.starts_with("source") && line.contains("KiB/s"))
     });
-    assert!(terminal.colours().contains("38;5;2m"), "green");
+    assert!(terminal.colours().contains("38;5;3m"), "yellow");
     terminal.tmux(&["resize-window", "-x", "80", "-y", "24"]);
     terminal.until("the first size", |text| text.lines().last().is_some_and(|line| line.contains("lines 1 to 22 of")));
 
     // It scrolls to its end, pauses, and takes a new size.
     terminal.keys(&["End"]);
-    terminal.until("its last line", |text| text.contains("one (cpu ") || text.contains("arbiter"));
-    terminal.until("its clock", |text| text.contains("PROCESS AND CLOCK") && text.contains("TAI - UTC"));
+    terminal.until("its last line", |text| text.contains("TAI - UTC"));
     terminal.keys(&["Home", "PageDown", "PageUp", "p"]);
     terminal.until("a pause", |text| text.contains("PAUSED: p continues") && text.contains("lines 1 to"));
     terminal.keys(&["p"]);
@@ -144,7 +153,7 @@ fn top_shows_the_status_and_leaves_the_terminal_as_it_was() {
     terminal.until("the new size", |text| {
         text.lines().count() == 80
             && text.lines().last().is_some_and(|line| line.starts_with("q quit"))
-            && text.lines().any(|line| line.starts_with("source synthetic") && line.trim_end().chars().count() > 120)
+            && text.lines().any(|line| line.trim_end().chars().count() > 100)
     });
     terminal.tmux(&["resize-window", "-x", "60", "-y", "10"]);
     terminal.until("a small size", |text| text.lines().count() == 10 && text.contains("q quit"));
@@ -156,7 +165,7 @@ fn top_shows_the_status_and_leaves_the_terminal_as_it_was() {
     terminal.sane(folder);
     for signal in ["TERM", "INT", "HUP"] {
         terminal.type_line(&format!("sh -c 'echo $$ > pid; exec {top}'; echo ended $?"));
-        terminal.until("top", |text| text.starts_with("sluice ") && text.contains("Is anything lost?"));
+        terminal.until("top", |text| text.starts_with("sluice ") && text.contains("STREAM"));
         let process = std::fs::read_to_string(folder.join("pid")).expect("its number");
         let ended = Command::new("kill").arg(format!("-{signal}")).arg(process.trim()).status().expect("kill runs");
         assert!(ended.success());
@@ -166,7 +175,7 @@ fn top_shows_the_status_and_leaves_the_terminal_as_it_was() {
 
     // Without colour.
     terminal.type_line(&format!("NO_COLOR=1 {top}"));
-    terminal.until("top", |text| text.starts_with("sluice ") && text.contains("Is anything lost?"));
+    terminal.until("top", |text| text.starts_with("sluice ") && text.contains("STREAM"));
     let plain = terminal.colours();
     assert!(!plain.contains("38;5;") && plain.contains("\u{1b}[1m"), "bold, and no colour:\n{plain}");
 

@@ -1,5 +1,6 @@
-//! `sluice top`: shows a running process in a terminal: rates, counters, sides, stores, rings, ledgers, health.
+//! `sluice top`: shows a running process in a terminal: the verdict, then tables with the worst rows first.
 
+mod table;
 pub mod view;
 
 use std::fs::File;
@@ -348,7 +349,7 @@ impl Top {
         shown.extend(lines[self.first..last].iter().cloned());
         shown.resize(rows.saturating_sub(1), Vec::new());
         let place = format!("lines {} to {last} of {}", self.first.min(last) + usize::from(last > 0), lines.len());
-        let keys = if self.paused { "PAUSED: p continues   " } else { "q quit  p pause  arrows and pages scroll   " };
+        let keys = if self.paused { "PAUSED: p continues   " } else { "q quit  p pause  ↑↓ scroll  " };
         shown.push(vec![(keys.into(), Tone::Head), (place, Tone::Dim)]);
         self.write(&shown[..rows.min(shown.len())], columns)
     }

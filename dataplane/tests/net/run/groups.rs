@@ -170,7 +170,10 @@ fn silent_groups_are_named_everywhere_and_fail_with_the_key() {
     let lines = ["239.192.1.1:10378 B silent 1 7 ", "239.192.1.3:10378 A silent 0 0 none"];
     assert_has(&done(directory, &["stat", "config.toml"]), &lines);
     let top = sluice::cli::top::view::lines(&status, &Default::default(), 100);
-    assert_has(&top.into_iter().flatten().map(|(text, _)| text).collect::<String>(), &lines);
+    let top = top.into_iter().flatten().map(|(text, _)| text + " ").collect::<String>();
+    assert_has(&top, &lines);
+    let second = streams(&status).into_iter().find(|stream| stream["sides"][1]["lost"] == 7).expect("channel 1");
+    assert_eq!(second["groups"][0], group(1).to_string());
     for (name, value) in [("silent", "1.0"), ("packets_total", "1.0"), ("lost_messages", "7.0"), ("age_seconds", "")] {
         metric(&format!("group_{name}"), &["side=\"B\"", "239.192.1.1:"], value);
     }
@@ -246,7 +249,7 @@ fn a_side_owes_only_its_own_groups_and_is_not_live_without_a_link() {
     let run = exchange.capture(folder.path(), "side_timeout = \"1h\"", &[]);
     exchange.send(1, 100, &[0]);
     let status = run.until("the messages", |status| emitted(status) == 100);
-    assert!(!verdict(&status).contains("lacks"), "{}", verdict(&status));
+    assert!(!verdict(&status).contains("but missing"), "{}", verdict(&status));
     netns::ip(&format!("link set dev {} down", exchange.sides[1].outside));
     run.until("the dead side", |status| status["capture"]["feeds"][0]["sides_live"] == json!([true, false]));
 }
@@ -276,7 +279,7 @@ fn outside_the_trading_hours_silence_is_healthy() {
     // Side B was silent only before the opening.
     exchange.send(0, 1, BOTH);
     let status = exchange.beat(&run, &[(0, BOTH)], |status| with_state(status, "silent") == "1A 1B");
-    assert!(!status["overview"].to_string().contains("but lacks"), "{}", status["overview"]);
+    assert!(!status["overview"].to_string().contains("but missing"), "{}", status["overview"]);
     clock.set(0);
     netns::ip(&format!("link set dev {} down", exchange.sides[1].outside));
     run.until("the pulled cable", |status| {
@@ -323,7 +326,7 @@ fn a_late_side_is_a_loss_for_the_ring_and_a_weak_one_is_named() {
     for sides in [&[0], &[0], BOTH] {
         exchange.send(0, 100, sides);
     }
-    let weak = "deep side B: live, but lacks 66.7 % of the messages of the last ";
+    let weak = "deep side B: live, but missing 66.7 % of the messages of the last ";
     run.until("the weak side", |status| status["overview"]["answers"][1]["answer"].to_string().contains(weak));
     metric("side_weak", &["\"A\""], "0.0");
     metric("side_weak", &["\"B\""], "1.0");

@@ -13,7 +13,6 @@ mod unplaced;
 mod unsent;
 
 use std::any::Any;
-use std::net::SocketAddr;
 use std::os::fd::RawFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,6 +20,7 @@ use std::sync::atomic::Ordering;
 use self::header_link::HeaderReceiver;
 use self::recent_gaps::RecentGaps;
 pub use self::report_request::ReportRequest;
+use self::report_request::StreamGroups;
 pub use self::sink::{COPY_FRAME_BYTES, Loss};
 use self::sink::{Packing, Staged, staged_max};
 use self::unplaced::{FeedFindings, Keeper};
@@ -40,7 +40,7 @@ use crate::runtime::link::{LinkReceiver, LinkSender};
 use crate::runtime::link_poller::LinkPoller;
 use crate::runtime::worker::{Turn, Worker};
 use crate::sys::xdp::frame::{Areas, FramePool, FrameToken};
-use crate::units::{AreaId, CaptureClock, NANOS_PER_SECOND, SIDES_MAX, Side};
+use crate::units::{AreaId, CaptureClock, NANOS_PER_SECOND, Side};
 use crate::wire::framing::segment::{Protocol, SessionKey};
 
 /// Items taken from each link in a turn: as many as a queue worker sends in a turn.
@@ -151,13 +151,16 @@ struct Outlet {
     losses: LinkSender<Loss>,
     /// Events that found the link to the store full. No message may pass them, because the store must know a stream before its messages.
     unsent: Unsent,
-    /// The groups of the stream that begins next. `None`: the store does not get them.
-    groups: Option<[Option<SocketAddr>; SIDES_MAX]>,
+    /// The groups of the stream that begins next, and whether the store gets them.
+    groups: StreamGroups,
+    sends_groups: bool,
     /// For each stream, the range that it is losing now.
     open_losses: Vec<Option<Loss>>,
     losing: bool,
     /// For each stream, its session and run.
     runs: Vec<Option<(SessionKey, u32)>>,
+    /// For each stream, its groups for the status.
+    stream_groups: Vec<StreamGroups>,
     gaps: RecentGaps,
     /// The time of the current packet, where packets are the clock (files). Gaps get this time.
     packet_time: Option<i64>,
@@ -225,7 +228,9 @@ impl ArbiterWorker {
             stamps: CaptureTimes::default(),
             losses: parts.losses,
             unsent: Unsent::new(parts.arbiter.settings().streams_max),
-            groups: None,
+            groups: StreamGroups::default(),
+            sends_groups: false,
+            stream_groups: vec![StreamGroups::default(); parts.arbiter.settings().streams_max],
             open_losses: vec![None; parts.arbiter.settings().streams_max],
             losing: false,
             packet_time: None,
@@ -277,7 +282,7 @@ impl ArbiterWorker {
 
     /// Whether the store gets the groups of each stream.
     pub(super) fn with_groups(mut self, is_sent: bool) -> ArbiterWorker {
-        self.outlet.groups = is_sent.then(Default::default);
+        self.outlet.sends_groups = is_sent;
         self
     }
 
@@ -351,7 +356,7 @@ impl ArbiterWorker {
         }
         self.outlet.close_loss();
         self.show_stamps();
-        if !self.show_findings() {
+        if !(self.show_findings() && self.show_groups()) {
             return;
         }
         self.arbiter.count_groups();
@@ -362,6 +367,12 @@ impl ArbiterWorker {
     fn report(&self) -> ArbiterReport {
         let side = |(at, bursts): (usize, &Bursts)| SideBursts { side: Side(at as u8).letter(), peaks: bursts.peaks() };
         ArbiterReport { bursts: self.outlet.bursts.iter().enumerate().map(side).collect(), ..self.arbiter.report() }
+    }
+
+    /// Returns false if the control thread reads the old groups at this moment.
+    fn show_groups(&self) -> bool {
+        let streams = self.outlet.runs.iter().zip(&self.outlet.stream_groups);
+        self.reports.put_groups(streams.filter_map(|(run, groups)| Some((run.as_ref()?.0, *groups))))
     }
 
     fn show_stamps(&mut self) {
@@ -396,7 +407,7 @@ impl ArbiterWorker {
         self.report_at = now + REPORT_EVERY_NS;
         self.reports.wanted.store(false, Ordering::Relaxed);
         self.arbiter.count_groups();
-        if !(self.show_findings() && self.reports.put(self.report())) {
+        if !(self.show_findings() && self.show_groups() && self.reports.put(self.report())) {
             self.reports.wanted.store(true, Ordering::Relaxed);
         }
     }

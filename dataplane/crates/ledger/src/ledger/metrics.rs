@@ -13,6 +13,7 @@ use super::ranges::Ranges;
 use crate::metrics::counter::CounterReader;
 use crate::metrics::counter_table::{self, add_json, samples, to_json};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
+use crate::metrics::history::Count;
 use crate::metrics::table::{Metric, Sample, Source};
 use crate::sync::latest::Latest;
 use crate::sys::{clock, file};
@@ -156,6 +157,15 @@ impl Source for LedgerStatus {
             });
         }
         ("ledger", status)
+    }
+
+    fn counts(&self, out: &mut Vec<Count>) {
+        let relayed = self.relay.as_ref().map(|relay| relay.get(RelayCounter::Bytes));
+        let received = self.source.as_ref().map(|source| source.get(SourceCounter::Bytes)).or(relayed);
+        for (name, total) in [("received", received.unwrap_or(0)), ("sent", self.fanout.get(FanoutCounter::SentBytes))]
+        {
+            out.push(Count { chart: "ledger_bytes", name: name.into(), total });
+        }
     }
 
     fn health(&self, _now: i64, out: &mut Vec<Sign>) {

@@ -20,6 +20,15 @@ pub fn number(value: &Value) -> u64 {
 }
 
 /// The messages in a stream's gaps, except those that were sent while sluice was stopped.
-pub(crate) fn lost_on_every_side(stream: &Value) -> u64 {
+pub fn lost_on_every_side(stream: &Value) -> u64 {
     number(&stream["gap"]).saturating_sub(number(&stream["not_running"]))
+}
+
+/// The groups of a stream or a gap, in the order of the sides. Sides can share an address.
+pub fn addresses(of: &Value) -> impl Iterator<Item = &str> {
+    let all = items(&of["groups"]);
+    all.iter()
+        .enumerate()
+        .filter(move |(at, group)| !all[..*at].contains(group))
+        .filter_map(|(_, group)| group.as_str())
 }

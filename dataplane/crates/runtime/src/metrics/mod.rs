@@ -9,6 +9,8 @@ pub mod counter_table;
 pub mod fields;
 pub mod health;
 pub mod health_sign;
+#[doc(hidden)]
+pub mod history;
 pub mod http;
 pub mod loop_counter;
 #[cfg(feature = "capture")]

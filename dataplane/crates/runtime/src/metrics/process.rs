@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::metrics::table::{Metric, Sample, Source};
 use crate::sys::clock::{self, Discipline, StepWatch};
-use crate::sys::process::usage as own;
+use crate::sys::process::{host, usage as own};
 use crate::units::NANOS_PER_SECOND;
 
 /// How often the clock is checked. Each check makes two system calls.
@@ -296,7 +296,7 @@ impl Source for ProcessMetrics {
         });
         let [written, dropped, limited] = (self.log)();
         let status = json!({
-            "version": env!("CARGO_PKG_VERSION"), "pid": std::process::id(),
+            "version": env!("CARGO_PKG_VERSION"), "pid": std::process::id(), "host": host::name(),
             "started_seconds": self.started_utc_ns as f64 / 1e9,
             "resident_bytes": usage.resident_bytes, "threads": usage.threads, "descriptors": usage.descriptors,
             "descriptors_max": usage.descriptors_max, "user_id": user_id, "user": user_id.and_then(own::user_name),

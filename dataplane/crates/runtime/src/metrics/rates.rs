@@ -22,8 +22,17 @@ pub type Counts = BTreeMap<String, Counted>;
 
 /// Merged messages of a feed, over all its streams.
 pub fn emitted(feed: &Value) -> u64 {
-    let streams = items(&feed["report"]["streams"]).iter();
-    streams.map(|stream| number(&stream["unique"]) + number(&stream["late_fill"])).sum()
+    items(&feed["report"]["streams"]).iter().map(merged).sum()
+}
+
+fn merged(stream: &Value) -> u64 {
+    number(&stream["unique"]) + number(&stream["late_fill"])
+}
+
+/// The id of a stream in [`Rates`].
+#[doc(hidden)]
+pub fn stream_id(feed: &Value, stream: &Value) -> String {
+    format!("stream {} {}", word(&feed["feed"]), word(&stream["stream"]))
 }
 
 /// Each node's count in a status.
@@ -82,7 +91,13 @@ impl Rates {
         if std::mem::replace(&mut self.process, process) != process {
             self.samples.clear();
         }
-        self.samples.push_back((now, counted(status)));
+        let mut counts = counted(status);
+        for feed in items(&status["capture"]["feeds"]) {
+            for stream in items(&feed["report"]["streams"]) {
+                counts.insert(stream_id(feed, stream), Counted { count: merged(stream), unit: "messages" });
+            }
+        }
+        self.samples.push_back((now, counts));
         if self.samples.len() > INTERVALS + 1 {
             self.samples.pop_front();
         }

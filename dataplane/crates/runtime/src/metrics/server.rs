@@ -1,5 +1,5 @@
-//! The control server: the status page at `/`, `/healthz`, `/readyz`, `/metrics` (Prometheus), `/status` and `/report` (JSON). Its thread is
-//! not pinned to a CPU. It starts first, so it can answer that the process is not ready.
+//! The control server: the status page at `/`, `/healthz`, `/readyz`, `/metrics` (Prometheus), `/status`, `/history` and `/report` (JSON).
+//! Its thread is not pinned to a CPU. It starts first, so it can answer that the process is not ready.
 
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
@@ -15,6 +15,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use super::health::{self, HealthBoard, Reason, Stage};
+use super::history::{self, RateHistory};
 use super::http::{Answer, HttpServer, Request};
 use super::page;
 use crate::metrics::table::{Kind, Sample, Sources};
@@ -64,6 +65,8 @@ impl ControlServer {
             board,
             status: Fresh::default(),
             metrics: Fresh::default(),
+            rates: Fresh::default(),
+            history: RateHistory::default(),
             own_names: std::iter::once(host::name()).chain(hosts.iter().cloned()).collect(),
         };
         let (began, begun) = crossbeam_channel::bounded(1);
@@ -110,7 +113,7 @@ impl Drop for ControlServer {
 }
 
 fn control_loop(mut server: HttpServer, mut handler: RequestHandler, stop: &AtomicBool) {
-    let mut look_ns = 0;
+    let (mut look_ns, mut sample_ns) = (0, 0);
     while !stop.load(Ordering::Relaxed) {
         server.turn(TURN_WAIT, &mut |request| handler.answer(request));
         let now = clock::monotonic_ns();
@@ -118,6 +121,13 @@ fn control_loop(mut server: HttpServer, mut handler: RequestHandler, stop: &Atom
             look_ns = now + health::LOOK_EVERY.as_nanos() as i64;
             let sources = handler.sources();
             handler.board.look(&sources, now);
+        }
+        // The check of the health can wait for the arbiters.
+        let now = clock::monotonic_ns();
+        if now >= sample_ns {
+            sample_ns = now + history::STEP_NS;
+            let counts = handler.sources().counts();
+            handler.history.push(now, counts);
         }
     }
 }
@@ -146,6 +156,8 @@ struct RequestHandler {
     board: Arc<HealthBoard>,
     status: Fresh,
     metrics: Fresh,
+    rates: Fresh,
+    history: RateHistory,
     /// This host's name, and those that its owner gave it.
     own_names: Vec<String>,
 }
@@ -176,6 +188,7 @@ impl RequestHandler {
                 let make = || format!("{}\n", serde_json::Value::Object(sources.status()));
                 whole("application/json", self.status.get(make))
             }
+            "/history" => whole("application/json", self.rates.get(|| format!("{}\n", self.history.json()))),
             "/report" => match self.sources().report() {
                 Some(report) => whole("application/json", format!("{report}\n").into_bytes().into()),
                 None if self.board.verdict().stage == Stage::Starting => {
@@ -187,9 +200,10 @@ impl RequestHandler {
                 Some((_, kind, content)) => {
                     Answer { fields: page::POLICY, ..whole(kind, Arc::from(content.as_bytes())) }
                 }
-                None => {
-                    refusal("404 Not Found", "unknown path: use /, /healthz, /readyz, /metrics, /status or /report\n")
-                }
+                None => refusal(
+                    "404 Not Found",
+                    "unknown path: use /, /healthz, /readyz, /metrics, /status, /history or /report\n",
+                ),
             },
         }
     }

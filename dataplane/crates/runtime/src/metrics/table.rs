@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::health_sign::Sign;
+use super::history::Count;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
@@ -121,6 +122,9 @@ pub trait Source: Send + Sync {
     }
     /// The signs of this moment (`now`: monotonic ns). Called a few times a second.
     fn health(&self, _now: i64, _out: &mut Vec<Sign>) {}
+    /// The counts for the charts of the status page. Called once a second, so it must not wait for a worker.
+    #[doc(hidden)]
+    fn counts(&self, _out: &mut Vec<Count>) {}
 }
 
 #[derive(Clone, Default)]
@@ -153,6 +157,12 @@ impl Sources {
             source.health(now, &mut signs);
         }
         signs
+    }
+
+    pub(super) fn counts(&self) -> Vec<Count> {
+        let mut counts = Vec::new();
+        self.0.iter().for_each(|source| source.counts(&mut counts));
+        counts
     }
 
     /// The parts of `/status`.

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use serde_json::Value;
 
-use super::fields::{items, lost_on_every_side, number, word};
+use super::fields::{addresses, items, lost_on_every_side, number, word};
 pub use super::number_text::{bucketed, nanos};
 use super::text as lines;
 use crate::units::counted;
@@ -184,7 +184,7 @@ fn queues(capture: &Value, text: &mut String) {
     let _ = writeln!(
         text,
         "{:<22} {:>5} {:>11} {:>11} {:>10} {:>9} {:>9} {:>10} {:>9}",
-        "source", "queue", "received", "segments", "heartbeats", "raw-only", "link full", "rx dropped", "ring full"
+        "source", "queue", "received", "packets", "heartbeats", "raw-only", "link full", "rx dropped", "ring full"
     );
     for queue in items(&capture["queues"]) {
         let raw: u64 = queue["raw_only"].as_object().map_or(0, |raw| raw.values().map(number).sum());
@@ -262,6 +262,9 @@ fn feed(feed: &Value, text: &mut String) {
             counted(number(&stream["late_fill"]), "late fill"),
             stream["late"]
         );
+        if let Some(groups) = groups_of(stream) {
+            let _ = writeln!(text, "    groups: {groups}");
+        }
         for side in items(&stream["sides"]) {
             if side["side"] == "recover" {
                 let _ = writeln!(text, "    recover: {} arrived first", side["wins"]);
@@ -286,6 +289,10 @@ fn feed(feed: &Value, text: &mut String) {
             summary(&stream["send_minus_message"])
         );
     }
+}
+
+fn groups_of(stream: &Value) -> Option<String> {
+    addresses(stream).map(String::from).reduce(|all, next| format!("{all}, {next}"))
 }
 
 fn not_running(messages: u64) -> String {
@@ -329,7 +336,8 @@ fn many_streams(streams: &[Value], text: &mut String) {
     for stream in most.into_iter().take(STREAMS_SHOWN) {
         let sides = of_sides(stream).iter().map(u64::to_string).collect::<Vec<_>>().join(" / ");
         let (name, run, gap) = (word(&stream["stream"]), &stream["run"], lost_on_every_side(stream));
-        let _ = writeln!(text, "  {name} (run {run}): {gap} lost on every side; on each side {sides}");
+        let groups = groups_of(stream).map_or(String::new(), |groups| format!("; groups: {groups}"));
+        let _ = writeln!(text, "  {name} (run {run}): {gap} lost on every side; on each side {sides}{groups}");
     }
 }
 
@@ -382,8 +390,8 @@ fn conservation(capture: &Value, text: &mut String) {
     text.push_str("message balance (each difference must be 0 when no message is on its way)\n");
     for identity in items(&capture["conservation"]) {
         let left = &identity["left"];
-        let right: Vec<String> =
-            items(&identity["right"]).iter().map(|term| format!("{} {}", word(&term[0]), term[1])).collect();
+        let term = |term: &Value| format!("{} {}", word(&term[0]).replace("data_segments", "packets"), term[1]);
+        let right: Vec<String> = items(&identity["right"]).iter().map(term).collect();
         let _ = writeln!(
             text,
             "  {}: {} {} = {} | difference {}",

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::fields::{items, number, word};
-use crate::metrics::number_text::{bucketed, bytes, grouped, lasting, nanos};
+use crate::metrics::number_text::{bytes, grouped, lasting, nanos};
 use crate::values::day::instant;
 
 /// The process: its user, version and use of the host.
@@ -162,41 +162,10 @@ pub fn reader_lags(status: &Value) -> Vec<(&str, String)> {
     rings.filter_map(|ring| Some((word(&ring["ring"]), line(ring)?))).collect()
 }
 
-/// A row of bars: a histogram's non-empty buckets (edge in ns, count), as many of them joined as the columns ask for.
-pub fn bars(buckets: &Value, columns: usize) -> Option<String> {
-    const HEIGHTS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-    let buckets = items(buckets);
-    let (first, last) = (buckets.first()?, buckets.last()?);
-    let joined = buckets.len().div_ceil(columns.max(1)).max(1);
-    let sums: Vec<u64> =
-        buckets.chunks(joined).map(|part| part.iter().map(|bucket| number(&bucket[1])).sum()).collect();
-    let highest = sums.iter().copied().max()?.max(1);
-    // Rounds up, so that each bucket with a value is visible.
-    let bar =
-        |sum: &u64| HEIGHTS[(u128::from(*sum) * 8).div_ceil(u128::from(highest)).saturating_sub(1).min(7) as usize];
-    let edge = |bucket: &Value| bucketed(bucket[0].as_i64().unwrap_or(0));
-    Some(format!("{} {} {}", edge(first), sums.iter().map(bar).collect::<String>(), edge(last)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::measure::histogram::LONGEST_NS;
     use serde_json::json;
-
-    #[test]
-    fn bars_show_every_bucket_and_fit() {
-        let buckets = json!([[1_000, 1], [2_000, 8], [20_000, 4]]);
-        assert_eq!(bars(&buckets, 40).as_deref(), Some("1.00 µs ▁█▄ 20.0 µs"));
-        assert_eq!(bars(&json!([[0, 1], [1, 1], [2, 6], [3, 2]]), 2).as_deref(), Some("0 ns ▂█ 3 ns"));
-        let many: Vec<Value> = (0..1_000).map(|edge| json!([edge, u64::MAX / 1_000])).collect();
-        let row = bars(&many.into(), 30).expect("bars");
-        assert!(row.chars().filter(|bar| *bar == '█').count() == 30 || row.chars().count() <= 30 + 20, "{row}");
-        let longest = bars(&json!([[5, 1], [LONGEST_NS, 1]]), 10);
-        assert_eq!(longest.as_deref(), Some("5 ns ██ > 4398.0 s"), "its upper edge is not known");
-        assert_eq!(bars(&json!([]), 10), None);
-        assert_eq!(bars(&Value::Null, 10), None);
-    }
 
     #[test]
     fn bounds_are_told_by_their_keys() {

@@ -1,6 +1,7 @@
 //! The control thread asks an arbiter for its report.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,7 +11,11 @@ use crate::config::capture::hours::Hours;
 use crate::feed::arbiter::findings::Notice;
 use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED, StreamReport};
 use crate::sys::clock;
-use crate::wire::framing::segment::Protocol;
+use crate::units::SIDES_MAX;
+use crate::wire::framing::segment::{Protocol, SessionKey};
+
+/// By side, the group on which a stream arrived when it began.
+pub(super) type StreamGroups = [Option<SocketAddr>; SIDES_MAX];
 
 /// A request for an arbiter's report. The arbiter builds the report on its own core.
 #[derive(Default)]
@@ -21,6 +26,8 @@ pub struct ReportRequest {
     done: AtomicBool,
     report: Mutex<Option<Arc<ArbiterReport>>>,
     findings: Mutex<FeedFindings>,
+    /// They are here because `StreamReport` is frozen.
+    groups: Mutex<Vec<(SessionKey, StreamGroups)>>,
     /// The request of a whole feed has no arbiter of its own. It asks those of the feed's parts, and compares and joins their answers.
     parts: Vec<Arc<ReportRequest>>,
     /// When the parts are asked again without a reader, to compare their sessions.
@@ -102,6 +109,26 @@ impl ReportRequest {
         *answer = Some(Arc::new(report));
         self.generation.fetch_add(1, Ordering::Release);
         true
+    }
+
+    /// Stores the groups for the next report. Never waits: returns false while a reader holds the lock.
+    pub(super) fn put_groups(&self, groups: impl Iterator<Item = (SessionKey, StreamGroups)>) -> bool {
+        let Ok(mut shown) = self.groups.try_lock() else { return false };
+        shown.clear();
+        shown.extend(groups);
+        true
+    }
+
+    /// The groups of each session, as of the last report.
+    pub(crate) fn groups(&self) -> BTreeMap<SessionKey, StreamGroups> {
+        let mut all = BTreeMap::<_, StreamGroups>::new();
+        for request in self.arbiters() {
+            let shown = request.groups.lock().expect("another thread panicked while it held this lock").clone();
+            for (session, groups) in shown {
+                all.entry(session).or_default().iter_mut().zip(groups).for_each(|(known, new)| *known = known.or(new));
+            }
+        }
+        all
     }
 
     /// The newest findings. The arbiter gives them without a request.

@@ -155,22 +155,21 @@ impl Sink for Outlet {
     }
 
     fn set_groups(&mut self, groups: &[Option<SocketAddr>]) {
-        if let Some(next) = &mut self.groups {
-            *next = std::array::from_fn(|side| groups.get(side).copied().flatten());
-        }
+        self.groups = std::array::from_fn(|side| groups.get(side).copied().flatten());
     }
 
     fn stream_begin(&mut self, stream: StreamId, key: &SessionKey, run: u32, base: u64) {
         if let Some(known) = self.runs.get_mut(stream.0 as usize) {
             *known = Some((*key, run));
+            self.stream_groups[stream.0 as usize] = self.groups;
         }
         let capture_ns = self.event_ns();
         if let Some(publisher) = &mut self.publisher {
             publisher.stream_begin(stream, key, run, base, capture_ns);
         }
         self.flush_packing();
-        for (side, group) in (0..).zip(self.groups.unwrap_or_default()) {
-            if let Some(group) = group {
+        for (side, group) in (0..).zip(self.groups) {
+            if let Some(group) = group.filter(|_| self.sends_groups) {
                 self.stage(Staged::Event(StoreItem::group(*key, Side(side), group)));
             }
         }

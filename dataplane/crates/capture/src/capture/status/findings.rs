@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use crate::capture::metrics::{FEED_FILLED, FEED_GAP, FEED_LOST, FEED_UNIQUE, NOT_STORED, RING_MISSED, UNPLACED};
 use crate::capture::plan::FeedView;
 use crate::capture::quality::restart::Restart;
-use crate::feed::arbiter::ArbiterReport;
 use crate::feed::arbiter::findings::Notice;
 use crate::feed::arbiter::unplaced::Reason;
+use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
 use crate::metrics::table::Sample;
 use crate::units::Side;
@@ -31,6 +31,12 @@ pub(super) fn samples(feed: &FeedView, report: Option<&ArbiterReport>, out: &mut
     }
 }
 
+/// The messages of all gaps, except those of a restart. It needs no report of the arbiter.
+pub(super) fn lost_while_running(feed: &FeedView) -> u64 {
+    let findings = feed.desk.findings();
+    findings.found.resumed.iter().fold(findings.gaps.lost, |lost, resumed| lost.saturating_sub(resumed.lost(None).0))
+}
+
 /// Adds the keys of a feed in `/status`.
 pub(super) fn add_json(feed: &FeedView, report: Option<&ArbiterReport>, json: &mut Value) {
     let findings = feed.desk.findings();
@@ -52,7 +58,11 @@ pub(super) fn add_json(feed: &FeedView, report: Option<&ArbiterReport>, json: &m
     (json["last_gaps"], json["first_gap_ns"]) = (gaps.collect(), json!(findings.gaps.first_ns));
     let Restart { not_running, streams, .. } = Restart::of(feed, report);
     json["not_running"] = json!((not_running.messages > 0).then_some(not_running));
-    for stream in json.pointer_mut("/report/streams").and_then(Value::as_array_mut).into_iter().flatten() {
+    let groups = feed.desk.groups();
+    let listed = json.pointer_mut("/report/streams").and_then(Value::as_array_mut).into_iter().flatten();
+    for (stream, of) in listed.zip(report.iter().flat_map(|report| &report.streams)) {
+        let own = groups.get(&of.key).filter(|_| of.stream != SUM_OF_ENDED);
+        stream["groups"] = (0..feed.sides.len()).map(|side| json!(own.and_then(|own| *own.get(side)?))).collect();
         let missed = stream["stream"].as_str().and_then(|name| streams.get(name));
         stream["not_running"] = json!(missed.copied().unwrap_or(0));
     }

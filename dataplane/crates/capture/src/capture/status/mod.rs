@@ -22,6 +22,7 @@ pub use super::stats::{InterfaceMode, StoreBooks, XdpQueue, XdpReader};
 use crate::feed::arbiter::ArbiterReport;
 use crate::metrics::counter_table::add_json;
 use crate::metrics::health_sign::Sign;
+use crate::metrics::history::Count;
 #[doc(hidden)]
 pub use crate::metrics::table::StoredCounts as StoreBook;
 use crate::metrics::table::{Sample, Source, join_equal};
@@ -266,6 +267,15 @@ impl Source for CaptureStatus {
 
     fn status(&self) -> (&'static str, Value) {
         ("capture", self.status_of(&self.reports()))
+    }
+
+    fn counts(&self, out: &mut Vec<Count>) {
+        use ArbiterCounter::{Handed, LostCopyPool, LostLinkFull, NotStored};
+        for feed in &self.feeds {
+            let merged = [Handed, NotStored, LostLinkFull, LostCopyPool].map(|counter| feed.counters.get(counter));
+            out.push(Count { chart: "messages", name: feed.name.clone(), total: merged.iter().sum() });
+            out.push(Count { chart: "lost", name: feed.name.clone(), total: findings::lost_while_running(feed) });
+        }
     }
 
     fn health(&self, now: i64, out: &mut Vec<Sign>) {

@@ -9,6 +9,7 @@ use crate::metrics::counter::{CounterReader, CounterWriter};
 use crate::metrics::counter_table::{self, add_json, counters, samples};
 use crate::metrics::health::slow_clients::{SlowClients, SlowClientsView};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
+use crate::metrics::history::Count;
 use crate::metrics::table::{Kind, Metric, Sample, Source, join_equal};
 use crate::ring::inspect::inspect;
 use crate::ring::mirror::receiver::{MirrorStatus, ReceiverCounters, Transport};
@@ -587,6 +588,13 @@ impl Source for RingStatus {
             })
         });
         ("ring", json!({"serve": serves, "mirror": mirrors, "published": published.collect::<Vec<_>>()}))
+    }
+
+    fn counts(&self, out: &mut Vec<Count>) {
+        for mirror in &self.mirrors {
+            let total = mirror.machine.get(ReceiverCounter::Records);
+            out.push(Count { chart: "mirrored", name: mirror.name.clone(), total });
+        }
     }
 
     fn health(&self, _now: i64, out: &mut Vec<Sign>) {

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::metrics::RingStatus;
 use crate::metrics::health_sign::Sign;
+use crate::metrics::history::Count;
 use crate::metrics::table::{Sample, Source};
 use crate::ring::inspect::{ReaderStatus, first_readable, inspect};
 use crate::sys::clock;
@@ -130,6 +131,10 @@ impl Source for RingsWithReaders {
         let (key, mut status) = self.rings.status();
         status["readers"] = self.checked().iter().flat_map(|(path, readers)| readers.json(path)).collect();
         (key, status)
+    }
+
+    fn counts(&self, out: &mut Vec<Count>) {
+        self.rings.counts(out);
     }
 
     fn health(&self, now: i64, out: &mut Vec<Sign>) {

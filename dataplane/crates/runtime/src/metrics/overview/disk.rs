@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Answer, Level, Row};
+use super::{Advice, Answer, Level, Row};
 use crate::metrics::fields::{items, number, word};
 use crate::metrics::number_text::{bytes, lasting};
 use crate::metrics::text;
@@ -60,7 +60,8 @@ fn store(status: &Value, store: &Value) -> Row {
         detail += &format!(", writes {}/s", bytes(rate));
     }
     detail += &format!("; {}", word(&store["path"]));
-    Row::new(level, format!("store {}", word(&store["store"])), state, detail)
+    let advice = Advice("", "free some space, or set retain and free_min", "disk-full");
+    Row::new(level, format!("store {}", word(&store["store"])), state, detail).advised(advice)
 }
 
 /// What ends the growth of stored data at `rate` bytes a second: a limit of retention, or the disk.
@@ -78,7 +79,7 @@ fn forecast(bounds: &Value, bytes_max: Option<f64>, [kept, free]: [f64; 2], rate
     let level = match free / rate {
         ..BAD_SECONDS => Level::Bad,
         ..WARN_SECONDS => Level::Warn,
-        _ => Level::Good,
+        _ => return (Level::Good, format!("has space for {}", about(free / rate))),
     };
     (level, format!("the disk is full in {}", about(free / rate)))
 }
@@ -106,5 +107,6 @@ fn ledgers(status: &Value) -> Option<Row> {
         }
         _ => (Level::Good, "no estimate yet".into()),
     };
-    Some(Row::new(level, "ledger archive", state, detail))
+    let advice = Advice("", "free some space, or lower retention", "disk-full");
+    Some(Row::new(level, "ledger archive", state, detail).advised(advice))
 }

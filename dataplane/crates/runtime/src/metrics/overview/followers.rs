@@ -2,13 +2,13 @@
 
 use serde_json::Value;
 
-use super::{Answer, Level, Row, amount, loss_level, moment, sum};
+use super::{Advice, Answer, Level, Row, amount, loss_level, moment, sum};
 use crate::metrics::fields::{items, number, word};
 use crate::metrics::number_text::{grouped, lasting};
 use crate::metrics::text;
 use crate::units::NANOS_PER_SECOND;
 
-/// A subscriber that lacks so many ledgers is about a minute behind the public network.
+/// A subscriber that is missing so many ledgers is about a minute behind the public network.
 const LEDGERS_BEHIND_MAX: u64 = 10;
 /// How long a client is shown after it was disconnected. It may have been taken out of service.
 const ENDED_SHOWN_NS: i64 = 3_600 * NANOS_PER_SECOND;
@@ -47,10 +47,11 @@ fn reader(reader: &Value, now_ns: i64) -> Row {
         Some(_) => (Level::Warn, "has lost records"),
         None => (Level::Good, "keeps up"),
     };
-    let lost = if lost > 0 { format!("lost at least {}", grouped(lost)) } else { "no loss seen".into() };
+    // The row of its loss has the next step.
+    let advice = Advice("", if lost > 0 { "" } else { "check the reader's process" }, "");
     let (pid, ring) = (&reader["pid"], word(&reader["ring"]));
-    let detail = format!("lag {} in a ring of {}, {lost}; process {pid}, {ring}", grouped(lag), grouped(capacity));
-    Row::new(level, format!("reader \"{}\"", word(&reader["name"])), state, detail)
+    let detail = format!("lag {} in a ring of {}; process {pid}, {ring}", grouped(lag), grouped(capacity));
+    Row::new(level, format!("reader \"{}\"", word(&reader["name"])), state, detail).advised(advice)
 }
 
 fn has_reason(status: &Value, label: &str, part: &Value) -> bool {
@@ -72,8 +73,9 @@ fn mirror(status: &Value, mirror: &Value) -> Row {
         _ => (Level::Warn, "has lost records"),
     };
     let (lag, source) = (amount(number(&mirror["lag"]), "record"), word(&mirror["source"]));
-    let detail = format!("lag {lag}, lost {}; from {source}", grouped(lost));
-    Row::new(level, format!("mirror {}", word(&mirror["name"])), state, detail)
+    let detail = format!("lag {lag}; from {source}");
+    let advice = Advice("", "check the source, and the network to it", "stale-mirror");
+    Row::new(level, format!("mirror {}", word(&mirror["name"])), state, detail).advised(advice)
 }
 
 /// A ring server, with the lag of its slowest mirror.
@@ -92,7 +94,8 @@ fn served(status: &Value, serve: &Value) -> Row {
         }
         None => word(&serve["ring"]).into(),
     };
-    Row::new(level, format!("ring server {}", word(&serve["name"])), state, detail)
+    let advice = Advice("", "check the ring's producer and the mirrors", "stale-mirror");
+    Row::new(level, format!("ring server {}", word(&serve["name"])), state, detail).advised(advice)
 }
 
 /// The clients of a server that take no data.
@@ -106,7 +109,8 @@ fn slow_clients<'a>(server: &'a Value, kind: &'a str, now_ns: i64) -> impl Itera
                 ("took no data, and is disconnected", format!("since {}; it has not come back", moment(ended, now_ns)))
             }
         };
-        Some(Row::new(Level::Warn, subject, state, detail))
+        let anchor = if kind == "mirror" { "stale-mirror" } else { "lagging-subscriber" };
+        Some(Row::new(Level::Warn, subject, state, detail).advised(Advice("", "check the client's process", anchor)))
     })
 }
 
@@ -125,7 +129,8 @@ fn destination(store: &Value, to: &Value) -> Row {
     if let Some(error) = to["error"].as_str() {
         detail += &format!("; last try: {error}");
     }
-    Row::new(level, format!("{} of {}", word(&to["destination"]), word(&store["store"])), state, detail)
+    let advice = Advice("", "check the destination, and the network to it", "undelivered-segments");
+    Row::new(level, format!("{} of {}", word(&to["destination"]), word(&store["store"])), state, detail).advised(advice)
 }
 
 fn ledger_clients(ledger: &Value) -> Vec<Row> {
@@ -143,7 +148,8 @@ fn ledger_clients(ledger: &Value) -> Vec<Row> {
         }
         _ => (Level::Good, state),
     };
-    let mut rows = vec![Row::new(level, "subscribers", state, detail)];
+    let advice = Advice("", "check the slowest subscriber, and the network to it", "lagging-subscriber");
+    let mut rows = vec![Row::new(level, "subscribers", state, detail).advised(advice)];
     if let Some(address) = ledger["rpc"]["address"].as_str() {
         let [calls, errors, refused] = ["calls", "errors", "refused"].map(|key| number(&ledger["rpc"][key]));
         let detail = format!("{}, {}, {} refused", amount(calls, "call"), amount(errors, "error"), grouped(refused));

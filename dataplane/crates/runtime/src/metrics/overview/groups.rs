@@ -1,8 +1,8 @@
-//! Is a group silent beside live ones?
+//! Is a group silent while others are live?
 
 use serde_json::Value;
 
-use super::{Answer, Level, Row, amount};
+use super::{Advice, Answer, Level, Row, amount};
 use crate::metrics::fields::{items, word};
 use crate::metrics::health_sign::HealthReason;
 use crate::metrics::number_text::{grouped, lasting};
@@ -22,7 +22,7 @@ pub(super) fn answer(status: &Value) -> Option<Answer> {
         }
     }
     let if_good = format!("No. Live now: {} of {}.", grouped(live), amount(count, "group"));
-    (count > 0).then(|| Answer::of(TOPIC, "Is a group silent beside live ones?", rows, if_good))
+    (count > 0).then(|| Answer::of(TOPIC, "Is a group silent?", rows, if_good))
 }
 
 fn row(level: Level, feed: &str, group: &Value) -> Row {
@@ -32,10 +32,10 @@ fn row(level: Level, feed: &str, group: &Value) -> Row {
     };
     let next_step = group["refused"].as_str().unwrap_or(next_step);
     let copies = match group["channel_silent"].as_bool() {
-        Some(true) => "no side delivers this channel; ",
-        Some(false) => "another side delivers this channel; ",
+        Some(true) => "no side delivers this channel",
+        Some(false) => "another side delivers this channel",
         None => "",
     };
     let subject = format!("{feed} group {} (side {})", word(&group["address"]), word(&group["side"]));
-    Row::new(level, subject, state, format!("{copies}{next_step}"))
+    Row::new(level, subject, state, copies).advised(Advice("", next_step, "silent-group"))
 }

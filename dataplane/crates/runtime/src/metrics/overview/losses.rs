@@ -1,10 +1,8 @@
-//! Is anything lost, where, and since when?
-
-use std::fmt::Write;
+//! Is anything lost, where, since when, and why?
 
 use serde_json::{Value, json};
 
-use super::{Answer, Level, Row, amount, loss_level, moment, period, sum};
+use super::{Advice, Answer, Level, Row, advice, amount, loss_level, moment, period, sum};
 use crate::metrics::fields::{items, lost_on_every_side, number, word};
 use crate::metrics::health_sign::HealthReason;
 use crate::values::day::instant;
@@ -15,7 +13,6 @@ pub(super) const TOPIC: &str = "losses";
 const GAPS_MAX: usize = 6;
 /// A search for a gap also shows so many messages before and after it.
 const CONTEXT_MESSAGES: u64 = 5;
-const NEXT_STEP: &str = "check this host, then the network that the sides share";
 
 struct Losses<'a> {
     status: &'a Value,
@@ -50,12 +47,14 @@ impl<'a> Losses<'a> {
     }
 
     /// Adds a row, with the times of the first and the last loss.
-    fn add(&mut self, subject: &str, state: String, cause: &str, [first, last]: [&Value; 2]) {
-        let mut detail = period(first.as_i64(), last.as_i64(), self.now_ns);
-        if !cause.is_empty() {
-            let _ = write!(detail, "; {cause}");
-        }
-        self.rows.push(Row::new(loss_level(last.as_i64(), self.now_ns), subject, state, detail));
+    fn add(&mut self, subject: &str, state: String, advice: Advice<'_>, [first, last]: [&Value; 2]) {
+        let detail = period(first.as_i64(), last.as_i64(), self.now_ns);
+        self.rows.push(Row::new(loss_level(last.as_i64(), self.now_ns), subject, state, detail).advised(advice));
+    }
+
+    /// Adds a row for a loss without times.
+    fn add_earlier(&mut self, subject: &str, state: String, advice: Advice<'_>) {
+        self.rows.push(Row::new(Level::Warn, subject, state, "").advised(advice));
     }
 
     /// Adds a row for a count above 0, with the times at which the health check saw it grow.
@@ -64,58 +63,52 @@ impl<'a> Losses<'a> {
         subject: &str,
         (count, unit): (u64, &str),
         state: &str,
-        cause: &str,
+        advice: Advice<'_>,
         sign: (HealthReason, &str),
     ) {
         if count > 0 {
             let times = self.grown(sign.0, sign.1).unwrap_or([&Value::Null; 2]);
-            self.add(subject, format!("{} {state}", amount(count, unit)), cause, times);
+            self.add(subject, format!("{} {state}", amount(count, unit)), advice, times);
         }
     }
 
     fn feed(&mut self, feed: &Value) {
         let name = word(&feed["feed"]);
         let subject = format!("feed {name}");
-        let streams = items(&feed["report"]["streams"]);
-        let lost: Vec<u64> = streams.iter().map(lost_on_every_side).filter(|lost| *lost > 0).collect();
-        let times = [&feed["first_gap_ns"], &feed["last_gaps"][0]["time_ns"]];
+        let lost: u64 = items(&feed["report"]["streams"]).iter().map(lost_on_every_side).sum();
+        let (times, cause) =
+            ([&feed["first_gap_ns"], &feed["last_gaps"][0]["time_ns"]], advice::gaps(self.status, feed));
         // The gaps come without a request, but their sum needs the arbiter's answer.
         if feed["report"].is_null() && !feed["first_gap_ns"].is_null() {
-            self.add(&subject, "messages lost on every side".into(), "their number is not known yet", times);
+            self.add(&subject, "messages lost on every side".into(), cause, times);
         }
-        if !lost.is_empty() {
-            let state = format!("{} lost on every side", amount(lost.iter().sum(), "message"));
-            let place = if streams.len() > 1 {
-                format!("in {} of {} streams; ", lost.len(), streams.len())
-            } else {
-                String::new()
-            };
-            self.add(&subject, state, &format!("{place}{NEXT_STEP}"), times);
+        if lost > 0 {
+            self.add(&subject, format!("{} lost on every side", amount(lost, "message")), cause, times);
         }
         if let missed @ 1.. = number(&feed["ring_missed"]) {
             let state = format!("{} missed by the ring's readers: raise hold", amount(missed, "message"));
-            self.add(&subject, state, "they arrived after hold had passed, or after the window was full", times);
+            self.add(&subject, state, advice::RING_MISSED, times);
         }
         for refused in items(&feed["refused"]) {
             let state = format!("messages may be missing in {}", word(&refused["line"]));
-            self.add(&subject, state, "no side has a good copy", [&refused["first_ns"], &refused["last_ns"]]);
+            self.add(&subject, state, advice::REFUSED, [&refused["first_ns"], &refused["last_ns"]]);
         }
         let stop = &feed["not_running"];
         if let (Some(from_ns), Some(to_ns)) = (stop["from_ns"].as_i64(), stop["to_ns"].as_i64()) {
             let [from, to] = [from_ns, to_ns].map(|utc_ns| moment(utc_ns, self.now_ns));
             let messages = amount(number(&stop["messages"]), "message");
             let state = format!("{messages} not captured while sluice was stopped, from {from} to {to}");
-            let remedy = "take them from the store of another host, and restart outside of the session";
-            self.rows.push(Row::new(Level::Warn, &subject, state, remedy));
+            self.add_earlier(&subject, state, advice::RESTART);
         }
         let (raw, unplaced) = (format!("{name} raw"), format!("{name} unplaced"));
-        for (count, unit, state, sign) in [
-            (sum(feed, &["lost_link_full", "lost_copy_pool"]), "message", "lost before the store", name),
-            (number(&feed["publish_refused"]), "message", "refused by the ring", name),
-            (number(&feed["lost_raw"]), "raw frame", "lost before the store", &raw),
-            (number(&feed["lost_unplaced"]), "unplaced packet", "lost before the store", &unplaced),
+        let (merged, early) = (sum(feed, &["lost_link_full", "lost_copy_pool"]), "lost before the store");
+        for (count, unit, state, advice, sign) in [
+            (merged, "message", early, advice::BEFORE_STORE, name),
+            (number(&feed["publish_refused"]), "message", "refused by the ring", advice::RING_REFUSED, name),
+            (number(&feed["lost_raw"]), "raw frame", early, advice::BEFORE_STORE, &raw),
+            (number(&feed["lost_unplaced"]), "unplaced packet", early, advice::UNPLACED_RATE, &unplaced),
         ] {
-            self.add_count(&subject, (count, unit), state, "", (HealthReason::MessagesLost, sign));
+            self.add_count(&subject, (count, unit), state, advice, (HealthReason::MessagesLost, sign));
         }
         for finding in items(&feed["findings"]) {
             let state = match (finding["unknown_loss"] == true, finding["fault"] == true) {
@@ -123,12 +116,13 @@ impl<'a> Losses<'a> {
                 (false, true) => "messages may be missing",
                 (false, false) => continue,
             };
+            let advice = advice::finding(word(&finding["line"]));
             match finding["reason"]
                 .as_str()
                 .and_then(|reason| self.grown(HealthReason::Unplaced, &format!("{name} {reason}")))
             {
-                Some(times) => self.add(&subject, state.into(), word(&finding["line"]), times),
-                None => self.rows.push(Row::new(Level::Warn, &subject, state, word(&finding["line"]))),
+                Some(times) => self.add(&subject, state.into(), advice, times),
+                None => self.add_earlier(&subject, state.into(), advice),
             }
         }
     }
@@ -138,10 +132,10 @@ impl<'a> Losses<'a> {
         for loss in items(&capture["lost_here"]) {
             let (source, reason) = (word(&loss["source"]), word(&loss["reason"]));
             let place = loss["queue"].as_u64().map_or(source.into(), |queue| format!("{source} queue {queue}"));
-            let cause = format!("{}: {}", word(&loss["cause"]), word(&loss["remedy"]));
+            let advice = Advice(word(&loss["cause"]), word(&loss["remedy"]), "lost-on-this-host");
             let Some(frames) = loss["frames"].as_u64() else {
                 let state = format!("probably all frames of side {} dropped by this host", word(&loss["side"]));
-                self.rows.push(Row::new(Level::Bad, place, state, cause));
+                self.rows.push(Row::new(Level::Bad, place, state, "").advised(advice));
                 continue;
             };
             let sign = format!("{place} {reason}");
@@ -149,74 +143,73 @@ impl<'a> Losses<'a> {
                 &place,
                 (frames, "frame"),
                 "dropped by this host",
-                &cause,
+                advice,
                 (HealthReason::FramesLost, &sign),
             );
         }
         if let damage @ [first, ..] = items(&capture["damage"]) {
             let state = format!("damaged in {}", amount(damage.len() as u64, "place"));
-            self.rows.push(Row::new(Level::Warn, "input files", state, word(first)));
+            self.add_earlier("input files", state, Advice(word(first), "get another copy of the file", ""));
         }
     }
 
     fn store(&mut self, store: &Value) {
         let name = word(&store["store"]);
-        let subject = format!("store {name}");
-        let causes = store["lost_by_cause"].as_object().into_iter().flatten().filter(|(_, count)| number(count) > 0);
-        let causes = causes.map(|(cause, _)| cause.as_str()).collect::<Vec<_>>().join(", ");
-        let lost = (number(&store["lost"]), "record");
-        self.add_count(&subject, lost, "not stored", &causes, (HealthReason::StoreLosing, name));
+        let (subject, failing) = (format!("store {name}"), (HealthReason::StoreFailing, name));
+        let (lost, cause) = ((number(&store["lost"]), "record"), advice::store(store));
+        self.add_count(&subject, lost, "not stored", cause, (HealthReason::StoreLosing, name));
         if let marks @ 1.. = number(&store["lost_marks"]) {
-            let state = format!("{} not stored", amount(marks, "event record"));
-            self.rows.push(Row::new(Level::Warn, &subject, state, "they mark gaps, beginnings and ends of streams"));
+            self.add_earlier(&subject, format!("{} not stored", amount(marks, "event record")), cause);
         }
         let deleted = (number(&store["deleted_open_segments"]), "open segment");
-        self.add_count(&subject, deleted, "deleted by another program", "", (HealthReason::StoreFailing, name));
+        self.add_count(&subject, deleted, "deleted by another program", advice::DELETED, failing);
         let failed = (sum(store, &["failed_blocks", "failed_syncs", "failed_seals"]), "disk operation");
-        self.add_count(&subject, failed, "failed", "", (HealthReason::StoreFailing, name));
+        self.add_count(&subject, failed, "failed", advice::DISK_ERROR, failing);
         for destination in items(&store["destinations"]) {
             let state = format!("damaged or deleted before {}", word(&destination["destination"]));
-            let missed = (number(&destination["missed_segments"]), "segment");
-            self.add_count(&subject, missed, &state, "", (HealthReason::StoreFailing, &format!("{name} deliveries")));
+            let (missed, sign) = ((number(&destination["missed_segments"]), "segment"), format!("{name} deliveries"));
+            self.add_count(&subject, missed, &state, advice::UNDELIVERED, (HealthReason::StoreFailing, &sign));
         }
     }
 
     fn rings(&mut self) {
         let ring = &self.status["ring"];
         for mirror in items(&ring["mirror"]) {
-            let (name, lost) = (word(&mirror["name"]), number(&mirror["gap_records"]));
+            let (name, lost) = (word(&mirror["name"]), (number(&mirror["gap_records"]), "record"));
             self.add_count(
                 &format!("mirror {name}"),
-                (lost, "record"),
+                lost,
                 "missing",
-                "",
+                advice::MIRROR,
                 (HealthReason::MirrorGaps, name),
             );
         }
         for serve in items(&ring["serve"]).iter().filter(|serve| number(&serve["gaps"]) > 0) {
             let state = format!("{} in its mirrors", amount(number(&serve["gaps"]), "gap"));
-            let cause = "the ring had overwritten the records; each mirror shows its own loss";
             let times = [&serve["first_gap_ns"], &serve["last_gap_ns"]];
-            self.add(&format!("ring server {}", word(&serve["name"])), state, cause, times);
+            self.add(&format!("ring server {}", word(&serve["name"])), state, advice::MIRROR, times);
         }
         for reader in items(&ring["readers"]).iter().filter(|reader| number(&reader["lost_at_least"]) > 0) {
             let state = format!("at least {} overwritten unread", amount(number(&reader["lost_at_least"]), "record"));
             let times = [&reader["first_loss_ns"], &reader["last_loss_ns"]];
-            self.add(&format!("reader \"{}\"", word(&reader["name"])), state, "", times);
+            self.add(&format!("reader \"{}\"", word(&reader["name"])), state, advice::READER, times);
         }
     }
 
     fn ledger(&mut self) {
         let (ledger, sign) = (&self.status["ledger"], (HealthReason::LedgerLosing, "ledger"));
-        let lost = (sum(ledger, &["unwritten_dropped", "lost_ledgers"]), "ledger");
-        self.add_count("ledger archive", lost, "lost", "", sign);
-        let cause = "sluice deletes the oldest ledgers to make room";
-        self.add_count("ledger archive", (number(&ledger["no_space"]), "write"), "failed on a full disk", cause, sign);
-        self.add_count("ledger archive", (number(&ledger["disk_failed"]), "write"), "failed", "", sign);
+        for (count, unit, state, advice) in [
+            (&ledger["unwritten_dropped"], "ledger", "lost", advice::LEDGERS_UNWRITTEN),
+            (&ledger["lost_ledgers"], "ledger", "lost", advice::LEDGERS_DAMAGED),
+            (&ledger["no_space"], "write", "failed on a full disk", advice::LEDGERS_NO_SPACE),
+            (&ledger["disk_failed"], "write", "failed", advice::DISK_ERROR),
+        ] {
+            self.add_count("ledger archive", (number(count), unit), state, advice, sign);
+        }
         if let Some(gap) = items(&ledger["gaps"]).first() {
             let state = format!("{} missing", amount(number(&ledger["missing_ledgers"]), "ledger"));
             let detail = format!("the first gap is {} to {}", gap["first"], gap["last"]);
-            self.rows.push(Row::new(Level::Warn, "ledger archive", state, detail));
+            self.rows.push(Row::new(Level::Warn, "ledger archive", state, detail).advised(advice::LEDGER_GAP));
         }
     }
 }
@@ -250,6 +243,7 @@ fn open_gap(status: &Value, feed: &Value, gap: &Value) -> Option<Value> {
         json!({
             "feed": feed["feed"], "stream": key, "first": first, "last": last, "messages": messages,
             "time": instant(gap["time_ns"].as_i64().unwrap_or(0)), "search": search, "command": command,
+            "groups": stream.map_or(&[][..], |stream| items(&stream["groups"])),
         })
     })
 }

@@ -2,6 +2,7 @@
 //!
 //! `/status` has them as `overview`. The status page, `stat` and `top` only show them, so all three say the same.
 
+mod advice;
 mod disk;
 mod followers;
 mod groups;
@@ -41,11 +42,27 @@ struct Row {
     subject: String,
     state: String,
     detail: String,
+    /// Each loss has a cause. Each row that is not good has a next step, and a place in the manual.
+    cause: Option<String>,
+    next_step: Option<String>,
+    manual: Option<String>,
 }
+
+/// The cause of a problem, the next step, and the anchor in the manual's page on troubleshooting.
+#[derive(Clone, Copy)]
+struct Advice<'a>(&'a str, &'a str, &'static str);
 
 impl Row {
     fn new(level: Level, subject: impl Into<String>, state: impl Into<String>, detail: impl Into<String>) -> Row {
-        Row { level, subject: subject.into(), state: state.into(), detail: detail.into() }
+        let (subject, state, detail) = (subject.into(), state.into(), detail.into());
+        Row { level, subject, state, detail, cause: None, next_step: None, manual: None }
+    }
+
+    /// Adds the advice, unless the row is good. Empty parts are left out.
+    fn advised(self, Advice(cause, next_step, anchor): Advice<'_>) -> Row {
+        let part = |text: &str| (self.level > Level::Good && !text.is_empty()).then(|| text.to_string());
+        let manual = part(anchor).map(|anchor| format!("docs/troubleshoot.md#{anchor}"));
+        Row { cause: part(cause), next_step: part(next_step), manual, ..self }
     }
 }
 
@@ -92,10 +109,22 @@ pub(crate) fn of(status: &Value, now_ns: i64) -> Value {
         |(id, counted): (String, rates::Counted)| json!({"id": id, "count": counted.count, "unit": counted.unit});
     let clock = super::text::clock(status).map(|(line, _)| line);
     json!({
-        "level": level, "verdict": verdict, "answers": answers, "gaps": losses::last_gaps(status),
+        "level": level, "notes": notes(status, &verdict), "verdict": verdict, "answers": answers, "gaps": losses::last_gaps(status),
         "counts": rates::counted(status).into_iter().map(count).collect::<Value>(),
         "process": super::text::process(status).into_iter().chain(clock).collect::<Value>(),
     })
+}
+
+/// The health reasons that neither the verdict nor the row of an answer shows.
+fn notes(status: &Value, verdict: &str) -> Vec<Row> {
+    use HealthReason::{FramesLost, GroupSilent, MessagesLost, MirrorGaps, StoreLosing, Unplaced};
+    let in_rows = [FramesLost, GroupSilent, MessagesLost, MirrorGaps, StoreLosing, Unplaced].map(HealthReason::label);
+    let is_new = |of: &&Value| !in_rows.contains(&word(&of["reason"])) && !verdict.contains(word(&of["what"]));
+    let note = |of: &Value| {
+        let seconds = of["for_seconds"].as_f64().unwrap_or(0.0) as u64;
+        Row::new(reason(of).level, "health", word(&of["what"]), format!("for {}", lasting(seconds)))
+    };
+    items(&status["health"]["reasons"]).iter().filter(is_new).map(note).collect()
 }
 
 fn reason(reason: &Value) -> Row {

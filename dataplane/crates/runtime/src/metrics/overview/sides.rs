@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Answer, Level, Row, amount};
+use super::{Advice, Answer, Level, Row, amount};
 use crate::metrics::fields::{items, number, word};
 use crate::metrics::health_sign::weak_percent;
 use crate::metrics::number_text::{bucketed, grouped};
@@ -52,15 +52,15 @@ fn sides(feed: &Value) -> impl Iterator<Item = Row> {
     items(&feed["sides"]).iter().enumerate().map(move |(at, name)| {
         let streams = items(&feed["report"]["streams"]);
         let total = |key: &str| streams.iter().map(|stream| number(&stream["sides"][at][key])).sum::<u64>();
-        let lacks = total("lost");
+        let missed = total("lost");
         let minute = &feed["last_minute"][at];
         let recent = weak_percent(number(&minute["lost"]), number(&minute["messages"]));
-        let owed = feed["lost_in_hours"][at].as_u64().unwrap_or(lacks);
+        let owed = feed["lost_in_hours"][at].as_u64().unwrap_or(missed);
         let weak = match (recent, weak_percent(owed, messages).filter(|_| count > 1)) {
             (Some(percent), _) => {
-                Some(format!("live, but lacks {percent:.1} % of the messages of the last {} s", minute["seconds"]))
+                Some(format!("live, but missing {percent:.1} % of the messages of the last {} s", minute["seconds"]))
             }
-            (None, ever) => ever.map(|percent| format!("live, but lacks {percent:.1} % of the messages")),
+            (None, ever) => ever.map(|percent| format!("live, but missing {percent:.1} % of the messages")),
         };
         let is_live = feed["sides_live"][at] == true;
         let (level, mut state) = match (is_live, feed["from_files"] == true) {
@@ -79,13 +79,19 @@ fn sides(feed: &Value) -> impl Iterator<Item = Row> {
         {
             state += &format!(", leads by {}", bucketed(by_ns));
         }
-        let missed = format!("lacks {}", amount(lacks, "message"));
+        let missed = format!("{} missing", amount(missed, "message"));
         let detail = match messages {
             0 => "no message yet".into(),
             _ if count == 1 => missed,
             _ => format!("delivered {:.1} % first, {missed}", 100.0 * total("wins") as f64 / messages as f64),
         };
-        Row::new(level, format!("{} side {}", word(&feed["feed"]), word(name)), state, detail)
+        let is_silent = |group: &Value| group["side"] == *name && group["state"] == "silent";
+        let advice = match is_live {
+            true if items(&feed["groups"]).iter().any(is_silent) => Advice("", "bring its silent groups back", ""),
+            true => Advice("", "check this side's NIC, cable and switch port for errors", "gaps-on-one-side"),
+            false => Advice("", "check this side's link, and its joins at the switch", "no-packets"),
+        };
+        Row::new(level, format!("{} side {}", word(&feed["feed"]), word(name)), state, detail).advised(advice)
     })
 }
 
@@ -101,5 +107,6 @@ fn ledger_source(status: &Value) -> Option<Row> {
         None => (Level::Good, "running"),
     };
     let detail = format!("{}, latest ledger {}", word(&ledger["source"]), grouped(number(&ledger["latest"])));
-    Some(Row::new(level, "ledger source", state, detail))
+    let advice = Advice("", "read the log, then check the node or the upstream server", "no-ledgers");
+    Some(Row::new(level, "ledger source", state, detail).advised(advice))
 }

@@ -44,9 +44,9 @@ fn a_healthy_feed_has_only_the_answers_of_its_jobs() {
         (&json!("good"), &json!("Nothing is lost, and nothing is wrong."))
     );
     let answers: Vec<&str> = items(&overview["answers"]).iter().map(|answer| word(&answer["answer"])).collect();
-    let disk = "store main: the disk is full in about 11 days.";
+    let disk = "store main: has space for about 11 days.";
     assert_eq!(answers, ["No, nothing since the start.", "Both sides are live. B leads A by 12.0 µs.", disk]);
-    assert_eq!(overview["answers"][1]["rows"][0]["detail"], "delivered 10.0 % first, lacks 3 messages");
+    assert_eq!(overview["answers"][1]["rows"][0]["detail"], "delivered 10.0 % first, 3 messages missing");
 }
 
 #[test]
@@ -77,7 +77,40 @@ fn every_kind_of_loss_is_the_verdict() {
     ] {
         let overview = overview(&[(path, value)]);
         assert!(overview["level"] != "good" && word(&overview["verdict"]).contains(words), "{path}: {overview}");
+        let row = &overview["answers"][0]["rows"][0];
+        assert!(row["cause"].is_string() && row["next_step"].is_string(), "{path}: {row}");
     }
+}
+
+#[test]
+fn the_cause_of_a_gap_follows_the_counters() {
+    for (path, value, cause, anchor) in [
+        ("capture/damage", json!([]), "the network or the venue", "gaps-on-one-side"),
+        (
+            "capture/lost_here",
+            json!([{"frames": 0, "feeds": ["other"]}]),
+            "the network or the venue",
+            "gaps-on-one-side",
+        ),
+        ("capture/lost_here", json!([{"frames": 5, "feeds": ["deep"]}]), "probably this host", "lost-on-this-host"),
+        ("capture/feeds/0/findings", json!([{"reason": "checksum"}]), "could not place", "unplaced-packets"),
+        ("capture/feeds/0/sides_live", json!([true, false]), "a side is silent", "no-packets"),
+        ("capture/feeds/0/from_files", json!(true), "no input file", "gaps-on-one-side"),
+    ] {
+        let overview = overview(&[("capture/feeds/0/report/streams/0/gap", json!(67)), (path, value)]);
+        let row = &overview["answers"][0]["rows"][0];
+        assert!(word(&row["cause"]).contains(cause), "{path}: {row}");
+        assert_eq!(word(&row["manual"]), format!("docs/troubleshoot.md#{anchor}"));
+    }
+}
+
+#[test]
+fn a_health_reason_is_shown_once() {
+    let reason = |label, what| json!({"reason": label, "level": "unhealthy", "what": what, "for_seconds": 5.5});
+    let reasons = json!([reason("core_slow", "a"), reason("store_losing", "bb"), reason("ring_missing", "cc")]);
+    let overview = overview(&[("health/reasons", reasons)]);
+    assert_eq!(overview["verdict"], "a.");
+    assert_eq!(Vec::from_iter(items(&overview["notes"]).iter().map(text::state)), ["cc (for 5 s)"]);
 }
 
 #[test]
@@ -105,11 +138,12 @@ fn a_gap_has_a_link_and_a_command_until_it_is_filled() {
     let mut changes = vec![
         ("capture/feeds/0/last_gaps", json!([gap(50, 59, 1), gap(20, 20, 2)])),
         ("capture/feeds/0/report/streams/0/gaps", json!([[50, 52], [58, 59]])),
+        ("capture/feeds/0/report/streams/0/groups", json!(["239.1.1.1:5000", null])),
     ];
     let command = r"sluice store query '/it'\''s' --stream 'mold/A B/r0' --sequence 45..64";
     let expected = json!({
         "feed": "deep", "stream": "mold/A B/r0", "first": 50, "last": 59, "messages": 5,
-        "time": "2024-03-15T13:29:59.000000000Z", "search": null, "command": command,
+        "time": "2024-03-15T13:29:59.000000000Z", "search": null, "command": command, "groups": ["239.1.1.1:5000", null],
     });
     assert_eq!(overview(&changes)["gaps"], json!([expected]));
     changes.push(("stores/0/search", json!("http://h:1/")));
@@ -146,7 +180,7 @@ fn a_weak_side_a_late_subscriber_and_a_filling_disk_are_not_good() {
             "bounds": {"ledgers_max": ledgers_max}, "subscribers": 1, "slowest_lag": lag,
         })
     };
-    let weak = "deep side B: live, but lacks 60.0 % of the messages.";
+    let weak = "deep side B: live, but missing 60.0 % of the messages.";
     for (path, value, level, verdict) in [
         ("capture/feeds/0/report/streams/0/sides/1/lost", json!(600), "warn", weak),
         ("capture/feeds/0/report/streams/0/sides/1/lost", json!(60), "good", "Nothing is lost, and nothing is wrong."),

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::amount;
-use crate::metrics::fields::{items, number, word};
+use crate::metrics::fields::{addresses, items, number, word};
 use crate::metrics::number_text::{grouped, lasting};
 
 /// Most rows of one answer. The worst come first.
@@ -27,19 +27,19 @@ pub fn verdict(status: &Value) -> Option<Line<'_>> {
     Some(Line { indent: 0, level: overview["level"].as_str(), text: overview["verdict"].as_str()?.into() })
 }
 
-/// Each question with its answer and its rows. The last gaps follow the losses.
+/// Each question with its rows, or with its answer if it has none. The last gaps follow the losses.
 #[doc(hidden)]
 pub fn answers(status: &Value) -> Vec<Line<'_>> {
     let (overview, mut lines) = (&status["overview"], Vec::new());
     for answer in items(&overview["answers"]) {
-        let text = format!("{} {}", word(&answer["question"]), word(&answer["answer"]));
+        let (question, rows) = (word(&answer["question"]), items(&answer["rows"]));
+        let text = if rows.is_empty() { format!("{question} {}", word(&answer["answer"])) } else { question.into() };
         lines.push(Line { indent: 0, level: answer["level"].as_str(), text });
-        let rows = items(&answer["rows"]);
         for row in rows.iter().take(ROWS_MAX) {
             let level = row["level"].as_str().filter(|level| *level != "good");
-            let [subject, state, detail] = ["subject", "state", "detail"].map(|key| word(&row[key]));
             let mark = if level.is_some() { "! " } else { "" };
-            lines.push(Line { indent: 2, level, text: format!("{mark}{subject}: {state} ({detail})") });
+            lines.push(Line { indent: 2, level, text: format!("{mark}{}: {}", word(&row["subject"]), state(row)) });
+            lines.extend(advice(row).map(|text| Line { indent: 4, level: None, text }));
         }
         if rows.len() > ROWS_MAX {
             let text = format!("and {} more (stat --json lists all)", rows.len() - ROWS_MAX);
@@ -52,9 +52,25 @@ pub fn answers(status: &Value) -> Vec<Line<'_>> {
     lines
 }
 
-/// The table of a feed's groups.
+/// The state of a row, with its detail.
 #[doc(hidden)]
-pub fn groups(feed: &Value) -> Vec<Line<'static>> {
+pub fn state(row: &Value) -> String {
+    match word(&row["detail"]) {
+        "" => word(&row["state"]).into(),
+        detail => format!("{} ({detail})", word(&row["state"])),
+    }
+}
+
+/// The cause and the next step of a row, where it has them.
+#[doc(hidden)]
+pub fn advice(row: &Value) -> impl Iterator<Item = String> {
+    let manual = row["manual"].as_str().map_or(String::new(), |place| format!(" ({place})"));
+    let cause = row["cause"].as_str().map(|cause| format!("cause: {cause}"));
+    cause.into_iter().chain(row["next_step"].as_str().map(|step| format!("next: {step}{manual}")))
+}
+
+/// The table of a feed's groups.
+pub(crate) fn groups(feed: &Value) -> Vec<Line<'static>> {
     let all = items(&feed["groups"]);
     let shown = &all[..all.len().min(GROUPS_MAX)];
     let Some(width) = shown.iter().map(|group| word(&group["address"]).len()).max() else { return Vec::new() };
@@ -62,7 +78,7 @@ pub fn groups(feed: &Value) -> Vec<Line<'static>> {
         let text = format!("{address:<width$} {side:<4} {state:<7} {packets:>14} {lost:>11} {last:>12}");
         Line { indent: 2, level: (state == "silent").then_some("warn"), text }
     };
-    let mut lines = vec![line("group", "side", "state", "packets", "lost", "last packet")];
+    let mut lines = vec![line("group", "side", "state", "packets", "missing", "last packet")];
     for group in shown {
         let [address, side, state] = ["address", "side", "state"].map(|key| word(&group[key]));
         let [packets, lost] = ["packets", "lost"].map(|key| grouped(number(&group[key])));
@@ -78,8 +94,9 @@ pub fn groups(feed: &Value) -> Vec<Line<'static>> {
 fn gaps(gaps: &[Value], lines: &mut Vec<Line<'_>>) {
     for gap in gaps.iter().take(GAPS_MAX) {
         let (time, stream, messages) = (word(&gap["time"]), word(&gap["stream"]), number(&gap["messages"]));
-        let text =
+        let mut text =
             format!("gap at {time}: {stream} {}..{}, {}", gap["first"], gap["last"], amount(messages, "message"));
+        text.extend(addresses(gap).flat_map(|group| [", ", group]));
         lines.push(Line { indent: 2, level: None, text });
     }
     if let Some(way) = gaps.first().and_then(|gap| gap["search"].as_str().or(gap["command"].as_str())) {

@@ -1,4 +1,4 @@
-// The status page: polls /status once a second and shows it. The verdict and the answers come from its part "overview".
+// The status page: polls /status and /history once a second and shows them. The verdict and the answers come from "overview".
 // Whatever comes from outside (names, session ids, addresses) is put in as text, never as markup.
 "use strict";
 (() => {
@@ -7,16 +7,18 @@
   const ANSWER_MS_MAX = 4000;
   // A rate in the topology is the mean over so many samples.
   const RATE_SAMPLES = 5;
-  const CHART_SECONDS = 60;
+  // The seconds between two marks of a time axis.
+  const CHART_STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 180];
   // The number of colours. More lines in one chart are shown as their sum.
   const LINES_MAX = 4;
   const STREAMS_MAX = 1000;
   // From so many streams or groups on there is a filter.
   const FILTER_FROM = 9;
-  const TOPICS = ["losses", "sides", "followers", "disk"];
+  const TOPICS = ["losses", "groups", "sides", "followers", "disk"];
 
-  // The last samples: their time, process, the count of each node, and the lost messages of each feed.
+  // The last samples for the topology: their time, process, and the count of each node.
   const history = [];
+  let tabName = "sluice";
   let latest = null;
   let answered = null;
   let failure = null;
@@ -88,6 +90,8 @@
 
   const feedsOf = (status) => list(status.capture?.feeds);
   const streamsOf = (feed) => list(feed.report?.streams);
+  const addresses = (of) => [...new Set(list(of.groups).filter(Boolean))];
+  const groupCell = (of) => make("span", { class: "groups" }, ...addresses(of).map((address) => make("span", {}, address)));
 
   // --- the verdict and the answers -----------------------------------------------------------------------------------
 
@@ -98,43 +102,59 @@
     state.className = `badge ${health.healthy ? "warn" : "bad"}`;
     // A healthy process can lose messages, so only the verdict may say that all is well.
     state.hidden = health.healthy && health.ready;
-    fill("about", appliance ? `version ${appliance.version}, process ${appliance.pid}, up ${lasting(appliance.uptime_seconds)}` : "");
+    fill("about", appliance ? `sluice ${appliance.version}, process ${appliance.pid}, up ${lasting(appliance.uptime_seconds)}` : "");
     fill("verdict", overview.verdict);
     at("summary").className = overview.level;
-    document.title = overview.level === "good" ? "sluice" : `sluice: ${overview.verdict}`;
-    fill("reasons", ...list(health.reasons).map((reason) => {
-      const grown = Number.isFinite(reason.count) ? ` (${count(reason.count)} since it began)` : "";
-      return make("li", { "data-reason": reason.reason }, `${reason.what}${grown}, for ${lasting(reason.for_seconds)}`);
-    }));
+    const host = status.process?.host;
+    tabName = host ? `${host} · sluice` : "sluice";
+    fill("name", host || "sluice");
+    document.title = overview.level === "good" ? tabName : `${tabName}: ${overview.verdict}`;
+    fill("reasons", ...list(overview.notes).map(({ state, detail }) => make("li", {}, `${state}, ${detail}`)));
   }
 
+  // `isInVerdict`: the verdict has the subject and the state already.
+  function answerRow({ level, subject, state, detail, cause, next_step, manual }, isInVerdict) {
+    const advice = [
+      ...(cause ? [make("dt", {}, "Cause"), make("dd", {}, cause)] : []),
+      ...(next_step ? [make("dt", {}, "Next"), make("dd", {}, next_step, " ", make("span", { class: "manual dim" }, manual ?? ""))] : []),
+    ];
+    const facts = isInVerdict ? [make("strong", {}, detail ? `Yes, ${detail}.` : "Yes.")] : [
+      make("strong", {}, subject), " ", make("span", { class: `state ${level}` }, state), " ", make("span", { class: "detail dim" }, detail),
+    ];
+    return make("li", { "data-level": level }, ...facts, advice.length ? make("dl", {}, ...advice) : "");
+  }
+
+  // A card has its rows, or without rows its answer. It is left out if the verdict or the table of groups says the same.
   function answers(overview) {
-    const row = ({ level, subject, state, detail }) => make("li", { "data-level": level },
-      make("strong", {}, subject), " ", make("span", { class: `state ${level}` }, state), " ", make("span", { class: "detail dim" }, detail));
     for (const topic of TOPICS) {
       const found = list(overview.answers).find((answer) => answer.topic === topic);
-      at(topic).dataset.level = found ? found.level : "";
-      section(topic, found ? [
-        make("h2", {}, found.question), make("p", { class: `answer ${found.level}` }, found.answer), make("ul", { class: "rows" }, ...list(found.rows).map(row)),
+      const rows = list(found?.rows);
+      const isShown = found && (rows.length || topic === "followers" || (topic === "losses" && overview.level !== "good"));
+      const items = rows.map((row) => answerRow(row, topic === "losses" && rows.length === 1));
+      at(topic).dataset.level = rows.length ? found.level : "none";
+      section(topic, isShown ? [
+        make("h2", {}, found.question), rows.length ? make("ul", { class: "rows" }, ...items) : make("p", {}, found.answer),
       ] : []);
     }
   }
 
   function gaps(all) {
     const today = new Date().toISOString().slice(0, 10);
-    const time = (text) => `${text.startsWith(today) ? "" : `${text.slice(0, 10)} `}${text.slice(11, 23)}`;
+    const time = (text) => make("span", {},
+      text.startsWith(today) ? "" : `${text.slice(0, 10)} `, text.slice(11, 19), make("span", { class: "fraction" }, text.slice(19, 23)));
     const isLinked = (gap) => /^https?:\/\//.test(gap.search);
     // Without a search page, a gap leads to the command that shows it.
     const sequences = (gap) => {
-      const text = gap.first === gap.last ? String(gap.first) : `${gap.first}..${gap.last}`;
+      const text = make("span", {}, ...(gap.first === gap.last ? [] : [`${gap.first}..`, make("wbr")]), String(gap.last));
       if (isLinked(gap)) return make("a", { href: gap.search, target: "_blank", rel: "noopener", title: "Search the store" }, text);
       return gap.command ? make("button", { class: "link", value: gap.command, title: "Show the command for this gap" }, text) : text;
     };
-    const hasFeeds = feedsOf(latest).length > 1;
-    const rows = all.map((gap) => [time(gap.time), hasFeeds ? `${gap.feed}: ${gap.stream}` : gap.stream, sequences(gap), count(gap.messages)]);
+    // The network team asks for the group. Without one, the stream names the place.
+    const place = (gap) => [addresses(gap).length ? groupCell(gap) : gap.stream, { title: `${gap.feed}: ${gap.stream}` }];
+    const rows = all.map((gap) => [time(gap.time), place(gap), sequences(gap), count(gap.messages)]);
     const command = chosenCommand ?? all.find((gap) => !isLinked(gap))?.command;
     section("gaps", all.length ? [
-      make("h2", {}, "Last gaps"), table(["time (UTC)", "stream", "#sequences", "#messages"], rows),
+      make("h2", {}, "Last gaps"), table(["UTC", "groups", "#sequences", "#lost"], rows),
       command ? make("p", { class: "command" }, make("code", {}, command)) : "",
     ] : []);
   }
@@ -184,15 +204,17 @@
     return make("figure", { class: `chart ${kind}` }, make("figcaption", {}, title, ...legend), svg);
   }
 
-  // A chart of the growth a second. counters: [name, function from a sample to a count].
-  function overTime(title, counters, words, kind) {
-    const shown = counters.length > LINES_MAX ? [["all", (sample) => sum(counters, ([, of]) => of(sample))]] : counters;
-    const now = history.at(-1).at;
-    const points = (of) => history.slice(1).map((sample, index) => [
-      1 - (now - sample.at) / 1000 / CHART_SECONDS, Math.max(0, of(sample) - of(history[index])) / (Math.max(POLL_MS, sample.at - history[index].at) / 1000),
-    ]).filter(([share, value]) => share >= 0 && Number.isFinite(value));
-    const marks = [[0, `-${CHART_SECONDS} s`], [0.5, `-${CHART_SECONDS / 2} s`], [1, "now"]];
-    return chart(title, shown.map(([name, of]) => [name, points(of)]), marks, words, kind);
+  // A chart of the server's history. It is as long as the history, so a young process fills it too.
+  function overTime(title, { age_seconds: ages, lines }, id, words) {
+    const own = list(lines).filter((line) => line.chart === id).map((line) => [line.name, line.per_second]);
+    if (!own.length) return null;
+    const shown = own.length > LINES_MAX ? [["all", ages.map((_, index) => sum(own, ([, rates]) => rates[index]))]] : own;
+    const seconds = Math.max(ages[0], 2);
+    const points = (rates) => rates.map((rate, index) => [1 - ages[index] / seconds, rate]);
+    const step = CHART_STEPS.find((length) => seconds < 4 * length) ?? seconds;
+    const marks = [1, 2, 3].map((index) => index * step).filter((age) => age <= seconds).map((age) => [1 - age / seconds, `-${age < 60 ? `${age} s` : `${age / 60} min`}`]);
+    const hasLoss = id === "lost" && shown.some(([, rates]) => rates.some(Boolean));
+    return chart(title, shown.map(([name, rates]) => [name, points(rates)]), [...marks, [1, "now"]], words, hasLoss ? "loss" : "");
   }
 
   // The percentiles of some histograms together. share: from x to the share of the samples.
@@ -217,16 +239,14 @@
     ];
   }
 
-  function charts(status) {
-    const [feeds, mirrors] = [feedsOf(status), list(status.ring?.mirror)];
-    const node = (name, id) => [name, (sample) => sample.counts.get(id)?.count];
-    const hasLoss = sum([...history.at(-1).lost.values()], Number) > 0;
+  function charts(status, rates) {
+    const feeds = feedsOf(status);
     const all = [
-      feeds.length && overTime("Messages a second", feeds.map(({ feed }) => node(feed, `feed ${feed}`)), short),
-      feeds.length && overTime("Lost messages a second", feeds.map(({ feed }) => [feed, (sample) => sample.lost.get(feed)]), short, hasLoss ? "loss" : ""),
+      overTime("Messages a second", rates, "messages", short),
+      overTime("Lost messages a second", rates, "lost", short),
       ...feeds.flatMap((feed) => latencyCharts(feed, feeds.length > 1 ? `${feed.feed}: ` : "")),
-      !feeds.length && mirrors.length && overTime("Mirrored records a second", mirrors.map(({ name }) => node(name, `mirror ${name}`)), short),
-      status.ledger && overTime("Ledger bytes a second", [node("received", "ledger source"), node("sent", "ledger")], bytes),
+      !feeds.length && overTime("Mirrored records a second", rates, "mirrored", short),
+      overTime("Ledger bytes a second", rates, "ledger_bytes", bytes),
     ];
     section("charts", all.filter(Boolean));
   }
@@ -235,8 +255,6 @@
 
   // One row for each group and side. Each feed has its worst groups first.
   function groups(status) {
-    const found = list(status.overview.answers).find((answer) => answer.topic === "groups");
-    if (!found) return section("groups", [], "group-rows");
     const all = feedsOf(status).flatMap((feed) => list(feed.groups).map((group, rank) => ({ ...group, feed: feed.feed, rank })));
     all.sort((a, b) => (b.state === "silent") - (a.state === "silent") || a.rank - b.rank);
     const wanted = at("group-filter").value.trim();
@@ -245,10 +263,9 @@
       group.state === "silent" ? [group.channel_silent ? "silent on every side" : "silent", { class: "warn" }] : group.state,
       count(group.packets), count(group.lost), group.age_seconds === null ? "none" : `${lasting(group.age_seconds)} ago`,
     ]);
-    at("groups").dataset.level = found.level;
     at("group-filter").hidden = all.length < FILTER_FROM && !wanted;
-    fill("group-answer", make("h2", {}, found.question), make("p", { class: `answer ${found.level}` }, found.answer));
-    return section("groups", [table(["feed", "group", "side", "state", "#packets", "#lost messages", "#last packet"], rows)], "group-rows");
+    fill("group-count", `${count(all.length)} group${all.length === 1 ? "" : "s"}, ${count(all.filter(({ state }) => state === "live").length)} live`);
+    section("group-list", all.length ? [table(["feed", "group", "side", "state", "#packets", "#missing", "#last packet"], rows)] : [], "group-rows");
   }
 
   // --- streams -------------------------------------------------------------------------------------------------------
@@ -260,21 +277,23 @@
     const all = feeds.flatMap((feed) => streamsOf(feed).map((stream) => ({ feed, stream })));
     all.sort((a, b) => b.stream.gap - a.stream.gap || a.stream.closed - b.stream.closed || byName.compare(a.stream.stream, b.stream.stream));
     const wanted = at("filter").value.trim();
-    const shown = all.filter(({ feed, stream }) => `${feed.feed} ${stream.stream}`.includes(wanted));
+    const shown = all.filter(({ feed, stream }) => `${feed.feed} ${stream.stream} ${addresses(stream).join(" ")}`.includes(wanted));
     const letters = Array.from({ length: Math.max(0, ...feeds.map((feed) => list(feed.sides).length)) }, (_, index) => String.fromCharCode(65 + index));
+    // Many protocols have no send time.
+    const hasLatency = all.some(({ stream }) => stream.sides.some((side) => side.capture_minus_send.samples));
     const row = ({ feed, stream }) => {
       const name = `stream/${stream.stream}`;
       const ofSides = (cell) => letters.map((letter, index) => (index < feed.sides.length && stream.sides[index] ? cell(stream.sides[index], letter) : "–"));
       return [
-        feed.feed, `${stream.stream}${stream.closed ? " (closed)" : ""}`, field(`${name}/emitted`, stream.unique + stream.late_fill),
+        feed.feed, `${stream.stream}${stream.closed ? " (closed)" : ""}`, groupCell(stream), field(`${name}/emitted`, stream.unique + stream.late_fill),
         loss(`${name}/gap`, stream.gap - (stream.not_running ?? 0)), `${count(list(stream.gaps).length)}${stream.truncated ? "+" : ""}`,
         ...ofSides((side, letter) => field(`${name}/${letter}/lost`, side.lost)), count(stream.late),
         percentile(stream.lead_a_over_b, stream.lead_a_over_b.p50_ns),
-        ...ofSides((side) => percentile(side.capture_minus_send, side.capture_minus_send.p99_ns)),
+        ...(hasLatency ? ofSides((side) => percentile(side.capture_minus_send, side.capture_minus_send.p99_ns)) : []),
       ];
     };
-    const columns = ["feed", "stream", "#messages", "#lost on every side", "#gaps", ...letters.map((letter) => `#${letter} lacks`), "#late",
-      "#A before B, p50", ...letters.map((letter) => `#${letter} latency, p99`)];
+    const columns = ["feed", "stream", "groups", "#messages", "#lost", "#gaps", ...letters.map((letter) => `#missing on ${letter}`), "#late",
+      "#A leads, p50", ...(hasLatency ? letters.map((letter) => `#${letter} latency, p99`) : [])];
     const losing = all.filter(({ stream }) => stream.gap > 0).length;
     fill("stream-count", `${count(all.length)} stream${all.length === 1 ? "" : "s"}${losing && all.length > 1 ? `, ${count(losing)} with losses` : ""}`);
     at("filter").hidden = all.length < FILTER_FROM && !wanted;
@@ -285,7 +304,7 @@
 
   // The rate and the total of a node.
   function rateText(id) {
-    const [first, last] = [history[Math.max(0, history.length - 1 - RATE_SAMPLES)], history.at(-1)];
+    const [first, last] = [history[0], history.at(-1)];
     const [before, now] = [first.counts.get(id), last.counts.get(id)];
     if (!now) return ["–", "nothing counted yet"];
     const total = now.unit === "B" ? bytes(now.count) : `${count(now.count)} ${now.unit}`;
@@ -331,7 +350,7 @@
   function balance(capture) {
     const equations = list(capture?.conservation);
     if (!equations.length) return section("balance", [], "equations");
-    const terms = (pairs) => pairs.map(([name, value]) => `${name} ${count(value)}`).join(" + ");
+    const terms = (pairs) => pairs.map(([name, value]) => `${name.replace("data_segments", "packets")} ${count(value)}`).join(" + ");
     const total = make("strong", { "data-field": "residue", "data-value": capture.residue }, count(capture.residue));
     return section("balance", [
       make("p", {}, "Difference in total: ", total, ". It must be 0 when no message is on its way."),
@@ -393,11 +412,11 @@
     section("host", [...lines, ...(cores.length ? [table(["core", "#cpu", "idle", "workers"], cores)] : [])], "process");
   }
 
-  function show(status) {
+  function show(status, rates) {
     summary(status);
     answers(status.overview);
     gaps(list(status.overview.gaps));
-    charts(status);
+    charts(status, rates);
     groups(status);
     streams(feedsOf(status));
     searches(list(status.stores));
@@ -413,9 +432,8 @@
     const process = status.appliance?.pid;
     if (history.length && history.at(-1).process !== process) history.length = 0;
     const counts = new Map(list(status.overview.counts).map(({ id, count, unit }) => [id, { count, unit }]));
-    const lost = new Map(feedsOf(status).map((feed) => [feed.feed, sum(streamsOf(feed), (stream) => stream.gap - (stream.not_running ?? 0))]));
-    history.push({ at: performance.now(), process, counts, lost });
-    if (history.length > CHART_SECONDS + 2) history.shift();
+    history.push({ at: performance.now(), process, counts });
+    if (history.length > RATE_SAMPLES + 1) history.shift();
     latest = status;
   }
 
@@ -425,7 +443,7 @@
     silent.hidden = failure === null;
     document.body.classList.toggle("stale", failure !== null);
     if (failure === null) return;
-    document.title = "sluice: no answer";
+    document.title = `${tabName}: no answer`;
     at("summary").className = "";
     fill("verdict", "The present state is unknown.");
     const since = answered === null ? "It has not answered yet." : `Its last answer came ${lasting((Date.now() - answered) / 1000)} ago; the numbers below are that old.`;
@@ -440,11 +458,13 @@
     const stop = new AbortController();
     const timer = setTimeout(() => stop.abort(), ANSWER_MS_MAX);
     try {
-      const answer = await fetch("status", { signal: stop.signal, cache: "no-store" });
-      if (!answer.ok) throw new Error(`status ${answer.status}`);
-      const status = await answer.json();
+      const both = await Promise.all(["status", "history"].map(async (path) => {
+        const answer = await fetch(path, { signal: stop.signal, cache: "no-store" });
+        if (!answer.ok) throw new Error(`status ${answer.status}`);
+        return answer.json();
+      }));
       [answered, failure] = [Date.now(), null];
-      return status;
+      return both;
     } catch (error) {
       failure = error.name === "AbortError" ? `no answer within ${ANSWER_MS_MAX / 1000} s` : error.message;
       return null;
@@ -459,18 +479,18 @@
     setTimeout(run, POLL_MS);
     if (document.hidden || asking) return;
     asking = true;
-    const status = await poll();
+    const both = await poll();
     asking = false;
-    if (status === null) return;
-    remember(status);
-    show(status);
+    if (both === null) return;
+    remember(both[0]);
+    show(...both);
   }
 
   addEventListener("resize", draw);
   at("topology").addEventListener("toggle", draw);
   at("gaps").addEventListener("click", ({ target }) => {
-    if (target.tagName !== "BUTTON") return;
-    chosenCommand = target.value;
+    if (!target.closest("button")) return;
+    chosenCommand = target.closest("button").value;
     getSelection().removeAllRanges();
     gaps(list(latest.overview.gaps));
   });

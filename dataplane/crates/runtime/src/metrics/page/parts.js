@@ -29,15 +29,16 @@ function table(columns, rows, rowsMax = 200) {
 
 // The search box of a store. Each field has the name of its parameter in `GET /records`. `search` gets the fields that are not empty.
 function searchBox(values, search) {
-  const field = (name, words, attributes) =>
-    make("label", {}, make("span", {}, words), make("input", { name, value: values.get(name) || "", autocomplete: "off", ...attributes }));
+  // An example stands below its field. Inside the field it would look like a value.
+  const field = (name, words, hint, attributes) => make("label", {},
+    make("span", {}, words), make("input", { name, value: values.get(name) || "", autocomplete: "off", ...attributes }), make("small", {}, hint));
   const form = make("form", { class: "search", role: "search" },
-    field("stream", "Stream", { placeholder: "its key or a part of it" }),
-    field("sequence", "Sequences", { placeholder: "5..900" }),
-    field("time", "Capture times", { placeholder: "2024-03-15T13:30..13:31" }),
-    field("table", "Table", { placeholder: "trade", list: "tables" }),
-    field("symbol", "Symbol", {}),
-    field("limit", "Rows", { type: "number", min: 1, max: 1000, placeholder: "100" }),
+    field("stream", "Stream", "its key, or a part of it"),
+    field("sequence", "Sequences", "e.g. 5..900"),
+    field("time", "Capture times (UTC)", "e.g. 2024-03-15T13:30..13:31"),
+    field("table", "Table", "e.g. trade", { list: "tables" }),
+    field("symbol", "Symbol", "e.g. AAPL"),
+    field("limit", "Rows", "100 if empty", { type: "number", min: 1, max: 1000 }),
     make("label", { class: "choice" }, make("input", { name: "gaps", type: "checkbox", value: "1", ...(values.get("gaps") === "1" ? { checked: "" } : {}) }), "Only gaps"),
     make("button", {}, "Search"));
   form.addEventListener("submit", (event) => {
