@@ -78,7 +78,7 @@ fn a_failing_destination_is_unhealthy_and_loses_segments_only_to_a_full_disk() {
         let store = format!("{SEGMENT}\nretain = \"1MiB\"\non_seal = [\"/bin/false\"]\ndeliver_within = \"500ms\"");
         let mut live = Live::start(&path, &side, &store, &[]);
         live.seal(3);
-        assert!(live.unhealthy("delivery_failing").contains("on_seal (/bin/false) lacks "));
+        assert!(live.unhealthy("delivery_failing").contains("on_seal (/bin/false) is missing "));
         until("the metrics and stat have every sealed segment", || {
             let sealed = &live.run.status()["stores"][0]["sealed_segments"];
             let gauge =

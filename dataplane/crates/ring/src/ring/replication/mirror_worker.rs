@@ -365,7 +365,8 @@ impl MirrorWorker {
             return;
         }
         let lag = MirrorState::of(&self.receiver.status(now), now).lag;
-        let behind = (lag > 0 && self.receiver.reports()).then(|| format!("the copy lacks {}", counted(lag, "record")));
+        let behind =
+            (lag > 0 && self.receiver.reports()).then(|| format!("the copy is missing {}", counted(lag, "record")));
         let (Ok(reason) | Err(reason)) = what;
         self.log_end(reason, now);
         self.receiver.disconnected(now);

@@ -103,7 +103,8 @@ impl StoreView {
         for of in handover.destinations() {
             let sign = |reason: HealthReason, why: &str| {
                 let (waiting, oldest) = (counted(of.waiting, "segment"), lasting(seconds(of.oldest_ns)));
-                let what = format!("store \"{store}\": {} lacks {waiting}, the oldest for {oldest}: {why}", of.label);
+                let what =
+                    format!("store \"{store}\": {} is missing {waiting}, the oldest for {oldest}: {why}", of.label);
                 let sign = Sign::new(reason, SignRule::Holds, format!("{store} {}", of.label.kind), what);
                 sign.after(reason.after_ns().min(late_ns))
             };
