@@ -164,7 +164,7 @@ async function looks(browser) {
     const verdict = await page.textContent("#verdict");
     assert.ok(verdict.startsWith(`Data was lost: feed ${feedName}: ${lost} messages lost on every side.`), verdict);
     assert.match(await page.textContent("#losses li"), /^Yes, since 2024-03-15 13:\d\d:\d\d UTC/);
-    assert.match(await page.textContent("#losses dl"), /^Causeno input file contains themNext.* docs\/troubleshoot.md#gaps-on-one-side$/);
+    assert.match(await page.textContent("#losses dl"), /^Causeno input file contains themNext.* docs\/troubleshoot.md#lost-on-every-side$/);
     assert.equal(await page.textContent("h1"), os.hostname());
     assert.equal(await page.title(), `${os.hostname()} · sluice: ${verdict}`);
     const [group] = status.capture.feeds[0].report.streams[0].groups;

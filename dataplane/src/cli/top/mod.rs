@@ -1,5 +1,6 @@
 //! `sluice top`: shows a running process in a terminal: the verdict, then tables with the worst rows first.
 
+mod line;
 mod table;
 pub mod view;
 

@@ -2,7 +2,8 @@
 
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-use super::view::{StyledLine, Tone, clean};
+use super::line::{StyledLine, Tone};
+use crate::appliance::output::clean;
 
 /// The space between two columns.
 const GAP: usize = 2;

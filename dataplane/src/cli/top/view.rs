@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use serde_json::Value;
 use unicode_width::UnicodeWidthStr;
 
+pub use super::line::{StyledLine, Tone};
 use super::table::{Column, fit, table, wrap};
 #[doc(hidden)]
 pub use crate::appliance::output::clean;
@@ -26,25 +27,6 @@ const ADVICE_COLUMNS_MIN: usize = 44;
 const GROUP_COLUMNS: usize = 21;
 /// The end of a stream's name still shows its session and its run.
 const STREAM_COLUMNS_MIN: usize = 14;
-
-/// The style of a piece of text.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Tone {
-    /// Normal text.
-    Plain,
-    Head,
-    /// Less important.
-    Dim,
-    /// Everything is fine.
-    Good,
-    /// The user should check this.
-    Warn,
-    /// An error.
-    Bad,
-}
-
-/// One line: pieces of text.
-pub type StyledLine = Vec<(String, Tone)>;
 
 fn plain(text: impl Into<String>) -> (String, Tone) {
     (text.into(), Tone::Plain)

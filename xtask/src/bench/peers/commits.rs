@@ -29,7 +29,7 @@ const ROWS: [(&str, &str); 20] = [
     ("capture/arbiter_and_store/core", "between cores: a core with arbiter and store"),
     ("files/arbitrate/iex-tp", "`feed arbitrate` into a store, user time: IEX-TP"),
     ("files/arbitrate/moldudp64", "`feed arbitrate` into a store, user time: MoldUDP64"),
-    ("files/replay/parse_gap", "`feed replay`: parse, and find gaps"),
+    ("files/replay/parse_gap", "`feed bench`: parse, and find gaps"),
 ];
 const CORE: &str = "capture/tops/core";
 const XDP: &str = "capture/tops/xdp";

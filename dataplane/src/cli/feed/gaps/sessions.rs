@@ -224,7 +224,7 @@ impl Session<'_> {
         let times = times(&(0..paths.len()).flat_map(edges).collect::<Vec<_>>());
         if gaps.copies.is_empty() {
             streams.extend(rows(gaps.streams, &edges(0), place, groups.into_iter().collect()));
-            return Judged::new((key, session, times), &streams[from..], (1, None), marks);
+            return Judged::new((key, session, times), streams[from..].iter().map(|row| &row.gaps), (1, None), marks);
         }
         let (sides, lost_on_all) = (labels.len(), lost.values().map(|gaps| intervals::count(gaps)).sum());
         let gaps_on_all = lost.into_iter().collect();
@@ -232,7 +232,12 @@ impl Session<'_> {
         for (at, (copy, label)) in gaps.copies.into_iter().zip(labels).enumerate() {
             streams.extend(rows(copy.streams, &edges(at), Some(label), vec![copy.route.to()]));
         }
-        Judged::new((key, session, times), &streams[from..], (sides, Some(lost_on_all)), marks)
+        Judged::new(
+            (key, session, times),
+            streams[from..].iter().map(|row| &row.gaps),
+            (sides, Some(lost_on_all)),
+            marks,
+        )
     }
 }
 

@@ -7,7 +7,6 @@ use std::collections::{BTreeSet, HashSet};
 use serde::Serialize;
 
 use super::ends;
-use super::sessions::Stream;
 use crate::appliance::coverage_summary::range_text;
 use crate::cli::Exit;
 use crate::feed::gap::StreamGaps;
@@ -57,13 +56,12 @@ pub type Marks = HashSet<(SessionKey, u64)>;
 
 impl Judged {
     /// `rows` are all runs of all copies. `lost_on_all` is for a session with several copies. `None` without a row.
-    pub fn new(
+    pub fn new<'a>(
         (key, session, times): (SessionKey, String, Option<(i64, i64)>),
-        rows: &[Stream],
+        rows: impl Iterator<Item = &'a StreamGaps> + Clone,
         (sides, lost_on_all): (usize, Option<u64>),
         marks: &Marks,
     ) -> Option<Judged> {
-        let rows = rows.iter().map(|row| &row.gaps);
         let (oldest, newest) = (rows.clone().map(|row| row.run).min()?, rows.clone().map(|row| row.run).max()?);
         let first = rows.clone().filter(|row| row.run == oldest).map(|row| row.first_sequence).min()?;
         let has_numbers = |row: &StreamGaps| row.messages > 0 || row.lost() > 0;

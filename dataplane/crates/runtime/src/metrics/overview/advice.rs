@@ -8,7 +8,7 @@ use crate::metrics::fields::{items, number};
 pub(super) const RING_MISSED: Advice<'_> = Advice(
     "they arrived after hold had passed, or after the window was full",
     "set hold above the delay between the sides; a store has these messages",
-    "gaps-on-one-side",
+    "lost-on-every-side",
 );
 pub(super) const REFUSED: Advice<'_> = Advice(
     "sluice refused the packets, and no side has a good copy",
@@ -87,7 +87,7 @@ pub(super) fn gaps(status: &Value, feed: &Value) -> Advice<'static> {
         let next_step = "run \"sluice stat\" for the reason";
         Advice("probably the packets that sluice could not place in a stream", next_step, "unplaced-packets")
     } else if feed["from_files"] == true {
-        Advice("no input file contains them", "add a capture of another side or host", "gaps-on-one-side")
+        Advice("no input file contains them", "add a capture of another side or host", "lost-on-every-side")
     } else if live.contains(&true.into()) && live.contains(&false.into()) {
         let cause = "probably the network: a side is silent, so it cannot fill the gaps of the others";
         Advice(cause, "bring the silent side back", "no-packets")
@@ -95,7 +95,7 @@ pub(super) fn gaps(status: &Value, feed: &Value) -> Advice<'static> {
         Advice(
             "probably the network or the venue, because this host counted no drops",
             "send the groups and times of the gaps to the network team",
-            "gaps-on-one-side",
+            "lost-on-every-side",
         )
     }
 }

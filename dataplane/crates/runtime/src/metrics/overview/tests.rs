@@ -85,17 +85,17 @@ fn every_kind_of_loss_is_the_verdict() {
 #[test]
 fn the_cause_of_a_gap_follows_the_counters() {
     for (path, value, cause, anchor) in [
-        ("capture/damage", json!([]), "the network or the venue", "gaps-on-one-side"),
+        ("capture/damage", json!([]), "the network or the venue", "lost-on-every-side"),
         (
             "capture/lost_here",
             json!([{"frames": 0, "feeds": ["other"]}]),
             "the network or the venue",
-            "gaps-on-one-side",
+            "lost-on-every-side",
         ),
         ("capture/lost_here", json!([{"frames": 5, "feeds": ["deep"]}]), "probably this host", "lost-on-this-host"),
         ("capture/feeds/0/findings", json!([{"reason": "checksum"}]), "could not place", "unplaced-packets"),
         ("capture/feeds/0/sides_live", json!([true, false]), "a side is silent", "no-packets"),
-        ("capture/feeds/0/from_files", json!(true), "no input file", "gaps-on-one-side"),
+        ("capture/feeds/0/from_files", json!(true), "no input file", "lost-on-every-side"),
     ] {
         let overview = overview(&[("capture/feeds/0/report/streams/0/gap", json!(67)), (path, value)]);
         let row = &overview["answers"][0]["rows"][0];
