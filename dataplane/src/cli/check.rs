@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use super::path_kind;
 use super::start_flag::{self, As, from_stdin};
 use super::{Exit, Failure, Outcome, group_lines};
 use crate::appliance::host_check::start::Start;
@@ -56,7 +57,11 @@ pub(super) fn run_flags(Flags { args, start: given }: Flags) -> Outcome {
     }
     let path = from_stdin(args.config.unwrap_or_default());
     let start = start_flag::start(given, &path)?;
-    let config = match start.load(&path) {
+    let loaded = start.load(&path);
+    if loaded.is_err() && !args.json {
+        path_kind::refuse_others(&path, "a configuration", &[path_kind::Kind::Directory])?;
+    }
+    let config = match loaded {
         Ok(config) => config,
         Err(config::ConfigError::Parse { mistakes, .. }) => return mistaken(&path, &mistakes, args.json),
         Err(error) if args.json => {

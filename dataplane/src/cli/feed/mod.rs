@@ -7,6 +7,7 @@ use super::Outcome;
 pub mod answer;
 pub mod arbitrate;
 mod capture_file;
+mod checksums;
 pub mod decode;
 mod gap_rows;
 pub mod gaps;
@@ -32,7 +33,7 @@ pub use self::interface as live;
 /// The verbs of `sluice feed`.
 #[derive(clap::Subcommand, Debug)]
 pub enum Command {
-    /// Report gaps, duplicates and reordering of every stream in capture files.
+    /// Check whether captures are complete, and report the gaps, duplicates and reordering of each stream.
     Gaps(gaps::Args),
     /// Create side A and side B from one capture, with chosen losses and delays, and a list of the losses of each side.
     Split(split::Args),

@@ -122,8 +122,10 @@ fn cause(reason: HealthReason) -> &'static str {
         }
         R::MirrorDisconnected => "A mirror has no connection to its source.",
         R::MirrorStale => "A mirror's source is silent, or the source's producer has stopped.",
-        R::MirrorBehind => "A mirror's copy lacks a record of its source. A new connection does not restart this time.",
-        R::ServedMirrorBehind => "The source sees that one of its mirrors lacks a record.",
+        R::MirrorBehind => {
+            "A record of the source is missing in a mirror's copy. A new connection does not restart this time."
+        }
+        R::ServedMirrorBehind => "The source sees that a record is missing in one of its mirrors.",
         R::MirrorGaps => "A mirror had to leave out records.",
         R::ServeWithoutRing => "There is no ring to serve.",
         R::ProducerGone => {

@@ -7,8 +7,8 @@ use super::failure;
 use crate::appliance::coverage_summary::Summary;
 use crate::appliance::output;
 use crate::cli::feed::nothing::quoted;
-use crate::cli::{Exit, Outcome};
-use crate::store::coverage;
+use crate::cli::{Exit, Failure, Outcome};
+use crate::store::{StoreError, coverage};
 use crate::values::{TimeRange, path_argument, time_range};
 
 /// Arguments of `sluice store coverage`.
@@ -58,11 +58,18 @@ pub struct RepairArgs {
 }
 
 pub(super) fn run(args: &Args) -> Outcome {
-    let report = coverage::read(&args.path, args.period.times()).map_err(failure)?;
+    let report = coverage::read(&args.path, args.period.times()).map_err(|error| {
+        let advice = if matches!(error, StoreError::NoStore(_)) { ". To check captures, give their files" } else { "" };
+        let failure = failure(error);
+        Failure { message: failure.message + advice, ..failure }
+    })?;
     let summary = Summary::new(&report, args.period.times());
     let mut lines = if args.json { vec![json(&summary)] } else { summary.lines() };
     // Each cause of a loss has its own next step.
     if report.complete && !args.json && !summary.is_empty() {
+        if args.period.time.is_none() {
+            lines.push("The verdict covers only this time. For a whole session, give its hours with --time.".into());
+        }
         lines.push(format!("next: sluice store info {}  # show the streams", quoted(&args.path.to_string_lossy())));
     }
     print(&lines)?;

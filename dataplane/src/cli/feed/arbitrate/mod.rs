@@ -1,6 +1,5 @@
 //! `sluice feed arbitrate`: merges the A and B captures of one feed and reports the messages that both have lost.
 
-mod checksums;
 mod equal_packets;
 pub(super) mod for_gaps;
 mod gap_list;

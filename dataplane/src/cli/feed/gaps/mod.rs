@@ -130,7 +130,7 @@ pub fn run(args: Args) -> Outcome {
         read = scan.read_files(&args)?;
         scan.scanner.finish();
     }
-    let Scan { scanner, frames, lanes, groups, resent, bursts, marks, cut_packets, .. } = scan;
+    let Scan { scanner, frames, lanes, groups, resent, bursts, marks, harmed, .. } = scan;
     let marks: Marks = {
         let channel = channels.of_places(&groups, protocol.fixed());
         marks.into_iter().map(|(key, end)| (key.in_group(channel(key.group())), end)).collect()
@@ -182,7 +182,7 @@ pub fn run(args: Args) -> Outcome {
         is_live: live.is_some(),
         is_damaged,
         is_limited: is_limited || !(is_damaged || read.complete()),
-        cut_packets,
+        harmed,
         other_groups: others.collect::<HashSet<_>>().len() as u64,
     };
     let report = Report {

@@ -5,9 +5,11 @@ use std::ops::ControlFlow;
 
 use foldhash::HashMap;
 
+use super::verdict::Harmed;
 use super::{Args, RANGES_MAX, ends};
 use crate::capture::source::file::FilePacket;
 use crate::cli::Failure;
+use crate::cli::feed::checksums::Checksums;
 use crate::cli::feed::inputs::{self, Inputs};
 use crate::cli::feed::interface::{self, LiveEvent, LiveReport};
 use crate::cli::feed::known_paths::KnownPaths;
@@ -43,9 +45,10 @@ struct Known {
     /// The group in their keys.
     place: u16,
     seat: Seat,
-    /// Their places in the survey and among the bursts.
+    /// Their places in the survey, among the bursts and among the checksums.
     heard: Option<usize>,
     load: Option<usize>,
+    summed: Option<u16>,
 }
 
 /// Collects the results while the frames are read.
@@ -66,8 +69,8 @@ pub struct Scan<'a> {
     pub bursts: Vec<(SocketAddr, Bursts)>,
     /// For each session with an end mark: the number after its last message.
     pub marks: HashMap<SessionKey, u64>,
-    /// Packets whose messages a snap length has cut off.
-    pub cut_packets: u64,
+    pub harmed: Harmed,
+    checksums: Checksums,
     paths: KnownPaths<Known>,
 }
 
@@ -76,7 +79,7 @@ impl<'a> Scan<'a> {
         let mut settings = GapSettings { gaps_max: RANGES_MAX, streams_max: STREAMS_MAX, ..GapSettings::default() };
         settings.doubt.jump_max = args.jump_max;
         let (scanner, frames) = (CopyScanner::new(settings), vec![Frames::default(); args.files.len().max(1)]);
-        let (lanes, groups, survey, resent, bursts, marks, cut_packets, paths) = Default::default();
+        let (lanes, groups, survey, resent, bursts, marks, harmed, checksums, paths) = Default::default();
         Scan {
             scanner,
             frames,
@@ -89,7 +92,8 @@ impl<'a> Scan<'a> {
             resent,
             bursts,
             marks,
-            cut_packets,
+            harmed,
+            checksums,
             paths,
         }
     }
@@ -122,14 +126,14 @@ impl<'a> Scan<'a> {
     /// Counts a frame. One of a known path needs no look-up.
     #[inline(always)]
     fn packet(&mut self, packet: FilePacket<'_>, file: usize, lane: u32) {
-        let (Scan { scanner, survey, bursts, marks, paths, protocol, .. }, capture_ns) =
+        let (Scan { scanner, survey, bursts, marks, harmed, checksums, paths, protocol, .. }, capture_ns) =
             (&mut *self, packet.capture_ns);
         survey.is_second_file = lane > 0;
         let is_known = paths.take(
             (&packet, lane),
             *protocol,
             #[inline(always)]
-            |Known { place, seat, heard, load }, mut segment, _| {
+            |Known { place, seat, heard, load, summed }, mut segment, _| {
                 if let Some(at) = heard {
                     survey.note_at(at, Side::A, &segment, capture_ns);
                 }
@@ -139,6 +143,8 @@ impl<'a> Scan<'a> {
                 segment.session = segment.session.in_group(place);
                 scanner.on_seated(seat, &segment, capture_ns);
                 note_mark(marks, &segment);
+                let is_damaged = summed.is_some_and(|at| checksums.is_damaged_at(at, lane as usize, &packet));
+                harmed.damaged += u64::from(is_damaged && segment.count > 0);
                 Some(())
             },
         );
@@ -150,7 +156,10 @@ impl<'a> Scan<'a> {
 
     #[inline(never)]
     fn any_packet(&mut self, packet: FilePacket<'_>, file: usize, lane: u32) {
-        let Scan { scanner, frames, lanes, named, known, groups, survey, resent, bursts, marks, paths, .. } = self;
+        let Scan {
+            scanner, frames, lanes, named, known, groups, survey, resent, bursts, marks, checksums, paths, ..
+        } = self;
+        let is_damaged = checksums.is_damaged(lane as usize, &packet);
         let (mut messages, mut group, capture_ns) = (0, None, packet.capture_ns);
         frames[file].datagram(packet.data, packet.link, self.protocol, true, |mut segment, view| {
             let (to, session) = (view.to(), segment.session);
@@ -174,7 +183,9 @@ impl<'a> Scan<'a> {
                 scanner.on_seated(seat, &segment, capture_ns);
                 note_mark(marks, &segment);
                 if packet.stamped {
-                    paths.learn(view, (packet.interface, lane), &session, Known { place, seat, heard, load: group });
+                    let known =
+                        Known { place, seat, heard, load: group, summed: checksums.place(lane as usize, &packet) };
+                    paths.learn(view, (packet.interface, lane), &session, known);
                 }
             }
             Ok(())
@@ -183,7 +194,8 @@ impl<'a> Scan<'a> {
             bursts[group].1.packet(capture_ns, messages, packet.original_bytes);
         }
         let is_cut = || matches!(packet::udp(packet.data, packet.link), Err(PacketReason::Truncated));
-        self.cut_packets += u64::from(messages > 0 && is_cut());
+        self.harmed.cut += u64::from(messages > 0 && is_cut());
+        self.harmed.damaged += u64::from(messages > 0 && is_damaged);
     }
 
     fn live(&mut self, data: &[u8], link: LinkType, capture_ns: i64, clock: CaptureClock) {

@@ -92,6 +92,15 @@ impl Judged {
     }
 }
 
+/// Packets whose numbers count as received, although their messages are not intact.
+#[derive(Clone, Copy, Default)]
+pub struct Harmed {
+    /// A snap length has cut them.
+    pub cut: u64,
+    /// Their UDP checksum is wrong.
+    pub damaged: u64,
+}
+
 /// What the reading itself has shown.
 pub struct Reading {
     /// The input is an interface, so it has no start and no end.
@@ -100,8 +109,7 @@ pub struct Reading {
     pub is_damaged: bool,
     /// A limit or a signal has cut the result short.
     pub is_limited: bool,
-    /// Packets whose messages a snap length has cut off.
-    pub cut_packets: u64,
+    pub harmed: Harmed,
     /// Multicast groups that may carry another feed.
     pub other_groups: u64,
 }
@@ -129,7 +137,7 @@ impl Verdict {
             findings.extend(end(&sessions));
         }
         findings.push(losses(&sessions));
-        findings.extend(of_reading(reading));
+        findings.extend(of_reading(reading, &sessions));
         let best = if reading.is_live || sessions.is_empty() { State::NotProved } else { State::Complete };
         let state = findings.iter().map(|finding| finding.state).fold(best, State::max);
         let mut lines = vec![headline(state, &sessions)];
@@ -239,11 +247,14 @@ fn losses(sessions: &[Judged]) -> Finding {
     Finding { state, topic: "lost", text }
 }
 
-fn of_reading(reading: &Reading) -> impl Iterator<Item = Finding> {
-    let (cut, others) = (counted(reading.cut_packets, "packet"), counted(reading.other_groups, "multicast group"));
+fn of_reading(reading: &Reading, sessions: &[Judged]) -> impl Iterator<Item = Finding> + use<> {
+    let (Harmed { cut, damaged }, others) = (reading.harmed, counted(reading.other_groups, "multicast group"));
+    // Another side can have a good copy. Only a merge shows that.
+    let harm = if sessions.iter().any(|session| session.sides > 1) { State::NotProved } else { State::Incomplete };
     let all = [
         (reading.is_damaged, State::Incomplete, "a file is damaged, cut off or unreadable".to_string()),
-        (reading.cut_packets > 0, State::Incomplete, format!("the snap length has cut off messages in {cut}")),
+        (cut > 0, harm, format!("the snap length has cut off messages in {}", counted(cut, "packet"))),
+        (damaged > 0, harm, format!("the UDP checksum shows damage in {}", counted(damaged, "packet"))),
         (reading.is_limited, State::NotProved, "a part was not judged: see the messages below".into()),
         (reading.other_groups > 0, State::NotProved, format!("not judged: {others} with other packets")),
     ];

@@ -56,6 +56,18 @@ fn half_of_a_real_day_is_incomplete() {
 }
 
 #[test]
+fn a_changed_bit_in_a_real_day_is_found() {
+    let Some(folder) = Folder::with_cases() else { return };
+    folder.part_of_the_day("good", 0..57_719);
+    let mut bytes = std::fs::read(folder.path("good")).unwrap();
+    let symbol = bytes.windows(8).rposition(|word| word == b"AWP     ").expect("a message of this symbol");
+    bytes[symbol] ^= 2;
+    std::fs::write(folder.path("changed"), bytes).unwrap();
+    folder.judges(1, "changed", &["the UDP checksum shows damage in 1 packet"]);
+    folder.judges(3, "changed good", &["2 sides", "damage in 1 packet"]);
+}
+
+#[test]
 fn only_a_loss_on_all_sides_makes_a_capture_incomplete() {
     let folder = Folder::new();
     folder.capture("filled", [session(1, &[1, 5]), session(2, &[6, 20])].concat());
@@ -111,5 +123,7 @@ fn each_suggested_command_runs() {
         assert!(!folder.ends(0, next.split(['#', '|']).next().expect("a command").trim()).out.is_empty(), "{next}");
     }
     folder.judges(0, "merged", &["Complete: 1 channel"]);
+    assert!(folder.ends(0, "merged").out.contains("covers only this time"));
+    assert!(folder.ends(2, "check plain").err.contains("is a capture, not a configuration"));
     assert!(folder.ends(4, "absent.pcap").err.contains("absent.pcap"));
 }

@@ -91,7 +91,9 @@
   const feedsOf = (status) => list(status.capture?.feeds);
   const streamsOf = (feed) => list(feed.report?.streams);
   const addresses = (of) => [...new Set(list(of.groups).filter(Boolean))];
-  const groupCell = (of) => make("span", { class: "groups" }, ...addresses(of).map((address) => make("span", {}, address)));
+  // Only an IPv6 address is long enough to need two lines.
+  const groupText = (address) => make("span", address.startsWith("[") ? {} : { class: "whole" }, address);
+  const groupCell = (of) => make("span", { class: "groups" }, ...addresses(of).map(groupText));
 
   // --- the verdict and the answers -----------------------------------------------------------------------------------
 
@@ -259,7 +261,7 @@
     all.sort((a, b) => (b.state === "silent") - (a.state === "silent") || a.rank - b.rank);
     const wanted = at("group-filter").value.trim();
     const rows = all.filter(({ feed, address, state }) => `${feed} ${address} ${state}`.includes(wanted)).map((group) => [
-      group.feed, group.address, group.side,
+      group.feed, groupCell({ groups: [group.address] }), group.side,
       group.state === "silent" ? [group.channel_silent ? "silent on every side" : "silent", { class: "warn" }] : group.state,
       count(group.packets), count(group.lost), group.age_seconds === null ? "none" : `${lasting(group.age_seconds)} ago`,
     ]);

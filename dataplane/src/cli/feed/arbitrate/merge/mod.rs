@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use clap::ValueEnum;
 use foldhash::HashMap;
 
-use super::checksums::Checksums;
 use super::limits::{self, OtherGroups};
 use super::output::Output;
 use super::report::NamedStream;
@@ -16,6 +15,7 @@ use super::timed::{Beginnings, Shifts, Timed};
 use super::{Args, Layout};
 use crate::capture::source::file::FilePacket;
 use crate::cli::Failure;
+use crate::cli::feed::checksums::Checksums;
 use crate::cli::feed::inputs::{self, Inputs};
 use crate::cli::feed::known_paths::KnownPaths;
 use crate::cli::feed::nothing::Nothing;

@@ -1,4 +1,4 @@
-//! Finds datagrams that were damaged on their way, so that the other side's copy is taken.
+//! Finds datagrams that were damaged on their way. A merge then takes the other side's copy.
 //!
 //! A tool that changes addresses makes all checksums wrong. So each path is judged by its own past.
 
@@ -9,6 +9,7 @@ use foldhash::HashMap;
 use crate::capture::source::file::FilePacket;
 use crate::wire::packet;
 use crate::wire::packet::checksum::{Checksum, Usual};
+use crate::wire::template::Untagged;
 
 /// The most paths that are checked.
 const PATHS_MAX: usize = 1 << 14;
@@ -44,10 +45,21 @@ impl Checksums {
         !is_right && *balance >= 0
     }
 
+    /// The place of a frame's path.
+    pub fn place(&self, input: usize, frame: &FilePacket<'_>) -> Option<u16> {
+        let view = packet::udp(frame.data, frame.link).ok()?;
+        self.paths.get(&(input, view.src, view.dst)).map(|(place, _)| *place)
+    }
+
     /// The place of a frame's path, if that has usual checksums.
     pub fn steady_place(&self, input: usize, frame: &FilePacket<'_>) -> Option<u16> {
-        let view = packet::udp(frame.data, frame.link).ok()?;
-        let (place, _) = self.paths.get(&(input, view.src, view.dst))?;
-        Some(*place).filter(|place| self.usual[usize::from(*place)] != Usual::Nothing)
+        self.place(input, frame).filter(|place| self.usual[usize::from(*place)] != Usual::Nothing)
+    }
+
+    /// As [`Checksums::is_damaged`], but a usual Ethernet frame needs no look-up.
+    #[inline(always)]
+    pub fn is_damaged_at(&mut self, place: u16, input: usize, frame: &FilePacket<'_>) -> bool {
+        let usual = self.usual[usize::from(place)];
+        !Untagged::of(frame.data).is_some_and(|frame| usual.has_v4(frame.summed())) && self.is_damaged(input, frame)
     }
 }
