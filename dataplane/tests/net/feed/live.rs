@@ -17,6 +17,15 @@ use crate::support::command::tied_in;
 use crate::support::netns::{self, Raw, Veth, ip};
 use crate::support::wait::{BOUND, until};
 
+/// The streams of a report. A capture that is played gets new capture times.
+fn without_times(report: &Value) -> Value {
+    let mut streams = report["streams"].clone();
+    for stream in streams.as_array_mut().expect("a list") {
+        stream.as_object_mut().expect("an object").retain(|key, _| !key.ends_with("_capture_ns"));
+    }
+    streams
+}
+
 /// A look under way. Dropped, it is killed.
 struct Look(Child);
 
@@ -104,7 +113,7 @@ fn gaps_on_an_interface_are_those_of_the_file_that_is_played() {
             let file: Value =
                 serde_json::from_str(&done(directory, &["feed", "gaps", "a.pcap", "--json"])).expect("JSON");
             assert_eq!(exit, Some(0), "{told}");
-            assert_eq!(live["streams"], file["streams"]);
+            assert_eq!(without_times(&live), without_times(&file));
             assert!(file["streams"].as_array().is_some_and(|streams| streams.len() == 2), "{file}");
         } else {
             assert_eq!(exit, Some(3), "{told}");
@@ -246,7 +255,7 @@ fn a_look_through_libpcap_finds_the_same_gaps_tagged_or_not() {
         let live: Value = serde_json::from_str(&out).unwrap_or_else(|error| panic!("{error}: {out}{told}"));
         let file: Value = serde_json::from_str(&done(directory, &["feed", "gaps", "a.pcap", "--json"])).expect("JSON");
         assert_eq!(exit, Some(0), "{told}");
-        assert_eq!(live["streams"], file["streams"]);
+        assert_eq!(without_times(&live), without_times(&file));
         assert_eq!(live["frames"]["read"].as_u64(), file["frames"]["read"].as_u64().map(|read| read + 2), "{live}");
     });
 }

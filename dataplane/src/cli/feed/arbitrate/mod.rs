@@ -95,7 +95,7 @@ pub struct Args {
     /// Print every gap as a row of CSV instead of text: group, side, first, last, count, and the times before and after it.
     #[arg(long, conflicts_with_all = ["json", "truth"])]
     pub(crate) csv: bool,
-    /// The newest messages of which a fingerprint is kept, with 8.6 bytes each. A copy that comes later is stored as unplaced.
+    /// The newest messages of which a fingerprint is kept, with 8.5 bytes each. A copy that comes later is stored as unplaced.
     #[arg(long, default_value_t = Feed::fingerprints_default(), value_parser = clap::value_parser!(u32).range(..=FINGERPRINTS_MAX))]
     pub(crate) fingerprints: u32,
     /// How the feed numbers its packets: a name that `sluice feed protocols` lists, or a file FILE.toml with a [[protocol]]. `auto`
