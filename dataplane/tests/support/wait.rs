@@ -33,11 +33,11 @@ pub fn wait(what: &str, mut holds: impl FnMut() -> bool) {
 /// Waits until a `sluice` process handles SIGINT itself. Before that, the signal would kill it.
 #[track_caller]
 pub fn takes_signals(process: u32) {
+    // The mask of blocked signals proves nothing: the process also blocks them while it starts a thread.
     wait("the process takes signals", || {
-        let status = std::fs::read_to_string(format!("/proc/{process}/status")).expect("it runs");
-        let blocked = status.lines().find_map(|line| line.strip_prefix("SigBlk:")).expect("a mask");
-        // SIGINT without SIGQUIT: all signals are blocked while a thread starts.
-        u64::from_str_radix(blocked.trim(), 16).expect("hexadecimal") & 0b110 == 0b010
+        let descriptors = std::fs::read_dir(format!("/proc/{process}/fd")).expect("it runs");
+        let mut targets = descriptors.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
+        targets.any(|target| target.as_os_str() == "anon_inode:[signalfd]")
     });
 }
 
