@@ -91,8 +91,8 @@
   const feedsOf = (status) => list(status.capture?.feeds);
   const streamsOf = (feed) => list(feed.report?.streams);
   const addresses = (of) => [...new Set(list(of.groups).filter(Boolean))];
-  // Only an IPv6 address is long enough to need two lines.
-  const groupText = (address) => make("span", address.startsWith("[") ? {} : { class: "whole" }, address);
+  // An IPv4 address with its port stays on one line. A longer text may need two.
+  const groupText = (address) => make("span", address.length > "255.255.255.255:65535".length ? {} : { class: "whole" }, address);
   const groupCell = (of) => make("span", { class: "groups" }, ...addresses(of).map(groupText));
 
   // --- the verdict and the answers -----------------------------------------------------------------------------------
