@@ -52,16 +52,24 @@ pub struct Judged {
 }
 
 /// The sessions with an end mark, each with the number after its last message.
-pub type Marks = HashSet<(SessionKey, u64)>;
+pub type Marks = BTreeSet<(SessionKey, u64)>;
 
 impl Judged {
-    /// `rows` are all runs of all copies. `lost_on_all` is for a session with several copies. `None` without a row.
+    /// `rows` are all runs of all copies. `lost_on_all` is for a session with several copies.
+    /// `None` without a row and without an end mark.
     pub fn new<'a>(
         (key, session, times): (SessionKey, String, Option<(i64, i64)>),
         rows: impl Iterator<Item = &'a StreamGaps> + Clone,
         (sides, lost_on_all): (usize, Option<u64>),
         marks: &Marks,
     ) -> Option<Judged> {
+        if rows.clone().next().is_none() {
+            // The input has only the end mark, so it begins after all messages.
+            let (_, next) = marks.range((key, 0)..=(key, u64::MAX)).next_back()?;
+            let (missing_before, end) = (next.saturating_sub(key.protocol.first_number()), End::Seen);
+            let (runs, lost, has_lossy_side) = (1, 0, false);
+            return Some(Judged { key, session, times, sides, runs, missing_before, end, lost, has_lossy_side });
+        }
         let (oldest, newest) = (rows.clone().map(|row| row.run).min()?, rows.clone().map(|row| row.run).max()?);
         let first = rows.clone().filter(|row| row.run == oldest).map(|row| row.first_sequence).min()?;
         let has_numbers = |row: &StreamGaps| row.messages > 0 || row.lost() > 0;

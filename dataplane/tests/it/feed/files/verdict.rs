@@ -81,6 +81,14 @@ fn only_a_loss_on_all_sides_makes_a_capture_incomplete() {
 }
 
 #[test]
+fn a_session_with_only_its_end_mark_is_incomplete() {
+    let folder = Folder::new();
+    let ended = (30_000, frame(2, &mold::header(b"SESSION002", 1001, 0xffff)));
+    folder.capture("day", [session(1, &[]), vec![ended]].concat());
+    folder.judges(1, "day --protocol moldudp64", &["late in 1 of 2", "the feed sent 1000 numbers before"]);
+}
+
+#[test]
 fn the_last_event_of_itch_is_an_end_mark_but_similar_bytes_are_not() {
     let folder = Folder::new();
     let event = [&b"S"[..], &[0; 10], b"C"].concat();
