@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::form::ByteOrder;
+use super::plan::Plan;
 use super::segment::{Framing, MESSAGE_END, MESSAGE_START, Protocol, Segment, SegmentKind};
 
 /// Bytes of an encoded envelope before its parts.
@@ -69,7 +70,7 @@ impl Delimiter {
 
 /// The positions in a header of the values that each record has too. Wrong positions only cost space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Known {
+pub(super) struct Known {
     /// The low 32 bits of the first sequence.
     sequence_at: u8,
     /// The send time in ns.
@@ -81,10 +82,7 @@ impl Known {
     /// Takes the values out of a header by XOR, or puts them back.
     #[inline(always)]
     fn toggle(self, head: &mut [u8], first: u64, send_ns: i64) {
-        let (first, send_ns) = match self.is_big {
-            true => ((first as u32).swap_bytes(), send_ns.swap_bytes()),
-            false => (first as u32, send_ns),
-        };
+        let (first, send_ns) = self.as_sent(first, send_ns);
         if let Some(place) = head.get_mut(usize::from(self.sequence_at)..).and_then(<[u8]>::first_chunk_mut) {
             *place = (u32::from_le_bytes(*place) ^ first).to_le_bytes();
         }
@@ -93,12 +91,44 @@ impl Known {
         }
     }
 
+    /// Whether [`Known::toggle`] makes `toggled` of `head`. It compares words, and writes nothing. Always false below 8 bytes.
+    #[inline(always)]
+    fn toggles(self, head: &[u8], toggled: &[u8], first: u64, send_ns: i64) -> bool {
+        let (Some(last), true) = (head.len().checked_sub(8), head.len() == toggled.len()) else { return false };
+        let (first, send_ns) = self.as_sent(first, send_ns);
+        let inside = |at: u8, bytes: usize, value: u64| {
+            (usize::from(at), if usize::from(at) + bytes <= head.len() { value } else { 0 })
+        };
+        let values = [inside(self.sequence_at, 4, first.into()), inside(self.time_at, 8, send_ns as u64)];
+        let mut at = 0;
+        loop {
+            let word = |bytes: &[u8]| bytes[at..].first_chunk().map_or(0, |word| u64::from_le_bytes(*word));
+            let share = |(from, value): (usize, u64)| match from.checked_sub(at) {
+                Some(after) => value.unbounded_shl(8 * after as u32),
+                None => value.unbounded_shr(8 * (at - from) as u32),
+            };
+            let is_equal = word(head) ^ word(toggled) == share(values[0]) ^ share(values[1]);
+            if !is_equal || at == last {
+                return is_equal;
+            }
+            at = last.min(at + 8);
+        }
+    }
+
+    /// The values as little-endian numbers of their bytes in a header.
+    #[inline(always)]
+    fn as_sent(self, first: u64, send_ns: i64) -> (u32, i64) {
+        if self.is_big { ((first as u32).swap_bytes(), send_ns.swap_bytes()) } else { (first as u32, send_ns) }
+    }
+
+    pub(super) const NONE: Known = Known { sequence_at: NOWHERE, time_at: NOWHERE, is_big: false };
+
     #[inline(always)]
     fn of(protocol: Protocol) -> Known {
-        let Protocol::Described(plan) = protocol else {
-            return Known { sequence_at: NOWHERE, time_at: NOWHERE, is_big: false };
-        };
-        let plan = plan.get();
+        if let Protocol::Described(plan) = protocol { plan.get().known } else { Known::NONE }
+    }
+
+    pub(super) fn of_plan(plan: &Plan) -> Known {
         let (is_big, sequence) = (plan.form.order == ByteOrder::Big, Some(plan.sequence).filter(|it| it.bytes >= 4));
         let time = plan.time.filter(|time| time.first.0.bytes == 8 && time.first.1 == 1);
         Known {
@@ -207,17 +237,15 @@ impl<'a> Envelope<'a> {
         fixed
     }
 
-    /// Whether [`toggle_known`] would make `encoded` of it, for its first message. Always false unless it is only a short header.
+    /// Whether [`toggle_known`] would make `encoded` of it, for its first message. It can be false without a difference.
     #[inline(always)]
     pub fn is_toggled(&self, encoded: &[u8], send_ns: i64) -> bool {
         let Some((fixed, parts)) = encoded.split_first_chunk() else { return false };
-        let mut buffer = [0; 64];
-        let Some(head) = buffer.get_mut(..self.head.len()).filter(|_| *fixed == self.fixed(self.first)) else {
-            return false;
-        };
-        head.copy_from_slice(self.head);
-        self.known.toggle(head, self.first, send_ns);
-        head == parts
+        // In words: the CPU stalls if it reads a vector that it has just written in pieces.
+        let word = |bytes: &[u8; FIXED_BYTES], at: usize| u64::from_le_bytes(bytes.as_chunks().0[at]);
+        let own = self.fixed(self.first);
+        let differences = (word(fixed, 0) ^ word(&own, 0)) | (word(fixed, 1) ^ word(&own, 1));
+        differences == 0 && fixed.last() == own.last() && self.known.toggles(self.head, parts, self.first, send_ns)
     }
 
     /// Reads what [`Envelope::encode`] wrote for the message `sequence`. Also returns the bytes after it.
@@ -284,5 +312,31 @@ impl Envelopes {
             shares_head,
             ..alone
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn words_agree_with_toggled_bytes(
+            head in prop::collection::vec(any::<u8>(), 8..40),
+            (sequence_at, time_at, is_big) in (0_u8..44, 0_u8..44, any::<bool>()),
+            (first, send_ns) in any::<(u64, i64)>(),
+        ) {
+            let (known, mut toggled) = (Known { sequence_at, time_at, is_big }, head.clone());
+            known.toggle(&mut toggled, first, send_ns);
+            prop_assert!(known.toggles(&head, &toggled, first, send_ns));
+            prop_assert!(!known.toggles(&head, &toggled[1..], first, send_ns));
+            for bit in 0..8 * head.len() {
+                let mut changed = toggled.clone();
+                changed[bit / 8] ^= 1 << (bit % 8);
+                prop_assert!(!known.toggles(&head, &changed, first, send_ns));
+            }
+        }
     }
 }

@@ -8,6 +8,7 @@ mod unpack;
 
 use std::io::Write;
 
+use super::envelope::Known;
 use super::field::{ANY, BIG, Field, LITTLE, Part, REACH_MAX, Test, Time, parse_field};
 use super::form::{ByteOrder, Form, FormError};
 use super::segment::{Framing, MessageLength, Protocol, Segment, SegmentError, SegmentKind, SessionId, SessionKey};
@@ -48,6 +49,8 @@ pub struct Plan {
     pub(crate) channel: Vec<Field>,
     session: Session,
     pub(crate) time: Option<Time>,
+    /// The places of sequence and time, for the store.
+    pub(super) known: Known,
     pub(crate) heartbeat: Option<Test>,
     pub(crate) heartbeat_sequence: Option<Field>,
     pub(crate) heartbeat_early: Option<Test>,
@@ -120,6 +123,7 @@ impl Plan {
         let plan = Plan {
             header,
             kind: ANY,
+            known: Known::NONE,
             reach: 0,
             least: 0,
             length,
@@ -149,7 +153,7 @@ impl Plan {
             header_fields: header_fields(form)?,
             form: form.clone(),
         };
-        plan.checked()
+        plan.checked().map(|plan| Plan { known: Known::of_plan(&plan), ..plan })
     }
 
     /// Checks that the fields fit into the header, and notes where the last one ends.
