@@ -67,6 +67,7 @@ impl Reading<'_> {
             #[inline(always)]
             |protocol| {
                 (usual.template.matches(untagged, protocol) && usual.tags == untagged.tags).then_some(())?;
+                (self.transport.of(untagged.payload())? == protocol).then_some(())?;
                 self.survey.note_at(usual.at, self.side, &protocol.only_segment(untagged.payload())?, capture_ns);
                 Some(())
             },
@@ -83,7 +84,7 @@ impl Reading<'_> {
             |at, segment, _| {
                 survey.note_at(at, *side, &segment, packet.capture_ns);
                 if others.is_multiple_of(PACKETS_PER_TEMPLATE) {
-                    *usual = transport.fixed().and_then(|protocol| Usual::of(packet, protocol, at));
+                    *usual = Usual::of(packet, segment.session.protocol, at);
                 }
                 *others = others.wrapping_add(1);
                 Some(())

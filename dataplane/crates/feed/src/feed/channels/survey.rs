@@ -110,8 +110,10 @@ impl Survey {
         let Some(end) = segment.end() else { return };
         let heard = &mut self.heard[at];
         heard.sides |= 1 << side.0;
-        let is_new = heard.spans.get(heard.recent).is_none_or(|span| span.session.words() != segment.session.words())
-            && heard.enter(segment, capture_ns);
+        let is_new = match heard.spans.get(heard.recent) {
+            Some(span) if span.session.words() == segment.session.words() => false,
+            _ => heard.enter(segment, capture_ns),
+        };
         let span = &mut heard.spans[heard.recent];
         let (jumps, salt) = (is_new || segment.first > span.next, span.salt);
         (span.low, span.high, span.last_ns) = (span.low.min(segment.first), span.high.max(end), capture_ns);
