@@ -1,19 +1,20 @@
 //! Runs a capture from memory through the pipeline, at full speed or at a fixed rate, and measures each stage.
 
+mod stages;
+
 use hdrhistogram::Histogram;
 
+use self::stages::{Ahead, Templates, decode_all, scan};
 use super::source::file::{FileSource, SourceError};
 use crate::feed::arbiter::lanes::{Pass, Path};
 use crate::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
 use crate::feed::gap::{GapScanner, GapSettings};
-use crate::feed::messages::{Message, Value};
 use crate::measure::percentiles::time_histogram;
 use crate::measure::schedule::Schedule;
-use crate::sync::prefetch::prefetch;
 use crate::sys::clock;
 use crate::sys::process::{cpu, stop};
 use crate::units::{Side, StreamId};
-use crate::wire::framing::segment::{Framing, Messages, Protocol, Segment, SessionKey};
+use crate::wire::framing::segment::{Protocol, Segment, SessionKey};
 use crate::wire::framing::{emdi, iextp, moldudp64, sola};
 use crate::wire::packet::checksum::Usual;
 use crate::wire::packet::lent::{LENT_MAX, LentFrame};
@@ -172,16 +173,6 @@ impl Image {
     fn frame(&self, packet: &Packet) -> &[u8] {
         &self.bytes[packet.start..packet.start + packet.bytes as usize]
     }
-
-    #[inline(always)]
-    fn parse(&self, protocol: Protocol, packet: &Packet) -> Segment<'_> {
-        let Ok(payload) = packet::udp_with(self.frame(packet), packet.link, |view| view.payload) else {
-            unreachable!("parsed at the load")
-        };
-        let payload = &payload[packet.begins as usize..];
-        let Ok(segment) = protocol.parse(payload) else { unreachable!("parsed at the load") };
-        segment
-    }
 }
 
 /// Numbers the runs of a session continuously, so that a restart in the file is no restart in the replay.
@@ -288,58 +279,6 @@ fn wait_until(due_ns: i64, look_at: &mut i64) -> bool {
     }
 }
 
-/// Loads the frames of the next batch into the cache, in equal steps during all stages. Without it, the first stage waits for the
-/// memory, and the memory rests during the others.
-struct Ahead<'a> {
-    rest: &'a [u8],
-    step_bytes: usize,
-}
-
-impl<'a> Ahead<'a> {
-    /// Steps for each packet: one while it is parsed, one for its gaps, two while it is decoded.
-    const STEPS: usize = 4;
-
-    /// For `count` packets from number `first` on.
-    fn of(image: &'a Image, first: usize, count: usize) -> Ahead<'a> {
-        let start = |number: usize| image.packets.get(number).map_or(image.bytes.len(), |packet| packet.start);
-        Ahead {
-            rest: &image.bytes[start(first)..],
-            step_bytes: (start(first + count) - start(first)).div_ceil(Ahead::STEPS * count),
-        }
-    }
-
-    #[inline(always)]
-    fn step(&mut self) {
-        if let Some([byte, ..]) = self.rest.get(self.step_bytes..) {
-            prefetch(std::slice::from_ref(byte));
-            self.rest = &self.rest[self.step_bytes..];
-        }
-    }
-}
-
-/// Decodes the messages of a packet. Returns their number, and a sum over their fields.
-#[inline(always)]
-fn decode(messages: Messages<'_>) -> (u64, u64) {
-    let (mut count, mut checksum) = (0, 0_u64);
-    for body in messages {
-        count += 1;
-        let Ok(message) = Message::decode(body) else { continue };
-        let mut sum = 0_u64;
-        message.fields(
-            #[inline(always)]
-            |_, value| {
-                sum = sum.wrapping_add(match value {
-                    Value::Unsigned(number) => u64::from(number),
-                    Value::Signed(number) => number as u64,
-                    Value::Text(text) => text.len() as u64,
-                });
-            },
-        );
-        checksum = checksum.wrapping_add(sum).wrapping_add(message.timestamp_ns() as u64 ^ u64::from(message.flags()));
-    }
-    (count, checksum)
-}
-
 struct Counting {
     emitted: u64,
 }
@@ -361,7 +300,7 @@ impl Sink for Counting {
 }
 
 /// Gives each packet to the arbiter on side A, then on side B. It takes a lane if it can, as in a capture.
-fn merge(arbiter: &mut Arbiter, image: &Image, (packets, segments): (&[Packet], &[Segment<'_>]), sink: &mut Counting) {
+fn merge(arbiter: &mut Arbiter, image: &Image, (packets, payloads): (&[Packet], &[&[u8]]), sink: &mut Counting) {
     let mut frames = [LentFrame::new(&[], 0, 0); LENT_MAX];
     for (copies, packet) in frames.as_chunks_mut().0.iter_mut().zip(packets) {
         let bytes = if packet.link == LinkType::Ethernet { image.frame(packet) } else { &[] };
@@ -375,7 +314,8 @@ fn merge(arbiter: &mut Arbiter, image: &Image, (packets, segments): (&[Packet], 
         let Some(frame @ &LentFrame { capture_ns, input, .. }) = frames.get(done) else { break };
         let (side, is_new) = (Side(input as u8), opened.replace(done) != Some(done));
         if !is_new || arbiter.open_lane(frame, protocol, Path { side, ..Path::default() }).is_none() {
-            arbiter.on_segment(&Arrival { side, capture_ns, segment: segments[done / 2] }, capture_ns, sink);
+            let segment = protocol.parse(payloads[done / 2]).expect("parsed at the load");
+            arbiter.on_segment(&Arrival { side, capture_ns, segment }, capture_ns, sink);
             done += 1;
         }
     }
@@ -383,6 +323,7 @@ fn merge(arbiter: &mut Arbiter, image: &Image, (packets, segments): (&[Packet], 
 }
 
 struct Run {
+    templates: Templates,
     scanner: GapScanner,
     arbiter: Option<Arbiter>,
     sink: Counting,
@@ -406,6 +347,7 @@ impl Run {
             })
         });
         Run {
+            templates: Templates::new(),
             scanner: GapScanner::new(GapSettings::default()),
             arbiter,
             sink: Counting { emitted: 0 },
@@ -422,7 +364,7 @@ impl Run {
 
     fn pass(&mut self, image: &Image, rate: Option<f64>) {
         let batch = if rate.is_some() { PACED_BATCH_PACKETS } else { BATCH_PACKETS };
-        let mut segments: Vec<Segment<'_>> = Vec::with_capacity(batch);
+        let mut payloads = [&[][..]; BATCH_PACKETS];
         let schedule = rate.map(|rate| Schedule::new(rate, clock::monotonic_ns()));
         let mut done = 0_u64;
         let mut look_at = clock::monotonic_ns() + LOOK_EVERY_NS;
@@ -430,7 +372,7 @@ impl Run {
             if !wait_until(schedule.map_or(i64::MIN, |schedule| schedule.due_ns(done)), &mut look_at) {
                 break;
             }
-            self.batch(image, packets, Ahead::of(image, (number + 1) * batch, batch), &mut segments);
+            self.batch(image, packets, Ahead::of(image, (number + 1) * batch, batch), &mut payloads);
             if let (Some(schedule), Some(latency)) = (schedule, &mut self.latency) {
                 let now = clock::monotonic_ns();
                 for index in 0..packets.len() as u64 {
@@ -442,43 +384,19 @@ impl Run {
         self.packets += done;
     }
 
-    fn batch<'a>(
-        &mut self,
-        image: &'a Image,
-        packets: &[Packet],
-        mut ahead: Ahead<'_>,
-        segments: &mut Vec<Segment<'a>>,
-    ) {
-        segments.clear();
+    fn batch<'a>(&mut self, image: &'a Image, packets: &[Packet], ahead: Ahead<'_>, payloads: &mut [&'a [u8]]) {
+        let payloads = &mut payloads[..packets.len()];
         let start = clock::monotonic_ns();
-        image.protocol.specialise(
-            #[inline(always)]
-            |protocol| {
-                for packet in packets {
-                    ahead.step();
-                    segments.push(image.parse(protocol, packet));
-                }
-            },
-        );
+        let ahead = self.templates.find_payloads(image, packets, payloads, ahead);
         let parsed = clock::monotonic_ns();
-        for (segment, packet) in segments.iter().zip(packets) {
-            ahead.step();
-            self.scanner.on_segment(segment, packet.capture_ns);
-        }
+        let ahead = scan(&mut self.scanner, image.protocol, (packets, payloads), ahead);
         let scanned = clock::monotonic_ns();
-        for segment in segments.iter() {
-            ahead.step();
-            let (count, sum) = match segment.framing {
-                Framing::U16Le => decode(Messages::new(segment.block, Framing::U16Le)),
-                _ => decode(segment.messages()),
-            };
-            ahead.step();
-            (self.messages, self.checksum) = (self.messages + count, self.checksum.wrapping_add(sum));
-        }
+        let (messages, sum) = decode_all(image.protocol, payloads, ahead);
+        (self.messages, self.checksum) = (self.messages + messages, self.checksum.wrapping_add(sum));
         let decoded = clock::monotonic_ns();
         if let Some(arbiter) = &mut self.arbiter {
-            for (packets, segments) in packets.chunks(LENT_MAX / 2).zip(segments.chunks(LENT_MAX / 2)) {
-                merge(arbiter, image, (packets, segments), &mut self.sink);
+            for batch in packets.chunks(LENT_MAX / 2).zip(payloads.chunks(LENT_MAX / 2)) {
+                merge(arbiter, image, batch, &mut self.sink);
             }
         }
         let arbitrated = if self.arbiter.is_some() { clock::monotonic_ns() } else { decoded };

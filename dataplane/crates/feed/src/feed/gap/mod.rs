@@ -169,7 +169,8 @@ impl GapScanner {
         if at.is_some_and(|at| self.lanes[at].take(segment, capture_ns, self.arrivals)) {
             return;
         }
-        self.on_other(segment, capture_ns);
+        // The copy lets the segment stay in registers on the short path.
+        self.on_other(&{ *segment }, capture_ns);
     }
 
     /// A segment that is not simply the next one of its session.

@@ -8,6 +8,7 @@ mod packet;
 mod pass;
 mod table;
 
+pub use self::packet::segment;
 use self::table::{Table, Way};
 use super::Arbiter;
 use super::fingerprints::Cursor;
@@ -99,7 +100,7 @@ impl Arbiter {
     #[inline(never)]
     pub fn open_lane(&mut self, frame: &LentFrame<'_>, protocol: Protocol, path: Path) -> Option<()> {
         let (untagged, side) = (Untagged::of(frame.bytes)?, path.side);
-        let segment = packet::segment(protocol, untagged.payload())?;
+        let segment = segment(protocol, untagged.payload())?;
         let at =
             self.index.find(&segment.session.in_group(path.group)).filter(|_| side.index() < self.settings.sides)?;
         self.count_lanes(at);

@@ -12,7 +12,7 @@ pub(super) fn has_derived_header(protocol: Protocol) -> bool {
 
 /// The packet of a datagram that has only one, with messages or a heartbeat.
 #[inline(always)]
-pub(super) fn segment(protocol: Protocol, payload: &[u8]) -> Option<Segment<'_>> {
+pub fn segment(protocol: Protocol, payload: &[u8]) -> Option<Segment<'_>> {
     let segment = match protocol {
         Protocol::IexTp => iextp::parse_exact(payload)?,
         Protocol::MoldUdp64 => moldudp64::parse_header(payload).ok()?,
