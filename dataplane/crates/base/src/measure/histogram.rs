@@ -1,6 +1,6 @@
 //! A signed histogram of nanoseconds with logarithmic buckets, cheap enough for every packet.
 
-use crate::sync::prefetch::prefetch_value;
+use crate::sync::prefetch::prefetch_after;
 
 /// log2 of the buckets per power of two. The middle of a bucket is at most 0.4 % off, and 0.9 % with three digits.
 const SUB_BITS: u32 = 7;
@@ -103,7 +103,7 @@ impl Histogram {
         let place = bucket(value_ns);
         let mut at = usize::from(self.rows[place / SUB]) * SUB + place % SUB;
         match self.counts.get(at) {
-            Some(count) => prefetch_value(count),
+            Some(count) => prefetch_after(count, 0),
             None if place % NEGATIVE >= bucket(LONGEST_NS) => return self.longest[place / NEGATIVE] += 1,
             None => at = self.add_row(place),
         }

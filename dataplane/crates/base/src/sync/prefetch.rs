@@ -16,16 +16,26 @@ pub fn prefetch(bytes: &[u8]) {
     let _ = (bytes, LINE_BYTES);
 }
 
-/// Loads the line at which a value begins.
+/// Loads the line that lies so many bytes after the start of a value.
 #[inline(always)]
-pub(crate) fn prefetch_value<T>(value: &T) {
+#[doc(hidden)]
+pub fn prefetch_after<T>(value: &T, bytes: usize) {
+    let at = std::ptr::from_ref(value).cast::<i8>().wrapping_add(bytes);
     // SAFETY: as in `prefetch`.
     #[cfg(all(target_arch = "x86_64", not(miri)))]
     unsafe {
-        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(std::ptr::from_ref(value).cast());
+        std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(at);
     }
     #[cfg(not(all(target_arch = "x86_64", not(miri))))]
-    let _ = value;
+    let _ = at;
+}
+
+/// Loads the lines of so many values from `first` on.
+#[cfg(feature = "capture")]
+#[inline(always)]
+#[doc(hidden)]
+pub fn prefetch_from<T>(first: &T, count: usize) {
+    (0..count * size_of::<T>()).step_by(LINE_BYTES).for_each(|bytes| prefetch_after(first, bytes));
 }
 
 /// Loads the first three lines of the frame at this address. Most frames have no more.

@@ -4,6 +4,8 @@
 
 use std::ops::Range;
 
+use crate::sync::prefetch::prefetch_from;
+
 /// The windows, ns.
 pub const WINDOWS_NS: [i64; 2] = [100_000, 1_000_000];
 /// Packets that are remembered: 16 million a second for a whole window. With more, the oldest ones are dropped early.
@@ -150,6 +152,11 @@ impl Bursts {
     fn test_batch(&mut self) {
         let numbers = (self.next - BATCH as u64).max(1)..self.next;
         self.windows.iter_mut().for_each(|window| window.test(&self.packets, numbers.clone()));
+        // The next batch writes here. Its test of the long window reads packets that may have left the cache.
+        for first in [self.next, self.next - self.windows[1].peak.packets] {
+            let first = first as usize % PACKETS_MAX;
+            self.packets.iter().for_each(|values| prefetch_from(&values[first], BATCH));
+        }
     }
 
     /// The peaks so far, the shortest window first.

@@ -86,13 +86,12 @@ impl Usual {
     pub fn has_v4(self, packet: &[u8]) -> bool {
         let Some(&[.., low, high]) = packet.first_chunk::<{ V4_BYTES + UDP_BYTES }>() else { return false };
         let field = u16::from_le_bytes([low, high]);
-        let adds_up = || sum(length_and_protocol(packet.len() - V4_BYTES), packet).is_multiple_of(0xffff);
-        match self {
-            Usual::NotWrong => field == 0 || adds_up() || self.has_field(packet),
-            Usual::Any => true,
-            _ if field == 0 => self.has(Checksum::Unfilled),
-            _ => self.has_field(packet),
+        if self == Usual::NotWrong {
+            let start = length_and_protocol(packet.len() - V4_BYTES);
+            return field == 0 || sum(start, packet).is_multiple_of(0xffff) || self.has_field(packet);
         }
+        std::hint::cold_path();
+        self == Usual::Any || if field == 0 { self.has(Checksum::Unfilled) } else { self.has_field(packet) }
     }
 
     #[inline(never)]

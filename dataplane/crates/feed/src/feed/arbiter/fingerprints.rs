@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use crate::feed::fingerprint::fingerprint;
 use crate::feed::session_runs::PacketRange;
+use crate::sync::prefetch::prefetch_from;
 use crate::wire::framing::segment::{Framing, Segment};
 
 /// Fingerprints in a page.
@@ -134,6 +135,8 @@ impl Fingerprints {
         let older = std::mem::replace(&mut self.newest[hash], serial);
         self.labels[(serial & self.mask) as usize] = Label { owner, number, older };
         (self.made, self.young) = (self.made + 1, self.young + 1);
+        // The table is larger than the caches. So the next page is loaded before a stream clears it.
+        prefetch_from(&self.prints[self.offset(self.made, 0)], PAGE);
         Cursor { number, serial }
     }
 

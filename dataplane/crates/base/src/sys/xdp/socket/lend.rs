@@ -10,6 +10,9 @@ use crate::wire::packet::lent::{LENT_MAX, Lent, LentFrame};
 /// Places for staged descriptors. They move to the front only when the end is near.
 pub(super) const STAGED_MAX: usize = 8 * BATCH;
 
+/// The bytes of each frame that are loaded one batch ahead. Most frames have no more.
+const LOADED_BYTES: usize = 3 * 64;
+
 const _: () = assert!(BATCH <= LENT_MAX);
 
 impl XskQueue {
@@ -61,6 +64,10 @@ impl XskQueue {
             [0, 64, 128].into_iter().for_each(|line| prefetch(frame.wrapping_add(line)));
         }
         self.loaded_to = self.loaded_to.max(end);
+        // Frames mostly come in the order of their addresses, so the marks of a batch share a line.
+        if let Some(last) = self.staged[..self.staged_to].last() {
+            prefetch(self.with_kernel.as_ptr().wrapping_add(last.addr() >> self.frame_shift));
+        }
     }
 
     /// Describes the staged frames while they are usual. Returns their number and their clock.
@@ -99,6 +106,12 @@ impl XskQueue {
                 break;
             }
             let at = memory.base.wrapping_add(offset);
+            // The lanes have loaded only the first lines. The rest of a long frame comes while they take the frames before it.
+            let mut line = LOADED_BYTES;
+            while line < bytes {
+                prefetch(at.wrapping_add(line));
+                line += 64;
+            }
             // SAFETY: the bytes lie in that frame too. Nobody writes it before `give_back`.
             let bytes = unsafe { std::slice::from_raw_parts(at.add(METADATA_BYTES), bytes - METADATA_BYTES) };
             let upcoming = memory.base.addr().wrapping_add(later.addr());

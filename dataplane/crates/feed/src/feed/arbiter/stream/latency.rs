@@ -3,6 +3,7 @@
 use super::Stream;
 use crate::feed::arbiter::Arrival;
 use crate::feed::arbiter::short_path::contents::Contents;
+use crate::sync::prefetch::prefetch_after;
 use crate::units::{SIDES_MAX, Side};
 
 /// Recent first arrivals remembered per stream for the lead histogram, by end sequence: at 1.7 messages a packet some
@@ -10,6 +11,8 @@ use crate::units::{SIDES_MAX, Side};
 pub(super) const RECENT: usize = 4096;
 /// The same while a stream has had fewer first arrivals than this: many streams are nearly idle.
 pub(super) const RECENT_IDLE: usize = 256;
+/// The next packets of a stream write so far ahead. A write that waits for memory stops all later ones.
+const AHEAD_BYTES: usize = 128;
 
 impl Stream {
     /// Leads and message latency, once per segment.
@@ -28,9 +31,9 @@ impl Stream {
         won: bool,
         contents: impl Contents,
     ) {
-        if won && self.first_arrivals < RECENT_IDLE {
+        if won && (self.first_arrivals as usize) < RECENT_IDLE {
             self.first_arrivals += 1;
-            if self.first_arrivals == RECENT_IDLE {
+            if self.first_arrivals as usize == RECENT_IDLE {
                 self.remember_more();
             }
         }
@@ -40,6 +43,7 @@ impl Stream {
         let tag = end << 2 | u64::from(side.0);
         if won {
             *recent = (tag, capture_ns);
+            prefetch_after(recent, AHEAD_BYTES);
             if let Some(age_ns) = contents.age_ns() {
                 self.send_minus_message.record(age_ns);
             }
@@ -54,7 +58,7 @@ impl Stream {
     /// A busy stream remembers as many first arrivals as two sides ever lie apart.
     #[cold]
     fn remember_more(&mut self) {
-        let few = std::mem::replace(&mut self.recent, vec![(0, 0); RECENT]);
+        let few = std::mem::replace(&mut self.recent, vec![(0, 0); RECENT].into());
         for (tag, capture_ns) in few.into_iter().filter(|&(tag, _)| tag != 0 && tag != u64::MAX) {
             self.recent[(tag >> 2) as usize % RECENT] = (tag, capture_ns);
         }

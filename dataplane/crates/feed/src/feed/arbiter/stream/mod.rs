@@ -92,13 +92,15 @@ pub struct StreamCounts {
 
 /// The counters of one side in one stream.
 #[derive(Debug)]
+#[repr(C, align(64))]
 pub(super) struct SideState {
+    /// It is first, so that a lane needs only two cache lines.
+    pub(super) capture_minus_send: Histogram,
     /// Highest end that the side delivered; 0 before its first segment.
     pub(super) frontier: u64,
     pub(super) detector: GapDetector,
     /// Messages of which this side's copy was the first.
     pub(super) wins: u64,
-    pub(super) capture_minus_send: Histogram,
     pub(super) cursor: Cursor,
     /// Of its own group, and of all its other groups.
     voices: [Voice; 2],
@@ -117,13 +119,23 @@ impl SideState {
 }
 
 /// One run under arbitration.
+// What a lane needs comes first, in few cache lines: the streams of a large feed do not fit the fastest cache.
+#[repr(C, align(64))]
 pub struct Stream {
     pub(super) id: StreamId,
+    /// First arrivals, up to [`RECENT_IDLE`].
+    first_arrivals: u32,
+    pub(super) next: u64,
+    /// Its name among the fingerprints.
+    pub(super) owner: u64,
+    pub(super) sides: Vec<SideState>,
+    /// (end sequence × 4 + side, capture time) of recent first arrivals, direct-mapped by end.
+    recent: Box<[(u64, i64)]>,
+    pub(super) lead: Histogram,
+    pub(super) send_minus_message: Histogram,
     pub(super) key: SessionKey,
     /// Creation id of the run inside its session.
     pub(super) run_id: u32,
-    /// Its name among the fingerprints.
-    pub(super) owner: u64,
     /// Two sources have had an equal message.
     pub(super) agreed: bool,
     /// No source has dissent.
@@ -135,7 +147,6 @@ pub struct Stream {
     starting: bool,
     started_ns: i64,
     begun: bool,
-    pub(super) next: u64,
     /// Messages below this one were looked for with [`Sink::missing`].
     asked: u64,
     /// The messages that were sent while no process ran.
@@ -154,13 +165,6 @@ pub struct Stream {
     pub(super) left: SideSet,
     /// Sides that came back and have not reached `next` yet.
     pub(super) behind: SideSet,
-    pub(super) sides: Vec<SideState>,
-    /// (end sequence × 4 + side, capture time) of recent first arrivals, direct-mapped by end.
-    recent: Vec<(u64, i64)>,
-    /// First arrivals, up to [`RECENT_IDLE`].
-    first_arrivals: usize,
-    pub(super) lead: Histogram,
-    pub(super) send_minus_message: Histogram,
 }
 
 /// The parts of the arbiter that a stream needs.
@@ -234,7 +238,7 @@ impl Stream {
             left: SideSet::default(),
             behind: SideSet::default(),
             sides: (0..settings.sides).map(side).collect(),
-            recent: vec![(0, 0); RECENT_IDLE],
+            recent: vec![(0, 0); RECENT_IDLE].into(),
             first_arrivals: 0,
             lead: Histogram::new(),
             send_minus_message: Histogram::new(),
