@@ -284,7 +284,7 @@ groups:
         for: 90s
         labels: {severity: warning}
         annotations:
-          summary: "side {{ $labels.side }} of feed {{ $labels.feed }} on {{ $labels.instance }} lacks over 1 % of the messages"
+          summary: "side {{ $labels.side }} of feed {{ $labels.feed }} on {{ $labels.instance }} is missing over 1 % of the messages"
           description: >-
             It is a weak second copy. First run "sluice stat": it shows the losses of each group, and those of this
             host. Then check the network path of this side.
@@ -779,7 +779,7 @@ groups:
           summary: "mirror {{ $labels.mirror }} on {{ $labels.instance }} receives datagrams that are not from its source"
           description: >-
             {{ $value | humanize }} were dropped in 5 minutes. The ring has only records of the source. First check
-            whether a second source uses the same group, or datagrams_from lacks an address of the source. Otherwise
+            whether a second source uses the same group, or datagrams_from is missing an address of the source. Otherwise
             they are forged.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#stale-mirror
 

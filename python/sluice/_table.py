@@ -86,7 +86,7 @@ class TableStream:
         if self.damage:
             loss(f"the table is incomplete: {self.damage[0]}")
         if self.lost:
-            loss(f"the feed has gaps here: the store lacks {self.lost} of its sequence numbers, of any table")
+            loss(f"the feed has gaps here: the store is missing {self.lost} of its sequence numbers, of any table")
         for text in self.warnings:
             loss(text)
         return converted(table, floats=prices == "float", timestamps=times == "timestamp")

@@ -84,7 +84,7 @@ class Tables(Case):
         with caught() as warnings:
             sluice.store(lossy()).table("trade")
         self.assertEqual([warning.category for warning in warnings], [sluice.LossWarning])
-        self.assertIn("lacks 15 of its sequence numbers", str(warnings[0].message))
+        self.assertIn("is missing 15 of its sequence numbers", str(warnings[0].message))
         store = self.copy(whole())
         damaged = bytearray(segments(store)[0].read_bytes())
         damaged[100_000] ^= 1

@@ -199,7 +199,7 @@ fn undelivered(status: &Value) -> Vec<String> {
                 let why = to["error"].as_str().map_or(String::new(), |error| format!(" (last try: {error})"));
                 let (first, waiting) = (word(&to["first_waiting"]), counted(waiting, "segment"));
                 lines.push(format!(
-                    "{name} still lacks {waiting} from {first}{why}: they wait in the store for the next start"
+                    "{name} is still missing {waiting} from {first}{why}: they wait in the store for the next start"
                 ));
             }
         }

@@ -95,7 +95,7 @@ fn xdp_program(report: &mut Report<'_>) {
                 }
                 false => report.doctor_command("").into(),
             };
-            report.warn(&XDP_PROGRAM, "", format!("not tested: this process lacks {missing}"), remedy);
+            report.warn(&XDP_PROGRAM, "", format!("not tested: this process does not have {missing}"), remedy);
             report.findings.last_mut().expect("just added").needs_root = !is_root;
         }
     }
@@ -170,12 +170,14 @@ fn capabilities(report: &mut Report<'_>) {
         let has_sockets =
             report.config.iter().flat_map(|config| &config.interfaces).any(|i| i.through == Through::AfXdp);
         match has_sockets || missing.contains(&"NET_RAW") {
-            true => report.fail(&CAPABILITIES, "", format!("sluice.service lacks {}", missing.join(", ")), command),
+            true => {
+                report.fail(&CAPABILITIES, "", format!("sluice.service does not have {}", missing.join(", ")), command)
+            }
             false => report.ok(&CAPABILITIES, "", "sluice.service has NET_RAW, which libpcap needs"),
         }
     } else {
         let seen = format!(
-            "this process lacks {}. run needs them; the doctor needs them only to test the XDP program",
+            "this process does not have {}. run needs them; the doctor needs them only to test the XDP program",
             missing.join(", ")
         );
         report.ok(&CAPABILITIES, "", seen);

@@ -178,7 +178,7 @@ fn a_second_run_does_only_what_is_missing() {
     let command = format!("store tables store/{segment} --out lake --feed f --box b --schema s.xml");
     assert!(run(folder, 2, &command).1.contains("has the same id and version, but other messages"));
     run(folder, 0, &format!("{command} --force"));
-    assert!(run(folder, 3, "store sql lake --feed f").1.contains("the SQL lacks m,"));
+    assert!(run(folder, 3, "store sql lake --feed f").1.contains("the SQL is missing m,"));
 }
 
 #[test]
@@ -331,7 +331,7 @@ fn one_key_converts_each_sealed_segment_also_of_an_own_protocol() {
     fs::write(folder.join("iex-tp").join(name), bytes).expect("written");
     configure("iex-tp", "tables_box = \"ny2\"");
     let (_, told) = run(folder, 3, "run run.toml");
-    assert!(told.contains("will never get all of 1 segment") && !told.contains("still lacks"), "{told}");
+    assert!(told.contains("will never get all of 1 segment") && !told.contains("is still missing"), "{told}");
     let ranges = files(&folder.join("iex-tp-lake/f/ranges"));
     assert_eq!(ranges.keys().filter(|name| name.contains("/box=ny2/")).count(), segments().count());
 

@@ -94,7 +94,7 @@ fn a_failing_destination_is_unhealthy_and_loses_segments_only_to_a_full_disk() {
         let (log, report) = (path.join("run.log"), live.run.stop());
         let (store, log) = (&report["stores"][0], fs::read_to_string(log).expect("the log"));
         assert_eq!((&store["lost"], &store["missed_segments"]), (&0.into(), &store["deleted_segments"]));
-        assert!(log.contains("will never get") && log.contains("still lacks"), "{log}");
+        assert!(log.contains("will never get") && log.contains("is still missing"), "{log}");
     });
 }
 

@@ -114,7 +114,7 @@ fn follow_with_a_kill(site: &Site) {
     server.stop(0);
     site.store("second", HISTORY, 15, 29);
     let mut follower = follow("second");
-    follower.until("the gap is logged", |log| log.contains("lacks ledgers 11 to 14"));
+    follower.until("the gap is logged", |log| log.contains("is missing ledgers 11 to 14"));
     assert!(follower.stop(1).contains("ledgers 11 to 14 are missing"));
 }
 

@@ -23,7 +23,7 @@ const MISSED: Metric = Metric::counter(
 const LOST: Metric = Metric::gauge(
     "sluice_capture_interface_lost",
     &["interface"],
-    "Whether a side lacks this interface: it is gone, or it is back and needs a restart",
+    "Whether a side is missing this interface: it is gone, or it is back and needs a restart",
 );
 
 /// Every metric of the links.

@@ -152,7 +152,7 @@ fn an_export_names_gaps_and_damage_until_an_import_fills_them() {
     // A follower sees older ledgers too.
     let mut follower =
         site.start(&mut site.command("export data --out lake --galexie --follow NETWORK"), "follower.log");
-    follower.until("the gap is logged", |log| log.contains("lacks ledgers 11 to 14"));
+    follower.until("the gap is logged", |log| log.contains("is missing ledgers 11 to 14"));
     sources(&site, "HISTORY", "all");
     site.run(0, "import all-lake --data-dir data NETWORK");
     has_the_history(&site, "data");

@@ -47,7 +47,7 @@ fn a_commands_ledgers_come_as_they_were_written_and_its_exit_is_judged() {
     for (bytes, text) in [
         (&stream[..stream.len() - 1], "unexpected end of the stream"),
         (&stream[..2], "unexpected end of the stream"),
-        (&b"GET / HTTP/1.1"[..], "lacks its top bit"),
+        (&b"GET / HTTP/1.1"[..], "does not have its top bit"),
         (&[0x80, 0, 0, 40, 9, 9, 9, 9][..], "version 151587081 is unknown"),
     ] {
         let path = file_of(directory.path(), "damaged", bytes);

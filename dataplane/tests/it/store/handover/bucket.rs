@@ -137,7 +137,7 @@ fn a_silent_or_busy_server_fails_the_upload_but_not_the_start() {
             run.env("AWS_READ_TIMEOUT", "200ms");
             assert!(ended(run, 3).1.contains("the server was silent"));
         });
-        assert!(ended(client(folder.path(), RUN, &url), 3).1.contains("still lacks"));
+        assert!(ended(client(folder.path(), RUN, &url), 3).1.contains("is still missing"));
     });
 }
 

@@ -100,7 +100,7 @@ fn segments_that_a_command_refuses_outlive_retention_and_prune() {
     let stored = segments(&store);
     let (first, count) = (stored.keys().next().expect("a segment"), stored.len());
     assert!(count > 2 && first.starts_with("0000000001-"), "{:?}", stored.keys());
-    assert!(told.contains(&format!("on_seal (/bin/cp) still lacks {count} segments from {first}")), "{told}");
+    assert!(told.contains(&format!("on_seal (/bin/cp) is still missing {count} segments from {first}")), "{told}");
     let destination = &status["destinations"][0];
     assert_eq!((&destination["waiting_segments"], &status["missed_segments"]), (&count.into(), &0.into()));
     assert_eq!((&destination["failing"], &destination["first_waiting"]), (&true.into(), &first.as_str().into()));
@@ -153,7 +153,9 @@ fn upload_and_on_seal_do_not_wait_for_each_other() {
     let of = |name: &str| segments(&folder.join(name));
     let (_, told) = run(folder, 3);
     assert!(
-        of("first") == of("store") && told.contains("on_seal (/bin/cp) still lacks") && !told.contains("first) still"),
+        of("first") == of("store")
+            && told.contains("on_seal (/bin/cp) is still missing")
+            && !told.contains("first) is still"),
         "{told}"
     );
     fs::create_dir(folder.join("copies")).expect("writable");
@@ -191,7 +193,7 @@ fn a_command_that_hangs_ends_with_sluice_or_at_its_limit() {
         until("it waits for the command", || log().contains("delivering the last segments").then_some(()));
         kill(Pid::from_raw(running.id() as i32), signal).expect("it runs");
         assert_eq!(running.wait().expect("a child").code(), code, "{}", log());
-        assert!(code.is_none() || log().contains("still lacks") && !log().contains("data in memory"), "{}", log());
+        assert!(code.is_none() || log().contains("is still missing") && !log().contains("data in memory"), "{}", log());
         until_gone(process);
         fs::remove_file(folder.join("pid")).expect("there");
     }

@@ -107,7 +107,7 @@ impl Lake {
         if !unknown.is_empty() {
             let (unknown, next) = (unknown.join(", "), "convert their segments again, or delete these folders");
             let (unknown, name) = (unknown.escape_debug(), self.name());
-            sql.fault = Some(format!("the SQL lacks {unknown}, because no schema in {name} has them: {next}"));
+            sql.fault = Some(format!("the SQL is missing {unknown}, because no schema in {name} has them: {next}"));
         }
         Ok(sql)
     }

@@ -182,7 +182,7 @@ pub(crate) fn walk(at: &mut XdrReader<'_>) -> Option<Result<u32, MetaError>> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {
     /// A record in several fragments, or no record.
-    #[error("record mark 0x{0:08x} lacks its top bit: a meta is one fragment; is this a meta stream?")]
+    #[error("record mark 0x{0:08x} does not have its top bit: a meta is one fragment; is this a meta stream?")]
     NotLast(u32),
     /// A ledger that is longer than the protocol allows.
     #[error("a record of {bytes} bytes: a ledger has at most {LEDGER_BYTES_MAX}")]

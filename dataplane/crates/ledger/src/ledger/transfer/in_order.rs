@@ -187,7 +187,11 @@ impl Lake {
             let ledgers = galexie::split(&bytes).map_err(|error| damaged(&error))?;
             let ledgers = ledgers.into_iter().filter(|(sequence, _)| (wanted..=batch.last).contains(sequence));
             self.waiting = ledgers.map(|(sequence, bytes)| (sequence, bytes.to_vec())).collect();
-            return if self.waiting.is_empty() { Err(damaged(&format!("it lacks ledger {wanted}"))) } else { Ok(true) };
+            return if self.waiting.is_empty() {
+                Err(damaged(&format!("it is missing ledger {wanted}")))
+            } else {
+                Ok(true)
+            };
         }
         Ok(false)
     }

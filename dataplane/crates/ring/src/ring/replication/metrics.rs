@@ -229,7 +229,7 @@ mod path {
     counters! {
         /// Further counters of one `[[ring.mirror]]`.
         pub enum PathCounter ["mirror"] of PathState {
-            hidden lag_ns as Lag("Time for which the copy lacks a record of the source", "sluice_ring_mirror_lag_seconds");
+            hidden lag_ns as Lag("Time for which the copy is missing a record of the source", "sluice_ring_mirror_lag_seconds");
             flag fallback as Fallback("Whether TCP replaces the datagrams", "sluice_ring_mirror_fallback");
             counter fallbacks as Fallbacks("Times that TCP replaced the datagrams", "sluice_ring_mirror_fallbacks");
         }
@@ -438,7 +438,7 @@ const MIRROR_LAG: [Metric; 2] = [
     Metric::gauge(
         "sluice_ring_serve_slowest_mirror_lag_seconds",
         SERVE,
-        "Time for which the slowest mirror lacks a record; mirrors that do not report their position are not counted",
+        "Time for which the slowest mirror is missing a record; mirrors that do not report their position are not counted",
     ),
 ];
 const READERS: [Metric; 2] = [

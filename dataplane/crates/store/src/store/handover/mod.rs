@@ -316,7 +316,7 @@ impl Courier {
         self.journal().note(self.index, name);
         let (store, destination) = (self.backlog.store.as_str(), self.label.kind.as_str());
         if patience.met_damage.swap(false, Ordering::Relaxed) {
-            let what = "the segment is damaged: the destination may lack some of its messages";
+            let what = "the segment is damaged: the destination may be missing some of its messages";
             crate::log::error!(store, destination, segment = %path.display(), "{what}");
             return Outcome::Damaged;
         }

@@ -86,7 +86,7 @@ fn log_gaps(gaps: &Ranges, logged: &mut Ranges) {
     let new = gaps.minus(logged);
     if !new.is_empty() {
         crate::log::warn!(
-            "the data lake lacks ledgers {new}, which are not stored here: export them from another source"
+            "the data lake is missing ledgers {new}, which are not stored here: export them from another source"
         );
     }
     logged.clone_from(gaps);
