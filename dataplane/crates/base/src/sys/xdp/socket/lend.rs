@@ -106,12 +106,8 @@ impl XskQueue {
                 break;
             }
             let at = memory.base.wrapping_add(offset);
-            // The lanes have loaded only the first lines. The rest of a long frame comes while they take the frames before it.
-            let mut line = LOADED_BYTES;
-            while line < bytes {
-                prefetch(at.wrapping_add(line));
-                line += 64;
-            }
+            // Two more lines of a long frame come while the lanes take the frames before it. A loop would be mispredicted.
+            [LOADED_BYTES.min(bytes - 1), bytes - 1].into_iter().for_each(|byte| prefetch(at.wrapping_add(byte)));
             // SAFETY: the bytes lie in that frame too. Nobody writes it before `give_back`.
             let bytes = unsafe { std::slice::from_raw_parts(at.add(METADATA_BYTES), bytes - METADATA_BYTES) };
             let upcoming = memory.base.addr().wrapping_add(later.addr());
