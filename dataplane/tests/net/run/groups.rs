@@ -194,7 +194,9 @@ fn silent_groups_are_named_everywhere_and_fail_with_the_key() {
     run.until("both copies", |status| emitted(status) == 1 && streams(status)[0]["duplicate"] == 1);
     metric("feed_lost_messages_total", &[], "50.0");
     let report = done(directory, &["report", "config.toml"]);
-    if run.stop()["report"]["day"] == day {
+    let last = run.stop();
+    assert_eq!(last["capture"]["feeds"][0]["sides_live"], json!([true, true]), "the stop makes no side silent");
+    if last["report"]["day"] == day {
         assert_has(&report, &["239.192.1.1:10378 B 2 7 ", "239.192.1.3:10378 A 0 0 "]);
     }
 }

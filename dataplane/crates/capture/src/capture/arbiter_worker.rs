@@ -468,7 +468,10 @@ impl Worker for ArbiterWorker {
         if turn.now >= self.sides_at {
             self.sides_at = turn.now + SIDES_EVERY_NS;
             let live = (0..self.arbiter.settings().sides).filter(|&side| self.arbiter.side_live(Side(side as u8)));
-            self.outlet.counters.set(ArbiterCounter::SidesLive, live.map(|side| 1 << side).sum());
+            // The stop ends all sides. The last status of a live feed shows them as they were before it.
+            if !(self.ended && self.time == TimeSource::Live) {
+                self.outlet.counters.set(ArbiterCounter::SidesLive, live.map(|side| 1 << side).sum());
+            }
             self.show_stamps();
             if self.time == TimeSource::Live && turn.now >= self.compare_at {
                 self.compare_at = turn.now + NANOS_PER_SECOND;
