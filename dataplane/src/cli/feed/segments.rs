@@ -107,6 +107,10 @@ impl Frames {
     #[cold]
     fn skip(&mut self, frame: &[u8], link: LinkType, reason: &'static str) {
         *self.skipped.entry(reason).or_default() += 1;
+        // A damaged frame is of the feed, and has its own line in the report.
+        if reason == Reason::Checksum.label() {
+            return;
+        }
         self.seen.frame(frame, link);
         if self.matched > 0 {
             return;

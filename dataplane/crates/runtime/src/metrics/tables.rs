@@ -202,7 +202,9 @@ fn queues(capture: &Value, text: &mut String) {
             number(&queue["rx_ring_full"])
         );
         if raw > 0 {
-            let _ = writeln!(text, "  raw-only frames are not packets of a feed: {}", counts(&queue["raw_only"]));
+            let has_bad = number(&queue["raw_only"]["bad_header"]) > 0;
+            let note = if has_bad { " (bad_header includes wrong UDP checksums)" } else { "" };
+            let _ = writeln!(text, "  raw-only frames are not packets of a feed: {}{note}", counts(&queue["raw_only"]));
         }
         let unstamped = number(&queue["unstamped"]);
         if unstamped > 0 {

@@ -182,7 +182,8 @@ fn a_copy_with_a_wrong_checksum_gives_way_to_the_other_side() {
     b.iter_mut().for_each(|(_, frame)| frame[41] ^= 1);
     folder.capture("a", a.clone());
     folder.capture("b", b);
-    folder.ends(0, "feed arbitrate a b --out s");
+    let ran = folder.ends(0, "feed arbitrate a b --out s");
+    assert!(format!("{ran:?}").contains("(checksum 1)") && !ran.err.contains("cut, without a number"), "{ran:?}");
     assert!(folder.stored("s")[0].ends_with("/r0 20"));
     assert_eq!(raw_frames(&folder, "s"), [a[9].1.clone()]);
 }

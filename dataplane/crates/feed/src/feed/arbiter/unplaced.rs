@@ -62,7 +62,7 @@ impl Reason {
     pub fn cause(self) -> &'static str {
         match self {
             Reason::Differs => {
-                "the stream has other messages with these numbers: compare the groups of the sides, and look for wrong UDP checksums in the log"
+                "the stream has other messages with these numbers: compare the groups of the sides. The log of a capture and \"sluice FILE\" show wrong UDP checksums"
             }
             Reason::Old => "too old for a comparison, or older than the first packet since the start",
             Reason::Unnumbered => "the protocol gives them no number",
