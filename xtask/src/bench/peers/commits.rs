@@ -96,7 +96,8 @@ fn arithmetic(records: &[Record]) -> Option<String> {
     let [core, xdp] = [newest(records, CORE)?, newest(records, XDP)?].map(|(_, figure)| figure.new.round());
     let text = format!(
         "**This is arithmetic, not a measurement:** with TOPS, {CORES} cores take {CORES} ÷ ({core} + {xdp}) ns = {:.0} million \
-         packets a second. It assumes equally busy cores that do not slow each other. The driver needs more time.",
+         packets a second. It counts both sides, and assumes equally busy cores that do not slow each other. It leaves out \
+         the driver, the kernel's copy and the disk.",
         CORES * 1e3 / (core + xdp)
     );
     Some(wrapped(&text) + "\n\n")

@@ -93,9 +93,9 @@ pub fn chart(records: &[Record]) -> Option<String> {
 
 pub fn readme(records: &[Record]) -> String {
     let Some(live) = Table::newest(records, "live") else { return String::new() };
-    let note = "Real IEX frames of sides A and B arrive over a tap device. **sluice stores one copy of each message, and the other \
-        programs store both.** Their frames also continue into the IP stack, which drops them. One CPU sends and does the kernel's \
-        receive work. That CPU limits sluice's rate here.";
+    let note = "Ratios compare with the last column. Real IEX frames of sides A and B arrive over a tap device; files are in memory. \
+        **sluice stores one copy of each message, and the other programs store both.** With those, the IP stack also gets each frame. \
+        One CPU sends, does the kernel's receive work, and limits sluice's rate.";
     format!(
         "\n![Highest rate and receive cost of each capture program: medians, with the range of the trials]({CHART})\n\n{}{}\n\n",
         rows(&HEADS, live.rate_and_cost().into_iter().flatten()),
