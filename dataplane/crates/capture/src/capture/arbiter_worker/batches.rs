@@ -86,24 +86,27 @@ impl Outlet {
     /// Counts a run. Returns the number of its new messages.
     #[inline]
     fn count_run(&mut self, tokens: &[FrameToken], headers: &[Header], spans: &Spans) -> u64 {
-        let packets = tokens.iter().zip(headers);
-        self.count_packets(
-            packets.map(|(token, header)| (header.side, token.capture_ns, header.messages() as u32, token.bytes)),
-        );
+        let (packets, mut messages, bursts) = (tokens.iter().zip(headers), 0, &mut self.bursts[..]);
+        for (token, header) in packets.clone() {
+            let count = header.messages() as u32;
+            bursts[header.side.index()].packet(token.capture_ns, count, token.bytes);
+            messages += u64::from(count);
+        }
+        let with_messages = packets.clone().filter(|(_, header)| header.messages() > 0);
+        self.count_packets(packets.len(), messages, with_messages.map(|(token, _)| token.capture_ns));
         spans.iter().map(|(_, span)| span.as_ref().map_or(0, |span| u64::from(span.count))).sum()
     }
 
-    /// Counts packets by their side, capture time, messages and bytes.
+    /// Counts packets. `times` has the capture times of those with messages.
     #[inline(always)]
-    pub(super) fn count_packets(&mut self, packets: impl DoubleEndedIterator<Item = (Side, i64, u32, u32)> + Clone) {
-        let (mut segments, mut messages, bursts) = (0, 0, &mut self.bursts[..]);
-        for (side, capture_ns, count, bytes) in packets.clone() {
-            bursts[side.index()].packet(capture_ns, count, bytes);
-            (segments, messages) = (segments + 1, messages + u64::from(count));
-        }
-        let mut times = packets.filter(|(_, _, count, _)| *count > 0).map(|(_, capture_ns, ..)| capture_ns);
+    pub(super) fn count_packets(
+        &mut self,
+        packets: usize,
+        messages: u64,
+        mut times: impl DoubleEndedIterator<Item = i64>,
+    ) {
         [times.next(), times.next_back()].into_iter().flatten().for_each(|capture_ns| self.stamps.add(capture_ns));
-        self.counters.add(ArbiterCounter::Segments, segments);
+        self.counters.add(ArbiterCounter::Segments, packets as u64);
         self.counters.add(ArbiterCounter::Messages, messages);
     }
 

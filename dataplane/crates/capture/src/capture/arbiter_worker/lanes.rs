@@ -1,6 +1,7 @@
 //! The lanes of a feed, for a queue on the core of its arbiter and its store.
 
 use super::{ArbiterWorker, Outlet, TimeSource};
+use crate::capture::queue_worker::tally::Tally;
 use crate::capture::received::RxItem;
 use crate::capture::stats::ArbiterCounter;
 use crate::feed::arbiter::lanes::{Pass, Path};
@@ -72,7 +73,13 @@ impl Route {
 impl Reached<'_> {
     /// Lets the open lanes take the first frames. Returns their number.
     #[inline]
-    pub fn pass(&mut self, frames: &mut [LentFrame<'_>], clock: CaptureClock, checksums: &[Usual], now: i64) -> usize {
+    pub fn pass(
+        &mut self,
+        frames: &mut [LentFrame<'_>],
+        (clock, now): (CaptureClock, i64),
+        checksums: &[Usual],
+        tally: &mut Tally,
+    ) -> usize {
         let ArbiterWorker { arbiter, outlet, protocol, has_used_lanes, .. } = self.worker;
         let block = match &mut self.store {
             Some((store, feed)) if outlet.merged => match store.lend(*feed, clock) {
@@ -88,7 +95,7 @@ impl Reached<'_> {
         drop(pass);
         let frames = &frames[..taken];
         outlet.counters.add(counter, new);
-        outlet.count_lent(frames);
+        outlet.count_lent(frames, tally);
         if let Some((store, feed)) = self.store.as_mut().filter(|_| outlet.raw) {
             store.raw(*feed, frames, clock, now);
             outlet.counters.add(ArbiterCounter::HandedRaw, taken as u64);
@@ -106,9 +113,16 @@ impl Reached<'_> {
 impl Outlet {
     /// A function of its own has all registers for its loop.
     #[inline(never)]
-    fn count_lent(&mut self, frames: &[LentFrame<'_>]) {
-        // A lent frame has one buffer of a few KiB.
-        let bytes = |frame: &LentFrame<'_>| u32::from(frame.bytes.len() as u16);
-        self.count_packets(frames.iter().map(|it| (it.side, it.capture_ns, it.messages.into(), bytes(it))));
+    fn count_lent(&mut self, frames: &[LentFrame<'_>], tally: &mut Tally) {
+        let (bursts, mut tally, mut all) = (&mut self.bursts[..], tally.open(), 0);
+        for &LentFrame { bytes, capture_ns, messages, side, place, .. } in frames {
+            // A lent frame has one buffer of a few KiB.
+            let bytes = bytes.len() as u16;
+            tally.add(place, capture_ns, messages, bytes);
+            bursts[side.index()].packet(capture_ns, messages.into(), bytes.into());
+            all += u64::from(messages);
+        }
+        drop(tally);
+        self.count_packets(frames.len(), all, frames.iter().filter(|it| it.messages > 0).map(|it| it.capture_ns));
     }
 }

@@ -2,6 +2,7 @@
 
 use super::destinations::Destinations;
 use super::ports::Port;
+use super::tally::Tally;
 use super::{BATCH_FRAMES, Intake, QueueWorker};
 use crate::capture::stats::{QueueCounter, SideCounter};
 use crate::feed::arbiter::lanes::Path;
@@ -32,6 +33,7 @@ pub(super) struct LaneUse {
     credit: usize,
     /// For each destination, what its gate lets pass without a change.
     pub checksums: Vec<Usual>,
+    tally: Tally,
 }
 
 impl LaneUse {
@@ -43,6 +45,7 @@ impl LaneUse {
             others: 1,
             credit: CREDIT_MAX,
             checksums: intakes.iter().map(|intake| intake.gate.usual()).collect(),
+            tally: Tally::new(intakes.len()),
         })
     }
 }
@@ -85,6 +88,9 @@ impl QueueWorker {
             let Some(lent) = queue.lend(&mut read) else { return (0, BATCH_FRAMES) };
             (taken, has_stopped) = (taken + lent.taken, lent.has_stopped);
         }
+        if taken > 0 {
+            borrower.count();
+        }
         if taken >= WORTH_FRAMES || (taken > 0 && !has_stopped) {
             lanes.others = 1;
         }
@@ -114,7 +120,8 @@ impl Borrower<'_> {
             let feed = self.lanes.feed;
             let mut reached = self.ports[feed].route.and_then(|route| route.reach(turn.later));
             if let Some(reached) = &mut reached {
-                taken += reached.pass(&mut frames[taken..], clock, &self.lanes.checksums, turn.now);
+                let LaneUse { checksums, tally, .. } = self.lanes;
+                taken += reached.pass(&mut frames[taken..], (clock, turn.now), checksums, tally);
             }
             let Some((frame, (its_feed, path))) = frames.get(taken).and_then(|it| Some((it, self.path(it)?))) else {
                 break;
@@ -129,33 +136,36 @@ impl Borrower<'_> {
             }
             self.lanes.credit -= FRAMES_PER_OPENING;
         }
-        self.count(&frames[..taken]);
         taken
     }
 
     /// The feed and the path of a frame whose sender passes the gate. A lane takes only this sender.
+    ///
+    /// The first datagram of a destination takes the general path, which notes its time.
     #[inline(never)]
     fn path(&self, frame: &LentFrame<'_>) -> Option<(usize, Path)> {
         let view = packet::udp(frame.bytes, LinkType::Ethernet).ok()?;
-        let place = self.destinations.find(&view).filter(|place| self.intakes[*place].gate.names(view.src))?;
+        let place = self.destinations.find(&view)?;
+        let Intake { gate, heard } = &self.intakes[place];
+        (gate.names(view.src) && heard.times().is_some()).then_some(())?;
         let to = &self.destinations.list[place];
         Some((to.feed, Path { side: to.side, group: to.group, place: place.try_into().ok()?, shift_ns: 0 }))
     }
 
-    #[inline(never)]
-    fn count(&mut self, frames: &[LentFrame<'_>]) {
-        let (mut bytes, mut heartbeats) = (0, 0);
-        let (intakes, list) = (self.intakes, &mut self.destinations.list[..self.intakes.len()]);
-        for &LentFrame { bytes: frame, capture_ns, messages, place, .. } in frames {
-            let amounts = [(SideCounter::Segments, 1), (SideCounter::Messages, messages.into())];
-            list[usize::from(place)].counters.add_both(amounts);
-            intakes[usize::from(place)].heard.note(capture_ns);
-            bytes += frame.len() as u64;
-            heartbeats += u64::from(messages == 0);
-        }
-        self.counters.add(QueueCounter::DataSegments, frames.len() as u64 - heartbeats);
-        self.counters.add(QueueCounter::Heartbeats, heartbeats);
-        self.counters.add(QueueCounter::Received, frames.len() as u64);
+    /// Adds the frames of this turn to the counters of the groups and of the queue.
+    #[inline]
+    fn count(&mut self) {
+        let (mut packets, mut heartbeats, mut bytes) = (0, 0, 0);
+        self.lanes.tally.drain(|place, taken| {
+            let amounts = [(SideCounter::Segments, taken.packets.into()), (SideCounter::Messages, taken.messages())];
+            self.destinations.list[place].counters.add_both(amounts);
+            self.intakes[place].heard.note(taken.last_ns);
+            (packets, heartbeats, bytes) =
+                (packets + taken.packets, heartbeats + taken.heartbeats, bytes + taken.bytes());
+        });
+        self.counters.add(QueueCounter::DataSegments, (packets - heartbeats).into());
+        self.counters.add(QueueCounter::Heartbeats, heartbeats.into());
+        self.counters.add(QueueCounter::Received, packets.into());
         self.counters.add(QueueCounter::Bytes, bytes);
     }
 }
