@@ -68,6 +68,10 @@ impl XskQueue {
         if let Some(last) = self.staged[..self.staged_to].last() {
             prefetch(self.with_kernel.as_ptr().wrapping_add(last.addr() >> self.frame_shift));
         }
+        // One line of a page table serves eight pages. The lanes would wait for these lines one after the other.
+        for descriptor in self.staged[end..self.staged_to].iter().rev().step_by(16) {
+            prefetch(self.memory.base.wrapping_add(descriptor.addr()));
+        }
     }
 
     /// Describes the staged frames while they are usual. Returns their number and their clock.
@@ -106,8 +110,12 @@ impl XskQueue {
                 break;
             }
             let at = memory.base.wrapping_add(offset);
-            // Two more lines of a long frame come while the lanes take the frames before it. A loop would be mispredicted.
-            [LOADED_BYTES.min(bytes - 1), bytes - 1].into_iter().for_each(|byte| prefetch(at.wrapping_add(byte)));
+            // The rest of a long frame comes while the lanes take the frames before it. One more line needs no branch.
+            prefetch(at.wrapping_add(bytes - 1));
+            if bytes > LOADED_BYTES + 64 {
+                std::hint::cold_path();
+                (LOADED_BYTES..bytes).step_by(64).for_each(|byte| prefetch(at.wrapping_add(byte)));
+            }
             // SAFETY: the bytes lie in that frame too. Nobody writes it before `give_back`.
             let bytes = unsafe { std::slice::from_raw_parts(at.add(METADATA_BYTES), bytes - METADATA_BYTES) };
             let upcoming = memory.base.addr().wrapping_add(later.addr());
