@@ -19,7 +19,7 @@ pub fn prefetch(bytes: &[u8]) {
 /// Loads the line that lies so many bytes after the start of a value.
 #[inline(always)]
 #[doc(hidden)]
-pub fn prefetch_after<T>(value: &T, bytes: usize) {
+pub fn prefetch_after<T: ?Sized>(value: &T, bytes: usize) {
     let at = std::ptr::from_ref(value).cast::<i8>().wrapping_add(bytes);
     // SAFETY: as in `prefetch`.
     #[cfg(all(target_arch = "x86_64", not(miri)))]

@@ -21,6 +21,7 @@ pub mod replay;
 pub mod source;
 pub mod stats;
 pub mod status;
+mod tally;
 
 mod old_paths;
 #[doc(hidden)]

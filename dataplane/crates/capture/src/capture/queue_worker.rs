@@ -8,7 +8,6 @@ pub mod heard;
 mod lanes;
 pub(super) mod ports;
 mod refusals;
-pub(super) mod tally;
 
 use std::any::Any;
 use std::os::fd::RawFd;

@@ -1,9 +1,9 @@
 //! The lanes of a feed, for a queue on the core of its arbiter and its store.
 
 use super::{ArbiterWorker, Outlet, TimeSource};
-use crate::capture::queue_worker::tally::Tally;
 use crate::capture::received::RxItem;
 use crate::capture::stats::ArbiterCounter;
+use crate::capture::tally::Tally;
 use crate::feed::arbiter::lanes::{Pass, Path};
 use crate::runtime::lending::LendingStore;
 use crate::runtime::link::LinkSender;

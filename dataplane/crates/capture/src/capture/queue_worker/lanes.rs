@@ -2,9 +2,9 @@
 
 use super::destinations::Destinations;
 use super::ports::Port;
-use super::tally::Tally;
 use super::{BATCH_FRAMES, Intake, QueueWorker};
 use crate::capture::stats::{QueueCounter, SideCounter};
+use crate::capture::tally::Tally;
 use crate::feed::arbiter::lanes::Path;
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::worker::Turn;

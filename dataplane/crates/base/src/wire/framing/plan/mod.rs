@@ -2,13 +2,14 @@
 //!
 //! A plan is made once, from the configuration. Reading a packet needs no allocation.
 
+pub(super) mod known_fields;
 mod names;
 #[cfg(any(feature = "capture", feature = "tables"))]
 mod unpack;
 
 use std::io::Write;
 
-use super::envelope::Known;
+use self::known_fields::Known;
 use super::field::{ANY, BIG, Field, LITTLE, Part, REACH_MAX, Test, Time, parse_field};
 use super::form::{ByteOrder, Form, FormError};
 use super::segment::{Framing, MessageLength, Protocol, Segment, SegmentError, SegmentKind, SessionId, SessionKey};
@@ -153,7 +154,7 @@ impl Plan {
             header_fields: header_fields(form)?,
             form: form.clone(),
         };
-        plan.checked().map(|plan| Plan { known: Known::of_plan(&plan), ..plan })
+        plan.checked().map(|plan| Plan { known: Known::of(&plan), ..plan })
     }
 
     /// Checks that the fields fit into the header, and notes where the last one ends.

@@ -3,15 +3,11 @@
 //! A lane writes records behind the end of the block. They count only after the lane has checked the whole packet.
 
 use super::{Fill, LastTime, RESERVE_BYTES, Stream, StreamName};
-use crate::sync::prefetch::prefetch_after;
 use crate::units::{SIDES_MAX, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Framing, Messages};
 use crate::wire::tri::headers::{CHUNK_BYTES_MAX, DERIVED_ROOM, Headers};
 use crate::wire::tri::{CHUNK_BYTES, RECORD_HEADER_BYTES, RangeClass, RecordHeader, RecordKind, RecordMeta};
-
-/// Each record loads the line so far after it. A write that waits for memory stops all later ones.
-const AHEAD_BYTES: usize = 512;
 
 /// The open block of a writer.
 pub struct Block<'a> {
@@ -75,7 +71,6 @@ impl<'a> FreeSpace<'a> {
         let record;
         (record, self.free) = std::mem::take(&mut self.free).split_at_mut_checked(RECORD_HEADER_BYTES + body_bytes)?;
         let (header, body) = record.split_first_chunk_mut()?;
-        prefetch_after(header, AHEAD_BYTES);
         *header = RecordHeader::renumbered(&self.header, sequence, body_bytes as u16);
         Some(body)
     }

@@ -8,13 +8,16 @@ use crate::feed::arbiter::fingerprints::{Fingerprints, PAGE};
 use crate::feed::arbiter::publish::{PublishedMessage, Publisher};
 use crate::feed::arbiter::{Arbiter, Stream};
 use crate::feed::fingerprint::Keys;
-use crate::sync::prefetch::prefetch_frame_at;
+use crate::sync::prefetch::{prefetch_after, prefetch_frame_at};
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Protocol, Segment};
 use crate::wire::packet::lent::LentFrame;
 use crate::wire::template::Untagged;
 use crate::wire::tri::NO_TIME;
 use crate::wire::tri::fill::loan::{NewPacket, PacketHeader};
+
+/// Each record loads the line so far after it. A write that waits for memory stops all later ones.
+const BLOCK_AHEAD_BYTES: usize = 480;
 
 impl Arbiter {
     /// Takes frames while each continues an open lane, and is the next packet of its stream or a proved copy. Returns their number.
@@ -191,7 +194,9 @@ impl Lane {
                             (prints, owner),
                             #[inline(always)]
                             |sequence, body| {
-                                Some(keys.copy_with_fingerprint(body, space.record(sequence, body.len())?))
+                                let place = space.record(sequence, body.len())?;
+                                prefetch_after(place, BLOCK_AHEAD_BYTES);
+                                Some(keys.copy_with_fingerprint(body, place))
                             },
                         )
                     },
