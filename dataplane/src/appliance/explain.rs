@@ -295,9 +295,7 @@ fn memory(config: &Config) -> Vec<String> {
         lines.push("queues = 0 counts as one queue here: each further queue adds its row".into());
     }
     if config.interfaces.iter().any(|interface| links.assumes_frame_bytes(interface)) {
-        lines.push(
-            "an interface that this host does not have counts with frames of 4096 bytes: some drivers need half".into(),
-        );
+        lines.push("for a missing interface, sluice assumes frames of 4096 bytes: some drivers need half".into());
     }
     lines
 }

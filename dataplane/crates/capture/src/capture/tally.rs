@@ -3,53 +3,53 @@
 /// The frames of one destination.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 #[repr(align(32))]
-pub struct Taken {
+pub(crate) struct Taken {
     /// Heartbeats included.
-    pub packets: u32,
-    pub heartbeats: u32,
+    pub(crate) packets: u32,
+    pub(crate) heartbeats: u32,
     /// The messages in the upper half, and the bytes in the lower one.
     amounts: u64,
     /// The capture time of the last packet.
-    pub last_ns: i64,
+    pub(crate) last_ns: i64,
 }
 
 impl Taken {
-    pub fn messages(&self) -> u64 {
+    pub(crate) fn messages(&self) -> u64 {
         self.amounts >> 32
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.amounts & u64::from(u32::MAX)
     }
 }
 
 /// The sums of at most 65,536 frames.
-pub struct Tally {
+pub(crate) struct Tally {
     places: Vec<Taken>,
     /// A bit for the places with frames. Each 64th place has the same one.
     used: u64,
 }
 
 /// A tally during one loop, which keeps these fields in registers.
-pub struct OpenTally<'a> {
+pub(crate) struct OpenTally<'a> {
     places: &'a mut [Taken],
     used: u64,
     closed: &'a mut u64,
 }
 
 impl Tally {
-    pub fn new(places: usize) -> Tally {
+    pub(crate) fn new(places: usize) -> Tally {
         Tally { places: vec![Taken::default(); places], used: 0 }
     }
 
     #[inline(always)]
-    pub fn open(&mut self) -> OpenTally<'_> {
+    pub(crate) fn open(&mut self) -> OpenTally<'_> {
         OpenTally { places: &mut self.places, used: self.used, closed: &mut self.used }
     }
 
     /// Shows each place that has got frames since the last call.
     #[inline(always)]
-    pub fn drain(&mut self, mut count: impl FnMut(usize, Taken)) {
+    pub(crate) fn drain(&mut self, mut count: impl FnMut(usize, Taken)) {
         while self.used != 0 {
             let mut at = self.used.trailing_zeros() as usize;
             self.used &= self.used - 1;
@@ -65,7 +65,7 @@ impl Tally {
 
 impl OpenTally<'_> {
     #[inline(always)]
-    pub fn add(&mut self, place: u16, capture_ns: i64, messages: u16, bytes: u16) {
+    pub(crate) fn add(&mut self, place: u16, capture_ns: i64, messages: u16, bytes: u16) {
         let taken = &mut self.places[usize::from(place)];
         taken.packets += 1;
         taken.heartbeats += u32::from(messages == 0);

@@ -68,7 +68,7 @@ impl XskQueue {
         if let Some(last) = self.staged[..self.staged_to].last() {
             prefetch(self.with_kernel.as_ptr().wrapping_add(last.addr() >> self.frame_shift));
         }
-        // One line of a page table serves eight pages. The lanes would wait for these lines one after the other.
+        // One line of a page table serves eight pages: 16 frames of 2 KiB. The lanes would wait for each line in turn.
         for descriptor in self.staged[end..self.staged_to].iter().rev().step_by(16) {
             prefetch(self.memory.base.wrapping_add(descriptor.addr()));
         }

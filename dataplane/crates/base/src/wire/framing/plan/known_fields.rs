@@ -10,16 +10,16 @@ const NOWHERE: u8 = u8::MAX;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Known {
     /// The low 32 bits of the first sequence.
-    pub sequence_at: u8,
+    pub(crate) sequence_at: u8,
     /// The send time in ns.
-    pub time_at: u8,
-    pub is_big: bool,
+    pub(crate) time_at: u8,
+    pub(crate) is_big: bool,
 }
 
 impl Known {
     /// Takes the values out of a header by XOR, or puts them back.
     #[inline(always)]
-    pub fn toggle(self, head: &mut [u8], first: u64, send_ns: i64) {
+    pub(crate) fn toggle(self, head: &mut [u8], first: u64, send_ns: i64) {
         let (first, send_ns) = self.as_sent(first, send_ns);
         if let Some(place) = head.get_mut(usize::from(self.sequence_at)..).and_then(<[u8]>::first_chunk_mut) {
             *place = (u32::from_le_bytes(*place) ^ first).to_le_bytes();
@@ -31,7 +31,7 @@ impl Known {
 
     /// Whether [`Known::toggle`] makes `toggled` of `head`. It compares words, and writes nothing. Always false below 8 bytes.
     #[inline(always)]
-    pub fn toggles(self, head: &[u8], toggled: &[u8], first: u64, send_ns: i64) -> bool {
+    pub(crate) fn toggles(self, head: &[u8], toggled: &[u8], first: u64, send_ns: i64) -> bool {
         let (Some(last), true) = (head.len().checked_sub(8), head.len() == toggled.len()) else { return false };
         let (first, send_ns) = self.as_sent(first, send_ns);
         let inside = |at: u8, bytes: usize, value: u64| {
@@ -59,7 +59,7 @@ impl Known {
         if self.is_big { ((first as u32).swap_bytes(), send_ns.swap_bytes()) } else { (first as u32, send_ns) }
     }
 
-    pub const NONE: Known = Known { sequence_at: NOWHERE, time_at: NOWHERE, is_big: false };
+    pub(crate) const NONE: Known = Known { sequence_at: NOWHERE, time_at: NOWHERE, is_big: false };
 
     pub(super) fn of(plan: &Plan) -> Known {
         let (is_big, sequence) = (plan.form.order == ByteOrder::Big, Some(plan.sequence).filter(|it| it.bytes >= 4));
