@@ -35,7 +35,10 @@ VARIABLES = {
     "NO_PROXY": "*",
     "no_proxy": "*",
 }
-FEEDS = ["tops", "deep", "cme", "itch", "own-feed", "released", "mixed", *cases.FEEDS]
+# The releases that wrote tables, with their numbers of trades.
+RELEASES = {"4b3a5073": 179, "f6515726": 115}
+FEEDS = ["tops", "deep", "cme", "itch", "own-feed", *cases.FEEDS]
+FEEDS += [f"{kind}_{commit}" for commit in RELEASES for kind in ("released", "mixed")]
 TOPS, DEEP = "20180127_IEXTP1_TOPS1.6.pcap", "DEEP10.first-7884.pcap"
 SECOND = 10**9
 # 2018-01-27T16:02:00Z.
@@ -365,14 +368,21 @@ def made(site):
 
 
 def released(site):
+    for commit, trade_count in RELEASES.items():
+        yield from one_release(site, commit, trade_count)
+
+
+def one_release(site, commit, trade_count):
     """The tables that a release wrote: alone, and beside new files."""
-    folder = Path(shutil.copytree(site.data / "released/4b3a5073", "released"))
-    for feed in ("released", "mixed"):
+    folder = Path(shutil.copytree(site.data / "released" / commit, commit))
+    alone = f"released_{commit}"
+    mixed = f"mixed_{commit}"
+    for feed in (alone, mixed):
         site.copy_tables(folder / "tables/deep", feed)
     # The same store again, its copy on another box, and another day.
     for box in ("one", "two"):
-        site.tables(folder / "store-tables", "mixed", box)
-    site.box("mixed", "one", [site.data / "iex" / f"{DEEP}.gz"])
+        site.tables(folder / "store-tables", mixed, box)
+    site.box(mixed, "one", [site.data / "iex" / f"{DEEP}.gz"])
 
     columns = [
         "_stream",
@@ -394,24 +404,25 @@ def released(site):
     }
     del counts["ranges"]
     day = "date = date '2024-03-15'"
-    for feed in ("released", "mixed"):
+    for feed in (alone, mixed):
         yield (
             f"select {', '.join(columns)} from {feed}.trade where {day} order by _sequence",
             trades,
         )
         for table, count in counts.items():
             yield f"select count(*) from {feed}.{table} where {day}", [(count,)]
-    yield "select count(*) from released.gaps", [(0,)]
+    yield f"select count(*) from {alone}.gaps", [(0,)]
     yield (
-        f"select box, count(*) from mixed.trade_boxes where {day} group by 1 order by 1",
-        [("one", 179), ("two", 179)],
+        f"select box, count(*) from {mixed}.trade_boxes where {day} group by 1 order by 1",
+        [("one", trade_count), ("two", trade_count)],
     )
     new = {
         (row["run"], row["sequence"])
         for row in site.golden(DEEP, [])
         if row["type"] == "P"
     }
-    yield "select count(*) from mixed.short_sale", [(counts["short_sale"] + len(new),)]
+    short_sales = counts["short_sale"] + len(new)
+    yield f"select count(*) from {mixed}.short_sale", [(short_sales,)]
 
 
 def plain(rows):

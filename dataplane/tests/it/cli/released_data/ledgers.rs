@@ -4,7 +4,7 @@ use std::process::Command;
 
 use sha2::{Digest, Sha256};
 
-use super::{FIRST, Released, SECOND, THIRD};
+use super::{FIRST, FOURTH, Released, SECOND, THIRD};
 use crate::support::command::{sluice_in, text};
 use crate::support::ring::mirrors::{Sluice, tcp_address};
 use crate::support::wait::until;
@@ -67,4 +67,15 @@ fn a_released_archive_with_a_gap_is_exported_and_names_the_gap() {
     assert!(text(&output.stderr).contains("13 to 17"), "{output:?}");
     holds_the_sums(&released, "exported", 23);
     assert_eq!(released.names("exported", ".xdr").len(), 23);
+}
+
+#[test]
+fn a_released_archive_names_the_ledgers_that_a_full_disk_has_cost() {
+    let Some(released) = Released::copy(FOURTH) else { return };
+    released.output(&["ledger", "export", "ledgers", "--out", "exported"]);
+    holds_the_sums(&released, "exported", 9);
+    assert_eq!(released.names("exported", ".xdr").len(), 9);
+    let output = sluice_in(released.folder.path(), &["ledger", "gaps", "ledgers"]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(text(&output.stdout).contains("ledgers 11 to 12"), "{output:?}");
 }

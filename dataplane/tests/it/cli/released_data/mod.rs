@@ -17,6 +17,7 @@ use crate::support::command::{sluice_in, text};
 const FIRST: &str = "39fc011";
 const SECOND: &str = "ab1974bc";
 const THIRD: &str = "4b3a5073";
+const FOURTH: &str = "f6515726";
 
 /// A copy of what one released version wrote, named after its commit; removed at the end.
 struct Released {

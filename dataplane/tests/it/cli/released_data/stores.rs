@@ -4,8 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
-use super::{FIRST, Released, Rows, SECOND, THIRD};
-use crate::support::command::SLUICE;
+use serde_json::{Value, json};
+
+use super::{FIRST, FOURTH, Released, Rows, SECOND, THIRD};
+use crate::feed::gap_truth::payloads;
+use crate::support::command::{SLUICE, sluice_in};
 use crate::support::skip;
 
 #[test]
@@ -21,8 +24,7 @@ fn a_released_store_is_read_record_by_record() {
     all.begin_with(&printed);
     assert_eq!((all.rows.len(), all.field(19_973, "kind")), (19_974, "stream_end"));
     released.output(&["store", "verify", "store"]);
-    let info: serde_json::Value =
-        serde_json::from_str(&released.output(&["store", "info", "store", "--json"])).expect("JSON");
+    let info: Value = serde_json::from_str(&released.output(&["store", "info", "store", "--json"])).expect("JSON");
     let stream = &info["streams"][0];
     assert_eq!((&stream["data_records"], &stream["mark_records"]), (&19_940.into(), &34.into()));
     assert_eq!((&stream["first_sequence"], &stream["last_sequence"]), (&1.into(), &20_000.into()));
@@ -50,13 +52,15 @@ fn a_released_store_whose_writer_was_killed_is_read_and_continued() {
     released.output(&["store", "verify", "store-killed"]);
 }
 
-/// The stores that have an index and no parts, with their numbers of records.
-const STORES: [(&str, &str, usize); 5] = [
+/// The stores that have an index and one segment, with their numbers of records.
+const STORES: [(&str, &str, usize); 7] = [
     (SECOND, "store-zstd", 18_470),
     (SECOND, "store-groups", 61),
     (SECOND, "store-ring", 2_965),
     (THIRD, "store-unplaced", 2_002),
     (THIRD, "store-tables", 3_002),
+    (FOURTH, "store-headers", 400),
+    (FOURTH, "store-tables", 2_002),
 ];
 
 /// Gives the only segment of a store the time that its index has for it: a copy has another time, so its entry does not count.
@@ -144,6 +148,43 @@ fn released_unplaced_packets_are_read() {
     let Some(released) = Released::copy(THIRD) else { return };
     let rows = Rows::read(&released.output(&["store", "query", "store-unplaced", "--unplaced"]));
     rows.equal(&released.printed("unplaced-rows.gz"), 931);
+}
+
+#[test]
+fn a_released_store_with_losses_gives_its_rows_and_names_each_loss() {
+    let Some(released) = Released::copy(FOURTH) else { return };
+    let rows = Rows::read(&released.output(&["store", "query", "store-losses", "--partial"]));
+    rows.equal(&released.printed("losses-rows.gz"), 5_905);
+    let strict = sluice_in(released.folder.path(), &["store", "query", "store-losses"]);
+    assert_eq!(strict.status.code(), Some(3));
+    let losses = || -> Vec<Value> {
+        let report = released.output(&["store", "coverage", "store-losses", "--json"]);
+        let report: Value = serde_json::from_str(&report).expect("JSON");
+        assert_eq!(report["complete"], false);
+        let spans = report["channels"][0]["spans"].as_array().expect("a list");
+        let lost = spans.iter().filter(|span| span["cause"] != "complete");
+        lost.map(|span| json!([span["first"], span["last"], span["cause"], span["detail"]])).collect()
+    };
+    let on_all_sides = json!([101, 103, "lost_on_all_sides", ""]);
+    let on_this_host = json!([3_676, 9_771, "lost_on_this_host", "the disk was full"]);
+    assert_eq!(losses(), [on_all_sides, on_this_host]);
+    // Now only the released manifest and spans know the last messages.
+    for name in &released.names("store-losses", ".tri")[3..] {
+        std::fs::remove_file(released.path("store-losses").join(name)).expect("our own file");
+    }
+    assert_eq!(losses().pop(), Some(json!([10_384, 12_000, "damaged", "segments 4 to 5 are missing"])));
+}
+
+#[test]
+fn released_header_records_give_the_same_udp_payloads() {
+    let Some(released) = Released::copy(FOURTH) else { return };
+    released.output(&["store", "export", "store-headers", "--out", "exported.pcap"]);
+    let read = |name: &str| -> Vec<Vec<u8>> {
+        payloads(&released.path(name)).into_iter().map(|(_, _, payload)| payload).collect()
+    };
+    let expected = read("headers.pcap.gz");
+    assert!(!expected.is_empty());
+    assert_eq!(read("exported.pcap"), expected);
 }
 
 /// Runs a program in a mount namespace whose `/srv` is the folder `srv` in `folder`. The host's `/srv` stays untouched.

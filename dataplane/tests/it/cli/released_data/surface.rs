@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::{FIRST, Released, SECOND, THIRD};
+use super::{FIRST, FOURTH, Released, SECOND, THIRD};
 
 #[test]
 fn released_configurations_are_accepted() {
-    for commit in [FIRST, SECOND, THIRD] {
+    for commit in [FIRST, SECOND, THIRD, FOURTH] {
         let Some(released) = Released::copy(commit) else { return };
         let names = released.names("surface", ".toml");
         assert_eq!(names.len(), 13, "{commit}");
@@ -22,7 +22,7 @@ fn released_configurations_are_accepted() {
 /// `cargo xtask surface --check` compares the list with the program. But a commit can delete a line from both.
 #[test]
 fn the_list_of_names_has_every_released_line() {
-    [SECOND, THIRD].into_iter().for_each(has_every_line_of);
+    [SECOND, THIRD, FOURTH].into_iter().for_each(has_every_line_of);
 }
 
 fn has_every_line_of(commit: &str) {
@@ -65,7 +65,11 @@ fn python_names(package: &Path) -> BTreeSet<String> {
 
 #[test]
 fn c_and_python_have_every_released_name() {
-    let Some(released) = Released::copy(THIRD) else { return };
+    [THIRD, FOURTH].into_iter().for_each(c_and_python_have_the_names_of);
+}
+
+fn c_and_python_have_the_names_of(commit: &str) {
+    let Some(released) = Released::copy(commit) else { return };
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let before = &c_names(&released.path("surface/include")) | &python_names(&released.path("surface"));
     let today = &c_names(&root.join("include")) | &python_names(&root.join("python/sluice"));
@@ -73,5 +77,5 @@ fn c_and_python_have_every_released_name() {
         ["sluice_store_open", "Writer", "Message.sequence"].iter().all(|name| before.contains(*name)),
         "{before:?}"
     );
-    assert_eq!(&before - &today, BTreeSet::new());
+    assert_eq!(&before - &today, BTreeSet::new(), "{commit}");
 }

@@ -1,12 +1,14 @@
 //! Typed tables of the releases. `cargo xtask engines` reads the same files through the views of `store sql`.
 
-use super::{Released, Rows, THIRD};
+use super::{FOURTH, Released, Rows, THIRD};
 
 #[test]
 fn a_released_store_gives_the_same_trades() {
-    let Some(released) = Released::copy(THIRD) else { return };
-    let rows = Rows::read(&released.output(&["store", "query", "store-tables", "--table", "trade"]));
-    rows.equal(&released.printed("trade-rows.gz"), 179);
+    for (commit, trades) in [(THIRD, 179), (FOURTH, 115)] {
+        let Some(released) = Released::copy(commit) else { return };
+        let rows = Rows::read(&released.output(&["store", "query", "store-tables", "--table", "trade"]));
+        rows.equal(&released.printed("trade-rows.gz"), trades);
+    }
 }
 
 #[cfg(feature = "parquet")]
@@ -26,15 +28,17 @@ fn a_second_conversion_doubles_no_released_row() {
         path.extension().filter(|end| *end == "parquet").map(|_| (path.into(), count())).into_iter().collect()
     }
 
-    let Some(released) = Released::copy(THIRD) else { return };
-    let before = row_counts(&released.path("tables"));
-    assert_eq!(before.values().sum::<i64>(), 3_001, "3,000 messages and their range");
-    let convert = || {
-        released.output(&["store", "tables", "store-tables", "--out", "tables", "--feed", "deep", "--box", "one"]);
-        row_counts(&released.path("tables"))
-    };
-    assert_eq!(convert(), before);
-    // With a missing file the segment is not skipped. Its new files must replace the released ones.
-    std::fs::remove_dir_all(released.path("tables/deep/trade")).expect("a table");
-    assert_eq!(convert(), before);
+    for (commit, messages) in [(THIRD, 3_000), (FOURTH, 2_000)] {
+        let Some(released) = Released::copy(commit) else { return };
+        let before = row_counts(&released.path("tables"));
+        assert_eq!(before.values().sum::<i64>(), messages + 1, "the messages and their range");
+        let convert = || {
+            released.output(&["store", "tables", "store-tables", "--out", "tables", "--feed", "deep", "--box", "one"]);
+            row_counts(&released.path("tables"))
+        };
+        assert_eq!(convert(), before, "{commit}");
+        // With a missing file the segment is not skipped. Its new files must replace the released ones.
+        std::fs::remove_dir_all(released.path("tables/deep/trade")).expect("a table");
+        assert_eq!(convert(), before, "{commit}");
+    }
 }
