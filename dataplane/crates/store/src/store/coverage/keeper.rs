@@ -226,6 +226,7 @@ impl Keeper {
         self.follow_retention();
         let closed = if is_due { self.close_facts() } else { Ok(()) };
         let mut file = lock(notes.file.as_ref().expect("of a directory"));
+        self.invariants(&file.manifest);
         let (old, mut new) = (&file.manifest, self.state.clone());
         new.facts.append(&mut open);
         new.imports = old.imports.iter().filter(|import| !ended.contains(import)).cloned().collect();
@@ -237,6 +238,22 @@ impl Keeper {
             file.write()?;
         }
         closed
+    }
+
+    /// Checks the next manifest against the one before it, in debug builds.
+    ///
+    /// A manifest from the disk can have any numbers. So only the keeper's own changes are checked.
+    fn invariants(&self, before: &Manifest) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let next = &self.state;
+        assert_eq!(next.id, before.id, "the spans stay with their manifest");
+        assert!(next.newest.number >= before.newest.number, "no segment number is used again");
+        assert!(next.arrival_next >= before.arrival_next, "no arrival index is used again");
+        assert!(next.pruned.number >= before.pruned.number, "a pruned segment stays pruned");
+        let highest = self.known.last_key_value().map_or(0, |(_, edge)| edge.number);
+        assert!(highest <= next.newest.number, "the manifest reaches each known segment");
     }
 
     /// Writes the manifest of a part without a writer.

@@ -89,6 +89,8 @@ impl Stream {
         key: &str,
         explain: impl Fn((i64, i64), Cause) -> Option<(Cause, String)>,
     ) -> Vec<Span> {
+        // A damaged fact can end before it begins. Its stream then has no order to check.
+        let is_checked = cfg!(debug_assertions) && self.claims.iter().all(|claim| claim.numbers.0 <= claim.numbers.1);
         // A fill can outlive its gap and the messages around it.
         let lowest = self.claims.iter().filter(|claim| claim.kind != Kind::Filled).map(|claim| claim.numbers.0).min();
         self.claims.sort_by_key(|claim| (claim.cause, claim.kind == Kind::Filled));
@@ -124,6 +126,9 @@ impl Stream {
                 joined.push(claim);
             }
         }
+        if is_checked {
+            invariants(&joined, &known);
+        }
         let span = |Claim { cause, numbers, times, detail, .. }| Span {
             stream: Some(key.into()),
             first: Some(numbers.0),
@@ -132,6 +137,19 @@ impl Stream {
             ..Span::during(cause, times, detail.into())
         };
         joined.into_iter().map(span).collect()
+    }
+}
+
+/// Checks that the final claims give each known sequence exactly one state. Only debug builds call it.
+fn invariants(claims: &[Claim], known: &Numbers) {
+    assert!(claims.is_sorted_by(|a, b| a.numbers.1 < b.numbers.0), "no sequence has two states");
+    let mut claimed = Numbers::default();
+    for claim in claims {
+        assert!(claim.numbers.0 <= claim.numbers.1, "no span is empty");
+        claimed.add(claim.numbers);
+    }
+    for (&first, &last) in &known.0 {
+        assert!(claimed.absent((first, last)).is_empty(), "each sequence of a fact has a state");
     }
 }
 

@@ -142,7 +142,16 @@ impl Blocks {
             self.records -= self.cached.remove(&oldest).map_or(0, |block| block.records());
         }
         self.oldest_first.push_back(name);
-        Ok(Arc::clone(self.cached.entry(name).or_insert(Arc::new(block))))
+        let block = Arc::clone(self.cached.entry(name).or_insert(Arc::new(block)));
+        self.invariants();
+        Ok(block)
+    }
+
+    /// Checks the limits of memory and descriptors, in debug builds.
+    fn invariants(&self) {
+        debug_assert_eq!(self.cached.len(), self.oldest_first.len(), "each cached block can be evicted");
+        debug_assert!(self.records <= RECORDS_MAX || self.cached.len() == 1, "only a single block exceeds the limit");
+        debug_assert!(self.readers.len() <= READERS_MAX);
     }
 
     /// The entries `first..=last` of a stream, from the first `blocks_max` blocks of a segment that have some.

@@ -144,6 +144,7 @@ impl Importer {
         let stream = begin.stream.0 as usize;
         self.streams.resize(self.streams.len().max(stream + 1), 0);
         self.streams[stream] = place;
+        self.invariants();
     }
 
     /// Names a stream of raw frames or unplaced packets. The caller registers it with the writer.
@@ -176,6 +177,7 @@ impl Importer {
         self.bytes.extend_from_slice(envelope);
         let is_arrival = meta.kind.is_data() && std::mem::take(&mut self.is_arrival);
         self.held.push(Held { is_arrival, meta: *meta, hash: xxh3_128(body), run, body_bytes, first, envelope_bytes });
+        self.invariants();
     }
 
     /// Whether no record waits.
@@ -198,7 +200,9 @@ impl Importer {
         let placed = match held.run.map(|run| &mut self.runs[run]) {
             Some((run, session)) => {
                 let (session, now_ns) = (&mut self.sessions[*session], held.meta.capture_ns);
-                run.place(held, body, &mut Context { earlier, session, summary, out, now_ns })?
+                let placed = run.place(held, body, &mut Context { earlier, session, summary, out, now_ns })?;
+                run.invariants();
+                placed
             }
             None => {
                 let (key, known) = self.frames.get_mut(&held.meta.stream).expect("the stream has begun");
@@ -226,7 +230,23 @@ impl Importer {
             self.bytes.drain(..*bytes);
             (self.placed, self.due) = ((0, 0), 0);
         }
+        self.invariants();
         Ok(true)
+    }
+
+    /// Checks the lists against each other, in debug builds. It takes constant time.
+    fn invariants(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        assert_eq!(self.sessions.len(), self.session_places.len(), "each session has one name");
+        assert_eq!(self.runs.len(), self.run_places.len(), "each run has one name");
+        assert!(self.due <= self.held.len(), "only waiting records are due");
+        let (records, bytes) = self.placed;
+        assert!(records < self.due || self.placed == (0, 0), "only due records are placed");
+        let next_end = bytes + self.held.get(records).map_or(0, |held| held.body_bytes + held.envelope_bytes);
+        assert!(next_end <= self.bytes.len(), "the next record has its bytes");
+        assert!(records + 1 < self.held.len() || next_end == self.bytes.len(), "no bytes follow the last record");
     }
 
     /// Finds the stored runs for the first `due` records.

@@ -125,6 +125,19 @@ impl Incoming {
         Ok(None)
     }
 
+    /// Checks the pieces, in debug builds. A damaged store can give a piece any base, so that is not checked.
+    pub fn invariants(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        assert!(self.open.is_none_or(|at| at < self.pieces.len()), "the open piece exists");
+        assert!(self.apart.is_none_or(|at| self.pieces[at].stored.is_empty()), "differing messages get a new run");
+        for piece in &self.pieces {
+            assert!(piece.next >= piece.stored.end, "an import never shortens a run");
+            assert!(piece.reached.is_none_or(|last| piece.stored.contains(&last)), "only stored numbers are reached");
+        }
+    }
+
     fn message(&mut self, held: &Held, cx: &mut Context<'_>) -> Result<Option<RecordMeta>, StoreError> {
         let (meta, number) = (held.meta, held.meta.sequence);
         self.write_gap(cx);

@@ -86,6 +86,22 @@ struct Lane {
     is_timed: bool,
 }
 
+impl Lane {
+    /// Checks the counts before the session gets them, in debug builds. `stream_next` is the stream's next sequence.
+    fn invariants(&self, stream_next: u64) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let Stretch { first, end, packets, heartbeats, new, .. } = self.stretch;
+        let messages = end.checked_sub(first).expect("a lane never goes back");
+        let data_packets = packets.checked_sub(heartbeats).expect("a heartbeat counts as a packet");
+        assert!(data_packets <= messages, "each data packet has a message");
+        assert!(data_packets > 0 || messages == 0, "heartbeats do not move a lane");
+        assert!(new <= messages, "a message is new at most once");
+        assert!(messages == 0 || end <= stream_next, "the stream has each message that a lane took");
+    }
+}
+
 /// The lanes of an arbiter.
 #[derive(Default)]
 pub(super) struct Lanes {
@@ -140,6 +156,8 @@ impl Arbiter {
         let (live, sides) = (&mut self.sessions[at], self.settings.sides);
         for lane in self.lanes.table.open_ones(at * sides..(at + 1) * sides).filter(|lane| lane.stretch.packets > 0) {
             let (side, stream) = (lane.path.side, &mut self.streams[lane.stream as usize]);
+            debug_assert!(self.lanes.is_used[at], "the next epoch closes each open lane");
+            lane.invariants(stream.next);
             live.session.runs.accept_stretch(side, &lane.stretch, lane.is_timed);
             live.heard_ns[side.index()] = lane.heard_ns;
             stream.count_stretch(side, &lane.stretch);

@@ -102,6 +102,7 @@ impl Table {
         (self.chain(chained).count() < CHAIN_MAX).then_some(())?;
         (self.lanes[number], self.open_at[number]) = (Lane { chained, ..lane }, Some(slot as u16));
         self.slots[slot] = number as u32;
+        self.invariants(slot);
         Some(())
     }
 
@@ -112,6 +113,19 @@ impl Table {
         match before {
             Some(before) => self.lanes[before].chained = after,
             None => self.slots[slot] = after,
+        }
+        self.invariants(slot);
+    }
+
+    /// Checks the chain of one hash, in debug builds.
+    fn invariants(&self, slot: usize) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        assert_eq!(self.lanes.len(), self.open_at.len());
+        for (depth, number) in self.chain(self.slots[slot]).enumerate() {
+            assert!(depth < CHAIN_MAX, "a chain is short, and has no circle");
+            assert_eq!(self.open_at[number], Some(slot as u16), "a chain has only open lanes of its hash");
         }
     }
 
