@@ -116,7 +116,7 @@ mod tests {
         assert_eq!(selected(Some("ring")), (vec!["ring".into()], None));
         assert_eq!(selected(Some("ring-hub")), (vec!["ring-mirror".into()], Some("hub")));
         let (files, argument) = selected(Some("gap/"));
-        assert!(files.contains(&"arbiter".into()) && !files.contains(&"live".into()), "{files:?}");
+        assert!(files.contains(&"arbiter".into()) && !files.contains(&"disk".into()), "{files:?}");
         assert_eq!(argument, Some("gap/"));
     }
 }

@@ -22,7 +22,7 @@ pub struct Args {
     old: String,
     /// The new commit or program. If it is the same as OLD, the command must show no difference: this tests the method.
     new: String,
-    /// A benchmark file, or a script in bench/programs. A script, `live` and `ring-idle` measure `sluice` itself.
+    /// A benchmark file, or a script in bench/programs. A script and `ring-idle` measure `sluice` itself. `live` means `capture`.
     #[arg(long, default_value = "packet")]
     part: String,
     /// Run only the measurements with this in their name (criterion). Other benchmarks get it as an argument.
@@ -42,7 +42,10 @@ pub struct Args {
 /// Short times for criterion, because there are many runs.
 const CRITERION: [&str; 7] = ["--warm-up-time", "0.5", "--measurement-time", "1", "--sample-size", "20", "--noplot"];
 
-pub fn run(args: Args) -> Result<(), String> {
+pub fn run(mut args: Args) -> Result<(), String> {
+    if args.part == "live" {
+        args.part = "capture".into();
+    }
     let folder = shell::target_folder().join("bench-ab");
     let sides = [Side::new(&folder, "old", &args.old)?, Side::new(&folder, "new", &args.new)?];
     let result = compare(&args, &sides, &folder);

@@ -30,7 +30,7 @@ impl Bench {
 
     /// Whether all figures are those of the program. The library then only makes the input.
     pub fn measures_only_program(&self) -> bool {
-        matches!(&*self.name, "live" | "ring-idle")
+        self.name == "ring-idle"
     }
 
     pub fn needs_program(&self) -> bool {

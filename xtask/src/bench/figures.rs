@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::build::{self, Tree};
 use super::host::{self, Idleness};
-use super::{criterion, stats};
+use super::{criterion, live, stats};
 use crate::release::python;
 use crate::shell;
 
@@ -30,7 +30,7 @@ type Part = (&'static str, Option<&'static str>, fn(&mut Run) -> Result<(), Stri
 const READERS: &str = "ring-readers";
 
 /// The parts that start the program without a benchmark file.
-const OF_THE_PROGRAM: [&str; 2] = ["replay", "ledger-pipe"];
+const OF_THE_PROGRAM: [&str; 3] = ["replay", "live", "ledger-pipe"];
 
 const PARTS: &[Part] = &[
     ("packet", Some("packet"), |run| run.criterion("packet", &["wire/udp_fast", "wire/udp_general"])),
@@ -41,7 +41,7 @@ const PARTS: &[Part] = &[
     ("xdp", None, Run::xdp),
     ("disk", Some("disk"), |run| run.program("disk", &[], 1)),
     ("query", Some("query"), |run| run.program("query", &[], QUERY_REPEATS)),
-    ("live", Some("live"), |run| run.program("live", &[], 1)),
+    ("live", None, Run::live),
     ("ring", Some("ring"), |run| run.program("ring", &[], 1)),
     ("ring-batches", Some("ring"), |run| run.program("ring", &["batches"], 1)),
     ("ring-idle", Some("ring-idle"), |run| run.program("ring-idle", &[], 1)),
@@ -168,6 +168,16 @@ impl Run {
         self.figures_of(&mut cargo)
     }
 
+    /// Captures TOPS over a tap device. The script counts only trials without loss.
+    fn live(&mut self) -> Result<(), String> {
+        if !shell::is_root() {
+            return Err("needs root".into());
+        }
+        let mut python = live::script("programs/capture.py", &self.sluice);
+        python.arg("tops");
+        (0..REPEATS).try_for_each(|_| self.figures_of(&mut python))
+    }
+
     /// 305 ledgers, so that the p99 is not the slowest one.
     fn ledger_pipe(&mut self) -> Result<(), String> {
         let mut python = shell::command("python3");
@@ -256,12 +266,6 @@ impl Run {
             let Some(samples) = self.samples.get(&row.name) else { continue };
             let missed = if row.target.is_met(stats::median(samples)) { "" } else { "  MISSED" };
             line(&row.what, &row.target.shown(), samples, &format!("{}{missed}", row.unit));
-        }
-        // Loss at each rate has no rows of its own.
-        for (name, samples) in self.samples.iter().filter(|(name, _)| name.starts_with("live/")) {
-            if rows.iter().all(|row| row.name != *name) {
-                line(name, "", samples, "");
-            }
         }
         text
     }

@@ -82,9 +82,10 @@ const FIXED_ROWS: &[(&str, &str, &str, Target)] = &[
     ("query/refresh/p99", "  reading the index of new records, p99", "us", AtMost(5_000.0)),
     ("xdp/stamped", "XDP program with timestamps", "ns/frame", AtMost(90.0)),
     ("xdp/bare", "XDP program without timestamps", "ns/frame", AtMost(60.0)),
-    ("live/1_side/400k/lost", "whole pipeline, 400,000 frames/s for 10 s, lost", "ppm", AtMost(0.0)),
-    ("live/2_side/400k/lost", "  the same as two sides of 200,000", "ppm", AtMost(0.0)),
-    ("live/1_side/400k/reached", "  the rate that the sender reached", "frames/s", Target::None),
+    ("capture/tops/core", "live core over a tap device, two sides, CPU", "ns/frame", Target::None),
+    ("capture/tops/full_ring", "  the same from a full ring, without naps", "ns/frame", Target::None),
+    ("capture/tops/xdp", "  its XDP program", "ns/frame", Target::None),
+    ("capture/tops/sum", "  live core and XDP program", "ns/frame", Target::None),
 ];
 
 fn row(name: String, what: String, unit: &'static str, target: Target) -> Row {
