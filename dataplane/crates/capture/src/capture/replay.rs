@@ -4,7 +4,7 @@ mod stages;
 
 use hdrhistogram::Histogram;
 
-use self::stages::{Ahead, Templates, decode_all, scan};
+use self::stages::{Ahead, decode_all, find_payloads, scan};
 use super::source::file::{FileSource, SourceError};
 use crate::feed::arbiter::lanes::{Pass, Path};
 use crate::feed::arbiter::{Arbiter, ArbiterSettings, Arrival, Sink};
@@ -323,7 +323,6 @@ fn merge(arbiter: &mut Arbiter, image: &Image, (packets, payloads): (&[Packet], 
 }
 
 struct Run {
-    templates: Templates,
     scanner: GapScanner,
     arbiter: Option<Arbiter>,
     sink: Counting,
@@ -347,7 +346,6 @@ impl Run {
             })
         });
         Run {
-            templates: Templates::new(),
             scanner: GapScanner::new(GapSettings::default()),
             arbiter,
             sink: Counting { emitted: 0 },
@@ -387,7 +385,7 @@ impl Run {
     fn batch<'a>(&mut self, image: &'a Image, packets: &[Packet], ahead: Ahead<'_>, payloads: &mut [&'a [u8]]) {
         let payloads = &mut payloads[..packets.len()];
         let start = clock::monotonic_ns();
-        let ahead = self.templates.find_payloads(image, packets, payloads, ahead);
+        let ahead = find_payloads(image, packets, payloads, ahead);
         let parsed = clock::monotonic_ns();
         let ahead = scan(&mut self.scanner, image.protocol, (packets, payloads), ahead);
         let scanned = clock::monotonic_ns();

@@ -6,8 +6,7 @@ use crate::feed::gap::GapScanner;
 use crate::feed::messages::{Message, Value};
 use crate::sync::prefetch::prefetch;
 use crate::wire::framing::segment::{Protocol, Segment};
-use crate::wire::packet::{self, LinkType};
-use crate::wire::template::{Template, Untagged};
+use crate::wire::packet;
 
 /// Loads the frames of the next batch into the cache, in equal steps during all stages. Without it, the first stage waits for the
 /// memory, and the memory rests during the others.
@@ -38,56 +37,21 @@ impl<'a> Ahead<'a> {
     }
 }
 
-/// Finds payloads as the lanes do: one comparison with the template of a frame's destination replaces the parser.
-pub(super) struct Templates(Vec<Option<(Template, u64)>>);
-
-impl Templates {
-    /// The first destination of each hash has a template, with its VLAN tags.
-    const SLOTS: usize = 1 << 10;
-
-    pub(super) fn new() -> Templates {
-        Templates(vec![None; Templates::SLOTS])
+/// The stage "parse". Each payload begins at its packet's first byte.
+#[inline(never)]
+pub(super) fn find_payloads<'a, 'b>(
+    image: &'a Image,
+    packets: &[Packet],
+    payloads: &mut [&'a [u8]],
+    mut ahead: Ahead<'b>,
+) -> Ahead<'b> {
+    for (payload, packet) in payloads.iter_mut().zip(packets) {
+        ahead.step();
+        let found = packet::udp_with(image.frame(packet), packet.link, |view| view.payload);
+        let Ok(datagram) = found else { unreachable!("parsed at the load") };
+        *payload = &datagram[packet.begins as usize..];
     }
-
-    /// The stage "parse".
-    #[inline(never)]
-    pub(super) fn find_payloads<'a, 'b>(
-        &mut self,
-        image: &'a Image,
-        packets: &[Packet],
-        payloads: &mut [&'a [u8]],
-        mut ahead: Ahead<'b>,
-    ) -> Ahead<'b> {
-        image.protocol.specialise(
-            #[inline(always)]
-            |protocol| {
-                for (payload, packet) in payloads.iter_mut().zip(packets) {
-                    ahead.step();
-                    *payload = self.payload(image, packet, protocol);
-                }
-            },
-        );
-        ahead
-    }
-
-    /// The payload from the packet's first byte on.
-    #[inline(always)]
-    fn payload<'a>(&mut self, image: &'a Image, packet: &Packet, protocol: Protocol) -> &'a [u8] {
-        let frame = image.frame(packet);
-        let is_first = packet.link == LinkType::Ethernet && packet.begins == 0;
-        if let Some(untagged) = Untagged::of(frame).filter(|_| is_first) {
-            let hash = untagged.destination().wrapping_mul(0x9e37_79b9_7f4a_7c15);
-            match &mut self.0[(hash >> (u64::BITS - Templates::SLOTS.ilog2())) as usize] {
-                Some((known, tags)) if known.matches(untagged, protocol) && *tags == untagged.tags => {
-                    return untagged.payload();
-                }
-                Some(_) => {}
-                free => *free = Template::of(frame, protocol).map(|template| (template, untagged.tags)),
-            }
-        }
-        let Ok(view) = packet::udp(frame, packet.link) else { unreachable!("parsed at the load") };
-        &view.payload[packet.begins as usize..]
-    }
+    ahead
 }
 
 /// Reads the header of a packet. As in a lane, only the walk through its messages reads their lengths.
