@@ -150,43 +150,32 @@ pub struct Splitter {
 
 #[derive(Debug)]
 struct SplitStream {
-    source: Covered,
-    sides: Vec<Covered>,
+    /// The sequences of the source and of each side, in any order.
+    source: Vec<Range>,
+    sides: Vec<Vec<Range>>,
     first: u64,
     last: u64,
     arrived: bool,
 }
 
-/// Sequences seen, as joined ranges. Sources come nearly in order, so the newest range is the one that grows.
-#[derive(Debug, Default, Clone)]
-struct Covered {
-    ranges: Vec<Range>,
+/// A list of ranges takes at least so many more before it is joined again. Each joining allocates.
+const SPARE_RANGES: usize = 32;
+
+/// Adds `first..end` to a list. A full list is joined first, so it grows only with its gaps.
+fn add_range(ranges: &mut Vec<Range>, first: u64, end: u64) {
+    if end <= first {
+        return;
+    }
+    if ranges.len() == ranges.capacity() {
+        *ranges = in_order(std::mem::take(ranges));
+        ranges.reserve(ranges.len().max(SPARE_RANGES));
+    }
+    ranges.push(Range { first, last: end - 1 });
 }
 
-impl Covered {
-    fn add(&mut self, first: u64, end: u64) {
-        if end <= first {
-            return;
-        }
-        let new = Range { first, last: end - 1 };
-        match self.ranges.last_mut() {
-            Some(back) if first > back.last + 1 => self.ranges.push(new),
-            Some(back) if first >= back.first => back.last = back.last.max(new.last),
-            None => self.ranges.push(new),
-            Some(_) => self.insert(new),
-        }
-    }
-
-    fn insert(&mut self, new: Range) {
-        let from = self.ranges.partition_point(|range| range.last + 1 < new.first);
-        let to = self.ranges.partition_point(|range| range.first <= new.last + 1);
-        let mut joined = new;
-        if from < to {
-            joined.first = joined.first.min(self.ranges[from].first);
-            joined.last = joined.last.max(self.ranges[to - 1].last);
-        }
-        self.ranges.splice(from..to, [joined]);
-    }
+fn in_order(mut ranges: Vec<Range>) -> Vec<Range> {
+    ranges.sort();
+    intervals::joined(ranges)
 }
 
 impl Splitter {
@@ -247,7 +236,7 @@ impl Splitter {
             let Some(at) = self.book(segment, &claim) else { continue };
             for (side, _) in out.iter().enumerate().filter(|(_, copies)| copies[0].is_some()) {
                 self.streams[at].arrived = true;
-                self.streams[at].sides[side].add(claim.first, claim.end);
+                add_range(&mut self.streams[at].sides[side], claim.first, claim.end);
             }
         }
     }
@@ -317,8 +306,8 @@ impl Splitter {
         if let RunMatch::Open(rank) = place {
             runs.open(rank, claim, self.streams.len() as u32);
             self.streams.push(SplitStream {
-                source: Covered::default(),
-                sides: vec![Covered::default(); self.sides.len()],
+                source: Vec::new(),
+                sides: vec![Vec::new(); self.sides.len()],
                 first: claim.first,
                 last: claim.first,
                 arrived: false,
@@ -328,7 +317,7 @@ impl Splitter {
         }
         let stream = runs.as_slice()[place.rank()].handle as usize;
         let counts = &mut self.streams[stream];
-        counts.source.add(claim.first, claim.end);
+        add_range(&mut counts.source, claim.first, claim.end);
         counts.first = counts.first.min(claim.first);
         counts.last = counts.last.max(claim.end.saturating_sub(1));
         Some(stream)
@@ -337,13 +326,13 @@ impl Splitter {
 
 impl SplitStream {
     fn truth(&self, key: &SessionKey, run: usize) -> StreamTruth {
+        let source = in_order(self.source.clone());
         let dropped: Vec<Vec<Range>> =
-            self.sides.iter().map(|side| intervals::difference(&self.source.ranges, &side.ranges)).collect();
+            self.sides.iter().map(|side| intervals::difference(&source, &in_order(side.clone()))).collect();
         let all =
             dropped.iter().skip(1).fold(dropped[0].clone(), |shared, side| intervals::intersection(&shared, side));
         let whole = [Range { first: self.first, last: self.last }];
-        let absent =
-            if self.source.ranges.is_empty() { Vec::new() } else { intervals::difference(&whole, &self.source.ranges) };
+        let absent = if source.is_empty() { Vec::new() } else { intervals::difference(&whole, &source) };
         StreamTruth {
             protocol: key.protocol.name().to_string(),
             protocol_id: key.message_protocol(),
@@ -351,7 +340,7 @@ impl SplitStream {
             session: key.session_text(),
             group: key.group(),
             run,
-            messages: intervals::count(&self.source.ranges),
+            messages: intervals::count(&source),
             first_sequence: self.first,
             last_sequence: self.last,
             arrived: self.arrived,
@@ -391,19 +380,14 @@ mod tests {
     }
 
     #[test]
-    fn covered_ranges_join_in_any_order() {
-        let mut covered = Covered::default();
-        for (first, end) in [(10, 12), (20, 25), (12, 15), (30, 31), (1, 2), (15, 20), (40, 40), (2, 10), (31, 32)] {
-            covered.add(first, end);
+    fn ranges_join_in_any_order_and_their_list_stays_short() {
+        let mut ranges = Vec::new();
+        let packets = [(10, 12), (20, 25), (12, 15), (30, 31), (1, 2), (15, 20), (40, 40), (2, 10), (31, 32)];
+        for (first, end) in packets.repeat(100) {
+            add_range(&mut ranges, first, end);
         }
-        assert_eq!(covered.ranges, [(1, 24).into(), (30, 31).into()]);
-        let mut other = Covered::default();
-        other.add(5, 7);
-        other.add(24, 31);
-        assert_eq!(
-            intervals::difference(&covered.ranges, &other.ranges),
-            [(1, 4).into(), (7, 23).into(), (31, 31).into()]
-        );
+        assert!(ranges.len() <= 2 * SPARE_RANGES);
+        assert_eq!(in_order(ranges), [Range { first: 1, last: 24 }, Range { first: 30, last: 31 }]);
     }
 
     #[test]
