@@ -1,10 +1,7 @@
 //! The `sluice` binary: parses the command line and runs one command.
 
-/// The program's allocator: it takes huge pages, which the system's does not (docs/decisions.md#huge-pages). Its settings are built in by
-/// `.cargo/config.toml`; `MALLOC_CONF` in the environment overrides them.
 #[cfg(feature = "appliance")]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+mod allocator;
 
 /// Addresses that are reserved at the start, and no memory: what the allocator maps piece by piece would begin and end inside of huge
 /// pages, and those parts would lie on small ones. Twice what the pools of one server hold (256 MiB).

@@ -9,6 +9,9 @@
 mod capture;
 #[path = "../../tests/support/data_folder.rs"]
 mod data_folder;
+// Its huge pages matter with many streams.
+#[path = "../../src/allocator.rs"]
+mod allocator;
 mod feeder;
 mod traffic;
 mod two_cores;
@@ -30,10 +33,6 @@ use sluice::sys::process::cpu;
 use sluice::sys::xdp::frame::{Areas, FramePool, FrameToken};
 
 use self::feeder::{Feeder, Kind};
-
-/// The program's allocator. Its huge pages matter with many streams.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Frames of the source of a store: enough that it never waits for one.
 const FRAMES: u32 = 4_096;

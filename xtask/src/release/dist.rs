@@ -89,6 +89,8 @@ fn build(features: Option<&str>) -> Result<PathBuf, String> {
     let mut cargo = shell::cargo(&["build", "--release", "--locked", "-p", "sluice", "--bin", "sluice"]);
     cargo.arg("--target-dir").arg(&target).env("RUSTFLAGS", remap());
     cargo.env("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only");
+    // Replaces the value of .cargo/config.toml, so that the C libraries get line tables too.
+    cargo.env("HOST_CFLAGS", "-g1");
     if let Some(features) = features {
         cargo.args(["--features", features]);
     }

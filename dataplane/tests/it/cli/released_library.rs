@@ -103,3 +103,13 @@ fn the_version_names_the_commit() {
     let expected = format!("sluice {} (commit {})\n", env!("CARGO_PKG_VERSION"), commit.trim());
     assert_eq!(version.replace(", modified", ""), expected);
 }
+
+/// `cargo install --git` does not read .cargo/config.toml, so the settings must come from the program's own source.
+#[test]
+fn the_allocator_gets_its_settings_from_the_program() {
+    let mut command = support::command::command_in(std::path::Path::new("."), &["--version"]);
+    let output = command.env("MALLOC_CONF", "confirm_conf:true").output().expect("the program runs");
+    let log = support::command::text(&output.stderr);
+    assert!(log.contains("the global variable malloc_conf): \"thp:always,"), "{log}");
+    assert!(log.contains("Set conf value: narenas:1"), "{log}");
+}
