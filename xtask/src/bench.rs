@@ -97,11 +97,6 @@ fn part_of_ring_mirror(name: &str) -> Option<&str> {
     name.strip_prefix("ring-").filter(|part| RING_PARTS.contains(part))
 }
 
-/// The names of the benchmark files.
-pub fn targets() -> Result<Vec<String>, String> {
-    Ok(Tree::working().benches()?.into_iter().map(|bench| bench.name).collect())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -112,7 +107,8 @@ mod tests {
             let (benches, argument) = select(Tree::working().benches().unwrap(), name);
             (benches.into_iter().map(|bench| bench.name).collect::<Vec<_>>(), argument)
         };
-        assert_eq!(selected(None), (targets().unwrap(), None));
+        let names = Tree::working().benches().unwrap().into_iter().map(|bench| bench.name);
+        assert_eq!(selected(None), (names.collect(), None));
         assert_eq!(selected(Some("ring")), (vec!["ring".into()], None));
         assert_eq!(selected(Some("ring-hub")), (vec!["ring-mirror".into()], Some("hub")));
         let (files, argument) = selected(Some("gap/"));

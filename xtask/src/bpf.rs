@@ -52,6 +52,18 @@ pub fn run(check: bool) -> Result<(), String> {
     Ok(())
 }
 
+/// Runs the clippy of the program's compiler. The program names registers of BPF, so a check for this host would fail.
+pub fn clippy() -> Result<(), String> {
+    // The kernel takes the key of a map by its address, so the program borrows it.
+    const LINTS: [&str; 2] = ["-Dwarnings", "-Aclippy::needless_borrows_for_generic_args"];
+    let toolchain = Toolchain::find()?;
+    let mut check = toolchain.cargo(&crate::shell::root().join("bpf"), "check");
+    // `cargo clippy` sets these two variables too, but can find the clippy of another compiler.
+    check.env("RUSTC_WORKSPACE_WRAPPER", toolchain.rustc.with_file_name("clippy-driver"));
+    check.env("CLIPPY_ARGS", LINTS.join("__CLIPPY_HACKERY__"));
+    finish(check, "clippy on the XDP program")
+}
+
 fn object_path(bpf: &Path) -> PathBuf {
     bpf.join("sluice.bpf.o")
 }
@@ -201,18 +213,21 @@ impl Toolchain {
 
     /// Builds below `bpf/target` and returns the path of the program.
     fn build(&self, bpf: &Path) -> Result<PathBuf, String> {
-        let target = bpf.join("target");
+        finish(self.cargo(bpf, "build"), "building the XDP program")?;
+        Ok(bpf.join("target").join(TARGET).join("release/sluice"))
+    }
+
+    fn cargo(&self, bpf: &Path, action: &str) -> Command {
         let mut command = Command::new(&self.cargo);
         for name in LEAKED {
             command.env_remove(name);
         }
-        command.current_dir(bpf).args(["build", "--quiet", "--release", "--locked", "--bin", "sluice"]);
-        command.args(["--target", TARGET, "-Z", "build-std=core"]).arg("--target-dir").arg(&target);
+        command.current_dir(bpf).args([action, "--quiet", "--release", "--locked", "--bin", "sluice"]);
+        command.args(["--target", TARGET, "-Z", "build-std=core"]).arg("--target-dir").arg(bpf.join("target"));
         // A stable compiler accepts -Z flags only with this variable.
         command.env("RUSTC_BOOTSTRAP", "1").env("RUSTC", &self.rustc).env("LLC", &self.llc);
         command.env("CARGO_ENCODED_RUSTFLAGS", format!("-Clinker={}", bpf.join("linker.sh").display()));
-        finish(command, "building the XDP program")?;
-        Ok(target.join(TARGET).join("release/sluice"))
+        command
     }
 }
 

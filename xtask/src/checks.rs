@@ -1,6 +1,7 @@
 //! The commands that test: what each needs, and how results are counted.
 
 pub mod accounting;
+pub mod ci;
 pub mod deep;
 pub mod deny;
 pub mod engines;
@@ -12,5 +13,6 @@ pub mod s3;
 pub mod sim;
 pub mod stellar;
 pub mod steps;
+pub mod tally;
 pub mod test;
 pub mod verify;

@@ -1,6 +1,7 @@
 //! `cargo xtask docs [NAME] [--check]`: writes the reference pages. `sluice` prints them itself, so they match the program.
 
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use crate::shell;
 
@@ -32,9 +33,9 @@ pub fn run(args: Args) -> Result<(), String> {
     Ok(())
 }
 
-/// The pages that are out of date, one finding each.
-pub fn stale() -> Result<Vec<String>, String> {
-    Ok(compare(&pages()?))
+/// Fails if a page is out of date.
+pub fn check() -> Result<(), String> {
+    run(Args { name: None, check: true })
 }
 
 fn compare(pages: &[(PathBuf, String)]) -> Vec<String> {
@@ -91,6 +92,11 @@ fn alerts_page(rules: &str) -> String {
 /// Builds `sluice` with all features, as for the integration tests, and returns its path. So the pages have every option, and
 /// `cargo xtask test` builds it once.
 pub fn binary() -> Result<PathBuf, String> {
-    let mut cargo = shell::cargo(&["test", "--quiet", "-p", "sluice", "--all-features", "--test", "it", "--no-run"]);
-    shell::built(&mut cargo)
+    // Once, because cargo would wait for the lock of each other build.
+    static BUILT: LazyLock<Result<PathBuf, String>> = LazyLock::new(|| {
+        let mut cargo =
+            shell::cargo(&["test", "--quiet", "-p", "sluice", "--all-features", "--test", "it", "--no-run"]);
+        shell::built(&mut cargo)
+    });
+    BUILT.clone()
 }

@@ -55,6 +55,9 @@ enum Task {
     /// Run the other tests: virtual networks, installation on Debian, a real NIC driver, status page in a browser,
     /// dependencies, benchmarks. Needs root.
     Verify(verify::Args),
+    /// The beginning and the end of .ci/run.
+    #[command(subcommand, hide = true)]
+    Ci(checks::ci::Task),
     /// Check the rules that the compiler does not check: pure files, kernel calls, circles, sizes, links, generated pages.
     Tidy(tidy::Args),
     /// Run the simulations in release mode: all, or those with NAME in their name.
@@ -84,7 +87,7 @@ enum Task {
     Vm(vm::Args),
     /// Make the package for C programs, install it into an empty root, and run the examples with it.
     Library,
-    /// Make the wheel of the Python package, and test it in a new environment.
+    /// Make the wheel of the Python package, and test it in an environment of its own.
     Python,
     /// Query the tables of two boxes on S3 with DuckDB and ClickHouse. Needs root and micromamba.
     Engines(checks::engines::Args),
@@ -92,8 +95,8 @@ enum Task {
     Stellar,
     /// Check the dependencies: licences, sources, duplicates, known vulnerabilities.
     Deny(deny::Args),
-    /// Run the tests that take long or need nightly Rust: loom, Miri, 100,000 seeds, fuzzing. Record each run in
-    /// bench/results/deep-runs.md.
+    /// Run the tests that take long or need nightly Rust: loom, Miri, 100,000 seeds, fuzzing, slow deliveries.
+    /// Record each run in bench/results/deep-runs.md.
     Deep(deep::Args),
 }
 
@@ -106,6 +109,7 @@ fn main() -> ExitCode {
         Task::Lint(args) => checks::lint::run(args),
         Task::Released(args) => checks::released::run(args),
         Task::Verify(args) => verify::run(args),
+        Task::Ci(task) => checks::ci::run(task),
         Task::Tidy(args) => tidy::run(args),
         Task::Engines(args) => checks::engines::run(args),
         Task::Stellar => checks::stellar::run(),
@@ -158,7 +162,8 @@ mod tests {
         }
         let page = std::fs::read_to_string(shell::root().join("docs/contributing.md")).unwrap();
         let known: Vec<&str> = named(&page).collect();
-        for command in cli.get_subcommands().map(|command| command.get_name()) {
+        for command in cli.get_subcommands().filter(|command| !command.is_hide_set()).map(|command| command.get_name())
+        {
             // `verify` runs the test of the installation.
             assert!(known.contains(&command) || command == "install", "docs/contributing.md lacks {command}");
         }

@@ -67,7 +67,7 @@ const fn need(group: Group, package: &'static str, probe: Probe, why: &'static s
 /// The configure script of libxdp needs gcc, clang, llc, m4, pkg-config, make and the headers of libelf, zlib and libpcap. (On a
 /// host that has built it before, a missing one may not show: the result is in cargo's registry.)
 ///
-/// The last four packages are the compiler for the XDP program, if Debian has one. Elsewhere, nightly Rust with rust-src does the
+/// The group `Xdp` is the compiler for the XDP program, if Debian has one. Elsewhere, nightly Rust with rust-src does the
 /// same.
 const NEEDS: &[Need] = &[
     need(Group::Build, "gcc", Probe::Program("cc"), "links every program, builds libxdp (sockets for fast capture)"),
@@ -112,6 +112,7 @@ const NEEDS: &[Need] = &[
     need(Group::Guest, "xz-utils", Probe::Program("xzcat"), "unpacks the drivers of the emulated host"),
     need(Group::Guest, "cpio", Probe::Program("cpio"), "packs the drivers of the emulated host"),
     need(Group::Xdp, "rustc-web", Probe::File(&["/usr/bin/rustc"]), "builds the XDP program again"),
+    need(Group::Xdp, "rust-web-clippy", Probe::File(&["/usr/bin/clippy-driver"]), "checks the XDP program"),
     need(Group::Xdp, "cargo-web", Probe::File(&["/usr/bin/cargo"]), "builds the XDP program again"),
     need(
         Group::Xdp,

@@ -14,7 +14,7 @@ mod places;
 mod size;
 mod source;
 
-#[derive(clap::Args, Default)]
+#[derive(clap::Args)]
 pub struct Args {
     /// Do not check the generated pages, because this builds the product.
     #[arg(long)]
@@ -47,6 +47,7 @@ const KERNEL_CRATES: &[&str] = &["xsk_rs", "aya", "core_affinity", "io_uring", "
 const UNSAFE_FOLDERS: &[&str] = &[
     "dataplane/crates/base/src/sys/",
     "dataplane/crates/base/src/sync/",
+    "dataplane/src/allocator.rs",
     "dataplane/tests/",
     "bpf/",
     "dataplane/fuzz/",
@@ -63,6 +64,11 @@ const IMPURE: &[&str] = &["fs", "net", "time", "thread", "process", "env", "os"]
 type Findings = Vec<String>;
 
 pub fn run(args: Args) -> Result<(), String> {
+    crate::checks::tally::all([sources(), if args.no_build { Ok(()) } else { docs::check() }])
+}
+
+/// Checks all rules that need no build.
+pub fn sources() -> Result<(), String> {
     let root = shell::root();
     let names = tracked(&root)?;
     let text = |name: &String| String::from_utf8(std::fs::read(root.join(name)).ok()?).ok();
@@ -78,10 +84,6 @@ pub fn run(args: Args) -> Result<(), String> {
         }
     }
     findings.extend(packages(&manifest(&root)?, &used));
-    if !args.no_build {
-        // If the build fails, the pages cannot be compared. Show the other findings anyway.
-        findings.extend(docs::stale().unwrap_or_else(|error| vec![error]));
-    }
     for finding in &findings {
         eprintln!("{finding}");
     }

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use crate::checks::steps::{self, Tally};
+use crate::checks::tally::{self, Tally};
 use crate::release::dist;
 use crate::setup::{self, Group};
 use crate::shell;
@@ -153,7 +153,7 @@ fn outside(args: &Args) -> Result<Tally, String> {
     if let Some(pcap) = &pcap {
         unshare.arg("--pcap").arg(pcap);
     }
-    let mut tally = steps::stream(unshare.args(args.all.then_some("--all")).arg("--").args(&args.names), true)?;
+    let mut tally = tally::stream(unshare.args(args.all.then_some("--all")).arg("--").args(&args.names), true)?;
     if pcap.is_none() {
         println!("vm: only generated frames were sent, because the test data is missing; --pcap names a capture");
         tally.skip("vm capture file", "no test data");

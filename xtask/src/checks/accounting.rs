@@ -4,10 +4,12 @@
 
 use std::path::{Path, PathBuf};
 
-use super::steps::Tally;
+use super::tally::Tally;
 use crate::shell;
 
-const FOLDER: &str = "xtask/src/checks";
+const FOLDER: &str = "dataplane/tests";
+/// The folder with the modules that both tests import.
+pub const SUPPORT: &str = "dataplane/tests/support";
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -26,15 +28,13 @@ pub fn sluice() -> Result<PathBuf, String> {
     std::env::var_os("SLUICE_PROGRAM").map_or_else(crate::docs::binary, |path| Ok(path.into()))
 }
 
-/// The step of `cargo xtask verify`, with both tests. On a host that lacks something it counts as skipped.
-pub fn step(tally: &mut Tally, environment: Result<PathBuf, String>, sluice: &Path) -> Result<(), String> {
-    match as_root().and(environment) {
-        Ok(programs) => ["accounting", "promise"].into_iter().try_for_each(|name| {
-            play(name, &programs, sluice, &[]).and_then(|()| lint(name, &programs)).map(|()| tally.passed += 1)
-        }),
+/// The step of `cargo xtask verify`. On a host that lacks something it counts as skipped.
+pub fn step(tally: &mut Tally, name: &str) -> Result<(), String> {
+    match as_root().and_then(|()| crate::release::python::environment()) {
+        Ok(programs) => play(name, &programs, &sluice()?, &[]).map(|()| tally.passed += 1),
         Err(reason) if shell::is_ci() => Err(format!("this test must run with CI=true: {reason}")),
         Err(reason) => {
-            tally.skip("accounting", &reason);
+            tally.skip(name, &reason);
             Ok(())
         }
     }
@@ -46,14 +46,6 @@ fn as_root() -> Result<(), String> {
 
 fn play(name: &str, programs: &Path, sluice: &Path, flags: &[String]) -> Result<(), String> {
     let mut test = shell::command(programs.join("python"));
+    test.env("PYTHONPATH", shell::root().join(SUPPORT));
     shell::run(test.env("SLUICE_PROGRAM", sluice).arg("-B").arg(format!("{FOLDER}/{name}")).args(flags))
-}
-
-/// Checks the format and the types. The step `python` runs `ruff check` on all Python files.
-fn lint(name: &str, programs: &Path) -> Result<(), String> {
-    let folder = format!("{FOLDER}/{name}");
-    shell::run(shell::command(programs.join("ruff")).args(["format", "--check", "--quiet", "--no-cache", &folder]))?;
-    let mut mypy = shell::command(programs.join("mypy"));
-    mypy.arg("--cache-dir").arg(shell::target_folder().join(format!("python/mypy-{name}")));
-    shell::run(mypy.args(["--strict", "--no-error-summary", &folder]))
 }

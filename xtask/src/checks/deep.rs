@@ -1,35 +1,49 @@
 //! `cargo xtask deep [PART]`: tests that take long or need nightly Rust. Each run gets a row in bench/results/deep-runs.md.
 //!
-//! Parts: `loom` (models of the lock-free code), `miri` (undefined behaviour, in code that needs no kernel), `seeds` (the
-//! simulations with 100,000 seeds), `fuzz` (each target for ten minutes), `dist` (builds the release package, and installs and
-//! runs it on a minimal Debian), `scripts` (all scripts of bench/nic in their short form), `soak` (memory and file descriptors of
-//! the process over many rounds of load and faults).
+//! | part | runs |
+//! | --- | --- |
+//! | `loom` | models of the lock-free code |
+//! | `miri` | code that needs no kernel, to find undefined behaviour |
+//! | `seeds` | the simulations with many seeds |
+//! | `fuzz` | each fuzz target |
+//! | `delivery` | deliveries over a slow link, through an outage, and to a command that hangs |
+//! | `dist` | the release package on a minimal Debian |
+//! | `scripts` | all scripts of bench/nic in their short form |
+//! | `soak` | many rounds of load and faults, to find leaks of memory and file descriptors |
+
+mod fuzz;
+mod seeds;
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
+use crate::checks::tally::Tally;
 use crate::shell;
 
 #[derive(clap::Args)]
 pub struct Args {
     /// Run only the parts with this in their name.
     part: Option<String>,
-    /// Minutes for each fuzz target.
-    #[arg(long, default_value_t = 10)]
+    /// Minutes for each fuzz target. A slow simulation runs only the seeds that fit into about this time.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     minutes: u64,
     /// Seeds for each simulation.
-    #[arg(long, default_value_t = 100_000)]
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
+    /// Run the simulations in the build of the tests. It is slower, but also checks the invariants of the code.
+    #[arg(long)]
+    debug: bool,
 }
 
 type Part = (&'static str, fn(&Args) -> Result<String, String>);
 
-const PARTS: [Part; 7] = [
-    ("loom", loom),
+const PARTS: [Part; 8] = [
+    ("loom", |_| tests(&mut loom())),
     ("miri", miri),
-    ("seeds", seeds),
-    ("fuzz", fuzz),
+    ("seeds", seeds::run),
+    ("fuzz", fuzz::run),
+    ("delivery", delivery),
     ("dist", dist),
     ("scripts", scripts),
     ("soak", soak),
@@ -37,12 +51,12 @@ const PARTS: [Part; 7] = [
 
 /// Runs all selected parts, also after a failed one.
 pub fn run(args: Args) -> Result<(), String> {
-    crate::setup::ensure(crate::setup::ALL)?;
     let wanted: Vec<&Part> =
         PARTS.iter().filter(|(name, _)| args.part.as_deref().is_none_or(|part| name.contains(part))).collect();
     if wanted.is_empty() {
-        return Err("deep: the parts are loom, miri, seeds, fuzz, dist, scripts, soak".into());
+        return Err(format!("deep: the parts are {}", PARTS.map(|(name, _)| name).join(", ")));
     }
+    crate::setup::ensure(crate::setup::VERIFY)?;
     let mut failed = Vec::new();
     for (name, part) in wanted {
         println!("── deep {name}");
@@ -62,29 +76,26 @@ pub fn run(args: Args) -> Result<(), String> {
     if failed.is_empty() { Ok(()) } else { Err(format!("deep: {} failed", failed.join(", "))) }
 }
 
-fn loom(_: &Args) -> Result<String, String> {
-    let mut cargo = shell::cargo(&[
-        "test",
-        "--release",
-        "-p",
-        "sluice-base",
-        "--features=ring,runtime",
-        "--lib",
-        "--",
-        "::model::",
-    ]);
+/// The models are quick enough for CI too.
+pub fn loom_step(tally: &mut Tally) -> Result<(), String> {
+    crate::checks::tally::count(tally, &mut loom())
+}
+
+fn loom() -> Command {
+    let mut cargo = shell::cargo(&["test", "--quiet", "-p", "sluice-base", "--features=ring,runtime", "--lib"]);
+    cargo.args(["--config=profile.dev.package.sluice-base.opt-level=0", "--", "::model::"]);
     // A separate folder, because this flag builds every crate again.
-    cargo.env("RUSTFLAGS", "--cfg loom").env("CARGO_TARGET_DIR", shell::root().join("target/loom"));
+    cargo.env("RUSTFLAGS", "--cfg loom").env("CARGO_TARGET_DIR", shell::target_folder().join("loom"));
     cargo.env("LOOM_MAX_PREEMPTIONS", "3");
-    tests(&mut cargo)
+    cargo
 }
 
 fn miri(_: &Args) -> Result<String, String> {
-    need_nightly(
-        "miri",
-        &["miri", "--version"],
-        "rustup toolchain install nightly --component miri --component rust-src",
-    )?;
+    if !shell::succeeds(shell::command("cargo").env_remove("RUSTUP_TOOLCHAIN").args(["+nightly", "miri", "--version"]))
+    {
+        let install = "rustup toolchain install nightly --component miri --component rust-src";
+        return Err(format!("miri is not installed: \"{install}\""));
+    }
     // Miri runs no C code, so only the parts without system calls. There, the ring's memory is on the heap.
     let mut cargo = shell::command("cargo");
     cargo.args([
@@ -107,33 +118,10 @@ fn miri(_: &Args) -> Result<String, String> {
     tests(&mut cargo)
 }
 
-fn seeds(args: &Args) -> Result<String, String> {
-    let [mut all, mut chain] = [false, true].map(super::sim::cargo);
-    all.env("SLUICE_SEEDS", args.seeds.to_string());
-    chain.env("SLUICE_SEEDS", args.seeds.to_string()).arg(super::sim::CHAIN);
-    let mut pipes = shell::cargo(&["test", "--all-features", "-p", "sluice", "--test", "it", "a_pipe_that_dribbles"]);
-    // Each of these cases takes half a second.
-    tests(pipes.env("SLUICE_SEEDS", args.seeds.min(500).to_string()))?;
-    Ok(format!("{} seeds each, {}; the chain of ledgers: {}", args.seeds, tests(&mut all)?, tests(&mut chain)?))
-}
-
-fn fuzz(args: &Args) -> Result<String, String> {
-    need_nightly("cargo-fuzz", &["fuzz", "--version"], "cargo install cargo-fuzz")?;
-    let folder = shell::root().join("dataplane/fuzz/fuzz_targets");
-    let entries = std::fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    let mut targets: Vec<String> =
-        entries.flatten().filter_map(|entry| Some(entry.path().file_stem()?.to_str()?.to_string())).collect();
-    targets.sort();
-    for target in &targets {
-        let mut cargo = shell::command("cargo");
-        cargo
-            .current_dir(shell::root().join("dataplane"))
-            .env_remove("RUSTUP_TOOLCHAIN")
-            .env_remove("CARGO_TARGET_DIR");
-        cargo.args(["+nightly", "fuzz", "run", target, "--", &format!("-max_total_time={}", args.minutes * 60)]);
-        shell::run(&mut cargo)?;
-    }
-    Ok(format!("{} min each: {}", args.minutes, targets.join(", ")))
+fn delivery(_: &Args) -> Result<String, String> {
+    let mut cargo =
+        shell::cargo(&["test", "--all-features", "--no-fail-fast", "-p", "sluice", "--test=it", "--test=net"]);
+    tests(cargo.args(["--", "--ignored", "--show-output", "delivery::", "a_command_that_hangs"]))
 }
 
 fn dist(_: &Args) -> Result<String, String> {
@@ -152,13 +140,25 @@ fn soak(_: &Args) -> Result<String, String> {
     tests(cargo.args(["--include-ignored", "--test-threads=1", "--nocapture"]))
 }
 
-fn need_nightly(what: &str, probe: &[&str], install: &str) -> Result<(), String> {
-    let has = shell::succeeds(shell::command("cargo").env_remove("RUSTUP_TOOLCHAIN").arg("+nightly").args(probe));
-    has.then_some(()).ok_or_else(|| format!("{what} is not installed: \"{install}\""))
+/// Joins the results of named runs. If some have failed, the error names only those.
+fn all<'a>(results: impl IntoIterator<Item = (&'a str, Result<String, String>)>) -> Result<String, String> {
+    let mut passed = Vec::new();
+    let mut failed = Vec::new();
+    for (name, result) in results {
+        match result {
+            Ok(what) => passed.push(format!("{name} {what}")),
+            Err(why) => failed.push(format!("{name} ({why})")),
+        }
+    }
+    if failed.is_empty() { Ok(passed.join(", ")) } else { Err(failed.join(", ")) }
 }
 
+/// A skipped test proves nothing, so it fails the part.
 fn tests(cargo: &mut Command) -> Result<String, String> {
-    let tally = crate::checks::steps::stream(cargo, true)?;
+    let tally = crate::checks::tally::stream(cargo, true)?;
+    if let Some(skipped) = tally.skipped.first() {
+        return Err(format!("skipped {skipped}"));
+    }
     let message = format!("{} passed, {} failed", tally.passed, tally.failed);
     match tally.success && tally.passed > 0 {
         true => Ok(message),

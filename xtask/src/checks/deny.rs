@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::checks::steps::Tally;
+use crate::checks::tally::Tally;
 use crate::shell;
 
 #[derive(clap::Args)]

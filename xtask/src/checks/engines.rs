@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::s3;
-use super::steps::Tally;
+use super::tally::Tally;
 use crate::shell;
 
 /// From conda-forge: DuckDB's wheel has no client for S3.
@@ -49,15 +49,13 @@ fn install(cluster: bool) -> Result<PathBuf, String> {
     let folder = shell::target_folder().join(if cluster { "engines-cluster" } else { "engines" });
     let more = |names: &'static [&'static str]| names.iter().filter(move |_| cluster);
     let wanted = format!("{PROGRAMS:?} {PACKAGES:?} {CLUSTER_PROGRAMS:?} {CLUSTER_PACKAGES:?}");
-    if shell::read(&folder.join("installed")).is_ok_and(|installed| installed == wanted) {
-        return Ok(folder);
-    }
-    shell::empty_folder(&folder)?;
-    shell::run(s3::conda(&folder.join("programs")).args(PROGRAMS).args(more(&CLUSTER_PROGRAMS)))?;
-    shell::run(shell::command("python3").args(["-m", "venv"]).arg(folder.join("python")))?;
-    let mut pip = shell::command(folder.join("python/bin/python"));
-    shell::run(pip.args(crate::release::python::PIP).args(PACKAGES).args(more(&CLUSTER_PACKAGES)))?;
-    shell::write(&folder.join("installed"), &wanted).map(|()| folder)
+    shell::make_once(&folder, &wanted, || {
+        shell::run(s3::conda(&folder.join("programs")).args(PROGRAMS).args(more(&CLUSTER_PROGRAMS)))?;
+        shell::run(shell::command("python3").args(["-m", "venv"]).arg(folder.join("python")))?;
+        let mut pip = shell::command(folder.join("python/bin/python"));
+        shell::run(pip.args(crate::release::python::PIP).args(PACKAGES).args(more(&CLUSTER_PACKAGES)))
+    })?;
+    Ok(folder)
 }
 
 fn check(folder: &std::path::Path, cluster: bool) -> Result<(), String> {
@@ -73,7 +71,7 @@ fn check(folder: &std::path::Path, cluster: bool) -> Result<(), String> {
         "ip link set lo up && exec \"$@\"",
         "sh",
     ]);
-    script.arg(folder.join("python/bin/python")).args(["-B", "xtask/src/checks/engines.py"]);
+    script.arg(folder.join("python/bin/python")).args(["-B", "dataplane/tests/engines/engines.py"]);
     script.arg("--program").arg(crate::docs::binary()?).arg("--data").arg(shell::data_folder());
     script.arg("--weed").arg(s3::server().unwrap_or_default()).arg("--programs").arg(folder.join("programs/bin"));
     shell::run(script.args(&["duckdb", "clickhouse", "spark", "trino"][..if cluster { 4 } else { 2 }]))

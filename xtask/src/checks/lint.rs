@@ -1,19 +1,43 @@
 //! `cargo xtask lint`: checks the format, the lints, and the rules of `tidy`.
 
-use crate::checks::steps::{self, Steps};
+use std::process::Command;
+
+use crate::checks::steps::{self, Step, Steps};
 use crate::setup::{self, Group};
-use crate::{shell, tidy};
+use crate::{docs, shell, tidy};
 
 /// The arguments of cargo for the lints.
-pub const CLIPPY: [&str; 8] =
-    ["clippy", "--quiet", "--workspace", "--all-targets", "--all-features", "--", "-D", "warnings"];
+pub const CLIPPY: [&str; 9] =
+    ["clippy", "--quiet", "--keep-going", "--workspace", "--all-targets", "--all-features", "--", "-D", "warnings"];
+
+/// Steps that take seconds, because they do not compile the product.
+pub const QUICK: [Step; 2] =
+    [("format", |_| shell::run(&mut shell::cargo(&["fmt", "--all", "--check"]))), ("tidy", |_| tidy::sources())];
+
+pub const COMPILING: [Step; 5] = [
+    ("reference", |_| docs::check()),
+    ("clippy", |_| shell::run(&mut shell::cargo(&CLIPPY))),
+    // The variable names a built libFuzzer, so libfuzzer-sys does not compile its own. A check links nothing.
+    ("clippy-fuzz", |_| shell::run(clippy_in("dataplane/fuzz").env("CUSTOM_LIBFUZZER_PATH", "/dev/null"))),
+    ("clippy-python", |_| shell::run(&mut clippy_in("python"))),
+    ("clippy-bpf", |_| setup::ensure(&[Group::Xdp]).and_then(|()| crate::bpf::clippy())),
+];
 
 pub fn run(args: steps::Args) -> Result<(), String> {
-    let mut steps = Steps::begin();
-    if steps.step("setup", |_| setup::components().and_then(|()| setup::ensure(&[Group::Build]))) {
-        steps.step("format", |_| shell::run(&mut shell::cargo(&["fmt", "--all", "--check"])));
-        steps.step("clippy", |_| shell::run(&mut shell::cargo(&CLIPPY)));
-        steps.step("tidy", |_| tidy::run(tidy::Args::default()));
+    let steps = Steps::begin(&args, &steps::names(&[&QUICK, &COMPILING]))?;
+    setup::components()?;
+    steps.run(&QUICK);
+    if !steps.has_failed() && !steps.is_done() {
+        setup::ensure(&[Group::Build])?;
+        steps.run(&COMPILING);
     }
-    steps.end(&args)
+    steps.end(&args, "cargo xtask lint")
+}
+
+/// Checks a workspace beside the main one. It shares the target folder, so that common dependencies are checked once.
+fn clippy_in(folder: &str) -> Command {
+    let mut clippy = shell::cargo(&["clippy", "--quiet", "--keep-going"]);
+    clippy.arg(format!("--manifest-path={folder}/Cargo.toml")).args(["--", "-D", "warnings"]);
+    clippy.env("CARGO_TARGET_DIR", shell::target_folder());
+    clippy
 }

@@ -18,19 +18,20 @@ pub struct Args {
 }
 
 /// This simulation needs private items, so it is among the unit tests of `sluice-ledger`. It runs only by its complete name.
-pub const CHAIN: &str = "ledger_chain";
+const CHAIN: &str = "ledger_chain";
 
 /// The command for the simulations in `tests/sim`, or for [`CHAIN`].
 pub fn cargo(is_chain: bool) -> Command {
     let target: &[&str] =
         if is_chain { &["-p", "sluice-ledger", "--all-features", "--lib"] } else { &["-p", "sluice", "--test", "sim"] };
     // In release mode, because one day of packets takes minutes otherwise.
-    shell::cargo(&[&["test", "--release"], target, &["--", "--nocapture"]].concat())
+    shell::cargo(&[&["test", "--release"], target].concat())
 }
 
 pub fn run(args: Args) -> Result<(), String> {
     let is_chain = args.name.as_deref().is_some_and(|name| name.replace('-', "_") == CHAIN);
     let mut cargo = cargo(is_chain);
+    cargo.args(["--", "--nocapture"]);
     if let Some(seeds) = args.seeds {
         cargo.env("SLUICE_SEEDS", seeds.to_string());
     }
@@ -45,9 +46,9 @@ pub fn run(args: Args) -> Result<(), String> {
 pub fn named(cargo: &mut Command, name: Option<&str>) -> Result<(), String> {
     // Test names have underscores, but users type dashes.
     cargo.args(name.map(|name| name.replace('-', "_")));
-    let mut tally = crate::checks::steps::stream(cargo, true)?;
+    let mut tally = crate::checks::tally::stream(cargo, true)?;
     if tally.success && tally.passed == 0 && name.is_some() {
-        tally = crate::checks::steps::stream(cargo.arg("--ignored"), true)?;
+        tally = crate::checks::tally::stream(cargo.arg("--ignored"), true)?;
     }
     match (tally.success, tally.passed, name) {
         (false, ..) => Err(format!("\"{}\" failed", shell::shown(cargo))),

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::s3;
-use super::steps::Tally;
+use super::tally::Tally;
 use crate::shell;
 
 /// From conda-forge: the SDK needs a newer Node.js than Debian has.
@@ -37,24 +37,31 @@ fn install() -> Result<PathBuf, String> {
     }
     let (folder, wanted) =
         (shell::target_folder().join("stellar"), format!("{NODE} {NODE_PACKAGE} {PYTHON_PACKAGES:?}"));
-    if shell::read(&folder.join("installed")).is_ok_and(|installed| installed == wanted) {
-        return Ok(folder);
-    }
-    shell::empty_folder(&folder)?;
-    shell::run(s3::conda(&folder.join("node")).arg(NODE))?;
-    let mut npm = shell::command(folder.join("node/bin/node"));
-    npm.arg(folder.join("node/bin/npm")).args(["install", "--silent", "--ignore-scripts", "--no-audit", "--no-fund"]);
-    shell::run(npm.arg("--prefix").arg(&folder).arg(NODE_PACKAGE))?;
-    shell::run(shell::command("python3").args(["-m", "venv"]).arg(folder.join("python")))?;
-    let mut pip = shell::command(folder.join("python/bin/python"));
-    shell::run(pip.args(crate::release::python::PIP).args(PYTHON_PACKAGES))?;
-    shell::write(&folder.join("installed"), &wanted).map(|()| folder)
+    shell::make_once(&folder, &wanted, || {
+        shell::run(s3::conda(&folder.join("node")).arg(NODE))?;
+        let mut npm = shell::command(folder.join("node/bin/node"));
+        npm.arg(folder.join("node/bin/npm")).args([
+            "install",
+            "--silent",
+            "--ignore-scripts",
+            "--no-audit",
+            "--no-fund",
+        ]);
+        shell::run(npm.arg("--prefix").arg(&folder).arg(NODE_PACKAGE))?;
+        shell::run(shell::command("python3").args(["-m", "venv"]).arg(folder.join("python")))?;
+        let mut pip = shell::command(folder.join("python/bin/python"));
+        shell::run(pip.args(crate::release::python::PIP).args(PYTHON_PACKAGES))
+    })?;
+    Ok(folder)
 }
 
 fn check(folder: &Path) -> Result<(), String> {
     // Node.js looks for packages beside the script.
-    shell::write(&folder.join("stellar.mjs"), include_str!("stellar.mjs"))?;
+    shell::write(
+        &folder.join("stellar.mjs"),
+        &shell::read(&shell::root().join("dataplane/tests/stellar/stellar.mjs"))?,
+    )?;
     let mut script = shell::command(folder.join("python/bin/python"));
-    script.arg("xtask/src/checks/stellar.py").arg("--program").arg(crate::docs::binary()?);
+    script.arg("dataplane/tests/stellar/stellar.py").arg("--program").arg(crate::docs::binary()?);
     shell::run(script.arg("--data").arg(shell::data_folder()).arg("--installed").arg(folder))
 }

@@ -1,8 +1,10 @@
 //! `cargo xtask test`: runs all tests that need no root and no packages besides those for the build.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use crate::checks::steps::{self, Steps, Tally, cargo_test};
+use crate::checks::steps::{self, Step, Steps};
+use crate::checks::tally::{Tally, cargo_test};
 use crate::setup::{self, Group};
 use crate::shell;
 
@@ -17,6 +19,20 @@ const NO_TESTS: &str = "--exclude=sluice-capi";
 /// Tests that run beside one for each CPU.
 const WAITING_TESTS: usize = 3;
 
+/// The step with the tests of a list.
+pub const DATA: &str = "data";
+
+const BUILD: [Step; 1] = [("build", |_| shell::run(build_command().arg("--no-run")))];
+/// Many integration tests wait for other processes. The other tests use the CPUs meanwhile.
+const WAITING: [Step; 1] = [("it", |tally| cargo_test(tally, &INTEGRATION, &[&threads(), "--skip", OUTSIDE]))];
+const UNIT: [Step; 1] = [("unit", |tally| cargo_test(tally, &["--workspace", NO_TESTS, "--lib", "--bins"], &[]))];
+const COMPUTING: [Step; 4] = [
+    ("sim", |tally| cargo_test(tally, &["-p", "sluice", "--test", "sim"], &[])),
+    ("surface", |tally| crate::surface::check(&crate::docs::binary()?).map(|()| tally.passed += 1)),
+    ("doc", |tally| cargo_test(tally, &["--workspace", NO_TESTS, "--doc"], &[])),
+    ("tune", tune),
+];
+
 #[derive(clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -29,24 +45,28 @@ pub struct Args {
     only: Option<PathBuf>,
 }
 
+pub fn names() -> Vec<&'static str> {
+    steps::names(&[&BUILD, &UNIT, &WAITING, &COMPUTING])
+}
+
 pub fn run(args: Args) -> Result<(), String> {
-    let mut steps = Steps::begin();
     if let Some(list) = &args.only {
-        steps.step("listed tests", |tally| only(tally, list));
-    } else if steps.step("setup", |_| setup::ensure(&[Group::Build])) {
-        // Without a build, each test would report the same error.
-        if steps.step("build", |_| build()) {
-            tests(&mut steps);
-        }
+        let steps = Steps::begin(&args.steps, &[DATA])?;
+        steps.step(DATA, |tally| only(tally, list));
+        return steps.end(&args.steps, &format!("cargo xtask test --only {}", list.display()));
     }
+    let steps = Steps::begin(&args.steps, &names())?;
+    if !steps.is_done() {
+        setup::ensure(&[Group::Build])?;
+    }
+    steps.run(&BUILD);
+    steps.run(&UNIT);
+    steps::both(|| steps.run(&WAITING), || steps.run(&COMPUTING));
     if let Some(list) = &args.list_without_data {
-        steps.step("without data", |tally| {
-            let names = tally.take_without_data();
-            println!("{} tests lack the real data: their names are in {}", names.len(), list.display());
-            shell::write(list, &names.iter().map(|name| format!("{name}\n")).collect::<String>())
-        });
+        let names = steps.log().tally.take_without_data();
+        shell::write(list, &names.iter().map(|name| format!("{name}\n")).collect::<String>())?;
     }
-    steps.end(&args.steps)
+    steps.end(&args.steps, "cargo xtask test")
 }
 
 /// Runs the integration tests of a list. Each name must be a test, so that none is left out unnoticed.
@@ -64,23 +84,8 @@ fn only(tally: &mut Tally, list: &Path) -> Result<(), String> {
 }
 
 /// Builds all test programs at once, so that two compilers can run at the same time.
-fn build() -> Result<(), String> {
-    let tests = ["--lib", "--bins", "--test", "it", "--test", "sim"];
-    shell::run(shell::cargo(&["test", "--workspace", NO_TESTS, "--all-features", "--no-run"]).args(tests))
-}
-
-fn tests(steps: &mut Steps) {
-    steps.step("unit", |tally| cargo_test(tally, &["--workspace", NO_TESTS, "--lib", "--bins"], &[]));
-    // Many integration tests wait for other processes. The other tests use the CPUs meanwhile.
-    steps.both(
-        |steps| _ = steps.step("it", |tally| cargo_test(tally, &INTEGRATION, &[&threads(), "--skip", OUTSIDE])),
-        |steps| {
-            steps.step("sim", |tally| cargo_test(tally, &["-p", "sluice", "--test", "sim"], &[]));
-            steps.step("surface", |tally| crate::surface::check(&crate::docs::binary()?).map(|()| tally.passed += 1));
-            steps.step("doc", |tally| cargo_test(tally, &["--workspace", NO_TESTS, "--doc"], &[]));
-            steps.step("tune", tune);
-        },
-    );
+pub fn build_command() -> Command {
+    shell::cargo(&["test", "--workspace", NO_TESTS, "--all-features", "--lib", "--bins", "--test=it", "--test=sim"])
 }
 
 /// The flag for the number of integration tests that run at once. There are more than CPUs, so that their waits overlap.

@@ -2,47 +2,73 @@
 //! Debian, an emulated host for a real NIC driver, a browser for the status page, a second compiler for the XDP program, packages
 //! for Python, SQL engines, and other programs.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
-use crate::checks::accounting;
-use crate::checks::steps::{self, Steps, Tally, cargo_test, stream};
+use crate::checks::steps::{self, Step, Steps};
+use crate::checks::tally::{Tally, cargo_test, stream};
 use crate::checks::test::{INTEGRATION, OUTSIDE};
-use crate::{bench, setup, shell};
+use crate::checks::{accounting, deep, deny, engines, lint, net, released, stellar};
+use crate::release::{install, library, python};
+use crate::{docs, setup, shell, vm};
 
-/// Time for cargo to start the tests on virtual networks. A build that started before them would hold its lock.
-const HEAD_START: Duration = Duration::from_secs(5);
+/// These steps start cargo, so they run before other builds hold its lock.
+const FIRST: [Step; 2] =
+    [("build-more", |_| build()), ("foreign", |tally| cargo_test(tally, &INTEGRATION, &["foreign_reader"]))];
 
-type Step = fn(&mut Tally) -> Result<(), String>;
+/// These tests mostly wait, but must get a CPU at once.
+const PUNCTUAL: [Step; 4] = [
+    ("net", net::step),
+    ("xdp", net::xdp_step),
+    ("accounting", |tally| accounting::step(tally, "accounting")),
+    ("promise", |tally| accounting::step(tally, "promise")),
+];
 
-/// Steps that can run beside any other step, also beside each other.
-const IN_EITHER: [(&str, Step); 2] =
-    [("engines", crate::checks::engines::step), ("stellar", crate::checks::stellar::step)];
+/// These steps only compute, so they take the CPU time that the tests leave.
+const IN_IDLE_TIME: [&[Step]; 3] = [
+    &lint::COMPILING,
+    &released::STEPS,
+    &[("features", |_| features()), ("outside", |tally| cargo_test(tally, &INTEGRATION, &[OUTSIDE]))],
+];
+/// The same, without the lock of the target folder.
+const ALSO_IN_IDLE_TIME: [Step; 4] =
+    [("lint-python", python::lint), ("loom", deep::loom_step), ("bpf", bpf_check), ("deny", deny::step)];
+
+/// Each of these steps uses about one CPU, and two run at once. Those that wait for cargo's lock come last.
+const IN_PAIRS: [Step; 9] = [
+    ("vm", vm::step),
+    ("install", install::step),
+    ("engines", engines::step),
+    ("stellar", stellar::step),
+    ("python", python::step),
+    ("library", library::step),
+    ("page", |tally| cargo_test(tally, &["-p", "sluice", "--test", "page"], &["--test-threads=1"])),
+    ("benches", |_| benches()),
+    ("demo", demo),
+];
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Also compare with the releases, as `cargo xtask released FOLDER` does.
-    #[arg(long, value_name = "FOLDER")]
+    /// Has no effect: each run compares with the releases.
+    #[arg(long, value_name = "FOLDER", hide = true)]
     released: Option<PathBuf>,
     #[command(flatten)]
     steps: steps::Args,
 }
 
+pub fn names() -> Vec<&'static str> {
+    steps::names(&[&FIRST, &PUNCTUAL, &IN_IDLE_TIME.concat(), &ALSO_IN_IDLE_TIME, &IN_PAIRS])
+}
+
 pub fn run(args: Args) -> Result<(), String> {
-    let mut steps = Steps::begin();
-    if steps.step("setup", |_| setup::components().and_then(|()| setup::ensure(setup::VERIFY))) {
-        let (root, python) = (crate::release::install::ahead(), crate::release::python::ahead());
-        let built = steps.step("build", |_| build());
-        // Wait for both threads, because they would take CPU time from the tests that count packets.
-        let panicked = |_| "the thread panicked".to_string();
-        steps.step("bare root", |_| root.join().map_err(panicked));
-        let python = python.join().map_err(panicked).flatten();
-        if built {
-            tests(&mut steps, python, args.released.as_deref());
-        }
+    let steps = Steps::begin(&args.steps, &names())?;
+    if !steps.is_done() {
+        setup::components()?;
+        setup::ensure(setup::VERIFY)?;
+        steps::both(|| steps.run(&FIRST), || prepare(&steps));
+        tests(&steps);
     }
-    steps.end(&args.steps)
+    steps.end(&args.steps, "cargo xtask verify")
 }
 
 /// Builds test programs and benchmarks at once, so that two compilers can run at the same time.
@@ -51,111 +77,66 @@ fn build() -> Result<(), String> {
     shell::run(shell::cargo(&["test", "-p", "sluice", "--all-features", "--no-run"]).args(tests))
 }
 
-fn tests(steps: &mut Steps, python: Result<PathBuf, String>, released: Option<&Path>) {
-    // The browser leaves one CPU free.
-    steps.both(
-        |steps| {
-            steps.step("page", |tally| cargo_test(tally, &["-p", "sluice", "--test", "page"], &["--test-threads=1"]));
-            steps.step("foreign", |tally| cargo_test(tally, &INTEGRATION, &["foreign_reader"]));
-        },
-        |steps| {
-            if let Some(folder) = released {
-                steps.step("names", |tally| crate::checks::released::names(tally, folder));
-            }
-            steps.step("bpf --check", bpf_check);
-            steps.step("deny", crate::checks::deny::step);
-        },
-    );
-    // Asked now, because the builds in idle time hold cargo's lock.
-    let sluice = accounting::sluice();
-    steps.both(
-        |steps| {
-            steps.step("net", net);
-            steps.step("accounting", |tally| accounting::step(tally, python.clone(), &sluice.clone()?));
-        },
-        |steps| in_idle_time(steps, python.as_deref().ok(), released),
-    );
-    // Each of these steps uses about one CPU. The list that ends first continues with the steps that can run in either.
+/// Gets what the tests would have to wait for later, behind a step in idle time. The tests report the errors.
+fn prepare(steps: &Steps) {
+    if ["accounting", "promise", "python"].iter().any(|name| steps.waits_for(name)) {
+        _ = python::environment();
+    }
+    if steps.waits_for("net") || steps.waits_for("xdp") {
+        _ = net::program();
+    }
+    if PUNCTUAL.iter().chain(&IN_PAIRS).any(|(name, _)| steps.waits_for(name)) {
+        _ = docs::binary();
+    }
+}
+
+fn tests(steps: &Steps) {
     let taken = AtomicUsize::new(0);
-    let in_either = |steps: &mut Steps| {
-        while let Some((name, step)) = IN_EITHER.get(taken.fetch_add(1, Ordering::Relaxed)) {
-            steps.step(name, step);
+    let take_next_steps = || {
+        while let Some((name, body)) = IN_PAIRS.get(taken.fetch_add(1, Ordering::Relaxed)) {
+            steps.step(name, body);
         }
     };
-    steps.both(
-        |steps| {
-            steps.step("install", crate::release::install::step);
-            steps.step("vm", crate::vm::step);
-            in_either(steps);
-        },
-        |steps| {
-            steps.step("demo", |tally| demo(tally, &sluice.clone()?));
-            steps.step("library", crate::release::library::step);
-            steps.step("python", |tally| crate::release::python::step(tally, python));
-            in_either(steps);
-        },
-    );
-    steps.step("bench smoke", |_| match bench::targets()?.is_empty() {
-        true => Ok(()),
-        false => shell::run(&mut shell::cargo(&["test", "--quiet", "-p", "sluice", "--all-features", "--benches"])),
+    std::thread::scope(|scope| {
+        let builds = scope.spawn(|| in_idle_time(steps, &IN_IDLE_TIME.concat()));
+        scope.spawn(|| in_idle_time(steps, &ALSO_IN_IDLE_TIME));
+        steps.run(&PUNCTUAL);
+        scope.spawn(take_next_steps);
+        // Beside two other steps, the builds would get no CPU time. After a panic their steps count as not run.
+        _ = builds.join();
+        take_next_steps();
     });
 }
 
-/// Steps that only compute, beside the tests on virtual networks and the accounting test. Those tests mostly wait, but
-/// must get a CPU at once.
-fn in_idle_time(steps: &mut Steps, python: Option<&Path>, released: Option<&Path>) {
-    if !steps.step("idle priority", |_| take_only_idle_time()) {
-        return;
+fn in_idle_time(steps: &Steps, list: &[Step]) {
+    if let Err(reason) = take_only_idle_time() {
+        println!("continuing with the usual priority: {reason}");
     }
-    std::thread::sleep(HEAD_START);
-    steps.both(
-        |steps| released.into_iter().for_each(|folder| crate::checks::released::library(steps, folder)),
-        |steps| {
-            steps.step("features", |_| features());
-            steps.step("outside", |tally| cargo_test(tally, &INTEGRATION, &[OUTSIDE]));
-            if let Some(programs) = python {
-                steps.step("wheel", |_| crate::release::python::wheel(programs, "dev").map(drop));
-            }
-        },
-    );
+    steps.run(list);
 }
 
 /// Gives this thread the policy SCHED_IDLE. Its new threads and processes inherit it (sched(7)).
 fn take_only_idle_time() -> Result<(), String> {
     let thread = std::fs::read_link("/proc/thread-self").map_err(|error| format!("/proc/thread-self: {error}"))?;
-    shell::run(shell::command("chrt").args(["--idle", "--pid", "0"]).arg(thread.file_name().unwrap_or_default()))
+    shell::quiet(shell::command("chrt").args(["--idle", "--pid", "0"]).arg(thread.file_name().unwrap_or_default()))
 }
 
-/// Each set contains other features, and is built alone. The tests of outside programs build `ring` and `ledger-client`.
-const FEATURES: [&str; 4] = ["capture", "mirror", "ledger", "cli"];
-
-/// Checks the library with the features for one job. A build with all features at once does not show a missing one.
+/// Checks the library with the demo's features. The step `outside` does so with the features of each job.
 fn features() -> Result<(), String> {
-    FEATURES.iter().try_for_each(|feature| {
-        let args = ["clippy", "--quiet", "-p", "sluice", "--lib", "--no-default-features", "--features", feature];
-        shell::run(shell::cargo(&args).args(["--", "-D", "warnings"]))
-    })
+    let args = ["clippy", "--quiet", "-p", "sluice", "--lib", "--no-default-features", "--features=cli"];
+    shell::run(shell::cargo(&args).args(["--", "-D", "warnings"]))
 }
 
-/// The tests that need root. For other users each one counts as skipped, and in CI this is an error.
-fn net(tally: &mut Tally) -> Result<(), String> {
-    if shell::is_root() {
-        return cargo_test(tally, &["-p", "sluice", "--test", "net"], &["--test-threads=1"]);
-    }
-    if shell::is_ci() {
-        return Err("the net tests must run with CI=true: run this as root".into());
-    }
-    let mut list = shell::cargo(&["test", "--quiet", "-p", "sluice", "--all-features", "--test", "net", "--"]);
-    let names = shell::output(list.args(["--list", "--format=terse"]))?;
-    let names = names.lines().filter_map(|line| line.strip_suffix(": test"));
-    names.for_each(|name| tally.skip(&format!("net {name}"), "needs root"));
-    Ok(())
+/// Runs each benchmark with small numbers.
+fn benches() -> Result<(), String> {
+    shell::run(&mut shell::cargo(&["test", "--quiet", "--no-fail-fast", "-p", "sluice", "--all-features", "--benches"]))
 }
 
 /// Runs the demo as a user without root. It must print the line that the README shows.
-fn demo(tally: &mut Tally, sluice: &Path) -> Result<(), String> {
+fn demo(tally: &mut Tally) -> Result<(), String> {
     let xtask = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
-    let printed = shell::output(shell::command(xtask).args(["demo", "--files", "--binary"]).arg(sluice))?;
+    let printed =
+        shell::output(shell::command(xtask).args(["demo", "--files", "--binary"]).arg(accounting::sluice()?))?;
     let result = printed.lines().find(|line| line.starts_with("Stored: ")).ok_or("the demo has no result")?;
     let result = result.split_inclusive('.').next().unwrap_or(result);
     if !shell::read(&shell::root().join("README.md"))?.contains(result) {

@@ -2,34 +2,38 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::checks::steps::Tally;
+use crate::checks::tally::Tally;
 use crate::shell;
 
 /// The commits of the releases.
 pub const FIRST: &str = "39fc011";
 pub const SECOND: &str = "ab1974bc";
-pub const THIRD: &str = "4b3a5073";
+pub const RELEASES: [&str; 4] = [FIRST, SECOND, "4b3a5073", "f6515726"];
 
 /// Number of messages in a [`Feed`]. A third of them come before the market opens.
 pub const MESSAGES: usize = 12_000;
 /// Time for a step that takes milliseconds.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Unpacks a commit into the target folder, and returns its root.
-pub fn sources(commit: &str) -> Result<PathBuf, String> {
-    if !is_in_git(commit) {
-        return Err(format!("the release {commit} is not in git: this needs a clone with its history"));
-    }
-    let root = shell::target_folder().join("released").join(commit);
-    shell::empty_folder(&root)?;
+/// Unpacks a commit into the folder `root`.
+pub fn unpack(commit: &str, root: &Path) -> Result<(), String> {
+    require(commit)?;
+    shell::empty_folder(root)?;
     let archive = root.with_extension("tar");
     shell::output(shell::command("git").args(["archive", commit, "--output"]).arg(&archive))?;
     shell::output(
-        shell::command("tar").args(["--extract", "--no-same-owner", "--file"]).arg(&archive).current_dir(&root),
+        shell::command("tar").args(["--extract", "--no-same-owner", "--file"]).arg(&archive).current_dir(root),
     )?;
-    Ok(root)
+    Ok(())
+}
+
+/// Fails if git does not have a release.
+pub fn require(commit: &str) -> Result<(), String> {
+    let missing = || format!("the release {commit} is not in git: this needs a clone with its history");
+    is_in_git(commit).then_some(()).ok_or_else(missing)
 }
 
 fn is_in_git(commit: &str) -> bool {
@@ -42,7 +46,10 @@ pub fn test(tally: &mut Tally, name: &str, test: impl FnOnce(&Path) -> Result<()
         tally.skip(name, &format!("the release {SECOND} is not in git"));
         return Ok(());
     }
-    test(&sources(SECOND)?).map_err(|error| format!("{name} of {SECOND}: {error}"))?;
+    // Each test has its own copy, because tests can run at the same time.
+    let root = shell::target_folder().join("released").join(name.replace(' ', "-"));
+    unpack(SECOND, &root)?;
+    test(&root).map_err(|error| format!("{name} of {SECOND}: {error}"))?;
     tally.passed += 1;
     Ok(())
 }
@@ -68,7 +75,9 @@ pub struct Feed {
 impl Feed {
     pub fn record(folder: PathBuf) -> Result<Feed, String> {
         shell::empty_folder(&folder)?;
-        let feed = Feed { folder, ring: format!("/dev/shm/sluice-earlier-{}", std::process::id()) };
+        static FEEDS: AtomicUsize = AtomicUsize::new(0);
+        let number = FEEDS.fetch_add(1, Ordering::Relaxed);
+        let feed = Feed { folder, ring: format!("/dev/shm/sluice-earlier-{}-{number}", std::process::id()) };
         let program = crate::docs::binary()?;
         let sluice = |line: &str| {
             let mut command = shell::command(&program);

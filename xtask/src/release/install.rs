@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use super::dist;
-use crate::checks::steps::{self, Tally};
+use crate::checks::tally::{self, Tally};
 use crate::setup::Group;
 use crate::{shell, skipped};
 use booted::Booted;
@@ -67,16 +67,6 @@ pub fn step(tally: &mut Tally) -> Result<(), String> {
     success.then_some(()).ok_or_else(|| "the installation failed".into())
 }
 
-/// Makes the minimal Debian in a thread, because this mostly waits for downloads. It reports no errors: the step itself tries
-/// again.
-pub fn ahead() -> std::thread::JoinHandle<()> {
-    std::thread::spawn(|| {
-        if shell::is_root() {
-            let _ = root::bootstrap_ahead();
-        }
-    })
-}
-
 /// Makes the package and the minimal Debian, then starts this program again in new namespaces.
 fn outside(release: bool, binary: Option<PathBuf>) -> Result<Tally, String> {
     crate::setup::ensure(&[Group::Build, Group::Network, Group::Package])?;
@@ -97,7 +87,7 @@ fn outside(release: bool, binary: Option<PathBuf>) -> Result<Tally, String> {
     let xtask = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     let mut unshare = shell::command("unshare");
     unshare.args(["--mount", "--net", "--propagation=private", "--"]).arg(xtask);
-    let tally = steps::stream(unshare.args(["install", "--inside"]).arg(folder), true);
+    let tally = tally::stream(unshare.args(["install", "--inside"]).arg(folder), true);
     // The mounts ended with the namespaces.
     root::remove_copies()?;
     tally

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::{dist, earlier};
-use crate::checks::steps::Tally;
+use crate::checks::tally::Tally;
 use crate::shell;
 
 /// Number of ticks that the example writes.

@@ -1,4 +1,4 @@
-//! `cargo xtask python`: makes the wheel of the Python package, installs it into a new environment and tests it there, with the
+//! `cargo xtask python`: makes the wheel of the Python package, installs it into an environment of its own and tests it there, with the
 //! program of the integration tests.
 //!
 //! python/requirements.txt lists all packages from the Python package index, except a second version of DuckDB.
@@ -6,10 +6,12 @@
 mod released;
 
 use std::path::{Path, PathBuf};
-use std::thread::JoinHandle;
+use std::sync::LazyLock;
 
 use super::earlier;
-use crate::checks::steps::Tally;
+use crate::checks::accounting::SUPPORT;
+use crate::checks::released::TOOLS;
+use crate::checks::tally::{Tally, all};
 use crate::shell;
 
 /// Options of each `pip install`. Packages that are not imported need no compiling.
@@ -35,47 +37,78 @@ const UNCHECKED: [&str; 13] = [
     "xtask/src/golden.py",
 ];
 
-/// Makes the environment in a thread, because this mostly waits for the package index.
-pub fn ahead() -> JoinHandle<Result<PathBuf, String>> {
-    std::thread::spawn(environment)
+/// Programs beside the package whose format and types are checked too.
+const TYPED: [&str; 3] = ["dataplane/tests/accounting", "dataplane/tests/promise", TOOLS];
+
+/// The step of `cargo xtask verify`: builds and tests the package.
+pub fn step(tally: &mut Tally) -> Result<(), String> {
+    let Some(programs) = environment_or_skip(tally, "python")? else { return Ok(()) };
+    install(&programs, "dev")?;
+    all([
+        check(&programs).map(|()| tally.passed += 1),
+        earlier::test(tally, "examples in Python", |release| released::examples(release, &programs)),
+    ])
 }
 
-/// The step of `cargo xtask verify`: builds and tests the package. Without Python or a package index it counts as skipped.
-pub fn step(tally: &mut Tally, environment: Result<PathBuf, String>) -> Result<(), String> {
-    match environment {
-        Ok(programs) => {
-            check(&programs)?;
-            tally.passed += 1;
-            earlier::test(tally, "examples in Python", |release| released::examples(release, &programs))
-        }
+/// The step that checks style, format and types.
+pub fn lint(tally: &mut Tally) -> Result<(), String> {
+    let Some(programs) = environment_or_skip(tally, "lint-python")? else { return Ok(()) };
+    let ruff =
+        |args: &[&str]| shell::run(shell::command(programs.join("ruff")).args(args).args(["--quiet", "--no-cache"]));
+    let mypy = |folder: &str| {
+        let mut mypy = shell::command(programs.join("mypy"));
+        mypy.arg("--no-error-summary").arg("--cache-dir").arg(shell::target_folder().join("python/mypy").join(folder));
+        mypy
+    };
+    // All Python of the project: each folder with its own rules, or else with the defaults.
+    let style = ruff(&["check", &format!("--extend-exclude=target,{}", UNCHECKED.join(",")), "."]);
+    let format = ruff(&[&["format", "--check", "python", SUPPORT], &TYPED[..]].concat());
+    let package = shell::run(mypy("python").current_dir(shell::root().join("python")).args(["sluice", "tests"]));
+    let others = TYPED.map(|folder| shell::run(mypy(folder).env("MYPYPATH", SUPPORT).args(["--strict", folder])));
+    all([style, format, package, all(others)])
+}
+
+/// Without Python or a package index, a step counts as skipped.
+fn environment_or_skip(tally: &mut Tally, step: &str) -> Result<Option<PathBuf>, String> {
+    match environment() {
+        Ok(programs) => Ok(Some(programs)),
         Err(reason) if shell::is_ci() => Err(format!("this test must run with CI=true: {reason}")),
         Err(reason) => {
-            tally.skip("python", &reason);
-            Ok(())
+            tally.skip(step, &reason);
+            Ok(None)
         }
     }
 }
 
 pub fn run() -> Result<(), String> {
     let mut tally = Tally::default();
-    step(&mut tally, Ok(environment()?))?;
+    environment()?;
+    all([lint(&mut tally), step(&mut tally)])?;
     tally.print("python");
     Ok(())
 }
 
-/// A new environment with the packages for the tests. Returns its folder with programs.
+/// An environment with the packages for the tests. Returns its folder with programs.
 pub fn environment() -> Result<PathBuf, String> {
-    let folder = shell::target_folder().join("python/environment");
-    shell::remove_folder(&folder)?;
-    shell::run(shell::command("python3").args(["-m", "venv"]).arg(&folder))
+    static MADE: LazyLock<Result<PathBuf, String>> = LazyLock::new(|| {
+        let folder = shell::target_folder().join("python/environment");
+        let python = shell::output(shell::command("python3").arg("--version"))?;
+        let packages = shell::read(&shell::root().join("python/requirements.txt"))?;
+        shell::make_once(&folder, &format!("{python}{packages}{DUCKDB_1:?}"), || make_environment(&folder))?;
+        Ok(folder.join("bin"))
+    });
+    MADE.clone()
+}
+
+fn make_environment(folder: &Path) -> Result<(), String> {
+    shell::run(shell::command("python3").args(["-m", "venv"]).arg(folder))
         .map_err(|error| format!("{error}: install python3-venv"))?;
     let programs = folder.join("bin");
     shell::run(shell::command(programs.join("python")).args(PIP).args(["-r", "python/requirements.txt"]))?;
     let (version, own_folder) = DUCKDB_1;
     shell::run(
         shell::command(programs.join("python")).args(PIP).args([version, "--target"]).arg(programs.join(own_folder)),
-    )?;
-    Ok(programs)
+    )
 }
 
 /// An environment with a release build of the package, for a benchmark. Returns its interpreter.
@@ -87,11 +120,12 @@ pub fn release() -> Result<PathBuf, String> {
 
 /// Builds the wheel, and installs it without the package index.
 fn install(programs: &Path, profile: &str) -> Result<(), String> {
-    shell::run(shell::command(programs.join("python")).args(PIP).arg("--no-deps").arg(wheel(programs, profile)?))
+    let mut pip = shell::command(programs.join("python"));
+    shell::run(pip.args(PIP).args(["--no-deps", "--force-reinstall"]).arg(wheel(programs, profile)?))
 }
 
 /// Builds the wheel, and returns its path.
-pub fn wheel(programs: &Path, profile: &str) -> Result<PathBuf, String> {
+fn wheel(programs: &Path, profile: &str) -> Result<PathBuf, String> {
     let wheels = shell::target_folder().join("python/wheels");
     shell::empty_folder(&wheels)?;
     // In the target folder of the program, so that common dependencies are built once. Without --locked, because the lock file
@@ -102,23 +136,11 @@ pub fn wheel(programs: &Path, profile: &str) -> Result<PathBuf, String> {
     Ok(wheels.join(shell::file_names(&wheels)?.pop().ok_or("maturin made no wheel")?))
 }
 
-/// Builds the wheel, installs it without the package index, and runs the tests and the checks of types and style.
+/// Runs the tests of the installed package.
 fn check(programs: &Path) -> Result<(), String> {
-    install(programs, "dev")?;
-    let python = |program: &str| {
-        let mut command = shell::command(programs.join(program));
-        command.current_dir(shell::root().join("python"));
-        command
-    };
-    // All Python of the project: the package with the rules in its pyproject.toml, other files with the defaults.
-    let mut ruff = shell::command(programs.join("ruff"));
-    let unchecked = format!("--extend-exclude=target,{}", UNCHECKED.join(","));
-    shell::run(ruff.args(["check", "--quiet", "--no-cache", &unchecked, "."]))?;
-    shell::run(python("ruff").args(["format", "--check", "--quiet", "--no-cache", "."]))?;
-    let cache = shell::target_folder().join("python/mypy");
-    shell::run(python("mypy").arg("--cache-dir").arg(cache).args(["--no-error-summary", "sluice", "tests"]))?;
     // With -P, Python tests the installed package and not the source folder.
-    let mut tests = python("python");
+    let mut tests = shell::command(programs.join("python"));
+    tests.current_dir(shell::root().join("python"));
     tests.args(["-P", "-m", "unittest", "discover", "--start-directory", "tests"]);
     shell::run(tests.env("SLUICE", crate::docs::binary()?).env("SLUICE_DUCKDB_1", programs.join(DUCKDB_1.1)))
 }

@@ -66,7 +66,12 @@ pub fn build(feature: &str, program: &str, command: &[&str]) -> Option<String> {
     }
     // The workspace's own target folder has most dependencies already.
     let target = scratch.parent().expect("a folder in the target folder");
-    Some(output(cargo(&folder).args(["--offline", "--quiet"]).args(command).env("CARGO_TARGET_DIR", target)))
+    let done = cargo(&folder).args(["--offline", "--quiet"]).args(command).env("CARGO_TARGET_DIR", target).output();
+    let done = done.expect("cargo runs");
+    // A build with all features does not show the warnings of a single one.
+    let messages = String::from_utf8_lossy(&done.stderr);
+    assert!(done.status.success() && !messages.contains("warning:"), "{feature}: {messages}");
+    Some(String::from_utf8(done.stdout).expect("text"))
 }
 
 /// The workspace's profiles: with others every dependency would be built again.

@@ -87,7 +87,7 @@ fn segments_reach_s3_after_a_kill_and_a_start_during_an_outage() {
 }
 
 #[test]
-#[ignore = "takes 2 minutes"]
+#[ignore = "two minutes: cargo xtask deep delivery"]
 fn a_large_segment_crosses_10_mbit_in_one_try() {
     with_server(|_| {
         let trial = Trial::new(10, "96MiB");
@@ -98,7 +98,7 @@ fn a_large_segment_crosses_10_mbit_in_one_try() {
 }
 
 #[test]
-#[ignore = "takes 4 minutes"]
+#[ignore = "four minutes: cargo xtask deep delivery"]
 fn a_large_segment_survives_a_kill_and_an_outage_of_a_minute() {
     with_server(|_| {
         let trial = Trial::new(10, "96MiB");

@@ -1,4 +1,4 @@
-//! The library as one crate again, because api-diff skips the items of other crates.
+//! The library as one crate again, because api_diff.py skips the items of other crates.
 //!
 //! The text comes from the real `lib.rs`. So a module that `sluice` no longer exports is missing here too.
 

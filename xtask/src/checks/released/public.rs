@@ -13,9 +13,9 @@ const LIST: &str = "xtask/src/checks/released/public.txt";
 /// The modules that may get new public items.
 const MODULES: [&str; 4] = ["ring", "store", "history", "ledger"];
 
-/// Prints the number in the `report` of api-diff, and compares it with the list. The files are descriptions by rustdoc.
+/// Prints the number in the `report` of api_diff.py, and compares it with the list. The files are descriptions by rustdoc.
 pub fn check(report: &str, released: &Path, now: &Path) -> Result<(), String> {
-    let count = |which| count(report, which).ok_or("api-diff has printed no number of items");
+    let count = |which| count(report, which).ok_or("api_diff.py has printed no number of items");
     let (all, documented) = (count("; all ")?, count(" not hidden ")?);
     println!("public items: {all}, of which {documented} are not hidden");
     let list = shell::read(&shell::root().join(LIST))?;

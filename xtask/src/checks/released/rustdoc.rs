@@ -11,25 +11,41 @@ use serde_json::Value;
 
 use super::joined;
 use crate::checks::lint::CLIPPY;
-use crate::release::earlier::{self, FIRST, SECOND, THIRD};
+use crate::release::earlier::{self, RELEASES};
 use crate::shell;
 
-/// Returns the descriptions of the releases in their order, and then today's.
-pub fn describe() -> Result<[PathBuf; 4], String> {
-    let dependencies = &dependencies()?;
-    let release = |commit| rustdoc(commit, &earlier::sources(commit)?, dependencies);
-    std::thread::scope(|scope| {
-        let threads = [FIRST, SECOND, THIRD].map(|commit| scope.spawn(move || release(commit)));
-        let now = rustdoc("today", &shell::root(), dependencies);
-        let [first, second, third] = threads.map(|thread| thread.join().unwrap_or(Err("the thread panicked".into())));
-        Ok([first?, second?, third?, now?])
-    })
+/// The name of the working tree among the commits.
+pub const TODAY: &str = "today";
+
+/// The description of a release or of [`TODAY`], after [`describe`].
+pub fn file(name: &str) -> PathBuf {
+    folder(name).join("sluice.json")
+}
+
+fn folder(name: &str) -> PathBuf {
+    shell::target_folder().join("released/json").join(name)
+}
+
+/// Describes today's library, and each release that has no current description.
+pub fn describe() -> Result<(), String> {
+    let dependencies = dependencies()?;
+    // The names of the dependencies' files have a hash of their version and of the compiler.
+    let inputs = format!("{dependencies:?}{}{}", include_str!("rustdoc.rs"), include_str!("joined.rs"));
+    for commit in RELEASES {
+        shell::make_once(&folder(commit), &inputs, || {
+            let sources = folder(commit).join("sources");
+            earlier::unpack(commit, &sources)?;
+            rustdoc(commit, &sources, &dependencies)
+        })?;
+    }
+    shell::empty_folder(&folder(TODAY))?;
+    rustdoc(TODAY, &shell::root(), &dependencies)
 }
 
 /// Describes the library in the project `root` with all features, and with its hidden items.
-fn rustdoc(name: &str, root: &Path, dependencies: &[OsString]) -> Result<PathBuf, String> {
-    let (package, out) = (root.join("dataplane"), shell::target_folder().join("released/json").join(name));
-    shell::empty_folder(&out)?;
+fn rustdoc(name: &str, root: &Path, dependencies: &[OsString]) -> Result<(), String> {
+    let package = root.join("dataplane");
+    let out = folder(name);
     let manifest: toml::Table =
         shell::read(&package.join("Cargo.toml"))?.parse().map_err(|error| format!("Cargo.toml of {name}: {error}"))?;
     let features = manifest.get("features").and_then(toml::Value::as_table).into_iter().flat_map(toml::Table::keys);
@@ -44,7 +60,7 @@ fn rustdoc(name: &str, root: &Path, dependencies: &[OsString]) -> Result<PathBuf
     let library =
         if package.join("crates").is_dir() { joined::write(&package, &out)? } else { package.join("src/lib.rs") };
     match rustdoc.arg(library).arg("--out-dir").arg(&out).status() {
-        Ok(status) if status.success() => Ok(out.join("sluice.json")),
+        Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(format!("rustdoc failed for the library of {name} ({status})")),
         Err(error) => Err(format!("cannot start rustdoc: {error}")),
     }

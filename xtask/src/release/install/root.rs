@@ -34,16 +34,6 @@ pub struct Root {
     init: Option<u32>,
 }
 
-/// The likely dependencies of the test build. With them, the minimal Debian can be made before the package exists. If they are
-/// wrong, `prepare` makes another one.
-const EXPECTED: &[&str] = &["libc6", "libelf1", "libgcc-s1", "libpcap0.8", "systemd", "zlib1g"];
-
-/// Makes the minimal Debian that the test will probably need, if it does not exist.
-pub fn bootstrap_ahead() -> Result<(), String> {
-    let packages: Vec<String> = EXPECTED.iter().map(|name| name.to_string()).collect();
-    made(&packages).map(drop)
-}
-
 /// Makes the minimal Debian for this package, if it does not exist. Removes the copies of earlier runs.
 pub fn prepare(package: &Path) -> Result<(), String> {
     remove_copies()?;

@@ -208,7 +208,7 @@ fn a_command_has_no_blocked_signal() {
 }
 
 #[test]
-#[ignore = "takes 30 s"]
+#[ignore = "half a minute: cargo xtask deep delivery"]
 fn a_command_that_hangs_ends_a_run_over_files_after_30_s() {
     let folder = folder(HANGS);
     assert!(run(folder.path(), 3).1.contains("because sluice stops"));

@@ -7,8 +7,9 @@ import time
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 
-from host import WAIT_SECONDS_MAX, BreachError, Host, Json, Process, get, wait
+from host import Host, Json, Process, body_of
 from network import FIRST, Network
+from sandbox import WAIT_SECONDS_MAX, ProgramError, wait
 
 PORT, CONTROL_PORT, UPSTREAM_PORT = 8462, 8463, 8464
 URL = f"ws://127.0.0.1:{PORT}"
@@ -64,7 +65,7 @@ class Server:
         set_node(self._host, FIRST - 1)
         self.send()
         tip = f'"latest":{self._network.tip},'.encode()
-        wait("the upstream has all ledgers", lambda: tip in get(UPSTREAM_PORT, "/healthz"))
+        wait("the upstream has all ledgers", lambda: tip in body_of(UPSTREAM_PORT, "/healthz"))
 
     def _configuration(self) -> str:
         folder = self._host.folder
@@ -92,9 +93,9 @@ class Server:
         if self.process.poll() is not None:
             raise self.ended()
 
-    def ended(self) -> BreachError:
+    def ended(self) -> ProgramError:
         """Make the error for a process that should not have ended like this."""
-        return BreachError(f"exit code {self.process.returncode}: {(self._host.folder / 'log').read_text()[-400:]!r}")
+        return self._host.ended(self.process)
 
     def status(self) -> Json:
         """Give the ledger part of `/status`."""
@@ -103,7 +104,7 @@ class Server:
         def answers() -> bool:
             nonlocal body
             self._require_running()
-            body = get(CONTROL_PORT, "/status")
+            body = body_of(CONTROL_PORT, "/status")
             return b'"ledger":' in body
 
         wait("the server answers", answers)
@@ -133,7 +134,7 @@ class Server:
             rest = memoryview(self._network.stream(*part))
             while rest:
                 if not select.select([], [fifo], [], WAIT_SECONDS_MAX)[1]:
-                    raise BreachError("the server does not read its source")
+                    raise ProgramError("the server does not read its source")
                 rest = rest[os.write(fifo, rest) :]
             time.sleep(1 / per_second if per_second else 0)
         set_node(self._host, tip)

@@ -4,12 +4,12 @@ It needs root. SLUICE_PROGRAM names the program. SLUICE_RELEASED_PROGRAM can nam
 """
 
 import argparse
-import os
 import sys
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
+import seeded
 from trial import ACTIONS, THEMES, Event, Faults, choose, first_settings, play, shrink
 
 # Seeds with events that have shown a fault. They run after one seed for each event.
@@ -28,19 +28,6 @@ def _event(text: str) -> Event:
     return Event(name, int(seed or 0))
 
 
-def _arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="accounting", description=__doc__)
-    parser.add_argument("--seeds", type=int, help="run this many, instead of the fixed seeds")
-    parser.add_argument("--seed", type=int, nargs="+", help="run only these seeds")
-    parser.add_argument("--events", type=_event, nargs="*", metavar="NAME:SEED", help="replace the events of the seed")
-    parser.add_argument("--jobs", type=int, default=3 * len(os.sched_getaffinity(0)), help="seeds at the same time")
-    parser.add_argument("--shrink", type=int, default=1, metavar="N", help="shrink the first N failures")
-    parser.add_argument("--keep", type=Path, metavar="FOLDER", help="copy the files of each day to this new folder")
-    if "SLUICE_PROGRAM" not in os.environ:
-        parser.error("set SLUICE_PROGRAM to the path of sluice")
-    return parser.parse_args()
-
-
 def _play(keep: Path | None, seed: int, events: list[Event]) -> Faults:
     return play(seed, events, keep / str(seed) if keep else None)
 
@@ -53,11 +40,9 @@ def _print(title: str, seed: int, events: list[Event], faults: Faults) -> None:
 
 
 def _main() -> int:
-    arguments = _arguments()
-    for name in {"SLUICE_PROGRAM", "SLUICE_RELEASED_PROGRAM"} & set(os.environ):
-        os.environ[name] = str(Path(os.environ[name]).resolve(strict=True))
-    if arguments.keep:
-        arguments.keep.mkdir(parents=True)
+    parser = argparse.ArgumentParser(prog="accounting", description=__doc__)
+    parser.add_argument("--shrink", type=int, default=1, metavar="N", help="shrink the first N failures")
+    arguments = seeded.parse(parser, _event)
     seeds = arguments.seed or list(range(arguments.seeds or len(THEMES)))
     days = [choose(seed) if arguments.events is None else arguments.events for seed in seeds]
     if not (arguments.seed or arguments.seeds or arguments.events):

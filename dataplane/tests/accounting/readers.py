@@ -14,7 +14,8 @@ import duckdb
 
 from answer import ALL, Answer, Row, Span
 from exchange import CHANNEL_OF_GROUP, GAP, INCOMPLETE, Cause, Exchange, group
-from host import Host, ProgramError, get, wait
+from host import Host
+from sandbox import ProgramError, get, wait
 from wire import frame, read_pcap, write_pcap
 
 PORT = 8463

@@ -15,10 +15,11 @@ from capture import STORE, UPLOAD, Settings
 from day import Day
 from events import LIVE
 from exchange import SIDES, Cause, Exchange
-from host import Host, ProgramError
+from host import Host
 from imports import IMPORTS
 from readers import Readers
 from rule import Account, Breach
+from sandbox import ProgramError
 from wire import PROTOCOLS
 
 ACTIONS = LIVE | IMPORTS

@@ -12,8 +12,8 @@ from random import Random
 from capture import RETAIN_SECONDS, RING_FRAMES, STORE
 from day import Day
 from exchange import CHANNELS, FIRST_CHANNELS, SIDES, Cause, Packet, excuse, group
-from host import wait
 from rule import complaints
+from sandbox import wait
 from wire import FOREIGN_SENDER, FRAME_HEADER_BYTES, frame
 
 # A channel counts as silent when the others were live for 10 s without it.

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from exchange import FIRST_CHANNELS, SIDES, group
-from host import WAIT_SECONDS_MAX, Host, cpus, get, wait
+from host import Host, cpus
+from sandbox import WAIT_SECONDS_MAX, get, wait
 from wire import SENDER
 
 PORT = 9480

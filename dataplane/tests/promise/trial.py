@@ -4,9 +4,10 @@ import time
 from dataclasses import replace
 from random import Random
 
-from host import BreachError, Host, held, in_gaps, wait
+from host import Host, held, in_gaps
 from network import Network, span
 from rule import Account
+from sandbox import ProgramError, wait
 from server import Keys, Server, install_node
 
 SOURCES = "pipe", "captive", "follow"
@@ -99,11 +100,11 @@ class Trial:
         self.settle()
         # A relay would hide them: it fetches them again.
         if (dropped := self.server.status()["unwritten_dropped"]) and not self.may_drop:
-            raise BreachError(f"{dropped} ledgers were dropped, although the disk works")
+            raise ProgramError(f"{dropped} ledgers were dropped, although the disk works")
         for pause in PAUSES:
             try:
                 return self.account.check_server(self.server.status())
-            except BreachError:
+            except ProgramError:
                 time.sleep(pause)
         return self.account.check_server(self.server.status())
 
@@ -115,10 +116,10 @@ class Trial:
         report = self.account.check_directory()
         stored = held(report)
         if stored and status["latest"] not in stored | in_gaps(report):
-            raise BreachError("the last ledgers are lost, but `ledger gaps` does not name them")
+            raise ProgramError("the last ledgers are lost, but `ledger gaps` does not name them")
         has_lost = status["unwritten_dropped"] or status["latest"] not in stored
         if has_lost and code == 0:
-            raise BreachError("the server has dropped ledgers, and ends with 0")
+            raise ProgramError("the server has dropped ledgers, and ends with 0")
         if code not in ([0, EXIT_HOST] if self.may_drop else [0]):
             raise self.server.ended()
 

@@ -6,7 +6,7 @@ from random import Random
 from day import Day
 from events import Action
 from exchange import FIRST_CHANNELS, LABEL, SIDES, Cause, Exchange, Packet, excuse, group
-from host import wait
+from sandbox import wait
 from wire import frame, write_pcap
 
 # 2024-03-15 at 13:30 UTC.

@@ -7,8 +7,9 @@ from pathlib import Path
 
 from capture import STORE, Capture, Settings
 from exchange import GAP, SIDES, Cause, Exchange, Packet, excuse, group
-from host import Host, wait
+from host import Host
 from rule import Verdict
+from sandbox import wait
 from wire import FRAME_HEADER_BYTES, frame
 
 # Packets of each channel in a burst. A restart of the numbering needs two.

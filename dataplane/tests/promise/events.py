@@ -10,8 +10,9 @@ from dataclasses import replace
 from pathlib import Path
 from random import Random
 
-from host import BreachError, require_none, segments, wait
+from host import require_none, segments
 from network import FIRST, Network
+from sandbox import ProgramError, wait
 from server import URL, set_node
 from trial import EXIT_HOST, Trial, choose_keys
 
@@ -143,7 +144,7 @@ def _fill_disk(trial: Trial, random: Random, pinned: set[Path]) -> None:
 
     wait("the writes fail, or have room", has_had_effect)
     if (count := sum(not path.exists() for path in retained)) > 1:
-        raise BreachError(f"a full disk has deleted {count} segments for no space")
+        raise ProgramError(f"a full disk has deleted {count} segments for no space")
     if end:
         end()
     trial.host.set_disk(full=False)
@@ -236,13 +237,14 @@ def foreign_segment(trial: Trial, random: Random) -> None:
     other.close(max(count, trial.network.tip - FIRST + random.randint(-3, 3)), 0)
     (host.folder / "other.xdr").write_bytes(other.stream(other.tip - count + 1, other.tip))
     source = "--source", "pipe", "--pipe-cmd", "cat other.xdr >&3"
-    host.run("serve", *source, "--listen", "127.0.0.1:0", "--spin", "never", "--retention", 16, "--data-dir", folder)
+    flags = "--listen", "127.0.0.1:0", "--spin", "never", "--retention", 16, "--data-dir", folder
+    host.run("ledger", "serve", *source, *flags)
     copy = Path(shutil.copy(segments(folder)[-1], trial.account.data_dir / "ledgers"))
     trial.start()
     trial.check()
     trial.stop()
     if not copy.exists() or copy.name not in json.dumps(host.gaps(trial.account.data_dir)):
-        raise BreachError("a segment of another history is deleted, or not named")
+        raise ProgramError("a segment of another history is deleted, or not named")
     copy.unlink()
     trial.start()
 

@@ -6,8 +6,9 @@ Or a logged retention or reset removed it, or `ledger gaps` and the health name 
 import json
 from collections.abc import Iterator
 
-from host import BreachError, Host, Json, get, held, in_gaps, require_none
+from host import Host, Json, body_of, held, in_gaps, require_none
 from network import Network, span, spans
+from sandbox import ProgramError
 from server import CONTROL_PORT, URL
 
 # A subscriber reads this many ledgers at each end of a range: its replay is slow on a busy host. An export reads all.
@@ -74,12 +75,12 @@ class Account:
             if self._follow(number, number, codes=(0, 1, 3, 4, 5)) == self.network.stream(number, number):
                 missing.remove(number)
         require_none(missing - in_gaps(status), "are missing, but the status does not name them")
-        if missing and b"ledger_gap" not in get(CONTROL_PORT, "/status"):
-            raise BreachError("the health does not name the gap")
+        if missing and b"ledger_gap" not in body_of(CONTROL_PORT, "/status"):
+            raise ProgramError("the health does not name the gap")
         # Retention stops serving a ledger before its segment is deleted.
         require_none((stored & self.owed) - served - span(0, self.deletable["retention"]), "are stored, but not served")
         for first, last in spans(stored):
-            exported = self._host.run("export", self.data_dir, "--out", "-", "--start", first, "--end", last)
+            exported = self._host.run("ledger", "export", self.data_dir, "--out", "-", "--start", first, "--end", last)
             self._compare("an export", first, last, exported.stdout)
         middles = (span(first + FOLLOWED_MAX, last - FOLLOWED_MAX) for first, last in spans(served))
         for first, last in spans(served.difference(*middles)):
@@ -87,8 +88,8 @@ class Account:
 
     def _follow(self, first: int, last: int, codes: tuple[int, ...] = (0,)) -> bytes:
         flags = "--stdout-framed", "--retry-for", "0s", "--start", first, "--end", last
-        return self._host.run("follow", URL, *flags, codes=codes).stdout
+        return self._host.run("ledger", "follow", URL, *flags, codes=codes).stdout
 
     def _compare(self, reader: str, first: int, last: int, stream: bytes) -> None:
         if stream != self.network.stream(first, last):
-            raise BreachError(f"{reader} gets other bytes for ledgers {first} to {last}")
+            raise ProgramError(f"{reader} gets other bytes for ledgers {first} to {last}")

@@ -13,8 +13,10 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
+import seeded
 from events import ACTIONS
-from host import BreachError, Host
+from host import Host
+from sandbox import ProgramError
 from trial import Trial
 
 MORE_EVENTS_MAX = 3
@@ -42,7 +44,7 @@ def _play(program: str, keep: Path | None, seed: int, events: list[str]) -> str 
                 ACTIONS[name](trial, Random(event_seed))
                 trial.check()
             trial.stop()
-        except (BreachError, OSError, subprocess.TimeoutExpired) as error:
+        except (ProgramError, OSError, subprocess.TimeoutExpired) as error:
             return f"FAILED: --seed {seed} --events {' '.join(begun)}\n  {error}"
     return None
 
@@ -53,23 +55,9 @@ def _event(text: str) -> str:
     return text
 
 
-def _arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="promise", description=__doc__)
-    parser.add_argument("--seeds", type=int, help="run this many, instead of the fixed seeds")
-    parser.add_argument("--seed", type=int, nargs="+", help="run only these seeds")
-    parser.add_argument("--events", type=_event, nargs="*", metavar="NAME:SEED", help="replace the events of the seed")
-    parser.add_argument("--jobs", type=int, default=3 * len(os.sched_getaffinity(0)), help="seeds at the same time")
-    parser.add_argument("--keep", type=Path, metavar="FOLDER", help="copy the files of each trial to this new folder")
-    if "SLUICE_PROGRAM" not in os.environ:
-        parser.error("set SLUICE_PROGRAM to the path of sluice")
-    return parser.parse_args()
-
-
 def _main() -> int:
-    arguments = _arguments()
-    program = str(Path(os.environ["SLUICE_PROGRAM"]).resolve(strict=True))
-    if arguments.keep:
-        arguments.keep.mkdir(parents=True)
+    arguments = seeded.parse(argparse.ArgumentParser(prog="promise", description=__doc__), _event)
+    program = os.environ["SLUICE_PROGRAM"]
     seeds = arguments.seed or list(range(arguments.seeds or len(ACTIONS)))
     events = [_choose(seed) if arguments.events is None else arguments.events for seed in seeds]
     if not (arguments.seed or arguments.seeds or arguments.events):

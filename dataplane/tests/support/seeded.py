@@ -1,0 +1,23 @@
+"""The command line of the seeded tests."""
+
+import argparse
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+
+def parse(parser: argparse.ArgumentParser, event: Callable[[str], object]) -> argparse.Namespace:
+    """Add the common flags, and read all flags. The paths of the programs in the environment become absolute."""
+    parser.add_argument("--seeds", type=int, help="run this many, instead of the fixed seeds")
+    parser.add_argument("--seed", type=int, nargs="+", help="run only these seeds")
+    parser.add_argument("--events", type=event, nargs="*", metavar="NAME:SEED", help="replace the events of the seed")
+    parser.add_argument("--jobs", type=int, default=3 * len(os.sched_getaffinity(0)), help="seeds at the same time")
+    parser.add_argument("--keep", type=Path, metavar="FOLDER", help="copy the files of each seed to this new folder")
+    arguments = parser.parse_args()
+    if "SLUICE_PROGRAM" not in os.environ:
+        parser.error("set SLUICE_PROGRAM to the path of sluice")
+    for name in {"SLUICE_PROGRAM", "SLUICE_RELEASED_PROGRAM"} & set(os.environ):
+        os.environ[name] = str(Path(os.environ[name]).resolve(strict=True))
+    if arguments.keep:
+        arguments.keep.mkdir(parents=True)
+    return arguments

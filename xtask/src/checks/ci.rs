@@ -1,0 +1,73 @@
+//! `cargo xtask ci`: the beginning and the end of `.ci/run`. The commands between them share one log of the steps.
+
+use std::path::{Path, PathBuf};
+
+use super::steps::{Log, Steps};
+use super::{lint, test, verify};
+use crate::setup;
+
+#[derive(clap::Subcommand)]
+pub enum Task {
+    /// Write the log, run the quick checks, and install the packages.
+    #[command(override_usage = ".ci/run [STEP]...")]
+    Begin {
+        #[arg(hide = true)]
+        log: PathBuf,
+        /// The default is all steps.
+        #[arg(value_name = "STEP", value_parser = names())]
+        steps: Vec<String>,
+    },
+    /// Print the results of all steps.
+    End { log: PathBuf },
+}
+
+/// The tests that lack the real data in the first two steps run in the third. So these steps run together.
+const TOGETHER: [&str; 3] = ["it", "sim", test::DATA];
+
+pub fn run(task: Task) -> Result<(), String> {
+    match task {
+        Task::Begin { log, steps } => begin(&log, &steps),
+        // The sum must be the last line, so no error message follows it.
+        Task::End { log } => Log::read(&log)?.report(".ci/run").or_else(|_| std::process::exit(1)),
+    }
+}
+
+fn begin(log: &Path, asked: &[String]) -> Result<(), String> {
+    let steps = Steps::logged(Log::new(&select(asked)), log)?;
+    setup::components()?;
+    steps.run(&lint::QUICK);
+    if steps.has_failed() {
+        return Err("the other steps do not run after a failure of format or tidy".into());
+    }
+    // Now, so that no test is skipped for a package that a later command installs.
+    if steps.is_done() { Ok(()) } else { setup::ensure(setup::VERIFY) }
+}
+
+fn names() -> Vec<&'static str> {
+    [lint::QUICK.map(|(name, _)| name).to_vec(), test::names(), vec![test::DATA], verify::names()].concat()
+}
+
+fn select(asked: &[String]) -> Vec<&'static str> {
+    let is_asked = |name: &str| asked.is_empty() || asked.iter().any(|asked| asked == name);
+    let has_tests = TOGETHER.into_iter().any(is_asked);
+    names().into_iter().filter(|name| is_asked(name) || (has_tests && TOGETHER.contains(name))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn each_step_has_a_name_of_its_own() {
+        assert_eq!(BTreeSet::from_iter(names()).len(), names().len());
+    }
+
+    #[test]
+    fn the_tests_with_data_run_with_the_steps_that_list_them() {
+        assert_eq!(select(&[]), names());
+        assert_eq!(select(&["net".into(), "format".into()]), ["format", "net"]);
+        assert_eq!(select(&["data".into()]), ["it", "sim", "data"]);
+    }
+}

@@ -1,0 +1,197 @@
+//! Runs test programs, and counts their passed, failed and skipped tests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{shell, skipped};
+
+/// Results of tests.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Tally {
+    pub passed: u64,
+    pub failed: u64,
+    /// Name and reason of each skipped test.
+    pub skipped: Vec<String>,
+    /// Whether the command ended with exit code 0.
+    pub success: bool,
+}
+
+/// Number of last output lines to show after a failure. This is enough for a panic with its backtrace and the list of failed
+/// tests.
+const TAIL_LINES: usize = 200;
+
+/// Most skipped tests with the same reason that are listed by name. More are one line with their number.
+const NAMES_MAX: usize = 3;
+
+/// Joins the errors of several checks, so that the first one does not hide the others.
+pub fn all(results: impl IntoIterator<Item = Result<(), String>>) -> Result<(), String> {
+    let errors: Vec<String> = results.into_iter().filter_map(Result::err).collect();
+    if errors.is_empty() { Ok(()) } else { Err(errors.join("; ")) }
+}
+
+/// Runs one `cargo test` with all features. Shows its output only after a failure.
+pub fn cargo_test(tally: &mut Tally, what: &[&str], harness: &[&str]) -> Result<(), String> {
+    count(tally, shell::cargo(&["test", "--all-features", "--no-fail-fast"]).args(what).arg("--").args(harness))
+}
+
+/// The same for any command that ends with flags for the test harness.
+pub fn count(tally: &mut Tally, tests: &mut Command) -> Result<(), String> {
+    // Without --show-output, the test harness hides the output of passed tests, and with it the lines of skipped ones.
+    let mut one = stream(tests.arg("--show-output"), false)?;
+    if one.success && one.passed == 0 {
+        return Err(format!("\"{}\" ran no test", shell::shown(tests)));
+    }
+    // The test harness counts a skipped test as passed.
+    let names: BTreeSet<&str> = one.skipped.iter().map(|skipped| name_and_reason(skipped).0).collect();
+    one.passed = one.passed.saturating_sub(names.len() as u64);
+    let success = one.success;
+    tally.add(one);
+    success.then_some(()).ok_or_else(|| format!("\"{}\" failed", shell::shown(tests)))
+}
+
+/// Runs a command and reads the results of its tests. With `verbose`, shows all output. Otherwise shows only names and results of
+/// the test programs, and the last lines after a failure.
+pub fn stream(cargo: &mut Command, verbose: bool) -> Result<Tally, String> {
+    let line = shell::shown(cargo);
+    eprintln!("$ {line}");
+    let mut child = cargo
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        // The build prints to the terminal.
+        .stderr(Stdio::inherit())
+        .spawn()
+        .map_err(|error| format!("cannot start \"{line}\": {error}"))?;
+    let mut tally = Tally::default();
+    let mut tail = std::collections::VecDeque::new();
+    for line in BufReader::new(child.stdout.take().expect("stdout is piped")).split(b'\n') {
+        let line = line.map_err(|error| format!("reading a test's output: {error}"))?;
+        let line = String::from_utf8_lossy(&line).into_owned();
+        let result = tally.read(&line);
+        // The output of the next test program would push this failure out of the last lines.
+        if line.starts_with("test result: FAILED") {
+            tail.drain(..).for_each(|line| println!("{line}"));
+        } else if result {
+            tail.clear();
+        }
+        match verbose || result {
+            true => println!("{line}"),
+            false => {
+                tail.push_back(line);
+                if tail.len() > TAIL_LINES {
+                    tail.pop_front();
+                }
+            }
+        }
+    }
+    tally.success = child.wait().map_err(|error| format!("\"{line}\": {error}"))?.success();
+    if !tally.success {
+        tail.iter().for_each(|line| println!("{line}"));
+    }
+    Ok(tally)
+}
+
+impl Tally {
+    pub fn skip(&mut self, what: &str, reason: &str) {
+        let skipped = format!("{what}: {}", reason.split_whitespace().collect::<Vec<_>>().join(" "));
+        if !self.skipped.contains(&skipped) {
+            self.skipped.push(skipped);
+        }
+    }
+
+    pub fn add(&mut self, one: Tally) {
+        self.passed += one.passed;
+        self.failed += one.failed;
+        self.skipped.extend(one.skipped);
+    }
+
+    /// Removes the tests that were skipped for lack of the real data, and returns their names.
+    pub fn take_without_data(&mut self) -> Vec<String> {
+        let lacks_data = |skipped: &mut String| name_and_reason(skipped).1.starts_with(skipped::NO_DATA);
+        self.skipped.extract_if(.., lacks_data).map(|skipped| name_and_reason(&skipped).0.to_string()).collect()
+    }
+
+    /// Prints the result of a step that ran alone and did not fail.
+    pub fn print(&self, step: &str) {
+        self.skipped_lines().iter().for_each(|line| println!("{line}"));
+        println!("{step}: {} passed, {} skipped", self.passed, self.skipped.len());
+    }
+
+    /// The skipped tests for the output: one line for each reason.
+    pub fn skipped_lines(&self) -> Vec<String> {
+        let mut by_reason = BTreeMap::<&str, Vec<&str>>::new();
+        for (name, reason) in self.skipped.iter().map(|skipped| name_and_reason(skipped)) {
+            by_reason.entry(reason).or_default().push(name);
+        }
+        let line = |(reason, names): (&str, Vec<&str>)| match names.len() {
+            ..=NAMES_MAX => skipped::line(&names.join(", "), reason),
+            count => skipped::line(&format!("{count} tests"), reason),
+        };
+        by_reason.into_iter().map(line).collect()
+    }
+
+    /// Reads one line of output, and returns whether it is the result of a test program.
+    fn read(&mut self, line: &str) -> bool {
+        if let Some(skipped) = skipped::read(line).map(str::to_string)
+            && !self.skipped.contains(&skipped)
+        {
+            self.skipped.push(skipped);
+        }
+        let Some(result) = line.strip_prefix("test result: ") else { return false };
+        let count = |word: &str| {
+            result
+                .split(['.', ';'])
+                .find_map(|part| part.trim().strip_suffix(word)?.trim().parse::<u64>().ok())
+                .unwrap_or(0)
+        };
+        self.passed += count("passed");
+        self.failed += count("failed");
+        true
+    }
+}
+
+fn name_and_reason(skipped: &str) -> (&str, &str) {
+    skipped.split_once(": ").unwrap_or((skipped, ""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_and_skips_are_read() {
+        let mut tally = Tally::default();
+        assert!(!tally.read("running 3 tests"));
+        assert!(!tally.read("test it::a ... ok"));
+        assert!(
+            tally.read("test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0s")
+        );
+        assert!(tally.read("test result: FAILED. 1 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out"));
+        assert_eq!((tally.passed, tally.failed), (4, 2));
+    }
+
+    /// With --nocapture, the line of a skipped test is behind the words of the test harness.
+    #[test]
+    fn a_line_that_a_test_writes_is_counted_once() {
+        let mut tally = Tally::default();
+        let line = skipped::line("golden::all", "no data at x");
+        assert!(!tally.read(&line));
+        assert!(!tally.read(&format!("test golden::all ... {line}")));
+        assert_eq!(tally.skipped, ["golden::all: no data at x"]);
+        assert_eq!(tally.skipped_lines(), [line]);
+    }
+
+    #[test]
+    fn tests_without_data_are_one_line() {
+        let (mut tally, reason) = (Tally::default(), format!("{} at x", skipped::NO_DATA));
+        tally.skip("export::pcap", "tshark: not installed");
+        let names = ["a::one", "a::two", "b::one", "b::two"];
+        names.iter().for_each(|name| tally.skip(name, &reason));
+        let other = skipped::line("export::pcap", "tshark: not installed");
+        assert_eq!(tally.skipped_lines(), [skipped::line("4 tests", &reason), other.clone()]);
+        assert_eq!(tally.take_without_data(), names);
+        assert_eq!(tally.skipped_lines(), [other]);
+    }
+}
