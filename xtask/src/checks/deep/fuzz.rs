@@ -19,6 +19,8 @@ fn cargo_fuzz(command: &str) -> Command {
     let mut cargo = shell::cargo(&["fuzz", command, "--fuzz-dir=dataplane/fuzz", "--target-dir"]);
     // Stable Rust has the sanitizer too, but accepts its flag only with this variable.
     cargo.arg(shell::target_folder().join("fuzz")).env("RUSTC_BOOTSTRAP", "1");
+    // With the sanitizer, full optimisation takes longer than a short run.
+    cargo.env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1");
     cargo
 }
 
