@@ -7,7 +7,7 @@ use crate::shell;
 
 pub fn run(args: &Args) -> Result<String, String> {
     if !shell::succeeds(&mut shell::cargo(&["fuzz", "--version"])) {
-        return Err("cargo-fuzz is not installed: run \"cargo install cargo-fuzz\"".into());
+        return Err("cargo-fuzz is not installed: run \"cargo install --locked cargo-fuzz\"".into());
     }
     shell::run(&mut cargo_fuzz("build"))?;
     let targets = shell::output(&mut shell::cargo(&["fuzz", "list", "--fuzz-dir=dataplane/fuzz"]))?;
