@@ -9,7 +9,7 @@ use crate::setup;
 #[derive(clap::Subcommand)]
 pub enum Task {
     /// Write the log, run the quick checks, and install the packages.
-    #[command(override_usage = ".ci/run [STEP]...")]
+    #[command(about = "Run the checks of CI.", override_usage = ".ci/run [STEP]...")]
     Begin {
         #[arg(hide = true)]
         log: PathBuf,
