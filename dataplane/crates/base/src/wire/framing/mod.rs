@@ -18,6 +18,9 @@ pub mod key_text;
 #[cfg(feature = "runtime")]
 pub mod known;
 #[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub mod marks;
+#[cfg(feature = "runtime")]
 pub mod moldudp64;
 #[cfg(feature = "runtime")]
 pub mod plan;
