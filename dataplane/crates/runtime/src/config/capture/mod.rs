@@ -379,6 +379,10 @@ pub struct Feed {
     /// the group. The time is then the longest of 10 s, three heartbeats of the protocol, and `side_timeout`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_timeout: Option<Span>,
+    /// Groups of its sides that are quiet by design, such as those for snapshots. Their gaps count, but their silence does not.
+    /// An entry also covers the same channel on the other sides.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub quiet: Vec<String>,
     /// A jump over more messages than this is implausible, and must be confirmed by the next packets.
     #[serde(default = "Feed::jump_max_default")]
     pub jump_max: u64,
@@ -453,6 +457,22 @@ impl Feed {
     /// The side timeout that is used; `None`: only the end of the input.
     pub fn side_timeout(&self) -> Option<Span> {
         self.side_timeout.or((!self.is_files()).then_some(Feed::SIDE_TIMEOUT_LIVE))
+    }
+
+    /// Whether `quiet` names this group, or the group of the same channel on another side.
+    #[doc(hidden)]
+    pub fn is_quiet(&self, group: SocketAddr) -> bool {
+        if self.quiet.is_empty() {
+            return false;
+        }
+        let is_named = |group| self.quiet.iter().any(|text| side::group(text) == Some(group));
+        let is_named_at = |position: usize| {
+            self.sides.iter().filter_map(|side| side::group(side.groups.get(position)?)).any(is_named)
+        };
+        // Only lists of equal length show which groups are one channel.
+        let are_paired = self.sides.windows(2).all(|sides| sides[0].groups.len() == sides[1].groups.len());
+        let mut positions = self.sides.iter().filter_map(|side| side.destinations().position(|own| own == group));
+        is_named(group) || are_paired && positions.any(is_named_at)
     }
 
     /// A group is silent when others were live for so long without it.

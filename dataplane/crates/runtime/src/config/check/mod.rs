@@ -27,7 +27,7 @@ use super::check::recover::check_recover;
 use super::check::report::check_report;
 use super::check::ring::check_rings;
 use super::check::shared::check_shared;
-use super::check::sides::check_side;
+use super::check::sides::{check_quiet, check_side};
 use super::check::times::check_times;
 use super::finding::{Finding, KeyNames};
 use super::limits::{Amount, RING_MIN, limit};
@@ -275,6 +275,7 @@ fn check_feed(config: &Config, feed: &Feed, findings: &mut Findings) {
         }
         check_side(config, feed, side, findings);
     }
+    check_quiet(feed, findings);
 }
 
 fn check_publish(feed: &Feed, findings: &mut Findings) {

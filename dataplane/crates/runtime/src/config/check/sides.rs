@@ -60,6 +60,26 @@ pub(super) fn check_side(config: &Config, feed: &Feed, side: &Side, findings: &m
     }
 }
 
+/// Each entry of `quiet` is a group of the feed.
+pub(super) fn check_quiet(feed: &Feed, findings: &mut Findings) {
+    let key = || format!("feed \"{}\": quiet", feed.name);
+    if feed.quiet.len() > GROUP_ENTRIES_MAX {
+        findings.add(key(), format!("has {} groups, but the limit is {GROUP_ENTRIES_MAX}", feed.quiet.len()));
+        return;
+    }
+    let listed: BTreeSet<SocketAddr> = feed.sides.iter().flat_map(Side::destinations).collect();
+    // A file without a list can have any group.
+    let takes_any = feed.sides.iter().any(|side| side.groups.is_empty());
+    for text in &feed.quiet {
+        let what = match group(text) {
+            None => "is not an IP address and port: write for example \"233.215.21.4:10378\"",
+            Some(to) if takes_any || listed.contains(&to) => continue,
+            Some(_) => "is not a group of this feed: add it to the groups of a side, or remove it",
+        };
+        findings.add(key(), format!("\"{text}\" {what}"));
+    }
+}
+
 fn check_join(side: &Side, key: &dyn Fn(&str) -> String, findings: &mut Findings) {
     if let Some(sender) = side.join_from.iter().find(|sender| sender.is_multicast() || sender.is_unspecified()) {
         findings.add(
@@ -160,6 +180,23 @@ mod tests {
             "[::ffff:10.0.0.1]:1",
         ] {
             assert_eq!(group(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn quiet_names_a_channel_by_one_of_its_groups() {
+        let mut config =
+            sides("groups = [\"239.1.1.1:1\", \"239.1.1.2:1\"]", "groups = [\"239.2.1.1:1\", \"239.2.1.2:1\"]");
+        config.feeds[0].quiet = vec!["239.1.1.2:1".into()];
+        assert_eq!(check(&config), []);
+        let feed = &config.feeds[0];
+        let groups = feed.sides.iter().flat_map(Side::destinations);
+        assert_eq!(Vec::from_iter(groups.map(|to| feed.is_quiet(to))), [false, true, false, true]);
+        for (entry, words) in [("239.1.1.2", "not an IP address and port"), ("239.1.1.3:1", "not a group of this feed")]
+        {
+            config.feeds[0].quiet = vec![entry.into()];
+            let findings = check(&config);
+            assert!(findings.len() == 1 && findings[0].what.contains(words), "{findings:?}");
         }
     }
 
