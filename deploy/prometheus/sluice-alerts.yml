@@ -266,7 +266,7 @@ groups:
             network path.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-packets
 
-      # Some groups are quiet by design: leave them out by their label. With group_timeout, SluiceUnhealthy fires too.
+      # List groups that are quiet by design in the key quiet. With group_timeout, SluiceUnhealthy fires too.
       - alert: SluiceGroupSilent
         expr: min_over_time(sluice_capture_group_silent[1m]) == 1
         for: 1m

@@ -20,9 +20,8 @@ use crate::capture::quality::lost_here::{DayCoverage, FullReport, LossRecorder};
 use crate::capture::quality::{ClockTerms, Day, PartEnd, QualityCounters, Recorder, RecorderSettings};
 use crate::capture::status::CaptureStatus;
 use crate::config::Config;
-use crate::config::capture::hours::{Hours, joined};
 use crate::metrics::process::ProcessMetrics;
-use crate::metrics::table::{Metric, Sample, Source};
+use crate::metrics::table::{Metric, Sample, Source, Sources};
 use crate::store::coverage;
 use crate::sys::durable::{AtomicFile, Durability};
 use crate::sys::{clock, file};
@@ -70,8 +69,6 @@ struct LiveStores {
 struct LiveStore {
     name: String,
     path: PathBuf,
-    /// The trading hours of its feeds; `None` if one of them is always open.
-    hours: Option<Vec<Hours>>,
 }
 
 impl LiveStores {
@@ -79,8 +76,7 @@ impl LiveStores {
         let live = config.stores.iter().filter_map(|store| {
             let mut feeds =
                 config.feeds.iter().filter(|feed| !feed.is_files() && feed.store.as_ref() == Some(&store.name));
-            let hours = feeds.clone().map(|feed| feed.hours.clone()).collect();
-            feeds.next().map(|_| LiveStore { name: store.name.clone(), path: store.path.clone(), hours })
+            feeds.next().map(|_| LiveStore { name: store.name.clone(), path: store.path.clone() })
         });
         LiveStores {
             stores: live.collect(),
@@ -92,19 +88,9 @@ impl LiveStores {
     fn coverage(&self, day: Day) -> Vec<DayCoverage> {
         let from = day.0 * DAY_NS + self.day_begins_ns;
         let times = Some((from, from + DAY_NS - 1));
-        let of_store = |LiveStore { name, path, hours }: &LiveStore| {
-            let open = hours.as_ref().map_or(vec![(i64::MIN, i64::MAX)], |all| {
-                joined(all.iter().flat_map(|hours| hours.open_between(from, from + DAY_NS)))
-            });
-            let has_opened = open.first().is_some_and(|first| first.0 <= clock::utc_ns());
-            let (complete, lines) = match coverage::read_with_hours(path, times, &open) {
-                Ok(report) => {
-                    let summary = Summary::new(&report, times);
-                    match summary.is_empty() && !has_opened {
-                        true => (true, summary.closed().lines()),
-                        false => (report.complete && !summary.is_empty(), summary.lines()),
-                    }
-                }
+        let of_store = |LiveStore { name, path }: &LiveStore| {
+            let (complete, lines) = match coverage::read(path, times) {
+                Ok(report) => (report.complete, Summary::new(&report, times).lines()),
                 Err(error) => (false, vec![format!("The coverage is unknown: {error}")]),
             };
             DayCoverage { store: name.clone(), complete, lines }
@@ -125,11 +111,15 @@ impl LiveStores {
 struct Shared {
     capture: Arc<CaptureStatus>,
     vitals: Arc<ProcessMetrics>,
+    /// The jobs whose losses the report lists.
+    jobs: Sources,
     recorder: Mutex<Recorder>,
     /// Locked only while `recorder` is.
     losses: Mutex<LossRecorder>,
     archive: Option<ReportArchive>,
     stores: LiveStores,
+    /// The last day's report while it is not complete. Later packets can prove its end, or a loss.
+    yesterday: Mutex<Option<(Day, FullReport)>>,
     writes: AtomicU64,
     failures: AtomicU64,
     /// Time of the last write, monotonic ns, and whether the last try failed.
@@ -153,6 +143,18 @@ impl Reporter {
         capture: Arc<CaptureStatus>,
         vitals: Arc<ProcessMetrics>,
     ) -> Result<Reporter, Failure> {
+        let mut jobs = Sources::default();
+        jobs.add(capture.clone());
+        Reporter::of_jobs(config, capture, vitals, jobs)
+    }
+
+    /// As [`Reporter::start`], with the losses of all these jobs.
+    pub(super) fn of_jobs(
+        config: &Config,
+        capture: Arc<CaptureStatus>,
+        vitals: Arc<ProcessMetrics>,
+        jobs: Sources,
+    ) -> Result<Reporter, Failure> {
         let stamps =
             |feed: &crate::config::Feed| (feed.name.clone(), if feed.is_files() { "file" } else { "software" });
         let settings = RecorderSettings {
@@ -167,7 +169,7 @@ impl Reporter {
             .as_deref()
             .map(|directory| ReportArchive::open(directory, config.report.keep))
             .transpose()?;
-        Reporter::spawn(settings, archive, LiveStores::of(config), capture, vitals)
+        Reporter::spawn(settings, archive, LiveStores::of(config), capture, vitals, jobs)
     }
 
     fn spawn(
@@ -176,14 +178,17 @@ impl Reporter {
         stores: LiveStores,
         capture: Arc<CaptureStatus>,
         vitals: Arc<ProcessMetrics>,
+        jobs: Sources,
     ) -> Result<Reporter, Failure> {
         let shared = Arc::new(Shared {
             capture,
             vitals,
+            jobs,
             recorder: Mutex::new(Recorder::new(settings)),
             losses: Mutex::default(),
             archive,
             stores,
+            yesterday: Mutex::default(),
             writes: AtomicU64::new(0),
             failures: AtomicU64::new(0),
             written_ns: Mutex::new((clock::monotonic_ns(), false)),
@@ -278,8 +283,9 @@ impl Shared {
         let lost_here = self.losses().of_day(&self.capture.host_losses());
         let (unplaced, today) = (self.losses().unplaced_of_day(self.capture.unplaced()), recorder.day());
         let groups = self.losses().groups_of_day(&self.capture.group_totals());
+        let losses = self.losses().list_of_day(&self.jobs.losses());
         drop(recorder);
-        FullReport { day, lost_here, not_running, unplaced, groups, coverage: coverage(today) }
+        FullReport { day, lost_here, not_running, unplaced, groups, losses, coverage: coverage(today) }
     }
 
     /// Ends the day: writes its last report, and begins the next day with the same counters.
@@ -293,20 +299,32 @@ impl Shared {
         let not_running = self.losses().not_running_of_day(&restarts);
         let totals = self.capture.group_totals();
         let groups = self.losses().groups_of_day(&totals);
+        let list = self.jobs.losses();
+        let list_of_day = self.losses().list_of_day(&list);
         let report = FullReport {
             day: recorder.report(&counts, now, PartEnd::DayOver),
             lost_here,
             not_running,
             unplaced: self.losses().unplaced_of_day(unplaced.clone()),
             groups,
+            losses: list_of_day,
             coverage: Vec::new(),
         };
         recorder.begin(counts, now);
-        self.losses().begin(losses, unplaced, restarts, totals);
+        self.losses().begin(losses, unplaced, restarts, totals, list);
         tracing::info!(day = %old, next = %recorder.day(), "the day is over: its data-quality report is complete");
         drop(recorder);
         self.take_up();
-        self.put(&FullReport { coverage: self.stores.coverage(old), ..report });
+        self.put_ended(old, report);
+    }
+
+    /// Writes the report of a day that is over, with the coverage of now.
+    fn put_ended(&self, day: Day, mut report: FullReport) {
+        report.coverage = self.stores.coverage(day);
+        self.put(&report);
+        let can_change = report.coverage.iter().any(|store| !store.complete);
+        *self.yesterday.lock().expect("another thread panicked while it held this lock") =
+            can_change.then_some((day, report));
     }
 
     /// Reads the files that earlier processes wrote of the day. Renames files that cannot be read.
@@ -329,6 +347,10 @@ impl Shared {
     fn write(&self, end: PartEnd) {
         if self.archive.is_some() {
             self.put(&self.report(end, |day| self.stores.coverage(day)));
+            let yesterday = self.yesterday.lock().expect("another thread panicked while it held this lock").take();
+            if let Some((day, report)) = yesterday {
+                self.put_ended(day, report);
+            }
         }
     }
 
@@ -467,6 +489,7 @@ mod tests {
             not_running: Vec::new(),
             unplaced: Default::default(),
             groups: Vec::new(),
+            losses: Vec::new(),
             coverage: Vec::new(),
         }
     }
@@ -514,7 +537,8 @@ mod tests {
             archive.put(&report(&day.to_string())).expect("writes");
         }
         let reporter =
-            Reporter::spawn(settings, Some(archive), LiveStores::default(), nothing(), vitals).expect("a thread");
+            Reporter::spawn(settings, Some(archive), LiveStores::default(), nothing(), vitals, Sources::default())
+                .expect("a thread");
         let read = |day: Day| -> DayReport {
             let text = std::fs::read_to_string(file_of(directory.path(), day, "json")).expect("reads");
             serde_json::from_str(&text).expect("a report")

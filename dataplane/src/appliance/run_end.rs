@@ -1,4 +1,4 @@
-//! The end of `sluice run`: its exit code and its last message, from the last status.
+//! The end of `sluice run`: its exit code and its last message, from the list of losses and the last status.
 //!
 //! A service that was stopped ends with 0, and its last line shows its losses. A run with `--for`, or one that reads only files, ends
 //! by itself. If it could not store or deliver everything, it must not look complete.
@@ -12,6 +12,7 @@ use crate::appliance::exit::{Exit, Failure, Outcome};
 use crate::capture::plan::files_of;
 use crate::config::{Config, Record};
 use crate::metrics::fields::{counted, items, number, word};
+use crate::metrics::loss::{Effect, Loss};
 use crate::metrics::number_text::grouped;
 
 /// A feed that reads files.
@@ -40,17 +41,54 @@ impl FileFeed {
     }
 }
 
+/// The lines of the losses, by their effect.
+#[derive(Default)]
+struct Lines {
+    lost: Vec<String>,
+    faults: Vec<String>,
+    damage: Vec<String>,
+}
+
+impl Lines {
+    fn of(losses: &[Loss]) -> Lines {
+        let mut lines = Lines::default();
+        for loss in losses.iter().filter(|loss| loss.count > 0) {
+            match loss.kind.effect() {
+                Effect::None => {}
+                Effect::Incomplete => lines.faults.push(loss.line()),
+                Effect::Damaged => lines.damage.push(loss.line()),
+                Effect::Failed => lines.lost.push(loss.line()),
+            }
+        }
+        lines
+    }
+}
+
+/// The result of a command that runs one worker.
+pub fn of_worker(losses: &[Loss], ends_by_itself: bool) -> Outcome {
+    judge_lost(&Lines::of(losses).lost, ends_by_itself)
+}
+
+fn judge_lost(lost: &[String], ends_by_itself: bool) -> Outcome {
+    match lost {
+        [] => {}
+        _ if ends_by_itself => return Err(Failure::host(format!("incomplete: {}", lost.join("; ")))),
+        // A service that was stopped has not failed.
+        _ => eprintln!("sluice: lost since the start: {}", lost.join("; ")),
+    }
+    Ok(Exit::Done)
+}
+
 /// The result of a run. `late` names the workers that did not stop in time.
-pub fn outcome(status: &Value, ending: &Ending, late: Vec<String>, files: &[FileFeed]) -> Outcome {
-    let lost = losses(status);
+pub fn outcome(status: &Value, losses: &[Loss], ending: &Ending, late: Vec<String>, files: &[FileFeed]) -> Outcome {
+    let Lines { lost, mut faults, damage } = Lines::of(losses);
     let from_files = !files.is_empty();
+    let ends_by_itself = from_files || *ending == Ending::Time;
     let mut undelivered = undelivered(status);
     // A service that was stopped has not failed. Another failure has the last line.
-    let has_failed = matches!(ending, Ending::Fault(_))
-        || !late.is_empty()
-        || !lost.is_empty() && (from_files || *ending == Ending::Time);
+    let has_failed = matches!(ending, Ending::Fault(_)) || !late.is_empty() || !lost.is_empty() && ends_by_itself;
     if has_failed || !from_files && *ending == Ending::Signal {
-        undelivered.drain(..).for_each(|line| eprintln!("sluice: {line}"));
+        faults.drain(..).chain(undelivered.drain(..)).for_each(|line| eprintln!("sluice: {line}"));
     }
     if let Ending::Fault(reason) = ending {
         let lost = if from_files { lost } else { Vec::new() };
@@ -69,22 +107,14 @@ pub fn outcome(status: &Value, ending: &Ending, late: Vec<String>, files: &[File
         );
         return Err(Failure { message, exit: Exit::Internal });
     }
-    if !lost.is_empty() && (from_files || *ending == Ending::Time) {
-        return Err(Failure::host(format!("incomplete: {}", lost.join("; "))));
-    }
-    if !lost.is_empty() {
-        // A capture that was stopped has not failed.
-        eprintln!("sluice: lost since the start: {}", lost.join("; "));
-    }
+    judge_lost(&lost, ends_by_itself)?;
     let unread = if from_files { unread(status) } else { Vec::new() };
-    let ends_by_itself = from_files || *ending == Ending::Time;
     let nothing = files.iter().find_map(|feed| nothing_found(status, feed));
-    let mut faults = findings(status, true);
     if !ends_by_itself || nothing.is_some() {
         faults.drain(..).for_each(|line| eprintln!("sluice: {line}"));
     }
-    findings(status, false).iter().for_each(|line| eprintln!("sluice: {line}"));
-    let incomplete = [unread, damage(status), faults, undelivered].concat();
+    remarks(status).iter().for_each(|line| eprintln!("sluice: {line}"));
+    let incomplete = [unread, damage, faults, undelivered].concat();
     if !incomplete.is_empty() {
         return Err(Failure { message: format!("incomplete: {}", incomplete.join("; ")), exit: Exit::Damage });
     }
@@ -94,22 +124,13 @@ pub fn outcome(status: &Value, ending: &Ending, late: Vec<String>, files: &[File
     }
 }
 
-/// The lines about unplaced packets and copies that differ: those that point to a `fault`, or the others.
-fn findings(status: &Value, fault: bool) -> Vec<String> {
+/// The findings that point to no fault.
+fn remarks(status: &Value) -> Vec<String> {
     let of_feed = |feed: &Value| -> Vec<String> {
-        let lines = items(&feed["findings"]).iter().filter(|finding| finding["fault"] == fault);
+        let lines = items(&feed["findings"]).iter().filter(|finding| finding["fault"] == false);
         lines.map(|finding| format!("feed \"{}\": {}", word(&feed["feed"]), word(&finding["line"]))).collect()
     };
     items(&status["capture"]["feeds"]).iter().flat_map(of_feed).collect()
-}
-
-/// All losses: how many, why, and what to do.
-fn losses(status: &Value) -> Vec<String> {
-    let capture = &status["capture"];
-    let here = items(&capture["lost_here"]).iter().map(|loss| format!("this host lost {}", word(&loss["line"])));
-    let feeds = items(&capture["feeds"]).iter().flat_map(feed_losses);
-    let stores = items(&status["stores"]).iter().flat_map(store_losses);
-    here.chain(feeds).chain(stores).collect()
 }
 
 /// The rows with a number above 0, as text.
@@ -118,83 +139,14 @@ fn text(rows: impl IntoIterator<Item = (u64, String)>) -> Vec<String> {
     rows.map(|(count, what)| format!("{} {what}", grouped(count))).collect()
 }
 
-fn feed_losses(feed: &Value) -> Vec<String> {
-    let name = word(&feed["feed"]);
-    let get = |key: &str| number(&feed[key]);
-    text([
-        (
-            get("lost_link_full") + get("lost_raw"),
-            format!(
-                "records of feed \"{name}\" were not stored, because the link to the store was full: raise link, or give the store its own core"
-            ),
-        ),
-        (
-            get("lost_copy_pool"),
-            format!("messages of feed \"{name}\" were not stored, because no copy frame was free: raise copy_frames"),
-        ),
-        (
-            get("lost_marks"),
-            format!(
-                "gap records of feed \"{name}\" were not stored, because the link to the store was full: raise link"
-            ),
-        ),
-        (get("lost_unplaced"), format!("unplaced packets of feed \"{name}\" were not stored: raise unplaced_rate")),
-        (
-            get("publish_refused"),
-            format!(
-                "messages of feed \"{name}\" did not reach the ring {}: raise publish_arena, or with publish_core raise link",
-                word(&feed["publish"])
-            ),
-        ),
-    ])
-}
-
-fn store_losses(store: &Value) -> Vec<String> {
-    let (name, path) = (word(&store["store"]), word(&store["path"]));
-    let cause = |label: &str| number(&store["lost_by_cause"][label]);
-    let records = format!("records are not in store \"{name}\"");
-    // Lost marks have no number for each cause.
-    let marks = if number(&store["lost"]) == 0 { number(&store["lost_marks"]) } else { 0 };
-    text([
-        (
-            cause("no_space"),
-            format!("{records}: the file system of {path} is full: free some space, or set another path"),
-        ),
-        (cause("disk_slow"), format!("{records}: every block waited for the disk: raise blocks_in_flight")),
-        (cause("write_error"), format!("{records}: writes to {path} failed: check the log and the disk")),
-        (cause("too_long"), format!("{records}: they are longer than a block: raise block")),
-        (
-            cause("closed"),
-            format!("{records}: it was closed before they arrived: this is a bug, report it with the status"),
-        ),
-        (
-            cause("unregistered"),
-            format!("{records}: their stream is unknown: this is a bug, report it with the status"),
-        ),
-        (marks, format!("marks of gaps, beginnings and ends are not in store \"{name}\": check the log and {path}")),
-        (
-            number(&store["deleted_open_segments"]),
-            format!("open segments of store \"{name}\" were deleted by another program: their records are lost"),
-        ),
-        (
-            number(&store["failed_syncs"]),
-            format!("syncs of store \"{name}\" failed: a power failure can destroy the last records"),
-        ),
-    ])
-}
-
-/// The segments that wait for a destination, and those that were damaged or deleted before it received them.
+/// The segments that wait for a destination. They are not lost.
 fn undelivered(status: &Value) -> Vec<String> {
     let mut lines = Vec::new();
     for store in items(&status["stores"]) {
         for to in items(&store["destinations"]) {
             let name =
                 format!("store \"{}\": {} ({})", word(&store["store"]), word(&to["destination"]), word(&to["target"]));
-            let (missed, waiting) = (number(&to["missed_segments"]), number(&to["waiting_segments"]));
-            if missed > 0 {
-                let missed = counted(missed, "segment");
-                lines.push(format!("{name} will never get all of {missed}: damaged or deleted before the delivery"));
-            }
+            let waiting = number(&to["waiting_segments"]);
             if waiting > 0 {
                 let why = to["error"].as_str().map_or(String::new(), |error| format!(" (last try: {error})"));
                 let (first, waiting) = (word(&to["first_waiting"]), counted(waiting, "segment"));
@@ -215,18 +167,6 @@ fn unread(status: &Value) -> Vec<String> {
         format!("{source}: stopped after {received} frames, before their end")
     };
     queues.map(line).collect()
-}
-
-/// Most lines of damage in the message. The status has all.
-const DAMAGE_LINES_MAX: usize = 3;
-
-fn damage(status: &Value) -> Vec<String> {
-    let lines = items(&status["capture"]["damage"]);
-    let mut text: Vec<String> = lines.iter().take(DAMAGE_LINES_MAX).map(|line| word(line).to_string()).collect();
-    if lines.len() > DAMAGE_LINES_MAX {
-        text.push(format!("and {} more (see damage in the status)", lines.len() - DAMAGE_LINES_MAX));
-    }
-    text
 }
 
 /// The message for a feed whose files have no packet of it.
@@ -255,12 +195,16 @@ fn nothing_found(status: &Value, asked: &FileFeed) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::capture::quality::lost_here::LossRecorder;
+    use crate::metrics::health_sign::{Level, Sign};
+    use crate::metrics::loss::{self, LossKind};
+    use crate::metrics::table::{Sample, Source, Sources};
     use serde_json::json;
 
     fn ends(status: &Value, ending: &Ending, files: bool) -> (Exit, String) {
         let file = FileFeed { name: "deep".into(), file: "day.pcap".into(), only_frames: false };
         let files = if files { vec![file] } else { Vec::new() };
-        match outcome(status, ending, Vec::new(), &files) {
+        match outcome(status, &[], ending, Vec::new(), &files) {
             Ok(exit) => (exit, String::new()),
             Err(failure) => (failure.exit, failure.message),
         }
@@ -288,39 +232,72 @@ mod tests {
         }
     }
 
+    /// A job with one loss.
+    struct Job(Loss);
+
+    impl Source for Job {
+        fn samples(&self, _: &mut Vec<Sample>) {}
+
+        fn status(&self) -> (&'static str, Value) {
+            ("job", Value::Null)
+        }
+
+        fn losses(&self, out: &mut Vec<Loss>) {
+            out.push(self.0.clone());
+        }
+
+        fn health(&self, _: i64, out: &mut Vec<Sign>) {
+            loss::signs(std::slice::from_ref(&self.0), out);
+        }
+    }
+
+    /// The verdict's level, the reason of an unhealthy process, and the exit code after `--for`.
+    fn expected(kind: LossKind) -> (&'static str, Option<&'static str>, u8) {
+        use LossKind as K;
+        match kind {
+            K::FeedGap | K::RingMissed | K::Refused | K::KeptDamaged | K::ServedGap | K::ReaderLapped => {
+                ("bad", None, 0)
+            }
+            K::NotRunning | K::RunNotContinued | K::SilentEnd | K::LedgerGap => ("warn", None, 0),
+            K::CutPackets | K::FileDamage => ("warn", None, 3),
+            K::Unplaced => ("bad", Some("unplaced"), 3),
+            K::CopiesDiffer | K::CopiesNotMerged => ("warn", Some("copies_differ"), 3),
+            K::Undelivered => ("bad", Some("store_failing"), 3),
+            K::BeforeStore | K::RawBeforeStore | K::EventsBeforeStore | K::UnplacedBeforeStore | K::RingRefused => {
+                ("bad", Some("messages_lost"), 4)
+            }
+            K::HostDropped => ("bad", Some("frames_lost"), 4),
+            K::SideFiltered => ("bad", None, 4),
+            K::NotStored | K::EventsNotStored => ("bad", Some("store_losing"), 4),
+            K::SegmentDeleted | K::DiskFailed => ("bad", Some("store_failing"), 4),
+            K::MirrorGap => ("bad", Some("mirror_gaps"), 4),
+            K::LedgersUnwritten | K::LedgersDamaged | K::LedgerDiskFull | K::LedgerDiskFailed => {
+                ("bad", Some("ledger_losing"), 4)
+            }
+        }
+    }
+
     #[test]
-    fn whatever_a_file_loses_is_no_success() {
-        let ended = Ending::EndOfInput;
-        assert_eq!(ends(&status(&json!({})), &ended, true), (Exit::Done, String::new()));
-        let store =
-            |cause: &str| json!({"stores": [{"store": "main", "path": "/s", "lost": 7, "lost_by_cause": {cause: 7}}]});
-        for (cause, why) in [
-            ("no_space", "the file system of /s is full"),
-            ("disk_slow", "waited for the disk"),
-            ("write_error", "writes to /s failed"),
-            ("too_long", "longer than a block"),
-            ("closed", "closed before they arrived"),
-            ("unregistered", "their stream is unknown"),
-        ] {
-            let (exit, message) = ends(&status(&store(cause)), &ended, true);
-            assert!(
-                exit == Exit::Host && message.starts_with("incomplete: 7 records") && message.contains(why),
-                "{message}"
-            );
+    fn verdict_health_report_and_exit_code_agree_on_each_kind_of_loss() {
+        for &kind in LossKind::ALL {
+            let mut jobs = Sources::default();
+            jobs.add(std::sync::Arc::new(Job(Loss::new(kind, "x", 1_234))));
+            let status = Value::Object(jobs.status());
+            let overview = &status["overview"];
+            let reason = jobs.health(0).pop().map(|sign| sign.reason).filter(|it| it.level() == Level::Unhealthy);
+            let end = |ending| outcome(&status, &jobs.losses(), &ending, Vec::new(), &[]).err();
+            let timed = end(Ending::Time);
+            let code = timed.as_ref().map_or(0, |failure| failure.exit as u8);
+            assert_eq!((word(&overview["level"]), reason.map(|it| it.label()), code), expected(kind), "{kind:?}");
+            assert_eq!(end(Ending::Signal).is_some(), kind == LossKind::FileDamage, "{kind:?}");
+
+            let row = &overview["answers"][0]["rows"][0];
+            let state = word(&row["state"]);
+            assert_eq!(state.contains("1,234 "), kind.unit().is_some(), "{row}");
+            assert!(row["cause"].is_string() && row["next_step"].is_string(), "{row}");
+            assert!(word(&overview["verdict"]).contains(state) && timed.is_none_or(|it| it.message.contains(state)));
+            assert_eq!(LossRecorder::default().list_of_day(&jobs.losses())[0].state, state);
         }
-        for counter in ["lost_link_full", "lost_copy_pool", "lost_raw", "lost_marks", "publish_refused"] {
-            let (exit, message) = ends(&status(&json!({"capture": {"feeds": [{counter: 1_234}]}})), &ended, true);
-            assert!(exit == Exit::Host && message.contains("1,234 "), "{counter}: {message}");
-        }
-        let deleted = json!({"stores": [{"store": "main", "deleted_open_segments": 1}]});
-        assert_eq!(ends(&status(&deleted), &ended, true).0, Exit::Host);
-        let marks = json!({"stores": [{"store": "main", "path": "/s", "lost": 0, "lost_marks": 2}]});
-        assert_eq!(ends(&status(&marks), &ended, true).0, Exit::Host);
-        // A live capture that was stopped has not failed.
-        let live = json!({"capture": {"lost_here": [{"line": "3 frames on eth1"}]}});
-        assert_eq!(ends(&live, &Ending::Signal, false), (Exit::Done, String::new()));
-        let incomplete = (Exit::Host, "incomplete: this host lost 3 frames on eth1".into());
-        assert_eq!(ends(&live, &Ending::Time, false), incomplete, "it had a set time, and lacks a part of it");
     }
 
     #[test]
@@ -328,12 +305,7 @@ mod tests {
         let cut = status(&json!({"capture": {"queues": [{"ended": false}]}}));
         let text = "incomplete: files of deep: stopped after 10 frames, before their end";
         assert_eq!(ends(&cut, &Ending::Signal, true), (Exit::Damage, text.into()));
-        let lines: Vec<String> = (0..5).map(|at| format!("day.pcap: offset {at}: cut")).collect();
-        let (exit, message) = ends(&status(&json!({"capture": {"damage": lines}})), &Ending::EndOfInput, true);
-        assert!(
-            exit == Exit::Damage && message.ends_with("offset 2: cut; and 2 more (see damage in the status)"),
-            "{message}"
-        );
+        assert_eq!(ends(&status(&json!({})), &Ending::EndOfInput, true), (Exit::Done, String::new()));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use super::ledger::server::StoredRange;
 use super::{Exit, Failure, Outcome, take_signals};
 use crate::appliance::Appliance;
 use crate::appliance::host_check::Before;
+use crate::appliance::lifecycle::stop::Stopped;
 use crate::appliance::reload::Reloader;
 use crate::appliance::run_end;
 use crate::appliance::run_end::FileFeed;
@@ -68,7 +69,7 @@ pub fn run(args: Args) -> Outcome {
     let mut reloader = Reloader::new(&args.config, config);
     let ending = appliance.run(&signals, &mut reloader, args.r#for.map(|span| span.0));
     tracing::info!(%ending, "draining");
-    let (status, drained) = appliance.stop_after(&ending, Some(&signals));
+    let Stopped { status, losses, drained } = appliance.stop_after(&ending, Some(&signals));
     let loss = match ledgers {
         Some(directory) => StoredRange::of_status(&directory, &status["ledger"])?.loss(&directory, &status["ledger"]),
         None => None,
@@ -77,7 +78,7 @@ pub fn run(args: Args) -> Outcome {
     let reported = report.as_mut().map_or(Ok(()), |report| report.write(&status));
     let printed = output::print(&if args.json { format!("{status}\n") } else { tables::status(&status) });
     // Other failures are more important than a report that was not written.
-    let ended = run_end::outcome(&status, &ending, drained.err().unwrap_or_default(), &files);
+    let ended = run_end::outcome(&status, &losses, &ending, drained.err().unwrap_or_default(), &files);
     let ended = match (ended, loss) {
         (ended, None) => ended?,
         (Ok(_), Some(loss)) => return Err(Failure::host(loss)),

@@ -102,7 +102,8 @@ fn every_key_that_a_text_reads_is_in_a_real_status() {
 
     let source = Path::new(env!("CARGO_MANIFEST_DIR"));
     let overview = std::fs::read_dir(source.join("crates/runtime/src/metrics/overview")).expect("a folder");
-    let overview = overview.map(|entry| entry.expect("a file").path()).filter(|file| !file.ends_with("tests.rs"));
+    let reads_status = |file: &PathBuf| !file.ends_with("tests.rs") && !file.ends_with("losses.rs");
+    let overview = overview.map(|entry| entry.expect("a file").path()).filter(reads_status);
     let files: Vec<PathBuf> = READERS.iter().map(|file| source.join(file)).chain(overview).collect();
     let mut unknown = Vec::new();
     for file in files {

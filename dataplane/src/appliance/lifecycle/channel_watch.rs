@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::capture::groups::{ChannelState, GroupWatch};
 use crate::capture::plan::channels::{AllChannels, ListedChannel};
 use crate::config::{Config, Feed};
-use crate::store::coverage::{Notes, Watched};
+use crate::store::coverage::{Expected, Notes, Watched};
 use crate::store::plan::StoreView;
 use crate::store::streams::groups::SideGroups;
 
@@ -24,7 +24,14 @@ impl ChannelWatch {
         let of_feed = |feed: &Feed| {
             let parts: Vec<_> = stores.iter().filter(|part| Some(part.name()) == feed.store.as_deref()).collect();
             let stored = |listed: &ListedChannel| {
-                Some((SideGroups(listed.groups).to_string(), parts.get(listed.part)?.notes.clone()))
+                let name = SideGroups(listed.groups).to_string();
+                let notes = parts.get(listed.part)?.notes.clone();
+                let is_quiet = listed.groups.iter().flatten().any(|&group| feed.is_quiet(group));
+                notes.expect(
+                    &name,
+                    Expected { hours: feed.hours.as_ref(), timeout_ns: feed.silent_after_ns(), is_quiet },
+                );
+                Some((name, notes))
             };
             let channels = &channels[&feed.name];
             WatchedFeed {
@@ -37,6 +44,22 @@ impl ChannelWatch {
 
     pub fn groups(&self) -> Vec<Arc<GroupWatch>> {
         self.0.iter().map(|feed| feed.groups.clone()).collect()
+    }
+
+    /// Notes the packets that were kept with a wrong checksum. Each call can add a record to each part, so call it once a second.
+    pub fn tell_damaged(&self) {
+        for feed in &self.0 {
+            let damaged = feed.groups.take_damaged();
+            let mut stored: Vec<_> =
+                damaged.iter().filter_map(|kept| Some((&feed.stored.get(kept.channel)?.1, kept))).collect();
+            stored.sort_by_key(|(notes, _)| Arc::as_ptr(notes));
+            for part in stored.chunk_by(|a, b| Arc::ptr_eq(a.0, b.0)) {
+                let (notes, first) = part[0];
+                let times =
+                    part.iter().fold(first.times, |all, (_, kept)| (all.0.min(kept.times.0), all.1.max(kept.times.1)));
+                notes.kept_damaged(part.iter().map(|(_, kept)| kept.packets).sum(), times);
+            }
+        }
     }
 
     pub fn tell(&self) {

@@ -61,7 +61,8 @@ pub fn watch(
         capture.set_filtered(interfaces.iter().flat_map(|host| filtered(config, host)).collect());
         read_nics(interfaces, &links, capture);
     }
-    let reporter = (!config.feeds.is_empty()).then(|| Reporter::start(config, capture.clone(), vitals.clone()));
+    let reporter =
+        (!config.feeds.is_empty()).then(|| Reporter::of_jobs(config, capture.clone(), vitals.clone(), sources.clone()));
     let reporter = reporter.transpose()?;
     if let Some(reporter) = &reporter {
         sources.add(reporter.source());

@@ -62,6 +62,7 @@ impl Appliance {
                 nics_at = clock::monotonic_ns() + NICS_EVERY_NS;
                 timestamps.look(&self.interfaces, &self.capture);
                 self.read_missed();
+                self.channels.tell_damaged();
                 // Other jobs can outlive the files.
                 if !self.files_read.is_stored.load(Ordering::Relaxed) && self.capture.files_are_stored() {
                     self.files_read.is_stored.store(true, Ordering::Relaxed);

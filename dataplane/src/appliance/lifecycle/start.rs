@@ -53,10 +53,14 @@ impl Appliance {
         let names: Vec<(&str, &str)> = workers.iter().map(|(core, worker)| (core.as_str(), worker.name())).collect();
         let topology = Topology::new(config, &counts, &names);
         let launched = launch(cores(config, &doorbells, workers)).map_err(|error| Failure::host(error.to_string()))?;
+        let (ledger, reload) = ledger.unzip();
         let attached = attach(&interfaces, kept).and_then(|modes| {
             privileges::give_up(config)?;
             let (capture, mut sources) = status(capture, &interfaces, modes, &stores, rings);
             capture.set_groups(channels.groups());
+            if let Some(ledger) = &ledger {
+                sources.add(ledger.clone());
+            }
             let monitors = watch(config, launched.pulses(), &interfaces, &capture, &mut sources)?;
             Ok((capture, sources, monitors))
         });
@@ -68,10 +72,6 @@ impl Appliance {
                 return Err(failure);
             }
         };
-        let (ledger, reload) = ledger.unzip();
-        if let Some(ledger) = &ledger {
-            sources.add(ledger.clone());
-        }
         sources.add(Arc::new(topology.watching(launched.pulses(), config.control.stall.0)));
         sources.add(board.clone());
         presence.show(&interfaces, &guards.joins(), &monitors.links);

@@ -11,6 +11,7 @@ use super::Appliance;
 use crate::appliance::interface::attach::detach;
 use crate::config::Config;
 use crate::ledger;
+use crate::metrics::loss::Loss;
 use crate::store::handover::Stop;
 use crate::store::plan::StoreView;
 use crate::store::status::whole::Stores;
@@ -47,14 +48,23 @@ impl fmt::Display for Ending {
     }
 }
 
+/// The state of a process after its stop.
+pub(crate) struct Stopped {
+    pub status: Value,
+    pub losses: Vec<Loss>,
+    /// The error names the workers that were late.
+    pub drained: Result<(), Vec<String>>,
+}
+
 impl Appliance {
     /// Detaches the XDP programs, then lets each stage finish its data. Returns the last status and the workers that were late.
     pub fn stop(self) -> (Value, Result<(), Vec<String>>) {
-        self.stop_after(&Ending::Signal, None)
+        let stopped = self.stop_after(&Ending::Signal, None);
+        (stopped.status, stopped.drained)
     }
 
     /// As [`Appliance::stop`]. `ending` decides how long the deliveries of the stores continue, and a signal ends them.
-    pub(crate) fn stop_after(self, ending: &Ending, signals: Option<&Signals>) -> (Value, Result<(), Vec<String>>) {
+    pub(crate) fn stop_after(self, ending: &Ending, signals: Option<&Signals>) -> Stopped {
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
         self.board.drain();
         self.files_read
@@ -66,16 +76,20 @@ impl Appliance {
         detach(&self.interfaces);
         self.stores.iter().flat_map(|store| &store.handover).for_each(|handover| handover.backlog().release_input());
         // The queues stop before the stores, so the manifests get the last packets.
-        let drained = self.launched.stop_with(self.drain, || self.channels.tell());
+        let drained = self.launched.stop_with(self.drain, || {
+            self.channels.tell();
+            self.channels.tell_damaged();
+        });
         end_deliveries(&self.stores, ending, signals);
         let status = Value::Object(self.sources.status());
+        let losses = self.sources.losses();
         if let Some(reporter) = self.monitors.reporter {
             reporter.finish();
         }
         drop(self.guards);
         drop(self.control);
         drop(self.stores);
-        (status, drained)
+        Stopped { status, losses, drained }
     }
 }
 

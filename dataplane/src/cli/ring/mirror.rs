@@ -1,5 +1,6 @@
 //! `sluice ring mirror SOURCE RING`: keeps a copy of another host's ring.
 
+use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use super::run_worker;
 use super::run_worker::{CORE, CoreArgs};
 use super::serve::name;
+use crate::appliance::run_end;
 use crate::cli::{Failure, Outcome};
 use crate::config::{Bytes, Mirror, MirrorStart, Ring, Span};
 use crate::ring::replication::metrics::MirrorCounter;
@@ -32,7 +34,7 @@ pub struct Args {
     /// Ask for UDP unicast even if the source offers multicast.
     #[arg(long)]
     pub unicast: bool,
-    /// End when the first connection ends.
+    /// End when the first connection ends. The exit code is then 4 if records are missing.
     #[arg(long)]
     pub once: bool,
     /// The pause before each reconnection, in ms [default: 500 before the first, doubled up to 2,000].
@@ -62,9 +64,15 @@ pub fn run(args: Args) -> Outcome {
     }
     run_worker::check(&args.core, Ring { mirrors: vec![mirror.clone()], ..Ring::default() })?;
     let (worker, view) = plan::plan_mirror(&mirror, args.once).map_err(Failure::usage)?;
-    let exit = run_worker::run(&args.core, worker, || view.get(MirrorCounter::Ended) == 1, || view.status())?;
+    // A signal ends the worker too, but only after the last check.
+    let ended_by_itself = Cell::new(false);
+    let has_ended = || {
+        ended_by_itself.set(view.get(MirrorCounter::Ended) == 1);
+        ended_by_itself.get()
+    };
+    run_worker::run(&args.core, worker, has_ended, || view.status())?;
     match view.end.get() {
         Some(Err(what)) => Err(Failure::host(what.clone())),
-        _ => Ok(exit),
+        _ => run_end::of_worker(&[view.loss()], ended_by_itself.get()),
     }
 }

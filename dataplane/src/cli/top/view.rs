@@ -9,7 +9,7 @@ pub use super::line::{StyledLine, Tone};
 use super::table::{Column, fit, table, wrap};
 #[doc(hidden)]
 pub use crate::appliance::output::clean;
-use crate::metrics::fields::{addresses, items, lost_on_every_side, number, word};
+use crate::metrics::fields::{addresses, is_replaced, items, lost_on_every_side, number, word};
 #[doc(hidden)]
 pub use crate::metrics::number_text::grouped;
 use crate::metrics::number_text::{bucketed, bytes, lasting, scaled};
@@ -90,14 +90,20 @@ pub fn lines(status: &Value, rates: &Rates, columns: usize) -> Vec<StyledLine> {
     view.lines
 }
 
-/// Each stream with its feed: first by the messages lost on every side, then by a silent group, then by those missing on one side.
+/// Each stream with its feed, the current ones first.
+///
+/// The next order is by the messages lost on every side, then by a silent group, then by those missing on one side.
 fn worst_first(status: &Value) -> Vec<(&Value, &Value)> {
     let feeds = items(&status["capture"]["feeds"]).iter();
     let mut all: Vec<_> =
         feeds.flat_map(|feed| items(&feed["report"]["streams"]).iter().map(move |stream| (feed, stream))).collect();
     all.sort_by_cached_key(|(feed, stream)| {
         let missing: u64 = items(&stream["sides"]).iter().map(|side| number(&side["lost"])).sum();
-        (Reverse((number(&stream["gap"]), silent_group(feed, stream).is_some(), missing)), stream["closed"] == true)
+        (
+            is_replaced(stream),
+            Reverse((number(&stream["gap"]), silent_group(feed, stream).is_some(), missing)),
+            stream["closed"] == true,
+        )
     });
     all
 }
@@ -155,7 +161,10 @@ impl<'a> View<'a> {
             let gaps = grouped(items(&stream["gaps"]).len() as u64);
             let mut row = vec![
                 self.feed_name(feed),
-                (word(&stream["stream"]).into(), if stream["closed"] == true { Tone::Dim } else { Tone::Plain }),
+                (
+                    word(&stream["stream"]).into(),
+                    if stream["closed"] == true || is_replaced(stream) { Tone::Dim } else { Tone::Plain },
+                ),
                 group.unwrap_or_else(|| plain(addresses(stream).next().unwrap_or(""))),
                 loss(lost_on_every_side(stream), Tone::Bad),
                 plain(gaps + if stream["truncated"] == true { "+" } else { "" }),

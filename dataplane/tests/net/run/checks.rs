@@ -186,8 +186,35 @@ fn the_test_begins_after_16_right_checksums_and_ends_after_16_wrong_ones() {
             assert_eq!(emitted(&report) as usize, frames.len() - refused.len());
             assert!(!is_on || stored_frames(folder.path()) == refused);
             assert_eq!(log.matches("so the test stops").count(), usize::from(is_on), "{log}");
+            assert_eq!(report["overview"].to_string().contains("\"5 packets kept with a wrong checksum"), is_on);
         });
     }
+}
+
+#[test]
+fn a_long_fault_ends_the_test_only_if_no_other_side_is_right() {
+    netns::run(|| {
+        let folder = workspace();
+        let veths = ["a", "b"].map(|name| Veth::new(name, 1, 1500));
+        let sides = veths.iter().map(|veth| veth.inside.as_str()).collect();
+        let run = Run::start(folder.path(), &Config { sides, ..Config::default() });
+        let senders = veths.each_ref().map(|veth| Raw::sender(&veth.outside));
+        let mut publisher = Publisher::new(7, 20);
+        let mut sent = 0;
+        let mut send = |shapes: [Shape; 2]| {
+            for _ in 0..50 {
+                let payload = segment(&mut publisher);
+                senders.iter().zip(shapes).for_each(|(sender, shape)| sender.send(&shape(1, &payload)));
+            }
+            sent += 100;
+            run.until("each packet is judged", |status| {
+                number(feed(status), "segments") + number(&feed(status)["unplaced"], "checksum") == sent
+            })
+        };
+        send([GOOD, GOOD]);
+        assert_eq!(feed(&send([DAMAGED, GOOD]))["unplaced"]["checksum"], 50);
+        assert!(send([DAMAGED, DAMAGED])["overview"].to_string().contains("kept with a wrong checksum"));
+    });
 }
 
 /// Each side gets `good` packets, and then one in its own shape. `named`: the cause of a possible loss.

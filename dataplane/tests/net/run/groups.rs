@@ -1,5 +1,7 @@
 //! The verdict watches each group, the last minute of each side, and the messages that a ring lacks.
 
+mod marks;
+
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -11,8 +13,8 @@ use crate::appliance::{CONTROL, Config, PORT, Run, done, emitted, get, output, q
 use crate::support::command::tied_in;
 use crate::support::frames::{Udp, UdpV6};
 use crate::support::netns::{self, Raw, Veth};
-use crate::support::ring::mirrors::Shm;
-use crate::support::wait::{together, until};
+use crate::support::ring::mirrors::{Shm, Sluice};
+use crate::support::wait::{stopped, together, until};
 use crate::support::{mold, status_keys};
 
 const BOTH: &[usize] = &[0, 1];
@@ -149,6 +151,89 @@ fn the_verdict_watches_groups_sides_and_the_ring() {
         }
         together(cases, |case| _ = netns::run(case));
     });
+}
+
+#[test]
+fn the_verdict_judges_the_current_trading_day() {
+    let cases: [fn(); 3] = [
+        the_next_session_is_judged_alone_and_comes_first,
+        a_silence_until_the_close_is_named_unless_the_group_is_quiet,
+        a_lapped_reader_with_a_store_has_lost_nothing,
+    ];
+    if netns::can() {
+        together(cases, |case| _ = netns::run(case));
+    }
+}
+
+fn the_next_session_is_judged_alone_and_comes_first() {
+    let folder = workspace();
+    let mut exchange = Exchange::new(1);
+    let run = exchange.capture(folder.path(), "side_timeout = \"1h\"", &[]);
+    for sides in [BOTH, &[], BOTH] {
+        exchange.send(0, 3, sides);
+    }
+    run.until("the loss", |status| verdict(status).contains("3 messages lost"));
+    exchange.send(0, END_OF_SESSION, BOTH);
+    let status = run.until("the end mark", |status| with_state(status, "ended") == "0A 0B");
+    assert_has(verdict(&status), &["3 messages lost"]);
+
+    exchange.day = 2;
+    exchange.next[0] = 1;
+    exchange.send(0, 1, BOTH);
+    let status = run
+        .until("the next day", |status| verdict(status).starts_with("Nothing is lost today") && emitted(status) == 7);
+    let top = sluice::cli::top::view::lines(&status, &Default::default(), 160);
+    let top = top.into_iter().flatten().map(|(text, _)| text + " ").collect::<String>();
+    assert!(top.find("DAY2").expect("it is listed") < top.find("DAY1").expect("it is listed"), "{top}");
+    for text in [top, done(folder.path(), &["stat", "config.toml"])] {
+        assert_has(&text, &["3 messages lost on every side (before this trading day"]);
+    }
+    exchange.send(0, 2, &[]);
+    exchange.send(0, 1, BOTH);
+    run.until("the new loss", |status| verdict(status).contains(": 2 messages lost"));
+    metric("feed_lost_messages_total", &[], "5.0");
+}
+
+fn a_silence_until_the_close_is_named_unless_the_group_is_quiet() {
+    let folder = workspace();
+    let mut exchange = Exchange::new(2);
+    let hour = (sluice::sys::clock::utc_ns() / 3_600_000_000_000 % 24) as i8;
+    let clock = WallClock::new(folder.path());
+    clock.set(12 - hour);
+    let hours = "hours = { zone = \"UTC\", open = [\"Mon-Sun 09:00-16:00\"] }";
+    let keys = format!("group_timeout = \"1s\"\nside_timeout = \"1h\"\nquiet = [\"{}\"]\n{hours}", group(1));
+    let run = exchange.capture(folder.path(), &keys, &clock.variables());
+    (0..2).for_each(|channel| _ = exchange.send(channel, 1, BOTH));
+    let is_old = |row: &Value| row["age_seconds"].as_f64() >= Some(1.5);
+    let status = exchange.beat(&run, &[(0, BOTH)], |status| rows(status).iter().any(is_old));
+    assert_eq!(verdict(&status), "Nothing is lost, and nothing is wrong.");
+
+    run.until("the outage", |status| rows(status).iter().all(is_old));
+    clock.set(17 - hour);
+    let line = "feed deep: messages may be missing in 239.192.1.0:10378: silent until the close";
+    let status = run.until("the close", |status| verdict(status).contains(line));
+    assert_eq!(status["health"]["healthy"], true);
+    assert_has(&done(folder.path(), &["report", "config.toml"]), &[line]);
+    exchange.send(1, 4, &[]);
+    exchange.send(1, 1, BOTH);
+    run.until("the gap of the quiet group", |status| verdict(status).contains("4 messages lost"));
+}
+
+fn a_lapped_reader_with_a_store_has_lost_nothing() {
+    let folder = workspace();
+    let mut exchange = Exchange::new(1);
+    let ring = Shm::new("history");
+    let keys = format!("side_timeout = \"1h\"\npublish = \"{}\"\npublish_capacity = 256", ring.text());
+    let run = exchange.capture(folder.path(), &keys, &[]);
+    exchange.send(0, 1, BOTH);
+    let reader = Sluice::start_in(folder.path(), &["ring", "tail", ring.text(), "--store", "store", "--follow"]);
+    run.until("the reader", |status| status["ring"]["readers"][0].is_object());
+    reader.signal(nix::sys::signal::Signal::SIGSTOP);
+    stopped(reader.pid());
+    (0..6).for_each(|_| _ = exchange.send(0, 100, BOTH));
+    run.until("the lap", |status| status["ring"]["readers"][0]["lag"].as_u64() >= Some(600));
+    reader.signal(nix::sys::signal::Signal::SIGCONT);
+    run.until("it has caught up", |status| verdict(status) == "Nothing is lost, and nothing is wrong.");
 }
 
 fn silent_groups_are_named_everywhere_and_fail_with_the_key() {

@@ -9,7 +9,7 @@ mod recent_gaps;
 mod report_request;
 mod sink;
 mod store_link;
-mod unplaced;
+pub(super) mod unplaced;
 mod unsent;
 
 use std::any::Any;
@@ -50,6 +50,8 @@ const BATCH_ITEMS: usize = 64;
 const ROOM_AGAIN_NS: i64 = 1_000_000;
 /// How often the counter of live sides is updated.
 const SIDES_EVERY_NS: i64 = 20_000_000;
+/// How often new heartbeats and end marks go to the store.
+const MARKS_EVERY_NS: i64 = 200_000_000;
 /// Shortest time between two reports: a report allocates memory, and takes longer with each gap.
 const REPORT_EVERY_NS: i64 = 50_000_000;
 
@@ -123,6 +125,7 @@ pub struct ArbiterWorker {
     reports: Arc<ReportRequest>,
     report_at: i64,
     sides_at: i64,
+    marks_at: i64,
     findings: FeedFindings,
     compare_at: i64,
     stopped: bool,
@@ -264,6 +267,7 @@ impl ArbiterWorker {
             reports: parts.desk,
             report_at: 0,
             sides_at: 0,
+            marks_at: 0,
             findings: FeedFindings::default(),
             compare_at: 0,
             stopped: false,
@@ -364,6 +368,18 @@ impl ArbiterWorker {
         self.finished = true;
     }
 
+    fn pass_marks(&mut self, now: i64) {
+        if now < self.marks_at {
+            return;
+        }
+        self.marks_at = now + MARKS_EVERY_NS;
+        self.arbiter.pass_marks(self.outlet.room_for_marks(), &mut self.outlet);
+        if !self.outlet.staged.is_empty() {
+            self.outlet.pass_on(&self.areas);
+            self.outlet.store.iter_mut().for_each(|store| store.flush());
+        }
+    }
+
     fn report(&self) -> ArbiterReport {
         let side = |(at, bursts): (usize, &Bursts)| SideBursts { side: Side(at as u8).letter(), peaks: bursts.peaks() };
         ArbiterReport { bursts: self.outlet.bursts.iter().enumerate().map(side).collect(), ..self.arbiter.report() }
@@ -373,6 +389,7 @@ impl ArbiterWorker {
     fn show_groups(&self) -> bool {
         let streams = self.outlet.runs.iter().zip(&self.outlet.stream_groups);
         self.reports.put_groups(streams.filter_map(|(run, groups)| Some((run.as_ref()?.0, *groups))))
+            && self.reports.put_heard(self.arbiter.last_heard())
     }
 
     fn show_stamps(&mut self) {
@@ -479,6 +496,7 @@ impl Worker for ArbiterWorker {
                 self.arbiter.count_groups();
             }
             self.show_findings();
+            self.pass_marks(turn.now);
         }
         self.report_if_wanted(turn.now);
         work

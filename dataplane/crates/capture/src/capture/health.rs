@@ -9,17 +9,7 @@ use crate::metrics::refused::Refused;
 /// How often the message balance is checked. Each check asks every arbiter for a report.
 const REST_LOOK_NS: i64 = 5_000_000_000;
 
-/// A sign for each place and reason of lost frames. A single frame is enough.
-pub(super) fn frames_lost(losses: &[HostLoss], out: &mut Vec<Sign>) {
-    for loss in losses {
-        let HostLoss { frames: Some(frames), reason, cause, remedy, .. } = loss else { continue };
-        let place = loss.place();
-        let what = format!("{place}: frames were lost on this host ({reason}): {cause}: {remedy}");
-        out.push(Sign::new(HealthReason::FramesLost, SignRule::Grows(*frames), format!("{place} {reason}"), what));
-    }
-}
-
-/// Silent sides, and messages that were lost after the arbiter. `live` has a bit for each live side, if silence is a fault now.
+/// The signs of silent sides. `live` has a bit for each live side, if silence is a fault now.
 pub(super) fn feed(
     feed: &FeedView,
     live: Option<u64>,
@@ -27,16 +17,8 @@ pub(super) fn feed(
     refused: &[Option<Refused>],
     out: &mut Vec<Sign>,
 ) {
-    let get = |counter| feed.counters.get(counter);
-    let messages =
-        get(ArbiterCounter::LostLinkFull) + get(ArbiterCounter::LostCopyPool) + get(ArbiterCounter::PublishRefused);
-    let what = format!("feed \"{}\": messages were lost before its store or ring", feed.name);
-    out.push(Sign::new(HealthReason::MessagesLost, SignRule::Grows(messages), feed.name.clone(), what));
-    let what = format!("feed \"{}\": raw frames were lost before its store", feed.name);
-    let frames = SignRule::Grows(get(ArbiterCounter::LostRaw));
-    out.push(Sign::new(HealthReason::MessagesLost, frames, format!("{} raw", feed.name), what));
     if let Some(live) = live {
-        let heard = get(ArbiterCounter::Segments) > 0;
+        let heard = feed.counters.get(ArbiterCounter::Segments) > 0;
         sides(&feed.name, &feed.sides, live, heard, losses, refused, out);
     }
 }

@@ -165,6 +165,7 @@ pub fn plan_with_faults(
             SourceSpec::Recover(feed) => servers.push(builder.recover(index, *feed)?),
         }
     }
+    builder.channels.values().flat_map(|feed| &feed.listed).for_each(|channel| channel.link_copies());
     for feed in 0..config.feeds.len() {
         builder.arbiter(feed, publisher(&config.feeds[feed]), stored.get(&config.feeds[feed].name))?;
     }
@@ -424,6 +425,7 @@ impl<'a> Builder<'a> {
         );
         let channels = self.channels(config);
         let known = std::mem::take(&mut channels.known);
+        let worker = worker.telling(Arc::clone(&channels.on_damaged));
         let worker = worker.with_numbers(known, |side, place| Some(channels.at(side, place)?.number));
         self.workers.push((core, Box::new(worker)));
         Ok(())

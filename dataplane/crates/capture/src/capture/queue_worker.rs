@@ -1,5 +1,6 @@
 //! The queue worker of one receive queue: takes frames, finds their feed and side, and passes them to the arbiter.
 
+mod damaged;
 mod destinations;
 pub(crate) mod faults;
 pub(super) mod gate;
@@ -361,7 +362,9 @@ impl QueueWorker {
                 return self.pass_raw(token, (reason, reason.unplaced()), place);
             }
         };
-        let verdict = self.intakes[place].gate.judge(packet, &view);
+        let Intake { gate, heard } = &self.intakes[place];
+        let verdict = gate.judge(packet, &view, || heard.has_good_copy());
+        let capture_ns = token.capture_ns;
         let waiting = if let Some(refusal) = verdict.refusal {
             self.intakes[place].heard.note_refused(refusal.cause(), token.capture_ns);
             self.refusals.tell(&self.name, refusal, &self.destinations.list[place]);
@@ -376,8 +379,12 @@ impl QueueWorker {
             }
         };
         if waiting.is_none() {
-            let gate = &mut self.intakes[place].gate;
+            let Intake { gate, heard } = &mut self.intakes[place];
             gate.note(verdict);
+            heard.note_checksums(gate.is_right());
+            if verdict.is_damaged {
+                heard.damaged.note(capture_ns);
+            }
             self.lanes.iter_mut().for_each(|lanes| lanes.checksums[place] = gate.usual());
         }
         waiting

@@ -14,6 +14,7 @@ use crate::metrics::counter::CounterReader;
 use crate::metrics::counter_table::{self, add_json, samples, to_json};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
 use crate::metrics::history::Count;
+use crate::metrics::loss::{self, Loss, LossKind};
 use crate::metrics::table::{Metric, Sample, Source};
 use crate::sync::latest::Latest;
 use crate::sys::{clock, file};
@@ -168,20 +169,30 @@ impl Source for LedgerStatus {
         }
     }
 
-    fn health(&self, _now: i64, out: &mut Vec<Sign>) {
-        let get = |counter| self.fanout.get(counter);
-        let sign = |reason, shape, what: &str| Sign::new(reason, shape, "ledger", format!("ledger.serve: {what}"));
-        let lost = get(FanoutCounter::UnwrittenDropped)
-            + get(FanoutCounter::LostLedgers)
-            + get(FanoutCounter::NoSpace)
-            + get(FanoutCounter::DiskFailed);
-        let what = "ledgers could not be read or written, or were deleted before they were written";
-        out.push(sign(HealthReason::LedgerLosing, SignRule::Grows(lost), what));
+    fn losses(&self, out: &mut Vec<Loss>) {
+        const NAME: &str = "ledger archive";
+        let counters = [
+            (LossKind::LedgersUnwritten, FanoutCounter::UnwrittenDropped),
+            (LossKind::LedgersDamaged, FanoutCounter::LostLedgers),
+            (LossKind::LedgerDiskFull, FanoutCounter::NoSpace),
+            (LossKind::LedgerDiskFailed, FanoutCounter::DiskFailed),
+        ];
+        out.extend(counters.map(|(kind, counter)| Loss::new(kind, NAME, self.fanout.get(counter))));
         let gaps = self.gaps();
-        if !gaps.is_empty() {
-            let what = format!("{} from the stored ledgers", Ranges::from_iter(gaps).as_missing());
-            out.push(sign(HealthReason::LedgerGap, SignRule::Holds, &what));
+        if let Some(&(first, last)) = gaps.first() {
+            let mut loss = Loss::new(LossKind::LedgerGap, NAME, missing(&gaps));
+            loss.cause += &format!("; the first gap is {first} to {last}");
+            loss.sentence =
+                Some(format!("ledger.serve: {} from the stored ledgers", Ranges::from_iter(gaps).as_missing()));
+            out.push(loss);
         }
+    }
+
+    fn health(&self, _now: i64, out: &mut Vec<Sign>) {
+        let sign = |reason, shape, what: &str| Sign::new(reason, shape, "ledger", format!("ledger.serve: {what}"));
+        let mut losses = Vec::new();
+        self.losses(&mut losses);
+        loss::signs(&losses, out);
         if let Some((path, why)) = self.unserved().first() {
             let what = format!("ledger.serve: {path} is not served: {why}");
             out.push(Sign::new(HealthReason::LedgerGap, SignRule::Holds, "ledger segments", what));

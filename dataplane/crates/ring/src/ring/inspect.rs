@@ -7,9 +7,23 @@ use super::error::RingError;
 use super::mapping::{MappedRing, WritablePart};
 use super::producer_liveness::{Producer, STALL_AFTER_NS};
 use super::raw::RawReader;
+use crate::sync::reader_registry::NAME_BYTES;
 use crate::sys::clock::monotonic_ns;
 use crate::sys::shared_memory::process_exists;
 use crate::wire::ring::{HEADER_BYTES, Header, REGISTRY_ENTRY_BYTES, offset};
+
+/// The end of the registered name of a reader that takes overwritten records from a store.
+pub(crate) const STORE_SUFFIX: &str = "+store";
+
+/// The name under which a reader with a store registers.
+#[doc(hidden)]
+pub fn name_with_store(name: &str) -> String {
+    let mut name = name.to_string();
+    while name.len() + STORE_SUFFIX.len() >= NAME_BYTES {
+        name.pop();
+    }
+    name + STORE_SUFFIX
+}
 
 /// One entry of the reader registry.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -24,6 +24,11 @@ pub fn lost_on_every_side(stream: &Value) -> u64 {
     number(&stream["gap"]).saturating_sub(number(&stream["not_running"]))
 }
 
+/// Whether a later session or run has replaced a stream. A process of an earlier release does not report this.
+pub fn is_replaced(stream: &Value) -> bool {
+    stream["current"] == false
+}
+
 /// The groups of a stream or a gap, in the order of the sides. Sides can share an address.
 pub fn addresses(of: &Value) -> impl Iterator<Item = &str> {
     let all = items(&of["groups"]);

@@ -344,6 +344,7 @@ impl HealthBoard {
             return;
         }
         let signs = sources.health(now);
+        sources.date_losses();
         self.held().grown.update(&signs, clock::utc_ns());
         let changes = self.held().keeper.look(signs, now);
         tell(&changes);

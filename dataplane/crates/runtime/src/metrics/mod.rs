@@ -13,6 +13,8 @@ pub mod health_sign;
 pub mod history;
 pub mod http;
 pub mod loop_counter;
+#[doc(hidden)]
+pub mod loss;
 #[cfg(feature = "capture")]
 pub mod number_text;
 #[cfg(feature = "cli")]

@@ -1,9 +1,11 @@
 //! Metrics: what the jobs export, collected on the control thread from counters that the workers own.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use super::health_sign::Sign;
 use super::history::Count;
+use super::loss::{self, Dated, DayStart, Loss, LossBook};
+use crate::sys::clock;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
@@ -125,10 +127,16 @@ pub trait Source: Send + Sync {
     /// The counts for the charts of the status page. Called once a second, so it must not wait for a worker.
     #[doc(hidden)]
     fn counts(&self, _out: &mut Vec<Count>) {}
+    /// The losses since the start; a count of 0 is none. Called a few times a second. `health` gives their [signs](loss::signs).
+    #[doc(hidden)]
+    fn losses(&self, _out: &mut Vec<Loss>) {}
+    /// The current trading day of each live feed.
+    #[doc(hidden)]
+    fn days(&self, _out: &mut Vec<DayStart>) {}
 }
 
 #[derive(Clone, Default)]
-pub struct Sources(Vec<Arc<dyn Source>>);
+pub struct Sources(Vec<Arc<dyn Source>>, Arc<Mutex<LossBook>>);
 
 impl Sources {
     pub fn add(&mut self, source: Arc<dyn Source>) {
@@ -165,13 +173,30 @@ impl Sources {
         counts
     }
 
+    /// The losses of all jobs since the start.
+    #[doc(hidden)]
+    pub fn losses(&self) -> Vec<Loss> {
+        let mut losses = Vec::new();
+        self.0.iter().for_each(|source| source.losses(&mut losses));
+        loss::joined(losses)
+    }
+
+    /// Notes the growth of each loss, and divides it between the current trading day and earlier ones.
+    pub(super) fn date_losses(&self) -> Vec<Dated> {
+        // The lock comes first. An older list after a newer one would look like a filled gap.
+        let mut book = self.1.lock().expect("another thread panicked while it held this lock");
+        let mut days = Vec::new();
+        self.0.iter().for_each(|source| source.days(&mut days));
+        book.update(self.losses(), &days, clock::monotonic_ns(), clock::utc_ns())
+    }
+
     /// The parts of `/status`.
     pub fn status(&self) -> serde_json::Map<String, serde_json::Value> {
         let parts = self.0.iter().map(|source| source.status()).map(|(key, value)| (key.to_string(), value));
         #[cfg(feature = "cli")]
         let parts = {
             let mut status: serde_json::Value = parts.collect();
-            status["overview"] = super::overview::of(&status, crate::sys::clock::utc_ns());
+            status["overview"] = super::overview::of(&status, &self.date_losses(), clock::utc_ns());
             status.as_object_mut().map(std::mem::take).into_iter().flatten()
         };
         parts.collect()

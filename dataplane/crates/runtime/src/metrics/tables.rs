@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use serde_json::Value;
 
-use super::fields::{addresses, items, lost_on_every_side, number, word};
+use super::fields::{addresses, is_replaced, items, lost_on_every_side, number, word};
 pub use super::number_text::{bucketed, nanos};
 use super::text as lines;
 use crate::units::counted;
@@ -250,6 +250,8 @@ fn feed(feed: &Value, text: &mut String) {
     if streams.len() > STREAMS_SHOWN {
         return many_streams(streams, text);
     }
+    let mut streams = Vec::from_iter(streams);
+    streams.sort_by_key(|stream| is_replaced(stream));
     for stream in streams {
         let _ = writeln!(
             text,
@@ -335,6 +337,7 @@ fn many_streams(streams: &[Value], text: &mut String) {
         counted((streams.len() - most.len()) as u64, "stream")
     );
     most.sort_by_key(|stream| std::cmp::Reverse((lost_on_every_side(stream), of_sides(stream).iter().sum::<u64>())));
+    most.sort_by_key(|stream| is_replaced(stream));
     for stream in most.into_iter().take(STREAMS_SHOWN) {
         let sides = of_sides(stream).iter().map(u64::to_string).collect::<Vec<_>>().join(" / ");
         let (name, run, gap) = (word(&stream["stream"]), &stream["run"], lost_on_every_side(stream));

@@ -28,6 +28,7 @@ pub struct ReportRequest {
     findings: Mutex<FeedFindings>,
     /// They are here because `StreamReport` is frozen.
     groups: Mutex<Vec<(SessionKey, StreamGroups)>>,
+    heard: Mutex<Vec<(SessionKey, i64)>>,
     /// The request of a whole feed has no arbiter of its own. It asks those of the feed's parts, and compares and joins their answers.
     parts: Vec<Arc<ReportRequest>>,
     /// When the parts are asked again without a reader, to compare their sessions.
@@ -117,6 +118,22 @@ impl ReportRequest {
         shown.clear();
         shown.extend(groups);
         true
+    }
+
+    /// As [`ReportRequest::put_groups`], for the time of each session's last packet.
+    pub(super) fn put_heard(&self, sessions: impl Iterator<Item = (SessionKey, i64)>) -> bool {
+        let Ok(mut shown) = self.heard.try_lock() else { return false };
+        shown.clear();
+        shown.extend(sessions);
+        true
+    }
+
+    /// The time of each session's last packet, as of the last report.
+    pub(crate) fn heard(&self) -> BTreeMap<SessionKey, i64> {
+        let own = |request: &ReportRequest| {
+            request.heard.lock().expect("another thread panicked while it held this lock").clone()
+        };
+        self.arbiters().flat_map(own).collect()
     }
 
     /// The groups of each session, as of the last report.

@@ -2,11 +2,14 @@
 //!
 //! Never does: measure a silence with capture times or the wall clock. Both can step.
 
+mod day;
 mod ends;
+mod losses;
 mod minute;
 mod pace;
 mod refused;
 mod silence;
+mod tail;
 
 use std::cmp::Reverse;
 use std::net::SocketAddr;
@@ -15,12 +18,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde::Serialize;
 
+use self::day::TradingDay;
 use self::ends::{NewDay, Session};
 pub(crate) use self::minute::Share;
 use self::minute::{InHours, LastMinute};
 use self::pace::Pace;
 use self::refused::{Doubt, Refusals};
 use self::silence::{Activity, Silences};
+use self::tail::{Seen, Tails};
 use super::plan::channels::{FeedChannels, ListedChannel};
 use super::queue_worker::heard::Heard;
 use super::stats::SideCounter;
@@ -41,7 +46,7 @@ pub(crate) enum State {
     Silent,
     /// No packet since the start, but not silent yet.
     Waiting,
-    /// No packet within the timeout, but the other groups of its side have paused too.
+    /// No packet within the timeout, but the other groups of its side have paused too. Or it is quiet by design.
     Quiet,
     Live,
     /// Its session has ended with an end mark.
@@ -79,6 +84,9 @@ pub struct ChannelState {
     pub doubt: Option<Doubt>,
     has_sent: bool,
     has_ended: bool,
+    is_quiet: bool,
+    /// Its streams since the start.
+    streams: u64,
 }
 
 /// Watches the groups of one live feed.
@@ -96,6 +104,8 @@ struct Watched {
     last_ns: Option<i64>,
     is_open: bool,
     pace: Pace,
+    day: TradingDay,
+    tails: Tails,
 }
 
 struct WatchedSide {
@@ -109,6 +119,7 @@ struct Group {
     address: SocketAddr,
     side: usize,
     channel: usize,
+    is_quiet: bool,
     /// One for each queue, with the time of the last packet at the last check.
     heard: Vec<(Arc<Heard>, i64)>,
     counters: Vec<CounterReader<SideCounter>>,
@@ -127,9 +138,15 @@ struct Group {
 impl GroupWatch {
     /// A watch for the planned channels of a feed.
     pub fn new(feed: &Feed, channels: &FeedChannels) -> GroupWatch {
+        let state = |listed: &ListedChannel| {
+            let is_quiet = listed.groups.iter().flatten().next().is_some_and(|group| feed.is_quiet(*group));
+            ChannelState { is_quiet, ..ChannelState::default() }
+        };
+        let states: Vec<ChannelState> = channels.listed.iter().map(state).collect();
         let side = |side: usize| {
             let listed = channels.listed.iter().enumerate();
-            let groups: Vec<Group> = listed.filter_map(|(at, listed)| Group::new(side, at, listed)).collect();
+            let groups: Vec<Group> =
+                listed.filter_map(|(at, listed)| Group::new(side, at, listed, states[at].is_quiet)).collect();
             WatchedSide {
                 silences: Silences::new(groups.len(), feed.silent_after_ns()),
                 groups,
@@ -139,11 +156,13 @@ impl GroupWatch {
         };
         let watched = Watched {
             sides: (0..feed.sides.len()).map(side).collect(),
-            channels: vec![ChannelState::default(); channels.listed.len()],
+            channels: states,
             silences: Silences::new(channels.listed.len(), feed.silent_after_ns()),
             last_ns: None,
             is_open: true,
             pace: Pace::default(),
+            day: TradingDay::default(),
+            tails: Tails::new(channels.listed.len(), feed.silent_after_ns(), feed.hours.is_some()),
         };
         GroupWatch { feed: feed.clone(), watched: Mutex::new(watched) }
     }
@@ -159,7 +178,18 @@ impl GroupWatch {
         let now_ns = clock::monotonic_ns();
         watched.read_packets(now_ns);
         watched.read_ends(now_ns, is_open);
-        let activity = |channel: &ChannelState| Activity { has_sent: channel.has_sent, is_excused: channel.has_ended };
+        watched.day.check_hours(now_ns, is_open);
+        let seen = |&ChannelState { has_sent, has_ended, is_quiet, streams, .. }: &ChannelState| Seen {
+            has_sent,
+            has_ended,
+            is_quiet,
+            streams,
+        };
+        watched.tails.check(now_ns, is_open, watched.channels.iter().map(seen));
+        let activity = |channel: &ChannelState| Activity {
+            has_sent: channel.has_sent,
+            is_excused: channel.has_ended || channel.is_quiet,
+        };
         watched.silences.check(now_ns, watched.channels.iter().map(activity));
         for (at, channel) in watched.channels.iter_mut().enumerate() {
             channel.is_silent = watched.silences.of(at).is_some();
@@ -199,6 +229,13 @@ impl GroupWatch {
         self.watched().sides_since(clock::monotonic_ns() - self.feed.side_timeout().map_or(0, Span::nanos))
     }
 
+    /// The sides that have only quiet groups, with a bit for each.
+    pub(crate) fn quiet_sides(&self) -> u64 {
+        let watched = self.watched();
+        let quiet = watched.sides.iter().map(|side| side.groups.iter().all(|group| group.is_quiet));
+        quiet.enumerate().fold(0, |sides, (side, is_quiet)| sides | u64::from(is_quiet) << side)
+    }
+
     /// By side: the messages that its own groups have lost within the trading hours.
     pub(crate) fn lost_in_hours(&self) -> Vec<u64> {
         let lost =
@@ -231,6 +268,7 @@ impl GroupWatch {
                 Some(age_ns) if age_ns < after_ns => State::Live,
                 _ if !watched.is_open => State::Closed,
                 Some(_) => State::Quiet,
+                None if group.is_quiet => State::Quiet,
                 None => State::Waiting,
             };
             GroupRow {
@@ -294,7 +332,14 @@ impl Watched {
             let counts = &group.counts[group.side];
             let is_marked =
                 counts.has_new_end.swap(false, Ordering::Relaxed) || counts.has_ended.load(Ordering::Relaxed);
-            day = day.max(group.session.check(now_ns, counts.streams.load(Ordering::Relaxed), is_marked));
+            let streams = counts.streams.load(Ordering::Relaxed);
+            let channel = &mut self.channels[group.channel];
+            channel.streams = channel.streams.max(streams);
+            // A quiet group may restart its numbers at any time.
+            if let Some(new) = group.session.check(now_ns, streams, is_marked).filter(|_| !group.is_quiet) {
+                self.day.begin_session(now_ns);
+                day = day.max(Some(new));
+            }
         }
         self.channels.iter_mut().for_each(|channel| channel.has_ended = false);
         for group in self.sides.iter_mut().flat_map(|side| &mut side.groups) {
@@ -303,13 +348,20 @@ impl Watched {
             }
             self.channels[group.channel].has_ended |= group.session.has_ended();
         }
+        let mut heard =
+            self.channels.iter().filter(|channel| !channel.is_quiet && channel.packets.is_some()).peekable();
+        if heard.peek().is_some() && heard.all(|channel| channel.has_ended) {
+            self.day.end_sessions(now_ns);
+        }
     }
 }
 
 impl WatchedSide {
     fn check_silences(&mut self, feed: &str, side: &str, now_ns: i64, is_open: bool) {
-        let activity =
-            |group: &Group| Activity { has_sent: group.has_sent, is_excused: group.session.has_ended() || !is_open };
+        let activity = |group: &Group| Activity {
+            has_sent: group.has_sent,
+            is_excused: group.session.has_ended() || group.is_quiet || !is_open,
+        };
         self.silences.check(now_ns, self.groups.iter().map(activity));
         let (mut stopped, mut returned) = (Vec::new(), Vec::new());
         for (at, group) in self.groups.iter_mut().enumerate() {
@@ -356,11 +408,12 @@ impl WatchedSide {
 }
 
 impl Group {
-    fn new(side: usize, channel: usize, listed: &ListedChannel) -> Option<Group> {
+    fn new(side: usize, channel: usize, listed: &ListedChannel, is_quiet: bool) -> Option<Group> {
         Some(Group {
             address: listed.groups[side]?,
             side,
             channel,
+            is_quiet,
             heard: listed.heard[side].iter().map(|heard| (heard.clone(), 0)).collect(),
             counters: listed.counters[side].clone(),
             counts: listed.counts.clone(),

@@ -1,6 +1,6 @@
 //! The rule for a channel whose latest packets were refused: no later number shows a gap, but it may lack messages. No I/O.
 
-use serde_json::{Value, json};
+use serde::Serialize;
 
 use super::{Group, GroupWatch, Watched, named};
 use crate::metrics::refused::Refused;
@@ -29,6 +29,16 @@ pub struct Doubt {
     first_ns: i64,
     /// The check that found it (monotonic).
     found_ns: i64,
+}
+
+/// The channels that may lack messages for one cause, as an entry of `/status`.
+#[derive(Serialize)]
+pub(crate) struct Doubted {
+    #[serde(skip)]
+    pub cause: Refused,
+    pub line: String,
+    pub first_ns: i64,
+    pub last_ns: i64,
 }
 
 impl Group {
@@ -99,18 +109,19 @@ impl Watched {
 
 impl GroupWatch {
     /// The channels that may lack messages, in one entry of `/status` for each cause.
-    pub(crate) fn doubts(&self) -> Vec<Value> {
+    pub(crate) fn doubts(&self) -> Vec<Doubted> {
         let watched = self.watched();
         let entry = |cause: Refused| {
             let doubt =
                 |group: &Group| watched.channels[group.channel].doubt.filter(|it| it.is_due && it.cause == cause);
             let groups = watched.groups().filter(|group| doubt(group).is_some() && group.refused().is_some());
             let groups = named(groups.map(|group| group.address))?;
-            Some(json!({
-                "line": format!("{groups}: {}", cause.text()),
-                "first_ns": watched.groups().filter_map(doubt).map(|doubt| doubt.first_ns).min(),
-                "last_ns": watched.groups().filter_map(doubt).map(|doubt| doubt.last_ns).max(),
-            }))
+            Some(Doubted {
+                cause,
+                line: format!("{groups}: {}", cause.text()),
+                first_ns: watched.groups().filter_map(doubt).map(|doubt| doubt.first_ns).min()?,
+                last_ns: watched.groups().filter_map(doubt).map(|doubt| doubt.last_ns).max()?,
+            })
         };
         Refused::ALL.into_iter().filter_map(entry).collect()
     }

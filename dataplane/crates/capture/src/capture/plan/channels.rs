@@ -32,6 +32,17 @@ pub struct ListedChannel {
 }
 
 impl ListedChannel {
+    /// Shows each group its copies on the other sides. Call it when all queues are planned.
+    pub(super) fn link_copies(&self) {
+        for (side, queues) in self.heard.iter().enumerate() {
+            let others = self.heard.iter().enumerate().filter(|(other, _)| *other != side);
+            let copies = others.flat_map(|(_, queues)| queues).map(Arc::downgrade);
+            for heard in queues {
+                heard.copies.get_or_init(|| copies.clone().collect());
+            }
+        }
+    }
+
     pub fn group_set(&self) -> GroupSet {
         self.groups.into_iter().flatten().collect()
     }
@@ -45,6 +56,8 @@ pub struct FeedChannels {
     pub is_listed: bool,
     /// For such files: what their store knows.
     pub(super) known: Known,
+    /// For files: tells their store the packets that were kept with a wrong checksum.
+    pub on_damaged: crate::capture::file_worker::OnDamaged,
     /// The lists show which groups are one channel, and the packets may not.
     pub(super) by_group: bool,
     /// For each side, the index in `listed` of its first group.
@@ -81,7 +94,15 @@ impl FeedChannels {
             }
         }
         let is_listed = feed.sides.iter().all(|side| !side.groups.is_empty());
-        FeedChannels { protocol, listed, is_listed, known: Known::default(), by_group, firsts }
+        FeedChannels {
+            protocol,
+            listed,
+            is_listed,
+            known: Known::default(),
+            on_damaged: Arc::default(),
+            by_group,
+            firsts,
+        }
     }
 
     /// The channel of the group at this position of a side's list.

@@ -3,10 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use super::groups::{self, GroupDay};
+use super::losses::{self, DayLoss};
 use super::restart::{NotRunning, Restart};
 use super::unplaced::UnplacedPackets;
 use super::{DayReport, text};
 use crate::capture::host_loss::HostLoss;
+use crate::metrics::loss::Loss;
 
 /// The complete report of a day.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -25,6 +27,9 @@ pub struct FullReport {
     /// Of the live feeds.
     #[serde(default)]
     pub groups: Vec<GroupDay>,
+    /// The losses of all jobs, as the verdict has named them.
+    #[serde(default)]
+    pub losses: Vec<DayLoss>,
     /// For each store of a live feed.
     #[serde(default)]
     pub coverage: Vec<DayCoverage>,
@@ -47,6 +52,7 @@ impl FullReport {
     pub fn text(&self) -> String {
         let mut text = text::render(&self.day, &self.lost_here, &self.not_running, &self.unplaced);
         self.day.feeds.iter().for_each(|feed| groups::render(&feed.feed, &self.groups, &mut text));
+        losses::render(&self.losses, &mut text);
         for DayCoverage { store, lines, .. } in &self.coverage {
             text += &format!("\nstore {store}\n  {}\n", lines.join("\n  "));
         }
@@ -71,6 +77,9 @@ pub struct LossRecorder {
     /// The same two for groups.
     earlier_groups: Vec<GroupDay>,
     base_groups: Vec<GroupDay>,
+    /// The same two for the list of all losses.
+    earlier_list: Vec<DayLoss>,
+    base_list: Vec<Loss>,
 }
 
 impl LossRecorder {
@@ -81,21 +90,31 @@ impl LossRecorder {
         unplaced: UnplacedPackets,
         restarts: Vec<Restart>,
         groups: Vec<GroupDay>,
+        list: Vec<Loss>,
     ) {
         *self = LossRecorder {
             base: losses,
             base_unplaced: unplaced,
             base_restarts: restarts,
             base_groups: groups,
+            base_list: list,
             ..LossRecorder::default()
         };
     }
 
     /// Adds the losses in the day's file.
     pub fn take_up(&mut self, file: &[u8]) {
-        let parts = serde_json::from_slice(file)
-            .map(|report: FullReport| (report.lost_here, report.unplaced, report.not_running, report.groups));
-        (self.earlier, self.earlier_unplaced, self.earlier_stops, self.earlier_groups) = parts.unwrap_or_default();
+        let Ok(report) = serde_json::from_slice::<FullReport>(file) else { return };
+        self.earlier = report.lost_here;
+        self.earlier_unplaced = report.unplaced;
+        self.earlier_stops = report.not_running;
+        self.earlier_groups = report.groups;
+        self.earlier_list = report.losses;
+    }
+
+    /// The day's list of losses, from that since the start of the process.
+    pub fn list_of_day(&self, list: &[Loss]) -> Vec<DayLoss> {
+        losses::of_day(list, &self.base_list, &self.earlier_list)
     }
 
     /// The messages that the day's restarts have missed.
@@ -159,7 +178,7 @@ mod tests {
         let mut recorder = LossRecorder::default();
         let lost_here = recorder.of_day(&[cut(0, 5), cut(1, 2)]);
         assert_eq!(frames(&lost_here), [Some(7)]);
-        recorder.begin(vec![cut(0, 5), cut(1, 2)], UnplacedPackets::default(), Vec::new(), Vec::new());
+        recorder.begin(vec![cut(0, 5), cut(1, 2)], UnplacedPackets::default(), Vec::new(), Vec::new(), Vec::new());
         assert_eq!(recorder.of_day(&[cut(0, 5), cut(1, 2)]), [], "they were lost yesterday");
         assert_eq!(frames(&recorder.of_day(&[cut(0, 5), cut(1, 3), cut(2, 10)])), [Some(11)]);
 
@@ -174,6 +193,7 @@ mod tests {
             not_running: Vec::new(),
             unplaced: UnplacedPackets::default(),
             groups: Vec::new(),
+            losses: Vec::new(),
             coverage: Vec::new(),
         }
         .json();

@@ -14,6 +14,8 @@ use crate::units::Side;
 
 pub(crate) mod groups;
 #[cfg(feature = "cli")]
+mod losses;
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod lost_here;
 pub(crate) mod restart;

@@ -6,6 +6,8 @@ use crate::wire::packet::UdpView;
 use crate::wire::packet::checksum::{Checksum, Usual};
 
 /// So many right checksums in a row begin the test, and so many wrong ones end it. A replayed capture can have only wrong ones.
+///
+/// The test does not end while another side has right checksums, because its copies replace the refused packets.
 pub(super) const ROW: u8 = 16;
 
 /// What a gate knows about the checksums of its group.
@@ -19,6 +21,8 @@ enum Test {
     Steady,
     /// So many wrong ones in a row were refused.
     Failing(u8),
+    /// The test has ended, so wrong checksums pass and are counted. So many right ones came in a row.
+    Stopped(u8),
 }
 
 /// Why a datagram must not reach the arbiter's streams.
@@ -34,6 +38,8 @@ pub(super) enum Refusal {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Verdict {
     pub refusal: Option<Refusal>,
+    /// It passes with a wrong checksum, although its group had right ones.
+    pub is_damaged: bool,
     next: Test,
 }
 
@@ -91,25 +97,47 @@ impl Gate {
             Test::Off => Usual::Any,
             Test::Steady => Usual::NotWrong,
             Test::Waiting(0) => Usual::NotRight,
-            Test::Waiting(_) | Test::Failing(_) => Usual::Unfilled,
+            Test::Waiting(_) | Test::Failing(_) | Test::Stopped(_) => Usual::Unfilled,
         }
     }
 
     /// Decides on any datagram. The checksums of a foreign sender say nothing about the group.
-    pub(super) fn judge(&self, frame: &[u8], view: &UdpView<'_>) -> Verdict {
-        let (refusal, next) = match self.test {
-            test if !self.names(view.src) => (Some(Refusal::Sender(view.src)), test),
-            test if self.has_usual_checksum(frame, view) => (None, test),
-            test => match (test, Checksum::of(frame, view) == Checksum::Right) {
-                (Test::Waiting(right), true) if right + 1 < ROW => (None, Test::Waiting(right + 1)),
-                (_, true) => (None, Test::Steady),
-                (Test::Waiting(_), false) => (None, Test::Waiting(0)),
-                (Test::Failing(wrong), false) if wrong + 1 < ROW => (Some(Refusal::Checksum), Test::Failing(wrong + 1)),
-                (Test::Failing(_), false) => (Some(Refusal::LastChecksum), Test::Waiting(0)),
-                (_, false) => (Some(Refusal::Checksum), Test::Failing(1)),
-            },
-        };
-        Verdict { refusal, next }
+    ///
+    /// `has_good_copy`: another side of the channel is live, and its checksums are right.
+    pub(super) fn judge(&self, frame: &[u8], view: &UdpView<'_>, has_good_copy: impl Fn() -> bool) -> Verdict {
+        let pass = |next| Verdict { refusal: None, is_damaged: false, next };
+        let refuse = |refusal, next| Verdict { refusal: Some(refusal), is_damaged: false, next };
+        if !self.names(view.src) {
+            return refuse(Refusal::Sender(view.src), self.test);
+        }
+        if self.has_usual_checksum(frame, view) {
+            return pass(self.test);
+        }
+        if Checksum::of(frame, view) == Checksum::Right {
+            return pass(match self.test {
+                Test::Waiting(right) if right + 1 < ROW => Test::Waiting(right + 1),
+                Test::Stopped(right) if right + 1 < ROW => Test::Stopped(right + 1),
+                _ => Test::Steady,
+            });
+        }
+        match self.test {
+            Test::Off => pass(Test::Off),
+            Test::Waiting(_) => pass(Test::Waiting(0)),
+            Test::Steady => refuse(Refusal::Checksum, Test::Failing(1)),
+            Test::Failing(wrong) if wrong + 1 < ROW => refuse(Refusal::Checksum, Test::Failing(wrong + 1)),
+            Test::Failing(_) | Test::Stopped(_) if has_good_copy() => refuse(Refusal::Checksum, Test::Failing(ROW - 1)),
+            Test::Failing(_) => refuse(Refusal::LastChecksum, Test::Stopped(0)),
+            Test::Stopped(_) => Verdict { is_damaged: true, ..pass(Test::Stopped(0)) },
+        }
+    }
+
+    /// Whether the group's checksums are right. A few wrong ones must not end the test of another side.
+    pub(super) fn is_right(&self) -> bool {
+        match self.test {
+            Test::Steady => true,
+            Test::Failing(wrong) => wrong < ROW / 2,
+            Test::Off | Test::Waiting(_) | Test::Stopped(_) => false,
+        }
     }
 
     /// Counts the datagram of the newest verdict.

@@ -54,8 +54,8 @@ impl RefusalLog {
                 "a packet with a wrong UDP checksum is unplaced (checksum): check the cables and switches".into()
             }
             Refusal::LastChecksum => format!(
-                "{ROW} UDP checksums in a row were wrong, so the test stops until {ROW} are right. \
-                 These packets are unplaced, but further damaged ones can win over good copies. \
+                "{ROW} UDP checksums in a row were wrong and no other side has right ones, so the test stops until {ROW} are right. \
+                 These packets are unplaced, but further damaged ones are kept. \
                  Check the cables and switches. For replayed captures, set udp_checksums = false"
             ),
         };

@@ -1,4 +1,4 @@
-//! Unplaced packets, copies that differ and the last gaps, in the status, the metrics and the health.
+//! Unplaced packets, copies that differ and the last gaps, in the status and the metrics.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,6 @@ use crate::capture::quality::restart::Restart;
 use crate::feed::arbiter::findings::Notice;
 use crate::feed::arbiter::unplaced::Reason;
 use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED};
-use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
 use crate::metrics::table::Sample;
 use crate::units::Side;
 
@@ -60,37 +59,12 @@ pub(super) fn add_json(feed: &FeedView, report: Option<&ArbiterReport>, json: &m
     json["not_running"] = json!((not_running.messages > 0).then_some(not_running));
     let groups = feed.desk.groups();
     let listed = json.pointer_mut("/report/streams").and_then(Value::as_array_mut).into_iter().flatten();
-    for (stream, of) in listed.zip(report.iter().flat_map(|report| &report.streams)) {
+    let reported = report.map_or(&[][..], |report| &report.streams);
+    for ((stream, of), is_current) in listed.zip(reported).zip(super::current::of(feed, reported)) {
+        stream["current"] = is_current.into();
         let own = groups.get(&of.key).filter(|_| of.stream != SUM_OF_ENDED);
         stream["groups"] = (0..feed.sides.len()).map(|side| json!(own.and_then(|own| *own.get(side)?))).collect();
         let missed = stream["stream"].as_str().and_then(|name| streams.get(name));
         stream["not_running"] = json!(missed.copied().unwrap_or(0));
-    }
-}
-
-pub(super) fn health(feed: &FeedView, out: &mut Vec<Sign>) {
-    let (name, findings) = (&feed.name, feed.desk.findings());
-    let mut differing = 0;
-    for (reason, packets) in
-        findings.found.unplaced.reasons().filter(|(reason, packets)| reason.is_fault() && *packets > 0)
-    {
-        differing += if reason == Reason::Differs { packets } else { 0 };
-        // The queue that received a cut frame reports it, with its cause.
-        if reason != Reason::Cut || feed.from_files {
-            let (label, cause) = (reason.label(), reason.cause());
-            let what = format!("feed \"{name}\": packets are unplaced ({label}): {cause}");
-            out.push(Sign::new(HealthReason::Unplaced, SignRule::Grows(packets), format!("{name} {label}"), what));
-        }
-    }
-    if let Some(notice) = findings.found.notices.iter().rfind(|notice| notice.is_fault()) {
-        let rule = SignRule::Grows(findings.found.notices.len() as u64 + differing);
-        let lasting = findings.found.notices.iter().find(|notice| notice.is_lasting());
-        let (notice, rule) = lasting.map_or((notice, rule), |lasting| (lasting, SignRule::Holds));
-        out.push(Sign::new(HealthReason::CopiesDiffer, rule, name.clone(), format!("feed \"{name}\": {notice}")));
-    }
-    if findings.not_stored > 0 {
-        let what = format!("feed \"{name}\": unplaced packets were lost before its store: raise unplaced_rate");
-        let rule = SignRule::Grows(findings.not_stored);
-        out.push(Sign::new(HealthReason::MessagesLost, rule, format!("{name} unplaced"), what));
     }
 }

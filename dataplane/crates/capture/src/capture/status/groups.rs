@@ -22,7 +22,7 @@ impl CaptureStatus {
         let _ = self.groups.set(watches);
     }
 
-    fn watch(&self, feed: &str) -> Option<&GroupWatch> {
+    pub(super) fn watch(&self, feed: &str) -> Option<&GroupWatch> {
         self.groups.get()?.iter().map(Arc::as_ref).find(|watch| watch.feed.name == feed)
     }
 
@@ -30,8 +30,12 @@ impl CaptureStatus {
     pub(super) fn live_sides(&self, feed: &FeedView) -> u64 {
         let live = feed.counters.get(ArbiterCounter::SidesLive);
         let Some(watch) = self.watch(&feed.name) else { return live };
+        let linked = !self.sides_without_link(watch);
         // The arbiter also waits for sides that have sent nothing yet.
-        (live | watch.pausing_sides(live != 0)) & (watch.heard_sides() | !self.sides_without_link(watch))
+        let live = (live | watch.pausing_sides(live != 0)) & (watch.heard_sides() | linked);
+        // A side of quiet groups owes no packet, but it must not hide the silence of all others.
+        let quiet = watch.quiet_sides();
+        if live != 0 || quiet.count_ones() as usize == feed.sides.len() { live | (quiet & linked) } else { live }
     }
 
     /// The sides whose interface is missing, down or without a carrier, with a bit for each.
@@ -87,7 +91,7 @@ impl CaptureStatus {
         }
     }
 
-    /// Some groups are quiet by design, so only `group_timeout` makes silence a failure.
+    /// A feed may not name its quiet groups, so only `group_timeout` makes silence a failure.
     pub(super) fn group_sign(&self, feed: &FeedView) -> Option<Sign> {
         let watch = self.watch(&feed.name).filter(|watch| watch.feed.group_timeout.is_some())?;
         let groups = watch.silent()?;

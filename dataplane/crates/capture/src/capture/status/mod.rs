@@ -1,6 +1,7 @@
 //! The capture job's part of `/status` and `/metrics`, and its message balance.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use serde_json::{Value, json};
@@ -23,15 +24,18 @@ use crate::feed::arbiter::ArbiterReport;
 use crate::metrics::counter_table::add_json;
 use crate::metrics::health_sign::Sign;
 use crate::metrics::history::Count;
+use crate::metrics::loss::{self, DayStart};
 #[doc(hidden)]
 pub use crate::metrics::table::StoredCounts as StoreBook;
 use crate::metrics::table::{Sample, Source, join_equal};
 use crate::wire::packet::trailer::TrailerFaults;
 
 mod balance;
+mod current;
 mod findings;
 mod groups;
 mod host_losses;
+mod losses;
 mod parts;
 
 /// The most loss ranges in `/status`: the oldest ones, 3 MiB. Later losses are only in the counters, and `/status` has their
@@ -52,6 +56,8 @@ pub struct CaptureStatus {
     modes: Vec<InterfaceMode>,
     stored: StoreBooks,
     rest: Mutex<Rest>,
+    /// The earliest time at which the list of losses asks for reports again (monotonic).
+    report_at: AtomicI64,
     links: OnceLock<Arc<Links>>,
     groups: OnceLock<Vec<Arc<GroupWatch>>>,
     /// For each receive queue. They are the first items of `queues`.
@@ -83,6 +89,7 @@ impl CaptureStatus {
             modes,
             stored,
             rest: Mutex::default(),
+            report_at: AtomicI64::new(i64::MIN),
             links: OnceLock::new(),
             groups: OnceLock::new(),
             faults: Vec::new(),
@@ -278,9 +285,17 @@ impl Source for CaptureStatus {
         }
     }
 
+    fn losses(&self, out: &mut Vec<loss::Loss>) {
+        out.extend(self.list_losses(&self.host_losses()));
+    }
+
+    fn days(&self, out: &mut Vec<DayStart>) {
+        out.extend(self.groups.get().into_iter().flatten().map(|watch| watch.day()));
+    }
+
     fn health(&self, now: i64, out: &mut Vec<Sign>) {
         let losses = self.host_losses();
-        health::frames_lost(&losses, out);
+        loss::signs(&self.list_losses(&losses), out);
         for feed in &self.feeds {
             let live = (!feed.from_files && self.expects_packets(&feed.name)).then(|| self.live_sides(feed));
             health::feed(
@@ -291,7 +306,6 @@ impl Source for CaptureStatus {
                 out,
             );
             out.extend(self.group_sign(feed));
-            findings::health(feed, out);
         }
         let messages: u64 = self.feeds.iter().map(|feed| feed.counters.get(ArbiterCounter::Messages)).sum();
         let mut rest = self.rest.lock().expect("another thread panicked while it held this lock");

@@ -51,6 +51,44 @@ fn what_a_nic_missed_is_shown_with_its_sides_only() {
     assert_eq!(missed, [50_000, 0], "eth1 is counted once, not for each queue");
 }
 
+#[test]
+fn the_cause_of_a_gap_follows_the_counters() {
+    let mut capture = capture();
+    let (mut writer, reader) = counters();
+    capture.feeds[0].counters = reader;
+    for (dropped, live, anchor) in
+        [("other", 3, "lost-on-every-side"), ("other", 1, "no-packets"), ("deep", 1, "lost-on-this-host")]
+    {
+        writer.set(ArbiterCounter::SidesLive, live);
+        let here = [HostLoss { feeds: vec![dropped.into()], ..HostLoss::default() }];
+        let gap = loss::Loss::new(loss::LossKind::FeedGap, "deep", 1);
+        assert_eq!(capture.with_likely_cause(gap, &capture.feeds[0], &Default::default(), &here).anchor, anchor);
+    }
+}
+
+#[test]
+fn each_loss_behind_the_arbiter_is_listed_and_unhealthy() {
+    use ArbiterCounter::{LostCopyPool, LostLinkFull, LostMarks, LostRaw, PublishRefused};
+    for counter in [LostLinkFull, LostCopyPool, LostRaw, LostMarks, PublishRefused] {
+        let mut capture = capture();
+        let (mut writer, reader) = counters();
+        capture.feeds[0].counters = reader;
+        writer.add(counter, 7);
+        let failed = capture.list_losses(&[]).into_iter().filter(|loss| loss.kind.effect() == loss::Effect::Failed);
+        assert_eq!(failed.map(|loss| loss.count).sum::<u64>(), 7);
+        let mut signs = Vec::new();
+        capture.health(0, &mut signs);
+        assert_eq!((signs[0].reason, signs[0].shape), (HealthReason::MessagesLost, SignRule::Grows(7)));
+    }
+}
+
+#[test]
+fn much_damage_is_one_short_line() {
+    let lines = Vec::from_iter((0..5).map(|at| format!("day.pcap: offset {at}: cut")));
+    let line = losses::of_damage(&lines).expect("a loss").line();
+    assert!(line.ends_with("offset 2: cut; and 2 more (see damage in the status)"), "{line}");
+}
+
 /// veth has none of these counters, and sluice ends soon after a frame without a socket.
 #[test]
 fn the_drops_of_a_nic_a_program_and_a_link_are_losses_of_this_host() {

@@ -3,8 +3,18 @@
 use super::stream::SideSet;
 use super::{Arbiter, LINGER_NS, Sink};
 use crate::units::Side;
+use crate::wire::framing::segment::SessionKey;
 
 impl Arbiter {
+    /// Each session with the time of its last packet. A session that is still sending has the highest time.
+    #[doc(hidden)]
+    pub fn last_heard(&self) -> impl Iterator<Item = (SessionKey, i64)> {
+        self.sessions.iter().map(|live| {
+            let is_sending = !live.live.is_empty() && live.said_end.is_empty();
+            (live.session.key, if is_sending { i64::MAX } else { live.heard_ns.into_iter().fold(i64::MIN, i64::max) })
+        })
+    }
+
     /// A side sent a packet in a session.
     #[inline]
     pub(super) fn touch<S: Sink>(&mut self, at: usize, side: Side, now: i64, sink: &mut S) {

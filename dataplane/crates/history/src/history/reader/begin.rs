@@ -15,6 +15,7 @@ use crate::history::position::PartPosition;
 use crate::history::streams::Streams;
 use crate::history::{DISORDER_NS, HistoryError, Position};
 use crate::ring::feed::follow::Followed;
+use crate::ring::inspect::name_with_store;
 use crate::ring::{ConsumerSettings, Received, RingError, StartAt, Wait};
 use crate::store::{RecordKind, Select, StoreError, has_parts};
 use crate::wire::feed_record::FeedRecord;
@@ -89,9 +90,10 @@ impl<H: Host> Reader<H> {
         ring: &Path,
         store: &Path,
         begin: &Begin,
-        settings: HistorySettings,
+        mut settings: HistorySettings,
         now_ns: i64,
     ) -> Result<Self, HistoryError> {
+        settings.ring.name = name_with_store(&settings.ring.name);
         let had_parts = matches!(begin, Begin::After(position) if position.has_parts());
         let has_parts = had_parts || host.has_parts(ring) || has_parts(store);
         let exact = match *begin {

@@ -10,6 +10,7 @@ use crate::metrics::counter_table::{self, add_json, counters, samples};
 use crate::metrics::health::slow_clients::{SlowClients, SlowClientsView};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
 use crate::metrics::history::Count;
+use crate::metrics::loss::{self, Loss, LossKind};
 use crate::metrics::table::{Kind, Metric, Sample, Source, join_equal};
 use crate::ring::inspect::inspect;
 use crate::ring::mirror::receiver::{MirrorStatus, ReceiverCounters, Transport};
@@ -597,7 +598,17 @@ impl Source for RingStatus {
         }
     }
 
+    fn losses(&self, out: &mut Vec<Loss>) {
+        out.extend(self.mirrors.iter().map(MirrorView::loss));
+        out.extend(
+            self.serves.iter().map(|serve| Loss::new(LossKind::ServedGap, &serve.name, serve.check_gaps().gaps)),
+        );
+    }
+
     fn health(&self, _now: i64, out: &mut Vec<Sign>) {
+        let mut losses = Vec::new();
+        self.losses(&mut losses);
+        loss::signs(&losses, out);
         for serve in &self.serves {
             serve.health(out);
         }
@@ -617,7 +628,6 @@ impl Source for RingStatus {
 impl ServeView {
     fn health(&self, out: &mut Vec<Sign>) {
         let get = |counter| self.state.get(counter);
-        self.check_gaps();
         let what = |what: &str| format!("serve \"{}\": {what}", self.name);
         if get(ServeCounter::Attached) == 0 {
             let what = what(&format!("there is no ring at {}", self.ring));
@@ -640,13 +650,17 @@ impl ServeView {
 }
 
 impl MirrorView {
+    /// The records that its copy lacks since the start.
+    #[doc(hidden)]
+    pub fn loss(&self) -> Loss {
+        Loss::new(LossKind::MirrorGap, &self.name, self.machine.get(ReceiverCounter::GapRecords))
+    }
+
     fn health(&self, out: &mut Vec<Sign>) {
         let get = |counter| self.state.get(counter);
         let mut say = |reason, shape, what: String| {
             out.push(Sign::new(reason, shape, self.name.clone(), format!("mirror \"{}\": {what}", self.name)));
         };
-        let gaps = SignRule::Grows(self.machine.get(ReceiverCounter::GapRecords));
-        say(HealthReason::MirrorGaps, gaps, "records are missing".into());
         if self.path.get(PathCounter::Lag) as i64 >= BEHIND_NS {
             let what = format!("its copy is behind {}: the path is too narrow, or drops long packets", self.source);
             say(HealthReason::MirrorBehind, SignRule::Holds, what);

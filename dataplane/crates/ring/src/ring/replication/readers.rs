@@ -1,7 +1,7 @@
 //! The registered readers of the rings that this process writes: their lag, and the records that they lose.
 //!
 //! A reader publishes only its position. So a loss is seen only while that position is at an overwritten record, and the count
-//! is a lower bound.
+//! is a lower bound. A history reader takes overwritten records from its store, and reports by itself if that fails.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,8 +13,9 @@ use serde_json::{Value, json};
 use super::metrics::RingStatus;
 use crate::metrics::health_sign::Sign;
 use crate::metrics::history::Count;
+use crate::metrics::loss::{Loss, LossKind};
 use crate::metrics::table::{Sample, Source};
-use crate::ring::inspect::{ReaderStatus, first_readable, inspect};
+use crate::ring::inspect::{ReaderStatus, STORE_SUFFIX, first_readable, inspect};
 use crate::sys::clock;
 use crate::units::NANOS_PER_SECOND;
 
@@ -55,7 +56,7 @@ impl Readers {
             (reader.pid, reader.name, reader.is_running) = (status.pid, status.name.clone(), true);
             reader.lag = (head + 1).saturating_sub(status.cursor);
             let from = if is_new_ring { status.cursor } else { status.cursor.max(reader.counted_to) };
-            if *readable > from {
+            if *readable > from && !status.name.ends_with(STORE_SUFFIX) {
                 reader.lost += readable - from;
                 reader.first_loss_ns.get_or_insert(utc_ns);
                 reader.last_loss_ns = Some(utc_ns);
@@ -135,6 +136,17 @@ impl Source for RingsWithReaders {
 
     fn counts(&self, out: &mut Vec<Count>) {
         self.rings.counts(out);
+    }
+
+    fn losses(&self, out: &mut Vec<Loss>) {
+        self.rings.losses(out);
+        let rings = self.readers.lock().expect("another thread panicked while it held this lock");
+        for (ring, readers) in rings.iter() {
+            out.extend(readers.list.iter().map(|reader| Loss {
+                key: format!("{} {}", reader.pid, ring.display()),
+                ..Loss::new(LossKind::ReaderLapped, &reader.name, reader.lost)
+            }));
+        }
     }
 
     fn health(&self, now: i64, out: &mut Vec<Sign>) {

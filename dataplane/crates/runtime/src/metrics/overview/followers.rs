@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::{Advice, Answer, Level, Row, amount, loss_level, moment, sum};
 use crate::metrics::fields::{items, number, word};
+use crate::metrics::loss::{Dated, LossKind};
 use crate::metrics::number_text::{grouped, lasting};
 use crate::metrics::text;
 use crate::units::NANOS_PER_SECOND;
@@ -13,12 +14,21 @@ const LEDGERS_BEHIND_MAX: u64 = 10;
 /// How long a client is shown after it was disconnected. It may have been taken out of service.
 const ENDED_SHOWN_NS: i64 = 3_600 * NANOS_PER_SECOND;
 
-pub(super) fn answer(status: &Value, now_ns: i64) -> Option<Answer> {
+pub(super) fn answer(status: &Value, losses: &[Dated], now_ns: i64) -> Option<Answer> {
     let ring = &status["ring"];
-    let mut rows: Vec<Row> = items(&ring["readers"]).iter().map(|of| reader(of, now_ns)).collect();
-    rows.extend(items(&ring["mirror"]).iter().map(|of| mirror(status, of)));
+    let lost_today = |kind: LossKind, part: &Value| -> u64 {
+        let own = losses.iter().filter(|dated| dated.loss.kind == kind && part["name"] == dated.loss.name);
+        own.filter_map(|dated| dated.today).map(|today| today.count).sum()
+    };
+    let mut rows = Vec::new();
+    for of in items(&ring["readers"]) {
+        // Readers can share a name.
+        let lost = lost_today(LossKind::ReaderLapped, of).min(number(&of["lost_at_least"]));
+        rows.extend((lost > 0 || of["running"] == true).then(|| reader(of, lost, now_ns)));
+    }
+    rows.extend(items(&ring["mirror"]).iter().map(|of| mirror(status, of, lost_today(LossKind::MirrorGap, of))));
     for serve in items(&ring["serve"]) {
-        rows.push(served(status, serve));
+        rows.push(served(status, serve, lost_today(LossKind::ServedGap, serve)));
         rows.extend(slow_clients(serve, "mirror", now_ns));
     }
     for store in items(&status["stores"]) {
@@ -37,8 +47,8 @@ pub(super) fn answer(status: &Value, now_ns: i64) -> Option<Answer> {
     has_job.then(|| Answer::of("followers", "Do readers, mirrors and uploads keep up?", rows, if_good.into()))
 }
 
-fn reader(reader: &Value, now_ns: i64) -> Row {
-    let [lag, capacity, lost] = ["lag", "capacity", "lost_at_least"].map(|key| number(&reader[key]));
+fn reader(reader: &Value, lost: u64, now_ns: i64) -> Row {
+    let [lag, capacity] = ["lag", "capacity"].map(|key| number(&reader[key]));
     let loss = (lost > 0).then(|| loss_level(reader["last_loss_ns"].as_i64(), now_ns));
     let (level, state) = match loss {
         _ if reader["running"] != true => (Level::Warn, "has ended"),
@@ -60,8 +70,7 @@ fn has_reason(status: &Value, label: &str, part: &Value) -> bool {
         .any(|reason| reason["reason"] == label && reason["subject"] == part["name"])
 }
 
-fn mirror(status: &Value, mirror: &Value) -> Row {
-    let lost = number(&mirror["gap_records"]);
+fn mirror(status: &Value, mirror: &Value, lost: u64) -> Row {
     let (level, state) = match lost {
         _ if mirror["live"] != true => (Level::Bad, "not connected"),
         _ if mirror["silent"] == true => (Level::Bad, "source silent"),
@@ -79,8 +88,8 @@ fn mirror(status: &Value, mirror: &Value) -> Row {
 }
 
 /// A ring server, with the lag of its slowest mirror.
-fn served(status: &Value, serve: &Value) -> Row {
-    let (sessions, gaps) = (items(&serve["sessions"]), number(&serve["gaps"]));
+fn served(status: &Value, serve: &Value, gaps: u64) -> Row {
+    let sessions = items(&serve["sessions"]);
     let (level, state) = match gaps {
         _ if serve["attached"] != true => (Level::Bad, "no ring".into()),
         _ if has_reason(status, "served_mirror_behind", serve) => (Level::Warn, "a mirror is behind".into()),

@@ -1,10 +1,10 @@
-//! The verdict and the answers to an operator's questions, computed from the other parts of a status.
+//! The verdict and the answers to an operator's questions, computed from the list of losses and the other parts of a status.
 //!
 //! `/status` has them as `overview`. The status page, `stat` and `top` only show them, so all three say the same.
 
-mod advice;
 mod disk;
 mod followers;
+mod gaps;
 mod groups;
 mod losses;
 mod sides;
@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use super::fields::{items, number, word};
 use super::health_sign::HealthReason;
+use super::loss::Dated;
 use super::number_text::{grouped, lasting};
 use super::rates;
 use crate::units::NANOS_PER_SECOND;
@@ -94,13 +95,14 @@ impl Answer {
 }
 
 /// The overview of a status at the time `now_ns` (UTC).
-pub(crate) fn of(status: &Value, now_ns: i64) -> Value {
+pub(crate) fn of(status: &Value, losses: &[Dated], now_ns: i64) -> Value {
     let answers = [
-        losses::answer(status, now_ns),
+        Some(losses::answer(losses, now_ns)),
         sides::answer(status),
         groups::answer(status),
-        followers::answer(status, now_ns),
+        followers::answer(status, losses, now_ns),
         disk::answer(status),
+        losses::earlier(losses, now_ns),
     ];
     let answers: Vec<Answer> = answers.into_iter().flatten().collect();
     let reasons: Vec<Row> = items(&status["health"]["reasons"]).iter().map(reason).collect();
@@ -109,7 +111,7 @@ pub(crate) fn of(status: &Value, now_ns: i64) -> Value {
         |(id, counted): (String, rates::Counted)| json!({"id": id, "count": counted.count, "unit": counted.unit});
     let clock = super::text::clock(status).map(|(line, _)| line);
     json!({
-        "level": level, "notes": notes(status, &verdict), "verdict": verdict, "answers": answers, "gaps": losses::last_gaps(status),
+        "level": level, "notes": notes(status, &verdict), "verdict": verdict, "answers": answers, "gaps": gaps::last_gaps(status),
         "counts": rates::counted(status).into_iter().map(count).collect::<Value>(),
         "process": super::text::process(status).into_iter().chain(clock).collect::<Value>(),
     })
@@ -150,6 +152,9 @@ fn verdict(answers: &[Answer], reasons: &[Row]) -> (Level, String) {
         [loss, silent, other].into_iter().flatten().filter(|(level, _)| *level > Level::Good).collect();
     said.sort_by_key(worst_first);
     match said.first() {
+        None if answers.iter().any(|answer| answer.topic == losses::EARLIER) => {
+            (Level::Good, "Nothing is lost today, and nothing is wrong.".into())
+        }
         None => (Level::Good, "Nothing is lost, and nothing is wrong.".into()),
         Some((level, _)) => (*level, said.iter().map(|(_, text)| text.as_str()).collect::<Vec<_>>().join(" ")),
     }
@@ -177,8 +182,7 @@ fn moment(utc_ns: i64, now_ns: i64) -> String {
 }
 
 /// For example `since 13:30:05 UTC, last 4 s ago`.
-fn period(first_ns: Option<i64>, last_ns: Option<i64>, now_ns: i64) -> String {
-    let (Some(first_ns), Some(last_ns)) = (first_ns, last_ns) else { return "just now".into() };
+fn period(first_ns: i64, last_ns: i64, now_ns: i64) -> String {
     let seconds = (now_ns.saturating_sub(last_ns) / NANOS_PER_SECOND).max(0) as u64;
     format!("since {}, last {} ago", moment(first_ns, now_ns), lasting(seconds))
 }

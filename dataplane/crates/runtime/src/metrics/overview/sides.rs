@@ -54,14 +54,9 @@ fn sides(feed: &Value) -> impl Iterator<Item = Row> {
         let total = |key: &str| streams.iter().map(|stream| number(&stream["sides"][at][key])).sum::<u64>();
         let missed = total("lost");
         let minute = &feed["last_minute"][at];
-        let recent = weak_percent(number(&minute["lost"]), number(&minute["messages"]));
-        let owed = feed["lost_in_hours"][at].as_u64().unwrap_or(missed);
-        let weak = match (recent, weak_percent(owed, messages).filter(|_| count > 1)) {
-            (Some(percent), _) => {
-                Some(format!("live, but missing {percent:.1} % of the messages of the last {} s", minute["seconds"]))
-            }
-            (None, ever) => ever.map(|percent| format!("live, but missing {percent:.1} % of the messages")),
-        };
+        let weak = weak_percent(number(&minute["lost"]), number(&minute["messages"])).map(|percent| {
+            format!("live, but missing {percent:.1} % of the messages of the last {} s", minute["seconds"])
+        });
         let is_live = feed["sides_live"][at] == true;
         let (level, mut state) = match (is_live, feed["from_files"] == true) {
             (true, false) => weak.map_or((Level::Good, "live".into()), |state| (Level::Warn, state)),

@@ -1,6 +1,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::metrics::loss::{DayStart, Loss, LossBook, LossKind};
 
 /// 2024-03-15T13:30:00Z.
 const NOW_NS: i64 = 1_710_509_400 * NANOS_PER_SECOND;
@@ -25,6 +26,10 @@ fn healthy() -> Value {
 
 /// The overview after these changes of the healthy status.
 fn overview(changes: &[(&str, Value)]) -> Value {
+    with_losses(changes, &[])
+}
+
+fn with_losses(changes: &[(&str, Value)], losses: &[Dated]) -> Value {
     let mut status = healthy();
     for (path, value) in changes {
         let place = path.split('/').fold(&mut status, |at, key| match key.parse::<usize>() {
@@ -33,7 +38,7 @@ fn overview(changes: &[(&str, Value)]) -> Value {
         });
         *place = value.clone();
     }
-    of(&status, NOW_NS)
+    of(&status, losses, NOW_NS)
 }
 
 #[test]
@@ -50,58 +55,21 @@ fn a_healthy_feed_has_only_the_answers_of_its_jobs() {
 }
 
 #[test]
-fn every_kind_of_loss_is_the_verdict() {
-    for (path, value, words) in [
-        ("capture/feeds/0/report/streams/0/gap", json!(67), "feed deep: 67 messages lost on every side"),
-        ("capture/feeds/0/lost_copy_pool", json!(1), "1 message lost before the store"),
-        ("capture/feeds/0/publish_refused", json!(2), "refused by the ring"),
-        ("capture/feeds/0/lost_raw", json!(2), "2 raw frames"),
-        ("capture/feeds/0/lost_unplaced", json!(2), "2 unplaced packets"),
-        ("capture/feeds/0/findings", json!([{"unknown_loss": true}]), "an unknown number"),
-        ("capture/feeds/0/findings", json!([{"fault": true}]), "may be missing"),
-        ("capture/lost_here", json!([{"source": "eth1", "queue": 0, "frames": 5}]), "eth1 queue 0: 5 frames dropped"),
-        ("capture/lost_here", json!([{"source": "eth1", "side": "B"}]), "all frames of side B"),
-        ("capture/damage", json!(["a.pcap"]), "damaged in 1 place"),
-        ("stores/0/lost", json!(1_200), "store main: 1,200 records not stored"),
-        ("stores/0/deleted_open_segments", json!(1), "1 open segment deleted by another program"),
-        ("ledger", json!({"no_space": 2}), "2 writes failed on a full disk"),
-        ("capture/feeds/0", json!({"feed": "deep", "first_gap_ns": ago(5)}), "feed deep: messages lost on every side"),
-        ("stores/0/lost_marks", json!(2), "2 event records not stored"),
-        ("stores/0/failed_syncs", json!(1), "1 disk operation failed"),
-        ("stores/0/destinations", json!([{"destination": "upload", "missed_segments": 1}]), "deleted before upload"),
-        ("ring/mirror", json!([{"name": "m", "live": true, "gap_records": 4}]), "mirror m: 4 records missing"),
-        ("ring/serve", json!([{"name": "out", "attached": true, "gaps": 2}]), "Losing data: ring server out: 2 gaps"),
-        ("ring/readers", json!([{"name": "risk", "lost_at_least": 6}]), "reader \"risk\": at least 6 records"),
-        ("ledger", json!({"lost_ledgers": 2}), "2 ledgers lost"),
-        ("ledger", json!({"missing_ledgers": 6, "gaps": [{"first": 21, "last": 26}]}), "6 ledgers missing"),
-    ] {
-        let overview = overview(&[(path, value)]);
-        assert!(overview["level"] != "good" && word(&overview["verdict"]).contains(words), "{path}: {overview}");
-        let row = &overview["answers"][0]["rows"][0];
-        assert!(row["cause"].is_string() && row["next_step"].is_string(), "{path}: {row}");
-    }
-}
-
-#[test]
-fn the_cause_of_a_gap_follows_the_counters() {
-    for (path, value, cause, anchor) in [
-        ("capture/damage", json!([]), "the network or the venue", "lost-on-every-side"),
-        (
-            "capture/lost_here",
-            json!([{"frames": 0, "feeds": ["other"]}]),
-            "the network or the venue",
-            "lost-on-every-side",
-        ),
-        ("capture/lost_here", json!([{"frames": 5, "feeds": ["deep"]}]), "probably this host", "lost-on-this-host"),
-        ("capture/feeds/0/findings", json!([{"reason": "checksum"}]), "could not place", "unplaced-packets"),
-        ("capture/feeds/0/sides_live", json!([true, false]), "a side is silent", "no-packets"),
-        ("capture/feeds/0/from_files", json!(true), "no input file", "lost-on-every-side"),
-    ] {
-        let overview = overview(&[("capture/feeds/0/report/streams/0/gap", json!(67)), (path, value)]);
-        let row = &overview["answers"][0]["rows"][0];
-        assert!(word(&row["cause"]).contains(cause), "{path}: {row}");
-        assert_eq!(word(&row["manual"]), format!("docs/troubleshoot.md#{anchor}"));
-    }
+fn the_losses_of_earlier_days_are_only_listed() {
+    let kinds = [LossKind::MirrorGap, LossKind::ServedGap, LossKind::ReaderLapped];
+    let losses = Vec::from(kinds.map(|kind| Loss::new(kind, "x", 4)));
+    let ring = json!({
+        "mirror": [{"name": "x", "live": true, "gap_records": 4}], "serve": [{"name": "x", "attached": true, "gaps": 4}],
+        "readers": [{"name": "x", "running": false, "lost_at_least": 4}],
+    });
+    let days = [DayStart { feed: "deep".into(), after_ns: Some(0) }];
+    let overview = with_losses(&[("ring", ring)], &LossBook::default().update(losses, &days, 0, ago(86_400)));
+    assert_eq!(overview["verdict"], "Nothing is lost today, and nothing is wrong.");
+    let earlier = items(&overview["answers"]).last().expect("there are answers");
+    assert_eq!(
+        text::state(&earlier["rows"][0]),
+        "4 records missing (before this trading day, last at 2024-03-14 13:30:00 UTC)"
+    );
 }
 
 #[test]
@@ -115,20 +83,22 @@ fn a_health_reason_is_shown_once() {
 
 #[test]
 fn an_old_loss_stays_in_the_verdict_with_its_times() {
-    let grown =
-        |last| json!([{"reason": "store_losing", "subject": "main", "first_ns": ago(900), "last_ns": ago(last)}]);
-    let now = overview(&[("stores/0/lost", json!(9)), ("health/grown", grown(4))]);
+    let lost = |last| {
+        let loss = Loss { times: Some((ago(900), ago(last))), ..Loss::new(LossKind::NotStored, "main", 9) };
+        LossBook::default().update(vec![loss], &[], 0, NOW_NS)
+    };
+    let now = with_losses(&[], &lost(4));
     assert_eq!((word(&now["level"]), word(&now["verdict"])), ("bad", "Losing data: store main: 9 records not stored."));
     assert_eq!(now["answers"][0]["rows"][0]["detail"], "since 13:15:00 UTC, last 4 s ago");
-    let old = [("stores/0/lost", json!(9)), ("health/grown", grown(600))];
-    let later = overview(&old);
+    let old = lost(600);
+    let later = with_losses(&[], &old);
     assert_eq!(
         (word(&later["level"]), word(&later["verdict"])),
         ("warn", "Data was lost: store main: 9 records not stored.")
     );
-    let worse = overview(&[&old[..], &[("capture/feeds/0/sides_live", json!([false, false]))]].concat());
+    let worse = with_losses(&[("capture/feeds/0/sides_live", json!([false, false]))], &old);
     assert_eq!(worse["verdict"], "deep side A: silent (and 1 more). Data was lost: store main: 9 records not stored.");
-    let one_side = overview(&[&old[..], &[("capture/feeds/0/sides_live", json!([true, false]))]].concat());
+    let one_side = with_losses(&[("capture/feeds/0/sides_live", json!([true, false]))], &old);
     assert_eq!(one_side["verdict"], "Data was lost: store main: 9 records not stored. deep side B: silent.");
 }
 
@@ -180,10 +150,10 @@ fn a_weak_side_a_late_subscriber_and_a_filling_disk_are_not_good() {
             "bounds": {"ledgers_max": ledgers_max}, "subscribers": 1, "slowest_lag": lag,
         })
     };
-    let weak = "deep side B: live, but missing 60.0 % of the messages.";
+    let weak = "deep side B: live, but missing 60.0 % of the messages of the last 60 s.";
     for (path, value, level, verdict) in [
-        ("capture/feeds/0/report/streams/0/sides/1/lost", json!(600), "warn", weak),
-        ("capture/feeds/0/report/streams/0/sides/1/lost", json!(60), "good", "Nothing is lost, and nothing is wrong."),
+        ("capture/feeds/0/last_minute", json!([{}, {"lost": 600, "messages": 1_000, "seconds": 60}]), "warn", weak),
+        ("capture/feeds/0/report/streams/0/sides/1/lost", json!(600), "good", "Nothing is lost, and nothing is wrong."),
         (
             "stores/0",
             json!({"store": "s", "total_bytes": 9, "free_bytes": 0}),
@@ -197,18 +167,6 @@ fn a_weak_side_a_late_subscriber_and_a_filling_disk_are_not_good() {
         let overview = overview(&[(path, value)]);
         assert_eq!((word(&overview["level"]), word(&overview["verdict"])), (level, verdict));
     }
-}
-
-#[test]
-fn packets_that_are_refused_now_are_a_present_loss() {
-    let overview = overview(&[
-        ("capture/feeds/0/findings", json!([{"fault": true, "reason": "limit"}])),
-        (
-            "health/grown",
-            json!([{"reason": "unplaced", "subject": "deep limit", "first_ns": ago(7), "last_ns": ago(0)}]),
-        ),
-    ]);
-    assert_eq!(overview["verdict"], "Losing data: feed deep: messages may be missing.");
 }
 
 #[test]

@@ -14,7 +14,7 @@
   const STREAMS_MAX = 1000;
   // From so many streams or groups on there is a filter.
   const FILTER_FROM = 9;
-  const TOPICS = ["losses", "groups", "sides", "followers", "disk"];
+  const TOPICS = ["losses", "groups", "sides", "followers", "disk", "earlier"];
 
   // The last samples for the topology: their time, process, and the count of each node.
   const history = [];
@@ -132,8 +132,8 @@
       const found = list(overview.answers).find((answer) => answer.topic === topic);
       const rows = list(found?.rows);
       const isShown = found && (rows.length || topic === "followers" || (topic === "losses" && overview.level !== "good"));
-      const items = rows.map((row) => answerRow(row, topic === "losses" && rows.length === 1));
-      at(topic).dataset.level = rows.length ? found.level : "none";
+      const items = rows.map((row) => answerRow(topic === "earlier" ? { ...row, level: "none" } : row, topic === "losses" && rows.length === 1));
+      at(topic).dataset.level = rows.length && topic !== "earlier" ? found.level : "none";
       section(topic, isShown ? [
         make("h2", {}, found.question), rows.length ? make("ul", { class: "rows" }, ...items) : make("p", {}, found.answer),
       ] : []);
@@ -274,10 +274,11 @@
 
   const byName = new Intl.Collator("en", { numeric: true });
 
-  // One row for each stream. Those that lost most come first.
+  // One row for each stream. The current ones come first, and among them those that lost most.
   function streams(feeds) {
     const all = feeds.flatMap((feed) => streamsOf(feed).map((stream) => ({ feed, stream })));
-    all.sort((a, b) => b.stream.gap - a.stream.gap || a.stream.closed - b.stream.closed || byName.compare(a.stream.stream, b.stream.stream));
+    all.sort((a, b) => b.stream.current - a.stream.current || b.stream.gap - a.stream.gap
+      || a.stream.closed - b.stream.closed || byName.compare(a.stream.stream, b.stream.stream));
     const wanted = at("filter").value.trim();
     const shown = all.filter(({ feed, stream }) => `${feed.feed} ${stream.stream} ${addresses(stream).join(" ")}`.includes(wanted));
     const letters = Array.from({ length: Math.max(0, ...feeds.map((feed) => list(feed.sides).length)) }, (_, index) => String.fromCharCode(65 + index));

@@ -1,7 +1,5 @@
 //! The destinations of a store in the metrics, the status and the health.
 
-use std::sync::atomic::Ordering;
-
 use serde_json::{Value, json};
 
 use super::StoreView;
@@ -95,11 +93,6 @@ impl StoreView {
     pub(super) fn delivery_health(&self, out: &mut Vec<Sign>) {
         let Some(handover) = &self.handover else { return };
         let (store, late_ns) = (&self.name, handover.backlog().settings.late_ns);
-        let missed = SignRule::Grows(self.handed.missed.load(Ordering::Relaxed));
-        let what = format!(
-            "store \"{store}\": segments were damaged or deleted before upload, on_seal or tables received them"
-        );
-        out.push(Sign::new(HealthReason::StoreFailing, missed, format!("{store} deliveries"), what));
         for of in handover.destinations() {
             let sign = |reason: HealthReason, why: &str| {
                 let (waiting, oldest) = (counted(of.waiting, "segment"), lasting(seconds(of.oldest_ns)));

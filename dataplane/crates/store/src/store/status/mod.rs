@@ -16,6 +16,7 @@ use super::{KnownRuns, LostCause};
 use crate::metrics::counter::CounterReader;
 use crate::metrics::counter_table::{self, add_json, samples};
 use crate::metrics::health_sign::{HealthReason, Sign, SignRule};
+use crate::metrics::loss;
 use crate::metrics::number_text::lasting;
 use crate::metrics::table::{Metric, Sample, StoredCounts};
 use crate::sync::latest::Latest;
@@ -24,6 +25,7 @@ use crate::units::{NANOS_PER_SECOND, StreamId};
 
 pub mod counters;
 mod deliveries;
+mod losses;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod whole;
@@ -176,7 +178,6 @@ impl StoreView {
     /// The store's part of the health.
     pub fn health(&self, out: &mut Vec<Sign>) {
         let get = |counter| self.counters.get(counter);
-        let failed = get(StoreCounter::FailedBlocks) + get(StoreCounter::FailedSyncs) + get(StoreCounter::FailedSeals);
         let mut say = |reason, shape, what: &str| {
             out.push(Sign::new(reason, shape, self.name.clone(), format!("store \"{}\": {what}", self.name)));
         };
@@ -189,8 +190,6 @@ impl StoreView {
                 format!("the disk of {} does not answer: check the kernel's log, and whether it is frozen", self.path);
             say(HealthReason::StoreStalled, SignRule::Still(finished), &what);
         }
-        say(HealthReason::StoreLosing, SignRule::Grows(self.lost()), "records could not be stored");
-        say(HealthReason::StoreFailing, SignRule::Grows(failed), "writes, syncs or seals failed");
         if self.coverage.is_short.load(Ordering::Relaxed) {
             let covered = lasting(self.covered_seconds());
             let what = format!(
@@ -199,6 +198,7 @@ impl StoreView {
             );
             say(HealthReason::StoreShort, SignRule::Holds, &what);
         }
+        loss::signs(&self.losses(&self.name), out);
         self.delivery_health(out);
     }
 

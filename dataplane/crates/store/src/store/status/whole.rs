@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::StoreView;
 use crate::metrics::health_sign::Sign;
+use crate::metrics::loss::Loss;
 use crate::metrics::table::{Kind, Sample, Source, join_equal};
 
 /// The gauges and the keys of `/status` for which a store has the highest value of its parts. All other numbers are sums.
@@ -54,6 +55,10 @@ impl Source for Stores {
 
     fn status(&self) -> (&'static str, Value) {
         ("stores", self.each().map(status).collect())
+    }
+
+    fn losses(&self, out: &mut Vec<Loss>) {
+        out.extend(self.0.iter().flat_map(|part| part.losses(part.name())));
     }
 
     fn health(&self, _now: i64, out: &mut Vec<Sign>) {

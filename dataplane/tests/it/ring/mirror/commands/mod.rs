@@ -3,6 +3,7 @@
 
 mod arguments;
 mod delivery;
+mod losses;
 mod restarts;
 mod steps;
 

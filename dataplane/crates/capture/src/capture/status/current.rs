@@ -1,0 +1,29 @@
+//! Which streams of a live feed are current: the newest run of each group's present session.
+
+use std::collections::BTreeMap;
+
+use crate::capture::plan::FeedView;
+use crate::feed::arbiter::{SUM_OF_ENDED, StreamReport};
+
+/// For each stream, whether it is current. Files have no present time, so all their streams are.
+pub(super) fn of(feed: &FeedView, streams: &[StreamReport]) -> Vec<bool> {
+    let groups = feed.desk.groups();
+    let groups_of = |session| groups.get(&session).copied().unwrap_or_default().into_iter().flatten();
+    let heard = feed.desk.heard();
+    let mut newest_ns = BTreeMap::new();
+    for (&session, &heard_ns) in &heard {
+        for group in groups_of(session) {
+            let known_ns = newest_ns.entry(group).or_insert(heard_ns);
+            *known_ns = heard_ns.max(*known_ns);
+        }
+    }
+    // A report has the runs of a session in their order.
+    let last_runs: BTreeMap<_, _> = streams.iter().map(|stream| (stream.key, stream.run)).collect();
+    let is_current = |stream: &StreamReport| {
+        let is_newest = |heard_ns: &i64| groups_of(stream.key).all(|group| newest_ns[&group] == *heard_ns);
+        stream.stream != SUM_OF_ENDED
+            && last_runs[&stream.key] == stream.run
+            && heard.get(&stream.key).is_some_and(is_newest)
+    };
+    streams.iter().map(|stream| feed.from_files || is_current(stream)).collect()
+}
