@@ -205,7 +205,8 @@ fn coverage_of_hours(criterion: &mut Criterion) {
         let directory = memory();
         hourly(directory.path(), hours);
         criterion.bench_function(&format!("store/coverage/{hours}_hours"), |bencher| {
-            bencher.iter(|| assert!(coverage::read(directory.path(), None).unwrap().complete));
+            let times = Some((3_600_000_000_000, hours as i64 * 3_600_000_000_000));
+            bencher.iter(|| assert!(coverage::read(directory.path(), times).unwrap().complete));
         });
     }
 }

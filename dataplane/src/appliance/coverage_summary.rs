@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::Serialize;
 
 use crate::metrics::refused::Refused;
-use crate::store::coverage::{Cause, Report, Span};
+use crate::store::coverage::{Cause, Report, Span, State};
 use crate::units::counted;
 
 /// Most spans of one cause, and most warnings, in the text. With these, a bad day of 100 channels fits on a screen.
@@ -22,7 +22,7 @@ pub(crate) struct Summary<'a> {
     #[serde(flatten)]
     report: &'a Report,
     verdict: String,
-    /// The part of the asked time that the spans cover.
+    /// The part of the asked time that is proved, or that the spans cover.
     times_ns: Option<(i64, i64)>,
     /// The worst one first.
     causes: Vec<CauseTotal<'a>>,
@@ -44,7 +44,9 @@ impl<'a> Summary<'a> {
         let of_channels =
             report.channels.iter().flat_map(|channel| channel.spans.iter().map(|span| (Some(&*channel.channel), span)));
         let all = report.spans.iter().map(|span| (None, span)).chain(of_channels);
-        let times_ns = times_of(all.clone().map(|(_, span)| span), asked);
+        let judged = report.proved_ns.or(asked);
+        let proved = judged.filter(|times| report.complete && is_known(times.0) && is_known(times.1));
+        let times_ns = proved.or_else(|| times_of(report.all_spans(), judged));
         let mut by_cause: BTreeMap<Cause, Vec<_>> = BTreeMap::new();
         for (channel, span) in all.filter(|(_, span)| span.cause != Cause::Complete) {
             by_cause.entry(span.cause).or_default().push((channel, span));
@@ -57,31 +59,33 @@ impl<'a> Summary<'a> {
 
     /// Whether the store knows nothing of the asked time.
     pub fn is_empty(&self) -> bool {
-        self.times_ns.is_none() && self.causes.is_empty()
-    }
-
-    /// The summary of a time without messages and without trading hours.
-    pub fn closed(self) -> Summary<'a> {
-        Summary { verdict: "Closed: no message is expected outside the trading hours.".into(), ..self }
+        self.report.channels.is_empty() && self.causes.is_empty()
     }
 
     fn verdict(&self) -> String {
-        let Report { complete, end_proved, spans, channels, .. } = self.report;
+        let Report { state, is_closed, spans, channels, .. } = self.report;
         let time = self.times_ns.map_or(String::new(), |times| format!(", {} UTC", range_text(times)));
-        let count = counted(channels.iter().filter(|channel| !channel.spans.is_empty()).count() as u64, "channel");
-        let harmed = channels.iter().filter(|channel| lacks(&channel.spans)).count();
-        match (complete, end_proved) {
+        let count = counted(channels.len() as u64, "channel");
+        let has_state = |spans: &[Span]| spans.iter().any(|span| span.cause.state() == *state);
+        let word = state_text(*state, has_state(spans));
+        match (state, channels.iter().filter(|channel| has_state(&channel.spans)).count()) {
+            _ if *is_closed => "Closed: no message is expected outside the trading hours.".into(),
             _ if self.is_empty() => "No data: the store has nothing of this time.".into(),
-            (true, true) => format!("Complete: {count}{time}."),
-            (true, false) => format!("No loss found, but the end is not proved: {count}{time}."),
-            (false, _) if lacks(spans) => format!("Incomplete: messages can be missing in each channel{time}."),
-            (false, _) => format!("Incomplete: {harmed} of {count}{time}."),
+            (State::Incomplete, _) if lacks(spans) => format!("{word}: messages can be missing in each channel{time}."),
+            (State::Complete, _) | (_, 0) => format!("{word}: {count}{time}."),
+            (_, harmed) => format!("{word}: {harmed} of {count}{time}."),
         }
     }
 
     /// The text. Its length does not grow with the spans or the channels.
     pub fn lines(&self) -> Vec<String> {
-        let mut lines = vec![self.verdict.clone()];
+        [vec![self.verdict.clone()], self.details()].concat()
+    }
+
+    /// The lines below the verdict.
+    pub fn details(&self) -> Vec<String> {
+        let cut = |times| format!("The capture is cut at an edge of the asked time. The verdict covers {}.", range_text(times));
+        let mut lines = Vec::from_iter(self.report.proved_ns.map(cut));
         for CauseTotal { name, total, next_step, spans, .. } in &self.causes {
             lines.push(format!("{name}: {total}"));
             lines.extend(spans.iter().take(LINES_MAX).map(|(channel, span)| span_line(*channel, span)));
@@ -89,21 +93,25 @@ impl<'a> Summary<'a> {
             lines.push(format!("  next: {next_step}"));
         }
         lines.extend(self.complete_lines());
-        lines.extend(self.report.warnings.iter().take(LINES_MAX).map(|warning| format!("warning: {warning}")));
-        lines.extend(more_line(self.report.warnings.len(), "more warning"));
+        lines.extend(self.warning_lines());
         // Names come from files, and must not steer a terminal.
         lines.iter().map(|line| line.replace(char::is_control, "?")).collect()
     }
 
+    pub fn warning_lines(&self) -> impl Iterator<Item = String> {
+        let lines = self.report.warnings.iter().take(LINES_MAX).map(|warning| format!("warning: {warning}"));
+        lines.chain(more_line(self.report.warnings.len(), "more warning"))
+    }
+
     /// The channels that lack nothing.
     fn complete_lines(&self) -> Vec<String> {
-        let complete = self.report.channels.iter().filter(|channel| !lacks(&channel.spans));
+        let complete = self.report.channels.iter().filter(|channel| is_proved(&channel.spans));
         let mut lines = Vec::from_iter(complete.filter_map(|channel| {
             let times = times_of(channel.spans.iter().filter(|span| span.cause == Cause::Complete), self.times_ns)?;
             Some(format!("  {}  {}  {}", range_text(times), channel.channel, channel.groups).trim_end().to_owned())
         }));
         let count = lines.len();
-        if count == 0 || lacks(&self.report.spans) {
+        if count == 0 || !is_proved(&self.report.spans) {
             return Vec::new();
         }
         if count > CHANNELS_MAX {
@@ -134,6 +142,16 @@ impl<'a> CauseTotal<'a> {
     }
 }
 
+/// The beginning of a headline. `has_harm`: some packets are damaged or cut.
+pub(crate) fn state_text(state: State, has_harm: bool) -> &'static str {
+    match state {
+        State::Complete => "Complete",
+        State::NotProved if has_harm => "Not proved",
+        State::NotProved => "No loss found, but not proved complete",
+        State::Incomplete => "Incomplete",
+    }
+}
+
 fn next_step(cause: Cause, has_refusals: bool) -> &'static str {
     match cause {
         Cause::Complete => "",
@@ -143,9 +161,14 @@ fn next_step(cause: Cause, has_refusals: bool) -> &'static str {
         Cause::LostOnThisHost => {
             "check the disk's space and speed. \"sluice feed arbitrate\" merges in another host's copy"
         }
-        Cause::NotRunning => "the service's log shows why. \"sluice feed arbitrate\" merges in another host's copy",
+        Cause::NotRunning => "look for a missing file, or in the service's log. \"sluice feed arbitrate\" merges in another copy",
         Cause::LostOnAllSides => {
             "check the network and the NIC's drops. Ask another host or the exchange for these numbers"
+        }
+        Cause::LateStart => "merge in a capture of the beginning. To judge only the trading hours, give them with --time",
+        Cause::EndMissing => "merge in a capture of the end. To judge only an earlier time, give it with --time",
+        Cause::NotProved => {
+            "a proof needs intact packets before and after the time. Give the trading hours with --time, or merge in another copy"
         }
         Cause::ImportNotEnded => "run the same import again. It adds only what is missing",
         Cause::Pruned => "read this time from the uploaded copy. To keep more, raise retain or retain_age",
@@ -158,6 +181,10 @@ fn next_step(cause: Cause, has_refusals: bool) -> &'static str {
 
 fn lacks(spans: &[Span]) -> bool {
     spans.iter().any(|span| span.cause.is_incomplete())
+}
+
+fn is_proved(spans: &[Span]) -> bool {
+    spans.iter().all(|span| span.cause.state() == State::Complete)
 }
 
 fn is_known(ns: i64) -> bool {

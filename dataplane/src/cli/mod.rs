@@ -23,6 +23,7 @@ mod init;
 pub mod ledger;
 mod next_step;
 pub mod path_kind;
+mod question;
 pub mod reference;
 pub mod report;
 pub mod ring;

@@ -7,9 +7,10 @@ use super::failure;
 use crate::appliance::coverage_summary::Summary;
 use crate::appliance::output;
 use crate::cli::feed::nothing::quoted;
+use crate::cli::question::{QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::store::{StoreError, coverage};
-use crate::values::{TimeRange, path_argument, time_range};
+use crate::values::path_argument;
 
 /// Arguments of `sluice store coverage`.
 ///
@@ -21,27 +22,13 @@ pub struct Args {
     #[arg(value_parser = path_argument())]
     pub(super) path: PathBuf,
     #[command(flatten)]
-    period: Period,
+    question: QuestionArgs,
     /// One JSON object with all spans, instead of text.
     #[arg(long)]
     json: bool,
-    /// Give the verdict as the exit code: 1 if messages are missing, 3 if the end is not proved. A silent channel is only a warning.
+    /// Give the verdict as the exit code: 0 if the store is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
     #[arg(long)]
     check: bool,
-}
-
-/// The asked time.
-#[derive(clap::Args, Debug)]
-pub(super) struct Period {
-    /// Capture times, as in `store query`. A date is the complete day in UTC.
-    #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
-    time: Option<TimeRange>,
-}
-
-impl Period {
-    pub(super) fn times(&self) -> Option<(i64, i64)> {
-        self.time.map(|time| (time.first, time.last))
-    }
 }
 
 /// Arguments of `sluice store repair`.
@@ -58,25 +45,22 @@ pub struct RepairArgs {
 }
 
 pub(super) fn run(args: &Args) -> Outcome {
-    let report = coverage::read(&args.path, args.period.times()).map_err(|error| {
+    let question = args.question.question();
+    let report = coverage::answer(&args.path, &question).map_err(|error| {
         let advice = if matches!(error, StoreError::NoStore(_)) { ". To check captures, give their files" } else { "" };
         let failure = failure(error);
         Failure { message: failure.message + advice, ..failure }
     })?;
-    let summary = Summary::new(&report, args.period.times());
+    let summary = Summary::new(&report, question.times);
     let mut lines = if args.json { vec![json(&summary)] } else { summary.lines() };
     // Each cause of a loss has its own next step.
-    if report.complete && !args.json && !summary.is_empty() {
-        if args.period.time.is_none() {
-            lines.push("The verdict covers only this time. For a whole session, give its hours with --time.".into());
-        }
+    if report.complete && !args.json {
         lines.push(format!("next: sluice store info {}  # show the streams", quoted(&args.path.to_string_lossy())));
     }
     print(&lines)?;
     Ok(match () {
+        () if args.check => exit_of(report.state),
         () if summary.is_empty() => Exit::NothingFound,
-        () if args.check && !report.complete => Exit::Difference,
-        () if args.check && !report.end_proved => Exit::Damage,
         () => Exit::Done,
     })
 }

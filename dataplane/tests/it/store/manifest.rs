@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::store::coverage::{self, Cause, Loss, Watched};
+use sluice::store::coverage::{self, Cause, Loss, State, Watched};
 use sluice::store::retention::list;
 use sluice::store::{Codec, FLAG_LATE_FILL, RecordKind, RecordMeta, SyncSettings, SyncStore};
 use sluice::units::{Side, StreamId};
+use sluice::wire::framing::marks::{Marks, Point};
 
 use crate::support::command::{sluice_line, text};
 
@@ -57,9 +58,11 @@ impl Folder {
         sluice_line(self.0.path(), "store verify s").status.success()
     }
 
+    /// Without the end, which no mark proves.
     fn spans(&self) -> Vec<(Cause, u64, u64)> {
         let report = coverage::read(&self.store(), None).unwrap();
         let spans = report.channels.iter().flat_map(|channel| &channel.spans).chain(&report.spans);
+        let spans = spans.filter(|span| span.cause != Cause::NotProved);
         spans.map(|span| (span.cause, span.first.unwrap_or(0), span.last.unwrap_or(0))).collect()
     }
 }
@@ -181,12 +184,15 @@ fn segments_behind_the_manifest_are_no_fault_and_no_manifest_proves_no_end() {
     // As if a release without manifests had written the second segment.
     paths.iter().zip(before).for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
     assert!(folder.is_whole());
-    folder.write(201..=300).close().unwrap();
+    let mut store = folder.write(201..=300);
+    store.notes().mark(KEY, Marks { end: Some(Point { next: 301, at_ns: 300 * SECOND }), ..Marks::default() });
+    store.close().unwrap();
     let report = coverage::read(&folder.store(), None).unwrap();
     assert!(folder.is_whole() && report.complete && report.end_proved && report.warnings.is_empty(), "{report:?}");
     paths.iter().for_each(|path| fs::remove_file(path).unwrap());
     let scanned = coverage::read(&folder.store(), None).unwrap();
-    assert!(folder.is_whole() && scanned.complete && !scanned.end_proved && scanned.channels == report.channels);
+    assert!(folder.is_whole() && scanned.state == State::NotProved && !scanned.end_proved);
+    assert_eq!(scanned.channels[0].spans[0], report.channels[0].spans[0]);
 }
 
 #[test]
@@ -249,7 +255,7 @@ fn a_silent_channel_is_a_warning_but_a_night_is_not() {
     store.close().unwrap();
     let report = coverage::read(&folder.store(), None).unwrap();
     let silent: Vec<_> = report.warnings.iter().filter(|line| line.contains("silent")).collect();
-    assert!(report.complete && silent.len() == 1 && silent[0].contains("239.1.1.2:1"), "{report:?}");
+    assert!(report.state == State::NotProved && silent.len() == 1 && silent[0].contains("239.1.1.2:1"), "{report:?}");
 }
 
 #[test]
@@ -302,7 +308,7 @@ fn a_deleted_segment_is_whole_again_with_its_messages_but_not_with_those_of_anot
             store.append(&RecordMeta { capture_ns: meta.capture_ns + later_ns, ..meta }, b"tick").unwrap();
         }
         store.close().unwrap();
-        let is_complete = coverage::read(&folder.store(), None).unwrap().complete;
+        let is_complete = coverage::read(&folder.store(), Some((SECOND, 200 * SECOND))).unwrap().complete;
         assert_eq!([folder.is_whole(), folder.query("").0 == 0, is_complete], [is_whole; 3]);
     }
 }
@@ -339,7 +345,7 @@ fn a_second_session_that_begins_late_is_incomplete() {
             store.close().unwrap();
         }
         let report = coverage::read(&folder.store(), None).unwrap();
-        assert_eq!((report.complete, report.warnings.len()), (base == 1, usize::from(base == 1)), "{report:?}");
+        assert_eq!(report.state, if base == 1 { State::NotProved } else { State::Incomplete }, "{report:?}");
     }
 }
 
@@ -349,7 +355,7 @@ fn an_emptied_part_is_missing_until_a_repair() {
     write(&folder.store().join("part-0"), 1..=100).close().unwrap();
     fs::create_dir(folder.store().join("part-1")).unwrap();
     fs::write(folder.store().join("parts"), "2\n").unwrap();
-    assert!(folder.query("").0 == 3 && !coverage::read(&folder.store(), None).unwrap().complete);
+    assert!(folder.query("").0 == 3 && coverage::read(&folder.store(), None).unwrap().state == State::Incomplete);
     coverage::repair(&folder.store(), false).unwrap();
     assert!(folder.is_whole());
 }

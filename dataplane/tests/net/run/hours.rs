@@ -49,11 +49,13 @@ fn a_stop_outside_the_hours_leaves_the_day_complete_but_a_loss_does_not() {
         expect(day_after(&closed(), &[]), true, "Closed: ");
         let mut publisher = Publisher::new(7, 10);
         expect(day_after(&closed(), &[publisher.frame(1)]), true, "Complete: 1 channel");
+        let open = |from: i64| format!("hours = {{ zone = 'UTC', open = ['Mon-Sun {}-{}'] }}", hour(from), hour(from + 1));
+        // New hours do not change the past.
+        expect(day_after(&open(-3), &[]), true, "Complete: 1 channel");
+        let missed = day_after(&open(3), &[]);
+        expect(missed.clone(), false, "sluice was not running: 1 span in 1 channel");
+        expect(missed, false, &format!("{}:00.000  ", hour(4)));
         expect(day_after("", &[]), false, "sluice was not running");
-        let earlier = format!("hours = {{ zone = 'UTC', open = ['Mon-Sun {}-{}'] }}", hour(-3), hour(-2));
-        let missed = day_after(&earlier, &[]);
-        expect(missed.clone(), false, "sluice was not running: 1 span\"");
-        expect(missed, false, &format!("{}:00.000  all channels", hour(-2)));
         publisher.frame(500);
         expect(day_after(&closed(), &[publisher.frame(1)]), false, "1 span in 1 channel, 500 messages");
     });

@@ -21,6 +21,10 @@ pub(super) struct Lane {
     pub last_arrival: u64,
     /// Its capture time.
     pub capture_ns: i64,
+    /// The end and the capture time of the last segment with messages, and of the last heartbeat.
+    pub newest: [(u64, i64); 2],
+    /// The same of the first heartbeat.
+    pub first_heartbeat: (u64, i64),
     /// A send time may lie so far ahead of its capture time.
     ahead_max_ns: i64,
 }
@@ -50,7 +54,11 @@ impl Lane {
         }
         (run.end, run.end_offset, run.last_ns) = (end, end_offset, time_ns);
         self.segments += 1;
+        if self.heartbeats == 0 {
+            self.first_heartbeat = (end, capture_ns);
+        }
         self.heartbeats += u64::from(segment.kind == SegmentKind::Heartbeat);
+        self.newest[usize::from(segment.count == 0)] = (end, capture_ns);
         self.messages += u64::from(segment.count);
         (self.last_arrival, self.capture_ns) = (arrival, capture_ns);
         true

@@ -1,6 +1,6 @@
 //! `sluice feed gaps`: judges whether captures are complete, and reports the gaps, duplicates and reordering of each stream.
 
-mod ends;
+mod facts;
 mod next;
 mod runs;
 mod scan;
@@ -8,13 +8,13 @@ mod sessions;
 mod table;
 mod verdict;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use serde::Serialize;
 
 use self::scan::Scan;
 use self::sessions::{Copies, Repairs, Stream};
-use self::verdict::{Marks, Reading, Verdict};
+use self::verdict::{Reading, Verdict};
 use super::arbitrate::for_gaps;
 use super::capture_file::FileDamage;
 use super::gap_rows::{GapRows, RANGES_MAX};
@@ -25,6 +25,8 @@ use super::protocol::{self, Transport};
 use super::segments::{Frames, LeftOut, TrailerArg, print_left_out};
 use super::sides::one_file::Sides;
 use super::sides::{self, NamedGroups};
+use crate::appliance::coverage_summary::Summary;
+use crate::cli::question::{QuestionArgs, exit_of};
 use crate::cli::{Exit, Outcome};
 use crate::feed::bursts::Peak;
 use crate::feed::copies::Joined;
@@ -36,7 +38,7 @@ use crate::wire::framing::segment::{Protocol, SegmentError};
 /// Arguments of `sluice feed gaps`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Captures of a feed: pcap or pcapng, plain or compressed; `-` reads standard input.
+    /// Captures of a feed, or their folder: pcap or pcapng, plain or compressed; `-` reads standard input.
     ///
     /// Several files are read as one, in the order of their first timestamps. If the input has several copies of a feed, each copy has its
     /// own result. Without --check, gaps do not change the exit code. It is 3 if a part of the input was not read, and 6 if the input has no
@@ -52,6 +54,8 @@ pub struct Args {
     /// Give the verdict as the exit code: 0 if the input is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
     #[arg(long, conflicts_with = "interface")]
     pub(crate) check: bool,
+    #[command(flatten)]
+    pub(crate) question: QuestionArgs,
     /// Print every gap as a row of CSV instead of a table: group, side, first, last, count, and the times before and after it.
     #[arg(long, conflicts_with = "json")]
     pub(crate) csv: bool,
@@ -71,8 +75,10 @@ pub struct Args {
 
 /// The JSON report.
 #[derive(Serialize)]
-struct Report {
+struct Report<'a> {
     verdict: Verdict,
+    /// As `store coverage` gives it.
+    coverage: Summary<'a>,
     streams: Vec<Stream>,
     /// Sessions with several copies in the input.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -109,6 +115,7 @@ struct GroupBursts {
 }
 
 pub fn run(args: Args) -> Outcome {
+    let args = Args { files: crate::cli::path_kind::with_folders(&args.files)?, ..args };
     let named = args.named.checked()?;
     let protocol = protocol::settled(args.protocol, &args.files)?;
     let mut scan = Scan::new(&args, protocol, &named, None);
@@ -120,6 +127,7 @@ pub fn run(args: Args) -> Outcome {
     } else {
         read = scan.read_files(&args)?;
     }
+    protocol::check_piped(args.protocol, &read.piped)?;
     let mut channels = sides::channels(std::mem::take(&mut scan.survey), &named, protocol)?;
     // Groups that are parts of one copy must be scanned together. Without a second reading, each has its own row.
     let can_read_again = live.is_none() && !read.interrupted && !args.files.iter().any(|file| inputs::is_pipe(file));
@@ -131,10 +139,11 @@ pub fn run(args: Args) -> Outcome {
         scan.scanner.finish();
     }
     let Scan { scanner, frames, lanes, groups, resent, bursts, marks, harmed, .. } = scan;
-    let marks: Marks = {
+    let mut ends = HashMap::<_, Vec<_>>::new();
+    {
         let channel = channels.of_places(&groups, protocol.fixed());
-        marks.into_iter().map(|(key, end)| (key.in_group(channel(key.group())), end)).collect()
-    };
+        marks.into_iter().for_each(|(key, end)| ends.entry(key.in_group(channel(key.group()))).or_default().push(end));
+    }
     let joined = scanner.joined(channels.of_places(&groups, protocol.fixed()));
     let merges = can_read_again && joined.iter().any(runs::needs_merge);
     let merged = merges
@@ -159,7 +168,14 @@ pub fn run(args: Args) -> Outcome {
         GapRows::print(|rows| sessions.iter().try_for_each(|session| session.write_csv(rows, &named)))?;
     }
     let (mut streams, mut copies) = (Vec::new(), Vec::new());
-    let judged = sessions.into_iter().filter_map(|session| session.report(&mut streams, &mut copies, &marks)).collect();
+    let question = args.question.question();
+    let asked = question.times;
+    let mut totals = Vec::new();
+    let mut all_runs = Vec::new();
+    for session in sessions {
+        totals.extend(session.describe(ends.remove(&session.key()).unwrap_or_default(), asked, &mut all_runs));
+        session.report(&mut streams, &mut copies);
+    }
     // The loss on all copies is counted from their lists.
     if (args.csv || !copies.is_empty()) && streams.iter().any(|stream| stream.gaps.truncated) {
         lines.push((format!("a stream has more than {RANGES_MAX} gaps: the list has only its last ones"), true));
@@ -185,8 +201,10 @@ pub fn run(args: Args) -> Outcome {
         harmed,
         other_groups: others.collect::<HashSet<_>>().len() as u64,
     };
+    let (verdict, coverage) = Verdict::new(totals, all_runs, &reading, question);
     let report = Report {
-        verdict: Verdict::new(judged, &reading),
+        verdict,
+        coverage: Summary::new(&coverage, asked),
         streams,
         copies,
         resent,
@@ -227,7 +245,7 @@ pub fn run(args: Args) -> Outcome {
         if !args.json && !args.csv {
             next::print(&args, &report, lanes.len());
         }
-        return Ok(if args.check { report.verdict.exit() } else { exit });
+        return Ok(if args.check { exit_of(report.verdict.state) } else { exit });
     }
     empty.iter().for_each(Nothing::print);
     Ok(if exit == Exit::Done { Exit::NothingFound } else { exit })

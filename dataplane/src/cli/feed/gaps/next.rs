@@ -11,7 +11,7 @@ use crate::wire::framing::iextp;
 const FILES_MAX: usize = 4;
 
 /// Prints nothing for an input that cannot be read again. `lanes` is the number of files that cover the same time.
-pub(super) fn print(args: &Args, report: &Report, lanes: usize) {
+pub(super) fn print(args: &Args, report: &Report<'_>, lanes: usize) {
     if args.files.is_empty() || args.files.iter().any(|file| is_pipe(file)) {
         return;
     }

@@ -1,15 +1,15 @@
 //! One reading of the input of `feed gaps`.
 
 use std::net::SocketAddr;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 
 use foldhash::HashMap;
 
 use super::verdict::Harmed;
-use super::{Args, RANGES_MAX, ends};
+use super::{Args, RANGES_MAX};
+use crate::capture::checksums::Checksums;
 use crate::capture::source::file::FilePacket;
 use crate::cli::Failure;
-use crate::cli::feed::checksums::Checksums;
 use crate::cli::feed::inputs::{self, Inputs};
 use crate::cli::feed::interface::{self, LiveEvent, LiveReport};
 use crate::cli::feed::known_paths::KnownPaths;
@@ -24,6 +24,7 @@ use crate::feed::gap::GapSettings;
 use crate::feed::groups::Groups;
 use crate::feed::intervals::Range;
 use crate::units::{CaptureClock, Side};
+use crate::wire::framing::marks::Point;
 use crate::wire::framing::segment::{Segment, SessionKey};
 use crate::wire::packet::trailer::TrailerFaults;
 use crate::wire::packet::{self, LinkType, PacketReason};
@@ -67,8 +68,9 @@ pub struct Scan<'a> {
     /// The first [`RANGES_MAX`] of them.
     pub resent: Vec<Resent>,
     pub bursts: Vec<(SocketAddr, Bursts)>,
-    /// For each session with an end mark: the number after its last message.
-    pub marks: HashMap<SessionKey, u64>,
+    /// Each end mark.
+    pub marks: Vec<(SessionKey, Point)>,
+    asked: RangeInclusive<i64>,
     pub harmed: Harmed,
     checksums: Checksums,
     paths: KnownPaths<Known>,
@@ -80,7 +82,9 @@ impl<'a> Scan<'a> {
         settings.doubt.jump_max = args.jump_max;
         let (scanner, frames) = (CopyScanner::new(settings), vec![Frames::default(); args.files.len().max(1)]);
         let (lanes, groups, survey, resent, bursts, marks, harmed, checksums, paths) = Default::default();
+        let (from, to) = args.question.question().times.unwrap_or((i64::MIN, i64::MAX));
         Scan {
+            asked: from..=to,
             scanner,
             frames,
             lanes,
@@ -126,7 +130,7 @@ impl<'a> Scan<'a> {
     /// Counts a frame. One of a known path needs no look-up.
     #[inline(always)]
     fn packet(&mut self, packet: FilePacket<'_>, file: usize, lane: u32) {
-        let (Scan { scanner, survey, bursts, marks, harmed, checksums, paths, protocol, .. }, capture_ns) =
+        let (Scan { scanner, survey, bursts, marks, asked, harmed, checksums, paths, protocol, .. }, capture_ns) =
             (&mut *self, packet.capture_ns);
         survey.is_second_file = lane > 0;
         let is_known = paths.take(
@@ -142,9 +146,9 @@ impl<'a> Scan<'a> {
                 }
                 segment.session = segment.session.in_group(place);
                 scanner.on_seated(seat, &segment, capture_ns);
-                note_mark(marks, &segment);
+                note_mark(marks, &segment, capture_ns);
                 let is_damaged = summed.is_some_and(|at| checksums.is_damaged_at(at, lane as usize, &packet));
-                harmed.damaged += u64::from(is_damaged && segment.count > 0);
+                harmed.damaged += u64::from(is_damaged && segment.count > 0 && asked.contains(&capture_ns));
                 Some(())
             },
         );
@@ -181,7 +185,7 @@ impl<'a> Scan<'a> {
                 resent.extend(range.map(|range| Resent { group: to, session, range, capture_ns }));
             } else if let Some(seat) = scanner.seat(segment.session, &route(view, packet.interface, lane)) {
                 scanner.on_seated(seat, &segment, capture_ns);
-                note_mark(marks, &segment);
+                note_mark(marks, &segment, capture_ns);
                 if packet.stamped {
                     let known =
                         Known { place, seat, heard, load: group, summed: checksums.place(lane as usize, &packet) };
@@ -194,8 +198,9 @@ impl<'a> Scan<'a> {
             bursts[group].1.packet(capture_ns, messages, packet.original_bytes);
         }
         let is_cut = || matches!(packet::udp(packet.data, packet.link), Err(PacketReason::Truncated));
-        self.harmed.cut += u64::from(messages > 0 && is_cut());
-        self.harmed.damaged += u64::from(messages > 0 && is_damaged);
+        let counts = messages > 0 && self.asked.contains(&capture_ns);
+        self.harmed.cut += u64::from(counts && is_cut());
+        self.harmed.damaged += u64::from(counts && is_damaged);
     }
 
     fn live(&mut self, data: &[u8], link: LinkType, capture_ns: i64, clock: CaptureClock) {
@@ -206,9 +211,9 @@ impl<'a> Scan<'a> {
 }
 
 #[inline(always)]
-fn note_mark(marks: &mut HashMap<SessionKey, u64>, segment: &Segment<'_>) {
-    if ends::is_mark(segment) {
-        marks.extend(segment.end().map(|end| (segment.session, end)));
+fn note_mark(marks: &mut Vec<(SessionKey, Point)>, segment: &Segment<'_>, at_ns: i64) {
+    if segment.is_end_mark() {
+        marks.extend(segment.end().map(|next| (segment.session, Point { next, at_ns })));
     }
 }
 

@@ -6,9 +6,10 @@ use std::net::SocketAddr;
 
 use serde::Serialize;
 
+use super::facts::Numbers;
 use super::runs;
 use super::scan::Resent;
-use super::verdict::{Judged, Marks};
+use super::verdict::{End, Totals};
 use crate::cli::feed::arbitrate::for_gaps::Merged;
 use crate::cli::feed::gap_rows::{ALL, GapRows, Source};
 use crate::cli::feed::sides::listed;
@@ -16,11 +17,17 @@ use crate::feed::arbiter::StreamReport;
 use crate::feed::channels::{Channels, Named, Origin};
 use crate::feed::copies::{CopyGaps, Joined, Route, lost_on_all};
 use crate::feed::gap::StreamGaps;
-use crate::feed::gap::edges::{Edges, GapTimes};
+use crate::feed::gap::edges::{Edges, GapTimes, Trace};
 use crate::feed::intervals::{self, Range};
-use crate::units::Side;
+use crate::store::coverage::{Rules, Run};
+use crate::store::stream_key;
+use crate::units::{NANOS_PER_SECOND, Side};
+use crate::wire::framing::marks::Point;
 use crate::wire::framing::segment::SessionKey;
 use crate::wire::packet::VLAN_NONE;
+
+/// A slow side brings the end mark of a run at most so long after the next run has begun.
+const SIDE_LAG_NS: i64 = NANOS_PER_SECOND;
 
 /// One stream, or one copy of it.
 #[derive(Serialize)]
@@ -216,29 +223,114 @@ impl Session<'_> {
         self.lost.iter().try_for_each(|(&run, gaps)| write(Source { group, side: ALL, stream, run }, gaps, None))
     }
 
-    /// Adds one entry for each stream or copy, and one for a session with copies. Returns the session's verdict.
-    pub fn report(self, streams: &mut Vec<Stream>, several: &mut Vec<Copies>, marks: &Marks) -> Option<Judged> {
-        let session = self.place.as_ref().map_or(self.name(), |place| format!("{} at {place}", self.name()));
-        let Session { joined: Joined { key, gaps, groups, paths, .. }, place, labels, lost, .. } = self;
-        let (from, edges) = (streams.len(), |at: usize| paths.get(at).map_or(Vec::new(), |path| path.1.edges()));
-        let times = times(&(0..paths.len()).flat_map(edges).collect::<Vec<_>>());
-        if gaps.copies.is_empty() {
-            streams.extend(rows(gaps.streams, &edges(0), place, groups.into_iter().collect()));
-            return Judged::new((key, session, times), streams[from..].iter().map(|row| &row.gaps), (1, None), marks);
+    fn full_name(&self) -> String {
+        self.place.as_ref().map_or(self.name(), |place| format!("{} at {place}", self.name()))
+    }
+
+    /// The rows of all copies, by run.
+    fn rows_by_run(&self) -> BTreeMap<usize, Vec<&StreamGaps>> {
+        let gaps = &self.joined.gaps;
+        let own = gaps.streams.iter().filter(|_| gaps.copies.is_empty());
+        let mut by_run = BTreeMap::<_, Vec<_>>::new();
+        for row in own.chain(gaps.copies.iter().flat_map(|copy| &copy.streams)) {
+            by_run.entry(row.run).or_default().push(row);
         }
-        let (sides, lost_on_all) = (labels.len(), lost.values().map(|gaps| intervals::count(gaps)).sum());
-        let gaps_on_all = lost.into_iter().collect();
-        several.push(Copies { session: session.clone(), copies: labels.clone(), lost_on_all, gaps_on_all });
+        by_run
+    }
+
+    /// Adds its runs for the judge. `ends` has its end marks. `None` without a row and without an end mark.
+    pub fn describe(&self, mut ends: Vec<Point>, asked: Option<(i64, i64)>, runs: &mut Vec<Run>) -> Option<Totals> {
+        let Joined { key, groups, paths, .. } = &self.joined;
+        let rules = Rules::of(key);
+        let groups =
+            Vec::from_iter(groups.iter().zip(('A'..='Z').cycle()).map(|(group, side)| format!("{side}={group}")));
+        let empty = Run { groups: vec![(0, groups.join(" "))], rules: Some(rules), ..Run::default() };
+        let edges: Vec<Vec<&Edges>> = paths.iter().map(|(_, scanner)| scanner.edges()).collect();
+        let traces: Vec<Vec<&Trace>> = paths.iter().map(|(_, scanner)| scanner.traces()).collect();
+        let marks = traces.iter().flatten().map(|trace| trace.marks);
+        let mut heartbeats =
+            Vec::from_iter(marks.flat_map(|marks| [marks.first_heartbeat, marks.last_heartbeat]).flatten());
+        heartbeats.sort_unstable_by_key(|point| point.at_ns);
+        ends.sort_unstable_by_key(|point| point.at_ns);
+        let messages = traces.iter().flatten().map(|trace| &trace.messages);
+        let mut gap_times = vec![GapTimes::of(messages.chain(self.resent.values()))];
+        gap_times.extend(self.merged.into_iter().flat_map(|(merged, _)| merged.found.gap_times(key)));
+        let begin_of = |run: usize| {
+            let merged = self.merged.and_then(|(merged, reports)| {
+                let report = &reports[reports.binary_search_by_key(&run, |report| report.run).ok()?];
+                merged.found.beginnings.get(&report.stream).copied()
+            });
+            let is_alike = self.merged.is_none_or(|(_, reports)| edges.iter().all(|runs| runs.len() == reports.len()));
+            let scanned = edges.iter().filter_map(|runs| Some(runs.get(run)?.times()?[0])).min();
+            if is_alike || run == 0 { scanned.or(merged) } else { merged.or(scanned) }
+        };
+        let rows = self.rows_by_run();
+        let oldest = runs.len();
+        let mut lost = 0_u64;
+        let mut begin_ns = 0;
+        for (&run, rows) in &rows {
+            let numbers = Numbers::new(rows, self.lost.get(&run).map_or(&[], Vec::as_slice))?;
+            begin_ns = begin_of(run).unwrap_or(begin_ns);
+            let until_ns = begin_of(run + 1).filter(|&next_ns| next_ns > begin_ns).unwrap_or(i64::MAX);
+            let own_ends = between(&ends, begin_ns, until_ns.saturating_add(SIDE_LAG_NS));
+            let name = stream_key(key, run as u32);
+            lost = lost.saturating_add(numbers.lost());
+            runs.push(Run {
+                base: Some(numbers.first),
+                spans: numbers.spans(&name, &gap_times, begin_ns, asked),
+                heartbeats: between(&heartbeats, begin_ns, until_ns).into(),
+                ends: own_ends.iter().copied().filter(|end| end.next == numbers.next).collect(),
+                key: name,
+                ..empty.clone()
+            });
+        }
+        if rows.is_empty() {
+            // The input has only the end mark, so it begins after all messages.
+            runs.push(Run { key: stream_key(key, 0), base: Some(ends.last()?.next), ends, ..empty });
+        }
+        let sides = self.labels.len().max(1);
+        let own_losses = rows.values().flatten().map(|row| row.lost()).fold(0, u64::saturating_add);
+        Some(Totals {
+            protocol: key.protocol.name(),
+            session: self.full_name(),
+            times: times(&edges.concat()),
+            sides,
+            runs: runs.len() - oldest,
+            missing_before: runs[oldest].base?.saturating_sub(rules.first_number),
+            end: match runs.last()?.ends[..] {
+                [_, ..] => End::Seen,
+                [] if rules.has_end_mark => End::Missing,
+                [] => End::Unknown,
+            },
+            lost,
+            has_lossy_side: own_losses > lost.saturating_mul(sides as u64),
+        })
+    }
+
+    pub fn key(&self) -> SessionKey {
+        self.joined.key
+    }
+
+    /// Adds one entry for each stream or copy, and one for a session with copies.
+    pub fn report(self, streams: &mut Vec<Stream>, several: &mut Vec<Copies>) {
+        let session = self.full_name();
+        let Session { joined: Joined { gaps, groups, paths, .. }, place, labels, lost, .. } = self;
+        let edges = |at: usize| paths.get(at).map_or(Vec::new(), |path| path.1.edges());
+        if gaps.copies.is_empty() {
+            return streams.extend(rows(gaps.streams, &edges(0), place, groups.into_iter().collect()));
+        }
+        let lost_on_all = lost.values().map(|gaps| intervals::count(gaps)).sum();
+        several.push(Copies { session, copies: labels.clone(), lost_on_all, gaps_on_all: lost.into_iter().collect() });
         for (at, (copy, label)) in gaps.copies.into_iter().zip(labels).enumerate() {
             streams.extend(rows(copy.streams, &edges(at), Some(label), vec![copy.route.to()]));
         }
-        Judged::new(
-            (key, session, times),
-            streams[from..].iter().map(|row| &row.gaps),
-            (sides, Some(lost_on_all)),
-            marks,
-        )
     }
+}
+
+/// `points` are sorted by time.
+fn between(points: &[Point], from_ns: i64, until_ns: i64) -> &[Point] {
+    let later = &points[points.partition_point(|point| point.at_ns < from_ns)..];
+    &later[..later.partition_point(|point| point.at_ns < until_ns)]
 }
 
 /// The earliest and the latest capture time of some runs.

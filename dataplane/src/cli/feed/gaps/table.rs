@@ -14,7 +14,7 @@ use crate::units::{NANOS_PER_SECOND, counted};
 /// Most streams with a row of their own. If there are more, each group has a row with the sums of its streams.
 const STREAMS_SHOWN: usize = 20;
 
-pub(super) fn print(report: &Report) {
+pub(super) fn print(report: &Report<'_>) {
     println!("{}\n", report.verdict.lines.join("\n"));
     let mut lossy: Vec<&Stream> = report.streams.iter().filter(|stream| !stream.gaps.gaps.is_empty()).collect();
     if report.streams.len() > STREAMS_SHOWN {
@@ -129,7 +129,7 @@ fn print_sums(streams: &[Stream]) {
     println!("{all} streams: {lost} lost; {quiet} lost and repeated nothing (--json lists all)");
 }
 
-fn print_copies(report: &Report) {
+fn print_copies(report: &Report<'_>) {
     let mut sessions: Vec<_> = report.copies.iter().collect();
     if sessions.len() > STREAMS_SHOWN {
         sessions.sort_by_key(|copies| std::cmp::Reverse(copies.lost_on_all));

@@ -1,103 +1,42 @@
-//! The verdict of `feed gaps`: what the input is, and whether it is complete.
+//! The verdict of `feed gaps` in words: what the input is, and what it lacks.
 //!
-//! Never does: call an input complete without its first number and its end mark.
+//! Never does: decide what is complete. [`coverage::judge`] does that, as for a store.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::ends;
-use crate::appliance::coverage_summary::range_text;
-use crate::cli::Exit;
-use crate::feed::gap::StreamGaps;
+use crate::appliance::coverage_summary::{self, Summary, range_text};
+use crate::store::coverage::{self, Cause, Channel, Facts, Question, Report, Run, Span, State};
 use crate::units::counted;
-use crate::wire::framing::segment::SessionKey;
-
-/// The best state first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum State {
-    Complete,
-    NotProved,
-    Incomplete,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum End {
+pub enum End {
     Seen,
     Missing,
     /// The protocol has no end mark.
     Unknown,
 }
 
-/// One session, with all its copies and runs.
+/// The totals of one session, with all its copies and runs.
 #[derive(Serialize)]
-pub struct Judged {
+pub struct Totals {
     #[serde(skip)]
-    key: SessionKey,
-    session: String,
+    pub protocol: &'static str,
+    pub session: String,
     #[serde(skip)]
-    times: Option<(i64, i64)>,
-    sides: usize,
-    runs: usize,
+    pub times: Option<(i64, i64)>,
+    pub sides: usize,
+    pub runs: usize,
     /// The numbers before the first one in the input.
-    missing_before: u64,
-    end: End,
+    pub missing_before: u64,
+    pub end: End,
     /// Messages that no copy has.
-    lost: u64,
+    pub lost: u64,
     /// A copy has lost more than that.
     #[serde(skip)]
-    has_lossy_side: bool,
-}
-
-/// The sessions with an end mark, each with the number after its last message.
-pub type Marks = BTreeSet<(SessionKey, u64)>;
-
-impl Judged {
-    /// `rows` are all runs of all copies. `lost_on_all` is for a session with several copies.
-    /// `None` without a row and without an end mark.
-    pub fn new<'a>(
-        (key, session, times): (SessionKey, String, Option<(i64, i64)>),
-        rows: impl Iterator<Item = &'a StreamGaps> + Clone,
-        (sides, lost_on_all): (usize, Option<u64>),
-        marks: &Marks,
-    ) -> Option<Judged> {
-        if rows.clone().next().is_none() {
-            // The input has only the end mark, so it begins after all messages.
-            let (_, next) = marks.range((key, 0)..=(key, u64::MAX)).next_back()?;
-            let (missing_before, end) = (next.saturating_sub(key.protocol.first_number()), End::Seen);
-            let (runs, lost, has_lossy_side) = (1, 0, false);
-            return Some(Judged { key, session, times, sides, runs, missing_before, end, lost, has_lossy_side });
-        }
-        let (oldest, newest) = (rows.clone().map(|row| row.run).min()?, rows.clone().map(|row| row.run).max()?);
-        let first = rows.clone().filter(|row| row.run == oldest).map(|row| row.first_sequence).min()?;
-        let has_numbers = |row: &StreamGaps| row.messages > 0 || row.lost() > 0;
-        let last_rows = rows.clone().filter(|row| row.run == newest);
-        let next = last_rows.map(|row| row.last_sequence + u64::from(has_numbers(row))).max()?;
-        let own_losses = rows.clone().fold(0, |sum, row| row.lost().saturating_add(sum));
-        let lost = match lost_on_all {
-            // Only heartbeats show these losses.
-            Some(_) if rows.clone().all(|row| row.messages == 0) => rows.map(|row| row.lost()).max()?,
-            lost => lost.unwrap_or(own_losses),
-        };
-        let end = match ends::has_mark(&key) {
-            true if marks.contains(&(key, next)) => End::Seen,
-            true => End::Missing,
-            false => End::Unknown,
-        };
-        Some(Judged {
-            key,
-            session,
-            times,
-            sides,
-            runs: newest - oldest + 1,
-            missing_before: first.saturating_sub(key.protocol.first_number()),
-            end,
-            lost,
-            has_lossy_side: own_losses > lost.saturating_mul(sides as u64),
-        })
-    }
+    pub has_lossy_side: bool,
 }
 
 /// Packets whose numbers count as received, although their messages are not intact.
@@ -117,6 +56,7 @@ pub struct Reading {
     pub is_damaged: bool,
     /// A limit or a signal has cut the result short.
     pub is_limited: bool,
+    /// Those of the asked time.
     pub harmed: Harmed,
     /// Multicast groups that may carry another feed.
     pub other_groups: u64,
@@ -124,42 +64,35 @@ pub struct Reading {
 
 #[derive(Serialize)]
 pub struct Verdict {
-    state: State,
+    pub state: State,
     /// The headline, then one line for each finding.
     pub lines: Vec<String>,
-    sessions: Vec<Judged>,
-}
-
-/// One line of the verdict.
-struct Finding {
-    state: State,
-    topic: &'static str,
-    text: String,
+    sessions: Vec<Totals>,
 }
 
 impl Verdict {
-    pub fn new(sessions: Vec<Judged>, reading: &Reading) -> Verdict {
-        let mut findings = Vec::new();
-        if !reading.is_live && !sessions.is_empty() {
-            findings.push(start(&sessions));
-            findings.extend(end(&sessions));
+    pub fn new(sessions: Vec<Totals>, runs: Vec<Run>, reading: &Reading, mut question: Question) -> (Verdict, Report) {
+        question.is_between_packets = reading.is_live;
+        let report = coverage::judge(Facts::new(runs, of_reading(reading, &sessions)), &question);
+        let summary = Summary::new(&report, question.times);
+        let mut lines = vec![headline(&report, &sessions, reading.harmed, report.proved_ns.or(question.times))];
+        if question.times.is_some() {
+            lines.extend(summary.details());
+        } else {
+            if !reading.is_live && !report.channels.is_empty() {
+                lines.push(start(&report));
+                lines.extend(end(&report));
+            }
+            lines.push(losses(&report, &sessions));
+            lines.extend(report.spans.iter().map(|span| line("input", &span.detail)));
+            let has_edge =
+                |span: &Span| span.stream.is_some() && matches!(span.cause, Cause::LateStart | Cause::NotProved);
+            if !reading.is_live && report.all_spans().any(has_edge) {
+                lines.push(line("proof", "to judge only the trading hours, give them with --time"));
+            }
+            lines.extend(summary.warning_lines());
         }
-        findings.push(losses(&sessions));
-        findings.extend(of_reading(reading, &sessions));
-        let best = if reading.is_live || sessions.is_empty() { State::NotProved } else { State::Complete };
-        let state = findings.iter().map(|finding| finding.state).fold(best, State::max);
-        let mut lines = vec![headline(state, &sessions)];
-        lines.extend(findings.iter().map(|Finding { topic, text, .. }| format!("  {topic:<7}{text}")));
-        Verdict { state, lines, sessions }
-    }
-
-    /// The exit code of `--check`.
-    pub fn exit(&self) -> Exit {
-        match self.state {
-            State::Complete => Exit::Done,
-            State::NotProved => Exit::Damage,
-            State::Incomplete => Exit::Difference,
-        }
+        (Verdict { state: report.state, lines, sessions }, report)
     }
 
     pub fn has_losses(&self) -> bool {
@@ -167,104 +100,92 @@ impl Verdict {
     }
 }
 
-fn headline(state: State, sessions: &[Judged]) -> String {
-    let word = match state {
-        State::Complete => "Complete",
-        State::NotProved => "No loss found, but not proved complete",
-        State::Incomplete => "Incomplete",
-    };
-    let protocols: BTreeSet<&str> = sessions.iter().map(|session| session.key.protocol.name()).collect();
-    let channels = channels(sessions);
+fn line(topic: &str, text: &str) -> String {
+    format!("  {topic:<7}{text}")
+}
+
+fn headline(report: &Report, sessions: &[Totals], harmed: Harmed, asked: Option<(i64, i64)>) -> String {
+    let word = coverage_summary::state_text(report.state, harmed.cut + harmed.damaged > 0);
+    let protocols: BTreeSet<&str> = sessions.iter().map(|session| session.protocol).collect();
+    let channels = report.channels.len();
     let mut parts = Vec::from_iter(protocols.into_iter().map(String::from));
     parts.push(counted(channels as u64, "channel"));
-    parts.extend((sessions.len() > channels).then(|| counted(sessions.len() as u64, "session")));
+    parts.extend((asked.is_none() && sessions.len() > channels).then(|| counted(sessions.len() as u64, "session")));
     let sides = sessions.iter().map(|session| session.sides as u64);
     parts.extend(sides.clone().min().zip(sides.max()).map(|(fewest, most)| match fewest == most {
         true => counted(most, "side"),
         false => format!("{fewest} to {most} sides"),
     }));
     let times = sessions.iter().filter_map(|session| session.times).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
-    parts.extend(times.map(|times| format!("{} UTC", range_text(times))));
+    parts.extend(asked.or(times).map(|times| format!("{} UTC", range_text(times))));
     format!("{word}: {}.", parts.join(", "))
 }
 
-fn channels(sessions: &[Judged]) -> usize {
-    let channel = |Judged { key, .. }: &Judged| (key.protocol, key.message_protocol(), key.channel, key.group());
-    sessions.iter().map(channel).collect::<HashSet<_>>().len()
-}
-
-/// ` in 2 of 5 channels`, or nothing if the input has one session.
-fn among(sessions: &[Judged], has: impl Fn(&Judged) -> bool) -> Option<String> {
-    let unit = if channels(sessions) == sessions.len() { "channels" } else { "sessions" };
-    match (sessions.iter().filter(|session| has(session)).count(), sessions.len()) {
+/// ` in 2 of 5 channels`, or nothing if the input has one channel. `None` if no channel has such a span.
+fn among(report: &Report, is_such: impl Fn(&Span) -> bool) -> Option<String> {
+    let has_such = |channel: &&Channel| channel.spans.iter().any(&is_such);
+    match (report.channels.iter().filter(has_such).count(), report.channels.len()) {
         (0, _) => None,
         (_, 1) => Some(String::new()),
-        (some, all) if some == all => Some(format!(" in all {all} {unit}")),
-        (some, all) => Some(format!(" in {some} of {all} {unit}")),
+        (some, all) if some == all => Some(format!(" in all {all} channels")),
+        (some, all) => Some(format!(" in {some} of {all} channels")),
     }
 }
 
-fn total(sessions: &[Judged], count: fn(&Judged) -> u64) -> u64 {
-    sessions.iter().map(count).fold(0, u64::saturating_add)
+fn messages(report: &Report, is_such: impl Fn(&Span) -> bool) -> u64 {
+    report.all_spans().filter(|span| is_such(span)).filter_map(|span| span.messages).fold(0, u64::saturating_add)
 }
 
-fn start(sessions: &[Judged]) -> Finding {
-    let (state, text) = match among(sessions, |session| session.missing_before > 0) {
-        Some(among) => {
-            let numbers = counted(total(sessions, |session| session.missing_before), "number");
-            (State::Incomplete, format!("late{among}: the feed sent {numbers} before the capture began"))
-        }
-        None => (State::Complete, "seen: the capture begins with the first number".into()),
-    };
-    Finding { state, topic: "start", text }
-}
-
-fn end(sessions: &[Judged]) -> Vec<Finding> {
-    let finding = |state, text| Finding { state, topic: "end", text };
-    let missing = among(sessions, |session| session.end == End::Missing).map(|among| {
-        finding(State::Incomplete, format!("missing{among}: the capture stops before the feed's end mark"))
-    });
-    let unknown = among(sessions, |session| session.end == End::Unknown).map(|among| {
-        finding(
-            State::NotProved,
-            format!("unknown{among}: this protocol has no end mark, so sluice cannot judge the end"),
-        )
-    });
-    let mut findings = Vec::from_iter(missing.into_iter().chain(unknown));
-    if findings.is_empty() {
-        findings.push(finding(State::Complete, "seen: the capture has the feed's end mark".into()));
+fn start(report: &Report) -> String {
+    let is_late = |span: &Span| span.cause == Cause::LateStart && span.messages.is_some();
+    let numbers = counted(messages(report, is_late), "number");
+    match among(report, is_late) {
+        Some(among) => line("start", &format!("late{among}: the feed sent {numbers} before the capture began")),
+        None => line("start", "seen: the capture begins with the first number"),
     }
-    findings.extend(among(sessions, |session| session.runs > 1).map(|among| Finding {
-        state: State::NotProved,
-        topic: "runs",
-        text: format!("the numbers begin again{among}: sluice cannot judge the end of the earlier runs"),
-    }));
-    findings
 }
 
-fn losses(sessions: &[Judged]) -> Finding {
-    let lost = counted(total(sessions, |session| session.lost), "message");
+fn end(report: &Report) -> Vec<String> {
+    let missing = among(report, |span| span.cause == Cause::EndMissing);
+    let mut texts =
+        Vec::from_iter(missing.map(|among| format!("missing{among}: the capture stops before the feed's end mark")));
+    let mut doubts = BTreeMap::new();
+    for doubt in report.all_spans().filter(|span| span.cause == Cause::NotProved) {
+        doubts.entry(&doubt.detail).or_insert_with(|| among(report, |span| span.detail == doubt.detail));
+    }
+    texts.extend(doubts.into_iter().filter_map(|(why, among)| Some(format!("unknown{}: {why}", among?))));
+    if texts.is_empty() {
+        texts.push("seen: the capture has the feed's end mark".into());
+    }
+    texts.iter().map(|text| line("end", text)).collect()
+}
+
+fn losses(report: &Report, sessions: &[Totals]) -> String {
+    let is_lost = |span: &Span| matches!(span.cause, Cause::LostOnAllSides | Cause::NotRunning);
+    let lost = counted(messages(report, is_lost), "message");
     let on_all = sessions.iter().any(|session| session.lost > 0 && session.sides > 1);
-    let (state, text) = match among(sessions, |session| session.lost > 0) {
-        Some(among) => (State::Incomplete, format!("{lost}{}{among}", if on_all { " on all sides" } else { "" })),
+    match among(report, is_lost) {
+        Some(among) => line("lost", &format!("{lost}{}{among}", if on_all { " on all sides" } else { "" })),
         None if sessions.iter().any(|session| session.has_lossy_side) => {
-            (State::Complete, "nothing: one side has gaps, and another side fills them".into())
+            line("lost", "nothing: one side has gaps, and another side fills them")
         }
-        None => (State::Complete, "nothing between the first and the last number".into()),
-    };
-    Finding { state, topic: "lost", text }
+        None => line("lost", "nothing between the first and the last number"),
+    }
 }
 
-fn of_reading(reading: &Reading, sessions: &[Judged]) -> impl Iterator<Item = Finding> + use<> {
-    let (Harmed { cut, damaged }, others) = (reading.harmed, counted(reading.other_groups, "multicast group"));
+fn of_reading(reading: &Reading, sessions: &[Totals]) -> Vec<Span> {
+    let Harmed { cut, damaged } = reading.harmed;
+    let others = counted(reading.other_groups, "multicast group");
     // Another side can have a good copy. Only a merge shows that.
-    let harm = if sessions.iter().any(|session| session.sides > 1) { State::NotProved } else { State::Incomplete };
+    let harm = if sessions.iter().any(|session| session.sides > 1) { Cause::NotProved } else { Cause::Damaged };
     let all = [
-        (reading.is_damaged, State::Incomplete, "a file is damaged, cut off or unreadable".to_string()),
+        (reading.is_damaged, Cause::Damaged, "a file is damaged, cut off or unreadable".to_string()),
         (cut > 0, harm, format!("the snap length has cut off messages in {}", counted(cut, "packet"))),
         (damaged > 0, harm, format!("the UDP checksum shows damage in {}", counted(damaged, "packet"))),
-        (reading.is_limited, State::NotProved, "a part was not judged: see the messages below".into()),
-        (reading.other_groups > 0, State::NotProved, format!("not judged: {others} with other packets")),
+        (reading.is_limited, Cause::NotProved, "a part was not judged: see the messages below".into()),
+        (reading.other_groups > 0, Cause::NotProved, format!("not judged: {others} with other packets")),
+        (reading.is_live, Cause::NotProved, "a live interface shows no start and no end".into()),
     ];
-    all.into_iter().filter(|(applies, ..)| *applies).map(|(_, state, text)| Finding { state, topic: "input", text })
+    let found = all.into_iter().filter(|(applies, ..)| *applies);
+    found.map(|(_, cause, text)| Span::during(cause, (i64::MIN, i64::MAX), text)).collect()
 }

@@ -71,7 +71,7 @@ impl Served {
             Err(refusal) => connection.refuse(&refusal),
             Ok(Wanted::Page(file)) => connection.send_page(file),
             Ok(Wanted::Streams) => self.send_json(connection, || Ok(self.streams()?.to_string())),
-            Ok(Wanted::Coverage(asked)) => self.send_json(connection, || self.coverage(asked.period.times())),
+            Ok(Wanted::Coverage(asked)) => self.send_json(connection, || self.coverage(&asked.question.question())),
             Ok(Wanted::Records(asked)) => self.send_records(connection, &request, &asked),
         };
         if let Err(error) = sent {
@@ -96,8 +96,8 @@ impl Served {
         }
     }
 
-    fn coverage(&self, times: Option<(i64, i64)>) -> Result<String, StoreError> {
-        Ok(coverage::json(&Summary::new(&store::coverage::read(&self.store, times)?, times)))
+    fn coverage(&self, question: &store::coverage::Question) -> Result<String, StoreError> {
+        Ok(coverage::json(&Summary::new(&store::coverage::answer(&self.store, question)?, question.times)))
     }
 
     /// The streams and times of the store, with the names of `store info --json`.

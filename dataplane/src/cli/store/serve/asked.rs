@@ -2,7 +2,7 @@
 
 use clap::{Parser, ValueEnum};
 
-use crate::cli::store::coverage::Period;
+use crate::cli::question::QuestionArgs;
 use crate::cli::store::jsonl::Numbers;
 use crate::cli::store::messages::Messages;
 use crate::cli::store::select::Records;
@@ -85,7 +85,7 @@ impl Asked {
 #[command(no_binary_name = true, disable_help_flag = true)]
 pub(super) struct AskedCoverage {
     #[command(flatten)]
-    pub(super) period: Period,
+    pub(super) question: QuestionArgs,
 }
 
 /// Reads the parameters as flags.

@@ -26,7 +26,7 @@ use crate::wire::framing::envelope::Envelope;
 use crate::wire::http::{Refusal, Request};
 
 /// Most characters of the field `Sluice-Note`. Proxies limit the size of a head.
-const NOTE_CHARACTERS_MAX: usize = 1_000;
+const NOTE_CHARACTERS_MAX: usize = 3_000;
 
 /// Why an answer was not written to its end.
 enum Stop {
@@ -148,7 +148,9 @@ impl Served {
         let answer = selected.answer();
         let is_empty = answer.is_at_end().map_err(refusal)?;
         let note = match answer.known_damage().first() {
-            Some(damage) if asked.partial => Some(format!("The answer is incomplete: {damage}")),
+            Some(damage) if asked.partial => {
+                Some([vec![format!("The answer is incomplete: {damage}")], answer.warnings()].concat().join("; "))
+            }
             // With a limit, the answer can end before the damage.
             Some(damage) if asked.limit.is_none() => return Err(incomplete(damage)),
             _ if is_empty => Some(asked.records.nothing_in(answer).message),

@@ -38,6 +38,25 @@ fn session(group: u8, lost: &[u64]) -> Vec<Timed> {
     [mold_packets(group, 1, without(1..=20, lost)), vec![end_of_session(group, 21)]].concat()
 }
 
+/// The manual's command for a store.
+fn nightly_job(store: &str, day: &str) -> String {
+    let mut commands = include_str!("../../../../../docs/store.md").lines().filter_map(|line| line.strip_prefix("sluice "));
+    let command = commands.find(|command| command.starts_with(&format!("{store} --check"))).expect("in the manual");
+    command.replace(['"', '{', '}'], "").replace("$DAY", day)
+}
+
+/// CME's numbers begin on Sunday, and its heartbeats come each 30 s.
+#[test]
+fn a_day_of_cme_passes_the_nightly_job_when_its_last_file_has_come() {
+    let folder = Folder::new();
+    for (piece, code) in [(0, 1), (2, 1), (1, 0)] {
+        let packet = |nth: u32| cme_packet(1, 9_000_000 + nth, 30_000_000 * i64::from(nth));
+        folder.capture("piece", (240 * piece..240 * (piece + 1)).map(packet));
+        folder.ends(0, "feed arbitrate piece --protocol cme-mdp3 --out cme");
+        folder.ends(code, &nightly_job("cme", "2026-09-21"));
+    }
+}
+
 /// Another program has counted the numbers of the halves.
 #[test]
 fn half_of_a_real_day_is_incomplete() {
@@ -48,6 +67,16 @@ fn half_of_a_real_day_is_incomplete() {
     folder.judges(1, "first", &["Incomplete: ", "..15:58:", "start  seen", "end    missing"]);
     folder.judges(1, "second", &["Incomplete: ", "late: the feed sent 64675 numbers before", "end    seen"]);
     folder.judges(0, "second first", &["Complete: "]);
+    // The codes for all time, for the date, and for some minutes of the second half.
+    for (file, store, codes) in [(TOPS, "iex", [0, 0, 0]), ("first", "s1", [1, 1, 1]), ("second", "s2", [1, 1, 0])] {
+        folder.ends(0, &format!("feed arbitrate {file} --out {store}"));
+        for (time, code) in ["", " --time 2018-01-27", " --time 2018-01-27T16:03..16:15"].into_iter().zip(codes) {
+            folder.ends(code, &format!("{file} --check{time}"));
+            folder.ends(code, &format!("{store} --check{time}"));
+        }
+    }
+    folder.ends(0, &nightly_job("iex", "2018-01-27"));
+    folder.ends(1, &nightly_job("iex", "2018-01-28"));
     let report = folder.ends(0, "feed gaps second --json").json();
     assert_eq!(report["verdict"]["state"], "incomplete");
     assert_eq!(report["verdict"]["sessions"][0]["missing_before"], 64_675);
@@ -131,7 +160,6 @@ fn each_suggested_command_runs() {
         assert!(!folder.ends(0, next.split(['#', '|']).next().expect("a command").trim()).out.is_empty(), "{next}");
     }
     folder.judges(0, "merged", &["Complete: 1 channel"]);
-    assert!(folder.ends(0, "merged").out.contains("covers only this time"));
     assert!(folder.ends(2, "check plain").err.contains("is a capture, not a configuration"));
     assert!(folder.ends(4, "absent.pcap").err.contains("absent.pcap"));
 }

@@ -14,7 +14,7 @@ fn an_upload_gets_the_manifest_only_on_request_and_a_command_never() {
     let coverage = |code| ended(command_in(folder, &["store", "coverage", "up", "--check"]), code).0;
     fs::create_dir(folder.join("copies")).expect("writable");
     run(folder, 0);
-    assert!(has_only_segments(&up) && coverage(3).contains("the end is not proved"));
+    assert!(has_only_segments(&up) && coverage(3).contains("is not proved: it has no manifest"));
 
     ["store", "up"].into_iter().for_each(|name| fs::remove_dir_all(folder.join(name)).expect("there"));
     configure(folder, &format!("{both}\nupload_manifest = true"));
@@ -36,9 +36,9 @@ fn a_command_that_moves_each_segment_away_raises_no_alarm() {
     for _ in 0..2 {
         let (status, told) = run(folder, 0);
         assert!(status["missed_segments"] == 0 && !told.contains("ERROR") && !told.contains("missing"), "{told}");
-        for words in [&["store", "coverage", "store", "--check"][..], &["store", "verify", "store"]] {
+        for words in [&["store", "coverage", "store"][..], &["store", "verify", "store"]] {
             let output = command_in(folder, words).output().expect("it starts");
-            assert!(!matches!(output.status.code(), Some(1 | 3)), "{output:?}");
+            assert!(!matches!(output.status.code(), Some(1 | 3)) && !output.stdout.starts_with(b"Incomplete"), "{output:?}");
         }
     }
     assert!(has_only_segments(&folder.join("moved")));

@@ -38,7 +38,7 @@ fn the_verdict_comes_first_and_the_text_is_short_for_100_channels() {
         good,
         "Complete: 100 channels, 2024-03-15T13:30:02.000..13:30:04.000 UTC.\nnext: sluice store info s  # show the streams\n"
     );
-    let bad = ended(folder, "store coverage s --check", 1);
+    let bad = ended(folder, "store coverage s --check --time 2024-03-15T13:30:01..13:30:09", 1);
     assert!(bad.starts_with("Incomplete: 40 of 100 channels") && bad.lines().count() <= 10, "{bad}");
     for part in ["lost on all sides: 40 spans in 40 channels, 40 messages", "/r0  7..7", "next: ", "complete: 60"] {
         assert!(bad.contains(part), "{part}: {bad}");
@@ -64,7 +64,7 @@ fn a_broken_manifest_names_the_command_that_repairs_it() {
     assert_eq!(ended(folder, "store query s --partial", 0).matches(",message,").count(), 120);
     ended(folder, "store repair s", 0);
     ended(folder, "store verify s", 0);
-    assert!(ended(folder, "store coverage s --check", 0).starts_with("Complete: 1 channel"));
+    assert!(ended(folder, "store coverage s --check", 3).starts_with("No loss found"));
 }
 
 #[test]

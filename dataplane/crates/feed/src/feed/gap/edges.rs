@@ -1,6 +1,7 @@
 //! The capture times of the packets before and after each gap.
 
 use crate::feed::intervals::Range;
+use crate::wire::framing::marks::Marks;
 
 /// The most jumps of one stream whose times are remembered, with 32 bytes each. Later gaps have no times.
 const JUMPS_MAX: usize = 1 << 22;
@@ -29,10 +30,25 @@ impl Edges {
         *last = (end, capture_ns);
     }
 
+    /// Whether the last packet ends before this number.
+    pub(super) fn ends_before(&self, number: u64) -> bool {
+        self.outer.is_some_and(|[_, last]| last.0 == number)
+    }
+
     /// The capture times of the first and the last packet.
     pub fn times(&self) -> Option<[i64; 2]> {
         self.outer.map(|outer| outer.map(|(_, capture_ns)| capture_ns))
     }
+}
+
+/// What a store would know of the times of one run.
+#[derive(Clone, Debug, Default)]
+#[doc(hidden)]
+pub struct Trace {
+    /// Without the heartbeats.
+    pub messages: Edges,
+    /// The first and the last heartbeat.
+    pub marks: Marks,
 }
 
 /// The edges of some sources, sorted for a search.
@@ -58,12 +74,21 @@ impl GapTimes {
 
     /// The times of the packets that border on a gap. Several runs can have its numbers: `from_ns` is the beginning of its own.
     pub fn around(&self, gap: Range, from_ns: i64) -> [Option<i64>; 2] {
-        let find = |edges: &[Edge], number: u64| {
-            let at = edges.partition_point(|edge| *edge < (number, from_ns));
-            // A clock that was set back gives an earlier time.
-            let near = [edges.get(at), edges[..at].last()];
-            near.into_iter().flatten().find(|edge| edge.0 == number).map(|edge| edge.1)
-        };
-        [find(&self.ends, gap.first), find(&self.firsts, gap.last.saturating_add(1))]
+        [self.ending_before(gap.first, from_ns), self.beginning_with(gap.last.saturating_add(1), from_ns)]
     }
+
+    pub fn ending_before(&self, number: u64, from_ns: i64) -> Option<i64> {
+        find(&self.ends, number, from_ns)
+    }
+
+    pub fn beginning_with(&self, number: u64, from_ns: i64) -> Option<i64> {
+        find(&self.firsts, number, from_ns)
+    }
+}
+
+fn find(edges: &[Edge], number: u64, from_ns: i64) -> Option<i64> {
+    let at = edges.partition_point(|edge| *edge < (number, from_ns));
+    // A clock that was set back gives an earlier time.
+    let near = [edges.get(at), edges[..at].last()];
+    near.into_iter().flatten().find(|edge| edge.0 == number).map(|edge| edge.1)
 }

@@ -10,7 +10,7 @@ pub mod edges;
 mod first_messages;
 
 pub use self::detector::{GapCounts, GapDetector};
-use self::edges::Edges;
+use self::edges::{Edges, Trace};
 use self::first_messages::FirstMessages;
 use super::intervals::{RANGES_MAX, Range};
 use super::lane::Lane;
@@ -18,6 +18,7 @@ use super::session_runs::{
     JumpLimits, PacketRange, RunDecision, RunList, RunMatch, Session, SessionIndex, UnconfirmedPacket,
 };
 use crate::units::Side;
+use crate::wire::framing::marks::Point;
 use crate::wire::framing::segment::{Messages, Segment, SegmentKind, SessionKey};
 
 /// Streams of files that are read at once: several days of every channel.
@@ -65,6 +66,7 @@ struct Scanned {
     /// Number of the last arrival.
     last_arrival: u64,
     edges: Edges,
+    trace: Trace,
 }
 
 /// One stream as `feed gaps` reports it.
@@ -201,6 +203,15 @@ impl GapScanner {
         runs.advance(Side::A, &run);
         let scanned = &mut self.detectors[runs.as_slice()[run.rank].handle as usize];
         scanned.edges.note(scanned.detector.expected(), run.end, lane.capture_ns);
+        let [(_, message_ns), last_heartbeat] = lane.newest;
+        if lane.messages > 0 {
+            scanned.trace.messages.note(scanned.detector.expected(), run.end, message_ns);
+        }
+        if lane.heartbeats > 0 {
+            for (next, at_ns) in [lane.first_heartbeat, last_heartbeat] {
+                scanned.trace.marks.note_heartbeat(Point { next, at_ns });
+            }
+        }
         scanned.detector.advance(&lane, &run);
         scanned.last_arrival = lane.last_arrival;
     }
@@ -213,8 +224,9 @@ impl GapScanner {
             return;
         }
         let Some(run) = session.runs.steady(Side::A, claim) else { return };
-        let detector = &self.detectors[session.runs.as_slice()[run.rank].handle as usize].detector;
-        if detector.expects(run.end, run.end_offset) {
+        let scanned = &self.detectors[session.runs.as_slice()[run.rank].handle as usize];
+        // A lane does not keep the time of its first message.
+        if scanned.detector.expects(run.end, run.end_offset) && scanned.trace.messages.ends_before(run.end) {
             self.lanes[at] = Lane::open(run, session.runs.ahead_max_ns(&self.settings.doubt));
         }
     }
@@ -319,6 +331,14 @@ impl GapScanner {
         runs.map(|run| &self.detectors[run.handle as usize].edges).collect()
     }
 
+    /// As [`GapScanner::edges`], for the verdict.
+    #[cfg(feature = "cli")]
+    #[doc(hidden)]
+    pub fn traces(&self) -> Vec<&Trace> {
+        let runs = self.sessions.iter().flat_map(|session| session.runs.as_slice());
+        runs.map(|run| &self.detectors[run.handle as usize].trace).collect()
+    }
+
     /// The most packets in a row that count as duplicates without a comparison. They may be another run.
     #[doc(hidden)]
     pub fn uncompared(&self) -> u64 {
@@ -393,7 +413,7 @@ impl GapScanner {
             }
             runs.open(rank, claim, self.detectors.len() as u32);
             let detector = GapDetector::growing(self.settings.gaps_max, base);
-            self.detectors.push(Scanned { detector, unconfirmed: 0, last_arrival: 0, edges: Edges::default() });
+            self.detectors.push(Scanned { detector, unconfirmed: 0, last_arrival: 0, edges: Edges::default(), trace: Trace::default() });
         } else {
             runs.accept(place, claim);
         }
@@ -403,6 +423,10 @@ impl GapScanner {
         scanned.detector.observe(segment, claim);
         if claim.first >= expected || scanned.detector.counts().duplicates - duplicates < u64::from(segment.count) {
             scanned.edges.note(claim.first, claim.end, claim.capture_ns);
+            match segment.count {
+                0 => scanned.trace.marks.note_heartbeat(Point { next: claim.first, at_ns: claim.capture_ns }),
+                _ => scanned.trace.messages.note(claim.first, claim.end, claim.capture_ns),
+            }
         }
         scanned.unconfirmed += unconfirmed;
         if unconfirmed == 0 {

@@ -30,6 +30,10 @@ pub(crate) enum Kind {
     Unplaced,
 }
 
+/// The reasons of [`Kind::Unplaced`]. Version 0.3.0 wrote one fact for both, with the reason 0.
+pub(super) const MISFIT: u8 = 1;
+pub(super) const DIFFERS: u8 = 2;
+
 /// By their numbers in a file.
 const KINDS: [Kind; 12] = [
     Kind::Records,

@@ -199,6 +199,7 @@ impl Keeper {
     /// Writes the manifest if it has changed. Without `is_due`, only a loss or a segment is such a change.
     fn update(&mut self, is_due: bool) -> Result<(), StoreError> {
         let notes = Arc::clone(&self.notes);
+        lock(&notes.offered).drain().for_each(|(key, marks)| notes.mark(&key, marks));
         let progress = lock(&notes.progress).clone();
         self.state.durable_next = self.state.durable_next.max(progress.durable_next);
         if !progress.unwritten.is_empty() {
@@ -213,6 +214,11 @@ impl Keeper {
         let mut open: Vec<Fact<'static>> = watches.chain(progress.unwritten.iter().map(lost)).collect();
         let room = WAITING_MAX.saturating_sub(self.state.facts.len());
         self.state.facts.extend(inbox.closed.drain(..).take(room));
+        if room > 0 {
+            inbox.marks.close(clock::monotonic_ns(), &mut self.state.facts);
+        }
+        // Behind the losses, because a full manifest keeps its first facts.
+        open.extend(inbox.evidence());
         let is_synced = inbox.ended_at.is_some_and(|next| next <= self.state.durable_next.max(self.state.arrival_next));
         let ended = if (self.state.is_open && !is_synced) || !progress.unwritten.is_empty() {
             Vec::new()

@@ -83,6 +83,7 @@ pub(super) fn reason_text(reason: u8) -> &'static str {
         Some(LostCause::Unregistered) => "the stream had not begun",
         None if reason == 6 => "the link to the store was full",
         None if reason == 7 => "the arbiter had no free frame",
+        None if reason == 8 => "the recorder missed records of its ring",
         None => "the store dropped records",
     }
 }

@@ -1,10 +1,10 @@
 //! What a store should have, and what it lacks. docs/formats/tri.md describes the two files.
 //!
-//! A [`keeper`] writes the manifest and the spans. [`lacks`] holds the segments against them: each reader gets its verdict there.
+//! A [`keeper`] writes the manifest and the spans. [`lacks`] holds the segments against them, and [`proof`] gives the verdict.
 
 #[cfg(feature = "capture")]
 pub(super) mod absent;
-mod channels;
+mod evidence;
 mod fact;
 pub(super) mod keeper;
 pub(super) mod lacks;
@@ -12,9 +12,11 @@ pub(super) mod manifest;
 mod notes;
 mod overview;
 pub(super) mod part;
+mod proof;
 mod report;
 pub(super) mod segment;
 mod selected;
+mod single;
 mod spans;
 mod stream;
 mod upkeep;
@@ -22,12 +24,15 @@ mod watch;
 
 pub use manifest::Import;
 pub use notes::{FileProgress, Loss, Notes, Progress};
-pub use overview::{complete_from, read, read_with_hours};
-pub use report::{Cause, Channel, Report, Span};
-pub use selected::{pruned_start, warnings};
+pub use overview::{answer, complete_from, losses, marks, read};
+pub use proof::{Facts, Question, Rules, Run, judge};
+pub use report::{Cause, Channel, Report, Span, State};
+pub(super) use selected::losses_among;
+pub use selected::{Warnings, pruned_start, warnings};
+pub use single::SingleNotes;
 pub(super) use upkeep::note_pruned;
 pub use upkeep::{copy_for, repair};
-pub use watch::Watched;
+pub use watch::{Expected, Watched};
 
 /// Parses bytes as each of the formats, with and without their checksums. Returns how many accept them. For the fuzzer.
 pub fn parse_any(bytes: &[u8]) -> usize {

@@ -1,15 +1,20 @@
 //! What a writer tells the manifest: all that its segments do not show.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::evidence::{Evidence, OpenMarks};
 use super::fact::{Fact, Kind};
 use super::manifest::{Edge, Import, ManifestFile};
-use super::watch::{Watch, Watched};
+use super::proof::Terms;
+use super::watch::{Expected, Watch, Watched};
 use crate::store::StoreError;
 use crate::sys::clock;
+use crate::wire::framing::marks::Marks;
 
 /// Tries to note the last progress, 1 ms apart. The manifest's thread needs only the time of a copy.
 const END_TRIES_MAX: u32 = 5000;
@@ -57,6 +62,11 @@ pub struct FileProgress {
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     pub(super) channels: BTreeMap<String, Watch>,
+    /// By groups.
+    terms: BTreeMap<String, Terms>,
+    /// As JSON, by their ids.
+    hours: BTreeMap<u64, String>,
+    pub(super) marks: OpenMarks,
     pub(super) closed: Vec<Fact<'static>>,
     pub(super) sealed: Vec<(PathBuf, Option<Edge>)>,
     pub(super) ended: Vec<Import>,
@@ -65,11 +75,23 @@ pub(super) struct Inbox {
     arrival_first: u64,
 }
 
+impl Inbox {
+    /// The evidence that the spans do not have yet.
+    pub(super) fn evidence(&self) -> impl Iterator<Item = Fact<'static>> {
+        let terms = self.channels.iter().filter_map(|(groups, watch)| {
+            Some(Evidence::Terms(*self.terms.get(groups)?, watch.begin_ns()).fact(groups))
+        });
+        terms.chain(self.hours.iter().map(|(&id, text)| Evidence::Hours(id).fact(text))).chain(self.marks.open())
+    }
+}
+
 /// The way from a writer to the manifest of its store or part.
 #[derive(Debug, Default)]
 pub struct Notes {
     pub(super) progress: Mutex<Progress>,
     pub(super) inbox: Mutex<Inbox>,
+    /// The marks that a core has offered, by stream key.
+    pub(super) offered: Mutex<HashMap<Arc<str>, Marks>>,
     /// A single file has no manifest.
     pub(super) file: Option<Mutex<ManifestFile>>,
 }
@@ -79,7 +101,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Notes {
-    /// Changes the progress. Never waits: returns false if another thread is copying it. Only this call is for a core.
+    /// Changes the progress. Never waits: returns false if another thread is copying it. A core may call it.
     pub fn progress(&self, update: impl FnOnce(&mut Progress)) -> bool {
         self.progress.try_lock().map(|mut progress| update(&mut progress)).is_ok()
     }
@@ -101,9 +123,43 @@ impl Notes {
         channels.entry(groups.into()).or_insert_with(|| Watch::new(now, watched)).look(groups, now, watched, closed);
     }
 
+    /// Tells the configuration of the channel with these groups.
+    pub fn expect(&self, groups: &str, Expected { hours, timeout_ns, is_quiet }: Expected<'_>) {
+        let mut inbox = lock(&self.inbox);
+        let text = hours.map(|hours| serde_json::to_string(hours).expect("lists of texts"));
+        let hours_id = text.as_ref().map_or(0, |text| xxh3_64(text.as_bytes()).max(1));
+        inbox.hours.extend(text.map(|text| (hours_id, text)));
+        inbox.terms.insert(groups.into(), Terms { hours_id, timeout_ns, is_quiet });
+    }
+
+    /// Adds marks of a stream. Without a call, the stream counts as one of a release that has kept no marks.
+    pub fn mark(&self, stream_key: &str, marks: Marks) {
+        lock(&self.inbox).marks.add(stream_key, &marks, clock::monotonic_ns());
+    }
+
+    /// As [`Notes::mark`], for a core: exchanges `marks` for an empty table. It never waits, so it can also change nothing.
+    #[cfg(feature = "capture")]
+    pub(crate) fn offer_marks(&self, marks: &mut HashMap<Arc<str>, Marks>) {
+        if let Ok(mut offered) = self.offered.try_lock()
+            && offered.is_empty()
+        {
+            std::mem::swap(&mut *offered, marks);
+        }
+    }
+
+    /// Tells that packets with a wrong checksum were kept after right ones, between two capture times.
+    pub fn kept_damaged(&self, packets: u64, times: (i64, i64)) {
+        lock(&self.inbox).closed.push(Evidence::Damaged(packets, times).fact(""));
+    }
+
     /// Tells that the NIC or the kernel dropped frames between two times, UTC ns.
     pub fn nic_dropped(&self, frames: u64, times: (i64, i64)) {
         lock(&self.inbox).closed.push(Fact::new(Kind::NicDrops, "", (frames, 0), times));
+    }
+
+    /// Tells that a recorder missed records of its ring between two capture times. They can be of each stream.
+    pub fn lapped(&self, times: (i64, i64)) {
+        lock(&self.inbox).closed.push(Fact { reason: 8, ..Fact::new(Kind::Lost, "", (0, 0), times) });
     }
 
     /// The imports that have not ended.

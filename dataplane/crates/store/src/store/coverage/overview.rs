@@ -1,17 +1,18 @@
-//! Joins the facts and the lacks of all parts into one report.
+//! Joins the facts and the lacks of all parts, and gives them to the judge.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 
-use super::channels::{Channels, addresses};
-use super::fact::{Fact, Kind, around, meet};
+use super::evidence::Evidence;
+use super::fact::{Fact, Kind, MISFIT, around, meet};
 use super::lacks::{Lack, Reach, Stretch, reason_text};
 use super::manifest::Found;
 use super::part::{Part, Source};
-use super::report::{Cause, Report, Span};
+use super::proof::{Facts, Question, Run, Terms, Watch, addresses, judge};
+use super::report::{Cause, Report, Span, State};
 use super::segment::is_numbered;
 use super::spans::Spans;
-use super::stream::{Stream, has_pause, uncovered, while_open};
+use super::stream::{Stream, has_pause, uncovered};
 use crate::metrics::refused::Refused;
 use crate::store::parts;
 use crate::store::segments::scan::ScanMode;
@@ -19,17 +20,17 @@ use crate::store::streams::groups;
 use crate::store::{Reader, StoreError, parse_key};
 use crate::units::counted;
 use crate::values::day::instant;
+use crate::wire::framing::marks::Marks;
 
 /// Most channels that the warnings name.
 const SILENT_SHOWN: usize = 5;
-/// A warning names an asked time of this length in which no channel has a message.
-const QUIET_NS: i64 = 10_000_000_000;
-/// A longer time without a message in an import can be a file that was left out.
-const IMPORT_PAUSE_NS: i64 = 3_600_000_000_000;
 
 #[derive(Default)]
 struct Overview {
-    report: Report,
+    facts: Facts,
+    warnings: Vec<String>,
+    /// By the groups and the beginning of a watch.
+    terms: HashMap<(String, i64), Terms>,
     streams: HashMap<String, Stream>,
     /// The facts of the writers.
     notes: Vec<Fact<'static>>,
@@ -37,46 +38,105 @@ struct Overview {
     recorded: Vec<(i64, i64)>,
     /// Another part still has older records than `kept_from`.
     is_uneven: bool,
-    /// Retention has taken records before this time.
-    kept_from: Option<i64>,
-    /// A writer is running.
-    is_live: bool,
-    /// The trading hours.
-    open: Vec<(i64, i64)>,
 }
 
-/// What a store has and lacks, in all its time or between two capture times.
+/// What a store has and lacks, in all its sessions or between two capture times.
 pub fn read(path: &Path, times: Option<(i64, i64)>) -> Result<Report, StoreError> {
-    read_with_hours(path, times, &[(i64::MIN, i64::MAX)])
+    answer(path, &Question { times, ..Question::default() })
 }
 
-/// As [`read`], but silence and times without a capture count only within `open`. Known losses count at all times.
-#[doc(hidden)]
-pub fn read_with_hours(path: &Path, times: Option<(i64, i64)>, open: &[(i64, i64)]) -> Result<Report, StoreError> {
-    let (paths, missing) = parts::list(path)?;
-    let (mut all, asked) =
-        (Overview { open: open.into(), ..Overview::default() }, times.unwrap_or((i64::MIN, i64::MAX)));
-    all.report.end_proved = true;
-    let missing = missing.iter().map(|damage| Span::during(Cause::Damaged, (i64::MIN, i64::MAX), damage.to_string()));
-    all.report.spans.extend(missing);
-    let mut is_store = !all.report.spans.is_empty();
-    for path in &paths {
-        let part = Part::open(path)?;
-        if !part.files.is_empty() || !matches!(part.found, Found::Nothing) {
-            is_store = true;
-            all.add_part(&part, asked)?;
-        }
-    }
-    if !is_store {
-        return Err(StoreError::NoStore(path.into()));
-    }
-    let uneven = all.kept_from.and_then(|_| complete_from(path));
+/// Judges a store.
+pub fn answer(path: &Path, question: &Question) -> Result<Report, StoreError> {
+    let asked = question.times.unwrap_or((i64::MIN, i64::MAX));
+    let mut all = Overview::read(path, asked)?;
+    let uneven = all.facts.kept_from.and_then(|_| complete_from(path));
     all.is_uneven = uneven.is_some();
-    all.report.warnings.extend(uneven.filter(|_| asked.0 == i64::MIN).map(pruned_text));
-    Ok(all.finish(asked, times.is_some()))
+    all.warnings.extend(uneven.filter(|_| asked.0 == i64::MIN).map(pruned_text));
+    all.finish(asked);
+    let mut report = judge(all.facts, question);
+    report.warnings.extend(all.warnings);
+    report.warnings.extend(silence_warnings(&report, &all.notes));
+    Ok(report)
+}
+
+/// The losses, and the unproved times between packets, that meet a time. With a stream's key, none of other streams.
+pub fn losses(path: &Path, times: (i64, i64), stream: Option<&str>) -> Result<Vec<Span>, StoreError> {
+    let report = answer(path, &Question { times: Some(times), is_between_packets: true, ..Question::default() })?;
+    let mut spans = report.spans;
+    spans.extend(report.channels.into_iter().flat_map(|channel| channel.spans));
+    spans.retain(|span| span.cause.state() != State::Complete && span.cause != Cause::Pruned);
+    spans.retain(|span| stream.zip(span.stream.as_deref()).is_none_or(|(asked, own)| asked == own));
+    spans.sort_by_key(Span::times);
+    Ok(spans)
+}
+
+/// The marks of each stream whose writer has kept them.
+pub fn marks(path: &Path) -> Result<HashMap<String, Marks>, StoreError> {
+    let mut all = HashMap::<String, Marks>::new();
+    for path in parts::list(path)?.0 {
+        each_note(&path, |_, fact| match Evidence::parse(fact) {
+            Some((key, Evidence::Rules(_))) => _ = all.entry(key.into()).or_default(),
+            Some((key, Evidence::Heartbeat(point))) => all.entry(key.into()).or_default().note_heartbeat(point),
+            Some((key, Evidence::End(point))) => all.entry(key.into()).or_default().note_end(point),
+            _ => {}
+        });
+    }
+    Ok(all)
+}
+
+/// Gives the readable facts of a part's writers, each with the time up to which retention has taken records.
+fn each_note(part: &Path, mut take: impl FnMut(i64, &Fact<'_>)) {
+    super::single::facts_of(part).iter().for_each(|fact| take(i64::MIN, fact));
+    let Ok(Found::Whole(manifest)) = Found::read(part) else { return };
+    let mut take_all = |facts: &[Fact<'_>]| facts.iter().for_each(|fact| take(manifest.pruned.to_ns, fact));
+    take_all(&manifest.facts);
+    let Some(spans) = Spans::open(part).ok().filter(|spans| spans.heads.id == manifest.id) else { return };
+    let mut bytes = Vec::new();
+    for head in spans.heads.all.iter().filter(|head| !head.subject.is_segment()) {
+        take_all(&spans.facts(head, &mut bytes).unwrap_or_default());
+    }
 }
 
 impl Overview {
+    fn read(path: &Path, asked: (i64, i64)) -> Result<Overview, StoreError> {
+        let (paths, missing) = parts::list(path)?;
+        let mut all = Overview::default();
+        let missing =
+            missing.iter().map(|damage| Span::during(Cause::Damaged, (i64::MIN, i64::MAX), damage.to_string()));
+        all.facts.spans.extend(missing);
+        let mut is_store = !all.facts.spans.is_empty();
+        for path in &paths {
+            let part = Part::open(path)?;
+            if !part.files.is_empty() || !matches!(part.found, Found::Nothing) {
+                is_store = true;
+                all.add_part(&part, asked)?;
+            }
+        }
+        if is_store { Ok(all) } else { Err(StoreError::NoStore(path.into())) }
+    }
+
+    fn run(&mut self, key: &str) -> &mut Run {
+        &mut self.streams.entry(key.into()).or_default().run
+    }
+
+    fn add_evidence(&mut self, key: &str, evidence: Evidence) {
+        match evidence {
+            Evidence::Rules(rules) => self.run(key).rules = Some(rules),
+            Evidence::Heartbeat(point) => self.run(key).heartbeats.push(point),
+            Evidence::End(point) => self.run(key).ends.push(point),
+            Evidence::Terms(terms, from_ns) => _ = self.terms.insert((key.into(), from_ns), terms),
+            Evidence::Hours(id) if self.facts.hours.contains_key(&id) => {}
+            Evidence::Hours(id) => match serde_json::from_str(key) {
+                Ok(hours) => _ = self.facts.hours.insert(id, hours),
+                Err(error) => self.warnings.push(format!("the store's trading hours are left out: {error}")),
+            },
+            Evidence::Damaged(packets, times) => {
+                let detail = format!("the UDP checksum shows damage in {}", counted(packets, "kept packet"));
+                self.facts.spans.push(Span::during(Cause::NotProved, times, detail));
+            }
+        }
+    }
+
     fn claim(&mut self, cause: Cause, fact: &Fact<'_>, detail: &str) {
         match self.streams.get_mut(&*fact.key) {
             Some(stream) => stream.claim(cause, fact, detail),
@@ -85,6 +145,9 @@ impl Overview {
     }
 
     fn add_fact(&mut self, source: Source, fact: &Fact<'_>, present: &mut Vec<Stretch>) {
+        if let (Source::Writer { .. }, Some((key, evidence))) = (source, Evidence::parse(fact)) {
+            return self.add_evidence(key, evidence);
+        }
         match (fact.kind, source) {
             (Kind::Records, Source::Segment { number, is_sealed }) => {
                 present.push(Stretch { at: (number, 0), arrivals: fact.numbers, times: fact.times, is_sealed });
@@ -98,36 +161,34 @@ impl Overview {
             (Kind::Groups, _) => {
                 let (key, groups) = fact.key.rsplit_once('\t').unwrap_or_default();
                 let stream = self.streams.entry(key.into()).or_default();
-                stream.groups.push((fact.times.0, groups.into()));
+                stream.run.groups.push((fact.times.0, groups.into()));
                 stream.bases.push(fact.numbers.0);
             }
-            (Kind::Silent, _) => {
-                self.notes.extend(while_open(&self.open, fact.times).map(|times| Fact { times, ..fact.owned() }));
-            }
-            (Kind::Watched | Kind::NicDrops | Kind::Unplaced, _) => self.notes.push(fact.owned()),
+            (Kind::Watched | Kind::Silent | Kind::NicDrops | Kind::Unplaced, _) => self.notes.push(fact.owned()),
             _ => {}
         }
     }
 
     fn add_part(&mut self, part: &Part, asked: (i64, i64)) -> Result<(), StoreError> {
         let (mut present, mut filling) = (Vec::new(), BTreeSet::new());
-        let take = |source, facts: &[Fact<'_>]| {
+        let mut take = |source, facts: &[Fact<'_>]| {
             facts.iter().for_each(|fact| self.add_fact(source, fact, &mut present));
             if let Source::Segment { number, .. } = source {
                 filling.extend(facts.iter().any(|fact| fact.kind == Kind::Filled).then_some(number));
             }
         };
-        let faults = part.each(|_| true, take)?;
+        let faults = part.each(|_| true, &mut take)?;
+        take(Source::Writer { arrival_next: 0 }, super::single::facts_of(&part.path));
         for (key, groups) in groups::read_file(&part.path) {
             self.streams
                 .get_mut(&key)
                 .into_iter()
-                .for_each(|stream| stream.groups.push((i64::MIN, groups.to_string())));
+                .for_each(|stream| stream.run.groups.push((i64::MIN, groups.to_string())));
         }
         let times = present.iter().map(|stretch| stretch.times).reduce(around);
         self.recorded.extend(present.iter().map(|stretch| stretch.times));
-        self.kept_from =
-            self.kept_from.max(part.kept_from(present.first().map(|first| (first.arrivals.0, first.times.0))));
+        self.facts.kept_from =
+            self.facts.kept_from.max(part.kept_from(present.first().map(|first| (first.arrivals.0, first.times.0))));
         let lacks = part.lacks(present.clone(), &filling)?;
         let told: BTreeSet<&String> =
             lacks.iter().filter(|lack| lack.cause != Cause::Complete).map(|lack| &lack.detail).collect();
@@ -136,15 +197,15 @@ impl Overview {
             let after = present.get(present.partition_point(|stretch| stretch.at.0 <= number));
             let from = before.filter(|_| number != u64::MAX).map_or(i64::MIN, |before| before.times.1);
             let to = after.map_or(i64::MAX, |after| after.times.0);
-            self.report.spans.push(Span::during(Cause::Damaged, (from.min(to), from.max(to)), damage.clone()));
+            self.facts.spans.push(Span::during(Cause::Damaged, (from.min(to), from.max(to)), damage.clone()));
         }
         lacks.into_iter().filter(|lack| lack.cause != Cause::Complete).for_each(|lack| self.add_lack(lack));
         let path = part.path.display();
         if faults.has_bad_spans {
             let command = part.repair_command();
-            self.report.warnings.push(format!("the spans of {path} are missing or damaged: run `{command}`"));
+            self.warnings.push(format!("the spans of {path} are missing or damaged: run `{command}`"));
         }
-        self.is_live |= part.is_live;
+        self.facts.is_running |= part.is_live;
         let doubt = match &part.found {
             _ if times.is_some_and(|times| asked.1 < times.1) => None,
             Found::Nothing if part.path.is_file() && part.files.values().all(|file| file.sealed) => None,
@@ -152,8 +213,8 @@ impl Overview {
             Found::Broken(_) => Some("its manifest is broken"),
             Found::Whole(manifest) => (manifest.is_open && !part.is_live).then_some("its last writer did not close it"),
         };
-        self.report.end_proved &= doubt.is_none();
-        self.report.warnings.extend(doubt.map(|why| format!("the end of {path} is not proved: {why}")));
+        self.facts.has_open_end |= doubt.is_some();
+        self.warnings.extend(doubt.map(|why| format!("the end of {path} is not proved: {why}")));
         Ok(())
     }
 
@@ -162,7 +223,7 @@ impl Overview {
             self.claim(lack.cause, fact, &lack.detail);
         }
         if lack.reach != Reach::Named || !lack.facts.iter().any(|fact| is_numbered(&fact.key)) {
-            self.report.spans.push(Span::during(lack.cause, lack.times, lack.detail));
+            self.facts.spans.push(Span::during(lack.cause, lack.times, lack.detail));
         }
     }
 
@@ -172,119 +233,92 @@ impl Overview {
 
     /// The cause of sequences that a stream skips without a fact. `next` is the cause behind them.
     fn explain(&self, key: &str, times: (i64, i64), next: Cause) -> Option<(Cause, String)> {
-        match self.report.spans.iter().find(|span| span.cause == Cause::Damaged && meet(span.times(), times)) {
+        match self.facts.spans.iter().find(|span| span.cause == Cause::Damaged && meet(span.times(), times)) {
             Some(span) => Some((Cause::Damaged, span.detail.clone())),
             // The stream was in another part then. The store's own span or warning tells this.
-            None if self.kept_from.is_some_and(|from| times.0 < from) => None,
+            None if self.facts.kept_from.is_some_and(|from| times.0 < from) => None,
             // They still wait for the disk.
-            None if self.is_live && next == Cause::LostOnThisHost => None,
+            None if self.facts.is_running && next == Cause::LostOnThisHost => None,
             // A program that uses the library numbers its records as it likes.
             None => parse_key(key).map(|_| (Cause::LostOnThisHost, "the store has no record of the cause".into())),
         }
     }
 
-    /// Nothing captured in the times of `idle`.
-    fn channels(&mut self, idle: &[(i64, i64)]) -> Channels {
-        let (streams, mut channels) = (std::mem::take(&mut self.streams), Channels::default());
+    /// Gives each stream its spans. Nothing captured in the times of `idle`.
+    fn runs(&mut self, idle: &[(i64, i64)]) -> Vec<Run> {
+        let streams = std::mem::take(&mut self.streams);
         let drops: Vec<&Fact<'_>> = self.notes.iter().filter(|note| note.kind == Kind::NicDrops).collect();
-        for (key, mut stream) in streams {
-            let (groups, bases) = (std::mem::take(&mut stream.groups), BTreeSet::from_iter(stream.bases.clone()));
+        let run = |(key, mut stream): (String, Stream)| {
+            let run = std::mem::take(&mut stream.run);
+            let bases = BTreeSet::from_iter(stream.bases.clone());
             let mut spans = stream.spans(&key, |times, next| self.explain(&key, times, next));
+            spans.shrink_to_fit();
             for gap in spans.iter_mut().filter(|span| span.cause == Cause::LostOnAllSides) {
                 if gap.first.is_some_and(|first| bases.contains(&first)) && has_pause(idle, gap.times()) {
                     gap.detail = "possible cause: no capture or file has this time".into();
                 }
                 name_drops(gap, &drops);
             }
-            channels.add_stream(&key, groups, bases.first().copied(), spans);
+            Run { key, base: bases.first().copied(), spans, ..run }
+        };
+        streams.into_iter().map(run).collect()
+    }
+
+    /// Completes the facts and the warnings.
+    fn finish(&mut self, asked: (i64, i64)) {
+        let kept_from = self.facts.kept_from.unwrap_or(i64::MIN);
+        self.notes.retain(|note| note.kind == Kind::Unplaced || note.times.1 >= kept_from);
+        self.notes.sort_by_key(|note| note.times);
+        let captured: Vec<_> = self.watched().chain(self.recorded.iter().copied()).collect();
+        let end = captured.iter().map(|times| times.1).max().unwrap_or(0);
+        self.facts.runs = self.runs(&uncovered((i64::MIN, i64::MAX), captured));
+        self.add_notes(kept_from);
+        if asked.0 != i64::MIN && asked.0 < kept_from {
+            // Retention goes by the order of the imports, so an older day can still be there.
+            let spans = self.facts.runs.iter().flat_map(|run| &run.spans).map(Span::times);
+            let kept = spans.filter(|times| !self.is_uneven && times.1 < kept_from).collect();
+            let pruned = |times| Span::during(Cause::Pruned, times, pruned_text(kept_from));
+            self.facts.spans.extend(uncovered((asked.0, kept_from.min(asked.1)), kept).into_iter().map(pruned));
         }
+        if self.facts.is_running && end < asked.1 && asked.1 != i64::MAX {
+            self.warnings.push(format!("the capture is running, and has reached {}", instant(end)));
+        }
+        self.notes.retain(|note| meet(note.times, asked));
+        let unplaced = self.notes.iter().filter(|note| note.kind == Kind::Unplaced).map(|note| note.numbers.0);
+        if let Some(packets) = unplaced.reduce(u64::saturating_add) {
+            let packets = counted(packets, "unplaced packet");
+            self.warnings.push(format!("{packets} can have more messages: see `sluice store query --unplaced`"));
+        }
+    }
+
+    fn add_notes(&mut self, kept_from: i64) {
         for note in &self.notes {
-            let silent = || Span::during(Cause::Silent, note.times, silent_text(note));
+            let groups = note.key.to_string();
+            let times = (note.times.0.max(kept_from), note.times.1);
             match note.kind {
-                Kind::Watched => channels.add_watch(&note.key, note.times),
-                Kind::Silent => channels.add_span(&note.key, silent()),
+                Kind::Watched if times.0 <= times.1 => {
+                    let terms = self.terms.get(&(groups.clone(), note.times.0)).copied();
+                    self.facts.watches.push(Watch { groups, times, last_packet_ns: note.numbers.1 as i64, terms });
+                }
+                Kind::Silent => {
+                    self.facts.silences.push((groups, Span::during(Cause::Silent, times, silent_text(note))))
+                }
+                Kind::Unplaced if note.reason != MISFIT => {
+                    let detail =
+                        format!("{} can differ from the stored messages", counted(note.numbers.0, "unplaced packet"));
+                    self.facts.spans.push(Span::during(Cause::NotProved, note.times, detail));
+                }
                 _ => {}
             }
         }
-        channels
     }
+}
 
-    /// Judges the parts of a time that have no span. `is_asked`: the user has named this time.
-    fn add_blanks(&mut self, times: (i64, i64), idle: &[(i64, i64)], is_asked: bool) {
-        let spans = self.report.channels.iter().flat_map(|channel| &channel.spans).chain(&self.report.spans);
-        let spans: Vec<_> = spans.map(Span::times).collect();
-        let length = |times: &(i64, i64)| times.1.saturating_sub(times.0);
-        let blanks = |covered| {
-            Vec::from_iter(uncovered(times, covered).into_iter().flat_map(|blank| while_open(&self.open, blank)))
-        };
-        let mut pauses = blanks(self.watched().chain(spans.iter().copied()).collect());
-        pauses.retain(|&pause| has_pause(idle, pause) || length(&pause) > IMPORT_PAUSE_NS);
-        let mut warn = |what: &str, all: &[(i64, i64)]| {
-            let Some(&(from, to)) = all.iter().max_by_key(|times| length(times)) else { return };
-            let more = (all.len() > 1).then(|| format!(", and in {}", counted(all.len() as u64 - 1, "shorter time")));
-            self.report.warnings.push(format!(
-                "{what} from {} to {}{}",
-                instant(from),
-                instant(to),
-                more.unwrap_or_default()
-            ));
-        };
-        if !is_asked {
-            pauses.retain(|pause| length(pause) >= QUIET_NS);
-            return warn("the store has no capture", &pauses);
-        }
-        let mut quiet = blanks([spans, pauses.clone()].concat());
-        quiet.retain(|quiet| length(quiet) >= QUIET_NS);
-        warn("no channel has a message", &quiet);
-        let pause = |times| Span::during(Cause::NotRunning, times, "the store has no capture of this time".into());
-        self.report.spans.extend(pauses.into_iter().map(pause));
-    }
-
-    fn finish(mut self, asked: (i64, i64), has_range: bool) -> Report {
-        let kept_from = self.kept_from.unwrap_or(i64::MIN);
-        let of_writers = self.notes.iter_mut().filter(|note| note.kind != Kind::Unplaced);
-        of_writers.for_each(|note| note.times.0 = note.times.0.max(kept_from));
-        self.notes.retain(|note| note.times.0 <= note.times.1);
-        self.notes.sort_by_key(|note| note.times);
-        let captured: Vec<_> = self.watched().chain(self.recorded.iter().copied()).collect();
-        let own = captured.iter().copied().reduce(around);
-        let idle = uncovered((i64::MIN, i64::MAX), captured);
-        self.report.channels = self.channels(&idle).finish(asked, &idle, &self.open);
-        self.report.spans.retain(|span| meet(span.times(), asked));
-        if asked.0 != i64::MIN && asked.0 < kept_from {
-            // Retention goes by the order of the imports, so an older day can still be there.
-            let spans = self.report.channels.iter().flat_map(|channel| &channel.spans).map(Span::times);
-            let kept = spans.filter(|times| !self.is_uneven && times.1 < kept_from).collect();
-            let pruned = |times| Span::during(Cause::Pruned, times, pruned_text(kept_from));
-            self.report.spans.extend(uncovered((asked.0, kept_from.min(asked.1)), kept).into_iter().map(pruned));
-        }
-        // An open end becomes the store's own.
-        let (begin, end) = own.unwrap_or_default();
-        let closed = |(from, to): (i64, i64)| {
-            (if from == i64::MIN { begin.min(to) } else { from }, if to == i64::MAX { end.max(from) } else { to })
-        };
-        let (from, to) = closed(asked);
-        self.add_blanks((from, if self.is_live { to.min(end).max(from) } else { to }), &idle, has_range);
-        let Overview { mut report, notes, is_live, .. } = self;
-        if is_live && to > end {
-            report.end_proved = false;
-            report.warnings.push(format!("the capture is running, and has reached {}", instant(end)));
-        }
-        report.spans.iter_mut().for_each(|span| (span.from_ns, span.to_ns) = closed(span.times()));
-        report.spans.sort_by_key(Span::times);
-        let notes = notes.iter().filter(|note| meet(note.times, asked));
-        let unplaced = notes.clone().filter(|note| note.kind == Kind::Unplaced).map(|note| note.numbers.0);
-        report.warnings.extend(unplaced.reduce(u64::saturating_add).map(|packets| {
-            format!(
-                "{} can have more messages: see `sluice store query --unplaced`",
-                counted(packets, "unplaced packet")
-            )
-        }));
-        report.warnings.extend(silent_lines(notes));
-        let mut spans = report.channels.iter().flat_map(|channel| &channel.spans).chain(&report.spans);
-        report.complete = !spans.any(|span| span.cause.is_incomplete());
-        report
-    }
+/// The lines for the silences that a report has.
+fn silence_warnings(report: &Report, notes: &[Fact<'static>]) -> Vec<String> {
+    let silent = report.channels.iter().filter(|channel| channel.spans.iter().any(|span| span.cause == Cause::Silent));
+    let groups: BTreeSet<&str> = silent.flat_map(|channel| addresses(&channel.groups)).collect();
+    silent_lines(notes.iter().filter(|note| addresses(&note.key).any(|group| groups.contains(group))))
 }
 
 /// The NIC's counters name no channel, so its drops are only a possible cause. `drops` are in order.
@@ -320,19 +354,13 @@ fn silent_lines<'a>(notes: impl Iterator<Item = &'a Fact<'static>>) -> Vec<Strin
 
 /// The warnings about channels that were silent in a time. With a stream's key, only about its channel.
 pub(crate) fn silences(path: &Path, times: (i64, i64), stream: Option<&str>) -> Vec<String> {
-    let (mut notes, mut bytes) = (Vec::new(), Vec::new());
-    let paths = parts::list(path).unwrap_or_default().0;
-    for path in &paths {
-        let Ok(Found::Whole(manifest)) = Found::read(path) else { continue };
-        let mut take = |facts: &[Fact<'_>]| {
-            let silences = facts.iter().filter(|fact| fact.kind == Kind::Silent && meet(fact.times, times));
-            notes.extend(silences.filter(|fact| fact.times.1 > manifest.pruned.to_ns).map(Fact::owned));
-        };
-        take(&manifest.facts);
-        let Ok(spans) = Spans::open(path) else { continue };
-        for head in spans.heads.all.iter().filter(|head| !head.subject.is_segment()) {
-            take(&spans.facts(head, &mut bytes).unwrap_or_default());
-        }
+    let mut notes = Vec::new();
+    for path in parts::list(path).unwrap_or_default().0 {
+        each_note(&path, |pruned_ns, fact| {
+            if fact.kind == Kind::Silent && meet(fact.times, times) && fact.times.1 > pruned_ns {
+                notes.push(fact.owned());
+            }
+        });
     }
     if let Some(report) = stream.filter(|_| !notes.is_empty()).and_then(|_| read(path, None).ok()) {
         let has_stream = |spans: &[Span]| spans.iter().any(|span| span.stream.as_deref() == stream);

@@ -2,12 +2,21 @@
 
 use serde::Serialize;
 
+use super::fact::count;
+
 /// What a store has and what it lacks.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Report {
-    /// No span lacks messages. A silent channel lacks none.
+    /// The verdict.
+    pub state: State,
+    /// The state is [`State::Complete`].
     pub complete: bool,
-    /// The manifests prove that nothing is missing behind the last record.
+    /// The asked time lies outside the trading hours, and has no message.
+    #[serde(skip)]
+    pub is_closed: bool,
+    /// The part of the asked time that was judged, if a file was cut at its edge.
+    pub proved_ns: Option<(i64, i64)>,
+    /// False for [`State::NotProved`], and if records can be missing behind the last one.
     pub end_proved: bool,
     /// Lines for the user that do not change the verdict.
     pub warnings: Vec<String>,
@@ -17,10 +26,30 @@ pub struct Report {
     pub channels: Vec<Channel>,
 }
 
+impl Report {
+    /// Its own spans, then those of its channels.
+    pub fn all_spans(&self) -> impl Iterator<Item = &Span> {
+        self.spans.iter().chain(self.channels.iter().flat_map(|channel| &channel.spans))
+    }
+}
+
+/// The best state first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// All asked time of all expected channels is proved.
+    Complete,
+    /// No loss is known, but some asked time has no proof.
+    #[default]
+    NotProved,
+    /// A missing message can lie in the asked time.
+    Incomplete,
+}
+
 /// One numbering of a feed.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Channel {
-    /// The key of its newest stream without the run. Its groups, if it has no stream.
+    /// The key of its newest stream of the asked time, without the run. Its groups, if it has no stream.
     pub channel: String,
     /// `A=239.1.1.1:30001 B=239.1.1.2:30001`; empty if the store does not know them.
     pub groups: String,
@@ -49,6 +78,23 @@ pub struct Span {
     pub detail: String,
 }
 
+impl Span {
+    /// A span without numbers.
+    pub fn during(cause: Cause, (from_ns, to_ns): (i64, i64), detail: String) -> Span {
+        Span { cause, from_ns, to_ns, stream: None, first: None, last: None, messages: None, detail }
+    }
+
+    /// Adds a stream's key, and the first and the last sequence.
+    pub fn with_numbers(self, key: &str, numbers: (u64, u64)) -> Span {
+        let messages = Some(count(numbers));
+        Span { stream: Some(key.into()), first: Some(numbers.0), last: Some(numbers.1), messages, ..self }
+    }
+
+    pub(super) fn times(&self) -> (i64, i64) {
+        (self.from_ns, self.to_ns)
+    }
+}
+
 /// The state of a span. Where two claim the same numbers, the earlier one in this list counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -63,10 +109,16 @@ pub enum Cause {
     NotRunning,
     /// No side brought the messages.
     LostOnAllSides,
+    /// A session's first packet does not have its first number.
+    LateStart,
+    /// A session is over, and its end mark did not come.
+    EndMissing,
     /// An import began, and did not end.
     ImportNotEnded,
     /// Retention has deleted this time, at least in some parts.
     Pruned,
+    /// No number shows what the feed has sent.
+    NotProved,
     /// The channel sent nothing while others did.
     Silent,
 }
@@ -74,7 +126,16 @@ pub enum Cause {
 impl Cause {
     /// Whether messages are missing, or can be.
     pub fn is_incomplete(self) -> bool {
-        !matches!(self, Cause::Complete | Cause::Silent)
+        self.state() == State::Incomplete
+    }
+
+    /// The best verdict of a time with such a span.
+    pub fn state(self) -> State {
+        match self {
+            Cause::Complete | Cause::Silent => State::Complete,
+            Cause::NotProved => State::NotProved,
+            _ => State::Incomplete,
+        }
     }
 
     /// The words for a user.
@@ -86,6 +147,9 @@ impl Cause {
             Cause::NotRunning => "sluice was not running",
             Cause::LostOnAllSides => "lost on all sides",
             Cause::ImportNotEnded => "import not ended",
+            Cause::LateStart => "late start",
+            Cause::EndMissing => "end missing",
+            Cause::NotProved => "not proved",
             Cause::Pruned => "pruned",
             Cause::Silent => "silent",
         }

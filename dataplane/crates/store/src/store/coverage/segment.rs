@@ -5,7 +5,7 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::fact::{Fact, Kind, around, count};
+use super::fact::{DIFFERS, Fact, Kind, MISFIT, around, count};
 use super::manifest::Edge;
 use super::spans::Subject;
 use crate::store::StoreError;
@@ -17,6 +17,9 @@ use crate::wire::tri::{
     BlockEntry, BlockError, Codec, FLAG_LATE_FILL, FLAG_NOT_RUNNING, HEADER_BYTES, RangeClass, RecordHeader,
     RecordKind, Records, SegmentIndex, SegmentInfo, SegmentRange,
 };
+
+/// Packets that differ from their copies share one fact if they are so close.
+const DIFFERS_APART_NS: u64 = 60_000_000_000;
 
 /// The facts of a segment.
 pub(super) struct Content {
@@ -66,7 +69,7 @@ pub(super) fn read(file: &File, path: &Path, is_sealed: bool, is_growing: bool) 
         let times = blocks.iter().map(|block| (block.time_min, block.time_max)).reduce(around).unwrap_or_default();
         let arrivals = (blocks[0].arrival_first, blocks[blocks.len() - 1].arrival_last);
         reading.facts.push(Fact::new(Kind::Records, "", arrivals, times));
-        reading.facts.extend(unplaced(&index, ranges));
+        reading.facts.extend(misfits(&index, ranges));
         reading.open.clear();
         let ranges = reading.useful(ranges.iter().copied());
         let edges = edges(&ranges);
@@ -85,14 +88,19 @@ pub(super) fn read(file: &File, path: &Path, is_sealed: bool, is_growing: bool) 
     Ok(Content { subject: Subject { edge, file_bytes: metadata.len(), modified_ns }, facts: reading.facts, damage })
 }
 
-/// The packets that did not fit their protocol, or differed from their copy.
-fn unplaced(index: &SegmentIndex, ranges: &[SegmentRange]) -> Option<Fact<'static>> {
-    let is_doubtful =
-        |key: &str| crate::store::is_unplaced(key) && (key.ends_with("/misfit") || key.ends_with("/differs"));
+/// Whether a stream has the packets that differed from their copies.
+fn has_differing(key: &str) -> bool {
+    crate::store::is_unplaced(key) && key.ends_with("/differs")
+}
+
+/// The packets that did not fit their protocol.
+fn misfits(index: &SegmentIndex, ranges: &[SegmentRange]) -> Option<Fact<'static>> {
+    let is_doubtful = |key: &str| crate::store::is_unplaced(key) && key.ends_with("/misfit");
     let own = ranges.iter().filter(|range| is_doubtful(&index.streams[range.stream as usize]));
     let blocks = own.clone().map(|range| &index.blocks[range.block as usize]);
     let times = blocks.map(|block| (block.time_min, block.time_max)).reduce(around)?;
-    Some(Fact::new(Kind::Unplaced, "", (own.map(|range| u64::from(range.count)).sum(), 0), times))
+    let packets = own.map(|range| u64::from(range.count)).sum();
+    Some(Fact { reason: MISFIT, ..Fact::new(Kind::Unplaced, "", (packets, 0), times) })
 }
 
 fn edge_of(info: &SegmentInfo, index: &SegmentIndex) -> Edge {
@@ -143,6 +151,11 @@ struct Reading<'a> {
 impl Reading<'_> {
     /// The ranges that can make a fact.
     fn useful(&self, ranges: impl Iterator<Item = SegmentRange>) -> Vec<SegmentRange> {
+        // The time of each differing packet counts, as that of a mark does.
+        let ranges = ranges.map(|range| match has_differing(self.key(range.stream)) {
+            true => SegmentRange { class: RangeClass::Mark, ..range },
+            false => range,
+        });
         ranges.filter(|range| range.class == RangeClass::Mark || is_numbered(self.key(range.stream))).collect()
     }
 
@@ -168,6 +181,17 @@ impl Reading<'_> {
         });
         self.facts[at].numbers.1 = numbers.1;
         &mut self.facts[at]
+    }
+
+    fn differs(&mut self, stream: u32, time: i64) {
+        let open = self.open.get(&(stream, Kind::Unplaced as u8)).map(|&at| &mut self.facts[at]);
+        if let Some(fact) = open.filter(|fact| fact.times.1.abs_diff(time) <= DIFFERS_APART_NS) {
+            fact.numbers.0 += 1;
+            fact.times = around(fact.times, (time, time));
+        } else {
+            self.open.insert((stream, Kind::Unplaced as u8), self.facts.len());
+            self.facts.push(Fact { reason: DIFFERS, ..Fact::new(Kind::Unplaced, "", (1, 0), (time, time)) });
+        }
     }
 
     fn block(&mut self, entry: &BlockEntry) -> Result<(), StoreError> {
@@ -220,6 +244,7 @@ impl Reading<'_> {
                 let key = format!("{key}\t{}", String::from_utf8_lossy(body));
                 return self.facts.push(Fact::new(Kind::Groups, &key, numbers, (time, time)));
             }
+            RecordKind::Raw if has_differing(key) => return self.differs(stream, time),
             _ if !is_numbered(key) => return,
             RecordKind::StreamBegin | RecordKind::StreamEnd | RecordKind::SideState => return,
             RecordKind::Gap if record.flags & FLAG_NOT_RUNNING != 0 => Kind::RestartGap,

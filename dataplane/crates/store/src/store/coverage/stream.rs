@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::fact::{Fact, Kind, around, count};
+use super::fact::{Fact, Kind, around};
+use super::proof::Run;
 use super::report::{Cause, Span};
 use crate::store::segments::holes::times_between;
 
@@ -68,8 +69,8 @@ impl Claim {
 #[derive(Debug, Default)]
 pub(super) struct Stream {
     claims: Vec<Claim>,
-    /// Its groups at each of its beginnings, with the time.
-    pub(super) groups: Vec<(i64, String)>,
+    /// Its groups and its marks.
+    pub(super) run: Run,
     /// The first sequence of each beginning.
     pub(super) bases: Vec<u64>,
 }
@@ -129,12 +130,8 @@ impl Stream {
         if is_checked {
             invariants(&joined, &known);
         }
-        let span = |Claim { cause, numbers, times, detail, .. }| Span {
-            stream: Some(key.into()),
-            first: Some(numbers.0),
-            last: Some(numbers.1),
-            messages: Some(count(numbers)),
-            ..Span::during(cause, times, detail.into())
+        let span = |Claim { cause, numbers, times, detail, .. }| {
+            Span::during(cause, times, detail.into()).with_numbers(key, numbers)
         };
         joined.into_iter().map(span).collect()
     }
@@ -170,17 +167,6 @@ fn place_in_time(claims: &mut [Claim]) {
     }
 }
 
-impl Span {
-    /// A span without numbers.
-    pub(super) fn during(cause: Cause, (from_ns, to_ns): (i64, i64), detail: String) -> Span {
-        Span { cause, from_ns, to_ns, stream: None, first: None, last: None, messages: None, detail }
-    }
-
-    pub(super) fn times(&self) -> (i64, i64) {
-        (self.from_ns, self.to_ns)
-    }
-}
-
 /// The parts of a time that none of `covered` has. Each shares its ends with the times around it.
 pub(super) fn uncovered((from, to): (i64, i64), mut covered: Vec<(i64, i64)>) -> Vec<(i64, i64)> {
     covered.retain(|&times| super::fact::meet(times, (from, to)));
@@ -194,11 +180,6 @@ pub(super) fn uncovered((from, to): (i64, i64), mut covered: Vec<(i64, i64)>) ->
         next = next.max(times.1);
     }
     rest
-}
-
-/// The parts of a time that lie in the trading hours `open`.
-pub(super) fn while_open(open: &[(i64, i64)], (from, to): (i64, i64)) -> impl Iterator<Item = (i64, i64)> {
-    open.iter().filter(move |open| open.0 < to && from < open.1).map(move |open| (from.max(open.0), to.min(open.1)))
 }
 
 /// Whether a time overlaps one of `pauses`, which are in order and apart.

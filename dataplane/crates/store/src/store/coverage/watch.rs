@@ -1,6 +1,7 @@
 //! Records the times in which a channel was watched, and in which it was silent. No I/O.
 
 use super::fact::{Fact, Kind};
+use crate::config::capture::hours::Hours;
 use crate::metrics::refused::Refused;
 
 #[derive(Debug)]
@@ -26,6 +27,10 @@ impl Watch {
         (self.times.1, self.last) = (now_ns, new);
     }
 
+    pub(super) fn begin_ns(&self) -> i64 {
+        self.times.0
+    }
+
     fn silence(&self, groups: &str) -> Option<Fact<'static>> {
         let from = self.last.packets.map_or(self.times.0, |packets| packets.1);
         let (cause, refused_ns) = self.last.refused.unzip();
@@ -42,6 +47,15 @@ impl Watch {
         let watched = Fact::new(Kind::Watched, groups, (first as u64, last as u64), self.times);
         std::iter::once(watched).chain(self.silence(groups).filter(|_| is_silent))
     }
+}
+
+/// What the configuration says about a channel.
+#[derive(Clone, Copy, Debug)]
+pub struct Expected<'a> {
+    pub hours: Option<&'a Hours>,
+    /// A longer time without a packet is a silence.
+    pub timeout_ns: i64,
+    pub is_quiet: bool,
 }
 
 /// A configured channel of a running capture. Times are UTC ns.

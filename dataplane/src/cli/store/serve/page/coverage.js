@@ -74,8 +74,8 @@ function timeLine(report, link) {
     make("li", {}, make("span", { class: "swatch", "data-cause": cause }), make("b", {}, name), ...(total ? [`: ${total}. `, make("span", { class: "dim" }, `Next: ${next}.`)] : []));
 
   const isEmpty = !report.times_ns && !report.causes.length;
-  const isGood = !isEmpty && report.end_proved && !report.causes.length;
-  const verdict = make("p", { class: `answer ${!report.complete ? "bad" : isGood ? "good" : "warn"}` }, report.verdict);
+  const isGood = report.complete && !report.causes.length;
+  const verdict = make("p", { class: `answer ${report.state === "incomplete" ? "bad" : isGood ? "good" : "warn"}` }, report.verdict);
   if (isEmpty) return [verdict];
   const channels = report.channels.length ? report.channels : [{ channel: "all channels", groups: "", spans: [] }];
   const rows = channels.map(withFaults).sort((a, b) => a.named[0] - b.named[0]).slice(0, CHANNELS_MAX).map(channelRow);

@@ -1,0 +1,61 @@
+//! The trading hours that were valid for a channel at each time.
+
+use std::collections::HashMap;
+
+use super::facts::Watch;
+use super::times::{ALWAYS, TimeSet, Times, dates_of};
+use crate::config::capture::hours::Hours;
+use crate::values::day::DAY_NS;
+
+/// The day on which summer time ends has 25 hours. A longer period has several sessions, so no mark proves all of it.
+const PERIOD_NS_MAX: i64 = DAY_NS + DAY_NS / 24;
+
+/// The open times of each set of hours, by its id.
+pub(super) struct OpenTimes(HashMap<u64, TimeSet>);
+
+impl OpenTimes {
+    pub(super) fn new(hours: &HashMap<u64, Hours>, needed: Times) -> OpenTimes {
+        // So the periods at both ends are whole, and one lies before the first packet.
+        let from = needed.0.saturating_sub(8 * DAY_NS);
+        let to = needed.1.saturating_add(2 * DAY_NS);
+        OpenTimes(hours.iter().map(|(&id, hours)| (id, TimeSet::of(hours.open_between(from, to)))).collect())
+    }
+}
+
+pub(super) struct Calendar {
+    /// Packets are expected. Without hours, they always are.
+    pub open: TimeSet,
+    pub without_hours: TimeSet,
+}
+
+impl Calendar {
+    /// `watches` are in order. The first hours also hold for the time before them.
+    pub(super) fn new(watches: &[Watch], open_times: &OpenTimes) -> Calendar {
+        let mut changes =
+            Vec::from_iter(watches.iter().filter_map(|watch| Some((watch.times.0, watch.terms?.hours_id))));
+        changes.dedup_by_key(|(_, id)| *id);
+        let mut open = Vec::new();
+        let mut without_hours = Vec::from_iter(changes.is_empty().then_some(ALWAYS));
+        for (nth, (start_ns, id)) in changes.iter().enumerate() {
+            let from = if nth == 0 { i64::MIN } else { *start_ns };
+            let valid = (from, changes.get(nth + 1).map_or(i64::MAX, |next| next.0));
+            match open_times.0.get(id) {
+                Some(times) => open.extend(times.within(valid).ranges()),
+                None => without_hours.push(valid),
+            }
+        }
+        open.extend(&without_hours);
+        Calendar { open: TimeSet::of(open), without_hours: TimeSet::of(without_hours) }
+    }
+
+    /// The period of the hours around a moment; only the moment itself while the feed is closed. `None` if no hours give days.
+    pub(super) fn period_at(&self, ns: i64) -> Option<Times> {
+        let period = self.open.meeting((ns, ns)).first().copied().unwrap_or((ns, ns));
+        (!self.without_hours.meets((ns, ns)) && period.1.saturating_sub(period.0) <= PERIOD_NS_MAX).then_some(period)
+    }
+
+    /// The period around a moment, or else its UTC date.
+    pub(super) fn day_at(&self, ns: i64) -> Times {
+        self.period_at(ns).unwrap_or_else(|| dates_of((ns, ns)))
+    }
+}

@@ -1,0 +1,201 @@
+//! Collects runs and times of watching under their channels.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::facts::{Run, Terms, Watch, heartbeat_ns, protocol_of};
+use super::session::{Session, name_of};
+use super::times::{TimeSet, Times, dates_of};
+use crate::store::coverage::fact::meet;
+use crate::store::coverage::report::{Channel, Span};
+use crate::store::{RAW_PREFIX, parse_key};
+
+/// The addresses in `A=239.1.1.1:30001 B=239.1.1.2:30001`. An edit can give a group to another side.
+pub(crate) fn addresses(groups: &str) -> impl Iterator<Item = &str> {
+    groups.split(' ').filter_map(|group| Some(group.split_once('=')?.1))
+}
+
+/// One channel: sessions that follow each other. The same groups can carry several channels.
+#[derive(Default)]
+pub(super) struct Line {
+    pub protocol: String,
+    groups: String,
+    /// By their first packets.
+    pub sessions: Vec<Session>,
+    /// In order.
+    pub watches: Vec<Watch>,
+    pub watched: TimeSet,
+    /// It is not expected before this time.
+    pub since_ns: i64,
+    pub silences: Vec<Span>,
+}
+
+impl Line {
+    pub(super) fn is_called(&self, name: &str) -> bool {
+        let has_name = |session: &Session| session.name() == name || session.key == name;
+        self.groups == name || addresses(&self.groups).any(|group| group == name) || self.sessions.iter().any(has_name)
+    }
+
+    pub(super) fn terms_at(&self, ns: i64) -> Option<Terms> {
+        let begun = self.watches.partition_point(|watch| watch.times.0 <= ns);
+        self.watches[begun.saturating_sub(1)..].iter().find_map(|watch| watch.terms)
+    }
+
+    pub(super) fn is_quiet_at(&self, ns: i64) -> bool {
+        self.terms_at(ns).is_some_and(|terms| terms.is_quiet)
+    }
+
+    /// Raw frames have only our own numbers.
+    pub(super) fn can_prove(&self) -> bool {
+        !self.sessions.first().is_some_and(|session| session.key.starts_with(RAW_PREFIX))
+    }
+
+    /// Adds its own spans of a time to those of its seams.
+    pub(super) fn into_channel(self, asked: Times, mut spans: Vec<Span>) -> Channel {
+        let newest = self.sessions.iter().rfind(|session| session.times.0 <= asked.1).or(self.sessions.first());
+        let channel = newest.map_or(&self.groups[..], Session::name).to_owned();
+        let own = self.sessions.into_iter().flat_map(|session| session.spans);
+        spans.extend(own.filter(|span| meet(span.times(), asked)));
+        spans.sort_by(|a, b| (a.from_ns, &a.stream, a.first).cmp(&(b.from_ns, &b.stream, b.first)));
+        Channel { channel, groups: self.groups, spans }
+    }
+}
+
+/// What is known under one text of groups.
+#[derive(Default)]
+struct Entry {
+    sessions: Vec<Session>,
+    watches: Vec<Watch>,
+    silences: Vec<Span>,
+    /// The groups that its stream had later.
+    successor: Option<String>,
+}
+
+pub(super) fn lines(runs: Vec<Run>, watches: Vec<Watch>, silences: Vec<(String, Span)>) -> Vec<Line> {
+    let mut entries = BTreeMap::<String, Entry>::new();
+    for mut run in runs {
+        run.groups.sort_unstable();
+        let newest = run.groups.pop().map_or_else(|| without_groups(&run.key), |groups| groups.1);
+        for (_, older) in run.groups.drain(..).filter(|groups| groups.1 != newest) {
+            entries.entry(older).or_default().successor = Some(newest.clone());
+        }
+        entries.entry(newest).or_default().sessions.extend(Session::of(run));
+    }
+    for watch in watches {
+        entries.entry(watch.groups.clone()).or_default().watches.push(watch);
+    }
+    for (groups, span) in silences {
+        entries.entry(groups).or_default().silences.push(span);
+    }
+    let names = Vec::from_iter(entries.keys().cloned());
+    let mut joined = BTreeMap::<usize, Entry>::new();
+    for (owner, entry) in owners(&entries).into_iter().zip(entries.into_values()) {
+        let all = joined.entry(owner).or_default();
+        all.sessions.extend(entry.sessions);
+        all.watches.extend(entry.watches);
+        all.silences.extend(entry.silences);
+    }
+    let groups = |owner: usize| if names[owner].starts_with('\t') { "" } else { &names[owner][..] };
+    joined.into_iter().flat_map(|(owner, entry)| entry.into_lines(groups(owner))).collect()
+}
+
+/// The name of the entry for a stream whose groups are unknown, as in a recorded ring.
+fn without_groups(key: &str) -> String {
+    match parse_key(key) {
+        Some((session, _)) => format!("\t{}\t{}", session.protocol.name(), session.group()),
+        None => format!("\t{}", name_of(key)),
+    }
+}
+
+/// For each entry, the place of the entry that stands for its channel.
+fn owners(entries: &BTreeMap<String, Entry>) -> Vec<usize> {
+    let names: Vec<&String> = entries.keys().collect();
+    let mut with_address = HashMap::<&str, Vec<usize>>::new();
+    for (place, name) in names.iter().enumerate() {
+        addresses(name).for_each(|address| with_address.entry(address).or_default().push(place));
+    }
+    // The beginning of a stream names only the sides that had sent by then.
+    let widest = |place: usize| {
+        let has_all = |other: &usize| addresses(names[place]).all(|own| addresses(names[*other]).any(|its| its == own));
+        let others = addresses(names[place]).take(1).flat_map(|address| &with_address[address]);
+        others.copied().filter(has_all).max_by_key(|&other| addresses(names[other]).count()).unwrap_or(place)
+    };
+    let mut owners: Vec<usize> = (0..names.len()).map(widest).collect();
+    let root = |owners: &[usize], mut place: usize| {
+        while owners[place] != place {
+            place = owners[place];
+        }
+        place
+    };
+    for (place, entry) in entries.values().enumerate() {
+        if let Some(next) = entry.successor.as_ref().and_then(|next| names.binary_search(&next).ok()) {
+            let old = root(&owners, place);
+            owners[old] = root(&owners, next);
+        }
+    }
+    (0..names.len()).map(|place| root(&owners, place)).collect()
+}
+
+impl Entry {
+    fn into_lines(mut self, groups: &str) -> Vec<Line> {
+        self.watches.sort_by_key(|watch| watch.times);
+        self.sessions.sort_by(|a, b| (a.times.0, a.first, a.next, &a.key).cmp(&(b.times.0, b.first, b.next, &b.key)));
+        let first_date = self.sessions.first().map(|session| dates_of(session.times).0);
+        let mut by_id = BTreeMap::<_, Vec<Session>>::new();
+        for session in self.sessions {
+            let id = parse_key(&session.key).map(|(key, _)| (key.message_protocol(), key.channel));
+            by_id.entry((protocol_of(&session.key).to_owned(), id)).or_default().push(session);
+        }
+        let mut lines = Vec::new();
+        for ((protocol, _), sessions) in by_id {
+            let rows = one_after_another(sessions, heartbeat_ns(&protocol));
+            lines.extend(rows.into_iter().map(|sessions| Line {
+                protocol: protocol.clone(),
+                sessions,
+                ..Line::default()
+            }));
+        }
+        if lines.is_empty() && !self.watches.is_empty() {
+            lines.push(Line::default());
+        }
+        for line in &mut lines {
+            // A configuration names groups, and not the channels in them.
+            let own_date = line.sessions.first().map(|session| dates_of(session.times).0);
+            line.since_ns = own_date.filter(|_| self.watches.is_empty() || own_date != first_date).unwrap_or(i64::MIN);
+            line.groups = groups.into();
+            line.watched = TimeSet::of(self.watches.iter().map(|watch| watch.times));
+            line.watches = self.watches.clone();
+            line.silences = std::mem::take(&mut self.silences);
+        }
+        lines
+    }
+}
+
+/// Sessions that send at the same time are different channels: one must not prove the time of the other.
+fn one_after_another(sessions: Vec<Session>, heartbeat_ns: i64) -> Vec<Vec<Session>> {
+    let mut rows = Vec::<Vec<Session>>::new();
+    let mut row_of_name = HashMap::<String, usize>::new();
+    // The time of each row's last message, and the row's index.
+    let mut free = BTreeSet::<(i64, usize)>::new();
+    let busy = |row: &[Session]| row.last().map_or((0, 0), |session| session.busy.unwrap_or(session.times));
+    // A slow side can still bring the old session, so two sessions of one channel can overlap a little.
+    let overlap_max = |(first, last): Times| heartbeat_ns.min(last.saturating_sub(first) / 2);
+    for session in sessions {
+        let own = session.busy.unwrap_or(session.times);
+        let newest = free.range(..=(own.0.saturating_add(overlap_max(own)), usize::MAX)).next_back();
+        let is_free =
+            |&(last_ns, index): &(i64, usize)| last_ns.saturating_sub(own.0) <= overlap_max(busy(&rows[index]));
+        let newest_free = newest.copied().filter(is_free).map(|(_, index)| index);
+        let index = *row_of_name.entry(session.name().into()).or_insert(newest_free.unwrap_or(rows.len()));
+        if index == rows.len() {
+            rows.push(Vec::new());
+        }
+        let row = &mut rows[index];
+        free.remove(&(busy(row).1, index));
+        match row.last_mut() {
+            Some(last) if last.is_continued_by(&session) => last.append(session),
+            _ => row.push(session),
+        }
+        free.insert((busy(row).1, index));
+    }
+    rows
+}

@@ -1,0 +1,115 @@
+//! What the judge gets: the facts of a capture or a store, and a question.
+
+use std::collections::HashMap;
+
+use crate::config::capture::hours::Hours;
+use crate::config::capture::protocols;
+use crate::store::coverage::report::Span;
+use crate::store::parse_key;
+use crate::wire::framing::marks::Point;
+use crate::wire::framing::segment::SessionKey;
+
+#[derive(Clone, Debug, Default)]
+pub struct Question {
+    /// Without them, the question is each session that the data touches, whole. An open end is `i64::MIN` or `i64::MAX`.
+    pub times: Option<(i64, i64)>,
+    /// Names or groups of the channels to leave out.
+    pub without: Vec<String>,
+    /// The same for channels that are quiet by design.
+    pub quiet: Vec<String>,
+    /// Do not ask for a proof before a channel's first packet, or behind its last one.
+    pub is_between_packets: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    pub(crate) runs: Vec<Run>,
+    /// Damage and doubts that can concern each channel.
+    pub(crate) spans: Vec<Span>,
+    pub(crate) watches: Vec<Watch>,
+    /// Each with the groups of its channel.
+    pub(crate) silences: Vec<(String, Span)>,
+    /// By [`Terms::hours_id`].
+    pub(crate) hours: HashMap<u64, Hours>,
+    /// Retention has taken records before this time.
+    pub(crate) kept_from: Option<i64>,
+    pub(crate) is_running: bool,
+    /// Nothing shows that the last record is the last one that was written.
+    pub(crate) has_open_end: bool,
+}
+
+impl Facts {
+    /// The facts of a capture.
+    pub fn new(runs: Vec<Run>, spans: Vec<Span>) -> Facts {
+        Facts { runs, spans, ..Facts::default() }
+    }
+}
+
+/// The messages of one session whose numbers only rise.
+#[derive(Clone, Debug, Default)]
+pub struct Run {
+    /// As in a store.
+    pub key: String,
+    /// Its groups at each of its beginnings, with the time: `A=239.1.1.1:30001 B=239.1.1.2:30001`.
+    pub groups: Vec<(i64, String)>,
+    /// `None` if its writer has kept no marks.
+    pub rules: Option<Rules>,
+    /// The number with which it began, unless retention has taken that record.
+    pub base: Option<u64>,
+    /// In the order of their numbers. A gap has the times of the messages around it.
+    pub spans: Vec<Span>,
+    pub heartbeats: Vec<Point>,
+    pub ends: Vec<Point>,
+}
+
+/// What a protocol can prove. A store keeps this, because its reader can lack the description of the protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Rules {
+    pub first_number: u64,
+    pub has_session_id: bool,
+    pub has_end_mark: bool,
+}
+
+impl Rules {
+    pub fn of(session: &SessionKey) -> Rules {
+        Rules {
+            first_number: session.protocol.first_number(),
+            has_session_id: session.protocol.names_session(),
+            has_end_mark: session.has_end_mark(),
+        }
+    }
+
+    pub(crate) fn of_key(key: &str) -> Option<Rules> {
+        parse_key(key).map(|(session, _)| Rules::of(&session))
+    }
+}
+
+/// The first part of a stream's key.
+pub(super) fn protocol_of(key: &str) -> &str {
+    key.split('/').next().unwrap_or(key)
+}
+
+/// The time between two heartbeats of a quiet channel.
+pub(super) fn heartbeat_ns(protocol: &str) -> i64 {
+    protocols::slow_heartbeat_ns(protocol).unwrap_or(crate::units::NANOS_PER_SECOND)
+}
+
+/// One process has captured a channel.
+#[derive(Clone, Debug)]
+pub(crate) struct Watch {
+    pub groups: String,
+    pub times: (i64, i64),
+    /// Its record can still be on the way to the disk.
+    pub last_packet_ns: i64,
+    /// Earlier releases have kept none.
+    pub terms: Option<Terms>,
+}
+
+/// What the configuration says about a channel. It holds until the next start.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Terms {
+    /// A hash of the trading hours; 0 without them.
+    pub hours_id: u64,
+    pub timeout_ns: i64,
+    pub is_quiet: bool,
+}

@@ -1,0 +1,149 @@
+//! A run with its marks. Runs that a pause or an import has split become one again.
+
+use super::facts::{Rules, Run};
+use super::times::{Times, dates_of};
+use crate::store::coverage::fact::around;
+use crate::store::coverage::report::{Cause, Span};
+use crate::values::day::DAY_NS;
+use crate::wire::framing::marks::Point;
+
+/// Longer than a night. After a whole day, a new numbering without a session id can be at the same number by chance.
+const PAUSE_NS_MAX: i64 = DAY_NS / 24 * 20;
+
+/// Between its first and its last packet, all time is proved but that of its gaps.
+#[derive(Debug)]
+pub(super) struct Session {
+    /// That of its first run.
+    pub key: String,
+    /// `None` for a ring, and for numbers of a user's program. They can begin anywhere.
+    pub rules: Option<Rules>,
+    /// Its writer would have kept an end mark.
+    pub keeps_marks: bool,
+    /// It has the numbers from `first` on, below `next`.
+    pub first: u64,
+    pub next: u64,
+    /// Of its first and its last packet.
+    pub times: Times,
+    /// Of its first and its last message, if it has one.
+    pub busy: Option<Times>,
+    /// It begins with a gap, so no packet shows when `first` was sent.
+    pub begins_with_gap: bool,
+    /// The record of its beginning is there.
+    pub has_beginning: bool,
+    /// The time of its end mark.
+    pub end_ns: Option<i64>,
+    pub spans: Vec<Span>,
+}
+
+/// A stream's key without its run.
+pub(super) fn name_of(key: &str) -> &str {
+    key.rsplit_once("/r").filter(|(_, run)| run.parse::<u32>().is_ok()).map_or(key, |key| key.0)
+}
+
+fn is_gap(span: &Span) -> bool {
+    matches!(span.cause, Cause::LostOnAllSides | Cause::NotRunning)
+}
+
+impl Session {
+    /// `None` for a run without a packet.
+    pub(super) fn of(run: Run) -> Option<Session> {
+        let Run { key, rules, base, mut spans, mut heartbeats, mut ends, .. } = run;
+        let first = spans.first().and_then(|span| span.first).or(base)?;
+        let next = spans.last().and_then(|span| span.last).map_or(first, |last| last.saturating_add(1));
+        // A mark can reach the disk before the messages that it follows, and can outlive them.
+        ends.retain(|end| end.next == next);
+        heartbeats.retain(|point| (first..=next).contains(&point.next));
+        heartbeats.extend(&ends);
+        heartbeats.sort_unstable_by_key(|point| (point.next, point.at_ns));
+        let opening = heartbeats.first().filter(|point| point.next == first);
+        let mut begins_with_gap = false;
+        if let Some(gap) = spans.first_mut().filter(|span| is_gap(span)) {
+            begins_with_gap = opening.is_none();
+            gap.from_ns = heartbeats.first().map_or(gap.from_ns, |point| point.at_ns.min(gap.from_ns));
+        }
+        if let Some(gap) = spans.last_mut().filter(|span| is_gap(span)) {
+            gap.to_ns = heartbeats.last().map_or(gap.to_ns, |point| point.at_ns.max(gap.to_ns));
+        }
+        spans.iter_mut().filter(|span| is_gap(span)).for_each(|gap| narrow(gap, &heartbeats));
+        let busy = spans.iter().map(Span::times).reduce(around);
+        let times = heartbeats.iter().map(|point| (point.at_ns, point.at_ns)).chain(busy).reduce(around)?;
+        Some(Session {
+            keeps_marks: rules.is_some(),
+            rules: rules.or_else(|| Rules::of_key(&key)),
+            key,
+            first,
+            next,
+            times,
+            busy,
+            begins_with_gap,
+            has_beginning: base == Some(first),
+            end_ns: ends.iter().map(|end| end.at_ns).min(),
+            spans,
+        })
+    }
+
+    pub(super) fn name(&self) -> &str {
+        name_of(&self.key)
+    }
+
+    pub(super) fn has_session_id(&self) -> bool {
+        self.rules.is_some_and(|rules| rules.has_session_id)
+    }
+
+    /// The feed has sent numbers before its first packet.
+    pub(super) fn is_late(&self) -> bool {
+        self.begins_with_gap || self.rules.is_some_and(|rules| self.first > rules.first_number)
+    }
+
+    pub(super) fn has_first_number(&self) -> bool {
+        self.rules.is_some() && !self.is_late()
+    }
+
+    pub(super) fn lacks_end_mark(&self) -> bool {
+        self.end_ns.is_none() && self.keeps_marks && self.rules.is_some_and(|rules| rules.has_end_mark)
+    }
+
+    /// The UTC date that has both its first number and its end mark.
+    pub(super) fn whole_date(&self) -> Option<Times> {
+        let end_ns = self.end_ns.filter(|_| self.has_first_number())?;
+        Some(dates_of((end_ns, end_ns))).filter(|date| date.0 <= self.busy.unwrap_or(self.times).0)
+    }
+
+    /// Whether the numbers and the times of a run continue this one.
+    pub(super) fn is_continued_by(&self, later: &Session) -> bool {
+        let is_near = self.has_session_id() || later.times.0.saturating_sub(self.times.1) <= PAUSE_NS_MAX;
+        let is_after_end = self.end_ns.is_some() && !self.has_session_id() && later.busy.is_some();
+        self.name() == later.name() && later.first == self.next && is_near && !is_after_end
+    }
+
+    pub(super) fn append(&mut self, mut later: Session) {
+        assert_eq!(later.first, self.next, "no number is missing between joined runs");
+        if let Some(gap) = later.spans.first_mut().filter(|_| later.begins_with_gap) {
+            gap.from_ns = gap.from_ns.min(self.times.1);
+        }
+        if later.next > self.next {
+            self.end_ns = None;
+            self.keeps_marks = later.keeps_marks;
+        }
+        self.end_ns = self.end_ns.or(later.end_ns);
+        self.rules = self.rules.or(later.rules);
+        self.next = later.next;
+        self.times = around(self.times, later.times);
+        self.busy = self.busy.into_iter().chain(later.busy).reduce(around);
+        self.spans.append(&mut later.spans);
+    }
+}
+
+/// Shortens the time of a gap to that between the heartbeats beside it. `points` are sorted.
+fn narrow(gap: &mut Span, points: &[Point]) {
+    let before = points[..points.partition_point(|point| Some(point.next) <= gap.first)].last();
+    let after = points.get(points.partition_point(|point| Some(point.next) <= gap.last));
+    let inside = |point: &Point| Some(point.at_ns).filter(|ns| (gap.from_ns..=gap.to_ns).contains(ns));
+    let from = before.and_then(inside).unwrap_or(gap.from_ns);
+    let to = after.and_then(inside).unwrap_or(gap.to_ns);
+    // A slow side can bring an earlier heartbeat later.
+    if from <= to {
+        gap.from_ns = from;
+        gap.to_ns = to;
+    }
+}

@@ -1,0 +1,43 @@
+//! The notes of a single file, for the process that wrote it. Such a file has no manifest.
+//!
+//! A command that reads a capture first stores it in a file without a name. Its warnings need the marks.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::OnceLock;
+
+use super::fact::Fact;
+use super::notes::{Notes, lock};
+
+/// The device and the inode of the file, and its notes. A command has only one such file.
+static KEPT: OnceLock<((u64, u64), SingleNotes)> = OnceLock::new();
+
+/// The facts that a manifest would have.
+pub struct SingleNotes(Vec<Fact<'static>>);
+
+impl SingleNotes {
+    /// `None` for a directory.
+    pub fn of(notes: &Notes) -> Option<SingleNotes> {
+        let inbox = lock(&notes.inbox);
+        notes.file.is_none().then(|| SingleNotes(inbox.closed.iter().cloned().chain(inbox.evidence()).collect()))
+    }
+
+    /// Gives them to each later reader of this closed file.
+    pub fn keep_for(self, file: &Path) {
+        if let Some(identity) = identity(file) {
+            KEPT.get_or_init(|| (identity, self));
+        }
+    }
+}
+
+fn identity(file: &Path) -> Option<(u64, u64)> {
+    file.metadata().ok().map(|file| (file.dev(), file.ino()))
+}
+
+/// Empty unless this process has kept the notes of the file.
+pub(super) fn facts_of(file: &Path) -> &'static [Fact<'static>] {
+    match KEPT.get() {
+        Some((kept, notes)) if Some(*kept) == identity(file) => &notes.0,
+        _ => &[],
+    }
+}

@@ -1,0 +1,96 @@
+//! Describes the runs of a capture as a store would, so that one judge serves both.
+
+use crate::feed::gap::StreamGaps;
+use crate::feed::gap::edges::GapTimes;
+use crate::feed::intervals::{self, Range};
+use crate::store::coverage::{Cause, Span};
+
+/// Beyond so many spans of one run, gaps that follow each other share one span.
+const SPANS_MAX: usize = 2_000;
+
+/// The number behind a row's last one.
+fn next_of(row: &StreamGaps) -> u64 {
+    row.last_sequence + u64::from(row.messages > 0)
+}
+
+/// The numbers of one run, on all copies together.
+pub struct Numbers {
+    pub first: u64,
+    pub next: u64,
+    gaps: Vec<Range>,
+    /// Lost messages before the gaps that the list still has.
+    unlisted: u64,
+}
+
+impl Numbers {
+    /// `lost` has the gaps between the messages. `None` without a row.
+    pub fn new(rows: &[&StreamGaps], lost: &[Range]) -> Option<Numbers> {
+        let first = rows.iter().map(|row| row.first_sequence).min()?;
+        let next = rows.iter().map(|row| next_of(row).max(row.gaps.last().map_or(0, |gap| gap.last + 1))).max()?;
+        if let [row] = rows {
+            let unlisted = row.lost().saturating_sub(intervals::count(&row.gaps));
+            if row.messages > 0 {
+                return Some(Numbers { first, next, gaps: lost.into(), unlisted });
+            }
+        }
+        // Only heartbeats show the losses at both ends.
+        let with_messages = rows.iter().filter(|row| row.messages > 0);
+        let from = with_messages.clone().map(|row| row.first_sequence).min().unwrap_or(next);
+        let until = with_messages.map(|row| next_of(row)).max().unwrap_or(next);
+        let range = |first: u64, next: u64| (first < next).then(|| Range { first, last: next - 1 });
+        let all = range(first, from).into_iter().chain(intervals::clip(lost, from, until)).chain(range(until, next));
+        Some(Numbers { first, next, gaps: intervals::joined(Vec::from_iter(all)), unlisted: 0 })
+    }
+
+    pub fn lost(&self) -> u64 {
+        intervals::count(&self.gaps).saturating_add(self.unlisted)
+    }
+
+    /// The messages and the gaps in turn. `times` has the packets with messages, and the run began at `begin_ns`.
+    pub fn spans(&self, key: &str, times: &[GapTimes], begin_ns: i64, asked: Option<(i64, i64)>) -> Vec<Span> {
+        let earliest = |find: fn(&GapTimes, u64, i64) -> Option<i64>, number| {
+            times.iter().filter_map(|times| find(times, number, begin_ns)).min_by_key(|&ns| (ns < begin_ns, ns))
+        };
+        let span = |cause, (from, to): (i64, i64), numbers| {
+            Span::during(cause, (from.min(to), from.max(to)), String::new()).with_numbers(key, numbers)
+        };
+        let side_of = |span: &Span| asked.map(|asked| (span.to_ns < asked.0, span.from_ns > asked.1));
+        let mut spans = Vec::<Span>::new();
+        let mut first = self.first;
+        let mut from_ns = earliest(GapTimes::beginning_with, first).unwrap_or(begin_ns);
+        for gap in &self.gaps {
+            let before_ns =
+                earliest(GapTimes::ending_before, gap.first).filter(|_| first < gap.first).unwrap_or(from_ns);
+            let after_ns = earliest(GapTimes::beginning_with, gap.last + 1).unwrap_or(before_ns);
+            let lost = span(Cause::LostOnAllSides, (before_ns, after_ns), (gap.first, gap.last));
+            let is_full = spans.len() >= SPANS_MAX;
+            match spans.last_mut().filter(|last| is_full && side_of(last) == side_of(&lost)) {
+                Some(last) => {
+                    last.last = lost.last;
+                    last.to_ns = last.to_ns.max(lost.to_ns);
+                    last.messages = last.messages.zip(lost.messages).map(|(own, more)| own + more);
+                    last.detail.replace_range(.., "several gaps");
+                }
+                None => {
+                    spans.extend(
+                        (first < gap.first)
+                            .then(|| span(Cause::Complete, (from_ns, before_ns), (first, gap.first - 1))),
+                    );
+                    spans.push(lost);
+                }
+            }
+            first = gap.last + 1;
+            from_ns = after_ns;
+        }
+        if first < self.next {
+            let last_ns = earliest(GapTimes::ending_before, self.next).unwrap_or(from_ns);
+            spans.push(span(Cause::Complete, (from_ns, last_ns), (first, self.next - 1)));
+        }
+        if let Some(oldest) = spans.first_mut().filter(|_| self.unlisted > 0) {
+            oldest.cause = Cause::LostOnAllSides;
+            oldest.messages = Some(self.unlisted);
+            oldest.detail = "several gaps".into();
+        }
+        spans
+    }
+}
