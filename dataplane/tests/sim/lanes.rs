@@ -39,7 +39,7 @@ struct Source {
 }
 
 impl Source {
-    /// The next packet. Some are heartbeats, and some have long or very many messages.
+    /// The next packet. Some are heartbeats or end marks, and some have long or very many messages.
     fn payload(&mut self, random: &mut Pcg64Mcg, send_ns: i64) -> Vec<u8> {
         let protocol = self.key.protocol;
         let (count, longest) = match random.random_range(0..40) {
@@ -49,7 +49,12 @@ impl Source {
             _ => (random.random_range(1..4), 50),
         };
         let mut body = |_| (0..random.random_range(0..=longest)).map(|_| random.random()).collect::<Vec<u8>>();
-        let bodies: Vec<Vec<u8>> = (0..count).map(|at| write::message_of(protocol, &body(at))).collect();
+        let mut bodies: Vec<Vec<u8>> = (0..count).map(|at| write::message_of(protocol, &body(at))).collect();
+        match (protocol, bodies.last_mut().filter(|_| self.next.is_multiple_of(97))) {
+            (Protocol::IexTp, Some(last)) => *last = b"SC12345678".into(),
+            (Protocol::MoldUdp64, Some(last)) => *last = b"S1234567890C".into(),
+            _ => {}
+        }
         let (count, mut payload) = (if write::numbers_messages(protocol) { count } else { count.min(1) }, Vec::new());
         if protocol == Protocol::IexTp {
             bodies.iter().for_each(|body| iextp::write_message(body, &mut payload));
@@ -193,6 +198,9 @@ impl Publisher for Witness {
     fn gap(&mut self, stream: StreamId, first: u64, last: u64, _: i64) {
         self.tell(format!("gap {stream:?} {first} {last}"));
     }
+    fn end_mark(&mut self, stream: StreamId, next: u64, capture_ns: i64) {
+        self.tell(format!("end mark {stream:?} {next} {capture_ns}"));
+    }
     fn stream_end(&mut self, stream: StreamId, _: i64) {
         self.tell(format!("end {stream:?}"));
     }
@@ -251,6 +259,8 @@ fn capture(world: &World, seed: u64, has_lanes: bool) -> (Lines, u64) {
         lines.insert(part.into(), of(format!("{:#}", counters[part])));
     }
     add_records(folder.path(), &mut lines);
+    let marks = BTreeMap::from_iter(sluice::store::coverage::marks(folder.path()).expect("a store"));
+    lines.insert("marks".into(), of(format!("{marks:#?}")));
     (lines, facts[0].get(|facts| &facts.in_lanes))
 }
 

@@ -25,6 +25,7 @@ pub(super) fn markdown() -> String {
         include_str!("protocols_page.txt"),
         count = ABOUT.len(),
         protocols = ABOUT.iter().map(row).collect::<String>(),
+        end_marks = ABOUT.iter().filter_map(end_mark).collect::<String>(),
         datasets = ABOUT.iter().filter(|about| !about.datasets.is_empty()).map(datasets).collect::<String>(),
     )
 }
@@ -38,6 +39,10 @@ fn row(about: &About) -> String {
     format!("| `{}` | {} | {decoded} | {tests} |\n", about.name, about.markets)
 }
 
+fn end_mark(about: &About) -> Option<String> {
+    Some(format!("| `{}` | {} |\n", about.name, Checked::of(about.name).end_mark.as_ref()?))
+}
+
 fn datasets(about: &About) -> String {
     format!("| `{}` | `{}` |\n", about.name, about.datasets.join("`, `"))
 }
@@ -45,6 +50,14 @@ fn datasets(about: &About) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_described_end_mark_has_its_source() {
+        for form in crate::config::capture::protocols::built_in().iter().filter(|form| form.name != "iex-tp") {
+            let has_mark = form.end.is_some() || form.end_message.is_some();
+            assert_eq!(Checked::of(&form.name).end_mark.is_some(), has_mark, "{}", form.name);
+        }
+    }
 
     #[test]
     fn each_decoded_protocol_exists() {

@@ -99,6 +99,9 @@ impl FeedMeta {
     pub const FLAG_REPEATED: u16 = 2;
     /// Of a gap: neither the ring nor the store holds these messages. In a ring, only the replay of a store has it.
     pub const FLAG_NOT_HELD: u16 = 4;
+    /// Of a repeated stream begin: the feed has marked the stream's end. `sequence` is the number after its last message.
+    #[doc(hidden)]
+    pub const FLAG_END_MARK: u16 = 8;
 }
 
 #[cfg(test)]

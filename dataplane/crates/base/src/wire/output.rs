@@ -6,6 +6,7 @@ use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::marks::{Marks, Point};
 use crate::wire::framing::segment::{Framing, SessionKey};
 
 /// A run of messages inside a frame.
@@ -79,8 +80,40 @@ pub enum StoreItem<T> {
 
 /// In a [`StoreItem::StreamBegin`]: the item has the group of one side, for the stream that begins next.
 const GROUP_OF_SIDE: StreamId = StreamId(u32::MAX);
+/// The same for a heartbeat and for the end mark of an open stream.
+const HEARTBEAT: StreamId = StreamId(u32::MAX - 1);
+const END_MARK: StreamId = StreamId(u32::MAX - 2);
+
+/// The most items of one [`StoreItem::marks`].
+#[doc(hidden)]
+pub const MARK_ITEMS_MAX: usize = 3;
 
 impl<T> StoreItem<T> {
+    /// The marks of a stream as events.
+    #[doc(hidden)]
+    pub fn marks(stream: StreamId, key: SessionKey, marks: &Marks) -> impl Iterator<Item = StoreItem<T>> + use<T> {
+        let points: [_; MARK_ITEMS_MAX] =
+            [(HEARTBEAT, marks.first_heartbeat), (HEARTBEAT, marks.last_heartbeat), (END_MARK, marks.end)];
+        points.into_iter().filter_map(move |(kind, point)| {
+            let Point { next, at_ns } = point?;
+            Some(StoreItem::StreamBegin { stream: kind, run: stream.0, base: next, capture_ns: at_ns, key })
+        })
+    }
+
+    /// Reads an item of [`StoreItem::marks`].
+    #[doc(hidden)]
+    pub fn as_marks(&self) -> Option<(StreamId, Marks)> {
+        let StoreItem::StreamBegin { stream: kind, run, base, capture_ns, .. } = *self else { return None };
+        let point = Point { next: base, at_ns: capture_ns };
+        let mut marks = Marks::default();
+        match kind {
+            HEARTBEAT => marks.note_heartbeat(point),
+            END_MARK => marks.note_end(point),
+            _ => return None,
+        }
+        Some((StreamId(run), marks))
+    }
+
     /// The group of a side. It travels as an event, because an event is never lost and needs no frame.
     #[doc(hidden)]
     pub fn group(key: SessionKey, side: Side, group: SocketAddr) -> StoreItem<T> {

@@ -5,6 +5,7 @@ mod absent;
 mod begin;
 mod frames;
 mod import;
+mod marks;
 pub mod publish;
 mod shortage;
 #[doc(hidden)]
@@ -16,6 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use self::begin::FeedStart;
+use self::marks::RunMarks;
 use self::shortage::Shortage;
 use self::unplaced::UNPLACED_STREAMS;
 use super::clock_flag;
@@ -103,6 +105,7 @@ pub struct StoreWorker {
     name: String,
     parts: StoreParts,
     writer: StoreWriter<AlignedBuffer>,
+    marks: RunMarks,
     files: Files,
     comparison: Option<import::Comparison>,
     /// The imports that end with this run, and whether all files were read.
@@ -166,6 +169,7 @@ impl StoreWorker {
         Ok(StoreWorker {
             name: format!("store {}", parts.settings.name),
             writer: StoreWriter::new(settings, pool).with_loss_records(),
+            marks: RunMarks::new(streams.len(), files.notes()),
             files,
             comparison: None,
             imports: Default::default(),
@@ -247,6 +251,13 @@ impl StoreWorker {
             StoreItem::StreamBegin { stream, key, run, base, capture_ns } => {
                 if let Some(absent) = Absent::of(item) {
                     return self.absent(feed, absent, now);
+                }
+                if let Some((stream, marks)) = item.as_marks() {
+                    let stream = store_stream(feed, self.parts.streams_max, stream);
+                    return match &mut self.comparison {
+                        Some(comparison) => comparison.importer.add_marks(stream, &marks),
+                        None => self.marks.add_to_stream(stream, &marks),
+                    };
                 }
                 if let Some(group) = item.as_group() {
                     return self.note_group(feed, &key, group);
@@ -581,6 +592,7 @@ impl Worker for StoreWorker {
             self.publish(now);
         }
         self.end_import();
+        self.marks.finish(self.files.notes());
         self.files.notes().insist(|notes| self.writer.note_progress(notes));
         self.files.stop();
         // The last reports of the thread for files: in a short run, recovery ends only now.

@@ -1,5 +1,6 @@
 //! Where `sluice feed arbitrate` puts the merged messages: a store, or nowhere.
 
+use std::collections::HashMap;
 use std::fs::Metadata;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -9,15 +10,17 @@ use crate::appliance::import_inputs::ImportInputs;
 use crate::cli::Failure;
 use crate::feed::arbiter::unplaced::Unplaced;
 use crate::feed::arbiter::{Arrival, STREAMS_MAX_FILES, Sink, StoredRuns};
-use crate::store::coverage::Import;
+use crate::store::coverage::{Import, SingleNotes};
 use crate::store::import::{Importer, Step, end_reached};
 use crate::store::streams::groups::SideGroups;
 use crate::store::unplaced::{UNPLACED_STREAMS, unplaced_key, unplaced_place, unplaced_record};
 use crate::store::{
-    Codec, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, StoreError, SyncPolicy, SyncSettings, SyncStore, clock_flag,
+    Codec, FLAG_LATE_FILL, NO_TIME, RecordKind, RecordMeta, StoreError, SyncPolicy, SyncSettings, SyncStore,
+    clock_flag, stream_key,
 };
 use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::{Segment, SessionKey};
 use crate::wire::tri::fill::loan::Loan;
 
@@ -47,6 +50,10 @@ pub struct Output {
     pub stored_runs: StoredRuns,
     /// If an input is a store: it has the unplaced packets of all sides.
     pub equal_packets: Option<EqualPackets>,
+    /// An input is a store of a release that kept no marks. A run without an end mark may then have had one.
+    pub has_unknown_ends: bool,
+    /// The key of each open stream, if there is no comparison.
+    keys: HashMap<StreamId, String>,
     groups: SideGroups,
     /// The first record of a stream, and its body. It waits for the next record, whose time can be earlier.
     begin: Option<(RecordMeta, String)>,
@@ -89,6 +96,8 @@ pub fn open_output<'a>(
         importer,
         imports: Vec::new(),
         equal_packets: None,
+        has_unknown_ends: false,
+        keys: HashMap::new(),
         groups: SideGroups::default(),
         begin: None,
         clock_flag: 0,
@@ -98,6 +107,13 @@ pub fn open_output<'a>(
 
 fn store_failure(error: StoreError) -> Failure {
     Failure::host(error.to_string())
+}
+
+/// Writes the marks of a run into the manifest. There, a run without any entry has an unknown end.
+fn note_marks(store: &mut SyncStore, key: &str, marks: Marks, has_unknown_ends: bool) {
+    if !has_unknown_ends || marks.end.is_some() {
+        store.notes().mark(key, marks);
+    }
 }
 
 impl Output {
@@ -132,10 +148,16 @@ impl Output {
 
     /// Writes the records that the comparison has placed. With `flush`, it places all.
     fn write_compared(&mut self, flush: bool) {
-        let Output { store: Some(store), importer: Some(importer), error, appended, .. } = self else { return };
+        let Output { store: Some(store), importer: Some(importer), error, appended, has_unknown_ends, .. } = self
+        else {
+            return;
+        };
         while error.is_none() {
             let step = importer.step(flush, &mut |step| match step {
-                Step::Key(stream, key) => store.stream_begin_key(stream, key),
+                Step::Key(stream, key) => {
+                    store.stream_begin_key(stream, key);
+                    note_marks(store, key, Marks::default(), *has_unknown_ends);
+                }
                 Step::Record(meta, body, envelope) if error.is_none() => {
                     store.set_envelope(envelope);
                     *appended += u64::from(meta.kind == RecordKind::Message);
@@ -211,6 +233,9 @@ impl Output {
         self.write_compared(true);
         let Some(store) = &mut self.store else { return Ok(()) };
         self.error.take().map_or_else(|| store.flush(), Err).map_err(store_failure)?;
+        if let Some(importer) = &mut self.importer {
+            importer.take_marks(|key, marks| note_marks(store, key, marks, self.has_unknown_ends));
+        }
         if is_read && store.counters().stored_data == store.counters().appended_data {
             if !has_feed {
                 self.imports.truncate(1);
@@ -224,8 +249,12 @@ impl Output {
 
     /// Seals the store. Returns the number of stored messages, if there is a store.
     pub fn close(&mut self, path: Option<&Path>) -> Result<Option<u64>, Failure> {
-        let Some(store) = self.store.take() else { return Ok(None) };
+        let Some(mut store) = self.store.take() else { return Ok(None) };
+        let notes = SingleNotes::of(store.notes());
         let closed = store.close().map_err(store_failure)?;
+        if let Some((notes, path)) = notes.zip(path) {
+            notes.keep_for(path);
+        }
         for damage in &closed.damage {
             eprintln!("sluice: {}: earlier damage: {damage:?}", path.unwrap_or(Path::new("")).display());
         }
@@ -261,7 +290,12 @@ impl Sink for Output {
         let first = if stored.is_some() { 0 } else { store.known_runs().next_run(key) };
         match &mut self.importer {
             Some(importer) => importer.begin(0, &meta, *key, first.saturating_add(run)),
-            None => store.stream_begin(stream, key, first.saturating_add(run)),
+            None => {
+                let key = stream_key(key, first.saturating_add(run));
+                store.stream_begin_key(stream, &key);
+                note_marks(store, &key, Marks::default(), self.has_unknown_ends);
+                self.keys.insert(stream, key);
+            }
         }
         self.begin = Some((meta, self.groups.to_string()));
     }
@@ -304,6 +338,14 @@ impl Sink for Output {
 
     fn gap(&mut self, stream: StreamId, first: u64, last: u64) {
         self.append(self.event(RecordKind::Gap, stream, first), &last.to_le_bytes());
+    }
+
+    fn marks(&mut self, stream: StreamId, _side: Side, marks: &Marks) {
+        let (Some(store), None) = (&mut self.store, &self.error) else { return };
+        match &mut self.importer {
+            Some(importer) => importer.add_marks(stream, marks),
+            None => note_marks(store, &self.keys[&stream], *marks, self.has_unknown_ends),
+        }
     }
 
     fn stream_end(&mut self, stream: StreamId) {

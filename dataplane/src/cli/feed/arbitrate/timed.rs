@@ -8,6 +8,7 @@ use super::output::Output;
 use crate::feed::arbiter::{Arrival, Sink};
 use crate::units::{CaptureClock, Side, StreamId};
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::marks::{Marks, Point};
 use crate::wire::framing::segment::SessionKey;
 
 /// The capture time of the first message of each stream, by its name. It tells the equal numbers of two runs apart.
@@ -101,6 +102,12 @@ impl Sink for Timed<'_> {
 
     fn gap(&mut self, stream: StreamId, first: u64, last: u64) {
         self.output.gap(stream, first, last);
+    }
+
+    /// Marks get the clock that most records of their stream have.
+    fn marks(&mut self, stream: StreamId, side: Side, marks: &Marks) {
+        let marks = marks.filter_map(|point| Some(Point { at_ns: self.shifts.own(side, point.at_ns), ..point }));
+        self.output.marks(stream, side, &marks);
     }
 
     fn stream_end(&mut self, stream: StreamId) {

@@ -305,7 +305,7 @@ fn feed(args: &Args, start: StartAt, out: &mut Out<'_>) -> Result<(), Ended> {
     }
     out.missed += before.map_or(0, |before| follower.lapped() - before);
     if not_held > 0 {
-        out.missing.push(format!("{} missing in the played store", counted(not_held, "message")));
+        out.missing.push(format!("{} missing between two rings, or in the played store", counted(not_held, "message")));
     }
     Ok(())
 }
@@ -354,6 +354,9 @@ fn print_feed(out: &mut Out<'_>, record: &Followed<'_>) -> std::io::Result<()> {
             format!("{} .. {last} (neither in the ring nor in the store)", meta.sequence)
         }
         (Some(FeedRecord::Gap), Some(last)) => format!("{} .. {last}", meta.sequence),
+        (Some(FeedRecord::StreamBegin), _) if meta.flags & FeedMeta::FLAG_END_MARK != 0 => {
+            format!("{} (the feed's end mark)", meta.sequence)
+        }
         (Some(FeedRecord::SideState), _) => {
             format!("{side} {}", if meta.flags & FeedMeta::FLAG_LIVE != 0 { "live" } else { "silent" })
         }

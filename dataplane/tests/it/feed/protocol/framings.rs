@@ -202,6 +202,8 @@ fn a_key_that_needs_or_excludes_another_one_is_refused_with_it() {
     let file = folder.path().join("own.toml");
     for (keys, cause) in [
         ("end_sequence = 'u32@0 +1'", "end is missing"),
+        ("end_message_bytes = 6", "end_message is missing"),
+        ("messages = 'u8@0'\nend_message = 'u8@6 = 1'\nend_message_bytes = 6", "does not fit"),
         ("reset_next = 'u32@8'", "reset is missing"),
         ("heartbeat_early = 'u32@0 = 0'", "heartbeat_sequence is missing"),
         ("zlib = 'u8@4 = 1'", "messages is missing"),

@@ -99,12 +99,21 @@ pub struct Form {
     /// Test: this heartbeat can come before the message with its number, so `sequence` is the next number.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub heartbeat_early: Option<String>,
-    /// Test: the session is over.
+    /// Test: the session is over, and this packet uses no number.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub end: Option<String>,
     /// The next number in an end packet, if that is not `sequence`.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub end_sequence: Option<String>,
+    /// Test: this last message of a packet ends the session. Positions count from the start of the message.
+    /// It has a number, and is stored. Without `messages` it must be alone in its packet. Compressed messages are not read.
+    #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
+    #[doc(hidden)]
+    pub end_message: Option<String>,
+    /// Bytes of that message, if they are always the same. This makes the test faster.
+    #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "is_zero"))]
+    #[doc(hidden)]
+    pub end_message_bytes: u16,
     /// Test: the numbers begin again with this packet.
     #[cfg_attr(feature = "runtime", serde(default, skip_serializing_if = "Option::is_none"))]
     pub reset: Option<String>,

@@ -37,6 +37,16 @@ impl Marks {
         }
     }
 
+    /// Changes each point, or leaves it out.
+    #[must_use]
+    pub fn filter_map(&self, change: impl Fn(Point) -> Option<Point>) -> Marks {
+        Marks {
+            first_heartbeat: self.first_heartbeat.and_then(&change),
+            last_heartbeat: self.last_heartbeat.and_then(&change),
+            end: self.end.and_then(&change),
+        }
+    }
+
     /// Adds the marks of another copy or piece of the same run. Order and repeats do not matter.
     pub fn add(&mut self, other: &Marks) {
         for point in [other.first_heartbeat, other.last_heartbeat].into_iter().flatten() {

@@ -5,6 +5,8 @@ pub mod cut;
 #[cfg(feature = "runtime")]
 pub mod emdi;
 #[cfg(feature = "runtime")]
+mod end_mark;
+#[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub mod envelope;
 #[cfg(feature = "runtime")]

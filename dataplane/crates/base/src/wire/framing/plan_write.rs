@@ -84,6 +84,19 @@ impl Plan {
         written
     }
 
+    /// Makes an end packet of the header `head`. It ends after its last field: MEMX's has no count.
+    pub(super) fn end_packet(&self, head: &[u8], next: u64) -> Option<Vec<u8>> {
+        let test = self.end?;
+        let fields = test.fields().chain(self.length).chain(self.end_sequence);
+        let bytes = fields.map(|field| field.end()).fold(self.least, usize::max);
+        let mut packet = head.to_vec();
+        packet.resize(bytes, 0);
+        let is_written = test.field().write(&mut packet, test.example())
+            && self.length.is_none_or(|length| length.write(&mut packet, bytes as u64))
+            && self.rewrite(&mut packet, next);
+        is_written.then_some(packet)
+    }
+
     /// The number of messages in `packet`, if it is the stored record of a compressed packet.
     #[cfg(feature = "capture")]
     fn packed(&self, packet: &Packet<'_>) -> Option<u32> {

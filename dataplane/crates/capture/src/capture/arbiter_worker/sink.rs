@@ -6,7 +6,7 @@ use super::Outlet;
 use super::recent_gaps::TimedGap;
 use crate::capture::received::MissingMessages;
 use crate::capture::stats::ArbiterCounter;
-use crate::feed::arbiter::output::{Copied, CopiedRecord, CopiedRecords, MessageSpan, StoreItem};
+use crate::feed::arbiter::output::{Copied, CopiedRecord, CopiedRecords, MARK_ITEMS_MAX, MessageSpan, StoreItem};
 use crate::feed::arbiter::publish::PublishedMessage;
 use crate::feed::arbiter::{Arrival, Sink};
 use crate::sys::clock;
@@ -14,6 +14,7 @@ use crate::sys::xdp::frame::FrameToken;
 use crate::units::{CaptureClock, SIDES_MAX, Side, StreamId};
 use crate::wire::absent::{Absent, Cause, Owner};
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::marks::{Marks, Point};
 use crate::wire::framing::segment::{Messages, SessionKey};
 use crate::wire::tri::Extent;
 
@@ -44,10 +45,10 @@ pub enum Staged {
     Event(StoreItem<FrameToken>),
 }
 
-/// Most events that wait at once. For each number: a loss and the end of a stream. Then the groups, the beginning
+/// Most events that wait at once. For each number: a loss, the marks and the end of a stream. Then the groups, the beginning
 /// and the missed messages of the next.
 pub fn events_max(streams_max: usize) -> usize {
-    (4 + SIDES_MAX) * streams_max
+    (4 + MARK_ITEMS_MAX + SIDES_MAX) * streams_max
 }
 
 /// Most parts for one packet. The copy pool limits the frames with copies.
@@ -258,6 +259,18 @@ impl Sink for Outlet {
     fn not_running(&mut self, stream: StreamId, extent: Extent) {
         let absent = Absent { owner: Owner::Stream(stream), cause: Cause::NotRunning, records: 0, extent };
         self.stage(Staged::Event(absent.item()));
+    }
+
+    fn end_mark(&mut self, stream: StreamId, end: Point) {
+        if let Some(publisher) = &mut self.publisher {
+            publisher.end_mark(stream, end.next, end.at_ns);
+        }
+    }
+
+    fn marks(&mut self, stream: StreamId, _side: Side, marks: &Marks) {
+        let Some(&Some((key, _))) = self.runs.get(stream.0 as usize).filter(|_| self.merged) else { return };
+        self.flush_packing();
+        StoreItem::marks(stream, key, marks).for_each(|item| self.stage(Staged::Event(item)));
     }
 
     fn stream_end(&mut self, stream: StreamId) {

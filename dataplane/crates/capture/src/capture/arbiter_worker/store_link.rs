@@ -3,7 +3,7 @@
 use super::Outlet;
 use super::sink::{Loss, Staged};
 use crate::capture::stats::ArbiterCounter;
-use crate::feed::arbiter::output::{Copied, CopiedRecords, MessageSpan, StoreItem};
+use crate::feed::arbiter::output::{Copied, CopiedRecords, MARK_ITEMS_MAX, MessageSpan, StoreItem};
 use crate::runtime::link::LinkSender;
 use crate::sys::xdp::frame::{Areas, FramePool, FrameToken};
 use crate::units::{Side, StreamId};
@@ -136,6 +136,12 @@ impl Outlet {
         let Some(store) = &self.store else { return true };
         let free = self.pool.as_ref().map_or(0, FramePool::free);
         2 * store.free() >= store.capacity() && 2 * free >= self.copy_frames as usize
+    }
+
+    /// For how many streams the link has space for marks. They leave half of it to the messages.
+    pub fn room_for_marks(&self) -> usize {
+        let store = self.store.as_ref().filter(|_| self.merged && self.unsent.is_empty());
+        store.map_or(0, |store| store.free().saturating_sub(store.capacity() / 2) / MARK_ITEMS_MAX)
     }
 
     /// The link to the store, if it has a place after the waiting events.

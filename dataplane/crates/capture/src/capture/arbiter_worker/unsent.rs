@@ -93,6 +93,7 @@ impl Unsent {
             self.sent += 1;
             match Absent::of(&event) {
                 Some(own) if at > begin && own.owner == Owner::Stream(ended) => lost = lost.joined(&own),
+                _ if at > begin && event.as_marks().is_some_and(|(stream, _)| stream == ended) => {}
                 _ if (begin - groups..=begin).contains(&at) => {}
                 _ => self.push(event),
             }

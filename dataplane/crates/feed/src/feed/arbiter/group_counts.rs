@@ -51,9 +51,14 @@ pub(super) struct GroupTally {
 }
 
 impl GroupTally {
+    /// The position of a group's channel among the configured ones.
+    pub(super) fn channel_of(&self, side: usize, group: Option<SocketAddr>) -> Option<usize> {
+        self.index.get(&(side, group?)).copied()
+    }
+
     /// Each side of a session with its channel. A side that has sent nothing has the channel of the others.
     fn places(&mut self, groups: &Groups) -> impl Iterator<Item = (usize, usize)> + use<> {
-        let own: [_; SIDES_MAX] = std::array::from_fn(|side| self.index.get(&(side, groups[side]?)).copied());
+        let own: [_; SIDES_MAX] = std::array::from_fn(|side| self.channel_of(side, groups[side]));
         let first = own.into_iter().flatten().next();
         self.is_crossed |= own.iter().any(|at| at.is_some() && *at != first);
         let common = first.filter(|_| !self.is_crossed);
@@ -96,12 +101,14 @@ impl Arbiter {
         let (tally, sides) = (&mut self.tally, self.settings.speaking_sides());
         tally.channels.iter_mut().for_each(|channel| channel.all = channel.former);
         for live in &self.sessions {
+            let newest = live.session.runs.as_slice().last().map(|run| &self.streams[run.handle as usize]);
+            let is_open = live.said_end.is_empty() && !newest.is_some_and(Stream::has_ended);
             for (side, at) in tally.places(&live.groups).filter(|(side, _)| *side < sides) {
                 let channel = &mut tally.channels[at];
                 for run in live.session.runs.as_slice() {
                     channel.all[side].add(self.streams[run.handle as usize].lack(Side(side as u8)));
                 }
-                if live.said_end.is_empty() && live.heard_ns.iter().any(|heard_ns| *heard_ns >= channel.end_ns[side]) {
+                if is_open && live.heard_ns.iter().any(|heard_ns| *heard_ns >= channel.end_ns[side]) {
                     channel.shown[side].has_ended.store(false, Ordering::Relaxed);
                 }
             }

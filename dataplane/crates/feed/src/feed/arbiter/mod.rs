@@ -17,6 +17,7 @@ mod fingerprints;
 pub mod group_counts;
 #[doc(hidden)]
 pub mod lanes;
+mod marks;
 mod memory;
 mod placing;
 pub mod publish;
@@ -69,6 +70,7 @@ use super::session_runs::{JumpLimits, PacketRange, SUSPECTS_PER_SIDE_MAX, Sessio
 use crate::units::{CaptureClock, SIDES_MAX, Side, StreamId};
 use crate::wire::framing::cut::is_blank;
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::marks::{Marks, Point};
 use crate::wire::framing::segment::{Segment, SessionKey};
 #[doc(inline)]
 pub use crate::wire::output;
@@ -148,6 +150,12 @@ pub trait Sink {
     /// These messages were sent while no process ran. The call comes directly after the beginning of their stream.
     #[doc(hidden)]
     fn not_running(&mut self, _stream: StreamId, _missed: Extent) {}
+    /// The feed has marked the end of the stream. The call comes directly after the last message or gap.
+    #[doc(hidden)]
+    fn end_mark(&mut self, _stream: StreamId, _end: Point) {}
+    /// The marks of the stream so far: before its end, and in [`Arbiter::pass_marks`]. `side` has delivered the most messages.
+    #[doc(hidden)]
+    fn marks(&mut self, _stream: StreamId, _side: Side, _marks: &Marks) {}
     /// The run is over; nothing of the stream follows.
     fn stream_end(&mut self, stream: StreamId);
     /// A side of a session went down or came back. All sides begin live, without a call.

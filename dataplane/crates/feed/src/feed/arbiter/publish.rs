@@ -53,6 +53,10 @@ pub trait Publisher: Send {
     /// `first..=last` is lost on every side; before the message that follows it.
     fn gap(&mut self, stream: StreamId, first: u64, last: u64, capture_ns: i64);
 
+    /// The feed has marked the end of the stream: `next` is the number after its last message.
+    #[doc(hidden)]
+    fn end_mark(&mut self, _stream: StreamId, _next: u64, _capture_ns: i64) {}
+
     /// Nothing of the stream follows.
     fn stream_end(&mut self, stream: StreamId, capture_ns: i64);
 

@@ -86,6 +86,10 @@ impl Arbiter {
         let wins = stream.side_wins(arrival.side);
         stream.recover(&mut cx, Delivery { arrival, claim: &claim, envelope, copied: false });
         let new = stream.side_wins(arrival.side) - wins;
+        // An answer without messages shows nothing about the feed at this time.
+        if new > 0 {
+            self.note_marks(at, rank, arrival, now, sink);
+        }
         match frame {
             Some(frame) => self.account(at, rank, &Packet { arrival, claim, frame, copied: false }, equal, new),
             // Only stored messages may get a fingerprint, and an answer has only those that were missing.

@@ -13,7 +13,7 @@ use super::stream::SideSet;
 use super::{Arbiter, Leads, Live, Packet, SIDE_TIMEOUT_NS_LIVE, Sink, Stream};
 use crate::feed::session_runs::{FIRST_MAX, PACKET_MESSAGES};
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND, StreamId};
-use crate::wire::framing::segment::SessionKey;
+use crate::wire::framing::segment::{Segment, SessionKey};
 
 /// Sessions whose last run and number are remembered after they have lost their slot.
 const REMEMBERED_MAX: usize = 16_384;
@@ -66,6 +66,7 @@ struct Remembered {
     next: u64,
     owner: u64,
     runs: usize,
+    has_ended: bool,
 }
 
 /// How a session's first run begins.
@@ -150,8 +151,9 @@ impl StreamSlots {
     }
 
     /// Whether a packet without messages tells nothing new about a session that has lost its slot.
-    pub fn knows(&self, key: &SessionKey, first: u64) -> bool {
-        self.remembered.get(key).is_some_and(|known| known.next == first)
+    pub fn knows(&self, segment: &Segment<'_>) -> bool {
+        let known = self.remembered.get(&segment.session);
+        known.is_some_and(|known| known.next == segment.first && (known.has_ended || !segment.is_end_mark()))
     }
 
     fn remember(&mut self, key: SessionKey, run: Remembered) {
@@ -274,8 +276,10 @@ impl Arbiter {
         let (key, list) = (live.session.key, &live.session.runs);
         let newest = &self.streams[list.as_slice()[runs - 1].handle as usize];
         let (run, next, owner) = (newest.run_id, newest.counts.next, newest.owner);
-        self.stream_slots
-            .remember(key, Remembered { run, next_run: list.next_id(), next, owner, runs: live.first_rank() + runs });
+        let has_ended = newest.has_ended();
+        let known =
+            Remembered { run, next_run: list.next_id(), next, owner, runs: live.first_rank() + runs, has_ended };
+        self.stream_slots.remember(key, known);
         (0..runs).for_each(|_| self.free_oldest_run(at));
         self.stream_slots.over -= usize::from(self.sessions[at].is_over);
         self.sessions[at] = Live::new(key, 0, SideSet::default(), now);

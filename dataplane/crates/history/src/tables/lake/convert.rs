@@ -11,11 +11,13 @@ use xxhash_rust::xxh3::Xxh3;
 use super::catalog::Declared;
 use super::channels::Naming;
 use super::done::{Done, Notes, Written};
+use super::edges::Edges;
 use super::files::{FORMAT, Files, Finished};
 use super::slice::{Names, Portion, SliceReader, slices};
 use super::spool::{Spool, Spooled};
 use super::{Lake, LakeError};
 use crate::config::capture::protocols::to_toml;
+use crate::store::coverage::Span;
 use crate::store::scan::Damage;
 use crate::store::segments::file_list::segment_name;
 use crate::store::{Answer, Segment, StoreError, parse_key};
@@ -26,6 +28,7 @@ use crate::tables::layout::{Layout, Source};
 use crate::tables::message::Unread;
 use crate::tables::schemas::Schemas;
 use crate::tables::tally::Tally;
+use crate::wire::framing::form::Form;
 use crate::wire::framing::segment::Protocol;
 
 #[doc(hidden)]
@@ -33,6 +36,8 @@ pub struct Conversion<'a> {
     pub lake: &'a Lake,
     pub box_name: &'a str,
     pub schemas: &'a Schemas,
+    /// The losses of the store.
+    pub losses: &'a [Span],
     pub threads: usize,
     /// Converts each segment, also if its tables then have less.
     pub force: bool,
@@ -125,7 +130,7 @@ impl Conversion<'_> {
                 }
             }
         }
-        self.convert_all(&jobs, &layout, records, &mut notes, &mut result)?;
+        self.convert_all(&jobs, &layout, &Edges::new(self.losses, answer.streams()), records, &mut notes, &mut result)?;
         let reasons = Unread::LABELS.into_iter().zip(result.tally.unread);
         result.other = reasons.filter(|(_, rows)| *rows > 0).collect();
         result.warnings.extend(result.tally.warnings(&layout, true));
@@ -142,8 +147,11 @@ impl Conversion<'_> {
     fn job(&self, segment: &Segment, mut decoder: Xxh3) -> Job {
         let protocols = segment.summary.streams.iter().filter_map(|stream| Some(parse_key(&stream.key)?.0.protocol));
         let plans: BTreeSet<Protocol> = protocols.collect();
-        let form =
-            |protocol| if let Protocol::Described(plan) = protocol { Some(to_toml(plan.get().form())) } else { None };
+        let form = |protocol| {
+            let Protocol::Described(plan) = protocol else { return None };
+            // The end message changes no row.
+            Some(to_toml(&Form { end_message: None, end_message_bytes: 0, ..plan.get().form().clone() }))
+        };
         plans
             .into_iter()
             .filter_map(form)
@@ -169,6 +177,7 @@ impl Conversion<'_> {
         &self,
         jobs: &[Job],
         layout: &Arc<Layout>,
+        edges: &Edges<'_>,
         records: u64,
         notes: &mut Notes<'_>,
         result: &mut Converted,
@@ -193,6 +202,7 @@ impl Conversion<'_> {
                         layout,
                         self.name.as_deref().unwrap_or_default(),
                         job.names.clone(),
+                        edges,
                         Spool::new(&self.lake.place)?,
                     ),
                     job.done.clone(),

@@ -77,11 +77,7 @@ impl StreamNames {
     #[inline]
     #[doc(hidden)]
     pub fn write(&mut self, meta: &FeedMeta, blob: &[u8], put: &mut impl Put) -> bool {
-        let bytes = (blob.len() as u64).next_multiple_of(BLOB_ALIGN);
-        if self.records_left == 0 || self.bytes_left < bytes {
-            self.full_round(put);
-        }
-        self.spend(bytes);
+        self.make_room(blob.len(), put);
         self.last = *meta;
         let index = meta.stream_index as usize;
         if meta.kind == FeedRecord::StreamBegin as u8 {
@@ -102,6 +98,16 @@ impl StreamNames {
             }
         }
         put(meta, blob)
+    }
+
+    /// Counts the next record, after the round that is due before it.
+    #[inline(always)]
+    fn make_room(&mut self, blob_bytes: usize, put: &mut impl Put) {
+        let bytes = (blob_bytes as u64).next_multiple_of(BLOB_ALIGN);
+        if self.records_left == 0 || self.bytes_left < bytes {
+            self.full_round(put);
+        }
+        self.spend(bytes);
     }
 
     #[inline]
@@ -130,6 +136,15 @@ impl StreamNames {
         let key = self.remove(meta.stream_index).map(|stream| stream.key).unwrap_or_default();
         self.bytes_left = self.bytes_left.saturating_sub((key.len() as u64).next_multiple_of(BLOB_ALIGN));
         put(meta, &key) || put(meta, &[])
+    }
+
+    /// Repeats the key of an open stream with the flag of the end mark. Readers that do not know the flag see a usual repeat.
+    pub(crate) fn end_mark(&mut self, meta: &FeedMeta, put: &mut impl Put) {
+        let index = meta.stream_index as usize;
+        let Some(Some(stream)) = self.streams.get(index) else { return };
+        self.make_room(stream.key.len(), put);
+        let key = &self.streams[index].as_ref().expect("a round closes no stream").key;
+        put(&FeedMeta { flags: FeedMeta::FLAG_REPEATED | FeedMeta::FLAG_END_MARK, ..*meta }, key);
     }
 
     /// Closes a stream that gets no record for its end.

@@ -210,6 +210,12 @@ impl Publisher for FeedPublisher {
         self.write(&meta, &last.to_le_bytes());
     }
 
+    fn end_mark(&mut self, stream: StreamId, next: u64, capture_ns: i64) {
+        let meta = self.meta(FeedRecord::StreamBegin, self.index(stream), next, capture_ns);
+        let (names, mut put) = self.output();
+        names.end_mark(&meta, &mut put);
+    }
+
     fn stream_end(&mut self, stream: StreamId, capture_ns: i64) {
         let meta = self.meta(FeedRecord::StreamEnd, self.index(stream), 0, capture_ns);
         self.write(&meta, &[]);

@@ -53,6 +53,11 @@ enum Record {
         last: u64,
         capture_ns: i64,
     },
+    EndMark {
+        stream: StreamId,
+        next: u64,
+        capture_ns: i64,
+    },
     End {
         stream: StreamId,
         capture_ns: i64,
@@ -156,6 +161,7 @@ impl PublishWorker {
                     ring.stream_begin(own(stream), &key, run, base, capture_ns);
                 }
                 Record::Gap { stream, first, last, capture_ns } => ring.gap(own(stream), first, last, capture_ns),
+                Record::EndMark { stream, next, capture_ns } => ring.end_mark(own(stream), next, capture_ns),
                 Record::End { stream, capture_ns } => ring.stream_end(own(stream), capture_ns),
                 Record::SideState { key, side, live, capture_ns } => ring.side_state(&key, side, live, capture_ns),
                 Record::Finish => {

@@ -16,6 +16,8 @@ pub struct Checked {
     /// The parts of that text which the day follows.
     #[doc(hidden)]
     pub sections: Option<String>,
+    /// The packet or message that ends a session, and the text that defines it.
+    pub end_mark: Option<String>,
     /// Whether a test reads packets that the exchange has sent.
     #[doc(hidden)]
     pub packets: bool,

@@ -296,7 +296,7 @@ impl Interface {
 #[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum StartAt {
-    /// At the first segment seen.
+    /// At the first packet seen. In a running capture, a channel's later sessions begin at 1.
     First,
     /// At 1: what was sent before the capture began is a gap.
     Session,

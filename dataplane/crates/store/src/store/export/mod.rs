@@ -23,6 +23,7 @@ mod arrow_rows;
 mod columns;
 mod csv_rows;
 mod datagram;
+mod end_packets;
 /// The CSV line of a record, also for other commands.
 pub mod csv {
     pub use super::csv_rows::{COLUMNS, hex, line};
@@ -89,6 +90,8 @@ pub struct Exported {
 pub struct ExportedMessages {
     /// For each side, those in the frame of an earlier message.
     joined: [u64; SIDES_MAX],
+    /// For each side, the end packets. They are frames, but no records.
+    end_packets: [u64; SIDES_MAX],
     /// With a rebuilt header, because the store has none.
     pub without_header: u64,
     /// With a rebuilt header, because other messages of their datagram are not in the export.
@@ -102,6 +105,11 @@ impl ExportedMessages {
         exported.read_back += if exported.read_back > 0 { joined } else { 0 };
         exported.records += joined;
         exported.sides.iter_mut().zip(self.joined).for_each(|(records, joined)| *records += joined);
+        for (records, end_packets) in exported.sides.iter_mut().zip(self.end_packets) {
+            *records -= end_packets;
+            exported.records -= end_packets;
+            exported.read_back = exported.read_back.saturating_sub(end_packets);
+        }
     }
 }
 
@@ -193,7 +201,10 @@ impl Export {
         writer: Box<dyn Write + Send>,
         path: &Path,
     ) -> Result<Export, StoreError> {
-        let rows = rows(format, writer, path, || groups::of_answer(answer))?;
+        let mut rows = rows(format, writer, path, || groups::of_answer(answer))?;
+        if let Writer::Capture(capture) = &mut rows {
+            capture.end_packets = end_packets::EndPackets::of(answer);
+        }
         Ok(Export::new(answer.streams(), rows))
     }
 

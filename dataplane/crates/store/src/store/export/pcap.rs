@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use super::datagram::{Datagram, begins};
+use super::end_packets::EndPackets;
 use super::{Exported, ExportedMessages, is_packet, session_of, unpacked};
 use crate::disk::output::Packing;
 use crate::store::query::FoundRecord;
@@ -45,6 +46,7 @@ pub(super) struct Capture<W: Write> {
     reached: HashMap<usize, Reached>,
     /// By the stream's place in the reader.
     groups: Vec<SideGroups>,
+    pub(super) end_packets: EndPackets,
 }
 
 /// The stream offsets for rebuilt headers of IEX-TP. The store has no offsets of single messages. But after a gap, a reader needs packets whose
@@ -93,6 +95,7 @@ impl<W: Write> Capture<W> {
             frame: Vec::new(),
             reached: HashMap::new(),
             groups,
+            end_packets: EndPackets::default(),
         }
     }
 
@@ -105,6 +108,10 @@ impl<W: Write> Capture<W> {
         exported: &mut Exported,
     ) -> Result<(), StoreError> {
         let (header, key) = (&found.header, &keys[found.stream]);
+        if is_packet(header.kind) {
+            self.write_end_packets(header.capture_ns, keys, exported)?;
+            self.end_packets.note(found, envelope.map(|envelope| envelope.head).unwrap_or_default());
+        }
         match (header.kind, envelope) {
             (kind, _) if !is_packet(kind) || (kind == RecordKind::Raw && key.starts_with(RING_PREFIX)) => {
                 exported.skipped += 1
@@ -130,6 +137,21 @@ impl<W: Write> Capture<W> {
                 self.end_datagram(keys, exported)?;
                 self.rebuild((found.stream, key), header, (found.body, None), exported)?;
             }
+        }
+        Ok(())
+    }
+
+    fn write_end_packets(
+        &mut self,
+        before_ns: i64,
+        keys: &[String],
+        exported: &mut Exported,
+    ) -> Result<(), StoreError> {
+        while let Some(end) = self.end_packets.take_before(before_ns) {
+            self.end_datagram(keys, exported)?;
+            self.payload = end.payload;
+            self.messages.end_packets[end.header.side.index()] += 1;
+            self.write_payload((end.stream, &keys[end.stream]), &end.header, exported)?;
         }
         Ok(())
     }
@@ -223,6 +245,7 @@ impl<W: Write> Capture<W> {
     /// Writes the end of the file.
     pub(super) fn finish(mut self, keys: &[String], exported: &mut Exported) -> Result<ExportedMessages, StoreError> {
         self.end_datagram(keys, exported)?;
+        self.write_end_packets(i64::MAX, keys, exported)?;
         let finished = match self.format {
             Format::Pcapng(writer, _) => writer.finish().map(drop),
             Format::Pcap(writer) => writer.finish().map(drop),

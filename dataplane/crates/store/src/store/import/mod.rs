@@ -8,7 +8,7 @@ mod earlier;
 mod matching;
 mod placing;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -18,6 +18,7 @@ use crate::store::coverage::{Import, Notes};
 use crate::store::{RecordKind, RecordMeta, StoreError};
 use crate::units::{StreamId, counted};
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::SessionKey;
 
 /// Memory of the waiting records. The older half is placed when it is full, so each decision sees about 40,000 later messages.
@@ -88,6 +89,8 @@ pub struct Importer {
     streams: Vec<usize>,
     /// For each stream of whole frames: its key, and the frames that were left out.
     frames: HashMap<StreamId, (String, u64)>,
+    /// The places in `runs` of those with new marks.
+    marked: BTreeSet<usize>,
     held: Vec<Held>,
     bytes: Vec<u8>,
     /// The first sequence of the current packet, and its encoded envelope.
@@ -169,6 +172,10 @@ impl Importer {
     /// Takes a record.
     pub fn push(&mut self, meta: &RecordMeta, body: &[u8]) {
         let run = (meta.kind != RecordKind::Raw).then(|| self.streams[meta.stream.0 as usize]);
+        if meta.kind == RecordKind::StreamEnd {
+            // Only the end gives a place to a last gap, or to a run without messages.
+            self.marked.extend(run);
+        }
         let envelope = if meta.kind == RecordKind::Message { &self.envelope.1[..] } else { &[] };
         let (body_bytes, first, envelope_bytes) = (body.len(), self.envelope.0, envelope.len());
         let (from, to) = self.times.unwrap_or((i64::MAX, i64::MIN));
@@ -178,6 +185,22 @@ impl Importer {
         let is_arrival = meta.kind.is_data() && std::mem::take(&mut self.is_arrival);
         self.held.push(Held { is_arrival, meta: *meta, hash: xxh3_128(body), run, body_bytes, first, envelope_bytes });
         self.invariants();
+    }
+
+    /// Takes the heartbeats and the end mark of an open stream.
+    pub fn add_marks(&mut self, stream: StreamId, marks: &Marks) {
+        let run = self.streams[stream.0 as usize];
+        self.runs[run].0.marks.add(marks);
+        self.marked.insert(run);
+    }
+
+    /// Gives out new marks with the keys of their stored runs. These are known only when no record waits.
+    pub fn take_marks(&mut self, mut take: impl FnMut(&str, Marks)) {
+        while self.is_empty()
+            && let Some(run) = self.marked.pop_first()
+        {
+            self.runs[run].0.place_marks(&mut take);
+        }
     }
 
     /// Whether no record waits.

@@ -8,6 +8,7 @@ use super::earlier::{Earlier, Extent, Page};
 use super::{Held, Step, Summary};
 use crate::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, StoreError, stream_key};
 use crate::units::Side;
+use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::SessionKey;
 
 /// The run numbers of a session.
@@ -62,6 +63,7 @@ pub(super) struct Incoming {
     next: u64,
     /// A gap and its last number. It waits, because only a message shows which run this is.
     gap: Option<(RecordMeta, u64)>,
+    pub marks: Marks,
 }
 
 /// All that the placing of one record works with.
@@ -106,6 +108,7 @@ impl Incoming {
             has_messages,
             next: begin.sequence,
             gap,
+            marks: Marks::default(),
         }
     }
 
@@ -181,6 +184,23 @@ impl Incoming {
             piece.reached = piece.reached.max(Some(number));
         }
         Ok(Some(RecordMeta { flags: meta.flags & !FLAG_LATE_FILL | late, ..meta }))
+    }
+
+    /// Gives each mark to the stored run that has the message before it, or else to one that begins there.
+    pub fn place_marks(&self, take: &mut impl FnMut(&str, Marks)) {
+        // Marks of other messages prove nothing about a stored run.
+        let is_own = |(at, piece): &(usize, &Piece)| !piece.is_foreign && (self.apart == Some(*at)) == self.differs;
+        let own = || self.pieces.iter().enumerate().filter(is_own).map(|(_, piece)| piece);
+        let run_at = |next: u64| {
+            let around = own().filter(|piece| (piece.base..=piece.next).contains(&next));
+            around.min_by_key(|piece| (piece.base == next, piece.run)).map(|piece| piece.run)
+        };
+        for piece in own() {
+            let marks = self.marks.filter_map(|point| (run_at(point.next) == Some(piece.run)).then_some(point));
+            if marks != Marks::default() {
+                take(&stream_key(&self.session, piece.run), marks);
+            }
+        }
     }
 
     fn foreign(&self) -> Option<u32> {

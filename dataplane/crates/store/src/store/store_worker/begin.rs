@@ -60,6 +60,7 @@ impl StoreWorker {
             self.tell(format!("feed \"{name}\" and another feed both write {key}: give each its own store"));
         }
         self.register(stream, key);
+        self.marks.begin(stream, key);
     }
 
     fn is_of_other_feed(&self, feed: usize, key: &str) -> bool {

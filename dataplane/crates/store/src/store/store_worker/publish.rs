@@ -14,6 +14,10 @@ impl StoreWorker {
     pub(super) fn publish(&mut self, now: i64) {
         self.check_space(now);
         self.writer.note_progress(self.files.notes());
+        if let Some(comparison) = &mut self.comparison {
+            comparison.importer.take_marks(|key, marks| self.marks.add(key.into(), &marks));
+        }
+        self.marks.offer(self.files.notes());
         self.awaits_disk.store(self.writer.awaits_disk(), Ordering::Relaxed);
         let counts = self.writer.counters();
         let counters = &mut self.counters;

@@ -13,9 +13,9 @@ use super::report::NamedStream;
 use super::stored::{Records, Store};
 use super::timed::{Beginnings, Shifts, Timed};
 use super::{Args, Layout};
+use crate::capture::checksums::{Checksums, KeptDamaged, Sum};
 use crate::capture::source::file::FilePacket;
 use crate::cli::Failure;
-use crate::cli::feed::checksums::Checksums;
 use crate::cli::feed::inputs::{self, Inputs};
 use crate::cli::feed::known_paths::KnownPaths;
 use crate::cli::feed::nothing::Nothing;
@@ -30,6 +30,7 @@ use crate::feed::copies::CopyGaps;
 use crate::feed::gap::edges::{Edges, GapTimes};
 use crate::units::Side;
 use crate::wire::framing::envelope::{Envelope, Envelopes};
+use crate::wire::framing::marks::Point;
 use crate::wire::framing::segment::{Protocol, Segment, SessionKey};
 use crate::wire::packet::destination::{Destination, as_ethernet, destination};
 use crate::wire::packet::{self, LinkType};
@@ -105,8 +106,9 @@ pub struct Merge<'a> {
     ethernet: Vec<u8>,
     /// For each input, the group in the keys of its paths.
     paths: [KnownPaths<u16>; 2],
-    /// If the messages are stored, and there is a second side.
+    /// If the messages are stored.
     checksums: Option<Checksums>,
+    kept: KeptDamaged,
     /// The protocol of the lane that opened last.
     lane_protocol: Option<Protocol>,
 }
@@ -167,7 +169,6 @@ impl Feeder<'_> {
 
 impl<'a> Merge<'a> {
     pub fn new(arbiter: &'a mut Arbiter, output: &'a mut Output, layout: Layout, args: &Args) -> Merge<'a> {
-        let has_choice = args.out.is_some() && layout.sides.as_ref().is_none_or(|sides| !sides.has_one);
         let sink = Timed {
             output,
             shifts: Shifts::of(layout.offset.ns),
@@ -193,7 +194,8 @@ impl<'a> Merge<'a> {
             others: OtherGroups::default(),
             ethernet: Vec::new(),
             paths: Default::default(),
-            checksums: has_choice.then(Checksums::default),
+            checksums: args.out.is_some().then(Checksums::default),
+            kept: KeptDamaged::default(),
             lane_protocol: None,
         }
     }
@@ -232,6 +234,9 @@ impl<'a> Merge<'a> {
         }
         self.feeder.arbiter.finish(self.feeder.now, &mut self.feeder.sink);
         self.store_unplaced(&inputs);
+        if let Some(store) = &mut self.feeder.sink.output.store {
+            self.kept.0.drain(..).for_each(|(packets, times)| store.notes().kept_damaged(packets, times));
+        }
         if self.layout.reads_sides_apart() {
             inputs.truncate(1);
             self.frames[1] = Frames::default();
@@ -281,6 +286,11 @@ impl<'a> Merge<'a> {
             segment.session = segment.session.in_group(channel.number);
             feeder.arbiter.set_clock(stored.clock);
             feeder.packet(&stored.arrival, stored.frame, stored.only_fills);
+            if let Some(marks) = stored.marks {
+                let common = |at_ns| feeder.sink.shifts.common(stored.arrival.side, at_ns);
+                let marks = marks.filter_map(|point| Some(Point { at_ns: common(point.at_ns), ..point }));
+                feeder.arbiter.add_marks(&stored.arrival, &marks);
+            }
         }
     }
 
@@ -289,8 +299,9 @@ impl<'a> Merge<'a> {
     fn frame(&mut self, at: usize, head: FilePacket<'_>, files: &inputs::Merge) {
         let Feeder { arbiter, sink, now, .. } = &mut self.feeder;
         arbiter.set_clock(head.clock);
-        if self.checksums.as_mut().is_some_and(|checksums| checksums.is_damaged(at, &head)) {
-            return self.any_frame(at, head, files.lane(), true);
+        let sum = self.checksums.as_mut().map_or(Sum::Usual, |checksums| checksums.of_frame(at, &head));
+        if sum != Sum::Usual {
+            return self.any_frame(at, head, files.lane(), sum);
         }
         let is_taken = self.paths[at].take(
             (&head, 0),
@@ -312,12 +323,14 @@ impl<'a> Merge<'a> {
         );
         match is_taken {
             Some(()) => self.frames[at].add_known(1),
-            None => self.any_frame(at, head, files.lane(), false),
+            None => self.any_frame(at, head, files.lane(), sum),
         }
     }
 
     #[inline(never)]
-    fn any_frame(&mut self, at: usize, head: FilePacket<'_>, lane: u32, is_damaged: bool) {
+    fn any_frame(&mut self, at: usize, head: FilePacket<'_>, lane: u32, sum: Sum) {
+        // Without a second side, a damaged packet is better than none.
+        let is_damaged = sum == Sum::Damaged && self.layout.sides.as_ref().is_none_or(|sides| !sides.has_one);
         let is_apart = self.layout.reads_sides_apart();
         let is_own = |side: &Side| !is_apart || side.index() == at;
         let Merge { feeder, layout: Layout { protocol, channels, sides, .. }, frames, ethernet, paths, .. } = self;
@@ -357,6 +370,9 @@ impl<'a> Merge<'a> {
             let frame = Frame { bytes, cut, to: Some(view.to()), envelope: envelopes.next(view.payload, &segment) };
             if !is_own(&arrival.side) {
                 return Ok(());
+            }
+            if sum != Sum::Usual && segment.count > 0 {
+                self.kept.note(capture_ns);
             }
             feeder.packet(&arrival, frame, channel.is_resent || copy.is_none());
             Ok(())

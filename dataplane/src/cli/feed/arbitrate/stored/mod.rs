@@ -24,6 +24,7 @@ use crate::store::{
 use crate::sys::process::stop;
 use crate::units::{Side, counted};
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::{Framing, Segment, SegmentKind, SessionKey};
 use crate::wire::tri::RecordHeader;
 
@@ -56,6 +57,8 @@ struct Stream {
     follows: Option<usize>,
     /// Its first message begins a new numbering.
     is_restart: bool,
+    /// `None` for a run of a release that kept no marks.
+    marks: Option<Marks>,
 }
 
 /// All of a side's store except its reader.
@@ -151,6 +154,8 @@ impl Store {
         let mut reader = Reader::open(Path::new(path)).map_err(failure)?;
         reader.selects_both = true;
         let groups = groups::of_streams(&mut reader);
+        // A broken manifest must not hide the records.
+        let marks = crate::store::coverage::marks(Path::new(path)).unwrap_or_default();
         let streams = reader.streams().iter().zip(groups).map(|(stream, groups)| Stream {
             key: stream.key.clone(),
             content: Content::of(&stream.key),
@@ -159,6 +164,7 @@ impl Store {
             last: stream.sequences.map(|(_, last)| last),
             follows: None,
             is_restart: false,
+            marks: marks.get(&stream.key).copied(),
         });
         let contents = Contents {
             side,
@@ -295,6 +301,11 @@ impl Store {
 }
 
 impl Contents {
+    fn has_messages(&self, session: SessionKey) -> bool {
+        let mut with_messages = self.streams.iter().filter(|stream| stream.last.is_some());
+        with_messages.any(|stream| matches!(stream.content, Content::Run(own, _) if own == session))
+    }
+
     /// Notes that `stream` follows the run `before` of its session, and begins with the message `first`.
     fn note_run(&mut self, stream: usize, before: usize, first: u64) {
         let last = self.streams[before].last.unwrap_or(0);

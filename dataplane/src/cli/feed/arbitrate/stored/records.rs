@@ -13,6 +13,7 @@ use crate::store::{FoundRecord, NO_TIME, Query, QueryResult, RecordKind, clock_f
 use crate::sys::process::stop;
 use crate::units::CaptureClock;
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::marks::{Marks, Point};
 use crate::wire::framing::segment::{Framing, Segment, SegmentKind};
 use crate::wire::packet::{UdpHeader, VLAN_NONE};
 use crate::wire::tri::{RECORD_HEADER_BYTES, RecordHeader};
@@ -45,6 +46,8 @@ pub struct StoredPacket<'a> {
     pub clock: CaptureClock,
     /// It is out of order, so it says nothing about the run that its side is in.
     pub only_fills: bool,
+    /// The marks of its run, if no message of the run follows.
+    pub marks: Option<Marks>,
 }
 
 /// The second reading of a store.
@@ -70,6 +73,12 @@ impl<'a> Records<'a> {
     pub(super) fn new(query: Query<'a>, contents: &'a mut Contents) -> Records<'a> {
         let (sent_ns, (newest, ready, spare)) = (vec![None; contents.streams.len()], Default::default());
         Records { query, queue: Queue { contents, newest, ready, spare, sent_ns, time_ns: 0 }, has_ended: false }
+    }
+
+    /// Whether a release that kept no marks has written one of the runs.
+    pub fn has_unknown_ends(&self) -> bool {
+        let mut streams = self.queue.contents.streams.iter();
+        streams.any(|stream| matches!(stream.content, Content::Run(..)) && stream.marks.is_none())
     }
 
     /// The time of the current record; `None` at the end.
@@ -119,6 +128,8 @@ impl<'a> Records<'a> {
             contents.messages += 1;
             let is_first = sent_ns[*at].replace(header.send_ns).is_none();
             Segment { reset: is_first && stream.is_restart, ..message }
+        } else if header.kind == RecordKind::StreamBegin {
+            Segment { kind: SegmentKind::Heartbeat, count: 0, framing: Framing::U16Le, block: &body[..0], ..message }
         } else {
             // A gap at the end of a run becomes the heartbeat that has shown it.
             let (first, send_ns) = (header.sequence_last(body).saturating_add(1), sent_ns[*at]?);
@@ -134,7 +145,15 @@ impl<'a> Records<'a> {
             }
         };
         let frame = Frame { bytes, cut: 0, to: stream.group, envelope };
-        Some(StoredPacket { arrival: Arrival { side, capture_ns, segment }, frame, clock, only_fills: *only_fills })
+        let is_last = !*only_fills && stream.last.is_none_or(|last| header.sequence >= last);
+        let mut marks = is_last.then(|| stream.marks.unwrap_or_default());
+        if let Some(marks) = &mut marks
+            && segment.session.is_end_event(segment.block)
+        {
+            marks.note_end(Point { next: header.sequence.saturating_add(1), at_ns: capture_ns });
+        }
+        let arrival = Arrival { side, capture_ns, segment };
+        Some(StoredPacket { arrival, frame, clock, only_fills: *only_fills, marks })
     }
 
     /// Stores a message that the arbiter has not placed, in a frame such as an export writes.
@@ -193,6 +212,16 @@ impl Queue<'_> {
                 self.push_late(at, 0..=end);
                 if last.is_some_and(|last| end > last) {
                     self.push(at, header, (body, envelope), false);
+                }
+            }
+            // A session without messages becomes its first heartbeat. That has no send time, so it cannot choose between runs.
+            (&Content::Run(session, _), RecordKind::StreamBegin)
+                if last.is_none() && !self.contents.has_messages(session) =>
+            {
+                if let Some(first) = self.contents.streams[at].marks.and_then(|marks| marks.first_heartbeat) {
+                    self.time_ns = header.capture_ns;
+                    let header = RecordHeader { sequence: first.next, capture_ns: first.at_ns, ..header };
+                    self.push(at, header, (body, None), false);
                 }
             }
             _ => {}

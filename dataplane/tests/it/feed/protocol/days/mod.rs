@@ -4,6 +4,7 @@
 
 mod claims;
 mod exchanges;
+mod marks;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -57,6 +58,8 @@ pub struct Outcome {
     pub bodies: BTreeMap<String, Vec<Vec<u8>>>,
     /// The unplaced packets of both sides together, by their reason.
     pub unplaced: BTreeMap<String, u64>,
+    /// The number after the end mark, by the key of each run that has one.
+    pub ends: BTreeMap<String, u64>,
     /// The exit codes of `feed gaps` and `feed arbitrate`.
     pub exits: [Option<i32>; 2],
     /// The report of `feed gaps` for side A.
@@ -144,6 +147,7 @@ fn play_into(protocol: &str, a: &Path, b: &Path, store: &Path) -> Outcome {
         runs: Vec::new(),
         bodies: BTreeMap::new(),
         unplaced: BTreeMap::new(),
+        ends: marks::of(store).into_iter().filter_map(|(key, marks)| Some((key, marks.end?.next))).collect(),
         exits: [gaps.status.code(), merged.status.code()],
         gaps: json(&gaps),
         arbitrate: json(&merged),
@@ -180,6 +184,13 @@ impl Outcome {
             self.bodies.insert(info.key, bodies);
         }
         self.runs.sort_by(|a, b| a.key.cmp(&b.key));
+    }
+
+    /// Asserts that only this run has an end mark, and that `next` is the number after it.
+    #[track_caller]
+    pub fn ends_only(&self, key: &str, next: u64) -> &Outcome {
+        assert_eq!(self.ends, BTreeMap::from([(key.to_string(), next)]));
+        self
     }
 
     /// Asserts a healthy day: the store and both reports have exactly these runs, and both commands end with 0.

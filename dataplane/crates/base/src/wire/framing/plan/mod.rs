@@ -2,6 +2,7 @@
 //!
 //! A plan is made once, from the configuration. Reading a packet needs no allocation.
 
+mod end_message;
 pub(super) mod known_fields;
 mod names;
 #[cfg(any(feature = "capture", feature = "tables"))]
@@ -9,6 +10,7 @@ mod unpack;
 
 use std::io::Write;
 
+use self::end_message::EndMessage;
 use self::known_fields::Known;
 use super::field::{ANY, BIG, Field, LITTLE, Part, REACH_MAX, Test, Time, parse_field};
 use super::form::{ByteOrder, Form, FormError};
@@ -56,7 +58,8 @@ pub struct Plan {
     pub(crate) heartbeat_sequence: Option<Field>,
     pub(crate) heartbeat_early: Option<Test>,
     pub(crate) end: Option<Test>,
-    end_sequence: Option<Field>,
+    pub(crate) end_sequence: Option<Field>,
+    pub(crate) end_message: Option<EndMessage>,
     pub(crate) reset: Option<Test>,
     reset_next: Option<Field>,
     pub(crate) skip: Option<Test>,
@@ -140,6 +143,7 @@ impl Plan {
             heartbeat_early: test("heartbeat_early", &form.heartbeat_early)?,
             end: test("end", &form.end)?,
             end_sequence: optional("end_sequence", &form.end_sequence)?,
+            end_message: EndMessage::of(form, messages)?,
             reset: test("reset", &form.reset)?,
             reset_next: optional("reset_next", &form.reset_next)?,
             skip: test("skip", &form.skip)?,
@@ -287,7 +291,8 @@ impl Plan {
         let has_more =
             self.extent.is_some() || self.sequence_high.is_some() || self.count.is_some() || self.numbered.is_some();
         let has_name = !self.channel.is_empty() || self.session != Session::None;
-        self.kind == LITTLE && !has_more && !has_name && !self.form.repeat && tests.iter().all(|test| test.is_none())
+        let has_test = tests.iter().any(|test| test.is_some()) || self.end_message.is_some();
+        self.kind == LITTLE && !has_more && !has_name && !self.form.repeat && !has_test
     }
 
     /// As [`Plan::parse`], for a plan that [is bare](Plan::is_bare). The compiler leaves out all that such a plan lacks.
@@ -567,6 +572,12 @@ fn keys_agree(form: &Form) -> Result<(), FormError> {
             form.reset_next.is_some(),
             &form.reset,
             "is set, but reset is missing: set the test for a reset",
+        ),
+        (
+            "end_message_bytes",
+            form.end_message_bytes > 0,
+            &form.end_message,
+            "is set, but end_message is missing: set the test for that message",
         ),
         ("zlib", form.zlib.is_some(), &form.messages, "is set, but messages is missing: set the length of a message"),
         ("lz4", form.lz4.is_some(), &form.messages, "is set, but messages is missing: set the length of a message"),

@@ -34,11 +34,11 @@ impl Arbiter {
     #[inline(always)]
     fn take_kind<const OWN_TIME: bool>(&mut self, frames: &mut [LentFrame<'_>], pass: &mut Pass<'_, '_>) -> usize {
         match pass.protocol {
-            Protocol::IexTp => self.take_all::<OWN_TIME>(frames, pass, || Protocol::IexTp, segment),
-            Protocol::MoldUdp64 => self.take_all::<OWN_TIME>(frames, pass, || Protocol::MoldUdp64, segment),
+            Protocol::IexTp => self.take_all::<OWN_TIME, true>(frames, pass, || Protocol::IexTp, segment),
+            Protocol::MoldUdp64 => self.take_all::<OWN_TIME, true>(frames, pass, || Protocol::MoldUdp64, segment),
             Protocol::Described(id) if id.get().is_bare() => {
                 let plan = id.get();
-                self.take_all::<OWN_TIME>(
+                self.take_all::<OWN_TIME, false>(
                     frames,
                     pass,
                     || Protocol::Described(id),
@@ -48,13 +48,14 @@ impl Arbiter {
             }
             other => {
                 let protocol = || if has_derived_header(other) { unreachable!("matched above") } else { other };
-                self.take_all::<OWN_TIME>(frames, pass, protocol, segment)
+                self.take_all::<OWN_TIME, true>(frames, pass, protocol, segment)
             }
         }
     }
 
+    /// `MAY_END`: the protocol can have an end message.
     #[inline(never)]
-    fn take_all<const OWN_TIME: bool>(
+    fn take_all<const OWN_TIME: bool, const MAY_END: bool>(
         &mut self,
         frames: &mut [LentFrame<'_>],
         pass: &mut Pass<'_, '_>,
@@ -67,7 +68,7 @@ impl Arbiter {
         }
         let (all, mut rest, keys) = (frames.len(), frames.iter_mut(), Keys::in_memory());
         while let Some(frame) = rest.next() {
-            if self.take::<OWN_TIME>(frame, pass, &keys, protocol(), &read).is_none() {
+            if self.take::<OWN_TIME, MAY_END>(frame, pass, &keys, protocol(), &read).is_none() {
                 return all - rest.len() - 1;
             }
         }
@@ -75,7 +76,7 @@ impl Arbiter {
     }
 
     #[inline(always)]
-    fn take<const OWN_TIME: bool>(
+    fn take<const OWN_TIME: bool, const MAY_END: bool>(
         &mut self,
         frame: &mut LentFrame<'_>,
         pass: &mut Pass<'_, '_>,
@@ -104,11 +105,15 @@ impl Arbiter {
             // A heartbeat.
             (segment.block.is_empty() || !has_derived_header(protocol)).then_some(())?;
             lane.stretch.heartbeats += 1;
+            stream.note_heartbeat(segment.first, capture_ns);
             if segment.first == stream.next {
                 lane.stretch.front = (end_offset, time_ns);
             }
         } else if segment.first == stream.next {
-            // The first copy.
+            // The first copy. Only the general path notes an end mark.
+            if MAY_END && segment.may_have_end_message() {
+                return None;
+            }
             let packet = (segment, untagged.payload(), frame.capture_ns);
             lane.keep(protocol, packet, stream, (&mut self.prints, keys), pass)?;
             (stream.next, lane.stretch.front) = (end, (end_offset, time_ns));

@@ -33,10 +33,8 @@ impl Arbiter {
         }
         let at = match known {
             Some(at) => at,
-            None if is_end && self.stream_slots.next_of(&segment.session).is_none_or(|next| claim.first <= next) => {
-                return;
-            }
-            None if segment.count == 0 && self.stream_slots.knows(&segment.session, claim.first) => return,
+            None if is_end && !self.has_run_to_end(arrival, frame, now) => return,
+            None if segment.count == 0 && self.stream_slots.knows(segment) => return,
             None => match self.add_session(&segment.session, now, sink) {
                 Some(at) => at,
                 None => return self.refuse_at_limit(arrival, frame),
@@ -46,15 +44,30 @@ impl Arbiter {
         let live = &mut self.sessions[at];
         live.steady = Steady::default();
         live.groups[side.index()] = live.groups[side.index()].or(frame.to);
-        let position = live.session.runs.position(side);
-        let newest = || live.session.runs.as_slice().last().map_or(0, |run| run.end);
-        if is_end && claim.first <= position.map_or_else(newest, |(_, end)| end) {
+        let runs = &live.session.runs;
+        let newest = || runs.as_slice().last().map(|run| (runs.as_slice().len() - 1, run.end));
+        if is_end
+            && let Some((rank, end)) = runs.position(side).or_else(newest)
+            && claim.first <= end
+        {
             self.touch(at, side, now, sink);
+            // An end with a lower number does not show which message was the last.
+            if claim.first == end {
+                self.note_marks(at, rank, arrival, now, sink);
+            }
         } else {
             self.place(at, &Packet { arrival, claim, frame, copied: false }, now, sink);
         }
         if is_end || segment.count > 0 {
             self.note_end(at, side, is_end);
+        }
+    }
+
+    /// Whether an end packet opens its session: it ends a stored run, or a session that this capture has missed.
+    fn has_run_to_end(&self, arrival: &Arrival<'_>, frame: Frame<'_>, now: i64) -> bool {
+        match self.stream_slots.next_of(&arrival.segment.session) {
+            Some(next) => arrival.segment.first >= next,
+            None => self.is_later_session(arrival, frame.to, now),
         }
     }
 
@@ -136,6 +149,7 @@ impl Arbiter {
         stream.deliver(&mut cx, Delivery { arrival: packet.arrival, claim, envelope, copied: packet.copied });
         let new = stream.side_wins(side) - wins;
         self.account(at, rank, packet, equal, new);
+        self.note_marks(at, rank, packet.arrival, now, sink);
         if enters {
             self.leave_older(at, rank, side, now, sink);
         }
@@ -230,6 +244,8 @@ impl Arbiter {
             _ => Beginning { continues: None, owner: self.stream_slots.new_owner() },
         };
         let base = continues.or(base).or(self.settings.start_session.then_some(first_number));
+        let is_later = before == 0 && self.is_later_session(packet.arrival, packet.frame.to, now);
+        let base = base.or(is_later.then_some(first_number.min(claim.first)));
         let missed = self.resume(key, continues, claim);
         let handle = self.add_stream();
         let live = &mut self.sessions[at];

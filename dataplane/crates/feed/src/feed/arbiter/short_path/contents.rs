@@ -43,7 +43,13 @@ impl Contents for &Segment<'_> {
     }
 }
 
-/// Whether a packet has messages, or is a heartbeat. The short path takes no others.
+/// Whether the short path can take a packet. Only the general path notes an end mark.
+#[inline(always)]
+pub(super) fn is_usual(segment: &Segment<'_>) -> bool {
+    has_usual_kind(segment) && !segment.may_have_end_message()
+}
+
+/// Whether a packet has messages, or is a heartbeat.
 #[inline(always)]
 pub(in crate::feed::arbiter) fn has_usual_kind(segment: &Segment<'_>) -> bool {
     segment.kind == if segment.count == 0 { SegmentKind::Heartbeat } else { SegmentKind::Data }
@@ -77,7 +83,7 @@ impl Digest {
     #[inline(always)]
     pub fn of(segment: &Segment<'_>, prints: &mut Vec<u64>) -> Option<Digest> {
         let block_bytes = u16::try_from(segment.block.len()).ok()?;
-        if !has_usual_kind(segment) || segment.count as usize > Digest::MESSAGES_MAX {
+        if !is_usual(segment) || segment.count as usize > Digest::MESSAGES_MAX {
             return None;
         }
         PacketRange::of(segment, 0)?;

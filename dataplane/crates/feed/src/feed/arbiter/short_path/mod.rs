@@ -4,7 +4,7 @@
 #[doc(hidden)]
 pub mod contents;
 
-use self::contents::{Contents, has_usual_kind};
+use self::contents::{Contents, is_usual};
 use super::{Arbiter, Arrival, InOrder, Live, Sink};
 use crate::feed::session_runs::PacketRange;
 use crate::units::{SIDES_MAX, Side};
@@ -56,7 +56,7 @@ impl Arbiter {
     #[doc(hidden)]
     pub fn in_order(&mut self, arrival: &Arrival<'_>, now: i64) -> Option<InOrder> {
         let segment = &arrival.segment;
-        let claim = PacketRange::of(segment, arrival.capture_ns).filter(|_| has_usual_kind(segment))?;
+        let claim = PacketRange::of(segment, arrival.capture_ns).filter(|_| is_usual(segment))?;
         self.range_in_order(&segment.session, arrival.side, &claim, segment, now)
     }
 

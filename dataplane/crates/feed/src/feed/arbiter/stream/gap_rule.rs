@@ -119,7 +119,7 @@ impl Stream {
             self.emit_held_run(cx);
             let frontier = self.counts.frontier.min(ceiling);
             if self.next >= frontier {
-                return;
+                return self.announce_end(cx.sink);
             }
             let holders = self.holders(cx.live).iter();
             let frontiers = holders.map(|side| self.sides[side.index()].frontier);

@@ -6,6 +6,7 @@ mod in_order;
 mod latency;
 #[cfg_attr(not(feature = "cli"), allow(dead_code))]
 mod leads;
+mod marks;
 mod recovery;
 mod side_set;
 
@@ -19,6 +20,7 @@ pub use self::in_order::InOrder;
 use self::latency::{RECENT, RECENT_IDLE};
 #[doc(hidden)]
 pub use self::leads::Leads;
+use self::marks::StreamMarks;
 pub(super) use self::side_set::SideSet;
 use super::fingerprints::Cursor;
 use super::reorder_window::{Index, SlotPool};
@@ -145,7 +147,7 @@ pub struct Stream {
     pub(super) closed: bool,
     /// No message was passed on yet: `next` is the base, and the base may move down.
     starting: bool,
-    started_ns: i64,
+    pub(super) started_ns: i64,
     begun: bool,
     /// Messages below this one were looked for with [`Sink::missing`].
     asked: u64,
@@ -165,6 +167,7 @@ pub struct Stream {
     pub(super) left: SideSet,
     /// Sides that came back and have not reached `next` yet.
     pub(super) behind: SideSet,
+    marks: StreamMarks,
 }
 
 /// The parts of the arbiter that a stream needs.
@@ -237,6 +240,7 @@ impl Stream {
             entered: SideSet::default(),
             left: SideSet::default(),
             behind: SideSet::default(),
+            marks: StreamMarks::default(),
             sides: (0..settings.sides).map(side).collect(),
             recent: vec![(0, 0); RECENT_IDLE].into(),
             first_arrivals: 0,
@@ -578,6 +582,7 @@ impl Stream {
         self.advance(cx, u64::MAX);
         cx.live = live;
         self.counts.next = self.next;
+        self.pass_marks(cx.sink);
         self.closed = true;
         cx.sink.stream_end(self.id);
     }

@@ -27,6 +27,10 @@ impl Sink for Calls {
     fn gap(&mut self, stream: StreamId, first: u64, last: u64) {
         self.0.push(("gap", stream.0, first, last));
     }
+    fn marks(&mut self, stream: StreamId, _: Side, marks: &Marks) {
+        let points = [marks.first_heartbeat, marks.last_heartbeat, marks.end].into_iter().flatten();
+        self.0.extend(points.map(|point| ("mark", stream.0, point.next, point.at_ns as u64)));
+    }
     fn stream_end(&mut self, stream: StreamId) {
         self.0.push(("end", stream.0, 0, 0));
     }
@@ -65,6 +69,8 @@ fn the_short_path_passes_on_and_counts_the_same_as_the_general_path() {
                 assert_eq!(short.1.0.len(), general.1.0.len(), "seed {seed}, at {now}");
             }
         }
+        short.0.pass_marks(usize::MAX, &mut short.1);
+        general.0.pass_marks(usize::MAX, &mut general.1);
         let state = |arbiter: &Arbiter| {
             let sessions: Vec<_> = arbiter.sessions.iter().map(|live| (&live.session, live.heard_ns)).collect();
             format!("{:?} {sessions:?}", arbiter.report())

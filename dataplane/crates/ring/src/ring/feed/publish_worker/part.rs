@@ -11,8 +11,8 @@ use crate::runtime::link::LinkSender;
 use crate::units::{SIDES_MAX, Side, StreamId};
 use crate::wire::framing::segment::SessionKey;
 
-/// Waiting records for each stream number: two gaps, an end, a beginning, and two changes of each side.
-const WAITING_PER_STREAM: usize = 4 + 2 * SIDES_MAX;
+/// Waiting records for each stream number: two gaps, an end mark, an end, a beginning, and two changes of each side.
+const WAITING_PER_STREAM: usize = 5 + 2 * SIDES_MAX;
 
 pub(super) struct PartPublisher {
     records: LinkSender<Record>,
@@ -127,6 +127,10 @@ impl Publisher for PartPublisher {
             true => self.send(Record::Gap { stream, first, last, capture_ns }),
             false => self.lose(stream, first, last, capture_ns),
         }
+    }
+
+    fn end_mark(&mut self, stream: StreamId, next: u64, capture_ns: i64) {
+        self.send(Record::EndMark { stream, next, capture_ns });
     }
 
     fn stream_end(&mut self, stream: StreamId, capture_ns: i64) {

@@ -33,7 +33,9 @@ fn a_day_with_the_daily_restart() {
     day.send(frame(&day, 1, &[TIME]));
     day.send(frame(&day, 2, &[TIME, END_OF_SESSION]));
     quiet(&mut day, 1, |day| frame(day, 4, &[]));
-    day.play().expect(&[run("cboe-pitch/3/r0", 4, &[(5, 5)]), run("cboe-pitch/3/r1", 3, &[])], 1);
+    day.play()
+        .ends_only("cboe-pitch/3/r1", 4)
+        .expect(&[run("cboe-pitch/3/r0", 4, &[(5, 5)]), run("cboe-pitch/3/r1", 3, &[])], 1);
 }
 
 /// After 4,294,967,295 comes 1, without a mark or a pause.

@@ -83,7 +83,9 @@ fn a_rollover_and_the_next_day_begin_one_run_each() {
     quiet(&mut day, 0);
     control(&mut day, START_OF_DAY, 0);
     quotes(&mut day, 1, 2);
-    day.play().expect(&[run("cta/r0", 3, &[]), run("cta/r1", 402, &[]), run("cta/r2", 3, &[])], 0);
+    day.play()
+        .ends_only("cta/r1", 403)
+        .expect(&[run("cta/r0", 3, &[]), run("cta/r1", 402, &[]), run("cta/r2", 3, &[])], 0);
 }
 
 #[test]

@@ -81,7 +81,7 @@ fn a_reset_to_a_higher_number_a_rollover_and_the_next_day_lose_nothing() {
     control(&mut day, START_OF_DAY, 0);
     quotes(&mut day, 1, 1);
     let runs = [run("opra/r0", 3, &[]), run("opra/r1", 5, &[]), run("opra/r2", 4, &[]), run("opra/r3", 2, &[])];
-    day.play().expect(&runs, 0);
+    day.play().ends_only("opra/r2", 5).expect(&runs, 0);
 }
 
 #[test]

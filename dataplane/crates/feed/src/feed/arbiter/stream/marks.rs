@@ -1,0 +1,78 @@
+//! The heartbeats and the end mark of a stream, and when a sink gets them.
+
+use super::Stream;
+use crate::feed::arbiter::{Arrival, Sink};
+use crate::units::Side;
+use crate::wire::framing::marks::{Marks, Point};
+use crate::wire::framing::segment::SegmentKind;
+
+#[derive(Default)]
+pub(super) struct StreamMarks {
+    seen: Marks,
+    /// The values of the last [`Sink::marks`], and the number of the last [`Sink::end_mark`].
+    passed: Marks,
+    announced: Option<u64>,
+}
+
+impl Stream {
+    #[cold]
+    #[inline(never)]
+    pub(in crate::feed::arbiter) fn note_heartbeat(&mut self, next: u64, at_ns: i64) {
+        self.marks.seen.note_heartbeat(Point { next, at_ns });
+    }
+
+    /// Notes a packet that the stream has taken. Returns whether it is the first copy of an end message.
+    pub(in crate::feed::arbiter) fn note_marks(&mut self, arrival: &Arrival<'_>) -> bool {
+        let segment = &arrival.segment;
+        let Some(next) = segment.end().filter(|_| !self.closed) else { return false };
+        let point = Point { next, at_ns: arrival.capture_ns };
+        let seen = &mut self.marks.seen;
+        if segment.kind != SegmentKind::Data {
+            seen.note_heartbeat(point);
+        }
+        // An end message keeps the time of its record, which is that of the first copy.
+        let is_new_message =
+            segment.kind == SegmentKind::Data && segment.is_end_mark() && seen.end.is_none_or(|end| end.next < next);
+        if is_new_message || segment.kind == SegmentKind::EndOfSession {
+            seen.note_end(point);
+        }
+        is_new_message
+    }
+
+    #[cfg(feature = "cli")]
+    pub(in crate::feed::arbiter) fn add_marks(&mut self, marks: &Marks) {
+        self.marks.seen.add(marks);
+    }
+
+    /// Whether it has an end mark, and no number after it.
+    pub(in crate::feed::arbiter) fn has_ended(&self) -> bool {
+        self.marks.seen.end.is_some_and(|end| end.next >= self.counts.frontier)
+    }
+
+    /// Reports the end mark once, when all messages and gaps before it are passed on.
+    #[inline]
+    pub(in crate::feed::arbiter) fn announce_end<S: Sink>(&mut self, sink: &mut S) {
+        if let Some(end) = self.marks.seen.end
+            && self.begun
+            && !self.closed
+            && end.next == self.next
+            && self.marks.announced.replace(end.next) != Some(end.next)
+        {
+            sink.end_mark(self.id, end);
+        }
+    }
+
+    /// Whether it has new marks, and all messages and gaps before them are passed on.
+    pub(in crate::feed::arbiter) fn has_marks_to_pass(&self) -> bool {
+        let StreamMarks { seen, passed, .. } = &self.marks;
+        let is_reached = |point: Option<Point>| point.is_none_or(|point| point.next <= self.next);
+        self.begun && !self.closed && seen != passed && is_reached(seen.last_heartbeat) && is_reached(seen.end)
+    }
+
+    pub(in crate::feed::arbiter) fn pass_marks<S: Sink>(&mut self, sink: &mut S) {
+        assert!(self.begun && !self.closed, "marks come between the beginning and the end of their stream");
+        self.marks.passed = self.marks.seen;
+        let side = self.entered.iter().max_by_key(|side| self.side_wins(*side)).unwrap_or(Side::A);
+        sink.marks(self.id, side, &self.marks.seen);
+    }
+}
