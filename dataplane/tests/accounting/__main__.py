@@ -1,16 +1,19 @@
-"""The accounting test: sends a feed to the real program, lets events happen, and asks each reader for the messages.
+"""The accounting test: sends a feed to the real program, lets events happen, and asks for the messages and the verdict.
 
 It needs root. SLUICE_PROGRAM names the program. SLUICE_RELEASED_PROGRAM can name an earlier release for rollbacks.
 """
 
 import argparse
 import sys
-from concurrent.futures import ProcessPoolExecutor
+from collections.abc import Iterable
+from concurrent.futures import Executor, ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
 import seeded
-from trial import ACTIONS, THEMES, Event, Faults, choose, first_settings, play, shrink
+import table
+from planted import PLANTS
+from trial import NAMES, THEMES, Event, Faults, choose, describe, play, shrink
 
 # Seeds with events that have shown a fault. They run after one seed for each event.
 REGRESSIONS = {
@@ -23,8 +26,8 @@ REGRESSIONS = {
 
 def _event(text: str) -> Event:
     name, _, seed = text.partition(":")
-    if name not in ACTIONS:
-        raise argparse.ArgumentTypeError(f"{name} is not one of {', '.join(ACTIONS)}")
+    if name not in NAMES:
+        raise argparse.ArgumentTypeError(f"{name} is not one of {', '.join(NAMES)}")
     return Event(name, int(seed or 0))
 
 
@@ -33,33 +36,69 @@ def _play(keep: Path | None, seed: int, events: list[Event]) -> Faults:
 
 
 def _print(title: str, seed: int, events: list[Event], faults: Faults) -> None:
-    first = first_settings(seed, events)
-    print(f"{title} ({first.protocol}, sides {first.sides}, cores {first.cores}): --seed {seed} --events", *events)
+    print(f"{title} ({describe(seed, events)}): --seed {seed} --events", *events)
     for what, examples in faults.items():
         print(f"  {what} ({', '.join(examples)}): {next(iter(examples.values()))}", flush=True)
 
 
-def _main() -> int:
-    parser = argparse.ArgumentParser(prog="accounting", description=__doc__)
-    parser.add_argument("--shrink", type=int, default=1, metavar="N", help="shrink the first N failures")
-    arguments = seeded.parse(parser, _event)
+def _table(results: Iterable[table.Line], *, prints_all: bool) -> bool:
+    lines = list(results)
+    failed = [line for line in lines if not line.passes()]
+    if prints_all or failed:
+        print(table.TITLE, *(lines if prints_all else failed), sep="\n")
+    print(f"accounting: {len(lines) - len(failed)} of {len(lines)} protocols pass")
+    return not failed
+
+
+def _planted(pool: Executor) -> bool:
+    """Play one week without a planted fault, and then with each."""
+    events = [Event("outage_at_noon", 0), Event("outage_of_side", 1)]
+    honest, *results = pool.map(partial(play, 1, events, None), [None, *PLANTS])
+    if honest:
+        _print("FAILED", 1, events, honest)
+    caught = 0
+    for (name, plant), faults in zip(PLANTS.items(), results, strict=True):
+        found = {what: examples for what, examples in faults.items() if plant.breach in what}
+        _print(f"{'CAUGHT' if found else 'MISSED'} {name}", 1, events, found)
+        caught += bool(found)
+    print(f"accounting: {caught} of {len(PLANTS)} planted faults are caught")
+    return caught == len(PLANTS) and not honest
+
+
+def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     seeds = arguments.seed or list(range(arguments.seeds or len(THEMES)))
-    days = [choose(seed) if arguments.events is None else arguments.events for seed in seeds]
-    if not (arguments.seed or arguments.seeds or arguments.events):
+    days = [choose(seed, only_week=arguments.weeks) if arguments.events is None else arguments.events for seed in seeds]
+    is_default = not (arguments.seed or arguments.seeds or arguments.events or arguments.weeks)
+    if is_default:
         seeds += list(REGRESSIONS)
         days += ([_event(text) for text in events.split()] for events in REGRESSIONS.values())
+    results = pool.map(partial(_play, arguments.keep), seeds, days)
+    # The table uses the CPUs while the last seeds wait.
+    lines = pool.map(partial(table.line, arguments.keep), table.protocols() if is_default else ())
     failed = []
-    with ProcessPoolExecutor(arguments.jobs) as pool:
-        results = pool.map(partial(_play, arguments.keep), seeds, days)
-        for seed, events, faults in zip(seeds, days, results, strict=True):
-            if faults:
-                _print("FAILED", seed, events, faults)
-                failed.append((seed, events, faults))
-        for seed, shrunk in [(failure[0], pool.submit(shrink, *failure)) for failure in failed[: arguments.shrink]]:
-            _print("SHRUNK", seed, *shrunk.result())
+    for seed, events, faults in zip(seeds, days, results, strict=True):
+        if faults:
+            _print("FAILED", seed, events, faults)
+            failed.append((seed, events, faults))
+    for seed, shrunk in [(failure[0], pool.submit(shrink, *failure)) for failure in failed[: arguments.shrink]]:
+        _print("SHRUNK", seed, *shrunk.result())
     print(f"accounting: {len(seeds) - len(failed)} of {len(seeds)} seeds pass")
-    return 1 if failed else 0
+    return (not is_default or _table(lines, prints_all=False)) and not failed
+
+
+def _passes() -> bool:
+    parser = argparse.ArgumentParser(prog="accounting", description=__doc__)
+    parser.add_argument("--shrink", type=int, default=1, metavar="N", help="shrink the first N failures")
+    only = parser.add_mutually_exclusive_group()
+    only.add_argument("--weeks", action="store_true", help="play only a week of trading days for each seed")
+    only.add_argument("--table", action="store_true", help="only print the verdicts of two days of each protocol")
+    only.add_argument("--planted", action="store_true", help="only show that the test catches altered answers")
+    arguments = seeded.parse(parser, _event)
+    with ProcessPoolExecutor(arguments.jobs) as pool:
+        if arguments.table:
+            return _table(pool.map(partial(table.line, arguments.keep), table.protocols()), prints_all=True)
+        return _planted(pool) if arguments.planted else _seeds(pool, arguments)
 
 
 if __name__ == "__main__":
-    sys.exit(_main())
+    sys.exit(0 if _passes() else 1)

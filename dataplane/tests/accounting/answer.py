@@ -1,11 +1,15 @@
 """What a reader says, in one form for all readers."""
 
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from exchange import INCOMPLETE, Cause
 
 ALL = range(1 << 64)
+# What is wrong, and an example.
+Breach = tuple[str, str]
+Check = Callable[[], Iterator[Breach]]
 
 
 class Row(NamedTuple):
@@ -27,6 +31,8 @@ class Span(NamedTuple):
     numbers: range = ALL
     times_ns: range = ALL
     channel: int | None = None
+    # It stands for many losses, and has messages between them.
+    is_total: bool = False
 
     def __repr__(self) -> str:
         limits = (f"{limit.start}..={limit.stop - 1}" for limit in (self.numbers, self.times_ns) if limit != ALL)
@@ -41,11 +47,11 @@ class Answer:
     incomplete: bool
     rows: list[Row] = field(default_factory=list)
     spans: list[Span] = field(default_factory=list)
-    # The start that the question named.
-    from_ns: int = 0
+    # The times that the question named.
+    times_ns: range = ALL
     # The causes that make this answer incomplete.
     alarming: Cause = INCOMPLETE
-    # The causes for which this reader has no words: a capture file cannot show a gap.
+    # The causes for which this reader has no words.
     mute: Cause = Cause.NONE
     # The late fills among the rows whose gap record is deleted.
     fills_without_gap: set[bytes] = field(default_factory=set)

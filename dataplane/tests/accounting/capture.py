@@ -34,21 +34,26 @@ class Settings:
     group_timeout: str | None = None
     # An earlier release, which runs in place of the program.
     release: str | None = None
+    store: str = STORE
+    # With this time of the day, the capture saves a daily report.
+    day_begins: str | None = None
+    # The trading hours in UTC.
+    hours: str | None = None
 
     def toml(self) -> str:
         """Write the configuration. Its memory is small, and its time limits suit a busy host."""
         cores = {f"c{at}": cpu for at, cpu in enumerate(cpus()[: self.cores])}
         one_core: dict[str, object] = {"core": "c0"} if len(cores) == 1 else {}
-        text = _section("[control]", listen=f"127.0.0.1:{PORT}", stall="1h", drain="1h")
-        text += _section("[process]", lock_memory=False)
+        text = section("[control]", listen=f"127.0.0.1:{PORT}", stall="1h", drain="1h")
+        text += section("[process]", lock_memory=False)
         for name, cpu in cores.items():
-            text += _section("[[core]]", name=name, cpu=cpu, idle="nap", nap="5ms")
+            text += section("[[core]]", name=name, cpu=cpu, idle="nap", nap="5ms")
         for side in self.sides:
-            text += _section("[[interface]]", name=f"rx{side}", cores=list(cores), ring=RING_FRAMES)
-        text += _section(
+            text += section("[[interface]]", name=f"rx{side}", cores=list(cores), ring=RING_FRAMES)
+        text += section(
             "[[store]]",
             name="main",
-            path=STORE,
+            path=self.store,
             segment="512KiB",
             block="128KiB",
             blocks_in_flight=8,
@@ -58,7 +63,7 @@ class Settings:
             **one_core,
             **({"upload": UPLOAD, "upload_manifest": True} if self.uploads else {}),
         )
-        text += _section(
+        text += section(
             "[[feed]]",
             name="feed",
             protocol=self.protocol,
@@ -74,11 +79,16 @@ class Settings:
         )
         for side in self.sides:
             groups = [group(channel, side) for channel in self.channels]
-            text += _section("[[feed.side]]", name=side, interface=f"rx{side}", groups=groups, join_from=[SENDER])
+            text += section("[[feed.side]]", name=side, interface=f"rx{side}", groups=groups, join_from=[SENDER])
+        if self.hours:
+            text += section("[feed.hours]", zone="UTC", open=[self.hours])
+        if self.day_begins:
+            text += section("[report]", dir="reports", day_begins=self.day_begins)
         return text
 
 
-def _section(title: str, **keys: object) -> str:
+def section(title: str, **keys: object) -> str:
+    """Write one section of a configuration."""
     return title + "\n" + "".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items())
 
 
@@ -119,14 +129,21 @@ class Capture:
         self.host.send(side, frame)
         self._frames += 1
 
-    def has_taken_all(self) -> bool:
-        """Tell whether each frame has passed the arbiter, or was dropped before it."""
+    def has_read_all(self) -> bool:
+        """Tell whether each frame has its capture time, or was dropped."""
         if not self.look():
             return False
+        queues = self.status["capture"]["queues"]
+        frames: int = sum(queue["received"] + queue["rx_dropped"] + queue["rx_ring_full"] for queue in queues)
+        return frames >= self._frames
+
+    def has_taken_all(self) -> bool:
+        """Tell whether each frame has passed the arbiter, or was dropped before it."""
+        if not self.has_read_all():
+            return False
         capture = self.status["capture"]
-        frames = sum(queue["received"] + queue["rx_dropped"] + queue["rx_ring_full"] for queue in capture["queues"])
         waiting = any(stream["held"] or stream["pending"] for stream in capture["feeds"][0]["report"]["streams"])
-        return frames >= self._frames and not waiting and not any(sum_["residue"] for sum_ in capture["conservation"])
+        return not waiting and not any(sum_["residue"] for sum_ in capture["conservation"])
 
     def has_written_all(self) -> bool:
         """Tell whether no message is only in memory."""

@@ -92,8 +92,13 @@ class Day:
         wait("the capture has written all", self.running().has_written_all, 0.02)
 
     def burst(self) -> None:
-        """Send some packets without a loss, and wait for them."""
+        """Send some packets and heartbeats without a loss, and wait for them."""
         self.send(self.packets())
+        self.send(self.exchange.controls(self.sending, time.time_ns()))
+        self.rest()
+
+    def rest(self) -> None:
+        """Wait for all packets, and note a time at which a question can begin or end."""
         self.settle()
         self.exchange.rests_ns.append(time.time_ns())
 

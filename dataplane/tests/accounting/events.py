@@ -118,6 +118,51 @@ def new_numbering(day: Day, random: Random) -> None:
     day.burst()
 
 
+def _outage(day: Day, cause: Cause) -> None:
+    """Lose two packets of each channel on all sides. A question can begin or end between them."""
+    for _ in range(2):
+        packets = day.packets(1)
+        day.send(packets, "")
+        excuse(packets, cause)
+        day.rest()
+
+
+def _next_session(day: Day) -> None:
+    for channel in day.sending:
+        day.exchange.restart(channel)
+
+
+@_event
+def next_day(day: Day, random: Random) -> None:
+    """End the sessions, and begin the next ones. An outage can cover the last messages, or the first ones."""
+    day.burst()
+    # Only an end mark makes these losses countable.
+    cause = Cause.NONE if day.exchange.controls(day.sending, 0, ends=True) else Cause.SILENT
+    if random.random() < 0.3:
+        _outage(day, cause)
+    day.send(day.exchange.controls(day.sending, time.time_ns(), ends=True) * 2)
+    day.rest()
+    _next_session(day)
+    if random.random() < 0.5:
+        _outage(day, cause)
+    day.burst()
+
+
+@_event
+def lost_close(day: Day, random: Random) -> None:
+    """Both lines fail before the close. They stay down until the stop, the next session, or the one after it."""
+    day.burst()
+    sessions = random.randrange(3)
+    for _ in range(sessions):
+        _outage(day, Cause.SILENT)
+        _next_session(day)
+    if sessions:
+        day.burst()
+    else:
+        _outage(day, Cause.SILENT | Cause.NOT_RUNNING)
+        day.stop()
+
+
 @_event
 def sender_clock(day: Day, random: Random) -> None:
     """Step the clock of the sender: by the offset of TAI, or by an hour."""

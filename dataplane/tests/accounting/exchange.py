@@ -27,10 +27,15 @@ class Cause(Flag):
     LOST_ON_THIS_HOST = auto()
     DAMAGED = auto()
     IMPORT_NOT_ENDED = auto()
+    LATE_START = auto()
+    END_MISSING = auto()
+    NOT_PROVED = auto()
 
 
 # A gap record stands for one of these causes.
 GAP = Cause.LOST_ON_ALL_SIDES | Cause.NOT_RUNNING
+# These say only that packets did not arrive, or may not have arrived.
+UNSEEN = Cause.LATE_START | Cause.END_MISSING | Cause.NOT_PROVED
 # These causes make an answer incomplete.
 INCOMPLETE = Cause.LOST_ON_THIS_HOST | Cause.DAMAGED | Cause.IMPORT_NOT_ENDED
 
@@ -110,19 +115,28 @@ class Exchange:
         sizes = [1300] if large else [random.randrange(24) for _ in range(random.randint(1, 3))]
         texts = [b"<message %06d>" % at + random.randbytes(size) for at, size in enumerate(sizes, len(self.messages))]
         bodies = [protocol.message(text) for text in texts]
-        header = Header(
-            session=run.index * 10 + (0 if self.shares_session else channel),
-            sequence=run.next,
-            send_ns=time_ns + self.clock_error_ns,
-            restarted=run.index > 0 and run.next == 1,
-            product=random.choice((589, 589, 1176)),
-        )
+        header = self._header(run, time_ns, random.choice((589, 589, 1176)))
         packet = Packet(run, time_ns, protocol.payload(header, bodies))
         for at, body in enumerate(bodies):
             packet.messages.append(Message(packet, run.next + at * protocol.numbers_messages, body))
         run.next = packet.messages[-1].sequence + 1
         self.messages += packet.messages
         return packet
+
+    def _header(self, run: Run, time_ns: int, product: int = 0) -> Header:
+        return Header(
+            session=run.index * 10 + (0 if self.shares_session else run.channel),
+            sequence=run.next,
+            send_ns=time_ns + self.clock_error_ns,
+            restarted=run.index > 0 and run.next == 1,
+            product=product,
+        )
+
+    def controls(self, channels: Iterable[int], time_ns: int, *, ends: bool = False) -> list[Packet]:
+        """Make a heartbeat or an end mark for each channel, if the protocol has such packets without messages."""
+        make = self.protocol.end if ends else self.protocol.heartbeat
+        runs = (self.runs[channel] for channel in sorted(channels))
+        return [Packet(run, time_ns, payload) for run in runs if (payload := make(self._header(run, time_ns)))]
 
     def restart(self, channel: int) -> None:
         """Begin the numbering of a channel again."""

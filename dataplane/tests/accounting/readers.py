@@ -12,13 +12,14 @@ from typing import Any
 
 import duckdb
 
+import notes
 from answer import ALL, Answer, Row, Span
 from exchange import CHANNEL_OF_GROUP, GAP, INCOMPLETE, Cause, Exchange, group
 from host import Host
-from sandbox import ProgramError, get, wait
+from judgement import time_flag
+from sandbox import ProgramError
 from wire import frame, read_pcap, write_pcap
 
-PORT = 8463
 LATER_NS = 3_000
 # Exit codes: complete, incomplete, no records.
 CODES = (0, 3, 6)
@@ -54,6 +55,8 @@ def _ending(done: CompletedProcess[bytes]) -> Answer:
     for line in done.stderr.decode().splitlines():
         if line.startswith("damage: "):
             answer.spans += _damage(line)
+        elif losses := list(notes.named(line)):
+            answer.spans += losses
         elif _cause(line) in WARNINGS:
             answer.spans.append(Span(_cause(line)))
     return answer
@@ -95,14 +98,14 @@ class Readers:
         """Give each reader with its name."""
         return {
             "query": lambda: self.query,
-            "query --time": self._query_from,
+            "query --time": self._query_times,
             "export": self._export,
             "http": self._http,
             "cursor": self._cursor,
             "tables": self._tables,
             "verify": self._verify,
             "coverage": self._coverage,
-            "coverage --time": lambda: self._coverage(self._start_ns()),
+            "coverage --time": lambda: self._coverage(self.some_times()),
         }
 
     def _command(self, verb: str, *flags: object) -> CompletedProcess[bytes]:
@@ -137,15 +140,17 @@ class Readers:
         done = self._command("query", "--format", "jsonl")
         return self._add_records(_ending(done), done.stdout)
 
-    def _start_ns(self) -> int:
-        return self._random.choice(self._exchange.rests_ns[:-1] or self._exchange.rests_ns)
+    def some_times(self) -> range:
+        """Choose a range from one rest to a later one, or without an end."""
+        rests_ns = self._exchange.rests_ns
+        from_ns = self._random.choice(rests_ns[:-1] or rests_ns)
+        return range(from_ns, self._random.choice([*(ns for ns in rests_ns if ns > from_ns), ALL.stop]))
 
-    def _query_from(self) -> Answer:
-        from_ns = self._start_ns()
-        done = self._command("query", "--format", "jsonl", "--time", f"{from_ns}..")
-        return self._add_records(
-            replace(_ending(done), from_ns=from_ns, alarming=INCOMPLETE | Cause.PRUNED), done.stdout
-        )
+    def _query_times(self) -> Answer:
+        times = self.some_times()
+        done = self._command("query", "--format", "jsonl", *time_flag(times))
+        answer = replace(_ending(done), times_ns=times, alarming=INCOMPLETE | Cause.PRUNED)
+        return self._add_records(answer, done.stdout)
 
     def _export(self) -> Answer:
         done = self._command("export", "--format", "pcap", "--out", "-")
@@ -154,7 +159,7 @@ class Readers:
             for capture_ns, group, payload in read_pcap(done.stdout)
             for number, body in self._exchange.protocol.parse(payload)
         ]
-        return replace(_ending(done), rows=rows, mute=GAP)
+        return replace(_ending(done), rows=rows)
 
     def unplaced(self) -> list[bytes]:
         """Give the payloads of the unplaced packets."""
@@ -162,29 +167,25 @@ class Readers:
         return [payload for _, _, payload in read_pcap(done.stdout)]
 
     def _http(self) -> Answer:
-        server = self._host.start("store", "serve", self._store, "--listen", f"127.0.0.1:{PORT}")
-        try:
-            wait("the server listens", lambda: get(PORT, "/streams")[0] or server.poll() is not None)
+        with notes.served(self._host, self._store):
             try:
-                status, body = get(PORT, "/records?format=jsonl")
+                status, note, body = notes.records()
             except (IncompleteRead, ConnectionError):
                 status = 500
-            answer = Answer(status == 500, mute=WARNINGS)
+            answer = Answer(status == 500, mute=Cause.PRUNED)
             if answer.incomplete:
                 answer.spans.append(Span(INCOMPLETE))
-                status, body = get(PORT, "/records?format=jsonl&partial=1")
-            if status != 200:
-                raise ProgramError(f"status {status}: {body[:600]!r}")
-            return self._add_records(answer, body)
-        finally:
-            server.kill()
-            server.wait()
+                status, note, body = notes.records("&partial=1")
+        if status != 200:
+            raise ProgramError(f"status {status}: {body[:600]!r}")
+        answer.spans += notes.named(note)
+        return self._add_records(answer, body)
 
     def _cursor(self) -> Answer:
         """Read some records, and let a second process continue."""
         # A cursor that has passed a gap does not get its fills. It can report them with exit code 3.
         passed = self.query.fills_without_gap
-        answer = Answer(incomplete=False, mute=WARNINGS, passed=passed)
+        answer = Answer(incomplete=False, mute=Cause.PRUNED, passed=passed)
         if passed:
             answer.alarming |= Cause.PRUNED
         words = "ring", "tail", "no-ring", "--store", self._store, "--from", "oldest", "--json"
@@ -192,6 +193,7 @@ class Readers:
         for limit in ("--count", count), ():
             done = self._host.run(*words, "--cursor", f"{self._store}.cursor", *limit, codes=CODES)
             answer.incomplete |= done.returncode == 3
+            answer.spans += notes.named(done.stderr.decode())
             self._add_records(answer, done.stdout)
         return answer
 
@@ -214,7 +216,7 @@ class Readers:
                 [LATER_NS],
             )
             answer.spans += (Span(GAP, stream, range(first, last + 1)) for stream, first, last in gaps.fetchall())
-        return replace(answer, mute=WARNINGS)
+        return replace(answer, mute=Cause.PRUNED)
 
     def _second_box(self, lake: str) -> None:
         """Add a box with a later clock, and only side B. It lacks the first channel, so its positions differ."""
@@ -229,9 +231,8 @@ class Readers:
         incomplete = self._command("verify").returncode == 3
         return Answer(incomplete, self.query.rows, [Span(INCOMPLETE)] if incomplete else [], mute=GAP | WARNINGS)
 
-    def _coverage(self, from_ns: int = 0) -> Answer:
-        times = ("--time", f"{from_ns}..") if from_ns else ()
-        report = json.loads(self._command("coverage", "--json", *times).stdout)
+    def _coverage(self, times: range = ALL) -> Answer:
+        report = json.loads(self._command("coverage", "--json", *time_flag(times)).stdout)
         spans = [_coverage_span(span, None) for span in report["spans"]]
         for channel in report["channels"]:
             named = {CHANNEL_OF_GROUP.get(side[2:], -1) for side in channel["groups"].split()}
@@ -243,10 +244,10 @@ class Readers:
         lacking += (Span(Cause.PRUNED) for line in report["warnings"] if _cause(line) == Cause.PRUNED)
         return Answer(
             incomplete=not report["complete"],
-            rows=[row for row in self.query.rows if row.capture_ns >= from_ns],
+            rows=[row for row in self.query.rows if row.capture_ns in times],
             spans=lacking,
-            from_ns=from_ns,
-            alarming=~Cause.SILENT if from_ns else ~WARNINGS,
+            times_ns=times,
+            alarming=~Cause.PRUNED if times == ALL else ~Cause.NONE,
             mute=self._exchange.hidden,
             proved=[span for span in spans if not span.cause],
         )

@@ -1,4 +1,4 @@
-"""The one rule.
+"""The rule for the messages.
 
 Each sent message comes back once, byte for byte, in its own channel. Or it lies in a span that the reader reports,
 with the right cause. Nothing that came back is reported as lost. A day without events raises no alarm.
@@ -10,11 +10,8 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from answer import ALL, Answer, Row, Span
-from exchange import GAP, INCOMPLETE, Cause, Exchange, Message, Run
-
-# What is wrong, and an example.
-Breach = tuple[str, str]
+from answer import ALL, Answer, Breach, Row, Span
+from exchange import GAP, INCOMPLETE, UNSEEN, Cause, Exchange, Message, Run
 
 
 class Account:
@@ -23,7 +20,7 @@ class Account:
     def __init__(self, exchange: Exchange, answer: Answer) -> None:
         self._exchange = exchange
         self._answer = answer
-        self._asked = {sent.body: sent for sent in exchange.messages if sent.packet.time_ns >= answer.from_ns}
+        self._asked = {sent.body: sent for sent in exchange.messages if sent.packet.time_ns in answer.times_ns}
         self._back = {self._asked[row.body]: row for row in answer.rows if row.body in self._asked}
         self.missing = [message for message in self._asked.values() if message not in self._back]
         self._oldest_ns = min((message.packet.time_ns for message in self._back), default=ALL.stop)
@@ -35,6 +32,11 @@ class Account:
                 self._run_of_stream.setdefault(row.stream, run)
             extent = self._extent.get(run, range(number, number))
             self._extent[run] = range(min(extent.start, number), max(extent.stop, number))
+        # The times of each channel between two messages that the store must have, whatever the question is.
+        self._heard: dict[int, range] = {}
+        for packet in (message.packet for message in exchange.messages if not message.excuse):
+            heard = self._heard.get(packet.run.channel, range(packet.time_ns, 0))
+            self._heard[packet.run.channel] = range(heard.start, packet.time_ns)
 
     def breaches(self) -> Iterator[Breach]:
         """Give all that breaks the rule."""
@@ -45,6 +47,28 @@ class Account:
         for message in self.missing:
             yield from self._absent(message)
         yield from self._alarms()
+
+    def lost(self, times: range | None) -> dict[int, str]:
+        """Give the missing messages that forbid exit code 0. Without times, a store begins where retention ends."""
+        exchange = self._exchange
+        unasked = exchange.hidden | (Cause.NONE if times else Cause.PRUNED)
+        removed = {packet for packets in exchange.unwatched.values() for packet in packets}
+        lost = (message for message in self.missing if not message.excuse & unasked and message.packet not in removed)
+        return {message.packet.time_ns: str(message) for message in lost}
+
+    def is_good(self, times: range | None) -> bool:
+        """Tell whether each channel has all messages of one run, from before this time until after it."""
+        if times is None or self._exchange.harm & (INCOMPLETE | Cause.PRUNED):
+            return False
+        for channel in {message.packet.run.channel for message in self._exchange.messages}:
+            own = [message for message in self._exchange.messages if message.packet.run.channel == channel]
+            first = sum(message.packet.time_ns < times.start for message in own) - 1
+            last = sum(message.packet.time_ns < times.stop for message in own)
+            if first < 0 or last == len(own) or own[first].packet.run is not own[last].packet.run:
+                return False
+            if any(message.excuse for message in own[first : last + 1]):
+                return False
+        return True
 
     def _each_once(self) -> Iterator[Breach]:
         for row in self._answer.rows:
@@ -83,6 +107,9 @@ class Account:
         answer, excuse = self._answer, message.excuse
         if message.body in answer.passed and self._exchange.harm:
             excuse |= GAP | self._exchange.harm
+        # Only a gap between two numbers has a known cause.
+        if excuse & (GAP | Cause.SILENT) and not self._is_inside(message):
+            excuse |= UNSEEN
         spans = [span for span in answer.spans if self._covers(span, message)]
         example = f"{message} at {message.packet.time_ns} ({excuse.name}); reported: {spans[:2]}"
         if not excuse:
@@ -98,9 +125,18 @@ class Account:
 
     def _covers(self, span: Span, message: Message) -> bool:
         run = message.packet.run
-        if span.channel not in (None, run.channel) or self._run_of_stream.get(span.stream, run) is not run:
+        named = self._run_of_stream.get(span.stream, run)
+        if span.channel not in (None, run.channel) or named.channel != run.channel:
             return False
-        return message.packet.time_ns in span.times_ns if span.numbers == ALL else message.sequence in span.numbers
+        # The time between two runs can hide the end of one, the start of the other, and complete runs.
+        if span.cause in UNSEEN and message.packet.time_ns in span.times_ns:
+            return True
+        if span.numbers == ALL:
+            return named is run and message.packet.time_ns in span.times_ns
+        return named is run and message.sequence in span.numbers
+
+    def _is_inside(self, message: Message) -> bool:
+        return message.sequence in self._extent.get(message.packet.run, ())
 
     def _needs_no_report(self, message: Message, excuse: Cause) -> bool:
         """Tell whether the message is outside of what the answer claims to have."""
@@ -115,15 +151,18 @@ class Account:
         # Retention moves the beginning of the store. Between two rests, the order of arrival is not known.
         if excuse & Cause.PRUNED and bisect(rests_ns, packet.time_ns) <= bisect(rests_ns, self._oldest_ns):
             return True
-        # A gap needs a number on each side. Only `coverage` knows the times before and after a stream.
-        inside = message.sequence in self._extent.get(packet.run, ())
-        return bool(excuse & GAP) and not inside and self._answer.proved is None
+        # Before the first packet of a channel and after its last one, only the verdict can report an outage.
+        is_between = self._is_inside(message) or packet.time_ns in self._heard.get(packet.run.channel, ())
+        return bool(excuse & GAP) and not is_between and self._answer.proved is None
 
     def _alarms(self) -> Iterator[Breach]:
         happened = self._exchange.harm
         for message in self._exchange.messages:
             if message not in self._back:
                 happened |= message.excuse
+        # These days stop without an end mark, and some begin late. `is_good` says which times need a proof.
+        has_edges = any(run.index for run in self._exchange.runs) or happened or self._answer.proved is not None
+        happened |= UNSEEN if has_edges else Cause.LATE_START | Cause.END_MISSING
         for span in self._answer.spans:
             if not span.cause & happened and span.cause != GAP:
                 yield "a false alarm", str(span)
@@ -135,9 +174,10 @@ def _denies(span: Span, message: Message, row: Row) -> bool:
     """Tell whether a span says that the store lacks this row. Damage without a last number only doubts it."""
     if span.numbers.stop != ALL.stop:
         return span.stream == row.stream and row.sequence in span.numbers
-    if span.times_ns == ALL or span.cause & (INCOMPLETE | Cause.PRUNED):
+    if span.times_ns == ALL or span.is_total or span.cause & (INCOMPLETE | Cause.PRUNED):
         return False
-    return span.channel in (None, message.packet.run.channel) and row.capture_ns in span.times_ns[1:-1]
+    is_named = span.channel in (None, message.packet.run.channel) and span.stream in (None, row.stream)
+    return is_named and row.capture_ns in span.times_ns[1:-1]
 
 
 def complaints(status: dict[str, Any]) -> str:

@@ -1,32 +1,56 @@
-"""One seed: chooses the events, plays the day, asks the readers, and shrinks a failure."""
+"""One seed: chooses the events, plays the day and the week, asks the readers, and shrinks a failure."""
 
 import os
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from functools import partial
 from http.client import HTTPException
+from itertools import chain, combinations
 from pathlib import Path
 from random import Random
 from subprocess import TimeoutExpired
 from typing import NamedTuple
 
-from answer import Answer
+import planted
+from answer import Answer, Breach, Check
 from capture import STORE, UPLOAD, Settings
 from day import Day
 from events import LIVE
 from exchange import SIDES, Cause, Exchange
 from host import Host
 from imports import IMPORTS
+from judgement import Judgement
+from outages import OUTAGES
+from questions import Questions
 from readers import Readers
-from rule import Account, Breach
+from rule import Account
 from sandbox import ProgramError
+from venues import END, SECOND, VENUES, Venue
+from week import DAY, TUESDAY_NS, Week
 from wire import PROTOCOLS
 
 ACTIONS = LIVE | IMPORTS
+# The name of a live day on which nothing happens.
+QUIET = "quiet_day"
+NAMES = (QUIET, *ACTIONS, *OUTAGES)
 # These events share a day, because the readers take most of a day's time.
 NETWORK = ("interface_down", "foreign_sender", "wrong_checksum", "lost_interface")
+SESSIONS = ("next_day", "lost_close")
 # Consecutive seeds take these in turn, so a few seeds have all events. The first is a day without events.
-THEMES = ((), *((name,) for name in ACTIONS if name not in NETWORK), NETWORK)
+THEMES = ((), *((name,) for name in ACTIONS if name not in NETWORK + SESSIONS), NETWORK, SESSIONS)
+# The weeks of the first seeds.
+WEEKS = (
+    "good_days live_day",
+    "outage_at_close outage_of_side live_day",
+    "skipped_file outage_at_noon outage_of_side",
+    "outage_all_day outage_at_open",
+    "good_days",
+    "outage_overnight",
+)
+# The weeks take these protocols in turn. Those with end marks, and CME, have two turns.
+TURNS = (*VENUES.values(), *(venue for venue in VENUES.values() if END in venue.controls), VENUES["cme-mdp3"])
 EVENTS_MAX = 4
 FAILURES = (ProgramError, TimeoutExpired, HTTPException, ConnectionError, TimeoutError)
 
@@ -44,12 +68,34 @@ class Event(NamedTuple):
         return f"{self.name}:{self.seed}"
 
 
-def choose(seed: int) -> list[Event]:
-    """Give the events of a seed."""
+def choose(seed: int, *, only_week: bool = False) -> list[Event]:
+    """Give the events of a seed. Of the fixed seeds, only the first ones have a week."""
+    has_week = only_week or seed not in range(len(WEEKS), len(THEMES))
+    return ([] if only_week else _choose_day(seed)) + (_choose_week(seed) if has_week else [])
+
+
+def _choose_day(seed: int) -> list[Event]:
     random, theme = Random(f"events {seed}"), THEMES[seed % len(THEMES)]
     names = [*theme, *random.choices(list(ACTIONS), k=random.randint(0, EVENTS_MAX - len(theme)))] if theme else []
     random.shuffle(names)
-    return [Event(name, random.randrange(1000)) for name in names]
+    return [Event(name, random.randrange(1000)) for name in names or [QUIET]]
+
+
+def _choose_week(seed: int) -> list[Event]:
+    random = Random(f"outages {seed}")
+    names = random.choices(list(OUTAGES), k=random.randint(1, 3)) + ["live_day"] * (random.random() < 0.2)
+    return [Event(name, random.randrange(1000)) for name in (WEEKS[seed].split() if seed < len(WEEKS) else names)]
+
+
+def _venue(seed: int) -> Venue:
+    return TURNS[seed % len(TURNS)]
+
+
+def describe(seed: int, events: list[Event]) -> str:
+    """Name the protocols and the first settings."""
+    first = first_settings(seed, events)
+    day = f"{first.protocol}, sides {first.sides}, cores {first.cores}"
+    return "; ".join(dict.fromkeys(f"week of {_venue(seed).name}" if name in OUTAGES else day for name, _ in events))
 
 
 def first_settings(seed: int, events: list[Event]) -> Settings:
@@ -68,17 +114,20 @@ def first_settings(seed: int, events: list[Event]) -> Settings:
     )
 
 
-def play(seed: int, events: list[Event], keep: Path | None = None) -> Faults:
-    """Play a day in new namespaces, and give what breaks the rule."""
+def play(seed: int, events: list[Event], keep: Path | None = None, plant: str | None = None) -> Faults:
+    """Play a day and a week in new namespaces, and give what breaks the rule."""
     settings = first_settings(seed, events)
     faults: Faults = {}
     with ExitStack() as cleanup:
         host = Host(os.environ["SLUICE_PROGRAM"], cleanup, keep)
         exchange = Exchange(PROTOCOLS[settings.protocol], Random(seed), settings.sides)
         day = Day(host, exchange, settings, os.environ.get("SLUICE_RELEASED_PROGRAM"))
+        if plant:
+            host.program = planted.wrap(host.program, plant, host.folder)
+        is_quiet = not any(event.name in ACTIONS for event in events)
         try:
             _happen(day, events)
-            for reader, (what, example) in _ask(day, Random(seed), quiet=not events):
+            for reader, (what, example) in chain(_ask(day, Random(seed), quiet=is_quiet), _week(host, seed, events)):
                 faults.setdefault(what, {}).setdefault(reader, example)
         except FAILURES as error:
             faults["the program fails"] = {"day": str(error)}
@@ -90,8 +139,9 @@ def _happen(day: Day, events: list[Event]) -> None:
         if event.name in LIVE:
             day.running()
             LIVE[event.name](day, Random(event.seed))
-    if not events:
+    if not events or events[0].name == QUIET:
         day.running()
+        day.burst()
         day.burst()
     day.stop()
     for event in events:
@@ -99,11 +149,36 @@ def _happen(day: Day, events: list[Event]) -> None:
             IMPORTS[event.name](day, Random(event.seed))
 
 
+def _week(host: Host, seed: int, events: list[Event]) -> Iterator[tuple[str, Breach]]:
+    outages = [event for event in events if event.name in OUTAGES]
+    if not outages:
+        return
+    random = Random(f"week {seed}")
+    days = random.choice((1, 2, 3, 3)) if seed >= len(WEEKS) else 3
+    is_live = any(event.name == "live_day" for event in events)
+    week = Week(_venue(seed), random, days, (time.time_ns() // DAY + 1 - days) * DAY if is_live else TUESDAY_NS)
+    for event in outages:
+        OUTAGES[event.name](week, Random(event.seed))
+    for name, check in Questions(host, week, random).checks():
+        yield from ((name, (f"week: {what}", example)) for what, example in _guarded(check))
+
+
+def _verdicts(host: Host, store: str, exchange: Exchange, readers: Readers) -> Iterator[Breach]:
+    """Ask `--check` for the complete store, for some time, and for a good time if it has one."""
+    account = Account(exchange, readers.query)
+    good = filter(account.is_good, (range(*pair) for pair in combinations(exchange.rests_ns, 2)))
+    for times in dict.fromkeys((None, readers.some_times(), max(good, key=len, default=None))):
+        judgement = Judgement(host, [store], times)
+        edge_ns = 0 if store == STORE else VENUES[exchange.protocol.name].beat_seconds * SECOND
+        yield from judgement.breaches(account.lost(times), is_good=account.is_good(times), edge_ns=edge_ns)
+
+
 def _ask(day: Day, random: Random, *, quiet: bool) -> Iterator[tuple[str, Breach]]:
     for store, exchange in day.stores.items():
         readers = Readers(day.host, store, exchange, random)
         for name, reader in readers.all().items():
             yield from ((name, (f"{store}: {what}", example)) for what, example in _judge(exchange, reader))
+        yield from (("--check", breach) for breach in _guarded(partial(_verdicts, day.host, store, exchange, readers)))
         if store == STORE:
             missing = Account(exchange, readers.query).missing
             for verdict in day.verdicts:
@@ -118,9 +193,14 @@ def _ask(day: Day, random: Random, *, quiet: bool) -> Iterator[tuple[str, Breach
 
 
 def _judge(exchange: Exchange, reader: Callable[[], Answer]) -> Iterator[Breach]:
-    """Hold one reader against the rule. If it fails, the others are still asked."""
+    """Hold one reader against the rule."""
+    return _guarded(lambda: Account(exchange, reader()).breaches())
+
+
+def _guarded(check: Check) -> Iterator[Breach]:
+    """Run a check. If its reader fails, the others are still asked."""
     try:
-        yield from Account(exchange, reader()).breaches()
+        yield from check()
     except FAILURES as error:
         yield "the reader fails", str(error)
 

@@ -39,6 +39,14 @@ class Protocol(ABC):
     def parse(self, payload: bytes) -> Iterator[tuple[int, bytes]]:
         """Give the number and the bytes of each message of a datagram."""
 
+    def heartbeat(self, header: Header) -> bytes:
+        """Make a heartbeat with the next number. It is empty if a heartbeat is a packet like all others."""
+        return b""
+
+    def end(self, header: Header) -> bytes:
+        """Make the end mark of a session. It is empty if the protocol has none."""
+        return b""
+
     def split(self, record: bytes) -> Iterator[bytes]:
         """Give the messages that share one number."""
         while record:
@@ -60,10 +68,17 @@ class _Mold(Protocol):
         blocks = b"".join(struct.pack(">H", len(message)) + message for message in messages)
         return struct.pack(">10sQH", b"DAY%-7d" % header.session, header.sequence, len(messages)) + blocks
 
+    def heartbeat(self, header: Header) -> bytes:
+        return self.payload(header, [])
+
+    def end(self, header: Header) -> bytes:
+        return self.heartbeat(header)[:-2] + b"\xff\xff"
+
     def parse(self, payload: bytes) -> Iterator[tuple[int, bytes]]:
         first, count = struct.unpack_from(">QH", payload, 10)
         rest = payload[20:]
-        for sequence in range(first, first + count):
+        # The count of an end mark is 0xFFFF.
+        for sequence in range(first, first + count % 0xFFFF):
             end = 2 + int.from_bytes(rest[:2], "big")
             yield sequence, rest[2:end]
             rest = rest[end:]
