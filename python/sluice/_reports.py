@@ -26,6 +26,14 @@ def loss(text: str) -> None:
     _warn(text, LossWarning)
 
 
+def new_losses(texts: list[str], reported: list[str]) -> list[str]:
+    """Report the losses that are not reported yet. Return all."""
+    for text in texts:
+        if text not in reported:
+            loss(text)
+    return texts
+
+
 def ambiguous(text: str) -> None:
     """Report an argument at the program's line."""
     _warn(text, AmbiguousWarning)

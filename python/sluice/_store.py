@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from sluice import _native, _values
 from sluice._native import Message
-from sluice._reports import DamageError, loss
+from sluice._reports import DamageError, loss, new_losses
 from sluice._table import Prices, SchemaFiles, TableStream, Times, schemas_of
 from sluice._values import Numbers, Path, Time
 
@@ -94,8 +94,7 @@ class Query:
         self._path, self._selection = path, selection
         self._skip_damage, self._events, self._as_export = skip_damage, events, as_export
         reading = selection.open(path)
-        for text in reading.warnings:
-            loss(text)
+        self._losses = new_losses(reading.warnings, [])
         # The store's content now. Records that are pruned before the program reads them are missing.
         self._times = reading.times
         self._sequences = {key: sequences for key, _, sequences in reading.streams if sequences is not None}
@@ -130,6 +129,8 @@ class Query:
         self._known, self._reading = self._pruned(reading), None
         if self._known and not self._skip_damage:
             raise DamageError(f"{self._known[0]}; a new query, or skip_damage=True, reads the rest")
+        if reading.times != self._times:
+            self._losses = new_losses(reading.warnings, self._losses)
         self._reading = reading
         return reading
 
@@ -215,6 +216,8 @@ class Store:
         DuckDB. Each of them reads it from the store again, batch by batch. A loop over it yields each `Message`. A
         recovered message comes where it arrived, after its gap, with `late` set.
 
+        Each loss of the feed that meets the selection gives a `LossWarning` at this call. A filled gap gives none.
+
         Records that are pruned after this call count as missing. After Ctrl-C, a table ends with its library's
         exception, and `KeyboardInterrupt` follows.
         """
@@ -258,7 +261,7 @@ class Store:
         prices: "float" gives floats in place of exact decimals, also in groups.
         times: "timestamp" gives timestamps in UTC for the columns with nanoseconds since 1970, except in groups.
 
-        Gaps of the feed among the selected records give a `LossWarning`. So do messages that no schema describes.
+        Losses of the feed that meet the selection give a `LossWarning`. So do messages that no schema describes.
         """
         rows = self.scan(name, symbol, start, end, time=time, stream=stream, skip_damage=skip_damage)
         return rows.read_all(prices=prices, times=times)
@@ -276,7 +279,7 @@ class Store:
     ) -> TableStream:
         """Return the rows of `Store.table` as an Arrow stream. It needs neither pyarrow nor memory for all rows.
 
-        It does not warn of gaps: read its `lost` and `damage` afterwards.
+        It warns of losses, but not of skipped damage: read its `damage` afterwards.
         """
         if time is not None and (start, end) != (None, None):
             raise ValueError("give either a time, or start and end")

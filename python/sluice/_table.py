@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from sluice import _native
 from sluice._columns import converted
 from sluice._native import Schemas
-from sluice._reports import DamageError, loss
+from sluice._reports import DamageError, loss, new_losses
 from sluice._values import Path
 
 if TYPE_CHECKING:
@@ -37,8 +37,7 @@ class TableStream:
         self._arguments, self._skip_damage = (path, asked, schemas, name, symbols), skip_damage
         reading = _native.TableReading(*self._arguments)
         self._reading: _native.TableReading | None = reading
-        for text in reading.warnings:
-            loss(text)
+        self._losses = new_losses(reading.warnings, [])
 
     @property
     def damage(self) -> list[str]:
@@ -47,7 +46,7 @@ class TableStream:
 
     @property
     def lost(self) -> int:
-        """The sequences that the feed has lost among the records of the last reading. They can be of any table."""
+        """The sequences in the gaps that meet the selection, at the last reading. They can be of any table."""
         return self._reading.lost if self._reading is not None else 0
 
     @property
@@ -58,6 +57,7 @@ class TableStream:
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> CapsuleType:
         """Return the rows for programs that read Arrow's PyCapsule interface."""
         self._reading = _native.TableReading(*self._arguments)
+        self._losses = new_losses(self._reading.warnings, self._losses)
         return self._reading.arrow(self._skip_damage, threading.get_ident() == threading.main_thread().ident)
 
     def __getstate__(self) -> dict[str, object]:
@@ -67,7 +67,7 @@ class TableStream:
         return f"<sluice.TableStream '{self._arguments[0]}' table={self._arguments[3]!r}>"
 
     def read_all(self, *, prices: Prices = "decimal", times: Times = "ns") -> Any:  # noqa: ANN401
-        """Return all rows as a `pyarrow.Table`. Gaps, unknown messages and skipped damage give a `LossWarning`.
+        """Return all rows as a `pyarrow.Table`. Unknown messages and skipped damage give a `LossWarning`.
 
         prices, times: as in `Store.table`.
         """
@@ -85,8 +85,6 @@ class TableStream:
             raise
         if self.damage:
             loss(f"the table is incomplete: {self.damage[0]}")
-        if self.lost:
-            loss(f"the feed has gaps here: the store is missing {self.lost} of its sequence numbers, of any table")
         for text in self.warnings:
             loss(text)
         return converted(table, floats=prices == "float", timestamps=times == "timestamp")

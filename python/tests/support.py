@@ -15,6 +15,9 @@ import unittest
 import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Literal
+
+import sluice
 
 PROGRAM = os.environ.get("SLUICE", "sluice")
 ROOT = Path(__file__).parents[2]
@@ -88,6 +91,12 @@ def segmented() -> Path:
 def lossy() -> Path:
     """Return a store with the recorded gaps 101 to 110 and 201 to 205. It has 285 messages."""
     return store_of("1..100", "111..200", "206..300")
+
+
+def lossy_query(*, events: bool = False, columns: Literal["compact", "export"] = "compact") -> sluice.Query:
+    """Return a query of all of that store, without the warnings of its gaps."""
+    with caught():
+        return sluice.store(lossy()).query(events=events, columns=columns)
 
 
 def segments(store: Path) -> list[Path]:

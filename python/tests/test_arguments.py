@@ -12,7 +12,7 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
-from support import MESSAGES, ROOT, Case, duckdb_1, lossy, python, run, shared, whole
+from support import MESSAGES, ROOT, Case, duckdb_1, lossy, lossy_query, python, run, shared, whole
 
 import sluice
 
@@ -140,11 +140,11 @@ class ColumnTests(Case):
 
     def test_the_columns_of_an_export_are_the_same(self) -> None:
         run("store", "export", lossy(), "--out", self.folder / "export.parquet")
-        table = pa.table(sluice.store(lossy()).query(columns="export"))
+        table = pa.table(lossy_query(columns="export"))
         self.assertEqual(table, pq.read_table(self.folder / "export.parquet"))
 
     def test_pandas_keeps_each_nanosecond_also_beside_gaps(self) -> None:
-        result = sluice.store(lossy()).query(events=True)
+        result = lossy_query(events=True)
         frame = pd.DataFrame.from_arrow(result)
         self.assertEqual(list(frame.capture_unix_ns), [m.capture_ns for m in result])
         self.assertEqual(list(frame.send_unix_ns), [m.send_ns or 0 for m in result])

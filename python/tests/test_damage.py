@@ -14,7 +14,7 @@ import duckdb
 import pandas as pd
 import polars as pl
 import pyarrow as pa
-from support import ALL, IN_SEGMENT, Case, caught, duckdb_1, lossy, python, run, segmented, segments, store_of
+from support import ALL, IN_SEGMENT, Case, caught, duckdb_1, lossy_query, python, run, segmented, segments, store_of
 
 import sluice
 
@@ -227,7 +227,7 @@ class DamageTests(Case):
         later = sluice.store(store).query(sequence="3001..")
         segments(store)[0].unlink()
         self.assertEqual((by_pyarrow(later), later.damage), (ALL[3000:], []))
-        self.assertEqual(len(by_pyarrow(sluice.store(lossy()).query())), 285)
+        self.assertEqual(len(by_pyarrow(lossy_query())), 285)
 
     def test_a_loop_gives_all_before_the_damage_and_never_ends_normally(self) -> None:
         store = self.copy(segmented())

@@ -14,9 +14,7 @@ import pandas
 import polars
 import pyarrow
 import pyarrow.ipc
-from support import ROOT, Case, duckdb_1, lossy, python, segmented, segments
-
-import sluice
+from support import ROOT, Case, duckdb_1, lossy, lossy_query, python, segmented, segments
 
 COLUMNS = ("sequence", "capture_unix_ns", "send_unix_ns")
 Columns = list[list[int]]
@@ -58,7 +56,7 @@ class HttpTests(Case):
 
     def check(self, lines: list[str], *, with_errors: bool = True) -> None:
         """Read a store with gaps, and stores with damage."""
-        expected = columns_of(sluice.store(lossy()).query())
+        expected = columns_of(lossy_query())
         early, late = self.copy(segmented(), "early"), self.copy(segmented(), "late")
         segments(early)[2].unlink()
         # Only the checksum of these records shows the damage, so the server finds it during the transfer.
@@ -112,4 +110,4 @@ class HttpTests(Case):
             "    print([list(column) for column in zip(*duckdb.sql(f'select {sys.argv[1]} from {file!r}').fetchall())])"
         )
         printed = python(code, ", ".join(COLUMNS), *files, environment=duckdb_1())
-        self.assertEqual(list(map(json.loads, printed.splitlines())), [columns_of(sluice.store(lossy()).query())] * 2)
+        self.assertEqual(list(map(json.loads, printed.splitlines())), [columns_of(lossy_query())] * 2)

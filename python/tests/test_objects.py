@@ -15,7 +15,7 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
-from support import ALL, MESSAGES, PATIENCE, Case, caught, lossy, python, wait_until, whole
+from support import ALL, MESSAGES, PATIENCE, Case, caught, lossy, lossy_query, python, wait_until, whole
 
 import sluice
 
@@ -202,7 +202,7 @@ class ValueTests(Case):
         live = [m for m in sluice.feed(self.ring, events=True) if m.kind in kinds]
         self.assertEqual(len(live), 287)
         for past in (
-            sluice.store(lossy()).query(events=True),
+            lossy_query(events=True),
             sluice.feed(store=lossy(), events=True),
             sluice.feed("/dev/shm/none", store=lossy(), events=True),
         ):
@@ -223,9 +223,9 @@ class LossTests(FeedCase):
     def test_gaps_of_the_feed_warn_in_each_loop_and_are_counted(self) -> None:
         self.play(lossy(), "--flat-out")
         feeds = [sluice.feed(self.ring), sluice.feed(store=lossy())]
-        loops: list[Iterable[sluice.Message]] = [*feeds, sluice.store(lossy()).query()]
-        for messages in loops:
+        for feed in (*feeds, None):
             with caught() as found:
+                messages: Iterable[sluice.Message] = sluice.store(lossy()).query() if feed is None else feed
                 self.assertEqual(sum(1 for _ in messages), 285)
             self.assertEqual([(each.category, each.filename) for each in found], [(sluice.LossWarning, __file__)] * 2)
             self.assertIn("101 to 110 of iex-tp/", str(found[0].message))

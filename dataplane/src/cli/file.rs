@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::CommandFactory;
 
 use super::Program;
-use super::path_kind::is_segment;
+use super::path_kind::{has_captures, is_segment};
 
 /// Puts the command before a path: `store coverage` for a store, `check` for a configuration, and `feed gaps` for all else.
 /// The name of a command is always that command, also if a file has this name.
@@ -15,19 +15,25 @@ pub(super) fn with_command(mut given: Vec<OsString>) -> Vec<OsString> {
     let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-") && word != "-";
     // Flags can come before the path.
     let candidates = if is_flag(first) { &given[1..] } else { &given[1..2] };
-    let Some(path) = candidates.iter().find(|word| is_path(word)) else { return given };
+    // The value of a flag can look like a path too.
+    let store = candidates.iter().find(|word| is_store(Path::new(word)));
+    let Some(path) = store.or_else(|| candidates.iter().find(|word| is_path(word))) else { return given };
     let program = Program::command();
     let is_command = |word: &OsString| word == "help" || program.find_subcommand(word).is_some();
     if given[1..].iter().find(|word| !is_flag(word)).is_some_and(is_command) {
         return given;
     }
     let command: &[&str] = match Path::new(path) {
-        path if path.is_dir() || is_segment(path) => &["store", "coverage"],
+        _ if store.is_some() => &["store", "coverage"],
         path if path.extension().is_some_and(|ending| ending == "toml") && !is_flag(first) => &["check"],
         _ => &["feed", "gaps"],
     };
     given.splice(1..1, command.iter().map(OsString::from));
     given
+}
+
+fn is_store(path: &Path) -> bool {
+    is_segment(path) || (path.is_dir() && !has_captures(path))
 }
 
 /// A word with a dot or a slash is a path even if it does not exist: the command then reports the missing file.

@@ -4,11 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::Failure;
-use crate::capture::source::file::FileSource;
+use crate::capture::source::file::{FileSource, SourceError};
 use crate::ring::inspect::inspect;
+use crate::store::has_parts;
 use crate::store::retention::{PARTIAL_SUFFIX, SEALED_SUFFIX};
 
 const LEDGERS_SUFFIX: &str = ".ledgers";
+/// Most entries of a folder of captures: two months with one file each minute.
+const ENTRIES_MAX: usize = 100_000;
 
 /// The kinds of paths that commands distinguish.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,6 +73,52 @@ pub(crate) fn refuse_others(path: &Path, wanted: &str, right: &[Kind]) -> Result
     let Some(kind) = Kind::of(path).filter(|kind| !right.contains(kind)) else { return Ok(()) };
     let (what, next) = kind.message(path);
     Err(Failure::usage(format!("{} is {what}, not {wanted}: {next}", path.display())))
+}
+
+/// Whether the path is a folder with a capture, and no store.
+pub(super) fn has_captures(path: &Path) -> bool {
+    path.is_dir()
+        && matches!(of_directory(path), Kind::Directory | Kind::Stores(_))
+        && !has_parts(path)
+        && fs::read_dir(path).into_iter().flatten().flatten().any(|entry| is_capture(&entry.path()))
+}
+
+/// Replaces each folder of captures by its captures, in the order of their names. Names the entries that it leaves out.
+pub(crate) fn with_folders(paths: &[String]) -> Result<Vec<String>, Failure> {
+    let mut files = Vec::new();
+    for path in paths {
+        if !has_captures(Path::new(path)) {
+            files.push(path.clone());
+            continue;
+        }
+        let entries =
+            fs::read_dir(path).and_then(|all| all.take(ENTRIES_MAX + 1).map(|entry| Ok(entry?.path())).collect());
+        let mut entries: Vec<PathBuf> = entries.map_err(|error| Failure::host(format!("{path}: {error}")))?;
+        if entries.len() > ENTRIES_MAX {
+            return Err(Failure::usage(format!("{path} has more than {ENTRIES_MAX} files: split the folder")));
+        }
+        entries.sort_unstable();
+        let (captures, others): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| is_capture(entry));
+        if let [first, more @ ..] = &others[..] {
+            let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+            eprintln!("sluice: left out {}{more}: hidden, or no capture file", first.display());
+        }
+        files.extend(captures.iter().map(|file| file.to_string_lossy().into_owned()));
+    }
+    Ok(files)
+}
+
+/// An unreadable file with the name of a capture counts too, so that the command reports it.
+fn is_capture(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    if name.starts_with('.') || (path.exists() && !path.is_file()) {
+        return false;
+    }
+    let is_packing = |ending: &&str| ["gz", "zst", "xz", "lzma", "lz", "bz2", "lz4"].contains(ending);
+    let ending = name.rsplit('.').find(|ending| !is_packing(ending)).unwrap_or_default();
+    // tcpdump appends a number to each rotated file.
+    ["pcap", "pcapng", "cap", "erf"].contains(&ending.trim_end_matches(|c: char| c.is_ascii_digit()))
+        || !matches!(FileSource::open(&path.to_string_lossy()), Err(SourceError::Format { .. }))
 }
 
 pub(super) fn is_segment(path: &Path) -> bool {

@@ -333,6 +333,16 @@ def made(site):
         site.tables(capture, "itch", "1")
     yield "select _first, _last from itch.gaps", [(4, 6)]
 
+    # Only the end mark shows the loss of the first box. The second box has a part of it.
+    for box, last in (("1", 3), ("2", 6)):
+        packets = [
+            struct.pack("!10sQHHc11x", b"EDGE      ", sequence, 1, 12, b"S")
+            for sequence in range(1, last + 1)
+        ]
+        packets.append(struct.pack("!10sQH", b"EDGE      ", 10, 0xFFFF))
+        site.tables(write_pcap("edge.pcap", packets, 1710460800), "edge", box)
+    yield "select _first, _last from edge.gaps", [(7, 9)]
+
     def composite(name, *members):
         types = "".join(
             f'<type name="{member}" primitiveType="uint8"/>' for member in members

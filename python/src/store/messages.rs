@@ -12,7 +12,7 @@ use super::parts::{Failure, Part, Parts};
 use super::rows::{KINDS, Row, Rows};
 use crate::failed;
 use crate::message::{Message, send_time, side_name};
-use crate::reports::{Reports, gap_text};
+use crate::reports::Reports;
 use crate::turns::Turns;
 
 /// The messages of a query, in the order of their arrival.
@@ -36,7 +36,6 @@ struct State {
 /// The result of one attempt to read.
 enum Step {
     Got(Message),
-    Gap(String),
     Again,
     Failed(Failure),
     End,
@@ -54,7 +53,6 @@ impl Messages {
             let step = self.state.lock(py)?.step(py, self.reports.events);
             match step {
                 Step::Got(message) => return Ok(Some(message)),
-                Step::Gap(text) => self.reports.loss(py, text)?,
                 Step::Again => {}
                 Step::Failed(Failure::Damage(text)) => return Err(self.reports.damage(py, text)),
                 Step::Failed(Failure::Host(text)) => return Err(failed(text)),
@@ -94,7 +92,6 @@ impl State {
                     let name = name.get_or_insert_with(|| stream_name(py, key)).clone_ref(py);
                     Step::Got(message_of(py, name, row, self.rows.body(row)))
                 }
-                RecordKind::Gap => Step::Gap(gap_text(key, row.header.sequence, row.last, false)),
                 _ => Step::Again,
             };
         }

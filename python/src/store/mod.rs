@@ -78,9 +78,6 @@ pub struct Reading {
     /// The first and the last capture time of the store.
     #[pyo3(get)]
     times: Option<(i64, i64)>,
-    /// Silent channels, and times that only some parts still have.
-    #[pyo3(get)]
-    warnings: Vec<String>,
     damage: DamageList,
 }
 
@@ -92,8 +89,16 @@ impl Reading {
         let answer = in_thread(py, move || Answer::open(&path, &selection))?.map_err(|error| asked.refused(error))?;
         let stream = |info: &StreamInfo| (info.key.clone(), info.data_records, info.sequences);
         let (streams, times) = (answer.streams().iter().map(stream).collect(), answer.times());
-        let warnings = answer.warnings();
-        Ok(Reading { answer: Mutex::new(Some(answer)), streams, times, warnings, damage: DamageList::default() })
+        Ok(Reading { answer: Mutex::new(Some(answer)), streams, times, damage: DamageList::default() })
+    }
+
+    /// Losses, unproved times and silent channels. Empty once the reading has begun.
+    #[getter]
+    fn warnings(&self, py: Python<'_>) -> Vec<String> {
+        py.detach(|| {
+            let answer = self.answer.lock().unwrap_or_else(PoisonError::into_inner);
+            answer.as_ref().map(Answer::warnings).unwrap_or_default()
+        })
     }
 
     /// The damaged parts that the program has reached so far.

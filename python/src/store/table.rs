@@ -24,9 +24,6 @@ pub struct TableReading {
     /// The names of all tables of the store.
     #[pyo3(get)]
     tables: Vec<String>,
-    /// Silent channels, and times that only some parts still have.
-    #[pyo3(get)]
-    warnings: Vec<String>,
     damage: DamageList,
     lost: Arc<AtomicU64>,
     doubts: Arc<Mutex<Vec<String>>>,
@@ -46,9 +43,19 @@ impl TableReading {
         let (selection, schemas) = (asked.selection(), schemas.all.clone());
         let answer = in_thread(py, move || TableAnswer::open(&path, &selection, &schemas, &table, &symbols))?;
         let answer = answer.map_err(|error| asked.refused(error))?;
-        let (tables, warnings, answer) = (answer.tables(), answer.warnings(), Mutex::new(Some(answer)));
+        let tables = answer.tables();
+        let answer = Mutex::new(Some(answer));
         let (damage, lost, doubts) = Default::default();
-        Ok(TableReading { answer, tables, warnings, damage, lost, doubts })
+        Ok(TableReading { answer, tables, damage, lost, doubts })
+    }
+
+    /// Losses, unproved times and silent channels. Empty once the reading has begun.
+    #[getter]
+    fn warnings(&self, py: Python<'_>) -> Vec<String> {
+        py.detach(|| {
+            let answer = self.answer.lock().unwrap_or_else(PoisonError::into_inner);
+            answer.as_ref().map(TableAnswer::warnings).unwrap_or_default()
+        })
     }
 
     /// The damaged parts that the program has reached so far.
@@ -57,7 +64,7 @@ impl TableReading {
         damaged(&self.damage)
     }
 
-    /// The sequences in the gaps among the records that are read.
+    /// The sequences in the gaps that meet the selection.
     #[getter]
     fn lost(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)

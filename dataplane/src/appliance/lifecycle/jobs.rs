@@ -10,6 +10,7 @@ use crate::appliance::hand_over;
 use crate::appliance::import_inputs::ImportInputs;
 use crate::appliance::interface::HostInterface;
 use crate::appliance::interface::open::open_queue;
+use crate::capture::plan::channels::AllChannels;
 use crate::capture::plan::{CapturePlan, FullPlan, QueueCounts, plan_with_faults};
 use crate::config::{self, Config, Record, SourceKind};
 use crate::feed::arbiter::StoredRuns;
@@ -92,6 +93,7 @@ impl Jobs {
         let files_read = Arc::default();
         let stores = plan_stores(config, doorbells, &stored, &files_read, &mut capture, &mut workers)?;
         keys.record();
+        note_damaged_packets(config, &keys.feeds, &stores);
         let channels = ChannelWatch::new(config, &keys.feeds, &stores);
         workers.extend(producers.into_values().map(|(core, producer)| (core, Box::new(producer) as Box<dyn Worker>)));
         let known = |feed: &config::Feed| {
@@ -116,6 +118,17 @@ impl Jobs {
             ledger,
             files_read,
         })
+    }
+}
+
+/// Lets each feed of files tell its store the packets that it keeps with a wrong checksum.
+fn note_damaged_packets(config: &Config, channels: &AllChannels, stores: &[Arc<StoreView>]) {
+    for feed in config.feeds.iter().filter(|feed| feed.is_files()) {
+        if let Some(store) = stores.iter().find(|part| Some(part.name()) == feed.store.as_deref()) {
+            let notes = Arc::clone(&store.notes);
+            let tell = move |packets, times| notes.kept_damaged(packets, times);
+            channels[&feed.name].on_damaged.get_or_init(|| Box::new(tell));
+        }
     }
 }
 

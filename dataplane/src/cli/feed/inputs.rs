@@ -13,12 +13,16 @@ use crate::capture::source::file::{FilePacket, SourceError};
 use crate::capture::source::times::WrongTimes;
 use crate::cli::{Exit, Failure};
 use crate::config::Trailer;
+use crate::feed::recognise::Sample;
 use crate::sys::process::stop;
 use crate::units::NANOS_PER_SECOND;
+use crate::wire::packet;
 use crate::wire::packet::trailer::TrailerFaults;
 
 /// Most files that are open at the same time. A later file waits until another one ends.
 const OPEN_MAX: usize = 64;
+/// The first frames of a pipe, which show its protocol.
+const PIPED_FRAMES: u64 = 1_000;
 /// A timestamp that differs more than this from the two before it does not change the order of the files.
 const WILD_NS: i64 = 3_600 * NANOS_PER_SECOND;
 
@@ -37,6 +41,10 @@ pub struct Inputs {
     pub doubled: Vec<String>,
     /// Files with frames that have no usable time of the device. These frames have the time of the file.
     pub faults: Vec<(String, TrailerFaults)>,
+    /// The name and the first datagrams of each pipe.
+    pub piped: Vec<(String, Vec<Sample>)>,
+    /// Files without a byte.
+    empty: Vec<String>,
     times: WrongTimes,
     /// A file was read later than its time, because too many were open.
     has_waited: bool,
@@ -73,6 +81,9 @@ impl Inputs {
             eprintln!(
                 "sluice: more than {OPEN_MAX} files cover the same time, so some were read out of order: merge them first"
             );
+        }
+        if !self.empty.is_empty() {
+            eprintln!("sluice: empty files are left out: {}", listed(&self.empty));
         }
         for file in &self.doubled {
             eprintln!("sluice: {file}: given twice; it is read once");
@@ -141,7 +152,11 @@ pub fn open(files: &[String], trailer: Option<Trailer>) -> Result<Merge, Failure
         match Waiting::new(name, place, files.len() > 1, trailer) {
             Ok(file) => waiting.push(file),
             Err(error) => {
-                inputs.unread.push(Unread { file: name.clone(), why: error.to_string() });
+                // tcpdump leaves an empty file if no packet came. The numbers in the other files show what is missing.
+                match error.is_empty_file() && !is_pipe(name) {
+                    true => inputs.empty.push(name.clone()),
+                    false => inputs.unread.push(Unread { file: name.clone(), why: error.to_string() }),
+                }
                 first_failure.get_or_insert(error);
             }
         }
@@ -213,17 +228,35 @@ struct Open {
     now_ns: i64,
     last_ns: i64,
     times: WrongTimes,
+    samples: Vec<Sample>,
 }
 
 impl Open {
     fn new(name: &str, place: usize, trailer: Option<Trailer>) -> Result<Open, SourceError> {
         let file = CaptureFile::open(name, trailer)?;
-        Ok(Open { file, place, lane: 0, now_ns: i64::MIN, last_ns: i64::MIN, times: WrongTimes::default() })
+        Ok(Open {
+            file,
+            place,
+            lane: 0,
+            now_ns: i64::MIN,
+            last_ns: i64::MIN,
+            times: WrongTimes::default(),
+            samples: Vec::new(),
+        })
+    }
+
+    fn is_sampled(&self) -> bool {
+        self.file.pipe && self.file.source.packets() <= PIPED_FRAMES
     }
 
     /// Reads the next packet.
     fn advance(&mut self) {
         self.file.advance();
+        if self.is_sampled()
+            && let Some(head) = self.file.head()
+        {
+            self.samples.extend(packet::udp(head.data, head.link).map(|view| Sample::of(&view, head.capture_ns)));
+        }
         if let Some(head) = self.file.head().filter(|head| head.stamped) {
             self.clock(head.capture_ns);
         }
@@ -260,12 +293,17 @@ impl Merge {
     /// Reads every packet.
     pub fn run(mut self, mut take: impl FnMut(Packet<'_>)) -> Inputs {
         while let Some(at) = self.earliest() {
-            let alone = self.open.len() == 1 && self.waiting.as_slice().is_empty();
+            let alone = self.has_one_left();
             if !self.go_on(at, alone, &mut take) {
                 self.end(at);
             }
         }
         self.finish()
+    }
+
+    /// Whether only one file remains, and its packets need no further look.
+    fn has_one_left(&self) -> bool {
+        matches!(&self.open[..], [open] if !open.is_sampled()) && self.waiting.as_slice().is_empty()
     }
 
     /// The open file with the earliest packet. Opens files when their time comes.
@@ -311,7 +349,7 @@ impl Merge {
             self.end(at);
         }
         self.current = self.earliest();
-        self.is_alone = self.current.is_some() && self.open.len() == 1 && self.waiting.as_slice().is_empty();
+        self.is_alone = self.current.is_some() && self.has_one_left();
     }
 
     /// The current packet; `None` at the end.
@@ -445,7 +483,8 @@ impl Merge {
 
     /// Closes a file, and keeps its damage.
     fn end(&mut self, at: usize) {
-        let Open { mut file, times, .. } = self.open.remove(at);
+        let Open { mut file, times, samples, .. } = self.open.remove(at);
+        self.inputs.piped.extend(file.pipe.then(|| (file.source.name().to_string(), samples)));
         self.inputs.times.join(times);
         self.inputs.interrupted |= stop::asked();
         self.read += file.source.progress().0;

@@ -7,7 +7,6 @@ use super::Outcome;
 pub mod answer;
 pub mod arbitrate;
 mod capture_file;
-mod checksums;
 pub mod decode;
 mod gap_rows;
 pub mod gaps;

@@ -93,6 +93,7 @@ impl LeftOut {
 }
 
 pub fn run(args: Args) -> Outcome {
+    let args = Args { files: crate::cli::path_kind::with_folders(&args.files)?, ..args };
     let pace = pace(&args)?;
     let interfaces = args.interface.iter().map(|name| interface(name, args.force)).collect::<Result<Vec<_>, _>>()?;
     let open = |interface: &Interface| PacketSender::open(&interface.name, interface.index);

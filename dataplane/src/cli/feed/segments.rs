@@ -115,7 +115,9 @@ impl Frames {
         if self.matched > 0 {
             return;
         }
-        if let (true, Ok(view)) = (self.samples.len() < SAMPLES_KEPT, packet::udp(frame, link)) {
+        if let (true, Ok(view)) = (self.samples.len() < SAMPLES_KEPT, packet::udp(frame, link))
+            && !super::protocol::is_repeat(&self.samples, &view)
+        {
             self.samples.push(Sample::of(&view, 0));
         }
     }

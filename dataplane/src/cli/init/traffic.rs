@@ -7,7 +7,7 @@ use super::notes::Notes;
 use crate::capture::source::file::FilePacket;
 use crate::cli::feed::inputs;
 use crate::cli::feed::nothing::Nothing;
-use crate::cli::feed::protocol::Transport;
+use crate::cli::feed::protocol::{Transport, is_repeat};
 use crate::cli::feed::segments::Frames;
 use crate::cli::feed::sides::one_file::{self, Sides};
 use crate::cli::feed::sides::{self, route};
@@ -165,6 +165,7 @@ impl Reading {
             && let Some(group) = self.group(view.to())
             && group.samples.len() < SAMPLES_MAX
             && group.sample_bytes < SAMPLE_BYTES_MAX
+            && !is_repeat(&group.samples, &view)
         {
             group.sample_bytes += view.payload.len();
             group.samples.push(Sample::of(&view, packet.capture_ns));

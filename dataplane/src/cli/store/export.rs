@@ -11,7 +11,7 @@ use clap::ValueEnum;
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use super::messages::{Messages, Stopped, say_lost, write_table};
+use super::messages::{Messages, Stopped, write_table};
 use super::select::{Records, refused};
 use super::source::{Decoding, Source};
 use super::{failure, judge, progress_bar};
@@ -271,7 +271,7 @@ impl Job<'_> {
             Err(Stopped::Output(source)) => return Err(failure(StoreError::io("write", &args.out, source))),
             Err(Stopped::Store(error)) => return Err(failure(error)),
         };
-        say_lost(&table);
+        super::warn(&table.schema_warnings(true));
         if exported.records == 0 && exported.damage.is_empty() {
             return Err(args.messages.nothing_in(&args.records, table.source(), true));
         }

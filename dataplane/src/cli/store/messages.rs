@@ -11,7 +11,6 @@ use crate::tables::filter::Filter;
 use crate::tables::formats::output::{TableFormat, TableOutput};
 use crate::tables::formats::text::json_object;
 use crate::tables::{Decoder, Schemas, TableAnswer};
-use crate::units::counted;
 
 /// Messages by their type and their symbol.
 #[derive(clap::Args, Debug)]
@@ -118,17 +117,6 @@ pub(super) fn write_table<E>(
         each(answer.records(), step.err().map(|damage| *damage)).map_err(Stopped::Caller)?;
     }
     output.finish(answer).map(|()| all).map_err(Stopped::Output)
-}
-
-/// A table has no rows for gaps and for unknown messages, so the user gets a line about them.
-pub(super) fn say_lost(answer: &TableAnswer) {
-    super::warn(&answer.schema_warnings(true));
-    if answer.lost() > 0 {
-        let lost = counted(answer.lost(), "sequence number");
-        eprintln!(
-            "sluice: the feed has gaps here: the store is missing {lost}, of any table; a query without --table lists the gaps"
-        );
-    }
 }
 
 /// Adds the key `messages` to the line of JSON at the end of `line`.

@@ -113,6 +113,11 @@ fn warn<'a>(warnings: impl IntoIterator<Item = &'a String>) {
 /// Prints the damage of an answer if `aloud` is set. Returns the exit code. `partial`: the user has asked for what there is.
 fn judge(answer: &Answer, damage: &[Damage], partial: bool, aloud: bool) -> Exit {
     print_warnings(answer);
+    judge_damage(answer, damage, partial, aloud)
+}
+
+/// As [`judge`], without the warnings.
+fn judge_damage(answer: &Answer, damage: &[Damage], partial: bool, aloud: bool) -> Exit {
     print_damage(answer.harmless(), true);
     match print_damage(damage, aloud) {
         Exit::Damage if partial => Exit::Done,

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use super::jsonl::{Lines, Numbers};
-use super::messages::{Messages, Stopped, add_fields, say_lost, write_table};
+use super::messages::{Messages, Stopped, add_fields, write_table};
 use super::select::{Records, refused};
 use super::source::{Decoding, Source};
 use super::{Interrupt, failure, judge, print_damage};
@@ -117,7 +117,7 @@ fn print_table(args: &Args, source: &Source, mut table: TableAnswer, opened_at: 
         let (rows, records) = (counted(rows.unwrap_or(0), "row"), counted(table.records(), "record"));
         eprintln!("{rows} of {records} in {micros:.1} us; {} read", counted(cost.bytes, "byte"));
     }
-    say_lost(&table);
+    super::warn(&table.schema_warnings(true));
     if rows == Some(0) && args.limit != Some(0) && damage.is_empty() {
         let has_records = table.records() > 0;
         return Err(args.messages.nothing_in(&args.records, table.source(), has_records));

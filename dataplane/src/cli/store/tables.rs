@@ -114,10 +114,10 @@ mod converting {
     use super::{Args, failure, location};
     use crate::appliance::hand_over::{TABLES_OF_DAMAGE, is_within};
     use crate::cli::store::source::Source;
-    use crate::cli::store::{damage_json, judge, progress_bar, say_left_out, warn};
+    use crate::cli::store::{damage_json, judge_damage, print_warnings, progress_bar, say_left_out, warn};
     use crate::cli::{Failure, Outcome, listen_for_stop};
     use crate::config::capture::protocols;
-    use crate::store::coverage::Cause;
+    use crate::store::coverage::{self, Cause};
     use crate::store::{Answer, Selection, StoreError};
     use crate::sys::process::{cpu, stop};
     use crate::tables::lake::Lake;
@@ -155,7 +155,13 @@ mod converting {
         let mut answer = Answer::open(&source.path, &Selection::default()).map_err(|error| failure(error.into()))?;
         answer.readers().for_each(say_left_out);
         let bar = progress_bar(false);
+        // One segment does not show where its streams begin and end.
+        let losses = match args.path.parent().filter(|_| args.sealed).zip(answer.times()) {
+            Some((store, times)) => coverage::warnings(store, times, None, |_| true).losses,
+            None => answer.losses().to_vec(),
+        };
         let conversion = Conversion {
+            losses: &losses,
             lake: &lake,
             box_name: &args.box_name,
             schemas: &schemas,
@@ -178,7 +184,11 @@ mod converting {
             print(&lake.name(), &converted);
         }
         warn(&converted.warnings);
-        let exit = judge(&answer, &converted.damage, args.partial || args.sealed, true);
+        // A running capture reports its losses itself.
+        if !args.sealed {
+            print_warnings(&answer);
+        }
+        let exit = judge_damage(&answer, &converted.damage, args.partial || args.sealed, true);
         // The capture has counted its own losses, and the tables have all of such a segment.
         if args.sealed && !converted.damage.iter().all(|damage| Cause::LostOnThisHost.explains(damage)) {
             return Ok(TABLES_OF_DAMAGE);

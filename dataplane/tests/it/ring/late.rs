@@ -1,5 +1,6 @@
 //! Readers that join late know the stream of each message, in Rust and in C. `ring record` loses none silently.
 
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -96,14 +97,14 @@ fn named(follower: &mut FeedFollower) -> u64 {
     }
 }
 
-/// `tests/c/count_keys.c`. `None` without a compiler: the test counts as skipped.
-fn c_reader(folder: &Path) -> Option<PathBuf> {
-    let (root, program) = (Path::new(env!("CARGO_MANIFEST_DIR")), folder.join("count_keys"));
+/// A program of `tests/c`. `None` without a compiler: the test counts as skipped.
+fn c_reader(folder: &Path, name: &str) -> Option<PathBuf> {
+    let (root, program) = (Path::new(env!("CARGO_MANIFEST_DIR")), folder.join(name));
     let mut compiler = Command::new("cc");
     compiler
         .args(["-std=c11", "-Wall", "-Wextra", "-Werror", "-fsanitize=undefined", "-I"])
         .arg(root.join("../include"));
-    match compiler.arg(root.join("tests/c/count_keys.c")).arg("-o").arg(&program).status() {
+    match compiler.arg(root.join(format!("tests/c/{name}.c"))).arg("-o").arg(&program).status() {
         Ok(status) => assert!(status.success()),
         Err(error) => {
             support::skip(&format!("no cc on this host: {error}"), true);
@@ -122,7 +123,7 @@ fn c_command(program: &Path, ring: &Shm, start: u64, count: u64) -> Command {
 #[test]
 fn each_start_gives_each_key_also_in_small_rings_with_many_streams() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some(program) = c_reader(folder.path()) else { return };
+    let Some(program) = c_reader(folder.path(), "count_keys") else { return };
     // The arena of the last two is overwritten before their slots.
     let rings =
         [(64, 1 << 16, 1), (64, 1 << 16, 7), (64, 1 << 16, 500), (16, 1 << 16, 40), (256, 2_048, 3), (256, 4_096, 90)];
@@ -160,7 +161,7 @@ fn each_start_gives_each_key_also_in_small_rings_with_many_streams() {
 #[test]
 fn a_mirror_that_joins_a_quiet_feed_gives_each_key() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some(program) = c_reader(folder.path()) else { return };
+    let Some(program) = c_reader(folder.path(), "count_keys") else { return };
     let (ring, copy, address) = (Shm::new("late-source"), Shm::new("late-copy"), tcp_address());
     let mut feed = Feed::begin(&ring, 65_536, 1 << 20, 3);
     (0..30).for_each(|step| feed.message(step % 3));
@@ -191,7 +192,7 @@ fn a_mirror_that_joins_a_quiet_feed_gives_each_key() {
 #[test]
 fn a_message_without_a_key_is_delivered_and_recorded() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some(program) = c_reader(folder.path()) else { return };
+    let Some(program) = c_reader(folder.path(), "count_keys") else { return };
     let (ring, copy) = (Shm::new("keyless-source"), Shm::new("keyless"));
     let source =
         BlobProducer::<FeedMeta>::create(&ring, &RingSettings { capacity: 64, ..RingSettings::default() }, 4_096);
@@ -246,5 +247,48 @@ fn a_recorder_that_was_lapped_ends_with_3() {
         assert!(recorder.log().contains(line), "{}", recorder.log());
         let rows = text(&sluice(&["store", "query", &store]).stdout);
         assert_eq!(rows.contains("gap"), missed_stream == 0, "{rows}");
+        let verdict = sluice(&["store", "coverage", &store, "--check"]);
+        assert_eq!(verdict.status.code(), Some(1));
+        assert!(text(&verdict.stdout).contains("lost on this host"), "{verdict:?}");
+    }
+}
+
+#[test]
+fn a_stream_that_jumps_between_two_rings_has_a_gap() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let Some(program) = c_reader(folder.path(), "print_gaps") else { return };
+    let parts = tempfile::tempdir_in("/dev/shm").expect("a folder");
+    let single = Shm::new("jump");
+    for (path, ring) in
+        [(Path::new(single.text()), single.to_path_buf()), (parts.path(), parts.path().join("part-0-of-1"))]
+    {
+        let publish = |sequence: u64| {
+            let mut feed = Feed::begin(&ring, 64, 1 << 16, 1);
+            feed.streams[0].1 = sequence - 1;
+            feed.message(0);
+            feed
+        };
+        let mut feed = Some(publish(1));
+        let settings = ConsumerSettings { follow: true, ..ConsumerSettings::default() };
+        let mut follower = FeedFollower::open(path, StartAt::Oldest, &settings).expect("a feed");
+        let mut in_c = Command::new(&program).arg(path).arg("3").stdout(Stdio::piped()).spawn().expect("runs");
+        let mut lines = BufReader::new(in_c.stdout.take().expect("a pipe")).lines();
+        for (expected, next) in
+            [("1..1 flags 0", Some(2)), ("2..2 flags 0", Some(9)), ("3..8 flags 4", None), ("9..9 flags 0", None)]
+        {
+            let in_rust = until("a record", || match follower.recv(Wait::default(), BOUND).expect("readable") {
+                Received::Record { record, .. } if record.record != Some(FeedRecord::StreamBegin) => {
+                    let FeedMeta { sequence, flags, .. } = record.meta;
+                    Some(format!("{sequence}..{} flags {flags}", record.gap_last.unwrap_or(sequence)))
+                }
+                _ => None,
+            });
+            assert_eq!([in_rust, lines.next().expect("a line").expect("text")], [expected; 2]);
+            if let Some(next) = next {
+                drop(feed.take());
+                feed = Some(publish(next));
+            }
+        }
+        assert!(in_c.wait().expect("our own process").success());
     }
 }

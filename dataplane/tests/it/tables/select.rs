@@ -197,7 +197,7 @@ fn a_capture_with_one_side_is_read_and_its_gaps_and_its_damage_are_told() {
     let (report, _) = run(folder, 0, "feed arbitrate a.pcap --out store --json");
     let stored = serde_json::from_str::<serde_json::Value>(&report).expect("JSON")["stored"].as_u64().expect("a count");
     let (of_store, told) = run(folder, 0, "store query store --table price_level");
-    assert!(told.contains(&format!("the store is missing {} sequence numbers", 3_000 - stored)), "{told}");
+    assert!(told.contains(&format!("spans with {} messages in all", 3_000 - stored)), "{told}");
     assert_eq!(run(folder, 0, "store query a.pcap --table price_level").0, of_store);
 
     let bytes = fs::read(folder.join("a.pcap")).expect("written");

@@ -4,12 +4,15 @@
 //! The timestamps in the files are the clock of the feed. A file can wait, unlike a NIC: without a free frame or a place in the link,
 //! nothing is read. So no packet of a file is lost.
 
+mod doubts;
 mod first_reading;
 
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 use std::path::PathBuf;
 
+use self::doubts::Doubts;
+pub(super) use self::doubts::OnDamaged;
 use self::first_reading::FirstReading;
 use super::queue_worker::{BATCH_FRAMES, count_messages, tell_trailers};
 use super::received::RxItem;
@@ -86,6 +89,7 @@ pub struct FileWorker {
     sides: Vec<OpenSide>,
     /// Until the groups of the files are known.
     first_reading: Option<FirstReading>,
+    doubts: Doubts,
     known: Known,
     channels: Channels,
     /// A first reading has found the channels. A pipe has none.
@@ -122,6 +126,8 @@ impl FileWorker {
         counters: CounterWriter<QueueCounter>,
         damage: std::sync::Arc<std::sync::Mutex<Vec<String>>>,
     ) -> FileWorker {
+        let protocol = protocol.into();
+        let doubts = Doubts::new(protocol, sides.iter().map(|side| side.side));
         let is_listed = sides.iter().all(|side| !side.groups.is_empty());
         let sides = sides
             .into_iter()
@@ -141,7 +147,8 @@ impl FileWorker {
         FileWorker {
             name,
             id,
-            protocol: protocol.into(),
+            protocol,
+            doubts,
             raw,
             pool: None,
             areas,
@@ -158,6 +165,11 @@ impl FileWorker {
             stopped: false,
             damage,
         }
+    }
+
+    pub(super) fn telling(mut self, on_damaged: OnDamaged) -> FileWorker {
+        self.doubts.on_damaged = on_damaged;
+        self
     }
 
     /// Continues the keys of a store. `number` takes a side and a position in its list. `known` is for sides without a list.
@@ -252,7 +264,12 @@ impl FileWorker {
         self.counters.add(QueueCounter::Received, 1);
         self.counters.add(QueueCounter::Bytes, u64::from(token.bytes));
         let (reason, token) = match classify(self.areas.packet(&token), open, self.protocol, &mut self.channels) {
-            Ok(Found { group, payload_offset, payload_bytes, messages }) => {
+            Ok(Found { group, view, messages }) => {
+                if messages > 0 {
+                    self.doubts.note(earliest.1, self.areas.packet(&token), &view, token.capture_ns);
+                }
+                let payload_offset = view.payload_offset;
+                let payload_bytes = view.payload.len() as u32;
                 let kind = if messages > 0 { QueueCounter::DataSegments } else { QueueCounter::Heartbeats };
                 self.counters.add(kind, 1);
                 open.side.counters.add(SideCounter::Segments, 1);
@@ -303,15 +320,19 @@ impl FileWorker {
     }
 }
 
-/// A datagram of the feed: its group, the place of its payload, and its number of messages.
-struct Found {
+/// A datagram of the feed: its group, its parts, and its number of messages.
+struct Found<'a> {
     group: u16,
-    payload_offset: u32,
-    payload_bytes: u32,
+    view: UdpView<'a>,
     messages: u32,
 }
 
-fn classify(frame: &[u8], open: &OpenSide, protocol: Protocol, channels: &mut Channels) -> Result<Found, RejectReason> {
+fn classify<'a>(
+    frame: &'a [u8],
+    open: &OpenSide,
+    protocol: Protocol,
+    channels: &mut Channels,
+) -> Result<Found<'a>, RejectReason> {
     let view = packet::udp(frame, open.link_type).map_err(RejectReason::Packet)?;
     let listed = open.side.place(&view, protocol).ok_or(RejectReason::Unmatched)?;
     let messages = count_messages(protocol, view.payload).map_err(RejectReason::Segment)?;
@@ -319,7 +340,7 @@ fn classify(frame: &[u8], open: &OpenSide, protocol: Protocol, channels: &mut Ch
         true => open.numbers[listed],
         false => channels.channel(open.side.side, Origin::Group(view.to()), protocol).number,
     };
-    Ok(Found { group, payload_offset: view.payload_offset, payload_bytes: view.payload.len() as u32, messages })
+    Ok(Found { group, view, messages })
 }
 
 impl FileSide {
@@ -445,6 +466,10 @@ impl Worker for FileWorker {
             }
         }
         let ended = self.waiting.is_none() && self.sides.iter().all(|open| open.ended && open.source.is_none());
+        if ended && let Some(line) = self.doubts.finish() {
+            let mut lines = self.damage.lock().expect("another thread panicked while it held this lock");
+            lines.push(format!("{}: {line}", self.name));
+        }
         self.counters.set(QueueCounter::Ended, u64::from(ended));
         self.link.flush();
         self.count_free();

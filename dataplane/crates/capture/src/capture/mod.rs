@@ -3,6 +3,8 @@
 //! Never does: wait for a disk; hold a frame in the reorder window.
 
 pub mod arbiter_worker;
+#[doc(hidden)]
+pub mod checksums;
 pub mod conservation;
 pub mod file_worker;
 #[doc(hidden)]

@@ -14,6 +14,7 @@ use crate::store::{
 };
 use crate::units::{Side, StreamId};
 use crate::wire::feed_record::{FeedMeta, FeedRecord, StampOrigin};
+use crate::wire::framing::marks::{Marks, Point};
 use crate::wire::ring::signature;
 use crate::wire::tri::{FLAG_DEVICE_TIME, FLAG_NIC_TIME, RangeClass};
 
@@ -36,6 +37,7 @@ pub struct RingRecorder {
     has_begun: bool,
     /// It has read no record of this ring yet.
     is_new_ring: bool,
+    lap: Option<Lap>,
 }
 
 /// The counters of a recorder that [`Taken`] does not have.
@@ -67,6 +69,10 @@ impl Source {
         }
     }
 
+    fn message_ns(&self) -> Option<i64> {
+        if let Source::Feed(feed) = self { feed.message_ns } else { None }
+    }
+
     fn lag(&self) -> u64 {
         match self {
             Source::Feed(feed) => feed.ring.lag(),
@@ -84,6 +90,15 @@ struct FeedRecords {
     clock: (StampSource, u8),
     unknown: u64,
     unnamed: u64,
+    /// The capture time of the last stored message.
+    message_ns: Option<i64>,
+}
+
+/// Missed records of a feed. The next message gives the end of their time.
+#[derive(Clone, Copy)]
+struct Lap {
+    /// The capture time of the message before them.
+    after_ns: Option<i64>,
 }
 
 impl RingRecorder {
@@ -111,6 +126,7 @@ impl RingRecorder {
                 clock: (settings.stamp_source, 0),
                 unknown: 0,
                 unnamed: 0,
+                message_ns: None,
             })),
             false => Source::Records(Box::new(RingRecords::open(ring, attach)?)),
         };
@@ -142,6 +158,7 @@ impl RingRecorder {
             lapped: 0,
             has_begun: false,
             is_new_ring: true,
+            lap: None,
         })
     }
 
@@ -155,6 +172,8 @@ impl RingRecorder {
     /// # Errors
     /// The ring can no longer be read, or the store no longer be written. After [`RingError::is_of_part`](crate::ring::RingError::is_of_part) the recorder can continue.
     pub fn step(&mut self, timeout: Duration) -> Result<Received<()>, HistoryError> {
+        let after_ns = self.source.message_ns();
+        let messages = self.taken.messages;
         let received = match &mut self.source {
             Source::Feed(feed) => feed.step(&mut self.store, &mut self.taken, timeout),
             Source::Records(records) => records.step(&mut self.store, &mut self.taken, timeout),
@@ -163,7 +182,14 @@ impl RingRecorder {
         let (was_lapped, was_skipped) = std::mem::replace(&mut self.losses, (lapped, skipped));
         // A mirror's ring begins where its source was: the sequences before its first record are no loss.
         let never_there = if self.is_new_ring { skipped - was_skipped } else { 0 };
-        self.lapped += if self.has_begun { lapped - was_lapped - never_there } else { 0 };
+        let missed = if self.has_begun { lapped - was_lapped - never_there } else { 0 };
+        self.lapped += missed;
+        if missed > 0 {
+            self.lap.get_or_insert(Lap { after_ns });
+        }
+        if self.taken.messages > messages {
+            self.store_lap();
+        }
         self.has_begun |= self.taken.messages > 0 || self.source.lag() == 0;
         match received {
             Received::Record { .. } => self.is_new_ring = false,
@@ -171,6 +197,16 @@ impl RingRecorder {
             _ => {}
         }
         Ok(received)
+    }
+
+    /// A lap can hide whole streams of a feed, so its gaps do not show all of it. Any other ring has one stream.
+    fn store_lap(&mut self) {
+        if let Some(lap) = self.lap.take()
+            && let Some(before_ns) = self.source.message_ns()
+        {
+            let after_ns = lap.after_ns.unwrap_or(before_ns);
+            self.store.notes().lapped((after_ns.min(before_ns), after_ns.max(before_ns)));
+        }
     }
 
     /// The counters that show whether the store is complete.
@@ -201,7 +237,8 @@ impl RingRecorder {
     ///
     /// # Errors
     /// The disk does not accept the data.
-    pub fn close(self) -> Result<Closed, HistoryError> {
+    pub fn close(mut self) -> Result<Closed, HistoryError> {
+        self.store_lap();
         Ok(self.store.close()?)
     }
 }
@@ -237,6 +274,10 @@ impl FeedRecords {
                 &unnamed
             }
         };
+        if kind == FeedRecord::StreamBegin && record.meta.flags & FeedMeta::FLAG_END_MARK != 0 {
+            let end = Some(Point { next: record.meta.sequence, at_ns: record.meta.capture_ns });
+            store.notes().mark(key, Marks { end, ..Marks::default() });
+        }
         self.streams.forget_old();
         let (stream, FeedMeta { flags, sequence, capture_ns, .. }) = (self.streams.index_of(key), record.meta);
         let last = record.gap_last.unwrap_or(sequence);
@@ -252,6 +293,7 @@ impl FeedRecords {
         self.streams.pass(&Extent { first, last: last.max(sequence), ..extent });
         if self.named[id.0 as usize].replace(stream) != Some(stream) {
             store.stream_begin_key(id, key);
+            store.notes().mark(key, Marks::default());
         }
         let (source, time_flag) = clock_of(record.meta.stamp_source, self.clock.0);
         if self.clock != (source, record.meta.clock_epoch) {
@@ -279,7 +321,15 @@ impl FeedRecords {
             _ => record.body,
         };
         store.append(&meta, body)?;
-        taken.messages += u64::from(kind == FeedRecord::Message);
+        match kind {
+            FeedRecord::Message => {
+                taken.messages += 1;
+                self.message_ns = Some(capture_ns);
+            }
+            // A jump between two rings.
+            FeedRecord::Gap if record.ring_sequence == 0 => taken.missed += last - sequence + 1,
+            _ => {}
+        }
         self.unnamed += u64::from(kind == FeedRecord::Message && record.stream.is_none());
         Ok(done)
     }

@@ -192,7 +192,7 @@ impl HistoryReader {
     }
 
     /// As [`Answer::warnings`](crate::store::Answer::warnings), for the time from the reader's beginning until it was opened.
-    #[doc(hidden)]
+    /// Gaps between two messages of the reader are left out: they come as records.
     pub fn store_warnings(&self) -> &[String] {
         &self.0.store_warnings
     }

@@ -142,13 +142,12 @@ impl TableAnswer {
         (0..self.rows.len()).map(|row| self.rows.fields(self.table(), row, 0))
     }
 
-    /// The messages that the feed has lost among the records so far. They can be of any table.
+    /// The messages that the feed has lost in the gaps that meet the selection. They can be of any table.
     pub fn lost(&self) -> u64 {
-        self.filter.lost()
+        self.answer.losses().iter().filter_map(|loss| loss.messages).fold(0, u64::saturating_add)
     }
 
     /// As [`Answer::warnings`].
-    #[doc(hidden)]
     pub fn warnings(&self) -> Vec<String> {
         self.answer.warnings()
     }

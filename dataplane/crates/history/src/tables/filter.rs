@@ -12,7 +12,7 @@ use super::streams::Streams;
 use super::symbols::{Symbols, Verdict};
 use super::tally::Tally;
 use crate::store::scan::Damage;
-use crate::store::{Answer, FLAG_LATE_FILL, FoundRecord, RecordKind, Selection, StoreError, StreamInfo};
+use crate::store::{Answer, FoundRecord, RecordKind, Selection, StoreError, StreamInfo};
 use crate::units::counted;
 
 const SYMBOLS_MAX: usize = 1_000;
@@ -37,9 +37,6 @@ pub struct Filter {
     anonymous: u64,
     tally: Tally,
     unused: Vec<String>,
-    /// Messages in the gaps, and those that came later.
-    lost: u64,
-    filled: u64,
 }
 
 impl Filter {
@@ -70,8 +67,8 @@ impl Filter {
             (!symbols.is_empty()).then(|| Symbols::new(store, answer, selection.time, layout.clone(), symbols));
         let (infos, streams) = (answer.streams().to_vec(), Streams::new(store, layout));
         let unused = schemas.without_streams(answer.streams());
-        let (store, (unread, undefined, anonymous, tally, lost, filled)) = (store.into(), Default::default());
-        Ok(Filter { store, infos, streams, table, symbols, unread, undefined, anonymous, tally, unused, lost, filled })
+        let (store, (unread, undefined, anonymous, tally)) = (store.into(), Default::default());
+        Ok(Filter { store, infos, streams, table, symbols, unread, undefined, anonymous, tally, unused })
     }
 
     pub(super) fn layout(&self) -> &Arc<Layout> {
@@ -90,11 +87,6 @@ impl Filter {
         mut each: impl FnMut(&Stream, &Part<'_>, &Layout),
     ) -> Result<(), StoreError> {
         let header = &found.header;
-        if matches!(header.kind, RecordKind::Gap | RecordKind::Lost) {
-            let more = header.sequence_last(found.body).saturating_sub(header.sequence);
-            self.lost = self.lost.saturating_add(more).saturating_add(1);
-        }
-        self.filled += u64::from(header.kind == RecordKind::Message && header.flags & FLAG_LATE_FILL != 0);
         let (stream, layout) = self.streams.get(found.stream, &self.infos)?;
         let mut result = Ok(());
         stream.parts(
@@ -176,10 +168,5 @@ impl Filter {
     #[doc(hidden)]
     pub fn warnings(&self, of_older: bool) -> Vec<String> {
         [self.unused.clone(), self.tally.warnings(self.layout(), of_older)].concat()
-    }
-
-    /// The messages that are missing in the gaps among the records so far.
-    pub(crate) fn lost(&self) -> u64 {
-        self.lost.saturating_sub(self.filled)
     }
 }

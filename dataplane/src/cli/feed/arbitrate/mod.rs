@@ -26,6 +26,7 @@ use super::segments::{STREAMS_MAX, TrailerArg, print_left_out};
 use super::sides::one_file::{self, Sides};
 use super::sides::{self, NamedGroups};
 use crate::appliance::import_inputs::ImportInputs;
+use crate::cli::path_kind::with_folders;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::config::Feed;
 use crate::feed::arbiter::findings::Findings;
@@ -53,12 +54,12 @@ const REPEAT_SLOTS: u32 = 1 << 16;
 /// Arguments of `sluice feed arbitrate`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// Side A's capture: pcap or pcapng, plain or compressed. Or a store: its directory, or one file FILE.tri.
+    /// Side A's capture, or a folder of captures: pcap or pcapng, plain or compressed. Or a store: its directory, or one file FILE.tri.
     ///
     /// The exit code is 1 if --truth differs, 3 if a part of the input was not read or not stored, and 6 if an input has no feed.
     #[arg(required_unless_present = "side_a", default_value = "", hide_default_value = true)]
     pub a: String,
-    /// Side B's capture or store. Without it, A has both sides; with --out, one side is enough.
+    /// Side B's capture, folder or store. Without it, A has both sides; with --out, one side is enough.
     pub b: Option<String>,
     /// Several captures of side A, instead of A. They are read as one, in the order of their first timestamps.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["a", "b"])]
@@ -192,7 +193,8 @@ pub(crate) fn store_capture(capture: &Path, out: &Path, protocol: Transport) -> 
 fn merge_and_report(args: Args, prints_report: bool) -> Outcome {
     let truth = args.truth.as_deref().map(read_truth).transpose()?;
     crate::cli::listen_for_stop()?;
-    let paths = args.paths();
+    let [a, b] = args.paths();
+    let paths = [with_folders(&a)?, with_folders(&b)?];
     let mut stores = [Store::open(Side::A, &paths[0], &args)?, Store::open(Side::B, &paths[1], &args)?];
     let layout = match layout(&args, &paths, &mut stores)? {
         Ok(layout) => layout,
@@ -213,7 +215,10 @@ fn merge_and_report(args: Args, prints_report: bool) -> Outcome {
     for input in inputs.iter_mut().filter(|_| args.out.is_some()) {
         match input {
             Input::Captures(files) => files.add_to(&mut import),
-            Input::Store(_) => output.equal_packets = Some(Default::default()),
+            Input::Store(records) => {
+                output.equal_packets = Some(Default::default());
+                output.has_unknown_ends |= records.has_unknown_ends();
+            }
         }
     }
     output.begin_import(&import)?;
@@ -240,6 +245,7 @@ fn merge_and_report(args: Args, prints_report: bool) -> Outcome {
             }
             return nothing_found(&args, nothing);
         }
+        read.iter().try_for_each(|read| protocol::check_piped(args.protocol, &read.piped))?;
         found.shared_session(&paths)?;
     }
     let truth = truth.map(|truth| compare(&truth, &merged));
@@ -313,7 +319,8 @@ fn layout(
 ) -> Result<Result<Layout, Box<Nothing>>, Failure> {
     let mut named = args.named.checked()?;
     let captures = paths.iter().zip(&*stores).filter(|(_, store)| store.is_none());
-    let mut sampled: Vec<String> = captures.flat_map(|(files, _)| files.iter().take(SAMPLED_MAX)).cloned().collect();
+    let mut sampled: Vec<String> =
+        captures.flat_map(|(files, _)| protocol::spread(files, SAMPLED_MAX)).cloned().collect();
     sampled.dedup();
     let protocol = protocol::settled(args.protocol, &sampled)?;
     // A truth file has the places of its own source.

@@ -2,7 +2,7 @@
 
 pub(crate) mod nothing;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::capture_file::is_pipe;
 use crate::capture::source::file::FileSource;
-use crate::cli::Failure;
+use crate::cli::{Exit, Failure};
 use crate::config::capture::protocols;
 use crate::config::read::text::{self, Unread};
 use crate::feed::channels::{is_routed_group, is_service};
@@ -25,6 +25,8 @@ use crate::wire::packet::{self, UdpView};
 
 /// Frames without a new group after which detection ends.
 const FRAMES_MAX: u64 = 20_000;
+/// Most repeated payloads that do not count as such frames: a day of heartbeats on 100 groups.
+const REPEATS_MAX: u64 = 10_000_000;
 /// Most files that detection reads.
 const FILES_MAX: usize = 16;
 
@@ -34,7 +36,7 @@ pub enum Transport {
     /// Detect IEX-TP and MoldUDP64 for each payload.
     Auto,
     Is(Protocol),
-    /// Read every payload as this protocol, which was detected. Packets to these addresses do not match it, and are left out.
+    /// Read every payload as this protocol. Packets to these addresses do not match it, and are left out.
     Found(Protocol, &'static [SocketAddr]),
 }
 
@@ -135,26 +137,33 @@ pub(super) fn all() -> &'static [Protocol] {
     ALL.get_or_init(|| protocols::ABOUT.iter().filter_map(|about| protocols::find(about.name)).collect())
 }
 
-/// With `--protocol auto`: detects the protocol of `files` from their packets, and reports it. If the user named a protocol and the packets
-/// match another one, it warns. Ignores input that can be read only once.
+/// At most `most` files, evenly spread. The first files of a day can have only heartbeats.
+pub(super) fn spread(files: &[String], most: usize) -> impl Iterator<Item = &String> {
+    files.iter().step_by(files.len().div_ceil(most).max(1))
+}
+
+/// With `--protocol auto`: detects the protocol of `files` from their packets, and reports it. If the user named a protocol, it leaves
+/// out the groups that have another one. Ignores input that can be read only once.
 pub fn settled(transport: Transport, files: &[String]) -> Result<Transport, Failure> {
+    let files = spread(files, FILES_MAX).filter(|file| !is_pipe(file));
+    let files = files.filter_map(|file| Some((file, samples(file)?)));
+    if let Some(named) = transport.fixed() {
+        let others = foreign_groups(named, files);
+        return Ok(if others.is_empty() { transport } else { Transport::Found(named, others.leak()) });
+    }
     let (mut found, mut first): (Option<Fit>, _) = (None, None);
     let (mut alike, mut sampled) = (Vec::new(), Vec::new());
-    let files = files.iter().filter(|file| !is_pipe(file)).take(FILES_MAX);
-    for file in files {
-        let Some(samples) = samples(file) else { continue };
-        let known = samples.iter().any(|sample| Transport::Auto.of(&sample.payload).is_some());
-        if transport == Transport::Auto && known {
+    for (file, samples) in files {
+        if samples.iter().any(|sample| Transport::Auto.of(&sample.payload).is_some()) {
             // IEX-TP and MoldUDP64 are detected for each packet.
             return Ok(transport);
         }
-        match (recognise(all(), &samples), transport.fixed()) {
-            (Answer::One(fit, alike), Some(protocol)) => warn(file, protocol, &fit, &alike, &samples),
-            (_, Some(_)) | (Answer::None, None) => {}
-            (Answer::Several(fits), None)
+        match recognise(all(), &samples) {
+            Answer::None => {}
+            Answer::Several(fits)
                 if fits.iter().any(|fit| Some(fit.protocol) == found.as_ref().map(|fit| fit.protocol)) => {}
-            (Answer::Several(fits), None) => return Err(Failure::usage(format!("{file}: {}", undecided(&fits)))),
-            (Answer::One(fit, also), None) => {
+            Answer::Several(fits) => return Err(Failure::usage(format!("{file}: {}", undecided(&fits)))),
+            Answer::One(fit, also) => {
                 if let (Some(known), Some(first)) = (&found, first)
                     && known.protocol != fit.protocol
                     && !alike.contains(&fit.protocol)
@@ -194,17 +203,59 @@ pub fn print_others(transport: Transport) {
     }
 }
 
-/// Warns if the packets match another protocol than the named one.
-fn warn(file: &str, named: Protocol, fit: &Fit, alike: &[Protocol], samples: &[Sample]) {
-    let is = fit.protocol == named || alike.contains(&named) || fit.points < POINTS_SURE;
-    if !is && recognise(&[named], samples) == Answer::None {
-        eprintln!(
-            "sluice: {file}: read as {}, but its packets match {}: {}",
-            named.name(),
-            fit.protocol.name(),
-            fit.why
-        );
+/// Warns of files that match another protocol than the named one. Returns their groups that the named one cannot read.
+fn foreign_groups<'a>(named: Protocol, files: impl Iterator<Item = (&'a String, Vec<Sample>)>) -> Vec<SocketAddr> {
+    let mut foreign = BTreeSet::new();
+    let mut own = BTreeSet::new();
+    for (file, samples) in files {
+        if let Answer::One(fit, _) = recognise(&[named], &samples) {
+            own.extend(fit.groups);
+            continue;
+        }
+        let fits = match recognise(all(), &samples) {
+            Answer::None => continue,
+            Answer::One(fit, _) => vec![fit],
+            Answer::Several(fits) => fits,
+        };
+        let groups = fits.iter().flat_map(|fit| fit.groups.iter().copied());
+        let (admitted, unfit): (Vec<_>, Vec<_>) =
+            groups.partition(|group| admits(named, *group, &samples) && continues(named, *group, &samples));
+        if !unfit.is_empty() || fits[0].points >= POINTS_SURE {
+            eprintln!(
+                "sluice: {file}: read as {}, but its packets match {}: {}",
+                named.name(),
+                names(&fits),
+                fits[0].why
+            );
+        }
+        own.extend(admitted);
+        foreign.extend(unfit);
     }
+    // A user's own description can read a known feed in another way.
+    foreign.retain(|_| all().contains(&named));
+    foreign.difference(&own).copied().collect()
+}
+
+/// Whether a packet of the group continues the numbers of an earlier one.
+fn continues(protocol: Protocol, group: SocketAddr, samples: &[Sample]) -> bool {
+    let own = samples.iter().filter(|sample| sample.to == group);
+    let segments = own.flat_map(|sample| protocol.segments(&sample.payload).flatten());
+    let mut next = HashMap::new();
+    segments
+        .filter(|segment| segment.count > 0)
+        .any(|segment| next.insert(segment.session, segment.end()).flatten() == Some(segment.first))
+}
+
+/// Refuses a named protocol that the first datagrams of a pipe do not have. They are known only after the reading.
+pub(super) fn check_piped(transport: Transport, piped: &[(String, Vec<Sample>)]) -> Result<(), Failure> {
+    let Transport::Is(named) = transport else { return Ok(()) };
+    let foreign = foreign_groups(named, piped.iter().map(|(name, samples)| (name, samples.clone())));
+    let mut samples = piped.iter().flat_map(|(_, samples)| samples);
+    if foreign.is_empty() || samples.any(|sample| is_routed_group(sample.to.ip()) && !foreign.contains(&sample.to)) {
+        return Ok(());
+    }
+    let message = format!("no feed of {} found, so losses are unknown: correct --protocol", named.name());
+    Err(Failure { message, exit: Exit::NothingFound })
 }
 
 /// The protocols that match these payloads, as text for the user.
@@ -230,27 +281,43 @@ fn undecided(fits: &[Fit]) -> String {
     format!("its packets match {}: choose one, for example --protocol {first}", names(fits))
 }
 
-/// The first UDP packets of a file, some of each group.
+/// The first different UDP packets of each group of a file. A repeated heartbeat shows nothing new.
 fn samples(file: &str) -> Option<Vec<Sample>> {
-    let (mut source, mut samples) = (FileSource::open(file).ok()?, Vec::new());
-    let (mut groups, mut newest) = (HashMap::new(), 0);
-    while source.packets() < newest + FRAMES_MAX {
-        let index = source.packets();
+    let mut source = FileSource::open(file).ok()?;
+    let mut groups: BTreeMap<SocketAddr, Vec<Sample>> = BTreeMap::new();
+    let mut frames_left = FRAMES_MAX;
+    let mut repeats = 0;
+    while frames_left > 0 && repeats < REPEATS_MAX {
+        frames_left -= 1;
         let Ok(Some(packet)) = source.next() else { break };
         let Ok(view) = packet::udp(packet.data, packet.link) else { continue };
-        let to = SocketAddr::new(view.dst, view.dst_port);
+        let to = view.to();
         // If many groups send in turn, the first ones have only one packet yet.
         if groups.len() == GROUPS_MAX && !groups.contains_key(&to) {
+            // Their heartbeats must not end the search before any group has its samples.
+            if groups.values().all(|samples| samples.len() < SAMPLES_MAX) {
+                repeats += 1;
+                frames_left += 1;
+            }
             continue;
         }
-        let count = groups.entry(to).or_insert(0);
-        *count += 1;
-        if *count == 1 {
-            newest = index;
+        let samples = groups.entry(to).or_default();
+        match samples.len() {
+            0 => frames_left = FRAMES_MAX,
+            SAMPLES_MAX => continue,
+            _ => {}
         }
-        if *count <= SAMPLES_MAX {
+        if is_repeat(samples, &view) {
+            repeats += 1;
+            frames_left += 1;
+        } else {
             samples.push(Sample::of(&view, packet.capture_ns));
         }
     }
-    (!samples.is_empty()).then_some(samples)
+    (!groups.is_empty()).then(|| groups.into_values().flatten().collect())
+}
+
+/// Whether the samples have this datagram already.
+pub(crate) fn is_repeat(samples: &[Sample], view: &UdpView<'_>) -> bool {
+    samples.iter().rev().any(|sample| sample.payload == view.payload && sample.to == view.to())
 }

@@ -93,7 +93,7 @@ fn cause(seen: &Seen, samples: &[Sample], verb: &str, file: &str, transport: Tra
         }
         _ if kinds.iter().any(|(kind, _)| matches!(kind, Kind::Udp(..) | Kind::UdpElsewhere)) => (
             "this is not a feed, or sluice does not know its protocol; docs/feeds.md shows how to describe \
-                 another",
+                 another; a capture with only heartbeats needs --protocol",
             look(" udp"),
         ),
         _ => ("feeds use UDP, but the capture has no UDP packet: use another interface or filter", look("")),

@@ -2,8 +2,10 @@
 
 mod answers;
 mod channels;
+mod inputs;
 mod keys;
 mod large;
+mod readers;
 mod runs;
 mod stores;
 mod unplaced;

@@ -159,8 +159,8 @@ fn one_file_with_a_wrong_protocol_is_kept() {
 #[test]
 fn a_protocol_that_finds_no_message_is_a_fault() {
     let Some(folder) = Folder::with_cases() else { return };
-    let ran = folder.ends(3, "feed arbitrate day/data/miax-three-sessions.pcap.xz --protocol ice-impact --out s");
-    assert!(ran.err.contains("no packet has a numbered message"), "{ran:?}");
+    let ran = folder.ends(6, "feed arbitrate day/data/miax-three-sessions.pcap.xz --protocol ice-impact --out s");
+    assert!(ran.err.contains("its packets match miax-mach"), "{ran:?}");
 }
 
 /// Sets the UDP checksum of a frame with IPv4 (RFC 768).

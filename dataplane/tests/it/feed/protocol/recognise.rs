@@ -118,6 +118,6 @@ fn a_protocol_that_is_not_the_captures_finds_nothing() {
         let output = sluice_in(Path::new("/"), &["feed", "gaps", "--protocol", about.name, day]);
         let told = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(!told.contains("internal error"), "{}: {told}", about.name);
-        assert!(told.contains("its packets match iex-tp") || output.status.code() == Some(6), "{}: {told}", about.name);
+        assert!(told.contains("its packets match iex-tp") && output.status.code() == Some(6), "{}: {told}", about.name);
     }
 }

@@ -44,6 +44,17 @@ pub enum SourceError {
     },
 }
 
+/// The text of [`SourceError::Format`] for an input without a byte.
+pub(super) const EMPTY: &str = "the file is empty";
+
+impl SourceError {
+    /// Whether the input has no byte, also after decompression.
+    #[doc(hidden)]
+    pub fn is_empty_file(&self) -> bool {
+        matches!(self, SourceError::Format { what, .. } if what.ends_with(EMPTY))
+    }
+}
+
 /// A damaged place in a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Damage {

@@ -12,8 +12,8 @@ use std::io::{self, Read};
 
 use super::classic::Classic;
 use super::erf::Erf;
-use super::errors::DamageLog;
 pub use super::errors::{DAMAGE_MAX, Damage, SourceError};
+use super::errors::{DamageLog, EMPTY};
 use super::input::Input;
 use super::joined::{self, Located, Next};
 use super::pcapng::Section;
@@ -318,7 +318,7 @@ fn open_format(input: &mut Input, begun: u32) -> Result<Result<Format, String>, 
     let Some(magic) = input.rest().first_chunk::<4>().copied() else {
         return Ok(Err(match input.broken.take() {
             Some(what) => what,
-            None if have == 0 => "the file is empty".to_string(),
+            None if have == 0 => EMPTY.to_string(),
             None => format!("not a capture file: only {}", crate::units::counted(have as u64, "byte")),
         }));
     };

@@ -2,7 +2,10 @@
 
 use foldhash::HashMap;
 
-use crate::units::NANOS_PER_MILLI;
+use crate::feed::fingerprint::fingerprint;
+use crate::feed::session_runs::{RESTART_NS_MIN, SEND_SKEW_MAX_NS_DEFAULT};
+use crate::units::{NANOS_PER_MILLI, Side};
+use crate::wire::framing::segment::{Segment, SessionId};
 
 /// The most samples of one side of a group.
 const SAMPLES_MAX: usize = 256;
@@ -51,6 +54,43 @@ pub(super) fn differences(a: &[&Times], b: &[&Times]) -> Vec<i64> {
     let of_a: HashMap<_, _> = a.iter().flat_map(|times| &times.samples).collect();
     let of_b = b.iter().flat_map(|times| &times.samples);
     of_b.filter_map(|(key, b_ns)| (*b_ns)?.checked_sub((**of_a.get(key)?)?)).collect()
+}
+
+/// Finds sides whose clocks differ too much for a merge that does not correct them.
+#[doc(hidden)]
+pub struct ClockWatch {
+    sides: Vec<(Side, Times)>,
+    /// From this offset on, the arbiter can take the later copy for another run.
+    limit_ns: i64,
+}
+
+impl ClockWatch {
+    /// Reserves the memory for all samples.
+    pub fn new(sides: impl Iterator<Item = Side>) -> ClockWatch {
+        let times =
+            || Times { samples: HashMap::with_capacity_and_hasher(4 * SAMPLES_MAX, Default::default()), level: 0 };
+        ClockWatch { sides: sides.map(|side| (side, times())).collect(), limit_ns: SEND_SKEW_MAX_NS_DEFAULT }
+    }
+
+    /// Notes a packet of the side at this position in [`ClockWatch::new`].
+    pub fn note(&mut self, position: usize, segment: &Segment<'_>, capture_ns: i64) {
+        let Some(body) = segment.messages().next().filter(|body| !body.is_empty()) else { return };
+        let session = segment.session.session;
+        if segment.send_ns.is_none() && session == SessionId::default() {
+            // Only the capture times can show a restart of such a feed.
+            self.limit_ns = RESTART_NS_MIN;
+        }
+        let print = fingerprint(body) ^ fingerprint(&session.0);
+        self.sides[position].1.note(segment.first, print, segment.send_ns, capture_ns);
+    }
+
+    /// A side that is too far behind another one, and its offset in ns.
+    pub fn late_side(&self) -> Option<(Side, i64)> {
+        let offsets = self.sides.iter().flat_map(|(side, own)| {
+            self.sides.iter().map(move |(_, other)| (*side, ClockOffset::of(differences(&[other], &[own])).ns))
+        });
+        offsets.max_by_key(|(_, ns)| *ns).filter(|(_, ns)| *ns >= self.limit_ns)
+    }
 }
 
 /// How the clock of side B differs from that of side A.

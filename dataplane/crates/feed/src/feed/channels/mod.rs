@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 
 use foldhash::HashMap;
 
-#[doc(hidden)]
-pub use self::clocks::ClockOffset;
 use self::clocks::Times;
+#[doc(hidden)]
+pub use self::clocks::{ClockOffset, ClockWatch};
 use self::known::{GroupSet, Known};
 #[doc(hidden)]
 pub use self::survey::{Origin, Survey};

@@ -455,6 +455,8 @@ impl<H: Host> Reader<H> {
             return Ok(Fresh::Nothing);
         };
         let record = match H::recv(ring, wait, timeout) {
+            // The gap of a jump between two rings: the store can have these messages.
+            Ok(Received::Record { sequence: 0, .. }) => return Ok(Fresh::Unwanted),
             Ok(Received::Record { record, .. }) => record,
             Ok(Received::TimedOut) => return Ok(Fresh::Nothing),
             Ok(event) => {

@@ -5,7 +5,7 @@ use super::{Begin, Host, Reader};
 use crate::history::fills::{Fill, is_late};
 use crate::history::streams::Streams;
 use crate::history::{HistoryError, published, ring_key};
-use crate::store::coverage::{self, Cause};
+use crate::store::coverage::{self, Cause, Span};
 use crate::store::scan::{Damage, LostSequences};
 use crate::store::{RecordKind, Select};
 use crate::wire::feed_record::FeedMeta;
@@ -67,8 +67,12 @@ impl<H: Host> Reader<H> {
         let from_ns = match begin {
             Begin::Oldest => i64::MIN,
             Begin::Time(time) => *time,
-            Begin::After(position) => position.capture_ns,
-            Begin::Ring(_) | Begin::Sequence(_) => return,
+            Begin::After(position) => position.capture_ns.saturating_add(1),
+            Begin::Sequence(sequence) => match self.time_of(*sequence) {
+                Some(capture_ns) => capture_ns.saturating_add(1),
+                None => return,
+            },
+            Begin::Ring(_) => return,
         };
         // A position has a place in each part, and these show exactly what retention has passed.
         if let Begin::Time(_) = begin
@@ -79,7 +83,26 @@ impl<H: Host> Reader<H> {
         let mut selected = self.store.keys().filter(|key| self.settings.stream.is_some() && self.is_ours(key));
         let only = selected.next().filter(|first| selected.all(|key| key == *first));
         drop(selected);
-        self.store_warnings = coverage::warnings(&self.store.path, (from_ns, i64::MAX), only);
+        let comes_as_gap = |loss: &Span| {
+            let stored = loss.stream.as_deref().and_then(ring_key).and_then(|key| self.store.sequences(&key));
+            let is_inside =
+                stored.zip(loss.first).is_some_and(|((lowest, highest), first)| lowest < first && first < highest);
+            is_inside && loss.messages.is_some() && (loss.from_ns >= from_ns || !matches!(begin, Begin::Time(_)))
+        };
+        let times = (from_ns, i64::MAX);
+        self.store_warnings = coverage::warnings(&self.store.path, times, only, |loss| !comes_as_gap(loss)).lines;
+    }
+
+    /// The capture time at which a reader begins with this sequence, if the store has it.
+    fn time_of(&mut self, sequence: u64) -> Option<i64> {
+        let key = self.streams.key(self.before_store?.0)?;
+        let times = self.store.parts.iter_mut().filter_map(|part| {
+            let records = part.records.as_mut()?;
+            let select = Select::Sequence { stream: records.stream(key)?.0, first: sequence, last: u64::MAX };
+            // The reader meets an error again when it reads.
+            records.find(select, |found| Some(found.header.capture_ns)).ok()?
+        });
+        times.min()
     }
 
     /// Notes damage at the reader's place in a part.

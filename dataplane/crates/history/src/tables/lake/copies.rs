@@ -20,7 +20,7 @@ pub(super) fn numberings(engine: Engine, ranges: &str, day: &str) -> String {
     let runs = format!(
         "select _stream as _of_stream, {day} as _of_day, min(_first_ns) as begin_ns, max(_last_ns) as end_ns,
     min(_first) as lowest, max(_last) as highest, min(case when _format is null then 0 else 1 end) as is_current
-  from {ranges} r group by _stream, {day}, box, _capture, _run"
+  from {ranges} r where _last >= _first group by _stream, {day}, box, _capture, _run"
     );
     // ClickHouse moves no filter past a window. So it would open the files of all dates.
     if engine == Engine::Clickhouse {
@@ -77,6 +77,7 @@ pub(super) fn once(engine: Engine, columns: &str, numbered: &str, key: &str) -> 
 }
 
 /// The holes between the ranges. If a clock steps back, two runs of one box overlap in time. Their repeated numbers show two layers.
+/// An empty range only limits a hole, so it has no part in the numberings.
 pub(super) fn gaps(ranges: &str, numberings: &str, date: &str) -> String {
     let numbered = numbered(ranges, numberings, date, "_first_ns");
     format!(
@@ -86,6 +87,7 @@ pub(super) fn gaps(ranges: &str, numberings: &str, date: &str) -> String {
     select _stream as run_stream, {date} as run_day, _numbering, box as run_box, _capture as run_capture, _run as run_id,
       min(_first) as lowest, max(_last) as highest, min(_first_ns) as begin_ns
     from {numbered}
+    where _last >= _first
     group by _stream, {date}, _numbering, box, _capture, _run
   ) x
   window w as (partition by run_stream, run_day, _numbering, run_box, run_capture order by run_id)

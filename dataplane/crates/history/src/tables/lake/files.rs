@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
+use super::edges::Edges;
 use super::slice::{Content, Definition, Names, Piece, Portion, Unbroken, date_of};
 use super::spool::{Spool, Spooled};
 use crate::store::StoreError;
@@ -63,10 +64,17 @@ pub(super) struct Files<'a> {
     /// For each stream and the last sequence of a gap: its first sequence, and its cause.
     gaps: HashMap<String, BTreeMap<u64, (u64, Cause)>>,
     names: Names,
+    edges: &'a Edges<'a>,
 }
 
 impl<'a> Files<'a> {
-    pub fn new(layout: &'a Layout, capture: &'a str, names: Names, spool: Arc<Spool>) -> Files<'a> {
+    pub fn new(
+        layout: &'a Layout,
+        capture: &'a str,
+        names: Names,
+        edges: &'a Edges<'a>,
+        spool: Arc<Spool>,
+    ) -> Files<'a> {
         Files {
             layout,
             capture,
@@ -77,6 +85,7 @@ impl<'a> Files<'a> {
             defined: HashMap::default(),
             gaps: HashMap::default(),
             names,
+            edges,
         }
     }
 
@@ -100,15 +109,19 @@ impl<'a> Files<'a> {
 
     fn add_ranges(&mut self, ranges: Vec<(String, Unbroken)>) -> Result<(), StoreError> {
         let mut by_day = BTreeMap::new();
-        for (key, Unbroken { day, first, last, first_ns, last_ns }) in ranges {
+        let rows = ranges.iter().flat_map(|(key, range)| {
+            let gap = self.gaps.get(key).and_then(|gaps| gaps.range(range.first.checked_sub(1)?..).next());
+            let cause = gap.filter(|(_, (begin, _))| *begin < range.first).map(|(_, (_, cause))| *cause);
+            self.edges.rows(key, *range, cause).into_iter().map(move |(row, cause)| (key, row, cause))
+        });
+        for (key, Unbroken { day, first, last, first_ns, last_ns }, cause) in rows {
             let cells = &mut by_day.entry(day).or_insert_with(|| Rows::new(&self.layout.tables[RANGES])).cells;
-            let (name, run) = name_and_run(&key);
-            cells[0].push_bytes(self.names.get(&key).map_or(name, String::as_str).as_bytes());
+            let (name, run) = name_and_run(key);
+            cells[0].push_bytes(self.names.get(key).map_or(name, String::as_str).as_bytes());
             cells[1].push_bytes(self.capture.as_bytes());
             let numbers = [(run as i32).into(), first.into(), last.into(), first_ns.into(), last_ns.into()];
             cells[2..].iter_mut().zip(numbers).for_each(|(cells, number)| cells.push_number(number));
-            let gap = self.gaps.get(&key).and_then(|gaps| gaps.range(first.checked_sub(1)?..).next());
-            match gap.filter(|(_, (begin, _))| *begin < first).map(|(_, (_, cause))| serde_json::json!(cause)) {
+            match cause.map(|cause| serde_json::json!(cause)) {
                 Some(serde_json::Value::String(cause)) => cells[7].push_bytes(cause.as_bytes()),
                 _ => cells[7].push_null(),
             }

@@ -10,6 +10,8 @@ pub mod convert;
 mod copies;
 mod done;
 #[cfg(feature = "parquet")]
+mod edges;
+#[cfg(feature = "parquet")]
 mod files;
 #[cfg(feature = "parquet")]
 mod slice;

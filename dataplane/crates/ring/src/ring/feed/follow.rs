@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub use self::whole::FeedFollower;
-use super::keys::StreamKeys;
+use super::keys::{Earlier, StreamKeys};
 use crate::ring::blob::BlobConsumer;
 use crate::ring::consumer::{ConsumerSettings, Received, StartAt};
 use crate::ring::error::RingError;
@@ -28,9 +28,10 @@ const KEY_PAUSE: Duration = Duration::from_micros(50);
 struct RingFollower {
     consumer: BlobConsumer<FeedMeta>,
     keys: StreamKeys,
+    earlier: Earlier,
     /// Begins with the body of the last record.
     body: Vec<u8>,
-    /// A record that waits for its key. Its body is in `body`.
+    /// A record that waits for its key, or behind the gap of a jump. Its body is in `body`.
     held: Option<Held>,
     /// [`FeedFollower::skipped`] when a wait for a key failed. The reader waits again only after the mirror's next gap.
     gave_up_at: Option<u64>,
@@ -44,6 +45,21 @@ struct Taken {
     body_bytes: usize,
 }
 
+impl Taken {
+    /// The gap from `first` up to this record. It has no sequence in the ring.
+    fn gap_before(self, first: u64) -> Taken {
+        assert!(first < self.meta.sequence, "a gap is not empty");
+        let meta = FeedMeta {
+            kind: FeedRecord::Gap as u8,
+            flags: FeedMeta::FLAG_NOT_HELD,
+            sequence: first,
+            send_ns: FeedMeta::NO_SEND_TIME,
+            ..self.meta
+        };
+        Taken { sequence: 0, meta, body_bytes: 0 }
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Held {
     taken: Taken,
@@ -53,7 +69,7 @@ struct Held {
 /// One record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Followed<'a> {
-    /// The record's sequence in the ring.
+    /// The record's sequence in the ring; 0 if the record is not from a ring.
     pub ring_sequence: u64,
     /// The fixed part.
     pub meta: FeedMeta,
@@ -88,7 +104,7 @@ impl RingFollower {
         } else {
             keys = StreamKeys::default();
         }
-        Ok(RingFollower { consumer, keys, body: Vec::new(), held: None, gave_up_at: None })
+        Ok(RingFollower { consumer, keys, earlier: Earlier::default(), body: Vec::new(), held: None, gave_up_at: None })
     }
 
     /// Waits for the next record, at most `timeout`. A new ring has its own stream numbers, so the known names are then deleted.
@@ -101,9 +117,7 @@ impl RingFollower {
     pub fn recv(&mut self, wait: Wait, timeout: Duration) -> Result<Received<Followed<'_>>, RingError> {
         // A waiting message of a known stream needs no call, so its parts stay in the caller's registers.
         let taken = match self.take() {
-            Some(taken) if taken.meta.kind == FeedRecord::Message as u8 && self.keys.key(&taken.meta).is_some() => {
-                taken
-            }
+            Some(taken) if taken.meta.kind == FeedRecord::Message as u8 && self.keys.pass_message(&taken.meta) => taken,
             other => match self.recv_other(other, wait, timeout)?.into_record() {
                 Ok(taken) => taken,
                 Err(event) => return Ok(event),
@@ -135,8 +149,9 @@ impl RingFollower {
             None => match self.consumer.recv(wait, timeout, &mut self.body)?.into_record() {
                 Ok(record) => Taken { sequence: record.sequence, meta: record.meta, body_bytes: self.body.len() },
                 Err(event) => {
-                    if matches!(event, Received::Replaced { .. }) {
-                        (self.keys, self.gave_up_at) = (StreamKeys::default(), None);
+                    if matches!(event, Received::Replaced { followed: true, .. }) {
+                        self.earlier.add(&std::mem::take(&mut self.keys));
+                        self.gave_up_at = None;
                     }
                     return Ok(event);
                 }
@@ -146,6 +161,9 @@ impl RingFollower {
         if self.keys.key(&taken.meta).is_none() && !self.find_key(taken, timeout) {
             return Ok(Received::TimedOut);
         }
+        let jump = self.keys.pass(&taken.meta, self.followed(taken).gap_last, &self.earlier);
+        self.held = jump.map(|_| Held { taken, until_ns: 0 });
+        let taken = jump.map_or(taken, |first| taken.gap_before(first));
         Ok(Received::Record { sequence: taken.sequence, record: taken })
     }
 
@@ -153,6 +171,7 @@ impl RingFollower {
     fn followed(&self, Taken { sequence, meta, body_bytes }: Taken) -> Followed<'_> {
         let (record, bytes) = (FeedRecord::of(meta.kind), &self.body[..body_bytes]);
         let gap_last = match record {
+            Some(FeedRecord::Gap) if sequence == 0 => self.held.map(|held| held.taken.meta.sequence - 1),
             Some(FeedRecord::Gap) => bytes.first_chunk().map(|bytes| u64::from_le_bytes(*bytes)),
             _ => None,
         };

@@ -19,6 +19,25 @@ struct Known {
     key: String,
     /// [`StreamKeys::searches`] when it was found.
     search: u64,
+    /// The sequence after the last message or gap that the reader got of it; 0 before that.
+    next: u64,
+    /// The reader got such a record from this ring.
+    is_read: bool,
+}
+
+/// The next sequence of each stream that a reader had in earlier rings, by key.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Earlier(BTreeMap<String, u64>);
+
+impl Earlier {
+    /// Adds the streams of a ring. Beyond 65,536 streams, those of the rings before it are forgotten.
+    pub fn add(&mut self, keys: &StreamKeys) {
+        if self.0.len() > 16 * STREAMS_MAX {
+            self.0.clear();
+        }
+        let read = keys.by_index.all().filter(|known| known.next > 0);
+        self.0.extend(read.map(|known| (known.key.clone(), known.next)));
+    }
 }
 
 /// The streams by their index. A reader looks one up for each record.
@@ -43,6 +62,10 @@ impl ByIndex {
     #[cold]
     fn get_higher(&self, index: u32) -> Option<&Known> {
         self.higher.get(&index)
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Known> {
+        self.table.iter().flatten().chain(self.higher.values())
     }
 
     fn get_mut(&mut self, index: u32) -> Option<&mut Known> {
@@ -94,7 +117,10 @@ impl StreamKeys {
             None if !has_room => {}
             _ => {
                 let key = String::from_utf8_lossy(blob).into_owned();
-                self.by_index.insert(meta.stream_index, Known { pad: meta.pad, key, search: self.searches });
+                self.by_index.insert(
+                    meta.stream_index,
+                    Known { pad: meta.pad, key, search: self.searches, next: 0, is_read: false },
+                );
             }
         }
     }
@@ -105,8 +131,48 @@ impl StreamKeys {
         self.by_index.get(meta.stream_index).filter(|known| known.pad == meta.pad).map(|known| known.key.as_str())
     }
 
+    /// Notes a message. Returns false, and notes nothing, if it needs [`StreamKeys::pass`].
+    #[inline(always)]
+    pub fn pass_message(&mut self, meta: &FeedMeta) -> bool {
+        match self.by_index.table.get_mut(meta.stream_index as usize) {
+            Some(Some(known)) if known.pad == meta.pad && known.is_read => {
+                known.next = meta.sequence.wrapping_add(1);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Notes a record. If its stream has jumped since an earlier ring, it notes only the jump, and returns the first missing sequence.
+    pub fn pass(&mut self, meta: &FeedMeta, gap_last: Option<u64>, earlier: &Earlier) -> Option<u64> {
+        let known = self.by_index.get_mut(meta.stream_index).filter(|known| known.pad == meta.pad)?;
+        let has_messages = match FeedRecord::of(meta.kind)? {
+            FeedRecord::Message | FeedRecord::Gap => true,
+            FeedRecord::StreamBegin => false,
+            FeedRecord::StreamEnd | FeedRecord::SideState => return None,
+        };
+        if !known.is_read
+            && let Some(next) = earlier.0.get(&known.key).map(|next| known.next.max(*next))
+            && next < meta.sequence
+        {
+            known.next = meta.sequence;
+            return Some(next);
+        }
+        if has_messages {
+            known.next = gap_last.unwrap_or(meta.sequence).wrapping_add(1);
+            known.is_read = true;
+        }
+        None
+    }
+
+    /// The reader leaves out records on purpose, so the next ring shows no loss.
+    pub fn forget_sequences(&mut self) {
+        let ByIndex { table, higher, .. } = &mut self.by_index;
+        table.iter_mut().flatten().chain(higher.values_mut()).for_each(|known| known.next = 0);
+    }
+
     pub fn all(&self) -> impl Iterator<Item = &str> {
-        self.by_index.table.iter().flatten().chain(self.by_index.higher.values()).map(|known| known.key.as_str())
+        self.by_index.all().map(|known| known.key.as_str())
     }
 
     /// Takes the keys that the ring has, for a reader at sequence `at`. Of the streams of one index it takes `wanted`, or else the

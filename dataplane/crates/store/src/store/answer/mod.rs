@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 pub use self::selection::Selection;
 use crate::store::query::envelopes::Enveloped;
@@ -13,11 +14,13 @@ use crate::store::{MissingSegments, QueryCost, Select};
 use crate::store::{QueryResult, Reader, StoreError, StreamInfo};
 use crate::store::{coverage, parts};
 
+mod losses;
 mod selection;
 #[cfg(all(feature = "capture", feature = "ring"))]
 pub(super) mod whole;
 
 /// The selected records of a store. It is complete if [`Answer::step`] returns no damage and no error.
+/// [`Answer::warnings`] names the messages that the feed has lost.
 ///
 /// Records come in the order of their arrival. The parts of a store are merged by capture time, and each stream keeps its order.
 ///
@@ -57,8 +60,9 @@ pub struct Answer {
     /// Parts that are missing, and parts that have the same messages.
     of_parts: Vec<Damage>,
     harmless: Vec<Damage>,
-    /// The selected times; `None` if the selection is by sequences or arrival indexes.
-    times: Option<(i64, i64)>,
+    /// `None` after an error.
+    selection: Option<Selection>,
+    warnings: OnceLock<coverage::Warnings>,
 }
 
 struct Part {
@@ -101,7 +105,8 @@ impl Answer {
             stream: None,
             of_parts: Vec::new(),
             harmless: Vec::new(),
-            times: None,
+            selection: None,
+            warnings: OnceLock::new(),
         };
         answer.select(selection)?;
         Ok(answer)
@@ -112,6 +117,8 @@ impl Answer {
     /// # Errors
     /// As [`Answer::open`]. The answer has no records then.
     pub fn select(&mut self, selection: &Selection) -> Result<(), StoreError> {
+        self.selection = None;
+        self.warnings.take();
         self.harmless.clear();
         self.of_parts.clear();
         self.has_all &= !selection.unplaced;
@@ -145,18 +152,9 @@ impl Answer {
                 selection.arrival.is_none() && selection.time.is_none_or(|time| coverage::lacks::meet(time, *times));
             self.of_parts.extend(is_selected.then(|| damage.clone()));
         }
-        let is_by_time = selection.sequence.is_none() && selection.arrival.is_none();
-        self.times = is_by_time.then(|| selection.time.unwrap_or((i64::MIN, i64::MAX)));
+        self.selection = Some(selection.clone());
         self.of_parts.extend(selection.time.and_then(|(start, _)| coverage::pruned_start(&self.path, start)));
         Ok(())
-    }
-
-    /// Lines for the user about the selected time. They do not make the answer incomplete.
-    #[doc(hidden)]
-    pub fn warnings(&self) -> Vec<String> {
-        let Some(times) = self.times else { return Vec::new() };
-        let stream = self.stream.map(|stream| self.streams[stream].key.as_str());
-        coverage::warnings(&self.path, times, stream)
     }
 
     /// Adds to the error that the store has lost records: they may be those of the stream.
@@ -288,6 +286,14 @@ impl Answer {
 
 #[cfg(feature = "cli")]
 impl Answer {
+    /// The end marks within the selected times, by stream key. A broken manifest has none.
+    pub(crate) fn end_marks(&self) -> HashMap<String, crate::wire::framing::marks::Point> {
+        let marks = crate::store::coverage::marks(&self.path).unwrap_or_default();
+        let ends = marks.into_iter().filter_map(|(key, marks)| Some((key, marks.end?)));
+        let times = self.selection.as_ref().and_then(|selection| selection.time);
+        ends.filter(|(_, end)| times.is_none_or(|(from, to)| (from..=to).contains(&end.at_ns))).collect()
+    }
+
     /// Whether [`Answer::step`] has nothing more to return.
     #[doc(hidden)]
     pub fn is_at_end(&mut self) -> Result<bool, StoreError> {

@@ -4,6 +4,29 @@ use crate::store::reader::find_stream;
 use crate::store::{Reader, Select, StoreError, StreamInfo, UNPLACED_PREFIX, Wanted, is_unplaced};
 
 /// Selects records. The default selects all, except unplaced packets. All ranges include their ends.
+///
+/// A selection inside a gap has no record, but a warning:
+///
+/// ```
+/// # use sluice_store as sluice;
+/// use sluice::store::{Answer, RecordKind, RecordMeta, Selection, SyncSettings, SyncStore};
+/// use sluice::units::{Side, StreamId};
+///
+/// let folder = tempfile::tempdir()?;
+/// let mut store = SyncStore::create(folder.path(), SyncSettings::default())?;
+/// store.stream_begin_key(StreamId(0), "moldudp64/DAY/r0");
+/// let message = |sequence, capture_ns| RecordMeta::message(StreamId(0), Side::A, sequence, capture_ns);
+/// store.append(&message(1, 100), b"tick")?;
+/// store.append(&RecordMeta { kind: RecordKind::Gap, ..message(2, 900) }, &8_u64.to_le_bytes())?;
+/// store.append(&message(9, 900), b"tick")?;
+/// store.close()?;
+///
+/// let mut selection = Selection::default();
+/// selection.time = Some((400, 500));
+/// let warnings = Answer::open(folder.path(), &selection)?.warnings();
+/// assert!(warnings.concat().contains("messages 2 to 8"));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Selection {

@@ -11,6 +11,7 @@ use self::sleep::Sleep;
 use super::{Followed, RingFollower};
 use crate::ring::consumer::{ConsumerSettings, Received, StartAt};
 use crate::ring::error::RingError;
+use crate::ring::feed::keys::Earlier;
 use crate::ring::feed::part_files::{fault, refused, ring_files};
 use crate::ring::producer_liveness::Producer;
 use crate::ring::wait::Wait;
@@ -26,6 +27,8 @@ impl RingFollower {
     pub(super) fn seek(&mut self, start: StartAt) {
         self.consumer.seek(start);
         self.held = None;
+        self.keys.forget_sequences();
+        self.earlier = Earlier::default();
     }
 }
 
@@ -103,6 +106,8 @@ pub(super) struct Parts {
     producers: Producers,
     /// Lapped and skipped records of all rings, also of earlier ones.
     pub losses: (u64, u64),
+    /// Each new part gets a copy, because a stream can continue in any part.
+    earlier: Earlier,
     taken: Taken,
     body: Vec<u8>,
     /// An error came in the place of `taken`, so the next call returns that record.
@@ -144,6 +149,7 @@ impl Parts {
             turn: (0, TURN_RECORDS),
             producers: Producers::ended(),
             losses: (0, 0),
+            earlier: Earlier::default(),
             taken: Taken::default(),
             body: Vec::new(),
             is_held: false,
@@ -258,6 +264,14 @@ impl Parts {
     pub(super) fn seek(&mut self, start: StartAt) {
         self.parts.iter_mut().for_each(|part| part.ring.seek(start));
         self.is_held = false;
+        self.earlier = Earlier::default();
+    }
+
+    /// Continues the streams of the single ring that the parts have replaced.
+    pub(super) fn continue_after(&mut self, ring: RingFollower) {
+        self.earlier = ring.earlier;
+        self.earlier.add(&ring.keys);
+        self.parts.iter_mut().for_each(|part| part.ring.earlier.clone_from(&self.earlier));
     }
 
     pub(super) fn rings(&self) -> impl Iterator<Item = &RingFollower> {

@@ -36,6 +36,7 @@ impl FeedFollower {
     }
 
     /// Waits for the next record, at most `timeout`. A new ring has its own stream numbers, so the known names are then deleted.
+    /// If a stream continues there with a later sequence, a gap with the flag `FLAG_NOT_HELD` comes first.
     ///
     /// A new mirror can get a message before its key. The message then waits for the key, at most one second.
     ///
@@ -65,6 +66,7 @@ impl FeedFollower {
     fn close_ring(&mut self) {
         if let (Some(parts), Some(ring)) = (&mut self.parts, self.ring.take()) {
             parts.losses = (parts.losses.0.wrapping_add(ring.lapped()), parts.losses.1.wrapping_add(ring.skipped()));
+            parts.continue_after(ring);
         }
     }
 

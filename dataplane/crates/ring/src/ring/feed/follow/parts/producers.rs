@@ -151,6 +151,7 @@ impl Parts {
         if opened.is_empty() {
             return Ok(false);
         }
+        self.parts.iter().for_each(|part| self.earlier.add(&part.ring.keys));
         if !is_same {
             self.parts.clear();
         }
@@ -160,7 +161,8 @@ impl Parts {
         Ok(true)
     }
 
-    fn replace(&mut self, place: usize, part: Part) {
+    fn replace(&mut self, place: usize, mut part: Part) {
+        part.ring.earlier.clone_from(&self.earlier);
         // A producer's ring begins with 1, so records that are overwritten already count as lapped.
         if !part.ring.consumer.geometry().is_sparse() {
             self.losses.0 = self.losses.0.wrapping_add(part.ring.consumer.cursor() - 1);

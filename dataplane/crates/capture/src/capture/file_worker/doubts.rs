@@ -1,0 +1,59 @@
+//! Finds what the merge of files does not correct: wrong checksums, and clocks that differ.
+
+use std::sync::{Arc, OnceLock};
+
+use crate::capture::checksums::{Checksums, KeptDamaged, Sum};
+use crate::feed::channels::ClockWatch;
+use crate::units::Side;
+use crate::wire::framing::segment::Protocol;
+use crate::wire::packet::UdpView;
+
+/// Takes a number of damaged packets, and their times. It is set when the store is open.
+#[doc(hidden)]
+pub type OnDamaged = Arc<OnceLock<Box<dyn Fn(u64, (i64, i64)) + Send + Sync>>>;
+
+pub(super) struct Doubts {
+    protocol: Protocol,
+    /// `None` with one side.
+    clocks: Option<ClockWatch>,
+    checksums: Checksums,
+    kept: KeptDamaged,
+    pub on_damaged: OnDamaged,
+}
+
+impl Doubts {
+    pub fn new(protocol: Protocol, sides: impl ExactSizeIterator<Item = Side>) -> Doubts {
+        Doubts {
+            protocol,
+            clocks: (sides.len() > 1).then(|| ClockWatch::new(sides)),
+            checksums: Checksums::default(),
+            kept: KeptDamaged::default(),
+            on_damaged: OnDamaged::default(),
+        }
+    }
+
+    /// Notes a datagram with messages, from the file at this position.
+    pub fn note(&mut self, file: usize, frame: &[u8], view: &UdpView<'_>, capture_ns: i64) {
+        if self.checksums.of_datagram(file, frame, view) != Sum::Usual {
+            self.kept.note(capture_ns);
+        }
+        if let Some(clocks) = &mut self.clocks
+            && let Ok(segment) = self.protocol.parse(view.payload)
+        {
+            clocks.note(file, &segment, capture_ns);
+        }
+    }
+
+    /// Tells the store its damaged packets. Returns the line about the clocks. A second call does nothing.
+    pub fn finish(&mut self) -> Option<String> {
+        if let Some(tell) = self.on_damaged.get() {
+            self.kept.0.drain(..).for_each(|(packets, times)| tell(packets, times));
+        }
+        let (side, offset_ns) = self.clocks.take()?.late_side()?;
+        Some(format!(
+            "the times of side {side} are {:.3} s later, so messages can be stored twice: \
+             \"sluice feed arbitrate A B --out NEW\" corrects this offset",
+            offset_ns as f64 / 1e9
+        ))
+    }
+}
