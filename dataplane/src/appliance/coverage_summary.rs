@@ -84,7 +84,9 @@ impl<'a> Summary<'a> {
 
     /// The lines below the verdict.
     pub fn details(&self) -> Vec<String> {
-        let cut = |times| format!("The capture is cut at an edge of the asked time. The verdict covers {}.", range_text(times));
+        let cut = |times| {
+            format!("The capture is cut at an edge of the asked time. The verdict covers {}.", range_text(times))
+        };
         let mut lines = Vec::from_iter(self.report.proved_ns.map(cut));
         for CauseTotal { name, total, next_step, spans, .. } in &self.causes {
             lines.push(format!("{name}: {total}"));
@@ -159,13 +161,17 @@ fn next_step(cause: Cause, has_refusals: bool) -> &'static str {
             "\"sluice store verify\" names the files. Restore lost segments from a copy, or import them again"
         }
         Cause::LostOnThisHost => {
-            "check the disk's space and speed. \"sluice feed arbitrate\" merges in another host's copy"
+            "check the disk's space and speed, or a recorded ring's size. \"sluice feed arbitrate\" merges in another host's copy"
         }
-        Cause::NotRunning => "look for a missing file, or in the service's log. \"sluice feed arbitrate\" merges in another copy",
+        Cause::NotRunning => {
+            "look for a missing file, or in the service's log. \"sluice feed arbitrate\" merges in another copy"
+        }
         Cause::LostOnAllSides => {
             "check the network and the NIC's drops. Ask another host or the exchange for these numbers"
         }
-        Cause::LateStart => "merge in a capture of the beginning. To judge only the trading hours, give them with --time",
+        Cause::LateStart => {
+            "merge in a capture of the beginning. To judge only the trading hours, give them with --time"
+        }
         Cause::EndMissing => "merge in a capture of the end. To judge only an earlier time, give it with --time",
         Cause::NotProved => {
             "a proof needs intact packets before and after the time. Give the trading hours with --time, or merge in another copy"

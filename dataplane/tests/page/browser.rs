@@ -9,6 +9,7 @@ use sluice::cli::stat::get;
 use sluice::ring::{ConsumerSettings, RingConsumer, RingProducer, RingSettings, StartAt};
 use sluice::store::{Reader, RecordKind, RecordMeta, SyncSettings, SyncStore};
 use sluice::units::{Side, StreamId};
+use sluice::wire::framing::marks::{Marks, Point};
 
 use super::appliance::{Appliance, NAME};
 use crate::support::command::captured;
@@ -124,6 +125,8 @@ fn write_day(path: &Path) {
         };
         stored.expect("stored");
     }
+    let end = Some(Point { next: 392, at_ns: OPEN_NS + 390 * 60_000_000_000 });
+    (0..5).for_each(|id| store.notes().mark(&format!("moldudp64/CHANNEL-0{id}/r0"), Marks { end, ..Marks::default() }));
     store.close().expect("closed");
 }
 

@@ -370,7 +370,7 @@ async function searches(browser) {
     await found.fill("[name=sequence]", "");
     await found.fill("[name=table]", "trade");
     await found.click("button");
-    await until("a table is shown", async () => assert.equal(await found.textContent("#told"), "The first 20 rows"));
+    await until("a table is shown", async () => assert.match(await found.textContent("#told"), /^The first 20 rows/));
     const names = await found.locator("#rows th").allTextContents();
     assert.deepEqual(names, ["captured", "stream", "sequence", "flags", "timestamp_ns", "symbol", "size", "price", "trade_id"]);
     assert.match(await found.textContent("#rows tbody tr:first-child td:nth-child(8)"), /^[0-9]+\.[0-9]{4}$/);
@@ -417,7 +417,7 @@ async function manySpans(browser) {
   const channels = Array.from({ length: 100 }, (_, at) => ({ channel: `${markup}${at}`, groups: markup, spans: [span("complete", 0, 2e4)] }));
   channels[77].spans = Array.from({ length: 2e4 }, (_, at) => span(at % 2 ? "complete" : causes[Math.floor(at / 3000)], at, at + 1));
   const totals = causes.map((cause) => ({ cause, name: cause, total: "many", next_step: "none" }));
-  const json = { complete: false, end_proved: true, verdict: "Incomplete", times_ns: [0, 2e13], warnings: [markup], spans: [], channels, causes: totals };
+  const json = { state: "incomplete", complete: false, end_proved: true, verdict: "Incomplete", times_ns: [0, 2e13], warnings: [markup], spans: [], channels, causes: totals };
   const { context, page, wrong } = await open(browser, 360, "dark");
   await page.route((to) => to.pathname === "/coverage", (route) => route.fulfill({ json }));
   await page.goto(`${url}?limit=1`);

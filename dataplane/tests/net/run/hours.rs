@@ -49,7 +49,8 @@ fn a_stop_outside_the_hours_leaves_the_day_complete_but_a_loss_does_not() {
         expect(day_after(&closed(), &[]), true, "Closed: ");
         let mut publisher = Publisher::new(7, 10);
         expect(day_after(&closed(), &[publisher.frame(1)]), true, "Complete: 1 channel");
-        let open = |from: i64| format!("hours = {{ zone = 'UTC', open = ['Mon-Sun {}-{}'] }}", hour(from), hour(from + 1));
+        let open =
+            |from: i64| format!("hours = {{ zone = 'UTC', open = ['Mon-Sun {}-{}'] }}", hour(from), hour(from + 1));
         // New hours do not change the past.
         expect(day_after(&open(-3), &[]), true, "Complete: 1 channel");
         let missed = day_after(&open(3), &[]);

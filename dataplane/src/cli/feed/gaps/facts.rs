@@ -57,11 +57,15 @@ impl Numbers {
         let side_of = |span: &Span| asked.map(|asked| (span.to_ns < asked.0, span.from_ns > asked.1));
         let mut spans = Vec::<Span>::new();
         let mut first = self.first;
-        let mut from_ns = earliest(GapTimes::beginning_with, first).unwrap_or(begin_ns);
+        // Beside a gap at an end of the run, a packet with the right number belongs to another run.
+        let has_first = self.gaps.first().is_none_or(|gap| first < gap.first);
+        let mut from_ns = earliest(GapTimes::beginning_with, first).filter(|_| has_first).unwrap_or(begin_ns);
         for gap in &self.gaps {
             let before_ns =
                 earliest(GapTimes::ending_before, gap.first).filter(|_| first < gap.first).unwrap_or(from_ns);
-            let after_ns = earliest(GapTimes::beginning_with, gap.last + 1).unwrap_or(before_ns);
+            let after_ns = earliest(GapTimes::beginning_with, gap.last + 1)
+                .filter(|_| gap.last + 1 < self.next)
+                .unwrap_or(before_ns);
             let lost = span(Cause::LostOnAllSides, (before_ns, after_ns), (gap.first, gap.last));
             let is_full = spans.len() >= SPANS_MAX;
             match spans.last_mut().filter(|last| is_full && side_of(last) == side_of(&lost)) {

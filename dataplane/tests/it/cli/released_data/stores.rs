@@ -162,7 +162,7 @@ fn a_released_store_with_losses_gives_its_rows_and_names_each_loss() {
         let report: Value = serde_json::from_str(&report).expect("JSON");
         assert_eq!(report["complete"], false);
         let spans = report["channels"][0]["spans"].as_array().expect("a list");
-        let lost = spans.iter().filter(|span| span["cause"] != "complete");
+        let lost = spans.iter().filter(|span| span["cause"] != "complete" && span["cause"] != "not_proved");
         lost.map(|span| json!([span["first"], span["last"], span["cause"], span["detail"]])).collect()
     };
     let on_all_sides = json!([101, 103, "lost_on_all_sides", ""]);

@@ -38,7 +38,10 @@ fn a_command_that_moves_each_segment_away_raises_no_alarm() {
         assert!(status["missed_segments"] == 0 && !told.contains("ERROR") && !told.contains("missing"), "{told}");
         for words in [&["store", "coverage", "store"][..], &["store", "verify", "store"]] {
             let output = command_in(folder, words).output().expect("it starts");
-            assert!(!matches!(output.status.code(), Some(1 | 3)) && !output.stdout.starts_with(b"Incomplete"), "{output:?}");
+            assert!(
+                !matches!(output.status.code(), Some(1 | 3)) && !output.stdout.starts_with(b"Incomplete"),
+                "{output:?}"
+            );
         }
     }
     assert!(has_only_segments(&folder.join("moved")));

@@ -136,7 +136,6 @@ impl Protocol {
     }
 
     /// Whether the packets name their session.
-    #[cfg(feature = "capture")]
     #[doc(hidden)]
     pub fn names_session(self) -> bool {
         match self {

@@ -413,7 +413,13 @@ impl GapScanner {
             }
             runs.open(rank, claim, self.detectors.len() as u32);
             let detector = GapDetector::growing(self.settings.gaps_max, base);
-            self.detectors.push(Scanned { detector, unconfirmed: 0, last_arrival: 0, edges: Edges::default(), trace: Trace::default() });
+            self.detectors.push(Scanned {
+                detector,
+                unconfirmed: 0,
+                last_arrival: 0,
+                edges: Edges::default(),
+                trace: Trace::default(),
+            });
         } else {
             runs.accept(place, claim);
         }

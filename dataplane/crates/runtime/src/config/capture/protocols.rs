@@ -196,6 +196,27 @@ pub enum FeedProtocol {
     Other(&'static str),
 }
 
+/// The time between two heartbeats. `None` if it is at most 2 s, or if the protocol is not built in.
+#[doc(hidden)]
+pub fn slow_heartbeat_ns(name: &str) -> Option<i64> {
+    let seconds = match name {
+        // BOX HSVF Multicast 1.9, 3.3.12.
+        "sola" => 60,
+        // CME MDP 3.0 client wiki, "System Startup".
+        "cme-mdp3" => 30,
+        // CQS 2.10a, 6.2.6; OPRA 6.3a, 6.06.8.
+        "cta" | "opra" => 10,
+        // Coinbase Derivatives Multicast UDP Market Data API 1.7.
+        "coinbase-derivatives" => 5,
+        // Its snapshot groups pause for so long in a real capture.
+        "deribit" => 30,
+        // Assumed: the venue configures the time (T7 EOBI 14.1, 4.15), or no specification confirms it.
+        "eobi" | "t7-fast" | "moex-simba" | "twse" | "nse-mtbt" | "tmx-xmt" => 30,
+        _ => return None,
+    };
+    Some(seconds * NANOS_PER_SECOND)
+}
+
 impl FeedProtocol {
     pub fn name(self) -> &'static str {
         match self {
@@ -205,24 +226,8 @@ impl FeedProtocol {
         }
     }
 
-    /// The time between two heartbeats. `None` if it is at most 2 s, or if the protocol is not built in.
     pub(super) fn slow_heartbeat_ns(self) -> Option<i64> {
-        let seconds = match self.name() {
-            // BOX HSVF Multicast 1.9, 3.3.12.
-            "sola" => 60,
-            // CME MDP 3.0 client wiki, "System Startup".
-            "cme-mdp3" => 30,
-            // CQS 2.10a, 6.2.6; OPRA 6.3a, 6.06.8.
-            "cta" | "opra" => 10,
-            // Coinbase Derivatives Multicast UDP Market Data API 1.7.
-            "coinbase-derivatives" => 5,
-            // Its snapshot groups pause for so long in a real capture.
-            "deribit" => 30,
-            // Assumed: the venue configures the time (T7 EOBI 14.1, 4.15), or no specification confirms it.
-            "eobi" | "t7-fast" | "moex-simba" | "twse" | "nse-mtbt" | "tmx-xmt" => 30,
-            _ => return None,
-        };
-        Some(seconds * NANOS_PER_SECOND)
+        slow_heartbeat_ns(self.name())
     }
 
     /// The protocol with this name. `check` reports unknown names.

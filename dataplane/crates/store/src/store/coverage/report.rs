@@ -14,7 +14,7 @@ pub struct Report {
     /// The asked time lies outside the trading hours, and has no message.
     #[serde(skip)]
     pub is_closed: bool,
-    /// The part of the asked time that was judged, if a file was cut at its edge.
+    /// The part of the asked time that was judged, if a file was cut at its edge, or a store begins within a session.
     pub proved_ns: Option<(i64, i64)>,
     /// False for [`State::NotProved`], and if records can be missing behind the last one.
     pub end_proved: bool,

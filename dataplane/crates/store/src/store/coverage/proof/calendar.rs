@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use super::facts::Watch;
-use super::times::{ALWAYS, TimeSet, Times, dates_of};
+use super::channels::Line;
+use super::times::{TimeSet, Times, dates_of};
 use crate::config::capture::hours::Hours;
 use crate::values::day::DAY_NS;
 
@@ -29,16 +29,19 @@ pub(super) struct Calendar {
 }
 
 impl Calendar {
-    /// `watches` are in order. The first hours also hold for the time before them.
-    pub(super) fn new(watches: &[Watch], open_times: &OpenTimes) -> Calendar {
+    pub(super) fn new(line: &Line, open_times: &OpenTimes) -> Calendar {
         let mut changes =
-            Vec::from_iter(watches.iter().filter_map(|watch| Some((watch.times.0, watch.terms?.hours_id))));
+            Vec::from_iter(line.watches.iter().filter_map(|watch| Some((watch.times.0, watch.terms?.hours_id))));
         changes.dedup_by_key(|(_, id)| *id);
         let mut open = Vec::new();
-        let mut without_hours = Vec::from_iter(changes.is_empty().then_some(ALWAYS));
+        // The first hours also hold before the first start, unless an import or an earlier release has data of that time.
+        if let Some((start_ns, _)) = changes.first_mut().filter(|(start_ns, _)| !line.has_data_before(*start_ns)) {
+            *start_ns = i64::MIN;
+        }
+        let mut without_hours = vec![(i64::MIN, changes.first().map_or(i64::MAX, |first| first.0))];
+        without_hours.retain(|times| times.0 < times.1);
         for (nth, (start_ns, id)) in changes.iter().enumerate() {
-            let from = if nth == 0 { i64::MIN } else { *start_ns };
-            let valid = (from, changes.get(nth + 1).map_or(i64::MAX, |next| next.0));
+            let valid = (*start_ns, changes.get(nth + 1).map_or(i64::MAX, |next| next.0));
             match open_times.0.get(id) {
                 Some(times) => open.extend(times.within(valid).ranges()),
                 None => without_hours.push(valid),

@@ -9,6 +9,9 @@ use crate::store::coverage::fact::meet;
 use crate::store::coverage::report::{Channel, Span};
 use crate::store::{RAW_PREFIX, parse_key};
 
+/// A watch begins at the first look at its channel. Packets can come so much earlier.
+const FIRST_LOOK_NS: i64 = 3 * crate::units::NANOS_PER_SECOND;
+
 /// The addresses in `A=239.1.1.1:30001 B=239.1.1.2:30001`. An edit can give a group to another side.
 pub(crate) fn addresses(groups: &str) -> impl Iterator<Item = &str> {
     groups.split(' ').filter_map(|group| Some(group.split_once('=')?.1))
@@ -33,6 +36,21 @@ impl Line {
     pub(super) fn is_called(&self, name: &str) -> bool {
         let has_name = |session: &Session| session.name() == name || session.key == name;
         self.groups == name || addresses(&self.groups).any(|group| group == name) || self.sessions.iter().any(has_name)
+    }
+
+    /// Whether it has packets from before a start of the capture.
+    pub(super) fn has_data_before(&self, start_ns: i64) -> bool {
+        self.sessions.first().is_some_and(|first| first.times.0 < start_ns.saturating_sub(FIRST_LOOK_NS))
+    }
+
+    /// The times of its sessions that are from files.
+    pub(super) fn imported(&self) -> TimeSet {
+        let live = TimeSet::of(self.watched.hull());
+        let pieces = self.sessions.iter().flat_map(|session| match self.watched.meets(session.times) {
+            true => TimeSet::one(session.times).without(&live).ranges().to_vec(),
+            false => vec![session.times],
+        });
+        TimeSet::of(pieces)
     }
 
     pub(super) fn terms_at(&self, ns: i64) -> Option<Terms> {
@@ -78,7 +96,7 @@ pub(super) fn lines(runs: Vec<Run>, watches: Vec<Watch>, silences: Vec<(String, 
         for (_, older) in run.groups.drain(..).filter(|groups| groups.1 != newest) {
             entries.entry(older).or_default().successor = Some(newest.clone());
         }
-        entries.entry(newest).or_default().sessions.extend(Session::of(run));
+        entries.entry(newest).or_default().sessions.extend(Session::all_of(run));
     }
     for watch in watches {
         entries.entry(watch.groups.clone()).or_default().watches.push(watch);

@@ -48,6 +48,7 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
     let open_times = OpenTimes::new(&hours, around(scene.extent, scene.closed(asked)));
     let mut all_expected = pruned.ranges().to_vec();
     let mut skipped_dates = Vec::new();
+    let mut latest_start = None;
     let mut has_proof = false;
     let mut is_closed = true;
     for line in lines {
@@ -58,7 +59,7 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
         let mut own_asked = asked;
         let mut found = Vec::new();
         if !is_quiet && line.can_prove() {
-            let calendar = Calendar::new(&line.watches, &open_times);
+            let calendar = Calendar::new(&line, &open_times);
             let due = calendar.open.and(&expected);
             let captured = &scene.captured;
             let mut seams =
@@ -67,12 +68,15 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
             own_asked = seams.asked;
             found.extend(line.silences.iter().filter(|span| calendar.open.within(span.times()).meets(asked)).cloned());
             skipped_dates.extend(seams.skipped_dates(scene.extent.1));
+            let late = line.sessions.first().filter(|first| asked.0 == i64::MIN && first.is_late());
+            latest_start = latest_start.max(late.map(|first| first.times.0));
             has_proof |= is_expected;
             is_closed &= !due.meets(scene.closed(asked));
         }
         if own_asked != asked {
             let proved = report.proved_ns.unwrap_or(asked);
-            report.proved_ns = Some((proved.0.max(own_asked.0), proved.1.min(own_asked.1)));
+            let from = proved.0.max(own_asked.0);
+            report.proved_ns = Some((from, proved.1.min(own_asked.1).max(from)));
         }
         let channel = line.into_channel(own_asked, found);
         if is_expected || !channel.spans.is_empty() {
@@ -101,9 +105,14 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
     let best = if has_proof && !has_doubt { State::Complete } else { State::NotProved };
     report.state = report.all_spans().map(|span| span.cause.state()).fold(best, State::max);
     report.complete = report.state == State::Complete;
+    if let Some(from) = latest_start.filter(|_| report.complete) {
+        // The store begins in the middle of a session.
+        let last = report.all_spans().map(|span| span.to_ns).max().filter(|_| asked.1 == i64::MAX);
+        report.proved_ns = Some((from, last.unwrap_or(report.proved_ns.unwrap_or(asked).1).max(from)));
+    }
     report.end_proved = report.complete || (report.state == State::Incomplete && !has_open_end);
     assert!(!report.complete || !report.channels.is_empty(), "only a channel can prove a time");
-    assert!(report.proved_ns.is_none() || question.times.is_some(), "only an asked time has edges");
+    assert!(report.proved_ns.is_none_or(|(from, to)| asked.0 <= from && from <= to), "only asked time is proved");
     report
 }
 
@@ -135,11 +144,11 @@ struct Scene {
 impl Scene {
     fn of(lines: &[Line], is_running: bool) -> Scene {
         let processes = TimeSet::of(lines.iter().flat_map(|line| line.watched.ranges()).copied());
-        let mut of_files = Vec::new();
+        let mut of_files = Vec::<Times>::new();
         let mut dates = HashMap::<String, Vec<Times>>::new();
         for line in lines {
             let sessions = line.sessions.iter().map(|session| session.times);
-            of_files.extend(sessions.clone().filter(|&times| !line.watched.meets(times)));
+            of_files.extend(line.imported().ranges());
             dates.entry(line.protocol.clone()).or_default().extend(sessions.map(dates_of));
         }
         let sessions = lines.iter().flat_map(|line| &line.sessions).map(|session| session.times);

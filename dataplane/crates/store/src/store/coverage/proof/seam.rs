@@ -214,9 +214,8 @@ impl<'a> Seams<'a> {
         if self.is_cut_by_retention(seam) {
             return Vec::new();
         }
-        // The first packet can come before the first look at the channel.
         let start_ns = self.line.watched.hull().map(|watched| watched.0);
-        let start_ns = start_ns.filter(|&start_ns| start_ns <= first_ns.saturating_add(WRITTEN_AFTER_NS));
+        let start_ns = start_ns.filter(|&start_ns| !self.line.has_data_before(start_ns));
         let Some(begin_ns) = start_ns.max(self.kept_from.filter(|&from| from <= first_ns.saturating_add(1))) else {
             let at_ns = first_ns.min(self.asked.1);
             return Vec::from_iter(first.is_late().then(|| late_start(first, (at_ns, at_ns))));

@@ -45,8 +45,22 @@ fn is_gap(span: &Span) -> bool {
 }
 
 impl Session {
+    /// Without a session id, the heartbeats of each morning are equal. So those of an earlier day are a session of their own.
+    pub(super) fn all_of(mut run: Run) -> impl Iterator<Item = Session> {
+        let opening = run.heartbeats.iter().filter(|point| Some(point.next) == run.base).map(|point| point.at_ns);
+        let mut times = Vec::from_iter(opening.chain(run.spans.first().map(|span| span.from_ns)));
+        times.sort_unstable();
+        let pause = times.windows(2).rfind(|two| two[1].saturating_sub(two[0]) > PAUSE_NS_MAX);
+        let earlier = pause.filter(|_| run.rules.is_some_and(|rules| !rules.has_session_id)).map(|pause| {
+            run.heartbeats.retain(|point| point.at_ns > pause[0]);
+            let heartbeats = Vec::from_iter(run.base.map(|next| Point { next, at_ns: times[0] }));
+            Run { key: run.key.clone(), rules: run.rules, base: run.base, heartbeats, ..Run::default() }
+        });
+        earlier.into_iter().chain([run]).filter_map(Session::of)
+    }
+
     /// `None` for a run without a packet.
-    pub(super) fn of(run: Run) -> Option<Session> {
+    fn of(run: Run) -> Option<Session> {
         let Run { key, rules, base, mut spans, mut heartbeats, mut ends, .. } = run;
         let first = spans.first().and_then(|span| span.first).or(base)?;
         let next = spans.last().and_then(|span| span.last).map_or(first, |last| last.saturating_add(1));

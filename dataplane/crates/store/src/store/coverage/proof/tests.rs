@@ -196,3 +196,11 @@ fn a_session_does_not_prove_another_one_in_its_group() {
     assert!(judge(facts.clone(), &Question { times, without: names.clone(), ..Question::default() }).complete);
     assert!(judge(facts, &Question { times, quiet: names, ..Question::default() }).complete);
 }
+
+#[test]
+fn equal_heartbeats_of_two_mornings_do_not_prove_the_day_between_them() {
+    let mut facts = kept(Rules { has_session_id: false, ..ALL_MARKS }, |hour| hour >= 24);
+    facts.runs[0].heartbeats.push(Point { next: 1, at_ns: 8 * HOUR });
+    let hours = |day| Some((day * DAY_NS + 9 * HOUR, day * DAY_NS + 15 * HOUR));
+    assert_eq!([0, 1].map(|day| state(&facts, hours(day))), [State::Incomplete, State::Complete]);
+}
