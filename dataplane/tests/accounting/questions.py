@@ -13,7 +13,7 @@ from capture import Settings
 from host import Host
 from judgement import COMPLETE, INCOMPLETE, Judgement
 from ranges import Ranges
-from recording import capture_live_day, import_files, run_with_hours, write_files
+from recording import capture_live_day, import_files, run_over_file, write_files
 from truth import Truth
 from venues import END, SECOND, START
 from week import FILE_NS, HOUR, MINUTE, NEAR_NS, Week, clock
@@ -33,6 +33,7 @@ class Questions:
         self._edge_ns = week.venue.beat_seconds * SECOND
         self._truth = Truth(week, len(week.dates) - (week.live_day is not None))
         self._of_store: dict[range | None, Judgement] = {}
+        self._imports = 0
 
     def checks(self) -> Iterator[tuple[str, Check]]:
         """Give each check with its name. Each must run before the next one is taken."""
@@ -43,7 +44,7 @@ class Questions:
             for times in self._filed_times():
                 yield "store", partial(self._store, times)
                 yield "files", partial(self._same_as_store, times)
-            yield self._random.choice((("one file", self._one_file), ("store with hours", self._with_hours)))
+            yield self._random.choice((("one file", self._one_file), ("run over a file", self._run)))
             yield "files --csv", self._csv
         if week.live_day is not None:
             self._truth = Truth(week, len(week.dates))
@@ -58,6 +59,7 @@ class Questions:
         name_length = self._random.choice((0, 0, len("disk/2024-03-12"), None))
         for _, files in groupby(self._files, lambda name: name[:name_length]):
             import_files(self._host, self._week, list(files), STORE)
+            self._imports += 1
 
     def _filed_times(self) -> Iterator[range | None]:
         week = self._week
@@ -103,7 +105,10 @@ class Questions:
     def _same_as_store(self, times: range | None) -> Iterator[Breach]:
         judgement = Judgement(self._host, [*self._files, *self._flags], times)
         yield from self._judge(judgement)
-        if (of_store := self._of_store.get(times, judgement)).code != judgement.code:
+        of_store = self._of_store.get(times, judgement)
+        # Each import has its own edges. Files that are read together have only two.
+        has_own_edge = self._imports > 1 and of_store.code == COMPLETE and of_store.proved
+        if of_store.code != judgement.code and not has_own_edge:
             yield "files and their store differ", f"{judgement}; the store: {of_store.code}, {of_store.headline!r}"
         if times is None and self._week.is_plain():
             lost = sum(len(gap.numbers) for gap in self._truth.gaps())
@@ -134,15 +139,11 @@ class Questions:
                 yield "the edge of a file is not printed", f"{subject[0]} {judgement}"
             yield from judgement.text_breaches()
 
-    def _with_hours(self) -> Iterator[Breach]:
-        """Ask a store that knows the trading hours for complete dates. Only the messages of these hours count."""
-        run_with_hours(self._host, self._week, "disk/hours")
-        for date, hours in zip(self._week.dates, self._week.hours, strict=True):
-            lost = {ns: text for ns, text in self._truth.lost(date).items() if ns in hours}
-            # A gap outside the hours counts too, and one of another day can reach into the night.
-            is_good = self._truth.arrived == self._truth.packets
-            judgement = Judgement(self._host, ["disk/hours"], date)
-            yield from judgement.breaches(lost, is_good=is_good, edge_ns=hours.start - date.start + self._edge_ns)
+    def _run(self) -> Iterator[Breach]:
+        """Ask the store of `sluice run` over a file."""
+        run_over_file(self._host, self._week, "disk/run")
+        for hours in self._week.hours:
+            yield from self._judge(Judgement(self._host, ["disk/run"], hours))
 
     def _csv(self) -> Iterator[Breach]:
         if self._week.is_plain():

@@ -14,7 +14,7 @@ import duckdb
 
 import notes
 from answer import ALL, Answer, Row, Span
-from exchange import CHANNEL_OF_GROUP, GAP, INCOMPLETE, Cause, Exchange, group
+from exchange import CHANNEL_OF_GROUP, GAP, INCOMPLETE, UNSEEN, Cause, Exchange, group
 from host import Host
 from judgement import time_flag
 from sandbox import ProgramError
@@ -239,7 +239,7 @@ class Readers:
             if len(named) != 1:
                 raise ProgramError(f"{channel['channel']} has the groups {channel['groups']!r}")
             spans += (_coverage_span(span, min(named)) for span in channel["spans"])
-        end_ns = max((span.times_ns.stop for span in spans), default=0)
+        end_ns = max((span.times_ns.stop for span in spans if not span.cause & UNSEEN), default=0)
         lacking = [_reopened(span, end_ns) for span in spans if span.cause]
         lacking += (Span(Cause.PRUNED) for line in report["warnings"] if _cause(line) == Cause.PRUNED)
         return Answer(

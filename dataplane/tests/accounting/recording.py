@@ -11,7 +11,7 @@ from capture import PORT, Capture, Settings, section
 from exchange import FIRST_CHANNELS, SIDES, group
 from host import Host, cpus
 from sandbox import Sandbox, wait
-from week import CLOSE, FILE_NS, HOUR, NOON, OPEN, Week, clock
+from week import CLOSE, FILE_NS, HOUR, NOON, OPEN, Week
 
 # A live day rests at these planned times. Questions about it begin and end there.
 RESTS = (OPEN, NOON - HOUR, NOON, NOON + 2 * HOUR, CLOSE)
@@ -33,8 +33,8 @@ def import_files(sandbox: Sandbox, week: Week, files: list[str], store: str) -> 
     sandbox.run("feed", "arbitrate", "--side-a", *files, *flags, codes=(0,) if week.is_plain() else (0, 3))
 
 
-def run_with_hours(sandbox: Sandbox, week: Week, store: str) -> None:
-    """Let `sluice run` read the week from one file, with the trading hours in its configuration."""
+def run_over_file(sandbox: Sandbox, week: Week, store: str) -> None:
+    """Let `sluice run` read the week from one file."""
     file = f"{store}.pcap"
     (sandbox.folder / file).write_bytes(week.pcap(week.packets))
     text = section("[control]", listen=f"127.0.0.1:{PORT}", stall="1h", drain="1h")
@@ -46,7 +46,6 @@ def run_with_hours(sandbox: Sandbox, week: Week, store: str) -> None:
     for side in SIDES:
         groups = [group(channel, side) for channel in FIRST_CHANNELS]
         text += section("[[feed.side]]", name=side, source="file", file=file, core="c", groups=groups)
-    text += section("[feed.hours]", zone="UTC", open=[f"Mon-Fri {clock(OPEN)}-{clock(CLOSE)}"])
     (sandbox.folder / "files.toml").write_text(text)
     sandbox.run("run", "files.toml")
 

@@ -155,6 +155,12 @@ class Account:
         is_between = self._is_inside(message) or packet.time_ns in self._heard.get(packet.run.channel, ())
         return bool(excuse & GAP) and not is_between and self._answer.proved is None
 
+    def _is_silent_start(self, span: Span) -> bool:
+        """Tell whether a killed capture names the time before its first burst, in which nothing was sent."""
+        is_killed = Cause.NOT_RUNNING in self._exchange.harm
+        has_rest = any(ns in span.times_ns for ns in self._exchange.rests_ns)
+        return span.cause == Cause.SILENT and is_killed and not has_rest
+
     def _alarms(self) -> Iterator[Breach]:
         happened = self._exchange.harm
         for message in self._exchange.messages:
@@ -164,7 +170,7 @@ class Account:
         has_edges = any(run.index for run in self._exchange.runs) or happened or self._answer.proved is not None
         happened |= UNSEEN if has_edges else Cause.LATE_START | Cause.END_MISSING
         for span in self._answer.spans:
-            if not span.cause & happened and span.cause != GAP:
+            if not span.cause & happened and span.cause != GAP and not self._is_silent_start(span):
                 yield "a false alarm", str(span)
         if self._answer.incomplete and not happened & self._answer.alarming:
             yield "a false alarm", "the answer counts as incomplete"

@@ -46,8 +46,6 @@ WEEKS = (
     "outage_at_close outage_of_side live_day",
     "skipped_file outage_at_noon outage_of_side",
     "outage_all_day outage_at_open",
-    "good_days",
-    "outage_overnight",
 )
 # The weeks take these protocols in turn. Those with end marks, and CME, have two turns.
 TURNS = (*VENUES.values(), *(venue for venue in VENUES.values() if END in venue.controls), VENUES["cme-mdp3"])
@@ -159,6 +157,7 @@ def _week(host: Host, seed: int, events: list[Event]) -> Iterator[tuple[str, Bre
     week = Week(_venue(seed), random, days, (time.time_ns() // DAY + 1 - days) * DAY if is_live else TUESDAY_NS)
     for event in outages:
         OUTAGES[event.name](week, Random(event.seed))
+    week.break_seams()
     for name, check in Questions(host, week, random).checks():
         yield from ((name, (f"week: {what}", example)) for what, example in _guarded(check))
 

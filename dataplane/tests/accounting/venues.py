@@ -59,7 +59,7 @@ def _sbe(template: int, body: bytes) -> bytes:
 
 
 def _header(p: Fields) -> Header:
-    return Header(p.session * 10 + p.unit, p.number, p.ns, restarted=p.number == 1, product=589)
+    return Header(p.session * 10 + p.unit, p.number, p.ns, restarted=p.number == 1, product=588 + p.unit)
 
 
 def _iex(p: Fields) -> bytes:
@@ -152,7 +152,9 @@ def _optiq(p: Fields) -> bytes:
 
 def _eobi(p: Fields) -> bytes:
     eobi = PROTOCOLS["eobi"]
-    return eobi.payload(_header(p), list(map(eobi.message, p.texts)) or [pack("<HHII4x", 16, 13001, 0xFFFFFFFF, 1)])
+    # The heartbeat has the number of the product's last message. It differs between the products.
+    heartbeat = pack("<HHII4x", 16, 13001, 0xFFFFFFFF, p.offset + p.unit)
+    return eobi.payload(_header(p), list(map(eobi.message, p.texts)) or [heartbeat])
 
 
 def _hkex(p: Fields) -> bytes:

@@ -126,6 +126,14 @@ class Week:
         pairs = [] if self.venue.names_sessions else pairwise(filter(None, arrived))
         return [(old, new) for old, new in pairs if old[0].channel == new[0].channel]
 
+    def break_seams(self) -> None:
+        """Lengthen each outage from a number of one day to the same number of another. No number could show it."""
+        for old, new in self.restarts():
+            for packet in new if any(packet.fields.texts for packet in old) else ():
+                if packet.numbers.start != old[-1].numbers.stop:
+                    break
+                packet.sides = ""
+
     def is_plain(self) -> bool:
         """Tell whether each side shows each restart. Otherwise nobody can know how many messages are missing."""
         return all(
