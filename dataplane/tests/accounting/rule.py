@@ -209,6 +209,10 @@ class Verdict(NamedTuple):
         yield from self._faults(overview)
         losses = next(answer for answer in overview["answers"] if answer["topic"] == "losses")
         said = "; ".join(f"{row['subject']}: {row['state']}" for row in losses["rows"] if row["level"] != "good")
+        # Only a new session can move losses to the list of the earlier days.
+        if any(message.packet.run.index for message in self.excuses):
+            earlier = (row for answer in overview["answers"] if answer["topic"] == "earlier" for row in answer["rows"])
+            said += "".join(f"; {row['subject']}: {row['state']}" for row in earlier)
         gaps = sum(int(count.replace(",", "")) for count in re.findall(r"([\d,]+) messages? lost on every side", said))
         at_least, at_most = self._numbers(missing, Cause.LOST_ON_ALL_SIDES)
         if not at_least <= gaps <= at_most:

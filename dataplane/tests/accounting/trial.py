@@ -74,7 +74,9 @@ def choose(seed: int, *, only_week: bool = False) -> list[Event]:
 
 def _choose_day(seed: int) -> list[Event]:
     random, theme = Random(f"events {seed}"), THEMES[seed % len(THEMES)]
-    names = [*theme, *random.choices(list(ACTIONS), k=random.randint(0, EVENTS_MAX - len(theme)))] if theme else []
+    # Of the fixed seeds, only one has several sessions. This keeps the default run short.
+    others = [name for name in ACTIONS if seed >= len(THEMES) or name not in SESSIONS]
+    names = [*theme, *random.choices(others, k=random.randint(0, EVENTS_MAX - len(theme)))] if theme else []
     random.shuffle(names)
     return [Event(name, random.randrange(1000)) for name in names or [QUIET]]
 

@@ -5,7 +5,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from exchange import FIRST_CHANNELS, SIDES
-from venues import END
+from venues import END, START
 from week import SIDE_NS, Sent, Week
 
 
@@ -74,6 +74,9 @@ class Truth:
         for session in self.sessions:
             for has_arrived, spell in groupby(session, lambda packet: bool(packet.sides)):
                 packets = list(spell)
+                if session[0].fields.kind is START and not session[0].sides:
+                    # Until the first data, a heartbeat need not show whether the lost start is still to come.
+                    packets = [packet for packet in packets if packet.numbers.stop > session[0].numbers.stop]
                 # After an outage, a few heartbeats need not begin a stream.
                 has_data = sum(bool(packet.fields.texts) for packet in packets) > 1
                 if has_arrived and has_data and packets[0].ns + SIDE_NS <= times.start and times.stop <= packets[-1].ns:
