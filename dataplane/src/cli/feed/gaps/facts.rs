@@ -46,10 +46,15 @@ impl Numbers {
         intervals::count(&self.gaps).saturating_add(self.unlisted)
     }
 
-    /// The messages and the gaps in turn. `times` has the packets with messages, and the run began at `begin_ns`.
-    pub fn spans(&self, key: &str, times: &[GapTimes], begin_ns: i64, asked: Option<(i64, i64)>) -> Vec<Span> {
+    /// The messages and the gaps in turn. `run` has the beginnings of this run and of the next.
+    ///
+    /// The first of `times` has the messages. Further ones are from a merge, and also have heartbeats.
+    pub fn spans(&self, key: &str, times: &[GapTimes], run: (i64, i64), asked: Option<(i64, i64)>) -> Vec<Span> {
+        let (begin_ns, until_ns) = run;
         let earliest = |find: fn(&GapTimes, u64, i64) -> Option<i64>, number| {
-            times.iter().filter_map(|times| find(times, number, begin_ns)).min_by_key(|&ns| (ns < begin_ns, ns))
+            let all = times.iter().filter_map(|times| find(times, number, begin_ns));
+            let of_message = find(&times[0], number, begin_ns).filter(|ns| (begin_ns..until_ns).contains(ns));
+            of_message.or_else(|| all.min_by_key(|&ns| (ns < begin_ns, ns)))
         };
         let span = |cause, (from, to): (i64, i64), numbers| {
             Span::during(cause, (from.min(to), from.max(to)), String::new()).with_numbers(key, numbers)

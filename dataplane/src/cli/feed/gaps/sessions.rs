@@ -277,7 +277,7 @@ impl Session<'_> {
             lost = lost.saturating_add(numbers.lost());
             runs.push(Run {
                 base: Some(numbers.first),
-                spans: numbers.spans(&name, &gap_times, begin_ns, asked),
+                spans: numbers.spans(&name, &gap_times, (begin_ns, until_ns), asked),
                 heartbeats: between(&heartbeats, begin_ns, until_ns).into(),
                 ends: own_ends.iter().copied().filter(|end| end.next == numbers.next).collect(),
                 key: name,

@@ -34,7 +34,10 @@ pub(super) struct Line {
 
 impl Line {
     pub(super) fn is_called(&self, name: &str) -> bool {
-        let has_name = |session: &Session| session.name() == name || session.key == name;
+        let has_name = |session: &Session| {
+            let mut keys = session.spans.iter().filter_map(|span| span.stream.as_ref()).chain([&session.key]);
+            keys.any(|key| key == name || name_of(key) == name)
+        };
         self.groups == name || addresses(&self.groups).any(|group| group == name) || self.sessions.iter().any(has_name)
     }
 
@@ -191,7 +194,7 @@ impl Entry {
 /// Sessions that send at the same time are different channels: one must not prove the time of the other.
 fn one_after_another(sessions: Vec<Session>, heartbeat_ns: i64) -> Vec<Vec<Session>> {
     let mut rows = Vec::<Vec<Session>>::new();
-    let mut row_of_name = HashMap::<String, usize>::new();
+    let mut row_of_id = HashMap::<String, usize>::new();
     // The time of each row's last message, and the row's index.
     let mut free = BTreeSet::<(i64, usize)>::new();
     let busy = |row: &[Session]| row.last().map_or((0, 0), |session| session.busy.unwrap_or(session.times));
@@ -203,7 +206,7 @@ fn one_after_another(sessions: Vec<Session>, heartbeat_ns: i64) -> Vec<Vec<Sessi
         let is_free =
             |&(last_ns, index): &(i64, usize)| last_ns.saturating_sub(own.0) <= overlap_max(busy(&rows[index]));
         let newest_free = newest.copied().filter(is_free).map(|(_, index)| index);
-        let index = *row_of_name.entry(session.name().into()).or_insert(newest_free.unwrap_or(rows.len()));
+        let index = *row_of_id.entry(session.id.clone()).or_insert(newest_free.unwrap_or(rows.len()));
         if index == rows.len() {
             rows.push(Vec::new());
         }

@@ -40,7 +40,7 @@ impl Seam<'_> {
             (None, None) => "the channel has no packet with a number",
             (None, Some(_)) => "no earlier packet shows that the channel had sent nothing",
             _ if self.has_end_mark() => "the channel has no packet since its last end mark",
-            (Some(before), Some(after)) if before.name() == after.name() => {
+            (Some(before), Some(after)) if before.id == after.id => {
                 "the numbers begin again, so sluice cannot judge the end of the earlier run"
             }
             (Some(before), _) if before.lacks_end_mark() => "the packets stop before the end mark",
@@ -135,7 +135,7 @@ impl<'a> Seams<'a> {
     /// `Some` if numbers are missing in a seam, with their span if they can lie in the asked time. No mark proves such a seam.
     fn missing(&self, seam: Seam<'_>) -> Option<Vec<Span>> {
         let after = seam.after?;
-        let same = seam.before.filter(|before| before.name() == after.name() && before.end_ns.is_none());
+        let same = seam.before.filter(|before| before.id == after.id && before.end_ns.is_none());
         let (span, possible) = match same {
             Some(before) if before.next == after.first => return None,
             Some(before) if before.next < after.first && before.busy.is_some() => {
@@ -233,7 +233,7 @@ impl<'a> Seams<'a> {
         let (from, to) = seam.times();
         let day_end_ns = self.calendar.day_at(from).1;
         let begins_again = after.first < before.next && to > day_end_ns;
-        let lacks_end = before.lacks_end_mark() && (before.name() != after.name() || begins_again);
+        let lacks_end = before.lacks_end_mark() && (before.id != after.id || begins_again);
         let rest_of_day = (from, to.min(day_end_ns));
         let mut spans = self.missing(seam).unwrap_or_else(|| {
             let unproved = self.unproved(seam);

@@ -4,6 +4,7 @@ use super::facts::{Rules, Run};
 use super::times::{Times, dates_of};
 use crate::store::coverage::fact::around;
 use crate::store::coverage::report::{Cause, Span};
+use crate::store::{parse_key, session_key};
 use crate::values::day::DAY_NS;
 use crate::wire::framing::marks::Point;
 
@@ -15,6 +16,8 @@ const PAUSE_NS_MAX: i64 = DAY_NS / 24 * 20;
 pub(super) struct Session {
     /// That of its first run.
     pub key: String,
+    /// Its name without the number of its channel. An import can give the same groups another number.
+    pub id: String,
     /// `None` for a ring, and for numbers of a user's program. They can begin anywhere.
     pub rules: Option<Rules>,
     /// Its writer would have kept an end mark.
@@ -84,6 +87,7 @@ impl Session {
         Some(Session {
             keeps_marks: rules.is_some(),
             rules: rules.or_else(|| Rules::of_key(&key)),
+            id: parse_key(&key).map_or_else(|| name_of(&key).into(), |(session, _)| session_key(&session.in_group(0))),
             key,
             first,
             next,
@@ -127,7 +131,7 @@ impl Session {
     pub(super) fn is_continued_by(&self, later: &Session) -> bool {
         let is_near = self.has_session_id() || later.times.0.saturating_sub(self.times.1) <= PAUSE_NS_MAX;
         let is_after_end = self.end_ns.is_some() && !self.has_session_id() && later.busy.is_some();
-        self.name() == later.name() && later.first == self.next && is_near && !is_after_end
+        self.id == later.id && later.first == self.next && is_near && !is_after_end
     }
 
     pub(super) fn append(&mut self, mut later: Session) {
