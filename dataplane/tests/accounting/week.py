@@ -134,6 +134,17 @@ class Week:
                     break
                 packet.sides = ""
 
+    def avoid_limits(self) -> None:
+        """Lose also the opening of a day without data, where it would meet one of two limits of the program."""
+        for old, new in self.restarts():
+            # HKEX's reset is the same each day. The next one counts as a duplicate, so the lost day gives a false 0.
+            repeats_reset = self.venue.name == "hkex-omd" and not any(packet.fields.texts for packet in old)
+            # The next day's opening heartbeats join those of the lost day. An open that needs them is not proved.
+            opening = [packet for packet in new if packet.planned_ns < OPEN]
+            needs_beats = opening and not any(packet.numbers for packet in old + opening)
+            if repeats_reset or needs_beats:
+                self.lose(old.__contains__)
+
     def is_plain(self) -> bool:
         """Tell whether each side shows each restart. Otherwise nobody can know how many messages are missing."""
         return all(
