@@ -70,7 +70,7 @@ impl<'a> Summary<'a> {
         let word = state_text(*state, has_state(spans));
         match (state, channels.iter().filter(|channel| has_state(&channel.spans)).count()) {
             _ if *is_closed => "Closed: no message is expected outside the trading hours.".into(),
-            _ if self.is_empty() => "No data: the store has nothing of this time.".into(),
+            _ if self.is_empty() => "No data: there is no channel to judge.".into(),
             (State::Incomplete, _) if lacks(spans) => format!("{word}: messages can be missing in each channel{time}."),
             (State::Complete, _) | (_, 0) => format!("{word}: {count}{time}."),
             (_, harmed) => format!("{word}: {harmed} of {count}{time}."),
@@ -164,7 +164,7 @@ fn next_step(cause: Cause, has_refusals: bool) -> &'static str {
             "check the disk's space and speed, or a recorded ring's size. \"sluice feed arbitrate\" merges in another host's copy"
         }
         Cause::NotRunning => {
-            "look for a missing file, or in the service's log. \"sluice feed arbitrate\" merges in another copy"
+            "if the feed was closed then, give its trading hours with --time. Otherwise \"sluice feed arbitrate\" merges in another copy"
         }
         Cause::LostOnAllSides => {
             "check the network and the NIC's drops. Ask another host or the exchange for these numbers"
@@ -174,7 +174,7 @@ fn next_step(cause: Cause, has_refusals: bool) -> &'static str {
         }
         Cause::EndMissing => "merge in a capture of the end. To judge only an earlier time, give it with --time",
         Cause::NotProved => {
-            "a proof needs intact packets before and after the time. Give the trading hours with --time, or merge in another copy"
+            "if the feed was closed then, give only its trading hours with --time. Otherwise check the lines, and merge in another copy"
         }
         Cause::ImportNotEnded => "run the same import again. It adds only what is missing",
         Cause::Pruned => "read this time from the uploaded copy. To keep more, raise retain or retain_age",

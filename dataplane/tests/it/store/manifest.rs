@@ -213,7 +213,7 @@ fn a_loss_that_only_the_manifest_has_outlives_a_restart_and_can_be_filled() {
         folder.write(more).close().unwrap();
         let (code, _, errors) = folder.query("");
         assert!(
-            code == 3 && errors.matches("the disk was full").count() == 1 && errors.contains("101..=150"),
+            code == 3 && errors.matches("this host: the disk was full").count() == 1 && errors.contains("101..=150"),
             "{errors}"
         );
         assert_eq!((folder.query("--sequence 1..100").0, folder.spans()[1]), (0, (Cause::LostOnThisHost, 101, 150)));

@@ -108,7 +108,7 @@ fn fit_groups(protocol: Protocol, groups: &BTreeMap<SocketAddr, Vec<&Sample>>) -
 }
 
 fn fit(protocol: Protocol, group: SocketAddr, samples: &[&Sample]) -> Option<Fit> {
-    let (evidence, reads) = examine(protocol, samples);
+    let (evidence, reads) = examine(protocol, samples, false);
     let points = evidence.points()?;
     Some(Fit { protocol, why: evidence.message(), points, groups: vec![group], reads })
 }
@@ -117,8 +117,20 @@ fn fit(protocol: Protocol, group: SocketAddr, samples: &[&Sample]) -> Option<Fit
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub fn admits(protocol: Protocol, group: SocketAddr, samples: &[Sample]) -> bool {
+    may_have(protocol, group, samples, false)
+}
+
+/// As [`admits`], for a protocol that the user has named. Its sessions can then have any name.
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub fn admits_named(protocol: Protocol, group: SocketAddr, samples: &[Sample]) -> bool {
+    may_have(protocol, group, samples, true)
+}
+
+#[cfg(feature = "cli")]
+fn may_have(protocol: Protocol, group: SocketAddr, samples: &[Sample], is_named: bool) -> bool {
     let samples: Vec<&Sample> = samples.iter().filter(|sample| sample.to == group).collect();
-    let (found, _) = examine(protocol, &samples);
+    let (found, _) = examine(protocol, &samples, is_named);
     let steps = found.continues + found.near_number;
     let signs = found.in_time > found.out_of_time || found.exact_length > 0 || found.filled > 0;
     found.read + found.unnumbered > found.broken
@@ -127,7 +139,7 @@ pub fn admits(protocol: Protocol, group: SocketAddr, samples: &[Sample]) -> bool
         && (found.continues + found.rises > 0 || signs)
 }
 
-fn examine(protocol: Protocol, samples: &[&Sample]) -> (Evidence, Vec<(SegmentKind, u64, u32)>) {
+fn examine(protocol: Protocol, samples: &[&Sample], is_named: bool) -> (Evidence, Vec<(SegmentKind, u64, u32)>) {
     let (mut evidence, mut reads) = (Evidence::default(), Vec::new());
     let mut expected: HashMap<SessionKey, u64> = HashMap::new();
     for sample in samples {
@@ -146,7 +158,9 @@ fn examine(protocol: Protocol, samples: &[&Sample]) -> (Evidence, Vec<(SegmentKi
         for segment in protocol.segments(&sample.payload) {
             match segment {
                 // Names of sessions are letters and digits.
-                Ok(segment) if !own || segment.session.session_text().contains('\\') => evidence.broken += 1,
+                Ok(segment) if !is_named && (!own || segment.session.session_text().contains('\\')) => {
+                    evidence.broken += 1
+                }
                 Ok(segment) => {
                     evidence.read += 1;
                     reads.push((segment.kind, segment.first, segment.count));

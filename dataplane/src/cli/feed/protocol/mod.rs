@@ -15,7 +15,9 @@ use crate::cli::{Exit, Failure};
 use crate::config::capture::protocols;
 use crate::config::read::text::{self, Unread};
 use crate::feed::channels::{is_routed_group, is_service};
-use crate::feed::recognise::{Answer, Fit, GROUPS_MAX, POINTS_SURE, SAMPLES_MAX, Sample, admits, recognise};
+use crate::feed::recognise::{
+    Answer, Fit, GROUPS_MAX, POINTS_SURE, SAMPLES_MAX, Sample, admits, admits_named, recognise,
+};
 use crate::wire::framing::form::Form;
 use crate::wire::framing::known;
 use crate::wire::framing::plan::Plan;
@@ -219,7 +221,7 @@ fn foreign_groups<'a>(named: Protocol, files: impl Iterator<Item = (&'a String, 
         };
         let groups = fits.iter().flat_map(|fit| fit.groups.iter().copied());
         let (admitted, unfit): (Vec<_>, Vec<_>) =
-            groups.partition(|group| admits(named, *group, &samples) && continues(named, *group, &samples));
+            groups.partition(|group| admits_named(named, *group, &samples) && continues(named, *group, &samples));
         if !unfit.is_empty() || fits[0].points >= POINTS_SURE {
             eprintln!(
                 "sluice: {file}: read as {}, but its packets match {}: {}",

@@ -116,6 +116,27 @@ fn a_session_with_only_its_end_mark_is_incomplete() {
     let ended = (30_000, frame(2, &mold::header(b"SESSION002", 1001, 0xffff)));
     folder.capture("day", [session(1, &[]), vec![ended]].concat());
     folder.judges(1, "day --protocol moldudp64", &["late in 1 of 2", "the feed sent 1000 numbers before"]);
+    folder.ends(0, "feed arbitrate day --protocol moldudp64 --out s");
+    folder.judges(1, "s", &["1 of 2 channels", "1000 messages"]);
+}
+
+#[test]
+fn a_query_names_a_channel_that_has_died() {
+    let folder = Folder::new();
+    let packet = |group: u8, nth: u32| cme_packet(group, 1_000 * u32::from(group) + nth, 30_000_000 * i64::from(nth));
+    folder.capture("day", (0..40).map(|nth| packet(1, nth)).chain((0..20).map(|nth| packet(2, nth))));
+    folder.ends(0, "feed arbitrate day --protocol cme-mdp3 --out store");
+    assert!(folder.ends(0, "store query store --time 2026-09-21T14:25..14:30").err.contains("not proved: cme-mdp3/g2"));
+    assert_eq!(folder.ends(0, "store query store --time 2026-09-21T14:15..14:20").err, "");
+}
+
+/// MoldUDP64 1.00 gives the session ten bytes. Detection expects only letters and digits there.
+#[test]
+fn a_named_protocol_takes_a_session_with_any_name() {
+    let folder = Folder::new();
+    let payload = |number: u64| [&mold::header(b"2024-03-15", number, 1)[..], &[0, 8], &number.to_be_bytes()].concat();
+    folder.capture("day", (1..=50).map(|number| (1000 * number as i64, frame(1, &payload(number)))));
+    folder.judges(1, "day --protocol moldudp64", &["start  seen", "lost   nothing"]);
 }
 
 #[test]

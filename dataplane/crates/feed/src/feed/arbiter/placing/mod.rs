@@ -67,7 +67,8 @@ impl Arbiter {
     fn has_run_to_end(&self, arrival: &Arrival<'_>, frame: Frame<'_>, now: i64) -> bool {
         match self.stream_slots.next_of(&arrival.segment.session) {
             Some(next) => arrival.segment.first >= next,
-            None => self.is_later_session(arrival, frame.to, now),
+            None if self.stream_slots.is_live => self.is_later_session(arrival, frame.to, now),
+            None => arrival.segment.first > arrival.segment.session.protocol.first_number(),
         }
     }
 

@@ -17,7 +17,7 @@ pub struct Question {
     pub without: Vec<String>,
     /// The same for channels that are quiet by design.
     pub quiet: Vec<String>,
-    /// Do not ask for a proof before a channel's first packet, or behind its last one.
+    /// Do not ask for a proof before a channel's first packet, or behind the last packet of all channels.
     pub is_between_packets: bool,
 }
 

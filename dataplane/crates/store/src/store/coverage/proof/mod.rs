@@ -43,6 +43,7 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
     }
     lines.retain(|line| !question.without.iter().any(|name| line.is_called(name)));
     let is_all_left_out = lines.is_empty() && !question.without.is_empty();
+    report.warnings.extend(is_all_left_out.then(|| "--without leaves out all channels".into()));
     spans.retain(|span| meet(span.times(), asked));
     let pruned = TimeSet::of(spans.iter().filter(|span| span.cause == Cause::Pruned).map(Span::times));
     let open_times = OpenTimes::new(&hours, around(scene.extent, scene.closed(asked)));
@@ -57,6 +58,7 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
         let is_expected = expected.meets(asked);
         let is_quiet = line.is_quiet_at(asked.1) || question.quiet.iter().any(|name| line.is_called(name));
         let mut own_asked = asked;
+        let mut skipped = Vec::new();
         let mut found = Vec::new();
         if !is_quiet && line.can_prove() {
             let calendar = Calendar::new(&line, &open_times);
@@ -67,7 +69,7 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
             found = seams.judge(question.is_between_packets);
             own_asked = seams.asked;
             found.extend(line.silences.iter().filter(|span| calendar.open.within(span.times()).meets(asked)).cloned());
-            skipped_dates.extend(seams.skipped_dates(scene.extent.1));
+            skipped = seams.skipped_dates(scene.extent.1);
             let late = line.sessions.first().filter(|first| asked.0 == i64::MIN && first.is_late());
             latest_start = latest_start.max(late.map(|first| first.times.0));
             has_proof |= is_expected;
@@ -79,6 +81,7 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
             report.proved_ns = Some((from, proved.1.min(own_asked.1).max(from)));
         }
         let channel = line.into_channel(own_asked, found);
+        skipped_dates.extend(skipped.into_iter().map(|dates| (dates, channel.channel.clone())));
         if is_expected || !channel.spans.is_empty() {
             report.channels.push(channel);
         }
@@ -94,7 +97,7 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
     spans.sort_by_key(Span::times);
     report.spans = spans;
     report.channels.sort_by(|a, b| order(a).cmp(&order(b)));
-    report.warnings.extend(skipped_text(&TimeSet::of(skipped_dates)));
+    report.warnings.extend(skipped_text(&skipped_dates));
     if !has_proof && !report.channels.is_empty() {
         report.warnings.push("no channel can prove this time: raw frames and quiet channels prove nothing".into());
     }
@@ -120,13 +123,15 @@ fn order(channel: &Channel) -> (usize, &str, &str) {
     (channel.channel.len(), &channel.channel, &channel.groups)
 }
 
-fn skipped_text(dates: &TimeSet) -> Option<String> {
-    let first = Day::at(dates.ranges().first()?.0, 0);
+fn skipped_text(skipped: &[(Times, String)]) -> Option<String> {
+    let ((first_ns, _), channel) = skipped.iter().min()?;
+    let first = Day::at(*first_ns, 0);
+    let dates = TimeSet::of(skipped.iter().map(|(dates, _)| *dates));
     let more = match dates.length() / DAY_NS {
         ..=1 => String::new(),
-        count => format!(" and on {}", counted(count as u64 - 1, "later date")),
+        count => format!(", and channels have none on {}", counted(count as u64 - 1, "later date")),
     };
-    Some(format!("a channel has no session on {first}{more}: judge a trading day with --time DATE"))
+    Some(format!("channel {channel} has no session on {first}{more}: judge a trading day with --time DATE"))
 }
 
 /// What the channels together show.

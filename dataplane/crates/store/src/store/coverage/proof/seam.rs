@@ -44,7 +44,9 @@ impl Seam<'_> {
                 "the numbers begin again, so sluice cannot judge the end of the earlier run"
             }
             (Some(before), _) if before.lacks_end_mark() => "the packets stop before the end mark",
-            (Some(before), _) if before.keeps_marks => "this protocol has no end mark, so sluice cannot judge the end",
+            (Some(before), _) if before.keeps_marks => {
+                "the packets stop, and sluice cannot judge the end: this protocol has no end mark"
+            }
             (Some(_), _) => "the store has no marks of this stream, so sluice cannot judge the end",
         }
     }
@@ -79,6 +81,7 @@ impl<'a> Seams<'a> {
                 (None, Some(_)) if is_between_packets && self.asked.0 != i64::MIN => {
                     self.missing(seam).unwrap_or_default()
                 }
+                (Some(last), None) if is_between_packets => self.early_end(seam, last),
                 _ if is_between_packets && is_edge => Vec::new(),
                 (None, None) => self.without_packets(seam),
                 (None, Some(first)) if self.asked.0 == i64::MIN => self.whole_start(seam, first),
@@ -199,6 +202,15 @@ impl<'a> Seams<'a> {
     fn timeout_ns(&self, at_ns: i64) -> i64 {
         let default_ns = TIMEOUT_NS.max(3 * heartbeat_ns(&self.line.protocol));
         self.line.terms_at(at_ns).map_or(default_ns, |terms| terms.timeout_ns)
+    }
+
+    /// An imported channel has stopped while others went on. A live capture notes such a silence itself.
+    fn early_end(&self, seam: Seam<'_>, last: &Session) -> Vec<Span> {
+        let silence = self.unproved(seam).and(self.captured);
+        let is_long = silence.length() > self.timeout_ns(last.times.1) && !self.is_running;
+        let is_asked = !seam.has_end_mark() || self.asked.1 != i64::MAX;
+        let counts = is_long && is_asked && last.keeps_marks && self.line.watches.is_empty();
+        if counts { self.name_causes(seam, &silence) } else { Vec::new() }
     }
 
     fn without_packets(&self, seam: Seam<'_>) -> Vec<Span> {
