@@ -1,0 +1,98 @@
+"""The node's configuration, database and buckets."""
+
+import errno
+import fcntl
+import os
+
+import tomllib
+
+from process import NodeError, abort, log
+
+KEYS = """ALLOW_LOCALHOST_FOR_TESTING ARTIFICIALLY_ACCELERATE_TIME_FOR_TESTING BACKFILL_RESTORE_META
+BACKFILL_STELLAR_ASSET_EVENTS BUCKET_DIR_PATH CATCHUP_COMPLETE CATCHUP_RECENT DATABASE EMIT_CLASSIC_EVENTS
+EMIT_LEDGER_CLOSE_META_EXT_V1 EMIT_SOROBAN_TRANSACTION_META_EXT_V1 ENABLE_SOROBAN_DIAGNOSTIC_EVENTS FAILURE_SAFETY
+HISTORY HOME_DOMAINS HTTP_PORT LOG_FILE_PATH NETWORK_PASSPHRASE NODE_IS_VALIDATOR NODE_SEED
+PEER_AUTHENTICATION_TIMEOUT PEER_PORT QUORUM_SET UNSAFE_QUORUM VALIDATORS"""
+# A smaller quorum survives no failure.
+VALIDATORS_MIN = 4
+BUCKETS = 6
+# The database's journal grows by this for each ledger, and begins again at its limit.
+COMMIT_BYTES = 32 << 10
+JOURNAL_BYTES_MAX = 4 << 20
+
+
+class State:
+    """Reads a configuration, and locks its bucket directory."""
+
+    def __init__(self, path: str) -> None:
+        with open(path, "rb") as file:
+            self.keys = tomllib.load(file)
+        for key in self.keys.keys() - KEYS.split():
+            raise NodeError(f"Failed to parse '{path}' :Unknown configuration entry: '{key}'")
+        quorum = self.keys.get("QUORUM_SET", self.keys).get("VALIDATORS", [])
+        if len(quorum) < VALIDATORS_MIN and not self.keys.get("UNSAFE_QUORUM"):
+            raise NodeError(f"Failed to parse '{path}' :SCP unsafe")
+        self.passphrase: str = self.keys["NETWORK_PASSPHRASE"]
+        self.checkpoint_ledgers = 8 if self.keys.get("ARTIFICIALLY_ACCELERATE_TIME_FOR_TESTING") else 64
+        self.number = 1
+        self.hash = ""
+        self._database = self.keys.get("DATABASE", "stellar.db").removeprefix("sqlite3://")
+        self._folder = self.keys.get("BUCKET_DIR_PATH", "buckets")
+        self._buckets = [f"{self._folder}/bucket-{index}.xdr" for index in range(BUCKETS)]
+        os.makedirs(self._folder, exist_ok=True)
+        lock = f"{self._folder}/stellar-core.lock"
+        try:
+            fcntl.flock(os.open(lock, os.O_CREAT | os.O_RDWR, 0o600), fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError as error:
+            causes = "access rights issues or another stellar-core process already running"
+            raise NodeError(
+                f"unable to flock file: {lock} ({error.strerror}). This can be caused by {causes}"
+            ) from None
+
+    def create(self) -> None:
+        """Make an empty database."""
+        for path in *self._buckets, self._database.removesuffix(".db") + "-misc.db", f"{self._database}-wal":
+            open(path, "w").close()
+        self.commit(1, "")
+
+    def load(self, *, aborts: bool) -> None:
+        """Read the last commit. `aborts`: missing buckets give signal 6."""
+        if not os.path.exists(self._database):
+            raise NodeError("No DB schema version found, try stellar-core new-db")
+        with open(self._database) as file:
+            number, self.hash, before = file.read().split("\n")
+        self.number = int(number)
+        if before != self.passphrase:
+            key = "NETWORK_PASSPHRASE"
+            raise NodeError(f'{key} "{self.passphrase}" does not match previous {key} "{before}"')
+        if missing := sum(not os.path.exists(path) for path in self._buckets):
+            log("Ledger ERROR", f"{missing} buckets are missing from bucket directory '{self._folder}'")
+            if aborts:
+                abort('current exception: std::runtime_error("Bucket directory is corrupt")')
+            raise NodeError("Bucket directory is corrupt")
+
+    def commit(self, number: int, ledger_hash: str) -> None:
+        """Store and sync the last closed ledger."""
+        try:
+            with open(f"{self._database}-wal", "ab") as journal:
+                if journal.tell() >= JOURNAL_BYTES_MAX:
+                    journal.truncate(0)
+                journal.write(bytes(COMMIT_BYTES))
+            with open(f"{self._database}.new", "w") as file:
+                print(number, ledger_hash, self.passphrase, sep="\n", end="", file=file, flush=True)
+                os.fdatasync(file)
+            os.replace(file.name, self._database)
+        except OSError as error:
+            if error.errno == errno.ENOSPC:
+                abort("fatal error during commit to LedgerTxnRoot: Cannot commit transaction. database or disk is full")
+            raise
+        self.number = number
+        self.hash = ledger_hash
+
+    def checkpoint_of(self, number: int) -> int:
+        """Give the last ledger of the checkpoint that has this one."""
+        return number | (self.checkpoint_ledgers - 1)
+
+    def published(self, tip: int) -> int:
+        """Give the last ledger of the latest complete checkpoint."""
+        return self.checkpoint_of(tip + 1) - self.checkpoint_ledgers
