@@ -261,7 +261,7 @@ fn find_llc(sysroot: &Path, host: &str, llvm: &str) -> Result<PathBuf, String> {
     }
     let usable = |path: &PathBuf| llc_version(path).ok().and_then(|version| major_of(&version)) >= Some(major);
     places.into_iter().find(usable).ok_or_else(|| {
-        format!("no llc of LLVM {major} or later (apt-get install llvm-{major}, or the llvm-tools component)")
+        format!("no llc of LLVM {major} or later (rustup's component llvm-tools has it, and Debian's llvm-{major})")
     })
 }
 

@@ -67,7 +67,7 @@ fn environment(venv: &Path) -> Result<PathBuf, String> {
         return Ok(python);
     }
     if !shell::succeeds(shell::command("python3").args(["-c", "import venv, ensurepip"])) {
-        return Err("golden: Python's venv is missing: run \"apt-get install -y python3-venv\" and try again".into());
+        return Err(format!("golden: Python's venv is missing: {}", crate::advice::install(&["python3-venv"])));
     }
     shell::run(shell::command("python3").args(["-m", "venv", "--clear"]).arg(venv))?;
     let install = shell::run(shell::command(&python).args(["-m", "pip", "install", "--quiet", DECODER]));

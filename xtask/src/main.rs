@@ -9,6 +9,7 @@ use clap::{Parser, Subcommand};
 use checks::{deep, deny, net, sim, test, verify};
 use release::{dist, install, library, python};
 
+mod advice;
 mod bench;
 mod bpf;
 mod checks;
@@ -79,7 +80,7 @@ enum Task {
     Fetch(fetch::Args),
     /// Make test data from a capture, and the expected values with another decoder.
     Golden(golden::Args),
-    /// Build a release: the Debian package, the tarball and their checksums.
+    /// Build a release: tarball, Debian package, RPM, OCI image and wheel. Then try each.
     Dist(dist::Args),
     /// Install the package on a minimal Debian with the commands of docs/install.md, and run the service there.
     Install(install::Args),
@@ -91,7 +92,7 @@ enum Task {
     Python,
     /// Query the tables of two boxes on S3 with DuckDB and ClickHouse. Needs root and micromamba.
     Engines(checks::engines::Args),
-    /// Let Stellar's SDKs for Python and JavaScript read a ledger server, and check the events of real ledgers.
+    /// Let Stellar's SDKs for Python and JavaScript read a ledger server, and check the events of real ledgers. With STELLAR_CORE, also run that node.
     Stellar,
     /// Check the dependencies: licences, sources, duplicates, known vulnerabilities.
     Deny(deny::Args),

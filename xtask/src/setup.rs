@@ -18,8 +18,10 @@ pub enum Group {
     Network,
     /// The tests of `cargo xtask verify`.
     Verify,
-    /// To make a Debian package, and to install it on a minimal Debian.
+    /// To make a Debian package and an RPM, and to install them on a minimal Debian.
     Package,
+    /// To make the OCI image.
+    Image,
     /// To make an emulated host with real NIC drivers.
     Guest,
     /// To build the XDP program again. `cargo build` does not need this: the built program is committed.
@@ -38,6 +40,7 @@ pub const ALL: &[Group] = &[
     Group::Network,
     Group::Verify,
     Group::Package,
+    Group::Image,
     Group::Guest,
     Group::Xdp,
     Group::Instructions,
@@ -101,6 +104,11 @@ const NEEDS: &[Need] = &[
         "makes the minimal Debian of the installation test",
     ),
     need(Group::Package, "openssl", Probe::Program("openssl"), "makes the certificates of the installation test"),
+    need(Group::Package, "rpm", Probe::Program("rpmbuild"), "makes the RPM"),
+    need(Group::Image, "buildah", Probe::Program("buildah"), "makes the image"),
+    need(Group::Image, "busybox-static", Probe::File(&["/usr/share/doc/busybox-static"]), "the image's shell"),
+    need(Group::Image, "ca-certificates", Probe::File(&["/usr/share/ca-certificates"]), "the image's certificates"),
+    need(Group::Image, "tzdata", Probe::File(&["/usr/share/zoneinfo/America"]), "the image's time zones"),
     need(Group::Guest, "mmdebstrap", Probe::Program("mmdebstrap"), "makes the Debian of the emulated host"),
     need(
         Group::Network,
@@ -273,19 +281,9 @@ pub fn components() -> Result<(), String> {
 
 /// Installs the packages. If Debian has no compiler for the XDP program, installs nightly Rust.
 fn install(missing: &[&Need]) -> Result<(), String> {
-    if shell::find("apt-get").is_none() {
-        return Err(
-            "this host has no apt-get: install the packages of these names, or those with the same programs and \
-                    headers, then start again"
-                .into(),
-        );
-    }
     let names = |needs: &[&Need]| needs.iter().map(|need| need.package).collect::<Vec<_>>();
-    let Some(elevate) = elevation() else {
-        return Err(format!(
-            "run this once, then start again:\n  sudo apt-get update && sudo apt-get install -y {}",
-            names(missing).join(" ")
-        ));
+    let Some(elevate) = shell::find("apt-get").and_then(|_| elevation()) else {
+        return Err(crate::advice::install(&names(missing)));
     };
     println!("Installing with apt-get{}.", if elevate.is_empty() { "" } else { " and sudo" });
     let update = shell::run(&mut apt(elevate, &["update"]));
