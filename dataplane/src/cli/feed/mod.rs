@@ -6,7 +6,7 @@ use super::Outcome;
 
 pub mod answer;
 pub mod arbitrate;
-mod capture_file;
+pub(super) mod capture_file;
 pub mod decode;
 mod gap_rows;
 pub mod gaps;

@@ -7,6 +7,7 @@ use jiff::tz::TimeZone;
 
 use super::{failure, progress_bar};
 use crate::capture::source::day_file::DayFile;
+use crate::cli::feed::capture_file::has_cpus;
 use crate::cli::{Exit, Failure, Outcome, listen_for_stop};
 use crate::store::{Codec, RecordMeta, SyncSettings, SyncStore};
 use crate::sys::process::stop;
@@ -56,6 +57,10 @@ pub(super) fn store(mut file: DayFile, path: &Path, out: &Path) -> Outcome {
     // A whole day would take 25 GB without compression.
     let settings = SyncSettings { codec: Codec::Zstd, zstd_level: 1, ..SyncSettings::default() };
     let mut store = SyncStore::create(out, settings).map_err(failure)?;
+    if has_cpus(2) {
+        file.read_ahead();
+        store.pack_on_thread();
+    }
     store.stream_begin_key(StreamId(0), &format!("moldudp64/{}/r0", session(&name, date)));
     let (bar, mut sequence, mut time_ns, mut has_end) = (progress_bar(false), 0, 0, false);
     let mut has_more = false;

@@ -1,8 +1,11 @@
 //! A store writer that waits for the disk instead of losing records.
 
+mod packer;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use self::packer::Packer;
 use crate::store::disk_io::{Disk, StoreIo};
 use crate::store::known_streams::KnownFiles;
 use crate::store::retention::Retention;
@@ -56,7 +59,7 @@ pub struct SyncSettings {
     pub zstd_level: i32,
     /// Write without the page cache, if the file system can do this.
     pub direct: bool,
-    /// Use io_uring, if the kernel allows it.
+    /// Write in the background: with io_uring, or with threads if the kernel refuses it.
     pub uring: bool,
     /// The source of the capture times.
     pub stamp_source: StampSource,
@@ -105,12 +108,13 @@ pub struct Closed {
 pub struct SyncStore {
     path: PathBuf,
     writer: StoreWriter<AlignedBuffer>,
-    io: StoreIo,
+    /// Dropped before `io`, whose files its requests use.
     ring: Option<CoreRing>,
+    io: StoreIo,
     now: i64,
     until_tick: u32,
     patience_ns: i64,
-    zstd: bool,
+    packer: Option<Packer>,
     sealed: Vec<PathBuf>,
     damage: Vec<Damage>,
     trouble: Vec<String>,
@@ -181,7 +185,7 @@ impl SyncStore {
             now,
             until_tick: APPENDS_PER_TICK,
             patience_ns: settings.patience.as_nanos() as i64,
-            zstd: settings.codec == Codec::Zstd,
+            packer: None,
             sealed: Vec::new(),
             damage: Vec::new(),
             trouble: Vec::new(),
@@ -215,6 +219,15 @@ impl SyncStore {
                     return Err(StoreError::Unsupported("the thread for the store's files does not respond".into()));
                 }
             }
+        }
+    }
+
+    /// Lets a second thread compress the blocks. A full block is then written in a later call, so the input must not pause.
+    #[doc(hidden)]
+    pub fn pack_on_thread(&mut self) {
+        let settings = self.writer.settings();
+        if settings.codec == Codec::Zstd && self.packer.is_none() {
+            self.packer = Packer::start(settings.zstd_level);
         }
     }
 
@@ -279,9 +292,11 @@ impl SyncStore {
             }
             self.wait_for(|writer| writer.free_blocks() >= blocks)?;
         }
+        let free_blocks = self.writer.free_blocks();
         let _counted = self.writer.append_run(meta, count, framing, block, self.now);
         self.until_tick = self.until_tick.saturating_sub(1);
-        if self.until_tick == 0 || self.writer.has_ops() {
+        // A block that waits for compression has no operation yet, and lanes do not count towards the tick.
+        if self.until_tick == 0 || self.writer.has_ops() || self.writer.free_blocks() < free_blocks {
             self.tick()?;
         }
         Ok(())
@@ -318,7 +333,7 @@ impl SyncStore {
     pub fn flush(&mut self) -> Result<(), StoreError> {
         self.now = clock::monotonic_ns();
         self.writer.flush(self.now);
-        self.wait_for(|writer| writer.in_flight_data() == 0 && !writer.has_ops())
+        self.wait_for(|writer| writer.in_flight_data() == 0 && !writer.has_ops() && !writer.wants_compress())
     }
 
     /// The counters so far.
@@ -400,6 +415,10 @@ impl SyncStore {
             if done(&self.writer) {
                 return Ok(());
             }
+            if self.packer.as_mut().is_some_and(|packer| packer.wait(&mut self.writer, self.now)) {
+                since = clock::monotonic_ns();
+                continue;
+            }
             if self.progress() != seen {
                 (seen, since) = (self.progress(), self.now);
             } else if self.now - since > self.patience_ns {
@@ -432,7 +451,10 @@ impl SyncStore {
     }
 
     fn drive(&mut self) -> Result<(), StoreError> {
-        while self.zstd && self.writer.compress_step(self.now) {}
+        match &mut self.packer {
+            Some(packer) => packer.exchange(&mut self.writer, self.now),
+            None => while self.writer.compress_step(self.now) {},
+        }
         loop {
             let mut reports = Vec::new();
             let mut disk = match &mut self.ring {
@@ -519,7 +541,7 @@ fn file_event(report: &FilesReport) -> Option<FileEvent> {
     }
 }
 
-/// An io_uring for the blocks. `None` if the kernel does not allow it, or memory cannot be locked: then plain system calls are used.
+/// A ring for the blocks. `None` if it gets no descriptor or no thread: then plain system calls are used.
 fn make_ring(buffers: &[AlignedBuffer]) -> Option<CoreRing> {
     let mut ring = CoreRing::new((buffers.len() * 2).max(8) as u32).ok()?;
     ring.register_blocks(buffers).ok()?;

@@ -18,6 +18,7 @@ use self::merge::{Input, Merge};
 use self::output::open_output;
 use self::report::{Report, print_missing, print_report};
 use self::stored::Store;
+use super::capture_file::has_cpus;
 use super::gap_rows::RANGES_MAX;
 use super::inputs::{self, Inputs};
 use super::nothing::{Nothing, quoted};
@@ -58,20 +59,24 @@ pub struct Args {
     ///
     /// The exit code is 1 if --truth differs, 3 if a part of the input was not read or not stored, and 6 if an input has no feed.
     #[arg(required_unless_present = "side_a", default_value = "", hide_default_value = true)]
+    #[arg(value_parser = crate::cli::path_kind::local_text)]
     pub a: String,
     /// Side B's capture, folder or store. Without it, A has both sides; with --out, one side is enough.
+    #[arg(value_parser = crate::cli::path_kind::local_text)]
     pub b: Option<String>,
     /// Several captures of side A, instead of A. They are read as one, in the order of their first timestamps.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["a", "b"])]
+    #[arg(value_parser = crate::cli::path_kind::local_text)]
     pub(crate) side_a: Vec<String>,
     /// Several captures of side B, instead of B.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "b")]
+    #[arg(value_parser = crate::cli::path_kind::local_text)]
     pub(crate) side_b: Vec<String>,
     /// The truth.json of `feed split`: any difference gives exit code 1.
-    #[arg(long)]
+    #[arg(long, value_parser = crate::cli::path_kind::local_path())]
     pub truth: Option<PathBuf>,
     /// Store the merged messages: in a store's directory, or in one file FILE.tri.
-    #[arg(long)]
+    #[arg(long, value_parser = crate::cli::path_kind::local_path())]
     pub out: Option<PathBuf>,
     /// Compress the store with this zstd level, 1 to 19; 0: no compression.
     #[arg(long, value_name = "LEVEL", default_value_t = 0, requires = "out", value_parser = clap::value_parser!(i32).range(0..=19))]
@@ -212,6 +217,9 @@ fn merge_and_report(args: Args, prints_report: bool) -> Outcome {
         inputs.push(Input::Captures(Box::new(inputs::open(&paths[0], args.trailer.trailer)?)));
     }
     let mut output = open_output(args.out.as_deref(), args.zstd, paths.iter().flatten())?;
+    if let Some(store) = output.store.as_mut().filter(|_| has_cpus(2) && !args.has_pipe()) {
+        store.pack_on_thread();
+    }
     for input in inputs.iter_mut().filter(|_| args.out.is_some()) {
         match input {
             Input::Captures(files) => files.add_to(&mut import),

@@ -22,6 +22,11 @@ impl DayFile {
         formats::is_itch(input.rest()).then_some(DayFile { input, is_cut: false })
     }
 
+    /// Lets a second thread read and decompress the rest of a large file.
+    pub fn read_ahead(&mut self) {
+        self.input.wants_thread = true;
+    }
+
     /// The next whole message. `None` at the end of the file, and at the length 0, which ends a session.
     #[inline]
     pub fn message(&mut self) -> Result<Option<&[u8]>, SourceError> {

@@ -9,6 +9,7 @@ mod clock_steps;
 mod lending;
 mod loss_records;
 mod open_segment;
+pub(in crate::store) mod packing;
 mod segments;
 pub mod settings;
 
@@ -26,8 +27,8 @@ use crate::wire::framing::segment::{Framing, Messages};
 use crate::wire::tri::fill::{BLOCK_OVERHEAD_BYTES, ClockState, Fill, Run, Stream, StreamName};
 use crate::wire::tri::headers::Headers;
 use crate::wire::tri::{
-    BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Codec, Extent, FLAG_LATE_FILL, HEADER_BYTES, KEY_BYTES_MAX, RECORD_HEADER_BYTES,
-    RecordKind, SECTOR_BYTES, StampSource,
+    BLOCK_BYTES_MAX, BLOCK_BYTES_MIN, Codec, Extent, FLAG_LATE_FILL, KEY_BYTES_MAX, RECORD_HEADER_BYTES, RecordKind,
+    SECTOR_BYTES, StampSource,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -509,30 +510,6 @@ impl<B: BlockBuffer> StoreWriter<B> {
         self.sealed.push_back(at);
     }
 
-    /// Compresses the oldest sealed block that waits for it (zstd only). Returns false if there was none. The caller chooses the time,
-    /// because this takes about a millisecond for each MiB.
-    pub fn compress_step(&mut self, now: i64) -> bool {
-        let Some(&at) = self.sealed.iter().find(|&&at| !self.slots[at].packed) else {
-            return false;
-        };
-        let slot = &mut self.slots[at];
-        let span = HEADER_BYTES..HEADER_BYTES + slot.stored_bytes;
-        self.scratch.resize(slot.stored_bytes, 0);
-        let packed =
-            zstd::bulk::compress_to_buffer(&slot.buffer[span], &mut self.scratch[..], self.settings.zstd_level);
-        // An error means that the compressed form is not shorter: the block stays as it is.
-        if let Ok(bytes) = packed
-            && bytes < slot.stored_bytes
-        {
-            slot.buffer[HEADER_BYTES..HEADER_BYTES + bytes].copy_from_slice(&self.scratch[..bytes]);
-            slot.stored_bytes = bytes;
-            slot.codec = Codec::Zstd;
-        }
-        slot.packed = true;
-        self.issue(now);
-        true
-    }
-
     /// The memory of a block, for its write.
     pub fn block(&self, slot: usize) -> &[u8] {
         &self.slots[slot].buffer
@@ -621,11 +598,6 @@ impl<B: BlockBuffer> StoreWriter<B> {
     /// Free blocks of the pool.
     pub fn free_blocks(&self) -> usize {
         self.free.len()
-    }
-
-    /// Whether a sealed block waits for [`StoreWriter::compress_step`].
-    pub fn wants_compress(&self) -> bool {
-        self.sealed.iter().any(|&at| !self.slots[at].packed)
     }
 
     /// Number of the segment that new blocks go to.

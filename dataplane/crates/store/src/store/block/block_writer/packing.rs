@@ -1,0 +1,50 @@
+//! Compresses the records of sealed blocks, oldest first. The caller chooses the time and the thread.
+
+use super::StoreWriter;
+use super::settings::BlockBuffer;
+use crate::wire::tri::{Codec, HEADER_BYTES};
+
+/// Compresses records to the beginning of `out`, and returns their new length. `None` if that is not shorter.
+pub(in crate::store) fn pack(records: &[u8], level: i32, out: &mut Vec<u8>) -> Option<usize> {
+    out.resize(records.len(), 0);
+    zstd::bulk::compress_to_buffer(records, &mut out[..], level).ok().filter(|bytes| *bytes < records.len())
+}
+
+impl<B: BlockBuffer> StoreWriter<B> {
+    /// Compresses the oldest sealed block that waits for it (zstd only). Returns false if there was none. The caller chooses the time,
+    /// because this takes about a millisecond for each MiB.
+    pub fn compress_step(&mut self, now: i64) -> bool {
+        if !self.wants_compress() {
+            return false;
+        }
+        let mut out = std::mem::take(&mut self.scratch);
+        let bytes = self.unpacked().next().and_then(|records| pack(records, self.settings.zstd_level, &mut out));
+        self.set_packed(bytes.map(|bytes| &out[..bytes]), now);
+        self.scratch = out;
+        true
+    }
+
+    /// Whether a sealed block waits for [`StoreWriter::compress_step`].
+    pub fn wants_compress(&self) -> bool {
+        self.sealed.iter().any(|&at| !self.slots[at].packed)
+    }
+
+    /// The records of each block that waits for compression, oldest first.
+    pub(in crate::store) fn unpacked(&self) -> impl Iterator<Item = &[u8]> {
+        let waiting = self.sealed.iter().map(|&at| &self.slots[at]).filter(|slot| !slot.packed);
+        waiting.map(|slot| &slot.buffer[HEADER_BYTES..][..slot.stored_bytes])
+    }
+
+    /// Gives the oldest of these blocks its compressed records. With `None`, it stays as it is.
+    pub(in crate::store) fn set_packed(&mut self, packed: Option<&[u8]>, now: i64) {
+        let at = *self.sealed.iter().find(|&&at| !self.slots[at].packed).expect("a block waits for compression");
+        let slot = &mut self.slots[at];
+        if let Some(packed) = packed {
+            slot.buffer[HEADER_BYTES..][..packed.len()].copy_from_slice(packed);
+            slot.stored_bytes = packed.len();
+            slot.codec = Codec::Zstd;
+        }
+        slot.packed = true;
+        self.issue(now);
+    }
+}
