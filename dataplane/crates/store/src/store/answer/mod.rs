@@ -216,13 +216,25 @@ impl Answer {
         if let Some(damage) = self.of_parts.pop() {
             return Ok(Some((QueryResult::Damage(Box::new(damage)), None)));
         }
-        let Some(earliest) = self.earliest()? else { return Ok(None) };
-        let Part { places, search, next, .. } = &mut self.parts[earliest];
-        let (Some(search), Some(mut next)) = (search, next.take()) else { return Ok(None) };
+        let Some((earliest, mut next)) = self.take_next()? else { return Ok(None) };
+        let Part { places, search: Some(search), .. } = &mut self.parts[earliest] else { return Ok(None) };
         if let Next::Record(record) = &mut next {
             record.stream = places[record.stream];
         }
         Ok(Some(search.enveloped(next, is_wanted)))
+    }
+
+    /// The next result, and the index of its part.
+    #[inline(always)]
+    fn take_next(&mut self) -> Result<Option<(usize, Next)>, StoreError> {
+        // The only part needs no comparison, so its record is not written to memory and read again.
+        while let [Part { next: None, search: Some(search), reader, .. }] = &mut self.parts[..] {
+            match search.next(reader)? {
+                Some(Next::Damage(damage)) if damage.records == Some(0) => self.harmless.push(*damage),
+                next => return Ok(next.map(|next| (0, next))),
+            }
+        }
+        Ok(self.earliest()?.and_then(|part| Some((part, self.parts[part].next.take()?))))
     }
 
     /// The part with the next result. Damage comes as soon as its part reaches it.

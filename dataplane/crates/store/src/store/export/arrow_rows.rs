@@ -9,15 +9,15 @@ use arrow_ipc::reader::{FileReader, StreamReader};
 use arrow_ipc::writer::{FileWriter, StreamWriter};
 use arrow_schema::ArrowError;
 
-use super::columns::{ColumnRows, failed};
+use super::columns::{ColumnRows, Texts, failed};
 use crate::store::StoreError;
 
 pub(super) fn stream<W: Write>(writer: W, path: &Path) -> Result<ColumnRows<StreamWriter<W>>, StoreError> {
-    ColumnRows::new(path, |schema| StreamWriter::try_new(writer, &schema))
+    ColumnRows::new(path, Texts::Plain, |schema| StreamWriter::try_new(writer, &schema))
 }
 
 pub(super) fn file<W: Write>(writer: W, path: &Path) -> Result<ColumnRows<FileWriter<W>>, StoreError> {
-    ColumnRows::new(path, |schema| FileWriter::try_new(writer, &schema))
+    ColumnRows::new(path, Texts::Plain, |schema| FileWriter::try_new(writer, &schema))
 }
 
 /// Reads a stream back, every batch.

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use arrow_array::{RecordBatch, RecordBatchWriter};
-use arrow_schema::ArrowError;
+use arrow_schema::{ArrowError, DataType, Field, Schema};
 use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
 use parquet::arrow::arrow_writer::{ArrowColumnWriter, ArrowRowGroupWriterFactory, ArrowWriterOptions, compute_leaves};
@@ -16,7 +16,7 @@ use parquet::errors::ParquetError;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::file::writer::SerializedFileWriter;
 
-use super::columns::ColumnRows;
+use super::columns::{ColumnRows, Texts};
 use crate::store::StoreError;
 use crate::sys::process::signal;
 
@@ -115,18 +115,32 @@ pub(super) fn rows<W: Write + Send>(writer: W, path: &Path) -> Result<ColumnRows
         .with_properties(properties.build())
         .with_schema_root("store".into())
         .with_skip_arrow_metadata(true);
-    ColumnRows::new(path, |schema| {
+    ColumnRows::new(path, Texts::Dictionary, |schema| {
         let opened =
             ArrowWriter::try_new_with_options(writer, schema, options).and_then(ArrowWriter::into_serialized_writer);
         opened.map(|(file, groups)| ParquetWriter { file, groups, columns: Vec::new(), rows: 0 }).map_err(arrow_error)
     })
 }
 
+/// Lets a reader leave texts and bytes in their pages. It checks them as it would check copies.
+fn with_views(metadata: ArrowReaderMetadata) -> Result<ArrowReaderMetadata, ParquetError> {
+    let schema = metadata.schema();
+    let fields = schema.fields().iter().map(|field| {
+        Field::clone(field).with_data_type(match field.data_type() {
+            DataType::Utf8 => DataType::Utf8View,
+            DataType::Binary => DataType::BinaryView,
+            other => other.clone(),
+        })
+    });
+    let schema = Schema::new_with_metadata(fields.collect::<Vec<_>>(), schema.metadata().clone());
+    ArrowReaderMetadata::try_new(metadata.metadata().clone(), ArrowReaderOptions::new().with_schema(schema.into()))
+}
+
 /// Reads a Parquet export back, every column of every row.
 pub(super) fn count(path: &Path) -> Result<u64, StoreError> {
     let failed = |error| super::columns::failed("read back", path, arrow_error(error));
     let file = File::open(path).map_err(|source| StoreError::io("read back", path, source))?;
-    let metadata = ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()).map_err(failed)?;
+    let metadata = ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()).and_then(with_views).map_err(failed)?;
     let rows = on_two_threads(0..metadata.metadata().num_row_groups(), |group| {
         // Each thread needs its own position in the file.
         let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(File::open(path)?, metadata.clone());
