@@ -24,8 +24,6 @@ use sluice::store::plan::{StoreParts, StoreView, store_worker};
 use sluice::sync::prefetch::prefetch;
 use sluice::sys::process::cpu;
 use sluice::sys::xdp::frame::{FrameArea, FramePool, FrameToken};
-use sluice::units::CaptureClock;
-use sluice::wire::packet::lent::{LENT_MAX, Lent, LentFrame};
 
 use super::traffic::{ADDRESSES, PORT, Template, Traffic, templates};
 use super::{FRAME_BYTES, Medium, PATIENCE, assert_complete, is_test, store_section, thread_cpu};
@@ -84,20 +82,6 @@ impl FrameQueue for MemoryQueue {
         self.waiting.as_slice()[..count].iter().for_each(|token| prefetch(&self.area.packet(token)[..1]));
         out.extend(self.waiting.by_ref().take(count));
         count
-    }
-
-    fn lend(&mut self, read: &mut dyn FnMut(&mut [LentFrame<'_>], CaptureClock) -> usize) -> Option<Lent> {
-        self.begin_round();
-        let (tokens, mut frames) = (self.waiting.as_slice(), [LentFrame::new(&[], 0, 0); LENT_MAX]);
-        for (at, (frame, token)) in frames.iter_mut().zip(tokens).enumerate() {
-            let upcoming = self.area.packet(tokens.get(at + LENT_MAX).unwrap_or(token)).as_ptr().addr();
-            *frame = LentFrame { upcoming, ..LentFrame::new(self.area.packet(token), token.capture_ns, token.area.0) };
-        }
-        let count = tokens.len().min(LENT_MAX);
-        let taken = if count > 0 { read(&mut frames[..count], CaptureClock::Recorder) } else { 0 };
-        self.free.extend(self.waiting.by_ref().take(taken));
-        self.refill();
-        Some(Lent { taken, has_stopped: taken < count })
     }
 
     fn recycle(&mut self, token: FrameToken) {

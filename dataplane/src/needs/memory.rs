@@ -1,13 +1,13 @@
 //! Memory by worker. Unknown sizes, such as that of a source's ring, count with their limit in the configuration.
 
 use super::{Links, arbiter};
-use crate::capture::arbiter_worker::header_link::HEADER_LINK_BYTES;
 use crate::capture::file_worker::FileWorker;
 use crate::capture::received::RxItem;
 use crate::capture::recover_worker::RecoverWorker;
 use crate::config::{self, Config, Feed, LedgerServe, LedgerSource, Through};
 use crate::feed::arbiter::output::StoreItem;
-use crate::ledger::archive::OUTSIDE_BYTES_MAX;
+use crate::ledger::archive::format::RECORD_HEADER_BYTES;
+use crate::ledger::archive::{INDEX_BYTES_PER_LEDGER, OUTSIDE_BYTES_MAX, sealed_ledgers};
 use crate::ledger::plan::{POOL_BYTES, POOL_READY_BYTES};
 #[cfg(feature = "appliance")]
 use crate::ledger::rpc_connections_bytes;
@@ -19,7 +19,7 @@ const PUBLISHED_RECORD_BYTES: u64 = 64;
 /// Memory of a serve's connection that is behind: one frame.
 const SERVE_CONNECTION_BYTES: u64 = 1 << 20;
 /// The program, its stacks, answers of the control server, and free memory of the allocator. Measured: 60 to 100 MiB.
-const PROCESS_BYTES: u64 = 128 << 20;
+pub(super) const PROCESS_BYTES: u64 = 128 << 20;
 /// Smaller sums are not in the list: counters, histograms, descriptor rings.
 const SHOWN_BYTES_MIN: u64 = 1 << 20;
 
@@ -98,6 +98,8 @@ pub fn memory(config: &Config, links: &Links) -> Vec<Memory> {
     }
     if let Some(serve) = &config.ledger.serve {
         ledger_memory(serve, &mut row);
+        let index_bytes = indexed_ledgers(config, serve) * INDEX_BYTES_PER_LEDGER;
+        row("ledger fan-out".into(), "index of stored ledgers", index_bytes, Kind::AtMost);
     }
     #[cfg(feature = "appliance")]
     if config.rpc.listen.is_some() {
@@ -148,7 +150,7 @@ fn links_bytes(config: &Config, feed: &Feed, links: &Links) -> u64 {
     for interface in config.interfaces.iter().filter(|interface| of_it(&interface.name)) {
         let queues = links.queues(interface);
         bytes += queues
-            * (u64::from(feed.queue_link()) * (size_of::<RxItem>() + HEADER_LINK_BYTES) as u64
+            * (u64::from(feed.queue_link()) * size_of::<RxItem>() as u64
                 + homes * u64::from(links.sized(config, interface).frames) * token);
     }
     if feed.is_files() {
@@ -158,6 +160,16 @@ fn links_bytes(config: &Config, feed: &Feed, links: &Links) -> u64 {
         bytes += link * size_of::<StoreItem<FrameToken>>() as u64;
     }
     bytes
+}
+
+/// Most ledgers in a server's index. A start reads all stored ones, before retention deletes any.
+fn indexed_ledgers(config: &Config, serve: &LedgerServe) -> u64 {
+    let retained = match serve.retention_bytes.0 {
+        _ if config.serves_only_stored_ledgers() => 0,
+        0 => u64::from(serve.retention),
+        bytes => u64::from(serve.retention).min(bytes / RECORD_HEADER_BYTES as u64),
+    };
+    retained.max(sealed_ledgers(&serve.segments_dir()))
 }
 
 fn ledger_memory(serve: &LedgerServe, row: &mut impl FnMut(String, &'static str, u64, Kind)) {

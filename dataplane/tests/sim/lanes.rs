@@ -1,18 +1,17 @@
-//! The same frames through the whole capture, with lanes and without. Stores, published messages, reports and counters must be equal.
+//! The same frames through the whole capture, in each layout and without lanes. Stores, published messages, reports and counters must be equal.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
-use sluice::capture::status::CaptureStatus;
 use sluice::config::capture::protocols;
 use sluice::config::{self, Config};
 use sluice::feed::arbiter::publish::{PublishCounts, PublishedMessage, Publisher};
 use sluice::metrics::table::Source as _;
-use sluice::store::plan::store_books;
 use sluice::store::{QueryResult, Reader, RecordKind, Select, verify};
 use sluice::sys::clock;
 use sluice::units::{NANOS_PER_MILLI, Side, StreamId};
@@ -22,9 +21,11 @@ use sluice::wire::packet::{UdpHeader, VLAN_NONE};
 
 use crate::support::feed::{EPOCH_NS, session};
 use crate::support::memory_queue::{Faults, MemoryQueue, Pace, Scripted};
-use crate::support::pipeline::ByHand;
+use crate::support::pipeline::{ByHand, with_layout};
 
 const PROTOCOLS: [&str; 5] = ["iex-tp", "moldudp64", "cme-mdp3", "sola", "t7-fast"];
+/// The cores of one or two ports, of the arbiters and of the store. Each seed runs two ports on one core, and one of these.
+const LAYOUTS: [&str; 6] = ["aabb", "aaab", "abcc", "aabc", "abcd", "aaa"];
 const GROUPS: u8 = 3;
 const PACKETS: usize = 2_500;
 const SENDER: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
@@ -73,11 +74,12 @@ impl Source {
     }
 }
 
-/// Two feeds on one queue.
+/// Two feeds in one store.
 struct World {
     protocols: [&'static str; 2],
     record: &'static str,
-    frames: Vec<Scripted>,
+    /// Each with its side.
+    frames: Vec<(usize, Scripted)>,
 }
 
 fn group(feed: u8, side: u8, group: u8) -> Ipv4Addr {
@@ -145,18 +147,24 @@ fn world(seed: u64) -> World {
             let [is_lost, is_double, is_late] = [0; 3].map(|_| random.random_ratio(faults, 10_000));
             let delay_ns = i64::from(side) * lag_ns + if is_late { random.random_range(0..3_000_000) } else { 0 };
             let packet = Scripted { capture_ns: now_ns + 1_000 + delay_ns, frame: frame.into() };
-            frames.extend(std::iter::repeat_n(packet, usize::from(!is_lost) + usize::from(is_double)));
+            frames.extend(std::iter::repeat_n(
+                (usize::from(side), packet),
+                usize::from(!is_lost) + usize::from(is_double),
+            ));
         }
     }
-    frames.sort_by_key(|frame| frame.capture_ns);
-    World { protocols: names, record: ["merged", "merged", "both"][random.random_range(0..3)], frames }
+    frames.sort_by_key(|(side, frame)| (frame.capture_ns, *side));
+    World { protocols: names, record: ["merged", "merged", "both", "both", "raw"][random.random_range(0..5)], frames }
 }
 
-fn configuration(world: &World, store: &Path) -> Config {
+fn configuration(world: &World, store: &Path, ports: usize) -> Config {
     let mut text = format!(
-        "[[core]]\nname = \"one\"\ncpu = 0\n[[interface]]\nname = \"i\"\ncores = [\"one\"]\nframes = 1024\nring = 256\n\
+        "[[core]]\nname = \"one\"\ncpu = 0\n\
          [[store]]\nname = \"s\"\npath = {store:?}\ncore = \"one\"\nsegment = \"16MiB\"\nblock = \"128KiB\"\n\
          blocks_in_flight = 64\nflush = \"1h\"\n"
+    );
+    text.extend(
+        (0..ports).map(|port| format!("[[interface]]\nname = \"i{port}\"\nframes = 1024\nring = 256\ncores = []\n")),
     );
     for (feed, protocol) in (0..).zip(world.protocols) {
         text += &format!(
@@ -165,8 +173,9 @@ fn configuration(world: &World, store: &Path) -> Config {
             world.record
         );
         for side in 0..2 {
+            let port = usize::from(side) % ports;
             let groups: Vec<String> = (0..GROUPS).map(|at| format!("{}:5000", group(feed, side, at))).collect();
-            text += &format!("[[feed.side]]\nname = \"s{side}\"\ninterface = \"i\"\ngroups = {groups:?}\n");
+            text += &format!("[[feed.side]]\nname = \"s{side}\"\ninterface = \"i{port}\"\ngroups = {groups:?}\n");
             text += &format!("join_from = [\"{SENDER}\"]\n");
         }
     }
@@ -230,62 +239,79 @@ fn add_records(store: &Path, lines: &mut Lines) {
 }
 
 /// Returns all results, and the frames that lanes have taken.
-fn capture(world: &World, seed: u64, has_lanes: bool) -> (Lines, u64) {
+fn capture(world: &World, seed: u64, layout: &str, has_lanes: bool) -> (Lines, u64) {
     let (folder, published) = (tempfile::tempdir().expect("a directory"), Arc::<Mutex<Lines>>::default());
-    let queue = MemoryQueue::new(world.frames.clone(), 1024, 256, Pace::Released, Faults::default());
+    let ports = layout.len() - 2;
+    let queue = |port| {
+        let frames = world.frames.iter().filter(|(side, _)| side % ports == port).map(|(_, frame)| frame.clone());
+        MemoryQueue::new(frames.collect(), 1024, 256, Pace::Released, Faults::default())
+    };
+    let queues: Vec<MemoryQueue> = (0..ports).map(queue).collect();
     let witness =
         |feed: &config::Feed| Some(Box::new(Witness(published.clone(), feed.name.clone())) as Box<dyn Publisher>);
-    let facts = [queue.facts()];
-    let mut hand = ByHand::start(&configuration(world, folder.path()), vec![queue], witness);
+    let facts: Vec<_> = queues.iter().map(MemoryQueue::facts).collect();
+    let mut config = with_layout(configuration(world, folder.path(), ports), layout);
+    config.stores[0].zstd = config.filling_core(&config.stores[0]).is_some().into();
+    let mut hand = ByHand::start(&config, queues, witness);
     let (mut random, mut released, start_ns) = (Pcg64Mcg::seed_from_u64(seed), 0, clock::monotonic_ns());
     hand.has_lanes = has_lanes;
     while released < world.frames.len() {
         // Timers are due at the same frames in both runs: they have a turn before the frames come.
-        hand.now = Some(start_ns + world.frames[released].capture_ns - EPOCH_NS);
-        hand.until(&facts, released as u64, 1);
-        released = (released + random.random_range(1..150)).min(world.frames.len());
-        hand.until(&facts, released as u64, 1);
+        hand.now = Some(start_ns + world.frames[released].1.capture_ns - EPOCH_NS);
+        hand.until_released(&facts, 1);
+        for (side, _) in world.frames[released..].iter().take(random.random_range(1..150)) {
+            facts[side % ports].released.fetch_add(1, Ordering::Relaxed);
+            released += 1;
+        }
+        hand.until_released(&facts, 1);
     }
     hand.stop();
-    let (plan, stores) = (hand.capture, [hand.store]);
-    let books = Box::new(move || store_books(&stores));
-    let status =
-        CaptureStatus::new(plan.queues, plan.sides, plan.feeds, plan.damage, Box::new(Vec::new), Vec::new(), books);
+    let in_lanes = hand.in_lanes();
+    let status = hand.into_status();
     let mut lines = std::mem::take(&mut *published.lock().expect("no panic"));
-    let of = |text: String| text.lines().map(String::from).collect();
+    let of = |text: String| text.lines().filter(|line| !line.contains("\"core\":")).map(String::from).collect();
     lines.insert("reports".into(), of(format!("{:#?}", status.reports())));
     let counters = status.status().1;
     for part in ["queues", "sides", "conservation"] {
-        lines.insert(part.into(), of(format!("{:#}", counters[part])));
+        lines.insert(format!("{part} with ports: {ports}"), of(format!("{:#}", counters[part])));
     }
     add_records(folder.path(), &mut lines);
     let marks = BTreeMap::from_iter(sluice::store::coverage::marks(folder.path()).expect("a store"));
     lines.insert("marks".into(), of(format!("{marks:#?}")));
-    (lines, facts[0].get(|facts| &facts.in_lanes))
+    (lines, in_lanes)
+}
+
+/// Compares each result with that of the first run that had it. Only the counters of queues depend on the number of ports.
+fn compare(known: &mut Lines, found: Lines, run: &str) {
+    let shared = |lines: &Lines| Vec::from_iter(lines.keys().filter(|what| !what.contains(" with ports: ")).cloned());
+    assert_eq!(shared(&found), shared(known), "{run}");
+    for (what, found) in found {
+        let known = known.entry(what.clone()).or_insert_with(|| found.clone());
+        if let Some(at) = (0..found.len().max(known.len())).find(|at| found.get(*at) != known.get(*at)) {
+            let around = |lines: &[String]| lines[at.saturating_sub(3)..lines.len().min(at + 1)].join("\n");
+            panic!("{run}: {what}, line {at}:\n{}\nexpected:\n{}", around(&found), around(known));
+        }
+    }
 }
 
 #[test]
 fn lanes_store_publish_and_count_the_same_as_the_other_paths() {
-    let (mut frames, mut in_lanes) = (0, 0);
-    for seed in crate::seeds(10) {
+    let mut frames = 0;
+    let mut in_lanes = 0;
+    for seed in crate::seeds(7) {
         let world = world(seed);
-        let ((with, taken), (without, none)) = (capture(&world, seed, true), capture(&world, seed, false));
-        assert!(with.keys().eq(without.keys()) && none == 0, "SLUICE_SEED={seed}: {:?}", (with.keys(), without.keys()));
-        for ((what, with), without) in with.iter().zip(without.values()) {
-            let at = (0..with.len().max(without.len())).find(|at| with.get(*at) != without.get(*at));
-            let around = |lines: &[String], at: usize| {
-                lines[at.saturating_sub(3).min(lines.len())..lines.len().min(at + 1)].join("\n")
-            };
-            if let Some(at) = at {
-                panic!(
-                    "SLUICE_SEED={seed}: {what}, line {at}:\n{}\nwithout lanes:\n{}",
-                    around(with, at),
-                    around(without, at)
-                );
-            }
+        // One queue has all frames in the order of their times, so this run merges no queues.
+        let (mut known, none) = capture(&world, seed, "aaa", false);
+        assert_eq!(none, 0);
+        for layout in ["aaaa", LAYOUTS[seed as usize % LAYOUTS.len()]] {
+            let (found, taken) = capture(&world, seed, layout, true);
+            let run = format!("SLUICE_SEED={seed}, layout {layout}");
+            compare(&mut known, found, &run);
+            assert!(taken > 0, "{run}: no frame in a lane");
+            eprintln!("{run}: {:?}, {taken} of {} frames in lanes", world.protocols, world.frames.len());
+            frames += world.frames.len() as u64;
+            in_lanes += taken;
         }
-        eprintln!("seed {seed}: {:?}, {taken} of {} frames in lanes", world.protocols, world.frames.len());
-        (frames, in_lanes) = (frames + world.frames.len() as u64, in_lanes + taken);
     }
     assert!(4 * in_lanes > frames, "lanes took {in_lanes} of {frames} frames");
 }

@@ -8,8 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use sluice::capture::queue_worker::FrameQueue;
 use sluice::sys::clock;
 use sluice::sys::xdp::frame::{FrameArea, FramePool, FrameToken};
-use sluice::units::{AreaId, CaptureClock, NANOS_PER_SECOND};
-use sluice::wire::packet::lent::{LENT_MAX, Lent, LentFrame};
+use sluice::units::{AreaId, NANOS_PER_SECOND};
 
 /// Bytes of a frame, as of an AF_XDP chunk.
 const FRAME_BYTES: u32 = 2_048;
@@ -64,8 +63,6 @@ pub struct Facts {
     pub left: AtomicU64,
     /// Frames in the receive ring.
     pub waiting: AtomicU64,
-    /// Frames that lanes have taken.
-    pub in_lanes: AtomicU64,
     /// Packets that may come, at any pace.
     pub released: AtomicU64,
 }
@@ -214,20 +211,6 @@ impl FrameQueue for MemoryQueue {
         out.extend(self.ring.drain(..count));
         self.tell_home();
         count
-    }
-
-    fn lend(&mut self, read: &mut dyn FnMut(&mut [LentFrame<'_>], CaptureClock) -> usize) -> Option<Lent> {
-        self.arrive();
-        let (area, mut frames) = (self.area(), [LentFrame::new(&[], 0, 0); LENT_MAX]);
-        let count = self.ring.len().min(LENT_MAX);
-        for (frame, token) in frames.iter_mut().zip(&self.ring) {
-            *frame = LentFrame::new(area.packet(token), token.capture_ns, self.area.0);
-        }
-        let taken = if count > 0 { read(&mut frames[..count], CaptureClock::Recorder) } else { 0 };
-        self.ring.drain(..taken).for_each(|token| self.pool.as_mut().expect("open").give_back(token));
-        self.facts.in_lanes.fetch_add(taken as u64, Ordering::Relaxed);
-        self.tell_home();
-        Some(Lent { taken, has_stopped: taken < count })
     }
 
     fn recycle(&mut self, token: FrameToken) {

@@ -80,7 +80,7 @@ impl Jobs {
             }
         };
         let (mut capture, faults, servers) = plan_with_faults(
-            &sized(config, interfaces),
+            &sized(config, interfaces).with_filling_cores(),
             counts,
             doorbells,
             &stored,
@@ -169,7 +169,9 @@ fn plan_stores(
         hand_over::destinations(config, store, store)?;
         let writes = |feed: &&config::Feed| feed.store.as_ref() == Some(&store.name);
         let files = config.feeds.iter().filter(writes).flat_map(|f| &f.sides).any(|s| s.source == SourceKind::File);
-        let (cores, mut writers) = (config.writer_cores(store), Vec::new());
+        let filling_core = config.filling_core(store);
+        let cores = filling_core.map_or_else(|| config.writer_cores(store).to_vec(), |core| vec![core.to_string()]);
+        let mut writers = Vec::new();
         for (part, core) in cores.iter().enumerate() {
             let name = if cores.len() > 1 { store.part(part).name } else { store.name.clone() };
             let end = planned.stores.iter().position(|end| end.name == name).expect("the plan has every store");
@@ -192,6 +194,7 @@ fn plan_stores(
         };
         let (mut writers, parts) =
             open_store(store, writers, destinations).map_err(|error| Failure::host(error.to_string()))?;
+        hand_over::keep_box_name(store);
         let mut inputs = ImportInputs::default();
         for side in config.feeds.iter().filter(writes).flat_map(|feed| &feed.sides) {
             side.file.iter().for_each(|file| inputs.add_path(file, side.trailer));
@@ -205,8 +208,11 @@ fn plan_stores(
             let begun = writer.begin_import(|notes| inputs.begin(notes), Arc::clone(files_read));
             begun.map_err(|error| Failure::host(error.to_string()))?;
         }
-        workers
-            .extend(cores.iter().cloned().zip(writers.into_iter().map(|worker| Box::new(worker) as Box<dyn Worker>)));
+        if filling_core.is_some() {
+            let disk = writers[0].split(&doorbells[&store.core]).map_err(|error| Failure::host(error.to_string()))?;
+            workers.push((store.core.clone(), disk));
+        }
+        workers.extend(cores.into_iter().zip(writers.into_iter().map(|worker| Box::new(worker) as Box<dyn Worker>)));
         views.extend(parts);
     }
     // The status has the stores in the order of their names.

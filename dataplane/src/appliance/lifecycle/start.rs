@@ -50,7 +50,8 @@ impl Appliance {
         let Jobs { workers, capture, stores, channels, rings, ledger, files_read } =
             Jobs::plan(config, &counts, &doorbells, &interfaces)?;
         let guards = hold(config, &interfaces)?;
-        let names: Vec<(&str, &str)> = workers.iter().map(|(core, worker)| (core.as_str(), worker.name())).collect();
+        let names: Vec<(&str, &str)> =
+            workers.iter().flat_map(|(core, worker)| std::iter::repeat(core.as_str()).zip(worker.names())).collect();
         let topology = Topology::new(config, &counts, &names);
         let launched = launch(cores(config, &doorbells, workers)).map_err(|error| Failure::host(error.to_string()))?;
         let (ledger, reload) = ledger.unzip();
@@ -117,7 +118,7 @@ pub(crate) fn doorbells(config: &Config) -> Result<BTreeMap<String, Arc<Doorbell
     config.cores.iter().map(bell).collect()
 }
 
-/// The cores that have workers, each pinned to its CPU.
+/// The cores that have workers, each pinned to its CPU if it has one.
 pub(crate) fn cores(
     config: &Config,
     doorbells: &BTreeMap<String, Arc<Doorbell>>,
@@ -129,7 +130,7 @@ pub(crate) fn cores(
         .iter()
         .map(|core| CorePlan {
             name: core.name.clone(),
-            cpu: Some(core.cpu),
+            cpu: core.pinned_cpu(),
             idle: core.idle(),
             io_cpus: control_cpus.clone(),
             doorbell: doorbells[&core.name].clone(),

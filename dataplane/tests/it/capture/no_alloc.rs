@@ -19,7 +19,7 @@ use sluice::wire::packet::{self, LinkType};
 
 use crate::support::feed::{Packet, Publisher};
 use crate::support::memory_queue::{Facts, Faults, MemoryQueue, Pace, Scripted};
-use crate::support::pipeline::{ByHand, Lines, PATIENT, Sides, live_config, number, sides};
+use crate::support::pipeline::{ByHand, Lines, PATIENT, Sides, live_config, number, sides, with_layout};
 use crate::support::wait::BOUND;
 
 thread_local! {
@@ -86,8 +86,13 @@ fn lossy_sides(messages: u64) -> Sides {
 
 #[test]
 fn a_segment_on_its_way_from_queue_to_disk_allocates_nothing() {
-    let directory = tempfile::tempdir().expect("a directory");
     let sides = lossy_sides(40_000);
+    allocates_nothing(&sides, "aaaa");
+    allocates_nothing(&sides, "abcd");
+}
+
+fn allocates_nothing(sides: &Sides, layout: &str) {
+    let directory = tempfile::tempdir().expect("a directory");
     let least = sides.packets.iter().map(Vec::len).min().expect("two") as u64;
     let queue =
         |packets: &Vec<Scripted>| MemoryQueue::new(packets.clone(), 4_096, 1_024, Pace::Released, Faults::default());
@@ -98,7 +103,7 @@ fn a_segment_on_its_way_from_queue_to_disk_allocates_nothing() {
     let feed = format!("{PATIENT}window = 4096\n");
     let lines = Lines { protocol: "iex-tp", feed: &feed, store };
     let config = live_config(directory.path(), &lines, 4_096, "239.192.0.1:10378");
-    let mut hand = ByHand::start(&config, queues, |_| None);
+    let mut hand = ByHand::start(&with_layout(config, layout), queues, |_| None);
     // The start: streams begin, the first segment is made, one of each block's tables is filled.
     hand.until(&facts, least / 4, 20);
     let blocks = |hand: &ByHand| number(&hand.store.status()["written_blocks"]);

@@ -1,45 +1,76 @@
-//! Queues, arbiter and store on one core, where the usual frames take lanes.
+//! The queues of two ports, turn by turn: their frames come in the order of their times, and the usual ones take lanes.
 
-use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use sluice::capture::conservation::residue;
 use sluice::feed::generate::{Product, Settings};
 use sluice::feed::split::SideSplit;
 use sluice::feed::truth::compare;
 
-use crate::support::memory_queue::{Faults, MemoryQueue, Pace};
+use crate::support::memory_queue::{Facts, Faults, MemoryQueue, Pace};
 use crate::support::pipeline::{
-    HOLDING, Lines, SMALL_STORE, Sides, Stored, Tampering, live_config, reread, sides, start,
+    ByHand, HOLDING, Lines, SMALL_STORE, Sides, Stored, live_config, reread, sides, with_layout,
 };
 
-/// The stored streams, the frames that lanes have taken, and the messages that side B delivered first.
-fn capture(sides: &Sides, record: &str, links_only: bool) -> (Vec<Stored>, u64, u64) {
-    let directory = tempfile::tempdir().expect("a directory");
+fn start(sides: &Sides, directory: &Path, record: &str, layout: &str) -> (ByHand, [Arc<Facts>; 2]) {
     let feed = format!("{HOLDING}start = \"session\"\nrecord = \"{record}\"\n");
     let lines = Lines { protocol: "iex-tp", feed: &feed, store: SMALL_STORE };
-    let mut config = live_config(directory.path(), &lines, 512, "239.192.0.1:10378");
-    config.interfaces.iter_mut().for_each(|interface| interface.cores = vec!["arbiter".into()]);
-    config.stores[0].core = "arbiter".into();
-    let [a, b] =
+    let config = with_layout(live_config(directory, &lines, 512, "239.192.0.1:10378"), layout);
+    let queues =
         sides.packets.clone().map(|packets| MemoryQueue::new(packets, 512, 256, Pace::Free, Faults::default()));
-    let (facts, tampering) = ([a.facts(), b.facts()], Tampering { links_only, ..Tampering::default() });
-    let running = start(&config, BTreeMap::from([("a", vec![a]), ("b", vec![b])]), &tampering);
-    running.wait_for(&facts);
-    let finished = running.stop();
-    finished.balanced();
-    let comparison = compare(&sides.truth, &finished.report);
+    let facts = queues.each_ref().map(MemoryQueue::facts);
+    (ByHand::start(&config, queues.into(), |_| None), facts)
+}
+
+/// The stored streams, the frames that lanes have taken, and the messages that side A delivered first.
+fn capture(sides: &Sides, record: &str, links_only: bool) -> (Vec<Stored>, u64, u64) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (mut hand, facts) = start(sides, directory.path(), record, "aaaa");
+    hand.has_lanes = !links_only;
+    hand.until_released(&facts, 1);
+    hand.stop();
+    let in_lanes = hand.in_lanes();
+    let status = hand.into_status();
+    assert_eq!(residue(&status.conservation()), 0);
+    let report = status.reports().remove(0).1.expect("a last report");
+    let comparison = compare(&sides.truth, &report);
     assert!(comparison.equal(), "{comparison:?}");
-    let wins_of_b = finished.report.streams[0].sides[1].wins;
-    (reread(directory.path()).into_values().collect(), facts.iter().map(|it| it.get(|f| &f.in_lanes)).sum(), wins_of_b)
+    (reread(directory.path()).into_values().collect(), in_lanes, report.streams[0].sides[0].wins)
+}
+
+/// Both sides have all packets, and the times of side A are so much later.
+fn with_late_a(messages: u64, late_ns: i64) -> Sides {
+    let settings = Settings { restarts: 0, ..Settings::new(Product::Deep, messages, 5) };
+    let mut sides = sides(&settings, 5, &[0; 2].map(|_| SideSplit::default()));
+    sides.packets[0].iter_mut().for_each(|packet| packet.capture_ns += late_ns);
+    sides
 }
 
 #[test]
-fn the_side_that_is_read_first_also_wins_behind_a_packet_out_of_order() {
-    let settings = Settings { restarts: 0, ..Settings::new(Product::Deep, 8_000, 5) };
-    let mut sides = sides(&settings, 5, &[0; 2].map(|_| SideSplit::default()));
+fn the_earlier_side_also_wins_behind_a_packet_out_of_order() {
+    let mut sides = with_late_a(8_000, 1);
     sides.packets[0].swap(1_030, 1_031);
-    let (_, in_lanes, wins_of_b) = capture(&sides, "merged", false);
+    let (_, in_lanes, wins_of_a) = capture(&sides, "merged", false);
     assert!(in_lanes > 100, "{in_lanes} frames in lanes");
-    assert_eq!(wins_of_b, 0);
+    assert_eq!(wins_of_a, 0);
+}
+
+#[test]
+fn a_port_whose_clock_is_a_day_ahead_is_read_while_the_other_is_never_empty() {
+    let sides = with_late_a(16_000, 86_400_000_000_000);
+    for layout in ["aaaa", "aabb", "abcc"] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (mut hand, [a, b]) = start(&sides, directory.path(), "merged", layout);
+        // More than its pool has, so the arbiter has returned frames.
+        while a.get(|f| &f.redirected) <= 600 {
+            assert!(b.get(|f| &f.left) > 0, "{layout}: side A has waited for all of side B");
+            hand.round();
+        }
+        [a, b].iter().for_each(|facts| facts.released.store(0, Ordering::Relaxed));
+        hand.stop();
+    }
 }
 
 #[test]

@@ -10,4 +10,5 @@ mod other_program;
 pub mod recover;
 pub mod restart;
 pub mod timestamps;
+mod two_ports;
 pub mod vlan;

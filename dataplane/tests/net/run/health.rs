@@ -170,6 +170,8 @@ fn messages_that_a_stopped_store_loses_are_reported() {
             feed,
             control: "stall = \"60s\"",
             store_alone: true,
+            // With IPv6 the store's core takes single frames, and not blocks.
+            groups: [Config::default().groups, vec!["[ff05::1]:10378".into()]].concat(),
             ..Config::default()
         };
         let run = Run::start(folder.path(), &config);

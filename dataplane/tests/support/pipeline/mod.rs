@@ -171,6 +171,19 @@ pub fn live_config(directory: &Path, lines: &Lines<'_>, frames: u32, group: &str
     config::parse(&text).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
+/// Moves the workers to these cores: the queues of each interface, then all arbiters, then the store. Each letter is a core.
+pub fn with_layout(mut config: Config, layout: &str) -> Config {
+    let mut cores: Vec<String> = layout.chars().map(String::from).collect();
+    let [queues @ .., arbiter, store] = &cores[..] else { panic!("{layout} is too short") };
+    config.interfaces.iter_mut().zip(queues).for_each(|(interface, core)| interface.cores = vec![core.clone()]);
+    config.feeds.iter_mut().for_each(|feed| feed.core = arbiter.clone());
+    config.stores[0].core = store.clone();
+    cores.sort();
+    cores.dedup();
+    config.cores = cores.into_iter().map(|name| config::Core { name, ..config.cores[0].clone() }).collect();
+    config
+}
+
 /// Two files, two sides.
 pub fn file_config(directory: &Path, lines: &Lines<'_>, files: [&Path; 2]) -> Config {
     let mut text = common(directory, lines.store);
@@ -194,8 +207,6 @@ pub struct Tampering {
     pub core_blocks: Arc<AtomicBool>,
     /// While set, the arbiter's core makes no turn.
     pub arbiter_blocks: Arc<AtomicBool>,
-    /// No frame takes a lane.
-    pub links_only: bool,
 }
 
 pub struct Running {
@@ -290,8 +301,7 @@ fn plan_stores(
         };
         let (worker, view) = store_worker(parts).expect("a store");
         workers.push((settings.core.clone(), Box::new(Blocker(tampering.core_blocks.clone()))));
-        let links_only = tampering.links_only;
-        let disk = SlowDisk { inner: worker, links_only, stalls: tampering.disk_stalls.clone(), held: Vec::new() };
+        let disk = SlowDisk { inner: worker, stalls: tampering.disk_stalls.clone(), held: Vec::new() };
         workers.push((settings.core, Box::new(disk)));
         views.push(view);
     }

@@ -74,13 +74,11 @@ pub(super) struct SlowDisk {
     pub(super) inner: Box<dyn Worker>,
     pub(super) stalls: Arc<AtomicBool>,
     pub(super) held: Vec<(u64, i32)>,
-    /// The store lends no block, so no frame takes a lane.
-    pub(super) links_only: bool,
 }
 
 impl Worker for SlowDisk {
     fn as_store(&mut self) -> Option<&mut dyn LendingStore> {
-        self.inner.as_store().filter(|_| !self.links_only)
+        self.inner.as_store()
     }
 
     fn name(&self) -> &str {

@@ -1,12 +1,11 @@
 //! The arbiter worker of one feed: takes frames from the queue workers, merges the sides, and passes the messages to the store.
 
-mod batches;
-#[doc(hidden)]
-pub mod header_link;
+mod inbox;
 mod items;
 pub(super) mod lanes;
 mod recent_gaps;
 mod report_request;
+mod reporting;
 mod sink;
 mod store_link;
 pub(super) mod unplaced;
@@ -15,12 +14,13 @@ mod unsent;
 use std::any::Any;
 use std::os::fd::RawFd;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-use self::header_link::HeaderReceiver;
+use self::inbox::Inbox;
+use self::lanes::LaneState;
 use self::recent_gaps::RecentGaps;
 pub use self::report_request::ReportRequest;
 use self::report_request::StreamGroups;
+use self::reporting::Reporting;
 pub use self::sink::{COPY_FRAME_BYTES, Loss};
 use self::sink::{Packing, Staged, staged_max};
 use self::unplaced::{FeedFindings, Keeper};
@@ -28,22 +28,20 @@ use self::unsent::Unsent;
 // Paths of earlier releases.
 #[doc(hidden)]
 pub use self::report_request::ReportRequest as ReportDesk;
-use super::received::batch::Batch;
 use super::received::{MissingMessages, RxItem};
 use super::stats::ArbiterCounter;
-use crate::feed::arbiter::output::{MessageSpan, StoreItem};
+use crate::feed::arbiter::Arbiter;
+use crate::feed::arbiter::output::StoreItem;
 use crate::feed::arbiter::publish::Publisher;
-use crate::feed::arbiter::{Arbiter, ArbiterReport, SideBursts};
 use crate::feed::bursts::Bursts;
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::link::{LinkReceiver, LinkSender};
-use crate::runtime::link_poller::LinkPoller;
 use crate::runtime::worker::{Turn, Worker};
 use crate::sys::xdp::frame::{Areas, FramePool, FrameToken};
 use crate::units::{AreaId, CaptureClock, NANOS_PER_SECOND, Side};
 use crate::wire::framing::segment::{Protocol, SessionKey};
 
-/// Items taken from each link in a turn: as many as a queue worker sends in a turn.
+/// Items of a batch: as many as a queue worker sends at once.
 const BATCH_ITEMS: usize = 64;
 /// When an arbiter of files checks for space again. This is short compared with the time in which a link empties, and long compared with
 /// the cost of a wake-up.
@@ -52,8 +50,6 @@ const ROOM_AGAIN_NS: i64 = 1_000_000;
 const SIDES_EVERY_NS: i64 = 20_000_000;
 /// How often new heartbeats and end marks go to the store.
 const MARKS_EVERY_NS: i64 = 200_000_000;
-/// Shortest time between two reports: a report allocates memory, and takes longer with each gap.
-const REPORT_EVERY_NS: i64 = 50_000_000;
 
 /// The source of a feed's time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -110,20 +106,12 @@ pub struct ArbiterWorker {
     arbiter: Arbiter,
     areas: Areas,
     inputs: Vec<LinkReceiver<RxItem>>,
-    /// For each input, its headers if it is from a queue.
-    headers: Vec<Option<HeaderReceiver>>,
-    poller: LinkPoller,
-    /// The inputs that queues on this core have filled since the last turn, in this order.
-    announced: Vec<usize>,
-    /// Such a queue has used the lanes since then.
-    has_used_lanes: bool,
-    /// These three are empty between turns. `batch` is `None` while it is in use.
-    batch: Option<Batch>,
-    spans: Vec<(Side, Option<MessageSpan>)>,
-    free: Vec<FrameToken>,
+    /// `None` while it is in use.
+    inbox: Option<Box<Inbox>>,
+    lanes: LaneState,
     outlet: Outlet,
     reports: Arc<ReportRequest>,
-    report_at: i64,
+    reporting: Reporting,
     sides_at: i64,
     marks_at: i64,
     findings: FeedFindings,
@@ -181,8 +169,6 @@ struct Outlet {
     publisher: Option<Box<dyn Publisher>>,
     recover: Option<LinkSender<MissingMessages>>,
     keeper: Keeper,
-    /// A link may have items that its reader was not woken for.
-    has_sent: bool,
 }
 
 /// The place of a UDP payload in its frame, and where it came from.
@@ -247,25 +233,19 @@ impl ArbiterWorker {
             runs: vec![None; parts.arbiter.settings().streams_max],
             gaps: RecentGaps::default(),
             keeper: Keeper::new(),
-            has_sent: false,
         };
         ArbiterWorker {
             name: parts.name,
             protocol: parts.protocol,
             time: parts.time,
             arbiter: parts.arbiter,
+            inbox: Some(Box::new(Inbox::new(parts.areas.clone(), parts.inputs.len()))),
+            lanes: LaneState::new(),
             areas: parts.areas,
-            headers: parts.inputs.iter().map(|_| None).collect(),
-            poller: LinkPoller::new(parts.inputs.len()),
-            announced: Vec::with_capacity(parts.inputs.len()),
-            has_used_lanes: false,
-            batch: Some(Batch::new(BATCH_ITEMS)),
-            spans: Vec::with_capacity(BATCH_ITEMS),
-            free: Vec::with_capacity(BATCH_ITEMS),
             inputs: parts.inputs,
             outlet,
             reports: parts.desk,
-            report_at: 0,
+            reporting: Reporting::default(),
             sides_at: 0,
             marks_at: 0,
             findings: FeedFindings::default(),
@@ -296,36 +276,28 @@ impl ArbiterWorker {
         self
     }
 
-    /// The headers of the frames of an input come with them.
-    pub(super) fn set_headers(&mut self, input: usize, headers: HeaderReceiver) {
-        self.headers[input] = Some(headers);
-    }
-
-    /// Takes a batch from one link.
+    /// Takes items from the links, and returns their number.
     #[inline]
-    fn take(&mut self, input: usize, now: i64) -> usize {
-        if self.inputs[input].is_empty() {
-            return 0;
+    fn take(&mut self, turn: &mut Turn<'_>) -> usize {
+        match self.time {
+            _ if self.inputs.iter().all(LinkReceiver::is_empty) => 0,
+            TimeSource::Live => self.take_in_time(turn),
+            TimeSource::Packets => (0..self.inputs.len()).map(|input| self.take_of_files(input, turn.now)).sum(),
         }
-        let Some(headers) = &mut self.headers[input] else {
-            return self.protocol.specialise(
-                #[inline(always)]
-                |protocol| self.take_items(protocol, input, now),
-            );
-        };
-        let (mut batch, mut free) = (self.batch.take().expect("not in use"), std::mem::take(&mut self.free));
-        let taken = headers.receive(&mut self.inputs[input], &mut batch);
-        self.take_batch(&mut batch, &mut free, now);
-        self.outlet.release_all(&mut free);
-        (self.batch, self.free) = (Some(batch), free);
-        taken
     }
 
-    /// Takes items without headers. A file can wait, so its arbiter takes an item only if there is space for its messages.
+    fn take_of_files(&mut self, input: usize, now: i64) -> usize {
+        self.protocol.specialise(
+            #[inline(always)]
+            |protocol| self.take_items(protocol, input, now),
+        )
+    }
+
+    /// A file can wait, so its arbiter takes an item only if there is space for its messages.
     #[inline(always)]
     fn take_items(&mut self, protocol: Protocol, input: usize, now: i64) -> usize {
         for taken in 0..BATCH_ITEMS {
-            if self.time == TimeSource::Packets && !self.outlet.has_room() {
+            if !self.outlet.has_room() {
                 if !self.inputs[input].is_empty() {
                     self.room_at = Some(now + ROOM_AGAIN_NS);
                 }
@@ -380,11 +352,6 @@ impl ArbiterWorker {
         }
     }
 
-    fn report(&self) -> ArbiterReport {
-        let side = |(at, bursts): (usize, &Bursts)| SideBursts { side: Side(at as u8).letter(), peaks: bursts.peaks() };
-        ArbiterReport { bursts: self.outlet.bursts.iter().enumerate().map(side).collect(), ..self.arbiter.report() }
-    }
-
     /// Returns false if the control thread reads the old groups at this moment.
     fn show_groups(&self) -> bool {
         let streams = self.outlet.runs.iter().zip(&self.outlet.stream_groups);
@@ -416,18 +383,6 @@ impl ArbiterWorker {
         self.findings.gaps = self.outlet.gaps;
         self.reports.put_findings(&self.findings)
     }
-
-    fn report_if_wanted(&mut self, now: i64) {
-        if now < self.report_at || !self.reports.wanted.load(Ordering::Acquire) {
-            return;
-        }
-        self.report_at = now + REPORT_EVERY_NS;
-        self.reports.wanted.store(false, Ordering::Relaxed);
-        self.arbiter.count_groups();
-        if !(self.show_findings() && self.show_groups() && self.reports.put(self.report())) {
-            self.reports.wanted.store(true, Ordering::Relaxed);
-        }
-    }
 }
 
 impl Worker for ArbiterWorker {
@@ -452,20 +407,13 @@ impl Worker for ArbiterWorker {
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
         let mut work = self.outlet.take_returned();
         self.room_at = None;
-        let is_busy = std::mem::take(&mut self.has_used_lanes) || !self.announced.is_empty();
-        for at in 0..self.announced.len() {
-            work += self.take(self.announced[at], turn.now);
-        }
-        self.announced.clear();
-        let mut poller = std::mem::take(&mut self.poller);
-        work += poller.visit(self.inputs.len(), turn.now, is_busy, |input| self.take(input, turn.now));
-        self.poller = poller;
+        work += self.take(turn);
         if self.time == TimeSource::Live && self.arbiter.deadline().is_some_and(|deadline| deadline <= turn.now) {
             self.arbiter.on_tick(turn.now, &mut self.outlet);
             self.outlet.pass_on(&self.areas);
             work += 1;
         }
-        if std::mem::take(&mut self.outlet.has_sent) || work > 0 {
+        if work > 0 {
             self.outlet.send_unplaced();
             if let Some(store) = &mut self.outlet.store {
                 store.flush();
@@ -498,8 +446,7 @@ impl Worker for ArbiterWorker {
             self.show_findings();
             self.pass_marks(turn.now);
         }
-        self.report_if_wanted(turn.now);
-        work
+        work + self.report_if_wanted(turn.now)
     }
 
     fn deadline(&self) -> Option<i64> {

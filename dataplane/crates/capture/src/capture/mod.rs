@@ -20,10 +20,12 @@ pub mod queue_worker;
 pub mod received;
 pub mod recover_worker;
 pub mod replay;
+mod reuse;
 pub mod source;
 pub mod stats;
 pub mod status;
 mod tally;
+mod time_order;
 
 mod old_paths;
 #[doc(hidden)]

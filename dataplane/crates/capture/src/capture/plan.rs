@@ -2,13 +2,16 @@
 
 #[doc(hidden)]
 pub mod channels;
+mod teams;
 mod views;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use self::channels::{AllChannels, FeedChannels};
+use self::teams::{Team, teams};
 pub use self::views::{FeedView, QueueView, SideView};
 use super::arbiter_worker::{ArbiterParts, ArbiterWorker, Loss, ReportRequest, TimeSource};
 use super::file_worker::{FileSide, FileWorker};
@@ -158,9 +161,25 @@ pub fn plan_with_faults(
     let areas = Areas::new(sources.len() + config.feeds.len());
     let mut builder = Builder::new(config, doorbells, channels, areas.clone(), sources.len());
     let mut servers = Vec::new();
+    let queues =
+        sources.iter().filter_map(|source| if let SourceSpec::Queue(planned) = source { Some(planned) } else { None });
+    let teams = teams(config, queues.clone());
+    let mut readers = BTreeMap::new();
+    for planned in queues {
+        let team = teams.iter().find(|team| team.queues.iter().any(|queue| queue.area == planned.area));
+        let team = team.expect("each queue has a team");
+        let worker = builder.queue(team, planned, open(planned)?)?;
+        match readers.entry(team.queues[0].area.0) {
+            Entry::Vacant(first) => _ = first.insert((team.core, worker)),
+            Entry::Occupied(first) => first.into_mut().1.join(worker),
+        }
+    }
+    for (core, worker) in readers.into_values() {
+        builder.workers.push((core.into(), Box::new(worker)));
+    }
     for (index, source) in sources.iter().enumerate() {
         match source {
-            SourceSpec::Queue(planned) => builder.queue(index, planned, open(planned)?)?,
+            SourceSpec::Queue(_) => {}
             SourceSpec::Files(feed) => builder.files(index, *feed)?,
             SourceSpec::Recover(feed) => servers.push(builder.recover(index, *feed)?),
         }
@@ -296,9 +315,10 @@ impl<'a> Builder<'a> {
         self.channels.get_mut(&feed.name).expect("it has every feed")
     }
 
-    fn feed_port(&mut self, feed: usize) -> Result<FeedPort, String> {
+    /// A link to a feed, which so many `sources` share.
+    fn feed_port(&mut self, feed: usize, sources: usize) -> Result<FeedPort, String> {
         let config = &self.config.feeds[feed];
-        let (sender, receiver) = link(config.queue_link() as usize, self.doorbell(&config.core)?);
+        let (sender, receiver) = link(sources * config.queue_link() as usize, self.doorbell(&config.core)?);
         self.links[feed].inputs.push(receiver);
         Ok(FeedPort {
             protocol: self.channels(config).protocol,
@@ -307,30 +327,36 @@ impl<'a> Builder<'a> {
         })
     }
 
-    fn queue(&mut self, index: usize, planned: &PlannedQueue, queue: Box<dyn FrameQueue>) -> Result<(), String> {
+    /// A worker for one queue. Only the first one of a team has links to the feeds, and the others join it.
+    fn queue(
+        &mut self,
+        team: &Team<'_>,
+        planned: &PlannedQueue,
+        queue: Box<dyn FrameQueue>,
+    ) -> Result<QueueWorker, String> {
         let interface = &planned.interface;
-        let core = &interface.cores[planned.queue as usize % interface.cores.len()];
-        let id = AreaId(index as u16);
-        let served: Vec<usize> = (0..self.config.feeds.len())
-            .filter(|&feed| {
-                self.config.feeds[feed].sides.iter().any(|side| side.interface.as_deref() == Some(&interface.name))
-            })
-            .collect();
+        let core = team.core;
+        let id = planned.area;
+        let served: Vec<usize> =
+            team.feeds.iter().copied().filter(|feed| planned.serves(&self.config.feeds[*feed])).collect();
         let mut destinations = Vec::new();
         let feeds = &self.config.feeds;
         // The ports of a feed's parts are side by side.
-        for (port, &feed) in served.iter().enumerate().filter(|(_, feed)| feeds[**feed].part().unwrap_or(0) == 0) {
+        for (port, &feed) in team.feeds.iter().enumerate().filter(|(_, feed)| feeds[**feed].part().unwrap_or(0) == 0) {
             destinations.extend(self.destinations(port, &feeds[feed], interface)?);
         }
         let (destinations, intakes) = destinations.into_iter().unzip();
         let tokens_max = queue.tokens_max();
         let returns = self.return_links(id, tokens_max as usize, core, &served)?;
-        let ports = served.iter().map(|&feed| self.feed_port(feed)).collect::<Result<_, _>>()?;
+        let mut ports = Vec::new();
+        for &feed in team.feeds.iter().filter(|_| team.queues[0].area == id) {
+            ports.push(self.feed_port(feed, team.queues.iter().filter(|queue| queue.serves(&feeds[feed])).count())?);
+        }
         let (writer, reader) = counters();
         self.queues.push(QueueView {
             source: interface.name.clone(),
             queue: planned.queue,
-            core: core.clone(),
+            core: core.into(),
             frames: tokens_max,
             counters: reader,
         });
@@ -339,8 +365,7 @@ impl<'a> Builder<'a> {
         let worker = worker.with_trailer(interface.trailer.map(Trailer::format));
         let worker = worker.with_nic_time(interface.stamp == Stamp::Hardware).with_intakes(intakes);
         self.faults.push(worker.faults());
-        self.workers.push((core.clone(), Box::new(worker)));
-        Ok(())
+        Ok(worker.with_shares(team.feeds.iter().map(|feed| feeds[*feed].queue_link() as usize)))
     }
 
     fn destinations(
@@ -402,7 +427,7 @@ impl<'a> Builder<'a> {
             });
         }
         let returns = self.return_links(id, FileWorker::FRAMES, &core, &[feed])?;
-        let port = self.feed_port(feed)?;
+        let port = self.feed_port(feed, 1)?;
         let (writer, reader) = counters();
         self.queues.push(QueueView {
             source: files_of(&config.name),
@@ -438,7 +463,7 @@ impl<'a> Builder<'a> {
         let area = AreaId(index as u16);
         let core = config.core.clone();
         let returns = self.return_links(area, RecoverWorker::FRAMES, &core, &[feed])?;
-        let port = self.feed_port(feed)?;
+        let port = self.feed_port(feed, 1)?;
         let (sender, missing) = link(config.link as usize, self.doorbell(&core)?);
         self.links[feed].missing = Some(sender);
         let ((received, queue), (side, of_side), (own, counts)) = (counters(), counters(), counters());
@@ -553,8 +578,7 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    fn finish(mut self) -> CapturePlan {
-        super::queue_worker::ports::link_headers(&mut self.workers);
+    fn finish(self) -> CapturePlan {
         CapturePlan {
             workers: self.workers,
             stores: self.store_links.into_values().collect(),

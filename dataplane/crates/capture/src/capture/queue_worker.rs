@@ -1,4 +1,4 @@
-//! The queue worker of one receive queue: takes frames, finds their feed and side, and passes them to the arbiter.
+//! The queue worker: takes the frames of its receive queues in the order of their capture times, and passes them to the arbiters.
 
 mod damaged;
 mod destinations;
@@ -7,42 +7,41 @@ pub(super) mod gate;
 #[doc(hidden)]
 pub mod heard;
 mod lanes;
-pub(super) mod ports;
+mod merge;
+mod ports;
+mod queue;
+mod reading;
 mod refusals;
 
-use std::any::Any;
+use std::ops::Range;
 use std::os::fd::RawFd;
 use std::sync::Arc;
 
 pub use self::destinations::Destination;
-use self::destinations::Destinations;
 use self::faults::FrameFaults;
 use self::gate::Gate;
 use self::heard::Heard;
 use self::lanes::LaneUse;
-use self::ports::Port;
-use self::refusals::RefusalLog;
+use self::ports::Ports;
+use self::queue::Queue;
 use super::received::RxItem;
-use super::received::batch::Header;
-use super::stats::{QueueCounter, RejectReason, SideCounter};
-use crate::capture::received::batch::offset_in;
-use crate::feed::arbiter::unplaced::Reason;
+use super::stats::QueueCounter;
+use super::time_order::{Fairness, Head, earliest};
 use crate::metrics::counter::CounterWriter;
 use crate::runtime::link::{LinkReceiver, LinkSender};
-use crate::runtime::link_poller::LinkPoller;
 use crate::runtime::worker::{Turn, Worker};
-use crate::sync::prefetch::prefetch_frame;
 use crate::sys::xdp::frame::{Areas, FrameArea, FrameToken};
-use crate::units::{AreaId, CaptureClock};
+use crate::sys::xdp::socket::SocketLoan;
+use crate::units::AreaId;
 use crate::wire::framing::segment::{Protocol, Segment, SegmentError, SegmentKind};
-use crate::wire::packet::lent::{Lent, LentFrame};
+use crate::wire::packet::LinkType;
 use crate::wire::packet::trailer::{TrailerFaults, TrailerFormat};
-use crate::wire::packet::{self, LinkType, UdpView};
 
-/// Frames in a turn, as in the examples of AF_XDP. With so many, the fixed cost of a turn is less than 1 ns for each frame.
+/// Frames in a batch, as in the examples of AF_XDP.
 pub const BATCH_FRAMES: usize = 64;
-/// Frames that are on their way into the cache while one is read. Frames lie 2 KiB apart, so the fastest cache holds only about 24.
-const AHEAD_FRAMES: usize = 6;
+/// While frames wait, a turn gives so many to lanes, or so many to links. An arbiter takes as many from its links.
+const TURN_LANE_FRAMES: usize = 8 * BATCH_FRAMES;
+const TURN_LINK_FRAMES: usize = 4 * BATCH_FRAMES;
 /// A stopped queue counts as empty after so many turns without a frame. The XDP program is detached then, and the receive ring is empty.
 const DRAINED_TURNS: u32 = 3;
 
@@ -57,12 +56,19 @@ pub trait FrameQueue: Send {
     fn area(&self) -> FrameArea;
     /// Adds at most `max` received frames to `out`. Never waits.
     fn receive(&mut self, out: &mut Vec<FrameToken>, max: usize) -> usize;
-    /// Shows the next Ethernet frames to `read`, which returns how many of the first ones it has taken. These need no token, and are
-    /// free again. `None`: the source cannot lend.
+    /// The frames that wait now. `None`: the source cannot count them.
     #[doc(hidden)]
-    fn lend(&mut self, _read: &mut dyn FnMut(&mut [LentFrame<'_>], CaptureClock) -> usize) -> Option<Lent> {
+    fn count_arrived(&mut self) -> Option<usize> {
         None
     }
+    /// Shows the next Ethernet frames without tokens. `None`: the next frame needs [`FrameQueue::receive`].
+    #[doc(hidden)]
+    fn lend(&mut self, _most: usize) -> Option<SocketLoan<'_>> {
+        None
+    }
+    /// Frees the first frames of the last loan.
+    #[doc(hidden)]
+    fn give_back(&mut self, _frames: usize) {}
     /// Takes a frame back.
     fn recycle(&mut self, token: FrameToken);
     /// Takes several frames back, in one call.
@@ -111,38 +117,20 @@ pub(super) struct Intake {
 
 /// The queue worker.
 pub struct QueueWorker {
-    name: String,
-    id: AreaId,
-    queue: Box<dyn FrameQueue>,
-    area: Option<FrameArea>,
+    /// At least one.
+    queues: Vec<Queue>,
+    /// The queue that gives the worker its name: the first one, or the one that cannot be opened.
+    named: usize,
     areas: Areas,
-    destinations: Destinations,
-    /// For each destination.
-    intakes: Vec<Intake>,
-    refusals: RefusalLog,
-    ports: Vec<Port>,
+    ports: Ports,
     /// The ports have looked for their arbiters, which happens in the first turn.
     has_routes: bool,
     lanes: Option<LaneUse>,
-    /// The ports with frames in this turn.
-    filled: Vec<usize>,
-    /// Returned frames on their way to the queue.
-    free: Vec<FrameToken>,
-    returns: Vec<LinkReceiver<FrameToken>>,
-    poller: LinkPoller,
-    counters: CounterWriter<QueueCounter>,
-    faults: Arc<FrameFaults>,
-    /// The format of the time that a tap or a switch writes into the frames.
-    trailer: Option<TrailerFormat>,
-    trailer_faults: TrailerFaults,
-    /// The NIC should timestamp each frame.
-    nic_time: bool,
-    /// Frames that wait for a place in a link; usually empty.
-    batch: Vec<FrameToken>,
-    /// Empty between turns.
-    waiting: Vec<FrameToken>,
-    /// Frames that other workers have.
-    tokens_out: u32,
+    fairness: Fairness,
+    /// Of the queues that hold frames. Only during a batch.
+    heads: Vec<Head>,
+    /// The earliest frame waits for a place in its link.
+    is_blocked: bool,
     losses_at: i64,
     stopped: bool,
     empty_turns: u32,
@@ -173,31 +161,16 @@ impl QueueWorker {
         returns: Vec<LinkReceiver<FrameToken>>,
         counters: CounterWriter<QueueCounter>,
     ) -> QueueWorker {
-        let unchecked = |to: &Destination| Intake { gate: Gate::new(to.to.ip(), &[], false), heard: Arc::default() };
         QueueWorker {
-            name,
-            id,
-            queue,
-            area: None,
+            queues: vec![Queue::new(name, id, queue, destinations, returns, counters)],
+            named: 0,
             areas,
-            faults: Arc::new(FrameFaults::new(destinations.len())),
-            intakes: destinations.iter().map(unchecked).collect(),
-            destinations: Destinations::new(destinations),
-            refusals: RefusalLog::new(),
+            ports: Ports::new(feeds),
             has_routes: false,
             lanes: None,
-            filled: Vec::with_capacity(feeds.len()),
-            ports: feeds.into_iter().map(Port::new).collect(),
-            free: Vec::with_capacity(BATCH_FRAMES),
-            poller: LinkPoller::new(returns.len()),
-            returns,
-            counters,
-            trailer: None,
-            trailer_faults: TrailerFaults::default(),
-            nic_time: false,
-            batch: Vec::with_capacity(BATCH_FRAMES),
-            waiting: Vec::with_capacity(BATCH_FRAMES),
-            tokens_out: 0,
+            fairness: Fairness::new(1),
+            heads: Vec::with_capacity(1),
+            is_blocked: false,
             losses_at: 0,
             stopped: false,
             empty_turns: 0,
@@ -207,274 +180,129 @@ impl QueueWorker {
     }
 
     /// Takes the capture times that a tap or a switch writes into the frames.
-    pub fn with_trailer(self, trailer: Option<TrailerFormat>) -> QueueWorker {
-        QueueWorker { trailer, ..self }
+    pub fn with_trailer(mut self, trailer: Option<TrailerFormat>) -> QueueWorker {
+        self.queues[0].trailer = trailer;
+        self
     }
 
     /// Counts frames without a timestamp of the NIC.
-    pub fn with_nic_time(self, nic_time: bool) -> QueueWorker {
-        QueueWorker { nic_time, ..self }
+    pub fn with_nic_time(mut self, nic_time: bool) -> QueueWorker {
+        self.queues[0].nic_time = nic_time;
+        self
     }
 
     /// Checks the datagrams of each destination, and notes when they come.
-    pub(super) fn with_intakes(self, intakes: Vec<Intake>) -> QueueWorker {
-        QueueWorker { intakes, ..self }
+    pub(super) fn with_intakes(mut self, intakes: Vec<Intake>) -> QueueWorker {
+        self.queues[0].intakes = intakes;
+        self
+    }
+
+    /// Limits the frames of one queue in the link of each feed. So an arbiter that has stopped leaves frames for the other feeds.
+    pub(super) fn with_shares(mut self, shares: impl Iterator<Item = usize>) -> QueueWorker {
+        self.ports.list.iter_mut().zip(shares).for_each(|(port, share)| port.share = share);
+        self
     }
 
     /// Its second table of counters.
     pub(super) fn faults(&self) -> Arc<FrameFaults> {
-        self.faults.clone()
+        self.queues[0].faults.clone()
     }
 
-    /// Takes the frames that other workers return.
-    fn take_returned(&mut self, now: i64, is_busy: bool) -> usize {
-        self.poller.visit(self.returns.len(), now, is_busy, |link| {
-            let (link, mut freed) = (&mut self.returns[link], 0);
-            while let count @ 1.. = link.len().min(BATCH_FRAMES) {
-                self.free.extend(link.take(count));
-                self.queue.recycle_all(self.free.drain(..));
-                freed += count;
-            }
-            self.tokens_out -= freed as u32;
-            freed
-        })
+    /// Also reads the queue of `other`, whose destinations name the feeds of this worker.
+    pub(super) fn join(&mut self, other: QueueWorker) {
+        assert!(other.ports.list.is_empty(), "the queues of a worker share its links");
+        self.queues.extend(other.queues);
+        self.fairness = Fairness::new(self.queues.len());
+        self.heads.reserve(self.queues.len());
     }
 
-    fn count_free(&mut self) {
-        self.counters.set(QueueCounter::FramesHome, u64::from(self.queue.tokens_max() - self.tokens_out));
-    }
-
-    /// Gives new frames the time of the tap or switch. Counts frames that have only the kernel's time.
+    /// Counts the frames of all queues at nearly the same moment. No later frame is taken before the next check, because
+    /// another queue could have got an earlier one. Returns the queues to read.
     #[inline]
-    fn take_times(&mut self, batch: &mut [FrameToken]) {
-        if self.nic_time {
-            let missing = batch.iter().filter(|token| token.clock() != CaptureClock::Nic).count();
-            self.counters.add(QueueCounter::NicMissing, missing as u64);
-        }
-        let Some(trailer) = self.trailer else { return };
-        let (area, link_type) = (self.area.as_ref().expect("started"), self.queue.link_type());
-        for token in batch {
-            match trailer.time(area.packet(token), link_type, token.capture_ns) {
-                Ok(time_ns) => {
-                    token.capture_ns = time_ns;
-                    token.set_clock(CaptureClock::Device);
-                }
-                Err(fault) => self.trailer_faults.add(fault),
-            }
-        }
-        tell_trailers(&self.trailer_faults, &mut self.counters);
+    fn check_queues(&mut self) -> Range<usize> {
+        self.queues.iter_mut().for_each(Queue::check);
+        self.fairness.choose(|queue| self.queues[queue].waiting())
     }
 
-    /// Reads frames into the batches of their feeds, until one must wait. This one and all later ones go to `waiting`. Returns the number
-    /// of frames that it took, and their bytes.
     #[inline]
-    fn dispatch(&mut self, batch: &mut Vec<FrameToken>) -> (usize, u64) {
-        let link_type = self.queue.link_type();
-        let (mut passed, mut bytes) = (0, 0);
-        batch.iter().take(AHEAD_FRAMES).for_each(|token| self.prefetch(token));
-        let mut frames = batch.drain(..);
-        while let Some(mut token) = frames.next() {
-            if let Some(later) = frames.as_slice().get(AHEAD_FRAMES - 1) {
-                self.prefetch(later);
+    fn has_frames(&self) -> bool {
+        self.queues.iter().any(|queue| queue.waiting() > 0)
+    }
+
+    /// Gives frames to the lanes on this core. If they stop, the next frames go into the links. Returns the number of all.
+    fn use_lanes(&mut self, turn: &mut Turn<'_>) -> usize {
+        let mut taken = 0;
+        let mut chosen = self.check_queues();
+        if !self.has_frames() {
+            return 0;
+        }
+        loop {
+            let lanes = self.lanes.as_mut().expect("the caller has checked it");
+            let round = lanes.round(&mut self.queues, chosen.clone(), &self.ports, &mut self.fairness, turn);
+            taken += round.taken;
+            let is_empty = round.taken == 0 || self.queues.iter().all(|queue| queue.waiting() == 0);
+            if round.has_stopped || is_empty || taken >= TURN_LANE_FRAMES {
+                lanes.count(&mut self.queues);
+                let others = lanes.bypass.after(taken, round.has_stopped);
+                return taken + if others > 0 { self.send_batch(chosen, others) } else { 0 };
             }
-            let size = u64::from(token.bytes);
-            if let Some(feed) = self.read(&mut token, link_type) {
-                self.add(feed, token);
-            } else if let Some(token) = self.pass(token, link_type) {
-                self.waiting.push(token);
-                self.waiting.extend(frames);
-                break;
+            chosen = self.check_queues();
+        }
+    }
+
+    /// Gives frames to the links, and returns their number.
+    fn use_links(&mut self) -> usize {
+        let mut taken = 0;
+        loop {
+            let chosen = self.check_queues();
+            let sent = if self.has_frames() { self.send_batch(chosen, BATCH_FRAMES) } else { 0 };
+            taken += sent;
+            if sent < BATCH_FRAMES || taken >= TURN_LINK_FRAMES {
+                return taken;
             }
-            passed += 1;
-            bytes += size;
-        }
-        (passed, bytes)
-    }
-
-    #[inline(always)]
-    fn prefetch(&self, token: &FrameToken) {
-        prefetch_frame(self.area.as_ref().expect("started").packet(token));
-    }
-
-    /// The hot path: adds the header and the fingerprints of a usual packet to the batch of its feed, and returns the feed. Only the store
-    /// and the publisher will read the frame again. `None` for any other frame and for a full link.
-    #[inline(always)]
-    fn read(&mut self, token: &mut FrameToken, link_type: LinkType) -> Option<usize> {
-        let frame = self.area.as_ref().expect("started").packet(token);
-        let usual = packet::udp_with(
-            frame,
-            link_type,
-            #[inline(always)]
-            |view| {
-                let place = self.destinations.find(&view)?;
-                let intake = self.intakes.get(place)?;
-                intake.gate.is_usual(frame, &view).then_some((place, &intake.heard, view.payload))
-            },
-        );
-        let (place, heard, payload) = usual.ok()??;
-        heard.note(token.capture_ns);
-        let to = &mut self.destinations.list[place];
-        let port = Some(&mut self.ports[to.feed]).filter(|port| port.has_place())?;
-        let messages = port.protocol.specialise(
-            #[inline(always)]
-            |protocol| port.batch.read(protocol, frame, payload, to.side, to.group),
-        )?;
-        token.payload = [offset_in(frame, payload) as u16, payload.len() as u16];
-        count_packet(&mut self.counters, to, messages);
-        Some(to.feed)
-    }
-
-    /// Adds a frame to the batch that has its header.
-    #[inline(always)]
-    fn add(&mut self, feed: usize, token: FrameToken) {
-        let tokens = &mut self.ports[feed].batch.tokens;
-        if tokens.is_empty() {
-            self.filled.push(feed);
-        }
-        tokens.push(token);
-    }
-
-    /// Adds a frame that the arbiter must read itself.
-    fn add_unread(&mut self, feed: usize, item: RxItem) {
-        let (token, header) = Header::unread(item);
-        self.ports[feed].batch.headers.push(header);
-        self.add(feed, token);
-    }
-
-    /// Gives each feed its batch.
-    #[inline]
-    fn deliver(&mut self, turn: &mut Turn<'_>) {
-        for feed in self.filled.drain(..) {
-            self.ports[feed].deliver(turn);
         }
     }
 
-    /// The general path, for any frame. Returns the frame if it must wait.
+    /// Sends the earliest frames of the `chosen` queues, until one must wait. Returns their number, which is at most `most`.
     #[inline(never)]
-    fn pass(&mut self, token: FrameToken, link_type: LinkType) -> Option<FrameToken> {
-        let packet = self.area.as_ref().expect("started").packet(&token);
-        let found = packet::udp(packet, link_type).map_err(RejectReason::Packet);
-        let found = found.and_then(|view| Ok((self.destinations.find(&view).ok_or(RejectReason::Unmatched)?, view)));
-        let (place, view) = match found {
-            Ok(found) => found,
-            Err(reason) => {
-                let place = self.destinations.guess(packet, link_type);
-                return self.pass_raw(token, (reason, reason.unplaced()), place);
+    fn send_batch(&mut self, chosen: Range<usize>, most: usize) -> usize {
+        let QueueWorker { queues, heads, ports, fairness, .. } = self;
+        heads.clear();
+        for input in chosen {
+            // Each queue may have all of the earliest frames.
+            queues[input].hold(most);
+            heads.extend(queues[input].held.front().map(|token| Head { time_ns: token.capture_ns, input }));
+        }
+        let mut sent = 0;
+        ports.may_wait = true;
+        while sent < most && !heads.is_empty() {
+            let first = earliest(heads, |head| head.time_ns);
+            let input = heads[first].input;
+            let queue = &mut queues[input];
+            if !queue.pass_first(ports) {
+                // The frames of all queues would wait behind it.
+                self.is_blocked = queues.iter_mut().all(|queue| queue.source.has_room());
+                if self.is_blocked {
+                    break;
+                }
+                ports.may_wait = false;
+                continue;
             }
-        };
-        let Intake { gate, heard } = &self.intakes[place];
-        let verdict = gate.judge(packet, &view, || heard.has_good_copy());
-        let capture_ns = token.capture_ns;
-        let waiting = if let Some(refusal) = verdict.refusal {
-            self.intakes[place].heard.note_refused(refusal.cause(), token.capture_ns);
-            self.refusals.tell(&self.name, refusal, &self.destinations.list[place]);
-            self.pass_raw(token, refusal.reasons(), Some(place))
-        } else {
-            self.intakes[place].heard.end_damage();
-            // Also for a heartbeat without a number, and for a packet that this host drops.
-            self.intakes[place].heard.note(token.capture_ns);
-            match self.classify(place, &view) {
-                Ok(found) => self.pass_segment(token, &found),
-                Err(reason) => self.pass_raw(token, (reason, reason.unplaced()), Some(place)),
+            sent += 1;
+            fairness.add(input, 1);
+            match queue.held.front() {
+                Some(token) => heads[first].time_ns = token.capture_ns,
+                None => _ = heads.remove(first),
             }
-        };
-        if waiting.is_none() {
-            let Intake { gate, heard } = &mut self.intakes[place];
-            gate.note(verdict);
-            heard.note_checksums(gate.is_right());
-            if verdict.is_damaged {
-                heard.damaged.note(capture_ns);
-            }
-            self.lanes.iter_mut().for_each(|lanes| lanes.checksums[place] = gate.usual());
         }
-        waiting
-    }
-
-    /// Finds the feed's packet in a datagram.
-    #[inline(always)]
-    fn classify(&self, destination: usize, view: &UdpView<'_>) -> Result<Found, RejectReason> {
-        let protocol = self.ports[self.destinations.list[destination].feed].protocol;
-        let messages = count_messages(protocol, view.payload).map_err(RejectReason::Segment)?;
-        Ok(Found { destination, offset: view.payload_offset, bytes: view.payload.len() as u32, messages })
-    }
-
-    /// Passes a packet of a feed to its arbiter. If the link is full, the frame waits while the queue has space. Otherwise it is dropped,
-    /// and counted with its messages.
-    #[inline(always)]
-    fn pass_segment(&mut self, token: FrameToken, found: &Found) -> Option<FrameToken> {
-        let to = &mut self.destinations.list[found.destination];
-        if self.ports[to.feed].has_place() {
-            count_packet(&mut self.counters, to, found.messages);
-            let (payload_offset, payload_bytes, feed, side, group) =
-                (found.offset, found.bytes, to.feed, to.side, to.group);
-            self.add_unread(feed, RxItem::Frame { token, payload_offset, payload_bytes, side, group, segment: true });
-        } else if self.queue.has_room() {
-            return Some(token);
-        } else {
-            self.counters.add(QueueCounter::LinkFull, 1);
-            to.counters.add(SideCounter::LinkFull, 1);
-            to.counters.add(SideCounter::LinkFullMessages, u64::from(found.messages));
-            self.recycle(token);
-        }
-        None
-    }
-
-    /// A frame without a packet of the feed goes to the arbiter if it is unplaced, or if the feed stores raw frames.
-    fn pass_raw(
-        &mut self,
-        token: FrameToken,
-        (reason, unplaced): (RejectReason, Option<Reason>),
-        destination: Option<usize>,
-    ) -> Option<FrameToken> {
-        let to = destination.map(|at| (self.destinations.list[at].feed, self.destinations.list[at].side));
-        let to = to.filter(|(feed, _)| self.ports[*feed].raw || unplaced.is_some());
-        // Live, an unplaced frame leaves half of the link to the messages.
-        let has_room = |port: &Port| if port.raw { port.has_place() } else { port.is_half_free() };
-        let is_full = to.is_some_and(|(feed, _)| !has_room(&self.ports[feed]));
-        if is_full && self.queue.has_room() {
-            return Some(token);
-        }
-        if unplaced != Some(Reason::Sender) {
-            let frame = self.area.as_ref().expect("started").packet(&token);
-            self.faults.note(frame, self.queue.link_type(), reason, &self.destinations.list);
-        }
-        match to.filter(|_| !is_full) {
-            Some((feed, side)) => self.add_unread(feed, RxItem::rejected(token, side, unplaced)),
-            None => self.recycle(token),
-        }
-        self.counters.add(QueueCounter::RawLinkFull, u64::from(is_full));
-        self.counters.add(QueueCounter::RawOnly(reason), 1);
-        None
-    }
-
-    /// Drops a frame that belongs to no feed.
-    fn recycle(&mut self, token: FrameToken) {
-        self.queue.recycle(token);
-        self.tokens_out -= 1;
-    }
-
-    fn read_losses(&mut self) {
-        let [dropped, ring_full, fill_empty, unstamped] = self.queue.losses();
-        // First, because it explains the next one.
-        self.counters.set(QueueCounter::FillRingEmpty, fill_empty);
-        self.counters.set(QueueCounter::RxDropped, dropped);
-        self.counters.set(QueueCounter::RxRingFull, ring_full);
-        self.counters.set(QueueCounter::Unstamped, unstamped);
+        ports.deliver();
+        sent
     }
 }
 
 #[doc(hidden)]
 pub fn parse_segment(protocol: crate::config::FeedProtocol, payload: &[u8]) -> Result<Segment<'_>, SegmentError> {
     Protocol::from(protocol).parse(payload)
-}
-
-/// Counts a packet that its arbiter gets.
-#[inline(always)]
-fn count_packet(counters: &mut CounterWriter<QueueCounter>, to: &mut Destination, messages: u32) {
-    let kind = if messages > 0 { QueueCounter::DataSegments } else { QueueCounter::Heartbeats };
-    counters.add(kind, 1);
-    to.counters.add(SideCounter::Segments, 1);
-    to.counters.add(SideCounter::Messages, u64::from(messages));
 }
 
 /// The number of messages in a datagram. It usually has one packet of the feed. If it has several, the readable ones count.
@@ -508,17 +336,13 @@ pub(super) fn tell_trailers(faults: &TrailerFaults, counters: &mut CounterWriter
     }
 }
 
-/// A packet of a feed: its destination, the place of its payload, and its number of messages.
-struct Found {
-    destination: usize,
-    offset: u32,
-    bytes: u32,
-    messages: u32,
-}
-
 impl Worker for QueueWorker {
     fn name(&self) -> &str {
-        &self.name
+        &self.queues[self.named].name
+    }
+
+    fn names(&self) -> Vec<&str> {
+        self.queues.iter().map(|queue| queue.name.as_str()).collect()
     }
 
     fn stage(&self) -> u8 {
@@ -526,77 +350,58 @@ impl Worker for QueueWorker {
     }
 
     fn start(&mut self, _turn: &mut Turn<'_>) -> Result<Vec<RawFd>, String> {
-        let fds = self.queue.open()?;
-        let area = self.queue.area();
-        self.areas.set(self.id, area.clone());
-        self.area = Some(area);
+        let mut fds = Vec::new();
+        for (position, queue) in self.queues.iter_mut().enumerate() {
+            fds.extend(queue.open(&self.areas).inspect_err(|_| self.named = position)?);
+        }
         Ok(fds)
     }
 
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
         if !std::mem::replace(&mut self.has_routes, true) {
-            self.ports.iter_mut().for_each(|port| port.find_route(turn.later));
-            self.lanes = LaneUse::of(&self.ports, &self.intakes);
+            self.ports.find_routes(turn.later);
+            self.lanes = LaneUse::of(&self.ports, &self.queues);
         }
-        let freed = self.take_returned(turn.now, self.empty_turns == 0);
-        let mut batch = std::mem::take(&mut self.batch);
-        let (in_lanes, others) = if batch.is_empty() { self.use_lanes(turn) } else { (0, 0) };
-        if others > 0 {
-            self.tokens_out += self.queue.receive(&mut batch, others) as u32;
-            self.take_times(&mut batch);
+        let freed: usize =
+            self.queues.iter_mut().map(|queue| queue.take_returned(turn.now, self.empty_turns == 0)).sum();
+        self.is_blocked = false;
+        let taken = if self.lanes.is_some() { self.use_lanes(turn) } else { self.use_links() };
+        for queue in &mut self.queues {
+            queue.source.refill();
+            queue.count_free();
         }
-        let taken = in_lanes + batch.len();
-        let (passed, bytes) = if !batch.is_empty() { self.dispatch(&mut batch) } else { (0, 0) };
-        self.batch = std::mem::replace(&mut self.waiting, batch);
-        if passed > 0 {
-            self.counters.add(QueueCounter::Received, passed as u64);
-            self.counters.add(QueueCounter::Bytes, bytes);
-            self.deliver(turn);
-        }
-        // Lanes return their frames themselves.
-        if in_lanes < BATCH_FRAMES || freed > 0 {
-            self.queue.refill();
-        }
-        self.count_free();
         if turn.now >= self.losses_at {
             self.losses_at = turn.now + LOSSES_EVERY_NS;
-            self.read_losses();
+            self.queues.iter_mut().for_each(Queue::read_losses);
         }
-        self.empty_turns = if taken > 0 { 0 } else { self.empty_turns.saturating_add(1) };
+        let has_frames = self.has_frames();
         self.looked_ns = turn.now;
-        if taken > 0 {
+        self.empty_turns = self.empty_turns.saturating_add(1);
+        if taken > 0 || has_frames {
+            self.empty_turns = 0;
             self.busy_ns = turn.now;
         }
-        // After a stop of the lanes, more frames may wait. So the turn counts as full, and the core does not nap.
-        let is_cut_short = passed > 0 && passed == others;
-        freed + if is_cut_short { BATCH_FRAMES.max(in_lanes + passed) } else { in_lanes + passed }
+        // While frames can move, the turn counts as full, so that the core does not nap.
+        freed + if has_frames && !self.is_blocked { taken.max(BATCH_FRAMES) } else { taken }
     }
 
     fn deadline(&self) -> Option<i64> {
-        (!self.batch.is_empty()).then_some(self.looked_ns + ROOM_AGAIN_NS)
-    }
-
-    fn as_any(&mut self) -> Option<&mut dyn Any> {
-        Some(self)
+        self.is_blocked.then_some(self.looked_ns + ROOM_AGAIN_NS)
     }
 
     fn stop(&mut self, turn: &mut Turn<'_>) {
         self.stopped = true;
         self.empty_turns = 0;
         self.busy_ns = turn.now;
-        self.queue.stop();
+        self.queues.iter_mut().for_each(|queue| queue.source.stop());
     }
 
     fn drained(&self) -> bool {
-        let settled = self.looked_ns - self.busy_ns >= self.queue.settle_ns();
+        let settled = self.queues.iter().all(|queue| self.looked_ns - self.busy_ns >= queue.source.settle_ns());
         self.stopped && self.empty_turns >= DRAINED_TURNS && settled
     }
 
     fn finish(&mut self) {
-        self.poller = LinkPoller::new(self.returns.len());
-        self.take_returned(0, false);
-        self.count_free();
-        self.read_losses();
-        self.queue.close();
+        self.queues.iter_mut().for_each(Queue::close);
     }
 }

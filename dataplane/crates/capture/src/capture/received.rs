@@ -1,7 +1,5 @@
 //! The items on the links between sources and arbiters.
 
-pub(super) mod batch;
-
 use super::stats::RejectReason;
 use crate::feed::arbiter::unplaced::Reason;
 use crate::sys::xdp::frame::FrameToken;
@@ -45,7 +43,19 @@ pub enum RxItem {
     },
 }
 
+/// The position of a part of a frame. Headers of one protocol can have different lengths.
+#[inline(always)]
+pub(super) fn offset_in(frame: &[u8], part: &[u8]) -> u32 {
+    part.as_ptr().addr().wrapping_sub(frame.as_ptr().addr()) as u32
+}
+
 impl RxItem {
+    /// Its place in the order of capture times. Items that were not captured come first.
+    #[inline(always)]
+    pub(super) fn time_ns(&self) -> i64 {
+        if let RxItem::Frame { token, .. } = self { token.capture_ns } else { i64::MIN }
+    }
+
     /// A frame without a packet of the feed. It has no payload, so `payload_offset` has the reason for which it is unplaced.
     pub(super) fn rejected(token: FrameToken, side: Side, reason: Option<Reason>) -> RxItem {
         let payload_offset = reason.map_or(0, |reason| reason as u32 + 1);

@@ -23,18 +23,11 @@ impl Taken {
     }
 }
 
-/// The sums of at most 65,536 frames.
+/// The sums of the frames of one turn.
 pub(crate) struct Tally {
     places: Vec<Taken>,
     /// A bit for the places with frames. Each 64th place has the same one.
     used: u64,
-}
-
-/// A tally during one loop, which keeps these fields in registers.
-pub(crate) struct OpenTally<'a> {
-    places: &'a mut [Taken],
-    used: u64,
-    closed: &'a mut u64,
 }
 
 impl Tally {
@@ -43,8 +36,13 @@ impl Tally {
     }
 
     #[inline(always)]
-    pub(crate) fn open(&mut self) -> OpenTally<'_> {
-        OpenTally { places: &mut self.places, used: self.used, closed: &mut self.used }
+    pub(crate) fn add(&mut self, place: u16, capture_ns: i64, messages: u16, bytes: u32) {
+        let taken = &mut self.places[usize::from(place)];
+        taken.packets += 1;
+        taken.heartbeats += u32::from(messages == 0);
+        taken.amounts += u64::from(messages) << 32 | u64::from(bytes);
+        taken.last_ns = capture_ns;
+        self.used |= 1 << (place % 64);
     }
 
     /// Shows each place that has got frames since the last call.
@@ -63,25 +61,6 @@ impl Tally {
     }
 }
 
-impl OpenTally<'_> {
-    #[inline(always)]
-    pub(crate) fn add(&mut self, place: u16, capture_ns: i64, messages: u16, bytes: u16) {
-        let taken = &mut self.places[usize::from(place)];
-        taken.packets += 1;
-        taken.heartbeats += u32::from(messages == 0);
-        taken.amounts += u64::from(messages) << 32 | u64::from(bytes);
-        taken.last_ns = capture_ns;
-        self.used |= 1 << (place % 64);
-    }
-}
-
-impl Drop for OpenTally<'_> {
-    #[inline(always)]
-    fn drop(&mut self) {
-        *self.closed = self.used;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -90,7 +69,7 @@ mod tests {
     fn places_with_the_same_bit_are_each_shown_once() {
         let (mut tally, mut shown) = (Tally::new(200), Vec::new());
         for (place, capture_ns, messages) in [(131, 1, 2), (3, 2, 0), (63, 3, u16::MAX), (131, 4, 0)] {
-            tally.open().add(place, capture_ns, messages, 100);
+            tally.add(place, capture_ns, messages, 100);
         }
         for _ in 0..2 {
             tally.drain(|at, it| shown.push((at, it.packets, it.heartbeats, it.messages(), it.bytes(), it.last_ns)));

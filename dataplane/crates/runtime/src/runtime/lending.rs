@@ -11,6 +11,8 @@ use crate::wire::tri::fill::loan::Loan;
 pub trait LendingStore {
     /// The number of the feed that writes to `link`, if this store reads it.
     fn feed_of(&self, link: &LinkSender<StoreItem<FrameToken>>) -> Option<usize>;
+    /// Stores the items that wait in the feed's link, as its next turn would.
+    fn catch_up(&mut self, feed: usize, now: i64);
     /// The open block, if there is one.
     fn lend(&mut self, feed: usize, clock: CaptureClock) -> Option<Loan<'_>>;
     /// Stores the frames that lanes have taken, as raw frames.

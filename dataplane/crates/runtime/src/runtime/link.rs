@@ -120,12 +120,6 @@ impl<T> LinkSender<T> {
 
 #[cfg(feature = "capture")]
 impl<T> LinkSender<T> {
-    /// Another link to the same core.
-    #[doc(hidden)]
-    pub fn beside<U>(&self, capacity: usize) -> (LinkSender<U>, LinkReceiver<U>) {
-        link(capacity, &self.doorbell)
-    }
-
     /// Whether so many items fit. It asks the reader's core only if the places that it knows of are too few.
     #[inline(always)]
     #[doc(hidden)]
@@ -139,16 +133,6 @@ impl<T> LinkSender<T> {
     pub fn put_all(&mut self, most: usize, items: impl Iterator<Item = T>) {
         self.unflushed += self.producer.write_chunk_uninit(most).expect("the link is full").fill_from_iter(items);
     }
-
-    /// As [`LinkSender::put_all`], for a link that another one wakes the reader for.
-    #[inline]
-    #[doc(hidden)]
-    pub fn put_copies(&mut self, items: &[T])
-    where
-        T: Copy,
-    {
-        self.producer.push_entire_slice(items).expect("the link is full");
-    }
 }
 
 #[cfg(feature = "capture")]
@@ -158,18 +142,6 @@ impl<T> LinkReceiver<T> {
     #[doc(hidden)]
     pub fn take(&mut self, count: usize) -> impl ExactSizeIterator<Item = T> {
         self.consumer.read_chunk(count).expect("the items were sent").into_iter()
-    }
-
-    /// As [`LinkReceiver::take`], and appends them to `out`.
-    #[inline]
-    #[doc(hidden)]
-    pub fn take_copies(&mut self, count: usize, out: &mut Vec<T>)
-    where
-        T: Copy,
-    {
-        let chunk = self.consumer.read_chunk(count).expect("the items were sent");
-        <[_; 2]>::from(chunk.as_slices()).into_iter().for_each(|items| out.extend_from_slice(items));
-        chunk.commit_all();
     }
 
     /// Shows at most `most` of the oldest items, which stay in the link.

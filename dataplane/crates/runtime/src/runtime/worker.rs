@@ -6,7 +6,8 @@ use std::os::fd::RawFd;
 use crate::sys::io_uring::CoreRing;
 
 /// Most items of one turn if more may wait. A worker that moved this many gets its next turn before the core sleeps.
-pub(crate) const TURN_ITEMS: usize = 64;
+#[doc(hidden)]
+pub const TURN_ITEMS: usize = 64;
 
 /// Bits of a completion's `user_data` that belong to the worker. Above them is the worker's place on its core.
 pub const TAG_BITS: u32 = 48;
@@ -46,6 +47,12 @@ impl<'a> Turn<'a> {
 pub trait Worker: Send {
     /// Its name in logs, metrics and `--explain`.
     fn name(&self) -> &str;
+
+    /// Its entries in the list of its core's workers. A queue worker has one for each queue.
+    #[doc(hidden)]
+    fn names(&self) -> Vec<&str> {
+        vec![self.name()]
+    }
 
     /// When it stops. Workers of stage 0 stop first: they take input from outside. A stage stops when all before it are
     /// drained.

@@ -3,21 +3,25 @@
 
 mod absent;
 mod begin;
+mod disk_core;
 mod frames;
 mod import;
 mod marks;
 pub mod publish;
+mod requests;
 mod shortage;
 #[doc(hidden)]
 pub mod unplaced;
 
 use std::fs::File;
-use std::os::fd::{AsFd, RawFd};
+use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use self::begin::FeedStart;
+use self::disk_core::DiskCore;
 use self::marks::RunMarks;
+use self::requests::{Request, SYNC_TAG, register_blocks};
 use self::shortage::Shortage;
 use self::unplaced::UNPLACED_STREAMS;
 use super::clock_flag;
@@ -54,8 +58,6 @@ const AHEAD_ITEMS: usize = 16;
 /// Free blocks that one packet of a file can need: a nearly full block, then the longest datagram as messages and as raw bytes (64 KiB
 /// each).
 const FREE_BLOCKS_FOR_FILES: usize = 2;
-/// Tags of completed operations: a write has the number of its block. A sync has this bit and the number of its segment.
-const SYNC_TAG: u64 = 1 << 40;
 /// How often the state of the clock is read. TAI − UTC changes at most twice a year, but someone can set the clock at any time.
 const CLOCK_EVERY_NS: i64 = 1_000_000_000;
 /// How long a full or broken disk may delay the stop. Then waiting blocks count as lost. A slow disk has all of `drain`.
@@ -105,6 +107,8 @@ pub struct StoreWorker {
     name: String,
     parts: StoreParts,
     writer: StoreWriter<AlignedBuffer>,
+    /// The core that compresses and writes the blocks, if that is another one.
+    disk_core: Option<DiskCore>,
     marks: RunMarks,
     files: Files,
     comparison: Option<import::Comparison>,
@@ -132,7 +136,8 @@ pub struct StoreWorker {
     /// Next sequence of the raw frames, by feed and side; 0: none yet.
     raw_next: Vec<[u64; SIDES_MAX]>,
     unplaced_next: Vec<[u64; UNPLACED_STREAMS]>,
-    registered: bool,
+    /// Items that it has taken for lanes since its last turn.
+    caught_up: usize,
     lost_published: u64,
     publish_at: i64,
     steps: clock::StepWatch,
@@ -171,6 +176,7 @@ impl StoreWorker {
             writer: StoreWriter::new(settings, pool).with_loss_records(),
             marks: RunMarks::new(streams.len(), files.notes()),
             files,
+            disk_core: None,
             comparison: None,
             imports: Default::default(),
             backlog: None,
@@ -190,7 +196,7 @@ impl StoreWorker {
             log,
             raw_next: vec![[0; SIDES_MAX]; parts.feeds.len()],
             unplaced_next: vec![[0; UNPLACED_STREAMS]; parts.feeds.len()],
-            registered: false,
+            caught_up: 0,
             lost_published: 0,
             publish_at: 0,
             steps: clock::StepWatch::default(),
@@ -205,6 +211,33 @@ impl StoreWorker {
             closed: false,
             parts,
         })
+    }
+
+    /// Leaves compression and writes to the returned worker, on the core of `doorbell`. Only before the start.
+    ///
+    /// # Errors
+    /// When there is no memory.
+    #[doc(hidden)]
+    pub fn split(&mut self, doorbell: &Arc<Doorbell>) -> Result<Box<dyn Worker>, StoreError> {
+        let StoreParts { settings, doorbell: own, .. } = &self.parts;
+        let (core, worker) = disk_core::pair(self.name.clone(), settings.clone(), &mut self.writer, own, doorbell)
+            .map_err(|source| StoreError::io("make the block pool for", &settings.path, source))?;
+        self.disk_core = Some(core);
+        Ok(Box::new(worker))
+    }
+
+    /// Takes the answers of the core that writes.
+    #[inline]
+    fn take_answers(&mut self, turn: &mut Turn<'_>) -> usize {
+        let mut count = 0;
+        self.disk_core.iter_mut().for_each(|core| core.end_start(&mut self.writer));
+        while let Some((tag, result)) =
+            self.disk_core.as_mut().and_then(|core| core.next_completion(&mut self.writer, turn.now))
+        {
+            self.complete(turn, tag, result);
+            count += 1;
+        }
+        count
     }
 
     /// Lets input from files wait for the deliveries.
@@ -419,7 +452,9 @@ impl StoreWorker {
 
     /// Carries out the writer's operations.
     fn operations(&mut self, turn: &mut Turn<'_>) {
-        while let Some(op) = self.writer.next_op() {
+        while self.disk_core.as_ref().is_none_or(DiskCore::has_room)
+            && let Some(op) = self.writer.next_op()
+        {
             match op {
                 Op::NextSegment => self.files.ask(FilesRequest::Next(self.writer.stamp_source())),
                 Op::Seal { segment, footer, end } => self.files.ask(FilesRequest::Seal { segment, footer, end }),
@@ -428,23 +463,23 @@ impl StoreWorker {
                     self.files.ask(FilesRequest::Discard(segment));
                 }
                 Op::Write { segment, slot, buffer_offset, bytes, file_offset } => {
-                    let user_data = turn.user_data(slot as u64);
-                    let file = self.file(segment);
-                    let result =
-                        turn.ring.write_fixed(file.as_fd(), slot, buffer_offset, bytes, file_offset, user_data);
-                    if let Err(error) = result {
-                        turn.fail(format!("io_uring write: {error}"));
-                    }
+                    self.submit(
+                        Request::Write { file: self.file(segment), slot, buffer_offset, bytes, file_offset },
+                        turn,
+                    );
                 }
                 Op::Sync { segment } => {
                     self.running_syncs.fetch_add(1, Ordering::Relaxed);
-                    let user_data = turn.user_data(SYNC_TAG | segment);
-                    let file = self.file(segment);
-                    if let Err(error) = turn.ring.sync_data(file.as_fd(), user_data) {
-                        turn.fail(format!("io_uring fdatasync: {error}"));
-                    }
+                    self.submit(Request::Sync { file: self.file(segment), segment }, turn);
                 }
             }
+        }
+    }
+
+    fn submit(&mut self, request: Request, turn: &mut Turn<'_>) {
+        match &mut self.disk_core {
+            Some(core) => core.submit(request),
+            None => request.submit(turn),
         }
     }
 
@@ -496,31 +531,26 @@ impl Worker for StoreWorker {
         &self.name
     }
 
+    /// The list has the store on the core that writes it.
+    fn names(&self) -> Vec<&str> {
+        Vec::from_iter(self.disk_core.is_none().then_some(self.name()))
+    }
+
     fn stage(&self) -> u8 {
         2
     }
 
     fn start(&mut self, turn: &mut Turn<'_>) -> Result<Vec<RawFd>, String> {
-        turn.ring.register_blocks(self.writer.buffers()).map_err(|error| {
-            format!(
-                "registering {} blocks with io_uring: {error}; give each store its own core",
-                self.parts.settings.blocks_in_flight
-            )
-        })?;
-        if !turn.ring.has_locked_blocks() {
-            let store = self.parts.settings.name.as_str();
-            crate::log::warn!(
-                store,
-                "its blocks are not locked, and each write costs more CPU time: raise RLIMIT_MEMLOCK"
-            );
+        if self.disk_core.is_none() {
+            register_blocks(turn, &self.parts.settings, self.writer.buffers())?;
         }
-        self.registered = true;
         Ok(Vec::new())
     }
 
     fn turn(&mut self, turn: &mut Turn<'_>) -> usize {
+        let mut work = self.take_answers(turn);
         self.check_clock(turn.now);
-        let mut work = self.reports(turn.now);
+        work += self.reports(turn.now) + std::mem::take(&mut self.caught_up);
         let (placed, takes_more) = if self.comparison.is_some() { self.place_compared(turn) } else { (0, true) };
         work += placed;
         let mut inputs = std::mem::take(&mut self.parts.inputs);
@@ -532,10 +562,11 @@ impl Worker for StoreWorker {
             self.writer.on_tick(turn.now);
         }
         // All blocks: a turn can fill several, and a nap may follow.
-        while self.writer.compress_step(turn.now) {
+        while self.disk_core.is_none() && self.writer.compress_step(turn.now) {
             work += 1;
         }
         self.close_if_stopped(turn.now);
+        self.disk_core.iter_mut().for_each(|core| core.send_unpacked(&mut self.writer));
         self.operations(turn);
         if work > 0 {
             for link in self.parts.returns.iter_mut().flatten() {
@@ -571,6 +602,7 @@ impl Worker for StoreWorker {
 
     /// A store of files makes its feeds wait for the disk, and this needs the links.
     fn as_store(&mut self) -> Option<&mut dyn LendingStore> {
+        self.disk_core.iter_mut().for_each(|core| core.end_start(&mut self.writer));
         (self.parts.stamp_source != StampSource::File && self.comparison.is_none()).then_some(self)
     }
 
@@ -586,6 +618,9 @@ impl Worker for StoreWorker {
         if !self.closed {
             // The time of `drain` is over.
             let now = clock::monotonic_ns();
+            if let Some(core) = self.disk_core.take() {
+                core.end(&mut self.writer, now);
+            }
             self.writer.close(now);
             while self.writer.compress_step(now) {}
             self.writer.give_up(now);

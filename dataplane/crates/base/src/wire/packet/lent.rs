@@ -4,6 +4,8 @@ use crate::units::Side;
 
 /// Most frames of one loan.
 pub const LENT_MAX: usize = 64;
+/// Frames of a queue that are on their way into the cache while one is read. They lie 2 KiB apart, so the fastest cache holds few.
+pub const AHEAD_FRAMES: usize = 10;
 
 /// An Ethernet frame.
 #[derive(Clone, Copy, Debug)]
@@ -11,7 +13,7 @@ pub struct LentFrame<'a> {
     pub bytes: &'a [u8],
     /// Capture time, UTC ns.
     pub capture_ns: i64,
-    /// The address of a frame of the next loan. The lane loads it meanwhile, so that work and waiting overlap.
+    /// The address of a later frame. The lane loads it meanwhile, so that work and waiting overlap.
     pub upcoming: usize,
     /// The queue or the file that has it. A lane serves one input.
     pub input: u16,
@@ -28,11 +30,22 @@ impl<'a> LentFrame<'a> {
     }
 }
 
-/// The result of a loan.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Lent {
-    /// The first frames, which are done with.
-    pub taken: usize,
-    /// Whether the frame after them waits for the general path.
-    pub has_stopped: bool,
+/// Frames in their order. A lender can describe each frame just before a lane takes it, so that both share one loop.
+pub trait Lender<'a> {
+    /// Shows the frames to `take`, until it refuses one. Returns the number of taken frames.
+    fn lend(&mut self, take: impl FnMut(&mut LentFrame<'a>) -> bool) -> usize;
+}
+
+impl<'a> Lender<'a> for [LentFrame<'a>] {
+    #[inline(always)]
+    fn lend(&mut self, mut take: impl FnMut(&mut LentFrame<'a>) -> bool) -> usize {
+        let all = self.len();
+        let mut rest = self.iter_mut();
+        while let Some(frame) = rest.next() {
+            if !take(frame) {
+                return all - rest.len() - 1;
+            }
+        }
+        all
+    }
 }

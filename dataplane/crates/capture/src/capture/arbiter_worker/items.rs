@@ -1,8 +1,7 @@
-//! Takes one item, and reads its frame: packets of files, answers of a request server, and all that a batch has out of order.
+//! Takes one item, and reads its frame: packets of files, answers of a request server, and all that fits no lane.
 
 use super::{ArbiterWorker, Datagram, Outlet, TimeSource};
-use crate::capture::received::RxItem;
-use crate::capture::received::batch::offset_in;
+use crate::capture::received::{RxItem, offset_in};
 use crate::capture::stats::ArbiterCounter;
 use crate::feed::arbiter::output::MessageSpan;
 use crate::feed::arbiter::publish::PublishedMessage;
@@ -88,12 +87,7 @@ impl ArbiterWorker {
 
     /// The general path, for any datagram.
     #[inline(never)]
-    pub(super) fn on_datagram(
-        &mut self,
-        token: FrameToken,
-        Datagram { offset, bytes, side, group }: Datagram,
-        now: i64,
-    ) {
+    fn on_datagram(&mut self, token: FrameToken, Datagram { offset, bytes, side, group }: Datagram, now: i64) {
         let packet = self.areas.packet(&token);
         let mut payload = &packet[offset as usize..(offset + bytes) as usize];
         let to = packet::udp(packet, LinkType::Ethernet).ok().map(|view| view.to());

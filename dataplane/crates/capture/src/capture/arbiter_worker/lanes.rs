@@ -1,31 +1,99 @@
-//! The lanes of a feed, for a queue on the core of its arbiter and its store.
+//! The lanes of a live feed, for its own links and for a queue worker on its core.
 
-use super::{ArbiterWorker, Outlet, TimeSource};
+use super::{ArbiterWorker, BATCH_ITEMS, CaptureTimes, TimeSource};
 use crate::capture::received::RxItem;
+use crate::capture::reuse::emptied;
 use crate::capture::stats::ArbiterCounter;
 use crate::capture::tally::Tally;
 use crate::feed::arbiter::lanes::{Pass, Path};
+use crate::feed::bursts::Bursts;
 use crate::runtime::lending::LendingStore;
 use crate::runtime::link::LinkSender;
 use crate::runtime::worker::Worker;
 use crate::units::CaptureClock;
 use crate::wire::packet::checksum::Usual;
-use crate::wire::packet::lent::LentFrame;
+use crate::wire::packet::lent::{Lender, LentFrame};
 
-/// The places of a feed's workers among those that follow the queue worker on its core.
-#[derive(Clone, Copy)]
-pub(in crate::capture) struct Route {
-    arbiter: usize,
-    /// The queue's place among the arbiter's inputs.
-    input: usize,
-    /// The store's place after the arbiter, and its number for the feed. `None` if the feed stores nothing.
-    store: Option<(usize, usize)>,
+/// The place of a lane that was opened behind a link. No queue worker has it, so one on this core opens the lane again.
+pub(in crate::capture) const NO_PLACE: u16 = u16::MAX;
+/// Most frames of one pass.
+pub(super) const PASS_FRAMES: usize = 4 * BATCH_ITEMS;
+/// Lanes that take so many frames between two others are worth the change of the path.
+const WORTH_FRAMES: usize = 8;
+/// Opening a lane costs as much as some frames. If other paths close it again and again, only one of so many frames may open one.
+const FRAMES_PER_OPENING: usize = 16;
+/// Enough to open the lanes of the largest feed at once.
+const CREDIT_MAX: usize = 2048 * FRAMES_PER_OPENING;
+
+/// How many frames take the other path when the lanes stop. The number doubles while they stop again and again.
+#[derive(Default)]
+pub(in crate::capture) struct Bypass {
+    last: usize,
 }
 
-/// The workers of a feed, while no item waits for them.
+impl Bypass {
+    /// The number after the lanes have taken some frames; 0 if they have not stopped.
+    #[inline]
+    pub fn after(&mut self, taken: usize, has_stopped: bool) -> usize {
+        if taken >= WORTH_FRAMES || (taken > 0 && !has_stopped) {
+            self.last = 0;
+        }
+        if !has_stopped {
+            return 0;
+        }
+        self.last = (2 * self.last).clamp(1, BATCH_ITEMS);
+        self.last
+    }
+}
+
+/// Where the blocks of a feed are filled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Blocks {
+    /// The feed stores nothing.
+    Nowhere,
+    /// By this worker among those after the arbiter. `feed` is its number for the feed.
+    Here { worker: usize, feed: usize },
+    /// Lanes cannot write to them.
+    Elsewhere,
+}
+
+/// What an arbiter worker keeps for its lanes.
+pub(super) struct LaneState {
+    /// `None` before the first turn.
+    blocks: Option<Blocks>,
+    /// Frames that have not paid for an opening yet.
+    credit: usize,
+    /// Frames that lanes have taken.
+    taken: u64,
+    /// The frames of a pass, if the feed stores them.
+    raw: Vec<LentFrame<'static>>,
+}
+
+impl LaneState {
+    pub fn new() -> LaneState {
+        LaneState { blocks: None, credit: CREDIT_MAX, taken: 0, raw: Vec::with_capacity(PASS_FRAMES) }
+    }
+
+    /// Lets frames of any path pay for openings.
+    pub fn earn(&mut self, frames: usize) {
+        self.credit = (self.credit + frames).min(CREDIT_MAX);
+    }
+}
+
+/// The way from a queue worker to an arbiter on its core.
+#[derive(Clone, Copy)]
+pub(in crate::capture) struct Route {
+    /// Its position among the workers after the queue worker.
+    arbiter: usize,
+    /// The position of their link among the arbiter's inputs.
+    input: usize,
+}
+
+/// The workers of a feed, while no item waits for its store.
 pub(in crate::capture) struct Reached<'a> {
     worker: &'a mut ArbiterWorker,
     store: Option<(&'a mut dyn LendingStore, usize)>,
+    now: i64,
 }
 
 fn as_arbiter(worker: &mut Box<dyn Worker>) -> Option<&mut ArbiterWorker> {
@@ -33,54 +101,81 @@ fn as_arbiter(worker: &mut Box<dyn Worker>) -> Option<&mut ArbiterWorker> {
 }
 
 impl ArbiterWorker {
-    /// The place of `link` among the inputs of a live feed.
-    pub(in crate::capture) fn input_of(&self, link: &LinkSender<RxItem>) -> Option<usize> {
-        self.inputs.iter().position(|input| link.leads_to(input)).filter(|_| self.time == TimeSource::Live)
+    /// The frames that lanes have taken. Tests ask, because no result shows the path of a frame.
+    #[doc(hidden)]
+    pub fn frames_in_lanes(&self) -> u64 {
+        self.lanes.taken
+    }
+
+    /// `later` has the workers that follow this one on its core.
+    #[inline]
+    fn blocks(&mut self, later: &mut [Box<dyn Worker>]) -> Blocks {
+        *self.lanes.blocks.get_or_insert_with(|| {
+            let Some(link) = &self.outlet.store else { return Blocks::Nowhere };
+            let mut workers = later.iter_mut().enumerate();
+            let here =
+                workers.find_map(|(worker, it)| Some(Blocks::Here { worker, feed: it.as_store()?.feed_of(link)? }));
+            here.unwrap_or(Blocks::Elsewhere)
+        })
+    }
+
+    /// Lets the store take all earlier items, because lanes must not pass them. `None` if that is not possible.
+    #[inline]
+    pub(super) fn reach<'a>(&'a mut self, later: &'a mut [Box<dyn Worker>], now: i64) -> Option<Reached<'a>> {
+        let store = match self.blocks(later) {
+            Blocks::Elsewhere => return None,
+            Blocks::Nowhere => None,
+            Blocks::Here { worker, feed } => {
+                let store = later[worker].as_store().expect("workers keep their places");
+                let link = self.outlet.store.as_ref()?;
+                if !link.is_empty() {
+                    store.catch_up(feed, now);
+                }
+                (link.is_empty() && self.outlet.unsent.is_empty()).then_some(())?;
+                Some((store, feed))
+            }
+        };
+        Some(Reached { worker: self, store, now })
     }
 }
 
 impl Route {
-    /// Finds the arbiter that reads `link`, and its store. `None` if one of them is not among the workers.
+    /// Finds the arbiter that reads `link`. `None` if it is not among the workers, or has no lanes.
     pub fn find(link: &LinkSender<RxItem>, workers: &mut [Box<dyn Worker>]) -> Option<Route> {
-        let mut places = workers.iter_mut().enumerate();
-        let (arbiter, input) = places.find_map(|(at, worker)| Some((at, as_arbiter(worker)?.input_of(link)?)))?;
-        let (worker, later) = workers[arbiter..].split_first_mut()?;
-        let Some(link) = &as_arbiter(worker)?.outlet.store else { return Some(Route { arbiter, input, store: None }) };
-        let store =
-            later.iter_mut().enumerate().find_map(|(at, worker)| Some((at, worker.as_store()?.feed_of(link)?)))?;
-        Some(Route { arbiter, input, store: Some(store) })
+        (0..workers.len()).find_map(|arbiter| {
+            let (worker, later) = workers[arbiter..].split_first_mut()?;
+            let worker = as_arbiter(worker)?;
+            let input = worker.inputs.iter().position(|input| link.leads_to(input))?;
+            let has_lanes = worker.time == TimeSource::Live && worker.blocks(later) != Blocks::Elsewhere;
+            has_lanes.then_some(Route { arbiter, input })
+        })
     }
 
-    /// `None` while earlier items are in a link: lanes must not pass them.
+    /// `None` while earlier frames of the queue worker are in its link.
     #[inline]
-    pub fn reach(self, workers: &mut [Box<dyn Worker>]) -> Option<Reached<'_>> {
+    pub fn reach(self, workers: &mut [Box<dyn Worker>], now: i64) -> Option<Reached<'_>> {
         let (worker, later) = workers[self.arbiter..].split_first_mut()?;
-        let worker = as_arbiter(worker)?;
-        let Outlet { store, unsent, .. } = &worker.outlet;
-        if !(worker.announced.is_empty() && unsent.is_empty() && store.as_ref().is_none_or(LinkSender::is_empty)) {
-            return None;
-        }
-        let store = self.store.map(|(at, feed)| (later[at].as_store().expect("workers keep their places"), feed));
-        Some(Reached { worker, store })
-    }
-
-    /// Tells the arbiter that the queue has put a batch into its link.
-    pub fn announce(self, workers: &mut [Box<dyn Worker>]) {
-        as_arbiter(&mut workers[self.arbiter]).expect("workers keep their places").announced.push(self.input);
+        as_arbiter(worker).filter(|worker| worker.inputs[self.input].is_empty())?.reach(later, now)
     }
 }
 
 impl Reached<'_> {
-    /// Lets the open lanes take the first frames. Returns their number.
+    /// The earliest capture time of the items that wait for the arbiter.
     #[inline]
-    pub fn pass(
+    pub fn earliest_in_links(&self) -> i64 {
+        self.worker.inputs.iter().filter_map(|link| link.peek()).map(RxItem::time_ns).min().unwrap_or(i64::MAX)
+    }
+
+    /// Lets the open lanes take the first frames. Returns their number. `checksums` and `tally` have an entry for each place.
+    #[inline]
+    pub fn pass<'f>(
         &mut self,
-        frames: &mut [LentFrame<'_>],
-        (clock, now): (CaptureClock, i64),
+        frames: &mut impl Lender<'f>,
+        clock: CaptureClock,
         checksums: &[Usual],
-        tally: &mut Tally,
+        tally: Option<&mut Tally>,
     ) -> usize {
-        let ArbiterWorker { arbiter, outlet, protocol, has_used_lanes, .. } = self.worker;
+        let ArbiterWorker { arbiter, outlet, protocol, lanes, .. } = self.worker;
         let block = match &mut self.store {
             Some((store, feed)) if outlet.merged => match store.lend(*feed, clock) {
                 None => return 0,
@@ -88,41 +183,72 @@ impl Reached<'_> {
             },
             _ => None,
         };
-        let (counter, publisher) = (ArbiterCounter::of_new(block.is_some()), outlet.publisher.as_deref_mut());
-        let (protocol, has_own_time, latest_ns) = (*protocol, false, i64::MIN);
-        let mut pass = Pass { protocol, clock, now, has_own_time, checksums, block, publisher, new: 0, latest_ns };
-        let (taken, new) = (arbiter.pass(frames, &mut pass), pass.new);
+        let of_new = ArbiterCounter::of_new(block.is_some());
+        let publisher = outlet.publisher.as_deref_mut();
+        let mut pass =
+            Pass { clock, has_own_time: false, publisher, ..Pass::of_files(*protocol, self.now, checksums, block) };
+        let raw = outlet.raw.then(|| std::mem::take(&mut lanes.raw));
+        let mut counted =
+            Counted { frames, bursts: &mut outlet.bursts, stamps: &mut outlet.stamps, tally, raw, messages: 0 };
+        let taken = arbiter.pass_live(&mut counted, &mut pass);
+        outlet.counters.add(of_new, pass.new);
+        outlet.counters.add(ArbiterCounter::Segments, taken as u64);
+        outlet.counters.add(ArbiterCounter::Messages, counted.messages);
         drop(pass);
-        let frames = &frames[..taken];
-        outlet.counters.add(counter, new);
-        outlet.count_lent(frames, tally);
-        if let Some((store, feed)) = self.store.as_mut().filter(|_| outlet.raw) {
-            store.raw(*feed, frames, clock, now);
-            outlet.counters.add(ArbiterCounter::HandedRaw, taken as u64);
+        if let Some(raw) = counted.raw {
+            if let Some((store, feed)) = &mut self.store {
+                store.raw(*feed, &raw, clock, self.now);
+                outlet.counters.add(ArbiterCounter::HandedRaw, taken as u64);
+            }
+            lanes.raw = emptied(raw);
         }
-        *has_used_lanes = true;
+        lanes.taken += taken as u64;
+        lanes.earn(taken);
         taken
     }
 
     /// Opens the lane of a frame, if it is in order.
     pub fn open(&mut self, frame: &LentFrame<'_>, path: Path) -> Option<()> {
-        self.worker.arbiter.open_lane(frame, self.worker.protocol, path)
+        let credit = self.worker.lanes.credit.checked_sub(FRAMES_PER_OPENING)?;
+        self.worker.arbiter.open_lane(frame, self.worker.protocol, path)?;
+        self.worker.lanes.credit = credit;
+        Some(())
     }
 }
 
-impl Outlet {
-    /// A function of its own has all registers for its loop.
-    #[inline(never)]
-    fn count_lent(&mut self, frames: &[LentFrame<'_>], tally: &mut Tally) {
-        let (bursts, mut tally, mut all) = (&mut self.bursts[..], tally.open(), 0);
-        for &LentFrame { bytes, capture_ns, messages, side, place, .. } in frames {
-            // A lent frame has one buffer of a few KiB.
-            let bytes = bytes.len() as u16;
-            tally.add(place, capture_ns, messages, bytes);
-            bursts[side.index()].packet(capture_ns, messages.into(), bytes.into());
-            all += u64::from(messages);
-        }
-        drop(tally);
-        self.count_packets(frames.len(), all, frames.iter().filter(|it| it.messages > 0).map(|it| it.capture_ns));
+/// Counts each frame that a lane takes, in the lane's loop.
+struct Counted<'a, 'f, L> {
+    frames: &'a mut L,
+    bursts: &'a mut [Bursts],
+    stamps: &'a mut CaptureTimes,
+    tally: Option<&'a mut Tally>,
+    raw: Option<Vec<LentFrame<'f>>>,
+    messages: u64,
+}
+
+impl<'f, L: Lender<'f>> Lender<'f> for Counted<'_, 'f, L> {
+    #[inline(always)]
+    fn lend(&mut self, mut take: impl FnMut(&mut LentFrame<'f>) -> bool) -> usize {
+        self.frames.lend(
+            #[inline(always)]
+            |frame| {
+                if !take(frame) {
+                    return false;
+                }
+                let LentFrame { bytes, capture_ns, messages, side, place, .. } = *frame;
+                if let Some(tally) = &mut self.tally {
+                    tally.add(place, capture_ns, messages, bytes.len() as u32);
+                }
+                if messages > 0 {
+                    self.messages += u64::from(messages);
+                    self.stamps.add(capture_ns);
+                }
+                self.bursts[side.index()].packet(capture_ns, messages.into(), bytes.len() as u32);
+                if let Some(raw) = &mut self.raw {
+                    raw.push(*frame);
+                }
+                true
+            },
+        )
     }
 }

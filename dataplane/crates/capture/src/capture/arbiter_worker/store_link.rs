@@ -64,15 +64,6 @@ impl Outlet {
         link.put(token);
     }
 
-    /// Returns frames of one queue in one step.
-    #[inline]
-    pub fn release_all(&mut self, tokens: &mut Vec<FrameToken>) {
-        let Some(first) = tokens.first() else { return };
-        let link =
-            self.returns[usize::from(first.area.0)].as_mut().expect("a frame of a source that feeds this arbiter");
-        link.put_all(tokens.len(), tokens.drain(..));
-    }
-
     /// Sends a frame to the store if it stores raw frames. Otherwise returns the frame.
     #[inline(always)]
     pub fn pass_raw(&mut self, token: FrameToken, side: Side) {

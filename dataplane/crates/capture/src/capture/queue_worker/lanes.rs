@@ -1,171 +1,177 @@
-//! Lends the frames of the queue to the lanes of their feeds. All frames keep their order, whichever path they take.
+//! Lends the frames of the queues to the lanes of their feeds. All frames keep their order, whichever path they take.
 
-use super::destinations::Destinations;
-use super::ports::Port;
-use super::{BATCH_FRAMES, Intake, QueueWorker};
+use std::ops::Range;
+
+use super::merge::{Cursor, Merge};
+use super::ports::Ports;
+use super::queue::Queue;
+use super::{BATCH_FRAMES, Intake};
+use crate::capture::arbiter_worker::lanes::{Bypass, NO_PLACE};
+use crate::capture::reuse::emptied;
 use crate::capture::stats::{QueueCounter, SideCounter};
 use crate::capture::tally::Tally;
+use crate::capture::time_order::Fairness;
 use crate::feed::arbiter::lanes::Path;
-use crate::metrics::counter::CounterWriter;
 use crate::runtime::worker::Turn;
-use crate::units::CaptureClock;
 use crate::wire::packet::checksum::Usual;
-use crate::wire::packet::lent::{LENT_MAX, LentFrame};
-use crate::wire::packet::trailer::TrailerFormat;
 use crate::wire::packet::{self, LinkType};
 
-/// While full batches wait, a turn takes so many. They need as long as one or two batches on the other paths.
-const LOANS_PER_TURN: usize = 4;
-/// Lanes that take so many frames between two others are worth a turn of their own.
-const WORTH_FRAMES: usize = 8;
-/// Opening a lane costs as much as some frames. If other paths close it again and again, only one of so many frames may open one.
-const FRAMES_PER_OPENING: usize = 16;
-/// Enough to open the lanes of the largest feed at once.
-const CREDIT_MAX: usize = 2048 * FRAMES_PER_OPENING;
+/// Frames between two checks of the queues. A socket lends half as many more, so that the lanes can load later frames.
+const ROUND_FRAMES: usize = 2 * BATCH_FRAMES;
 
-/// How a queue uses lanes.
+/// What the lanes have taken in one round.
+pub(super) struct Round {
+    pub taken: usize,
+    /// The next frame fits no lane.
+    pub has_stopped: bool,
+}
+
+/// The part of one queue in a round.
+struct Share {
+    queue: usize,
+    frames: usize,
+    lacks_nic_time: bool,
+}
+
+/// How a queue worker uses lanes. A *place* is the number of a destination among those of all its queues.
 pub(super) struct LaneUse {
     /// The feed of the last frame. The next one is usually of the same feed.
     feed: usize,
-    /// Frames that go into the links when the lanes stop. The number doubles while the lanes stop again and again.
-    others: usize,
-    /// Frames that have not paid for an opening yet.
-    credit: usize,
-    /// For each destination, what its gate lets pass without a change.
-    pub checksums: Vec<Usual>,
+    pub bypass: Bypass,
+    /// For each queue, the place of its first destination.
+    first_places: Vec<usize>,
+    /// For each place, its queue, and what its gate lets pass without a change.
+    queue_of: Vec<usize>,
+    checksums: Vec<Usual>,
     tally: Tally,
+    /// These two are empty between rounds.
+    cursors: Vec<Cursor<'static>>,
+    shares: Vec<Share>,
 }
 
 impl LaneUse {
-    /// `None` if no feed has its arbiter and its store on this core.
-    pub fn of(ports: &[Port], intakes: &[Intake]) -> Option<LaneUse> {
-        let feed = ports.iter().position(|port| port.route.is_some())?;
-        Some(LaneUse {
+    /// `None` if no feed has lanes on this core.
+    pub fn of(ports: &Ports, queues: &[Queue]) -> Option<LaneUse> {
+        let feed = ports.list.iter().position(|port| port.route.is_some())?;
+        let mut first_places = Vec::new();
+        let mut queue_of = Vec::new();
+        for (position, queue) in queues.iter().enumerate() {
+            first_places.push(queue_of.len());
+            queue_of.extend(queue.intakes.iter().map(|_| position));
+        }
+        let is_ethernet = queues.iter().all(|queue| queue.link_type == LinkType::Ethernet);
+        (is_ethernet && queue_of.len() <= usize::from(NO_PLACE)).then(|| LaneUse {
             feed,
-            others: 1,
-            credit: CREDIT_MAX,
-            checksums: intakes.iter().map(|intake| intake.gate.usual()).collect(),
-            tally: Tally::new(intakes.len()),
+            bypass: Bypass::default(),
+            first_places,
+            checksums: vec![Usual::Unfilled; queue_of.len()],
+            tally: Tally::new(queue_of.len()),
+            queue_of,
+            cursors: Vec::with_capacity(queues.len()),
+            shares: Vec::with_capacity(queues.len()),
         })
     }
-}
 
-/// The parts of the worker that are free while its queue lends frames.
-struct Borrower<'a> {
-    lanes: &'a mut LaneUse,
-    destinations: &'a mut Destinations,
-    intakes: &'a [Intake],
-    ports: &'a [Port],
-    counters: &'a mut CounterWriter<QueueCounter>,
-}
-
-impl QueueWorker {
-    /// Returns the frames that lanes have taken, and how many of the next ones may go into the links in this turn.
-    #[inline]
-    pub(super) fn use_lanes(&mut self, turn: &mut Turn<'_>) -> (usize, usize) {
-        let QueueWorker {
-            lanes: Some(lanes), queue, destinations, intakes, ports, counters, trailer, nic_time, ..
-        } = self
-        else {
-            return (0, BATCH_FRAMES);
-        };
-        let mut borrower = Borrower { lanes, destinations, intakes, ports, counters };
-        let mut read = |frames: &mut [LentFrame<'_>], clock| {
-            let taken = match trailer {
-                Some(trailer) => borrower.take(with_device_time(frames, *trailer), CaptureClock::Device, turn),
-                None => borrower.take(frames, clock, turn),
-            };
-            if *nic_time && clock != CaptureClock::Nic {
-                borrower.counters.add(QueueCounter::NicMissing, taken as u64);
+    /// Lets the lanes take the earliest frames of the `chosen` queues.
+    pub fn round(
+        &mut self,
+        queues: &mut [Queue],
+        chosen: Range<usize>,
+        ports: &Ports,
+        fairness: &mut Fairness,
+        turn: &mut Turn<'_>,
+    ) -> Round {
+        let mut cursors = std::mem::take(&mut self.cursors);
+        for (position, queue) in chosen.clone().zip(&mut queues[chosen]).filter(|(_, queue)| queue.waiting() > 0) {
+            if std::mem::take(&mut queue.has_changed_gates) {
+                let known = self.checksums[self.first_places[position]..].iter_mut();
+                known.zip(&queue.intakes).for_each(|(known, intake)| *known = intake.gate.usual());
             }
-            taken
-        };
-        let (mut taken, mut has_stopped) = (0, false);
-        for batches in 0..LOANS_PER_TURN {
-            if has_stopped || taken < batches * LENT_MAX {
-                break;
+            if Cursor::of(queue, position).is_none() {
+                queue.hold(BATCH_FRAMES);
             }
-            let Some(lent) = queue.lend(&mut read) else { return (0, BATCH_FRAMES) };
-            (taken, has_stopped) = (taken + lent.taken, lent.has_stopped);
+            cursors.extend(Cursor::of(queue, position));
         }
-        if taken > 0 {
-            borrower.count();
+        let mut merge = Merge::new(cursors, ROUND_FRAMES);
+        let taken = self.take(&mut merge, ports, turn);
+        let has_stopped = !merge.is_done();
+        for cursor in merge.cursors.iter().filter(|cursor| cursor.taken > 0) {
+            self.shares.push(Share {
+                queue: cursor.queue,
+                frames: cursor.taken,
+                lacks_nic_time: cursor.lacks_nic_time(),
+            });
         }
-        if taken >= WORTH_FRAMES || (taken > 0 && !has_stopped) {
-            lanes.others = 1;
+        self.cursors = emptied(merge.cursors);
+        for Share { queue, frames, lacks_nic_time } in self.shares.drain(..) {
+            fairness.add(queue, frames);
+            let queue = &mut queues[queue];
+            queue.free_first(frames);
+            if queue.nic_time && lacks_nic_time {
+                queue.counters.add(QueueCounter::NicMissing, frames as u64);
+            }
         }
-        let others = if has_stopped { lanes.others } else { 0 };
-        lanes.others = (lanes.others + others).min(BATCH_FRAMES);
-        lanes.credit = (lanes.credit + taken + others).min(CREDIT_MAX);
-        (taken, others)
+        Round { taken, has_stopped }
     }
-}
 
-/// The first frames, as far as each has the time of a tap or a switch.
-fn with_device_time<'a, 'b>(frames: &'a mut [LentFrame<'b>], trailer: TrailerFormat) -> &'a mut [LentFrame<'b>] {
-    let timed = frames.iter_mut().map_while(|frame| {
-        frame.capture_ns = trailer.time(frame.bytes, LinkType::Ethernet, frame.capture_ns).ok()?;
-        Some(())
-    });
-    let count = timed.count();
-    &mut frames[..count]
-}
-
-impl Borrower<'_> {
     /// Passes frames to their feeds, until one fits no lane and opens none. Returns their number.
     #[inline]
-    fn take(&mut self, frames: &mut [LentFrame<'_>], clock: CaptureClock, turn: &mut Turn<'_>) -> usize {
-        let (mut taken, mut opened) = (0, None);
-        loop {
-            let feed = self.lanes.feed;
-            let mut reached = self.ports[feed].route.and_then(|route| route.reach(turn.later));
+    fn take(&mut self, merge: &mut Merge<'_>, ports: &Ports, turn: &mut Turn<'_>) -> usize {
+        let mut taken = 0;
+        let mut opened_at = None;
+        while let Some(clock) = merge.first().map(|cursor| cursor.clock) {
+            let mut reached = ports.list[self.feed].route.and_then(|route| route.reach(turn.later, turn.now));
             if let Some(reached) = &mut reached {
-                let LaneUse { checksums, tally, .. } = self.lanes;
-                taken += reached.pass(&mut frames[taken..], (clock, turn.now), checksums, tally);
+                merge.clock = clock;
+                merge.until_ns = reached.earliest_in_links();
+                taken += reached.pass(merge, clock, &self.checksums, Some(&mut self.tally));
             }
-            let Some((frame, (its_feed, path))) = frames.get(taken).and_then(|it| Some((it, self.path(it)?))) else {
-                break;
-            };
-            if std::mem::replace(&mut self.lanes.feed, its_feed) != its_feed {
+            let Some(cursor) = merge.first() else { break };
+            if cursor.clock != clock {
                 continue;
             }
-            let is_new = opened.replace(taken) != Some(taken);
-            let (Some(mut reached), true, FRAMES_PER_OPENING..) = (reached, is_new, self.lanes.credit) else { break };
-            if reached.open(frame, path).is_none() {
+            let Some((feed, path)) = self.path(cursor) else { break };
+            if std::mem::replace(&mut self.feed, feed) != feed {
+                continue;
+            }
+            let Some(mut reached) = reached else { break };
+            let was_tried = opened_at.replace(taken) == Some(taken);
+            if was_tried || cursor.head.capture_ns >= merge.until_ns || reached.open(&cursor.head, path).is_none() {
                 break;
             }
-            self.lanes.credit -= FRAMES_PER_OPENING;
         }
         taken
     }
 
     /// The feed and the path of a frame whose sender passes the gate. A lane takes only this sender.
     ///
-    /// The first datagram of a destination takes the general path, which notes its time.
+    /// The first datagram of a destination goes into the link, so that its time is noted.
     #[inline(never)]
-    fn path(&self, frame: &LentFrame<'_>) -> Option<(usize, Path)> {
-        let view = packet::udp(frame.bytes, LinkType::Ethernet).ok()?;
-        let place = self.destinations.find(&view)?;
-        let Intake { gate, heard } = &self.intakes[place];
+    fn path(&self, cursor: &Cursor<'_>) -> Option<(usize, Path)> {
+        let view = packet::udp(cursor.head.bytes, LinkType::Ethernet).ok()?;
+        let destination = cursor.destinations.find(&view)?;
+        let Intake { gate, heard } = &cursor.intakes[destination];
         (gate.names(view.src) && heard.times().is_some()).then_some(())?;
-        let to = &self.destinations.list[place];
-        Some((to.feed, Path { side: to.side, group: to.group, place: place.try_into().ok()?, shift_ns: 0 }))
+        let to = &cursor.destinations.list[destination];
+        let place = (self.first_places[cursor.queue] + destination) as u16;
+        Some((to.feed, Path { side: to.side, group: to.group, place, shift_ns: 0 }))
     }
 
-    /// Adds the frames of this turn to the counters of the groups and of the queue.
+    /// Adds the frames of the last rounds to the counters of their groups and queues.
     #[inline]
-    fn count(&mut self) {
-        let (mut packets, mut heartbeats, mut bytes) = (0, 0, 0);
-        self.lanes.tally.drain(|place, taken| {
-            let amounts = [(SideCounter::Segments, taken.packets.into()), (SideCounter::Messages, taken.messages())];
-            self.destinations.list[place].counters.add_both(amounts);
-            self.intakes[place].heard.note(taken.last_ns);
-            (packets, heartbeats, bytes) =
-                (packets + taken.packets, heartbeats + taken.heartbeats, bytes + taken.bytes());
+    pub fn count(&mut self, queues: &mut [Queue]) {
+        self.tally.drain(|place, taken| {
+            let position = self.queue_of[place];
+            let destination = place - self.first_places[position];
+            let Queue { destinations, intakes, counters, .. } = &mut queues[position];
+            let packets = u64::from(taken.packets);
+            let heartbeats = u64::from(taken.heartbeats);
+            let of_side = [(SideCounter::Segments, packets), (SideCounter::Messages, taken.messages())];
+            destinations.list[destination].counters.add_both(of_side);
+            intakes[destination].heard.note(taken.last_ns);
+            counters
+                .add_both([(QueueCounter::DataSegments, packets - heartbeats), (QueueCounter::Heartbeats, heartbeats)]);
+            counters.add_both([(QueueCounter::Received, packets), (QueueCounter::Bytes, taken.bytes())]);
         });
-        self.counters.add(QueueCounter::DataSegments, (packets - heartbeats).into());
-        self.counters.add(QueueCounter::Heartbeats, heartbeats.into());
-        self.counters.add(QueueCounter::Received, packets.into());
-        self.counters.add(QueueCounter::Bytes, bytes);
     }
 }

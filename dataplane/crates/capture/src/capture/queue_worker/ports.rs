@@ -1,79 +1,81 @@
-//! The link from a queue to each of its feeds.
+//! The link from a queue worker to each of its feeds. All its queues share it, so the frames keep their order.
 
-use super::{BATCH_FRAMES, FeedPort, QueueWorker};
-use crate::capture::arbiter_worker::ArbiterWorker;
-use crate::capture::arbiter_worker::header_link::{self, HeaderSender};
+use super::{BATCH_FRAMES, FeedPort};
 use crate::capture::arbiter_worker::lanes::Route;
 use crate::capture::received::RxItem;
-use crate::capture::received::batch::Batch;
 use crate::runtime::link::LinkSender;
-use crate::runtime::worker::{Turn, Worker};
+use crate::runtime::worker::Worker;
 use crate::wire::framing::segment::Protocol;
 
-/// A feed of the queue, and its frames of this turn.
+/// A feed of the worker, and its frames of this batch.
 pub(super) struct Port {
     pub protocol: Protocol,
     pub raw: bool,
-    pub batch: Batch,
-    /// Its arbiter and its store, if both are on this core. Then the usual frames take lanes.
+    /// Its arbiter, if that has lanes on this core.
     pub route: Option<Route>,
+    /// Most frames of one queue in the link. The queue's memory is sized for so many.
+    pub share: usize,
+    batch: Vec<RxItem>,
     link: LinkSender<RxItem>,
-    headers: Option<HeaderSender>,
 }
 
 impl Port {
-    pub fn new(FeedPort { protocol, raw, link }: FeedPort) -> Port {
-        Port { protocol, raw, batch: Batch::new(BATCH_FRAMES), route: None, link, headers: None }
+    fn new(FeedPort { protocol, raw, link }: FeedPort) -> Port {
+        Port { protocol, raw, batch: Vec::with_capacity(BATCH_FRAMES), route: None, share: link.capacity(), link }
     }
 
-    /// Looks for its arbiter among the workers that follow the queue on its core.
-    pub fn find_route(&mut self, later: &mut [Box<dyn Worker>]) {
-        self.route = Route::find(&self.link, later);
-    }
-
-    /// Whether the arbiter can take one more frame.
+    /// Whether the arbiter can take one more frame of a queue. `away`: the queue's frames that other workers have or will get.
     #[inline(always)]
-    pub fn has_place(&self) -> bool {
-        self.link.has_places(self.batch.tokens.len() + 1)
+    pub fn has_place(&self, away: usize) -> bool {
+        let of_others = if away < self.share { 0 } else { self.link.capacity() - self.share };
+        self.link.has_places(self.batch.len() + of_others + 1)
     }
 
     /// Whether more than half of the link is free.
     pub fn is_half_free(&self) -> bool {
-        self.link.has_places(self.batch.tokens.len() + self.link.capacity() / 2 + 1)
-    }
-
-    /// Gives the batch to the arbiter.
-    #[inline]
-    pub fn deliver(&mut self, turn: &mut Turn<'_>) {
-        if let Some(route) = self.route {
-            route.announce(turn.later);
-        }
-        if let Some(headers) = &mut self.headers {
-            headers.send(&mut self.batch);
-        }
-        let Batch { tokens, headers, prints } = &mut self.batch;
-        self.link
-            .put_all(headers.len(), headers.iter().zip(tokens.drain(..)).map(|(header, token)| header.item(token)));
-        self.link.flush();
-        headers.clear();
-        prints.clear();
+        self.link.has_places(self.batch.len() + self.link.capacity() / 2 + 1)
     }
 }
 
-/// Adds a link for headers beside each link from a queue to an arbiter. Each worker has the name of its core, and queues come first.
-pub(in crate::capture) fn link_headers(mut workers: &mut [(String, Box<dyn Worker>)]) {
-    while let Some(((_, worker), later)) = workers.split_first_mut() {
-        let queue = worker.as_any().and_then(|worker| worker.downcast_mut::<QueueWorker>());
-        for port in queue.into_iter().flat_map(|queue| &mut queue.ports) {
-            let mut arbiters =
-                later.iter_mut().filter_map(|(_, worker)| worker.as_any()?.downcast_mut::<ArbiterWorker>());
-            if let Some((input, arbiter)) = arbiters.find_map(|arbiter| Some((arbiter.input_of(&port.link)?, arbiter)))
-            {
-                let (sender, receiver) = header_link::beside(&port.link);
-                port.headers = Some(sender);
-                arbiter.set_headers(input, receiver);
-            }
+pub(super) struct Ports {
+    pub list: Vec<Port>,
+    /// Whether a frame waits if its link is full. Otherwise it is dropped and counted.
+    pub may_wait: bool,
+    /// The feeds with frames in this batch.
+    filled: Vec<usize>,
+}
+
+impl Ports {
+    pub fn new(feeds: Vec<FeedPort>) -> Ports {
+        Ports {
+            filled: Vec::with_capacity(feeds.len()),
+            may_wait: true,
+            list: feeds.into_iter().map(Port::new).collect(),
         }
-        workers = later;
+    }
+
+    /// Looks for the arbiters among the workers that follow on this core.
+    pub fn find_routes(&mut self, later: &mut [Box<dyn Worker>]) {
+        self.list.iter_mut().for_each(|port| port.route = Route::find(&port.link, later));
+    }
+
+    /// Adds a frame for which its feed [has a place](Port::has_place).
+    #[inline(always)]
+    pub fn add(&mut self, feed: usize, item: RxItem) {
+        let batch = &mut self.list[feed].batch;
+        if batch.is_empty() {
+            self.filled.push(feed);
+        }
+        batch.push(item);
+    }
+
+    /// Gives each arbiter its batch in one step, so that its core fetches the link's position once.
+    #[inline]
+    pub fn deliver(&mut self) {
+        for feed in self.filled.drain(..) {
+            let Port { batch, link, .. } = &mut self.list[feed];
+            link.put_all(batch.len(), batch.drain(..));
+            link.flush();
+        }
     }
 }

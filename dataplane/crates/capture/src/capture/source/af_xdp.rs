@@ -7,9 +7,8 @@ use crate::capture::queue_worker::FrameQueue;
 use crate::sys::clock;
 use crate::sys::net::interface::Interface;
 use crate::sys::xdp::frame::{FrameArea, FrameToken};
-use crate::sys::xdp::socket::{XskQueue, XskSettings};
-use crate::units::{CaptureClock, NANOS_PER_SECOND};
-use crate::wire::packet::lent::{Lent, LentFrame};
+use crate::sys::xdp::socket::{SocketLoan, XskQueue, XskSettings};
+use crate::units::NANOS_PER_SECOND;
 
 /// How often TAI − UTC is read. A leap second is announced a day before, and chrony sets the value once after its start.
 const TAI_OFFSET_EVERY_NS: i64 = NANOS_PER_SECOND;
@@ -79,9 +78,16 @@ impl FrameQueue for AfXdpQueue {
         queue.receive(max, self.tai_offset_ns, |token| out.push(token))
     }
 
-    fn lend(&mut self, read: &mut dyn FnMut(&mut [LentFrame<'_>], CaptureClock) -> usize) -> Option<Lent> {
-        let queue = self.queue.as_mut().expect("open");
-        self.settings.stamped.then(|| queue.lend(self.tai_offset_ns, read))
+    fn count_arrived(&mut self) -> Option<usize> {
+        Some(self.queue.as_mut().expect("open").count_arrived())
+    }
+
+    fn lend(&mut self, most: usize) -> Option<SocketLoan<'_>> {
+        self.queue.as_mut().expect("open").lend(most, self.tai_offset_ns)
+    }
+
+    fn give_back(&mut self, frames: usize) {
+        self.queue.as_mut().expect("open").give_back(frames);
     }
 
     fn recycle(&mut self, token: FrameToken) {

@@ -98,6 +98,28 @@ impl Config {
         self.parted_feed_of(store).map_or(std::slice::from_ref(&store.core), Feed::arbiter_cores)
     }
 
+    /// The core that fills the blocks of a store on another core: the only one with arbiters of its feeds. So these can use lanes.
+    /// `None` if the store's own core fills them. Files and IPv6 take no lanes, so they would gain nothing.
+    #[doc(hidden)]
+    pub fn filling_core(&self, store: &Store) -> Option<&str> {
+        let mut feeds = self.feeds.iter().filter(|feed| feed.store.as_ref() == Some(&store.name));
+        let [core] = feeds.clone().next()?.arbiter_cores() else { return None };
+        let has_lanes = |feed: &Feed| {
+            !feed.is_files() && feed.sides.iter().flat_map(|side| side.destinations()).all(|group| group.is_ipv4())
+        };
+        let is_only_one = feeds.all(|feed| feed.arbiter_cores() == std::slice::from_ref(core) && has_lanes(feed));
+        (is_only_one && *core != store.core).then_some(core.as_str())
+    }
+
+    /// The same configuration, with each store on [the core that fills its blocks](Config::filling_core).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_filling_cores(&self) -> Config {
+        let moved =
+            |store: &Store| Store { core: self.filling_core(store).unwrap_or(&store.core).into(), ..store.clone() };
+        Config { stores: self.stores.iter().map(moved).collect(), ..self.clone() }
+    }
+
     /// The same configuration, with a `[[feed]]` and a `[[store]]` for each part of a feed with `cores`. The parts of a feed keep its
     /// name and all its groups. The parts of the store `NAME` are named `NAME/part-0`, and so on.
     #[doc(hidden)] // For benchmarks and simulations, which make the stores of a plan.

@@ -132,6 +132,12 @@ impl LendingStore for StoreWorker {
         self.parts.inputs.iter().position(|input| link.leads_to(input))
     }
 
+    fn catch_up(&mut self, feed: usize, now: i64) {
+        let mut inputs = std::mem::take(&mut self.parts.inputs);
+        self.caught_up += self.take(feed, &mut inputs[feed], now);
+        self.parts.inputs = inputs;
+    }
+
     fn lend(&mut self, feed: usize, clock: CaptureClock) -> Option<Loan<'_>> {
         let first = store_stream(feed, self.parts.streams_max, StreamId(0)).0 as usize;
         self.writer.lend(first..first + self.parts.streams_max as usize, clock)

@@ -1,40 +1,127 @@
 //! Lends received frames to a reader on this thread. They get no token: their descriptors go straight back to the fill ring.
 
-use std::mem::MaybeUninit;
+use xsk_rs::FrameDesc;
 
-use super::{BATCH, Buffer, METADATA_BYTES, TIME_NS_END, XskQueue, prefetch};
-
+use super::{BATCH, Buffer, METADATA_BYTES, Memory, TIME_NS_END, XskQueue, prefetch};
 use crate::units::CaptureClock;
-use crate::wire::packet::lent::{LENT_MAX, Lent, LentFrame};
+use crate::wire::packet::lent::{AHEAD_FRAMES, LentFrame};
 
+/// Most frames of one loan.
+const LOAN_MAX: usize = 3 * BATCH;
 /// Places for staged descriptors. They move to the front only when the end is near.
 pub(super) const STAGED_MAX: usize = 8 * BATCH;
-
-/// The bytes of each frame that are loaded one batch ahead. Most frames have no more.
+/// The bytes of a later frame that a lane loads. Most frames have no more.
 const LOADED_BYTES: usize = 3 * 64;
 
-const _: () = assert!(BATCH <= LENT_MAX);
+/// The next frames of a socket, as far as each has one buffer and a timestamp of the same clock.
+#[doc(hidden)]
+pub struct SocketLoan<'a> {
+    staged: &'a [FrameDesc],
+    with_kernel: &'a [bool],
+    /// The frames that it has checked and shown.
+    lent: &'a mut usize,
+    memory: Memory,
+    frame_shift: u32,
+    frame_bytes: usize,
+    /// Queue, clock and magic number in the metadata of the first frame.
+    usual: u64,
+    /// How far the clock is ahead of UTC.
+    ahead_ns: i64,
+    pub clock: CaptureClock,
+}
+
+impl<'a> SocketLoan<'a> {
+    /// Writes the bytes and the time of the next frame into `frame`. `None` at the end of the loan.
+    #[inline(always)]
+    pub fn next_into(&mut self, frame: &mut LentFrame<'a>) -> Option<()> {
+        let (descriptor, rest) = self.staged.split_first()?;
+        let offset = descriptor.addr();
+        let bytes = descriptor.lengths().data();
+        let is_inside = bytes > METADATA_BYTES && (offset & (self.frame_bytes - 1)) + bytes <= self.frame_bytes;
+        if !is_inside || self.with_kernel.get(offset >> self.frame_shift) != Some(&true) || descriptor.has_more_frames()
+        {
+            return None;
+        }
+        // SAFETY: the bytes lie in a frame that has come from the kernel, and has no token. Nobody writes it before `give_back`,
+        // which ends the borrow of the queue.
+        let all: &'a [u8] = unsafe { std::slice::from_raw_parts(self.memory.base.add(offset), bytes) };
+        // struct Metadata: tai_ns (8), then queue, clock and magic (8).
+        let (metadata, packet) = all.split_at(METADATA_BYTES);
+        let time_ns = u64::from_ne_bytes(*metadata.first_chunk()?);
+        if u64::from_ne_bytes(*metadata.last_chunk()?) != self.usual || time_ns >= TIME_NS_END {
+            return None;
+        }
+        let later = self.staged.get(AHEAD_FRAMES).unwrap_or(descriptor);
+        self.memory.prefetch_end(later);
+        frame.upcoming = self.memory.base.addr().wrapping_add(later.addr());
+        frame.bytes = packet;
+        frame.capture_ns = time_ns as i64 - self.ahead_ns;
+        self.staged = rest;
+        *self.lent += 1;
+        Some(())
+    }
+}
+
+impl Memory {
+    /// Loads the lines of a frame that a lane does not load. One more line needs no branch.
+    #[inline(always)]
+    fn prefetch_end(self, frame: &FrameDesc) {
+        /// The length is not checked yet, and no frame is longer.
+        const BYTES_MAX: usize = 4096;
+        let start = self.base.wrapping_add(frame.addr());
+        let bytes = frame.lengths().data();
+        prefetch(start.wrapping_add(bytes).wrapping_sub(1));
+        if bytes > LOADED_BYTES + 64 {
+            std::hint::cold_path();
+            (LOADED_BYTES..bytes.min(BYTES_MAX)).step_by(64).for_each(|byte| prefetch(start.wrapping_add(byte)));
+        }
+    }
+}
 
 impl XskQueue {
-    /// Shows the next frames to `read`, which returns how many of the first ones it has taken. The others stay for the next call, or
-    /// for [`XskQueue::receive`]. All have one buffer, and a timestamp of the same clock.
+    /// As [`XskQueue::available`], and wakes the driver if it asks for that.
     #[inline]
     #[doc(hidden)]
-    pub fn lend(&mut self, tai_offset_ns: i64, read: impl FnOnce(&mut [LentFrame<'_>], CaptureClock) -> usize) -> Lent {
-        self.lends = true;
+    pub fn count_arrived(&mut self) -> usize {
         self.wake_driver();
-        self.stage_ahead();
-        if self.staged_from == self.staged_to {
-            return Lent::default();
+        self.available() as usize
+    }
+
+    /// Shows the next frames, but at most `most`. They stay in the queue until [`XskQueue::give_back`].
+    /// `None` if there is none, or if the first one needs [`XskQueue::receive`].
+    #[inline]
+    #[doc(hidden)]
+    pub fn lend(&mut self, most: usize, tai_offset_ns: i64) -> Option<SocketLoan<'_>> {
+        if self.assembly.is_some() || !self.settings.stamped {
+            return None;
         }
-        let mut frames = [const { MaybeUninit::uninit() }; BATCH];
-        let (count, clock) = self.usual_frames(&mut frames, tai_offset_ns);
-        // SAFETY: `usual_frames` has written so many.
-        let frames = unsafe { std::slice::from_raw_parts_mut(frames.as_mut_ptr().cast::<LentFrame<'_>>(), count) };
-        let taken = if count > 0 { read(frames, clock).min(count) } else { 0 };
-        let has_stopped = taken < BATCH.min(self.staged_to - self.staged_from);
-        self.give_back(taken);
-        Lent { taken, has_stopped }
+        self.lends = true;
+        self.lent = 0;
+        if self.staged_to - self.staged_from < most.min(LOAN_MAX) {
+            self.stage_ahead(most.min(LOAN_MAX));
+        }
+        let XskQueue { memory, frame_shift, .. } = *self;
+        let staged = &self.staged[self.staged_from..self.staged_to];
+        let staged = &staged[..staged.len().min(most)];
+        let with_kernel = &self.with_kernel[..];
+        assert!(with_kernel.len() << frame_shift <= memory.bytes, "a frame outside the UMEM");
+        let first =
+            Buffer::of(staged.first()?, frame_shift).filter(|it| with_kernel.get(it.frame as usize) == Some(&true))?;
+        let (_, clock) = memory.take_stamp(first.offset, first.bytes)?;
+        // SAFETY: `take_stamp` has found these 16 bytes in a frame that has come from the kernel, and has no token.
+        let [_, usual] = unsafe { memory.base.add(first.offset as usize).cast::<[u64; 2]>().read_unaligned() };
+        let ahead_ns = if clock == CaptureClock::Nic { self.settings.nic_ahead_ns } else { tai_offset_ns };
+        Some(SocketLoan {
+            staged,
+            with_kernel,
+            lent: &mut self.lent,
+            memory,
+            frame_shift,
+            frame_bytes: 1 << frame_shift,
+            usual,
+            ahead_ns,
+            clock,
+        })
     }
 
     /// The places in the fill ring that free frames may take. Frames that wait for a lane keep theirs.
@@ -43,102 +130,46 @@ impl XskQueue {
         if self.lends { self.fill.nb_free_exact().saturating_sub(self.available()) as usize } else { usize::MAX }
     }
 
-    /// Stages two batches, as far as they have come. Loads the frames of the first one that no lane has loaded.
-    #[inline]
-    fn stage_ahead(&mut self) {
-        if self.staged_from == self.staged_to || self.staged_from + 2 * BATCH > STAGED_MAX {
-            let from = std::mem::take(&mut self.staged_from);
-            self.staged.copy_within(from..self.staged_to, 0);
-            (self.staged_to, self.loaded_to) =
-                (self.staged_to - from, self.loaded_to.min(self.staged_to).saturating_sub(from));
+    /// Stages descriptors until there are `wanted`. Loads the first frames; the lanes load the others.
+    fn stage_ahead(&mut self, wanted: usize) {
+        let before = self.staged_to - self.staged_from;
+        if before == 0 || self.staged_from + wanted > STAGED_MAX {
+            self.staged.copy_within(self.staged_from..self.staged_to, 0);
+            self.staged_from = 0;
+            self.staged_to = before;
         }
-        let free = &mut self.staged[self.staged_to..self.staged_from + 2 * BATCH];
+        let free = &mut self.staged[self.staged_to..self.staged_from + wanted];
         // SAFETY: these are descriptors of this UMEM that were looked at already; the ring overwrites them.
         let count = unsafe { self.receive.consume(free) };
-        self.staged_to += count;
-        self.wake_limit.moved(count);
-        let end = self.staged_to.min(self.staged_from + BATCH);
-        // All at once, so that the waits for their pages overlap.
-        let cold = &self.staged[self.loaded_to.clamp(self.staged_from, end)..end];
-        for frame in cold.iter().map(|descriptor| self.memory.base.wrapping_add(descriptor.addr())) {
-            [0, 64, 128].into_iter().for_each(|line| prefetch(frame.wrapping_add(line)));
-        }
-        self.loaded_to = self.loaded_to.max(end);
-        // Frames mostly come in the order of their addresses, so the marks of a batch share a line.
-        if let Some(last) = self.staged[..self.staged_to].last() {
-            prefetch(self.with_kernel.as_ptr().wrapping_add(last.addr() >> self.frame_shift));
+        let (first, later) = free[..count].split_at(AHEAD_FRAMES.saturating_sub(before).min(count));
+        for descriptor in first {
+            let start = self.memory.base.wrapping_add(descriptor.addr());
+            (0..LOADED_BYTES).step_by(64).for_each(|byte| prefetch(start.wrapping_add(byte)));
+            self.memory.prefetch_end(descriptor);
         }
         // One line of a page table serves eight pages: 16 frames of 2 KiB. The lanes would wait for each line in turn.
-        for descriptor in self.staged[end..self.staged_to].iter().rev().step_by(16) {
-            prefetch(self.memory.base.wrapping_add(descriptor.addr()));
+        for descriptor in later.iter().step_by(16) {
+            self.memory.prefetch(descriptor);
+            prefetch(self.with_kernel.as_ptr().wrapping_add(descriptor.addr() >> self.frame_shift));
         }
+        self.staged_to += count;
+        self.wake_limit.moved(count);
     }
 
-    /// Describes the staged frames while they are usual. Returns their number and their clock.
-    ///
-    /// The bytes are valid until [`XskQueue::give_back`].
-    #[inline(never)]
-    fn usual_frames<'a>(
-        &self,
-        frames: &mut [MaybeUninit<LentFrame<'a>>; BATCH],
-        tai_offset_ns: i64,
-    ) -> (usize, CaptureClock) {
-        let (memory, shift, input) = (self.memory, self.frame_shift, self.settings.area.0);
-        let frame_bytes = 1_usize << shift;
-        let (staged, with_kernel) = (&self.staged[self.staged_from..self.staged_to], &self.with_kernel[..]);
-        let first = Buffer::of(&staged[0], shift).filter(|it| with_kernel.get(it.frame as usize) == Some(&true));
-        let stamp = first.and_then(|Buffer { offset, bytes, .. }| memory.take_stamp(offset, bytes));
-        let Some((_, clock)) = stamp.filter(|_| self.assembly.is_none() && self.settings.stamped) else {
-            return (0, CaptureClock::Recorder);
-        };
-        assert!(with_kernel.len() << shift <= memory.bytes, "a frame outside the UMEM");
-        let ahead_ns = if clock == CaptureClock::Nic { self.settings.nic_ahead_ns } else { tai_offset_ns };
-        // struct Metadata: tai_ns (8), then queue, clock and magic (8). The second word must be that of the first frame.
-        // SAFETY: the callers have checked that the 16 bytes lie in a frame that has come from the kernel, and has no token.
-        let metadata = |offset: usize| unsafe { memory.base.add(offset).cast::<[u64; 2]>().read_unaligned() };
-        let [_, usual] = metadata(staged[0].addr());
-        // Without a whole next batch, the lanes load nothing new.
-        let (mut count, later) = (0, staged.get(BATCH..2 * BATCH).unwrap_or(staged));
-        for ((descriptor, later), frame) in staged.iter().zip(later).zip(frames) {
-            let (offset, bytes) = (descriptor.addr(), descriptor.lengths().data());
-            let is_inside = bytes > METADATA_BYTES && (offset & (frame_bytes - 1)) + bytes <= frame_bytes;
-            if !is_inside || with_kernel.get(offset >> shift) != Some(&true) || descriptor.has_more_frames() {
-                break;
-            }
-            let [time_ns, rest] = metadata(offset);
-            if rest != usual || time_ns >= TIME_NS_END {
-                break;
-            }
-            let at = memory.base.wrapping_add(offset);
-            // The rest of a long frame comes while the lanes take the frames before it. One more line needs no branch.
-            prefetch(at.wrapping_add(bytes - 1));
-            if bytes > LOADED_BYTES + 64 {
-                std::hint::cold_path();
-                (LOADED_BYTES..bytes).step_by(64).for_each(|byte| prefetch(at.wrapping_add(byte)));
-            }
-            // SAFETY: the bytes lie in that frame too. Nobody writes it before `give_back`.
-            let bytes = unsafe { std::slice::from_raw_parts(at.add(METADATA_BYTES), bytes - METADATA_BYTES) };
-            let upcoming = memory.base.addr().wrapping_add(later.addr());
-            frame.write(LentFrame { upcoming, ..LentFrame::new(bytes, time_ns as i64 - ahead_ns, input) });
-            count += 1;
-        }
-        (count, clock)
-    }
-
-    /// Returns the first staged frames to the kernel.
-    #[inline(always)]
-    fn give_back(&mut self, frames: usize) {
-        let (taken, shift) = (&self.staged[self.staged_from..][..frames], self.frame_shift);
+    /// Returns the first frames of the last loan to the kernel.
+    #[inline]
+    #[doc(hidden)]
+    pub fn give_back(&mut self, frames: usize) {
+        assert!(frames <= self.lent, "only checked frames return");
+        self.lent = 0;
+        let taken = &self.staged[self.staged_from..self.staged_to][..frames];
         // The kernel cuts each address to the start of its frame (Linux, `xp_check_aligned`).
-        // SAFETY: the descriptors are of this UMEM, and their frames are in no ring and have no token.
+        // SAFETY: the loan has checked that the descriptors are of this UMEM, and that their frames are in no ring and have no token.
         let filled = unsafe { self.fill.produce(taken) };
-        let left = taken[filled..].iter().map(|descriptor| descriptor.addr() >> shift);
+        let left = taken[filled..].iter().map(|descriptor| descriptor.addr() >> self.frame_shift);
         let with_kernel = &mut self.with_kernel[..];
         self.free.extend(left.filter(|frame| std::mem::take(&mut with_kernel[*frame])).map(|frame| frame as u32));
         self.wake_limit.moved(filled);
-        if self.staged_to - self.staged_from >= 2 * BATCH {
-            self.loaded_to = self.loaded_to.max(self.staged_from + frames + BATCH);
-        }
         self.staged_from += frames;
         self.counters.received += frames as u64;
     }

@@ -18,6 +18,8 @@ use std::sync::Arc;
 
 use xsk_rs::{CompQueue, FillQueue, FrameDesc, RxQueue, TxQueue, Umem};
 
+#[doc(hidden)]
+pub use self::lend::SocketLoan;
 pub use self::open::XskError;
 use self::open::{Context, get_option, set_busy_poll};
 pub use self::settings::{BusyPoll, JUMBO_SLOTS_DEFAULT, XskSettings, ZeroCopy};
@@ -130,8 +132,8 @@ pub struct XskQueue {
     staged: Box<[FrameDesc]>,
     staged_from: usize,
     staged_to: usize,
-    /// The staged frames before this one are on their way into the cache.
-    loaded_to: usize,
+    /// The first staged frames, as far as the last loan has checked them.
+    lent: usize,
     /// Its owner has used [`XskQueue::lend`].
     lends: bool,
     scratch: Box<[FrameDesc]>,
@@ -243,7 +245,7 @@ impl XskQueue {
             descriptors: descriptors.into(),
             staged_from: 0,
             staged_to: 0,
-            loaded_to: 0,
+            lent: 0,
             lends: false,
             assembly: None,
             counters: XskCounters::default(),
@@ -264,6 +266,8 @@ impl XskQueue {
     #[inline]
     pub fn receive(&mut self, max: usize, tai_offset_ns: i64, mut take: impl FnMut(FrameToken)) -> usize {
         self.keep_filled();
+        self.lent = 0;
+        self.staged[self.staged_from..self.staged_to].iter().take(max).for_each(|frame| self.memory.prefetch(frame));
         let mut now = None;
         let mut taken = 0;
         while taken < max {
@@ -429,7 +433,7 @@ impl XskQueue {
         let wanted = max.min(BATCH);
         // SAFETY: `staged` holds descriptors of this UMEM, all of them looked at already; the ring overwrites them.
         self.staged_to = unsafe { self.receive.consume(&mut self.staged[..wanted]) };
-        (self.staged_from, self.loaded_to) = (0, self.staged_to);
+        self.staged_from = 0;
         self.wake_limit.moved(self.staged_to);
         // All at once, so that the waits for their pages overlap.
         self.staged[..self.staged_to].iter().for_each(|frame| self.memory.prefetch(frame));

@@ -11,7 +11,7 @@ use crate::feed::fingerprint::Keys;
 use crate::sync::prefetch::{prefetch_after, prefetch_frame_at};
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Protocol, Segment};
-use crate::wire::packet::lent::LentFrame;
+use crate::wire::packet::lent::{Lender, LentFrame};
 use crate::wire::template::Untagged;
 use crate::wire::tri::NO_TIME;
 use crate::wire::tri::fill::loan::{NewPacket, PacketHeader};
@@ -30,9 +30,19 @@ impl Arbiter {
         }
     }
 
+    /// As [`Arbiter::pass`], for live frames that their lender describes one by one.
+    #[doc(hidden)]
+    pub fn pass_live<'a>(&mut self, frames: &mut impl Lender<'a>, pass: &mut Pass<'_, '_>) -> usize {
+        self.take_kind::<false>(frames, pass)
+    }
+
     /// Each kind of protocol and of time gets its own copy of the loop, without the branches of the others.
     #[inline(always)]
-    fn take_kind<const OWN_TIME: bool>(&mut self, frames: &mut [LentFrame<'_>], pass: &mut Pass<'_, '_>) -> usize {
+    fn take_kind<'a, const OWN_TIME: bool>(
+        &mut self,
+        frames: &mut (impl Lender<'a> + ?Sized),
+        pass: &mut Pass<'_, '_>,
+    ) -> usize {
         match pass.protocol {
             Protocol::IexTp => self.take_all::<OWN_TIME, true>(frames, pass, || Protocol::IexTp, segment),
             Protocol::MoldUdp64 => self.take_all::<OWN_TIME, true>(frames, pass, || Protocol::MoldUdp64, segment),
@@ -55,9 +65,9 @@ impl Arbiter {
 
     /// `MAY_END`: the protocol can have an end message.
     #[inline(never)]
-    fn take_all<const OWN_TIME: bool, const MAY_END: bool>(
+    fn take_all<'a, const OWN_TIME: bool, const MAY_END: bool>(
         &mut self,
-        frames: &mut [LentFrame<'_>],
+        frames: &mut (impl Lender<'a> + ?Sized),
         pass: &mut Pass<'_, '_>,
         protocol: impl Fn() -> Protocol,
         read: impl Fn(Protocol, &[u8]) -> Option<Segment<'_>>,
@@ -66,13 +76,11 @@ impl Arbiter {
         if pass.now >= self.deadline {
             return 0;
         }
-        let (all, mut rest, keys) = (frames.len(), frames.iter_mut(), Keys::in_memory());
-        while let Some(frame) = rest.next() {
-            if self.take::<OWN_TIME, MAY_END>(frame, pass, &keys, protocol(), &read).is_none() {
-                return all - rest.len() - 1;
-            }
-        }
-        all
+        let keys = Keys::in_memory();
+        frames.lend(
+            #[inline(always)]
+            |frame| self.take::<OWN_TIME, MAY_END>(frame, pass, &keys, protocol(), &read).is_some(),
+        )
     }
 
     #[inline(always)]

@@ -1,15 +1,14 @@
 //! The short path. Nearly every packet continues its side exactly, and is the stream's next one or a proved copy. Such a packet only
 //! moves counters and fingerprints. All parts are inlined, so that the packet's numbers stay in registers.
 
-#[doc(hidden)]
-pub mod contents;
+pub(super) mod contents;
 
-use self::contents::{Contents, is_usual};
+use self::contents::is_usual;
 use super::{Arbiter, Arrival, InOrder, Live, Sink};
 use crate::feed::session_runs::PacketRange;
 use crate::units::{SIDES_MAX, Side};
 use crate::wire::framing::envelope::Envelope;
-use crate::wire::framing::segment::{Segment, SessionKey};
+use crate::wire::framing::segment::Segment;
 
 /// The sides of a session that wait for nothing. The short path never changes this, so it checks a side only once.
 ///
@@ -56,25 +55,12 @@ impl Arbiter {
     #[doc(hidden)]
     pub fn in_order(&mut self, arrival: &Arrival<'_>, now: i64) -> Option<InOrder> {
         let segment = &arrival.segment;
-        let claim = PacketRange::of(segment, arrival.capture_ns).filter(|_| is_usual(segment))?;
-        self.range_in_order(&segment.session, arrival.side, &claim, segment, now)
-    }
-
-    /// As [`Arbiter::in_order`], for a data packet or a heartbeat whose bytes another pass or another core has read.
-    #[inline(always)]
-    #[doc(hidden)]
-    pub fn range_in_order(
-        &mut self,
-        session: &SessionKey,
-        side: Side,
-        claim: &PacketRange,
-        contents: impl Contents,
-        now: i64,
-    ) -> Option<InOrder> {
+        let claim = &PacketRange::of(segment, arrival.capture_ns).filter(|_| is_usual(segment))?;
+        let side = arrival.side;
         if now >= self.deadline || side.index() >= SIDES_MAX {
             return None;
         }
-        let at = self.index.find(session)?;
+        let at = self.index.find(&segment.session)?;
         if self.sessions[at].steady.epochs[side.index()] != self.epoch {
             self.note_steady(at, side)?;
         }
@@ -84,7 +70,7 @@ impl Arbiter {
             return None;
         }
         let stream = &mut self.streams[limits.stream as usize];
-        let found = stream.in_order(side, claim, contents, limits.passed_from, &mut self.prints)?;
+        let found = stream.in_order(side, claim, segment, limits.passed_from, &mut self.prints)?;
         session.runs.accept_in_order(side, claim);
         heard_ns[side.index()] = now;
         Some(found)

@@ -2,9 +2,10 @@
 
 use super::Stream;
 use crate::feed::arbiter::fingerprints::Fingerprints;
-use crate::feed::arbiter::short_path::contents::Contents;
+use crate::feed::arbiter::short_path::contents::prints_of;
 use crate::feed::session_runs::{PacketRange, Stretch};
 use crate::units::{Side, StreamId};
+use crate::wire::framing::segment::Segment;
 
 /// A packet that continues its side exactly.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,13 +47,13 @@ impl Stream {
         &mut self,
         from: Side,
         claim: &PacketRange,
-        contents: impl Contents,
+        segment: &Segment<'_>,
         passed_from: u64,
         prints: &mut Fingerprints,
     ) -> Option<InOrder> {
         let (side, is_next) = (&mut self.sides[from.index()], claim.first == self.next);
         let has_passed = passed_from <= claim.first && claim.end <= self.next;
-        if !(is_next || (has_passed && prints.proves(self.owner, &mut side.cursor, claim, contents.prints()))) {
+        if !(is_next || (has_passed && prints.proves(self.owner, &mut side.cursor, claim, prints_of(segment)))) {
             return None;
         }
         side.detector.take_next(claim);
@@ -66,14 +67,14 @@ impl Stream {
         if !is_next {
             self.counts.duplicate += messages;
             self.agreed = true;
-            self.note_times(from, claim.capture_ns, claim.end, false, contents);
+            self.note_times(from, claim.capture_ns, claim.end, false, segment);
             return Some(InOrder::NothingNew);
         }
-        prints.note(self.owner, &mut side.cursor, claim, contents.prints());
+        prints.note(self.owner, &mut side.cursor, claim, prints_of(segment));
         side.wins += messages;
         self.counts.unique += messages;
         (self.next, self.counts.next, self.counts.frontier) = (claim.end, claim.end, claim.end);
-        self.note_times(from, claim.capture_ns, claim.end, true, contents);
+        self.note_times(from, claim.capture_ns, claim.end, true, segment);
         Some(InOrder::Next(self.id))
     }
 }

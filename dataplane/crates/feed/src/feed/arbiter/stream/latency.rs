@@ -2,9 +2,10 @@
 
 use super::Stream;
 use crate::feed::arbiter::Arrival;
-use crate::feed::arbiter::short_path::contents::Contents;
+use crate::feed::arbiter::short_path::contents::age_ns;
 use crate::sync::prefetch::prefetch_after;
 use crate::units::{SIDES_MAX, Side};
+use crate::wire::framing::segment::Segment;
 
 /// Recent first arrivals remembered per stream for the lead histogram, by end sequence: at 1.7 messages a packet some
 /// 2,400 packets, which is more than two sides of one exchange ever lie apart outside an outage. 64 KiB.
@@ -21,7 +22,7 @@ impl Stream {
         self.note_times(arrival.side, arrival.capture_ns, end, won, &arrival.segment);
     }
 
-    /// As [`Stream::stamps`], also for a packet whose bytes are not at hand.
+    /// As [`Stream::stamps`], without an [`Arrival`].
     #[inline(always)]
     pub(in crate::feed::arbiter) fn note_times(
         &mut self,
@@ -29,7 +30,7 @@ impl Stream {
         capture_ns: i64,
         end: u64,
         won: bool,
-        contents: impl Contents,
+        segment: &Segment<'_>,
     ) {
         if won && (self.first_arrivals as usize) < RECENT_IDLE {
             self.first_arrivals += 1;
@@ -44,7 +45,7 @@ impl Stream {
         if won {
             *recent = (tag, capture_ns);
             prefetch_after(recent, AHEAD_BYTES);
-            if let Some(age_ns) = contents.age_ns() {
+            if let Some(age_ns) = age_ns(segment) {
                 self.send_minus_message.record(age_ns);
             }
         } else if recent.0 == tag ^ 1 && side.0 <= Side::B.0 {
