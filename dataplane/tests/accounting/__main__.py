@@ -17,6 +17,7 @@ from trial import NAMES, THEMES, Event, Faults, choose, describe, play, shrink
 
 # Seeds with events that have shown a fault. They run after one seed for each event.
 REGRESSIONS = {
+    1: "pause:1",
     5: "sender_clock:1 new_numbering:3",
     47: "stop_on_full_disk:903 stop:0",
     165: "zeroed_segment:273",

@@ -21,6 +21,7 @@ class Row(NamedTuple):
     capture_ns: int
     channel: int | None = None
     payload: bytes | None = None
+    side: str | None = None
 
 
 class Span(NamedTuple):

@@ -1,9 +1,12 @@
 """One process of `sluice run`: its configuration, its status and its end."""
 
 import json
+import os
 import re
 import signal
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
@@ -128,6 +131,14 @@ class Capture:
         """Send one frame."""
         self.host.send(side, frame)
         self._frames += 1
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Freeze the process, so that frames wait in its rings."""
+        self.process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        yield
+        self.process.send_signal(signal.SIGCONT)
 
     def has_read_all(self) -> bool:
         """Tell whether each frame has its capture time, or was dropped."""

@@ -8,6 +8,7 @@ from pathlib import Path
 from capture import STORE, Capture, Settings
 from exchange import GAP, SIDES, Cause, Exchange, Packet, excuse, group
 from host import Host
+from races import RACES, Copy, Race
 from rule import Verdict
 from sandbox import wait
 from wire import FRAME_HEADER_BYTES, frame
@@ -35,6 +36,8 @@ class Day:
         self.lost_side: str | None = None
         # The payloads that the store must keep as unplaced.
         self.unplaced: list[bytes] = []
+        # The result of each call of `race`.
+        self.races: list[list[Race]] = []
         self._capture: Capture | None = None
         self._sent_before_start = 0
 
@@ -86,6 +89,29 @@ class Day:
         capture.send(side, data)
         capture.refused[reason] += 1
         self.unplaced.append(data[FRAME_HEADER_BYTES:])
+
+    def race(self) -> None:
+        """Let both copies of some packets wait for the capture, if it has two sides."""
+        if self.running().settings.sides == SIDES:
+            self.races.append([self._race() for _ in range(RACES)])
+
+    def _race(self) -> Race:
+        race: Race = {}
+        with self.running().paused():
+            for early, late in ("BA", "AB", "BA"):
+                packets = [self.exchange.packet(channel, time.time_ns()) for channel in self.settings.channels]
+                copy = Copy(early, self._deliver(packets, early))
+                self._deliver(packets, late)
+                race |= {message.body: copy for packet in packets for message in packet.messages}
+        self.settle()
+        return race
+
+    def _deliver(self, packets: list[Packet], side: str) -> int:
+        """Send packets, and give a time after their arrival. A busy kernel can receive them after the call."""
+        expected = self.host.arrived(side) + len(packets)
+        self.send(packets, side)
+        wait("the frames have arrived", lambda: self.host.arrived(side) >= expected)
+        return time.time_ns()
 
     def settle(self) -> None:
         """Wait until the capture has written what it got."""

@@ -2,7 +2,6 @@
 
 import json
 import os
-import signal
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -193,13 +192,11 @@ def kill(day: Day, random: Random) -> None:
 @_event
 def pause(day: Day, random: Random) -> None:
     """Freeze the capture while packets arrive. In a long pause the kernel drops those that find the ring full."""
-    process = day.running().process
-    process.send_signal(signal.SIGSTOP)
-    os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
-    packets = day.packets(random.choice((8, RING_FRAMES // 3 + 8)))
-    day.send(packets)
-    excuse(packets[RING_FRAMES:], Cause.LOST_ON_ALL_SIDES)
-    process.send_signal(signal.SIGCONT)
+    day.race()
+    with day.running().paused():
+        packets = day.packets(random.choice((8, RING_FRAMES // 3 + 8)))
+        day.send(packets)
+        excuse(packets[RING_FRAMES:], Cause.LOST_ON_ALL_SIDES)
     day.settle()
     day.burst()
 

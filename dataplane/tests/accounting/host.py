@@ -52,6 +52,10 @@ class Host(Sandbox):
 
         wait("the cable takes a frame", sent)
 
+    def arrived(self, side: str) -> int:
+        """Count the frames of a side. veth counts one after its XDP program (`veth_xdp_rcv` in drivers/net/veth.c)."""
+        return int(Path("/proc/thread-self/net/dev").read_text().partition(f"rx{side}:")[2].split()[1])
+
     def set_interfaces(self, sides: str, state: str) -> None:
         """Set the interfaces of these sides `up` or `down`."""
         _ip(*(f"link set rx{side} {state}" for side in sides))

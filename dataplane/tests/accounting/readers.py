@@ -116,7 +116,7 @@ class Readers:
             kind, stream, number = record.get("kind"), record.get("stream"), record.get("sequence")
             if kind == "message":
                 bodies = list(self._exchange.protocol.split(bytes.fromhex(record["body"])))
-                answer.rows += (Row(stream, number, body, record["capture_ns"]) for body in bodies)
+                answer.rows += (Row(stream, number, body, record["capture_ns"], side=record["side"]) for body in bodies)
                 if record["flags"] & LATE_FILL:
                     spans = [piece for span in answer.spans for piece in _without(span, stream, number)]
                     if spans == answer.spans:

@@ -14,6 +14,7 @@ from subprocess import TimeoutExpired
 from typing import NamedTuple
 
 import planted
+import races
 from answer import Answer, Breach, Check
 from capture import STORE, UPLOAD, Settings
 from day import Day
@@ -142,6 +143,7 @@ def _happen(day: Day, events: list[Event]) -> None:
     if not events or events[0].name == QUIET:
         day.running()
         day.burst()
+        day.race()
         day.burst()
     day.stop()
     for event in events:
@@ -185,6 +187,8 @@ def _ask(day: Day, random: Random, *, quiet: bool) -> Iterator[tuple[str, Breach
             missing = Account(exchange, readers.query).missing
             for verdict in day.verdicts:
                 yield from (("live verdict", breach) for breach in verdict.breaches(missing, quiet=quiet))
+            for own in day.races:
+                yield from (("query", breach) for breach in races.breaches(own, readers.query.rows))
             has_all_segments = not exchange.harm & (Cause.DAMAGED | Cause.PRUNED)
             if day.unplaced and has_all_segments and (lost := Counter(day.unplaced) - Counter(readers.unplaced())):
                 yield "export --unplaced", ("a refused packet is not kept", f"{lost.total()} of {len(day.unplaced)}")
