@@ -1,4 +1,4 @@
-"""Compares live captures over a tap device, in shuffled turns. Needs root, two CPUs, a C compiler and real data.
+"""Compares live captures over two tap devices, in shuffled turns. Needs root, two CPUs, a C compiler and real data.
 
 Each trial prints a line `trial {...}`, and `cargo xtask bench peers` makes tables of them. bench/README.md has the method.
 """
@@ -166,7 +166,7 @@ class Session:
 
     def _attempt(self, tool: Tool, rate: float, counts_calls: bool = False, needs_idle_host: bool = True) -> Trial:
         trial = undisturbed(self.wire, lambda: tools.measure(tool, self.wire, rate, counts_calls), needs_idle_host)
-        return trial | {"command": " ".join(map(str, tool.command()))}
+        return trial | {"command": " & ".join(" ".join(map(str, words)) for words in tool.commands())}
 
     def live(self) -> None:
         """Find the highest rate without loss, and the receive cost at that rate."""
@@ -212,7 +212,7 @@ class Session:
     def delay(self) -> None:
         """Measure the delay from the wire to a reader."""
         for rate, packets in delay.PACKETS_BY_RATE.items():
-            feed = traffic.Feed(first_packet=delay.FIRST_PACKET, packets_max=self.args.packets or packets)
+            feed = traffic.Feed(first_packet=traffic.FIRST_SMALL_PACKET, packets_max=self.args.packets or packets)
             self.wire.load(traffic.lap_of(feed), 1)
             readers = delay.readers(self.args.sluice).items()
             reads = {name: functools.partial(read, self.wire, rate) for name, read in readers}

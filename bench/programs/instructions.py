@@ -1,6 +1,6 @@
 """Instructions of the live core for a frame, counted by callgrind. Needs root, two CPUs, valgrind and real data.
 
-The frames come over a tap device into real AF_XDP rings. The program is paused while they arrive, so its batches are full.
+The frames come over two tap devices into real AF_XDP rings. The program is paused while they arrive, so its batches are full.
 The count has only the core's thread, without the start, the stop and idle turns. It repeats also on a busy host.
 """
 

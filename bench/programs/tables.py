@@ -71,25 +71,24 @@ def pressed(packets, passes):
         yield out
 
 
-def make_stores(program, folder, is_small):
-    if (folder / "complete").exists():
+def make_store(program, folder, name, is_small):
+    if (folder / f"{name}.complete").exists():
         return
     path = Path(os.environ.get("SLUICE_DATA", ROOT / "../shared/data")) / SAMPLE
     if not path.is_file():
         sys.exit(f"{path} is not there: set SLUICE_DATA")
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir(parents=True)
+    folder.mkdir(parents=True, exist_ok=True)
     shutil.copy(path, folder / "sample.pcap.gz")
     packets = list(sample(path))
     if is_small:
         packets = [packet for packet in packets if b"AWP " in packet[1]][:SMALL_PACKETS]
-    for name, passes in (dict.fromkeys(PASSES, 10) if is_small else PASSES).items():
-        with (folder / "day.pcap").open("wb") as file:
-            file.write(PCAP_HEADER)
-            file.writelines(pressed([(ns, bytearray(frame)) for ns, frame in packets], passes))
-        run(program, folder, f"feed arbitrate day.pcap --out {name}.tri")
-        (folder / "day.pcap").unlink()
-    (folder / "complete").touch()
+    with (folder / "day.pcap").open("wb") as file:
+        file.write(PCAP_HEADER)
+        file.writelines(pressed([(ns, bytearray(frame)) for ns, frame in packets], 10 if is_small else PASSES[name]))
+    (folder / f"{name}.tri").unlink(missing_ok=True)
+    run(program, folder, f"feed arbitrate day.pcap --out {name}.tri")
+    (folder / "day.pcap").unlink()
+    (folder / f"{name}.complete").touch()
 
 
 def timed(words, folder):
@@ -116,6 +115,7 @@ def export(old, folder, store):
 
 
 def conversions(args, folder):
+    make_store(args.program, folder, "ten", args.small is not None)
     cache(folder / "ten.tri")
     for _ in range(args.runs):
         seconds, cpu, memory, messages, size = convert(args.program, folder, "ten")
@@ -135,6 +135,7 @@ def conversions(args, folder):
 
 
 def queries(args, folder):
+    make_store(args.program, folder, "hundred", args.small is not None)
     cache(folder / "hundred.tri")
     yield "day/memory, 100 million, 12 threads", "MiB", convert(args.program, folder, "hundred", "--threads", "12")[2]
     yield "day/memory, 100 million", "MiB", convert(args.program, folder, "hundred")[2]
@@ -170,7 +171,6 @@ def main():
     args = parser.parse_args()
     folder = args.small or ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "bench-programs"
     folder = folder / "tables"
-    make_stores(args.program, folder, args.small is not None)
     figures = {}
     for part, measure in {"convert": conversions, "day": queries}.items():
         for name, unit, value in measure(args, folder) if args.only in (None, part) else ():

@@ -7,21 +7,25 @@ import os
 import shutil
 import signal
 import subprocess
+import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from .traffic import PORT, Feed, address
-from .wire import INTERFACE, MEMORY, PROGRAM_CPU, SENDER_CPU, Wire, run
+from .wire import INTERFACES, MEMORY, PROGRAM_CPU, SENDER_CPU, TWO_PORTS, Ports, Wire, run
 
 # The files of the running trial.
 FOLDER = MEMORY / "trial"
-STORE, REPORT, RING, PCAP, LOG = (FOLDER / name for name in ("store", "report.json", "ring", "out.pcap", "log"))
+STORE, REPORT, RING = (FOLDER / name for name in ("store", "report.json", "ring"))
+CONTROL = "127.0.0.1:9480"
 SLUICE_READY = "running; stop with"
 # For a start and for a stop. Under callgrind on a busy host they take about 10 s.
 PATIENCE_SECONDS = 120
 PR_SET_PDEATHSIG = 1
+# The exit code for a store that has lost records.
+INCOMPLETE = 3
 # Longer than a nap.
 REST_SECONDS = 0.005
 # The smallest default ring takes so many frames.
@@ -29,7 +33,10 @@ RING_FRAMES = 32_768
 # These frames open the streams, and do not count. A new stream holds its messages for 20 ms.
 FIRST_FRAMES, START_SECONDS = 4096, 0.05
 RECORD_HEAD_BYTES, SEGMENT_MIB_MIN = 32, 4
-WORKERS = ("queue", "arbiter", "store")
+# The worker of each port.
+QUEUES = ("first queue", "second queue")
+WORKERS = (*QUEUES, "arbiter", "store")
+CPU_OF_CORE = {"main": PROGRAM_CPU, "other": SENDER_CPU}
 
 
 @dataclass(frozen=True)
@@ -37,16 +44,19 @@ class Case:
     """A feed, and how sluice takes it."""
 
     feed: Feed = field(default_factory=Feed)
+    ports: Ports = TWO_PORTS
     publishes: bool = False
-    stores: bool = True
+    zstd: int = 0
     record: str = "merged"
     segment_mib: int = 64
     # More lines for these tables of the configuration.
     core: str = ""
     interface: str = ""
     feed_keys: str = ""
-    # The workers of the measured core. The others have a core on the sender's CPU.
-    measured: tuple[str, ...] = WORKERS
+    # These workers are not on the main core, but on one that shares the sender's CPU.
+    apart: tuple[str, ...] = ()
+    # In a trial with full rings, so many frames of both sides wait at a time.
+    waiting_frames: int = RING_FRAMES
 
 
 CASES = {
@@ -60,23 +70,24 @@ CASES = {
 
 def configuration(case: Case) -> str:
     """Return a configuration that 4b3a5073 accepts too."""
-    core = {worker: "measured" if worker in case.measured else "other" for worker in WORKERS}
+    core = {worker: "other" if worker in case.apart else "main" for worker in WORKERS}
     lines = []
-    for name, cpu in (("measured", PROGRAM_CPU), ("other", SENDER_CPU)):
+    for name, cpu in CPU_OF_CORE.items():
         if name in core.values():
             lines += ["[[core]]", f'name = "{name}"', f"cpu = {cpu}", case.core]
-    lines += ["[[interface]]", f'name = "{INTERFACE}"', f'cores = ["{core["queue"]}"]', case.interface]
-    if case.stores:
-        lines += ["[[store]]", 'name = "main"', f'path = "{STORE}"', f'core = "{core["store"]}"']
-        lines += [f'segment = "{case.segment_mib}MiB"']
+    for port in sorted(set(case.ports)):
+        lines += ["[[interface]]", f'name = "{INTERFACES[port]}"', f'cores = ["{core[QUEUES[port]]}"]', case.interface]
+    lines += ["[[store]]", 'name = "main"', f'path = "{STORE}"', f'core = "{core["store"]}"']
+    lines += [f'segment = "{case.segment_mib}MiB"', f"zstd = {case.zstd}"]
     lines += ["[[feed]]", 'name = "bench"', f'protocol = "{case.feed.protocol}"', f'core = "{core["arbiter"]}"']
-    lines += ['store = "main"', f'record = "{case.record}"'] if case.stores else []
+    lines += ['store = "main"', f'record = "{case.record}"']
     lines += [f'publish = "{RING}"' if case.publishes else "", case.feed_keys]
     for side, name in enumerate("AB"):
         groups = json.dumps([f"{address(side, group)}:{PORT}" for group in range(case.feed.groups)])
-        lines += ["[[feed.side]]", f'name = "{name}"', f'interface = "{INTERFACE}"', f"groups = {groups}"]
+        lines += ["[[feed.side]]", f'name = "{name}"', f'interface = "{INTERFACES[case.ports[side]]}"']
+        lines += [f"groups = {groups}"]
         lines += [f"vlan = {case.feed.vlan}", 'join = "off"'] if case.feed.vlan else []
-    return "\n".join([*lines, "[control]", 'listen = "127.0.0.1:0"', ""])
+    return "\n".join([*lines, "[control]", f'listen = "{CONTROL}"', ""])
 
 
 def segment_mib(wire: Wire) -> int:
@@ -117,19 +128,20 @@ class Process:
 
         self.name = Path(command[0]).name
         environment = {**os.environ, "SLUICE_LOG": "info"}
-        with LOG.open("wb") as file:
+        with tempfile.NamedTemporaryFile(prefix="log-", dir=FOLDER, delete=False) as file:
+            self.log = Path(file.name)
             self.child = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=environment, preexec_fn=prepare
             )
 
     def failure(self, what: str) -> RuntimeError:
         """Return an error with the end of the log."""
-        return RuntimeError(f"{self.name} {what}: {LOG.read_text(errors='replace')[-2000:]}")
+        return RuntimeError(f"{self.name} {what}: {self.log.read_text(errors='replace')[-2000:]}")
 
     def await_words(self, words: str) -> None:
         """Wait until the log has these words."""
         deadline = time.monotonic() + PATIENCE_SECONDS
-        while words not in LOG.read_text(errors="replace"):
+        while words not in self.log.read_text(errors="replace"):
             if self.child.poll() is not None or time.monotonic() > deadline:
                 raise self.failure("does not start")
             time.sleep(0.005)
@@ -152,9 +164,9 @@ class Process:
         """Return its file `status` in /proc."""
         return Path(f"/proc/{self.child.pid}/status").read_text()
 
-    def core_ns(self) -> int:
-        """Return the CPU time of sluice's measured core. Other threads write its files."""
-        return sum(int(text.split()[0]) for name, text in self.threads("schedstat") if name == "sluice-measured")
+    def core_ns(self, core: str = "main") -> int:
+        """Return the CPU time of a core of sluice. Other threads write its files."""
+        return sum(int(text.split()[0]) for name, text in self.threads("schedstat") if name == f"sluice-{core}")
 
     def settle(self, seconds: float = REST_SECONDS) -> None:
         """Wait until the program has used less than a tenth of a CPU for so long, and no thread waits for a CPU."""
@@ -193,11 +205,13 @@ def started(command: Sequence[str | Path], ready: str, on_both_cpus: bool = Fals
         process.child.wait()
 
 
-def send_full_rings(wire: Wire, process: Process, frames: int, rest_seconds: float = REST_SECONDS) -> None:
+def send_full_rings(
+    wire: Wire, process: Process, frames: int, rest_seconds: float = REST_SECONDS, waiting: int = RING_FRAMES
+) -> None:
     """Send frames while the program is paused, a ring at a time. So all its batches are full."""
-    for sent in range(0, frames, RING_FRAMES):
+    for sent in range(0, frames, waiting):
         with process.paused():
-            wire.send(min(RING_FRAMES, frames - sent))
+            wire.send(min(waiting, frames - sent))
         process.settle(rest_seconds)
 
 
@@ -206,7 +220,7 @@ def lost_of_store(sluice: Path, wire: Wire, record: str = "merged") -> float:
     report = json.loads(REPORT.read_text())
     # A program of `--also` reports like one queue.
     received = sum(queue["received"] for queue in (report["capture"]["queues"] if "capture" in report else [report]))
-    streams = json.loads(run(sluice, "store", "info", "--json", STORE))["streams"]
+    streams = json.loads(run(sluice, "store", "info", "--json", STORE, codes=(0, INCOMPLETE)))["streams"]
     messages = wire.sent // wire.lap.frames * wire.lap.packets.messages
     records = {"merged": messages, "raw": wire.sent, "both": messages + wire.sent}[record]
     lost = max(1 - received / wire.sent, abs(1 - sum(stream["data_records"] for stream in streams) / records))
@@ -215,10 +229,10 @@ def lost_of_store(sluice: Path, wire: Wire, record: str = "merged") -> float:
     return float(lost)
 
 
-def require_complete(sluice: Path, wire: Wire, process: Process) -> None:
+def require_complete(sluice: Path, wire: Wire, process: Process, record: str = "merged") -> None:
     """Stop the capture. It must have received each frame and stored each message."""
     code = process.stop()
     if code != 0:
         raise process.failure(f"ended with exit code {code}")
-    if lost := lost_of_store(sluice, wire):
+    if lost := lost_of_store(sluice, wire, record):
         raise LossError(f"{process.name} lost {100 * lost:.4f} % of {wire.sent} frames")

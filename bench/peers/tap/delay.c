@@ -1,4 +1,4 @@
-// Writes IEX-TP frames to the tap device, and notes when a reader has each message. delay.py loads this file.
+// Writes IEX-TP frames to the tap devices, and notes when a reader has each message. delay.py loads this file.
 #define _GNU_SOURCE
 #include <pthread.h>
 #include <sched.h>
@@ -10,7 +10,7 @@ enum { RECORD_HEAD_BYTES = 16, RECORD_LENGTH_AT = 8, IEX_COUNT_AT = 14, IEX_FIRS
 static const uint64_t LINGER_NS = 50000000;
 
 struct trial {
-    uint64_t tap, frames, interval_ns, messages;
+    uint64_t tap_of_side[2], frames, interval_ns, messages;
     const uint8_t *records;
     // The time before the write of each frame, and the time after the read of each sequence number.
     uint64_t *written_ns, *read_ns;
@@ -44,10 +44,12 @@ static void spin_until(const struct trial *trial, sluice_feed *feed, uint64_t du
 static int write_frames(const struct trial *trial, sluice_feed *feed) {
     const uint8_t *record = trial->records;
     for (uint64_t frame = 0; frame < trial->frames; frame++) {
+        uint64_t side;
         uint32_t bytes;
+        memcpy(&side, record, sizeof side);
         memcpy(&bytes, record + RECORD_LENGTH_AT, sizeof bytes);
         uint64_t now = trial->written_ns[frame] = clock_ns();
-        if (write((int)trial->tap, record + RECORD_HEAD_BYTES, bytes) < 0) return -errno;
+        if (write((int)trial->tap_of_side[side], record + RECORD_HEAD_BYTES, bytes) < 0) return -errno;
         record += RECORD_HEAD_BYTES + bytes;
         spin_until(trial, feed, now + trial->interval_ns);
     }

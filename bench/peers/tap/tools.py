@@ -12,22 +12,23 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from . import capture
-from .capture import PCAP, STORE, Case, Process
-from .wire import INTERFACE, PROGRAM_CPU, Wire, build
+from .capture import STORE, Case, Process
+from .wire import INTERFACES, ONE_PORT, PROGRAM_CPU, TWO_PORTS, Ports, Wire, build
 
-# This holds more than 500,000 of the frames. sluice's ring holds 65,536.
-BUFFER_MIB = 128
+PCAP_OF_PORT = {name: capture.FOLDER / f"{name}.pcap" for name in INTERFACES}
+# For each port. This holds more than 250,000 of the frames. sluice's ring holds 65,536.
+BUFFER_MIB = 64
 HUGE_PAGES = Path("/sys/kernel/mm/hugepages/hugepages-2048kB/nr_hugepages")
-# With a tap device a frame takes 4 KiB. The ring needs 128 pages, and the UMEM has some more frames.
-HUGE_PAGES_NEEDED = 192
+# With a tap device a frame takes 4 KiB. A ring needs 128 pages, and the UMEM has some more frames.
+HUGE_PAGES_NEEDED = 192 * len(INTERFACES)
 # libpcap delivers its last block after a timeout of 1 s.
 PCAP_DRAIN_SECONDS = 1.1
 # Each program as its manual recommends: the command, the words that show its start, and the wait for its last frames.
 DEBIAN = {
-    "tcpdump": (f"-i {INTERFACE} -n -Z root -B {BUFFER_MIB * 1024} -s 0 -w {PCAP}", "listening on", PCAP_DRAIN_SECONDS),
-    "dumpcap": (f"-i {INTERFACE} -q -P -B {BUFFER_MIB} -s 65535 -w {PCAP}", "File:", 0.6),
-    "netsniff-ng": (f"-i {INTERFACE} -o {PCAP} -S {BUFFER_MIB}MiB -b {PROGRAM_CPU} -s -A -Q", "Running!", 0.3),
-    "xdpdump": (f"-i {INTERFACE} --load-xdp-program --use-pcap --perf-wakeup 64 -w {PCAP}", "listening on", 0),
+    "tcpdump": (f"-i PORT -n -Z root -B {BUFFER_MIB * 1024} -s 0 -w FILE", "listening on", PCAP_DRAIN_SECONDS),
+    "dumpcap": (f"-i PORT -q -P -B {BUFFER_MIB} -s 65535 -w FILE", "File:", 0.6),
+    "netsniff-ng": (f"-i PORT -o FILE -S {BUFFER_MIB}MiB -b {PROGRAM_CPU} -s -A -Q", "Running!", 0.3),
+    "xdpdump": ("-i PORT --load-xdp-program --use-pcap --perf-wakeup 64 -w FILE", "listening on", 0),
 }
 
 
@@ -35,13 +36,21 @@ DEBIAN = {
 class Tool:
     """A capture program."""
 
-    command: Callable[[], Sequence[str | Path]]
+    # Returns the command of each process. They all share one CPU.
+    commands: Callable[[], Sequence[Sequence[str | Path]]]
     # Returns the lost share of the sent frames, from the program's files.
     lost: Callable[[Wire], float]
     ready: str = "listening on"
     drain_seconds: float = 0
     version: str = ""
     needs_huge_pages: bool = False
+    ports: Ports = TWO_PORTS
+
+
+def for_each_port(*words: str) -> list[list[str]]:
+    """Return a command for each port, with its names in place of the words PORT and FILE."""
+    names = ({"PORT": port, "FILE": str(file)} for port, file in PCAP_OF_PORT.items())
+    return [[own.get(word, word) for word in words] for own in names]
 
 
 def version_of(program: str | Path) -> str:
@@ -51,14 +60,14 @@ def version_of(program: str | Path) -> str:
 
 
 def lost_of_pcap(wire: Wire) -> float:
-    """Return the share of the sent frames that the pcap file lacks."""
-    return 1 - wire.count_captured(PCAP) / wire.sent
+    """Return the share of the sent frames that the pcap files lack."""
+    return 1 - sum(map(wire.count_captured, PCAP_OF_PORT.values())) / wire.sent
 
 
 def sluice_tool(program: Path, case: Case) -> Tool:
     """Return `sluice run`."""
     return Tool(
-        command=lambda: capture.sluice_command(program, case),
+        commands=lambda: [capture.sluice_command(program, case)],
         lost=lambda wire: capture.lost_of_store(program, wire, case.record),
         ready=capture.SLUICE_READY,
         version=version_of(program),
@@ -68,30 +77,32 @@ def sluice_tool(program: Path, case: Case) -> Tool:
 
 def other_tool(sluice: Path, case: Case, command: str) -> Tool:
     """Return a program of `--also`."""
-    words = [word.format(interface=INTERFACE, store=STORE) for word in shlex.split(command)]
+    names = {"interface": INTERFACES[0], "interface_b": INTERFACES[1], "store": STORE}
+    words = [word.format_map(names) for word in shlex.split(command)]
     if len(words) == 1:
         return sluice_tool(Path(words[0]), case)
-    return Tool(lambda: words, lambda wire: capture.lost_of_store(sluice, wire))
+    ports = TWO_PORTS if "{interface_b}" in command else ONE_PORT
+    return Tool(lambda: [words], lambda wire: capture.lost_of_store(sluice, wire), ports=ports)
 
 
 def debian_tool(name: str) -> Tool:
     """Return a program of Debian."""
     flags, ready, drain_seconds = DEBIAN[name]
     # Its output must not wait in a buffer.
-    command = ["stdbuf", "-oL", name, *flags.split()]
-    return Tool(lambda: command, lost_of_pcap, ready, drain_seconds, version_of(name))
+    commands = for_each_port("stdbuf", "-oL", name, *flags.split())
+    return Tool(lambda: commands, lost_of_pcap, ready, drain_seconds, version_of(name))
 
 
 def peers(sluice: Path, case: Case) -> dict[str, Tool]:
     """Return sluice, the installed programs of Debian, and the two limits."""
-    floor = build("floor")
+    floor = str(build("floor"))
     return {
         "sluice": sluice_tool(sluice, case),
         "sluice again": sluice_tool(sluice, case),
         "sluice, huge pages": sluice_tool(sluice, replace(case, interface="huge_pages = true")),
         **{name: debian_tool(name) for name in DEBIAN if shutil.which(name)},
-        "floor": Tool(lambda: [floor, INTERFACE, PCAP], lost_of_pcap),
-        "drop": Tool(lambda: [floor, INTERFACE], lambda _: 0),
+        "floor": Tool(lambda: for_each_port(floor, "PORT", "FILE"), lost_of_pcap),
+        "drop": Tool(lambda: for_each_port(floor, "PORT"), lambda _: 0),
     }
 
 
@@ -133,23 +144,34 @@ def core_ns(process_ns: int, thread_ns: int) -> int:
     return process_ns - int(json.loads(capture.REPORT.read_text()).get("write_ns", process_ns))
 
 
+def settled_ns(processes: list[Process]) -> int:
+    """Wait until the processes rest, and return their CPU time."""
+    for process in processes:
+        process.settle()
+    return sum(process.cpu_ns() for process in processes)
+
+
 def measure(tool: Tool, wire: Wire, rate: float, counts_calls: bool = False) -> dict[str, float]:
     """Send all frames to a new capture, `rate` in a second or at full speed. Times are for one frame."""
     frames, found = wire.laps * wire.lap.frames, dict[str, float]()
+    wire.rewind(tool.ports)
     with contextlib.ExitStack() as stack:
         if tool.needs_huge_pages:
             stack.enter_context(huge_pages())
-        process = stack.enter_context(capture.started(tool.command(), tool.ready))
-        if tool.needs_huge_pages and re.search(r"HugetlbPages:\s+0 ", process.status()):
-            raise process.failure("got no huge pages")
-        process.settle()
-        with system_calls(process, found, frames) if counts_calls else contextlib.nullcontext():
-            before = process.cpu_ns(), process.core_ns()
+        processes = [stack.enter_context(capture.started(command, tool.ready)) for command in tool.commands()]
+        first = processes[0]
+        if tool.needs_huge_pages and re.search(r"HugetlbPages:\s+0 ", first.status()):
+            raise first.failure("got no huge pages")
+        first.settle()
+        with system_calls(first, found, frames) if counts_calls else contextlib.nullcontext():
+            before_ns = settled_ns(processes)
+            thread_before_ns = first.core_ns()
             wire.send(frames, rate)
             time.sleep(tool.drain_seconds)
-            process.settle()
-            process_ns, thread_ns = process.cpu_ns() - before[0], process.core_ns() - before[1]
-        process.stop()
+            process_ns = settled_ns(processes) - before_ns
+            thread_ns = first.core_ns() - thread_before_ns
+        for process in processes:
+            process.stop()
     if core := core_ns(process_ns, thread_ns):
         found["core_ns"] = core / frames
     return found | {

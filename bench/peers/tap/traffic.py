@@ -17,8 +17,11 @@ PORT = 30001
 SOURCE = bytes([198, 51, 100, 1])
 # Send times rise by this much for each packet. No sender is so fast, so no send time is ahead of the clock.
 PACKET_NS = 100
+# Earlier packets of the TOPS sample have up to 53 messages. From here on most have one.
+FIRST_SMALL_PACKET = 10_000
 
-RECORD_HEAD = struct.Struct("<8xII")
+# A pcap record, with the side in place of the time.
+RECORD_HEAD = struct.Struct("<QII")
 ENHANCED_PACKET = 6
 # Behind Ethernet, IPv4 and UDP.
 PAYLOAD_AT = 42
@@ -138,7 +141,7 @@ class Feed:
 
     protocol: str = "iex-tp"
     groups: int = 1
-    # Side B is late by so many packets.
+    # Side B is late by so many packets. With a negative number it is early.
     lag: int = 0
     vlan: int = 0
     # Side A lacks one of so many packets.
@@ -176,7 +179,7 @@ def headers(side: int, group: int, vlan: int, payload_bytes: int) -> bytes:
     ip = bytearray(struct.pack(">BxH2xHBB2x4s4s", 0x45, 28 + payload_bytes, 0x4000, 16, 17, SOURCE, target))
     struct.pack_into(">H", ip, 10, -int.from_bytes(ip, "big") % 0xFFFF)
     head = ethernet + ip + struct.pack(">HHH2x", PORT, PORT, 8 + payload_bytes)
-    return RECORD_HEAD.pack(len(head) + payload_bytes, len(head) + payload_bytes) + head
+    return RECORD_HEAD.pack(side, len(head) + payload_bytes, len(head) + payload_bytes) + head
 
 
 @functools.cache
@@ -185,7 +188,7 @@ def lap_of(feed: Feed) -> Lap:
     end = feed.packets_max and feed.first_packet + feed.packets_max
     packets = PROTOCOLS[feed.protocol](feed.groups, feed.first_packet, end)
     count, records = len(packets.payloads), []
-    for turn in range(count + feed.lag):
+    for turn in range(min(0, feed.lag), count + max(0, feed.lag)):
         is_lacking = feed.lacks_one_of and turn % feed.lacks_one_of == feed.lacks_one_of // 2
         for side, number in enumerate((-1 if is_lacking else turn, turn - feed.lag)):
             if 0 <= number < count:

@@ -1,5 +1,6 @@
 // The work for each frame that Python is too slow for: numbering, sending and comparing. wire.py loads this file.
 // Frames are always pcap records, one behind the other, without the file's header.
+// A record for the sender has its side in place of the time.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <linux/io_uring.h>
@@ -15,12 +16,14 @@ enum {
     BURST_MAX = 64,
     // A sender that was interrupted catches up by at most this many bursts. More would be a burst that nobody asked for.
     LATE_BURSTS_MAX = 8,
+    PORTS = 2,
     IP_BYTES = 20,
     UDP_BYTES = 8,
 };
 
 struct __attribute__((packed)) record {
-    uint32_t seconds, fraction, bytes, wire_bytes;
+    uint64_t side;
+    uint32_t bytes, wire_bytes;
     uint8_t frame[];
 };
 
@@ -92,11 +95,10 @@ static struct {
 } uring;
 
 // Returns 0 or -errno.
-int open_sender(uint64_t tap_fd) {
-    int tap = (int)tap_fd;
+int open_sender(const int taps[PORTS]) {
     struct io_uring_params params = {.flags = IORING_SETUP_SINGLE_ISSUER | IORING_SETUP_DEFER_TASKRUN};
     uring.fd = (int)syscall(SYS_io_uring_setup, BURST_MAX, &params);
-    if (uring.fd < 0 || syscall(SYS_io_uring_register, uring.fd, IORING_REGISTER_FILES, &tap, 1) < 0) return -errno;
+    if (uring.fd < 0 || syscall(SYS_io_uring_register, uring.fd, IORING_REGISTER_FILES, taps, PORTS) < 0) return -errno;
     int access = PROT_READ | PROT_WRITE;
     size_t queue_bytes = params.sq_off.array + BURST_MAX * sizeof(uint32_t);
     uint8_t *queues = mmap(NULL, queue_bytes, access, MAP_SHARED, uring.fd, IORING_OFF_SQ_RING);
@@ -110,13 +112,14 @@ int open_sender(uint64_t tap_fd) {
 }
 
 // Queues the writes of `count` records. Returns the offset behind them.
-static uint64_t queue_burst(const uint8_t *records, uint64_t offset, uint32_t count) {
+static uint64_t queue_burst(const uint8_t *records, const uint8_t *port_of_side, uint64_t offset, uint32_t count) {
     uint32_t tail = *uring.submitted;
     for (; count > 0; count--) {
         const struct record *record = (const struct record *)(records + offset);
         uring.entries[tail++ % BURST_MAX] = (struct io_uring_sqe){
             .opcode = IORING_OP_WRITE,
             .flags = IOSQE_FIXED_FILE | IOSQE_CQE_SKIP_SUCCESS,
+            .fd = port_of_side[record->side],
             .addr = (uintptr_t)record->frame,
             .len = record->bytes,
         };
@@ -129,13 +132,13 @@ static uint64_t queue_burst(const uint8_t *records, uint64_t offset, uint32_t co
 }
 
 // Sends `frames` records, a burst each `interval_ns`. Returns 0 or -errno.
-int send_bursts(const uint8_t *records, uint64_t frames, uint64_t burst, uint64_t interval_ns,
-                struct progress *progress) {
+int send_bursts(const uint8_t *records, const uint8_t *port_of_side, uint64_t frames, uint64_t burst,
+                uint64_t interval_ns, struct progress *progress) {
     if (burst == 0 || burst > BURST_MAX) return -EINVAL;
     uint64_t began = monotonic_ns(), due = began;
     while (frames > 0) {
         uint32_t count = (uint32_t)(frames < burst ? frames : burst);
-        progress->offset = queue_burst(records, progress->offset, count);
+        progress->offset = queue_burst(records, port_of_side, progress->offset, count);
         uint64_t now;
         do now = monotonic_ns();
         while (now < due);

@@ -1,7 +1,8 @@
-"""The tap device and its sender, in namespaces that end with the script."""
+"""The tap devices and their sender, in namespaces that end with the script."""
 
 import ctypes
 import fcntl
+import functools
 import mmap
 import os
 import signal
@@ -13,7 +14,11 @@ from pathlib import Path
 
 from .traffic import ROOT, Lap
 
-INTERFACE = "rx0"
+INTERFACES = ("rx0", "rx1")
+# The port of side A and of side B, as indexes of `INTERFACES`.
+Ports = tuple[int, int]
+TWO_PORTS: Ports = (0, 1)
+ONE_PORT: Ports = (0, 0)
 # A new tmpfs hides the host's one. All files of the trials are there.
 MEMORY = Path("/dev/shm")
 INSIDE = "SLUICE_BENCH_INSIDE"
@@ -26,14 +31,15 @@ BURST_MAX = 64
 BURST_SECONDS = 60e-6
 
 
-def run(*command: str | Path) -> str:
-    """Run a command that must succeed, and return its output."""
+def run(*command: str | Path, codes: tuple[int, ...] = (0,)) -> str:
+    """Run a command that must end with one of `codes`, and return its output."""
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
+    if done.returncode not in codes:
         raise RuntimeError(f"{' '.join(map(str, command))}: exit code {done.returncode}: {done.stderr or done.stdout}")
     return done.stdout
 
 
+@functools.cache
 def build(name: str, *flags: str | Path) -> Path:
     """Compile a C file of this folder, and return the result."""
     source, out = Path(__file__).with_name(f"{name}.c"), MEMORY / name
@@ -74,17 +80,23 @@ class Progress(ctypes.Structure):
     _fields_ = tuple((name, ctypes.c_uint64) for name in ("offset", "elapsed_ns", "kernel_ns"))
 
 
+def open_tap(name: str) -> int:
+    """Make a tap device, and return its descriptor."""
+    # A blocking tap builds a socket buffer before XDP, like veth.
+    tap = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
+    fcntl.ioctl(tap, TUNSETIFF, struct.pack("16sH22x", name.encode(), IFF_TAP | IFF_NO_PI))
+    run("ip", "link", "set", name, "addrgenmode", "none", "up")
+    return tap
+
+
 class Wire:
-    """The tap device, and the frames for it."""
+    """The tap devices, and the frames for them."""
 
     def __init__(self) -> None:
         self.library = ctypes.CDLL(str(build("wire", "-shared", "-fPIC")))
         self.library.count_captured.restype = ctypes.c_uint64
-        # A blocking tap builds a socket buffer before XDP, like veth.
-        self.tap = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
-        fcntl.ioctl(self.tap, TUNSETIFF, struct.pack("16sH22x", INTERFACE.encode(), IFF_TAP | IFF_NO_PI))
-        run("ip", "link", "set", INTERFACE, "addrgenmode", "none", "up")
-        call(self.library, "open_sender", self.tap)
+        self.taps = [open_tap(name) for name in INTERFACES]
+        call(self.library, "open_sender", struct.pack("2i", *self.taps))
 
     def load(self, lap: Lap, laps: int) -> None:
         """Make all frames of so many laps, so that sending has no other work."""
@@ -101,17 +113,25 @@ class Wire:
         self.lap, self.laps = lap, laps
         self.rewind()
 
-    def rewind(self) -> None:
+    def rewind(self, ports: Ports = TWO_PORTS) -> None:
         """Begin again with the first frame."""
-        self.progress, self.sent = Progress(), 0
+        self.ports = ports
+        self.progress = Progress()
+        self.sent = 0
+
+    def unsent(self) -> int:
+        """Return how many frames are left."""
+        return self.laps * self.lap.frames - self.sent
 
     def send(self, frames: int, rate: float = 0) -> None:
         """Send the next frames, `rate` in a second or at full speed."""
-        assert self.sent + frames <= self.laps * self.lap.frames
+        assert frames <= self.unsent()
         burst = max(1, min(BURST_MAX, int(rate * BURST_SECONDS))) if rate else BURST_MAX
         interval_ns = round(1e9 * burst / rate) if rate else 0
         progress = ctypes.byref(self.progress)
-        call(self.library, "send_bursts", pointer(self.records), frames, burst, interval_ns, progress)
+        call(
+            self.library, "send_bursts", pointer(self.records), bytes(self.ports), frames, burst, interval_ns, progress
+        )
         self.sent += frames
 
     def count_captured(self, pcap: Path) -> int:

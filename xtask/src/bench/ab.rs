@@ -34,7 +34,7 @@ pub struct Args {
     /// Keep the built dependencies and programs in target/bench-ab, so that the next comparison is faster.
     #[arg(long)]
     keep: bool,
-    /// Write the result to bench/results, and its figures to docs/benchmarks.md. The host must be idle.
+    /// Write the result to bench/results. The host must be idle. All of `--part capture` also gives the costs of `--explain`.
     #[arg(long)]
     record: bool,
 }

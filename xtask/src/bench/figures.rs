@@ -30,7 +30,7 @@ type Part = (&'static str, Option<&'static str>, fn(&mut Run) -> Result<(), Stri
 const READERS: &str = "ring-readers";
 
 /// The parts that start the program without a benchmark file.
-const OF_THE_PROGRAM: [&str; 3] = ["replay", "live", "ledger-pipe"];
+const OF_THE_PROGRAM: [&str; 5] = ["replay", "xdp", "live", "tables", "ledger-pipe"];
 
 const PARTS: &[Part] = &[
     ("packet", Some("packet"), |run| run.criterion("packet", &["wire/udp_fast", "wire/udp_general"])),
@@ -38,10 +38,11 @@ const PARTS: &[Part] = &[
     ("pipeline", Some("pipeline"), |run| run.criterion("pipeline", &["pipeline/", "store_worker/"])),
     ("two-cores", Some("pipeline"), |run| run.program("pipeline", &["two-cores"], 1)),
     ("replay", None, Run::replay),
-    ("xdp", None, Run::xdp),
+    ("xdp", None, |run| run.live("xdp")),
     ("disk", Some("disk"), |run| run.program("disk", &[], 1)),
     ("query", Some("query"), |run| run.program("query", &[], QUERY_REPEATS)),
-    ("live", None, Run::live),
+    ("live", None, |run| run.live("tops,burst")),
+    ("tables", None, Run::tables),
     ("ring", Some("ring"), |run| run.program("ring", &[], 1)),
     ("ring-batches", Some("ring"), |run| run.program("ring", &["batches"], 1)),
     ("ring-idle", Some("ring-idle"), |run| run.program("ring-idle", &[], 1)),
@@ -67,7 +68,7 @@ struct Run {
     not_measured: Vec<String>,
     /// An interpreter with the Python package.
     python: Option<PathBuf>,
-    /// The release build of `sluice`. Empty if no part needs it.
+    /// The measured `sluice`. Empty if no part needs it.
     sluice: PathBuf,
 }
 
@@ -85,6 +86,11 @@ fn parts(list: &str) -> Result<Vec<&'static Part>, String> {
     Ok(parts)
 }
 
+/// The benchmark of this name, if the user has named a folder with built ones.
+fn ready_bench(file: &str) -> Option<PathBuf> {
+    std::path::absolute(PathBuf::from(std::env::var_os("SLUICE_BENCHMARKS")?).join(file)).ok()
+}
+
 /// Measures all parts, or those in the list `only`.
 pub fn run(only: Option<&str>) -> Result<(), String> {
     let parts = parts(only.unwrap_or_default())?;
@@ -92,10 +98,12 @@ pub fn run(only: Option<&str>) -> Result<(), String> {
     let mut needs_program = parts.iter().any(|part| OF_THE_PROGRAM.contains(&part.0));
     for file in parts.iter().filter_map(|part| part.1) {
         let bench = tree.bench(file)?;
-        tree.build_bench(&bench)?;
+        if ready_bench(file).is_none() {
+            tree.build_bench(&bench)?;
+        }
         needs_program |= bench.needs_program();
     }
-    let sluice = if needs_program { tree.build_program()? } else { PathBuf::new() };
+    let sluice = if needs_program { super::program(&tree)? } else { PathBuf::new() };
     let needs_python = parts.iter().any(|part| part.0 == READERS);
     let python = needs_python.then(python::release).transpose()?;
     let (run, idleness) = host::measured(true, || {
@@ -122,11 +130,18 @@ pub fn run(only: Option<&str>) -> Result<(), String> {
 }
 
 impl Run {
+    /// The command of a benchmark. Further arguments go to the benchmark.
     fn bench(&self, file: &str) -> Result<Command, String> {
         let tree = Tree::working();
-        let mut cargo = tree.cargo_bench(&tree.bench(file)?);
-        cargo.env(build::PROGRAM, &self.sluice);
-        Ok(cargo)
+        let mut command = tree.cargo_bench(&tree.bench(file)?);
+        command.arg("--");
+        if let Some(path) = ready_bench(file) {
+            // As cargo starts it.
+            command = Command::new(path);
+            command.current_dir(tree.root.join("dataplane")).arg("--bench");
+        }
+        command.env(build::PROGRAM, &self.sluice);
+        Ok(command)
     }
 
     fn add(&mut self, name: impl Into<String>, samples: impl IntoIterator<Item = f64>) {
@@ -145,7 +160,7 @@ impl Run {
     /// Runs a criterion file, and takes the measurements whose names begin with one of `wanted`.
     fn criterion(&mut self, file: &str, wanted: &[&str]) -> Result<(), String> {
         let filter: Vec<String> = wanted.iter().map(|name| format!("^{name}")).collect();
-        self.command(self.bench(file)?.args(["--", &filter.join("|")]))?;
+        self.command(self.bench(file)?.arg(filter.join("|")))?;
         for found in criterion::measurements(&shell::target_folder().join("criterion")) {
             if wanted.iter().any(|name| found.name.starts_with(name)) {
                 self.add(&found.name, found.by_throughput());
@@ -157,7 +172,7 @@ impl Run {
     /// Runs a program in `bench/` that prints its figures.
     fn program(&mut self, name: &str, args: &[&str], repeats: usize) -> Result<(), String> {
         for _ in 0..repeats {
-            self.figures_of(self.bench(name)?.arg("--").args(args))?;
+            self.figures_of(self.bench(name)?.args(args))?;
         }
         Ok(())
     }
@@ -168,13 +183,18 @@ impl Run {
         self.figures_of(&mut cargo)
     }
 
-    /// Captures TOPS over a tap device. The script counts only trials without loss.
-    fn live(&mut self) -> Result<(), String> {
+    fn tables(&mut self) -> Result<(), String> {
+        let mut python = live::script("programs/tables.py", &self.sluice);
+        self.figures_of(python.args(["convert", "--runs", &REPEATS.to_string()]))
+    }
+
+    /// Captures TOPS over two tap devices.
+    fn live(&mut self, cases: &str) -> Result<(), String> {
         if !shell::is_root() {
             return Err("needs root".into());
         }
         let mut python = live::script("programs/capture.py", &self.sluice);
-        python.arg("tops");
+        python.arg(cases);
         (0..REPEATS).try_for_each(|_| self.figures_of(&mut python))
     }
 
@@ -233,24 +253,6 @@ impl Run {
         self.add("replay/parse_gap", [parse_gap]);
         self.add("replay/decoded_packet", [decoded]);
         self.add("replay/decoded_message", [decoded * number("packets") / number("messages")]);
-    }
-
-    /// The kernel measures the XDP program, so a test build gives the same figures.
-    fn xdp(&mut self) -> Result<(), String> {
-        if !shell::is_root() {
-            return Err("needs root".into());
-        }
-        for _ in 0..2 {
-            let mut cargo = shell::cargo(&["test", "-p", "sluice", "--all-features", "--test", "net", "--"]);
-            cargo.args(["cost_of_the_program", "--ignored", "--nocapture"]);
-            let text = self.command(&mut cargo)?;
-            for (beginning, name) in [("stamp true: ", "xdp/stamped"), ("stamp false: ", "xdp/bare")] {
-                let costs =
-                    text.lines().filter_map(|line| line.split_once(beginning)?.1.split(' ').next()?.parse().ok());
-                self.add(name, costs.collect::<Vec<f64>>());
-            }
-        }
-        Ok(())
     }
 
     fn table(&self) -> String {
@@ -316,10 +318,10 @@ mod tests {
     #[test]
     fn a_record_has_percentiles_and_no_samples() {
         let mut run = Run::default();
-        run.add("xdp/bare", (1..=100).rev().map(f64::from));
+        run.add("capture/xdp/program", (1..=100).rev().map(f64::from));
         let record = run.record(&Idleness { load_before: 0.1, steal_percent: 0.0 });
         let figure = &record["figures"][0];
-        let expected = json!({"name": "xdp/bare", "what": "XDP program without timestamps", "unit": "ns/frame", "target": "≤ 60",
+        let expected = json!({"name": "capture/xdp/program", "what": "XDP program", "unit": "ns/frame", "target": "≤ 90",
                               "met": true, "median": 50.5, "p10": 10.0, "p90": 90.0, "count": 100});
         assert_eq!(*figure, expected);
         assert!(run.table().contains("50.50  10.00 … 90.00"), "{}", run.table());

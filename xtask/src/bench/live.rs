@@ -1,4 +1,4 @@
-//! Commands that only start the scripts for live captures over a tap device (`bench/peers/tap`).
+//! Commands that only start the scripts for live captures over two tap devices (`bench/peers/tap`).
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -45,7 +45,7 @@ pub fn smoke() -> Result<(), String> {
     }
     let program = std::env::var_os(super::build::PROGRAM).map_or_else(crate::docs::binary, |given| Ok(given.into()))?;
     let few = ["--packets", "500"];
-    shell::output(script("programs/capture.py", &program).arg("mold,cme").args(few))?;
+    shell::output(script("programs/capture.py", &program).arg("mold,cme,xdp,burst,two_queue_cores").args(few))?;
     let inputs = shell::target_folder().join("bench-programs/files-small");
     shell::output(script("programs/files.py", &program).arg("--small").arg(inputs))?;
     let tools = ["sluice", "floor", "UDP socket, spin", "sluice, default keys"];

@@ -1,6 +1,6 @@
 //! `cargo xtask bench peers`: compares sluice with programs of Debian and crates of the registry, in one session, in shuffled order.
 //!
-//! Captures use a tap device (`bench/peers/live.py`), and rings two processes (`bench/peers`, a workspace of its own). Ledgers use
+//! Captures use two tap devices (`bench/peers/live.py`), and rings two processes (`bench/peers`, a workspace of its own). Ledgers use
 //! two namespaces (`bench/peers/ledger.py`). These programs print a line for each trial. This command makes a record
 //! of them. Each table of the page comes from the newest record that has it.
 
@@ -17,7 +17,7 @@ use crate::shell;
 
 mod cells;
 mod chart;
-mod commits;
+mod costs;
 mod page;
 mod summary;
 
@@ -50,7 +50,7 @@ pub struct Args {
     /// The folder with `corestreamd` and `benchrunner` of remote-core-poc. Without it only sluice streams ledgers.
     #[arg(long, value_name = "DIR")]
     ledger_peer: Option<PathBuf>,
-    /// Write the pages and the chart from the records in bench/results again, and measure nothing.
+    /// Write the pages, the chart and the costs of `--explain` from the records in bench/results again, and measure nothing.
     #[arg(long)]
     render: bool,
 }
@@ -111,6 +111,7 @@ pub fn run(args: Args) -> Result<(), String> {
     record["load_before"] = json!(idleness.load_before);
     record["steal_percent"] = json!(idleness.steal_percent);
     record["label"] = json!("A virtual machine with virtual interfaces, no network card");
+    record["ports"] = json!(2);
     record["about"] = json!(about);
     let mut cells = cells::cells(&trials);
     record["cells"] = json!(cells);
@@ -306,12 +307,13 @@ fn records<T>(mark: &str, read: impl Fn(Value, String) -> Result<T, String>) -> 
 /// The files that show the records, and their texts.
 fn rendered() -> Result<Vec<(&'static str, String)>, String> {
     let peers = records(RECORD_MARK, page::Record::of)?;
-    let commits = records(commits::RECORD_MARK, commits::Record::of)?;
-    let mut files = vec![("bench/peers.md", page::page(&peers))];
+    let comparisons = records(costs::RECORD_MARK, costs::Record::of)?;
+    let costs = costs::Costs::newest(&comparisons)?;
+    let mut files = vec![("bench/peers.md", page::page(&peers)), (costs::CONSTANTS, costs.constants())];
     files.extend(summary::chart(&peers).map(|chart| (summary::CHART, chart)));
     let pages = [
         ("README.md", vec![summary::readme(&peers)]),
-        ("docs/benchmarks.md", vec![summary::costs(&peers), summary::delays(&peers), commits::table(&commits)]),
+        ("docs/benchmarks.md", vec![summary::costs(&peers), summary::delays(&peers), costs.page()]),
     ];
     for (name, parts) in pages {
         let text = summary::inserted(&shell::read(&shell::root().join(name))?, &parts);
@@ -320,7 +322,7 @@ fn rendered() -> Result<Vec<(&'static str, String)>, String> {
     Ok(files)
 }
 
-/// Writes the pages and the chart from the records.
+/// Writes the pages, the chart and the costs of `--explain` from the records.
 pub fn publish() -> Result<(), String> {
     rendered()?.into_iter().try_for_each(|(name, text)| {
         println!("writing {name}");

@@ -80,12 +80,13 @@ const FIXED_ROWS: &[(&str, &str, &str, Target)] = &[
     ("query/open_zstd", "  opening a growing segment of 256 MiB, zstd", "us", Target::None),
     ("query/refresh_after_pause", "  reading the index of new records after a long pause", "us", Target::None),
     ("query/refresh/p99", "  reading the index of new records, p99", "us", AtMost(5_000.0)),
-    ("xdp/stamped", "XDP program with timestamps", "ns/frame", AtMost(90.0)),
-    ("xdp/bare", "XDP program without timestamps", "ns/frame", AtMost(60.0)),
-    ("capture/tops/core", "live core over a tap device, two sides, CPU", "ns/frame", Target::None),
+    ("capture/xdp/program", "XDP program", "ns/frame", AtMost(90.0)),
+    ("capture/tops/core", "live core with two sides on two tap devices, CPU", "ns/frame", Target::None),
     ("capture/tops/full_ring", "  the same from a full ring, without naps", "ns/frame", Target::None),
-    ("capture/tops/xdp", "  its XDP program", "ns/frame", Target::None),
-    ("capture/tops/sum", "  live core and XDP program", "ns/frame", Target::None),
+    ("capture/burst/rate", "  a burst, by the clock", "Mframes/s", Target::None),
+    ("tables/convert/for each CPU", "store tables, TOPS, for a second of CPU time", "messages/s", Target::None),
+    ("tables/convert/all CPUs", "  with all CPUs", "messages/s", Target::None),
+    ("tables/convert/memory, 10 million", "  memory for 10 million messages", "MiB", Target::None),
 ];
 
 fn row(name: String, what: String, unit: &'static str, target: Target) -> Row {

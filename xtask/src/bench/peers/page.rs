@@ -75,7 +75,12 @@ impl Record {
             self.facts["load_before"].as_f64().unwrap_or(f64::NAN),
             self.facts["steal_percent"].as_f64().unwrap_or(f64::NAN),
         );
-        format!("{}\n\n{}", text.trim_end(), wrapped(&origin))
+        let ports = match (TAP_TABLES.contains(&name), self.facts["ports"] == 2) {
+            (true, true) => " Each side had its own port.",
+            (true, false) => " Both sides shared one port.",
+            (false, _) => "",
+        };
+        format!("{}\n\n{}", text.trim_end(), wrapped(&(origin + ports)))
     }
 }
 

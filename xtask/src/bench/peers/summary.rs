@@ -93,7 +93,7 @@ pub fn chart(records: &[Record]) -> Option<String> {
 
 pub fn readme(records: &[Record]) -> String {
     let Some(live) = Table::newest(records, "live") else { return String::new() };
-    let note = "Ratios compare with the last column. Real IEX frames of sides A and B arrive over a tap device; files are in memory. \
+    let note = "Ratios compare with the last column. Real IEX frames of sides A and B arrive on two tap devices; files are in memory. \
         **sluice stores one copy of each message, and the other programs store both.** With those, the IP stack also gets each frame. \
         One CPU sends, does the kernel's receive work, and limits sluice's rate.";
     format!(

@@ -1,4 +1,4 @@
-//! Processes that are killed, stopped or without privileges, and the cost of the program.
+//! Processes that are killed, stopped or without privileges.
 
 use std::io::BufReader;
 use std::process::Child;
@@ -240,29 +240,5 @@ fn without_privileges_it_still_receives_counts_and_detaches() {
         (0..10).for_each(|index| sender.send(&numbered(index, 100)));
         assert!(capture.line(" 0").contains("10 10 0"));
         assert_eq!(Interface::find(&veth.inside).expect("there").xdp, None, "detached while the process lives");
-    });
-}
-
-/// Prints what the program costs a frame on live traffic, with and without stamps. The figure is compared by hand and in
-/// `bench`, not asserted: CI machines are shared.
-#[test]
-#[ignore = "a measurement: cargo test -p sluice --test net cost -- --ignored --nocapture"]
-fn cost_of_the_program_on_live_traffic() {
-    netns::run(|| {
-        let _enabled = sluice::sys::xdp::program::enable_cost().expect("as root");
-        for (round, stamp) in [false, true, false, true, false, true].into_iter().enumerate() {
-            let settings = XdpSettings { stamp, ..program_settings() };
-            let mut rig = Rig::with(&Veth::new(&format!("v{round}"), 1, 1500), settings, |settings| settings);
-            for index in 0..200_000 {
-                rig.sender.send(&numbered(index % 64, 86));
-                if index % 64 == 63 {
-                    count_and_recycle(&mut rig);
-                }
-            }
-            let cost = rig.program.cost().expect("readable");
-            let each = cost.nanoseconds as f64 / cost.runs as f64;
-            println!("stamp {stamp}: {each:.1} ns a frame over {} frames", cost.runs);
-            rig.check_identity();
-        }
     });
 }
