@@ -1,6 +1,7 @@
 //! `sluice run --explain`: shows a configuration as text: cores with their workers, links, memory, threads, descriptors, ports, and
 //! the rate that the cores can take.
 
+pub(crate) mod cost;
 mod rate;
 
 use std::fmt::Write;
@@ -20,7 +21,8 @@ pub fn explain(config: &Config) -> String {
             Idle::Park => "parks".into(),
             Idle::Nap(time) => format!("naps for {time}"),
         };
-        let _ = writeln!(text, "core {} (cpu {}, {idle})", core.name, core.cpu);
+        let cpu = core.pinned_cpu().map_or("not pinned".into(), |cpu| format!("cpu {cpu}"));
+        let _ = writeln!(text, "core {} ({cpu}, {idle})", core.name);
         lines(&mut text, workers(&in_parts, &core.name));
     }
     for (title, part) in [("links", links(config)), ("memory", memory(config)), ("threads", threads(config))] {

@@ -2,29 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::{Config, Feed, Interface};
+use super::cost;
+use crate::config::{Config, Feed, Interface, Record, Store};
 use crate::metrics::fields::counted;
 use crate::needs::Links;
 use crate::needs::steering::{self, Flow};
 
-/// CPU time in ns. docs/sizes.md has the same table, and a test compares the two.
-///
-/// The first five are for a packet of any side: `cargo xtask bench ab OLD NEW --part capture`, real frames on a tap device, AMD EPYC.
-mod cost {
-    /// The XDP program.
-    pub const XDP: u32 = 130;
-    /// Queue, arbiter and store on one core, in a lane.
-    pub const TOGETHER: u32 = 158;
-    /// Each of them without a lane.
-    pub const QUEUE: u32 = 216;
-    pub const ARBITER: u32 = 181;
-    pub const STORE: u32 = 120;
-    /// Publishing, for a message: the difference of a core with and without `publish`.
-    pub const PUBLISH: u32 = 38;
-}
-
-/// Messages in a packet: IEX's sample of TOPS has 1.7.
-const MESSAGES_PER_PACKET: f64 = 2.0;
+/// The costs were measured with so many sides.
+const MEASURED_SIDES: f64 = 2.0;
+/// The time that a key adds on the arbiter's core.
+const PUBLISH: u32 = cost::WITH_PUBLISH.saturating_sub(cost::TOGETHER);
+const RAW: u32 = cost::WITH_RAW.saturating_sub(cost::TOGETHER);
 
 /// The workers of the capture, in the order of a packet's way.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,20 +35,34 @@ struct Load {
 /// The steps of one packet, with their cores and costs.
 fn steps<'a>(config: &'a Config, flow: &Flow<'a>, queue_core: &'a str) -> Vec<(&'a str, Role, f64)> {
     let Flow { feed, core, .. } = *flow;
-    let store = config.stores.iter().find(|store| feed.store.as_ref() == Some(&store.name));
-    let store_core = store.map(|store| if store.core.is_empty() { core } else { &store.core });
-    let (queue, arbiter, store) = match queue_core == core && store_core.is_none_or(|it| it == core) {
-        true => (cost::XDP, cost::TOGETHER, 0),
-        false => (cost::XDP + cost::QUEUE, cost::ARBITER, cost::STORE),
+    let (queue, arbiter) = match queue_core == core {
+        true => (cost::XDP, cost::TOGETHER),
+        false => (cost::XDP + cost::QUEUE, cost::ARBITER),
     };
     let mut steps = vec![(queue_core, Role::Queue, queue.into()), (core, Role::Arbiter, arbiter.into())];
-    steps.extend(store_core.map(|core| (core, Role::Store, store.into())));
+    if let Some(store) = config.stores.iter().find(|store| feed.store.as_ref() == Some(&store.name)) {
+        // The arbiter's core fills the blocks, also for a store on another core.
+        let has_raw = feed.record != Record::Merged;
+        steps.extend(has_raw.then_some((core, Role::Arbiter, RAW.into())));
+        steps.push(match store.core.is_empty() || store.core == core {
+            true => (core, Role::Store, 0.0),
+            false => (&store.core, Role::Store, own_core_ns(store, has_raw).into()),
+        });
+    }
     if feed.publish.is_some() {
         // Only the first copy of a message is published. The link to `publish_core` costs about as much as a ring.
-        let ns = f64::from(cost::PUBLISH) * MESSAGES_PER_PACKET / feed.sides.len() as f64;
+        let ns = f64::from(PUBLISH) * MEASURED_SIDES / feed.sides.len() as f64;
         steps.extend([core].into_iter().chain(feed.publish_core.as_deref()).map(|core| (core, Role::Publish, ns)));
     }
     steps
+}
+
+fn own_core_ns(store: &Store, has_raw: bool) -> u32 {
+    match (store.zstd, has_raw) {
+        (0, _) => cost::STORE,
+        (_, false) => cost::ZSTD,
+        (_, true) => cost::ZSTD_WITH_RAW,
+    }
 }
 
 /// The load of each core, and the number of all packets. The groups are on the queues that `sluice steer` gives them.
@@ -106,9 +108,9 @@ pub(super) fn rate(config: &Config) -> Vec<String> {
     lines.push(
         "this is arithmetic, not a measurement: evenly busy groups, on the queues that sluice steer gives them".into(),
     );
-    lines.push("the costs were measured on a virtual machine, without a NIC's driver: see docs/sizes.md".into());
+    lines.push("the costs were measured on a virtual machine, without a NIC's driver: see docs/benchmarks.md".into());
     if config.feeds.iter().any(|feed| has_other_work(config, feed)) {
-        lines.push("raw frames and zstd take more time, which is not in these costs".into());
+        lines.push("IPv6, zstd above 1 and a store for several cores take more time than these costs".into());
     }
     lines
 }
@@ -129,7 +131,9 @@ fn line(core: &str, load: &Load, packets: usize, most_ns: f64) -> String {
 
 fn has_other_work(config: &Config, feed: &Feed) -> bool {
     let store = config.stores.iter().find(|store| feed.store.as_ref() == Some(&store.name));
-    store.is_some_and(|store| store.zstd != 0 || feed.record != crate::config::Record::Merged)
+    let is_shared = config.feeds.iter().any(|other| other.store == feed.store && other.core != feed.core);
+    let has_ipv6 = feed.sides.iter().flat_map(|side| &side.groups).any(|group| group.starts_with('['));
+    has_ipv6 || store.is_some_and(|store| store.zstd > 1 || is_shared)
 }
 
 #[cfg(test)]
@@ -163,38 +167,15 @@ mod tests {
         let (both, parts, half) = ("[\"x\", \"y\"]", "cores = [\"x\", \"y\"]", 4 * (XDP + TOGETHER));
         assert_eq!(times("[\"x\"]", "core = \"x\"", ", core = \"x\""), named(&[("x", 2 * half)]));
         assert_eq!(times(both, parts, ""), named(&[("x", half), ("y", half)]));
-        assert_eq!(
-            times("[\"x\"]", parts, ""),
-            named(&[("x", half + 4 * (XDP + QUEUE)), ("y", 4 * (ARBITER + STORE))])
-        );
+        assert_eq!(times("[\"x\"]", parts, ""), named(&[("x", half + 4 * (XDP + QUEUE)), ("y", 4 * ARBITER)]));
         let apart = [("s", 8 * STORE), ("x", 4 * (XDP + QUEUE)), ("y", 4 * (XDP + QUEUE)), ("z", 8 * ARBITER)];
         assert_eq!(times(both, "core = \"z\"", ", core = \"s\""), named(&apart));
-        let store_apart = [("s", 8 * STORE), ("x", 8 * (XDP + QUEUE + ARBITER))];
+        let store_apart = [("s", 8 * STORE), ("x", 8 * (XDP + TOGETHER))];
         assert_eq!(times("[\"x\"]", "core = \"x\"", ", core = \"s\""), named(&store_apart));
+        let compressed = [("s", 8 * ZSTD_WITH_RAW), ("x", 8 * (XDP + TOGETHER + RAW))];
+        assert_eq!(times("[\"x\"]", "core = \"x\"\nrecord = \"both\"", ", core = \"s\", zstd = 1"), named(&compressed));
         let one_ring = format!("{parts}\npublish = \"/r\"\npublish_core = \"p\"");
         let published = [("p", 8 * PUBLISH), ("x", half + 4 * PUBLISH), ("y", half + 4 * PUBLISH)];
         assert_eq!(times(both, &one_ring, ""), named(&published));
-    }
-
-    /// After a change of the costs, the message of this test has the new rows.
-    #[test]
-    fn the_sizing_page_follows_from_the_costs() {
-        let page = include_str!("../../../../docs/sizes.md");
-        let packet = XDP + TOGETHER;
-        let (million, cores) = (1e3 / f64::from(packet), (60 * packet).div_ceil(1_000));
-        let rows = [
-            format!("| XDP program | {XDP} ns |"),
-            format!("| queue, arbiter and store on one core | {TOGETHER} ns |"),
-            format!("| otherwise: the queue | {QUEUE} ns |"),
-            format!("| otherwise: the arbiter | {ARBITER} ns |"),
-            format!("| otherwise: the store | {STORE} ns |"),
-            format!("| `publish`, for a message | {PUBLISH} ns |"),
-            format!("| a packet | {XDP} + {TOGETHER} | {packet} ns |"),
-            format!("| one core | 10⁹ ÷ {packet} | {million:.2} million packets/s |"),
-            format!("| 16 cores | 16 × 10⁹ ÷ {packet} | {:.1} million packets/s |", 16.0 * million),
-            format!("| cores for 60 million | 60·10⁶ × {packet} ÷ 10⁹ | {cores} |"),
-        ];
-        let missing: Vec<String> = rows.into_iter().filter(|row| !page.contains(row)).collect();
-        assert!(missing.is_empty(), "sizes.md lacks these rows:\n{}", missing.join("\n"));
     }
 }

@@ -9,12 +9,13 @@ use std::net::IpAddr;
 use super::channels::{Channel, Line};
 use super::host::Host;
 use super::notes::Notes;
+use crate::appliance::explain::cost;
 use crate::cli::Failure;
 use crate::cli::feed::sides::listed;
 use crate::wire::framing::segment::{Protocol, SessionKey};
 
-/// Packets a second that leave a core half idle. A packet takes 288 ns (docs/sizes.md).
-const CORE_RATE: u64 = 1_700_000;
+/// Packets a second that leave a core half idle.
+pub const CORE_RATE: u64 = 500_000_000 / (cost::XDP + cost::TOGETHER) as u64;
 /// Most cores of a feed, as in a configuration.
 const CORES_MAX: usize = 64;
 /// sluice.service can write here.
@@ -26,7 +27,7 @@ pub struct Plan {
     pub stores: Vec<String>,
     /// The CPU of each core.
     pub cpus: Vec<usize>,
-    /// The only feed runs on all cores. Otherwise a core after those of the stores receives the frames.
+    /// The only feed runs on all cores. Otherwise the first core, which has the largest feed, reads all ports.
     pub has_parts: bool,
     pub peak_rate: u64,
 }
@@ -89,7 +90,7 @@ impl Plan {
 
         let (wanted, free) = (peak_rate.div_ceil(CORE_RATE) as usize, host.cpus.count().saturating_sub(1));
         let parts = if let [feed] = &feeds[..] { wanted.min(feed.channels()).min(free).min(CORES_MAX) } else { 1 };
-        let cores = if parts > 1 { parts } else { count + usize::from(wanted > 1 && free > count) };
+        let cores = if parts > 1 { parts } else { count };
         if wanted > cores {
             let what = format!("the capture has up to {peak_rate} packets a second, and the cores can be too slow");
             notes.warn(format!("{what}: \"sluice run FILE --explain\" shows their highest rate"));

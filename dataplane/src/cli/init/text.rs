@@ -113,8 +113,7 @@ fn why_core(plan: &Plan, index: usize) -> String {
         (1, _) => format!("one core receives, merges and stores; {rate}"),
         (cores, 0) if plan.has_parts => format!("{cores} cores share the channels, because {rate}"),
         _ if plan.has_parts => String::new(),
-        _ if index < plan.stores.len() => format!("merges and writes the store \"{}\"", store_name(index)),
-        _ => format!("only receives, because {rate}"),
+        _ => format!("merges and writes the store \"{}\"", store_name(index)),
     }
 }
 
@@ -123,8 +122,8 @@ fn interface(text: &mut Text, plan: &Plan, nic: &Nic, index: usize) {
     if sides.count() == 0 {
         return;
     }
-    let (name, all) = (&nic.name, plan.cpus.len());
-    let cores = if plan.has_parts { 0..all } else { all - 1..all };
+    let name = &nic.name;
+    let cores = if plan.has_parts { 0..plan.cpus.len() } else { 0..1 };
     let queues = counted(nic.queues.into(), "receive queue");
     let why = match nic.queues as usize == cores.len() {
         true => format!("{name} has {queues}"),
@@ -187,6 +186,7 @@ mod tests {
     use super::*;
     use crate::cli::init::channels::{Channel, Line};
     use crate::cli::init::cpus::Cpus;
+    use crate::cli::init::plan::CORE_RATE;
     use crate::config::capture::protocols::find;
     use crate::config::{self, Config};
 
@@ -214,16 +214,16 @@ mod tests {
         // CPUs, queues, channels and rate; then all cores, those of the feed's parts, and those of an interface.
         for (cpus, queues, channels, rate, expected) in [
             (32, 64, 96, 100_000, [1, 0, 1]),
-            (32, 64, 96, 10_000_000, [6, 6, 6]),
-            (32, 2, 96, 10_000_000, [6, 6, 2]),
-            (4, 4, 96, 10_000_000, [3, 3, 3]),
-            (8, 4, 1, 2_000_000, [2, 0, 1]),
-            (2, 2, 96, 10_000_000, [1, 0, 1]),
+            (32, 64, 96, 6 * CORE_RATE, [6, 6, 6]),
+            (32, 2, 96, 6 * CORE_RATE, [6, 6, 2]),
+            (4, 4, 96, 6 * CORE_RATE, [3, 3, 3]),
+            (8, 4, 1, 2 * CORE_RATE, [1, 0, 1]),
+            (2, 2, 96, 6 * CORE_RATE, [1, 0, 1]),
             (1, 1, 1, 1, [1, 0, 1]),
         ] {
             let (config, notes) = written(cpus, queues, [channels; 2], rate);
             assert_eq!([config.cores.len(), config.feeds[0].cores.len(), config.interfaces[1].cores.len()], expected);
-            assert_eq!(notes.contains("too slow"), cpus < 8 && rate > 1, "{notes}");
+            assert_eq!(notes.contains("too slow"), cpus <= 8 && rate > 1, "{notes}");
             assert_eq!(config.feeds[0].sides[1].join.as_deref(), Some("eth2.100"));
         }
     }
