@@ -6,3 +6,4 @@ pub mod earlier;
 pub mod install;
 pub mod library;
 pub mod python;
+mod start_page;

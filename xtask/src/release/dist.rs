@@ -1,22 +1,33 @@
-//! `cargo xtask dist [--out DIR]`: builds a release: the program with its manual pages and completions, a Debian package, a
-//! second one with the library for C, a tarball with the same files, the debug data, and SHA256SUMS.
+//! `cargo xtask dist [--out DIR]`: builds the program once, for an old glibc, and packs it: a tarball, a Debian package, an RPM, an
+//! OCI image and a wheel. It adds a package with the library for C, the debug data, and SHA256SUMS. Then it tries each package.
 //!
 //! The same sources, toolchain and SOURCE_DATE_EPOCH give identical files. The default of SOURCE_DATE_EPOCH is the time of the
 //! last commit.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
+use crate::checks::tally;
 use crate::setup::Group;
 use crate::shell;
+use glibc::Sysroot;
 use manifest::Metadata;
 use tree::Tree;
 
 mod deb;
+mod glibc;
+mod image;
 mod library;
 mod manifest;
 mod notices;
 mod pages;
+pub mod rpm;
 mod tree;
+mod trial;
+mod wheel;
+
+/// The documents that each copy of the program needs.
+const LICENCES: [&str; 3] = ["LICENSE", "copyright", "third-party-licences.gz"];
 
 #[derive(clap::Args)]
 pub struct Args {
@@ -29,7 +40,7 @@ pub struct Args {
     /// Pack this program, and build none.
     #[arg(long, value_name = "FILE", conflicts_with = "features")]
     binary: Option<PathBuf>,
-    /// The Debian revision. Use a higher one to install another build of the same version.
+    /// The revision of the Debian package and the RPM. Use a higher one to install another build of the same version.
     #[arg(long, default_value_t = 1)]
     revision: u32,
 }
@@ -49,30 +60,79 @@ pub struct Recipe {
 /// The paths of the packages.
 pub struct Built {
     pub package: PathBuf,
-    /// The package with the library for C.
-    pub library: Option<PathBuf>,
     pub tarball: PathBuf,
+    /// All files in SHA256SUMS.
+    files: Vec<PathBuf>,
 }
 
 pub fn run(args: Args) -> Result<(), String> {
-    crate::setup::ensure(&[Group::Build, Group::Package])?;
-    let binary = match args.binary {
-        Some(binary) => binary,
-        None => build(args.features.as_deref())?,
-    };
+    crate::setup::ensure(&[Group::Build, Group::Package, Group::Image])?;
+    // A missing tool shows before the long build.
+    for tool in ["rpmbuild", "buildah"] {
+        shell::find(tool).ok_or_else(|| format!("{tool} is missing: install the packages above"))?;
+    }
+    wheel::tools()?;
+    let given = args.binary.map(|path| path.canonicalize().map_err(|error| format!("{}: {error}", path.display())));
+    let given = given.transpose()?;
+    let chosen = sysroot(args.features.as_deref(), given.as_deref());
+    tell_hosts(&chosen);
+    let sysroot = chosen.as_ref().ok();
+    let binary = given.map_or_else(|| build(args.features.as_deref(), sysroot), Ok)?;
+    println!("dist: the program is {}", binary.display());
+
     let out = shell::root().join(args.out);
-    let target = shell::root().join("target/dist/build");
-    let library = Some(library::build(&target)?);
-    let built = assemble(&Recipe { binary, library, revision: args.revision, quick: false }, &out)?;
-    println!("dist: {}", built.package.display());
-    built.library.iter().for_each(|package| println!("dist: {}", package.display()));
-    println!("dist: {}", built.tarball.display());
-    lint(&built.package)
+    let recipe = Recipe { binary, library: Some(library::build(sysroot)?), revision: args.revision, quick: false };
+    let Built { package, tarball, mut files } = assemble(&recipe, &out)?;
+    let rpm = rpm::pack(&recipe, &package)?;
+    let installed = Tree::of_package(&package, shell::root().join("target/dist/installed"))?;
+    let image = image::pack(&installed, &out)?;
+    let wheel = wheel::pack(&installed, sysroot, &out)?;
+    files.extend([&rpm, &image, &wheel].map(PathBuf::clone));
+    sums(&out, &files)?;
+    for file in &files {
+        println!("dist: {:5.1} MB  {}", bytes(file)? as f64 / 1e6, file.display());
+    }
+
+    let program = installed.path("usr/bin/sluice");
+    let result = tally::all([
+        tried("the tarball", trial::tarball(&tarball)),
+        tried("the Debian package", trial::debian(&package)),
+        tried("the RPM", trial::rpm(&rpm)),
+        tried("the image", trial::image(&image)),
+        tried("the wheel", trial::wheel(&wheel)),
+        sysroot.map_or(Ok(()), |old| tried(&format!("glibc {}", glibc::VERSION), trial::old_glibc(old, &program))),
+        lint(&package),
+    ]);
+    tell_hosts(&chosen);
+    result
 }
 
-/// Makes the release without the library for C, and returns the path of the program's package.
+/// The old glibc, or the reason why the packages cannot be for it.
+fn sysroot(features: Option<&str>, given: Option<&Path>) -> Result<Sysroot, String> {
+    if features.is_some_and(|list| list.contains("libpcap")) {
+        return Err("the feature libpcap links this host's library".into());
+    }
+    let sysroot = Sysroot::get()?;
+    given.map_or(Ok(()), |program| sysroot.loads(program))?;
+    Ok(sysroot)
+}
+
+fn tell_hosts(sysroot: &Result<Sysroot, String>) {
+    match sysroot {
+        Ok(_) => println!("dist: the packages are for glibc {} and newer", glibc::VERSION),
+        Err(reason) => println!("dist: the packages are for this host, and not for glibc {}: {reason}", glibc::VERSION),
+    }
+}
+
+fn tried(name: &str, result: Result<(), String>) -> Result<(), String> {
+    println!("dist: the start page with {name} ... {}", if result.is_ok() { "ok" } else { "FAILED" });
+    result.map_err(|reason| format!("{name}: {reason}"))
+}
+
+/// Makes only the program's Debian package and the tarball, and returns the path of the package.
 pub fn release_package(out: &Path) -> Result<PathBuf, String> {
-    Ok(assemble(&Recipe { binary: build(None)?, library: None, revision: 1, quick: false }, out)?.package)
+    let binary = build(None, Sysroot::get().ok().as_ref())?;
+    Ok(assemble(&Recipe { binary, library: None, revision: 1, quick: false }, out)?.package)
 }
 
 /// Makes only the package with the library for C, from a debug build, for a test.
@@ -82,20 +142,25 @@ pub fn quick_library(out: &Path) -> Result<PathBuf, String> {
     library::pack(&recipe, &Metadata::read()?, &built, out, source_date_epoch()?)
 }
 
-/// Builds the release program and returns its path. It has a folder of its own, because its flags differ from `cargo build
-/// --release`.
-fn build(features: Option<&str>) -> Result<PathBuf, String> {
-    let target = shell::root().join("target/dist/build");
-    let mut cargo = shell::cargo(&["build", "--release", "--locked", "-p", "sluice", "--bin", "sluice"]);
-    cargo.arg("--target-dir").arg(&target).env("RUSTFLAGS", remap());
+/// A release has a target folder of its own, because its flags differ from `cargo build --release`.
+fn build_folder() -> PathBuf {
+    shell::root().join("target/dist/build")
+}
+
+/// Builds the release program and returns its path.
+fn build(features: Option<&str>, sysroot: Option<&Sysroot>) -> Result<PathBuf, String> {
+    let mut cargo = shell::cargo(&["rustc", "--release", "--locked", "-p", "sluice", "--bin", "sluice"]);
+    cargo.arg("--target-dir").arg(build_folder()).env("RUSTFLAGS", remap());
     cargo.env("CARGO_PROFILE_RELEASE_DEBUG", "line-tables-only");
     // Replaces the value of .cargo/config.toml, so that the C libraries get line tables too.
     cargo.env("HOST_CFLAGS", "-g1");
     if let Some(features) = features {
         cargo.args(["--features", features]);
     }
-    shell::run(&mut cargo)?;
-    Ok(target.join("release/sluice"))
+    shell::run(cargo.arg("--").args(glibc::link_flags(sysroot)))?;
+    let program = build_folder().join("release/sluice");
+    sysroot.map_or(Ok(()), |sysroot| sysroot.loads(&program))?;
+    Ok(program)
 }
 
 /// Flags that remove the folders of this host from the program, so that two hosts build identical files.
@@ -109,7 +174,7 @@ fn remap() -> String {
     flags.trim().to_string()
 }
 
-/// Makes the packages, the tarball, the debug data and SHA256SUMS in `out`. Deletes the old files there.
+/// Makes the Debian packages, the tarball, the debug data and SHA256SUMS in `out`.
 pub fn assemble(recipe: &Recipe, out: &Path) -> Result<Built, String> {
     let metadata = Metadata::read()?;
     let epoch = source_date_epoch()?;
@@ -136,8 +201,9 @@ pub fn assemble(recipe: &Recipe, out: &Path) -> Result<Built, String> {
         recipe.library.as_ref().map(|built| library::pack(recipe, &metadata, built, out, epoch)).transpose()?;
     shell::remove_folder(&stage)?;
     let made = [Some(&package), library.as_ref(), Some(&tarball), Some(&tables).filter(|_| !recipe.quick)];
-    sums(out, made.into_iter().flatten())?;
-    Ok(Built { package, library, tarball })
+    let files: Vec<PathBuf> = made.into_iter().flatten().cloned().collect();
+    sums(out, &files)?;
+    Ok(Built { package, tarball, files })
 }
 
 /// Moves the debug data from the program to a file for `gdb` and `addr2line`.
@@ -190,16 +256,37 @@ fn documents(recipe: &Recipe, metadata: &Metadata, tree: &Tree, doc: &str, epoch
 
 /// The files without `etc`, so that a new tarball does not replace a user's configuration.
 fn pack_tarball(recipe: &Recipe, stage: &Path, name: &str, tarball: &Path, epoch: u64) -> Result<(), String> {
-    let mut tar = shell::command("tar");
-    tar.arg("--create").arg("--file").arg(tarball).arg("--directory").arg(stage);
+    let mut tar = tar(tarball, stage, epoch);
     tar.arg(if recipe.quick { "--use-compress-program=gzip -1n" } else { "--use-compress-program=gzip -9n" });
-    tar.args(["--sort=name", "--format=gnu", "--numeric-owner"]);
-    tar.args(["--owner=0", "--group=0", &format!("--mtime=@{epoch}"), &format!("--exclude={name}/etc"), name]);
-    shell::run(&mut tar)
+    shell::run(tar.args([&format!("--exclude={name}/etc"), name]))
 }
 
-fn sums<'a>(out: &Path, made: impl Iterator<Item = &'a PathBuf>) -> Result<(), String> {
-    let names = made.filter_map(|path| path.file_name());
+/// A command that makes the same archive on each host. The caller adds the names of files in `folder`.
+fn tar(archive: &Path, folder: &Path, epoch: u64) -> Command {
+    let mut tar = shell::command("tar");
+    tar.arg("--create").arg("--file").arg(archive).arg("--directory").arg(folder);
+    tar.args([
+        "--sort=name",
+        "--format=gnu",
+        "--numeric-owner",
+        "--owner=0",
+        "--group=0",
+        &format!("--mtime=@{epoch}"),
+    ]);
+    tar
+}
+
+/// A new folder outside of the sources. The caller removes it.
+fn temporary_folder() -> Result<PathBuf, String> {
+    Ok(shell::output(shell::command("mktemp").arg("--directory"))?.trim_end().into())
+}
+
+fn bytes(file: &Path) -> Result<u64, String> {
+    Ok(file.metadata().map_err(|error| format!("{}: {error}", file.display()))?.len())
+}
+
+fn sums(out: &Path, made: &[PathBuf]) -> Result<(), String> {
+    let names = made.iter().filter_map(|path| path.file_name());
     let sums = shell::output(shell::command("sha256sum").current_dir(out).arg("--").args(names))?;
     shell::write(&out.join("SHA256SUMS"), &sums)
 }

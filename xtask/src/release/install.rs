@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::dist;
+use super::{dist, start_page};
 use crate::checks::tally::{self, Tally};
 use crate::setup::Group;
 use crate::{shell, skipped};
@@ -112,6 +112,7 @@ fn quick_package(binary: PathBuf) -> Result<PathBuf, String> {
         }
     }
     shell::remove_folder(&again)?;
+    dist::rpm::pack(&recipe, &first.package)?;
     Ok(folder)
 }
 
@@ -136,13 +137,14 @@ impl Checks {
     }
 }
 
-/// In the namespaces: installs the package and the tarball, each time on a new copy of the minimal Debian.
+/// In the namespaces: installs the package, the RPM and the tarball, each time on a new copy of the minimal Debian.
 fn inside(folder: &Path) -> Result<(), String> {
     // The network has only loopback, so the service finds all its ports free.
     shell::run(shell::command("ip").args(["link", "set", "lo", "up"]))?;
     let mut checks = Checks { passed: 0 };
     let result = Document::read(&shell::root().join(DOCUMENT)).and_then(|document| {
         offline_way(folder, &document, &mut checks)?;
+        rpm_way(folder, &mut checks)?;
         match booted::refusal() {
             Some(reason) if shell::is_ci() => Err(format!("systemd must run the service with CI=true: {reason}")),
             Some(reason) => {
@@ -169,7 +171,33 @@ fn offline_way(folder: &Path, document: &Document, checks: &mut Checks) -> Resul
     root.bring(folder, |name| name.ends_with(".deb"))?;
     follow(&root, document, &["From the package"], checks)?;
     checks.hold("user, folders and files exist", installed(&root))?;
+    checks.hold("dpkg finds no changed file", root.shell("dpkg --verify sluice"))?;
+    checks.hold("the package runs the start page", file_commands(&root))?;
     units(&root, checks)
+}
+
+/// This host's rpm runs the scripts in the minimal Debian. No RPM is installed there, so it cannot check the dependencies.
+fn rpm_way(folder: &Path, checks: &mut Checks) -> Result<(), String> {
+    let name = shell::file_names(folder)?.into_iter().find(|name| name.ends_with(".rpm"));
+    let name = name.ok_or_else(|| format!("{}: no RPM: run \"cargo xtask dist\"", folder.display()))?;
+    let root = Root::new("rpm")?;
+    let rpm = |args: [&str; 2]| {
+        let mut rpm = shell::command("rpm");
+        shell::quiet(rpm.current_dir(folder).arg("--root").arg(root.path("")).args(args).arg("--nodeps"))
+    };
+    checks.hold("the RPM makes user, folders and files", rpm(["--install", &name]).and_then(|()| installed(&root)))?;
+    checks.hold("the RPM runs the start page", file_commands(&root))?;
+    root.shell("mkdir -p /var/lib/sluice/main; echo '#' >/etc/sluice/sluice.toml; systemctl enable sluice")?;
+    checks.hold("a new RPM leaves the service enabled", rpm(["--reinstall", &name]).and_then(|()| enabled(&root)))?;
+    checks.hold("recorded data remains without the RPM", rpm(["--erase", "sluice"]).and_then(|()| kept(&root)))?;
+    checks.hold(
+        "the removal of the RPM disables the service",
+        root.shell("test ! -L /etc/systemd/system/multi-user.target.wants/sluice.service"),
+    )
+}
+
+fn file_commands(root: &Root) -> Result<(), String> {
+    start_page::check(|commands| root.output(&format!("cd \"$(mktemp -d)\"\n{commands}")))
 }
 
 /// This system has no clock of a NIC.
@@ -178,6 +206,7 @@ fn tarball_way(folder: &Path, document: &Document, checks: &mut Checks) -> Resul
     root.bring(folder, |name| name.ends_with(".tar.gz") || name == "SHA256SUMS")?;
     let _booted = Booted::start(&mut root)?;
     follow(&root, document, &["From the tarball"], checks)?;
+    checks.hold("the tarball runs the start page", file_commands(&root))?;
     first_start(&root, document, checks)?;
     stop(&root, checks)
 }
@@ -265,7 +294,7 @@ fn installed(root: &Root) -> Result<(), String> {
     root.shell("test \"$(stat -c '%U:%G %a' /etc/sluice)\" = 'root:sluice 750'")?;
     root.shell("test -s /usr/share/man/man1/sluice-run.1.gz && test -s /usr/share/man/man8/sluice-tune.8.gz")?;
     root.shell("test -s /usr/share/bash-completion/completions/sluice && bash -n /usr/share/bash-completion/completions/sluice")?;
-    root.shell("sluice check /etc/sluice/default.toml && sluice-tune help >/dev/null && dpkg --verify sluice")
+    root.shell("sluice check /etc/sluice/default.toml && sluice-tune help >/dev/null")
 }
 
 /// `systemctl is-enabled` prints "enabled" and returns 0. For other states it returns 1.

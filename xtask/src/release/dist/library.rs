@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::glibc::{self, Sysroot};
 use super::manifest::Metadata;
 use super::tree::Tree;
 use super::{Recipe, deb};
@@ -13,10 +14,13 @@ const NAME: &str = "sluice-dev";
 const SHARED: &str = "libsluice.so.0";
 
 /// Builds the library and returns its folder.
-pub fn build(target: &Path) -> Result<PathBuf, String> {
-    let mut cargo = shell::cargo(&["build", "--profile", "library", "--locked", "-p", "sluice-capi"]);
-    shell::run(cargo.arg("--target-dir").arg(target).env("RUSTFLAGS", super::remap()))?;
-    Ok(target.join("library"))
+pub fn build(sysroot: Option<&Sysroot>) -> Result<PathBuf, String> {
+    let mut cargo = shell::cargo(&["rustc", "--profile", "library", "--locked", "-p", "sluice-capi", "--lib"]);
+    cargo.arg("--target-dir").arg(super::build_folder()).env("RUSTFLAGS", super::remap());
+    shell::run(cargo.arg("--").args(glibc::link_flags(sysroot)))?;
+    let folder = super::build_folder().join("library");
+    sysroot.map_or(Ok(()), |sysroot| sysroot.loads(&folder.join("libsluice_capi.so")))?;
+    Ok(folder)
 }
 
 /// Makes a debug build, for a test. That test has little data, so optimising our crates would take more time than it saves.

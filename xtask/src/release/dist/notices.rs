@@ -5,23 +5,47 @@ use std::path::Path;
 
 use serde_json::Value;
 
+use super::glibc;
 use crate::shell;
 
 /// The first words of a licence, in capitals.
 const NAMES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
 
+/// Each text of a licence, with the names of its packages.
+type Texts = BTreeMap<String, BTreeSet<String>>;
+
 /// Lists all packages in the program with their licences. Then prints each different text once, with the names of its packages.
 pub fn text() -> Result<String, String> {
-    let metadata = metadata()?;
-    let linked = linked(&metadata);
     let mut list = String::from("The packages in the program sluice, and their licences.\n\n");
-    let mut texts: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut texts = Texts::new();
     let (name, licence) = xdp_program()?;
     list.push_str(&format!("{name}: {licence}\n"));
     for text in licences(&shell::root().join("bpf/Cargo.toml")) {
         texts.entry(text).or_default().insert(name.clone());
     }
-    for package in packages(&metadata).filter(|package| linked.contains(text_of(package, "id"))) {
+    list.push_str("libelf of elfutils, in a build for an old glibc: LGPL-3.0-or-later\nzlib, in such a build: Zlib\n");
+    for (name, package) in glibc::INSIDE {
+        let text = shell::read(&Path::new("/usr/share/doc").join(package).join("copyright"))?;
+        texts.entry(text).or_default().insert(name.into());
+    }
+    // The LGPL consists of additions to the GPL.
+    for licence in ["LGPL-3", "GPL-3"] {
+        let text = shell::read(&Path::new("/usr/share/common-licenses").join(licence))?;
+        texts.entry(text).or_default().insert("libelf.a".into());
+    }
+    Ok(with_crates(list, texts, &metadata("Cargo.toml")?, "sluice"))
+}
+
+/// The same for the library in the wheel.
+pub fn of_python(manifest: &str) -> Result<String, String> {
+    let list = "The packages in the module sluice._native, and their licences.\n\n";
+    Ok(with_crates(list.into(), Texts::new(), &metadata(manifest)?, "sluice-python"))
+}
+
+/// Adds the dependencies of the package `top` to the list, and then all texts.
+fn with_crates(mut list: String, mut texts: Texts, metadata: &Value, top: &str) -> String {
+    let linked = linked(metadata, top);
+    for package in packages(metadata).filter(|package| linked.contains(text_of(package, "id"))) {
         // Packages of this project come from no registry, so they have no source.
         if package["source"].is_null() {
             continue;
@@ -38,7 +62,7 @@ pub fn text() -> Result<String, String> {
         let names: Vec<String> = names.into_iter().collect();
         list.push_str(&format!("\n{}\n{}\n\n{}\n", "=".repeat(80), names.join(", "), text.trim()));
     }
-    Ok(list)
+    list
 }
 
 /// Name and licence of the XDP program, which is a part of `sluice`.
@@ -51,10 +75,10 @@ fn xdp_program() -> Result<(String, String), String> {
     Ok((format!("sluice-bpf {}", field("version")), field("license")))
 }
 
-fn metadata() -> Result<Value, String> {
+fn metadata(manifest: &str) -> Result<Value, String> {
     let version = shell::output(shell::command("rustc").arg("-vV"))?;
     let host = version.lines().find_map(|line| line.strip_prefix("host: ")).unwrap_or_default();
-    let args = ["metadata", "--format-version=1", "--locked", "--filter-platform", host];
+    let args = ["metadata", "--format-version=1", "--locked", "--filter-platform", host, "--manifest-path", manifest];
     serde_json::from_str(&shell::output(&mut shell::cargo(&args))?).map_err(|error| format!("cargo metadata: {error}"))
 }
 
@@ -67,10 +91,10 @@ fn packages(metadata: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// The ids of all direct and indirect dependencies, without those for tests and builds.
-fn linked(metadata: &Value) -> BTreeSet<String> {
+fn linked(metadata: &Value, top: &str) -> BTreeSet<String> {
     let nodes: BTreeMap<&str, &Value> =
         metadata["resolve"]["nodes"].as_array().into_iter().flatten().map(|node| (text_of(node, "id"), node)).collect();
-    let ours = packages(metadata).filter(|package| text_of(package, "name") == "sluice");
+    let ours = packages(metadata).filter(|package| text_of(package, "name") == top);
     let mut left: Vec<&str> = ours.map(|package| text_of(package, "id")).collect();
     let mut seen = BTreeSet::new();
     while let Some(id) = left.pop() {
@@ -121,7 +145,7 @@ mod tests {
                 {"id": "b", "deps": []},
             ]},
         });
-        let linked: Vec<String> = linked(&metadata).into_iter().collect();
+        let linked: Vec<String> = linked(&metadata, "sluice").into_iter().collect();
         assert_eq!(linked, ["a", "b", "s"]);
     }
 }

@@ -9,10 +9,12 @@ use crate::shell;
 pub const FOLDER: &str = "usr/share/doc/sluice";
 
 /// Files outside of docs/ that documents link to.
-const PAGES: [&str; 10] = [
+const PAGES: [&str; 12] = [
     "README.md",
     "CHANGELOG.md",
     "deploy/README.md",
+    "deploy/Containerfile",
+    "deploy/kubernetes/ledger-relay.yaml",
     "bench/README.md",
     "bench/figures.md",
     "bench/ledger-two-hosts.md",

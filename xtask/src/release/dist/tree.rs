@@ -20,6 +20,13 @@ impl Tree {
         Ok(Tree { root })
     }
 
+    /// The files of a Debian package.
+    pub fn of_package(package: &Path, root: PathBuf) -> Result<Tree, String> {
+        let tree = Tree::new(root)?;
+        shell::quiet(shell::command("dpkg-deb").arg("--extract").args([package, tree.root()]))?;
+        Ok(tree)
+    }
+
     pub fn root(&self) -> &Path {
         &self.root
     }
