@@ -143,25 +143,18 @@ fn cut_frames_are_stored_with_their_true_length() {
 fn a_user_with_a_small_memory_lock_limit_stores_every_frame() {
     let Some(file) = reported("some-cut.pcap") else { return };
     let case = Case::new(&file, "record = \"raw\"", "");
-    // The limit is for all processes of the user, and other tests of an ordinary user lock memory too. The blocks fit into none of these.
-    let mut tried = [64 << 10, 256 << 10, 512 << 10].into_iter().map(|bytes| {
-        // In a namespace of its own root is an ordinary user to the kernel.
-        let mut command = Command::new("unshare");
-        let limit = format!("--memlock={bytes}:{bytes}");
-        command.args(["--user", "--map-root-user", "prlimit", &limit, env!("CARGO_BIN_EXE_sluice")]);
-        command.args(["run", "run.toml", "--report", "report.json"]);
-        case.ended(command)
-    });
-    let starts = |ended: &Ended| !String::from_utf8_lossy(&ended.output.stderr).contains("cannot create its io_uring");
-    let Some(ended) = tried.find(starts) else {
-        return crate::support::skip("other processes of this user lock all memory that it may lock", false);
-    };
+    // In a namespace of its own root is an ordinary user to the kernel. The blocks do not fit into the limit.
+    let mut command = Command::new("unshare");
+    command.args(["--user", "--map-root-user", "prlimit", "--memlock=524288:524288", env!("CARGO_BIN_EXE_sluice")]);
+    command.args(["run", "run.toml", "--report", "report.json"]);
+    let ended = case.ended(command);
     let text = String::from_utf8_lossy(&ended.output.stderr);
     if text.starts_with("unshare: ") {
         return crate::support::skip("no user namespace for this user (unshare --user)", false);
     }
     assert_eq!(ended.code(), Some(0), "{text}");
-    assert!(text.contains("its blocks are not locked"), "{text}");
+    // Other processes of the user count for the limit too, so it can refuse the whole io_uring.
+    assert_ne!(text.contains("its blocks are not locked"), text.contains("I/O backend: epoll"), "{text}");
     assert!(stored_frames(&case) == frames(&file), "the frames as the file has them");
 }
 

@@ -552,7 +552,7 @@ fn a_process_takes_no_more_than_was_summed() {
     let name = |task: std::fs::DirEntry| std::fs::read_to_string(task.path().join("comm")).unwrap_or_default();
     let threads = || -> Vec<String> {
         let tasks = std::fs::read_dir(proc.join("task")).into_iter().flatten().flatten();
-        tasks.map(name).filter(|name| !name.is_empty() && !name.starts_with("iou-")).collect()
+        tasks.map(name).filter(|name| !name.is_empty() && !name.starts_with("iou-") && name != "sluice-io\n").collect()
     };
     // The control server's is the last that starts; then the source has begun as well.
     let end = Instant::now() + BOUND;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::metrics::table::{Metric, Sample, Source};
 use crate::sys::clock::{self, Discipline, StepWatch};
+use crate::sys::io_uring::backend;
 use crate::sys::process::{host, usage as own};
 use crate::units::NANOS_PER_SECOND;
 
@@ -301,6 +302,7 @@ impl Source for ProcessMetrics {
             "resident_bytes": usage.resident_bytes, "threads": usage.threads, "descriptors": usage.descriptors,
             "descriptors_max": usage.descriptors_max, "user_id": user_id, "user": user_id.and_then(own::user_name),
             "cores": cores.collect::<Vec<_>>(),
+            "io_backend": backend().name(), "io_uring_refusal": backend().refusal(),
             "clock": {
                 "steps": clock.steps, "last_step_seconds": clock.last_step_ns as f64 / 1e9,
                 "tai_offset_seconds": clock.tai_offset_s, "tai_offset_known": clock.tai_offset_s != 0,

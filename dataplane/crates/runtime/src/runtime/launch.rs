@@ -16,7 +16,7 @@ use super::pinning::Pinned;
 use super::worker::{TAG_BITS, TURN_ITEMS, Turn, Worker};
 use crate::config::Idle;
 use crate::sys::clock;
-use crate::sys::io_uring::CoreRing;
+use crate::sys::io_uring::{CoreRing, backend};
 use crate::sys::process::{cpu, privilege};
 
 /// Loop iterations without work before a core sleeps: about 20 µs, as long as one sleep and wake-up takes here.
@@ -30,8 +30,8 @@ const PARK_NS_MAX: i64 = 50_000_000;
 const STOPPING_PARK_NS_MAX: i64 = 200_000;
 /// Requests that a core queues before it must call the kernel: more writes than a store has blocks by default.
 const RING_ENTRIES: u32 = 256;
-/// Kernel io workers of each kind for one core: writes to preallocated files need none.
-const IO_WORKERS_MAX: u32 = 2;
+/// Kernel io workers of each kind for one core. Two segments can be in a sync at once, and blocks must still be written.
+const IO_WORKERS_MAX: u32 = 4;
 /// Completions with this worker number only wake the core.
 const WAKE_WORKER: u16 = u16::MAX;
 /// How often a core that ends is checked.
@@ -155,6 +155,10 @@ impl Launched {
 
     /// Starts the cores' loops.
     pub fn go(&self) {
+        match backend().refusal() {
+            None => crate::log::info!("I/O backend: io_uring"),
+            Some(reason) => crate::log::info!("I/O backend: epoll, because io_uring is not available: {reason}"),
+        }
         for gate in &self.gates {
             let _ = gate.send(());
         }
@@ -339,7 +343,8 @@ impl Core {
             core.seats.push(Seat { stage: worker.stage(), stopped: false, drained: false });
             core.workers.push(worker);
         }
-        if matches!(core.idle, Idle::Nap(_)) {
+        // Only the timers of io_uring have no slack.
+        if matches!(core.idle, Idle::Nap(_)) || backend().refusal().is_some() {
             clock::sleep_exactly().map_err(|error| format!("setting the thread's timer slack: {error}"))?;
         }
         Ok(core)

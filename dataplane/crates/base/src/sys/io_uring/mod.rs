@@ -1,4 +1,5 @@
-//! One io_uring for each core: it does the core's file writes and socket calls, and lets the core sleep.
+//! One ring for each core: it does the core's file writes and socket calls, and lets the core sleep.
+//! It is an io_uring. If the kernel refuses that, epoll and threads do the same work.
 //!
 //! The ring is created disabled, before the process drops its privileges: registering its blocks may need them. The core's thread
 //! then enables it, and the kernel accepts requests only from that thread.
@@ -8,13 +9,16 @@ use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-use io_uring::types::{Fd, FsyncFlags, SubmitArgs, Timespec};
-use io_uring::{IoUring, cqueue, opcode, squeue};
+use io_uring::types::{SubmitArgs, Timespec};
+use io_uring::{IoUring, Probe, opcode};
 
 use super::file::{AlignedBuffer, Arena};
 
+mod choice;
+mod epoll;
 mod in_flight;
 mod released;
+mod request;
 pub mod send_batch;
 #[cfg(test)]
 mod socket_tests;
@@ -27,12 +31,14 @@ pub mod tcp;
 #[doc(hidden)]
 pub use self::send_batch as shared;
 
+#[doc(hidden)]
+pub use choice::{Backend, backend};
+pub use request::Completion;
 pub use send_batch::{Frozen, SharedBytes};
 
+use epoll::EpollRing;
 use in_flight::InFlightTable;
-
-/// The kernel's setting that disables io_uring.
-const DISABLED_SYSCTL: &str = "/proc/sys/kernel/io_uring_disabled";
+use request::{BlockingCall, Request, SocketCall};
 
 /// `IORING_ENTER_GETEVENTS` (linux/io_uring.h): run deferred task work.
 const ENTER_GETEVENTS: u32 = 1;
@@ -55,7 +61,7 @@ pub enum RingError {
         source: io::Error,
     },
     /// Anything else.
-    #[error("io_uring {what}: {source}{}", refusal_hint(what, source))]
+    #[error("io_uring {what}: {source}")]
     Io {
         /// The step.
         what: &'static str,
@@ -64,43 +70,17 @@ pub enum RingError {
     },
 }
 
-/// The default seccomp profile of Docker 25 and later refuses the three io_uring calls with EPERM.
-fn refusal_hint(what: &str, error: &io::Error) -> &'static str {
-    match (what, error.raw_os_error()) {
-        ("setup", Some(libc::EPERM | libc::EACCES)) => {
-            "; a seccomp filter may refuse it, as Docker's default does: allow io_uring_setup, io_uring_enter and \
-             io_uring_register. The sysctl kernel.io_uring_disabled must be 0"
-        }
-        _ => "",
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Completion {
-    /// The `user_data` of the request.
-    pub user_data: u64,
-    /// Bytes or 0, or a negated errno.
-    pub result: i32,
-    /// The kernel's flags.
-    pub flags: u32,
-}
-
-impl Completion {
-    /// Whether a multishot request continues. If not, submit it again.
-    pub fn more(&self) -> bool {
-        cqueue::more(self.flags)
-    }
-
-    /// The result, or the errno.
-    pub fn outcome(&self) -> Result<u32, i32> {
-        if self.result < 0 { Err(-self.result) } else { Ok(self.result as u32) }
-    }
+#[allow(clippy::large_enum_variant, reason = "each core has one, and reads the io_uring in each loop iteration")]
+enum Kernel {
+    Uring(IoUring),
+    Epoll(Box<EpollRing>),
 }
 
 /// The ring of one core. Its methods queue requests. The kernel gets them with the next [`CoreRing::submit`] or
-/// [`CoreRing::submit_and_wait`], or when the queue is full.
+/// [`CoreRing::submit_and_wait`], or when the queue is full. The caller keeps the descriptor of a request open until it is
+/// complete or cancelled.
 pub struct CoreRing {
-    ring: IoUring,
+    kernel: Kernel,
     enabled: bool,
     blocks: Vec<(usize, usize)>,
     registered: bool,
@@ -116,30 +96,16 @@ unsafe impl Send for CoreRing {}
 impl CoreRing {
     /// Creates a disabled ring for `entries` requests (rounded up to a power of two) and twice as many completions.
     pub fn new(entries: u32) -> Result<CoreRing, RingError> {
-        let build = |single_issuer: bool| {
-            let mut builder = IoUring::builder();
-            builder.setup_r_disabled().setup_submit_all().setup_cqsize(entries.next_power_of_two() * 2).setup_clamp();
-            if single_issuer {
-                // The kernel posts completions when this core calls it. It does not interrupt the core.
-                builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag();
-            }
-            builder.build(entries)
-        };
-        let ring = match build(true) {
-            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => build(false),
-            other => other,
-        };
-        let ring = ring.map_err(|source| match source.raw_os_error() {
-            Some(libc::EPERM) if disabled() != 0 => RingError::Disabled(disabled()),
-            Some(libc::ENOSYS) => RingError::Old("io_uring_setup"),
-            Some(libc::ENOMEM) => RingError::Memory { what: "setup", source },
-            _ => RingError::Io { what: "setup", source },
-        })?;
-        if !ring.params().is_feature_ext_arg() || !ring.params().is_feature_nodrop() {
-            return Err(RingError::Old("timed waits"));
-        }
-        Ok(CoreRing {
-            ring,
+        let kernel = choice::open(entries).and_then(|granted| match granted {
+            Some(ring) => Ok(Kernel::Uring(ring)),
+            None => Ok(Kernel::Epoll(Box::new(EpollRing::new(entries)?))),
+        });
+        kernel.map(CoreRing::on).map_err(|source| RingError::Io { what: "or epoll", source })
+    }
+
+    fn on(kernel: Kernel) -> CoreRing {
+        CoreRing {
+            kernel,
             enabled: false,
             blocks: Vec::new(),
             registered: false,
@@ -147,7 +113,7 @@ impl CoreRing {
             waits: false,
             in_flight: InFlightTable::default(),
             _arenas: Vec::new(),
-        })
+        }
     }
 
     /// Registers the memory of blocks, once for each ring. Their indexes are those of [`CoreRing::write_fixed`]. The ring keeps
@@ -167,10 +133,13 @@ impl CoreRing {
                 arenas.push(arena);
             }
         }
-        // SAFETY: `_arenas` keeps each range mapped until after the ring is dropped.
-        let result = unsafe { self.ring.submitter().register_buffers(&vectors) };
         self._arenas = arenas;
-        match result {
+        let ring = match &mut self.kernel {
+            Kernel::Uring(ring) => ring,
+            Kernel::Epoll(ring) => return ring.register(vectors.len(), &self._arenas).map_err(no_threads),
+        };
+        // SAFETY: `_arenas` keeps each range mapped until after the ring is dropped.
+        match unsafe { ring.submitter().register_buffers(&vectors) } {
             Ok(()) => self.registered = true,
             // Over RLIMIT_MEMLOCK, which is 8 MiB on most hosts (io_uring_register(2)). Plain writes need no locked memory, but
             // more CPU time.
@@ -181,14 +150,22 @@ impl CoreRing {
     }
 
     /// Whether the kernel has locked the blocks. If RLIMIT_MEMLOCK is too low, it locks the pages of each write.
+    /// Always true with epoll, where that limit changes nothing.
     pub fn has_locked_blocks(&self) -> bool {
-        self.registered
+        self.registered || matches!(self.kernel, Kernel::Epoll(_))
     }
 
     /// Enables the ring. From now on only the calling thread may use it. The kernel's io workers run on `io_cpus`, because they
     /// would otherwise use the pinned CPU of this thread. An empty list changes nothing. `workers_max` limits each kind of them.
     pub fn enable(&mut self, io_cpus: &[usize], workers_max: u32) -> Result<(), RingError> {
-        let submitter = self.ring.submitter();
+        let ring = match &mut self.kernel {
+            Kernel::Uring(ring) => ring,
+            Kernel::Epoll(ring) => {
+                self.enabled = true;
+                return ring.enable(io_cpus).map_err(no_threads);
+            }
+        };
+        let submitter = ring.submitter();
         submitter.register_enable_rings().map_err(|source| RingError::Io { what: "enable", source })?;
         self.enabled = true;
         if workers_max > 0 {
@@ -197,8 +174,8 @@ impl CoreRing {
             result.map_err(|source| RingError::Io { what: "limit its workers", source })?;
         }
         if !io_cpus.is_empty() {
-            self.make_context()?;
-            let submitter = self.ring.submitter();
+            make_context(ring).map_err(|source| RingError::Io { what: "make the thread's context", source })?;
+            let submitter = ring.submitter();
             let set = cpu_set(io_cpus).map_err(|source| RingError::Io { what: "name its workers' CPUs", source })?;
             let result = submitter.register_iowq_aff(&set);
             result.map_err(|source| RingError::Io { what: "bind its workers", source })?;
@@ -206,14 +183,11 @@ impl CoreRing {
         Ok(())
     }
 
-    /// Submits one empty request. The kernel creates the thread's io_uring context with it, and rejects CPUs for the io workers
-    /// before (EINVAL on Linux 6.18).
-    fn make_context(&mut self) -> Result<(), RingError> {
-        let failed = |source| RingError::Io { what: "make the thread's context", source };
-        self.push(opcode::Nop::new().build()).map_err(failed)?;
-        self.ring.submit_and_wait(1).map_err(failed)?;
-        self.ring.completion().next();
-        Ok(())
+    /// Whether this is an io_uring that has the operation.
+    fn supports(&self, code: u8) -> bool {
+        let Kernel::Uring(ring) = &self.kernel else { return false };
+        let mut probe = Probe::new();
+        ring.submitter().register_probe(&mut probe).is_ok() && probe.is_supported(code)
     }
 
     /// Whether [`CoreRing::enable`] was called.
@@ -233,17 +207,19 @@ impl CoreRing {
     ) -> io::Result<()> {
         let (base, length) = self.blocks[block];
         assert!(from + bytes <= length, "a write beyond its block");
-        let (file, at, bytes) = (Fd(fd.as_raw_fd()), (base + from) as *const u8, bytes as u32);
-        let entry = match self.registered {
-            true => opcode::WriteFixed::new(file, at, bytes, block as u16).offset(file_offset).build(),
-            false => opcode::Write::new(file, at, bytes).offset(file_offset).build(),
+        let write = BlockingCall::Write {
+            fd: fd.as_raw_fd(),
+            from: (base + from) as *const u8,
+            bytes: bytes as u32,
+            offset: file_offset,
+            block: self.registered.then_some(block as u16),
         };
-        self.push(entry.user_data(user_data))
+        self.push(Request::Blocking(write), user_data)
     }
 
     /// Makes the file's data durable (fdatasync). Does not wait for writes that are in flight.
     pub fn sync_data(&mut self, fd: BorrowedFd<'_>, user_data: u64) -> io::Result<()> {
-        self.push(opcode::Fsync::new(Fd(fd.as_raw_fd())).flags(FsyncFlags::DATASYNC).build().user_data(user_data))
+        self.push(Request::Blocking(BlockingCall::SyncData(fd.as_raw_fd())), user_data)
     }
 
     /// Completes each time that `fd` becomes readable, until [`Completion::more`] is false.
@@ -253,64 +229,73 @@ impl CoreRing {
 
     /// As [`CoreRing::poll_readable`]. The caller keeps the descriptor open while the ring polls it.
     pub fn poll_raw(&mut self, fd: RawFd, user_data: u64) -> io::Result<()> {
-        self.push(opcode::PollAdd::new(Fd(fd), libc::POLLIN as u32).multi(true).build().user_data(user_data))
+        self.push(Request::Socket(fd, SocketCall::Poll { repeats: true }), user_data)
     }
 
     /// Completes once, when `fd` is readable. The caller keeps it open while the ring polls it.
     pub fn poll_raw_once(&mut self, fd: RawFd, user_data: u64) -> io::Result<()> {
-        self.push(opcode::PollAdd::new(Fd(fd), libc::POLLIN as u32).build().user_data(user_data))
+        self.push(Request::Socket(fd, SocketCall::Poll { repeats: false }), user_data)
     }
 
-    fn push(&mut self, entry: squeue::Entry) -> io::Result<()> {
+    fn push(&mut self, request: Request, key: u64) -> io::Result<()> {
         assert!(self.enabled, "the ring is enabled before its first request");
+        let ring = match &mut self.kernel {
+            Kernel::Uring(ring) => ring,
+            Kernel::Epoll(ring) => return ring.push(request, key),
+        };
+        let entry = request.entry().user_data(key);
         // SAFETY: requests use only the memory of `_arenas` and `in_flight`, which outlives them. The kernel only reads the word
         // of a futex wait, and returns an error if it is not mapped.
-        while unsafe { self.ring.submission().push(&entry) }.is_err() {
-            self.submit()?;
+        while unsafe { ring.submission().push(&entry) }.is_err() {
+            submit(ring)?;
         }
         Ok(())
     }
 
     /// Queued requests that the kernel does not have yet.
     pub fn queued(&mut self) -> usize {
-        self.ring.submission().len()
+        match &mut self.kernel {
+            Kernel::Uring(ring) => ring.submission().len(),
+            Kernel::Epoll(ring) => ring.queued(),
+        }
     }
 
     /// Gives queued requests to the kernel without waiting, and lets it post completions. Makes no system call if there are
-    /// neither.
+    /// neither. With epoll it checks waiting requests at intervals.
     #[inline]
     pub fn submit(&mut self) -> io::Result<()> {
-        let mut queue = self.ring.submission();
-        queue.sync();
-        // If the completion queue is full, the kernel posts the rest in the next call.
-        let (queued, deferred) = (queue.len() as u32, queue.taskrun() || queue.cq_overflow());
-        drop(queue);
-        if queued == 0 && !deferred {
-            return Ok(());
+        match &mut self.kernel {
+            Kernel::Uring(ring) => submit(ring),
+            Kernel::Epoll(ring) => ring.submit(),
         }
-        // SAFETY: there is no argument. `push` explains the memory of the requests.
-        ignore_early_end(
-            unsafe { self.ring.submitter().enter::<libc::sigset_t>(queued, 0, ENTER_GETEVENTS, None) }.map(drop),
-        )
     }
 
     /// Gives queued requests to the kernel, and sleeps until a completion, a signal or the timeout. `None`: no timeout.
     pub fn submit_and_wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        if !self.ring.completion().is_empty() {
-            return self.submit();
+        let ring = match &mut self.kernel {
+            Kernel::Uring(ring) => ring,
+            Kernel::Epoll(ring) => return ring.submit_and_wait(timeout),
+        };
+        if !ring.completion().is_empty() {
+            return submit(ring);
         }
         let Some(timeout) = timeout else {
-            return ignore_early_end(self.ring.submit_and_wait(1).map(drop));
+            return ignore_early_end(ring.submit_and_wait(1).map(drop));
         };
         let time = Timespec::new().sec(timeout.as_secs()).nsec(timeout.subsec_nanos());
-        ignore_early_end(self.ring.submitter().submit_with_args(1, &SubmitArgs::new().timespec(&time)).map(drop))
+        ignore_early_end(ring.submitter().submit_with_args(1, &SubmitArgs::new().timespec(&time)).map(drop))
     }
 
     /// The next completion, if one is there.
     pub fn next_completion(&mut self) -> Option<Completion> {
-        let entry = self.ring.completion().next()?;
-        let (result, flags) = (entry.result(), entry.flags());
-        Some(Completion { user_data: self.in_flight.complete(entry.user_data(), result, flags), result, flags })
+        let done = match &mut self.kernel {
+            Kernel::Uring(ring) => {
+                let entry = ring.completion().next()?;
+                Completion { user_data: entry.user_data(), result: entry.result(), flags: entry.flags() }
+            }
+            Kernel::Epoll(ring) => ring.next_completion()?,
+        };
+        Some(Completion { user_data: self.in_flight.complete(done.user_data, done.result, done.flags), ..done })
     }
 
     /// Calls `each(user_data, result, flags)` for every completion. Returns their number.
@@ -324,6 +309,31 @@ impl CoreRing {
     }
 }
 
+#[inline]
+fn submit(ring: &mut IoUring) -> io::Result<()> {
+    let mut queue = ring.submission();
+    queue.sync();
+    let queued = queue.len() as u32;
+    // If the completion queue is full, the kernel posts the rest in the next call.
+    let deferred = queue.taskrun() || queue.cq_overflow();
+    drop(queue);
+    if queued == 0 && !deferred {
+        return Ok(());
+    }
+    // SAFETY: there is no argument. `push` explains the memory of the requests.
+    ignore_early_end(unsafe { ring.submitter().enter::<libc::sigset_t>(queued, 0, ENTER_GETEVENTS, None) }.map(drop))
+}
+
+/// Submits one empty request. The kernel creates the thread's io_uring context with it, and rejects CPUs for the io workers
+/// before (EINVAL on Linux 6.18).
+fn make_context(ring: &mut IoUring) -> io::Result<()> {
+    // SAFETY: the request has no memory.
+    unsafe { ring.submission().push(&opcode::Nop::new().build()) }.expect("the queue of a new ring has room");
+    ring.submit_and_wait(1)?;
+    ring.completion().next();
+    Ok(())
+}
+
 /// A timeout, a signal or a full completion queue ends a wait early, and is no error.
 fn ignore_early_end(result: io::Result<()>) -> io::Result<()> {
     match result {
@@ -334,8 +344,8 @@ fn ignore_early_end(result: io::Result<()>) -> io::Result<()> {
     }
 }
 
-fn disabled() -> u32 {
-    std::fs::read_to_string(DISABLED_SYSCTL).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+fn no_threads(source: io::Error) -> RingError {
+    RingError::Io { what: "is refused, and the threads for writes cannot start", source }
 }
 
 fn cpu_set(cpus: &[usize]) -> io::Result<libc::cpu_set_t> {
@@ -356,58 +366,50 @@ mod tests {
     use super::*;
     use std::os::fd::AsFd;
 
-    fn ring() -> Option<CoreRing> {
-        match CoreRing::new(16) {
-            Ok(ring) => Some(ring),
-            Err(error) => {
-                crate::skipped::skip(&format!("io_uring: {error}"), false);
-                None
-            }
-        }
+    /// A disabled ring with this host's backend, and one with epoll.
+    pub(super) fn rings() -> [CoreRing; 2] {
+        [CoreRing::new(16).unwrap(), CoreRing::on(Kernel::Epoll(Box::new(EpollRing::new(16).unwrap())))]
     }
 
     #[test]
     fn another_thread_can_enable_the_ring_and_write_blocks() {
-        let Some(mut ring) = ring() else { return };
-        let mut pool = AlignedBuffer::pool(2, 8192).unwrap();
-        pool[1].fill(7);
-        ring.register_blocks(&pool).unwrap();
-        let file = tempfile::tempfile().unwrap();
-        let bytes = std::thread::scope(|scope| {
-            let worker = scope.spawn(|| {
-                ring.enable(&[0], 1).unwrap();
-                ring.write_fixed(file.as_fd(), 1, 4096, 4096, 4096, 10).unwrap();
-                ring.submit_and_wait(Some(Duration::from_secs(10))).unwrap();
-                let done = ring.next_completion().expect("the write completes");
-                ring.sync_data(file.as_fd(), 11).unwrap();
-                ring.submit_and_wait(Some(Duration::from_secs(10))).unwrap();
-                assert_eq!(ring.next_completion().map(|c| (c.user_data, c.result)), Some((11, 0)));
-                (done.user_data, done.outcome())
+        for mut ring in rings() {
+            let mut pool = AlignedBuffer::pool(2, 8192).unwrap();
+            pool[1].fill(7);
+            ring.register_blocks(&pool).unwrap();
+            let file = tempfile::tempfile().unwrap();
+            let bytes = std::thread::scope(|scope| {
+                let worker = scope.spawn(|| {
+                    ring.enable(&[0], 1).unwrap();
+                    ring.write_fixed(file.as_fd(), 1, 4096, 4096, 4096, 10).unwrap();
+                    ring.submit_and_wait(Some(Duration::from_secs(10))).unwrap();
+                    let done = ring.next_completion().expect("the write completes");
+                    ring.sync_data(file.as_fd(), 11).unwrap();
+                    ring.submit_and_wait(Some(Duration::from_secs(10))).unwrap();
+                    assert_eq!(ring.next_completion().map(|c| (c.user_data, c.result)), Some((11, 0)));
+                    (done.user_data, done.outcome())
+                });
+                worker.join().unwrap()
             });
-            worker.join().unwrap()
-        });
-        assert_eq!(bytes, (10, Ok(4096)));
-        assert_eq!(file.metadata().unwrap().len(), 8192);
+            assert_eq!(bytes, (10, Ok(4096)));
+            assert_eq!(file.metadata().unwrap().len(), 8192);
+        }
     }
 
     #[test]
     fn a_timeout_and_a_doorbell_end_a_wait() {
-        let Some(mut ring) = ring() else { return };
-        ring.enable(&[], 0).unwrap();
-        ring.submit_and_wait(Some(Duration::from_millis(5))).unwrap();
-        assert!(ring.next_completion().is_none());
-        let bell = nix::sys::eventfd::EventFd::new().unwrap();
-        ring.poll_readable(bell.as_fd(), 1).unwrap();
-        ring.submit().unwrap();
-        bell.write(3).unwrap();
-        let mut seen = Vec::new();
-        for _ in 0..100 {
-            ring.submit_and_wait(Some(Duration::from_millis(100))).unwrap();
+        for mut ring in rings() {
+            ring.enable(&[], 0).unwrap();
+            ring.submit_and_wait(Some(Duration::from_millis(5))).unwrap();
+            assert!(ring.next_completion().is_none());
+            let bell = nix::sys::eventfd::EventFd::new().unwrap();
+            ring.poll_readable(bell.as_fd(), 1).unwrap();
+            ring.submit().unwrap();
+            bell.write(3).unwrap();
+            ring.submit_and_wait(Some(Duration::from_secs(10))).unwrap();
+            let mut seen = Vec::new();
             ring.reap(|user_data, _, _| seen.push(user_data));
-            if seen.contains(&1) {
-                return;
-            }
+            assert_eq!(seen, [1]);
         }
-        panic!("no completion of the poll: {seen:?}");
     }
 }

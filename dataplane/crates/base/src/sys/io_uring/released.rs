@@ -1,15 +1,17 @@
 //! Requests that only programs of earlier releases make. Those on files run on the kernel's worker threads.
+//! Without io_uring they fail with EOPNOTSUPP.
 
 use std::ffi::CString;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, IntoRawFd, OwnedFd};
 use std::sync::Arc;
 
+use io_uring::opcode;
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, FsyncFlags};
-use io_uring::{Probe, opcode};
 
 use super::in_flight::InFlightBuffer;
+use super::request::Request;
 use super::sockets::with_bytes;
 use super::{CoreRing, SharedBytes};
 
@@ -18,8 +20,8 @@ const PIECES_MAX: usize = 1024;
 /// Most bytes of one request. The kernel's limit is just below 2 GiB.
 const REQUEST_BYTES_MAX: usize = 1 << 30;
 
-fn on_a_worker(entry: Entry) -> Entry {
-    entry.flags(Flags::ASYNC)
+fn on_a_worker(entry: Entry) -> Request {
+    Request::Released(entry.flags(Flags::ASYNC))
 }
 
 impl CoreRing {
@@ -119,31 +121,30 @@ impl CoreRing {
 
     pub fn sync(&mut self, fd: BorrowedFd<'_>, data_only: bool, user_data: u64) -> io::Result<()> {
         let flags = if data_only { FsyncFlags::DATASYNC } else { FsyncFlags::empty() };
-        self.push(on_a_worker(opcode::Fsync::new(Fd(fd.as_raw_fd())).flags(flags).build()).user_data(user_data))
+        self.push(on_a_worker(opcode::Fsync::new(Fd(fd.as_raw_fd())).flags(flags).build()), user_data)
     }
 
     pub fn knows_truncate(&mut self) -> bool {
-        let mut probe = Probe::new();
-        self.ring.submitter().register_probe(&mut probe).is_ok() && probe.is_supported(opcode::Ftruncate::CODE)
+        self.supports(opcode::Ftruncate::CODE)
     }
 
     pub fn truncate(&mut self, fd: BorrowedFd<'_>, bytes: u64, user_data: u64) -> io::Result<()> {
-        self.push(on_a_worker(opcode::Ftruncate::new(Fd(fd.as_raw_fd()), bytes).build()).user_data(user_data))
+        self.push(on_a_worker(opcode::Ftruncate::new(Fd(fd.as_raw_fd()), bytes).build()), user_data)
     }
 
     pub fn close(&mut self, descriptor: OwnedFd, user_data: u64) -> io::Result<()> {
         let raw = descriptor.as_raw_fd();
-        self.push(on_a_worker(opcode::Close::new(Fd(raw)).build()).user_data(user_data))?;
+        self.push(on_a_worker(opcode::Close::new(Fd(raw)).build()), user_data)?;
         // The request owns it from here on.
         let _ = descriptor.into_raw_fd();
         Ok(())
     }
 
     pub fn poll_events(&mut self, fd: BorrowedFd<'_>, events: u32, user_data: u64) -> io::Result<()> {
-        self.push(opcode::PollAdd::new(Fd(fd.as_raw_fd()), events).multi(true).build().user_data(user_data))
+        self.push(Request::Released(opcode::PollAdd::new(Fd(fd.as_raw_fd()), events).multi(true).build()), user_data)
     }
 
     pub fn poll_remove(&mut self, poll_user_data: u64, user_data: u64) -> io::Result<()> {
-        self.push(opcode::PollRemove::new(poll_user_data).build().user_data(user_data))
+        self.push(Request::Released(opcode::PollRemove::new(poll_user_data).build()), user_data)
     }
 }

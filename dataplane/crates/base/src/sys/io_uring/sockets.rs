@@ -6,18 +6,15 @@ use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::AtomicU32;
 
-use io_uring::types::{CancelBuilder, Fd, Timespec};
-use io_uring::{Probe, opcode};
+use io_uring::opcode;
+use io_uring::types::{CancelBuilder, Timespec};
 
-use super::CoreRing;
 use super::in_flight::InFlightBuffer;
+use super::request::{BlockingCall, Request, SocketCall};
 use super::send_batch::Batch;
+use super::{CoreRing, Kernel};
 use crate::sys::net::socket_calls::address_bytes;
 
-/// `FUTEX2_SIZE_U32` without `FUTEX2_PRIVATE` (linux/futex.h): a shared 32-bit word.
-const FUTEX2_SHARED_U32: u32 = 2;
-/// `FUTEX_BITSET_MATCH_ANY`.
-const FUTEX_ANY: u64 = 0xFFFF_FFFF;
 /// How long a dropped ring waits for the kernel to complete its requests. Later their memory is never freed.
 const CANCEL_SECONDS: u64 = 1;
 
@@ -25,18 +22,17 @@ impl CoreRing {
     /// Accepts connections of `listener` until [`CoreRing::more`] is false. Each completion is one connection
     /// ([`CoreRing::take_descriptor`]).
     pub fn accept(&mut self, listener: BorrowedFd<'_>, user_data: u64) -> io::Result<()> {
-        let flags = libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
-        let entry = opcode::AcceptMulti::new(Fd(listener.as_raw_fd())).flags(flags).build();
-        self.push_with(InFlightBuffer::Accept, user_data, |_| entry).map_err(|(error, _)| error)
+        let request = Request::Socket(listener.as_raw_fd(), SocketCall::Accept);
+        self.push_with(InFlightBuffer::Accept, user_data, |_| request).map_err(|(error, _)| error)
     }
 
     /// Connects `socket` to `address`; the result is 0 or a negated errno.
     pub fn connect(&mut self, socket: BorrowedFd<'_>, address: &SocketAddr, user_data: u64) -> io::Result<()> {
         let (storage, bytes) = address_bytes(address);
-        let fd = Fd(socket.as_raw_fd());
+        let fd = socket.as_raw_fd();
         self.push_with(InFlightBuffer::Address(Box::new(storage)), user_data, |buffer| {
             let InFlightBuffer::Address(storage) = buffer else { unreachable!("an address") };
-            opcode::Connect::new(fd, std::ptr::from_ref(&**storage).cast(), bytes).build()
+            Request::Socket(fd, SocketCall::Connect { address: std::ptr::from_ref(&**storage).cast(), bytes })
         })
         .map_err(|(error, _)| error)
     }
@@ -53,13 +49,13 @@ impl CoreRing {
         max: usize,
         user_data: u64,
     ) -> Result<(), (io::Error, Vec<u8>)> {
-        let fd = Fd(socket.as_raw_fd());
+        let fd = socket.as_raw_fd();
         let max = max.min(bytes.capacity() - bytes.len());
         assert!(max > 0, "a receive needs spare capacity");
         self.push_with(InFlightBuffer::Receive(bytes), user_data, |buffer| {
             let InFlightBuffer::Receive(bytes) = buffer else { unreachable!("a receive") };
             let room = &mut bytes.spare_capacity_mut()[..max];
-            opcode::Recv::new(fd, room.as_mut_ptr().cast(), max as u32).build()
+            Request::Socket(fd, SocketCall::Receive { to: room.as_mut_ptr().cast(), bytes: max as u32 })
         })
         .map_err(with_bytes)
     }
@@ -76,13 +72,12 @@ impl CoreRing {
         part: Range<usize>,
         user_data: u64,
     ) -> Result<(), (io::Error, Vec<u8>)> {
-        let fd = Fd(socket.as_raw_fd());
+        let fd = socket.as_raw_fd();
         assert!(!part.is_empty() && part.end <= bytes.len(), "a send needs bytes");
         self.push_with(InFlightBuffer::Send(bytes), user_data, |buffer| {
             let InFlightBuffer::Send(bytes) = buffer else { unreachable!("a send") };
             let rest = &bytes[part];
-            let flags = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
-            opcode::Send::new(fd, rest.as_ptr(), rest.len() as u32).flags(flags).build()
+            Request::Socket(fd, SocketCall::Send { from: rest.as_ptr(), bytes: rest.len() as u32 })
         })
         .map_err(with_bytes)
     }
@@ -101,10 +96,10 @@ impl CoreRing {
         user_data: u64,
     ) -> Result<(), (io::Error, Box<Batch>)> {
         assert!(!batch.is_empty() && bytes_max > 0, "a send needs bytes");
-        let fd = Fd(socket.as_raw_fd());
+        let fd = socket.as_raw_fd();
         let pushed = self.push_with(InFlightBuffer::Batch(batch), user_data, |buffer| {
             let InFlightBuffer::Batch(batch) = buffer else { unreachable!("a batch") };
-            opcode::SendMsg::new(fd, batch.prepare(bytes_max)).flags(libc::MSG_NOSIGNAL as u32).build()
+            Request::Socket(fd, SocketCall::SendMessage(batch.prepare(bytes_max)))
         });
         pushed.map_err(|(error, buffer)| match buffer {
             Some(InFlightBuffer::Batch(batch)) => (error, batch),
@@ -121,47 +116,43 @@ impl CoreRing {
         &mut self,
         buffer: InFlightBuffer,
         user_data: u64,
-        build: impl FnOnce(&mut InFlightBuffer) -> io_uring::squeue::Entry,
+        build: impl FnOnce(&mut InFlightBuffer) -> Request,
     ) -> Result<(), (io::Error, Option<InFlightBuffer>)> {
         let key = self.in_flight.insert(user_data, buffer);
-        let entry = build(self.in_flight.buffer(key)).user_data(key);
-        self.push(entry).map_err(|error| (error, self.in_flight.take_back(key)))
+        let request = build(self.in_flight.buffer(key));
+        self.push(request, key).map_err(|error| (error, self.in_flight.take_back(key)))
     }
 
     /// Cancels the accept, connect, receive or send whose `user_data` is `request`. It completes with `ECANCELED`, unless it is
     /// already done. The cancellation itself completes with `user_data`. Returns false if there is no such request.
     pub fn cancel(&mut self, request: u64, user_data: u64) -> io::Result<bool> {
         let Some(key) = self.in_flight.key_of(request) else { return Ok(false) };
-        self.push(opcode::AsyncCancel::new(key).build().user_data(user_data))?;
+        self.push(Request::Cancel(key), user_data)?;
         Ok(true)
     }
 
     /// Completes once when `fd` is readable.
     pub fn poll_once(&mut self, fd: BorrowedFd<'_>, user_data: u64) -> io::Result<()> {
         self.waits = true;
-        let events = libc::POLLIN as u32;
-        self.push(opcode::PollAdd::new(Fd(fd.as_raw_fd()), events).build().user_data(user_data))
+        self.poll_raw_once(fd.as_raw_fd(), user_data)
     }
 
     /// As [`CoreRing::cancel`], for [`CoreRing::poll_once`] and [`CoreRing::futex_wait`].
     pub fn cancel_wait(&mut self, request: u64, user_data: u64) -> io::Result<()> {
-        self.push(opcode::AsyncCancel::new(request).build().user_data(user_data))
+        self.push(Request::Cancel(request), user_data)
     }
 
-    /// Whether this kernel can wait on a futex by io_uring (Linux 6.7). Otherwise a sleeping core wakes up to check the ring.
+    /// Whether it can wait on a futex: io_uring needs Linux 6.7. Otherwise a sleeping core wakes up to check the ring.
     pub fn knows_futex_wait(&mut self) -> bool {
-        let submitter = self.ring.submitter();
-        *self.futex_wait.get_or_insert_with(|| {
-            let mut probe = Probe::new();
-            submitter.register_probe(&mut probe).is_ok() && probe.is_supported(opcode::FutexWait::CODE)
-        })
+        let ask = || matches!(self.kernel, Kernel::Epoll(_)) || self.supports(opcode::FutexWait::CODE);
+        let knows = self.futex_wait.unwrap_or_else(ask);
+        *self.futex_wait.insert(knows)
     }
 
     /// Completes when another thread or process wakes the shared futex `word`. Completes at once with EAGAIN if its value is
-    /// not `expected`. The kernel only reads the word. If it is unmapped meanwhile, the wait may end.
+    /// not `expected`. The kernel only reads the word. The wait may also end early.
     pub fn futex_wait(&mut self, word: &AtomicU32, expected: u32, user_data: u64) -> io::Result<()> {
-        let entry = opcode::FutexWait::new(word.as_ptr(), u64::from(expected), FUTEX_ANY, FUTEX2_SHARED_U32);
-        self.push(entry.build().user_data(user_data))
+        self.push(Request::Blocking(BlockingCall::FutexWait { word: word.as_ptr(), expected }), user_data)
     }
 
     /// The bytes of the last completed receive or send. A second call returns `None`.
@@ -195,7 +186,12 @@ impl Drop for CoreRing {
         }
         let time = Timespec::new().sec(CANCEL_SECONDS);
         let _ = self.submit();
-        let _ = self.ring.submitter().register_sync_cancel(Some(time), CancelBuilder::any());
+        let Kernel::Uring(ring) = &self.kernel else {
+            // Closes accepted connections. With epoll the kernel has no memory of a request that waits.
+            while self.next_completion().is_some() {}
+            return;
+        };
+        let _ = ring.submitter().register_sync_cancel(Some(time), CancelBuilder::any());
         let _ = self.submit();
         while self.next_completion().is_some() {}
         if self.in_flight.len() > 0 {
