@@ -7,15 +7,16 @@
 #![no_main]
 #![feature(asm_experimental_arch)]
 
-use aya_ebpf::bindings::xdp_action;
-use aya_ebpf::helpers::{bpf_ktime_get_tai_ns, bpf_xdp_adjust_head};
+use aya_ebpf::bindings::{BPF_F_MMAPABLE, xdp_action};
+use aya_ebpf::helpers::{bpf_ktime_get_ns, bpf_ktime_get_tai_ns, bpf_xdp_adjust_head};
 use aya_ebpf::macros::{map, xdp};
-use aya_ebpf::maps::{HashMap, PerCpuArray, XskMap};
+use aya_ebpf::maps::{Array, HashMap, PerCpuArray, XskMap};
 use aya_ebpf::programs::XdpContext;
 use sluice_bpf_common::{
     CALL_RX_TIMESTAMP, GROUP_FRAGMENT, GROUP_REDIRECT, GROUPS_MAX, GroupKey, GroupKeyV6, METADATA_BYTES,
-    METADATA_MAGIC, METADATA_NIC_TIME, QUEUES_DEFAULT, REASON_SLOTS, Reason, STAMP_NIC, STAMP_OFF, STAMP_SOFTWARE,
-    TABLE_EMPTY, TABLE_SLOTS, counter_index, table_slot,
+    METADATA_MAGIC, METADATA_NIC_TIME, QUEUES_DEFAULT, REASON_SLOTS, Reason, SHARED_COUNTERS, SHARED_RELEASED,
+    SHARED_TAI_AHEAD, STAMP_MONOTONIC, STAMP_NIC, STAMP_OFF, STAMP_SOFTWARE, TABLE_EMPTY, TABLE_SLOTS, counter_index,
+    table_slot,
 };
 
 #[map]
@@ -29,6 +30,9 @@ static SOCKETS: XskMap = XskMap::with_max_entries(QUEUES_DEFAULT, 0);
 
 #[map]
 static COUNTERS: PerCpuArray<u64> = PerCpuArray::with_max_entries(QUEUES_DEFAULT * REASON_SLOTS, 0);
+
+#[map]
+static SHARED: Array<u64> = Array::with_max_entries(SHARED_COUNTERS + QUEUES_DEFAULT * REASON_SLOTS, BPF_F_MMAPABLE);
 
 /// Set by the loader; the verifier then removes the branches that are not taken.
 #[unsafe(no_mangle)]
@@ -86,9 +90,12 @@ pub fn sluice_frags(context: XdpContext) -> u32 {
 fn steer(context: &XdpContext) -> u32 {
     // SAFETY: the kernel hands the program a valid xdp_md, and `ctx` points to it for the whole call.
     let queue = unsafe { (*context.ctx).rx_queue_index };
-    match classify(context) {
-        Reason::Redirected => redirect(context, queue),
-        other => pass(queue, other),
+    let reason = classify(context);
+    // SAFETY: as a frozen read-only global, STAMP never changes while the program runs.
+    let stamp_by = unsafe { core::ptr::read_volatile(&raw const STAMP) };
+    match reason {
+        Reason::Redirected => redirect(context, queue, stamp_by),
+        other => pass(queue, other, stamp_by),
     }
 }
 
@@ -191,12 +198,18 @@ fn wanted_v6(key: &GroupKeyV6) -> u32 {
 /// Reads the clock first, so that the timestamp is as early as it can be. Looks up the socket next. The frame grows only
 /// once its redirect is certain, so a frame that stays with the kernel is unchanged.
 #[inline(always)]
-fn redirect(context: &XdpContext, queue: u32) -> u32 {
-    // SAFETY: as a frozen read-only global, STAMP never changes while the program runs.
-    let stamp_by = unsafe { core::ptr::read_volatile(&raw const STAMP) };
+fn redirect(context: &XdpContext, queue: u32, stamp_by: u32) -> u32 {
     let stamping = stamp_by != STAMP_OFF;
     let nic_ns = if stamp_by == STAMP_NIC { nic_time(context) } else { 0 };
     let (time_ns, whose) = match nic_ns {
+        0 if stamp_by == STAMP_MONOTONIC => {
+            // SAFETY: the helper takes no argument.
+            let monotonic_ns = unsafe { bpf_ktime_get_ns() };
+            if shared(SHARED_RELEASED) != 0 {
+                return pass(queue, Reason::NoSocket, stamp_by);
+            }
+            (monotonic_ns.wrapping_add(shared(SHARED_TAI_AHEAD)), 0)
+        }
         // SAFETY: the helper takes no argument.
         0 if stamping => (unsafe { bpf_ktime_get_tai_ns() }, 0),
         _ => (nic_ns, METADATA_NIC_TIME),
@@ -204,13 +217,19 @@ fn redirect(context: &XdpContext, queue: u32) -> u32 {
     match SOCKETS.redirect(queue, 0) {
         Ok(action) => {
             if stamping && !stamp(context, queue | whose, time_ns) {
-                count(queue, Reason::MetadataFailed);
+                count(queue, Reason::MetadataFailed, stamp_by);
             }
-            count(queue, Reason::Redirected);
+            count(queue, Reason::Redirected, stamp_by);
             action
         }
-        Err(_) => pass(queue, Reason::NoSocket),
+        Err(_) => pass(queue, Reason::NoSocket, stamp_by),
     }
+}
+
+#[inline(always)]
+fn shared(index: u32) -> u64 {
+    // SAFETY: an aligned word of the map, which user space writes with one store.
+    SHARED.get_ptr(index).map_or(0, |word| unsafe { word.read_volatile() })
 }
 
 /// When the NIC received the frame, by its own clock; 0 where it does not say.
@@ -266,14 +285,19 @@ fn stamp(context: &XdpContext, queue: u32, time_ns: u64) -> bool {
 }
 
 #[inline(always)]
-fn pass(queue: u32, reason: Reason) -> u32 {
-    count(queue, reason);
+fn pass(queue: u32, reason: Reason, stamp_by: u32) -> u32 {
+    count(queue, reason, stamp_by);
     xdp_action::XDP_PASS
 }
 
 #[inline(always)]
-fn count(queue: u32, reason: Reason) {
-    if let Some(counter) = COUNTERS.get_ptr_mut(counter_index(queue, reason)) {
+fn count(queue: u32, reason: Reason, stamp_by: u32) {
+    if stamp_by == STAMP_MONOTONIC {
+        if let Some(counter) = SHARED.get_ptr_mut(SHARED_COUNTERS + counter_index(queue, reason)) {
+            // SAFETY: an aligned word of the map. In the generic path several CPUs can serve one queue, so the addition is atomic.
+            unsafe { core::arch::asm!("lock *(u64 *)({at} + 0) += {one}", at = in(reg) counter, one = in(reg) 1_u64) };
+        }
+    } else if let Some(counter) = COUNTERS.get_ptr_mut(counter_index(queue, reason)) {
         // SAFETY: the slot belongs to this CPU, and the program does not nest on a CPU.
         unsafe { *counter += 1 };
     }

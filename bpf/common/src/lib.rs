@@ -11,6 +11,18 @@ pub const MAP_GROUPS_V6: &str = "GROUPS_V6";
 pub const MAP_SOCKETS: &str = "SOCKETS";
 /// Name of the per-CPU array of counters, indexed by [`counter_index`].
 pub const MAP_COUNTERS: &str = "COUNTERS";
+/// Name of the array of 64-bit words that user space maps. The program uses it only with [`STAMP_MONOTONIC`].
+#[doc(hidden)]
+pub const MAP_SHARED: &str = "SHARED";
+/// Index in [`MAP_SHARED`] of TAI minus the monotonic clock, in ns.
+#[doc(hidden)]
+pub const SHARED_TAI_AHEAD: u32 = 0;
+/// Index in [`MAP_SHARED`] of a word that is not 0 once the sockets must get no more frames.
+#[doc(hidden)]
+pub const SHARED_RELEASED: u32 = 1;
+/// Index in [`MAP_SHARED`] of the counters, which replace [`MAP_COUNTERS`]. They begin on their own cache line.
+#[doc(hidden)]
+pub const SHARED_COUNTERS: u32 = 8;
 /// Name of the global variable that selects the timestamps: a `STAMP_…` value.
 pub const GLOBAL_STAMP: &str = "STAMP";
 /// Name of the global table of IPv4 destinations that the program finds without a map: [`TABLE_SLOTS`] × [`GroupKey`].
@@ -23,6 +35,9 @@ pub const STAMP_OFF: u32 = 0;
 pub const STAMP_SOFTWARE: u32 = 1;
 /// The NIC's timestamp of the frame, or the kernel's clock if it has none. The loader must have resolved [`CALL_RX_TIMESTAMP`].
 pub const STAMP_NIC: u32 = 2;
+/// For kernels before 6.1, which lack the TAI helper: the monotonic clock plus [`SHARED_TAI_AHEAD`].
+#[doc(hidden)]
+pub const STAMP_MONOTONIC: u32 = 3;
 /// Placeholder for the kernel function `bpf_xdp_metadata_rx_timestamp`. Each kernel has another number for this function, and the
 /// loader writes it here. No kernel has a helper with the number below. The verifier checks the call only with [`STAMP_NIC`].
 pub const CALL_RX_TIMESTAMP: i32 = 0x534c_0001;

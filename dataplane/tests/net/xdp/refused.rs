@@ -11,12 +11,12 @@ use std::time::Duration;
 use serde_json::Value;
 use sluice::sys::clock;
 use sluice::sys::net::interface::{Interface, choose_frames};
-use sluice::sys::xdp::program::{Destination, METADATA_BYTES, NO_ROOM, OBJECT, XdpProgram, XdpSettings};
+use sluice::sys::xdp::program::{Destination, METADATA_BYTES, NO_ROOM, OBJECT, Reason, XdpProgram, XdpSettings};
 use sluice::sys::xdp::socket::{XskQueue, XskSettings};
 use sluice::units::AreaId;
 use tracing::Level;
 
-use crate::appliance::{Config, Publisher, Run, check_sent, check_store, emitted, queues, workspace};
+use crate::appliance::{Config, Publisher, Run, check_sent, check_store, done, emitted, queues, workspace};
 use crate::support::command::tied_program;
 use crate::support::frames::Udp;
 use crate::support::netns::{self, Raw, Veth};
@@ -27,6 +27,7 @@ const PORT: u16 = 10_378;
 // Helper numbers, linux/bpf.h.
 const MAP_LOOKUP: u8 = 1;
 const ADJUST_HEAD: u8 = 44;
+const TAI_CLOCK: u8 = 208;
 /// `bpf_skb_store_bytes`: for programs on an sk_buff alone.
 const FORBIDDEN: u8 = 9;
 
@@ -87,6 +88,18 @@ fn settings() -> XdpSettings {
     XdpSettings { destinations, stamp: true, ..XdpSettings::default() }
 }
 
+fn small_queue(interface: &Interface) -> XskQueue {
+    let frames = choose_frames(interface, None, None).expect("a possible MTU");
+    let small = XskSettings {
+        frame_count: 256,
+        fill_ring: 64,
+        receive_ring: 64,
+        huge_pages: false,
+        ..XskSettings::new(0, AreaId(0), frames)
+    };
+    XskQueue::open(interface, &small).expect("a free queue")
+}
+
 #[test]
 fn a_kernel_that_refuses_timestamps_still_captures_every_frame() {
     netns::run(|| {
@@ -97,15 +110,7 @@ fn a_kernel_that_refuses_timestamps_still_captures_every_frame() {
         let reason = program.no_timestamps().expect("a reason").to_owned();
         assert!(reason.contains("skb_store_bytes") && !reason.contains('\n'), "{reason}");
 
-        let frames = choose_frames(&inside, None, None).expect("a possible MTU");
-        let small = XskSettings {
-            frame_count: 256,
-            fill_ring: 64,
-            receive_ring: 64,
-            huge_pages: false,
-            ..XskSettings::new(0, AreaId(0), frames)
-        };
-        let mut queue = XskQueue::open(&inside, &small).expect("a free queue");
+        let mut queue = small_queue(&inside);
         program.insert_socket(0, queue.fd()).expect("a queue of the interface");
         program.attach().expect("attaches on veth");
         let sender = Raw::sender(&veth.outside);
@@ -199,6 +204,55 @@ fn run_captures_where_the_kernel_refuses_timestamps() {
 #[test]
 fn run_captures_where_the_driver_leaves_no_room_for_timestamps() {
     captures_without_timestamps(&object_without_room(), NO_ROOM, 10);
+}
+
+#[test]
+fn run_captures_with_timestamps_as_on_linux_5_15() {
+    netns::run(|| {
+        let folder = workspace();
+        let veth = Veth::new("v", 2, 1500);
+        let config = Config { sides: vec![&veth.inside], ..Config::default() }.write(folder.path());
+        let program = sluice_with(&object_without(TAI_CLOCK), folder.path());
+        let refuse = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/support/refuse.py");
+        let arguments = ["EINVAL", program.to_str().expect("text"), "run", config, "--report", "report.json"];
+        let run = Run::spawn(folder.path(), tied_program(&refuse, folder.path(), &arguments));
+        let sender = Raw::sender(&veth.outside);
+        let mut publisher = Publisher::new(9, 60);
+        let before = clock::utc_ns();
+        (0..10).for_each(|_| sender.send(&publisher.frame(1)));
+        run.until("captured with epoll", |status| emitted(status) == 10 && status["process"]["io_backend"] == "epoll");
+        let sent = before..clock::utc_ns();
+        until("the backend in the log", || (run.log().matches("I/O backend: epoll").count() == 1).then_some(()));
+        let report = run.stop();
+        assert_eq!(queues(&report, &veth.inside, "unstamped"), 0);
+        check_sent(&report, &veth, 10);
+        check_store(&report, folder.path());
+        let rows = done(folder.path(), &["store", "query", "store", "--format", "jsonl"]);
+        let parsed = rows.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+        let times = parsed.filter(|row| row["kind"] == "message").filter_map(|row| row["capture_ns"].as_i64());
+        assert_eq!(times.filter(|time_ns| sent.contains(time_ns)).count(), 10, "{sent:?}: {rows}");
+    });
+}
+
+#[test]
+fn the_monotonic_clock_gives_the_same_timestamps_as_the_tai_clock() {
+    netns::run(|| {
+        let veth = Veth::new("v", 1, 1500);
+        let inside = Interface::find(&veth.inside).expect("just made");
+        let mut program = XdpProgram::load_object(&object_without(TAI_CLOCK), &inside, settings()).expect("loads");
+        assert_eq!(program.no_timestamps(), None);
+        let queue = small_queue(&inside);
+        program.insert_socket(0, queue.fd()).expect("a queue of the interface");
+        let frame = Udp::to(GROUP, PORT, &[7; 40]).frame();
+        for _ in 0..100 {
+            let before = clock::tai_ns();
+            let left = program.test_run(&frame, 0).expect("runs").frame;
+            let during = before..=clock::tai_ns();
+            let time_ns = i64::from_ne_bytes(left[..8].try_into().expect("8 bytes"));
+            assert!(during.contains(&time_ns), "{time_ns} in {during:?}");
+        }
+        assert_eq!(program.queue_counters(0).expect("readable").get(Reason::Redirected), 100);
+    });
 }
 
 #[test]

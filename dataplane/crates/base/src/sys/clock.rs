@@ -86,6 +86,20 @@ pub fn tai_offset_seconds() -> i32 {
     discipline().map_or_else(|_| tai_offset_by_the_clocks(), |discipline| discipline.tai_offset_s)
 }
 
+/// `CLOCK_TAI` − `CLOCK_MONOTONIC` in ns, exactly. It changes only when the clock or its TAI offset is set.
+#[cfg(feature = "capture")]
+pub(crate) fn tai_minus_monotonic_ns() -> i64 {
+    // The coarse clocks stand still between two ticks, so the time between the readings adds no error.
+    loop {
+        let tai_offset_s = tai_offset_seconds();
+        let monotonic_ns = read(libc::CLOCK_MONOTONIC_COARSE);
+        let utc_ns = read(libc::CLOCK_REALTIME_COARSE);
+        if monotonic_ns == read(libc::CLOCK_MONOTONIC_COARSE) && tai_offset_s == tai_offset_seconds() {
+            return utc_ns - monotonic_ns + i64::from(tai_offset_s) * 1_000_000_000;
+        }
+    }
+}
+
 /// Longest valid time between two readings of the wall clock around one of TAI: an offset is whole
 /// seconds, so that a tenth is far from the next one.
 const READINGS_APART_NS_MAX: i64 = 100_000_000;

@@ -208,14 +208,14 @@ impl Mapping {
         }
     }
 
-    /// Loads every page into memory. Before kernel 5.14 it reads one byte of each.
+    /// Loads every page into memory. Before kernel 5.14, or if a filter refuses the advice, it reads one word of each.
     pub(super) fn populate(&self) -> io::Result<()> {
         let advice = if self.0.writable { libc::MADV_POPULATE_WRITE } else { libc::MADV_POPULATE_READ };
         match self.advise(advice) {
-            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
+            Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EPERM | libc::ENOSYS)) => {
                 let words = self.read_words(0, self.0.bytes / 8);
                 for word in words.iter().step_by(PAGE_BYTES / 8) {
-                    word.load(Ordering::Relaxed);
+                    std::hint::black_box(word.load(Ordering::Relaxed));
                 }
                 Ok(())
             }

@@ -108,7 +108,7 @@ pub enum BpfError {
     #[error("XDP program: {0}")]
     Object(String),
     #[doc(hidden)] // For programs of earlier releases.
-    #[error("interface {interface:?}: the kernel gave no BPF link: kernel 6.1 or later is needed")]
+    #[error("interface {interface:?}: the kernel gave no BPF link: kernel 5.10 or later is needed")]
     NoLink { interface: String },
     /// The kernel refused otherwise.
     #[error("{what}: {source}")]
@@ -174,7 +174,7 @@ pub(super) fn not_loaded(source: io::Error, verifier_log: &str) -> BpfError {
     }
     let cause = refusal(&source, verifier_log);
     BpfError::Object(format!(
-        "the kernel refuses it: {cause}: use your distribution's own kernel, 6.1 or newer; \
+        "the kernel refuses it: {cause}: use your distribution's own kernel, 5.10 or newer; \
          SLUICE_LOG=sluice=debug shows the verifier's log"
     ))
 }
@@ -243,7 +243,7 @@ pub fn lacking_capabilities() -> Option<String> {
 /// The same for a call that the kernel has refused.
 pub(crate) fn missing_capabilities() -> String {
     lacking_capabilities()
-        .unwrap_or_else(|| "no capability (a seccomp filter or a security module refuses the call)".into())
+        .unwrap_or_else(|| "no capability (a seccomp filter or a security module refuses the call; before Linux 5.11, so does a low \"ulimit -l\")".into())
 }
 
 #[cfg(test)]
@@ -267,7 +267,7 @@ mod tests {
         let log = "1: (85) call x#9\nunknown func x#9\nprocessed 2 insns\n";
         let text = not_loaded(io::Error::from_raw_os_error(libc::EINVAL), log).to_string();
         assert!(!text.contains('\n'), "{text}");
-        for part in ["\"unknown func x#9\" (Invalid argument", "6.1 or newer", "SLUICE_LOG=sluice=debug"] {
+        for part in ["\"unknown func x#9\" (Invalid argument", "5.10 or newer", "SLUICE_LOG=sluice=debug"] {
             assert!(text.contains(part), "{part}: {text}");
         }
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use sd_notify::NotifyState;
 
-use super::{BpfError, Reason, XdpMode, XdpProgram, counter_index, link};
+use super::{BpfError, Reason, XdpMode, XdpProgram, link};
 use crate::sys::net::interface::{Interface, XdpAttached};
 
 /// Start of our descriptors' names in the service manager's store: `xdp-3`, `xdp-3-frags`.
@@ -138,19 +138,16 @@ impl XdpProgram {
     /// Removes the sockets from the program, which stays attached. From now on it passes every frame to the kernel.
     pub(super) fn release_sockets(&mut self) {
         self.released = Some(self.no_socket_counts());
+        self.shared.iter().for_each(|shared| shared.set_released(true));
         for queue in (0..self.inserted.len() as u32).filter(|queue| self.inserted[*queue as usize]) {
-            // Fails only if the socket is closed already. Then the kernel has removed it.
+            // Fails if the socket is closed, and so removed already. An old kernel can refuse it, but has the shared word.
             let _ = self.sockets.unset(queue);
         }
     }
 
     /// The program's counter `no_socket` of every queue.
     pub(super) fn no_socket_counts(&self) -> Vec<u64> {
-        let no_socket = |queue| {
-            let counted = self.counters.get(&counter_index(queue, Reason::NoSocket), 0);
-            counted.map_or(0, |per_cpu| per_cpu.iter().sum())
-        };
-        (0..self.inserted.len() as u32).map(no_socket).collect()
+        (0..self.inserted.len() as u32).map(|queue| self.counted(queue, Reason::NoSocket).unwrap_or(0)).collect()
     }
 
     /// Frames without a socket among those that were `counted`. Frames before the start and after the end of the capture are not

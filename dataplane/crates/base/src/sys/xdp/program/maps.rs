@@ -8,11 +8,12 @@ use aya::programs::{ProgramError, Xdp};
 use aya::{Ebpf, EbpfLoader, VerifierLogLevel};
 use sluice_bpf_common::{
     GLOBAL_FACTOR, GLOBAL_STAMP, GLOBAL_TABLE, GROUP_FRAGMENT, GROUP_REDIRECT, GROUPS_MAX, GroupKey, GroupKeyV6,
-    MAP_COUNTERS, MAP_GROUPS, MAP_GROUPS_V6, MAP_SOCKETS, PROGRAM, PROGRAM_FRAGS, REASON_SLOTS, STAMP_OFF,
-    STAMP_SOFTWARE, TABLE_EMPTY, TABLE_SLOTS, group_key, group_key_v6, table_slot,
+    MAP_COUNTERS, MAP_GROUPS, MAP_GROUPS_V6, MAP_SHARED, MAP_SOCKETS, PROGRAM, PROGRAM_FRAGS, REASON_SLOTS,
+    STAMP_MONOTONIC, STAMP_OFF, STAMP_SOFTWARE, TABLE_EMPTY, TABLE_SLOTS, group_key, group_key_v6, table_slot,
 };
 
 use super::error::{BpfError, is_verdict, load_error, map_error, program_error, refusal};
+use super::shared::{self, SharedWords};
 use super::{Destination, XdpSettings};
 
 /// The entries of the two maps of groups.
@@ -92,26 +93,39 @@ pub(super) struct MapSizes<'a> {
     pub(super) table: &'a Table,
 }
 
-/// Loads the program. Where the kernel refuses it, loads it without timestamps, and returns the kernel's reason too.
+pub(super) struct Loaded {
+    pub(super) ebpf: Ebpf,
+    /// If the program reads the monotonic clock.
+    pub(super) shared: Option<SharedWords>,
+    /// The kernel's reason against timestamps.
+    pub(super) no_timestamps: Option<String>,
+}
+
+/// Loads the program with the first clock that the kernel accepts: TAI, the monotonic one, or none.
 ///
-/// The switch is a constant for the verifier, which therefore does not check the disabled branch.
-pub(super) fn load_program(
-    object: &[u8],
-    sizes: MapSizes<'_>,
-    settings: &XdpSettings,
-) -> Result<(Ebpf, Option<String>), BpfError> {
+/// The switch is a constant for the verifier, which therefore does not check the disabled branches.
+pub(super) fn load_program(object: &[u8], sizes: MapSizes<'_>, settings: &XdpSettings) -> Result<Loaded, BpfError> {
     let name = program_name(settings);
-    let mut ebpf = load_maps(object, sizes, if settings.stamp { STAMP_SOFTWARE } else { STAMP_OFF })?;
-    let reason = match xdp(&mut ebpf, name)?.load() {
-        Ok(()) => return Ok((ebpf, None)),
-        Err(ProgramError::LoadError { io_error, verifier_log }) if settings.stamp && is_verdict(&io_error) => {
-            format!("the kernel answers {}", refusal(&io_error, &verifier_log.to_string()))
+    let mut no_timestamps = None;
+    for stamp in [STAMP_SOFTWARE, STAMP_MONOTONIC].into_iter().filter(|_| settings.stamp) {
+        let mut ebpf = load_maps(object, sizes, stamp)?;
+        match xdp(&mut ebpf, name)?.load() {
+            Ok(()) if stamp == STAMP_SOFTWARE => return Ok(Loaded { ebpf, shared: None, no_timestamps: None }),
+            Ok(()) => {
+                let failed =
+                    |source| BpfError::Kernel { what: "sharing the clock with the XDP program".into(), source };
+                let shared = SharedWords::new(&take(&mut ebpf, MAP_SHARED)?, sizes.queues).map_err(failed)?;
+                return Ok(Loaded { ebpf, shared: Some(shared), no_timestamps: None });
+            }
+            Err(ProgramError::LoadError { io_error, verifier_log }) if is_verdict(&io_error) => {
+                no_timestamps = Some(format!("the kernel answers {}", refusal(&io_error, &verifier_log.to_string())));
+            }
+            Err(error) => return Err(program_error(error)),
         }
-        Err(error) => return Err(program_error(error)),
-    };
+    }
     let mut ebpf = load_maps(object, sizes, STAMP_OFF)?;
     xdp(&mut ebpf, name)?.load().map_err(program_error)?;
-    Ok((ebpf, Some(reason)))
+    Ok(Loaded { ebpf, shared: None, no_timestamps })
 }
 
 /// Creates the object's maps with the given `sizes`, and sets its switch.
@@ -123,6 +137,7 @@ pub(super) fn load_maps(object: &[u8], sizes: MapSizes<'_>, stamp: u32) -> Resul
     // No statistics: they would follow the reason of a refusal, and their lines differ between kernels.
     loader.verifier_log_level(VerifierLogLevel::DEBUG);
     loader.map_max_entries(MAP_SOCKETS, queues).map_max_entries(MAP_COUNTERS, queues * REASON_SLOTS);
+    loader.map_max_entries(MAP_SHARED, shared::word_count(queues));
     // A map needs memory for all entries at once, and cannot have 0 entries.
     loader.map_max_entries(MAP_GROUPS_V6, sizes.groups_v6.max(1) as u32);
     loader.override_global(GLOBAL_STAMP, &stamp, true);

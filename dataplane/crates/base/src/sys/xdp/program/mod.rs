@@ -13,6 +13,7 @@ mod kept;
 mod link;
 mod maps;
 mod native;
+mod shared;
 
 use std::fmt;
 use std::io;
@@ -30,8 +31,11 @@ pub use self::error::{BpfError, lacking_capabilities};
 use self::error::{map_error, program_error};
 pub use self::kept::{KeptLinks, is_own_program};
 use self::link::{BPF_ENABLE_STATS, BPF_STATS_RUN_TIME, bpf, driver_reason, remove_program};
-use self::maps::{MapSizes, Table, fill_groups, group_entries, load_maps, load_program, program_name, take, xdp};
+use self::maps::{
+    Loaded, MapSizes, Table, fill_groups, group_entries, load_maps, load_program, program_name, take, xdp,
+};
 use self::native::NativeRefusal;
+use self::shared::SharedWords;
 use crate::sys::net::interface::{Interface, XdpAttached};
 
 /// The object that `cargo xtask bpf` built, as `bpf/sluice.bpf.toml` names it.
@@ -175,6 +179,8 @@ pub struct XdpProgram {
     before_sockets: Vec<u64>,
     sockets: XskMap<MapData>,
     counters: PerCpuArray<MapData, u64>,
+    /// Only on kernels before 6.1.
+    shared: Option<SharedWords>,
     inserted: Vec<bool>,
     no_timestamps: Option<String>,
     native_refusal: Option<String>,
@@ -202,17 +208,12 @@ impl XdpProgram {
         let queues = interface.rx_queues_max;
         // Before any map is taken out: the program holds its maps from here on.
         let sizes = MapSizes { queues, groups_v6: groups.v6.len(), table: &Table::new(&groups) };
-        let (mut ebpf, bound, no_timestamps) = match settings.nic_time {
-            true => {
-                let ebpf = load_maps(object, sizes, STAMP_NIC)?;
-                let program = bound::load(object, &ebpf, program_name(&settings), interface)?;
-                (ebpf, Some(program), None)
-            }
-            false => {
-                let (ebpf, no_timestamps) = load_program(object, sizes, &settings)?;
-                (ebpf, None, no_timestamps)
-            }
+        let Loaded { mut ebpf, shared, no_timestamps } = match settings.nic_time {
+            true => Loaded { ebpf: load_maps(object, sizes, STAMP_NIC)?, shared: None, no_timestamps: None },
+            false => load_program(object, sizes, &settings)?,
         };
+        let bound =
+            settings.nic_time.then(|| bound::load(object, &ebpf, program_name(&settings), interface)).transpose()?;
         fill_groups(&mut ebpf, &groups)?;
         let sockets = XskMap::try_from(take(&mut ebpf, MAP_SOCKETS)?).map_err(map_error)?;
         let counters = PerCpuArray::try_from(take(&mut ebpf, MAP_COUNTERS)?).map_err(map_error)?;
@@ -226,6 +227,7 @@ impl XdpProgram {
             before_sockets: Vec::new(),
             sockets,
             counters,
+            shared,
             inserted: vec![false; queues as usize],
             no_timestamps,
             native_refusal: None,
@@ -251,6 +253,7 @@ impl XdpProgram {
         };
         self.sockets.set(queue, socket, 0).map_err(map_error)?;
         *inserted = true;
+        self.shared.iter().for_each(|shared| shared.set_released(false));
         Ok(())
     }
 
@@ -335,8 +338,7 @@ impl XdpProgram {
     /// Queues from `first` on that took a feed's frames without a socket to hand them to: (queue, frames).
     pub fn without_socket(&self, first: u32) -> Vec<(u32, u64)> {
         let count = |queue| {
-            let per_cpu = self.counters.get(&counter_index(queue, Reason::NoSocket), 0).ok()?;
-            let frames = self.without_released(queue, per_cpu.iter().sum());
+            let frames = self.without_released(queue, self.counted(queue, Reason::NoSocket).ok()?);
             (frames > 0).then_some((queue, frames))
         };
         (first..self.interface.rx_queues_max).filter_map(count).collect()
@@ -345,13 +347,20 @@ impl XdpProgram {
     pub fn queue_counters(&self, queue: u32) -> Result<QueueCounters, BpfError> {
         let mut counters = QueueCounters::default();
         for reason in Reason::ALL {
-            let per_cpu = self.counters.get(&counter_index(queue, reason), 0).map_err(map_error)?;
-            counters.counts[reason as usize] = per_cpu.iter().sum();
+            counters.counts[reason as usize] = self.counted(queue, reason)?;
         }
         let no_socket = self.without_released(queue, counters.get(Reason::NoSocket));
         counters.counts[Reason::Passed as usize] += counters.get(Reason::NoSocket) - no_socket;
         counters.counts[Reason::NoSocket as usize] = no_socket;
         Ok(counters)
+    }
+
+    fn counted(&self, queue: u32, reason: Reason) -> Result<u64, BpfError> {
+        let index = counter_index(queue, reason);
+        match self.shared.as_ref().and_then(|shared| shared.counter(index)) {
+            Some(count) => Ok(count),
+            None => Ok(self.counters.get(&index, 0).map_err(map_error)?.iter().sum()),
+        }
     }
 
     /// Runs the program once on `frame` (14 bytes at least) as if received on `queue`, without a NIC

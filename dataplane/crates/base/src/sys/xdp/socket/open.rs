@@ -309,7 +309,9 @@ pub(super) fn set_busy_poll(fd: RawFd, busy_poll: BusyPoll) -> io::Result<()> {
             libc::setsockopt(fd, libc::SOL_SOCKET, option, (&raw const value).cast(), bytes)
         };
         if result != 0 {
-            return Err(io::Error::last_os_error());
+            let error = io::Error::last_os_error();
+            let is_unknown = error.raw_os_error() == Some(libc::ENOPROTOOPT);
+            return Err(if is_unknown { io::Error::other("it needs Linux 5.11: remove busy_poll") } else { error });
         }
     }
     Ok(())
