@@ -867,6 +867,26 @@ groups:
             does not rise either, check the ledger node; for a relay, check the upstream server.
           runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-ledgers
 
+      - alert: SluiceLedgerNodeFailed
+        expr: sluice_ledger_node_failed == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "the ledger node on {{ $labels.instance }} has failed ({{ $labels.reason }})"
+          description: >-
+            Subscribers have received no new ledger since then. First open /healthz: it has the node's own words.
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-ledgers
+
+      - alert: SluiceLedgerNotBegun
+        expr: sluice_health_reasons{reason="ledger_not_begun"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "no ledger has come on {{ $labels.instance }} since its start"
+          description: >-
+            A node's first catch-up can take hours, so do not restart it. First check its progress in the log.
+          runbook: /usr/share/doc/sluice/docs/troubleshoot.md#no-ledgers
+
       - alert: SluiceLedgerUpstreamLost
         expr: sluice_ledger_relay_connected == 0
         for: 1m

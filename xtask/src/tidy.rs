@@ -185,6 +185,7 @@ fn is_pure(inside: &str) -> bool {
         "ledger/encode/item",
         "ledger/encode/message",
         "ledger/encode/policy",
+        "ledger/node/words",
         "ledger/pacing",
         "ledger/pool",
         "ledger/server/flows",

@@ -6,13 +6,13 @@ use crate::config::{self, Config, LedgerSource};
 /// Descriptors of a process without a job: standard streams, signals, network links, the control server with a client, the log and
 /// the resolver. The same number again is for files that the C library opens for a moment.
 const DESCRIPTORS_OF_NOTHING: u64 = 32;
-/// Of a core: its doorbell and its io_uring.
-const DESCRIPTORS_OF_A_CORE: u64 = 2;
+/// Of a core: its doorbell, and its io_uring or two for epoll.
+const DESCRIPTORS_OF_A_CORE: u64 = 3;
 /// Of an interface: program, link, maps, memberships, the filter.
 const DESCRIPTORS_OF_AN_INTERFACE: u64 = 12;
 /// Of a feed: the doorbell of its losses, its ring.
 const DESCRIPTORS_OF_A_FEED: u64 = 4;
-/// Of a store: its lock, the segment that is written, the next, the one that is sealed, a directory that is listed.
+/// Of a store: its two locks, the segment that is written, the next, the one that is sealed, a directory that is listed.
 /// Of its manifest: three segments that wait, and the old and the new spans.
 const DESCRIPTORS_OF_A_STORE: u64 = 12;
 /// Of an upload: the segment, the record, four connections, and the runtime of the client. A command needs fewer.
@@ -100,8 +100,8 @@ pub(crate) fn connections(config: &Config) -> u64 {
     rings.chain(ledgers).sum()
 }
 
-/// The names of the process's own threads. The kernel adds io workers, at most two for each core. A mirror adds one when it has
-/// made its ring.
+/// The names of the process's own threads. A store's core adds at most four io workers. A mirror adds one when it has made its
+/// ring. Without io_uring each served ring adds one, and before Linux 6.1 each interface does.
 pub fn threads(config: &Config) -> Vec<String> {
     let config = &config.in_parts();
     let working = config.cores.iter().map(|core| core.name.as_str()).filter(|core| config::has_work(config, core));
@@ -128,14 +128,15 @@ pub fn threads(config: &Config) -> Vec<String> {
             threads.extend((2..=watched).map(|upstream| format!("resolver of upstream {upstream}")));
             threads.extend((1..=watched).map(|upstream| format!("watch of upstream {upstream}")));
         }
-        Some(LedgerSource::Captive) => threads.push("watcher of the node's program".into()),
+        Some(LedgerSource::Captive | LedgerSource::Pipe) => {
+            threads.extend(["reader of the node's log", "supervisor of the node"].map(String::from));
+        }
         _ => {}
     }
     let is_gated = |serve: &&config::LedgerServe| {
         !matches!(serve.source, LedgerSource::Synthetic | LedgerSource::Follow) && !serve.renumber()
     };
     threads.extend(config.ledger.serve.iter().filter(is_gated).map(|_| "referee of ledgers".to_string()));
-    threads.extend(config.restarts_node().then(|| "restarter of the node".to_string()));
     let has_token =
         |serve: &&config::LedgerServe| serve.source == LedgerSource::Follow && serve.upstream_token_file.is_some();
     threads.extend(config.ledger.serve.iter().filter(has_token).map(|_| "reader of the token".to_string()));

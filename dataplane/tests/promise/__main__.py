@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
+import node_events  # noqa: F401 (it adds its events to the list)
 import seeded
 from events import ACTIONS
 from host import Host

@@ -27,7 +27,8 @@ Action = Callable[[Trial, Random], None]
 ACTIONS: dict[str, Action] = {}
 
 
-def _event(action: Action) -> Action:
+def event(action: Action) -> Action:
+    """Add an event to the list."""
     ACTIONS[action.__name__] = action
     return action
 
@@ -45,7 +46,7 @@ def _with_subscriber(trial: Trial, per_second: int) -> None:
     subscriber.kill()
 
 
-def _add_segments(trial: Trial, count: int, size: int = 2000) -> None:
+def add_segments(trial: Trial, count: int, size: int = 2000) -> None:
     """Write at least this many short segments."""
     if trial.keys.retention != 400 or trial.may_overrun:
         trial.keys = replace(trial.keys, retention=400, backlog_bytes="1GiB")
@@ -54,7 +55,7 @@ def _add_segments(trial: Trial, count: int, size: int = 2000) -> None:
     trial.settle()
 
 
-@_event
+@event
 def burst(trial: Trial, random: Random) -> None:
     """Write ledgers as fast as the server reads them, and perhaps stop it at once."""
     _close_burst(trial, *random.choice([LONG_BURST, *BURSTS]))
@@ -65,7 +66,7 @@ def burst(trial: Trial, random: Random) -> None:
         trial.restart()
 
 
-@_event
+@event
 def steady(trial: Trial, random: Random) -> None:
     """Write ledgers at a fixed rate, with a subscriber."""
     per_second = random.choice([20, 150, 300, 1000])
@@ -73,14 +74,14 @@ def steady(trial: Trial, random: Random) -> None:
     _with_subscriber(trial, per_second)
 
 
-@_event
+@event
 def live(trial: Trial, random: Random) -> None:
     """Let the node catch up with its network: from now on ledgers are new."""
     trial.network.is_live = True
     burst(trial, random)
 
 
-@_event
+@event
 def file(trial: Trial, random: Random) -> None:
     """Play a file without pauses. It begins with some stored ledgers."""
     trial.stop()
@@ -96,7 +97,7 @@ def file(trial: Trial, random: Random) -> None:
     trial.start()
 
 
-@_event
+@event
 def kill(trial: Trial, random: Random) -> None:
     """Kill the server while it writes."""
     _close_burst(trial, *random.choice(BURSTS))
@@ -105,7 +106,7 @@ def kill(trial: Trial, random: Random) -> None:
     trial.start()
 
 
-@_event
+@event
 def moved_node(trial: Trial, random: Random) -> None:
     """Let the node continue at an earlier or a later ledger."""
     trial.stop()
@@ -114,7 +115,7 @@ def moved_node(trial: Trial, random: Random) -> None:
     trial.start()
 
 
-@_event
+@event
 def changed_keys(trial: Trial, random: Random) -> None:
     """Start with another source, retention and so on."""
     trial.stop()
@@ -155,17 +156,17 @@ def _fill_disk(trial: Trial, random: Random, pinned: set[Path]) -> None:
     trial.account.deletable["full_disk"] = 0
 
 
-@_event
+@event
 def full_disk(trial: Trial, random: Random) -> None:
     """Fill the disk."""
     _fill_disk(trial, random, set())
 
 
-@_event
+@event
 def full_disk_with_reader(trial: Trial, random: Random) -> None:
     """Fill the disk while an export waits for a slow backup."""
     # More bytes than the export keeps in its buffer.
-    _add_segments(trial, 4, 20_000)
+    add_segments(trial, 4, 20_000)
     first = max((gap["last"] + 1 for gap in trial.server.status()["gaps"]), default=trial.server.status()["oldest"])
     flags = "--out", "-", "--start", first
     reader = trial.host.start("ledger", "export", trial.account.data_dir, *flags, stdout=subprocess.PIPE)
@@ -179,10 +180,10 @@ def full_disk_with_reader(trial: Trial, random: Random) -> None:
     reader.kill()
 
 
-@_event
+@event
 def full_disk_with_links(trial: Trial, random: Random) -> None:
     """Fill the disk while a backup has hard links to all segments."""
-    _add_segments(trial, 4)
+    add_segments(trial, 4)
     trial.check()
     backup, pinned = trial.host.new_folder(), set(segments(trial.account.data_dir))
     for path in pinned:
@@ -203,7 +204,7 @@ def _restore(trial: Trial, backup: Path) -> None:
     trial.start()
 
 
-@_event
+@event
 def old_backup(trial: Trial, random: Random) -> None:
     """Copy a backup over a directory that has continued since."""
     trial.stop()
@@ -213,10 +214,10 @@ def old_backup(trial: Trial, random: Random) -> None:
     _restore(trial, backup)
 
 
-@_event
+@event
 def new_disk(trial: Trial, random: Random) -> None:
     """Continue in an empty directory, then copy the earlier segments into it."""
-    _add_segments(trial, 3)
+    add_segments(trial, 3)
     trial.stop()
     backup = trial.account.data_dir.rename(trial.host.new_folder())
     trial.account.owed.clear()
@@ -226,7 +227,7 @@ def new_disk(trial: Trial, random: Random) -> None:
     _restore(trial, backup)
 
 
-@_event
+@event
 def foreign_segment(trial: Trial, random: Random) -> None:
     """Copy a segment of another history into the directory. It must stay, and be named."""
     trial.stop()
@@ -249,10 +250,10 @@ def foreign_segment(trial: Trial, random: Random) -> None:
     trial.start()
 
 
-@_event
+@event
 def damage(trial: Trial, random: Random) -> None:
     """Change a bit of a segment, cut it or delete it. A bit can also change while the server runs."""
-    _add_segments(trial, 3)
+    add_segments(trial, 3)
     trial.check()
     kind = random.choice(["bit", "bit while running", "header", "cut", "delete"])
     if kind != "bit while running":
@@ -272,7 +273,7 @@ def damage(trial: Trial, random: Random) -> None:
         trial.start()
 
 
-@_event
+@event
 def forgotten_reset(trial: Trial, _: Random) -> None:
     """Start with `reset = true`, although the source continues the history."""
     trial.restart(replace(trial.keys, reset=True))
@@ -282,7 +283,7 @@ def forgotten_reset(trial: Trial, _: Random) -> None:
     trial.account.check_directory()
 
 
-@_event
+@event
 def new_network(trial: Trial, random: Random) -> None:
     """Let a test network begin again. Only a reset deletes the ledgers of the earlier one."""
     trial.stop()

@@ -3,9 +3,11 @@
 import json
 import os
 import select
+import sys
 import time
 from contextlib import suppress
 from dataclasses import asdict, dataclass
+from pathlib import Path
 
 from host import Host, Json, Process, body_of
 from network import FIRST, Network
@@ -14,7 +16,11 @@ from sandbox import WAIT_SECONDS_MAX, ProgramError, wait
 PORT, CONTROL_PORT, UPSTREAM_PORT = 8462, 8463, 8464
 URL = f"ws://127.0.0.1:{PORT}"
 PASSPHRASE = "A network of tests"
-# A stand-in for stellar-core. The file `applied` has its last ledger.
+# A source of the test: "captive" with the stand-in for stellar-core, which has a state and can fail.
+STAND_IN = "stand-in"
+# It needs only the latest ledgers.
+PUBLISHED_LEDGERS = 64
+# A node that never fails, and writes at the test's pace. The file `applied` has its last ledger.
 NODE = """#!/bin/sh
 cd "${0%/*}"
 case $1 in
@@ -53,6 +59,8 @@ class Server:
         host.cleanup.callback(self._close)
         if keys.source == "follow":
             self._start_upstream()
+        elif keys.source == STAND_IN and not (host.disk / "node").exists():
+            publish(host, network)
         (host.folder / "sluice.toml").write_text(self._configuration())
         self.process = host.start("run", "sluice.toml", log="log")
 
@@ -73,6 +81,13 @@ class Server:
             "pipe": {"pipe_cmd": "exec ./node run"},
             "file": {"file_dir": "meta.xdr", "renumber": False, "cadence": "0s", "emit_window": "0s"},
             "follow": {"upstream": f"ws://127.0.0.1:{UPSTREAM_PORT}", "start_ledger": FIRST},
+            STAND_IN: {
+                "source": "captive",
+                "core_binary": f"{folder}/stand-in",
+                "core_config": "node.cfg",
+                "storage_dir": "disk/node",
+                "history_archive_urls": ["http://127.0.0.1:1/"],
+            },
             "captive": {
                 "core_binary": f"{folder}/node",
                 "core_config": "node.cfg",
@@ -86,6 +101,7 @@ class Server:
         cpus = sorted(os.sched_getaffinity(0))
         return (
             f'[[core]]\nname = "a"\ncpu = {cpus[os.getpid() % len(cpus)]}\nidle = "park"\n'
+            f"[supervise]\nnode_restart = {json.dumps(self.keys.source == STAND_IN)}\n"
             f'[control]\nlisten = "127.0.0.1:{CONTROL_PORT}"\n[ledger.serve]\n'
         ) + "".join(f"{key} = {json.dumps(value)}\n" for key, value in keys.items())
 
@@ -128,6 +144,10 @@ class Server:
 
     def send(self, per_second: int = 0) -> None:
         """Let the node write its ledgers up to the tip: at this rate, or all at once."""
+        if self.keys.source == STAND_IN:
+            publish(self._host, self._network)
+            set_node(self._host, self._network.tip)
+            return
         fifo, tip = self.await_node(), self._network.tip
         first = int((self._host.folder / "applied").read_text()) + 1
         for part in [(number, number) for number in range(first, tip + 1)] if per_second else [(first, tip)]:
@@ -158,8 +178,25 @@ def install_node(host: Host) -> None:
     """Write the files of a node that has no ledger yet."""
     (host.folder / "node").write_text(NODE)
     (host.folder / "node").chmod(0o755)
-    (host.folder / "node.cfg").write_text(f'NETWORK_PASSPHRASE="{PASSPHRASE}"\n[QUORUM_SET]\n')
+    quorum = "UNSAFE_QUORUM=true\nARTIFICIALLY_ACCELERATE_TIME_FOR_TESTING=true\n[QUORUM_SET]"
+    (host.folder / "node.cfg").write_text(f'NETWORK_PASSPHRASE="{PASSPHRASE}"\n{quorum}\n')
     set_node(host, FIRST - 1)
+
+
+def install_stand_in(host: Host, protocol: int) -> None:
+    """Install a program that knows this protocol."""
+    program = Path(__file__).resolve().parents[1] / "node/node.py"
+    variables = f"NODE_DIR='{host.folder}' NODE_PROTOCOL={protocol}"
+    new = host.folder / "new"
+    new.write_text(f"#!/bin/sh\n{variables} exec '{sys.executable}' -SB '{program}' \"$@\"\n")
+    new.chmod(0o755)
+    new.replace(host.folder / "stand-in")
+
+
+def publish(host: Host, network: Network) -> None:
+    """Let the stand-in see a network."""
+    (host.folder / "new").write_bytes(network.stream(max(FIRST, network.tip - PUBLISHED_LEDGERS), network.tip))
+    (host.folder / "new").replace(host.folder / "meta")
 
 
 def set_node(host: Host, applied: int) -> None:

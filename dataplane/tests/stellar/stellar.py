@@ -158,7 +158,7 @@ class Trial:
         node.mkdir()
         for name, content in [("meta", unpacked(self.args.data / HISTORY)), ("lcl", b"1"), ("tip", b"14"), ("apply", b"0.05")]:
             (node / name).write_bytes(content)
-        command = f"exec python3 {self.cases / 'inputs/node.py'} run"
+        command = f"exec python3 -B {Path(__file__).resolve().parents[1] / 'node/node.py'} run"
         source = ["--source", "pipe", "--pipe-cmd", command, "--network-passphrase", CORE]
         with self.server("tip", *source, env={"NODE_DIR": str(node)}) as (_, url):
             until("the first ledgers", lambda: go_call(url, "getHealth").get("result", {}).get("latestLedger") == 14)

@@ -133,6 +133,9 @@ tests:
       - {series: 'sluice_ring_serve_delayed_naks_total{instance="SluiceServeRepairsThrottled"}', values: '0+90x80'}
       # Ledger
       - {series: 'sluice_ledger_latest_sequence{instance="SluiceLedgerStandsStill"}', values: '1+3x9 28x70'}
+      - {series: 'sluice_ledger_node_failed{instance="SluiceLedgerNodeFailed",reason="old_program"}', values: '0x9 1x70'}
+      - {series: 'sluice_health_reasons{instance="SluiceLedgerNotBegun",reason="ledger_not_begun"}', values: '1x80'}
+      - {series: 'sluice_health_reasons{instance="a short catch-up",reason="ledger_not_begun"}', values: '1x40 0x39'}
       - {series: 'sluice_ledger_relay_connected{instance="SluiceLedgerUpstreamLost"}', values: '0x80'}
       - {series: 'sluice_ledger_relay_gaps_total{instance="SluiceLedgerRelayGap"}', values: '0x39 5x40'}
       - {series: 'sluice_ledger_failed_writes_total{instance="SluiceLedgerDiskFails"}', values: '0x39 5x40'}

@@ -38,7 +38,13 @@ const UNCHECKED: [&str; 13] = [
 ];
 
 /// Programs beside the package whose format and types are checked too.
-const TYPED: [&str; 3] = ["dataplane/tests/accounting", "dataplane/tests/promise", TOOLS];
+const TYPED: [&str; 5] = [
+    "dataplane/tests/accounting",
+    "dataplane/tests/node",
+    "dataplane/tests/real_node",
+    "dataplane/tests/promise",
+    TOOLS,
+];
 
 /// The step of `cargo xtask verify`: builds and tests the package.
 pub fn step(tally: &mut Tally) -> Result<(), String> {

@@ -6,6 +6,7 @@ mod destinations;
 mod files;
 mod frames;
 mod holder;
+pub(crate) mod ledger_node;
 mod limits;
 mod rings;
 pub(crate) mod service;
@@ -185,6 +186,17 @@ pub(crate) fn check_for(config: &Config, start: &Start, cpus: &[usize], before: 
     problems
 }
 
+/// Logs a shortage of memory or CPU time, for a server that has flags instead of a file.
+pub(crate) fn log_shortages(config: &Config) {
+    let mut problems = HostProblems::default();
+    limits::room(config, &Start::Caller, &crate::needs::Links::here(config), Before::Start, &mut problems);
+    limits::cpu_quota(config, &Start::Caller, &mut problems);
+    for Finding { key, what } in problems.warnings {
+        tracing::warn!("{key}: {what}");
+        super::log::flush();
+    }
+}
+
 /// Checks the destinations of the stores for `run`. This starts threads, so the process must have changed its user.
 pub(crate) fn check_destinations(config: &Config) -> Result<(), Failure> {
     let mut problems = HostProblems::default();
@@ -197,7 +209,9 @@ pub(crate) fn check_destinations(config: &Config) -> Result<(), Failure> {
 
 /// All missing CPUs in one line: a file for a larger host has many.
 fn cores(config: &Config, start: &Start, cpus: &[usize], problems: &mut HostProblems) {
-    let missing = |core: &&config::Core| !cpus.contains(&core.cpu) && config::has_work(config, &core.name);
+    let missing = |core: &&config::Core| {
+        core.pinned_cpu().is_some_and(|cpu| !cpus.contains(&cpu)) && config::has_work(config, &core.name)
+    };
     let missing: Vec<&config::Core> = config.cores.iter().filter(missing).collect();
     if missing.is_empty() {
         return;

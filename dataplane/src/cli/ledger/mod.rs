@@ -37,7 +37,7 @@ pub(super) enum Verb {
     Import(import::Args),
     /// List the ledgers that are missing in a data lake or a data directory, and the files that do not fit it. Changes nothing.
     Gaps(gaps::Args),
-    /// Delete all ledgers of a stopped server, for example after a reset of its test network.
+    /// Delete all ledgers of a stopped server, for example after a reset of its test network. The next start rebuilds a captive node.
     Reset(reset::Args),
     /// Print the contract events of a server's stream or of stored ledgers as JSON lines, in the form of getEvents.
     #[cfg(feature = "appliance")]

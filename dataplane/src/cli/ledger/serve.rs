@@ -45,7 +45,7 @@ pub struct Args {
     /// The keys of `[ledger.serve]`.
     #[command(flatten)]
     pub serve: LedgerServe,
-    /// captive, pipe: when the node ends, serve the stored ledgers and start it again. Without it the server ends too.
+    /// captive, pipe: start the node again when it ends or cannot recover. Without it, the server ends when the node does.
     #[arg(long, value_name = "BOOL", value_parser = crate::values::truth, help_heading = "Source")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub node_restart: Option<bool>,
@@ -194,6 +194,7 @@ pub fn settings(args: &Args) -> Result<Settings, Failure> {
 /// Runs the command: until a signal, a fault, or the source's end.
 pub fn run(args: &Args) -> Outcome {
     let settings = settings(args)?;
+    crate::appliance::host_check::log_shortages(&settings.config);
     let signals = take_signals()?;
     let running = Running::start(&settings.config, settings.pinned)?;
     let scheme = if settings.serve().cert.is_some() { "wss" } else { "ws" };
@@ -532,9 +533,8 @@ mod tests {
         );
         let both = refusal(&["--chunk-size", "1", "--retention", "0"]);
         assert_eq!(both.lines().count(), 2, "{both}");
-        let captive = refusal(&["--source", "captive", "--start-ledger", "5", "--core-binary", "/bin/true"]);
-        let example = "--source captive needs at least one: for example \"https://history.stellar.org/prd/core-live/core_live_001\"";
-        assert!(captive.lines().any(|line| line.ends_with(example)), "{captive}");
+        let captive = refusal(&["--source", "captive", "--reset", "--core-binary", "/bin/true"]);
+        assert!(captive.contains("--source captive with --reset needs the first ledger"), "{captive}");
         let tokens = refusal(&["--tokens", "/nonexistent"]);
         assert!(tokens.starts_with("--tokens: \"/nonexistent\": No such file"), "{tokens}");
     }

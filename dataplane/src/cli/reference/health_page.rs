@@ -133,7 +133,7 @@ fn cause(reason: HealthReason) -> &'static str {
         }
         R::RingMissing => "The file of a published ring or of a mirror was deleted, and cannot be created again.",
         R::LedgerNotBegun => "No ledger has come from the source yet. Or a relay has no ledger and no upstream.",
-        R::LedgerFailed => "The ledger source has failed. The process ends, or starts the node again.",
+        R::LedgerFailed => "The ledger source has failed, or a node has given no ledger since its failure.",
         R::LedgerEnded => "A source that has a last ledger has reached it.",
         R::LedgerSilent => {
             "No new ledger came. The time is ten times `synthetic_interval` or `cadence`, if that is longer."

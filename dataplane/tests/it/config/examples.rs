@@ -33,7 +33,7 @@ fn site(folder: &Path) {
     write("etc/sluice/ring.key", "0123456789abcdef\n");
     write(
         "etc/stellar/captive-core.cfg",
-        "NETWORK_PASSPHRASE = \"Made Up Network ; 2026\"\n[[VALIDATORS]]\nNAME = \"one\"\n",
+        "NETWORK_PASSPHRASE = \"Made Up Network ; 2026\"\n[[VALIDATORS]]\nNAME = \"one\"\nHISTORY = \"cp {0} {1}\"\n",
     );
     let core = write("bin/stellar-core", "#!/bin/sh\n");
     std::fs::set_permissions(core, std::fs::Permissions::from_mode(0o700)).expect("sets");

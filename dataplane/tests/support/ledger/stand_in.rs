@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -24,6 +25,30 @@ const CHECK: Duration = Duration::from_millis(10);
 /// A minute of checks.
 const CHECKS_MAX: usize = 6_000;
 
+/// The keys of a node with few validators, and with checkpoints of 8 ledgers.
+pub const QUORUM: &str = "UNSAFE_QUORUM=true\nARTIFICIALLY_ACCELERATE_TIME_FOR_TESTING=true\n";
+
+/// The PATH, after the folder of Python itself: the wrapper of a version manager takes longer than the stand-in.
+static PATH: LazyLock<Option<String>> = LazyLock::new(|| {
+    let script = "import os, sys, tomllib; print(os.path.dirname(sys.executable), end='')";
+    let output = Command::new("python3").args(["-c", script]).output().ok().filter(|output| output.status.success())?;
+    Some(format!("{}:{}", String::from_utf8(output.stdout).ok()?, std::env::var("PATH").ok()?))
+});
+
+/// The stand-in's program. `None`, after a skip, without Python.
+pub fn program() -> Option<PathBuf> {
+    if PATH.is_none() {
+        support::skip("no Python 3.11 for the stand-in for stellar-core", false);
+        return None;
+    }
+    Some(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/node/node.py").into())
+}
+
+/// The environment of a stand-in that knows the protocol of both histories.
+pub fn variables() -> [(&'static str, &'static str); 2] {
+    [("PATH", PATH.as_deref().unwrap_or_default()), ("NODE_PROTOCOL", "28")]
+}
+
 pub struct Site {
     home: TempDir,
     pub data: PathBuf,
@@ -43,11 +68,7 @@ impl Site {
     /// A node at ledger 1 of [`HISTORY`]. `None`, after a skip, if the data or Python is missing.
     pub fn new() -> Option<Site> {
         let data = support::data().filter(|_| has_io_uring())?.canonicalize().expect("a folder");
-        let node = data.join("../cases/ledger/inputs/node.py");
-        if !node.is_file() || Command::new("python3").arg("--version").output().is_err() {
-            support::skip("no python3, or no stand-in for stellar-core", true);
-            return None;
-        }
+        let node = program()?;
         let site = Site { home: tempfile::tempdir().expect("a directory"), data, node, variables: Vec::new() };
         fs::create_dir(site.at("node")).expect("made");
         site.order("apply", 0);
@@ -87,7 +108,7 @@ impl Site {
                 word => command.arg(word),
             };
         }
-        command.current_dir(self.home.path()).env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        command.current_dir(self.home.path()).env_clear().envs(variables());
         command.env("NODE_DIR", self.at("node")).envs(self.variables.iter().copied());
         command
     }

@@ -15,7 +15,7 @@ const EXAMPLES: &str = "/usr/share/sluice/config";
 const SITE: &str = "/srv/site";
 /// The addresses that the examples name, and one for other hosts.
 const ADDRESSES: [&str; 4] = ["10.0.0.5/24", "10.0.0.7/24", "10.0.0.9/24", "10.77.0.1/24"];
-/// The first ledger of the stand-in node: `start_ledger` of ledger-node.toml.
+/// The first ledger of the stand-in node.
 const FIRST_LEDGER: u32 = 55_000_000;
 
 /// Runs the cases. The service is stopped before and after, and keeps its configuration and data.

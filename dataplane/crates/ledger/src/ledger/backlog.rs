@@ -25,6 +25,7 @@ pub(crate) fn full_bytes(backlog_bytes: u64) -> u64 {
 pub(crate) struct Backlog {
     is_full: AtomicBool,
     is_old: AtomicBool,
+    is_live: AtomicBool,
 }
 
 impl Backlog {
@@ -35,6 +36,12 @@ impl Backlog {
         let now = u64::try_from(utc_ns / NANOS_PER_SECOND).unwrap_or(0);
         let is_old = close_time.is_some_and(|closed| now.saturating_sub(closed) > LIVE_SECONDS_MAX);
         self.is_old.store(is_old, Ordering::Relaxed);
+        self.is_live.store(close_time.is_some() && !is_old, Ordering::Relaxed);
+    }
+
+    /// Whether the last ledger was real and new.
+    pub fn is_live(&self) -> bool {
+        self.is_live.load(Ordering::Relaxed)
     }
 
     /// For the fan-out: whether more than [`full_bytes`] wait for a disk that works.

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use self::upstream::UpstreamCounter;
+use super::node::NodeHealth;
 use crate::metrics::counter::{CounterReader, CounterWriter, counters};
 use crate::metrics::counter_table::counters;
 use crate::metrics::health::slow_clients::SlowClientsView;
-use crate::sync::latest::Latest;
 
 pub(crate) mod upstream;
 
@@ -160,8 +160,8 @@ pub struct FanoutView {
     pub(super) only_stored: bool,
     /// Where the ledgers are stored.
     pub(super) data_dir: Option<std::path::PathBuf>,
-    /// Why the node ended last, until it gives a new ledger.
-    pub(super) node_error: Latest<Option<String>>,
+    /// The source is a node.
+    pub(super) node: Option<NodeHealth>,
     /// The certificate in use.
     #[cfg(feature = "ledger-tls")]
     pub(super) tls: Option<crate::access::tls::TlsServer>,
@@ -198,7 +198,7 @@ pub fn fanout_metrics(core: String, source: String) -> (FanoutMetricsWriter, Fan
             upstreams: None,
             only_stored: false,
             data_dir: None,
-            node_error: Latest::new(None),
+            node: None,
             #[cfg(feature = "ledger-tls")]
             tls: None,
             rpc: None,

@@ -9,6 +9,7 @@ use super::counters::upstream::UpstreamCounter;
 pub use super::counters::*;
 #[doc(hidden)]
 pub use super::counters::{FanoutMetricsWriter as FanoutBooks, fanout_metrics as fanout_books};
+use super::node::words::{Cause, Failure};
 use super::ranges::Ranges;
 use crate::metrics::counter::CounterReader;
 use crate::metrics::counter_table::{self, add_json, samples, to_json};
@@ -64,6 +65,12 @@ const CLOSE_TIME: Metric = Metric::gauge(
     "When the network closed the latest ledger, since the Unix epoch; only for real ledgers",
 );
 
+const NODE_FAILED: Metric = Metric::gauge(
+    "sluice_ledger_node_failed",
+    &["reason"],
+    "Whether the node has failed for this reason, and has given no ledger since",
+);
+
 const CERTIFICATE_EXPIRY: Metric = Metric::gauge(
     "sluice_ledger_certificate_expiry_seconds",
     &[],
@@ -77,7 +84,7 @@ const GAPS_SHOWN_MAX: usize = 100;
 pub fn metrics() -> Vec<Metric> {
     [
         counter_table::metrics(FanoutCounter::FIELDS),
-        vec![RATIO, GAPS, MISSING, UNSERVED, CLOSE_TIME, CERTIFICATE_EXPIRY],
+        vec![RATIO, GAPS, MISSING, UNSERVED, CLOSE_TIME, NODE_FAILED, CERTIFICATE_EXPIRY],
         counter_table::metrics(SourceCounter::FIELDS),
         counter_table::metrics(RelayCounter::FIELDS),
         counter_table::metrics(UpstreamCounter::FIELDS),
@@ -101,6 +108,10 @@ impl Source for LedgerStatus {
         out.extend(self.close_time().map(|seconds| CLOSE_TIME.sample(&[], seconds as f64)));
         if let Some(counters) = &self.source {
             samples(SourceCounter::FIELDS, counters, &[], out);
+            let failed = self.node_failure().map(|failure| failure.cause);
+            out.extend(
+                Cause::LABELS.map(|(cause, label)| NODE_FAILED.sample(&[label], f64::from(failed == Some(cause)))),
+            );
         }
         if let Some(counters) = &self.relay {
             samples(RelayCounter::FIELDS, counters, &[], out);
@@ -244,6 +255,10 @@ impl LedgerStatus {
         self.fanout.history.get().map(|history| history.unserved()).unwrap_or_default()
     }
 
+    fn node_failure(&self) -> Option<Failure> {
+        self.fanout.node.as_ref()?.failure()
+    }
+
     /// The close time of the latest real ledger, in seconds since the Unix epoch.
     fn close_time(&self) -> Option<u64> {
         self.fanout.history.get()?.close_time()
@@ -260,8 +275,8 @@ impl LedgerStatus {
 
     /// The signs of a source, or of a relay's upstream server, that has not ended.
     fn progress(&self, sign: &dyn Fn(HealthReason, SignRule, &str) -> Sign, out: &mut Vec<Sign>) {
-        if let Some(error) = self.fanout.node_error.clone().look().as_ref() {
-            let what = format!("the node is started again, and has no new ledger yet; its last error: {error}");
+        if let Some(failure) = self.node_failure() {
+            let what = format!("no new ledger since this failure: {}", failure.text);
             out.push(sign(HealthReason::LedgerFailed, SignRule::Holds, &what));
         }
         let (begun, latest, not_begun) = match (&self.source, &self.relay) {

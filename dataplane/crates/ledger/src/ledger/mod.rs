@@ -25,7 +25,12 @@ pub mod meta_stream;
 #[cfg(feature = "ledger")]
 pub mod metrics;
 #[cfg(feature = "ledger")]
+#[doc(hidden)]
+pub mod node;
+#[cfg(feature = "ledger")]
 pub mod pacing;
+#[cfg(feature = "ledger")]
+mod paged;
 #[cfg(feature = "ledger")]
 pub mod plan;
 #[cfg(feature = "ledger")]

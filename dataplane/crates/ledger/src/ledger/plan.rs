@@ -21,6 +21,8 @@ use super::encode::load::SubscriberLoad;
 use super::encode::message::Encoded;
 use super::encode::policy::Policy;
 use super::metrics::{FanoutCounter, FanoutView, LedgerStatus, fanout_metrics};
+use super::node::NodeHealth;
+use super::node::output::NodeOutput;
 use super::pool::Pool;
 use super::ranges::Ranges;
 use super::reload::Reload;
@@ -30,12 +32,13 @@ use super::server::fanout_worker::{
 use super::server::subscriber::TimeLimits;
 use super::source::absent;
 use super::source::captive::{self, CaptiveSettings};
+use super::source::common_disk::CommonDisk;
 use super::source::file::{self, FileSettings};
 use super::source::generator::PayloadKind;
 use super::source::pipe::{self, PipeSettings};
 use super::source::relay_worker::{FillParts, RelayExtras, RelayParts, RelayWorker};
 use super::source::source_worker::{
-    EncoderEnd, Gated, SourceParts, SourceWorker, Supervisor, encoder_queue, order_items,
+    EncoderEnd, Gated, Restarter, SourceParts, SourceWorker, Supervisor, encoder_queue, order_items,
 };
 use super::source::start_when_ready::StartWhenReady;
 use super::source::synthetic::{self as generator, SyntheticSettings};
@@ -117,21 +120,27 @@ fn serve_plan(
     let pool = Pool::new(cut.buffer_bytes(), (POOL_BYTES / cut.buffer_bytes()).max(1));
     let ways = ways(serve, &bell(&serve.core)?, order_capacity(serve));
     let layout = ChunkLayout { cut, pool: pool.clone() };
+    let has_node = !only_stored && matches!(serve.source, LedgerSource::Captive | LedgerSource::Pipe);
+    let node = has_node.then(|| NodeHealth::load(&serve.segments_dir(), config.restarts_node()));
     let source = match serve.source {
         _ if only_stored => Some(absent::source(serve)),
         LedgerSource::Follow => None,
-        _ => Some(source(serve, configured_start, layout.clone())?),
+        _ => Some(source(serve, configured_start, layout.clone(), node.as_ref())?),
     };
     let description = source.as_ref().map_or_else(|| followed(serve), |source| source.description());
     let network = source.as_ref().map_or_else(|| network_of(None), |s| s.network());
     let purpose = if only_stored { Purpose::OnlyRead } else { Purpose::Serve(numbering(serve)) };
-    let (archive, opened) = archive(serve, purpose, description.clone(), network)?;
+    let mut archive = archive(serve, purpose, description.clone(), network)?;
+    if has_node {
+        archive.follow_node();
+    }
     reload.bounds = (!only_stored).then(|| archive.bounds());
     let run = archive.run().to_string();
-    let latest = opened.stored.last().map(|stored| stored.sequence);
+    let latest = archive.history().ranges().bounds().map(|(_, latest)| latest);
     let (books, mut view) = fanout_metrics(serve.core.clone(), description);
     view.ready_age_ns = config.ready.ledger_age_max.nanos();
     view.only_stored = only_stored;
+    view.node.clone_from(&node);
     #[cfg(feature = "ledger-tls")]
     view.tls.clone_from(&reload.tls);
     view.data_dir = Some(serve.data_dir.clone());
@@ -163,8 +172,7 @@ fn serve_plan(
             let source = held(source, serve, &status.fanout);
             let worker =
                 source_worker(serve, source, cut, &pool, ways.order, ends, load.clone(), emitting, &mut status);
-            let supervisor =
-                config.restarts_node().then(|| supervisor(serve, configured_start, layout, &status.fanout));
+            let supervisor = node.map(|node| supervisor(serve, configured_start, layout, node, &archive));
             let worker = worker.supervised(supervisor.transpose()?);
             let gated = (numbering(serve) == Numbering::Own)
                 .then(|| Gated::new(archive.history(), passphrase(serve), serve.reset));
@@ -177,21 +185,24 @@ fn serve_plan(
             workers.push((core, Box::new(worker)));
         }
     }
-    let fanout = FanoutWorker::new(FanoutParts {
-        name: "ledger.serve".into(),
-        listen: listen(serve.listen),
-        order: ways.order_end,
-        encoders: ways.packed_ends,
-        settings: fanout_settings(serve),
-        run,
-        awaits_run: serve.source == LedgerSource::Follow && latest.is_none(),
-        archive: Some((archive, opened.stored)),
-        tokens: tokens(&reload),
-        #[cfg(feature = "ledger-tls")]
-        tls: reload.tls.clone(),
-        load,
-        books,
-    });
+    let fanout = FanoutWorker::of_archive(
+        archive,
+        FanoutParts {
+            name: "ledger.serve".into(),
+            listen: listen(serve.listen),
+            order: ways.order_end,
+            encoders: ways.packed_ends,
+            settings: fanout_settings(serve),
+            run,
+            awaits_run: serve.source == LedgerSource::Follow && latest.is_none(),
+            archive: None,
+            tokens: tokens(&reload),
+            #[cfg(feature = "ledger-tls")]
+            tls: reload.tls.clone(),
+            load,
+            books,
+        },
+    );
     let fanout = if serve.trial.stamp_drained { fanout.stamping_drained() } else { fanout };
     workers.push((serve.core.clone(), Box::new(fanout)));
     Ok(LedgerPlan { workers, status: Arc::new(status), reload })
@@ -205,7 +216,7 @@ fn continuing(serve: &LedgerServe) -> LedgerServe {
     }
     let latest =
         Reader::on_demand(&serve.segments_dir()).map_or(0, |reader| reader.ranges().minus(reader.damaged()).newest().1);
-    if latest >= serve.start_ledger && latest < SEQUENCE_MAX {
+    if latest >= serve.start_ledger.max(1) && latest < SEQUENCE_MAX {
         crate::log::info!(start_ledger = serve.start_ledger, latest, "the node continues after the stored ledgers");
         serve.start_ledger = latest + 1;
     }
@@ -263,23 +274,38 @@ fn ways(serve: &LedgerServe, fanout: &Arc<Doorbell>, items: usize) -> ServerLink
     ServerLinks { order, order_end, packed, packed_ends }
 }
 
-/// Opens the source again after each end. A captive node continues after its last ledger.
+/// With `node_restart`, it opens the source again after each end. A captive node continues after its last ledger.
 fn supervisor(
     serve: &LedgerServe,
     configured_start: u32,
     layout: ChunkLayout,
-    view: &FanoutView,
+    health: NodeHealth,
+    archive: &Archive,
 ) -> Result<Supervisor, String> {
+    let silent_ns = silent_ns(serve);
+    if !health.restarts() {
+        return Supervisor::new(None, health, silent_ns);
+    }
+    let is_captive = serve.source == LedgerSource::Captive;
+    let paths = if is_captive { captive::state_paths(&CaptiveSettings::of(serve)) } else { Vec::new() };
+    let disk = CommonDisk::new(archive.history().clone(), health.clone(), paths);
+    let disk = disk.map_err(|error| format!("data_dir: {error}"))?;
     let serve = serve.clone();
-    let open = move |latest: Option<u32>| {
+    let node = health.clone();
+    let open = Box::new(move |latest: Option<u32>| {
         let start_ledger = latest.map_or(serve.start_ledger, |latest| latest + 1);
-        source(&LedgerServe { start_ledger, ..serve.clone() }, configured_start, layout.clone())
-    };
-    Supervisor::new(open, view.node_error.clone())
+        source(&LedgerServe { start_ledger, ..serve.clone() }, configured_start, layout.clone(), Some(&node))
+    });
+    Supervisor::new(Some(Restarter { open, disk }), health, silent_ns)
 }
 
 /// The configured source. A relay has none.
-fn source(serve: &LedgerServe, configured_start: u32, layout: ChunkLayout) -> Result<Box<dyn Source>, String> {
+fn source(
+    serve: &LedgerServe,
+    configured_start: u32,
+    layout: ChunkLayout,
+    node: Option<&NodeHealth>,
+) -> Result<Box<dyn Source>, String> {
     let start = serve.start_ledger.max(1);
     let passphrase = serve.network_passphrase.clone();
     let (pipe_bytes, cpus) = (serve.pipe_size.0 as usize, Vec::new());
@@ -310,9 +336,11 @@ fn source(serve: &LedgerServe, configured_start: u32, layout: ChunkLayout) -> Re
         }
         LedgerSource::Pipe => {
             let command = serve.pipe_cmd.clone().unwrap_or_default();
-            Ok(pipe::open(&PipeSettings { command, pipe_bytes, passphrase, cpus }))
+            let output = node.map(|node| NodeOutput::start(node, None)).transpose();
+            let output = output.map_err(|error| format!("no thread for the node: {error}"))?;
+            Ok(pipe::open_node(&PipeSettings { command, pipe_bytes, passphrase, cpus }, output))
         }
-        LedgerSource::Captive => captive::open_from(&CaptiveSettings::of(serve), configured_start),
+        LedgerSource::Captive => captive::open_node(&CaptiveSettings::of(serve), configured_start, node),
         LedgerSource::Follow => unreachable!("a relay has no source of its own"),
     };
     source.map_err(|error| error.to_string())
@@ -480,12 +508,7 @@ fn relay(
 }
 
 /// Opens the archive, and logs what is stored.
-fn archive(
-    serve: &LedgerServe,
-    purpose: Purpose,
-    source: String,
-    network: [u8; 8],
-) -> Result<(Archive, Opened), String> {
+fn archive(serve: &LedgerServe, purpose: Purpose, source: String, network: [u8; 8]) -> Result<Archive, String> {
     let settings = ArchiveSettings {
         directory: serve.segments_dir(),
         keeper: WriterSettings {
@@ -505,8 +528,8 @@ fn archive(
     };
     let (archive, opened) =
         Archive::open_for(&settings, purpose, clock::utc_ns()).map_err(|error| format!("data_dir: {error}"))?;
-    log_opened(&settings.directory, purpose, &opened, archive.run());
-    Ok((archive, opened))
+    log_opened(&settings.directory, purpose, &opened, &archive);
+    Ok(archive)
 }
 
 /// The configured limits of the archive.
@@ -530,7 +553,8 @@ fn first_ledger(serve: &LedgerServe) -> u32 {
     }
 }
 
-fn log_opened(directory: &Path, purpose: Purpose, opened: &Opened, run: &crate::ledger::archive::format::Run) {
+fn log_opened(directory: &Path, purpose: Purpose, opened: &Opened, archive: &Archive) {
+    let run = archive.run();
     let directory = directory.display();
     let done = if purpose == Purpose::OnlyRead { "skipped" } else { "cut" };
     for torn in &opened.torn {
@@ -544,8 +568,7 @@ fn log_opened(directory: &Path, purpose: Purpose, opened: &Opened, run: &crate::
     match &opened.began {
         ArchiveStart::New => crate::log::info!(%directory, %run, "no stored ledgers yet"),
         ArchiveStart::GoesOn => {
-            let bounds = (opened.stored.first(), opened.stored.last());
-            let (oldest, latest) = (bounds.0.map_or(0, |s| s.sequence), bounds.1.map_or(0, |s| s.sequence));
+            let (oldest, latest) = archive.history().ranges().bounds().unwrap_or_default();
             crate::log::info!(%directory, %run, oldest, latest, "continuing after the stored ledgers");
         }
         ArchiveStart::Reset { found, latest } => {

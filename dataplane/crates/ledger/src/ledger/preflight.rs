@@ -160,7 +160,16 @@ pub fn warn_files(config: &Config) -> Vec<Finding> {
     let certificates = [("cert", serve.cert.as_deref()), ("upstream_ca", serve.upstream_ca.as_deref())];
     let certificates = certificates.into_iter().filter(|(field, _)| !of_follow(field));
     let certificates = certificates.filter_map(|(field, path)| Some(finding(field, validity(path?)?)));
-    secrets.chain(certificates).chain(warn_stored(serve, !config.serves_only_stored_ledgers())).collect()
+    let stored = warn_stored(serve, !config.serves_only_stored_ledgers());
+    secrets.chain(certificates).chain(stored).chain(warn_node_paths(serve)).collect()
+}
+
+/// Names only the keys: the value of `DATABASE` can have a password.
+fn warn_node_paths(serve: &LedgerServe) -> Option<Finding> {
+    let keys = (serve.source == LedgerSource::Captive).then(|| captive::keys_outside(&CaptiveSettings::of(serve)))?;
+    let what = "outside storage_dir: a rebuild for another ledger deletes that state, so no other node may use it; \
+                corrupt buckets and \"sluice ledger reset\" cause no rebuild there; use relative paths";
+    (!keys.is_empty()).then(|| finding("core_config", format!("has {} {what}", keys.join(" and "))))
 }
 
 /// A warning about the time for which a file's certificates are valid.

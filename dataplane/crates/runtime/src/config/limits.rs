@@ -245,7 +245,7 @@ pub const LIMITS: &[Limit] = &[
     bytes("ledger.serve", "segment_bytes", MIB, TIB, ""),
     bytes("ledger.serve", "backlog_bytes", MIB, TIB, ""),
     at_most("ledger.serve", "sync", Amount::Time(Span(HOUR)), "\"seal\", \"every-ledger\", or a duration above 0s"),
-    at_most("ledger.serve", "start_ledger", Amount::Count(SEQUENCE_MAX as i64), "above 0 for captive"),
+    at_most("ledger.serve", "start_ledger", Amount::Count(SEQUENCE_MAX as i64), "above 0 for captive with reset"),
     // A page; four of the longest ledgers, which fit the kernel's int.
     bytes("ledger.serve", "pipe_size", 4 << 10, 1 << 30, ""),
     at_most("ledger.serve", "emit_window", Amount::Time(Span(DAY)), "at most the time between two ledgers"),

@@ -19,7 +19,7 @@ use crate::appliance::exit::Exit;
 use crate::config::{self, Config, ConfigError, LedgerSource, Through};
 use crate::doctor::cpu_list;
 use crate::doctor::host::{Limit, Process, ServiceState};
-use crate::needs::verdict;
+use crate::needs::verdict::Quotas;
 use crate::sys::process::privilege::{self, Identity, Rights};
 use crate::sys::process::{cpu, host};
 use crate::values;
@@ -112,7 +112,7 @@ impl Service {
 
     /// Reads a configuration with the unit's variables, working directory and `PATH`.
     pub fn load(&self, path: &Path) -> Result<Config, ConfigError> {
-        let mut config = self.with_variables(|| config::load(path))?;
+        let mut config = self.with_variables(|| config::load_here(path))?;
         anchor(&mut config, &self.directory);
         if let Some(serve) = config.ledger.serve.as_mut().filter(|serve| serve.source == LedgerSource::Captive) {
             let name = serve.core_binary.clone().unwrap_or_else(|| crate::ledger::source::captive::BINARY.into());
@@ -121,6 +121,10 @@ impl Service {
             serve.core_binary = Some(found.unwrap_or(name));
         }
         Ok(config)
+    }
+
+    pub(super) fn path_variable(&self) -> &str {
+        &self.variables["PATH"]
     }
 
     /// Whether the settings are systemd's answer, and not read from the unit's files.
@@ -194,11 +198,25 @@ impl Service {
         (sum("RssAnon") + sum("RssShmem"), sum("HugetlbPages"))
     }
 
-    /// Bytes that the next start can have without swapping.
+    /// Bytes that the host has for the next start without swapping.
     pub(super) fn available_memory(&self) -> Option<u64> {
-        let limit = self.groups().iter().filter_map(|unit| unit.limit("MemoryMax")).min();
-        let limit = limit.filter(|_| Path::new("/sys/fs/cgroup/memory.stat").exists() || is_version_1("memory"));
-        Some(host::host_memory()?.saturating_add(self.held_bytes().0).min(limit.unwrap_or(u64::MAX)))
+        Some(host::host_memory()?.saturating_add(self.held_bytes().0))
+    }
+
+    /// The tightest limits of the unit and its slices.
+    pub(super) fn quotas(&self) -> Quotas {
+        let groups = self.groups();
+        let has_controller = Path::new("/sys/fs/cgroup/memory.stat").exists() || is_version_1("memory");
+        let limit = groups.iter().filter_map(|unit| unit.limit("MemoryMax")).min();
+        // A unit's file has "CPUQuota=50%". systemctl shows this as "CPUQuotaPerSecUSec=500ms".
+        let percent = |unit: &Unit| match unit.value("CPUQuotaPerSecUSec") {
+            Some(time) => Some(values::duration(time).ok()?.0.as_millis() as u64 / 10),
+            None => Some(unit.value("CPUQuota")?.strip_suffix('%')?.parse::<f64>().ok()? as u64),
+        };
+        Quotas {
+            free_bytes: limit.filter(|limit| has_controller && *limit < u64::MAX),
+            cpu_percent: groups.iter().filter_map(percent).min(),
+        }
     }
 
     /// Whether the process ends before the next start. /proc can hide the process of a socket, but not its user.
@@ -249,7 +267,6 @@ impl Service {
             stop(": EnvironmentFile", format!("is \"{file}\", which does not exist: create it, or remove the line"));
         }
         self.capture(config, problems);
-        self.io_uring(problems);
         self.doubts(problems);
     }
 
@@ -274,21 +291,6 @@ impl Service {
                 missing.join(", ")
             );
             problems.stop(format!("interface \"{}\"", interface.name), what, Exit::Host);
-        }
-    }
-
-    /// The caller's own trial does not show whether the unit's user may create an io_uring.
-    fn io_uring(&self, problems: &mut HostProblems) {
-        let number =
-            |name: &str| fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?.trim().parse::<i64>().ok();
-        let group = number("io_uring_group").unwrap_or(-1);
-        let is_member = verdict::is_in_io_uring_group(group, self.rights.groups());
-        if number("io_uring_disabled") == Some(1) && !is_member && !self.has("CAP_SYS_ADMIN") {
-            let what = format!(
-                "cannot create its io_uring: only group {group} may, and user {} is not in it: run \"sudo sysctl -w kernel.io_uring_group={}\"",
-                self.user.name, self.user.group
-            );
-            problems.stop("core", what, Exit::Host);
         }
     }
 

@@ -99,7 +99,10 @@ fn has(text: &str, part: &str) {
 
 fn files(site: &Site) -> usize {
     let entries = fs::read_dir(site.path("data/ledgers")).expect("a directory").flatten();
-    entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with("aside-")).count()
+    entries
+        .filter(|entry| !entry.file_name().to_string_lossy().starts_with("aside-") && entry.file_name() != "node-reset")
+        .filter(|entry| entry.file_name() != sluice::sys::file::LOCK_NAME)
+        .count()
 }
 
 const SILENT: &str = "source = \"pipe\"\npipe_cmd = \"exec sleep 600\"\n[control]\nlisten = \"127.0.0.1:0\"\n";
@@ -172,7 +175,7 @@ fn contradicting_segments_stay_and_are_named_until_a_reset() {
 /// Other places in the program may log 256 lines in 10 s.
 #[test]
 fn each_of_many_fast_deletions_is_logged() {
-    let folder = tempfile::tempdir_in("/dev/shm").expect("a folder");
+    let folder = tempfile::tempdir_in(crate::support::memory_folder()).expect("a folder");
     let source = "--synthetic-count 400 --synthetic-interval 1ms --emit-window 0ms --synthetic-size 2KiB";
     let line = format!("ledger serve --listen 127.0.0.1:0 {source} --retention 10 --data-dir ledgers");
     let log = String::from_utf8(support::command::sluice_line(folder.path(), &line).stderr).expect("text");

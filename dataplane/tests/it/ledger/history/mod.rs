@@ -2,6 +2,7 @@
 //! history joins it.
 
 mod disk;
+mod failures;
 mod gaps;
 mod kept;
 mod node;

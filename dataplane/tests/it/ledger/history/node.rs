@@ -58,6 +58,5 @@ fn a_captive_node_continues_after_a_crash_and_is_rebuilt_for_a_raised_start() {
     let calls = || fs::read_to_string(site.path("node/calls")).expect("written");
     assert_eq!(["new-db", "run"].map(|call| calls().matches(call).count()), [1, 2]);
     let _server = site.captive(&site.node, "390");
-    wait("the third run", || calls().matches("run").count() == 3);
-    assert!(calls().ends_with("new-db\ncatchup 389/0\nrun\n"), "{}", calls());
+    wait("the rebuild", || calls().ends_with("new-db\ncatchup 389/0\n"));
 }

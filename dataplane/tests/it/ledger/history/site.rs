@@ -12,6 +12,7 @@ use sluice::ledger::archive::Reader;
 use crate::support;
 use crate::support::command::SLUICE;
 use crate::support::ledger::command::{has_io_uring, path_text, run};
+use crate::support::ledger::stand_in::{self, QUORUM};
 use crate::support::wait::until;
 
 /// The passphrase of stellar-core's own tests, which wrote the two histories.
@@ -48,16 +49,12 @@ impl Site {
     /// A node whose network is at ledger 20. `None` without the real data.
     pub fn new() -> Option<Site> {
         let data = support::data().filter(|_| has_io_uring())?.canonicalize().expect("a folder");
-        let node = data.join("../cases/ledger/inputs/node.py");
-        if !node.exists() || Command::new("python3").arg("--version").output().is_err() {
-            support::skip("no python3, or no stand-in node beside the real data", false);
-            return None;
-        }
+        let node = stand_in::program()?;
         let site = Site { home: tempfile::tempdir().expect("a directory"), stellar: data.join("stellar"), node };
         fs::create_dir(site.path("node")).expect("made");
         site.follow_history(HISTORY);
         site.set(&[("lcl", "1"), ("tip", "20"), ("apply", "0")]);
-        let config = format!("NETWORK_PASSPHRASE=\"{NETWORK}\"\nPEER_PORT=11625\n[QUORUM_SET]\nVALIDATORS=[]\n");
+        let config = format!("NETWORK_PASSPHRASE=\"{NETWORK}\"\n{QUORUM}[QUORUM_SET]\nVALIDATORS=[]\n");
         fs::write(site.path("core.cfg"), config).expect("written");
         Some(site)
     }
@@ -107,6 +104,7 @@ impl Site {
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(SLUICE);
         command.args(args).current_dir(self.home.path()).env("NODE_DIR", self.path("node")).env("RUST_LOG", "info");
+        command.envs(stand_in::variables());
         command
     }
 

@@ -21,6 +21,7 @@ use stellar_xdr::{LedgerCloseMeta, Limits, ReadXdr, WriteXdr};
 
 use crate::support;
 use crate::support::ledger::command::{command, has_io_uring, path_text};
+use crate::support::ledger::stand_in;
 use crate::support::wait::wait;
 
 /// The network of stellar-core's own tests.
@@ -47,11 +48,7 @@ struct Site {
 impl Site {
     fn new() -> Option<Site> {
         let data = support::data().filter(|_| has_io_uring())?;
-        let node = data.join("../cases/ledger/inputs/node.py");
-        if !node.is_file() || Command::new("python3").arg("--version").output().is_err() {
-            support::skip("no stand-in node, or no python3", false);
-            return None;
-        }
+        let node = stand_in::program()?;
         Some(Site { home: tempfile::tempdir().expect("a directory"), node, framed: data.join("stellar/framed") })
     }
 
@@ -89,10 +86,11 @@ impl Site {
     fn start(&self, name: &str, address: SocketAddr, history: History, (first, tip): (u32, u32)) -> Server {
         let node = tempfile::tempdir_in(self.home.path()).expect("a directory").keep();
         fs::write(node.join("meta"), self.stream(history)).expect("written");
-        let pipe = format!("exec python3 '{}' run", self.node.display());
+        let pipe = format!("exec '{}' run", self.node.display());
         let mut serve = self.serve(name, address);
         serve
             .args(["--source", "pipe", "--pipe-cmd", &pipe, "--network-passphrase", PASSPHRASE])
+            .envs(stand_in::variables())
             .env("NODE_DIR", &node);
         for (order, value) in [("lcl", first - 1), ("tip", tip), ("apply", 0)] {
             fs::write(node.join(order), value.to_string()).expect("written");

@@ -1,10 +1,9 @@
-//! `sluice ledger serve --source captive` with a stand-in node: its configuration, its rebuilds, and a new program.
+//! `sluice ledger serve --source captive` with a stand-in node: its configuration and its rebuilds.
 
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use crate::support::ledger::stand_in::{Background, NETWORK, Site};
+use crate::support::ledger::stand_in::{Background, NETWORK, QUORUM, Site};
 
 const EVENT_KEYS: [&str; 4] = [
     "EMIT_CLASSIC_EVENTS",
@@ -23,7 +22,7 @@ fn program(site: &Site, name: &str, line: &str) {
 
 /// Runs `./core` with these keys until ledger `tip` is stored.
 fn serve(site: &Site, keys: &str, tip: u32) -> Background {
-    let config = format!("NETWORK_PASSPHRASE=\"{NETWORK}\"\n{keys}\n[QUORUM_SET]\nVALIDATORS=[]\n");
+    let config = format!("NETWORK_PASSPHRASE=\"{NETWORK}\"\n{keys}\n{QUORUM}[QUORUM_SET]\nVALIDATORS=[]\n");
     fs::write(site.at("core.cfg"), config).expect("written");
     fs::write(site.at("node/calls"), "").expect("written");
     site.order("tip", tip);
@@ -43,21 +42,19 @@ fn the_node_gets_the_defaults_for_events_that_it_knows() {
         ("23", "EMIT_CLASSIC_EVENTS = false\nENABLE_SOROBAN_DIAGNOSTIC_EVENTS = false", [off, on, off, on]),
         ("22", "BACKFILL_RESTORE_META = true", [None, on, on, on]),
     ];
-    for (tip, (protocol, keys, expected)) in (6..).zip(cases) {
+    for (tip, (protocol, keys, expected)) in (7..).zip(cases) {
         program(&site, "core", &format!("[ $1 = version ] && exec echo 'ledger protocol version: {protocol}'"));
         let log = serve(&site, keys, tip).stop(0);
         let written: toml::Table = site.read("storage/captive-core.cfg").parse().expect("TOML");
         assert_eq!(EVENT_KEYS.map(|key| written.get(key).and_then(toml::Value::as_bool)), expected, "{protocol}");
-        assert_eq!(log.contains("no classic events"), protocol == "22", "{log}");
+        assert_eq!(log.contains("it writes no classic events"), protocol == "22", "{log}");
     }
 }
 
 #[test]
 fn the_node_is_rebuilt_only_for_a_reason_that_the_log_names() {
     let Some(site) = Site::new() else { return };
-    let mut tip = 5;
-    let mut start = |offline_info: &str, is_rebuilt: bool, reason: &str| {
-        tip += 1;
+    let start = |tip: u32, offline_info: &str, is_rebuilt: bool, reason: &str| {
         program(&site, "core", &format!("case $1 in version) exit;; offline-info) {offline_info};; esac"));
         let log = serve(&site, "", tip).stop(0);
         assert_eq!(site.read("node/calls").contains("new-db"), is_rebuilt, "{offline_info}: {log}");
@@ -65,31 +62,14 @@ fn the_node_is_rebuilt_only_for_a_reason_that_the_log_names() {
         assert!(log.contains(reason), "{offline_info}: {log}");
     };
     let locked = "echo database is locked >&2; exit 1";
-    start("exit 1", true, "never complete");
+    start(7, "exit 1", true, "never complete");
     start(
+        8,
         &format!("[ -e once ] || {{ touch once; {locked}; }}"),
         false,
         "(try 1 of 3, exit code 1): database is locked",
     );
-    start(locked, false, "the node is not rebuilt");
-    start("echo No DB schema version found, try stellar-core new-db >&2; exit 1", true, "it has no database");
-    site.order("lcl", 20);
-    start("true", true, "its database is at ledger 20, but ledger 10 is needed next");
-}
-
-#[test]
-fn a_replaced_program_gives_a_warning() {
-    let Some(site) = Site::new() else { return };
-    for name in ["core-27", "core-28"] {
-        program(&site, name, "[ $1 = version ] && exit");
-    }
-    symlink("core-27", site.at("core")).expect("a link");
-    let mut server = serve(&site, "", 6);
-    let warnings = |log: &str| log.matches("the node's program was replaced").count();
-    assert_eq!(warnings(&server.log()), 0);
-    fs::rename(site.at("core-28"), site.at("core-27")).expect("replaced");
-    server.until("the warning", |log| warnings(log) == 1);
-    site.order("tip", 8);
-    server.until("the old program has continued", |_| site.latest("data") == 8);
-    assert_eq!(warnings(&server.stop(0)), 1);
+    start(9, "exit 1", false, "the node is not rebuilt");
+    start(15, "echo No DB schema version found, try stellar-core new-db >&2; exit 1", true, "it has no database");
+    start(16, "exec echo '\"num\" : 20'", true, "its database is at ledger 20, but ledger 16 is needed next");
 }

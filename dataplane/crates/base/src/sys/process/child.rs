@@ -83,6 +83,12 @@ pub struct PipeReader {
 /// # Errors
 /// As `pipe`, `fork` and `exec`.
 pub fn start(command: &PipedCommand) -> io::Result<(Group, PipeReader)> {
+    start_with_errors(command, Stdio::inherit())
+}
+
+/// As [`start`], with another standard error.
+#[doc(hidden)]
+pub fn start_with_errors(command: &PipedCommand, errors: Stdio) -> io::Result<(Group, PipeReader)> {
     let (reader, writer) = pipe(libc::O_CLOEXEC)?;
     set_nonblocking(reader.as_fd())?;
     let refused = enlarge(reader.as_fd(), command.pipe_bytes).err();
@@ -91,7 +97,7 @@ pub fn start(command: &PipedCommand) -> io::Result<(Group, PipeReader)> {
     // A smaller one only means more moves.
     let _ = enlarge(own.0.as_fd(), bytes);
     let mut guard = start_guard()?;
-    let leader = match start_leader(command, writer.as_raw_fd()) {
+    let leader = match start_leader(command, writer.as_raw_fd(), errors) {
         Ok(leader) => leader,
         Err(error) => {
             end(&mut guard);
@@ -110,9 +116,9 @@ pub(super) fn start_guard() -> io::Result<Child> {
     guard.spawn()
 }
 
-fn start_leader(command: &PipedCommand, writer: RawFd) -> io::Result<Child> {
+fn start_leader(command: &PipedCommand, writer: RawFd, errors: Stdio) -> io::Result<Child> {
     let mut leader = Command::new(&command.program);
-    leader.args(&command.arguments).stdin(Stdio::null()).process_group(0);
+    leader.args(&command.arguments).stdin(Stdio::null()).stderr(errors).process_group(0);
     if let Some(directory) = &command.directory {
         leader.current_dir(directory);
     }
@@ -214,6 +220,13 @@ impl Group {
 
     /// Whether a process of the group runs (or waits to be reaped).
     pub fn is_alive(&mut self) -> bool {
+        if self.exit.is_some() && !self.empty {
+            // Process 1 of a container inherits the orphans of the group (pid_namespaces(7)), and must reap them.
+            // SAFETY: the status may be null.
+            while unsafe { libc::waitpid(-(self.leader.id() as libc::pid_t), std::ptr::null_mut(), libc::WNOHANG) } > 0
+            {
+            }
+        }
         self.signal(0);
         !self.empty
     }

@@ -1,13 +1,16 @@
 //! This process and its children: CPUs, signals, privileges, resource usage.
 
-#[cfg(feature = "ring")]
+#[cfg(any(feature = "ring", feature = "runtime"))]
 #[doc(hidden)]
 pub mod background;
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub mod cgroup;
 #[cfg(any(feature = "capture", feature = "ledger"))]
 pub mod child;
 #[cfg(feature = "runtime")]
 pub mod cpu;
-#[cfg(feature = "capture")]
+#[cfg(any(feature = "capture", feature = "ledger"))]
 #[doc(hidden)]
 pub mod group;
 #[cfg(feature = "runtime")]

@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::directory::segment_name;
 use super::frames::ReadResult;
-use super::full_disk::FullDisk;
+use super::full_disk::{self, FullDisk};
+use super::room::Reply;
 use super::writer::{DiskError, DiskOperation};
 use crate::disk::threads::DiskThreads;
 use crate::sys::durable::{self, AtomicFile, Durability};
@@ -33,6 +34,10 @@ pub(super) enum DiskResult {
     Read(ReadResult, io::Result<Arc<File>>),
     /// A write of the list of damage.
     Saved(io::Result<()>),
+    /// The bytes that deleting a segment would free, for a request for room.
+    Measured { segment: u64, freed: Result<u64, &'static str>, reply: Reply },
+    /// A search for ledgers without classic events.
+    Sampled(super::sample::Sampled),
 }
 
 /// See the module's description.
@@ -123,6 +128,17 @@ impl Disk {
                     own.as_deref(),
                 );
             DiskResult::Operation { result, may_delete }
+        });
+    }
+
+    /// Finds out whether deleting a segment frees space.
+    pub fn measure(&mut self, segment: u64, reply: Reply) {
+        let path = self.directory.join(segment_name(segment));
+        let own = self.files.get(&segment).cloned();
+        self.threads.run(move || DiskResult::Measured {
+            segment,
+            freed: full_disk::freed_by(&path, own.as_deref()),
+            reply,
         });
     }
 

@@ -57,9 +57,8 @@ impl FullDisk {
         let has_freed = self.deleted.as_ref().is_none_or(|(before, bytes)| now.gained_since(before) >= bytes / 2);
         self.last_failure = Some(now);
         let Some(oldest) = oldest else { return false };
-        let why = match fs::metadata(oldest) {
-            Ok(file) if file.nlink() > 1 => "the oldest segment has another hard link",
-            _ if has_reader(oldest, own) => "a reader has the oldest segment open",
+        let why = match freed_by(oldest, own) {
+            Err(why) => why,
             _ if !has_freed => "a reader, a snapshot or another writer has the space of the last deleted segment",
             _ => return true,
         };
@@ -70,6 +69,15 @@ impl FullDisk {
             );
         }
         false
+    }
+}
+
+/// The bytes that deleting the oldest segment frees, or why it frees none.
+pub(super) fn freed_by(oldest: &Path, own: Option<&File>) -> Result<u64, &'static str> {
+    match fs::metadata(oldest) {
+        Ok(file) if file.nlink() > 1 => Err("the oldest segment has another hard link"),
+        _ if has_reader(oldest, own) => Err("a reader has the oldest segment open"),
+        _ => Ok(taken_bytes(oldest)),
     }
 }
 

@@ -10,10 +10,13 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use super::directory::UnreadableFile;
 use super::format::LedgerFacts;
+use super::index::Index;
 use super::reader::{ReadError, Reader};
+use super::room::{Refusal, Room};
 use crate::ledger::backlog::Backlog;
 use crate::ledger::buffer::{Replay, StoredLedger};
 use crate::ledger::meta_stream::chain::{Link, OtherHistory, Verdict};
@@ -25,14 +28,18 @@ const RECENT_MAX: usize = 1024;
 const ADDED_MAX: usize = 4;
 /// Damaged neighbours of a ledger that a search passes.
 const DAMAGED_MAX: usize = 16;
+/// Longest wait for the owner. It does not answer after its stop.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// See the module's description. Clones share the state. No call waits for a disk.
+/// See the module's description. Clones share the state. Only a deletion waits for a disk.
 #[derive(Clone)]
 pub(crate) struct History(Arc<Shared>);
 
 struct Shared {
     directory: PathBuf,
     state: Mutex<State>,
+    /// The owner never waits for this lock.
+    written: Mutex<Written>,
     /// The flags carry no data, or the mutex or a link orders it. So they are relaxed.
     has_added: AtomicBool,
     has_reported: AtomicBool,
@@ -40,6 +47,18 @@ struct Shared {
     source_stopped: AtomicBool,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
     backlog: Backlog,
+    room: Room,
+}
+
+/// The ledgers in the segments.
+#[derive(Default)]
+struct Written {
+    /// It shares the pages of the writer's index.
+    records: Index,
+    /// The ledgers whose file a reader did not find, until they are removed or written again.
+    hidden: Ranges,
+    #[cfg_attr(not(feature = "appliance"), allow(dead_code))]
+    network: [u8; 8],
 }
 
 #[derive(Default)]
@@ -83,12 +102,14 @@ impl History {
         History(Arc::new(Shared {
             directory: directory.into(),
             state: Mutex::new(state),
+            written: Mutex::default(),
             has_added: AtomicBool::new(false),
             has_reported: AtomicBool::new(false),
             wants_reset: AtomicBool::new(false),
             source_stopped: AtomicBool::new(false),
             wake: OnceLock::new(),
             backlog: Backlog::default(),
+            room: Room::default(),
         }))
     }
 
@@ -179,6 +200,48 @@ impl History {
         std::mem::take(&mut state.reported)
     }
 
+    fn lock_written(&self) -> MutexGuard<'_, Written> {
+        self.0.written.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// For the owner: the `changed` ledgers of its index were written or removed. Returns false while another thread has the index.
+    pub(super) fn try_show_written(&self, records: &Index, changed: &Ranges, network: [u8; 8]) -> bool {
+        let Ok(mut written) = self.0.written.try_lock() else { return false };
+        written.records.catch_up(records, changed);
+        written.hidden = written.hidden.minus(changed);
+        written.network = network;
+        true
+    }
+
+    /// The ledgers that are complete in a segment.
+    pub fn written(&self) -> Ranges {
+        let written = self.lock_written();
+        written.records.ranges().minus(&written.hidden)
+    }
+
+    /// The file of this ledger is missing. So its neighbours in that file no longer count as written.
+    #[cfg(feature = "appliance")]
+    pub fn hide_segment(&self, stored: StoredLedger) {
+        let Written { records, hidden, .. } = &mut *self.lock_written();
+        let is_inside =
+            |sequence: &u32| records.get(*sequence).is_some_and(|record| record.stored.segment == stored.segment);
+        let first = records.ranges().down_from(stored.sequence).take_while(is_inside).last();
+        let last = records.ranges().up_from(stored.sequence).take_while(is_inside).last();
+        hidden.extend(first.zip(last));
+    }
+
+    /// The network of their run; zeros if it is not known.
+    #[cfg(feature = "appliance")]
+    pub fn written_network(&self) -> [u8; 8] {
+        self.lock_written().network
+    }
+
+    /// A reader of the ledgers from `first` to `last` that are written now. Its reads block.
+    pub fn reader(&self, first: u32, last: u32) -> Reader {
+        let records = self.lock_written().records.within(first, last);
+        Reader::of_index(&self.0.directory, records, self.latest())
+    }
+
     /// Reads stored ledgers, on a thread that may wait for the disk.
     pub fn lookup(&self) -> Lookup {
         Lookup { history: self.clone(), reader: None }
@@ -213,6 +276,7 @@ impl History {
         (state.ranges, state.latest) = (Ranges::default(), None);
         state.recent.clear();
         state.added.clear();
+        self.0.room.set_floor(0);
     }
 
     /// The next BEGIN or run deletes all stored ledgers, also real ones, and begins another run. Only for `reset = true`, and only before
@@ -240,7 +304,20 @@ impl History {
         &self.0.backlog
     }
 
-    /// `wake` wakes the owner when an older ledger or a report of damage waits.
+    /// Limits what a full disk deletes.
+    pub fn room(&self) -> &Room {
+        &self.0.room
+    }
+
+    /// Lets the owner delete a segment for a full disk. Returns its bytes. Blocks.
+    pub fn delete_oldest_segment(&self) -> Result<u64, Refusal> {
+        let (reply, answer) = crossbeam_channel::bounded(1);
+        self.0.room.ask(reply);
+        self.0.wake.get().into_iter().for_each(|wake| wake());
+        answer.recv_timeout(ANSWER_MAX).unwrap_or(Err(Refusal::Other("the disk does not answer")))
+    }
+
+    /// `wake` wakes the owner when an older ledger, a report of damage or a request for room waits.
     pub fn wake_with(&self, wake: impl Fn() + Send + Sync + 'static) {
         let _ = self.0.wake.set(Box::new(wake));
     }
@@ -334,7 +411,7 @@ impl Lookup {
 
     fn read_link(&mut self, sequence: u32) -> Option<Link> {
         // The complete read reports the damage.
-        self.reader_of(sequence)?.link(sequence).or_else(|| Link::of(sequence, self.ledger(sequence)?))
+        self.history.reader(sequence, sequence).link(sequence).or_else(|| Link::of(sequence, self.ledger(sequence)?))
     }
 
     /// The header of a stored ledger; `None` if it is damaged, or not stored.
@@ -345,25 +422,17 @@ impl Lookup {
 
     /// The bytes of a stored ledger; `None` if it is damaged, or not on the disk.
     pub fn ledger(&mut self, sequence: u32) -> Option<&[u8]> {
-        let history = self.history.clone();
-        let reader = self.reader_of(sequence)?;
-        let stored = reader.record(sequence)?.stored;
+        let reader = self.reader.insert(self.history.reader(sequence, sequence));
+        let stored = reader.find(sequence)?.stored;
         let read = reader.read(sequence);
         if let Err(ReadError::Damaged { what, .. }) = &read {
-            history.report_damage(stored, what.clone());
+            self.history.report_damage(stored, what.clone());
         }
         Some(read.ok()?.bytes)
     }
 
-    /// Frees the index of the segments. The next read makes a current one.
+    /// Frees the memory of the last ledger.
     pub fn rest(&mut self) {
         self.reader = None;
-    }
-
-    fn reader_of(&mut self, sequence: u32) -> Option<&mut Reader> {
-        if self.reader.as_ref().is_none_or(|reader| reader.record(sequence).is_none()) {
-            self.reader = Reader::on_demand(&self.history.0.directory).ok();
-        }
-        self.reader.as_mut()
     }
 }

@@ -26,16 +26,21 @@ pub mod format;
 mod frames;
 mod full_disk;
 pub(crate) mod history;
+pub(crate) mod index;
 pub(crate) mod inventory;
 mod operation;
 mod reader;
 mod reads;
+pub(crate) mod room;
 mod run;
+mod sample;
 mod wall_clock;
 pub mod writer;
 
 use damage::DamageList;
 use directory::Survey;
+#[doc(hidden)]
+pub use directory::sealed_ledgers;
 pub use directory::{
     DirectoryContents, DirectoryError, FileBytes, FoundSegment, IncompleteRecord, OpenMode, UnreadableFile,
     directory_of, number_of, open_segments, segment_name,
@@ -43,6 +48,8 @@ pub use directory::{
 use disk::{Disk, DiskResult};
 pub use frames::{READ_BYTES, StoredFrames};
 use history::History;
+#[doc(hidden)]
+pub use index::INDEX_BYTES_PER_LEDGER;
 use inventory::Inventory;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
@@ -50,7 +57,9 @@ pub use reader::watch::Watch;
 pub use reader::{ReadError, Reader};
 use reads::Reads;
 pub use reads::{LostLedger, OUTSIDE_BYTES_MAX, ReadCounters};
+use room::Refusal;
 use run::are_different;
+use sample::{Sampled, Sampler};
 
 #[doc(hidden)]
 pub use super::transfer::recorder::{RecordError, Recorder, Unwritten};
@@ -179,7 +188,10 @@ pub struct Archive {
     disk: Disk,
     /// A thread does an operation of the writer.
     writing: bool,
+    has_node: bool,
     reads: Reads,
+    /// Only a server has one, until it has warned.
+    sampler: Option<Sampler>,
     /// After [`Archive::give_up`]: the open segment, and the end of its records.
     given_up: Option<(u64, u64)>,
     /// Below `disk`, so that its threads have ended before another process can write here.
@@ -192,10 +204,12 @@ impl Archive {
     /// # Errors
     /// See [`ArchiveError`].
     pub fn open(settings: &ArchiveSettings, utc_ns: i64) -> Result<(Archive, Opened), ArchiveError> {
-        Archive::open_for(settings, Purpose::Record, utc_ns)
+        let (archive, opened) = Archive::open_for(settings, Purpose::Record, utc_ns)?;
+        let stored = archive.stored().collect();
+        Ok((archive, Opened { stored, ..opened }))
     }
 
-    /// As [`Archive::open`], for any purpose.
+    /// As [`Archive::open`], for any purpose. It leaves [`Opened::stored`] empty: use [`Archive::stored`].
     pub(crate) fn open_for(
         settings: &ArchiveSettings,
         purpose: Purpose,
@@ -227,13 +241,14 @@ impl Archive {
             ArchiveWriter::open_with(segments, inventory, decision.run.clone(), settings.keeper, utc_ns);
         writer.allow_batches();
         writer.numbers_from(next_number);
-        let (mut stored, mut unreadable) = (kept.stored, unserved);
+        let mut unreadable = unserved;
         if matches!(decision.began, ArchiveStart::Reset { .. }) {
             unreadable.retain(|file| survives_reset(file, &writer));
             writer.reset(decision.run.clone());
-            (stored, latest, damaged) = (Vec::new(), None, Ranges::default());
+            latest = None;
+            damaged = Ranges::default();
         }
-        let history = History::new(directory, stored.iter().map(|stored| stored.sequence).collect(), latest);
+        let history = History::new(directory, writer.records().ranges().clone(), latest);
         history.show_opened(
             unreadable.clone(),
             decision.run.network,
@@ -242,7 +257,11 @@ impl Archive {
         if latest.is_some() && settings.reset && purpose == Purpose::Serve(Numbering::Generated) {
             history.request_reset();
         }
-        let opened = Opened { began: decision.began, stored, left_out: kept.left_out, torn, unreadable };
+        let samples =
+            cfg!(feature = "check-xdr") && matches!(purpose, Purpose::Serve(Numbering::Own) | Purpose::OnlyRead);
+        let sampler =
+            samples.then(|| Sampler::new(if latest.is_some() { history.ranges() } else { Ranges::default() }));
+        let opened = Opened { began: decision.began, stored: Vec::new(), left_out: kept.left_out, torn, unreadable };
         let mut archive = Archive {
             run: decision.run,
             configured: settings.reset.then(|| (settings.source.clone(), settings.network)),
@@ -252,12 +271,25 @@ impl Archive {
             bounds: Latest::new(settings.keeper.bounds),
             disk: Disk::new(directory).map_err(directory::at(directory))?,
             writing: false,
+            has_node: false,
             reads: Reads::default(),
+            sampler,
             given_up: None,
             _lock: lock,
         };
         archive.set_damaged(&damaged);
+        archive.show_written();
         Ok((archive, opened))
+    }
+
+    /// The places of the stored ledgers, ascending.
+    pub(crate) fn stored(&self) -> impl Iterator<Item = StoredLedger> + '_ {
+        self.writer.stored()
+    }
+
+    /// Shows other threads the changes of the index. Returns false if a later turn must do it.
+    fn show_written(&mut self) -> bool {
+        self.writer.show_changes(|records, changed| self.history.try_show_written(records, changed, self.run.network))
     }
 
     /// The directory.
@@ -270,6 +302,11 @@ impl Archive {
         &self.history
     }
 
+    /// The source is a node: its live ledgers are synced at once. It syncs its own state within ms, and never writes that ledger again.
+    pub(crate) fn follow_node(&mut self) {
+        self.has_node = true;
+    }
+
     /// Whether every offered ledger is written.
     pub(crate) fn is_idle(&self) -> bool {
         self.writer.is_idle()
@@ -280,6 +317,7 @@ impl Archive {
         self.writer.withdraw(first, last);
         (first..=last).for_each(|sequence| ledgers.remove(sequence));
         self.history.forget(first, last);
+        self.show_written();
     }
 
     /// The bounds. A change takes effect with the next turn.
@@ -345,6 +383,7 @@ impl Archive {
     ) -> usize {
         let mut count = self.settle(ledgers, Duration::ZERO, now, utc_ns);
         self.writer.set_bounds(**self.bounds.look(), ledgers, now, utc_ns);
+        self.writer.set_syncs_at_once(self.has_node && self.history.backlog().is_live());
         // Also during an operation: the writer then returns none, but releases the memory of deleted ledgers.
         if !self.writing && self.writer.prepare(ledgers, HASH_BYTES) {
             count += 1;
@@ -361,6 +400,13 @@ impl Archive {
             self.disk.threads.run(move || DiskResult::Saved(damage::save(&directory, &damaged)));
         }
         count += self.reads.turn(&mut self.disk, ledgers, now);
+        // A writer without an open segment has ended, or has not begun.
+        if self.show_written()
+            && let Some(unseen) = self.sampler.as_mut().and_then(|sampler| sampler.begin(now, self.writer.is_drained()))
+        {
+            let history = self.history.clone();
+            self.disk.threads.run(move || DiskResult::Sampled(sample::take(&history, &unseen)));
+        }
         if count == 0 && !wait.is_zero() { self.settle(ledgers, wait, now, utc_ns) } else { count }
     }
 
@@ -372,6 +418,12 @@ impl Archive {
             count += 1;
         }
         self.list_damage();
+        if let Some(reply) = self.history.room().take_request() {
+            match self.deletable() {
+                Ok(segment) => self.disk.measure(segment, reply),
+                Err(refusal) => _ = reply.try_send(Err(refusal)),
+            }
+        }
         while let Some(done) = self.disk.threads.next(std::mem::take(&mut wait)) {
             match done {
                 DiskResult::Read(read, file) => {
@@ -381,13 +433,35 @@ impl Archive {
                 DiskResult::Operation { result, may_delete } => {
                     let result =
                         result.map(|open| open.into_iter().for_each(|(n, file)| self.disk.hold_writable(n, file)));
+                    let may_delete = may_delete && self.deletable() != Err(Refusal::Floor);
                     self.written(result, may_delete, ledgers, now, utc_ns);
                 }
                 DiskResult::Saved(result) => self.damage.on_saved(result),
+                DiskResult::Measured { segment, freed, reply } => {
+                    // Retention may have deleted it meanwhile.
+                    if freed.is_ok() && self.deletable() == Ok(segment) {
+                        self.writer.make_room(ledgers);
+                    }
+                    let _ = reply.try_send(freed.map_err(Refusal::Other));
+                }
+                DiskResult::Sampled(Sampled::Lacking) => self.sampler = None,
+                DiskResult::Sampled(Sampled::NothingFound { bytes }) => {
+                    self.sampler.iter_mut().for_each(|sampler| sampler.pause(now, bytes));
+                }
             }
             count += 1;
         }
+        self.show_written();
         count
+    }
+
+    /// The segment that a request for room would delete.
+    fn deletable(&self) -> Result<u64, Refusal> {
+        match self.writer.oldest_closed() {
+            Some((_, last)) if !self.history.room().allows(self.writer.kept_from(), last) => Err(Refusal::Floor),
+            Some((segment, _)) if self.writer.oldest_segment() == Some(segment) => Ok(segment),
+            _ => Err(Refusal::Other("the oldest segment is still being written")),
+        }
     }
 
     /// Adds the ledgers that could not be read to the list of damage.
@@ -428,6 +502,9 @@ impl Archive {
             return;
         }
         let written = || records.iter().map(|record| record.stored.sequence);
+        if let Some(sampler) = self.sampler.as_mut().filter(|_| ledgers.is_real()) {
+            written().for_each(|sequence| sampler.note_written(sequence));
+        }
         self.damage.retry();
         if written().any(|sequence| self.damage.ledgers().contains(sequence)) {
             self.set_damaged(&self.damage.ledgers().minus(&written().collect()));
@@ -501,7 +578,8 @@ impl Archive {
 
     /// Whether that is done, and the threads have nothing to do.
     pub fn is_drained(&self) -> bool {
-        self.writer.is_drained() && !self.damage.is_due() && self.disk.threads.unfinished() == 0
+        let is_sampled = !self.sampler.as_ref().is_some_and(Sampler::has_unseen);
+        self.writer.is_drained() && is_sampled && !self.damage.is_due() && self.disk.threads.unfinished() == 0
     }
 
     /// The latest ledger that is durable; see [`ArchiveWriter::durable`].
@@ -525,7 +603,7 @@ impl Archive {
     }
 }
 
-/// Deletes all ledgers of a directory that no process writes. Returns the number of segments. Blocks.
+/// Deletes all ledgers of a directory that no process writes, and marks its node for a rebuild. Returns the number of segments. Blocks.
 ///
 /// # Errors
 /// One line for the user.
@@ -542,7 +620,7 @@ pub fn delete_all(directory: &Path) -> Result<u64, String> {
         start: 0,
         reset: true,
     };
-    let (mut archive, _) = Archive::open(&settings, 0).map_err(|error| match error {
+    let (mut archive, _) = Archive::open_for(&settings, Purpose::Record, 0).map_err(|error| match error {
         ArchiveError::Locked(_) => {
             format!("{} is in use by another sluice process: stop it first", directory.display())
         }
@@ -556,7 +634,7 @@ pub fn delete_all(directory: &Path) -> Result<u64, String> {
     for UnreadableFile { path, what } in archive.history.unserved() {
         crate::log::warn!("{}: {what}; the file stays", path.display());
     }
-    file::sync_directory(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+    super::node::marks::reset(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     match archive.counters() {
         WriterCounters { failed: 0, no_space: 0, deleted, .. } => Ok(deleted),
         _ => Err(format!("{}: some segments are not deleted: the log names them", directory.display())),

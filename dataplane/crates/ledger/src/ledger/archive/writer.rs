@@ -5,17 +5,19 @@
 //! that does not help, or the disk is too slow, [`LedgerBuffer::bound_memory`] drops the oldest unwritten ledgers, and the writer skips
 //! them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use self::limits::Reason;
 pub(crate) use self::limits::retention_warning;
 pub use self::settings::{SyncPolicy, WriterCounters, WriterSettings};
 use super::format as retention;
 use super::format::{Bounds, FrameCheck, LedgerFacts, Record, Run, SEGMENT_HEADER_BYTES, Segment, SegmentHeader};
-use super::inventory::Inventory;
+use super::index::{Index, IndexedSegment};
+use super::inventory::{self, Inventory};
 pub use super::operation::{DiskError, DiskOperation};
 use super::wall_clock::WallClock;
 use crate::ledger::buffer::{LedgerBuffer, LedgerLocation, Replay, StoredLedger};
+use crate::ledger::ranges::Ranges;
 
 mod batch;
 mod limits;
@@ -23,6 +25,8 @@ mod settings;
 
 /// `ledgers_max` ledgers fill about this many segments. Only complete segments are deleted, so one of them may stay too long.
 const SEGMENTS_WANTED: u32 = 16;
+/// Most ledgers of a segment. The open one has its records in memory a second time, and its seal a third time.
+const SEGMENT_LEDGERS_MAX: u32 = 16_384;
 
 #[derive(Debug)]
 struct ClosedSegment {
@@ -101,7 +105,9 @@ pub struct ArchiveWriter {
     /// Segments to delete. Only [`ArchiveWriter::delete`] adds to them.
     doomed: VecDeque<u64>,
     /// All stored ledgers by their sequence.
-    records: BTreeMap<u32, Record>,
+    records: Index,
+    /// The ledgers that were added to `records` or removed, and that other threads do not know yet.
+    changed: Ranges,
     /// The last ledger of the segment with the highest number.
     last_written: Option<u32>,
     record_bytes: u64,
@@ -115,6 +121,8 @@ pub struct ArchiveWriter {
     /// A full disk deletes no segment.
     keeps_when_full: bool,
     allows_batches: bool,
+    /// An interval of the sync does not count while no ledger waits.
+    syncs_at_once: bool,
     clock: WallClock,
     counters: WriterCounters,
 }
@@ -135,24 +143,28 @@ impl ArchiveWriter {
     ///
     /// It first seals the unsealed segments, and deletes those that are outside the limits or have no ledger to serve.
     pub fn open(segments: Vec<Segment>, run: Run, settings: WriterSettings, utc_ns: i64) -> (ArchiveWriter, Opened) {
-        let inventory = Inventory { records: retention::serveable(&segments), ..Inventory::default() };
-        ArchiveWriter::open_with(segments, inventory, run, settings, utc_ns)
+        let segments: Vec<_> = segments.into_iter().map(IndexedSegment::of).collect();
+        let inventory = Inventory { records: inventory::latest_unbroken(&segments), ..Inventory::default() };
+        let (writer, opened) = ArchiveWriter::open_with(segments, inventory, run, settings, utc_ns);
+        let stored = writer.stored().collect();
+        (writer, Opened { stored, ..opened })
     }
 
-    /// As [`ArchiveWriter::open`], for the records of an [`Inventory`].
+    /// As [`ArchiveWriter::open`], for the records of an [`Inventory`]. It leaves [`Opened::stored`] empty.
     pub(crate) fn open_with(
-        segments: Vec<Segment>,
+        segments: Vec<IndexedSegment>,
         inventory: Inventory,
         run: Run,
         settings: WriterSettings,
         utc_ns: i64,
     ) -> (ArchiveWriter, Opened) {
-        let Inventory { records: mut serveable, latest, set_aside, .. } = inventory;
+        let Inventory { records: serveable, latest, set_aside, .. } = inventory;
         let joined = serveable.len() as u64;
         // Generated ledgers in earlier segments are of another run, or before a gap.
         let first_segment = serveable.first().map_or(u64::MAX, |first| first.stored.segment);
-        let outside = limits::outside(&serveable, &settings.bounds, utc_ns).len();
-        let kept_from = serveable.drain(..outside).next_back().map_or(0, |last| last.stored.sequence + 1);
+        let outside = limits::outside(&serveable, &settings.bounds, utc_ns);
+        let kept_from = outside.bounds().map_or(0, |(_, last)| last + 1);
+        let records = serveable.within(kept_from, u32::MAX);
         let last_written = segments.iter().rev().find_map(|segment| segment.records.last());
         let all: u64 = segments.iter().map(|segment| segment.records.len() as u64).sum();
         let mut writer = ArchiveWriter {
@@ -165,7 +177,7 @@ impl ArchiveWriter {
             set_aside: Vec::new(),
             kept_from,
             doomed: VecDeque::new(),
-            record_bytes: serveable.iter().map(Record::bytes).sum(),
+            record_bytes: records.iter().map(|record| record.bytes()).sum(),
             next_number: segments.iter().map(|segment| segment.header.number + 1).max().unwrap_or(1),
             in_flight: None,
             not_before_ns: i64::MIN,
@@ -175,16 +187,19 @@ impl ArchiveWriter {
             draining: false,
             keeps_when_full: false,
             allows_batches: false,
+            syncs_at_once: false,
             clock: WallClock::default(),
             counters: WriterCounters::default(),
-            records: serveable.iter().map(|record| (record.stored.sequence, *record)).collect(),
+            changed: records.ranges().clone(),
+            records,
             last_written: last_written.map(|record| record.stored.sequence),
         };
         let torn_bytes = segments.iter().filter_map(|segment| segment.damage).map(|damage| damage.bytes).sum();
         let (mut replaced, mut expired) = (Vec::new(), Vec::new());
         for segment in segments {
             let number = segment.header.number;
-            let closed = ClosedSegment::of(number, &segment.records);
+            let (first, last) = segment.records.ranges().bounds().unwrap_or((1, 0));
+            let closed = ClosedSegment { number, first, last };
             if set_aside.contains_key(&number) {
                 writer.set_aside.push(closed);
             } else if segment.records.is_empty() || latest.is_none() && number < first_segment {
@@ -192,19 +207,36 @@ impl ArchiveWriter {
             } else if closed.last < kept_from {
                 expired.push(closed);
             } else if segment.sealed {
-                writer.know(number, &segment.records);
+                writer.know(closed);
             } else {
                 // Sealing cuts the bytes after `end`. After failed writes or seals several segments are unsealed, perhaps without any sync.
-                let Segment { records, end, .. } = segment;
+                let Segment { records, end, .. } = segment.into_segment();
                 writer.left.push_back(OpenSegment { number, records, end, dirty_since_ns: Some(i64::MIN), left: true });
             }
         }
         writer.delete(&replaced, Reason::Reset);
         writer.delete(&expired, Reason::Retention);
         writer.open = writer.left.pop_front();
-        let stored: Vec<StoredLedger> = writer.records.values().map(|record| record.stored).collect();
         let left_out = if latest.is_some() { 0 } else { all.saturating_sub(joined) };
-        (writer, Opened { stored, left_out, torn_bytes })
+        (writer, Opened { stored: Vec::new(), left_out, torn_bytes })
+    }
+
+    /// The records of the stored ledgers.
+    pub(super) fn records(&self) -> &Index {
+        &self.records
+    }
+
+    /// The places of the stored ledgers, ascending.
+    pub(crate) fn stored(&self) -> impl Iterator<Item = StoredLedger> + '_ {
+        self.records.iter().map(|record| record.stored)
+    }
+
+    /// Gives `show` the records and the changed ledgers, until it returns true. Returns whether all changes are shown.
+    pub(super) fn show_changes(&mut self, show: impl FnOnce(&Index, &Ranges) -> bool) -> bool {
+        if !self.changed.is_empty() && show(&self.records, &self.changed) {
+            self.changed.copy_from(&Ranges::default());
+        }
+        self.changed.is_empty()
     }
 
     /// New segments get this number or a higher one: unreadable files have the names below.
@@ -215,6 +247,17 @@ impl ArchiveWriter {
     /// From now on a full disk deletes no stored ledger. An import must not replace stored ledgers.
     pub fn keep_when_full(&mut self) {
         self.keeps_when_full = true;
+    }
+
+    pub(super) fn set_syncs_at_once(&mut self, syncs_at_once: bool) {
+        self.syncs_at_once = syncs_at_once;
+    }
+
+    fn sync_policy(&self) -> SyncPolicy {
+        match self.settings.sync {
+            SyncPolicy::Interval(_) if self.syncs_at_once && self.queue.is_empty() => SyncPolicy::Interval(0),
+            policy => policy,
+        }
     }
 
     /// Drops the unwritten ledgers. Returns their number and their bytes.
@@ -260,7 +303,8 @@ impl ArchiveWriter {
         }
         self.delete(&all, Reason::Reset);
         self.kept_from = 0;
-        self.records.clear();
+        self.changed.extend(self.records.ranges().bounds());
+        self.records = Index::default();
         self.record_bytes = 0;
         (self.durable, self.last_written) = (None, None);
     }
@@ -283,7 +327,7 @@ impl ArchiveWriter {
     /// The latest ledger that is durable; all stored ones before it are, too. `None` before the first sync of this process, and for
     /// ever after a failed one: the kernel reports lost pages only once.
     pub fn durable(&self) -> Option<u32> {
-        let first = *self.records.keys().next()?;
+        let (first, _) = self.records.ranges().bounds()?;
         self.durable.filter(|durable| first <= *durable && !self.sync_failed)
     }
 
@@ -307,7 +351,7 @@ impl ArchiveWriter {
             false => Some(i64::MIN),
             true => (closes || !self.queue.is_empty()).then_some(self.not_before_ns),
         };
-        let sync = match (self.settings.sync, &self.open) {
+        let sync = match (self.sync_policy(), &self.open) {
             (SyncPolicy::Interval(interval), Some(OpenSegment { dirty_since_ns: Some(since), .. })) => {
                 Some(since.saturating_add(interval).max(self.not_before_ns))
             }
@@ -338,7 +382,7 @@ impl ArchiveWriter {
                 .zip(self.queue.front())
                 .is_some_and(|(last, next)| !self.takes(open.records.len(), last, next));
             let ends = full || open.left || self.draining && self.queue.is_empty();
-            let due = open.dirty_since_ns.is_some_and(|since| match self.settings.sync {
+            let due = open.dirty_since_ns.is_some_and(|since| match self.sync_policy() {
                 // A stop has a time limit, so the last ledgers share one sync.
                 SyncPolicy::EveryLedger => !self.draining,
                 SyncPolicy::Interval(interval) => now >= since.saturating_add(interval),
@@ -425,7 +469,8 @@ impl ArchiveWriter {
         self.queue.pop_front();
         self.forget(record.stored.sequence);
         self.record_bytes += record.bytes();
-        self.records.insert(record.stored.sequence, record);
+        self.records.insert(record);
+        self.changed.insert(record.stored.sequence, record.stored.sequence);
         self.last_written = Some(record.stored.sequence);
         self.kept_from = self.kept_from.min(record.stored.sequence);
         ledgers.stored(record.stored);
@@ -465,14 +510,13 @@ impl ArchiveWriter {
         if let Some(open) = self.open.take() {
             match open.records.is_empty() {
                 true => self.delete(&[ClosedSegment::of(open.number, &[])], Reason::Retention),
-                false => self.know(open.number, &open.records),
+                false => self.know(ClosedSegment::of(open.number, &open.records)),
             }
         }
         self.open = self.left.pop_front();
     }
 
-    fn know(&mut self, number: u64, records: &[Record]) {
-        let closed = ClosedSegment::of(number, records);
+    fn know(&mut self, closed: ClosedSegment) {
         let at = self.known.partition_point(|known| known.last <= closed.last);
         self.known.insert(at, closed);
     }

@@ -1,19 +1,26 @@
 //! stellar-core as a source: the server starts it with its own configuration, and forwards ledgers while core writes
 //! them.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs;
-use std::io::Write;
-use std::os::unix::fs::PermissionsExt;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
 
+use self::needs::{STATE_KEYS, archive_commands, is_program, missing_program};
 use super::pipe::{PipeSource, SourceCommand, cpus};
-use super::program_watch::ProgramWatch;
 use super::{Source, SourceError, described};
 use crate::config::LedgerServe;
+use crate::ledger::node::archives::Archives;
+use crate::ledger::node::output::NodeOutput;
+use crate::ledger::node::words::{Cause, Failure};
+use crate::ledger::node::{NodeHealth, marks};
 use crate::sys::durable::{AtomicFile, Durability};
+use crate::sys::process::privilege::Identity;
+
+mod needs;
+mod trial;
 
 /// The default name of core's program.
 #[doc(hidden)]
@@ -25,6 +32,8 @@ const UNBUILT: &str = "captive-core.unbuilt";
 
 /// Starts core. It continues from its database if that is not too far ahead. The server then ignores the ledgers before the first one.
 const SCRIPT: &str = include_str!("captive/start.sh");
+/// Runs in its place if the disk has no room for the configuration. So the server starts, and makes room as after any such end.
+const SCRIPT_OF_FULL_DISK: &str = r#"echo "$2: No space left on device" >&2; exit 1"#;
 
 /// Marks a line of the configuration that the script deletes for an older core.
 const FROM_PROTOCOL_23: &str = "# default from protocol 23";
@@ -47,7 +56,7 @@ pub struct CaptiveSettings {
     pub archives: Vec<String>,
     /// Core's working directory. It is created if it does not exist.
     pub storage: PathBuf,
-    /// The first ledger; 0: it is missing.
+    /// The first ledger; 0: the one after the latest checkpoint.
     pub start: u32,
     /// The network's passphrase, which the configuration must have too; `None`: that of the configuration.
     pub passphrase: Option<String>,
@@ -77,6 +86,8 @@ impl CaptiveSettings {
 #[derive(Debug)]
 pub struct Prepared {
     binary: PathBuf,
+    /// The configuration without the defaults for events.
+    table: Table,
     config: String,
     passphrase: String,
 }
@@ -90,9 +101,6 @@ fn refused(what: impl std::fmt::Display) -> SourceError {
 /// # Errors
 /// The error names the missing or wrong key.
 pub fn prepare(settings: &CaptiveSettings) -> Result<Prepared, SourceError> {
-    if settings.start == 0 {
-        return Err(refused("start_ledger is missing: a captive core needs its first ledger"));
-    }
     if settings.start == 1 {
         return Err(refused("start_ledger = 1: the first ledger of a network has no meta: begin with 2"));
     }
@@ -113,8 +121,43 @@ pub fn prepare(settings: &CaptiveSettings) -> Result<Prepared, SourceError> {
         // and begins behind it.
         table.insert("CATCHUP_COMPLETE".into(), Value::Boolean(true));
     }
-    let config = complete(table, &passphrase, &settings.archives, config)?;
-    Ok(Prepared { binary, config, passphrase })
+    if settings.start == 0 {
+        // Both would move the beginning of a new database.
+        table.remove("CATCHUP_COMPLETE");
+        table.remove("CATCHUP_RECENT");
+    }
+    let config = complete(&mut table, &passphrase, &settings.archives, config)?;
+    Ok(Prepared { binary, table, config, passphrase })
+}
+
+/// The keys of `core_config`. Another check reports a file that cannot be read.
+fn own_keys(settings: &CaptiveSettings) -> Table {
+    let text = settings.config.as_ref().filter(|path| path.is_file()).and_then(|path| fs::read_to_string(path).ok());
+    text.and_then(|text| text.parse().ok()).unwrap_or_default()
+}
+
+/// The keys of `core_config` that put the node's state outside the storage directory.
+pub(crate) fn keys_outside(settings: &CaptiveSettings) -> Vec<&'static str> {
+    needs::keys_outside(&own_keys(settings), &settings.storage)
+}
+
+/// The paths of the node's database and buckets.
+pub(crate) fn state_paths(settings: &CaptiveSettings) -> Vec<PathBuf> {
+    needs::state_paths(&own_keys(settings), &settings.storage).into_iter().filter_map(|(_, path)| path).collect()
+}
+
+/// Why a node that passes [`check`] cannot work on this host, with this `PATH`. Runs the node, as `user` if one is given.
+#[doc(hidden)]
+pub fn check_host(settings: &CaptiveSettings, path_variable: &OsStr, user: Option<&Identity>) -> Vec<String> {
+    let Ok(Prepared { binary, table, .. }) = prepare(settings) else { return Vec::new() };
+    let commands = archive_commands(&table).into_iter().chain(["gzip".into()]);
+    let mut problems: Vec<String> =
+        commands.filter_map(|command| missing_program(&command, &settings.storage, path_variable)).collect();
+    problems.sort();
+    problems.dedup();
+    let untried = |error| Some(format!("cannot be tried with {} in a temporary directory: {error}", binary.display()));
+    problems.extend(trial::refusal(&binary, table, user).unwrap_or_else(untried));
+    problems
 }
 
 /// The source's description, and its network's passphrase; `None` if it would be refused.
@@ -133,7 +176,7 @@ pub fn check(settings: &CaptiveSettings) -> Vec<(&'static str, SourceError)> {
     refusals.extend(find_binary(settings.binary.as_deref()).err().map(|error| ("core_binary", error)));
     let Some(path) = &settings.config else { return refusals };
     let read = |error: &dyn std::fmt::Display| ("core_config", refused(format!("{}: {error}", path.display())));
-    let table = match fs::read_to_string(path) {
+    let mut table = match fs::read_to_string(path) {
         Err(error) => return [refusals, vec![read(&error)]].concat(),
         Ok(text) => match text.parse::<Table>() {
             Err(error) => return [refusals, vec![read(&format!("is not valid TOML: {error}"))]].concat(),
@@ -144,7 +187,7 @@ pub fn check(settings: &CaptiveSettings) -> Vec<(&'static str, SourceError)> {
     match passphrase(&table, asked, path) {
         Err(error) => refusals.push(("network_passphrase", error)),
         Ok(passphrase) => {
-            let completed = complete(table, &passphrase, &settings.archives, path);
+            let completed = complete(&mut table, &passphrase, &settings.archives, path);
             refusals.extend(completed.err().map(|error| ("core_config", error)));
         }
     }
@@ -156,24 +199,33 @@ pub fn check(settings: &CaptiveSettings) -> Vec<(&'static str, SourceError)> {
 /// # Errors
 /// As [`prepare`], and the storage directory's.
 pub fn open(settings: &CaptiveSettings) -> Result<Box<dyn Source>, SourceError> {
-    open_from(settings, 0)
+    open_node(settings, 0, None)
 }
 
 /// As [`open`]. A node that is far before the configured `start_ledger` is rebuilt, and replays nothing.
-pub(crate) fn open_from(settings: &CaptiveSettings, start_ledger: u32) -> Result<Box<dyn Source>, SourceError> {
-    let Prepared { binary, config, passphrase } = prepare(settings)?;
+pub(crate) fn open_node(
+    settings: &CaptiveSettings,
+    start_ledger: u32,
+    health: Option<&NodeHealth>,
+) -> Result<Box<dyn Source>, SourceError> {
+    let Prepared { binary, table, config, passphrase } = prepare(settings)?;
     let config = with_peer_port(config)?;
     let storage = std::path::absolute(&settings.storage).unwrap_or_else(|_| settings.storage.clone());
     let path = storage.join(CONFIG);
-    mark_first_start(&storage, &path, &config)
-        .and_then(|()| write_config(&path, &config))
-        .map_err(|error| refused(format!("storage_dir {}: {error}", storage.display())))?;
-    let numbers = [settings.start, settings.start - 1].map(|number| OsString::from(number.to_string()));
-    let mut arguments: Vec<OsString> = vec!["-c".into(), SCRIPT.into(), "captive-core".into()];
-    arguments.extend([binary.as_os_str().to_os_string(), path.into_os_string()]);
-    arguments.extend(numbers);
+    let script = match mark_first_start(&storage, &path, &table).and_then(|()| write_config(&path, &config)) {
+        Ok(()) => SCRIPT,
+        Err(error) if error.kind() == ErrorKind::StorageFull && storage.is_dir() && health.is_some() => {
+            SCRIPT_OF_FULL_DISK
+        }
+        Err(error) => return Err(refused(format!("storage_dir {}: {error}", storage.display()))),
+    };
+    let reset = health.and_then(|health| std::path::absolute(health.directory().join(marks::RESET)).ok());
+    let mut arguments: Vec<OsString> = vec!["-c".into(), script.into(), "captive-core".into()];
+    arguments.extend([binary.clone().into(), path.into(), settings.start.to_string().into()]);
     arguments.extend([UNBUILT.into(), FROM_PROTOCOL_23.into(), start_ledger.to_string().into()]);
-    let watch = ProgramWatch::start(binary.clone()).map_err(|error| refused(format!("no thread: {error}")))?;
+    arguments.extend([reset.unwrap_or_default().into(), needs::keys_outside(&table, &storage).join(" and ").into()]);
+    let archives = Archives { commands: archive_commands(&table), storage: storage.clone() };
+    let output = health.map(|health| listen(health, archives)).transpose()?;
     let command = SourceCommand {
         kind: "captive",
         name: binary.to_string_lossy().into_owned(),
@@ -183,10 +235,21 @@ pub(crate) fn open_from(settings: &CaptiveSettings, start_ledger: u32) -> Result
         pipe_bytes: settings.pipe_bytes,
         cpus: cpus(&settings.cpus),
         passphrase: Some(passphrase),
-        first: Some(settings.start),
-        _watch: Some(watch),
+        first: Some(settings.start).filter(|&start| start > 0),
+        output,
     };
     Ok(Box::new(PipeSource::new(command)))
+}
+
+/// Starts the reader of the node's log. A node that can start no download would only wait, so that is a failure at once.
+fn listen(health: &NodeHealth, archives: Archives) -> Result<NodeOutput, SourceError> {
+    let missing = |command: &String| missing_program(command, &archives.storage, &std::env::var_os("PATH")?);
+    let all_missing: Option<Vec<String>> = archives.commands.iter().map(missing).collect();
+    if let Some(text) = all_missing.and_then(|mut texts| texts.pop()) {
+        crate::log::error!("{text}");
+        health.fail(Failure { cause: Cause::Archive, text });
+    }
+    NodeOutput::start(health, Some(archives)).map_err(|error| refused(format!("no thread: {error}")))
 }
 
 /// Adds an unused port for other nodes to the configuration. Core listens on 11625 by default, so a second core on the host would fail.
@@ -203,9 +266,6 @@ fn with_peer_port(config: String) -> Result<String, SourceError> {
 
 /// The program as an absolute path: core runs in another directory.
 fn find_binary(binary: Option<&Path>) -> Result<PathBuf, SourceError> {
-    let is_program = |path: &Path| {
-        fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
-    };
     let name = binary.unwrap_or(Path::new(BINARY));
     if name.components().count() > 1 {
         let path = std::path::absolute(name).unwrap_or_else(|_| name.to_path_buf());
@@ -240,7 +300,7 @@ fn passphrase(table: &Table, asked: Option<&str>, path: &Path) -> Result<String,
 }
 
 /// The configuration for core: its own keys, the archives, and the keys that a captive core needs.
-fn complete(mut table: Table, passphrase: &str, archives: &[String], path: &Path) -> Result<String, SourceError> {
+fn complete(table: &mut Table, passphrase: &str, archives: &[String], path: &Path) -> Result<String, SourceError> {
     for forbidden in ["METADATA_OUTPUT_STREAM", "NODE_IS_VALIDATOR"] {
         let harmless = table.get(forbidden).is_none_or(|value| *value == Value::Boolean(false));
         if !harmless {
@@ -250,15 +310,12 @@ fn complete(mut table: Table, passphrase: &str, archives: &[String], path: &Path
     }
     let defaults = [
         ("NETWORK_PASSPHRASE", Value::String(passphrase.into())),
-        // In the storage directory, next to the configuration.
-        ("DATABASE", Value::String("sqlite3://stellar.db".into())),
-        ("BUCKET_DIR_PATH", Value::String("buckets".into())),
         // Log lines go to our output, not to a file.
         ("LOG_FILE_PATH", Value::String(String::new())),
         // No control port by default: a second core on the host would find it in use.
         ("HTTP_PORT", Value::Integer(0)),
     ];
-    for (key, value) in defaults {
+    for (key, value) in defaults.into_iter().chain(STATE_KEYS.map(|(key, path)| (key, path.into()))) {
         table.entry(key).or_insert(value);
     }
     let history = table.entry("HISTORY").or_insert_with(|| Value::Table(Table::new()));
@@ -271,7 +328,10 @@ fn complete(mut table: Table, passphrase: &str, archives: &[String], path: &Path
         history.insert(format!("sluice{index}"), Value::Table(entry));
     }
     if history.is_empty() {
-        let what = "history_archive_urls is missing, and there is no [HISTORY] in";
+        table.remove("HISTORY");
+    }
+    if archive_commands(table).is_empty() {
+        let what = "history_archive_urls is missing, and there is no HISTORY in";
         return Err(refused(format!("{what} {}: core catches up from an archive", path.display())));
     }
     let own = toml::to_string(&table).map_err(|error| refused(format!("{}: {error}", path.display())))?;
@@ -291,9 +351,8 @@ fn fetch(archive: &str) -> Result<String, SourceError> {
 }
 
 /// Creates the storage directory, and notes there if core cannot have a database: it never ran, and SQLite's file is missing.
-fn mark_first_start(storage: &Path, path: &Path, config: &str) -> std::io::Result<()> {
+fn mark_first_start(storage: &Path, path: &Path, table: &Table) -> std::io::Result<()> {
     fs::create_dir_all(storage)?;
-    let table: Table = config.parse().unwrap_or_default();
     let file = table.get("DATABASE").and_then(Value::as_str).and_then(|url| url.strip_prefix("sqlite3://"));
     match !path.exists() && file.is_some_and(|file| !storage.join(file).exists()) {
         true => fs::write(storage.join(UNBUILT), ""),
@@ -315,6 +374,8 @@ pub use self::check as look;
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     const CORE_CONFIG: &str = r#"
@@ -394,7 +455,7 @@ ADDRESS = "127.0.0.1:11625"
             change(&mut settings);
             refusal(&settings)
         };
-        assert!(changed(|settings| settings.start = 0).contains("start_ledger is missing"));
+        assert!(changed(|settings| settings.start = 1).contains("begin with 2"));
         assert!(changed(|settings| settings.config = None).contains("core_config is missing"));
         assert!(changed(|settings| settings.config = Some("/no/such.cfg".into())).contains("/no/such.cfg"));
         assert!(changed(|settings| settings.archives.clear()).contains("history_archive_urls is missing"));

@@ -4,13 +4,13 @@
 
 pub(super) mod absent;
 pub mod captive;
+pub(crate) mod common_disk;
 pub mod file;
 pub(crate) mod gate;
 #[cfg(feature = "ledger")]
 pub mod generator;
 mod paced;
 pub mod pipe;
-mod program_watch;
 mod read_ahead;
 #[cfg(feature = "ledger")]
 pub mod relay_worker;

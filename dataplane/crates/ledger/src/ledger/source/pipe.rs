@@ -3,10 +3,12 @@
 use std::ffi::OsString;
 use std::os::fd::{AsRawFd, RawFd};
 use std::path::PathBuf;
+use std::process::Stdio;
 
 use super::replay_pace::ReplayPace;
 use super::{Poll, Source, SourceError, described, network_of};
 use crate::ledger::meta_stream::{MARK_BYTES, PREFIX_BYTES, Part, RecordReader};
+use crate::ledger::node::output::NodeOutput;
 use crate::sys::process::child;
 use crate::sys::process::child::{Exit, Group, PipeReader, PipedCommand};
 use crate::sys::process::cpu;
@@ -22,6 +24,10 @@ const TERM_NS_MAX: i64 = 5_000 * NANOS_PER_MILLI;
 const KILL_NS_MAX: i64 = 5_000 * NANOS_PER_MILLI;
 /// How often a command that is about to end is checked.
 const CHECK_NS: i64 = 10 * NANOS_PER_MILLI;
+/// How often a sleeping core checks whether its node has given up.
+const VERDICT_CHECK_NS: i64 = 500 * NANOS_PER_MILLI;
+/// How long an exit waits for the node's last lines. A download of the node can keep their pipe open.
+const LAST_WORDS_NS_MAX: i64 = 2_000 * NANOS_PER_MILLI;
 /// Bytes read between two ledgers: a record mark, and the beginning of a meta with its sequence.
 const HEAD_BYTES: usize = MARK_BYTES + PREFIX_BYTES;
 /// Reads of unneeded ledgers in one call.
@@ -49,6 +55,11 @@ pub(super) fn cpus(asked: &[usize]) -> Vec<usize> {
 /// A source that runs a command. [`Source::start`] starts it on the core's own thread: the kernel kills it when that
 /// thread ends.
 pub fn open(settings: &PipeSettings) -> Box<dyn Source> {
+    open_node(settings, None)
+}
+
+/// As [`open`], with a reader of the command's standard error.
+pub(crate) fn open_node(settings: &PipeSettings, output: Option<NodeOutput>) -> Box<dyn Source> {
     let (program, arguments) = child::shell(&settings.command);
     let command = SourceCommand {
         kind: "pipe",
@@ -60,7 +71,7 @@ pub fn open(settings: &PipeSettings) -> Box<dyn Source> {
         cpus: cpus(&settings.cpus),
         passphrase: settings.passphrase.clone(),
         first: None,
-        _watch: None,
+        output,
     };
     Box::new(PipeSource::new(command))
 }
@@ -84,8 +95,8 @@ pub(super) struct SourceCommand {
     pub(super) passphrase: Option<String>,
     /// Ledgers before this one are ignored, and it must be the first after them.
     pub(super) first: Option<u32>,
-    /// Runs as long as the source exists.
-    pub(super) _watch: Option<super::program_watch::ProgramWatch>,
+    /// `None`: its standard error is ours.
+    pub(super) output: Option<NodeOutput>,
 }
 
 /// Longest command in a message.
@@ -151,6 +162,8 @@ pub(super) struct PipeSource {
     /// The stream has nothing more for the caller.
     is_spent: bool,
     exit: Option<Exit>,
+    /// When both the stream and the command had ended.
+    ended_ns: Option<i64>,
     state: State,
     check_at: i64,
     deadline: Option<i64>,
@@ -178,9 +191,33 @@ impl PipeSource {
             has_ended: false,
             is_spent: false,
             exit: None,
+            ended_ns: None,
             state: State::Running,
             check_at: 0,
             deadline: None,
+        }
+    }
+
+    fn next_event(&mut self, room: &mut [u8], now: i64) -> Result<Poll, SourceError> {
+        self.deadline = None;
+        self.was_polled = true;
+        match self.state {
+            State::Running => {}
+            State::Terminated(_) | State::Killed(_) if !self.is_spent => return Ok(self.last_ledgers(room, now)),
+            State::StreamEnded(_) => return self.await_exit(now),
+            _ => return Ok(Poll::Finished),
+        }
+        // A read of an empty pipe takes the lock that the writer needs. So a core that never sleeps must not repeat it.
+        if self.dry && !self.pipe.as_ref().expect("started").is_readable() {
+            return self.dry(now);
+        }
+        match self.read(room, now)? {
+            StreamRead::Poll(poll) => {
+                self.dry = false;
+                Ok(poll)
+            }
+            StreamRead::Dry => self.dry(now),
+            StreamRead::End => self.stream_ended(now),
         }
     }
 
@@ -309,6 +346,12 @@ impl PipeSource {
         // A core that never sleeps checks again anyway. One that sleeps is woken by the descriptors, and at this time
         // if there is an exit to handle.
         self.deadline = (self.exit.is_some() || !self.dry).then_some(self.check_at);
+        if let Some(output) = self.command.output.as_ref().filter(|output| output.health.restarts()) {
+            if output.has_given_up() {
+                return Err(self.command.error("cannot recover"));
+            }
+            self.deadline.get_or_insert(self.check_at + VERDICT_CHECK_NS);
+        }
         Ok(Poll::Wait)
     }
 
@@ -323,6 +366,11 @@ impl PipeSource {
         let State::StreamEnded(until) = self.state else { unreachable!("only after the stream's end") };
         let torn = self.reader.finish().err();
         let exit = self.group.as_mut().expect("started").exit();
+        let has_more_words = self.command.output.as_ref().is_some_and(|output| !output.is_closed());
+        if exit.is_some() && has_more_words && now - *self.ended_ns.get_or_insert(now) < LAST_WORDS_NS_MAX {
+            self.deadline = Some(now + CHECK_NS);
+            return Ok(Poll::Wait);
+        }
         match (exit, torn) {
             (Some(Exit::Code(0)), None) if !self.heard => Err(self.command.error(
                 "ended without writing to its descriptor 3: start a ledger node with --metadata-output-stream fd:3, another command with >&3",
@@ -398,7 +446,8 @@ impl Source for PipeSource {
             cpus: self.command.cpus.clone(),
             pipe_bytes: self.command.pipe_bytes,
         };
-        let started = child::start(&command);
+        let errors = self.command.output.as_mut().and_then(|output| output.writer.take());
+        let started = child::start_with_errors(&command, errors.map_or_else(Stdio::inherit, Stdio::from));
         let (group, pipe) = started.map_err(|error| self.command.error(format!("cannot be started: {error}")))?;
         crate::log::info!(
             kind = self.command.kind,
@@ -416,25 +465,10 @@ impl Source for PipeSource {
     }
 
     fn poll(&mut self, room: &mut [u8], now: i64) -> Result<Poll, SourceError> {
-        (self.deadline, self.was_polled) = (None, true);
-        match self.state {
-            State::Running => {}
-            State::Terminated(_) | State::Killed(_) if !self.is_spent => return Ok(self.last_ledgers(room, now)),
-            State::StreamEnded(_) => return self.await_exit(now),
-            _ => return Ok(Poll::Finished),
-        }
-        // A read of an empty pipe takes the lock that the writer needs. So a core that never sleeps must not repeat it.
-        if self.dry && !self.pipe.as_ref().expect("started").is_readable() {
-            return self.dry(now);
-        }
-        match self.read(room, now)? {
-            StreamRead::Poll(poll) => {
-                self.dry = false;
-                Ok(poll)
-            }
-            StreamRead::Dry => self.dry(now),
-            StreamRead::End => self.stream_ended(now),
-        }
+        self.next_event(room, now).map_err(|error| match &self.command.output {
+            Some(output) => SourceError(output.report_end(&error.0)),
+            None => error,
+        })
     }
 
     fn deadline(&self) -> Option<i64> {

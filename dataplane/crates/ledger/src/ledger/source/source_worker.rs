@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use self::encoder::Encoder;
 pub(crate) use self::gated::Gated;
-pub(crate) use self::supervisor::Supervisor;
+pub(crate) use self::supervisor::{Restarter, Supervisor};
 use self::wake::Wake;
 use super::{Poll, Source};
 use crate::ledger::backlog::CHECK_AGAIN_NS;
@@ -594,6 +594,7 @@ impl Worker for SourceWorker {
 
     fn stop(&mut self, turn: &mut Turn<'_>) {
         if self.phase == Phase::Running {
+            self.supervisor.iter().for_each(Supervisor::note_stop);
             self.phase = Phase::Finishing(turn.now.saturating_add(self.drain_ns));
         }
     }

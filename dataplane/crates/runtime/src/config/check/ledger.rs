@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::Findings;
 use super::shared::lexical;
-use crate::config::finding::{Finding, KeyNames};
+use crate::config::finding::Finding;
 use crate::config::ledger::{Compress, LedgerServe, LedgerSource, LedgerSync};
 use crate::config::limits::{CHUNK_MIN, SEQUENCE_MAX, WORKERS_MAX};
 use crate::config::quantity::Bytes;
@@ -171,10 +171,11 @@ fn check_sequences(serve: &LedgerServe, findings: &mut Findings) {
 fn check_captive(serve: &LedgerServe, findings: &mut Findings) {
     let source = findings.names.with("source", "captive");
     match serve.start_ledger {
-        0 => findings.add(
-            key("start_ledger"),
-            format!("is 0, but {source} needs the first ledger: give one that the history archives have"),
-        ),
+        0 if serve.reset || serve.renumber() => {
+            let other = findings.names.key(if serve.reset { "reset" } else { "renumber" });
+            let what = "needs the first ledger: give one that the history archives have";
+            findings.add(key("start_ledger"), format!("is 0, but {source} with {other} {what}"));
+        }
         1 => findings.add(key("start_ledger"), "is 1, but the first ledger of a network has no meta: begin with 2"),
         _ => {}
     }
@@ -182,14 +183,6 @@ fn check_captive(serve: &LedgerServe, findings: &mut Findings) {
         findings.add(
             key("core_config"),
             format!("is missing, but {source} needs it: name stellar-core's configuration file"),
-        );
-    }
-    if serve.history_archive_urls.is_empty() {
-        let example = "\"https://history.stellar.org/prd/core-live/core_live_001\"";
-        let example = if findings.names == KeyNames::Toml { format!("[{example}]") } else { example.into() };
-        findings.add(
-            key("history_archive_urls"),
-            format!("is missing, but {source} needs at least one: for example {example}"),
         );
     }
     for url in &serve.history_archive_urls {
@@ -346,6 +339,12 @@ fn warn_unused(serve: &LedgerServe, has_rpc: bool, warnings: &mut Findings) {
                 names.with("source", serve.source)
             ),
         );
+    }
+    if serve.source == Pipe && serve.start_ledger > 0 && !serve.renumber() {
+        let captive = warnings.names.with("source", Captive);
+        let what =
+            format!("has no effect: the pipe's command chooses its first ledger; {captive} can begin at this one");
+        warnings.add(key("start_ledger"), what);
     }
     if !serve.encoder_cores.is_empty() && serve.encoder_cores().is_empty() {
         let why = match serve.compress {

@@ -219,6 +219,7 @@ pub struct LedgerServe {
     /// Bytes of a segment file.
     pub segment_bytes: Bytes,
     /// When written ledgers are made durable: seal (at the end of a segment), every-ledger, or at the latest after this time.
+    /// With a time, a node's live ledgers are synced at once.
     pub sync: LedgerSync,
     /// The most bytes of completed ledgers that wait in memory for the disk.
     pub backlog_bytes: Bytes,
@@ -228,7 +229,7 @@ pub struct LedgerServe {
     /// Delete the stored ledgers if a ledger of the source proves another history or network, or follows a gap.
     pub reset: bool,
 
-    /// The first ledger of the source; 0: 1, or the source's own first one. Captive needs a number.
+    /// The first ledger of the source; 0: 1, or the source's own first one. captive: 0 continues the stored ledgers, or begins at the latest checkpoint.
     pub start_ledger: u32,
     /// file, synthetic: the time over which the bytes of a ledger arrive.
     pub emit_window: Span,
@@ -243,7 +244,7 @@ pub struct LedgerServe {
     /// captive: the configuration file of stellar-core.
     #[serde(deserialize_with = "fields::some_path", skip_serializing_if = "Option::is_none")]
     pub core_config: Option<PathBuf>,
-    /// captive: the URLs of history archives.
+    /// captive: the URLs of history archives, in addition to those of `core_config`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[cfg_attr(feature = "cli", arg(value_delimiter = ',', num_args = 1))]
     pub history_archive_urls: Vec<String>,

@@ -7,6 +7,6 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
 pub struct Supervise {
-    /// captive, pipe: when the node ends, serve the stored ledgers and start it again. Without it the server ends too.
+    /// captive, pipe: start the node again when it ends or cannot recover. Without it, the server ends when the node does.
     pub node_restart: bool,
 }

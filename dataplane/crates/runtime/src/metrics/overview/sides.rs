@@ -96,6 +96,7 @@ fn ledger_source(status: &Value) -> Option<Row> {
     let (level, state) = match ledger["ended"].as_str() {
         Some(end) => (if has("ledger_failed") { Level::Bad } else { Level::Warn }, end),
         None if ledger["relay"]["connected"] == 0 => (Level::Bad, "not connected"),
+        None if has("ledger_failed") => (Level::Bad, "the node has failed"),
         None if has("ledger_silent") => (Level::Bad, "silent"),
         None if has("ledger_not_begun") => (Level::Warn, "no ledger yet"),
         None if has("ledger_old") => (Level::Warn, "catching up"),

@@ -10,7 +10,7 @@ esac
 END
 chmod 755 /usr/local/bin/stellar-core
 mkdir -p /etc/stellar
-echo 'NETWORK_PASSPHRASE = "Made Up"' >/etc/stellar/captive-core.cfg
+printf 'NETWORK_PASSPHRASE = "Made Up"\nHISTORY.own.get = "cp {0} {1}"\n' >/etc/stellar/captive-core.cfg
 cp $SITE/old.crt /etc/sluice/ledger.crt
 secret $SITE/old.key ledger.key
 secret $SITE/token ledger.tokens

@@ -1,7 +1,8 @@
 //! Decides which ledgers the archive's writer deletes: the oldest ones, by the limits of retention or for a full disk.
 
-use super::{ArchiveWriter, Bounds, ClosedSegment, InFlight, Record, SEGMENTS_WANTED};
-use crate::ledger::archive::format::oldest_within;
+use super::{ArchiveWriter, Bounds, ClosedSegment, InFlight, SEGMENTS_WANTED};
+use crate::ledger::archive::format::oldest_of;
+use crate::ledger::archive::index::Index;
 use crate::ledger::buffer::LedgerBuffer;
 use crate::ledger::ranges::Ranges;
 
@@ -17,20 +18,21 @@ pub(super) enum Reason {
     Withdrawn,
 }
 
-/// The oldest of these ascending records, as far as they are outside the bounds.
-pub(super) fn outside<'a>(records: &'a [Record], bounds: &Bounds, utc_ns: i64) -> &'a [Record] {
-    let oldest = oldest_within(records, bounds, utc_ns).unwrap_or(0);
-    &records[..records.partition_point(|record| record.stored.sequence < oldest)]
+/// The oldest ledgers, as far as they are outside the bounds.
+pub(super) fn outside(records: &Index, bounds: &Bounds, utc_ns: i64) -> Ranges {
+    let last = oldest_of(records.iter(), bounds, utc_ns).and_then(|oldest| oldest.checked_sub(1));
+    last.map(|last| records.ranges().within(0, last)).unwrap_or_default()
 }
 
 /// Names the ledgers that a start with these bounds deletes, as a text about `retention`. `None` for a part of one usual
 /// segment: each restart finds that.
-pub(crate) fn retention_warning(records: &[Record], bounds: &Bounds, utc_ns: i64) -> Option<String> {
-    let (gone, kept) = records.split_at(outside(records, bounds, utc_ns).len());
-    let is_usual = gone.first()?.stored.segment == kept.first()?.stored.segment
-        && gone.len() <= (bounds.ledgers_max / SEGMENTS_WANTED) as usize;
-    let ledgers: Ranges = gone.iter().map(|record| record.stored.sequence).collect();
-    let (kept, all) = (kept.len(), records.len());
+pub(crate) fn retention_warning(records: &Index, bounds: &Bounds, utc_ns: i64) -> Option<String> {
+    let ledgers = outside(records, bounds, utc_ns);
+    let oldest_kept = records.get(records.ranges().above(ledgers.bounds()?.1)?)?;
+    let is_usual = records.first()?.stored.segment == oldest_kept.stored.segment
+        && ledgers.count() <= u64::from(bounds.ledgers_max / SEGMENTS_WANTED);
+    let all = records.len();
+    let kept = all - ledgers.count() as usize;
     let by = if kept < bounds.ledgers_max as usize { " within retention_bytes and retention_age" } else { "" };
     (!is_usual).then(|| format!("keeps only {kept} of {all} stored ledgers{by}: ledgers {ledgers} will be deleted"))
 }
@@ -63,7 +65,7 @@ impl ArchiveWriter {
 
     /// The latest ledger that is written.
     pub(crate) fn latest(&self) -> Option<u32> {
-        self.records.keys().next_back().copied()
+        Some(self.records.ranges().bounds()?.1)
     }
 
     /// The segment that a full disk would delete.
@@ -72,6 +74,11 @@ impl ArchiveWriter {
         // The open segment may have filled a gap. Then it has older ledgers than some closed one.
         let open = self.open.as_ref().and_then(|open| open.records.last()).map(|last| last.stored);
         Some(open.filter(|last| last.sequence < closed.last).map_or(closed.number, |last| last.segment))
+    }
+
+    /// The number and the last ledger of the oldest closed segment.
+    pub(crate) fn oldest_closed(&self) -> Option<(u64, u32)> {
+        self.known.front().map(|closed| (closed.number, closed.last))
     }
 
     /// Whether this segment is set aside.
@@ -89,7 +96,10 @@ impl ArchiveWriter {
 
     /// A ledger no longer counts as stored. Its segment stays until retention reaches it.
     pub(crate) fn forget(&mut self, sequence: u32) {
-        self.record_bytes -= self.records.remove(&sequence).map_or(0, |record| record.bytes());
+        if let Some(record) = self.records.remove(sequence) {
+            self.record_bytes -= record.bytes();
+            self.changed.insert(sequence, sequence);
+        }
     }
 
     /// Takes back ledgers that were just added in ascending order, and so have segments of their own. All must be written.
@@ -116,7 +126,7 @@ impl ArchiveWriter {
         let bounds = self.settings.bounds;
         // A real ledger gives its place only to one that is written: the disk may never take the others.
         let waiting = if self.keeps_when_full || ledgers.is_real() { 0 } else { self.queue.len() };
-        while let Some(&oldest) = self.records.keys().next()
+        while let Some((oldest, _)) = self.records.ranges().bounds()
             && self.records.len() > 1
         {
             let over = self.records.len() + waiting > bounds.ledgers_max as usize
@@ -137,7 +147,7 @@ impl ArchiveWriter {
 
     /// Stops serving the ledgers up to `last`.
     fn remove_through(&mut self, last: u32, ledgers: &mut LedgerBuffer) {
-        while let Some(&sequence) = self.records.keys().next().filter(|&&sequence| sequence <= last) {
+        while let Some((sequence, _)) = self.records.ranges().bounds().filter(|&(oldest, _)| oldest <= last) {
             self.forget(sequence);
         }
         self.kept_from = self.kept_from.max(last + 1);
@@ -147,7 +157,7 @@ impl ArchiveWriter {
     /// The age of the oldest ledger. A ledger from the future, because the clock was set back, counts as old as the next one that
     /// is not.
     fn oldest_age_ns(&self, utc_ns: i64) -> i64 {
-        let mut ages = self.records.values().map(|record| self.clock.age_ns(record.completed_ns, utc_ns));
+        let mut ages = self.records.iter().map(|record| self.clock.age_ns(record.completed_ns, utc_ns));
         ages.find(|age| *age >= 0).unwrap_or(0)
     }
 
@@ -165,7 +175,7 @@ impl ArchiveWriter {
     }
 
     /// Deletes the oldest segment because the disk is full.
-    fn make_room(&mut self, ledgers: &mut LedgerBuffer) {
+    pub(crate) fn make_room(&mut self, ledgers: &mut LedgerBuffer) {
         if self.open.as_ref().is_some_and(|open| Some(open.number) == self.oldest_segment()) {
             self.close();
         }

@@ -1,4 +1,4 @@
-//! Starts a node again after its end, with growing pauses. The server serves its stored ledgers meanwhile.
+//! Keeps a node's health current. With `node_restart` it starts the node again after its end, with growing pauses.
 //!
 //! Never does: restart after a refused ledger. Another history ends the server.
 
@@ -8,8 +8,11 @@ use std::time::Duration;
 use super::{Phase, SourceStep, SourceWorker};
 use crate::disk::threads::DiskThreads;
 use crate::ledger::counters::SourceCounter;
+use crate::ledger::node::NodeHealth;
+use crate::ledger::node::words::{Cause, Failure};
 use crate::ledger::source::Source;
-use crate::sync::latest::Latest;
+use crate::ledger::source::common_disk::CommonDisk;
+use crate::sys::clock;
 use crate::units::{NANOS_PER_MILLI, NANOS_PER_SECOND};
 
 /// The pause doubles from 1 s up to this time. A repaired node is then late by twelve ledgers at most.
@@ -28,10 +31,17 @@ enum NodeState {
     Opening,
 }
 
+/// The steps of a restart that read and write files.
+pub(crate) struct Restarter {
+    /// Gets the last ledger of the earlier nodes.
+    pub open: Box<dyn Fn(Option<u32>) -> Opened + Send + Sync>,
+    pub disk: CommonDisk,
+}
+
 pub(crate) struct Supervisor {
-    open: Arc<dyn Fn(Option<u32>) -> Opened + Send + Sync>,
-    /// Runs `open`, which reads and writes files.
-    thread: DiskThreads<Opened>,
+    restarter: Option<Arc<Restarter>>,
+    /// Does all work with files, in order. Only an opening has a result.
+    thread: DiskThreads<Option<Opened>>,
     state: NodeState,
     /// When the next step of a restart is due.
     due_ns: i64,
@@ -39,25 +49,28 @@ pub(crate) struct Supervisor {
     pause_seconds: i64,
     /// The last ledger that was passed on.
     latest: Option<u32>,
-    error: Latest<Option<String>>,
+    /// When it came.
+    latest_ns: i64,
+    /// The health calls the node silent after this time.
+    silent_ns: i64,
+    health: NodeHealth,
 }
 
 impl Supervisor {
-    /// `open` gets the last ledger of the earlier nodes, and runs on the caller's CPUs. The health shows `error`.
-    pub(crate) fn new(
-        open: impl Fn(Option<u32>) -> Opened + Send + Sync + 'static,
-        error: Latest<Option<String>>,
-    ) -> Result<Supervisor, String> {
+    /// Starts its thread on the caller's CPUs.
+    pub(crate) fn new(restarter: Option<Restarter>, health: NodeHealth, silent_ns: i64) -> Result<Supervisor, String> {
         let thread =
             DiskThreads::start("sluice-node", 1).map_err(|error| format!("no thread for the node: {error}"))?;
         Ok(Supervisor {
-            open: Arc::new(open),
+            restarter: restarter.map(Arc::new),
             thread,
             state: NodeState::Running,
             due_ns: 0,
             pause_seconds: 0,
             latest: None,
-            error,
+            latest_ns: 0,
+            silent_ns,
+            health,
         })
     }
 
@@ -69,29 +82,68 @@ impl Supervisor {
     /// A new ledger was passed on.
     pub(super) fn note_ledger(&mut self, sequence: u32) {
         self.latest = Some(sequence);
-        if std::mem::take(&mut self.pause_seconds) > 0 {
-            self.error.set(None);
+        self.latest_ns = clock::monotonic_ns();
+        self.pause_seconds = 0;
+        if self.health.recover() {
+            self.save(None);
             crate::log::info!(ledger = sequence, "the node gives ledgers again");
         }
+    }
+
+    /// The server begins its stop. A node whose ledgers have stopped stays unhealthy after the next start.
+    pub(super) fn note_stop(&self) {
+        let is_silent = clock::monotonic_ns() - self.latest_ns > self.silent_ns;
+        if let Some(latest) = self.latest.filter(|_| is_silent && self.health.failure().is_none()) {
+            self.health
+                .fail(Failure { cause: Cause::Silent, text: format!("the node fell silent after ledger {latest}") });
+        }
+    }
+
+    /// Lets the thread save the health. A restarter makes room first.
+    fn save(&mut self, restarter: Option<Arc<Restarter>>) {
+        while self.thread.next(Duration::ZERO).is_some() {}
+        let health = self.health.clone();
+        self.thread.run(move || {
+            restarter.iter().for_each(|restarter| restarter.disk.after_end());
+            health.save();
+            None
+        });
     }
 
     fn note_end(&mut self, error: String, now: i64) {
         let pause = (2 * self.pause_seconds).clamp(1, PAUSE_SECONDS_MAX);
         crate::log::error!("{error}; the stored ledgers are served, and the node starts again in {pause} s");
-        self.error.set(Some(error));
-        (self.state, self.due_ns, self.pause_seconds) = (NodeState::Ending, now, pause);
+        // A source that ran has reported its own end, with the cause. Room helps no other.
+        let is_reported = self.health.failure().is_some_and(|failure| failure.text == error);
+        if !is_reported {
+            self.health.fail(Failure { cause: Cause::Ended, text: error });
+        }
+        self.save(self.restarter.clone().filter(|_| is_reported));
+        self.state = NodeState::Ending;
+        self.due_ns = now;
+        self.pause_seconds = pause;
+    }
+}
+
+impl Drop for Supervisor {
+    /// A restart of the server must not hide a failed node.
+    fn drop(&mut self) {
+        if self.health.failure().is_some() {
+            self.save(None);
+        }
     }
 }
 
 impl SourceWorker {
-    /// Lets a supervisor start the source again after its end.
+    /// The source is a node.
     pub(crate) fn supervised(self, supervisor: Option<Supervisor>) -> SourceWorker {
         SourceWorker { supervisor, ..self }
     }
 
     /// The source has ended, with or without an error.
     pub(super) fn source_ended(&mut self, result: Result<(), String>, now: i64) -> Result<SourceStep, String> {
-        let Some(supervisor) = self.supervisor.as_mut().filter(|_| self.phase == Phase::Running) else {
+        let restarting = self.supervisor.as_mut().filter(|supervisor| supervisor.restarter.is_some());
+        let Some(supervisor) = restarting.filter(|_| self.phase == Phase::Running) else {
             self.is_exhausted = true;
             return result.map(|()| SourceStep::Moved(0));
         };
@@ -125,13 +177,14 @@ impl SourceWorker {
                 supervisor.due_ns = now + supervisor.pause_seconds * NANOS_PER_SECOND;
             }
             NodeState::Paused => {
-                let (open, latest) = (supervisor.open.clone(), supervisor.latest);
-                supervisor.thread.run(move || open(latest));
+                let restarter = supervisor.restarter.clone().expect("only a restart pauses");
+                let latest = supervisor.latest;
+                supervisor.thread.run(move || Some((restarter.open)(latest)));
                 supervisor.state = NodeState::Opening;
             }
             NodeState::Opening => {
                 let start = |mut source: Box<dyn Source>| Ok((source.start(now).map_err(|error| error.0)?, source));
-                match supervisor.thread.next(Duration::ZERO).map(|opened| opened.and_then(start)) {
+                match supervisor.thread.next(Duration::ZERO).flatten().map(|opened| opened.and_then(start)) {
                     Some(Ok((descriptors, source))) => {
                         (self.source, supervisor.state) = (source, NodeState::Running);
                         self.wake.watch(descriptors);

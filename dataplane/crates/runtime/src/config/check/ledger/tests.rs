@@ -169,11 +169,10 @@ fn each_refusal_says_what_is_wrong_and_what_to_do() {
 #[test]
 fn captive_needs_what_it_needs_and_all_is_told_at_once() {
     assert_eq!(
-        findings("source = \"captive\""),
+        findings("source = \"captive\"\nreset = true"),
         [
-            "config ledger.serve: start_ledger: is 0, but source = \"captive\" needs the first ledger: give one that the history archives have",
+            "config ledger.serve: start_ledger: is 0, but source = \"captive\" with reset needs the first ledger: give one that the history archives have",
             "config ledger.serve: core_config: is missing, but source = \"captive\" needs it: name stellar-core's configuration file",
-            "config ledger.serve: history_archive_urls: is missing, but source = \"captive\" needs at least one: for example [\"https://history.stellar.org/prd/core-live/core_live_001\"]",
         ]
     );
     for (from, to, finding) in [

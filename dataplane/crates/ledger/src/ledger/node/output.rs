@@ -1,0 +1,129 @@
+//! Reads the standard error of one start of a node, on a thread of its own. Logs each line, and reports a node that has given up.
+
+use std::io::{self, BufRead, BufReader, PipeReader, PipeWriter, Read};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use super::NodeHealth;
+use super::archives::Archives;
+use super::words::{Failure, LastWords, Line, Severity};
+use crate::sys::clock;
+use crate::sys::process::background;
+
+/// The rest of a longer line is dropped.
+const LINE_BYTES_MAX: u64 = 4096;
+/// The archives are asked after each third miss of one checkpoint. The node's third try came after 3 s.
+const MISSES_PER_QUESTION: u32 = 3;
+
+#[derive(Default)]
+struct Heard {
+    words: Mutex<LastWords>,
+    /// Why the node has given up.
+    verdict: OnceLock<Failure>,
+    /// All lines are in `words`.
+    is_closed: AtomicBool,
+}
+
+impl Heard {
+    fn words(&self) -> MutexGuard<'_, LastWords> {
+        self.words.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The source's end. No call waits for input or output.
+pub(crate) struct NodeOutput {
+    pub health: NodeHealth,
+    /// The node's standard error, until its start.
+    pub writer: Option<PipeWriter>,
+    heard: Arc<Heard>,
+}
+
+impl NodeOutput {
+    /// The thread ends with the last process that can write to it.
+    pub fn start(health: &NodeHealth, archives: Option<Archives>) -> io::Result<NodeOutput> {
+        let (reader, writer) = io::pipe()?;
+        let heard = Arc::<Heard>::default();
+        let listener = Listener { health: health.clone(), heard: heard.clone(), archives, missed: 0, misses: 0 };
+        background::spawn("sluice-node-log", move || listener.run(reader))?;
+        Ok(NodeOutput { health: health.clone(), writer: Some(writer), heard })
+    }
+
+    pub fn has_given_up(&self) -> bool {
+        self.heard.verdict.get().is_some()
+    }
+
+    /// Whether the node's last line is read.
+    pub fn is_closed(&self) -> bool {
+        self.heard.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Reports the node's end to the health. Returns the event with the node's reason.
+    pub fn report_end(&self, event: &str) -> String {
+        let verdict = self.heard.verdict.get().cloned();
+        let failure = verdict.unwrap_or_else(|| self.heard.words().explain(event, clock::monotonic_ns()));
+        self.health.fail(failure.clone());
+        failure.text
+    }
+}
+
+struct Listener {
+    health: NodeHealth,
+    heard: Arc<Heard>,
+    archives: Option<Archives>,
+    /// The checkpoint that the node has missed last, and how often.
+    missed: u32,
+    misses: u32,
+}
+
+impl Listener {
+    fn run(mut self, reader: PipeReader) {
+        let mut reader = BufReader::new(reader);
+        let mut bytes = Vec::new();
+        while matches!(reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut bytes), Ok(1..)) {
+            self.hear(&Line::parse(&bytes));
+            if !bytes.ends_with(b"\n") {
+                let _ = reader.skip_until(b'\n');
+            }
+            bytes.clear();
+        }
+        self.heard.is_closed.store(true, Ordering::Release);
+    }
+
+    fn hear(&mut self, line: &Line) {
+        log(line);
+        let now = clock::monotonic_ns();
+        self.heard.words().note(line, now);
+        if line.gives_up() {
+            // The node repeats its line. A ledger from before it may have cleared the health meanwhile.
+            let verdict = self.heard.verdict.get_or_init(|| self.heard.words().explain("the node cannot recover", now));
+            if self.health.failure().as_ref() != Some(verdict) {
+                self.health.fail(verdict.clone());
+                self.health.save();
+                if !self.health.restarts() {
+                    crate::log::error!("{}; the stored ledgers are served, and node_restart is not set", verdict.text);
+                }
+            }
+        } else if let Some(checkpoint) = line.missing_checkpoint() {
+            self.misses = if checkpoint == self.missed { self.misses.saturating_add(1) } else { 1 };
+            self.missed = checkpoint;
+            let archives = self.archives.as_ref().filter(|_| self.misses.is_multiple_of(MISSES_PER_QUESTION));
+            if let Some(lack) = archives.and_then(|archives| archives.lack(checkpoint)) {
+                let failure = self.heard.words().explain(&lack, now);
+                crate::log::error!("{}", failure.text);
+                self.health.fail(failure);
+            }
+        }
+    }
+}
+
+fn log(Line { severity, partition, text }: &Line) {
+    let partition = partition.as_str();
+    match severity {
+        _ if text.is_empty() => {}
+        Severity::Debug => crate::log::debug!(partition, "node: {text}"),
+        Severity::Info => crate::log::info!(partition, "node: {text}"),
+        Severity::Warning => crate::log::warn!(partition, "node: {text}"),
+        Severity::Error => crate::log::error!(partition, "node: {text}"),
+        Severity::Unknown => crate::log::warn!("node: {text}"),
+    }
+}

@@ -1,0 +1,16 @@
+//! A node's log of any bytes: it is read without a panic, and its reason is one short line.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+use sluice::ledger::node::words::{LastWords, Line, Severity};
+
+fuzz_target!(|bytes: &[u8]| {
+    let mut words = LastWords::default();
+    for line in bytes.split(|byte| *byte == b'\n').map(Line::parse) {
+        assert!(!line.gives_up() || line.severity == Severity::Error);
+        let _ = line.missing_checkpoint();
+        words.note(&line, 0);
+    }
+    let text = words.explain("ended", 0).text;
+    assert!(text.chars().count() < 1000 && !text.contains(char::is_control), "{text}");
+});

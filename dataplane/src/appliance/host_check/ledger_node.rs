@@ -1,0 +1,19 @@
+//! Tries a captive node's configuration. This runs a program that the file names, so only `check --here` does it.
+
+use super::start::Start;
+use crate::config::{Config, Finding, LedgerSource};
+use crate::ledger::source::captive::{self, CaptiveSettings};
+use crate::sys::process::privilege;
+
+/// Why the node of this start would give no ledgers.
+pub(crate) fn check(config: &Config, start: &Start) -> Vec<Finding> {
+    let captive = config.ledger.serve.as_ref().filter(|serve| serve.source == LedgerSource::Captive);
+    let Some(serve) = captive else { return Vec::new() };
+    let named = config.process.user.as_deref().map(|user| privilege::identity(user, config.process.group.as_deref()));
+    // Another check reports an unknown user. The node must not run as root in its place.
+    let Ok(named) = named.transpose() else { return Vec::new() };
+    let user = named.as_ref().or(start.service().map(|service| &service.user)).filter(|_| privilege::is_root());
+    let path = start.service().map(|service| service.path_variable().into()).or_else(|| std::env::var_os("PATH"));
+    let problems = captive::check_host(&CaptiveSettings::of(serve), &path.unwrap_or_default(), user);
+    problems.into_iter().map(|what| Finding { key: "ledger.serve: core_config".into(), what }).collect()
+}
