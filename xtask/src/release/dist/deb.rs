@@ -59,11 +59,19 @@ pub fn libraries(binary: &Path, out: &Path) -> Result<String, String> {
     let found = shell::output(shell::command("dpkg-shlibdeps").current_dir(&source).arg("-O").arg(binary));
     shell::remove_folder(&source)?;
     let found = found?;
-    found
-        .lines()
-        .find_map(|line| line.strip_prefix("shlibs:Depends="))
-        .map(str::to_string)
-        .ok_or_else(|| format!("dpkg-shlibdeps found no dependencies: \"{found}\""))
+    let depends = found.lines().find_map(|line| line.strip_prefix("shlibs:Depends="));
+    let depends = depends.ok_or_else(|| format!("dpkg-shlibdeps found no dependencies: \"{found}\""))?;
+    Ok(with_own_glibc(depends, &shell::output(shell::command("objdump").arg("--private-headers").arg(binary))?))
+}
+
+/// glibc 2.34 moved the functions of libpthread to libc. So dpkg-shlibdeps asks for 2.34, also for a file that is linked with an
+/// older libpthread. Such a file needs only the highest version in its `headers`.
+fn with_own_glibc(depends: &str, headers: &str) -> String {
+    let minor = |word: &str| word.strip_prefix("GLIBC_2.")?.split('.').next()?.parse::<u32>().ok();
+    match headers.split_whitespace().filter_map(minor).max() {
+        Some(minor @ ..34) => depends.replace("libc6 (>= 2.34)", &format!("libc6 (>= 2.{minor})")),
+        _ => depends.into(),
+    }
 }
 
 /// The disk space by Debian's rule: each file in whole KiB, and one KiB for each file and folder.
@@ -134,6 +142,13 @@ mod tests {
         assert!(!text.contains("\n\n") && text.ends_with('\n'), "{text}");
         let continued = |line: &str| line.starts_with(' ') || line.contains(": ");
         assert!(text.lines().all(continued), "{text}");
+    }
+
+    #[test]
+    fn a_program_for_an_old_glibc_installs_there() {
+        let depends = "libc6 (>= 2.34), libgcc-s1 (>= 4.2)";
+        assert_eq!(with_own_glibc(depends, "GLIBC_2.3.4 GLIBC_2.28 GLIBC_2.9"), "libc6 (>= 2.28), libgcc-s1 (>= 4.2)");
+        assert_eq!(with_own_glibc(depends, "GLIBC_2.28 GLIBC_2.34"), depends);
     }
 
     #[test]
