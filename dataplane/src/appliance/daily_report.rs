@@ -508,6 +508,7 @@ mod tests {
         let mut names: Vec<String> = std::fs::read_dir(directory.path())
             .expect("reads")
             .map(|entry| entry.expect("an entry").file_name().into_string().expect("text"))
+            .filter(|name| name != file::LOCK_NAME)
             .collect();
         names.sort();
         assert_eq!(

@@ -1,7 +1,6 @@
 //! `sluice ledger follow`: Follow a ledger server: verify each ledger, then print, store or pass it on.
 
 use std::cell::RefCell;
-use std::fs::{File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,6 +22,7 @@ use crate::ledger::client::token as bearer;
 use crate::ledger::meta_stream;
 #[cfg(feature = "check-xdr")]
 use crate::ledger::meta_stream::chain::Link;
+use crate::sys::file;
 use crate::values;
 
 /// Arguments of `sluice ledger follow`.
@@ -175,16 +175,15 @@ pub(super) fn logging_follower(url: &str, range: Range, settings: FollowSettings
 }
 
 /// Locks a directory before ledgers are written to it.
-fn lock(directory: &Path) -> Result<File, Failure> {
-    let failed = |error: io::Error| Failure::host(format!("{}: {error}", directory.display()));
-    let opened = File::open(directory).map_err(failed)?;
-    match opened.try_lock() {
-        Err(TryLockError::WouldBlock) => Err(Failure::host(format!(
+fn lock(directory: &Path) -> Result<Option<file::Lock>, Failure> {
+    match file::lock_exclusive(directory) {
+        Ok(None) => Err(Failure::host(format!(
             "{}: another command writes ledgers to this directory: stop that command, or name another directory",
             directory.display()
         ))),
         // The file system has no locks.
-        _ => Ok(opened),
+        Err(_) => Ok(None),
+        Ok(lock) => Ok(lock),
     }
 }
 

@@ -11,7 +11,11 @@ use std::path::Path;
 use std::ptr::NonNull;
 use std::sync::Arc;
 
-use nix::fcntl::{FallocateFlags, Flock, FlockArg, fallocate};
+use nix::fcntl::{FallocateFlags, fallocate};
+
+#[doc(hidden)]
+pub use super::lock::LOCK_NAME;
+pub use super::lock::{Lock, is_locked, lock_exclusive};
 
 /// Alignment of block memory: a page, and the largest logical sector for O_DIRECT.
 pub const ALIGN_BYTES: usize = 4096;
@@ -61,7 +65,12 @@ impl Arena {
         unsafe { libc::madvise(base, bytes, libc::MADV_HUGEPAGE) };
         // Only now: MAP_POPULATE would take small pages before the advice (madvise(2), MADV_POPULATE_WRITE, Linux 5.14).
         // SAFETY: as above.
-        unsafe { libc::madvise(base, bytes, libc::MADV_POPULATE_WRITE) };
+        if unsafe { libc::madvise(base, bytes, libc::MADV_POPULATE_WRITE) } != 0 {
+            for offset in (0..bytes).step_by(ALIGN_BYTES) {
+                // SAFETY: a byte of the new mapping, which is 0 already.
+                unsafe { base.cast::<u8>().add(offset).write_volatile(0) };
+            }
+        }
         Ok(Arena { base: NonNull::new(base.cast()).expect("a mapping is not at 0"), bytes })
     }
 }
@@ -313,17 +322,6 @@ pub fn next_data(file: &File, offset: u64) -> io::Result<Option<u64>> {
     }
 }
 
-/// An advisory lock (flock) on a file or directory; freed when dropped and when the process dies.
-#[derive(Debug)]
-pub struct Lock {
-    _held: Flock<File>,
-}
-
-/// Takes the exclusive lock of `path`; `None` if another process has it.
-pub fn lock_exclusive(path: &Path) -> io::Result<Option<Lock>> {
-    lock(path, FlockArg::LockExclusiveNonblock)
-}
-
 /// Whether an error is a lack of descriptors or memory (open(2), ERRORS).
 #[cfg(feature = "store")]
 #[doc(hidden)]
@@ -337,19 +335,6 @@ pub fn is_shortage(error: &io::Error) -> bool {
 pub fn create_nameless(directory: &Path) -> io::Result<File> {
     use std::os::unix::fs::OpenOptionsExt;
     File::options().read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE).open(directory)
-}
-
-/// Whether a process has the exclusive lock of `path`.
-pub fn is_locked(path: &Path) -> io::Result<bool> {
-    Ok(lock(path, FlockArg::LockSharedNonblock)?.is_none())
-}
-
-fn lock(path: &Path, how: FlockArg) -> io::Result<Option<Lock>> {
-    match Flock::lock(File::open(path)?, how) {
-        Ok(held) => Ok(Some(Lock { _held: held })),
-        Err((_, nix::errno::Errno::EWOULDBLOCK)) => Ok(None),
-        Err((_, errno)) => Err(errno.into()),
-    }
 }
 
 /// Space of a file system, bytes.

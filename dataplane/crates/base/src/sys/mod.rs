@@ -16,6 +16,8 @@ pub mod file;
 pub mod futex;
 #[cfg(feature = "runtime")]
 pub mod io_uring;
+#[cfg(feature = "runtime")]
+mod lock;
 #[cfg(feature = "capture")]
 pub mod marks;
 pub mod net;

@@ -94,7 +94,8 @@ pub(crate) fn create_partial(target: &Path, force: bool) -> Result<(File, PathBu
     let partial = PathBuf::from(name);
     let refused = |what: &str| Err(OutputError::Refused { path: partial.clone(), what: what.into() });
     let io = |error| OutputError::Io { path: partial.clone(), error };
-    if let Ok(left) = File::open(&partial) {
+    // NFS gives an exclusive lock only to a writer.
+    if let Ok(left) = OpenOptions::new().read(true).write(true).open(&partial).or_else(|_| File::open(&partial)) {
         if matches!(left.try_lock(), Err(TryLockError::WouldBlock)) {
             return refused("another command is writing it: wait for its end, or write to another name");
         }

@@ -97,7 +97,8 @@ pub fn list(store: &Path) -> Result<(Vec<PathBuf>, Vec<Damage>), StoreError> {
 
 fn is_empty(directory: &Path) -> bool {
     let names = || fs::read_dir(directory).map(|entries| entries.flatten().map(|entry| entry.file_name()));
-    !directory.join(MANIFEST_NAME).exists() && names().is_ok_and(|mut names| names.all(|name| name == "lost+found"))
+    !directory.join(MANIFEST_NAME).exists()
+        && names().is_ok_and(|mut names| names.all(|name| name == "lost+found" || name == crate::sys::file::LOCK_NAME))
 }
 
 /// The error for a store in which no part has a segment.
