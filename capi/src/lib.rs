@@ -99,5 +99,6 @@ unsafe fn path<'a>(path: *const c_char) -> Result<&'a Path, Failure> {
         return Err(Failure::argument("the path is NULL"));
     }
     // SAFETY: not NULL; the rest is this function's own condition.
-    Ok(Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(path) }.to_bytes())))
+    let path = Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(path) }.to_bytes()));
+    sluice::values::local(path).map_err(Failure::argument)
 }

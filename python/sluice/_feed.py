@@ -36,6 +36,9 @@ class Feed(_native.Feed, Reader):
         ring_sequence: int | None = None,
     ) -> Feed:
         """Open the feed: see `sluice.feed`."""
+        for given in (path, store, cursor):
+            if given is not None:
+                _native.check_local(given)
         place, time_ns, first = _begin(start, time, sequence, ring_sequence, has_store=store is not None)
         past: dict[str, object] | None = None
         if store is not None:

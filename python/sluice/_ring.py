@@ -35,6 +35,7 @@ class _Plain(Reader):
     def __init__(
         self, path: Path, dtype: npt.DTypeLike | None, start: Start, follow: bool, name: str | None, has_bodies: bool
     ) -> None:
+        _native.check_local(path)
         self._path, self.dtype = os.fspath(path), _layout.record_type(dtype)
         self._pid, self._is_read = os.getpid(), False
         # A signal handler can call `close` while its thread reads.

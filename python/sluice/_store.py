@@ -156,6 +156,7 @@ class Store:
 
     def __init__(self, path: Path, schemas: SchemaFiles = None) -> None:
         self._schemas = schemas_of(schemas)
+        _native.check_local(path)
         self._shown = os.fspath(path)
         # A copy in another process, or a later query, can have another working directory.
         self._path = os.path.abspath(path)

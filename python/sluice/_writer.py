@@ -39,6 +39,7 @@ class Writer(_handle.Handle):
         lossless: bool = False,
         keep: bool = False,
     ) -> None:
+        _native.check_local(path)
         self.dtype = _layout.record_type(dtype)
         size = self.dtype.itemsize
         if name is None:

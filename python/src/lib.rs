@@ -30,7 +30,7 @@ mod _native {
     #[pymodule_export]
     use crate::store::{Messages, Reading, TableReading};
     #[pymodule_export]
-    use crate::values::{number_range, signature, time_range};
+    use crate::values::{check_local, number_range, signature, time_range};
     #[pymodule_export]
     use crate::watch::Watch;
     #[pymodule_export]

@@ -17,6 +17,12 @@ pub fn number_range(text: &str) -> PyResult<(u64, u64)> {
     values::range(text).map_err(wrong)
 }
 
+/// Refuses a URL in the place of a path.
+#[pyfunction]
+pub fn check_local(path: std::path::PathBuf) -> PyResult<()> {
+    values::local(path).map(drop).map_err(wrong)
+}
+
 /// The signature of a record type in a ring's header.
 #[pyfunction]
 pub fn signature(name: &str, size: usize, align: usize) -> u64 {

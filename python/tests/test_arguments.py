@@ -30,6 +30,12 @@ def selected(**arguments: Any) -> list[int]:  # noqa: ANN401
 class QueryTests(Case):
     """Arguments of a query."""
 
+    def test_a_url_is_no_path(self) -> None:
+        calls: list[Any] = [sluice.store, sluice.feed, sluice.Writer, sluice.Schemas, lambda at: sluice.feed(store=at)]
+        for call in calls:
+            with self.assertRaisesRegex(ValueError, "is a URL"):
+                call("s3://firm/day")
+
     def test_times_and_sequences_select_what_the_command_prints(self) -> None:
         table: dict[tuple[str, str], list[dict[str, Any]]] = {
             ("--time", "1710509398..1710509400"): [

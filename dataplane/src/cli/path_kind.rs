@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
+
 use super::Failure;
 use crate::capture::source::file::{FileSource, SourceError};
 use crate::ring::inspect::inspect;
@@ -66,6 +68,16 @@ impl Kind {
             Kind::Directory => ("a directory", "give the file".into()),
         }
     }
+}
+
+/// Reads an argument that is a path without variables.
+pub(super) fn local_text(text: &str) -> Result<String, String> {
+    crate::values::local(text.to_owned())
+}
+
+/// The same for a name that need not be UTF-8.
+pub(super) fn local_path() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(crate::values::local::<PathBuf>)
 }
 
 /// Refuses a path of a known kind that is not in `right`.

@@ -25,7 +25,7 @@ const SILENCE_REPORTED_NS: i64 = 5 * NANOS_PER_SECOND;
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Captures to play: pcap or pcapng, plain or compressed; `-` reads standard input. Several are merged by timestamp.
-    #[arg(required = true, value_name = "FILE")]
+    #[arg(required = true, value_name = "FILE", value_parser = crate::cli::path_kind::local_text)]
     pub files: Vec<String>,
     /// Interface to send from. With one interface all frames leave there. With several, each file has its own; for a single file, the
     /// frames of its first interface go to the first one, and so on.

@@ -38,6 +38,7 @@ const TRUTH: &str = "truth.json";
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// The capture: pcap or pcapng, plain or compressed; `-` reads standard input.
+    #[arg(value_parser = crate::cli::path_kind::local_text)]
     pub file: String,
     /// The directory for a.pcap, b.pcap and truth.json. It is created if necessary. Earlier files of this command are replaced.
     #[arg(long = "out", alias = "out-dir", value_name = "DIR", value_parser = values::path_argument())]

@@ -33,10 +33,10 @@ use crate::{config, values};
 #[command(after_help = "Example:\n  sluice init day.pcap.gz --interface eth1 --out site.toml")]
 pub(super) struct Args {
     /// A capture of the feed, with one side or both: pcap or pcapng, plain or compressed.
-    #[arg(value_name = "CAPTURE")]
+    #[arg(value_name = "CAPTURE", value_parser = crate::cli::path_kind::local_text)]
     first: String,
     /// A capture of side B. Then the first capture is side A.
-    #[arg(value_name = "CAPTURE_B")]
+    #[arg(value_name = "CAPTURE_B", value_parser = crate::cli::path_kind::local_text)]
     second: Option<String>,
     /// The interface that receives the feed. Give it twice if side B has its own interface.
     #[arg(long, value_name = "NAME", required = true)]

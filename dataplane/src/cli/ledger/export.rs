@@ -78,7 +78,7 @@ pub fn run(args: Args) -> Outcome {
     }
     let out = match args.out.contains("://") {
         true => args.out.clone(),
-        false => values::path(&args.out).map_err(Failure::usage)?.display().to_string(),
+        false => values::path_or_url(&args.out).map_err(Failure::usage)?.display().to_string(),
     };
     let place = Location::parse(&out).map_err(|error| Failure::usage(error.to_string()))?;
     let one_file = stream_file(&args, &place);
@@ -162,7 +162,8 @@ fn print(args: &Args, Report { exported, present, gaps, .. }: &Report) {
         }
     }
     if *present > 0 {
-        println!("  the data lake had {} already: only --force replaces objects", counted(*present, "ledger"));
+        let place = if args.galexie { "data lake" } else { "directory" };
+        println!("  the {place} had {} already: only --force replaces objects", counted(*present, "ledger"));
     }
     if left_out > 0 {
         println!("  {left_out} ledgers at the ends fill no batch and are not exported");
@@ -196,7 +197,7 @@ fn to_file(
     }
     output.finish()?;
     exported.first = exported.last + 1 - exported.ledgers as u32;
-    let records = (exported.first..=exported.last).filter_map(|sequence| reader.record(sequence));
+    let records = (exported.first..=exported.last).filter_map(|sequence| reader.find(sequence));
     exported.bytes = records.map(|record| record.raw_bytes).sum();
     Ok(Report { exported, present: 0, gaps: Default::default(), damage: None })
 }

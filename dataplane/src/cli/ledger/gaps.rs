@@ -73,7 +73,7 @@ fn read(args: &Args, range: (u32, u32)) -> Result<Found, Failure> {
     let host = |error: LocationError| Failure::host(error.to_string());
     let text = match args.place.contains("://") {
         true => args.place.clone(),
-        false => values::path(&args.place).map_err(Failure::usage)?.display().to_string(),
+        false => values::path_or_url(&args.place).map_err(Failure::usage)?.display().to_string(),
     };
     let place = Location::parse(&text).map_err(|error| Failure::usage(error.to_string()))?;
     if let Some(path) = place.directory() {

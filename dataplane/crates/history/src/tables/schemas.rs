@@ -61,7 +61,7 @@ impl Schemas {
     /// [`StoreError::Unsupported`] with the line and the cause. Also if another file has the same id and version.
     pub fn add_file(&mut self, path: &Path) -> Result<(), StoreError> {
         let (owner, path) = Schemas::owner_and_file(path);
-        let name = path.display().to_string();
+        let name = crate::values::local(path).map_err(StoreError::Unsupported)?.display().to_string();
         let bytes = read_small(path, BYTES_MAX).map_err(|error| refusal(&name, error))?;
         self.add(&name, &bytes, owner.map_or(Owner::Input, |owner| Owner::Named(owner.into())), false)
     }

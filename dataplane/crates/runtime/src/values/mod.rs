@@ -27,6 +27,8 @@ pub use path::path_argument;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use path::with_variables;
+#[doc(hidden)]
+pub use path::{local, path_or_url};
 pub use range::{TimeRange, range, time_range};
 pub use rate::rate;
 pub use size::{Bytes, size};

@@ -14,11 +14,41 @@ thread_local! {
     static VARIABLES: RefCell<Option<BTreeMap<String, String>>> = const { RefCell::new(None) };
 }
 
-/// Reads a path: `~`, `~/x`, `$NAME` and `${NAME}` are expanded. `-` stays what it is.
+/// Reads a path: `~`, `~/x`, `$NAME` and `${NAME}` are expanded. `-` stays what it is. A URL is refused.
 ///
 /// # Errors
 /// The message has the text, the cause and the right form.
 pub fn path(text: &str) -> Result<PathBuf, String> {
+    path_or_url(text).and_then(local)
+}
+
+/// Refuses a URL. The kernel would read `s3://firm/day` as the local folder `s3:`.
+///
+/// # Errors
+/// The path begins with `SCHEME://` (RFC 3986, 3.1).
+#[doc(hidden)]
+pub fn local<P: AsRef<Path>>(path: P) -> Result<P, String> {
+    let text = path.as_ref().to_string_lossy();
+    let is_scheme = |scheme: &str| {
+        scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+            && scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
+    };
+    let next = match text.trim_start().split_once("://") {
+        Some((scheme, _)) if scheme.eq_ignore_ascii_case("file") => "leave out \"file://\"",
+        Some((scheme, _)) if is_scheme(scheme) => {
+            "name a file or folder of this host, and copy the data with another tool"
+        }
+        _ => return Ok(path),
+    };
+    Err(format!("{} is a URL, but a local path is needed: {next}", shown(&text)))
+}
+
+/// As [`path()`], for a value whose variables may give a URL.
+///
+/// # Errors
+/// As [`path()`].
+#[doc(hidden)]
+pub fn path_or_url(text: &str) -> Result<PathBuf, String> {
     VARIABLES.with_borrow(|variables| match variables {
         None => expand(OsStr::new(text), &|name| env::var_os(name)),
         Some(variables) => expand(OsStr::new(text), &|name| variables.get(name).map(OsString::from)),
@@ -39,7 +69,7 @@ pub fn with_variables<T>(variables: BTreeMap<String, String>, read: impl FnOnce(
 #[cfg(feature = "cli")]
 pub fn path_argument() -> impl clap::builder::TypedValueParser<Value = PathBuf> {
     use clap::builder::TypedValueParser;
-    clap::builder::OsStringValueParser::new().try_map(|text| expand(&text, &|name| env::var_os(name)))
+    clap::builder::OsStringValueParser::new().try_map(|text| expand(&text, &|name| env::var_os(name)).and_then(local))
 }
 
 fn expand(text: &OsStr, variable: &dyn Fn(&str) -> Option<OsString>) -> Result<PathBuf, String> {

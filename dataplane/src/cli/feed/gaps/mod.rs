@@ -44,6 +44,7 @@ pub struct Args {
     /// own result. Without --check, gaps do not change the exit code. It is 3 if a part of the input was not read, and 6 if the input has no
     /// feed.
     #[arg(value_name = "FILE", required_unless_present = "interface", conflicts_with_all = ["interface", "source", "groups", "bound", "promiscuous", "replace", "force"])]
+    #[arg(value_parser = crate::cli::path_kind::local_text)]
     pub files: Vec<String>,
     /// A live capture instead of files.
     #[command(flatten)]

@@ -388,7 +388,7 @@ fn open(from: &str) -> Result<InOrder, Failure> {
         false if has_port && !std::path::Path::new(from).exists() => {
             return Err(Failure::usage(format!("{from}: there is no such file: for a server write ws://{from}")));
         }
-        false => values::path(from).map_err(Failure::usage)?.display().to_string(),
+        false => values::path_or_url(from).map_err(Failure::usage)?.display().to_string(),
     };
     InOrder::open(Location::parse(&text).map_err(|error| Failure::usage(error.to_string()))?).map_err(unread)
 }
