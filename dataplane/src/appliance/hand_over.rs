@@ -10,9 +10,14 @@ use crate::config::capture::tables::folder_name;
 use crate::config::{Config, Finding, Store};
 use crate::disk::location::Location;
 use crate::store::handover::{Deliver, Destination, Label, PutFile, command_within};
+use crate::sys::durable::{self, Durability};
+use crate::sys::file;
 use crate::sys::process::host;
 use crate::tables::Schemas;
 
+/// The file of a store that has its first host name, and the most bytes of it.
+const BOX_FILE: &str = "tables.box";
+const BOX_BYTES_MAX: u64 = 256;
 /// Most links in a path, as in the kernel.
 const LINKS_MAX: u32 = 40;
 /// How `store tables --sealed` ends after a damaged segment. Not 3: an interrupted conversion has that code, and must run again.
@@ -52,8 +57,26 @@ pub(crate) fn destinations(config: &Config, whole: &Store, store: &Store) -> Res
     Ok(destinations)
 }
 
+/// A container has another host name at each start. With another name, all segments would be converted again.
 fn box_name(store: &Store) -> String {
-    store.tables_box.clone().unwrap_or_else(host::name)
+    let kept = || file::read_small(&store.path.join(BOX_FILE), BOX_BYTES_MAX).ok();
+    store
+        .tables_box
+        .clone()
+        .or_else(|| Some(String::from_utf8_lossy(&kept()?).trim().into()))
+        .unwrap_or_else(host::name)
+}
+
+/// Writes the host name into a store whose tables use it for the first time. The caller has the store's lock.
+pub(crate) fn keep_box_name(store: &Store) {
+    let path = store.path.join(BOX_FILE);
+    if store.tables.is_none() || store.tables_box.is_some() || path.exists() {
+        return;
+    }
+    if let Err(error) = durable::write(&path, ".tmp", format!("{}\n", host::name()).as_bytes(), Durability::DataAndName)
+    {
+        tracing::warn!("{}: {error}: with another host name, the tables are converted again", path.display());
+    }
 }
 
 /// A new schema is a new destination, so the segments in the store are converted again.
@@ -128,8 +151,11 @@ pub(crate) fn refused(store: &Store) -> Vec<Finding> {
     if store.tables.is_some() && !cfg!(feature = "parquet") {
         add("tables", "is set, but this build has no Parquet: build with --features parquet".into());
     }
-    if store.tables.is_some() && store.tables_box.is_none() && folder_name(&host::name()).is_err() {
-        add("tables_box", "is missing, and the name of this host cannot be that of a folder: set it".into());
+    if store.tables.is_some() && store.tables_box.is_none() && folder_name(&box_name(store)).is_err() {
+        add(
+            "tables_box",
+            format!("is missing, and the name of this host, or that in {BOX_FILE}, cannot be that of a folder: set it"),
+        );
     }
     let mut schemas = Schemas::default();
     for error in store.schemas.iter().filter_map(|path| schemas.add_file(path).err()) {

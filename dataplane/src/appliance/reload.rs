@@ -67,7 +67,7 @@ impl Reloader {
 
     fn read(path: &Path) -> Result<Config, Vec<String>> {
         let lines = |error: config::ConfigError| error.to_string().lines().map(String::from).collect::<Vec<_>>();
-        let config = config::load(path).map_err(lines)?;
+        let config = config::load_here(path).map_err(lines)?;
         let mut wrong: Vec<String> = preflight::look_at_file(&config).wrong().map(ToString::to_string).collect();
         // The file is for this host. An impossible limit must not replace one that works.
         wrong.extend(directories::look(&config, None).too_small.iter().map(ToString::to_string));

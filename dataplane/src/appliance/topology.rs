@@ -34,7 +34,7 @@ impl Topology {
             .iter()
             .map(|core| {
                 let own = workers.iter().filter(|(of, _)| *of == core.name).map(|(_, name)| *name);
-                json!({"name": core.name, "cpu": core.cpu, "idle": core.idle, "workers": own.collect::<Vec<_>>()})
+                json!({"name": core.name, "cpu": core.pinned_cpu(), "idle": core.idle, "workers": own.collect::<Vec<_>>()})
             })
             .collect();
         let fixed = json!({

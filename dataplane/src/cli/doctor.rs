@@ -109,7 +109,11 @@ pub(super) fn failures(path: &Path, config: &Config, start: &Start) -> Vec<confi
 }
 
 fn calls(asked: &HostRequests, trial_bind: bool, start: &Start) -> SyscallData {
-    SyscallData { service: start.service().map(Service::state), ..SyscallData::live(asked, trial_bind) }
+    SyscallData {
+        service: start.service().map(Service::state),
+        quotas: start.quotas(),
+        ..SyscallData::live(asked, trial_bind)
+    }
 }
 
 fn captured_config(from: &Path) -> Option<PathBuf> {

@@ -97,6 +97,7 @@ pub fn main() -> ExitCode {
 
 /// Like [`main`], and `--version` prints `version`. Only the program knows its commit, so a commit does not rebuild the library.
 pub fn main_with_version(version: &'static str) -> ExitCode {
+    crate::sys::process::signal::end_as_first_process();
     let Program { command } = arguments::parse(version);
     crate::appliance::panic::install();
     crate::appliance::log::start_with(match &command {

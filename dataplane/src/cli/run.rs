@@ -44,7 +44,7 @@ pub struct Args {
 }
 
 pub fn run(args: Args) -> Outcome {
-    let config = config::load(&args.config).map_err(|error| Failure::usage(error.to_string()))?;
+    let config = config::load_here(&args.config).map_err(|error| Failure::usage(error.to_string()))?;
     let mut checked = preflight::look(&config, Before::Start);
     super::group_lines::add(&args.config, &mut checked.findings);
     if args.explain {
@@ -56,8 +56,12 @@ pub fn run(args: Args) -> Outcome {
         return Err(refusal);
     }
     log::configure(&config.control).map_err(Failure::usage)?;
-    for warning in checked.warnings {
+    for warning in &checked.warnings {
         tracing::warn!("{warning}");
+    }
+    // Without enough memory, the kernel kills the start before the log's thread has written this.
+    if checked.warnings.iter().any(|warning| warning.key == "memory") {
+        log::flush();
     }
     // Before any other thread starts, so that only this thread gets the signals.
     let signals = take_signals()?;

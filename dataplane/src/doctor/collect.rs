@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::cpu_list;
 use super::host::{
-    Clock, HostState, IdleState, Interrupt, Kernel, Limit, Memory, Network, Nic, Node, Process, Processor, Processors,
-    ReadError, Reading, unread,
+    Clock, Family, HostState, IdleState, Interrupt, Kernel, Limit, Memory, Network, Nic, Node, Process, Processor,
+    Processors, ReadError, Reading, unread,
 };
 use super::snapshot::HostSnapshot;
 use super::syscalls::{HostRequests, InterfaceCalls, SyscallData};
@@ -63,7 +63,21 @@ fn kernel(tree: &HostSnapshot, calls: &SyscallData) -> Kernel {
         pipe_bytes_max: tree.number("proc/sys/fs/pipe-max-size"),
         files_max: tree.number("proc/sys/fs/file-max"),
         numa_balancing: tree.number("proc/sys/kernel/numa_balancing"),
+        backend: calls.backend.clone(),
+        quotas: calls.quotas,
+        family: family(tree),
     }
+}
+
+/// From `ID` and `ID_LIKE` (os-release(5)).
+fn family(tree: &HostSnapshot) -> Option<Family> {
+    let text = tree.text("etc/os-release").or_else(|_| tree.text("usr/lib/os-release")).ok()?;
+    let values = text.lines().filter_map(|line| line.strip_prefix("ID=").or_else(|| line.strip_prefix("ID_LIKE=")));
+    values.flat_map(|value| value.split([' ', '"', '\''])).find_map(|name| match name {
+        "debian" | "ubuntu" => Some(Family::Debian),
+        "rhel" | "fedora" => Some(Family::RedHat),
+        _ => None,
+    })
 }
 
 fn process(tree: &HostSnapshot, status: &Reading<String>) -> Process {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::needs::verdict::Quotas;
 use crate::sys::net::ethtool::{Channels, Coalescing, Driver, Feature, Rings, XdpFeatures};
 use crate::sys::net::steering::FlowRule;
 use crate::sys::process::host::{NicClock, WallClock};
@@ -76,6 +77,32 @@ pub struct Kernel {
     /// `fs.file-max`.
     pub files_max: Reading<u64>,
     pub numa_balancing: Reading<u32>,
+    /// `None` for a host that an older version has captured.
+    #[serde(default)]
+    pub(crate) backend: Option<BackendTrial>,
+    /// The limits of the start.
+    #[serde(default)]
+    pub(crate) quotas: Quotas,
+    /// `None` for a distribution of another family.
+    #[serde(default)]
+    pub(crate) family: Option<Family>,
+}
+
+/// The backend that the cores got in a trial.
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum BackendTrial {
+    IoUring,
+    /// With the reason why io_uring was refused.
+    Epoll(String),
+}
+
+/// Distributions that have the same commands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Family {
+    Debian,
+    RedHat,
 }
 
 /// The kernel's answer when the XDP program was loaded as a test, without attaching it.

@@ -8,9 +8,12 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::cpu_list;
-use super::host::{Directory, DriverInfo, Link, ProgramTrial, ReadError, Reading, ServiceState, Trial, unread};
+use super::host::{
+    BackendTrial, Directory, DriverInfo, Link, ProgramTrial, ReadError, Reading, ServiceState, Trial, unread,
+};
 use crate::config::Config;
 use crate::needs;
+use crate::needs::verdict::Quotas;
 use crate::sys::file;
 use crate::sys::net::interface as nic;
 use crate::sys::net::interface::Interface;
@@ -74,7 +77,7 @@ impl HostRequests {
         HostRequests {
             joined: joined.filter(|name| !captured(name)).map(String::from).collect(),
             interfaces: interfaces.clone().map(|interface| interface.name.clone()).collect(),
-            cpus: config.cores.iter().map(|core| core.cpu).collect(),
+            cpus: config.cores.iter().filter_map(|core| core.pinned_cpu()).collect(),
             directories,
             rings: needs::rings(config).into_iter().map(|ring| ring.path).collect(),
             forced: interfaces.filter(|interface| interface.force).map(|interface| interface.name.clone()).collect(),
@@ -113,6 +116,11 @@ pub struct SyscallData {
     /// The start to judge, if it is not one by the doctor's caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) service: Option<ServiceState>,
+    #[serde(default)]
+    pub(crate) backend: Option<BackendTrial>,
+    /// The limits of the start to judge.
+    #[serde(default)]
+    pub(crate) quotas: Quotas,
 }
 
 /// One interface's answers.
@@ -151,6 +159,12 @@ impl SyscallData {
             programs: PROGRAMS.iter().map(|program| ((*program).to_owned(), runs(program))).collect(),
             irqbalance_banned: banned.unwrap_or_else(unread),
             service: None,
+            backend: Some(
+                crate::sys::io_uring::backend()
+                    .refusal()
+                    .map_or(BackendTrial::IoUring, |why| BackendTrial::Epoll(why.into())),
+            ),
+            quotas: Quotas::default(),
         }
     }
 

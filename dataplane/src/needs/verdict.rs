@@ -3,7 +3,10 @@
 
 use std::path::Path;
 
-use crate::config::{Config, Through};
+use serde::{Deserialize, Serialize};
+
+use super::memory::PROCESS_BYTES;
+use crate::config::{self, Config, Idle, Through};
 use crate::sys::process::privilege::Capability;
 
 /// Memory that the rest of the host needs.
@@ -95,10 +98,10 @@ pub(crate) fn rings_lack(needed: u64, free: u64, own: u64) -> Option<u64> {
     needed.checked_sub(free.saturating_add(own)).filter(|missing| *missing > 0)
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Memory {
     Fits,
-    /// It fits, but too little is left for the host.
+    /// It fits, but too little is left for the host, or for the program below a limit.
     Tight,
     Short,
 }
@@ -109,6 +112,36 @@ pub(crate) fn memory(needed: u64, available: u64) -> Memory {
         None => Memory::Short,
         Some(0..SPARE_BYTES) => Memory::Tight,
         Some(_) => Memory::Fits,
+    }
+}
+
+/// The limits of a container or a unit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct Quotas {
+    /// The memory that is left below its limit.
+    pub free_bytes: Option<u64>,
+    /// Its CPU time, in percent of one CPU.
+    pub cpu_percent: Option<u64>,
+}
+
+impl Quotas {
+    /// As [`memory`]. Only the program itself needs more room below a limit.
+    pub fn memory(self, needed: u64) -> Memory {
+        match self.free_bytes.map(|free| free.checked_sub(needed)) {
+            Some(None) => Memory::Short,
+            Some(Some(0..PROCESS_BYTES)) => Memory::Tight,
+            _ => Memory::Fits,
+        }
+    }
+
+    /// The quota in percent that the configuration needs on so many CPUs, if it has less.
+    ///
+    /// A core that never sleeps uses a whole CPU, and the other threads get one more. A quota for all CPUs stops nothing.
+    pub fn wanted_cpu_percent(self, config: &Config, cpus: usize) -> Option<u64> {
+        let polling = config.cores.iter().filter(|core| matches!(core.idle, Idle::Spin | Idle::Backoff));
+        let polling = polling.filter(|core| config::has_work(config, &core.name)).count();
+        let wanted = 100 * cpus.min(polling + 1) as u64;
+        (polling > 0 && self.cpu_percent? < wanted).then_some(wanted)
     }
 }
 

@@ -18,6 +18,7 @@ use crate::config::{Config, SourceKind, Store};
 use crate::disk::location::Location;
 use crate::store::handover::has_worked;
 use crate::store::plan::parts::existing;
+use crate::sys::file;
 use crate::sys::process::cpu;
 
 /// Time for the answer of a new destination.
@@ -66,6 +67,9 @@ pub(super) fn check(config: &Config, start: &Start, writer: &Writer, before: Bef
             report("upload", judge.place(url, place, worked[0]), worked[0]);
         }
         if let Some((url, lake)) = store.tables.as_deref().zip(lake) {
+            if lake.directory().is_none() && start.service().is_none() {
+                report("tables", no_temporary_files(store).map(|what| (what, Exit::Host)), worked[tables]);
+            }
             report("tables", judge.place(url, lake, worked[tables]), worked[tables]);
             report("tables", no_cpu_for_tables(config).map(|what| (what, Exit::Usage)), false);
             for schema in &store.schemas {
@@ -83,6 +87,14 @@ pub(super) fn check(config: &Config, start: &Start, writer: &Writer, before: Bef
             report("on_seal", judge.program(program, has_worked).map(|what| (what, Exit::Host)), has_worked);
         }
     }
+}
+
+/// The files for a bucket wait in `TMPDIR`, or else in the store. The trial leaves nothing, because its file has no name.
+fn no_temporary_files(store: &Store) -> Option<String> {
+    let folder = std::env::temp_dir();
+    let error = file::create_nameless(&folder).err()?;
+    file::create_nameless(&directories::nearest(&OutputDirectory::new("", &store.path)).ok()?).err()?;
+    Some(format!("needs temporary files in \"{}\": {error}: set TMPDIR to a writable local folder", folder.display()))
 }
 
 /// Decoding must not take time from a core that receives packets. Capture files can wait.

@@ -92,6 +92,10 @@ fn programs(config: &Config, start: &Start, writer: &Writer, problems: &mut Host
         LedgerSource::Pipe => ("pipe_cmd", serve.pipe_cmd.as_deref().and_then(first_program)),
         _ => return,
     };
+    if !Path::new("/bin/sh").exists() {
+        problems
+            .expected(format!("ledger.serve: {key}"), "is started by /bin/sh, which does not exist: install a shell");
+    }
     if let Some(what) = program.and_then(problem) {
         problems.expected(format!("ledger.serve: {key}"), what);
     }
@@ -156,7 +160,7 @@ fn foreign(key: &str, directory: &Path, writer: &Writer, problems: &mut HostProb
     let rights = if ends { writer.rights_at_start() } else { Some(writer.rights()) };
     let Some(rights) = rights else { return };
     let files = entries.flatten().take(ENTRIES_MAX).map(|entry| entry.path()).filter(|path| path.is_file());
-    let mut foreign = files.filter(|path| !rights.may_change(path));
+    let mut foreign = files.filter(|path| !rights.may_change(path) && !path.ends_with(file::LOCK_NAME));
     let Some(first) = foreign.next() else { return };
     let (count, user, shown) = (1 + foreign.count(), writer.name(), directory.display());
     let owner = std::fs::metadata(&first).map_or(0, |file| std::os::unix::fs::MetadataExt::uid(&file));

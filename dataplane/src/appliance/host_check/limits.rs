@@ -26,7 +26,9 @@ pub(super) fn check(config: &Config, start: &Start, writer: &Writer, before: Bef
     if let Err(error) = CoreRing::new(TRIAL_ENTRIES) {
         problems.stop("core", format!("cannot create its io_uring: {error}"), Exit::Host);
     }
-    memory(config, start, &links, problems);
+    room(config, start, &links, before, problems);
+    cpu_quota(config, start, problems);
+    locked_memory(config, start, &links, problems);
     descriptors(config, start, &links, problems);
 }
 
@@ -143,19 +145,41 @@ fn without_nic_time(interface: &Interface) -> Option<&'static str> {
     matches!(interface.clock_index(), Ok(None)).then_some("the interface has no clock")
 }
 
-fn memory(config: &Config, start: &Start, links: &Links, problems: &mut HostProblems) {
-    let rows = needs::memory(config, links);
-    let needed = needs::total(&rows, Kind::is_at_start);
-    if let Some(available) = start.available_memory().filter(|free| verdict::memory(needed, *free) == Memory::Short) {
-        problems.expected(
-            "memory",
-            format!(
-                "sluice needs {} before the first packet, but this host has only {} free: \"sluice check --explain\" shows the use of the memory",
-                shown(needed),
-                shown_free(available)
-            ),
-        );
+/// The sum is an estimate, and the host can have swap. So a start only logs a shortage, before it takes the memory.
+pub(super) fn room(config: &Config, start: &Start, links: &Links, before: Before, problems: &mut HostProblems) {
+    let needed = needs::total(&needs::memory(config, links), Kind::is_at_start);
+    let quotas = start.quotas();
+    let of_host = start.available_memory().filter(|free| verdict::memory(needed, *free) == Memory::Short);
+    let has = match (of_host, quotas.free_bytes) {
+        (Some(free), _) => format!("this host has only {} free", shown_free(free)),
+        (None, Some(free)) if needed > 0 && quotas.memory(needed) != Memory::Fits => {
+            format!("{} has only {} free below its memory limit", start.name(), shown_free(free))
+        }
+        _ => return,
+    };
+    let what = format!(
+        "sluice needs {} before the first packet, and more later, but {has}. The kernel can kill it: give it more memory, or make the buffers smaller (\"sluice check --explain\" lists them)",
+        shown(needed)
+    );
+    match before == Before::Answer && (of_host.is_some() || quotas.memory(needed) == Memory::Short) {
+        true => problems.expected("memory", what),
+        false => problems.warnings.push(Finding { key: "memory".into(), what }),
     }
+}
+
+pub(super) fn cpu_quota(config: &Config, start: &Start, problems: &mut HostProblems) {
+    let quotas = start.quotas();
+    let Some(quota) = quotas.cpu_percent else { return };
+    let Some(wanted) = quotas.wanted_cpu_percent(config, start.cpuset().len()) else { return };
+    let what = format!(
+        "a core always polls, but {} may use only {quota} % of a CPU. The kernel then pauses all its threads: raise the quota to {wanted} %, or let the core sleep",
+        start.name()
+    );
+    problems.warnings.push(Finding { key: "CPU quota".into(), what });
+}
+
+fn locked_memory(config: &Config, start: &Start, links: &Links, problems: &mut HostProblems) {
+    let rows = needs::memory(config, links);
     let (limit, process) = (start.limits().locked_bytes, start.name());
     let pinned = needs::total(&rows, |kind| kind == Kind::Locked);
     let remedy = match start {

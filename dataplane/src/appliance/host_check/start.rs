@@ -4,9 +4,9 @@ use std::path::Path;
 
 use super::service::{Service, UNIT};
 use crate::config::{self, Config, ConfigError};
-use crate::needs::verdict;
+use crate::needs::verdict::{self, Quotas};
 use crate::sys::process::privilege::{self, Limits};
-use crate::sys::process::{cpu, host};
+use crate::sys::process::{cgroup, cpu, host};
 
 /// Who starts `sluice run`.
 pub(crate) enum Start {
@@ -38,7 +38,7 @@ impl Start {
 
     /// Reads a configuration as this start would.
     pub fn load(&self, path: &Path) -> Result<Config, ConfigError> {
-        self.service().map_or_else(|| config::load(path), |service| service.load(path))
+        self.service().map_or_else(|| config::load_here(path), |service| service.load(path))
     }
 
     /// The line that names the start, and the flag for the other one.
@@ -83,7 +83,13 @@ impl Start {
         })
     }
 
+    pub fn quotas(&self) -> Quotas {
+        let own = || Quotas { free_bytes: cgroup::free_bytes(), cpu_percent: cgroup::cpu_percent() };
+        self.service().map_or_else(own, Service::quotas)
+    }
+
+    /// The free memory of the host, without any limit.
     pub(super) fn available_memory(&self) -> Option<u64> {
-        self.service().map_or_else(host::available_memory, Service::available_memory)
+        self.service().map_or_else(host::host_memory, Service::available_memory)
     }
 }

@@ -67,6 +67,7 @@ pub(super) fn check(core: &CoreArgs, ring: config::Ring) -> Result<Config, Failu
     for warning in config::warn(&config, allowed.len() + usize::from(is_isolated)) {
         tracing::warn!("{}", warning.text(NAMES));
     }
+    crate::appliance::host_check::log_shortages(&config);
     Ok(config)
 }
 

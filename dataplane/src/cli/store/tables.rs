@@ -163,6 +163,7 @@ mod converting {
         let conversion = Conversion {
             losses: &losses,
             lake: &lake,
+            input: &args.path,
             box_name: &args.box_name,
             schemas: &schemas,
             threads: args.threads.map_or_else(|| cpu::allowed().len().clamp(1, THREADS_MAX), usize::from),

@@ -80,10 +80,10 @@ fn discipline(report: &mut Report<'_>) {
     );
     if !wall.synchronised {
         let command = match keepers.first() {
-            Some(&"chronyd") => "chronyc tracking; chronyc sources",
-            Some(&"phc2sys") => "journalctl -u phc2sys -u ptp4l -n 20",
-            Some(_) => "timedatectl timesync-status",
-            None => "apt install chrony",
+            Some(&"chronyd") => "chronyc tracking; chronyc sources".into(),
+            Some(&"phc2sys") => "journalctl -u phc2sys -u ptp4l -n 20".into(),
+            Some(_) => "timedatectl timesync-status".into(),
+            None => report.install("chrony"),
         };
         let seen = if keepers.is_empty() { "not synchronised".into() } else { format!("not {kept}") };
         report.warn(&DISCIPLINE, "", seen, command);

@@ -1,6 +1,6 @@
 //! The CPUs of the configuration: whether they exist, are allowed and fast, and are free of other work.
 
-use super::{Report, Rule, advice};
+use super::{Report, Rule};
 use crate::config::Idle;
 use crate::doctor::cpu_list;
 
@@ -11,6 +11,10 @@ const THERE: Rule = Rule {
 const LEFT: Rule = Rule {
     id: "cpu.left_over",
     why: "the control thread, the kernel's io workers and interrupts need a CPU without a core, because a core that always polls never yields",
+};
+const QUOTA: Rule = Rule {
+    id: "cpu.quota",
+    why: "when a process has used its CPU quota, the kernel pauses all its threads until the next period, usually of 100 ms",
 };
 const GOVERNOR: Rule = Rule {
     id: "cpu.governor",
@@ -33,7 +37,7 @@ const SIBLINGS: Rule = Rule {
     why: "two CPUs that are threads of one physical core share its speed: two polling cores run at about half speed",
 };
 
-pub(super) const RULES: &[&Rule] = &[&THERE, &LEFT, &GOVERNOR, &IDLE_STATES, &ISOLATION, &TICK, &SIBLINGS];
+pub(super) const RULES: &[&Rule] = &[&THERE, &LEFT, &QUOTA, &GOVERNOR, &IDLE_STATES, &ISOLATION, &TICK, &SIBLINGS];
 
 /// Idle states with a longer wake-up time are deep: those after C1 (1 to 2 µs) and C1E (about 10 µs), as in sluice-tune.
 const EXIT_US_MAX: u32 = 10;
@@ -43,6 +47,7 @@ const CPUS_TO_ISOLATE_MIN: usize = 4;
 pub(super) fn judge(report: &mut Report<'_>) {
     allowed(report);
     left_over(report);
+    quota(report);
     governor(report);
     idle_states(report);
     isolation(report);
@@ -109,6 +114,20 @@ fn left_over(report: &mut Report<'_>) {
     }
 }
 
+fn quota(report: &mut Report<'_>) {
+    let quotas = report.host.kernel.quotas;
+    let Some(percent) = quotas.cpu_percent else { return report.ok(&QUOTA, "", "no CPU quota was found") };
+    let cpus = report.host.process.cpus_allowed.as_ref().map_or(usize::MAX, Vec::len);
+    let seen = format!("{} may use {percent} % of a CPU", report.process());
+    match report.config.and_then(|config| quotas.wanted_cpu_percent(config, cpus)) {
+        Some(wanted) => {
+            let remedy = report.set(format_args!("set idle = \"park\"; or raise the quota to {wanted} %"));
+            report.warn(&QUOTA, "", format!("{seen}, but a core always polls"), remedy);
+        }
+        None => report.ok(&QUOTA, "", seen),
+    }
+}
+
 fn governor(report: &mut Report<'_>) {
     let host = report.host;
     let mut slow: Vec<(usize, &str)> = Vec::new();
@@ -170,7 +189,7 @@ fn isolation(report: &mut Report<'_>) {
     let host = report.host;
     let Some(config) = report.config else { return };
     let spinning: Vec<usize> =
-        config.cores.iter().filter(|core| core.idle == Idle::Spin).map(|core| core.cpu).collect();
+        config.cores.iter().filter(|core| core.idle == Idle::Spin).filter_map(|core| core.pinned_cpu()).collect();
     let online = host.processors.online.as_ref().map_or(0, Vec::len);
     let list = {
         let mut sorted = spinning.clone();
@@ -199,14 +218,7 @@ fn isolation(report: &mut Report<'_>) {
         } else {
             let has = if named.is_empty() { "nothing".into() } else { cpu_list::format(named) };
             let seen = format!("polling cores on CPUs {list}, but {word} has {has}");
-            report.warn(
-                rule,
-                "",
-                seen,
-                advice(format!(
-                    "add {word}={list} to the kernel's command line (GRUB_CMDLINE_LINUX in /etc/default/grub), update-grub, reboot"
-                )),
-            );
+            report.warn(rule, "", seen, report.boot_with(&format!("{word}={list}")));
         }
     }
 }

@@ -50,7 +50,9 @@ fn balance(report: &mut Report<'_>) {
     };
     let open: Vec<usize> = cpus.iter().copied().filter(|cpu| !banned.contains(cpu)).collect();
     let list = cpu_list::format(&cpus);
-    if cpus.is_empty() {
+    if cpus.is_empty() && report.config.is_some() {
+        report.ok(&BALANCE, "", "irqbalance runs, but no core is pinned");
+    } else if cpus.is_empty() {
         let seen = "irqbalance runs; without a configuration the doctor cannot know which CPUs it must skip";
         report.warn(&BALANCE, "", seen, "systemctl disable --now irqbalance");
     } else if open.is_empty() {
@@ -81,6 +83,7 @@ fn map(report: &mut Report<'_>, interface: &Captured<'_>) {
     };
     let tune = match left_over(report).is_empty() {
         true => report.set("leave a CPU without a core first (cpu.left_over)"),
+        false if workers.is_empty() && report.config.is_some() => report.set("set cpu in each [[core]] first"),
         false => format!("sluice-tune apply --interface {name} --cores {}", cpu_list::format(&workers)).into(),
     };
     if let Some((number, title, at)) = on(&spinning) {
@@ -106,7 +109,7 @@ fn left_over(report: &Report<'_>) -> Vec<usize> {
 
 fn spinning_cpus(report: &Report<'_>) -> Vec<usize> {
     let cores = report.config.iter().flat_map(|config| &config.cores);
-    cores.filter(|core| core.idle == Idle::Spin).map(|core| core.cpu).collect()
+    cores.filter(|core| core.idle == Idle::Spin).filter_map(|core| core.pinned_cpu()).collect()
 }
 
 /// CPUs that are on another node than the NIC, if this is known.

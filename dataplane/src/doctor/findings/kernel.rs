@@ -3,11 +3,13 @@
 use super::{Report, Rule, advice};
 use crate::config::Through;
 use crate::doctor::drivers;
-use crate::doctor::host::ProgramTrial;
+use crate::doctor::host::{BackendTrial, ProgramTrial};
 use crate::needs::verdict;
 
-const VERSION: Rule =
-    Rule { id: "kernel.version", why: "sluice needs kernel 6.1 or later; frames in several buffers need 6.6" };
+const VERSION: Rule = Rule {
+    id: "kernel.version",
+    why: "kernels before 6.1 can lack functions that make sluice faster; frames in several buffers need 6.6",
+};
 const AF_XDP: Rule = Rule { id: "kernel.af_xdp", why: "sluice captures with AF_XDP sockets" };
 const XDP_PROGRAM: Rule = Rule {
     id: "kernel.xdp_program",
@@ -15,7 +17,7 @@ const XDP_PROGRAM: Rule = Rule {
 };
 const IO_URING: Rule = Rule {
     id: "kernel.io_uring",
-    why: "every core needs io_uring to sleep, to write and to listen. Some distributions disable it",
+    why: "without io_uring the cores use epoll, and threads write to the disk. This needs more system calls",
 };
 const BPF: Rule = Rule {
     id: "kernel.unprivileged_bpf",
@@ -44,7 +46,10 @@ fn version(report: &mut Report<'_>) {
     match drivers::release_of(text) {
         None => report.unknown(&VERSION, "", "the kernel's release", crate::doctor::host::ReadError::Garbled),
         Some(release) if release < (6, 1) => {
-            report.fail(&VERSION, "", text.as_str(), "apt install linux-image-amd64   # kernel 6.1 or later");
+            let remedy = advice(
+                "see the trials kernel.io_uring and kernel.xdp_program: distributions add functions to old kernels",
+            );
+            report.warn(&VERSION, "", text.as_str(), remedy);
         }
         Some(release) if release < (6, 6) => {
             report.ok(&VERSION, "", format!("{text}; without support for frames in several buffers (needs 6.6)"));
@@ -59,7 +64,7 @@ fn af_xdp(report: &mut Report<'_>) {
     match report.known(&AF_XDP, "", "/proc/net/protocols", &host.kernel.af_xdp) {
         Some(true) => report.ok(&AF_XDP, "", "the kernel has AF_XDP sockets"),
         Some(false) if captures => {
-            let remedy = advice("install a kernel with CONFIG_XDP_SOCKETS=y, such as Debian's");
+            let remedy = advice("install a kernel with CONFIG_XDP_SOCKETS=y, such as your distribution's own");
             report.fail(&AF_XDP, "", "the kernel has no AF_XDP sockets", remedy);
         }
         Some(false) => {
@@ -79,7 +84,7 @@ fn xdp_program(report: &mut Report<'_>) {
     else {
         return;
     };
-    let advice = advice("use your distribution's own kernel, 6.1 or later");
+    let advice = advice("use your distribution's newest kernel");
     match trial {
         ProgramTrial::Loads => report.ok(&XDP_PROGRAM, "", "the kernel accepts the program"),
         ProgramTrial::WithoutTimestamps(reason) => {
@@ -101,37 +106,33 @@ fn xdp_program(report: &mut Report<'_>) {
     }
 }
 
+/// The trial decides. The settings choose the remedy, and stand in for a trial as the user of the service.
 fn io_uring(report: &mut Report<'_>) {
-    let host = report.host;
-    let absent = "always allowed: this kernel cannot disable it (6.6 can)";
-    let fact = &host.kernel.io_uring_disabled;
-    let Some(disabled) = report.known_or(&IO_URING, "", "kernel.io_uring_disabled", fact, absent) else { return };
-    let group = host.kernel.io_uring_group.unwrap_or(-1);
-    match disabled {
-        0 => report.ok(&IO_URING, "", "allowed"),
-        1 if host.process.user == Ok(0) && !report.is_service => {
-            let seen = format!("allowed for root and group {group}: the service's user must be in this group");
-            report.warn(
-                &IO_URING,
-                "",
-                seen,
-                "sysctl -w kernel.io_uring_group=$(id -g sluice)   # add this to /etc/sysctl.d too",
+    /// CAP_SYS_ADMIN needs no group (`io_uring_allowed`).
+    const SYS_ADMIN: u64 = 1 << 21;
+    let kernel = &report.host.kernel;
+    let process = &report.host.process;
+    let group = kernel.io_uring_group.unwrap_or(-1);
+    let is_member = verdict::is_in_io_uring_group(group, process.groups.as_deref().unwrap_or_default())
+        || process.capabilities.is_ok_and(|bits| bits & SYS_ADMIN != 0);
+    let sysctl = |setting: &str| format!("sysctl -w kernel.{setting}   # add this to /etc/sysctl.d too");
+    let epoll = |why: &str| format!("the backend is epoll: {why}");
+    match (&kernel.backend, kernel.io_uring_disabled) {
+        (Some(BackendTrial::IoUring), disabled) if !report.is_service || is_member || disabled != Ok(1) => {
+            report.ok(&IO_URING, "", "the backend is io_uring");
+        }
+        (_, Ok(2)) => report.warn(&IO_URING, "", epoll("io_uring is disabled"), sysctl("io_uring_disabled=0")),
+        (_, Ok(1)) if !is_member => {
+            let seen = epoll(&format!("io_uring is allowed only for group {group}"));
+            report.warn(&IO_URING, "", seen, sysctl("io_uring_group=$(id -g sluice)"));
+        }
+        (Some(BackendTrial::Epoll(why)), _) => {
+            let remedy = advice(
+                "sluice works without it. For io_uring, use Linux 6.1 or later, and a seccomp profile that allows it",
             );
+            report.warn(&IO_URING, "", epoll(why), remedy);
         }
-        1 => {
-            if verdict::is_in_io_uring_group(group, host.process.groups.as_deref().unwrap_or_default()) {
-                report.ok(&IO_URING, "", format!("allowed for group {group}, which {} has", report.process()));
-            } else {
-                let command = "sysctl -w kernel.io_uring_group=$(id -g sluice)   # add this to /etc/sysctl.d too";
-                report.fail(&IO_URING, "", format!("allowed only for group {group}"), command);
-            }
-        }
-        _ => report.fail(
-            &IO_URING,
-            "",
-            "disabled",
-            "sysctl -w kernel.io_uring_disabled=0   # add this to /etc/sysctl.d too",
-        ),
+        _ => report.ok(&IO_URING, "", "not disabled, but not tested: an older version of sluice captured this host"),
     }
 }
 

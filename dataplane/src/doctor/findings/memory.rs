@@ -40,19 +40,19 @@ fn room(report: &mut Report<'_>) {
     let Some(available) = report.known(&ROOM, "", "MemAvailable", &host.memory.available_bytes).copied() else {
         return;
     };
+    let quotas = host.kernel.quotas;
+    let has = match quotas.free_bytes.filter(|free| *free < available) {
+        Some(free) => format!("{} available below the memory limit of {}", bytes(free), report.process()),
+        None => format!("{} available", bytes(available)),
+    };
     let Some(config) = report.config else {
-        return report.ok(&ROOM, "", format!("{} available", bytes(available)));
+        return report.ok(&ROOM, "", has);
     };
     let rows = needs::memory(config, &report.links());
     let (needed, most) = (needs::total(&rows, Kind::is_at_start), needs::total(&rows, |_| true));
-    let seen = format!(
-        "sluice needs {} before the first packet, {} at most; {} available",
-        shown(needed),
-        shown(most),
-        bytes(available)
-    );
+    let seen = format!("sluice needs {} before the first packet, {} at most; {has}", shown(needed), shown(most));
     let look = format!("sluice run {} --explain   # shows the use of the memory", report.path);
-    match verdict::memory(needed, available) {
+    match verdict::memory(needed, available).max(quotas.memory(needed)) {
         Memory::Short => report.fail(&ROOM, "", seen, look),
         Memory::Tight => report.warn(&ROOM, "", seen, look),
         Memory::Fits => report.ok(&ROOM, "", seen),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::host::{HostState, Nic, ReadError, Reading};
+use super::host::{Family, HostState, Nic, ReadError, Reading};
 use crate::config::{self, Config, Side};
 use crate::needs::{self, Link, Links};
 use crate::sys::xdp::drivers::DriverFacts;
@@ -248,6 +248,25 @@ impl Report<'_> {
         advice(format!("in {}: {what}", self.path))
     }
 
+    /// Advice to install a package that has the same name in each distribution.
+    fn install(&self, package: &str) -> Remedy {
+        match self.host.kernel.family {
+            Some(Family::Debian) => format!("apt install {package}").into(),
+            Some(Family::RedHat) => format!("dnf install {package}").into(),
+            None => advice(format!("install the package {package}")),
+        }
+    }
+
+    /// Advice to add a word to the kernel's command line.
+    fn boot_with(&self, word: &str) -> Remedy {
+        let how = match self.host.kernel.family {
+            Some(Family::Debian) => " (GRUB_CMDLINE_LINUX in /etc/default/grub), update-grub".into(),
+            Some(Family::RedHat) => format!(" (grubby --update-kernel=ALL --args={word})"),
+            None => String::new(),
+        };
+        advice(format!("add {word} to the kernel's command line{how}, reboot"))
+    }
+
     /// `sluice doctor` for the same configuration, with privilege.
     fn doctor_command(&self, more: &str) -> String {
         let path = if self.config.is_some() { format!(" {}", self.path) } else { String::new() };
@@ -323,7 +342,8 @@ impl Report<'_> {
     }
 
     fn configured_cpus(&self) -> Vec<usize> {
-        let mut cpus: Vec<usize> = self.config.iter().flat_map(|config| &config.cores).map(|core| core.cpu).collect();
+        let mut cpus: Vec<usize> =
+            self.config.iter().flat_map(|config| &config.cores).filter_map(|core| core.pinned_cpu()).collect();
         cpus.sort_unstable();
         cpus.dedup();
         cpus
@@ -333,7 +353,7 @@ impl Report<'_> {
     fn queue_cpus(&self, interface: &Captured<'_>) -> Vec<usize> {
         let Some(config) = self.config else { return Vec::new() };
         let named = config.cores.iter().filter(|core| interface.section.cores.contains(&core.name));
-        named.map(|core| core.cpu).collect()
+        named.filter_map(|core| core.pinned_cpu()).collect()
     }
 
     /// The destinations of all feeds on an interface, as (address, port).

@@ -91,7 +91,7 @@ fn memory(report: &mut Report<'_>) {
     let Some(config) = report.config else { return };
     let mut fine = true;
     for (what, node, core) in placed(config) {
-        let cpu = config.cores.iter().find(|known| known.name == core).map(|core| core.cpu);
+        let cpu = config.cores.iter().find(|known| known.name == core).and_then(|core| core.pinned_cpu());
         let core_node = cpu.and_then(|cpu| node_of(report, cpu));
         if !report.host.memory.nodes.contains_key(&node) {
             fine = false;

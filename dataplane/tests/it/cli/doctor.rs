@@ -99,7 +99,8 @@ fn a_tuned_host_has_no_findings() {
 fn every_rule_finds_something_somewhere() {
     let all: Vec<(String, Level)> = HOSTS.iter().flat_map(|name| levels(&files(name))).collect();
     // The first only informs; the others are tried below.
-    let elsewhere = ["kernel.capabilities", "frame.gro", "kernel.af_xdp", "xdp.native", "run.start", "queue.cores"];
+    let elsewhere =
+        ["kernel.capabilities", "frame.gro", "kernel.af_xdp", "xdp.native", "run.start", "queue.cores", "cpu.quota"];
     for rule in rules() {
         let mut own = all.iter().filter(|(id, _)| id == rule.id).map(|(_, level)| *level);
         assert!(own.clone().any(|level| level == Level::Ok), "{}: never ok", rule.id);
@@ -143,7 +144,14 @@ fn one_change_is_one_finding() {
         ("proc/irq/121/effective_affinity_list", "0", "2", "irq.map", Level::Warn),
         ("sys/class/net/ens1f0/napi_defer_hard_irqs", "0", "2", "irq.deferred", Level::Warn),
         ("sys/kernel/mm/hugepages/hugepages-2048kB/free_hugepages", "512", "127", "memory.huge_pages", Level::Warn),
-        ("proc/sys/kernel/io_uring_disabled", "0", "2", "kernel.io_uring", Level::Fail),
+        ("proc/sys/kernel/io_uring_disabled", "0", "2", "kernel.io_uring", Level::Warn),
+        (
+            "calls.json",
+            "\"format\": 1,",
+            "\"format\": 1, \"quotas\": {\"cpu_percent\": 100},",
+            "cpu.quota",
+            Level::Warn,
+        ),
         ("proc/self/status", "list:\t0-7", "list:\t0-4", "cpu.allowed", Level::Fail),
     ] {
         let mut files = files("ice");
@@ -163,6 +171,20 @@ fn one_change_is_one_finding() {
     assert!(calls.contains(gro), "{calls}");
     *calls = calls.replace(gro, "\"rx-gro\": {\n        \"on\": true");
     assert!(levels(&generic).contains(&("frame.gro".to_owned(), Level::Warn)));
+}
+
+#[test]
+fn an_old_version_only_warns_and_the_advice_fits_the_distribution() {
+    for (release, advice) in [("ID=\"rocky\"\nID_LIKE=\"rhel centos fedora\"", "grubby"), ("ID=ubuntu", "update-grub")]
+    {
+        let mut files = files("ice");
+        files.insert("etc/os-release".into(), release.into());
+        files.insert("proc/sys/kernel/osrelease".into(), "5.14.0-427.13.1.el9_4.x86_64".into());
+        files.insert("sys/devices/system/cpu/isolated".into(), String::new());
+        let output = doctor(&["--from", lay_out(&files).path().to_str().expect("UTF-8")]);
+        let text = told(&output);
+        assert!(output.status.success() && text.contains("warn  kernel.version") && text.contains(advice), "{text}");
+    }
 }
 
 #[test]
@@ -382,7 +404,7 @@ fn usage_errors_and_findings_have_different_exit_codes() {
 
 #[test]
 fn an_unprivileged_user_gets_all_readable_findings() {
-    let mut command = if nix::unistd::geteuid().is_root() {
+    let mut command = if crate::support::may_change_user() {
         let mut command = Command::new("setpriv");
         command.args(["--reuid", "65534", "--regid", "65534", "--clear-groups", env!("CARGO_BIN_EXE_sluice")]);
         command

@@ -1,5 +1,6 @@
 //! What all commands share: arguments, output files, logs and metrics.
 
+mod container;
 pub mod deploy;
 pub mod doctor;
 pub mod help;
@@ -12,6 +13,7 @@ pub mod operator_input;
 pub mod output;
 pub mod output_files;
 pub mod outside;
+mod paths;
 pub mod released_data;
 pub mod released_library;
 pub mod slow_clients;

@@ -70,8 +70,8 @@ fn here(path: &str) -> Vec<String> {
 
 #[test]
 fn a_ring_that_another_user_left_is_found_by_check_with_its_owner() {
-    if !nix::unistd::geteuid().is_root() {
-        return skip("only root can leave a ring to another user", false);
+    if !crate::support::may_change_user() {
+        return skip("only root with capabilities can leave a ring to another user", false);
     }
     let setup = Setup::new();
     let settings = RingSettings { capacity: 64, keep: true, ..RingSettings::default() };
@@ -159,8 +159,8 @@ fn an_appliance_that_runs_with_the_same_file_is_one_line() {
 
 #[test]
 fn files_that_the_user_to_be_may_not_read_are_found() {
-    if !nix::unistd::geteuid().is_root() {
-        return skip("only root becomes another user", false);
+    if !crate::support::may_change_user() {
+        return skip("only root with capabilities becomes another user", false);
     }
     let setup = Setup::new();
     std::fs::write(setup.at("key"), "0123456789abcdef\n").expect("writes");
@@ -195,7 +195,7 @@ fn rings_that_shared_memory_has_no_room_for_are_found() {
     // The reported size: 64 MiB of room, 68 MiB of ring.
     let small = setup.at("small");
     std::fs::create_dir(&small).expect("makes");
-    let path = setup.write(&format!("publish = \"{}/ring\"", small.display()), "");
+    let path = setup.write(&format!("publish = \"{}/ring\"\npublish_arena = \"64MiB\"", small.display()), "");
     let script = format!("mount -t tmpfs -o size=64M none '{}' && '{SLUICE}' check '{path}'", small.display());
     let checked = Command::new("unshare").args(["--mount", "sh", "-c", &script]).output();
     let Some(checked) = checked.ok().filter(|output| output.status.success()) else {
@@ -209,8 +209,8 @@ fn rings_that_shared_memory_has_no_room_for_are_found() {
 /// An administrator ran it as root. A store ignores such files; the ledger archive cannot start with them.
 #[test]
 fn files_that_another_user_left_in_a_directory_are_found() {
-    if !nix::unistd::geteuid().is_root() {
-        return skip("only root can leave files to another user", false);
+    if !crate::support::may_change_user() {
+        return skip("only root with capabilities can leave files to another user", false);
     }
     let setup = Setup::new();
     let nobody = nix::unistd::User::from_name("nobody").expect("asks").expect("every host has it").uid.as_raw();

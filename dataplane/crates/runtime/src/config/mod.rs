@@ -48,6 +48,9 @@ pub use listen::Listen;
 pub(crate) use listen::access::AccessKeys;
 pub use process::Process;
 pub use quantity::{Bytes, Span, parse_bytes, parse_duration, parse_rate};
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use read::load::load_here;
 pub use report::{LogFormat, Report, TimeOfDay};
 pub use ring::{Linger, Mirror, MirrorStart, Ring, Serve};
 pub use root::Config;

@@ -31,10 +31,8 @@ fn has_every_line_of(commit: &str) {
         include_str!("../../../../../docs/reference/surface.txt").lines().collect();
     let list = std::fs::read_to_string(released.path("surface/surface.txt")).expect("reads");
     // An argument or a key that has become optional breaks no command line and no file.
-    let is_optional = |line: &str| {
-        let rest = line.strip_suffix(": required").or_else(|| line.strip_suffix(", required"));
-        rest.is_some_and(|line| today.contains(line))
-    };
+    let is_optional =
+        |line: &str| today.contains(line.trim_end_matches(": required").replace(", required", "").as_str());
     // The one default that has changed on purpose: a core that only records naps. CHANGELOG.md has it.
     let is_idle =
         |line: &str| line == "key core[].idle: string, default \"park\"" && today.contains("key core[].idle: string");

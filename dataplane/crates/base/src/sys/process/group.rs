@@ -1,4 +1,4 @@
-//! Runs a short command in a process group of its own, which always ends with this process.
+//! Runs a short command in a process group of its own, which ends with this process.
 //!
 //! It uses `posix_spawn`, because a `fork` would copy the pinned frames of a capture. std can do this too, but then the command
 //! inherits the blocked signals of this process, and `kill` and `timeout` have no effect on it.
@@ -24,18 +24,24 @@ use super::child::{Exit, end, start_guard};
 pub struct CommandGroup {
     leader: Pid,
     exit: Option<Exit>,
-    guard: Child,
+    /// Ends the group if this process is killed. An image without a shell has none: there the end of the container does it.
+    guard: Option<Child>,
 }
 
 impl CommandGroup {
     /// Starts a program without input. Both its outputs are our standard error.
     #[doc(hidden)]
     pub fn start(program: &OsStr, arguments: &[&OsStr]) -> io::Result<CommandGroup> {
-        let mut guard = start_guard()?;
-        let leader = spawn(program, arguments).inspect_err(|_| end(&mut guard))?;
+        let mut guard = match start_guard() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            started => Some(started?),
+        };
+        let leader = spawn(program, arguments).inspect_err(|_| guard.iter_mut().for_each(end))?;
         let mut group = CommandGroup { leader, exit: None, guard };
-        let input = group.guard.stdin.as_mut().expect("started with its input as a pipe");
-        input.write_all(format!("{leader}\n").as_bytes())?;
+        if let Some(guard) = &mut group.guard {
+            let input = guard.stdin.as_mut().expect("started with its input as a pipe");
+            input.write_all(format!("{leader}\n").as_bytes())?;
+        }
         Ok(group)
     }
 
@@ -60,7 +66,11 @@ impl Drop for CommandGroup {
         if self.exit.is_none() {
             let _ = waitpid(self.leader, None);
         }
-        end(&mut self.guard);
+        // Process 1 of a container inherits the orphans of the killed group, and must reap them.
+        if self.exit != Some(Exit::Code(0)) {
+            while waitpid(Pid::from_raw(-self.leader.as_raw()), None).is_ok() {}
+        }
+        self.guard.iter_mut().for_each(end);
     }
 }
 

@@ -29,37 +29,12 @@ pub fn kernel() -> Option<(u32, u32)> {
     numbers(&std::fs::read_to_string("/proc/sys/kernel/osrelease").ok()?)
 }
 
-/// Bytes that this process can have without swapping: of the host (`MemAvailable`), or of a container or unit that has a limit.
-/// `None` if the host does not report it.
-#[doc(hidden)]
-pub fn available_memory() -> Option<u64> {
-    Some(host_memory()?.min(group_memory().unwrap_or(u64::MAX)))
-}
-
 /// `MemAvailable`, bytes.
 #[doc(hidden)]
 pub fn host_memory() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
     Some(line.split_whitespace().next()?.parse::<u64>().ok()?.saturating_mul(1_024))
-}
-
-/// Free memory within the limits of the process's control group and those above it (Documentation/admin-guide/cgroup-v2.rst).
-fn group_memory() -> Option<u64> {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
-    let own = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
-    let own = Path::new("/sys/fs/cgroup").join(own);
-    own.ancestors().take_while(|group| group.starts_with("/sys/fs/cgroup")).filter_map(left_in).min()
-}
-
-/// Free memory of one group. It includes file pages without recent use, because the kernel frees them when needed.
-fn left_in(group: &Path) -> Option<u64> {
-    let read = |name: &str| std::fs::read_to_string(group.join(name)).ok();
-    let limit: u64 = read("memory.max")?.trim().parse().ok()?;
-    let used: u64 = read("memory.current")?.trim().parse().ok()?;
-    let stat = read("memory.stat")?;
-    let files = stat.lines().find_map(|line| line.strip_prefix("inactive_file ")?.parse().ok()).unwrap_or(0);
-    Some(limit.saturating_sub(used.saturating_sub(files)))
 }
 
 fn numbers(release: &str) -> Option<(u32, u32)> {

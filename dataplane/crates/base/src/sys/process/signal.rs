@@ -56,6 +56,30 @@ pub fn is_blocked(output: impl AsFd) -> bool {
     poll(&mut [PollFd::new(output.as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(0)
 }
 
+/// Lets SIGTERM, SIGINT and SIGHUP end the first process of a container, as they end any other process.
+///
+/// The kernel drops a signal for process 1 that has no handler and is not blocked (`sig_task_ignored` in kernel/signal.c).
+/// A command that waits for these signals blocks them, so this handler does not run there.
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub fn end_as_first_process() {
+    extern "C" fn end(signal: libc::c_int) {
+        // A shell reports this code for a process that the signal has ended.
+        exit_now(128 + signal)
+    }
+    if std::process::id() != 1 {
+        return;
+    }
+    for taken in TAKEN {
+        // SAFETY: the handler only calls `_exit`, which signal-safety(7) allows.
+        unsafe {
+            if let Ok(signal::SigHandler::SigIgn) = signal::signal(taken, signal::SigHandler::Handler(end)) {
+                let _ = signal::signal(taken, signal::SigHandler::SigIgn);
+            }
+        }
+    }
+}
+
 /// Ends the process at once, without destructors. The kernel frees its files, locks and memory.
 pub fn exit_now(code: i32) -> ! {
     // SAFETY: it takes no pointer and does not come back.

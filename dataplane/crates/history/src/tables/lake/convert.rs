@@ -34,6 +34,8 @@ use crate::wire::framing::segment::Protocol;
 #[doc(hidden)]
 pub struct Conversion<'a> {
     pub lake: &'a Lake,
+    /// The store or the file that is converted.
+    pub input: &'a Path,
     pub box_name: &'a str,
     pub schemas: &'a Schemas,
     /// The losses of the store.
@@ -203,7 +205,7 @@ impl Conversion<'_> {
                         self.name.as_deref().unwrap_or_default(),
                         job.names.clone(),
                         edges,
-                        Spool::new(&self.lake.place)?,
+                        Spool::new(&self.lake.place, self.input)?,
                     ),
                     job.done.clone(),
                 );
@@ -304,7 +306,7 @@ impl Conversion<'_> {
         if self.lake.has_file(&folder, 2)? {
             return Ok(());
         }
-        let spool = Spool::new(place)?;
+        let spool = Spool::new(place, self.input)?;
         let file = ParquetFile::new(table, Spooled::new(&spool)).and_then(ParquetFile::finish);
         let key = format!("{folder}/date={date}/box={}/empty.parquet", self.box_name);
         file.map_err(|source| spool.failed(source))?.publish(place, &key, self.is_over)

@@ -22,13 +22,15 @@ pub(super) struct Spool {
 
 impl Spool {
     /// In the destination's directory. In that of `TMPDIR` for a bucket, or if the file system has no files without a name.
-    pub fn new(place: &Location) -> Result<Arc<Spool>, StoreError> {
+    /// In the directory of the `input` if `TMPDIR` fails too: a container often has no other place to write.
+    pub fn new(place: &Location, input: &Path) -> Result<Arc<Spool>, StoreError> {
         let create = |directory: PathBuf| match file::create_nameless(&directory) {
             Ok(file) => Ok(Arc::new(Spool { file, end: AtomicU64::new(0), directory })),
             Err(source) => Err(StoreError::io("create a temporary file in", &directory, source)),
         };
         let own = place.directory().and_then(|directory| create(directory.into()).ok());
-        own.map_or_else(|| create(std::env::temp_dir()), Ok)
+        let folder = Path::new(".").join(input.parent().filter(|_| !input.is_dir()).unwrap_or(input));
+        own.map_or_else(|| create(std::env::temp_dir()).or_else(|error| create(folder).map_err(|_| error)), Ok)
     }
 
     pub fn failed(&self, source: io::Error) -> StoreError {

@@ -62,14 +62,15 @@ fn without_default(schema: &mut schemars::Schema) {
     schema.remove("default");
 }
 
-/// `[[core]]`: one pinned thread.
+/// `[[core]]`: one thread.
 #[derive(Clone, PartialEq, Debug, Deserialize, Serialize)]
 #[cfg_attr(feature = "cli", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Core {
     /// The name that workers refer to.
     pub name: String,
-    /// The CPU.
+    /// The CPU to which it is pinned. Without it, the kernel chooses among the CPUs that have no pinned core.
+    #[serde(default = "Core::no_cpu", skip_serializing_if = "Core::is_no_cpu")]
     pub cpu: usize,
     /// Behaviour without work. Default: `"nap"` if the core only captures and stores, otherwise `"park"`.
     #[serde(default = "Core::idle_default")]
@@ -94,6 +95,18 @@ impl Core {
         }
     }
 
+    /// Its CPU; `None` if it is not pinned. The field `cpu` is then `usize::MAX`.
+    #[doc(hidden)]
+    pub fn pinned_cpu(&self) -> Option<usize> {
+        Some(self.cpu).filter(|cpu| !Core::is_no_cpu(cpu))
+    }
+
+    fn no_cpu() -> usize {
+        usize::MAX
+    }
+    fn is_no_cpu(cpu: &usize) -> bool {
+        *cpu == Core::no_cpu()
+    }
     fn idle_default() -> Idle {
         Idle::Park
     }
@@ -353,9 +366,12 @@ pub struct Feed {
     /// Records in the ring; a power of two.
     #[serde(default = "Feed::publish_capacity_default")]
     pub publish_capacity: u64,
-    /// Bytes of the ring's arena, which has the bodies of the messages; a power of two.
+    /// Bytes of the ring's arena, which has the bodies of the messages; a power of two. On a file system of 32 to 64 MiB, the default is 16 MiB.
     #[serde(default = "Feed::publish_arena_default")]
     pub publish_arena: Bytes,
+    /// The default arena did not fit its file system.
+    #[serde(skip)]
+    pub(crate) is_arena_reduced: bool,
     /// The ring needs huge pages: without them the feed does not start.
     #[serde(default)]
     pub publish_huge_pages: bool,

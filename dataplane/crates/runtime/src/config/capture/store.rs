@@ -87,7 +87,7 @@ pub struct Store {
     /// The feed's name in the tables. Without it: the name of the store's only feed, or else that of the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tables_feed: Option<String>,
-    /// This host's name in the tables. Without it: the host name.
+    /// This host's name in the tables. Without it: the host name at the first start, which the store keeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tables_box: Option<String>,
     /// The SBE schemas (XML files) for the tables, each as `FILE` or `PROTOCOL=FILE`. IEX and ITCH 5.0 need none.

@@ -10,8 +10,8 @@ pub(super) fn check_cores(config: &Config, findings: &mut Findings) {
     let mut cpus: BTreeMap<usize, &str> = BTreeMap::new();
     for core in &config.cores {
         let title = format!("core \"{}\"", core.name);
-        findings.limits("core", &title, &[("cpu", core.cpu.into()), ("nap", core.nap.into())]);
-        if let Some(other) = cpus.insert(core.cpu, &core.name) {
+        findings.limits("core", &title, &[("cpu", core.pinned_cpu().unwrap_or(0).into()), ("nap", core.nap.into())]);
+        if let Some(other) = core.pinned_cpu().and_then(|cpu| cpus.insert(cpu, &core.name)) {
             findings.add(
                 format!("{title}: cpu"),
                 format!(

@@ -91,7 +91,7 @@ impl Findings {
 
 fn check_names(config: &Config, findings: &mut Findings) {
     if config.cores.is_empty() {
-        findings.add("core", "is missing: add [[core]] with name and cpu");
+        findings.add("core", "is missing: add [[core]] with a name");
     }
     if config.feeds.is_empty() && config.ring.is_empty() && config.ledger.is_empty() {
         findings.add(

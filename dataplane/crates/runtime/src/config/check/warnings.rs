@@ -77,7 +77,8 @@ fn warn_cores(config: &Config, cpus: &[usize], warnings: &mut Findings) {
             );
         }
     }
-    let left = cpus.iter().any(|cpu| config.cores.iter().all(|core| core.cpu != *cpu));
+    let unpinned = config.cores.iter().filter(|core| core.pinned_cpu().is_none() && core.idle == Idle::Spin).count();
+    let left = cpus.iter().filter(|cpu| config.cores.iter().all(|core| core.cpu != **cpu)).count() > unpinned;
     let spinning = config.cores.iter().find(|core| core.idle == Idle::Spin && used.contains(core.name.as_str()));
     if let (false, Some(core)) = (left, spinning) {
         warnings.add(
@@ -104,6 +105,11 @@ fn warn_side_order(feed: &Feed, warnings: &mut Findings) {
 }
 
 fn warn_capture(config: &Config, warnings: &mut Findings) {
+    for feed in config.feeds.iter().filter(|feed| feed.is_arena_reduced) {
+        let what =
+            "because the default does not fit the ring's file system: set the key, or make that larger (--shm-size)";
+        warnings.add(format!("feed \"{}\": publish_arena", feed.name), format!("is {}, {what}", feed.publish_arena));
+    }
     for store in &config.stores {
         if !config.feeds.iter().any(|feed| feed.store.as_deref() == Some(store.name.as_str())) {
             warnings.add(

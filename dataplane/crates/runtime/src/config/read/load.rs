@@ -49,6 +49,20 @@ fn listed(path: &Path, mistakes: &[Finding]) -> String {
 /// # Errors
 /// With the file's path, and every error of syntax, or every key and type that is wrong, with its line.
 pub fn load(path: &Path) -> Result<Config, ConfigError> {
+    load_with(path, parse)
+}
+
+/// As [`load`], for a start on this host: a ring of the default size becomes smaller if it could never fit.
+///
+/// # Errors
+/// As [`load`].
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub fn load_here(path: &Path) -> Result<Config, ConfigError> {
+    load_with(path, |text| super::arena::fitted(parse(text)?, text))
+}
+
+fn load_with(path: &Path, parse: fn(&str) -> Result<Config, toml::de::Error>) -> Result<Config, ConfigError> {
     let text = text::read(path).map_err(|unread| match unread {
         Unread::Io(error) => ConfigError::Read { path: path.to_path_buf(), error },
         Unread::Encoding(finding) => ConfigError::Parse { path: path.to_path_buf(), mistakes: vec![finding] },

@@ -391,7 +391,6 @@ listen = "here"
                 "config core \"rx\": colour: line 5: unknown key: remove it, or write one of \"name\", \"cpu\", \"idle\", \"nap\"",
                 "config core: nme: line 7: unknown key: did you mean \"name\"?",
                 "config core: cpu: line 8: is -1, but must be a whole number, 0 or more (0 to 1023; one `[[core]]` for each CPU)",
-                "config core \"third\": cpu: line 9: is missing: add it",
                 "config procces: line 11: unknown key: did you mean \"process\"?",
                 "config feed \"deep\": hold: line 17: \"5 parsecs\" is not a duration (\"parsecs\" is not a unit: use ns, us, ms, s, min, h, days, weeks, months or years); write for example \"20ms\" or \"3s\"",
                 "config feed \"deep\": publish_arena: line 18: is true, but must be a size in quotes, for example \"64KiB\", or a number of bytes (128KiB to 1TiB; a power of two)",

@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
 use super::parts::Parts;
-use super::provider::Client;
+use super::provider::{Client, with_cause};
 use super::{GIVEN_UP, LocationError};
 
 /// Objects that are fetched at once. A round trip to a store takes 20 to 100 ms, which allows only 10 to 50 objects a second.
@@ -235,14 +235,6 @@ impl Bucket {
 /// A key without empty parts. `Path::from` would escape `~`, `#`, `[` and all that is not ASCII, so other tools would not find it.
 fn as_typed(key: &str) -> Result<Path, Error> {
     Ok(Path::parse(key.split('/').filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/"))?)
-}
-
-/// An error in one line. The client's text often ends with "error sending request", so this adds the first cause.
-fn with_cause(error: &Error) -> String {
-    let causes = std::iter::successors(std::error::Error::source(error), |error| error.source());
-    let text = error.to_string();
-    let cause = causes.last().map(ToString::to_string).filter(|cause| !text.contains(cause));
-    cause.map_or_else(|| text.clone(), |cause| format!("{text}: {cause}")).replace(['\r', '\n'], " ")
 }
 
 async fn fetch(store: Arc<dyn ObjectStore>, path: Path) -> Fetched {

@@ -58,8 +58,16 @@ impl Client {
                 builder.with_http_connector(connector).build().map(|store| Client::of(store, server))
             }
         };
-        built.map_err(|error| error.to_string())
+        built.map_err(|error| with_cause(&error))
     }
+}
+
+/// An error in one line. The client's text often ends with "error sending request", so this adds the first cause.
+pub(super) fn with_cause(error: &object_store::Error) -> String {
+    let causes = std::iter::successors(std::error::Error::source(error), |error| error.source());
+    let text = error.to_string();
+    let cause = causes.last().map(ToString::to_string).filter(|cause| !text.contains(cause));
+    cause.map_or_else(|| text.clone(), |cause| format!("{text}: {cause}")).replace(['\r', '\n'], " ")
 }
 
 /// Checks the endpoint. `prefix` begins the names of the provider's variables.

@@ -410,7 +410,7 @@
   }
 
   function host({ overview, appliance }) {
-    const cores = list(appliance?.cores).map((core) => [core.name, core.cpu, core.idle, list(core.workers).join(", ") || "no worker"]);
+    const cores = list(appliance?.cores).map((core) => [core.name, core.cpu ?? "any", core.idle, list(core.workers).join(", ") || "no worker"]);
     const lines = list(overview.process).map((line) => make("p", {}, line));
     section("host", [...lines, ...(cores.length ? [table(["core", "#cpu", "idle", "workers"], cores)] : [])], "process");
   }
