@@ -6,8 +6,8 @@
 #include <sys/socket.h>
 
 enum { RECORD_HEAD_BYTES = 16, RECORD_LENGTH_AT = 8, IEX_COUNT_AT = 14, IEX_FIRST_AT = 24, IEX_HEADER_BYTES = 40 };
-// The reader continues so long after the last frame: far longer than a nap.
-static const uint64_t LINGER_NS = 50000000;
+// After the last frame, the reader has so long for the last message.
+static const uint64_t LINGER_NS = 5000000000;
 
 struct trial {
     uint64_t tap_of_side[2], frames, interval_ns, messages;
@@ -28,7 +28,7 @@ static uint64_t clock_ns(void) {
 }
 
 static void note_read(const struct trial *trial, uint64_t sequence) {
-    if (sequence <= trial->messages) trial->read_ns[sequence] = clock_ns();
+    if (sequence <= trial->messages) __atomic_store_n(&trial->read_ns[sequence], clock_ns(), __ATOMIC_RELAXED);
 }
 
 // Waits, and meanwhile reads the feed's ring if there is one.
@@ -53,7 +53,9 @@ static int write_frames(const struct trial *trial, sluice_feed *feed) {
         record += RECORD_HEAD_BYTES + bytes;
         spin_until(trial, feed, now + trial->interval_ns);
     }
-    spin_until(trial, feed, clock_ns() + LINGER_NS);
+    uint64_t end_ns = clock_ns() + LINGER_NS;
+    while (!__atomic_load_n(&trial->read_ns[trial->messages], __ATOMIC_RELAXED) && clock_ns() < end_ns)
+        spin_until(trial, feed, 0);
     return 0;
 }
 
