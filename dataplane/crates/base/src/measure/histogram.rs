@@ -8,6 +8,8 @@ const SUB_BITS: u32 = 7;
 const SUB: usize = 1 << SUB_BITS;
 /// Lists of buckets have only so many bits of a value after its highest one: a bucket there is at most 12.5 % wide.
 const LISTED_BITS: u32 = 3;
+/// The buckets that a list shows as one: a *band*.
+const BAND: usize = SUB >> LISTED_BITS;
 /// Magnitudes from 2^42 ns (73 minutes) on share the last bucket: no A/B lead or latency of a live feed is longer.
 const BITS_MAX: u32 = 42;
 /// The beginning of the last bucket: a percentile or an edge with this value only means "longer". Samples count with at most
@@ -125,16 +127,50 @@ impl Histogram {
         begin + place % SUB
     }
 
-    /// The edge nearest zero and the count of each bucket with samples, in ascending order.
-    fn filled(&self) -> Vec<(i64, u64)> {
-        let rows = self.rows.iter().enumerate().filter(|(_, index)| **index != NO_ROW);
-        let places = rows.flat_map(|(row, index)| (row * SUB..(row + 1) * SUB).zip(usize::from(*index) * SUB..));
-        let counted = places.map(|(place, at)| (place, self.counts[at] + u64::from(at == self.pending)));
-        let filled = counted.filter(|(_, count)| *count > 0);
-        let mut filled: Vec<(i64, u64)> = filled.map(|(place, count)| (edge(place), count)).collect();
-        filled.extend([LONGEST_NS, -LONGEST_NS].into_iter().zip(self.longest).filter(|(_, count)| *count > 0));
-        filled.sort_unstable();
-        filled
+    /// The samples in `BUCKETS` buckets of one row, from `place` on.
+    #[inline(always)]
+    fn count<const BUCKETS: usize>(&self, place: usize) -> u64 {
+        match self.rows[place / SUB] {
+            NO_ROW if place % NEGATIVE == bucket(LONGEST_NS) => self.longest[place / NEGATIVE],
+            NO_ROW => 0,
+            row => {
+                let at = usize::from(row) * SUB + place % SUB;
+                self.counts[at..at + BUCKETS].iter().sum::<u64>()
+                    + u64::from((at..at + BUCKETS).contains(&self.pending))
+            }
+        }
+    }
+
+    /// The first bucket and the count of each band with samples, in ascending order of value. A pinned core calls this, so it does not sort.
+    fn bands(&self) -> impl Iterator<Item = (usize, u64)> {
+        let last = bucket(LONGEST_NS) / SUB;
+        let negative = (BIAS..=last).rev().map(|row| row + ROWS / 2);
+        let rows = negative.chain([0]).chain(BIAS..=last);
+        let used = rows.filter(move |row| self.rows[*row] != NO_ROW || row % (ROWS / 2) == last);
+        let bands = used.flat_map(|row| ascending(row * SUB, SUB / BAND, BAND));
+        bands.map(|place| (place, self.count::<BAND>(place))).filter(|(_, count)| *count > 0)
+    }
+
+    /// As [`Histogram::values`], for one band.
+    fn values_of(&self, band: usize) -> impl Iterator<Item = (i64, u64)> {
+        let middle = |edge: i64| match edge.abs() {
+            LONGEST_NS => edge,
+            _ => edge + edge.signum() * (width(edge, SUB_BITS) / 2),
+        };
+        let counted = ascending(band, BAND, 1).map(|place| (place, self.count::<1>(place)));
+        counted.filter(|(_, count)| *count > 0).map(move |(place, count)| (middle(edge(place)), count))
+    }
+
+    /// The sample of a band with this rank, from 1.
+    fn percentile(&self, band: usize, rank: u64) -> i64 {
+        let mut seen = 0;
+        let found = self.values_of(band).find(|(_, count)| {
+            seen += count;
+            seen >= rank
+        });
+        let (value, _) = found.expect("the band has so many samples");
+        let rounded = if value.abs() == LONGEST_NS { value } else { three_digits(value) };
+        rounded.clamp(self.minimum, self.maximum)
     }
 
     pub fn samples(&self) -> u64 {
@@ -143,54 +179,44 @@ impl Histogram {
 
     /// The non-empty buckets in ascending order of value: (edge nearest zero in ns, count). Each is at most 12.5 % wide.
     pub fn buckets(&self) -> impl Iterator<Item = (i64, u64)> + '_ {
-        let mut listed: Vec<(i64, u64)> = Vec::new();
-        for (edge, count) in self.filled() {
-            let edge = edge - edge % width(edge, LISTED_BITS);
-            match listed.last_mut() {
-                Some((last, sum)) if *last == edge => *sum += count,
-                _ => listed.push((edge, count)),
-            }
-        }
-        listed.into_iter()
+        self.bands().map(|(place, count)| (edge(place), count))
     }
 
     /// The middle and the count of each bucket with samples, in ascending order.
     #[doc(hidden)]
     pub fn values(&self) -> impl Iterator<Item = (i64, u64)> {
-        let middle = |edge: i64| match edge.abs() {
-            LONGEST_NS => edge,
-            _ => edge + edge.signum() * (width(edge, SUB_BITS) / 2),
-        };
-        self.filled().into_iter().map(move |(edge, count)| (middle(edge), count))
+        self.bands().flat_map(|(band, _)| self.values_of(band))
     }
 
     /// Percentiles and extremes.
     pub fn summary(&self) -> Summary {
-        let values: Vec<(i64, u64)> = self.values().collect();
-        let samples: u64 = values.iter().map(|(_, count)| count).sum();
+        let samples = self.samples();
         if samples == 0 {
             return Summary::default();
         }
-        let percentile = |permille: u64| {
-            let rank = (u128::from(samples) * u128::from(permille)).div_ceil(1000).max(1) as u64;
-            let mut seen = 0;
-            let found = values.iter().find(|(_, count)| {
-                seen += count;
-                seen >= rank
-            });
-            let rounded =
-                |&(value, _): &(i64, u64)| if value.abs() == LONGEST_NS { value } else { three_digits(value) };
-            found.map_or(self.maximum, rounded).clamp(self.minimum, self.maximum)
-        };
+        let ranks = [500, 900, 990, 999].map(|permille| (u128::from(samples) * permille).div_ceil(1000) as u64);
+        let mut percentiles = [0; 4];
+        let mut below = 0;
+        let mut negative = 0;
+        self.bands().for_each(|(band, count)| {
+            for (rank, percentile) in ranks.iter().zip(&mut percentiles) {
+                if (below + 1..=below + count).contains(rank) {
+                    *percentile = self.percentile(band, rank - below);
+                }
+            }
+            below += count;
+            negative += if band >= NEGATIVE { count } else { 0 };
+        });
+        let [p50_ns, p90_ns, p99_ns, p999_ns] = percentiles;
         let longest = self.longest[0].wrapping_sub(self.longest[1]) as i64;
         Summary {
             samples,
-            negative: values.iter().filter(|(value, _)| *value < 0).map(|(_, count)| count).sum(),
+            negative,
             min_ns: self.minimum,
-            p50_ns: percentile(500),
-            p90_ns: percentile(900),
-            p99_ns: percentile(990),
-            p999_ns: percentile(999),
+            p50_ns,
+            p90_ns,
+            p99_ns,
+            p999_ns,
             max_ns: self.maximum,
             mean_ns: self.sum.wrapping_add(longest.wrapping_mul(LONGEST_NS)) / samples as i64,
         }
@@ -202,6 +228,12 @@ impl Histogram {
 pub fn three_digits(value_ns: i64) -> i64 {
     let unit = 10i64.pow(value_ns.unsigned_abs().max(100).ilog10() - 2);
     value_ns.saturating_add(value_ns.signum() * (unit / 2)) / unit * unit
+}
+
+/// `count` buckets that are `step` apart, in ascending order of value. `first` is the one nearest to zero.
+#[inline(always)]
+fn ascending(first: usize, count: usize, step: usize) -> impl Iterator<Item = usize> {
+    (0..count).map(move |at| first + step * if first < NEGATIVE { at } else { count - 1 - at })
 }
 
 /// The width of a value's bucket, if a power of two has `1 << bits` buckets.
@@ -244,6 +276,18 @@ mod tests {
         [i64::MAX, LONGEST_NS, i64::MIN, 4000].into_iter().for_each(|value| histogram.record(value));
         assert_eq!((histogram.samples(), histogram.summary().mean_ns), (4, LONGEST_NS / 4 + 1000));
         assert_eq!(histogram.buckets().collect::<Vec<_>>(), [(-LONGEST_NS, 1), (3840, 1), (LONGEST_NS, 2)]);
+    }
+
+    #[test]
+    fn the_listed_buckets_are_those_of_the_sorted_samples() {
+        let mut histogram = Histogram::new();
+        let mut expected = std::collections::BTreeMap::new();
+        for value in (-40..40i64).flat_map(|root| [root, root.pow(3), -root.pow(4)]) {
+            histogram.record(value);
+            *expected.entry(value - value % width(value, LISTED_BITS)).or_default() += 1;
+        }
+        assert_eq!(histogram.buckets().collect::<Vec<_>>(), Vec::from_iter(expected));
+        assert!(histogram.values().is_sorted());
     }
 
     #[test]

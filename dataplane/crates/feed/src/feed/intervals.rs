@@ -100,6 +100,11 @@ impl Intervals {
         self.ranges.iter().copied()
     }
 
+    /// The remembered ranges, copied as blocks of memory.
+    pub(in crate::feed) fn to_vec(&self) -> Vec<Range> {
+        <[_; 2]>::from(self.ranges.as_slices()).concat()
+    }
+
     /// Adds `[first, last]`, which lies above every sequence in the list.
     pub fn push_above(&mut self, first: u64, last: u64) {
         self.total += last - first + 1;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::unplaced::FeedFindings;
 use crate::config::capture::hours::Hours;
+use crate::feed::arbiter::draft::ReportDraft;
 use crate::feed::arbiter::findings::Notice;
 use crate::feed::arbiter::{ArbiterReport, SUM_OF_ENDED, StreamReport};
 use crate::sys::clock;
@@ -17,13 +18,14 @@ use crate::wire::framing::segment::{Protocol, SessionKey};
 /// By side, the group on which a stream arrived when it began.
 pub(super) type StreamGroups = [Option<SocketAddr>; SIDES_MAX];
 
-/// A request for an arbiter's report. The arbiter builds the report on its own core.
+/// A request for an arbiter's report. The arbiter copies its numbers, and the reader makes the report from them.
 #[derive(Default)]
 pub struct ReportRequest {
-    pub(super) wanted: AtomicBool,
-    /// Number of reports so far.
-    generation: AtomicU64,
+    /// The number of requests so far, and of those that have an answer.
+    asked: AtomicU64,
+    answered: AtomicU64,
     done: AtomicBool,
+    draft: Mutex<Option<ReportDraft>>,
     report: Mutex<Option<Arc<ArbiterReport>>>,
     findings: Mutex<FeedFindings>,
     /// They are here because `StreamReport` is frozen.
@@ -73,9 +75,9 @@ impl ReportRequest {
         let arbiters = requests.iter().flat_map(|request| request.arbiters());
         let asked: Vec<(&ReportRequest, u64)> = arbiters.map(|request| (request, request.ask())).collect();
         let end = clock::monotonic_ns() + REPORT_WAIT_NS;
-        for (request, before) in asked {
+        for (request, number) in asked {
             while !request.done.load(Ordering::Acquire)
-                && request.generation.load(Ordering::Acquire) == before
+                && request.answered.load(Ordering::Acquire) < number
                 && clock::monotonic_ns() < end
             {
                 clock::sleep(REPORT_PAUSE);
@@ -84,17 +86,33 @@ impl ReportRequest {
         requests.into_iter().map(ReportRequest::newest).collect()
     }
 
-    /// Asks for a report. Returns the number of reports so far.
+    /// Asks for a report. Returns the number of the request.
     fn ask(&self) -> u64 {
-        let before = self.generation.load(Ordering::Acquire);
-        self.wanted.store(true, Ordering::Release);
-        before
+        // Otherwise the core would have to free a draft that came too late.
+        self.own_report();
+        self.asked.fetch_add(1, Ordering::AcqRel) + 1
+    }
+
+    #[inline]
+    pub(super) fn last_request(&self) -> u64 {
+        self.asked.load(Ordering::Acquire)
+    }
+
+    /// The last report of this arbiter. Finishes a new draft first.
+    fn own_report(&self) -> Option<Arc<ArbiterReport>> {
+        let mut report = self.report.lock().expect("another thread panicked while it held this lock");
+        let draft = self.draft.lock().expect("another thread panicked while it held this lock").take();
+        // A draft can have begun before the final report.
+        if let Some(draft) = draft.filter(|_| !self.done.load(Ordering::Acquire)) {
+            *report = Some(Arc::new(draft.finish()));
+        }
+        report.clone()
     }
 
     /// The last report; asks for no new one.
     pub fn newest(&self) -> Option<Arc<ArbiterReport>> {
         if self.parts.is_empty() {
-            return self.report.lock().expect("another thread panicked while it held this lock").clone();
+            return self.own_report();
         }
         if let [only] = &self.parts[..] {
             return only.newest();
@@ -104,11 +122,11 @@ impl ReportRequest {
         Some(Arc::new(ArbiterReport::joined(reports.iter().map(Arc::as_ref))))
     }
 
-    /// Stores the arbiter's answer. Never waits: returns false while a reader holds the lock.
-    pub(super) fn put(&self, report: ArbiterReport) -> bool {
-        let Ok(mut answer) = self.report.try_lock() else { return false };
-        *answer = Some(Arc::new(report));
-        self.generation.fetch_add(1, Ordering::Release);
+    /// Takes the answer to all requests up to this one. Never waits: returns false while a reader holds the lock.
+    pub(super) fn put(&self, request: u64, draft: &mut ReportDraft) -> bool {
+        let Ok(mut answer) = self.draft.try_lock() else { return false };
+        *answer = Some(std::mem::take(draft));
+        self.answered.store(request, Ordering::Release);
         true
     }
 
@@ -195,7 +213,8 @@ impl ReportRequest {
 
     /// Stores the final report of a run.
     pub(super) fn put_last(&self, report: ArbiterReport) {
-        *self.report.lock().expect("another thread panicked while it held this lock") = Some(Arc::new(report));
+        let mut last = self.report.lock().expect("another thread panicked while it held this lock");
+        *last = Some(Arc::new(report));
         self.done.store(true, Ordering::Release);
     }
 }

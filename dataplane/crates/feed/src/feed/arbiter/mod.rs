@@ -11,6 +11,8 @@
 //! - A message is a duplicate only if it has the fingerprint of its original. A packet with any other message is *unplaced*.
 
 #[doc(hidden)]
+pub mod draft;
+#[doc(hidden)]
 pub mod findings;
 mod fingerprints;
 #[doc(hidden)]
@@ -56,6 +58,7 @@ pub use self::stream::{Stream, StreamCounts};
 pub use self::stream_slots::{StoredRun, StoredRuns};
 pub use super::gap::STREAMS_MAX_FILES;
 
+use self::draft::ReportDraft;
 use self::findings::{Findings, Notice};
 use self::fingerprints::Fingerprints;
 use self::group_counts::GroupTally;
@@ -230,6 +233,7 @@ pub struct Arbiter {
     epoch: u64,
     lanes: Lanes,
     unattributed: Unattributed,
+    draft: ReportDraft,
 }
 
 impl Arbiter {
@@ -262,6 +266,7 @@ impl Arbiter {
             epoch: 1,
             lanes: Lanes::default(),
             unattributed: Unattributed::default(),
+            draft: ReportDraft::default(),
             doubt: settings.doubt(),
             settings,
         }

@@ -6,7 +6,7 @@ use crate::feed::bursts::Peak;
 use crate::feed::gap::GapCounts;
 use crate::feed::intervals::{self, Range};
 use crate::measure::histogram::Summary;
-use crate::units::Side;
+use crate::units::{SIDES_MAX, Side};
 use crate::wire::framing::segment::{Segment, SessionKey};
 
 /// The name of the entry of a report that has the sums of the ended streams which it does not list.
@@ -121,6 +121,39 @@ pub struct SideBursts {
     pub peaks: [Peak; 2],
 }
 
+/// The report of a stream, before the work that grows with its gaps. Each side lists only the gaps that its detector has seen.
+pub(super) struct StreamDraft {
+    report: StreamReport,
+    /// For each side, its [span](Stream::side_span).
+    spans: [[u64; 3]; SIDES_MAX],
+    /// The last side answers requests.
+    recovers: bool,
+}
+
+impl StreamDraft {
+    pub fn finish(self) -> StreamReport {
+        let mut report = self.report;
+        let StreamCounts { next, frontier, gap, .. } = report.counts;
+        let range = |first: u64, end: u64| (first < end).then(|| Range { first, last: end - 1 });
+        // No side has sent these messages yet, and they are not declared lost.
+        let open = if next < frontier { report.missing } else { 0 };
+        let nobody_forgotten = gap - intervals::count(&report.gaps);
+        for (side, [base, begin, end]) in report.sides.iter_mut().zip(self.spans) {
+            let own = intervals::clip(&side.gaps, base, frontier);
+            side.gaps = intervals::joined(range(base, begin).into_iter().chain(own).chain(range(end, frontier)));
+            let nobody = intervals::count(&intervals::intersection(&side.gaps, &report.gaps));
+            side.recovered = side.lost.saturating_sub(nobody + nobody_forgotten + open);
+        }
+        // The side that answers requests has no stream of its own in which it could lose something.
+        if let Some(side) = report.sides.last_mut().filter(|_| self.recovers) {
+            side.lost = 0;
+            side.recovered = 0;
+            side.gaps.clear();
+        }
+        report
+    }
+}
+
 impl Arbiter {
     /// The full report. Allocates and takes time in proportion to the gaps: not for the hot path.
     pub fn report(&self) -> ArbiterReport {
@@ -143,13 +176,7 @@ impl Arbiter {
     }
 
     pub(super) fn stream_report(&self, handle: u32, rank: usize) -> StreamReport {
-        let mut report = self.streams[handle as usize].report(rank);
-        // The side that answers requests has no stream of its own in which it could lose something.
-        if let Some(side) = report.sides.last_mut().filter(|_| self.settings.recovers) {
-            (side.lost, side.recovered) = (0, 0);
-            side.gaps.clear();
-        }
-        report
+        self.streams[handle as usize].draft(rank, self.settings.recovers).finish()
     }
 
     /// The streams whose counters do not match: none, unless the arbiter has a bug.
@@ -277,22 +304,25 @@ impl Stream {
         Residue { stream: self.id.0, offered, frontier }
     }
 
-    fn report(&self, run: usize) -> StreamReport {
-        let gaps: Vec<Range> = self.gaps.iter().collect();
-        StreamReport {
+    pub(super) fn draft(&self, run: usize, recovers: bool) -> StreamDraft {
+        let sides = (0..self.sides.len()).map(|side| Side(side as u8));
+        let mut spans = [[0; 3]; SIDES_MAX];
+        sides.clone().for_each(|side| spans[side.index()] = self.side_span(side));
+        let report = StreamReport {
             key: self.key,
             stream: format!("{}/r{}", self.key, self.run_id),
             run,
             closed: self.closed,
             counts: self.counts,
             missing: self.missing(),
-            sides: (0..self.sides.len()).map(|side| self.side_report(Side(side as u8), &gaps)).collect(),
-            gaps,
+            sides: sides.map(|side| self.side_draft(side)).collect(),
+            gaps: self.gaps.to_vec(),
             truncated: self.gaps.truncated(),
             lead_a_over_b: self.lead.summary(),
             lead_buckets: self.lead.buckets().collect(),
             send_minus_message: self.send_minus_message.summary(),
-        }
+        };
+        StreamDraft { report, spans, recovers }
     }
 
     /// The first sequence that a side should have, its own first one, and its next one.
@@ -313,24 +343,14 @@ impl Stream {
         Lack { lost: skipped + self.counts.frontier.saturating_sub(end), skipped, passed: end - base, streams: 1 }
     }
 
-    fn side_report(&self, side: Side, residual: &[Range]) -> SideReport {
+    fn side_draft(&self, side: Side) -> SideReport {
         let state = &self.sides[side.index()];
-        let ([base, begin, end], frontier, detector) = (self.side_span(side), self.counts.frontier, &state.detector);
-        let range = |first: u64, end: u64| (first < end).then(|| Range { first, last: end - 1 });
-        let own = intervals::clip(&detector.gaps().iter().collect::<Vec<_>>(), base, frontier);
-        let ends = [range(base, begin), range(end, frontier)];
-        let gaps = intervals::joined(ends[0].into_iter().chain(own).chain(ends[1]));
-        let lost = self.lack(side).lost;
-        // No side has sent these messages yet, and they are not declared lost.
-        let open = range(self.counts.next, frontier).map_or(0, |_| self.missing());
-        let nobody = intervals::count(&intervals::intersection(&gaps, residual));
-        let nobody_forgotten = self.counts.gap - intervals::count(residual);
         SideReport {
             side: side.letter(),
-            counts: *detector.counts(),
-            lost,
-            recovered: lost.saturating_sub(nobody + nobody_forgotten + open),
-            gaps,
+            counts: *state.detector.counts(),
+            lost: self.lack(side).lost,
+            recovered: 0,
+            gaps: state.detector.gaps().to_vec(),
             wins: state.wins,
             capture_minus_send: state.capture_minus_send.summary(),
             capture_minus_send_buckets: state.capture_minus_send.buckets().collect(),

@@ -247,6 +247,7 @@ impl Arbiter {
         let live = &mut self.sessions[at];
         let rank = live.first_rank();
         let handle = live.session.runs.forget_oldest().handle;
+        self.draft_early(handle);
         let report = self.stream_report(handle, rank);
         self.tally.retire(&self.streams[handle as usize], &self.sessions[at].groups);
         let slots = &mut self.stream_slots;

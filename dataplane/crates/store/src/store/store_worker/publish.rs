@@ -85,9 +85,10 @@ impl StoreWorker {
         };
         if lost != self.lost_published {
             self.lost_published = lost;
-            // Any range in the list can have grown, so all are written again.
-            log.losses.clear();
-            log.losses.extend(losses.ranges().iter().zip(losses.keys()).map(listed));
+            // A listed range can only grow at its end, so only new ranges allocate a key.
+            log.losses.iter_mut().zip(losses.ranges()).for_each(|((.., last), range)| *last = range.last);
+            let known = log.losses.len();
+            log.losses.extend(losses.ranges().iter().zip(losses.keys()).skip(known).map(listed));
             log.losses_truncated = losses.truncated();
         }
         log.lines.append(&mut self.own_lines);

@@ -152,7 +152,7 @@ impl Arbiter {
     }
 
     /// Gives a session the packets that its lanes have taken. They stay open.
-    fn count_lanes(&mut self, at: usize) {
+    pub(super) fn count_lanes(&mut self, at: usize) {
         let (live, sides) = (&mut self.sessions[at], self.settings.sides);
         for lane in self.lanes.table.open_ones(at * sides..(at + 1) * sides).filter(|lane| lane.stretch.packets > 0) {
             let (side, stream) = (lane.path.side, &mut self.streams[lane.stream as usize]);

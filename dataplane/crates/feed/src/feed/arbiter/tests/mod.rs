@@ -79,3 +79,36 @@ fn the_short_path_passes_on_and_counts_the_same_as_the_general_path() {
     }
     assert!(shortened.iter().all(|&packets| packets > 10_000), "{shortened:?}");
 }
+
+#[test]
+fn a_draft_has_each_stream_once_while_streams_lose_their_slots() {
+    let block = [1, 0, 7].repeat(4);
+    let unique = |report: &ArbiterReport| report.streams.iter().map(|stream| stream.counts.unique).sum::<u64>();
+    let names = |report: &ArbiterReport| Vec::from_iter(report.streams.iter().map(|stream| stream.stream.clone()));
+    let mut freed = 0;
+    for seed in 0..40 {
+        let packets = packets(&mut Pcg64Mcg::seed_from_u64(seed), Protocol::IexTp, &block);
+        let mut packets = packets.into_iter().zip((0..).step_by(LINGER_NS as usize));
+        let settings = ArbiterSettings { window_messages: 64, streams_max: 4, ..ArbiterSettings::files(1) };
+        let mut arbiter = Arbiter::new(settings);
+        for _ in 0..20 {
+            let before = arbiter.report();
+            arbiter.begin_draft();
+            let drafted = loop {
+                for ((segment, capture_ns), now) in packets.by_ref().take(8) {
+                    arbiter.on_segment(&Arrival { side: Side::A, capture_ns, segment }, now, &mut Calls::default());
+                }
+                if let Some(draft) = arbiter.continue_draft() {
+                    break draft.finish();
+                }
+            };
+            assert_eq!(names(&drafted), names(&before), "seed {seed}");
+            assert!((unique(&before)..=unique(&arbiter.report())).contains(&unique(&drafted)), "seed {seed}");
+        }
+        freed += arbiter.stream_slots.summed.runs;
+        arbiter.begin_draft();
+        let at_rest = std::iter::repeat_with(|| arbiter.continue_draft()).flatten().next().unwrap().finish();
+        assert_eq!(format!("{at_rest:?}"), format!("{:?}", arbiter.report()), "seed {seed}");
+    }
+    assert!(freed > 20, "{freed}");
+}
