@@ -69,6 +69,8 @@ pub struct Joined<'a> {
     pub wholes: Vec<&'a GapScanner>,
     /// It has more paths than [`ROUTES_MAX`].
     pub has_more_paths: bool,
+    /// [`CopyScanner::of_paths`] has met paths that are no copies. The first one stands for all of them.
+    pub lacks_whole: bool,
 }
 
 impl Route {
@@ -87,6 +89,8 @@ pub struct CopyScanner {
     sessions: Vec<Scanned>,
     recent: usize,
     left_out: u64,
+    /// It also scans all paths of a session as one side.
+    joins_paths: bool,
 }
 
 /// Where a scanner counts the packets of one session and route.
@@ -110,7 +114,21 @@ struct Scanned {
 impl CopyScanner {
     /// An empty scanner.
     pub fn new(settings: GapSettings) -> CopyScanner {
-        CopyScanner { settings, places: HashMap::default(), sessions: Vec::new(), recent: 0, left_out: 0 }
+        CopyScanner {
+            settings,
+            places: HashMap::default(),
+            sessions: Vec::new(),
+            recent: 0,
+            left_out: 0,
+            joins_paths: true,
+        }
+    }
+
+    /// A scanner that only finds the copies. As one side, every second packet would be a duplicate, which is slow to count.
+    #[cfg(feature = "cli")]
+    #[doc(hidden)]
+    pub fn of_paths(settings: GapSettings) -> CopyScanner {
+        CopyScanner { joins_paths: false, ..CopyScanner::new(settings) }
     }
 
     /// Counts one segment that came by `route`. Returns which of the copies on that route it was given to, from 0.
@@ -131,7 +149,7 @@ impl CopyScanner {
         }
         let session = &mut self.sessions[self.recent];
         if session.routes.get(session.recent).is_none_or(|(known, _)| known != route) {
-            session.recent = session.place(route, self.settings);
+            session.recent = session.place(route, self.settings, self.joins_paths);
         }
         Some(Seat { session: self.recent, route: session.recent })
     }
@@ -216,6 +234,7 @@ impl<'a> Joined<'a> {
         self.paths.extend(other.paths);
         self.wholes.extend(other.wholes);
         self.has_more_paths |= other.has_more_paths;
+        self.lacks_whole |= other.lacks_whole;
         self.groups.extend(other.groups);
     }
 }
@@ -226,11 +245,11 @@ impl Scanned {
     }
 
     /// The number of the path; [`ROUTES_MAX`] if there are too many.
-    fn place(&mut self, route: &Route, settings: GapSettings) -> usize {
+    fn place(&mut self, route: &Route, settings: GapSettings, joins_paths: bool) -> usize {
         if let Some(place) = self.routes.iter().position(|(known, _)| known == route) {
             return place;
         }
-        if let ([(_, first)], None) = (&self.routes[..], &self.together) {
+        if joins_paths && let ([(_, first)], None) = (&self.routes[..], &self.together) {
             self.together = Some(first.whole.clone());
         }
         if self.routes.len() < ROUTES_MAX {
@@ -258,6 +277,7 @@ impl Scanned {
         };
         Joined {
             key,
+            lacks_whole: gaps.copies.is_empty() && self.routes.len() > 1 && self.together.is_none(),
             gaps,
             groups: self.routes.iter().map(|(route, _)| route.to()).collect(),
             paths,

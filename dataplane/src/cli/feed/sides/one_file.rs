@@ -4,17 +4,17 @@ use std::net::SocketAddr;
 
 use foldhash::HashMap;
 
-use super::{listed, route};
+use super::first_reading::{BothSides, both_sides};
+use super::listed;
 use crate::cli::Failure;
 use crate::cli::feed::inputs;
 use crate::cli::feed::nothing::Nothing;
 use crate::cli::feed::protocol::Transport;
-use crate::cli::feed::segments::{Frames, STREAMS_MAX};
+use crate::cli::feed::segments::STREAMS_MAX;
 use crate::config::Trailer;
-use crate::feed::channels::{Channels, ClockOffset, Named, Origin, Survey};
+use crate::feed::channels::{Channels, ClockOffset, Named};
 use crate::feed::copies::{CopyScanner, Joined, Route};
 use crate::feed::gap::{GapScanner, GapSettings};
-use crate::feed::groups::Groups;
 use crate::units::Side;
 use crate::wire::framing::segment::Segment;
 
@@ -66,9 +66,13 @@ impl Extent {
     }
 }
 
+fn settings() -> GapSettings {
+    GapSettings { streams_max: STREAMS_MAX, ..GapSettings::default() }
+}
+
 /// A scanner for the first reading.
 pub fn scanner() -> CopyScanner {
-    CopyScanner::new(GapSettings { streams_max: STREAMS_MAX, ..GapSettings::default() })
+    CopyScanner::new(settings())
 }
 
 impl Sides {
@@ -78,7 +82,7 @@ impl Sides {
         sessions.iter().for_each(|session| sides.add(session, named));
         sides.has_one = named.resent.is_empty() && !sides.copies.values().any(|side| *side == Some(Side::B));
         sides.has_lanes = sides.copies.keys().any(|(route, _)| route.file > 0);
-        sides.twins = sides.copies.keys().any(|(_, twin)| *twin > 0).then(scanner);
+        sides.twins = sides.copies.keys().any(|(_, twin)| *twin > 0).then(|| CopyScanner::of_paths(settings()));
         sides
     }
 
@@ -101,6 +105,12 @@ impl Sides {
         }
         let found = channels.clock_offset(|group, input| sides.get(&(group, input)).copied());
         if is_clear { found } else { ClockOffset { varies: found != ClockOffset::default(), ..ClockOffset::default() } }
+    }
+
+    /// Whether addresses, VLAN and interface show the side of each packet.
+    #[inline]
+    pub fn follow_paths(&self) -> bool {
+        self.twins.is_none() && !self.has_lanes
     }
 
     /// The side of the next packet.
@@ -153,24 +163,22 @@ pub fn find(
         let what = "a capture with both sides must be read twice, but a pipe can be read only once";
         return Err(Failure::usage(format!("{pipe}: {what}: write it to a file first")));
     }
-    let (file, mut frames, mut copies) = (&files[0], Frames::default(), scanner());
-    let (mut groups, mut survey) = (Groups::default(), Survey::default());
-    inputs::read_timed(files, trailer, &mut |from| {
-        let packet = &from.packet;
-        frames.datagram(packet.data, packet.link, transport, true, |mut segment, view| {
-            survey.note(Side::A, Origin::Group(view.to()), &segment, packet.capture_ns);
-            segment.session = segment.session.in_group(groups.place(view.to()));
-            copies.on_segment(&segment, &route(view, packet.interface, 0), packet.capture_ns);
-            Ok(())
-        });
-    })?;
+    let file = &files[0];
+    let read = |scanner| inputs::open(files, trailer).map(|files| both_sides(scanner, files, transport));
+    let (BothSides { survey, groups, copies }, frames) = read(CopyScanner::of_paths(settings()))?;
     // A store keeps the datagrams as unplaced packets.
     if frames.matched == 0 && (!takes_one_side || frames.samples.is_empty()) {
         return Ok(Err(Box::new(Nothing::explain(&frames.seen, &frames.samples, "arbitrate", file, transport))));
     }
-    copies.finish();
     let mut channels = super::channels(survey, named, transport)?;
-    let sides = Sides::new(&copies.joined(channels.of_places(&groups, transport.fixed())), named);
+    let sessions = copies.joined(channels.of_places(&groups, transport.fixed()));
+    // Rare: a publisher has changed its address, and its group must be compared with another one.
+    let sides = if sessions.iter().any(|session| session.lacks_whole && session.paths.len() > 1) {
+        let (BothSides { groups, copies, .. }, _) = read(scanner())?;
+        Sides::new(&copies.joined(channels.of_places(&groups, transport.fixed())), named)
+    } else {
+        Sides::new(&sessions, named)
+    };
     if sides.has_one && !takes_one_side {
         let remedy = "give the other side's capture as the second file, or name the groups of both sides with --pair; --out stores this copy";
         return Err(Failure::usage(format!("{file}: it has one copy of the feed: {remedy}")));

@@ -59,14 +59,15 @@ fn a_large_file_is_read_as_a_pipe_is() {
 #[test]
 fn a_compressed_store_has_the_same_records() {
     let folder = Folder::new();
-    pcap(&folder, 1..101);
+    // More blocks than the thread that compresses them has at one time.
+    pcap(&folder, 1..1301);
     let stored = |name: &str, flag: &str| {
         folder.ends(0, &format!("feed arbitrate part.pcap part.pcap --out {name}{flag}"));
-        (fs::metadata(folder.path(name)).unwrap().len(), folder.ends(0, &format!("store query {name}")).out)
+        (fs::metadata(folder.path(name)).unwrap().len(), folder.records(name))
     };
     let (plain, packed) = (stored("plain.tri", ""), stored("packed.tri", " --zstd 1"));
     assert!(packed.0 < plain.0 / 4 && packed.1 == plain.1, "{} and {} bytes", packed.0, plain.0);
-    assert_eq!(plain.1.matches(",message,").count(), 100);
+    assert_eq!(plain.1.len(), 1300 + 2);
     folder.ends(2, "feed arbitrate part.pcap part.pcap --zstd 1");
     folder.ends(2, "feed arbitrate part.pcap part.pcap --out other --zstd 20");
 }

@@ -4,6 +4,7 @@ mod answers;
 mod channels;
 mod inputs;
 mod keys;
+mod lanes;
 mod large;
 mod readers;
 mod runs;
@@ -14,8 +15,10 @@ mod verdict;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use sluice::store::{Answer, QueryResult, Selection};
 use sluice::wire::packet::LinkType;
 use sluice::wire::pcap::PcapWriter;
+use sluice::wire::tri::RecordHeader;
 
 use crate::support::command::{sluice_line, text};
 use crate::support::frames::Udp;
@@ -106,6 +109,19 @@ impl Folder {
              [[store]]\nname = 'main'\npath = 's'\ncore = 'all'\nsegment = '16MiB'\nblocks_in_flight = 8\n"
         );
         std::fs::write(self.path("run.toml"), config).expect("written");
+    }
+
+    /// The key, the header and the body of each record of a store.
+    fn records(&self, store: &str) -> Vec<(String, RecordHeader, Vec<u8>)> {
+        let mut answer = Answer::open(&self.path(store), &Selection::default()).expect("a store");
+        let keys: Vec<String> = answer.streams().iter().map(|stream| stream.key.to_string()).collect();
+        let mut records = Vec::new();
+        while let Some(result) = answer.step().expect("readable") {
+            let QueryResult::Record(found) = result else { panic!("{store} is damaged") };
+            // The clock decides where a block ends, and so the numbers of its streams.
+            records.push((keys[found.stream].clone(), RecordHeader { local: 0, ..found.header }, found.body.to_vec()));
+        }
+        records
     }
 
     /// The key and the number of messages or packets of each stream of a store, by key.

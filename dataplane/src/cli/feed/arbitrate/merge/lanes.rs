@@ -1,38 +1,44 @@
-//! Lends the frames of two capture files to the lanes of the arbiter, in the order of their timestamps.
+//! Lends the frames of one or two capture files to the lanes of the arbiter, in the order of their timestamps.
 
-use super::{Feeder, Input, Merge, TRAILER_FRAMES};
+use super::{Feeder, Input, Known, Merge};
 use crate::capture::source::file::FilePacket;
 use crate::capture::source::file::cursor::Cursor;
-use crate::cli::feed::inputs;
 use crate::feed::arbiter::lanes::{Pass, Path};
-use crate::units::Side;
 use crate::wire::packet::checksum::Usual;
 use crate::wire::packet::lent::{LENT_MAX, LentFrame};
+
+/// A lane's input is the file's index plus this for each interface. In one file, only the interface may show the side.
+const FILES: u16 = 2;
 
 impl Merge<'_> {
     /// Merges packets as long as the buffers of the files have them. Returns whether there were any.
     #[inline(always)]
     pub(super) fn merge_buffered(&mut self, inputs: &mut [Input<'_>]) -> bool {
-        let sink = &self.feeder.sink;
-        // These need a look at each packet.
-        let is_watched = self.layout.sides.is_some() || sink.beginnings.is_some() || sink.output.importer.is_some();
-        !is_watched && self.trailers.0 == TRAILER_FRAMES && self.skip_merged(inputs).is_some()
+        // A lane can neither compare a packet with the store, nor leave it to another reader.
+        let is_watched = self.feeder.sink.output.importer.is_some() || self.layout.reads_sides_apart();
+        !is_watched && self.may_learn() && self.skip_merged(inputs).is_some()
     }
 
     #[inline(never)]
     fn skip_merged(&mut self, inputs: &mut [Input<'_>]) -> Option<()> {
-        let [Input::Captures(a), Input::Captures(b)] = &*inputs else { return None };
-        // An input that has ended is later than all packets of the other.
-        let cursor = |files| {
-            if inputs::Merge::head(files).is_some() { inputs::Merge::cursor(files).map(Some) } else { Some(None) }
+        let files = match &*inputs {
+            [Input::Captures(both)] => [Some(&**both), None],
+            [Input::Captures(a), Input::Captures(b)] => [Some(&**a), Some(&**b)],
+            _ => return None,
         };
-        let (files, mut cursors) = ([&**a, &**b], [cursor(a)?, cursor(b)?]);
+        let mut cursors = [None; 2];
+        for (cursor, files) in cursors.iter_mut().zip(files) {
+            // An input that has ended is later than all packets of the other.
+            if let Some(files) = files.filter(|files| files.head().is_some()) {
+                *cursor = Some(files.cursor()?);
+            }
+        }
         // Some files have no ordinary packets. They must not pay for a whole array.
         (gather(&mut { cursors }, self.layout.offset.order_ns, &mut [LentFrame::new(&[], 0, 0)]) > 0).then_some(())?;
         let mut frames = [LentFrame::new(&[], 0, 0); LENT_MAX];
         loop {
             let count = gather(&mut cursors, self.layout.offset.order_ns, &mut frames);
-            self.merge_frames(&mut frames[..count], files, inputs);
+            self.merge_frames(&mut frames[..count], inputs);
             if count < LENT_MAX || self.feeder.sink.output.error.is_some() {
                 break;
             }
@@ -47,19 +53,25 @@ impl Merge<'_> {
     }
 
     /// Each frame takes an open lane, opens one, or takes the general path.
-    fn merge_frames(&mut self, mut frames: &mut [LentFrame<'_>], files: [&inputs::Merge; 2], inputs: &[Input<'_>]) {
+    fn merge_frames(&mut self, mut frames: &mut [LentFrame<'_>], inputs: &[Input<'_>]) {
         let mut has_opened = false;
         while self.feeder.sink.output.error.is_none() {
             let taken = self.pass(frames);
             frames = &mut frames[taken..];
             let Some(frame) = frames.first() else { return };
-            let (at, original_bytes) = (usize::from(frame.input), frame.bytes.len() as u32);
-            let first = files[at].head().expect("the packet at which the cursor began");
-            let packet = FilePacket { data: frame.bytes, original_bytes, capture_ns: frame.capture_ns, ..first };
+            let at = usize::from(frame.input % FILES);
+            let Input::Captures(files) = &inputs[at] else { unreachable!("only captures have a cursor") };
+            let packet = FilePacket {
+                data: frame.bytes,
+                original_bytes: frame.bytes.len() as u32,
+                capture_ns: frame.capture_ns,
+                interface: u32::from(frame.input / FILES),
+                ..files.head().expect("the packet at which the cursor began")
+            };
             has_opened = (taken > 0 || !has_opened) && self.open_lane(frame, &packet).is_some();
             if !has_opened {
                 self.set_time(at, packet.capture_ns);
-                self.frame(at, packet, files[at]);
+                self.frame(at, packet, files);
                 self.store_unplaced(inputs);
                 frames = &mut frames[1..];
             }
@@ -77,16 +89,19 @@ impl Merge<'_> {
         *now = pass.now;
         drop(pass);
         sink.output.count_lanes(new, latest_ns);
-        let of_b: u64 = frames[..taken].iter().map(|frame| u64::from(frame.input)).sum();
-        self.frames.iter_mut().zip([taken as u64 - of_b, of_b]).for_each(|(frames, count)| frames.add_known(count));
+        let of_b: u64 = frames[..taken].iter().map(|frame| u64::from(frame.side.0)).sum();
+        for (side, count) in [taken as u64 - of_b, of_b].into_iter().enumerate() {
+            self.of_side[side] += count;
+            self.frames[if self.layout.sides.is_some() { 0 } else { side }].add_known(count);
+        }
         taken
     }
 
     /// Opens the lane of a frame whose path is known.
     fn open_lane(&mut self, frame: &LentFrame<'_>, packet: &FilePacket<'_>) -> Option<()> {
-        let (at, Feeder { arbiter, sink, .. }) = (usize::from(frame.input), &mut self.feeder);
-        let side = Side(at as u8);
-        self.paths[at].take((packet, 0), self.layout.protocol, |group, segment, _| {
+        let at = usize::from(frame.input % FILES);
+        let Feeder { arbiter, sink, .. } = &mut self.feeder;
+        self.paths[at].take((packet, 0), self.layout.protocol, |Known { group, side }, segment, _| {
             let place = self.checksums.as_ref().map_or(Some(0), |checksums| checksums.steady_place(at, packet))?;
             let path = Path { side, group, place, shift_ns: sink.shifts.own(side, 0) };
             arbiter.open_lane(frame, segment.session.protocol, path)?;
@@ -100,12 +115,13 @@ impl Merge<'_> {
 #[inline(never)]
 fn gather<'a>(cursors: &mut [Option<Cursor<'a>>; 2], order_ns: i64, frames: &mut [LentFrame<'a>]) -> usize {
     for (count, frame) in frames.iter_mut().enumerate() {
-        let (cursor, input) = match cursors {
+        let (cursor, file) = match cursors {
             [Some(a), Some(b)] if b.capture_ns.saturating_sub(order_ns) >= a.capture_ns => (a, 0),
             [_, Some(b)] => (b, 1),
             [Some(a), None] => (a, 0),
             [None, None] => return count,
         };
+        let Ok(input) = u16::try_from(u64::from(cursor.interface) * u64::from(FILES) + file) else { return count };
         *frame = LentFrame::new(cursor.frame, cursor.capture_ns, input);
         if cursor.advance().is_none() {
             return count;

@@ -92,6 +92,14 @@ pub struct Found {
     trailers: (u32, Vec<u32>),
 }
 
+/// What all packets of one path share.
+#[derive(Clone, Copy)]
+struct Known {
+    /// The group in their keys.
+    group: u16,
+    side: Side,
+}
+
 /// The state while both inputs are read.
 pub struct Merge<'a> {
     feeder: Feeder<'a>,
@@ -104,8 +112,8 @@ pub struct Merge<'a> {
     others: OtherGroups,
     /// A frame of another link with an Ethernet header.
     ethernet: Vec<u8>,
-    /// For each input, the group in the keys of its paths.
-    paths: [KnownPaths<u16>; 2],
+    /// Of each input.
+    paths: [KnownPaths<Known>; 2],
     /// If the messages are stored.
     checksums: Option<Checksums>,
     kept: KeptDamaged,
@@ -213,7 +221,7 @@ impl<'a> Merge<'a> {
         let mut times = [0, 1].map(|at| if at < inputs.len() { self.advance(&mut inputs, at) } else { None });
         while self.feeder.sink.output.error.is_none() {
             if self.merge_buffered(&mut inputs) {
-                times = [0, 1].map(|at| inputs[at].time_ns());
+                times = [0, 1].map(|at| inputs.get(at)?.time_ns());
             }
             let (time_ns, at) = match times {
                 [Some(a_ns), Some(b_ns)] if b_ns.saturating_sub(self.layout.offset.order_ns) < a_ns => (b_ns, 1),
@@ -307,18 +315,16 @@ impl<'a> Merge<'a> {
             (&head, 0),
             self.layout.protocol,
             #[inline(always)]
-            |place, segment, payload| {
-                let segment = Segment { session: segment.session.in_group(place), ..segment };
-                arbiter.emit_in_order(
-                    &Arrival {
-                        side: Side(at as u8),
-                        capture_ns: sink.shifts.common(Side(at as u8), head.capture_ns),
-                        segment,
-                    },
-                    || Envelope::alone(payload, &segment),
-                    *now,
-                    sink,
-                )
+            |Known { group, side }, segment, payload| {
+                // The other reader takes it.
+                if side.index() != at && self.layout.reads_sides_apart() {
+                    return Some(());
+                }
+                let segment = Segment { session: segment.session.in_group(group), ..segment };
+                let arrival = Arrival { side, capture_ns: sink.shifts.common(side, head.capture_ns), segment };
+                arbiter.emit_in_order(&arrival, || Envelope::alone(payload, &segment), *now, sink)?;
+                self.of_side[side.index()] += 1;
+                Some(())
             },
         );
         match is_taken {
@@ -327,15 +333,22 @@ impl<'a> Merge<'a> {
         }
     }
 
+    /// False while each packet needs a check: for its side, its times or its trailer.
+    #[inline(always)]
+    fn may_learn(&self) -> bool {
+        self.layout.sides.as_ref().is_none_or(|sides| sides.follow_paths())
+            && self.feeder.sink.beginnings.is_none()
+            && self.trailers.0 == TRAILER_FRAMES
+    }
+
     #[inline(never)]
     fn any_frame(&mut self, at: usize, head: FilePacket<'_>, lane: u32, sum: Sum) {
         // Without a second side, a damaged packet is better than none.
         let is_damaged = sum == Sum::Damaged && self.layout.sides.as_ref().is_none_or(|sides| !sides.has_one);
+        let may_learn = self.may_learn();
         let is_apart = self.layout.reads_sides_apart();
         let is_own = |side: &Side| !is_apart || side.index() == at;
         let Merge { feeder, layout: Layout { protocol, channels, sides, .. }, frames, ethernet, paths, .. } = self;
-        // These need a look at each packet.
-        let may_learn = sides.is_none() && feeder.sink.beginnings.is_none() && self.trailers.0 == TRAILER_FRAMES;
         let (FilePacket { capture_ns, interface, .. }, own) = (head, if is_apart { Side::A } else { Side(at as u8) });
         let cut = u16::try_from((head.original_bytes as usize).saturating_sub(head.data.len())).unwrap_or(u16::MAX);
         // A store has no place for the link type, and its exports say Ethernet.
@@ -355,9 +368,7 @@ impl<'a> Merge<'a> {
                 return Err(Reason::Checksum.label());
             }
             let channel = channels.channel(own, Origin::Group(view.to()), segment.session.protocol);
-            if may_learn && !channel.is_resent {
-                paths[at].learn(view, (interface, 0), &segment.session, channel.number);
-            }
+            let session = segment.session;
             let segment = Segment { session: segment.session.in_group(channel.number), ..segment };
             let mut arrival = Arrival { side: own, capture_ns, segment };
             let copy = match sides {
@@ -366,6 +377,9 @@ impl<'a> Merge<'a> {
                 }
                 _ => Some(own),
             };
+            if let Some(side) = copy.filter(|_| may_learn && !channel.is_resent) {
+                paths[at].learn(view, (interface, 0), &session, Known { group: channel.number, side });
+            }
             arrival.side = *taken.insert(copy.unwrap_or(Side::B));
             let frame = Frame { bytes, cut, to: Some(view.to()), envelope: envelopes.next(view.payload, &segment) };
             if !is_own(&arrival.side) {

@@ -22,15 +22,15 @@ pub struct Skipped {
     pub(super) bytes: usize,
 }
 
-/// A whole Ethernet frame of a file, and the way to the next ones of its interface.
+/// A whole Ethernet frame of a file, and the way to the next ones.
 #[derive(Clone, Copy)]
 pub struct Cursor<'a> {
     pub frame: &'a [u8],
     pub capture_ns: i64,
+    pub interface: u32,
     /// No packet may be later than this.
     pub until_ns: i64,
     format: &'a Format,
-    interface: u32,
     /// The buffer after its first packet, and after its present one.
     all: &'a [u8],
     rest: &'a [u8],
@@ -62,14 +62,14 @@ impl<'a> Cursor<'a> {
         let (next, record_bytes) = self.format.ordinary(self.rest)?;
         let capture_ns = next.capture_ns.filter(|ns| (1..=self.until_ns).contains(ns))?;
         let is_near = (capture_ns.wrapping_sub(self.capture_ns).wrapping_add(BACK_NS) as u64) < STEP_NS;
-        let is_alike = next.interface == self.interface && next.link == LinkType::Ethernet;
-        (is_near && is_alike && next.bytes == next.original_bytes as usize).then_some(())?;
+        (is_near && next.link == LinkType::Ethernet && next.bytes == next.original_bytes as usize).then_some(())?;
         if let Some(ahead) = self.rest.get(AHEAD_BYTES..).and_then(<[u8]>::first_chunk::<192>) {
             [0, 64, 128].into_iter().for_each(|at| prefetch(&ahead[at..=at]));
         }
         let (packets, bytes) = (self.skipped.packets + 1, self.all.len() - self.rest.len());
         self.skipped = Skipped { packets, last_ns: self.capture_ns, bytes };
         (self.frame, self.capture_ns) = (&self.rest[next.at..][..next.bytes], capture_ns);
+        self.interface = next.interface;
         self.rest = &self.rest[record_bytes..];
         Some(())
     }
