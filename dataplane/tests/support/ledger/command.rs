@@ -4,25 +4,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use sluice::ledger::archive::Reader;
-use sluice::sys::io_uring::CoreRing;
 
 use crate::support;
 use crate::support::command::{SLUICE, text};
 
 pub const PASSPHRASE: &str = "Test SDF Network ; September 2015";
 
-/// Whether this host can store ledgers. Counts the test as skipped if not.
-pub fn has_io_uring() -> bool {
-    let has = CoreRing::new(8).is_ok();
-    if !has {
-        support::skip("no io_uring", true);
-    }
-    has
-}
-
-/// The folder with the real ledgers 100 to 104, if this host can store ledgers.
+/// The folder with the real ledgers 100 to 104.
 pub fn real_ledgers() -> Option<PathBuf> {
-    Some(support::data().filter(|_| has_io_uring())?.join("reported/ledger"))
+    Some(support::data()?.join("reported/ledger"))
 }
 
 pub fn path_text(path: &Path) -> &str {

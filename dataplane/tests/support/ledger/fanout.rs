@@ -70,12 +70,12 @@ pub struct Fanout {
 }
 
 impl Fanout {
-    pub fn start(settings: FanoutSettings) -> Option<Fanout> {
+    pub fn start(settings: FanoutSettings) -> Fanout {
         Fanout::start_with(settings, Extra::default())
     }
 
     /// With a retention directory: `bounds` ledgers are kept.
-    pub fn start_keeping(settings: FanoutSettings, directory: &Path, ledgers_max: u32) -> Option<Fanout> {
+    pub fn start_keeping(settings: FanoutSettings, directory: &Path, ledgers_max: u32) -> Fanout {
         let keeper = WriterSettings {
             bounds: Bounds { ledgers_max, bytes_max: None, age_ns_max: None },
             segment_bytes: 8 << 20,
@@ -93,7 +93,7 @@ impl Fanout {
         Fanout::start_with(settings, Extra { archive: Some((archive, opened.stored)), ..Extra::default() })
     }
 
-    pub fn start_with(settings: FanoutSettings, extra: Extra) -> Option<Fanout> {
+    pub fn start_with(settings: FanoutSettings, extra: Extra) -> Fanout {
         let doorbell = Doorbell::new().expect("an eventfd");
         let (order, order_end) = link(1_024, &doorbell);
         let (encoder, encoder_end) = link(16, &doorbell);
@@ -122,16 +122,9 @@ impl Fanout {
             doorbell,
             workers: vec![Box::new(worker)],
         };
-        let launched = match launch(vec![plan]) {
-            Ok(launched) => launched,
-            Err(error) if error.to_string().contains("io_uring") => {
-                crate::support::skip(&format!("io_uring: {error}"), true);
-                return None;
-            }
-            Err(error) => panic!("{error}"),
-        };
+        let launched = launch(vec![plan]).expect("starts");
         launched.go();
-        Some(Fanout {
+        Fanout {
             address: *view.address.get().expect("bound"),
             view,
             load,
@@ -140,7 +133,7 @@ impl Fanout {
             chunker: Chunker::new(ChunkSizes::new(16 << 10, None).expect("a cut")),
             chunk_bytes: 16 << 10,
             launched: Some(launched),
-        })
+        }
     }
 
     pub fn url(&self) -> String {

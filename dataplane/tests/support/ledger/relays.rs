@@ -41,15 +41,9 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// A relay of `upstream`; `None` where the kernel forbids io_uring.
-    pub fn start(upstream: &str, told: &Told) -> Option<Relay> {
-        let ring = match CoreRing::new(64) {
-            Ok(ring) => ring,
-            Err(error) => {
-                crate::support::skip(&format!("io_uring: {error}"), false);
-                return None;
-            }
-        };
+    /// A relay of `upstream`.
+    pub fn start(upstream: &str, told: &Told) -> Relay {
+        let ring = CoreRing::new(64).expect("a ring");
         let server = LedgerServer::start();
         let url = Url::parse(upstream).expect("a URL");
         // So few that the link is full now and then.
@@ -80,7 +74,7 @@ impl Relay {
             let stop = stop.clone();
             move || drive(worker, ring, items, &stop, |item| publisher.lock().expect("well").item(item))
         });
-        Some(Relay { server, counters: reader, stop, thread: Some(thread) })
+        Relay { server, counters: reader, stop, thread: Some(thread) }
     }
 
     /// Waits until the relay has said `what`, or panics after a bound.

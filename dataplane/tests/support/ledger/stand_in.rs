@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use sluice::ledger::archive::Reader;
 use tempfile::TempDir;
 
-use super::command::{command, has_io_uring, printed};
+use super::command::{command, printed};
 use crate::support;
 
 /// The passphrase of stellar-core's own tests.
@@ -67,7 +67,7 @@ pub struct Background {
 impl Site {
     /// A node at ledger 1 of [`HISTORY`]. `None`, after a skip, if the data or Python is missing.
     pub fn new() -> Option<Site> {
-        let data = support::data().filter(|_| has_io_uring())?.canonicalize().expect("a folder");
+        let data = support::data()?.canonicalize().expect("a folder");
         let node = program()?;
         let site = Site { home: tempfile::tempdir().expect("a directory"), data, node, variables: Vec::new() };
         fs::create_dir(site.at("node")).expect("made");

@@ -14,9 +14,8 @@ use crate::support;
 fn on_small_disk(home: &Path, size: &str, script: &str) -> Option<String> {
     let mut allowed = Command::new("unshare");
     let allowed = allowed.args(["--mount", "true"]).stderr(Stdio::null()).status();
-    let has_ring = sluice::sys::io_uring::CoreRing::new(8).is_ok();
-    if !has_ring || !allowed.is_ok_and(|status| status.success()) {
-        support::skip("no io_uring, or no mount namespace for this user (unshare --mount)", false);
+    if !allowed.is_ok_and(|status| status.success()) {
+        support::skip("no mount namespace for this user (unshare --mount)", false);
         return None;
     }
     let disk = home.join("disk");

@@ -12,9 +12,7 @@ use sluice::ledger::meta_stream::newer;
 use sluice::ledger::meta_stream::{Part, RecordReader, mark};
 
 use crate::support;
-use crate::support::ledger::command::{
-    PASSPHRASE, command, has_io_uring, import, import_of, path_text, printed, run, stored,
-};
+use crate::support::ledger::command::{PASSPHRASE, command, import, import_of, path_text, printed, run, stored};
 use crate::support::ledger::server::LedgerServer;
 use crate::support::ring::mirrors::own_port;
 use crate::support::wait::wait;
@@ -71,7 +69,7 @@ fn both(home: &Path, source: &Path, code: (i32, i32), bounds: (u32, u32)) -> [St
 
 #[test]
 fn every_form_of_a_file_is_recognised() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let at = |name: &str| home.path().join(name);
     let lcm = |sequence: u32| fs::read(data.join(format!("stellar/lcm/testbucket-{sequence}-v1.xdr"))).expect("read");
@@ -115,7 +113,7 @@ fn every_form_of_a_file_is_recognised() {
 
 #[test]
 fn a_cut_end_loses_only_the_last_ledger_and_is_reported() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let stream = fs::read(data.join("reported/ledger/p28-signed.xdr")).expect("read");
     let ledgers = records(&stream);
@@ -162,7 +160,7 @@ fn a_cut_end_loses_only_the_last_ledger_and_is_reported() {
 
 #[test]
 fn ledgers_of_another_data_directory_are_imported() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let (first, second, third) = (home.path().join("first"), home.path().join("second"), home.path().join("third"));
     import(0, &data.join("reported/ledger/p28-signed.xdr"), &first, &[]);
@@ -180,7 +178,7 @@ fn ledgers_of_another_data_directory_are_imported() {
 
 #[test]
 fn ranges_and_chains_that_do_not_fit_are_named() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let data_dir = home.path().join("data");
     let import =
@@ -202,7 +200,7 @@ fn ranges_and_chains_that_do_not_fit_are_named() {
 
 #[test]
 fn pipes_are_read_and_written_under_any_name() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let source = data.join("reported/ledger/p28-signed.xdr");
     let run = |code: i32, script: &str| {
@@ -220,7 +218,7 @@ fn pipes_are_read_and_written_under_any_name() {
 
 #[test]
 fn generated_ledgers_are_not_taken_for_a_newer_protocol() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let told = import(3, &data.join("released/39fc011/ledgers"), home.path(), &[]);
     assert!(told.contains("this is not a LedgerCloseMeta") && told.contains("--opaque"), "{told}");
@@ -228,7 +226,7 @@ fn generated_ledgers_are_not_taken_for_a_newer_protocol() {
 
 #[test]
 fn ledgers_are_exported_into_one_file_by_its_ending() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let (source, first) = (data.join("reported/ledger/p28-signed.xdr"), home.path().join("first"));
     import(0, &source, &first, &[]);
@@ -252,7 +250,7 @@ fn ledgers_are_exported_into_one_file_by_its_ending() {
 
 #[test]
 fn files_without_ledgers_are_named_in_one_line() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let meta = fs::read(data.join("stellar/lcm/testbucket-997-v1.xdr")).expect("read");
     let header = newer::locate(&meta).expect("a header");
@@ -283,7 +281,7 @@ fn files_without_ledgers_are_named_in_one_line() {
 
 #[test]
 fn an_interrupted_import_reports_the_stored_ledgers() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let data_dir = home.path().join("data");
     let mut import = command(&["import", "-", "--data-dir", path_text(&data_dir), "--network-passphrase", PASSPHRASE]);
@@ -305,7 +303,7 @@ fn an_interrupted_import_reports_the_stored_ledgers() {
 
 #[test]
 fn a_failure_of_the_source_is_reported_once() {
-    let Some(_) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(_) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let args = ["serve", "--listen", "127.0.0.1:0", "--source", "pipe", "--pipe-cmd", "echo hello", "--data-dir"];
     let told = printed(4, &command(&[&args[..], &[path_text(home.path())]].concat()).output().expect("runs"));
@@ -323,7 +321,7 @@ fn a_missing_server_is_reported_once() {
 
 #[test]
 fn ledger_tls_that_does_not_fit_names_its_cause() {
-    let Some(_) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(_) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let at = |name: &str| home.path().join(name).display().to_string();
     let key = rcgen::KeyPair::generate().expect("a key");
@@ -356,7 +354,7 @@ fn ledger_tls_that_does_not_fit_names_its_cause() {
 
 #[test]
 fn a_newer_protocol_is_warned_of_once() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     if cfg!(not(feature = "check-xdr")) {
         return;
     }
@@ -402,7 +400,7 @@ fn the_rows_of_a_measurement_replace_no_file_of_another_program() {
 
 #[test]
 fn ledgers_come_in_each_format_that_captures_come_in() {
-    let Some(data) = crate::support::data().filter(|_| crate::support::ledger::command::has_io_uring()) else { return };
+    let Some(data) = crate::support::data() else { return };
     let folder = tempfile::tempdir().expect("a directory");
     let history = data.join("stellar").join(crate::ledger::history::site::HISTORY);
     let plain = fs::read(&history).expect("real data");

@@ -12,7 +12,7 @@ use sluice::ledger::source::generator::PayloadKind;
 use sluice::ledger::transfer::galexie;
 
 use crate::support;
-use crate::support::ledger::command::{PASSPHRASE, command, has_io_uring, import, import_of, path_text, run};
+use crate::support::ledger::command::{PASSPHRASE, command, import, import_of, path_text, run};
 
 fn export(code: i32, data_dir: &Path, out: &Path, more: &[&str]) -> String {
     run(code, &[&["export", path_text(data_dir), "--out", path_text(out)][..], more].concat())
@@ -90,7 +90,7 @@ fn kept(data_dir: &Path) -> (Reader, (u32, u32)) {
 
 #[test]
 fn every_real_batch_goes_through_an_import_and_comes_out_the_same() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let (kept_in, lake, dump) = (home.path().join("kept"), home.path().join("lake"), home.path().join("dump"));
     let said = import(0, &data.join("stellar/batch"), &kept_in, &[]);
@@ -115,7 +115,7 @@ fn every_real_batch_goes_through_an_import_and_comes_out_the_same() {
 
 #[test]
 fn batches_of_several_ledgers_are_taken_apart_where_they_were_joined() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let (stream, ledgers) = chain(&data);
     let kept_in = home.path().join("kept");
@@ -165,7 +165,7 @@ fn batches_of_several_ledgers_are_taken_apart_where_they_were_joined() {
 
 #[test]
 fn a_damaged_object_is_named_and_complete_ones_are_stored() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let (_, ledgers) = chain(&data);
     let lake = home.path().join("lake");
@@ -218,7 +218,7 @@ fn a_damaged_object_is_named_and_complete_ones_are_stored() {
 
 #[test]
 fn a_dump_goes_through_and_an_import_is_gone_on_with() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let (_, ledgers) = chain(&data);
     let (dump, kept_in, out) = (home.path().join("dump"), home.path().join("kept"), home.path().join("out"));
@@ -250,7 +250,7 @@ fn a_dump_goes_through_and_an_import_is_gone_on_with() {
 
 #[test]
 fn a_meta_stream_that_skips_fails_as_a_source_does_and_dense_ones_go_through() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let mut dense = 0;
     let mut names: Vec<PathBuf> = fs::read_dir(data.join("stellar/framed"))
         .expect("the shared data")
@@ -290,7 +290,7 @@ fn a_meta_stream_that_skips_fails_as_a_source_does_and_dense_ones_go_through() {
 
 #[test]
 fn a_stream_from_a_pipe_is_stored_up_to_its_cut() {
-    let Some(data) = support::data().filter(|_| has_io_uring()) else { return };
+    let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
     let (_, ledgers) = chain(&data);
     let mut stream = Vec::new();
@@ -318,9 +318,6 @@ fn a_stream_from_a_pipe_is_stored_up_to_its_cut() {
 
 #[test]
 fn generated_ledgers_are_imported_only_with_a_flag() {
-    if !has_io_uring() {
-        return;
-    }
     let home = tempfile::tempdir().expect("a directory");
     let (dump, kept_in, out) = (home.path().join("dump"), home.path().join("kept"), home.path().join("out"));
     fs::create_dir(&dump).expect("made");

@@ -23,7 +23,6 @@ use sluice::sys::clock;
 
 use crate::support::command::captured;
 use crate::support::ledger::archives::{Kit, keeper, ledger, settings};
-use crate::support::ledger::command::has_io_uring;
 
 /// Set for the process that is the writer: its arguments.
 const PART: &str = "SLUICE_ARCHIVE_PART";
@@ -38,9 +37,6 @@ fn segment_files(directory: &Path) -> Vec<String> {
 
 #[test]
 fn ledgers_are_written_replayed_and_there_when_it_opens_again() {
-    if !has_io_uring() {
-        return;
-    }
     let path = tempfile::tempdir().expect("a directory");
     let (mut kit, opened) = Kit::open(&settings(path.path(), 10));
     assert_eq!((opened.began, opened.stored.len()), (ArchiveStart::New, 0));
@@ -79,9 +75,6 @@ fn ledgers_are_written_replayed_and_there_when_it_opens_again() {
 
 #[test]
 fn a_large_ledger_is_replayed_in_pieces() {
-    if !has_io_uring() {
-        return;
-    }
     let path = tempfile::tempdir().expect("a directory");
     let mut keep = settings(path.path(), 1);
     keep.keeper.segment_bytes = 64 << 20;
@@ -104,9 +97,6 @@ fn a_large_ledger_is_replayed_in_pieces() {
 
 #[test]
 fn a_smaller_retention_holds_from_the_opening_on() {
-    if !has_io_uring() {
-        return;
-    }
     let path = tempfile::tempdir().expect("a directory");
     let (mut kit, _) = Kit::open(&settings(path.path(), 1));
     (1..=60).for_each(|sequence| kit.put(sequence, &ledger(sequence)));
@@ -126,9 +116,6 @@ fn a_smaller_retention_holds_from_the_opening_on() {
 
 #[test]
 fn another_source_or_network_is_refused_and_a_reset_lets_it_go() {
-    if !has_io_uring() {
-        return;
-    }
     let path = tempfile::tempdir().expect("a directory");
     let mine = settings(path.path(), 5);
     let (mut kit, _) = Kit::open(&mine);
@@ -161,9 +148,6 @@ fn another_source_or_network_is_refused_and_a_reset_lets_it_go() {
 
 #[test]
 fn the_same_source_that_starts_elsewhere_begins_another_run() {
-    if !has_io_uring() {
-        return;
-    }
     let path = tempfile::tempdir().expect("a directory");
     let (mut kit, _) = Kit::open(&settings(path.path(), 5));
     (5..=9).for_each(|sequence| kit.put(sequence, &ledger(sequence)));
@@ -191,9 +175,6 @@ fn the_same_source_that_starts_elsewhere_begins_another_run() {
 
 #[test]
 fn an_imported_directory_is_gone_on_with_by_any_source_of_its_network() {
-    if !has_io_uring() {
-        return;
-    }
     let path = tempfile::tempdir().expect("a directory");
     let (mut recorder, _) =
         Recorder::open(&ArchiveSettings { source: IMPORTED.into(), ..settings(path.path(), 0) }).expect("opens");
@@ -212,9 +193,6 @@ fn an_imported_directory_is_gone_on_with_by_any_source_of_its_network() {
 
 #[test]
 fn two_processes_do_not_share_a_directory_and_a_reader_does_not_mind() {
-    if !has_io_uring() {
-        return;
-    }
     let path = tempfile::tempdir().expect("a directory");
     let mut writer = Writer::start(path.path(), &["1", "1000000", "50", "seal"]);
     writer.until(5);
@@ -233,9 +211,6 @@ fn two_processes_do_not_share_a_directory_and_a_reader_does_not_mind() {
 
 #[test]
 fn a_flipped_bit_is_never_served() {
-    if !has_io_uring() {
-        return;
-    }
     let seed = seed();
     let mut random = Pcg64Mcg::seed_from_u64(seed);
     for _ in 0..12 {
@@ -283,9 +258,6 @@ fn flip(path: &Path, at: u64, bit: u32) {
 
 #[test]
 fn an_incomplete_last_record_is_removed_and_reported() {
-    if !has_io_uring() {
-        return;
-    }
     let seed = seed();
     let mut random = Pcg64Mcg::seed_from_u64(seed);
     let path = tempfile::tempdir().expect("a directory");
@@ -316,9 +288,6 @@ fn an_incomplete_last_record_is_removed_and_reported() {
 
 #[test]
 fn ledgers_after_a_missing_or_damaged_segment_are_not_served() {
-    if !has_io_uring() {
-        return;
-    }
     let path = tempfile::tempdir().expect("a directory");
     let (mut kit, _) = Kit::open(&settings(path.path(), 1));
     (1..=60).for_each(|sequence| kit.put(sequence, &ledger(sequence)));
@@ -348,9 +317,6 @@ fn ledgers_after_a_missing_or_damaged_segment_are_not_served() {
 
 #[test]
 fn a_segment_file_that_vanishes_under_a_replay_takes_its_ledgers_along() {
-    if !has_io_uring() {
-        return;
-    }
     let path = tempfile::tempdir().expect("a directory");
     let (mut kit, _) = Kit::open(&settings(path.path(), 1));
     (1..=20).for_each(|sequence| kit.put(sequence, &ledger(sequence)));
@@ -366,9 +332,6 @@ fn a_segment_file_that_vanishes_under_a_replay_takes_its_ledgers_along() {
 /// A name that leads to a disk that is full.
 #[test]
 fn a_full_disk_blocks_no_subscriber_and_writing_resumes_with_space() {
-    if !has_io_uring() {
-        return;
-    }
     let path = tempfile::tempdir().expect("a directory");
     let full = path.path().join("ledgers").join(format!("{}.tmp", segment_name(1)));
     fs::create_dir_all(full.parent().expect("a directory")).expect("made");
@@ -491,9 +454,6 @@ fn plays_its_part() {
 
 #[test]
 fn after_kill_9_at_any_moment_all_durable_ledgers_are_complete() {
-    if !has_io_uring() {
-        return;
-    }
     let seed = seed();
     let mut random = Pcg64Mcg::seed_from_u64(seed);
     for round in 0..4 {
@@ -528,9 +488,6 @@ fn after_kill_9_at_any_moment_all_durable_ledgers_are_complete() {
 
 #[test]
 fn a_file_size_limit_acts_like_a_full_disk_and_leaves_complete_records() {
-    if !has_io_uring() {
-        return;
-    }
     let path = tempfile::tempdir().expect("a directory");
     let mut writer = Writer::start_limited(path.path(), 600, &["1", "1000000", "1000", "every"]);
     writer.until(u32::MAX);

@@ -10,7 +10,7 @@ use sluice::ledger::archive::Reader;
 use sluice::ledger::source::generator;
 use sluice::ledger::source::generator::PayloadKind;
 
-use crate::support::ledger::command::{command, has_io_uring, import, path_text, printed, real_ledgers, run, stored};
+use crate::support::ledger::command::{command, import, path_text, printed, real_ledgers, run, stored};
 use crate::support::ledger::server::LedgerServer;
 
 #[test]
@@ -45,9 +45,6 @@ fn a_bounded_import_reports_the_stored_ledgers() {
 
 #[test]
 fn generated_ledgers_go_through_one_file() {
-    if !has_io_uring() {
-        return;
-    }
     let home = tempfile::tempdir().expect("a directory");
     let at = |name: &str| home.path().join(name);
     fs::create_dir(at("dump")).expect("made");

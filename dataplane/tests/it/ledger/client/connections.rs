@@ -53,7 +53,7 @@ fn follow(url: &str, start: u32, end: Option<u32>, settings: FollowSettings) -> 
 #[test]
 fn several_flows_share_the_chunks_of_a_ledger() {
     for count in [2, 3, 8] {
-        let Some(mut server) = Fanout::start(fanout::settings()) else { return };
+        let mut server = Fanout::start(fanout::settings());
         (1..=3).for_each(|sequence| server.ledger(sequence, &ledger(sequence)));
         let proxy = Between::start(server.address, Box::new(|_| None), None);
         let url = format!("ws://{}", proxy.address);
@@ -67,7 +67,7 @@ fn several_flows_share_the_chunks_of_a_ledger() {
 
 #[test]
 fn flows_of_the_tip_begin_where_the_first_one_does() {
-    let Some(mut server) = Fanout::start(fanout::settings()) else { return };
+    let mut server = Fanout::start(fanout::settings());
     server.ledger(5, &ledger(5));
     let url = server.url();
     let follower = std::thread::spawn(move || follow(&url, 0, Some(8), flows(3)));
@@ -85,7 +85,7 @@ fn flows_of_the_tip_begin_where_the_first_one_does() {
 fn flows_that_are_cut_anywhere_are_resumed_together() {
     let seed: u64 = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(7);
     eprintln!("SEED={seed}");
-    let Some(mut server) = Fanout::start(fanout::settings()) else { return };
+    let mut server = Fanout::start(fanout::settings());
     (1..=12).for_each(|sequence| server.ledger(sequence, &ledger(sequence)));
     // Each connection is cut after a part of a ledger's share and some; a ledger is 123 kB, a third of it 41.
     let cut = move |number: usize| {
@@ -109,10 +109,10 @@ fn a_server_without_flows_gets_one_connection() {
 
 #[test]
 fn a_relay_takes_several_flows_and_gives_one() {
-    let Some(mut server) = Fanout::start(fanout::settings()) else { return };
+    let mut server = Fanout::start(fanout::settings());
     (1..=3).for_each(|sequence| server.ledger(sequence, &ledger(sequence)));
     let told = Told { start: 1, flows: 3, ..Told::default() };
-    let Some(relay) = Relay::start(&server.url(), &told) else { return };
+    let relay = Relay::start(&server.url(), &told);
     server.until_is(FanoutCounter::Connections, 3);
     (4..=6).for_each(|sequence| server.ledger(sequence, &ledger(sequence)));
     assert_eq!(follow(&relay.server.url(), 1, Some(6), flows(1)).0, 6);
@@ -120,7 +120,7 @@ fn a_relay_takes_several_flows_and_gives_one() {
 
 #[test]
 fn a_thread_that_spins_inside_ledgers_gets_the_same() {
-    let Some(mut server) = Fanout::start(fanout::settings()) else { return };
+    let mut server = Fanout::start(fanout::settings());
     server.ledger(1, &ledger(1));
     let url = server.url();
     let settings = FollowSettings { spin: true, ..flows(2) };
@@ -150,7 +150,7 @@ fn certificate(folder: &Path) -> (PathBuf, TlsServer) {
 fn ledger_tls_is_spoken_with_an_authority_that_is_trusted_and_with_no_other() {
     let folder = tempfile::tempdir().expect("room");
     let (authority, tls) = certificate(folder.path());
-    let Some(mut server) = Fanout::start(fanout::settings()) else { return };
+    let mut server = Fanout::start(fanout::settings());
     (1..=6).for_each(|sequence| server.ledger(sequence, &ledger(sequence)));
     let proxy = Between::start(server.address, Box::new(|number| (number == 0).then_some(200_000)), Some(tls));
     let url = format!("wss://localhost:{}", proxy.address.port());
@@ -168,7 +168,7 @@ fn ledger_tls_is_spoken_with_an_authority_that_is_trusted_and_with_no_other() {
         tls: Some(sluice::ledger::client::socket::tls::ClientTls::new(Some(&authority)).expect("an authority")),
         ..Told::default()
     };
-    let Some(relay) = Relay::start(&url, &told) else { return };
+    let relay = Relay::start(&url, &told);
     assert_eq!(follow(&relay.server.url(), 1, Some(6), flows(1)).0, 6);
     std::fs::write(&authority, "no certificate").expect("written");
     let error = Follower::new(&url, range(1, None), settings(Some(authority))).err().expect("no authority");
@@ -181,19 +181,17 @@ fn a_token_is_sent_and_one_that_is_wrong_is_final() {
     let file = folder.path().join("token");
     std::fs::write(&file, "secret\n").expect("written");
     let check = |authorization: Option<&str>, _: Option<&str>| authorization == Some("Bearer secret");
-    let Some(mut server) = Fanout::start_with(
+    let mut server = Fanout::start_with(
         fanout::settings(),
         fanout::Extra { tokens: Some(Box::new(check)), ..fanout::Extra::default() },
-    ) else {
-        return;
-    };
+    );
     (1..=2).for_each(|sequence| server.ledger(sequence, &ledger(sequence)));
     let authorized = || FollowSettings { authorization: Some(token::read(&file).expect("a token")), ..flows(2) };
     assert_eq!(follow(&server.url(), 1, Some(2), authorized()), (2, 1));
     let told = Told { start: 1, authorization: authorized().authorization, ..Told::default() };
-    let Some(relay) = Relay::start(&server.url(), &told) else { return };
+    let relay = Relay::start(&server.url(), &told);
     assert_eq!(follow(&relay.server.url(), 1, Some(2), flows(1)).0, 2);
-    let Some(refused) = Relay::start(&server.url(), &Told::default()) else { return };
+    let refused = Relay::start(&server.url(), &Told::default());
     refused.wait_for("status 401");
     let wrong = FollowSettings { authorization: Some("Bearer other".into()), ..flows(1) };
     let mut follower = Follower::new(&server.url(), range(1, None), wrong).expect("a URL");

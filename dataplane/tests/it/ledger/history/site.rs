@@ -11,7 +11,7 @@ use sluice::ledger::archive::Reader;
 
 use crate::support;
 use crate::support::command::SLUICE;
-use crate::support::ledger::command::{has_io_uring, path_text, run};
+use crate::support::ledger::command::{path_text, run};
 use crate::support::ledger::stand_in::{self, QUORUM};
 use crate::support::wait::until;
 
@@ -48,7 +48,7 @@ pub struct Site {
 impl Site {
     /// A node whose network is at ledger 20. `None` without the real data.
     pub fn new() -> Option<Site> {
-        let data = support::data().filter(|_| has_io_uring())?.canonicalize().expect("a folder");
+        let data = support::data()?.canonicalize().expect("a folder");
         let node = stand_in::program()?;
         let site = Site { home: tempfile::tempdir().expect("a directory"), stellar: data.join("stellar"), node };
         fs::create_dir(site.path("node")).expect("made");

@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 use stellar_xdr::{LedgerCloseMeta, Limits, ReadXdr, WriteXdr};
 
 use crate::support;
-use crate::support::ledger::command::{command, has_io_uring, path_text};
+use crate::support::ledger::command::{command, path_text};
 use crate::support::ledger::stand_in;
 use crate::support::wait::wait;
 
@@ -47,7 +47,7 @@ struct Site {
 
 impl Site {
     fn new() -> Option<Site> {
-        let data = support::data().filter(|_| has_io_uring())?;
+        let data = support::data()?;
         let node = stand_in::program()?;
         Some(Site { home: tempfile::tempdir().expect("a directory"), node, framed: data.join("stellar/framed") })
     }

@@ -20,12 +20,12 @@ use crate::support::ledger::wire::{Frame, Wire};
 const BYTES: usize = 9_000;
 
 /// A server that keeps ledgers; five at most where `few`.
-fn kept(first: u32, last: u32, few: bool) -> Option<Fanout> {
+fn kept(first: u32, last: u32, few: bool) -> Fanout {
     let backlog_bytes = if few { 5 * BYTES as u64 } else { 1 << 30 };
-    let mut server = Fanout::start(FanoutSettings { backlog_bytes, ..settings() })?;
+    let mut server = Fanout::start(FanoutSettings { backlog_bytes, ..settings() });
     (first..=last).for_each(|sequence| server.ledger(sequence, &ledger_bytes(sequence, BYTES)));
     server.until_is(FanoutCounter::Latest, u64::from(last));
-    Some(server)
+    server
 }
 
 /// The ledgers that END came of.
@@ -72,7 +72,7 @@ fn close(code: u16, reason: &str) -> Close {
 
 #[test]
 fn a_range_that_was_served_ends_with_1000_and_no_reason() {
-    let Some(server) = kept(3, 9, false) else { return };
+    let server = kept(3, 9, false);
     assert_eq!(both(&server, 4, Some(6)), (vec![4, 5, 6], close(1000, ""), Ok(())));
     // A tip that is past the end: at once, without a ledger.
     assert_eq!(both(&server, 0, Some(2)), (vec![], close(1000, ""), Ok(())));
@@ -80,7 +80,7 @@ fn a_range_that_was_served_ends_with_1000_and_no_reason() {
 
 #[test]
 fn the_end_of_the_source_is_reported_for_each_kind_of_request() {
-    let Some(mut server) = kept(3, 6, false) else { return };
+    let mut server = kept(3, 6, false);
     server.finish(Outcome::Ended);
     server.until(FanoutCounter::Ledgers, 4);
     assert_eq!(both(&server, 4, None), (vec![4, 5, 6], close(1000, "source ended"), Ok(())));
@@ -93,7 +93,7 @@ fn the_end_of_the_source_is_reported_for_each_kind_of_request() {
 
 #[test]
 fn a_source_that_fails_ends_with_1011() {
-    let Some(mut server) = kept(3, 4, false) else { return };
+    let mut server = kept(3, 4, false);
     server.begin(5);
     server.chunks(&[1; 40_000]);
     server.finish(Outcome::Failed);
@@ -104,7 +104,7 @@ fn a_source_that_fails_ends_with_1011() {
 
 #[test]
 fn a_start_older_than_the_retention_gets_4001_and_the_stored_range() {
-    let Some(server) = kept(20, 29, true) else { return };
+    let server = kept(20, 29, true);
     let oldest = server.view.get(FanoutCounter::Oldest) as u32;
     assert!((25..=29).contains(&oldest), "{oldest}");
     let (requested, reason) = (oldest - 1, format!("too far behind: oldest={oldest} latest=29"));
@@ -114,7 +114,7 @@ fn a_start_older_than_the_retention_gets_4001_and_the_stored_range() {
 
 #[test]
 fn a_server_that_drains_gives_the_ledger_in_flight_and_ends_with_1012() {
-    let Some(mut server) = kept(3, 4, false) else { return };
+    let mut server = kept(3, 4, false);
     server.begin(5);
     server.chunks(&[5; 40_000]);
     let (mut wire, _) = Wire::ask(server.address, "/stream?start=5");
@@ -134,7 +134,7 @@ fn a_server_that_drains_gives_the_ledger_in_flight_and_ends_with_1012() {
 
 #[test]
 fn a_reset_of_retention_ends_with_1012() {
-    let Some(mut server) = kept(3, 4, false) else { return };
+    let mut server = kept(3, 4, false);
     let (mut wire, _) = Wire::ask(server.address, "/stream?start=3");
     while ended(&[wire.frame().expect("ledger 4 comes")]) != [4] {}
     server.ledger(100, b"another");
@@ -144,7 +144,7 @@ fn a_reset_of_retention_ends_with_1012() {
 #[test]
 fn after_missing_ledgers_the_archive_begins_again_in_the_same_run() {
     let directory = tempfile::tempdir().expect("a directory");
-    let Some(mut server) = Fanout::start_keeping(settings(), directory.path(), 100) else { return };
+    let mut server = Fanout::start_keeping(settings(), directory.path(), 100);
     let name = |head: &str| head.lines().find_map(|line| line.strip_prefix("Sluice-Run: ")).expect("a run").to_string();
     (3..=4).for_each(|sequence| server.ledger(sequence, &ledger_bytes(sequence, BYTES)));
     let (mut wire, head) = Wire::ask(server.address, "/stream?start=5");
@@ -161,7 +161,7 @@ fn after_missing_ledgers_the_archive_begins_again_in_the_same_run() {
 
 #[test]
 fn a_subscriber_that_speaks_is_cut_off_without_a_close() {
-    let Some(server) = kept(3, 3, false) else { return };
+    let server = kept(3, 3, false);
     for (first, payload) in [(0x82, &b"hello"[..]), (0x81, b"text"), (0x82, &[0; 1025]), (0xc2, b"rsv")] {
         let (mut wire, _) = Wire::ask(server.address, "/stream?start=4");
         wire.say(first, payload);
@@ -171,7 +171,7 @@ fn a_subscriber_that_speaks_is_cut_off_without_a_close() {
 
 #[test]
 fn a_subscribers_close_is_echoed_with_its_code() {
-    let Some(server) = kept(3, 3, false) else { return };
+    let server = kept(3, 3, false);
     for code in [1000, 1001, 3000, 4999] {
         let (mut wire, _) = Wire::ask(server.address, "/stream?start=4");
         wire.say(0x88, &[&u16::to_be_bytes(code)[..], b"consumer done"].concat());

@@ -41,7 +41,7 @@ fn ends(stream: &mut TcpStream) -> bool {
 
 #[test]
 fn handshakes_that_do_not_come_to_an_end_are_ended() {
-    let Some(mut server) = Fanout::start(hurried()) else { return };
+    let mut server = Fanout::start(hurried());
     let mut good = Raw::subscribe(server.address, "start=1");
     let mut silent: Vec<TcpStream> = (0..20).map(|_| TcpStream::connect(server.address).expect("connects")).collect();
     let mut slow = TcpStream::connect(server.address).expect("connects");
@@ -62,7 +62,7 @@ fn handshakes_that_do_not_come_to_an_end_are_ended() {
 
 #[test]
 fn heads_that_are_none_or_too_long_are_answered_and_ended() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     let mut good = Raw::subscribe(server.address, "start=1");
     let long = format!("GET /stream HTTP/1.1\r\nA: {}\r\n\r\n", "x".repeat(40_000));
     let many = format!("GET /stream HTTP/1.1\r\n{}\r\n", "A: b\r\n".repeat(100));
@@ -106,7 +106,7 @@ fn frame(first: u8, masked: bool, payload: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_subscriber_that_speaks_or_breaks_a_rule_is_cut_off() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     let mut good = Raw::subscribe(server.address, "start=1");
     let fragments = [frame(0x02, true, b"a"), frame(0x00, true, b"b"), frame(0x80, true, b"c")].concat();
     let endless: Vec<u8> = (0..64).flat_map(|at| frame(if at == 0 { 0x02 } else { 0 }, true, &[7; 100])).collect();
@@ -138,7 +138,7 @@ fn a_subscriber_that_speaks_or_breaks_a_rule_is_cut_off() {
 
 #[test]
 fn pings_are_answered_and_a_flood_of_them_is_cut_off() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     let mut good = Raw::subscribe(server.address, "start=1");
     let mut pinging = Raw::subscribe(server.address, "");
     let mut ping = Vec::new();
@@ -160,7 +160,7 @@ fn pings_are_answered_and_a_flood_of_them_is_cut_off() {
 
 #[test]
 fn a_client_that_reads_nothing_does_not_slow_the_others() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     server.chunk_bytes = 256 << 10;
     let stalled: Vec<Raw> = (0..20).map(|_| Raw::subscribe(server.address, "start=1")).collect();
     let mut good = Raw::subscribe(server.address, "start=1");
@@ -194,7 +194,7 @@ fn descriptors() -> u64 {
 
 #[test]
 fn two_thousand_idle_subscribers_are_borne() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     // Each has two in this process; the rest of the tests need some as well.
     let count = ((descriptors().saturating_sub(600)) / 2).min(2_000) as usize;
     let mut idle: Vec<Raw> = Vec::with_capacity(count);
@@ -220,7 +220,7 @@ fn connections_beyond_the_bound_are_not_taken() {
     let mut small = settings();
     small.audience.gate.subscribers_max = 2;
     small.audience.gate.per_address_max = 2;
-    let Some(mut server) = Fanout::start(small) else { return };
+    let mut server = Fanout::start(small);
     let mut good = Raw::subscribe(server.address, "start=1");
     // Room for 64 others of an address.
     let held: Vec<TcpStream> = (0..80).map(|_| TcpStream::connect(server.address).expect("connects")).collect();

@@ -176,7 +176,7 @@ fn a_length_that_is_only_stated_takes_no_memory() {
 
 #[test]
 fn the_last_sequence_is_streamed_and_the_one_after_it_is_nowhere() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     (SEQUENCE_MAX - 1..=SEQUENCE_MAX).for_each(|sequence| server.ledger(sequence, b"late"));
     server.finish(Outcome::Ended);
     let last = vec![SEQUENCE_MAX - 1, SEQUENCE_MAX];
@@ -207,7 +207,7 @@ fn the_last_sequence_is_streamed_and_the_one_after_it_is_nowhere() {
 
 #[test]
 fn a_request_has_16_kib_at_most() {
-    let Some(server) = Fanout::start(settings()) else { return };
+    let server = Fanout::start(settings());
     let long = request("/stream").replace("Host: h", &format!("Host: h\r\nX: {}", "x".repeat(16 << 10)));
     let answer = String::from_utf8(Wire::send(server.address, long.as_bytes()).rest()).expect("text");
     assert!(answer.starts_with("HTTP/1.1 431 ") || answer.is_empty(), "{answer}");

@@ -39,8 +39,8 @@ fn real_metas_go_through_two_relays_byte_for_byte() {
     let Some(data) = support::data() else { return };
     let server = LedgerServer::start();
     server.publisher().run = ANOTHER.into();
-    let Some(first) = Relay::start(&server.url(), &from(1)) else { return };
-    let Some(second) = Relay::start(&first.server.url(), &from(1)) else { return };
+    let first = Relay::start(&server.url(), &from(1));
+    let second = Relay::start(&first.server.url(), &from(1));
     // Renumbered, because the files are not one history.
     let mut all: Vec<Vec<u8>> = Vec::new();
     for (path, _) in manifest(&data) {
@@ -59,7 +59,7 @@ fn real_metas_go_through_two_relays_byte_for_byte() {
 #[test]
 fn stamps_codecs_and_borders_pass_through() {
     let server = LedgerServer::start();
-    let Some(relay) = Relay::start(&server.url(), &from(3)) else { return };
+    let relay = Relay::start(&server.url(), &from(3));
     wait("connected", || relay.counters.get(RelayCounter::Connected) == 1);
     server.publisher().open(3, &generated_ledger(3));
     // The relay does not wait for the ledger to be whole.
@@ -81,7 +81,7 @@ fn an_upstream_that_starts_again_is_resumed() {
     let mut server = LedgerServer::start();
     let address = server.address;
     server.publisher().ledger(7, &generated_ledger(7));
-    let Some(relay) = Relay::start(&server.url(), &from(7)) else { return };
+    let relay = Relay::start(&server.url(), &from(7));
     wait("passed on", || relay.server.publisher().hub.bounds() == (7, 7));
     server.publisher().open(8, &generated_ledger(8));
     wait("a part is passed on", || relay.server.publisher().hub.open_sequence() == Some(8));
@@ -100,7 +100,7 @@ fn another_run_and_a_gap_are_never_joined_to_stored_ledgers() {
     let mut server = LedgerServer::start();
     let address = server.address;
     server.publisher().ledger(7, &generated_ledger(7));
-    let Some(relay) = Relay::start(&server.url(), &from(7)) else { return };
+    let relay = Relay::start(&server.url(), &from(7));
     wait("passed on", || relay.server.publisher().hub.bounds() == (7, 7));
     server.publisher().open(8, &generated_ledger(8));
     wait("a part is passed on", || relay.server.publisher().hub.open_sequence() == Some(8));
@@ -129,16 +129,16 @@ fn a_relay_continues_its_stored_ledgers_or_deletes_them() {
     // The relay's own run is another one than the upstream's, and ledgers of it are kept.
     server.publisher().run = ANOTHER.into();
     let kept = Told { latest: Some(3), start: 2, ..Told::default() };
-    let Some(relay) = Relay::start(&server.url(), &kept) else { return };
+    let relay = Relay::start(&server.url(), &kept);
     relay.wait_for(&format!("run {ANOTHER}"));
     follow(&relay.server.url(), 2, 5, generated_ledger);
     // The operator asked for a start that the upstream does not have: the relay reports it.
     server.publisher().hub.prune(4);
-    let Some(relay) = Relay::start(&server.url(), &from(2)) else { return };
+    let relay = Relay::start(&server.url(), &from(2));
     relay.wait_for("too far behind: ledger 2 was requested, the server has 4 to 5");
     assert!(relay.server.publisher().said.iter().any(|said| said.starts_with("Failed")));
     // Nothing is kept, and the ledger in flight or the next one is asked for.
-    let Some(relay) = Relay::start(&server.url(), &from(0)) else { return };
+    let relay = Relay::start(&server.url(), &from(0));
     wait("connected", || relay.counters.get(RelayCounter::Connected) == 1);
     server.publisher().ledger(6, &generated_ledger(6));
     wait("passed on", || relay.server.publisher().hub.bounds() == (6, 6));
@@ -147,7 +147,7 @@ fn a_relay_continues_its_stored_ledgers_or_deletes_them() {
 #[test]
 fn a_ledger_with_a_wrong_checksum_ends_the_relay_and_is_not_stored() {
     let server = LedgerServer::start();
-    let Some(relay) = Relay::start(&server.url(), &from(1)) else { return };
+    let relay = Relay::start(&server.url(), &from(1));
     wait("connected", || relay.counters.get(RelayCounter::Connected) == 1);
     server.publisher().ledger(1, &generated_ledger(1));
     wait("passed on", || relay.server.publisher().hub.bounds() == (1, 1));
@@ -181,7 +181,7 @@ fn connections_that_are_cut_anywhere_are_resumed() {
     let server = LedgerServer::start();
     (1..=12).for_each(|sequence| server.publisher().ledger(sequence, &generated_ledger(sequence)));
     server.publisher().cut_after = Some(90_000);
-    let Some(relay) = Relay::start(&server.url(), &from(2)) else { return };
+    let relay = Relay::start(&server.url(), &from(2));
     follow(&relay.server.url(), 2, 12, generated_ledger);
     assert!(relay.counters.get(RelayCounter::Connections) >= 5);
     assert!(relay.server.publisher().said.iter().any(|said| said.starts_with("again")), "a ledger began again");

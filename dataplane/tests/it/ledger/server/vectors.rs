@@ -60,16 +60,16 @@ fn generated_ledgers_have_the_recorded_hashes() {
 }
 
 /// A server that keeps these ledgers.
-fn kept(ledgers: &[(u32, &[u8])]) -> Option<Fanout> {
-    let mut server = Fanout::start(settings())?;
+fn kept(ledgers: &[(u32, &[u8])]) -> Fanout {
+    let mut server = Fanout::start(settings());
     ledgers.iter().for_each(|(sequence, bytes)| server.ledger(*sequence, bytes));
-    server.until_is(FanoutCounter::Latest, u64::from(ledgers.last()?.0));
-    Some(server)
+    server.until_is(FanoutCounter::Latest, u64::from(ledgers.last().expect("a ledger").0));
+    server
 }
 
 #[test]
 fn a_replay_is_this_on_the_wire() {
-    let Some(server) = kept(&[(42, b"abc")]) else { return };
+    let server = kept(&[(42, b"abc")]);
     let (mut wire, head) = Wire::ask(server.address, "/stream?start=42&end=42");
     let expected = format!(
         "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: {ACCEPT}\r\n\
@@ -88,7 +88,7 @@ fn a_replay_is_this_on_the_wire() {
 
 #[test]
 fn chunks_have_the_shortest_frame_headers() {
-    let Some(server) = kept(&[(1, &[1; 114]), (2, &[2; 115])]) else { return };
+    let server = kept(&[(1, &[1; 114]), (2, &[2; 115])]);
     // These chunks are of 16 KiB at most; frames of more than 65,535 bytes are in the limits' tests.
     let (mut wire, _) = Wire::ask(server.address, "/stream?start=1&end=2");
     assert_eq!(wire.bytes(16)[..2], hex("820e"));
@@ -100,7 +100,7 @@ fn chunks_have_the_shortest_frame_headers() {
 
 #[test]
 fn a_live_ledger_is_stamped_and_the_same_ledger_replayed_is_not() {
-    let Some(mut server) = kept(&[(1, b"")]) else { return };
+    let mut server = kept(&[(1, b"")]);
     let (mut wire, _) = Wire::ask(server.address, "/stream");
     server.ledger(2, b"abc");
     server.finish(Outcome::Ended);
@@ -122,7 +122,7 @@ fn a_live_ledger_is_stamped_and_the_same_ledger_replayed_is_not() {
 #[test]
 fn http_answers_are_these() {
     let ledgers: Vec<(u32, &[u8])> = (25..=29).map(|sequence| (sequence, &b"x"[..])).collect();
-    let Some(server) = kept(&ledgers) else { return };
+    let server = kept(&ledgers);
     let answer = |request: &str| {
         let mut wire = Wire::send(server.address, request.as_bytes());
         String::from_utf8(wire.rest()).expect("text")

@@ -39,7 +39,7 @@ fn assert_shared_out(got: &[Vec<Got>], start: u32, end: u32, chunks: u32) {
 #[test]
 fn several_flows_share_each_ledgers_chunks() {
     let directory = tempfile::tempdir().expect("a directory");
-    let Some(mut server) = Fanout::start_keeping(settings(), directory.path(), 100) else { return };
+    let mut server = Fanout::start_keeping(settings(), directory.path(), 100);
     server.chunk_bytes = 4 << 10;
     for sequence in 1..=3 {
         server.ledger(sequence, &ledger_bytes(sequence, 10 * (4 << 10)));
@@ -73,9 +73,7 @@ fn several_flows_share_each_ledgers_chunks() {
 
 #[test]
 fn flows_that_cannot_be_are_refused() {
-    let Some(mut server) = Fanout::start(sluice_settings(|settings| settings.audience.gate.flows_max = 2)) else {
-        return;
-    };
+    let mut server = Fanout::start(sluice_settings(|settings| settings.audience.gate.flows_max = 2));
     server.ledger(1, &ledger_bytes(1, 100));
     let status = |query: &str| {
         let answer = ask(&server, &request(&format!("/stream?{query}")));
@@ -98,7 +96,7 @@ fn flows_that_cannot_be_are_refused() {
 
 #[test]
 fn our_client_takes_several_flows() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     let bytes = |sequence: u32| ledger_bytes(sequence, 200_000);
     (1..=5).for_each(|sequence| server.ledger(sequence, &bytes(sequence)));
     let settings = FollowSettings { flows: 3, retry_for: Some(Duration::ZERO), ..FollowSettings::default() };
@@ -116,10 +114,7 @@ fn a_token_is_asked_for_before_anything_else() {
     let check = |authorization: Option<&str>, token: Option<&str>| {
         authorization == Some("Bearer open sesame") || token == Some("open sesame")
     };
-    let Some(mut server) = Fanout::start_with(settings(), Extra { tokens: Some(Box::new(check)), ..Extra::default() })
-    else {
-        return;
-    };
+    let mut server = Fanout::start_with(settings(), Extra { tokens: Some(Box::new(check)), ..Extra::default() });
     server.ledger(1, &ledger_bytes(1, 100));
     for target in ["/stream", "/stream?start=abc", "/stream?token=wrong"] {
         let answer = ask(&server, &request(target));
@@ -135,7 +130,7 @@ fn a_token_is_asked_for_before_anything_else() {
 #[test]
 fn an_unknown_run_is_not_announced() {
     let extra = Extra { awaits_run: true, ..Extra::default() };
-    let Some(mut server) = Fanout::start_with(settings(), extra) else { return };
+    let mut server = Fanout::start_with(settings(), extra);
     let answer = ask(&server, &request("/stream"));
     assert!(answer.starts_with("HTTP/1.1 503 ") && answer.contains("upstream server has not answered"), "{answer}");
     assert!(ask(&server, b"GET /healthz HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 200 "));
@@ -151,11 +146,10 @@ fn limits_hold_in_all_and_for_each_address() {
     for (all, one, status, counter) in
         [(2, 9, 503, FanoutCounter::RefusedSubscribers), (9, 2, 429, FanoutCounter::RefusedAddress)]
     {
-        let started = Fanout::start(sluice_settings(|settings| {
+        let server = Fanout::start(sluice_settings(|settings| {
             settings.audience.gate.subscribers_max = all;
             settings.audience.gate.per_address_max = one;
         }));
-        let Some(server) = started else { return };
         let first = Raw::subscribe(server.address, "");
         let _second = Raw::subscribe(server.address, "");
         let answer = ask(&server, &request("/stream"));
@@ -173,10 +167,7 @@ fn limits_hold_in_all_and_for_each_address() {
 
 #[test]
 fn the_write_timeout_closes_a_frozen_client_but_not_a_slow_one() {
-    let Some(mut server) = Fanout::start(sluice_settings(|settings| settings.audience.time.write_ns = 2_000 * MILLI))
-    else {
-        return;
-    };
+    let mut server = Fanout::start(sluice_settings(|settings| settings.audience.time.write_ns = 2_000 * MILLI));
     server.chunk_bytes = 256 << 10;
     let bytes = ledger_bytes(1, 24 << 20);
     let frozen = Raw::subscribe(server.address, "start=1");
@@ -205,7 +196,7 @@ fn the_write_timeout_closes_a_frozen_client_but_not_a_slow_one() {
 
 #[test]
 fn a_client_that_closes_its_sending_side_still_gets_the_answer() {
-    let Some(server) = Fanout::start(settings()) else { return };
+    let server = Fanout::start(settings());
     let mut stream = TcpStream::connect(server.address).expect("connects");
     stream.write_all(b"GET /healthz HTTP/1.1\r\n\r\n").expect("writes");
     stream.shutdown(Shutdown::Write).expect("ends its half");
@@ -217,7 +208,7 @@ fn a_client_that_closes_its_sending_side_still_gets_the_answer() {
 
 #[test]
 fn the_source_gets_the_number_of_subscribers() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     assert_eq!((server.load.live_subscribers(), server.load.slowest_bytes_per_second()), (0, None));
     let mut raw = Raw::subscribe(server.address, "start=1");
     server.ledger(1, &ledger_bytes(1, 10_000));

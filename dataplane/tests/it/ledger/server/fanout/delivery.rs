@@ -20,7 +20,7 @@ fn follow(url: &str, start: u32, end: u32, bytes: impl Fn(u32) -> Vec<u8>) -> Ve
 
 #[test]
 fn a_subscriber_gets_each_message_as_it_appears() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     let mut raw = Raw::subscribe(server.address, "start=5");
     assert!(raw.head.contains(&format!("Sluice-Run: {RUN}\r\n")), "{}", raw.head);
     assert!(!raw.head.contains("Sluice-Flows"), "{}", raw.head);
@@ -45,7 +45,7 @@ fn a_subscriber_gets_each_message_as_it_appears() {
 
 #[test]
 fn a_client_that_waits_for_a_ledger_gets_it_live() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     let mut raw = Raw::subscribe(server.address, "start=1");
     server.until_is(FanoutCounter::Subscribers, 1);
     for sequence in 1..=20 {
@@ -64,7 +64,7 @@ fn a_client_that_waits_for_a_ledger_gets_it_live() {
 
 #[test]
 fn many_subscribers_get_the_same_bytes_and_an_encoder_is_waited_for() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     let url = server.url();
     let subscribers: Vec<_> = (0..24)
         .map(|_| {
@@ -111,7 +111,7 @@ fn many_subscribers_get_the_same_bytes_and_an_encoder_is_waited_for() {
 fn a_replay_from_disk_continues_with_live_ledgers_and_after_a_restart() {
     let directory = tempfile::tempdir().expect("a directory");
     let bytes = |sequence: u32| ledger_bytes(sequence, 300_000 + sequence as usize);
-    let Some(mut server) = Fanout::start_keeping(settings(), directory.path(), 1_000) else { return };
+    let mut server = Fanout::start_keeping(settings(), directory.path(), 1_000);
     (1..=30).for_each(|sequence| server.ledger(sequence, &bytes(sequence)));
     server.until(FanoutCounter::Written, 30);
     server.until_is(FanoutCounter::MemoryBytes, 0);
@@ -135,7 +135,7 @@ fn a_replay_from_disk_continues_with_live_ledgers_and_after_a_restart() {
     server.until(FanoutCounter::ReplayReads, 1);
     server.stop(Duration::from_secs(20)).expect("drains");
 
-    let mut server = Fanout::start_keeping(settings(), directory.path(), 1_000).expect("as before");
+    let mut server = Fanout::start_keeping(settings(), directory.path(), 1_000);
     assert_eq!(server.view.run(), run, "the same source continues its run");
     assert!(run.ends_with("; net=0707070707070707"), "{run}");
     let url = server.url();
@@ -148,7 +148,7 @@ fn a_replay_from_disk_continues_with_live_ledgers_and_after_a_restart() {
 #[test]
 fn ledgers_deleted_by_the_retention_are_reported() {
     let directory = tempfile::tempdir().expect("a directory");
-    let Some(mut server) = Fanout::start_keeping(settings(), directory.path(), 5) else { return };
+    let mut server = Fanout::start_keeping(settings(), directory.path(), 5);
     for sequence in 1..=20 {
         server.ledger(sequence, &ledger_bytes(sequence, 20_000));
         server.until(FanoutCounter::Written, u64::from(sequence));
@@ -163,7 +163,7 @@ fn ledgers_deleted_by_the_retention_are_reported() {
 
 #[test]
 fn a_stalled_subscriber_catches_up_and_slows_no_other() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     server.chunk_bytes = 256 << 10;
     let bytes = |sequence: u32| ledger_bytes(sequence, if sequence == 1 { 1_000 } else { 8 << 20 });
     let url = server.url();
@@ -194,7 +194,7 @@ fn a_stalled_subscriber_catches_up_and_slows_no_other() {
 
 #[test]
 fn the_memory_for_unwritten_ledgers_is_bounded() {
-    let Some(mut server) = Fanout::start(sluice_settings(|settings| settings.backlog_bytes = 100_000)) else { return };
+    let mut server = Fanout::start(sluice_settings(|settings| settings.backlog_bytes = 100_000));
     (1..=10).for_each(|sequence| server.ledger(sequence, &ledger_bytes(sequence, 40_000)));
     server.until_is(FanoutCounter::Oldest, 9);
     server.until_is(FanoutCounter::Latest, 10);

@@ -9,7 +9,7 @@ use super::*;
 #[test]
 fn a_drain_finishes_the_live_ledger_and_sends_the_reason() {
     let directory = tempfile::tempdir().expect("a directory");
-    let Some(mut server) = Fanout::start_keeping(settings(), directory.path(), 100) else { return };
+    let mut server = Fanout::start_keeping(settings(), directory.path(), 100);
     let mut inside = Raw::subscribe(server.address, "start=1");
     let mut future = Raw::subscribe(server.address, "start=9");
     let mut silent = TcpStream::connect(server.address).expect("connects");
@@ -31,13 +31,13 @@ fn a_drain_finishes_the_live_ledger_and_sends_the_reason() {
     drop((inside, future));
     stopped.join().expect("the control thread is well").expect("drains");
     assert!(TcpStream::connect(server.address).is_err(), "the server accepts no new client");
-    let server = Fanout::start_keeping(settings(), directory.path(), 100).expect("as before");
+    let server = Fanout::start_keeping(settings(), directory.path(), 100);
     server.until_is(FanoutCounter::Latest, 1);
 }
 
 #[test]
 fn a_drain_is_bounded() {
-    let Some(mut server) = Fanout::start(sluice_settings(|settings| settings.drain_ns = 300 * MILLI)) else { return };
+    let mut server = Fanout::start(sluice_settings(|settings| settings.drain_ns = 300 * MILLI));
     let mut raw = Raw::subscribe(server.address, "start=1");
     server.begin(1);
     assert_eq!(raw.next(), Got::Begin(1, true));
@@ -55,7 +55,7 @@ fn the_end_of_a_source_has_its_closes() {
         (Outcome::Ended, "start=1&end=9", close(1001, "source ended before range complete"), Ok(())),
         (Outcome::Failed, "start=1", close(1011, "source failed"), Err("it gave no reason".to_string())),
     ] {
-        let Some(mut server) = Fanout::start(settings()) else { return };
+        let mut server = Fanout::start(settings());
         let mut raw = Raw::subscribe(server.address, query);
         server.ledger(1, &ledger_bytes(1, 100));
         server.ledger(2, &ledger_bytes(2, 100));
@@ -71,7 +71,7 @@ fn the_end_of_a_source_has_its_closes() {
 
 #[test]
 fn a_ledger_that_begins_again_is_given_from_its_new_beginning() {
-    let Some(mut server) = Fanout::start(settings()) else { return };
+    let mut server = Fanout::start(settings());
     let mut raw = Raw::subscribe(server.address, "start=5");
     let mut late = Raw::subscribe(server.address, "start=0");
     let bytes = ledger_bytes(5, 40_000);
@@ -96,7 +96,7 @@ fn a_ledger_that_begins_again_is_given_from_its_new_beginning() {
 #[test]
 fn a_source_that_does_not_continue_begins_another_run() {
     let directory = tempfile::tempdir().expect("a directory");
-    let Some(mut server) = Fanout::start_keeping(settings(), directory.path(), 100) else { return };
+    let mut server = Fanout::start_keeping(settings(), directory.path(), 100);
     (1..=3).for_each(|sequence| server.ledger(sequence, &ledger_bytes(sequence, 100)));
     let before = server.view.run();
     let mut raw = Raw::subscribe(server.address, "start=1");
@@ -124,14 +124,14 @@ fn a_source_that_does_not_continue_begins_another_run() {
     server.until_is(FanoutCounter::Latest, 60);
     assert_eq!(server.view.run(), upstream);
     server.stop(Duration::from_secs(20)).expect("drains");
-    let server = Fanout::start_keeping(settings(), directory.path(), 100).expect("as before");
+    let server = Fanout::start_keeping(settings(), directory.path(), 100);
     assert_eq!(server.view.run(), upstream);
     server.until_is(FanoutCounter::Oldest, 60);
 }
 
 #[test]
 fn nothing_is_left_of_a_server_that_was_stopped() {
-    let Some(mut server) = Fanout::start(sluice_settings(|settings| settings.drain_ns = 0)) else { return };
+    let mut server = Fanout::start(sluice_settings(|settings| settings.drain_ns = 0));
     let mut raws: Vec<Raw> = (0..10).map(|_| Raw::subscribe(server.address, "")).collect();
     let silent = TcpStream::connect(server.address).expect("connects");
     server.until_is(FanoutCounter::Connections, 11);

@@ -16,9 +16,7 @@ fn certificate(directory: &std::path::Path) -> TlsServer {
 fn a_stream_over_tls_is_the_same() {
     let directory = tempfile::tempdir().expect("a directory");
     let tls = certificate(directory.path());
-    let Some(mut server) = Fanout::start_with(settings(), Extra { tls: Some(tls), ..Extra::default() }) else {
-        return;
-    };
+    let mut server = Fanout::start_with(settings(), Extra { tls: Some(tls), ..Extra::default() });
     server.chunk_bytes = 256 << 10;
     let bytes = |sequence: u32| ledger_bytes(sequence, 3 << 20);
     (1..=3).for_each(|sequence| server.ledger(sequence, &bytes(sequence)));
