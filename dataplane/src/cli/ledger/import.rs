@@ -213,7 +213,7 @@ fn open(args: &Args) -> Result<(Recorder, Opened), Failure> {
         start: 0,
         reset: false,
     };
-    Recorder::open(&settings).map_err(|error| failure(&error.into()))
+    Recorder::open_unlisted(&settings).map_err(|error| failure(&error.into()))
 }
 
 /// Logs damage that was found in the data directory.

@@ -3,11 +3,11 @@
 //! One writer (the source's side) publishes, and every subscriber's state machine reads. No one waits. Each message is
 //! encoded once and shared. A completed ledger stays in memory until it is written to disk ([`LedgerBuffer::stored`]).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use crate::ledger::encode::item::Outcome;
 use crate::ledger::encode::message::Encoded;
+use crate::ledger::paged::Paged;
 use crate::ledger::ranges::Ranges;
 use crate::wire::ledger::{Begin, End, SEQUENCE_MAX};
 
@@ -85,8 +85,7 @@ pub struct LedgerBuffer {
     /// with its timestamps.
     last_end: Option<(u64, usize, Arc<Encoded>)>,
     /// Completed ledgers by their sequence.
-    kept: BTreeMap<u32, LedgerLocation>,
-    ranges: Ranges,
+    kept: Paged<LedgerLocation>,
     /// The ledgers are real: they may have gaps, and only retention deletes them.
     is_real: bool,
     memory_bytes: u64,
@@ -117,23 +116,27 @@ impl LedgerBuffer {
     /// A buffer over the ledgers of an archive. Panics if they are not in order.
     pub fn new(stored: &[StoredLedger]) -> LedgerBuffer {
         assert!(stored.is_sorted_by(|a, b| a.sequence < b.sequence), "a store's ledgers are ascending");
-        let ranges: Ranges = stored.iter().map(|stored| stored.sequence).collect();
-        LedgerBuffer {
-            kept: stored.iter().map(|&stored| (stored.sequence, LedgerLocation::Stored(stored))).collect(),
-            is_real: ranges.gaps().count() > 0,
-            ranges,
-            ..LedgerBuffer::default()
+        LedgerBuffer::of(stored.iter().copied())
+    }
+
+    /// As [`LedgerBuffer::new`], without the memory for a list.
+    pub(crate) fn of(stored: impl Iterator<Item = StoredLedger>) -> LedgerBuffer {
+        let mut kept = Paged::default();
+        for stored in stored {
+            kept.insert(stored.sequence, LedgerLocation::Stored(stored));
         }
+        let is_real = kept.ranges().gaps().next().is_some();
+        LedgerBuffer { kept, is_real, ..LedgerBuffer::default() }
     }
 
     /// The oldest and the latest completed ledger; 0 and 0 without one. Real ledgers may have gaps between the two.
     pub fn bounds(&self) -> (u32, u32) {
-        self.ranges.bounds().unwrap_or_default()
+        self.ranges().bounds().unwrap_or_default()
     }
 
     /// The completed ledgers.
     pub(crate) fn ranges(&self) -> &Ranges {
-        &self.ranges
+        self.kept.ranges()
     }
 
     /// Whether the ledgers are real.
@@ -185,8 +188,8 @@ impl LedgerBuffer {
 
     /// The ledgers that follow belong to another history. All ledgers are deleted, and no subscriber continues.
     pub fn reset(&mut self) {
-        self.kept.clear();
-        (self.ranges, self.is_real) = (Ranges::default(), false);
+        self.kept = Paged::default();
+        self.is_real = false;
         self.memory_bytes = 0;
         self.last_end = None;
         self.flow = None;
@@ -231,18 +234,16 @@ impl LedgerBuffer {
     /// Adds a completed ledger that the archive must write.
     pub(crate) fn insert(&mut self, sequence: u32, replay: Replay) {
         self.remove(sequence);
+        self.unwritten_from = if self.memory_bytes == 0 { sequence } else { self.unwritten_from.min(sequence) };
         self.memory_bytes += held_bytes(&replay);
-        self.unwritten_from = self.unwritten_from.min(sequence);
         self.kept.insert(sequence, LedgerLocation::Memory(replay));
-        self.ranges.insert(sequence, sequence);
     }
 
     /// Takes one ledger out, which may leave a gap.
     pub(crate) fn remove(&mut self, sequence: u32) {
-        if let Some(LedgerLocation::Memory(replay)) = self.kept.remove(&sequence) {
+        if let Some(LedgerLocation::Memory(replay)) = self.kept.remove(sequence) {
             self.memory_bytes -= held_bytes(&replay);
         }
-        self.ranges.remove(sequence);
     }
 
     /// Drops a ledger if it is not written yet.
@@ -257,19 +258,17 @@ impl LedgerBuffer {
     pub fn stored(&mut self, stored: StoredLedger) {
         // A real ledger that was dropped during its write leaves no gap.
         let is_inside = self.is_real && !self.kept.is_empty() && stored.sequence > self.bounds().0;
-        if is_inside || self.kept.contains_key(&stored.sequence) {
-            self.ranges.insert(stored.sequence, stored.sequence);
-            if let Some(LedgerLocation::Memory(replay)) =
+        if (is_inside || self.ranges().contains(stored.sequence))
+            && let Some(LedgerLocation::Memory(replay)) =
                 self.kept.insert(stored.sequence, LedgerLocation::Stored(stored))
-            {
-                self.memory_bytes -= held_bytes(&replay);
-            }
+        {
+            self.memory_bytes -= held_bytes(&replay);
         }
     }
 
     /// Deletes the ledgers before `oldest`.
     pub fn prune(&mut self, oldest: u32) {
-        while let Some(&sequence) = self.kept.keys().next().filter(|&&sequence| sequence < oldest) {
+        while let Some((sequence, _)) = self.ranges().bounds().filter(|&(first, _)| first < oldest) {
             // An unwritten real one was added below the limit of retention. That is no loss.
             if !self.is_real {
                 self.drop_unwritten(sequence);
@@ -282,9 +281,8 @@ impl LedgerBuffer {
     /// a gap; with a generated one all older ones are deleted. The latest one stays.
     pub fn bound_memory(&mut self, bytes_max: u64) {
         while self.memory_bytes > bytes_max {
-            let unwritten =
-                self.kept.range(self.unwritten_from..).find(|(_, kept)| matches!(kept, LedgerLocation::Memory(_)));
-            let unwritten = unwritten.map(|(&sequence, _)| sequence);
+            let is_unwritten = |sequence: &u32| matches!(self.kept(*sequence), Some(LedgerLocation::Memory(_)));
+            let unwritten = self.ranges().up_from(self.unwritten_from).find(is_unwritten);
             self.unwritten_from = unwritten.unwrap_or(0);
             match unwritten.filter(|&sequence| sequence < self.bounds().1) {
                 Some(sequence) if self.is_real => self.drop_unwritten(sequence),
@@ -317,7 +315,7 @@ impl LedgerBuffer {
     /// A completed ledger.
     pub fn kept(&self, sequence: u32) -> Option<&LedgerLocation> {
         // Each live subscriber asks for the ledger after the latest.
-        if sequence > self.ranges.newest().1 { None } else { self.kept.get(&sequence) }
+        if sequence > self.ranges().newest().1 { None } else { self.kept.get(sequence) }
     }
 
     /// The open ledger, or else the one after the latest; `None` before the first one.
@@ -379,7 +377,7 @@ impl LedgerBuffer {
 
     /// The body of `/healthz`: first the fields of remote-core-poc, then those of sluice. It names the newest unbroken range.
     pub fn health(&self, subscribers: usize, run: &str) -> String {
-        let (oldest, latest) = self.ranges.newest();
+        let (oldest, latest) = self.ranges().newest();
         let LedgerBufferCounters { live_abandons, raw_fallbacks, .. } = self.counters;
         // A run is a UUID and hexadecimal digits, which need no escapes.
         format!(

@@ -118,8 +118,13 @@ fn a_stream_a_directory_a_lake_and_the_iterator_give_the_same_events() {
     let after = ids[99].as_str().expect("an id").parse().expect("valid");
     let follower = Follower::new(&url, Range::new(10_049, Some(10_050)).expect("a range"), FollowSettings::default());
     let filters = vec![EventFilter::default().kind("contract").expect("valid")];
+    // The node of the load test had no classic events. A process warns once, and no other test reads events in it.
+    let log = std::sync::Arc::new(File::create(site.path("log")).expect("made"));
+    let _logging = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log).finish());
     let found: Result<Vec<Event>, _> = Events::new(follower.expect("a URL"), filters).after(after).collect();
     assert!(found.expect("no error").iter().map(Event::to_json).eq(expected.lines().skip(100)));
+    let log = fs::read_to_string(site.path("log")).expect("a log");
+    assert_eq!(log.matches("has no classic events").count(), 1, "{log}");
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! JSON-RPC and events, with real ledgers. `cargo xtask stellar` adds the real SDKs.
 
+mod copies;
 mod events;
+mod index;
 mod rpc;
 mod transport;
 

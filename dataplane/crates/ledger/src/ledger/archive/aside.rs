@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
 
-use super::format::Segment;
+use super::index::IndexedSegment;
 use crate::sys::file;
 
 const PREFIX: &str = "aside-";
@@ -14,7 +14,7 @@ const PREFIX: &str = "aside-";
 pub(super) struct Marks(BTreeSet<String>);
 
 /// Another segment can get the same number, but not the time of the first ledger too.
-fn name(segment: &Segment) -> String {
+fn name(segment: &IndexedSegment) -> String {
     let stored_ns = segment.records.first().map_or(0, |first| first.completed_ns);
     format!("{PREFIX}{}-{stored_ns}", segment.header.number)
 }
@@ -33,12 +33,12 @@ impl Marks {
         Ok(Marks(names))
     }
 
-    pub fn has(&self, segment: &Segment) -> bool {
+    pub fn has(&self, segment: &IndexedSegment) -> bool {
         self.0.contains(&name(segment))
     }
 
     /// Leaves a file for each of these segments, and for no other.
-    pub fn replace<'a>(self, directory: &Path, segments: impl Iterator<Item = &'a Segment>) -> io::Result<()> {
+    pub fn replace<'a>(self, directory: &Path, segments: impl Iterator<Item = &'a IndexedSegment>) -> io::Result<()> {
         let wanted: BTreeSet<String> = segments.map(name).collect();
         if wanted == self.0 {
             return Ok(());

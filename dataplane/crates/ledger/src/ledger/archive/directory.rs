@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use super::aside::Marks;
 use super::damage;
+use super::index::IndexedSegment;
 use super::inventory::{self, Damaged, Inventory};
-use crate::ledger::archive::format::{Segment, SegmentBytes, SegmentError};
+use crate::ledger::archive::format::{self, Segment, SegmentBytes, SegmentError};
 use crate::ledger::ranges::Ranges;
 use crate::sys::{clock, file};
 
@@ -71,6 +72,14 @@ pub struct FoundSegment {
     pub bytes: u64,
     /// Its contents.
     pub segment: Segment,
+}
+
+/// As [`FoundSegment`], with an index.
+struct Scanned {
+    path: PathBuf,
+    file: File,
+    bytes: u64,
+    segment: IndexedSegment,
 }
 
 /// An incomplete last record of a segment.
@@ -144,16 +153,26 @@ pub enum OpenMode {
 /// See [`DirectoryError`].
 pub fn open_segments(directory: &Path, mode: OpenMode) -> Result<DirectoryContents, DirectoryError> {
     let mut found = Vec::new();
-    let contents = scan(directory, mode, |segment| found.push(segment))?;
+    let contents = scan(directory, mode, |Scanned { path, file, bytes, segment }| {
+        found.push(FoundSegment { path, file, bytes, segment: segment.into_segment() });
+    })?;
     Ok(DirectoryContents { found, ..contents })
 }
 
+/// The number of ledgers in a directory's sealed segments. Reads only their last bytes, and skips a file after an error.
+#[doc(hidden)]
+pub fn sealed_ledgers(directory: &Path) -> u64 {
+    let count = |entry: fs::DirEntry| {
+        number_of(entry.file_name().to_str()?)?;
+        let file = File::open(entry.path()).ok()?;
+        let bytes = file.metadata().ok()?.len();
+        Some(format::stated_table(&FileBytes { file: &file, bytes }).ok()??.entries)
+    };
+    fs::read_dir(directory).into_iter().flatten().flatten().filter_map(count).sum()
+}
+
 /// Gives `take` one segment after the other. Returns the rest of the contents.
-fn scan(
-    directory: &Path,
-    mode: OpenMode,
-    mut take: impl FnMut(FoundSegment),
-) -> Result<DirectoryContents, DirectoryError> {
+fn scan(directory: &Path, mode: OpenMode, mut take: impl FnMut(Scanned)) -> Result<DirectoryContents, DirectoryError> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(directory).map_err(at(directory))? {
         let name = entry.map_err(at(directory))?.file_name();
@@ -164,8 +183,7 @@ fn scan(
     let mut contents = DirectoryContents { next_number, ..DirectoryContents::default() };
     let mut logged_ns = clock::monotonic_ns();
     for (index, &number) in numbers.iter().enumerate() {
-        open_segment(directory, number, mode, &mut contents)?;
-        contents.found.drain(..).for_each(&mut take);
+        open_segment(directory, number, mode, &mut contents)?.into_iter().for_each(&mut take);
         let now = clock::monotonic_ns();
         if now >= logged_ns + PROGRESS_NS {
             logged_ns = now;
@@ -185,6 +203,11 @@ pub(super) struct SegmentFile {
 }
 
 impl SegmentFile {
+    /// A segment that may still grow. Each read opens it.
+    pub fn named(directory: &Path, number: u64) -> SegmentFile {
+        SegmentFile { path: directory.join(segment_name(number)), held: None, bytes: u64::MAX }
+    }
+
     pub fn file(&self) -> io::Result<Arc<File>> {
         self.held.clone().map_or_else(|| File::open(&self.path).map(Arc::new), Ok)
     }
@@ -192,7 +215,7 @@ impl SegmentFile {
 
 /// A directory's segments and ledgers.
 pub(super) struct Survey {
-    pub segments: Vec<Segment>,
+    pub segments: Vec<IndexedSegment>,
     pub files: BTreeMap<u64, SegmentFile>,
     pub inventory: Inventory,
     /// The ledgers in the files of damage and of loss.
@@ -207,7 +230,7 @@ impl Survey {
     /// Reads a directory. Only its first `held_max` segments stay open.
     pub fn of(directory: &Path, mode: OpenMode, held_max: usize) -> Result<Survey, DirectoryError> {
         let (mut segments, mut files) = (Vec::new(), BTreeMap::new());
-        let contents = scan(directory, mode, |FoundSegment { path, file, bytes, segment }| {
+        let contents = scan(directory, mode, |Scanned { path, file, bytes, segment }| {
             let held = (files.len() < held_max).then(|| Arc::new(file));
             files.insert(segment.header.number, SegmentFile { path, held, bytes });
             segments.push(segment);
@@ -215,7 +238,7 @@ impl Survey {
         let DirectoryContents { torn, unreadable: mut unserved, next_number, .. } = contents;
         let (mut suspects, mut opened) = (damage::load(directory), Ok(()));
         let marks = Marks::load(directory).map_err(at(directory))?;
-        let was_aside = |segment: &Segment| marks.has(segment);
+        let was_aside = |segment: &IndexedSegment| marks.has(segment);
         let mut inventory = Inventory::of(&Vec::from_iter(&segments), &suspects, was_aside, |record| {
             let segment = &files[&record.stored.segment];
             let file = segment.file().map_err(|error| {
@@ -240,13 +263,12 @@ impl Survey {
         }
         let lost = Ranges::from_iter(damage::load_lost(directory));
         if !lost.is_empty() && (inventory.latest.is_some() || inventory.records.is_empty()) {
-            let stored: Ranges = inventory.records.iter().map(|record| record.stored.sequence).collect();
-            inventory.damaged.extend(lost.minus(&stored).iter());
+            inventory.damaged.extend(lost.minus(inventory.records.ranges()).iter());
         }
         suspects.extend(lost.iter());
-        unserved.extend(segments.iter().filter_map(|Segment { header, records, .. }| {
+        unserved.extend(segments.iter().filter_map(|IndexedSegment { header, records, .. }| {
             let why = inventory.set_aside.get(&header.number)?;
-            let ledgers: Ranges = records.iter().map(|record| record.stored.sequence).collect();
+            let ledgers = records.ranges();
             let what = format!("set aside with ledgers {ledgers}: {why}");
             Some(UnreadableFile { path: files.remove(&header.number)?.path, what })
         }));
@@ -259,27 +281,27 @@ fn open_segment(
     number: u64,
     mode: OpenMode,
     contents: &mut DirectoryContents,
-) -> Result<(), DirectoryError> {
+) -> Result<Option<Scanned>, DirectoryError> {
     let path = directory.join(segment_name(number));
     let opened = if mode == OpenMode::Write { file::open_existing(&path) } else { File::open(&path) };
     let file = match opened {
         Ok(file) => file,
         // The server that writes here has deleted it meanwhile.
-        Err(error) if error.kind() == io::ErrorKind::NotFound && mode == OpenMode::Read => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound && mode == OpenMode::Read => return Ok(None),
         Err(error) => return Err(at(&path)(error)),
     };
     let bytes = file.metadata().map_err(at(&path))?.len();
-    let segment = match inventory::open_segment(&FileBytes { file: &file, bytes }) {
+    let segment = match inventory::index_segment(&FileBytes { file: &file, bytes }) {
         Ok(segment) if segment.header.number == number => segment,
         Ok(segment) => {
             let what = format!("its header has the number of segment {}", segment.header.number);
             contents.unreadable.push(UnreadableFile { path, what });
-            return Ok(());
+            return Ok(None);
         }
         Err(source @ SegmentError::Version(_)) => return Err(DirectoryError::Version { path, source }),
         Err(error) => {
             contents.unreadable.push(UnreadableFile { path, what: error.to_string() });
-            return Ok(());
+            return Ok(None);
         }
     };
     if let Some(damage) = segment.damage {
@@ -294,8 +316,7 @@ fn open_segment(
         });
     }
     let bytes = if mode == OpenMode::Write && segment.damage.is_some() { segment.end } else { bytes };
-    contents.found.push(FoundSegment { path, file, bytes, segment });
-    Ok(())
+    Ok(Some(Scanned { path, file, bytes, segment }))
 }
 
 #[cfg(test)]

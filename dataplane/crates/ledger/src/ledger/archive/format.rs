@@ -20,6 +20,8 @@ pub const RECORD_HEADER_BYTES: usize = 80;
 pub const INDEX_ENTRY_BYTES: usize = 12;
 /// Bytes of an entry of a sealed segment's table.
 const TABLE_ENTRY_BYTES: usize = 48;
+/// Entries of a table in one read. A table can have millions.
+const TABLE_READ_ENTRIES: u64 = 1024;
 /// Bytes before the table's entries.
 const TABLE_HEADER_BYTES: usize = 40;
 /// Bytes after the table: where it begins, and a magic.
@@ -381,8 +383,48 @@ pub fn seal(records: &[Record], end: u64) -> Vec<u8> {
     table
 }
 
-/// The records in a sealed segment's table, and where they end; `None` without an intact table.
-fn read_table(bytes: &(impl SegmentBytes + ?Sized), number: u64) -> io::Result<Option<(Vec<Record>, u64)>> {
+/// The place of a sealed segment's table.
+#[derive(Clone, Copy)]
+pub(super) struct Table {
+    /// Where it begins, and the records end.
+    pub at: u64,
+    pub entries: u64,
+}
+
+impl Table {
+    /// Gives `take` the entries' bytes, some entries at a time.
+    fn read(self, bytes: &(impl SegmentBytes + ?Sized), mut take: impl FnMut(&[u8])) -> io::Result<()> {
+        let mut block = Vec::new();
+        for first in (0..self.entries).step_by(TABLE_READ_ENTRIES as usize) {
+            block.resize((self.entries - first).min(TABLE_READ_ENTRIES) as usize * TABLE_ENTRY_BYTES, 0);
+            bytes.read(self.at + TABLE_HEADER_BYTES as u64 + first * TABLE_ENTRY_BYTES as u64, &mut block)?;
+            take(&block);
+        }
+        Ok(())
+    }
+
+    /// Gives `take` the records of segment `number`.
+    pub fn records(
+        self,
+        bytes: &(impl SegmentBytes + ?Sized),
+        number: u64,
+        mut take: impl FnMut(Record),
+    ) -> io::Result<()> {
+        self.read(bytes, |block| {
+            let mut fields = Fields(block);
+            while !fields.0.is_empty() {
+                let sequence = fields.u32();
+                let frames = fields.u32();
+                let [wire_bytes, offset, raw_bytes, xxh64, completed_ns] = [(); 5].map(|()| fields.u64());
+                let stored = StoredLedger { sequence, frames, wire_bytes, segment: number, offset };
+                take(Record { stored, raw_bytes, xxh64, completed_ns: completed_ns as i64 });
+            }
+        })
+    }
+}
+
+/// The table that a segment's last bytes name. It is not checked.
+pub(super) fn stated_table(bytes: &(impl SegmentBytes + ?Sized)) -> io::Result<Option<Table>> {
     let Some(trailer_at) = bytes.len().checked_sub(TRAILER_BYTES as u64) else { return Ok(None) };
     let mut trailer = [0; TRAILER_BYTES];
     bytes.read(trailer_at, &mut trailer)?;
@@ -392,27 +434,33 @@ fn read_table(bytes: &(impl SegmentBytes + ?Sized), number: u64) -> io::Result<O
     let Some(room) = room.filter(|&room| trailer.ends_with(TRAILER_MAGIC) && room <= bytes.len() / 2 + 4096) else {
         return Ok(None);
     };
-    let mut table = vec![0; room as usize];
-    bytes.read(table_at, &mut table)?;
-    let sum = checksum(&[&table[COVERED_AT..]]);
-    let mut fields = Fields(&table[COVERED_AT..]);
-    let (count, end) = (fields.u64(), fields.u64());
-    let entries = (room - TABLE_HEADER_BYTES as u64) / TABLE_ENTRY_BYTES as u64;
-    let whole = room == TABLE_HEADER_BYTES as u64 + entries * TABLE_ENTRY_BYTES as u64;
-    if !table.starts_with(TABLE_MAGIC)
-        || sum != table[CHECKSUM_AT..COVERED_AT]
-        || !whole
-        || (count, end) != (entries, table_at)
-    {
-        return Ok(None);
+    let entry_bytes = room - TABLE_HEADER_BYTES as u64;
+    let table = Table { at: table_at, entries: entry_bytes / TABLE_ENTRY_BYTES as u64 };
+    Ok(entry_bytes.is_multiple_of(TABLE_ENTRY_BYTES as u64).then_some(table))
+}
+
+/// A segment's table, if it has an intact one.
+pub(super) fn intact_table(bytes: &(impl SegmentBytes + ?Sized)) -> io::Result<Option<Table>> {
+    let Some(table) = stated_table(bytes)? else { return Ok(None) };
+    let mut head = [0; TABLE_HEADER_BYTES];
+    bytes.read(table.at, &mut head)?;
+    let mut hash = Xxh3::new();
+    hash.update(&head[COVERED_AT..]);
+    table.read(bytes, |block| hash.update(block))?;
+    let mut fields = Fields(&head[COVERED_AT..]);
+    let is_intact = head.starts_with(TABLE_MAGIC)
+        && hash.digest128().to_le_bytes() == head[CHECKSUM_AT..COVERED_AT]
+        && [fields.u64(), fields.u64()] == [table.entries, table.at];
+    Ok(is_intact.then_some(table))
+}
+
+pub(super) fn read_header(bytes: &(impl SegmentBytes + ?Sized)) -> Result<SegmentHeader, SegmentError> {
+    if bytes.len() < SEGMENT_HEADER_BYTES {
+        return Err(SegmentError::Header);
     }
-    let records = (0..count).map(|_| {
-        let (sequence, frames) = (fields.u32(), fields.u32());
-        let [wire_bytes, offset, raw_bytes, xxh64, completed_ns] = [(); 5].map(|()| fields.u64());
-        let stored = StoredLedger { sequence, frames, wire_bytes, segment: number, offset };
-        Record { stored, raw_bytes, xxh64, completed_ns: completed_ns as i64 }
-    });
-    Ok(Some((records.collect(), end)))
+    let mut header = [0; SEGMENT_HEADER_BYTES as usize];
+    bytes.read(0, &mut header)?;
+    SegmentHeader::decode(&header)
 }
 
 /// Reads a segment's header, and its records up to the first damage.
@@ -420,20 +468,16 @@ fn read_table(bytes: &(impl SegmentBytes + ?Sized), number: u64) -> io::Result<O
 /// # Errors
 /// See [`SegmentError`].
 pub fn open(bytes: &(impl SegmentBytes + ?Sized), depth: ScanMode) -> Result<Segment, SegmentError> {
-    if bytes.len() < SEGMENT_HEADER_BYTES {
-        return Err(SegmentError::Header);
+    let header = read_header(bytes)?;
+    match intact_table(bytes)? {
+        Some(table) if depth == ScanMode::Opening => {
+            let mut records = Vec::with_capacity(table.entries as usize);
+            table.records(bytes, header.number, |record| records.push(record))?;
+            Ok(Segment { header, records, end: table.at, sealed: true, damage: None })
+        }
+        Some(table) => scan(bytes, header, table.at, true),
+        None => scan(bytes, header, bytes.len(), false),
     }
-    let mut header = vec![0; SEGMENT_HEADER_BYTES as usize];
-    bytes.read(0, &mut header)?;
-    let header = SegmentHeader::decode(&header)?;
-    let table = read_table(bytes, header.number)?;
-    let (limit, sealed) = table.as_ref().map_or((bytes.len(), false), |(_, end)| (*end, true));
-    if let Some((records, end)) = table
-        && depth == ScanMode::Opening
-    {
-        return Ok(Segment { header, records, end, sealed: true, damage: None });
-    }
-    scan(bytes, header, limit, sealed)
 }
 
 /// Reads the records up to `limit`, and checks every frame.
@@ -552,10 +596,18 @@ pub struct Bounds {
 
 /// The oldest ledger within the bounds; `None` without ledgers. The latest is always within them.
 pub fn oldest_within(records: &[Record], bounds: &Bounds, now_utc_ns: i64) -> Option<u32> {
+    oldest_of(records.iter().copied(), bounds, now_utc_ns)
+}
+
+/// As [`oldest_within`], for any ascending records.
+pub(super) fn oldest_of(
+    records: impl DoubleEndedIterator<Item = Record>,
+    bounds: &Bounds,
+    now_utc_ns: i64,
+) -> Option<u32> {
     assert!(bounds.ledgers_max >= 1, "at least one ledger is stored");
-    let (latest, _) = records.split_last()?;
     let mut bytes = 0_u64;
-    let stays = |(index, record): &(usize, &Record)| {
+    let stays = |(index, record): &(usize, Record)| {
         bytes = bytes.saturating_add(record.bytes());
         let age_ns = now_utc_ns.saturating_sub(record.completed_ns);
         *index == 0
@@ -563,8 +615,7 @@ pub fn oldest_within(records: &[Record], bounds: &Bounds, now_utc_ns: i64) -> Op
                 && bounds.bytes_max.is_none_or(|most| bytes <= most)
                 && bounds.age_ns_max.is_none_or(|most| age_ns <= most))
     };
-    let oldest = records.iter().rev().enumerate().take_while(stays).last();
-    Some(oldest.map_or(latest.stored.sequence, |(_, record)| record.stored.sequence))
+    records.rev().enumerate().take_while(stays).last().map(|(_, record)| record.stored.sequence)
 }
 
 // Names of earlier releases.

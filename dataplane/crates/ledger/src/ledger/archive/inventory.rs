@@ -10,6 +10,7 @@ use self::join::Joined;
 use super::format::{
     self, RECORD_MAGIC, Record, Run, SEGMENT_HEADER_BYTES, ScanMode, Segment, SegmentBytes, SegmentError,
 };
+use super::index::{Index, IndexedSegment};
 use crate::ledger::meta_stream::PREFIX_BYTES;
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::ranges::Ranges;
@@ -28,8 +29,8 @@ pub(crate) struct Damaged;
 /// The ledgers of a directory.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Inventory {
-    /// The ledgers that can be served, ascending.
-    pub records: Vec<Record>,
+    /// The ledgers that can be served.
+    pub records: Index,
     /// Their run. Of several, the one whose latest ledger closed last.
     pub run: Option<Run>,
     /// The latest ledger, if the ledgers are real.
@@ -46,13 +47,13 @@ impl Inventory {
     /// Takes the inventory of segments, which are in order of their numbers. `link` reads a ledger's header, see [`read_link`].
     /// For the `suspects` it must check the complete ledger.
     pub fn of(
-        segments: &[&Segment],
+        segments: &[&IndexedSegment],
         suspects: &Ranges,
-        was_aside: impl Fn(&Segment) -> bool,
+        was_aside: impl Fn(&IndexedSegment) -> bool,
         mut link: impl FnMut(&Record) -> Result<Option<Link>, Damaged>,
     ) -> Inventory {
         let filled = || segments.iter().copied().filter(|segment| !segment.records.is_empty());
-        let mut by_run: BTreeMap<_, Vec<&Segment>> = BTreeMap::new();
+        let mut by_run: BTreeMap<_, Vec<&IndexedSegment>> = BTreeMap::new();
         for segment in filled() {
             let Run { id, network, epoch, start, source } = &segment.header.run;
             by_run.entry((id, network, epoch, start, source)).or_default().push(segment);
@@ -61,12 +62,13 @@ impl Inventory {
         runs.sort_by_key(|(recency, _)| Reverse(*recency));
         let Some(((Some(_), leading), others)) = runs.split_first() else {
             let run = filled().next_back().map(|newest| newest.header.run.clone());
-            return Inventory { records: format::serveable(filled()), run, ..Inventory::default() };
+            return Inventory { records: latest_unbroken(filled()), run, ..Inventory::default() };
         };
         let mut inventory = Inventory { run: Some(leading[0].header.run.clone()), ..Inventory::default() };
         if !others.is_empty() {
-            let mut joined = Joined::new(leading, |record| link(record).ok().flatten());
-            let not_real = |segment: &&Segment| (segment.header.number, "they are generated or damaged".to_string());
+            let mut joined = Joined::new(leading, |record| link(&record).ok().flatten());
+            let not_real =
+                |segment: &&IndexedSegment| (segment.header.number, "they are generated or damaged".to_string());
             for (recency, run) in others {
                 let outside =
                     if recency.is_some() { joined.join(run, &was_aside) } else { run.iter().map(not_real).collect() };
@@ -82,25 +84,24 @@ impl Inventory {
     /// Takes the newest copy of each ledger that is not known to be damaged.
     fn choose_copies(
         &mut self,
-        segments: &[&Segment],
+        segments: &[&IndexedSegment],
         suspects: &Ranges,
         mut link: impl FnMut(&Record) -> Result<Option<Link>, Damaged>,
     ) {
-        for copies in newest_first(segments).chunk_by(|a, b| a.stored.sequence == b.stored.sequence) {
-            let sequence = copies[0].stored.sequence;
-            let is_trusted = self.latest.is_some() && !suspects.contains(sequence);
-            let good = copies
-                .iter()
-                .position(|copy| is_trusted || link(copy).map(|link| self.latest = self.latest.or(link)).is_ok());
+        segments.iter().for_each(|segment| self.records.add(&segment.records));
+        for sequence in self.records.ranges().clone().sequences().rev() {
+            if self.latest.is_some() && !suspects.contains(sequence) {
+                continue;
+            }
+            let copies: Vec<Record> = copies(segments, sequence).collect();
+            let good = copies.iter().position(|copy| link(copy).map(|link| self.latest = self.latest.or(link)).is_ok());
             match good {
-                Some(index) => self.records.push(*copies[index]),
-                None => self.lost.push(*copies[0]),
+                Some(0) => continue,
+                Some(older) => self.records.insert(copies[older]),
+                None => self.lost.extend(self.records.remove(sequence)),
             }
-            if good != Some(0) {
-                self.damaged.insert(sequence, sequence);
-            }
+            self.damaged.insert(sequence, sequence);
         }
-        self.records.reverse();
         // Damage before the oldest ledger of an unsealed segment leaves neither a record nor a gap.
         if let Some(oldest) = self.records.first().map(|oldest| oldest.stored)
             && oldest.offset > SEGMENT_HEADER_BYTES
@@ -110,16 +111,35 @@ impl Inventory {
     }
 }
 
-/// The records of segments by falling sequence. Of two copies the later one is first: it may have replaced a damaged one.
-fn newest_first<'a>(segments: &[&'a Segment]) -> Vec<&'a Record> {
-    let mut records: Vec<&Record> = segments.iter().flat_map(|segment| &segment.records).collect();
-    records.sort_by_key(|record| Reverse((record.stored.sequence, record.stored.segment)));
-    records
+/// The records of one ledger. The latest copy is first: it may have replaced a damaged one.
+fn copies(segments: &[&IndexedSegment], sequence: u32) -> impl Iterator<Item = Record> {
+    segments.iter().rev().filter_map(move |segment| segment.records.get(sequence))
+}
+
+/// As [`format::serveable`], with shared pages.
+pub(crate) fn latest_unbroken<'a>(segments: impl IntoIterator<Item = &'a IndexedSegment>) -> Index {
+    let mut kept = Index::default();
+    let mut run = None;
+    for segment in segments {
+        for (first, last) in segment.records.ranges().iter() {
+            if kept.ranges().newest().1.checked_add(1) != Some(first) || run != Some(&segment.header.run) {
+                kept = Index::default();
+            }
+            kept.add(&segment.records.within(first, last));
+            run = Some(&segment.header.run);
+        }
+    }
+    kept
 }
 
 /// When the latest readable ledger of a run closed, and when it was stored. `None` if that ledger is not real.
-fn recency(run: &[&Segment], mut link: impl FnMut(&Record) -> Result<Option<Link>, Damaged>) -> Option<(u64, i64)> {
-    let (latest, record) = newest_first(run).into_iter().find_map(|record| Some((link(record).ok()?, record)))?;
+fn recency(
+    run: &[&IndexedSegment],
+    mut link: impl FnMut(&Record) -> Result<Option<Link>, Damaged>,
+) -> Option<(u64, i64)> {
+    let ledgers: Ranges = run.iter().flat_map(|segment| segment.records.ranges().iter()).collect();
+    let mut newest_first = ledgers.sequences().rev().flat_map(|sequence| copies(run, sequence));
+    let (latest, record) = newest_first.find_map(|record| Some((link(&record).ok()?, record)))?;
     Some((latest?.close_time, record.completed_ns))
 }
 
@@ -177,6 +197,16 @@ pub(crate) fn message_of(frame: &[u8]) -> Option<&[u8]> {
         frame.len().checked_sub(header).is_some_and(|bytes| websocket::binary_header_bytes(bytes) == header)
     })?;
     Some(&frame[header..])
+}
+
+/// As [`open_segment`]. The table of a sealed segment is never in memory as a whole.
+pub(super) fn index_segment(bytes: &(impl SegmentBytes + ?Sized)) -> Result<IndexedSegment, SegmentError> {
+    let header = format::read_header(bytes)?;
+    let Some(table) = format::intact_table(bytes)? else { return open_segment(bytes).map(IndexedSegment::of) };
+    let mut records = Index::default();
+    table.records(bytes, header.number, |record| records.insert(record))?;
+    records.shrink();
+    Ok(IndexedSegment { header, records, end: table.at, sealed: true, damage: None })
 }
 
 /// As [`format::open`]. But damage in an unsealed segment does not end it, if complete real ledgers follow.

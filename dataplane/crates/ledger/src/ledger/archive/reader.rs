@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use super::directory::{DirectoryError, FileBytes, IncompleteRecord, OpenMode, SegmentFile, Survey, UnreadableFile};
+use super::index::Index;
 use super::inventory::{self, Inventory};
 use crate::ledger::archive::format;
 use crate::ledger::archive::format::{FrameCheck, Record, Run};
@@ -52,12 +54,10 @@ pub enum ReadError {
 /// A directory's ledgers. Real ledgers may have gaps between them.
 pub struct Reader {
     segments: BTreeMap<u64, SegmentFile>,
-    /// A refresh keeps as many segments open.
-    #[cfg(feature = "cli")]
-    held_max: usize,
     damaged: Ranges,
-    records: Vec<Record>,
-    ranges: Ranges,
+    records: Index,
+    /// The same records, from the first call of [`Reader::record`] on.
+    listed: OnceLock<Vec<Record>>,
     latest: Option<Link>,
     run: Option<Run>,
     torn: Vec<IncompleteRecord>,
@@ -83,26 +83,34 @@ impl Reader {
     fn holding(directory: &Path, held_max: usize) -> Result<Reader, DirectoryError> {
         let Survey { files, inventory, torn, unserved, .. } = Survey::of(directory, OpenMode::Read, held_max)?;
         let Inventory { mut records, run, latest, damaged, lost, .. } = inventory;
-        let mut ranges: Ranges = records.iter().map(|record| record.stored.sequence).collect();
-        let damaged = damaged.minus(&ranges);
+        let damaged = damaged.minus(records.ranges());
         // A read of a damaged ledger names the damage. Without its record, an export could end early and report nothing.
-        ranges.extend(lost.iter().map(|record| (record.stored.sequence, record.stored.sequence)));
-        records.extend(lost);
-        records.sort_by_key(|record| record.stored.sequence);
-        Ok(Reader {
-            segments: files,
-            #[cfg(feature = "cli")]
-            held_max,
-            damaged,
+        lost.into_iter().rev().for_each(|record| records.insert(record));
+        Ok(Reader { damaged, run, torn, unreadable: unserved, ..Reader::new(files, records, latest) })
+    }
+
+    /// A reader of records that the directory's writer knows. Each read opens its segment.
+    pub(super) fn of_index(directory: &Path, records: Index, latest: Option<Link>) -> Reader {
+        let mut segments = BTreeMap::new();
+        for number in records.iter().map(|record| record.stored.segment) {
+            segments.entry(number).or_insert_with(|| SegmentFile::named(directory, number));
+        }
+        Reader::new(segments, records, latest)
+    }
+
+    fn new(segments: BTreeMap<u64, SegmentFile>, records: Index, latest: Option<Link>) -> Reader {
+        Reader {
+            segments,
+            damaged: Ranges::default(),
             records,
-            ranges,
+            listed: OnceLock::new(),
             latest,
-            run,
-            torn,
-            unreadable: unserved,
+            run: None,
+            torn: Vec::new(),
+            unreadable: Vec::new(),
             assembler: None,
             frames: Vec::new(),
-        })
+        }
     }
 
     /// The ledgers that are known to be damaged.
@@ -111,20 +119,20 @@ impl Reader {
         &self.damaged
     }
 
-    /// The records of all ledgers, ascending.
-    pub(crate) fn records(&self) -> &[Record] {
+    /// The records of all ledgers.
+    pub(crate) fn records(&self) -> &Index {
         &self.records
     }
 
     /// The first and the last ledger of the newest unbroken range; 0 and 0 without any.
     pub fn bounds(&self) -> (u32, u32) {
-        self.ranges.newest()
+        self.ranges().newest()
     }
 
     /// All ledgers. [`Reader::record`] and [`Reader::read`] take any of them.
     #[doc(hidden)]
     pub fn ranges(&self) -> &Ranges {
-        &self.ranges
+        self.records.ranges()
     }
 
     /// The header of the latest ledger, if the ledgers are real.
@@ -134,9 +142,9 @@ impl Reader {
 
     /// A ledger's header, without reading all of the ledger. `None`: it is not stored, not real, or damaged.
     pub(crate) fn link(&self, sequence: u32) -> Option<Link> {
-        let record = self.record(sequence)?;
+        let record = self.find(sequence)?;
         let open = self.segments.get(&record.stored.segment)?;
-        inventory::read_link(&FileBytes { file: &*open.file().ok()?, bytes: open.bytes }, record).ok()?
+        inventory::read_link(&FileBytes { file: &*open.file().ok()?, bytes: open.bytes }, &record).ok()?
     }
 
     /// The run of the ledgers.
@@ -156,8 +164,14 @@ impl Reader {
 
     /// A ledger's record, without reading the ledger.
     pub fn record(&self, sequence: u32) -> Option<&Record> {
-        let index = self.records.binary_search_by_key(&sequence, |record| record.stored.sequence).ok()?;
-        self.records.get(index)
+        let listed = self.listed.get_or_init(|| self.records.iter().collect());
+        listed.get(listed.binary_search_by_key(&sequence, |record| record.stored.sequence).ok()?)
+    }
+
+    /// As [`Reader::record`], without the memory for a list of all records.
+    #[doc(hidden)]
+    pub fn find(&self, sequence: u32) -> Option<Record> {
+        self.records.get(sequence)
     }
 
     /// Reads a ledger, and checks every frame and the complete ledger. Reading in order is fastest.
@@ -166,7 +180,7 @@ impl Reader {
     /// See [`ReadError`].
     pub fn read(&mut self, sequence: u32) -> Result<Ledger<'_>, ReadError> {
         let (oldest, latest) = self.bounds();
-        let record = *self.record(sequence).ok_or(ReadError::NotKept { sequence, oldest, latest })?;
+        let record = self.find(sequence).ok_or(ReadError::NotKept { sequence, oldest, latest })?;
         if let Err(what) = self.assemble(&record)? {
             self.assembler = None;
             let stored = record.stored;

@@ -5,16 +5,18 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use std::str::FromStr;
+use std::sync::Once;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use stellar_xdr::{
-    ContractEvent, ContractEventBody, ContractEventType, ContractId, Hash, LedgerCloseMeta, Limits, ScVal,
-    TransactionEventStage, TransactionMeta, TransactionResultPair, TransactionResultResult, WriteXdr,
+    ContractEvent, ContractEventBody, ContractEventType, ContractId, Hash, Limits, ScVal, TransactionEventStage,
+    TransactionMeta, TransactionResultPair, TransactionResultResult, WriteXdr,
 };
 
 use super::EventError;
 use crate::ledger::meta_stream::check_xdr::{self, XdrError};
+use crate::ledger::meta_stream::emitted::{Emitted, without_classic_events};
 
 /// The transaction of the events after all transactions, and the operation of the events after one (`toid` in the Go SDK).
 const TRANSACTION_MAX: u32 = (1 << 20) - 1;
@@ -91,6 +93,8 @@ pub struct Event {
 impl Event {
     /// All events of a `LedgerCloseMeta`, in the order of their ids.
     ///
+    /// A process gets one warning if a node wrote its ledgers without `EMIT_CLASSIC_EVENTS`: in its log, or else on standard error.
+    ///
     /// # Errors
     /// The bytes cannot be decoded, or are another ledger than `sequence`.
     pub fn of_ledger(sequence: u32, ledger: &[u8]) -> Result<Vec<Event>, EventError> {
@@ -155,34 +159,30 @@ fn push_value(line: &mut String, xdr: &[u8], is_readable: bool) {
 }
 
 pub(super) fn of_ledger(sequence: u32, ledger: &[u8]) -> Result<Vec<Event>, XdrError> {
-    let found = check_xdr::decoded(ledger, |meta| {
-        let header = &check_xdr::history_entry(meta).header;
-        if header.ledger_seq != sequence {
-            return Err(XdrError::Sequence { sequence, found: header.ledger_seq });
+    static WARNING: Once = Once::new();
+    let (events, emitted) = check_xdr::read_meta(sequence, ledger, |meta| {
+        let close_time = check_xdr::history_entry(meta).header.scp_value.close_time.0;
+        let mut found = Found { sequence, close_time, ..Found::default() };
+        for (position, (result, meta)) in (1..).zip(check_xdr::transactions(meta)) {
+            found.add_transaction(position, result, meta);
         }
-        let mut found = Found { sequence, close_time: header.scp_value.close_time.0, ..Found::default() };
-        (1..)
-            .zip(transactions(meta))
-            .for_each(|(position, (result, meta))| found.add_transaction(position, result, meta));
         found.events.sort_by_key(|event| event.id);
-        Ok(found.events)
-    });
-    found.map_err(|error| check_xdr::refusal(sequence, ledger, &error))?
+        (found.events, Emitted::of_meta(meta))
+    })?;
+    if emitted.lacks_classic {
+        WARNING.call_once(|| warn(&without_classic_events(sequence)));
+    }
+    Ok(events)
 }
 
-/// The transactions in the order in which they were applied.
-fn transactions(meta: &LedgerCloseMeta) -> Vec<(&TransactionResultPair, &TransactionMeta)> {
-    match meta {
-        LedgerCloseMeta::V0(meta) => {
-            meta.tx_processing.iter().map(|one| (&one.result, &one.tx_apply_processing)).collect()
-        }
-        LedgerCloseMeta::V1(meta) => {
-            meta.tx_processing.iter().map(|one| (&one.result, &one.tx_apply_processing)).collect()
-        }
-        LedgerCloseMeta::V2(meta) => {
-            meta.tx_processing.iter().map(|one| (&one.result, &one.tx_apply_processing)).collect()
-        }
+/// A program without a log must learn of missing events too.
+fn warn(text: &str) {
+    #[cfg(feature = "ledger")]
+    if crate::log::has_subscriber() {
+        crate::log::warn!("{text}");
+        return;
     }
+    let _ = std::io::Write::write_all(&mut std::io::stderr(), format!("sluice: warning: {text}\n").as_bytes());
 }
 
 /// The events of a ledger so far.

@@ -1,4 +1,4 @@
-//! The contract events of ledgers, as `getEvents` of stellar-rpc returns them. The client decodes them: no server looks into a ledger.
+//! The contract events of ledgers, as `getEvents` of stellar-rpc returns them. The client decodes them.
 
 use super::client::follow::{FollowError, Follower, Notice};
 use super::meta_stream::check_xdr::XdrError;
@@ -27,6 +27,7 @@ pub enum EventError {
 /// The events of a stream, in the order of their ids. The iterator blocks until the next ledger comes, and ends after an error.
 ///
 /// Store the id of each event together with its result. After a restart, [`Events::after`] continues with the next event.
+/// It warns of ledgers without classic events, as [`Event::of_ledger`] does.
 ///
 /// ```no_run
 /// # use sluice_ledger as sluice;

@@ -2,19 +2,15 @@
 //!
 //! No file stays open between two reads. So a deleted segment frees its space at once.
 
-use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use crate::ledger::archive::format::Record;
 use crate::ledger::archive::history::History;
-use crate::ledger::archive::{DirectoryError, ReadError, Reader, Watch};
+use crate::ledger::archive::{ReadError, Reader};
 use crate::ledger::meta_stream::chain::Link;
 use crate::ledger::meta_stream::header::{self, HASH_BYTES};
 use crate::ledger::ranges::Ranges;
-use crate::sys::clock;
 
-/// After a look at the directory, the next one waits this many times as long as it took.
-const PAUSE_FACTOR: i64 = 4;
 /// Most ledgers at the ends of the newest range that one call finds to be damaged.
 const DAMAGED_MAX: usize = 64;
 
@@ -71,57 +67,8 @@ impl View {
 
 pub(super) struct LedgerCache {
     history: History,
-    state: Mutex<State>,
-}
-
-struct State {
-    reader: Reader,
-    watch: Watch,
-    /// The next look at the directory is not before this time, monotonic ns.
-    next_look_ns: i64,
     /// The heads of the last view.
-    ends: Vec<(Record, Head)>,
-}
-
-impl LedgerCache {
-    pub(super) fn new(directory: &Path, history: History) -> LedgerCache {
-        let watch = Watch::new(directory);
-        let state = Mutex::new(State { reader: Reader::empty(), watch, next_look_ns: 0, ends: Vec::new() });
-        LedgerCache { history, state }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// `None` without real ledgers.
-    pub(super) fn view(&self) -> Result<Option<View>, String> {
-        let mut state = self.state();
-        let mut unread = Ranges::default();
-        for _ in 0..DAMAGED_MAX {
-            state.refresh().map_err(|error| logged("the stored ledgers cannot be read", &error))?;
-            let ranges = state.ranges(&self.history).minus(&unread);
-            let is_real = state.reader.latest().is_some();
-            let Some((first, last)) = ranges.iter().next_back().filter(|_| is_real) else { return Ok(None) };
-            let (oldest, latest) = (state.head(first, &self.history)?, state.head(last, &self.history)?);
-            unread.extend(oldest.is_none().then_some((first, first)));
-            unread.extend(latest.is_none().then_some((last, last)));
-            if let (Some(oldest), Some(latest)) = (oldest, latest) {
-                state.ends = vec![oldest, latest];
-                let network = state.reader.run().map_or([0; 8], |run| run.network);
-                return Ok(Some(View { ranges, oldest: oldest.1, latest: latest.1, network }));
-            }
-        }
-        Err("the stored ledgers are damaged".into())
-    }
-
-    /// At most `limit` ledgers from `start` on, up to the next gap.
-    pub(super) fn page(&self, start: u32, limit: u32) -> Page<'_> {
-        let state = self.state();
-        let wanted = state.ranges(&self.history).within(start, start.saturating_add(limit - 1));
-        let last = wanted.iter().next().filter(|range| range.0 == start).map_or(start, |range| range.1);
-        Page { cache: self, reader: state.reader.excerpt(start, last), last }
-    }
+    ends: Mutex<Vec<(Record, Head)>>,
 }
 
 /// Logs the cause, which names files of this host. Returns the text for the client.
@@ -130,35 +77,61 @@ fn logged(what: &str, cause: &dyn std::fmt::Display) -> String {
     format!("{what}: see the server's log")
 }
 
-impl State {
-    fn refresh(&mut self) -> Result<(), DirectoryError> {
-        let begun = clock::monotonic_ns();
-        if begun < self.next_look_ns {
-            return Ok(());
+impl LedgerCache {
+    pub(super) fn new(history: History) -> LedgerCache {
+        LedgerCache { history, ends: Mutex::default() }
+    }
+
+    /// `None` without real ledgers.
+    pub(super) fn view(&self) -> Result<Option<View>, String> {
+        let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unread = Ranges::default();
+        for _ in 0..DAMAGED_MAX {
+            let ranges = self.ranges().minus(&unread);
+            let is_real = self.history.latest().is_some();
+            let Some((first, last)) = ranges.iter().next_back().filter(|_| is_real) else { return Ok(None) };
+            let oldest = self.head(first, &ends, &mut unread)?;
+            let latest = self.head(last, &ends, &mut unread)?;
+            if let (Some(oldest), Some(latest)) = (oldest, latest) {
+                *ends = vec![oldest, latest];
+                let network = self.history.written_network();
+                return Ok(Some(View { ranges, oldest: oldest.1, latest: latest.1, network }));
+            }
         }
-        let refreshed = self.watch.refresh(&mut self.reader);
-        let now = clock::monotonic_ns();
-        self.next_look_ns = if refreshed.is_ok() { now + PAUSE_FACTOR * (now - begun) } else { 0 };
-        refreshed.map(drop)
+        Err("the stored ledgers are damaged".into())
     }
 
-    fn ranges(&self, history: &History) -> Ranges {
-        let on_disk = self.reader.ranges();
-        on_disk.minus(&on_disk.minus(&history.ranges()))
+    /// At most `limit` ledgers from `start` on, up to the next gap.
+    pub(super) fn page(&self, start: u32, limit: u32) -> Page<'_> {
+        let wanted = self.ranges().within(start, start.saturating_add(limit - 1));
+        let last = wanted.iter().next().filter(|range| range.0 == start).map_or(start, |range| range.1);
+        Page { cache: self, reader: self.history.reader(start, last), last }
     }
 
-    /// `None`: the ledger is damaged, or its segment was just deleted. The next view does not have it.
-    fn head(&mut self, sequence: u32, history: &History) -> Result<Option<(Record, Head)>, String> {
-        let Some(&record) = self.reader.record(sequence) else { return Ok(None) };
-        if let Some(&known) = self.ends.iter().find(|(known, _)| *known == record) {
+    fn ranges(&self) -> Ranges {
+        let on_disk = self.history.written();
+        on_disk.minus(&on_disk.minus(&self.history.ranges()))
+    }
+
+    /// `None`: the ledger is damaged, or its segment was just deleted. It is added to `unread` then.
+    fn head(
+        &self,
+        sequence: u32,
+        ends: &[(Record, Head)],
+        unread: &mut Ranges,
+    ) -> Result<Option<(Record, Head)>, String> {
+        let mut reader = self.history.reader(sequence, sequence);
+        let Some(record) = reader.find(sequence) else { return Ok(None) };
+        if let Some(&known) = ends.iter().find(|(known, _)| *known == record) {
             return Ok(Some(known));
         }
-        let read =
-            self.reader.excerpt(sequence, sequence).read(sequence).map(|ledger| Head::of(sequence, ledger.bytes));
-        match read {
+        match reader.read(sequence).map(|ledger| Head::of(sequence, ledger.bytes)) {
             Ok(Some(head)) => Ok(Some((record, head))),
-            failed => match self.unread(record, failed.err(), history) {
-                (_, true) => Ok(None),
+            failed => match self.unread(record, failed.err()) {
+                (_, true) => {
+                    unread.insert(sequence, sequence);
+                    Ok(None)
+                }
                 (what, false) => Err(what),
             },
         }
@@ -166,17 +139,16 @@ impl State {
 
     /// Notes why a ledger cannot be served; `None`: it has no valid header. Returns the text for the client, and whether the
     /// ledger now counts as missing.
-    fn unread(&mut self, record: Record, error: Option<ReadError>, history: &History) -> (String, bool) {
+    fn unread(&self, record: Record, error: Option<ReadError>) -> (String, bool) {
         let sequence = record.stored.sequence;
-        // The directory may have a new copy, or none.
-        self.next_look_ns = 0;
         match error {
             Some(ReadError::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => {
-                history.report_damage(record.stored, error.to_string());
+                self.history.hide_segment(record.stored);
+                self.history.report_damage(record.stored, error.to_string());
                 ("retention has deleted it".into(), true)
             }
             Some(ReadError::Damaged { what, .. }) => {
-                history.report_damage(record.stored, what);
+                self.history.report_damage(record.stored, what);
                 ("a stored ledger is damaged, and counts as missing: see the server's log".into(), true)
             }
             Some(error) => (logged("a segment cannot be read", &error), false),
@@ -199,11 +171,11 @@ impl Page<'_> {
 
     /// The size of its largest ledger, from `first` on.
     pub(super) fn largest_bytes(&self, first: u32) -> u64 {
-        (first..=self.last).filter_map(|sequence| Some(self.reader.record(sequence)?.raw_bytes)).max().unwrap_or(0)
+        (first..=self.last).filter_map(|sequence| Some(self.reader.find(sequence)?.raw_bytes)).max().unwrap_or(0)
     }
 
     pub(super) fn read(&mut self, sequence: u32) -> Result<Stored<'_>, String> {
-        let record = *self.reader.record(sequence).ok_or("retention has deleted it")?;
+        let record = self.reader.find(sequence).ok_or("retention has deleted it")?;
         let error = match self.reader.read(sequence) {
             Ok(ledger) => match Head::of(sequence, ledger.bytes) {
                 Some(head) => return Ok(Stored { head, bytes: ledger.bytes }),
@@ -211,6 +183,6 @@ impl Page<'_> {
             },
             Err(error) => Some(error),
         };
-        Err(self.cache.state().unread(record, error, &self.cache.history).0)
+        Err(self.cache.unread(record, error).0)
     }
 }

@@ -125,7 +125,7 @@ impl RpcServer {
         let address = listener.local_addr().map_err(unbound)?;
         let clients_max = config.rpc.clients_max as usize;
         let methods = Methods {
-            cache: LedgerCache::new(archive.directory(), archive.history().clone()),
+            cache: LedgerCache::new(archive.history().clone()),
             passphrase,
             bounds: reload.bounds.clone(),
             latency_max: config.rpc.latency_max(!config.serves_only_stored_ledgers()),

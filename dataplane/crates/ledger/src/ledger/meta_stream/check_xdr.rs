@@ -2,7 +2,9 @@
 
 use std::thread;
 
-use stellar_xdr::{Error, LedgerCloseMeta, LedgerHeaderHistoryEntry, Limits, ReadXdr};
+use stellar_xdr::{
+    Error, LedgerCloseMeta, LedgerHeaderHistoryEntry, Limits, ReadXdr, TransactionMeta, TransactionResultPair,
+};
 
 use super::newer::{self, NEWER};
 
@@ -57,11 +59,20 @@ pub enum XdrError {
 /// # Errors
 /// See [`XdrError`]. [`XdrError::Newer`] does not mean that the ledger is wrong.
 pub fn check(sequence: u32, ledger: &[u8]) -> Result<(), XdrError> {
-    match decoded(ledger, |meta| history_entry(meta).header.ledger_seq) {
-        Ok(found) if found == sequence => Ok(()),
-        Ok(found) => Err(XdrError::Sequence { sequence, found }),
-        Err(error) => Err(refusal(sequence, ledger, &error)),
-    }
+    read_meta(sequence, ledger, |_| ())
+}
+
+/// As [`check`], and calls `read` with the meta.
+pub(crate) fn read_meta<T: Send>(
+    sequence: u32,
+    ledger: &[u8],
+    read: impl FnOnce(&LedgerCloseMeta) -> T + Send,
+) -> Result<T, XdrError> {
+    let checked = decoded(ledger, |meta: &LedgerCloseMeta| match history_entry(meta).header.ledger_seq {
+        found if found == sequence => Ok(read(meta)),
+        found => Err(XdrError::Sequence { sequence, found }),
+    });
+    checked.map_err(|error| refusal(sequence, ledger, &error))?
 }
 
 /// What an error of the decoder means for this ledger.
@@ -95,6 +106,21 @@ pub(crate) fn history_entry(meta: &LedgerCloseMeta) -> &LedgerHeaderHistoryEntry
         LedgerCloseMeta::V0(meta) => &meta.ledger_header,
         LedgerCloseMeta::V1(meta) => &meta.ledger_header,
         LedgerCloseMeta::V2(meta) => &meta.ledger_header,
+    }
+}
+
+/// The transactions in the order in which they were applied.
+pub(crate) fn transactions(meta: &LedgerCloseMeta) -> Vec<(&TransactionResultPair, &TransactionMeta)> {
+    match meta {
+        LedgerCloseMeta::V0(meta) => {
+            meta.tx_processing.iter().map(|one| (&one.result, &one.tx_apply_processing)).collect()
+        }
+        LedgerCloseMeta::V1(meta) => {
+            meta.tx_processing.iter().map(|one| (&one.result, &one.tx_apply_processing)).collect()
+        }
+        LedgerCloseMeta::V2(meta) => {
+            meta.tx_processing.iter().map(|one| (&one.result, &one.tx_apply_processing)).collect()
+        }
     }
 }
 

@@ -9,6 +9,8 @@
 pub mod chain;
 #[cfg(feature = "check-xdr")]
 pub mod check_xdr;
+pub(crate) mod copies;
+pub(crate) mod emitted;
 pub mod header;
 pub mod newer;
 #[cfg(feature = "ledger")]

@@ -123,10 +123,20 @@ impl FanoutWorker {
     /// A worker that is not started.
     pub fn new(mut parts: FanoutParts) -> FanoutWorker {
         let (archive, stored) = parts.archive.take().unzip();
+        FanoutWorker::with(parts, archive, LedgerBuffer::new(&stored.unwrap_or_default()))
+    }
+
+    /// As [`FanoutWorker::new`], with all ledgers of this archive. It needs no list of them.
+    pub(crate) fn of_archive(archive: Archive, parts: FanoutParts) -> FanoutWorker {
+        let ledgers = LedgerBuffer::of(archive.stored());
+        FanoutWorker::with(parts, Some(archive), ledgers)
+    }
+
+    fn with(mut parts: FanoutParts, archive: Option<Archive>, mut ledgers: LedgerBuffer) -> FanoutWorker {
+        assert!(parts.archive.is_none(), "a worker has one archive");
         if let Some(archive) = &archive {
             parts.run = archive.run().to_string();
         }
-        let mut ledgers = LedgerBuffer::new(&stored.unwrap_or_default());
         let in_memory = || History::new(Path::new(""), Ranges::default(), None);
         let history = archive.as_ref().map_or_else(in_memory, |archive| archive.history().clone());
         let _ = parts.books.history.set(Box::new(history.clone()));

@@ -144,6 +144,8 @@ pub(crate) fn batches(layout: Layout, ledgers: &Ranges) -> impl Iterator<Item = 
 pub(crate) struct Ends {
     pub(crate) first: Link,
     pub(crate) last: Link,
+    /// Bytes of all its ledgers.
+    pub(crate) bytes: u64,
 }
 
 /// Why an object is of no use to readers.
@@ -175,7 +177,8 @@ fn ends_of(object: &[u8], batch: Batch, passphrase: Option<&str>) -> Result<Ends
         let other = || Fault::Damaged(format!("it has ledgers {} to {}, not those of its name", first.0, last.0));
         Link::of(expected, meta).ok_or_else(other)
     };
-    let ends = Ends { first: link(batch.begins(), first)?, last: link(batch.last, last)? };
+    let bytes = ledgers.iter().map(|(_, meta)| meta.len() as u64).sum();
+    let ends = Ends { first: link(batch.begins(), first)?, last: link(batch.last, last)?, bytes };
     if let Some(mut check) = passphrase.map(PassphraseCheck::new) {
         for (sequence, meta) in &ledgers {
             check.check(*sequence, meta).map_err(|error| Fault::Network(error.to_string()))?;

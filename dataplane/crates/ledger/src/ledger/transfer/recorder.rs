@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::ledger::archive::fill::{FillError, Packer};
 use crate::ledger::archive::format::Run;
 use crate::ledger::archive::history::Lookup;
-use crate::ledger::archive::{Archive, ArchiveError, ArchiveSettings, Opened};
+use crate::ledger::archive::{Archive, ArchiveError, ArchiveSettings, Opened, Purpose, Reader};
 use crate::ledger::buffer::{LedgerBuffer, LedgerLocation};
 use crate::ledger::encode::chunker::ChunkerError;
 use crate::ledger::meta_stream::chain::{Link, OtherHistory, Verdict};
@@ -99,9 +99,17 @@ impl Recorder {
     /// # Errors
     /// See [`RecordError`].
     pub fn open(settings: &ArchiveSettings) -> Result<(Recorder, Opened), RecordError> {
-        let (mut archive, opened) = Archive::open(settings, clock::utc_ns())?;
+        let (recorder, opened) = Recorder::open_unlisted(settings)?;
+        let stored = recorder.archive.stored().collect();
+        Ok((recorder, Opened { stored, ..opened }))
+    }
+
+    /// As [`Recorder::open`], but [`Opened::stored`] stays empty.
+    #[doc(hidden)]
+    pub fn open_unlisted(settings: &ArchiveSettings) -> Result<(Recorder, Opened), RecordError> {
+        let (mut archive, opened) = Archive::open_for(settings, Purpose::Record, clock::utc_ns())?;
         archive.keep_when_full();
-        let mut ledgers = LedgerBuffer::new(&opened.stored);
+        let mut ledgers = LedgerBuffer::of(archive.stored());
         if archive.history().latest().is_some() {
             ledgers.mark_real();
         }
@@ -121,6 +129,11 @@ impl Recorder {
     /// All ledgers, stored or not written yet.
     pub(crate) fn ranges(&self) -> &Ranges {
         self.ledgers.ranges()
+    }
+
+    /// A reader of the ledgers that are written now.
+    pub(super) fn reader(&self) -> Reader {
+        self.archive.history().reader(0, u32::MAX)
     }
 
     /// The directory.
@@ -191,7 +204,6 @@ impl Recorder {
                 self.unconfirmed = Some((stretch.map_or(sequence, |(first, _)| first), sequence));
             }
             Verdict::Older { .. } => {}
-            // Retention may delete segments from now on.
             Verdict::Continues | Verdict::Gap { .. } => self.lookup.rest(),
         }
         self.ledgers.mark_real();
@@ -206,7 +218,6 @@ impl Recorder {
             self.pump(WAIT)?;
         }
         self.archive.withdraw(&mut self.ledgers, first, last);
-        self.lookup.rest();
         Ok(())
     }
 

@@ -46,7 +46,7 @@ impl Watch {
             _ => false,
         };
         if !is_appended {
-            *reader = Reader::holding(&self.directory, reader.held_max)?;
+            *reader = Reader::open(&self.directory)?;
         }
         self.seen = now;
         Ok(true)
@@ -66,41 +66,9 @@ impl Watch {
     }
 }
 
-/// For a server that reads its own directory. It must not keep a deleted segment open.
-#[cfg(feature = "appliance")]
-impl Reader {
-    /// A reader without ledgers, for [`Watch::refresh`].
-    pub(crate) fn empty() -> Reader {
-        Reader {
-            segments: BTreeMap::new(),
-            held_max: 0,
-            damaged: Default::default(),
-            records: Vec::new(),
-            ranges: Default::default(),
-            latest: None,
-            run: None,
-            torn: Vec::new(),
-            unreadable: Vec::new(),
-            assembler: None,
-            frames: Vec::new(),
-        }
-    }
-
-    /// Another reader of the ledgers `first` to `last`.
-    pub(crate) fn excerpt(&self, first: u32, last: u32) -> Reader {
-        let from = &self.records[self.records.partition_point(|record| record.stored.sequence < first)..];
-        let records = from[..from.partition_point(|record| record.stored.sequence <= last)].to_vec();
-        let segment =
-            |record: &format::Record| Some((record.stored.segment, self.segments.get(&record.stored.segment)?.clone()));
-        let segments = records.iter().filter_map(segment).collect();
-        let ranges = records.iter().map(|record| record.stored.sequence).collect();
-        Reader { segments, records, ranges, ..Reader::empty() }
-    }
-}
-
 /// Adds the records after the latest ledger. False: the segment has changed in another way.
 fn append(reader: &mut Reader, number: u64, bytes: u64) -> io::Result<bool> {
-    let Some(mut latest) = reader.records.last().copied().filter(|latest| latest.stored.segment == number) else {
+    let Some(mut latest) = reader.records.last().filter(|latest| latest.stored.segment == number) else {
         return Ok(false);
     };
     let Some(open) = reader.segments.get_mut(&number) else { return Ok(false) };
@@ -118,8 +86,8 @@ fn append(reader: &mut Reader, number: u64, bytes: u64) -> io::Result<bool> {
         if !format::check_frames(&file, &record, &checks, &mut reader.frames)? {
             return Ok(true);
         }
-        reader.records.push(record);
-        reader.ranges.insert(record.stored.sequence, record.stored.sequence);
+        reader.records.insert(record);
+        reader.listed.take();
         latest = record;
     }
 }

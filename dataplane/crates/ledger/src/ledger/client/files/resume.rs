@@ -11,6 +11,7 @@ use crate::ledger::client::files;
 use crate::ledger::client::query::Range;
 use crate::ledger::meta_stream::PREFIX_BYTES;
 use crate::ledger::meta_stream::chain::Link;
+use crate::ledger::meta_stream::copies::{self, Copies};
 use crate::sys::durable::{self, Durability};
 
 /// The file that names the run. It has one line, which is empty if the server names no run.
@@ -99,9 +100,23 @@ impl Resume {
         if bytes.starts_with(&held) {
             return Ok(());
         }
-        match Link::of(sequence, bytes).zip(Link::of(sequence, &held)) {
-            Some((new, held)) => new.after(&held).map(drop).map_err(|other| self.refusal(&other.to_string())),
-            None => Err(self.refusal(&format!("the server has another ledger {sequence}"))),
+        match copies::compare(sequence, &held, bytes) {
+            Copies::Same | Copies::HeldIsDamaged => {
+                #[cfg(feature = "ledger")]
+                {
+                    static POORER: copies::PoorerCopy = copies::PoorerCopy::new();
+                    POORER.stays(
+                        &self.directory.to_string_lossy(),
+                        sequence,
+                        &held,
+                        bytes,
+                        "delete its file to fetch it again",
+                    );
+                }
+                Ok(())
+            }
+            Copies::Other(Some(other)) => Err(self.refusal(&other.to_string())),
+            Copies::Other(None) => Err(self.refusal(&format!("the server has another ledger {sequence}"))),
         }
     }
 
@@ -163,18 +178,11 @@ impl Resume {
 }
 
 /// Whether `held` is only the beginning of a ledger. `bytes` is the complete ledger, perhaps from another node.
-#[cfg_attr(not(feature = "check-xdr"), expect(unused_variables))]
 fn is_incomplete(sequence: u32, held: &[u8], bytes: &[u8]) -> bool {
     if bytes.starts_with(held) {
         return held.len() < bytes.len();
     }
-    #[cfg(feature = "check-xdr")]
-    {
-        use crate::ledger::meta_stream::check_xdr::{XdrError, check};
-        matches!(check(sequence, held), Err(XdrError::Cut { .. } | XdrError::Decode { .. }))
-    }
-    #[cfg(not(feature = "check-xdr"))]
-    false
+    matches!(copies::compare(sequence, held, bytes), Copies::HeldIsDamaged)
 }
 
 #[cfg(test)]

@@ -8,8 +8,9 @@ use rand::RngExt;
 
 use super::{Bug, Tools};
 use crate::ledger::archive::fill::FillError;
-use crate::ledger::archive::format::{self, Bounds, LedgerFacts, Run, ScanMode, Segment};
+use crate::ledger::archive::format::{self, Bounds, LedgerFacts, Run, ScanMode};
 use crate::ledger::archive::history::History;
+use crate::ledger::archive::index::IndexedSegment;
 use crate::ledger::archive::inventory::{self, Inventory};
 use crate::ledger::archive::writer::{ArchiveWriter, DiskError, DiskOperation, SyncPolicy, WriterSettings};
 use crate::ledger::buffer::{LedgerBuffer, LedgerLocation, Replay, StoredLedger};
@@ -63,7 +64,7 @@ impl Host {
         owed: BTreeSet<u32>,
         tools: &Tools<'_>,
     ) -> Host {
-        let mut segments: Vec<Segment> = Vec::new();
+        let mut segments: Vec<IndexedSegment> = Vec::new();
         for bytes in files.values_mut() {
             let is_cut = tools.bug == Bug::DamageCutsSegment;
             let opened =
@@ -72,9 +73,9 @@ impl Host {
             if segment.damage.is_some() {
                 bytes.truncate(segment.end as usize);
             }
-            segments.push(segment);
+            segments.push(IndexedSegment::of(segment));
         }
-        let all: Vec<&Segment> = segments.iter().collect();
+        let all: Vec<&IndexedSegment> = segments.iter().collect();
         let mut inventory = Inventory::of(
             &all,
             &Default::default(),
@@ -82,12 +83,12 @@ impl Host {
             |record| inventory::read_link(&files[&record.stored.segment][..], record),
         );
         if tools.bug == Bug::StartKeepsOneRange {
-            inventory.records = format::serveable(&segments);
+            inventory.records = inventory::latest_unbroken(&segments);
         }
         let run = Run { id: [1; 16], network: [0; 8], epoch: 1, start: 0, source: String::new() };
-        let (mut writer, opened) = ArchiveWriter::open_with(segments, inventory.clone(), run, settings, 0);
+        let (mut writer, _) = ArchiveWriter::open_with(segments, inventory.clone(), run, settings, 0);
         writer.numbers_from(files.keys().next_back().map_or(1, |last| last + 1));
-        let mut ledgers = LedgerBuffer::new(&opened.stored);
+        let mut ledgers = LedgerBuffer::of(writer.stored());
         let intake = Intake::new(History::new(Path::new(""), ledgers.ranges().clone(), inventory.latest), &mut ledgers);
         Host { ledgers, intake, writer, settings, files, under_way: None, is_full: false, owed, read: Vec::new() }
     }

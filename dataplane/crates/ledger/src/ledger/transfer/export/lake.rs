@@ -6,6 +6,7 @@ use super::stored::Stored;
 use super::{ExportError, Exported, Refusal, Replace, Report, Settings, interrupted};
 use crate::disk::location::Location;
 use crate::ledger::meta_stream::chain::Link;
+use crate::ledger::meta_stream::copies::PoorerCopy;
 use crate::ledger::meta_stream::header;
 use crate::ledger::meta_stream::passphrase::PassphraseCheck;
 use crate::ledger::ranges::Ranges;
@@ -44,6 +45,7 @@ pub(super) struct Lake<'a> {
     passphrase: PassphraseCheck,
     known: BTreeMap<Batch, Ends>,
     exported: Exported,
+    poorer: PoorerCopy,
 }
 
 /// Exports the stored ledgers from `first` to `last`.
@@ -105,6 +107,7 @@ impl<'a> Lake<'a> {
             passphrase: PassphraseCheck::new(&manifest.network_passphrase),
             known: BTreeMap::new(),
             exported: Exported::default(),
+            poorer: PoorerCopy::new(),
         };
         let elsewhere = lake.check_manifest()?;
         lake.list(range)?;
@@ -209,9 +212,25 @@ impl<'a> Lake<'a> {
                 if let Some(link) = stored.link(sequence)? {
                     self.fits(&link, batch, &ends)?;
                 }
+                if sequence == batch.last {
+                    self.compare_events(stored, batch, &ends);
+                }
             }
         }
         Ok(())
+    }
+
+    /// Warns if an object that stays has fewer events than the stored ledgers. Only a smaller object is read again for that.
+    fn compare_events(&self, stored: &mut Stored<'_>, batch: Batch, ends: &Ends) {
+        let sizes = (batch.begins()..=batch.last).filter_map(|sequence| Some(stored.reader.find(sequence)?.raw_bytes));
+        if sizes.sum::<u64>() <= ends.bytes {
+            return;
+        }
+        for (sequence, held) in self.held_copies(batch).unwrap_or_default() {
+            if let Ok(new) = stored.reader.read(sequence) {
+                self.poorer.stays(&self.name(batch), sequence, &held, new.bytes, "--force replaces it");
+            }
+        }
     }
 
     fn fits(&self, link: &Link, batch: Batch, ends: &Ends) -> Result<(), Refusal> {
@@ -225,6 +244,16 @@ impl<'a> Lake<'a> {
             Fault::Damaged(what) => Refusal::Damaged { name: self.name(batch), what, batch },
             Fault::Network(why) => Refusal::Misfit { name: self.name(batch), why },
         })
+    }
+
+    /// The ledgers of an object, if it can be read and a warning is still to come.
+    fn held_copies(&self, batch: Batch) -> Option<Vec<(u32, Vec<u8>)>> {
+        if self.poorer.has_warned() {
+            return None;
+        }
+        let object = self.place.get(&self.listing.key(self.layout, batch)).ok()??;
+        let bytes = galexie::unpack(&object).ok()?;
+        Some(galexie::split(&bytes).ok()?.into_iter().map(|(sequence, meta)| (sequence, meta.to_vec())).collect())
     }
 
     fn remember(&mut self, batch: Batch, ends: Ends) {
@@ -271,7 +300,8 @@ impl<'a> Lake<'a> {
             let Some((bytes, link)) = stored.read(sequence)? else { return Ok(None) };
             let link = real(sequence, &bytes, link)?;
             self.passphrase.check(sequence, &bytes)?;
-            ends = Some(Ends { first: ends.map_or(link, |ends| ends.first), last: link });
+            let sum = ends.map_or(0, |ends| ends.bytes) + bytes.len() as u64;
+            ends = Some(Ends { first: ends.map_or(link, |ends| ends.first), last: link, bytes: sum });
             metas.push(bytes);
         }
         Ok(ends.map(|ends| NewObject { batch, ends, metas }))
@@ -287,9 +317,9 @@ impl<'a> Lake<'a> {
         }
         self.has_manifest = true;
         let written = at_once::run(wave.iter().collect(), |object| self.put(object))?;
-        for (NewObject { batch, ends, metas }, is_written) in wave.iter().zip(written) {
+        for (NewObject { batch, ends, .. }, is_written) in wave.iter().zip(written) {
             if is_written? {
-                self.exported.count(batch.begins(), batch.last, metas.iter().map(|meta| meta.len() as u64).sum());
+                self.exported.count(batch.begins(), batch.last, ends.bytes);
             }
             self.listing.held.insert(batch.begins(), batch.last);
             self.remember(*batch, *ends);
@@ -302,6 +332,13 @@ impl<'a> Lake<'a> {
     fn put(&self, object: &NewObject) -> Result<bool, Refusal> {
         let NewObject { batch, ends, metas } = object;
         let (key, bytes) = (self.listing.key(self.layout, *batch), galexie::encode(batch.begins(), metas)?);
+        if self.settings.replace == Replace::Any && self.held().contains(batch.last) {
+            for (sequence, held) in self.held_copies(*batch).unwrap_or_default() {
+                if let Some(new) = metas.get(sequence.wrapping_sub(batch.begins()) as usize) {
+                    self.poorer.replaces(&self.name(*batch), sequence, &held, new);
+                }
+            }
+        }
         if self.place.create(&key, bytes, &self.metadata(object), self.settings.replace == Replace::Any)? {
             return Ok(true);
         }

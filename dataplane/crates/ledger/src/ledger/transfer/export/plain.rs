@@ -8,6 +8,7 @@ use crate::disk::location::Location;
 use crate::ledger::client::files;
 use crate::ledger::meta_stream;
 use crate::ledger::meta_stream::chain::Link;
+use crate::ledger::meta_stream::copies::{self, Copies, PoorerCopy};
 use crate::ledger::ranges::Ranges;
 use crate::ledger::transfer::at_once;
 use crate::ledger::transfer::galexie::{self, MANIFEST};
@@ -57,6 +58,8 @@ pub(super) fn files(
     // A disk gains nothing from several writers.
     let width = if place.directory().is_some() { 1 } else { at_once::width(1) };
     let (mut exported, all) = (Exported::default(), chosen.count());
+    let mut present = 0;
+    let poorer = PoorerCopy::new();
     let mut sequences = chosen.sequences().peekable();
     while sequences.peek().is_some() {
         if stop::asked() {
@@ -66,9 +69,12 @@ pub(super) fn files(
         for sequence in sequences.by_ref().take(width) {
             wave.extend(stored.read(sequence)?.map(|(bytes, _)| (sequence, bytes)));
         }
-        for written in at_once::run(wave, |(sequence, bytes)| put(place, sequence, bytes, replace))? {
+        for written in at_once::run(wave, |(sequence, bytes)| put(place, sequence, bytes, replace, &poorer))? {
             let (sequence, bytes) = written?;
-            exported.count(sequence, sequence, bytes);
+            match bytes {
+                Some(bytes) => exported.count(sequence, sequence, bytes),
+                None => present += 1,
+            }
             held.insert(sequence, sequence);
             progress(sequence, all);
         }
@@ -76,18 +82,40 @@ pub(super) fn files(
     if exported.objects > 0 {
         place.sync()?;
     }
-    Ok(Report { exported, present: 0, gaps: held.missing(first, last), damage: stored.damage.take() })
+    Ok(Report { exported, present, gaps: held.missing(first, last), damage: stored.damage.take() })
 }
 
-/// Writes a ledger's file. Returns its sequence and its bytes.
-fn put(place: &Location, sequence: u32, bytes: Vec<u8>, replace: Replace) -> Result<(u32, u64), ExportError> {
-    let (key, length) = (files::file_name(sequence), bytes.len() as u64);
-    if replace == Replace::Same && place.get(&key)?.is_some_and(|there| there != bytes) {
-        let (name, what) = (place.name(&key), "already has another ledger with this number");
-        return Err(ExportError::Nothing(format!("{name} {what}: export to another location, or use --force")));
+/// Writes a ledger's file. Returns its sequence and its bytes; no bytes if another node's copy stays.
+fn put(
+    place: &Location,
+    sequence: u32,
+    bytes: Vec<u8>,
+    replace: Replace,
+    poorer: &PoorerCopy,
+) -> Result<(u32, Option<u64>), ExportError> {
+    let key = files::file_name(sequence);
+    let name = place.name(&key);
+    if replace == Replace::Any {
+        // A file that cannot be read is replaced too.
+        if let Ok(Some(there)) = place.get(&key) {
+            poorer.replaces(&name, sequence, &there, &bytes);
+        }
+    } else if let Some(there) = place.get(&key)?.filter(|there| *there != bytes) {
+        match copies::compare(sequence, &there, &bytes) {
+            Copies::Same => {
+                poorer.stays(&name, sequence, &there, &bytes, "--force replaces it");
+                return Ok((sequence, None));
+            }
+            Copies::HeldIsDamaged => crate::log::warn!("{name} is cut off or damaged: replacing it"),
+            Copies::Other(_) => {
+                let what = "already has another ledger with this number";
+                return Err(ExportError::Nothing(format!("{name} {what}: export to another location, or use --force")));
+            }
+        }
     }
+    let length = bytes.len() as u64;
     place.put_beside(&key, bytes, replace == Replace::Any)?;
-    Ok((sequence, length))
+    Ok((sequence, Some(length)))
 }
 
 /// Judges the ends of each range against the nearest files that stay.

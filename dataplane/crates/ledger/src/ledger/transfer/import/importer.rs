@@ -4,6 +4,7 @@ use super::known::{ImportedBefore, Ledgers};
 use super::{ImportError, ImportSettings, Imported, UnreadRest};
 use crate::ledger::archive::fill::FillError;
 use crate::ledger::archive::{RecordError, Recorder};
+use crate::ledger::meta_stream::emitted::{Emitted, without_classic_events};
 use crate::ledger::meta_stream::header;
 use crate::ledger::meta_stream::passphrase::PassphraseCheck;
 use crate::ledger::ranges::Ranges;
@@ -48,6 +49,8 @@ pub(super) struct Importer<'a, T> {
     seen: Option<u32>,
     /// The warning about a newer protocol is logged.
     newer: bool,
+    /// The warning about classic events is logged.
+    lacks_classic: bool,
     /// The input is a pipe, which ends by itself after a signal.
     pub(super) reads_pipe: bool,
     report: T,
@@ -80,6 +83,7 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
             passphrase: passphrase.map(PassphraseCheck::new),
             seen,
             newer: false,
+            lacks_classic: false,
             reads_pipe: false,
             report,
         }
@@ -288,7 +292,11 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
         if !header.holds {
             return Err(format!("ledger {sequence}: its header does not have the hash that it states"));
         }
-        let unknown = body(sequence, bytes)?.or(header.newer.map(|what| format!("ledger {sequence}: {what}")));
+        let body = body(sequence, bytes)?;
+        if body.emitted.lacks_classic && !std::mem::replace(&mut self.lacks_classic, true) {
+            crate::log::warn!("{}", without_classic_events(sequence));
+        }
+        let unknown = body.newer.or(header.newer.map(|what| format!("ledger {sequence}: {what}")));
         if let Some(what) = unknown.filter(|_| !std::mem::replace(&mut self.newer, true)) {
             crate::log::warn!("{what}; for such ledgers only the hash of the header is checked");
         }
@@ -296,18 +304,27 @@ impl<'a, T: FnMut(u32, u64)> Importer<'a, T> {
     }
 }
 
-/// Checks the ledger after its header. Logs a warning if its protocol is newer than this build.
+/// The findings in a ledger after its header.
+#[derive(Default)]
+struct Body {
+    emitted: Emitted,
+    /// The warning, if its protocol is newer than this build.
+    newer: Option<String>,
+}
+
+/// Checks the ledger after its header.
 #[cfg(feature = "check-xdr")]
-fn body(sequence: u32, bytes: &[u8]) -> Result<Option<String>, String> {
-    match crate::ledger::meta_stream::check_xdr::check(sequence, bytes) {
-        Ok(()) => Ok(None),
-        Err(error @ crate::ledger::meta_stream::check_xdr::XdrError::Newer { .. }) => Ok(Some(error.to_string())),
+fn body(sequence: u32, bytes: &[u8]) -> Result<Body, String> {
+    use crate::ledger::meta_stream::check_xdr::{XdrError, read_meta};
+    match read_meta(sequence, bytes, Emitted::of_meta) {
+        Ok(emitted) => Ok(Body { emitted, newer: None }),
+        Err(error @ XdrError::Newer { .. }) => Ok(Body { newer: Some(error.to_string()), ..Body::default() }),
         Err(error) => Err(error.to_string()),
     }
 }
 
 /// Without a decoder only the header is checked.
 #[cfg(not(feature = "check-xdr"))]
-fn body(_sequence: u32, _bytes: &[u8]) -> Result<Option<String>, String> {
-    Ok(None)
+fn body(_sequence: u32, _bytes: &[u8]) -> Result<Body, String> {
+    Ok(Body::default())
 }

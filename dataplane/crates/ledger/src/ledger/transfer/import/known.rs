@@ -5,8 +5,7 @@ use xxhash_rust::xxh64::xxh64;
 use super::ImportError;
 use crate::ledger::archive::{Reader, Recorder};
 use crate::ledger::meta_stream::chain::{Hex, Link};
-use crate::ledger::meta_stream::header;
-use crate::ledger::meta_stream::header::HASH_BYTES;
+use crate::ledger::meta_stream::copies::{self, Copies, PoorerCopy};
 use crate::ledger::ranges::Ranges;
 
 /// Most stored ledgers that an import reads to find damage: those of about a day.
@@ -19,14 +18,17 @@ pub(super) type Ledgers = (String, Vec<(u32, Vec<u8>)>);
 pub(super) struct ImportedBefore {
     reader: Option<Reader>,
     bounds: (u32, u32),
+    directory: String,
+    poorer: PoorerCopy,
 }
 
 impl ImportedBefore {
     /// The ledgers in the recorder's directory.
     pub(super) fn open(recorder: &Recorder) -> ImportedBefore {
         let bounds = recorder.bounds();
-        let reader = Some(recorder.directory()).filter(|_| bounds.1 > 0).and_then(|path| Reader::open(path).ok());
-        ImportedBefore { reader, bounds }
+        let reader = (bounds.1 > 0).then(|| recorder.reader());
+        let directory = recorder.directory().display().to_string();
+        ImportedBefore { reader, bounds, directory, poorer: PoorerCopy::new() }
     }
 
     /// The oldest and the latest one; 0 and 0 without any.
@@ -51,7 +53,7 @@ impl ImportedBefore {
         missing
     }
 
-    /// Closes the segments: a deleted one frees its space only then.
+    /// Forgets the ledgers: retention may delete them from now on.
     pub(super) fn close(&mut self) {
         self.reader = None;
     }
@@ -62,7 +64,7 @@ impl ImportedBefore {
     /// [`ImportError::Differs`]; [`ImportError::Object`] for a ledger that does not fit.
     pub(super) fn check(&mut self, name: &str, sequence: u32, bytes: &[u8]) -> Result<(), ImportError> {
         let Some(reader) = &mut self.reader else { return Ok(()) };
-        let Some(record) = reader.record(sequence) else {
+        let Some(record) = reader.find(sequence) else {
             let links =
                 reader.link(sequence.saturating_add(1)).and_then(|after| Some((Link::of(sequence, bytes)?, after)));
             let other = links.and_then(|(link, after)| link.after(&after).err());
@@ -74,14 +76,22 @@ impl ImportedBefore {
         }
         // A damaged stored ledger is no difference.
         let Ok(stored) = reader.read(sequence) else { return Ok(()) };
-        // Nodes may write different events for the same ledger. Only its header is always the same.
-        match hash_of(stored.bytes).zip(hash_of(bytes)) {
-            Some((stored, found)) if stored == found => Ok(()),
-            Some((stored, found)) => {
-                let name = format!("{name} (hash {}, stored hash {})", Hex(&found), Hex(&stored));
+        match copies::compare(sequence, stored.bytes, bytes) {
+            Copies::Same | Copies::HeldIsDamaged => {
+                self.poorer.stays(
+                    &self.directory,
+                    sequence,
+                    stored.bytes,
+                    bytes,
+                    "import into a new --data-dir to keep both",
+                );
+                Ok(())
+            }
+            Copies::Other(Some(other)) => {
+                let name = format!("{name} (hash {}, stored hash {})", Hex(&other.found.hash), Hex(&other.known.hash));
                 Err(ImportError::Differs { name, sequence })
             }
-            _ => Err(ImportError::Differs { name: name.into(), sequence }),
+            Copies::Other(None) => Err(ImportError::Differs { name: name.into(), sequence }),
         }
     }
 
@@ -104,10 +114,4 @@ impl ImportedBefore {
             _ => Ok(()),
         }
     }
-}
-
-/// The hash of a ledger's header. Generated ledgers have none.
-fn hash_of(bytes: &[u8]) -> Option<[u8; HASH_BYTES]> {
-    let header = header::read(bytes).ok()??;
-    header.holds.then_some(header.hash)
 }

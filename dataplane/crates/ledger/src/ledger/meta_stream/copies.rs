@@ -1,0 +1,95 @@
+//! The rule for two copies of a ledger. They are the same ledger if their headers have the same hash.
+//!
+//! Two nodes write the changes of a ledger in another order, and their events can differ. The copy that is there stays.
+
+#[cfg(feature = "ledger")]
+use std::sync::Once;
+
+use super::chain::{Link, OtherHistory};
+#[cfg(feature = "ledger")]
+use super::emitted::Emitted;
+
+/// The result of [`compare`].
+#[derive(Debug)]
+pub(crate) enum Copies {
+    Same,
+    /// The same real ledger, but the held copy is cut off or damaged.
+    HeldIsDamaged,
+    /// Two ledgers. Generated ones have no hashes to name.
+    Other(Option<Box<OtherHistory>>),
+}
+
+/// Compares the copy that is `held` with a complete `new` one.
+pub(crate) fn compare(sequence: u32, held: &[u8], new: &[u8]) -> Copies {
+    if held == new {
+        return Copies::Same;
+    }
+    let Some(link) = Link::of(sequence, new) else { return Copies::Other(None) };
+    if new.starts_with(held) {
+        return Copies::HeldIsDamaged;
+    }
+    match Link::of(sequence, held).map(|held| link.after(&held).map_err(Box::new)) {
+        None => Copies::Other(None),
+        Some(Err(other)) => Copies::Other(Some(other)),
+        Some(Ok(_)) if is_damaged(sequence, held) => Copies::HeldIsDamaged,
+        Some(Ok(_)) => Copies::Same,
+    }
+}
+
+#[cfg(feature = "check-xdr")]
+fn is_damaged(sequence: u32, ledger: &[u8]) -> bool {
+    use super::check_xdr::{XdrError, check};
+    matches!(check(sequence, ledger), Err(XdrError::Cut { .. } | XdrError::Decode { .. }))
+}
+
+#[cfg(not(feature = "check-xdr"))]
+fn is_damaged(_sequence: u32, _ledger: &[u8]) -> bool {
+    false
+}
+
+/// Warns once if a command chooses the copy with fewer events.
+#[cfg(feature = "ledger")]
+pub(crate) struct PoorerCopy(Once);
+
+#[cfg(feature = "ledger")]
+impl PoorerCopy {
+    pub const fn new() -> PoorerCopy {
+        PoorerCopy(Once::new())
+    }
+
+    /// The `held` copy stays in `place`. `advice` names the way to get the `new` one there.
+    pub fn stays(&self, place: &str, sequence: u32, held: &[u8], new: &[u8], advice: &str) {
+        if let Some(lack) = self.lack(sequence, held, new) {
+            self.warn(&format!("{place}: its copy of ledger {sequence} stays, but has {lack}; {advice}"));
+        }
+    }
+
+    /// The `new` copy replaces the `held` one in `place`.
+    pub fn replaces(&self, place: &str, sequence: u32, held: &[u8], new: &[u8]) {
+        if let Some(lack) = self.lack(sequence, new, held) {
+            self.warn(&format!("{place}: --force replaces ledger {sequence} with a copy that has {lack}"));
+        }
+    }
+
+    pub fn has_warned(&self) -> bool {
+        self.0.is_completed()
+    }
+
+    fn warn(&self, text: &str) {
+        self.0.call_once(|| crate::log::warn!("{text}; more ledgers can differ in this way"));
+    }
+
+    /// The events that the `chosen` copy lacks, as a text.
+    fn lack(&self, sequence: u32, chosen: &[u8], other: &[u8]) -> Option<String> {
+        if self.has_warned() || chosen == other || Link::of(sequence, chosen)? != Link::of(sequence, other)? {
+            return None;
+        }
+        let chosen = Emitted::of(sequence, chosen)?;
+        let other = Emitted::of(sequence, other)?;
+        if chosen.events < other.events {
+            let cause = if chosen.lacks_classic { " (no EMIT_CLASSIC_EVENTS)" } else { "" };
+            return Some(format!("{} of the other copy's {} events{cause}", chosen.events, other.events));
+        }
+        (other.has_diagnostic && !chosen.has_diagnostic).then(|| "none of the other copy's diagnostic events".into())
+    }
+}
