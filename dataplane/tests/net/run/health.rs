@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use sluice::sys::clock;
 
-use crate::appliance::{CONTROL, Config, Publisher, Run, emitted, number, output, queues, workspace};
+use crate::appliance::{CONTROL, Config, Publisher, Run, check_store, emitted, number, output, queues, workspace};
 use crate::capture::job::SmallDisk;
 use crate::run::stall::Held;
 use crate::support::netns::{self, Raw, Veth};
@@ -198,6 +198,32 @@ fn messages_that_a_stopped_store_loses_are_reported() {
         });
         assert!(lost(&status) > 1_000, "{}", lost(&status));
         run.stop();
+    });
+}
+
+#[test]
+fn blocks_wait_for_a_stopped_store_core_and_later_messages_are_counted() {
+    netns::run(|| {
+        let folder = workspace();
+        let veth = Veth::new("v", 1, 1500);
+        let config = Config {
+            sides: vec![&veth.inside],
+            store: "segment = \"8MiB\"\nblock = \"128KiB\"\nblocks_in_flight = 4\nzstd = 1",
+            control: "stall = \"60s\"",
+            store_alone: true,
+            ..Config::default()
+        };
+        let run = Run::start(folder.path(), &config);
+        let sender = Raw::sender(&veth.outside);
+        let mut publisher = Publisher::new(7, 1_000);
+        let held = Held::new(run.id(), "sluice-work");
+        (0..700).for_each(|_| sender.send(&publisher.frame(1)));
+        run.until("all have come", |status| emitted(status) == 700 && status["stores"][0]["lost"].as_u64() > Some(0));
+        drop(held);
+        let report = run.stop();
+        let store = &report["stores"][0];
+        assert!(number(store, "stored") > 0 && store["lost"] == store["lost_by_cause"]["disk_slow"], "{store}");
+        check_store(&report, folder.path());
     });
 }
 
