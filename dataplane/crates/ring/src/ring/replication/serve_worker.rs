@@ -197,9 +197,10 @@ impl ServeWorker {
             Some(PathState::Gone) => return self.release_deleted_ring(turn),
             Some(PathState::Replaced) | None => {}
         }
-        let opened = RawReader::open(&self.parts.ring, self.parts.futex).or_else(|error| match self.parts.futex {
-            // A ring that this process may only read is checked by time.
-            true => RawReader::open(&self.parts.ring, false).map_err(|_| error),
+        let open = |sleeps| RawReader::open(&self.parts.ring, sleeps);
+        let opened = open(self.parts.futex).or_else(|error| match self.parts.futex {
+            // A ring that this process may only read is checked by time. But it can also have appeared after the first try.
+            true => open(false).map(|read_only| open(true).unwrap_or(read_only)).map_err(|_| error),
             false => Err(error),
         });
         match opened {
