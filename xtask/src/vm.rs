@@ -19,6 +19,7 @@ use traffic::Frame;
 mod archive;
 mod guest;
 mod hosts;
+mod jobs;
 mod page;
 mod parts;
 mod plan;
@@ -30,9 +31,9 @@ mod trials;
 #[derive(clap::Args, Default)]
 pub struct Args {
     /// Only the trials with one of these in their line, such as "capture file". With --all also "virtio_net", "MTU 9,000", or a kernel:
-    /// "Oldest", "Stable", "Newest".
+    /// "Oldest", "Previous", "Stable", "Newest".
     names: Vec<String>,
-    /// Run all drivers on the oldest and the newest kernel, and write docs/reference/drivers.md. The default is igb on the newest.
+    /// Run all drivers and all kernels, and write docs/reference/drivers.md. The default is igb on the newest.
     #[arg(long)]
     all: bool,
     /// The capture to play: IEX-TP without a restart, as pcap or pcapng, plain or gzip.

@@ -6,20 +6,22 @@ use std::process::Command;
 use crate::release::debian;
 use crate::shell;
 
-/// One release of Debian with its backports.
+/// One release of Debian, alone or with its backports.
 pub struct Archive {
+    pub release: String,
     folder: PathBuf,
 }
 
 impl Archive {
-    /// Reads the current lists of `release` from this host's mirror.
-    pub fn open(release: &str) -> Result<Archive, String> {
-        let archive = Archive { folder: debian::cache()?.join("vm/apt").join(release) };
+    /// Reads the current lists of `suite` from this host's mirror. Backports need those of their release too.
+    pub fn open(suite: &str) -> Result<Archive, String> {
+        let release = suite.trim_end_matches("-backports");
+        let archive = Archive { release: release.into(), folder: debian::cache()?.join("vm/apt").join(release) };
         let mirror = debian::mirror(&debian::suite()?)?;
         let source = |suite: &str| {
             format!("deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] {mirror} {suite} main\n")
         };
-        let sources = source(release) + &source(&format!("{release}-backports"));
+        let sources = if suite == release { source(release) } else { source(release) + &source(suite) };
         shell::write(&archive.folder.join("sources.list"), &sources)?;
         shell::empty_folder(&archive.folder.join("lists/partial"))?;
         shell::quiet(archive.apt("apt-get").args(["update", "--error-on=any"]))?;

@@ -53,7 +53,7 @@ show correctness, not speed. For other drivers [only the sources were read](../c
 systemd starts sluice from its Debian package. Sides A and B arrive on two NICs, and each side lacks 2 % of the packets. The generated
 frames have lengths up to the MTU. A trial passes only if the store has every sent message once, with the same bytes.
 
-A cell shows the mode that the kernel reports. Debian's Linux 6.1 does not list its sockets, so there `copy` is sluice's report.
+A cell shows the mode that the kernel reports. Debian's Linux 5.10 and 6.1 do not list their sockets, so there `copy` is sluice's report.
 
 - **zero-copy:** the NIC writes into sluice's memory.
 - **copy:** the driver runs the XDP program, and the kernel copies each frame.

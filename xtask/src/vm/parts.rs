@@ -69,6 +69,8 @@ exec /busybox switch_root /disk /lib/systemd/systemd
 pub enum Kernel {
     /// The oldest that the README names.
     Oldest,
+    /// That of the release before the stable one.
+    Previous,
     /// That of Debian's stable release.
     Stable,
     Newest,
@@ -77,7 +79,8 @@ pub enum Kernel {
 impl Kernel {
     fn suite(self) -> &'static str {
         match self {
-            Kernel::Oldest => "bookworm",
+            Kernel::Oldest => "bullseye",
+            Kernel::Previous => "bookworm",
             Kernel::Stable => "trixie",
             Kernel::Newest => "trixie-backports",
         }
@@ -91,7 +94,7 @@ impl Kernel {
         if cached.is_some() && !update {
             return Ok(folder);
         }
-        let archive = Archive::open(self.suite().trim_end_matches("-backports"))?;
+        let archive = Archive::open(self.suite())?;
         let depends = archive.depends(&format!("linux-image-amd64/{}", self.suite()))?;
         let image = depends.into_iter().find(|name| name.starts_with("linux-image-"));
         let image = image.ok_or_else(|| format!("linux-image-amd64 of {} names no kernel", self.suite()))?;
@@ -109,7 +112,7 @@ pub fn qemu() -> Result<PathBuf, String> {
         // QEMU has igb since 8.0, and Debian 12 has 7.2.
         let from = if suite == "bookworm" { "bookworm-backports" } else { &suite };
         let packages = ["qemu-system-x86", "qemu-system-common", "qemu-system-data", "seabios"];
-        Archive::open(&suite)?.unpack_with_libraries(&packages.map(|name| format!("{name}/{from}")), to)
+        Archive::open(from)?.unpack_with_libraries(&packages.map(|name| format!("{name}/{from}")), to)
     })
 }
 
@@ -168,7 +171,7 @@ fn kernel(archive: &Archive, image: &str, to: &Path) -> Result<(), String> {
     // Newer kernels have their files in two more packages.
     let mut packages = archive.depends(image)?;
     packages.retain(|name| name.starts_with("linux-binary-") || name.starts_with("linux-modules-"));
-    packages.extend([image.to_string(), "busybox-static".to_string()]);
+    packages.extend([image.to_string(), format!("busybox-static/{}", archive.release)]);
     archive.unpack(&packages, &tree)?;
     let files = shell::output(shell::command("find").arg(&tree).args(["-type", "f"]))?;
     let files: Vec<&Path> = files.lines().map(Path::new).collect();

@@ -1,10 +1,10 @@
 //! Which trials run in which guest.
 
 use super::guest::Driver::{self, E1000e, Igb, Virtio, Vmxnet3};
-use super::parts::Kernel::{self, Newest, Oldest, Stable};
+use super::parts::Kernel::{self, Newest, Oldest, Previous, Stable};
 use super::service::Service;
 use super::traffic::Frame;
-use super::{hosts, situations, trials};
+use super::{hosts, jobs, situations, trials};
 
 /// The body of a trial. It gets the frames of the capture file.
 type Body = fn(&mut Service<'_>, &[Frame]) -> Result<String, String>;
@@ -65,6 +65,15 @@ const SITUATIONS: [(Driver, Trial); 15] = [
     (Virtio, COMMAND),
 ];
 
+/// All three jobs, for the oldest kernel.
+const JOBS: [(Driver, Trial); 5] = [
+    (Igb, trial("jobs: capture of the real file", trials::file)),
+    (Virtio, trial("jobs: capture with restart, kill and cable", |service, _| trials::operation(service))),
+    (Igb, JUDGED),
+    (Igb, trial("jobs: a ring and its mirror, on loopback", |service, _| jobs::mirror(service))),
+    (Igb, trial("jobs: a ledger server and a relay, on loopback", |service, _| jobs::relay(service))),
+];
+
 /// The trials of a guest with an isolated CPU and with bonds.
 const HOSTS: [Trial; 7] = [
     trial("host: `isolcpus`, also with `AllowedCPUs=`", |service, _| hosts::isolated(service)),
@@ -92,7 +101,8 @@ pub fn all() -> Vec<Boot> {
     vec![
         boot(Newest, &drivers, &SITUATIONS),
         boot(Stable, &[Virtio], &[]),
-        boot(Oldest, &drivers, &[(E1000e, clock)]),
+        boot(Previous, &drivers, &[(E1000e, clock)]),
+        boot(Oldest, &[], &JOBS),
         // The example has cores on CPUs 2 to 5.
         Boot { kernel: Newest, words: "", cpus: 6, trials: vec![(Igb, example)] },
         Boot {

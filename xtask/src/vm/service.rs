@@ -245,8 +245,10 @@ impl<'a> Service<'a> {
             (true, ..) => ("generic", 0, "generic"),
             (false, 0, 2..) => ("native", 1, ZERO_COPY),
             (false, 2.., 0) => ("native", 0, "copy"),
-            // Debian's Linux 6.1 has no xsk_diag, so it lists no sockets. None of these drivers has zero-copy there.
-            (false, 0, 0) if self.guest.kernel.starts_with("6.1.") => ("native", 0, "copy"),
+            // Debian's Linux 5.10 and 6.1 have no xsk_diag, so they list no sockets. None of these drivers has zero-copy there.
+            (false, 0, 0) if ["5.10.", "6.1."].iter().any(|old| self.guest.kernel.starts_with(old)) => {
+                ("native", 0, "copy")
+            }
             _ => return Err(format!("the sockets have no common mode:\n{sockets}")),
         };
         let reported = self.metric("sluice_capture_zero_copy")?;
