@@ -8,6 +8,7 @@ pub mod engines;
 pub mod lint;
 pub mod net;
 pub mod page;
+pub mod refused;
 pub mod released;
 pub mod s3;
 pub mod sim;

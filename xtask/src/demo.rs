@@ -65,7 +65,8 @@ pub fn run(args: Args) -> Result<(), String> {
         return Err("--all makes two virtual hosts and captures between them: run it as root".into());
     }
     let network = shell::is_root() && !args.files;
-    if network {
+    // A plain container refuses namespaces, and so needs no packages for them.
+    if network && Namespace::make_with("echo ready").is_ok() {
         crate::setup::ensure(&[Group::Network])?;
     }
     let (sluice, is_optimised) = match &args.binary {
@@ -299,7 +300,7 @@ impl Demo {
     /// Without root: the same workers read the two captures as files.
     fn run_files(&self) -> Result<(), String> {
         self.say(match shell::is_root() {
-            true => "Running sluice on both files",
+            true => "Running sluice on both files, without a network",
             false => "Running sluice on both files; as root it uses a virtual network",
         });
         let config = self.file_config()?;
@@ -328,6 +329,11 @@ impl Demo {
     fn file_config(&self) -> Result<String, String> {
         let mut config = self.config()?;
         config.remove("interface");
+        // A container can have any CPUs.
+        let cores = config.get_mut("core").and_then(|cores| cores.as_array_mut());
+        for core in cores.into_iter().flatten().filter_map(|core| core.as_table_mut()) {
+            core.remove("cpu");
+        }
         let feeds =
             config.get_mut("feed").and_then(|feeds| feeds.as_array_mut()).ok_or("config/demo.toml has no feed")?;
         for feed in feeds.iter_mut().filter_map(|feed| feed.as_table_mut()) {

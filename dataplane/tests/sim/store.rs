@@ -470,9 +470,7 @@ impl Sim {
     }
 
     fn save(&self) -> tempfile::TempDir {
-        let memory = Path::new("/dev/shm");
-        let directory = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-        let directory = directory.expect("a temporary directory");
+        let directory = tempfile::tempdir_in(crate::support::memory_folder()).expect("a temporary directory");
         for (path, segment) in self.paths(directory.path()) {
             fs::write(path, &segment.durable).expect("space for a small segment");
         }

@@ -35,6 +35,22 @@ pub fn data() -> Option<PathBuf> {
     None
 }
 
+/// Whether this process can act as another user. In a container, root can lack the capabilities for that.
+pub fn may_change_user() -> bool {
+    let mut trial = std::process::Command::new("setpriv");
+    trial.args(["--reuid=65534", "--regid=65534", "--clear-groups", "true"]);
+    nix::unistd::geteuid().is_root() && trial.output().is_ok_and(|output| output.status.success())
+}
+
+/// The folder for rings and other files in memory. A container's /dev/shm has 64 MiB, too little for several tests at once.
+pub fn memory_folder() -> PathBuf {
+    const ENOUGH: u64 = 1 << 30;
+    match nix::sys::statvfs::statvfs("/dev/shm") {
+        Ok(memory) if memory.blocks() * memory.fragment_size() >= ENOUGH => "/dev/shm".into(),
+        _ => std::env::temp_dir(),
+    }
+}
+
 /// Runs the body of this test in a process of its own, whose standard error becomes output of the test.
 ///
 /// For code that writes to descriptor 2 itself, or leaves threads running.

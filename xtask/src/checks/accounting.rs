@@ -2,7 +2,8 @@
 //!
 //! Each is a Python program in a folder of its name, so it shares no code with the library.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::process::Command;
 
 use super::tally::Tally;
 use crate::shell;
@@ -20,7 +21,7 @@ pub struct Args {
 
 pub fn run(name: &str, args: Args) -> Result<(), String> {
     as_root()?;
-    play(name, &crate::release::python::environment()?, &sluice()?, &args.flags)
+    play(name, shell::command(crate::release::python::environment()?.join("python")), &args.flags)
 }
 
 /// The program under test: the one that the user has named, or else that of the integration tests.
@@ -31,7 +32,7 @@ pub fn sluice() -> Result<PathBuf, String> {
 /// The step of `cargo xtask verify`. On a host that lacks something it counts as skipped.
 pub fn step(tally: &mut Tally, name: &str) -> Result<(), String> {
     match as_root().and_then(|()| crate::release::python::environment()) {
-        Ok(programs) => play(name, &programs, &sluice()?, &[]).map(|()| tally.passed += 1),
+        Ok(programs) => play(name, shell::command(programs.join("python")), &[]).map(|()| tally.passed += 1),
         Err(reason) if shell::is_ci() => Err(format!("this test must run with CI=true: {reason}")),
         Err(reason) => {
             tally.skip(name, &reason);
@@ -44,8 +45,8 @@ fn as_root() -> Result<(), String> {
     shell::is_root().then_some(()).ok_or_else(|| "needs root".into())
 }
 
-fn play(name: &str, programs: &Path, sluice: &Path, flags: &[String]) -> Result<(), String> {
-    let mut test = shell::command(programs.join("python"));
-    test.env("PYTHONPATH", shell::root().join(SUPPORT));
-    shell::run(test.env("SLUICE_PROGRAM", sluice).arg("-B").arg(format!("{FOLDER}/{name}")).args(flags))
+/// Runs the test `name`. `python` is the command that starts the interpreter.
+pub fn play(name: &str, mut python: Command, flags: &[String]) -> Result<(), String> {
+    python.env("PYTHONPATH", shell::root().join(SUPPORT));
+    shell::run(python.env("SLUICE_PROGRAM", sluice()?).arg("-B").arg(format!("{FOLDER}/{name}")).args(flags))
 }

@@ -27,14 +27,16 @@ pub fn run(args: Args) -> Result<(), String> {
 
 /// Builds the test program once, and returns its command. So the tests do not wait for the lock of another build.
 pub fn program() -> Result<Command, String> {
-    static BUILT: LazyLock<Result<PathBuf, String>> = LazyLock::new(|| {
-        // With all features, as `cargo xtask test` builds them.
-        let mut cargo = shell::cargo(&["test", "-p", "sluice", "--all-features", "--test", "net", "--no-run"]);
-        shell::built_target(&mut cargo, "test", "net")
-    });
+    static BUILT: LazyLock<Result<PathBuf, String>> = LazyLock::new(|| build("net"));
     let mut program = Command::new(BUILT.clone()?);
     program.current_dir(shell::root().join("dataplane"));
     Ok(program)
+}
+
+/// Builds a test program with all features, as `cargo xtask test` does.
+pub fn build(name: &str) -> Result<PathBuf, String> {
+    let mut cargo = shell::cargo(&["test", "-p", "sluice", "--all-features", "--test", name, "--no-run"]);
+    shell::built_target(&mut cargo, "test", name)
 }
 
 pub fn step(tally: &mut Tally) -> Result<(), String> {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::checks::steps::{self, Step, Steps};
 use crate::checks::tally::{Tally, cargo_test, stream};
 use crate::checks::test::{INTEGRATION, OUTSIDE};
-use crate::checks::{accounting, deep, deny, engines, lint, net, released, stellar};
+use crate::checks::{accounting, deep, deny, engines, lint, net, refused, released, stellar};
 use crate::release::{install, library, python};
 use crate::{docs, setup, shell, vm};
 
@@ -17,11 +17,12 @@ const FIRST: [Step; 2] =
     [("build-more", |_| build()), ("foreign", |tally| cargo_test(tally, &INTEGRATION, &["foreign_reader"]))];
 
 /// These tests mostly wait, but must get a CPU at once.
-const PUNCTUAL: [Step; 4] = [
+const PUNCTUAL: [Step; 5] = [
     ("net", net::step),
     ("xdp", net::xdp_step),
     ("accounting", |tally| accounting::step(tally, "accounting")),
     ("promise", |tally| accounting::step(tally, "promise")),
+    ("no-io-uring", refused::step),
 ];
 
 /// These steps only compute, so they take the CPU time that the tests leave.
@@ -79,10 +80,13 @@ fn build() -> Result<(), String> {
 
 /// Gets what the tests would have to wait for later, behind a step in idle time. The tests report the errors.
 fn prepare(steps: &Steps) {
-    if ["accounting", "promise", "python"].iter().any(|name| steps.waits_for(name)) {
+    if ["accounting", "promise", "no-io-uring", "python"].iter().any(|name| steps.waits_for(name)) {
         _ = python::environment();
     }
-    if steps.waits_for("net") || steps.waits_for("xdp") {
+    if steps.waits_for("no-io-uring") {
+        _ = refused::integration_tests();
+    }
+    if ["net", "xdp", "no-io-uring"].iter().any(|name| steps.waits_for(name)) {
         _ = net::program();
     }
     if PUNCTUAL.iter().chain(&IN_PAIRS).any(|(name, _)| steps.waits_for(name)) {
@@ -132,11 +136,10 @@ fn benches() -> Result<(), String> {
     shell::run(&mut shell::cargo(&["test", "--quiet", "--no-fail-fast", "-p", "sluice", "--all-features", "--benches"]))
 }
 
-/// Runs the demo as a user without root. It must print the line that the README shows.
+/// Runs the demo as in a plain container. It must print the line that the README shows.
 fn demo(tally: &mut Tally) -> Result<(), String> {
     let xtask = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
-    let printed =
-        shell::output(shell::command(xtask).args(["demo", "--files", "--binary"]).arg(accounting::sluice()?))?;
+    let printed = shell::output(refused::in_container(xtask).args(["demo", "--binary"]).arg(accounting::sluice()?))?;
     let result = printed.lines().find(|line| line.starts_with("Stored: ")).ok_or("the demo has no result")?;
     let result = result.split_inclusive('.').next().unwrap_or(result);
     if !shell::read(&shell::root().join("README.md"))?.contains(result) {

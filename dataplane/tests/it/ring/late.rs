@@ -257,7 +257,7 @@ fn a_recorder_that_was_lapped_ends_with_3() {
 fn a_stream_that_jumps_between_two_rings_has_a_gap() {
     let folder = tempfile::tempdir().expect("a folder");
     let Some(program) = c_reader(folder.path(), "print_gaps") else { return };
-    let parts = tempfile::tempdir_in("/dev/shm").expect("a folder");
+    let parts = tempfile::tempdir_in(crate::support::memory_folder()).expect("a folder");
     let single = Shm::new("jump");
     for (path, ring) in
         [(Path::new(single.text()), single.to_path_buf()), (parts.path(), parts.path().join("part-0-of-1"))]

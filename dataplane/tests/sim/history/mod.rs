@@ -260,7 +260,7 @@ fn day(seed: u64, hides_laps: bool, tally: &mut Tally) -> Result<(), String> {
         layouts: if seed.is_multiple_of(2) { &LAYOUTS[..1] } else { &LAYOUTS },
         rings,
         stores: Vec::new(),
-        folder: tempfile::tempdir_in("/dev/shm").expect("a folder"),
+        folder: tempfile::tempdir_in(crate::support::memory_folder()).expect("a folder"),
         parts_max: 1,
         has_begun: Default::default(),
         sent: Default::default(),

@@ -36,7 +36,7 @@ pub struct Shm(pub PathBuf);
 impl Shm {
     pub fn new(name: &str) -> Shm {
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        Shm(PathBuf::from(format!("/dev/shm/sluice-test-{}-{number}-{name}", std::process::id())))
+        Shm(crate::support::memory_folder().join(format!("sluice-test-{}-{number}-{name}", std::process::id())))
     }
 
     pub fn text(&self) -> &str {
