@@ -10,8 +10,15 @@ use super::{accounting, net};
 use crate::shell;
 
 /// Parts of the names of the tests that are repeated.
-const INTEGRATION: &[&str] = &["capture::run_files"];
-const NET: &[&str] = &["ledger::"];
+const INTEGRATION: &[&str] = &[
+    "capture::run_files",
+    "ledger::server::relay",
+    "ledger::server::close",
+    "ledger::server::fanout::secure",
+    "ledger::source::command",
+    "ring::mirror::commands::restarts",
+];
+const NET: &[&str] = &["a_full_disk_loses_exactly", "a_stalled_disk_is_a_health", "ambient_capabilities"];
 
 /// Builds the integration tests once. So the step does not wait for the lock of another build.
 pub fn integration_tests() -> Result<PathBuf, String> {

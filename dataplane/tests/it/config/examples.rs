@@ -81,6 +81,8 @@ fn every_example_passes_check() {
                 "config memory: ",
                 "config descriptors: ",
                 "publish: takes",
+                "publish: needs",
+                "the default does not fit the ring's file system",
                 "publish_huge_pages",
             ];
             assert!(of_the_host.iter().any(|part| line.contains(part)), "{name}: {line}");

@@ -73,7 +73,7 @@ fn every_mode_delivers_every_record_in_order() {
         "--mirror tcp --spin --size 32",
         "--mirror udp --dup 2",
         "--mirror udp --inline --even",
-        "--mirror udp --spin --inline --size 1024",
+        "--mirror udp --spin --inline --size 1024 --capacity 2048",
         "--mirror multicast --linger-us 50",
         "--mirror multicast --spin --even",
         "--mirror multicast --inline --iface 127.0.0.1",

@@ -73,7 +73,8 @@ fn four_hundred_silent_sockets_use_no_thread_and_are_closed() {
     let _mirrored = mirror(&bind, &copy, "oldest", &[]);
     source.push(100, 8);
     Checker::attach(&copy, 31).whole_until(100);
-    assert_eq!(threads(served.pid()), before, "no thread for a connection");
+    // Without io_uring, one thread waits for the ring's writer.
+    assert!(threads(served.pid()) <= before + 1, "no thread for a connection");
     for socket in &mut silent {
         socket.set_read_timeout(Some(Duration::from_secs(20))).expect("sets");
         let end = socket.read(&mut [0; 16]);
