@@ -134,7 +134,11 @@ fn zero_copy(bound: bool, attached: XdpAttached) -> bool {
     bound && attached != XdpAttached::Generic
 }
 
+/// A driver can take seconds to detach. So all ports end first: else the losses of the last side would count as lost on all sides.
 pub(crate) fn detach(interfaces: &[HostInterface]) {
+    for program in interfaces.iter().filter_map(|host| host.program.as_ref()) {
+        program.lock().expect("no thread panics while it holds this lock").release_sockets();
+    }
     interfaces.iter().for_each(HostInterface::detach);
 }
 

@@ -136,8 +136,11 @@ impl XdpProgram {
     }
 
     /// Removes the sockets from the program, which stays attached. From now on it passes every frame to the kernel.
-    pub(super) fn release_sockets(&mut self) {
-        self.released = Some(self.no_socket_counts());
+    #[doc(hidden)]
+    pub fn release_sockets(&mut self) {
+        if self.released.is_none() {
+            self.released = Some(self.no_socket_counts());
+        }
         self.shared.iter().for_each(|shared| shared.set_released(true));
         for queue in (0..self.inserted.len() as u32).filter(|queue| self.inserted[*queue as usize]) {
             // Fails if the socket is closed, and so removed already. An old kernel can refuse it, but has the shared word.
