@@ -83,7 +83,7 @@ impl ImportedBefore {
                     sequence,
                     stored.bytes,
                     bytes,
-                    "import into a new --data-dir to keep both",
+                    "import into a new --data-dir, then import this directory into that one",
                 );
                 Ok(())
             }
