@@ -22,6 +22,7 @@ BURSTS = (600, 2000), (40, 50_000), (6, 600_000)
 LONG_BURST = 5000, 500
 # Failed writes after which a full disk has had its effect.
 FAILED_WRITES = 6
+SEGMENT_HEADER_BYTES = 512
 
 Action = Callable[[Trial, Random], None]
 ACTIONS: dict[str, Action] = {}
@@ -262,6 +263,9 @@ def damage(trial: Trial, random: Random) -> None:
     path = random.choice(segments(trial.account.data_dir)[-3:])
     trial.account.excused |= trial.host.ledgers_of(path)
     at = random.randrange(64 if kind == "header" else path.stat().st_size)
+    if kind == "bit while running" and path == segments(trial.account.data_dir)[-1]:
+        # Without its header, the open segment's later ledgers have no numbers: `ledger gaps` names only the file.
+        at = max(at, SEGMENT_HEADER_BYTES)
     if kind == "delete":
         path.unlink()
     elif kind == "cut":
