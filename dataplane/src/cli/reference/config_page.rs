@@ -160,7 +160,7 @@ mod tests {
         }
         assert!(keys > 120, "{keys}");
         assert!(page.contains("| `ring` | number | `0` | 0 to 131072; 0, or a power of two, at least 64 |"), "{page}");
-        assert!(page.contains("| `cpu` | number | required |"), "{page}");
+        assert!(page.contains("| `name` | text | required |"), "{page}");
         assert!(page.contains("`\"park\"`: Polls briefly"), "{page}");
     }
 
