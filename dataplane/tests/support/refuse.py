@@ -35,12 +35,12 @@ exit
 
 
 def instruction(code: int, value: int, skip_if_false: int = 0) -> bytes:
-    """Returns one `struct sock_filter`."""
+    """Return one `struct sock_filter`."""
     return struct.pack("HBBI", code, 0, skip_if_false, value)
 
 
 def refuse(errors: dict[int, int]) -> None:
-    """Lets each of these system calls fail with its error, in this process and its children."""
+    """Let each of these system calls fail with its error, in this process and its children."""
     program = [instruction(LOAD_NUMBER, 0)]
     for call, error in errors.items():
         program.append(instruction(JUMP_IF_EQUAL, call, skip_if_false=1))
@@ -57,7 +57,7 @@ def refuse(errors: dict[int, int]) -> None:
 
 
 def main() -> None:
-    """Replaces this process with the command."""
+    """Replace this process with the command."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument(
         "--container",
