@@ -37,7 +37,7 @@ VARIABLES = {
 }
 # The releases that wrote tables, with their numbers of trades.
 RELEASES = {"4b3a5073": 179, "f6515726": 115}
-FEEDS = ["tops", "deep", "cme", "itch", "own-feed", *cases.FEEDS]
+FEEDS = ["tops", "deep", "cme", "itch", "edge", "own-feed", *cases.FEEDS]
 FEEDS += [f"{kind}_{commit}" for commit in RELEASES for kind in ("released", "mixed")]
 TOPS, DEEP = "20180127_IEXTP1_TOPS1.6.pcap", "DEEP10.first-7884.pcap"
 SECOND = 10**9
