@@ -1,7 +1,8 @@
 """Lists what a program written against one commit of the library loses at another commit.
 
 usage: api_diff.py OLD.json NEW.json [--list] [--documented] [--known FILE]
---documented: only items that OLD did not hide. --known: leave out the items of this list (second column).
+--documented: only items and methods that OLD did not hide.
+--known: leave out the items of this list (second column).
 rustdoc.rs makes the two files.
 It compares paths, fields, variants, signatures, trait items and trait implementations, also of hidden items.
 It does not compare generic bounds or the values of constants. Exit code 1: something is broken.
@@ -176,6 +177,8 @@ def compare_fields(old: Library, new: Library, before: Item, after: Item, prefix
 
 def compare_named(old: Library, new: Library, before: dict[str, Item], after: dict[str, Item]) -> Breaks:
     for name, item in before.items():
+        if name and "--documented" in sys.argv and has(item, "hidden"):
+            continue
         if name not in after:
             yield "removed", name
         elif old.signature(item) != new.signature(after[name]):
