@@ -94,7 +94,7 @@ impl BlockingCall {
                     Some(block) => opcode::WriteFixed::new(Fd(fd), from, bytes, block).offset(offset).build(),
                     None => opcode::Write::new(Fd(fd), from, bytes).offset(offset).build(),
                 };
-                // An io worker starts the write. On ext4 the core then spends 13 to 26 µs on a block, and not 67 to 87.
+                // An io worker starts the write, so the core does not run the file system's code.
                 write.flags(Flags::ASYNC)
             }
             BlockingCall::SyncData(fd) => opcode::Fsync::new(Fd(fd)).flags(FsyncFlags::DATASYNC).build(),

@@ -137,12 +137,12 @@ impl StreamDraft {
         let range = |first: u64, end: u64| (first < end).then(|| Range { first, last: end - 1 });
         // No side has sent these messages yet, and they are not declared lost.
         let open = if next < frontier { report.missing } else { 0 };
-        let nobody_forgotten = gap - intervals::count(&report.gaps);
+        let in_forgotten_gaps = gap - intervals::count(&report.gaps);
         for (side, [base, begin, end]) in report.sides.iter_mut().zip(self.spans) {
             let own = intervals::clip(&side.gaps, base, frontier);
             side.gaps = intervals::joined(range(base, begin).into_iter().chain(own).chain(range(end, frontier)));
-            let nobody = intervals::count(&intervals::intersection(&side.gaps, &report.gaps));
-            side.recovered = side.lost.saturating_sub(nobody + nobody_forgotten + open);
+            let lost_on_all_sides = intervals::count(&intervals::intersection(&side.gaps, &report.gaps));
+            side.recovered = side.lost.saturating_sub(lost_on_all_sides + in_forgotten_gaps + open);
         }
         // The side that answers requests has no stream of its own in which it could lose something.
         if let Some(side) = report.sides.last_mut().filter(|_| self.recovers) {

@@ -42,8 +42,8 @@ impl<'a> SocketLoan<'a> {
         {
             return None;
         }
-        // SAFETY: the bytes lie in a frame that has come from the kernel, and has no token. Nobody writes it before `give_back`,
-        // which ends the borrow of the queue.
+        // SAFETY: the kernel has passed this frame to the queue, and no other worker has it. So its bytes do not change.
+        // Only `give_back` returns it to the kernel, and that call ends the borrow of the queue.
         let all: &'a [u8] = unsafe { std::slice::from_raw_parts(self.memory.base.add(offset), bytes) };
         // struct Metadata: tai_ns (8), then queue, clock and magic (8).
         let (metadata, packet) = all.split_at(METADATA_BYTES);
