@@ -5,7 +5,7 @@ use crate::units::Side;
 /// Most frames of one loan.
 pub const LENT_MAX: usize = 64;
 /// Frames of a queue that are on their way into the cache while one is read. They lie 2 KiB apart, so the fastest cache holds few.
-pub const AHEAD_FRAMES: usize = 10;
+pub const AHEAD_FRAMES: usize = 5;
 
 /// An Ethernet frame.
 #[derive(Clone, Copy, Debug)]
