@@ -28,6 +28,8 @@ PR_SET_PDEATHSIG = 1
 INCOMPLETE = 3
 # Longer than a nap.
 REST_SECONDS = 0.005
+# The share of a CPU below which a program rests. It must be above that of two cores that only nap.
+REST_SHARE = 0.25
 # The smallest default ring takes so many frames.
 RING_FRAMES = 32_768
 # These frames open the streams, and do not count. A new stream holds its messages for 20 ms.
@@ -168,15 +170,30 @@ class Process:
         """Return the CPU time of a core of sluice. Other threads write its files."""
         return sum(int(text.split()[0]) for name, text in self.threads("schedstat") if name == f"sluice-{core}")
 
+    def _sleeps(self) -> dict[str, tuple[bool, int]]:
+        """Return for each thread whether it wants a CPU, and how often it has slept (proc_pid_status(5))."""
+        found = {}
+        for _, text in self.threads("status"):
+            values = dict(line.split(":", 1) for line in text.splitlines())
+            found[values["Pid"]] = ("running" in values["State"], int(values["voluntary_ctxt_switches"]))
+        return found
+
     def settle(self, seconds: float = REST_SECONDS) -> None:
-        """Wait until the program has used less than a tenth of a CPU for so long, and no thread waits for a CPU."""
+        """Wait until the program has used little CPU time for so long, and no thread waits for a CPU.
+
+        A core that naps does not count as waiting, although it often wakes while this script has its CPU.
+        """
         deadline = time.monotonic() + PATIENCE_SECONDS
+        earlier = self._sleeps()
         while time.monotonic() < deadline:
             before_ns = self.cpu_ns()
             time.sleep(seconds)
-            is_running = any(text.rpartition(") ")[2].startswith("R") for _, text in self.threads("stat"))
-            if not is_running and self.cpu_ns() - before_ns < seconds * 1e8:
+            is_quiet = self.cpu_ns() - before_ns < seconds * 1e9 * REST_SHARE
+            now = self._sleeps()
+            naps = [sleeps - earlier.get(thread, (True, sleeps))[1] for thread, (runs, sleeps) in now.items() if runs]
+            if is_quiet and all(count > 1 for count in naps):
                 return
+            earlier = now
         raise self.failure("does not come to rest")
 
     @contextlib.contextmanager
