@@ -17,8 +17,12 @@ pub(super) struct Head {
 #[inline(always)]
 pub(super) fn earliest<T>(items: &[T], time_ns: impl Fn(&T) -> i64) -> usize {
     match items {
-        [a, b] => usize::from(time_ns(b) < time_ns(a)),
-        [_] => 0,
+        [a, b] if time_ns(b) < time_ns(a) => {
+            // Keeps this a branch. With a computed position, all work on the next frame would wait for both times.
+            std::hint::black_box(());
+            1
+        }
+        [_] | [_, _] => 0,
         _ => items.iter().enumerate().min_by_key(|(_, item)| time_ns(item)).map_or(0, |(at, _)| at),
     }
 }
