@@ -61,16 +61,17 @@ pub fn lint(tally: &mut Tally) -> Result<(), String> {
     let Some(programs) = environment_or_skip(tally, "lint-python")? else { return Ok(()) };
     let ruff =
         |args: &[&str]| shell::run(shell::command(programs.join("ruff")).args(args).args(["--quiet", "--no-cache"]));
-    let mypy = |folder: &str| {
+    let mypy = |cache: &str| {
         let mut mypy = shell::command(programs.join("mypy"));
-        mypy.arg("--no-error-summary").arg("--cache-dir").arg(shell::target_folder().join("python/mypy").join(folder));
+        mypy.arg("--no-error-summary").arg("--cache-dir").arg(shell::target_folder().join("python/mypy").join(cache));
         mypy
     };
     // All Python of the project: each folder with its own rules, or else with the defaults.
     let style = ruff(&["check", &format!("--extend-exclude=target,{}", UNCHECKED.join(",")), "."]);
     let format = ruff(&[&["format", "--check", "python", SUPPORT], &TYPED[..]].concat());
     let package = shell::run(mypy("python").current_dir(shell::root().join("python")).args(["sluice", "tests"]));
-    let others = TYPED.map(|folder| shell::run(mypy(folder).env("MYPYPATH", SUPPORT).args(["--strict", folder])));
+    // They share a cache, so that the standard library is read once.
+    let others = TYPED.map(|folder| shell::run(mypy("strict").env("MYPYPATH", SUPPORT).args(["--strict", folder])));
     all([style, format, package, all(others)])
 }
 
