@@ -167,7 +167,7 @@ fn next_step(cause: Cause, has_refusals: bool) -> &'static str {
             "if the feed was closed then, give its trading hours with --time. Otherwise \"sluice feed arbitrate\" merges in another copy"
         }
         Cause::LostOnAllSides => {
-            "check the network and the NIC's drops. Ask another host or the exchange for these numbers"
+            "check the network and the NIC's drops. \"sluice feed arbitrate COPY --out STORE\" fills the gaps from another copy"
         }
         Cause::LateStart => {
             "merge in a capture of the beginning. To judge only the trading hours, give them with --time"
@@ -177,7 +177,7 @@ fn next_step(cause: Cause, has_refusals: bool) -> &'static str {
             "if the feed was closed then, give only its trading hours with --time. Otherwise check the lines, and merge in another copy"
         }
         Cause::ImportNotEnded => "run the same import again. It adds only what is missing",
-        Cause::Pruned => "read this time from the uploaded copy. To keep more, raise retain or retain_age",
+        Cause::Pruned => "\"sluice store restore\" fetches this time from the upload. To keep more, raise retain or retain_age",
         Cause::Silent if has_refusals => {
             "look at the refused packets with \"sluice store export --unplaced\". For other spans, check the joins"
         }

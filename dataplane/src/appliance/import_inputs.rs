@@ -87,23 +87,31 @@ impl ImportInputs {
         }
     }
 
+    fn id(&self) -> String {
+        let mut words: Vec<String> = self.0.iter().filter_map(|input| input.word(input.bytes)).collect();
+        words.sort();
+        words.dedup();
+        match words.join(" ") {
+            id if id.len() > ID_BYTES_MAX => format!("all-{:016x}", xxh3_64(id.as_bytes())),
+            id => id,
+        }
+    }
+
+    /// Whether it repeats all inputs of an unfinished import.
+    pub fn covers(&self, other: &Import) -> bool {
+        let has_all = other.id.split(' ').all(|word| self.0.iter().any(|input| input.covers(word)));
+        has_all || (other.id.starts_with("all-") && other.id == self.id())
+    }
+
     /// Writes the import into the manifest. Returns the imports that can end with it: itself, then those that it covers.
     pub fn begin(&self, notes: &Notes) -> Result<Vec<Import>, StoreError> {
         let times = self.0.iter().map(|input| input.times).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
         let Some(times) = times else { return Ok(Vec::new()) };
-        let mut words: Vec<String> = self.0.iter().filter_map(|input| input.word(input.bytes)).collect();
-        words.sort();
-        words.dedup();
-        let id = match words.join(" ") {
-            id if id.len() > ID_BYTES_MAX => format!("all-{:016x}", xxh3_64(id.as_bytes())),
-            id => id,
-        };
         let names: Vec<_> = self.0.iter().take(NAMES_MAX).map(|input| input.path.to_string_lossy()).collect();
         let name = names.join(", ") + if self.0.len() > NAMES_MAX { " and more" } else { "" };
-        let is_covered = |other: &String| other.split(' ').all(|word| self.0.iter().any(|input| input.covers(word)));
         let mut imports = notes.imports();
-        imports.retain(|other| other.id == id || is_covered(&other.id));
-        imports.insert(0, notes.import_begins(id, name, times)?);
+        imports.retain(|other| self.covers(other));
+        imports.insert(0, notes.import_begins(self.id(), name, times)?);
         Ok(imports)
     }
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::store::coverage::manifest::Found;
+use crate::store::coverage::refills::Refills;
 use crate::store::segments::copies::SegmentCopy;
 use crate::store::segments::file_list::{self, PARTIAL_SUFFIX, SEALED_SUFFIX, SegmentFile};
 use crate::store::segments::holes::Hole;
@@ -60,6 +61,8 @@ pub struct Reader {
     single: bool,
     depth: ScanMode,
     live: bool,
+    /// It is one segment of a directory that a writer has locked.
+    is_of_live_store: bool,
     /// It was read before the files.
     manifest: Found,
     /// The files at the last refresh, and their paths in order.
@@ -79,6 +82,7 @@ pub struct Reader {
     pub(super) coming: Option<((i64, i64), Damage)>,
     /// In the order of the store.
     pub(super) holes: Vec<Hole>,
+    pub(super) refills: Refills,
     /// The number of segments at the beginning that are sealed, and whose arrival indexes rise.
     pub(super) ordered: usize,
     wanted: Option<Wanted>,
@@ -118,21 +122,34 @@ impl Reader {
     /// Opens the segments of one directory, also if it has parts.
     #[doc(hidden)]
     pub fn open_part(path: &Path, depth: ScanMode, wanted: Option<Wanted>) -> Result<Reader, StoreError> {
-        Reader::begin(path, depth, wanted, true)
+        Reader::begin(path, depth, wanted, true, false)
     }
 
     /// Opens a store without its index file: reads and checks every footer.
     pub(super) fn open_segments(path: &Path) -> Result<Reader, StoreError> {
-        Reader::begin(path, ScanMode::Index, None, false)
+        Reader::begin(path, ScanMode::Index, None, false, false)
     }
 
-    fn begin(path: &Path, depth: ScanMode, wanted: Option<Wanted>, by_index: bool) -> Result<Reader, StoreError> {
+    /// Opens one segment of a directory. If a writer runs there, the reserved space behind the last block is not searched.
+    #[cfg(feature = "capture")]
+    pub(super) fn open_segment(path: &Path, is_of_live_store: bool) -> Result<Reader, StoreError> {
+        Reader::begin(path, ScanMode::Index, None, false, is_of_live_store)
+    }
+
+    fn begin(
+        path: &Path,
+        depth: ScanMode,
+        wanted: Option<Wanted>,
+        by_index: bool,
+        is_of_live_store: bool,
+    ) -> Result<Reader, StoreError> {
         let metadata = std::fs::metadata(path).map_err(|source| StoreError::io("open", path, source))?;
         let mut reader = Reader {
             path: path.into(),
             single: !metadata.is_dir(),
             depth,
             live: false,
+            is_of_live_store,
             manifest: Found::Nothing,
             files: Vec::new(),
             paths: Vec::new(),
@@ -147,6 +164,7 @@ impl Reader {
             missing: Vec::new(),
             coming: None,
             holes: Vec::new(),
+            refills: Refills::default(),
             ordered: 0,
             wanted,
             selects_both: false,
@@ -173,8 +191,8 @@ impl Reader {
     pub fn refresh(&mut self) -> Result<(), StoreError> {
         self.open = None;
         let (path, was_live) = (&self.path, self.live);
-        self.live =
-            patiently(|| file::is_locked(path).map_err(|source| StoreError::io("check the lock of", path, source)))?;
+        self.live = self.is_of_live_store
+            || patiently(|| file::is_locked(path).map_err(|source| StoreError::io("check the lock of", path, source)))?;
         let before = std::mem::replace(&mut self.manifest, Found::read(&self.path)?);
         if was_live && self.live && before.agrees_with(&self.manifest) && self.grow()? {
             return Ok(());
@@ -372,6 +390,12 @@ impl Reader {
             None => self.segments[segment].open()?,
         };
         Ok(&self.open.insert((segment, file)).1)
+    }
+
+    /// Closes its file until the next query. A deleted segment keeps its disk space while it is open.
+    #[doc(hidden)]
+    pub fn close_file(&mut self) {
+        self.open = None;
     }
 
     /// The index of a segment. Reads it if necessary.

@@ -10,9 +10,9 @@ use crate::feed::arbiter::StoredRun;
 use crate::feed::fingerprint::fingerprint;
 use crate::store::coverage::absent::each_absent;
 use crate::store::coverage::manifest::Found;
-use crate::store::import::{Earlier, imported, in_order};
+use crate::store::import::{Earlier, RUNS_APART, imported, in_order};
 use crate::store::known_streams::KnownFiles;
-use crate::store::{FoundRecord, QueryResult, Reader, RecordKind, SegmentSummary, Select, parse_key};
+use crate::store::{FLAG_LATE_FILL, FoundRecord, QueryResult, Reader, RecordKind, SegmentSummary, Select, parse_key};
 use crate::wire::framing::segment::SessionKey;
 use crate::wire::tri::RangeClass;
 
@@ -66,7 +66,7 @@ pub(in crate::store) fn read(
 ) -> BTreeMap<SessionKey, StoredRun> {
     let (segments, mut sessions) = (in_order(directory, files), StoredSessions::new());
     let mut earlier = Earlier::default();
-    if !imported(files).is_empty() {
+    if !imported(files).is_empty() || files.runs.runs.values().any(|next| *next > RUNS_APART) {
         earlier.add(directory, files);
     }
     for (place, (_, summary)) in segments.iter().enumerate() {
@@ -74,7 +74,7 @@ pub(in crate::store) fn read(
     }
     let mut end = StoreEnd { sessions, bytes: END_BYTES, lookups: LOOKUPS_MAX };
     for (place, (path, _)) in segments.iter().enumerate().rev().take(SEGMENTS_MAX) {
-        end.read_segment(place, path);
+        end.read_segment(place, path, files.is_live);
     }
     // A destination can have the deleted segments, so the gap of a restart must begin behind them. An import stores them again.
     if !is_compared {
@@ -133,12 +133,12 @@ struct StoreEnd {
 }
 
 impl StoreEnd {
-    fn read_segment(&mut self, place: usize, path: &Path) {
+    fn read_segment(&mut self, place: usize, path: &Path, is_live: bool) {
         let is_quiet = |session: &StoredSession| session.segment == place && session.read_ns.is_none();
         if self.bytes == 0 && (self.lookups == 0 || !self.sessions.values().any(is_quiet)) {
             return;
         }
-        let Ok(mut reader) = Reader::open(path) else { return };
+        let Ok(mut reader) = Reader::open_segment(path, is_live) else { return };
         let newest = |key: &str| {
             let (key, run) = parse_key(key)?;
             (self.sessions.get(&key)?.newest.run == run).then_some(key)
@@ -182,7 +182,11 @@ impl StoreEnd {
 impl StoredSession {
     fn take(&mut self, found: &FoundRecord<'_>) {
         let header = &found.header;
-        self.read_ns = self.read_ns.max(Some(header.capture_ns));
+        // A repair adds old records at the end of the store. They do not show when the run was last heard.
+        let is_newest = header.kind == RecordKind::StreamEnd || header.sequence_last(found.body) >= self.top;
+        if is_newest || (header.kind == RecordKind::Message && header.flags & FLAG_LATE_FILL == 0) {
+            self.read_ns = self.read_ns.max(Some(header.capture_ns));
+        }
         match header.kind {
             RecordKind::Gap | RecordKind::Lost => {
                 self.newest.next = self.newest.next.max(header.sequence_last(found.body).saturating_add(1));

@@ -27,7 +27,7 @@ use super::segments::{STREAMS_MAX, TrailerArg, print_left_out};
 use super::sides::one_file::{self, Sides};
 use super::sides::{self, NamedGroups};
 use crate::appliance::import_inputs::ImportInputs;
-use crate::cli::path_kind::with_folders;
+use crate::cli::path_kind::{Kind, with_folders};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::config::Feed;
 use crate::feed::arbiter::findings::Findings;
@@ -41,6 +41,7 @@ use crate::feed::session_runs::JUMP_MAX_DEFAULT;
 use crate::feed::split::{ExpectedLoss, TRUTH_FORMAT};
 use crate::feed::truth::compare;
 use crate::store::import::Importer;
+use crate::store::import::target::store_around;
 use crate::sys::process::stop;
 use crate::units::Side;
 use crate::values;
@@ -56,6 +57,8 @@ const REPEAT_SLOTS: u32 = 1 << 16;
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// Side A's capture, or a folder of captures: pcap or pcapng, plain or compressed. Or a store: its directory, or one file FILE.tri.
+    ///
+    /// With --out, it can also be one day file of Nasdaq's ITCH.
     ///
     /// The exit code is 1 if --truth differs, 3 if a part of the input was not read or not stored, and 6 if an input has no feed.
     #[arg(required_unless_present = "side_a", default_value = "", hide_default_value = true)]
@@ -75,7 +78,8 @@ pub struct Args {
     /// The truth.json of `feed split`: any difference gives exit code 1.
     #[arg(long, value_parser = crate::cli::path_kind::local_path())]
     pub truth: Option<PathBuf>,
-    /// Store the merged messages: in a store's directory, or in one file FILE.tri.
+    /// Store the merged messages: in a store's directory, or in one file FILE.tri. An existing store gets the messages that it lacks, also
+    /// while its capture runs.
     #[arg(long, value_parser = crate::cli::path_kind::local_path())]
     pub out: Option<PathBuf>,
     /// Compress the store with this zstd level, 1 to 19; 0: no compression.
@@ -132,6 +136,13 @@ impl Args {
         }
     }
 
+    /// The only input, if it is a day file of ITCH. It has no gaps to list or to compare.
+    fn day_file(&self) -> Option<PathBuf> {
+        let [path] = &self.paths().concat()[..] else { return None };
+        let is_import = self.out.is_some() && !self.csv && self.truth.is_none();
+        (is_import && Kind::of(path.as_ref()) == Some(Kind::DayFile)).then(|| path.into())
+    }
+
     fn has_pipe(&self) -> bool {
         self.paths().iter().flatten().any(|file| inputs::is_pipe(file))
     }
@@ -184,6 +195,15 @@ impl Layout {
 }
 
 pub fn run(args: Args) -> Outcome {
+    if let Some(out) = &args.out
+        && let Some(store) = store_around(out)
+    {
+        let remedy = format!("give --out {}, and each channel goes to its part", store.display());
+        return Err(Failure::usage(format!("{} is only one part of a store: {remedy}", out.display())));
+    }
+    if let Some((file, out)) = args.day_file().zip(args.out.as_deref()) {
+        return crate::cli::day_file::import(&file, out, args.zstd, args.json);
+    }
     merge_and_report(args, true)
 }
 
@@ -206,7 +226,7 @@ fn merge_and_report(args: Args, prints_report: bool) -> Outcome {
         Err(nothing) => return nothing_found(&args, vec![*nothing]),
     };
     let (mut inputs, mut import) = (Vec::new(), ImportInputs::default());
-    stores.iter().flatten().for_each(|store| import.add_store(&store.reader));
+    stores.iter().flatten().flat_map(|store| store.answer.readers()).for_each(|part| import.add_store(part));
     for (files, store) in paths.iter().zip(&mut stores).filter(|(files, _)| !files.is_empty()) {
         inputs.push(match store {
             Some(store) => Input::Store(Box::new(store.records())),
@@ -243,11 +263,19 @@ fn merge_and_report(args: Args, prints_report: bool) -> Outcome {
         && findings.unplaced.reasons().any(|(reason, packets)| reason == Reason::Unnumbered && packets > 0);
     let is_read = !interrupted && read.iter().all(|read| read.unread.is_empty());
     // If the store fails, the report shows the messages until then.
-    let stored = output.finish(is_read, nothing.is_empty() && !is_misread).and(output.close(args.out.as_deref()));
+    let has_feed = nothing.is_empty() && !is_misread;
+    let finished = output.finish(is_read, has_feed);
+    let is_refused = output.is_waiting() && !has_feed;
+    let stored = match output.is_waiting() {
+        false => finished.and(output.close(args.out.as_deref())),
+        true if is_refused => finished.map(|()| Some(0)),
+        true => finished.and_then(|()| output.deliver(is_read.then_some(&import))),
+    };
     if !interrupted {
         if !nothing.is_empty() {
             stored?;
-            if let Some(out) = args.out.as_deref().filter(|_| prints_report && findings.unplaced != Default::default())
+            if let Some(out) =
+                args.out.as_deref().filter(|_| prints_report && !is_refused && findings.unplaced != Default::default())
             {
                 eprintln!("sluice: {} has the datagrams as unplaced packets", out.display());
             }
@@ -268,6 +296,7 @@ fn merge_and_report(args: Args, prints_report: bool) -> Outcome {
         // The list of gaps finds its times by the arbiter's names.
         streams.iter_mut().filter(|_| !args.csv).for_each(|stream| name_as_stored(stream, importer));
     }
+    lines.append(&mut output.lines);
     let report = Report {
         streams: streams.into_iter().map(|stream| found.named(stream)).collect(),
         unattributed,
@@ -337,13 +366,11 @@ fn layout(
         named.protocol = protocol.fixed();
     }
     stores.iter().flatten().try_for_each(|store| store.add_groups(&mut named))?;
-    if paths[1].is_empty() {
-        if stores[0].is_some() {
-            return Err(Failure::usage(format!(
-                "{}: a store has one copy of the feed: give the other side too",
-                paths[0][0]
-            )));
-        }
+    if paths[1].is_empty() && stores[0].is_some() && args.out.is_none() {
+        let remedy = "give the other side too, or --out STORE";
+        return Err(Failure::usage(format!("{}: a store has one copy of the feed: {remedy}", paths[0][0])));
+    }
+    if paths[1].is_empty() && stores[0].is_none() {
         let found = one_file::find(&paths[0], protocol, args.trailer.trailer, &named, args.out.is_some())?;
         return Ok(found.map(|(sides, channels)| Layout::new(protocol, channels, Some(sides))));
     }
@@ -355,7 +382,7 @@ fn layout(
         for ((side, files), store) in [Side::A, Side::B].into_iter().zip(paths).zip(&mut *stores) {
             match store {
                 Some(store) => store.survey(&mut survey)?,
-                None if has_pipe => {}
+                None if has_pipe || files.is_empty() => {}
                 None => sides::survey(&mut survey, side, inputs::open(files, args.trailer.trailer)?, protocol),
             }
         }

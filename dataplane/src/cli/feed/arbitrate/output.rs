@@ -11,6 +11,7 @@ use crate::cli::Failure;
 use crate::feed::arbiter::unplaced::Unplaced;
 use crate::feed::arbiter::{Arrival, STREAMS_MAX_FILES, Sink, StoredRuns};
 use crate::store::coverage::{Import, SingleNotes};
+use crate::store::import::target::{Opened, Target};
 use crate::store::import::{Importer, Step, end_reached};
 use crate::store::streams::groups::SideGroups;
 use crate::store::unplaced::{UNPLACED_STREAMS, unplaced_key, unplaced_place, unplaced_record};
@@ -33,6 +34,9 @@ const BLOCKS: usize = 32;
 /// The destination of the merged messages: a store, or nowhere.
 pub struct Output {
     pub store: Option<SyncStore>,
+    target: Option<Target>,
+    /// Lines about the messages that the target has left out, and whether each points to a fault.
+    pub lines: Vec<(String, bool)>,
     /// The first error of the store. It is returned after the current packet.
     pub error: Option<StoreError>,
     appended: u64,
@@ -80,13 +84,13 @@ pub fn open_output<'a>(
     if let Some(bytes) = sizes.map(|file| Some(file?.len())).sum::<Option<u64>>() {
         settings.segment_bytes = settings.segment_bytes.min(bytes.saturating_mul(4).max(SEGMENT_BYTES_MIN));
     }
-    // The runs of the parts would be unknown, so messages could be stored twice.
-    path.map(crate::store::without_parts).transpose().map_err(store_failure)?;
-    let opened = path.map(|path| SyncStore::resume(path, settings)).transpose().map_err(store_failure)?;
-    let (store, stored_runs, importer) =
-        opened.map(|(store, runs, importer)| (Some(store), runs, importer)).unwrap_or_default();
+    let opened = path.map(|path| Target::open(path, settings)).transpose().map_err(store_failure)?;
+    let parts = |Opened { target, writer, stored_runs, importer }| (Some(target), Some(writer), stored_runs, importer);
+    let (target, store, stored_runs, importer) = opened.map(parts).unwrap_or_default();
     Ok(Output {
         store,
+        target,
+        lines: Vec::new(),
         error: None,
         appended: 0,
         latest_ns: None,
@@ -245,6 +249,26 @@ impl Output {
             }
         }
         Ok(())
+    }
+
+    /// Whether the records reach the store only with [`Output::deliver`], and not with [`Output::close`].
+    pub fn is_waiting(&self) -> bool {
+        self.target.as_ref().is_some_and(Target::is_waiting)
+    }
+
+    /// Gives the records to the parts of the store. Returns the number of stored messages. `read` has the inputs, if all were read.
+    pub fn deliver(&mut self, read: Option<&ImportInputs>) -> Result<Option<u64>, Failure> {
+        let (Some(target), Some(mut file), Some(importer)) =
+            (self.target.take(), self.store.take(), &mut self.importer)
+        else {
+            return Ok(None);
+        };
+        let notes = SingleNotes::of(file.notes()).expect("the records wait in a single file");
+        file.close().map_err(store_failure)?;
+        let is_covered = |import: &Import| read.is_some_and(|inputs| inputs.covers(import));
+        let delivered = target.deliver(importer, &notes, &is_covered).map_err(store_failure)?;
+        self.lines = delivered.lines;
+        Ok(Some(delivered.messages))
     }
 
     /// Seals the store. Returns the number of stored messages, if there is a store.

@@ -3,6 +3,7 @@
 mod contents;
 mod imports;
 mod many;
+mod repairs;
 mod restarts;
 mod time;
 

@@ -3,8 +3,9 @@
 //! Version 0.3.0 refuses an unknown kind of fact. It ignores a writer's fact of the kind `Filled` whose key is no stream.
 //! So these facts have that kind, a tab before their key, and their own kind in the field `reason`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
+use super::dates::{date_of, times_of};
 use super::fact::{Fact, Kind};
 use super::proof::{Rules, Terms};
 use crate::units::NANOS_PER_SECOND;
@@ -28,6 +29,10 @@ pub(super) enum Evidence {
     Hours(u64),
     /// Packets were kept with a wrong checksum between two times. No key.
     Damaged(u64, (i64, i64)),
+    /// In an upload: the key is a line of `streams.groups`.
+    Groups,
+    /// In an upload: the object of this date was missing or damaged. No key.
+    Forgotten(i64),
 }
 
 impl Evidence {
@@ -45,6 +50,8 @@ impl Evidence {
             }
             Evidence::Hours(id) => (6, (id, 0), (0, 0)),
             Evidence::Damaged(packets, times) => (7, (packets, 0), times),
+            Evidence::Groups => (8, (0, 0), (0, 0)),
+            Evidence::Forgotten(date) => (9, (0, 0), times_of(date)),
         };
         Fact { reason, ..Fact::new(Kind::Filled, &format!("\t{key}"), numbers, times) }
     }
@@ -68,9 +75,21 @@ impl Evidence {
             }
             6 => Evidence::Hours(first),
             7 => Evidence::Damaged(first, fact.times),
+            8 => Evidence::Groups,
+            9 => Evidence::Forgotten(date_of(fact.times.0)),
             _ => return None,
         };
         Some((key, evidence))
+    }
+}
+
+/// Adds a fact to the marks of its stream, if it is about them.
+pub(super) fn add_mark(all: &mut HashMap<String, Marks>, fact: &Fact<'_>) {
+    match Evidence::parse(fact) {
+        Some((key, Evidence::Rules(_))) => _ = all.entry(key.into()).or_default(),
+        Some((key, Evidence::Heartbeat(point))) => all.entry(key.into()).or_default().note_heartbeat(point),
+        Some((key, Evidence::End(point))) => all.entry(key.into()).or_default().note_end(point),
+        _ => {}
     }
 }
 

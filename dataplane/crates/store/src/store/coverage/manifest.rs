@@ -1,11 +1,13 @@
 //! The manifest: two slots that are written in turn and in place. So neither a crash nor a full disk leaves a store without one.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::dates::{self, Archive};
 use super::fact::{Fact, Kind, around, put, words};
 use crate::store::StoreError;
 pub(super) use crate::store::segments::file_list::MANIFEST_NAME as NAME;
@@ -51,6 +53,8 @@ pub(crate) struct Manifest {
     pub(super) imports: Vec<Import>,
     /// Those that can still change, or that found no space in the spans.
     pub(super) facts: Vec<Fact<'static>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) archive: Option<Archive>,
 }
 
 /// What a directory has as its manifest.
@@ -66,13 +70,57 @@ pub(crate) enum Found {
 impl Found {
     /// Read it before the segments: then they have all that it names. Fails only if the host lacks descriptors or memory.
     pub(crate) fn read(directory: &Path) -> Result<Found, StoreError> {
-        let path = directory.join(NAME);
-        patiently(|| match file::read_small(&path, 2 * SLOT_BYTES_MAX as u64) {
-            Ok(bytes) => Ok(match Manifest::parse(&bytes) {
-                Ok((_, manifest)) => Found::Whole(Box::new(manifest)),
-                Err(why) => Found::Broken(why.into()),
-            }),
-            Err(SmallFileError::Read(error)) if file::is_shortage(&error) => Err(StoreError::io("read", &path, error)),
+        let plain = Found::read_file(&directory.join(NAME))?;
+        let days = directory.join(dates::FOLDER);
+        if !days.is_dir() {
+            return Ok(plain);
+        }
+        let mut found = plain.join(Found::read_file(&directory.join(dates::MANIFEST_KEY))?);
+        if let Found::Whole(manifest) = &mut found
+            && manifest.archive.is_none()
+        {
+            let entries = std::fs::read_dir(days).into_iter().flatten().flatten();
+            let archive = Archive::of_names(entries.filter_map(|entry| entry.file_name().into_string().ok()));
+            manifest.archive = Some(archive).filter(|archive| !archive.dates.0.is_empty());
+        }
+        Ok(found)
+    }
+
+    pub(super) fn of_bytes(bytes: &[u8]) -> Found {
+        match Manifest::parse(bytes) {
+            Ok((_, manifest)) => Found::Whole(Box::new(manifest)),
+            Err(why) => Found::Broken(why.into()),
+        }
+    }
+
+    /// Whether `segments.manifest` of an upload is newer than the manifest beside the days, as after a rollback.
+    pub(super) fn supersedes(&self, of_days: &Found) -> bool {
+        let age = |manifest: &Manifest| (manifest.newest.number, manifest.written_ns);
+        of_days.whole().is_none_or(|other| self.whole().is_some_and(|own| own.id == other.id && age(own) > age(other)))
+    }
+
+    /// Makes one manifest of these two.
+    pub(super) fn join(self, of_days: Found) -> Found {
+        if !self.supersedes(&of_days) {
+            return of_days;
+        }
+        match (self, of_days) {
+            (Found::Whole(mut newer), Found::Whole(older)) => {
+                let known = BTreeSet::from_iter(newer.facts.iter().map(|fact| (fact.identity(), fact.times.1)));
+                let is_absent = |fact: &Fact<'_>| !fact.is_loss() && !known.contains(&(fact.identity(), fact.times.1));
+                newer.facts.extend(older.facts.into_iter().filter(is_absent));
+                newer.pruned = std::cmp::max_by_key(newer.pruned, older.pruned, |edge| edge.number);
+                newer.archive = older.archive;
+                Found::Whole(newer)
+            }
+            (Found::Nothing, other) | (other, _) => other,
+        }
+    }
+
+    fn read_file(path: &Path) -> Result<Found, StoreError> {
+        patiently(|| match file::read_small(path, 2 * SLOT_BYTES_MAX as u64) {
+            Ok(bytes) => Ok(Found::of_bytes(&bytes)),
+            Err(SmallFileError::Read(error)) if file::is_shortage(&error) => Err(StoreError::io("read", path, error)),
             Err(SmallFileError::Read(error))
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
             {
@@ -91,6 +139,11 @@ impl Found {
         self.whole().is_some_and(|manifest| !manifest.imports.is_empty())
     }
 
+    #[cfg(feature = "cli")]
+    pub(crate) fn imports(&self) -> Vec<Import> {
+        self.whole().map(|manifest| manifest.imports.clone()).unwrap_or_default()
+    }
+
     /// Whether both name the same losses and imports.
     pub(crate) fn agrees_with(&self, other: &Found) -> bool {
         match (self, other) {
@@ -103,6 +156,11 @@ impl Found {
 impl Manifest {
     pub(super) fn losses(&self) -> impl Iterator<Item = &Fact<'static>> {
         self.facts.iter().filter(|fact| fact.is_loss())
+    }
+
+    /// Whether retention has passed a date.
+    pub(super) fn has_pruned(&self, date: i64) -> bool {
+        self.pruned.number > 0 && dates::times_of(date).1 < self.pruned.to_ns
     }
 
     /// The newer one of the valid slots, with its generation.

@@ -4,7 +4,13 @@
 
 #[cfg(feature = "capture")]
 pub(super) mod absent;
+#[cfg(feature = "cli")]
+pub mod archive;
+pub(super) mod brought;
+mod dates;
+pub(super) mod days;
 mod evidence;
+mod excerpt;
 mod fact;
 pub(super) mod keeper;
 pub(super) mod lacks;
@@ -13,6 +19,7 @@ mod notes;
 mod overview;
 pub(super) mod part;
 mod proof;
+pub(super) mod refills;
 mod report;
 pub(super) mod segment;
 mod selected;
@@ -26,17 +33,21 @@ pub use manifest::Import;
 pub use notes::{FileProgress, Loss, Notes, Progress};
 pub use overview::{answer, complete_from, losses, marks, read};
 pub use proof::{Facts, Question, Rules, Run, judge};
+#[cfg(feature = "cli")]
+pub(super) use {overview::kept_from, proof::addresses};
 pub use report::{Cause, Channel, Report, Span, State};
-pub(super) use selected::losses_among;
+pub(super) use selected::{losses_among, not_restored};
 pub use selected::{Warnings, pruned_start, warnings};
 pub use single::SingleNotes;
 pub(super) use upkeep::note_pruned;
-pub use upkeep::{copy_for, repair};
+pub use upkeep::repair;
 pub use watch::{Expected, Watched};
 
 /// Parses bytes as each of the formats, with and without their checksums. Returns how many accept them. For the fuzzer.
 pub fn parse_any(bytes: &[u8]) -> usize {
     let mut entries = std::io::Cursor::new(bytes);
+    let id = fact::words::<3>(bytes).map_or(0, |(start, _)| start[2]);
+    days::DayObject::parse(bytes, id, 0);
     let accepted = [
         manifest::Manifest::parse(bytes).is_ok(),
         serde_json::from_slice::<manifest::Manifest>(bytes).is_ok(),

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 
+use super::dates::lost_span;
 use super::evidence::Evidence;
+use super::excerpt::{ALWAYS, Excerpt};
 use super::fact::{Fact, Kind, MISFIT, around, meet};
 use super::lacks::{Lack, Reach, Stretch, reason_text};
 use super::manifest::Found;
@@ -34,6 +36,8 @@ struct Overview {
     streams: HashMap<String, Stream>,
     /// The facts of the writers.
     notes: Vec<Fact<'static>>,
+    /// By [`Fact::identity`]: the newest state of each such fact of the present part. An upload repeats a fact on each date.
+    repeated: BTreeMap<Vec<u8>, Fact<'static>>,
     /// The times of the records that are there.
     recorded: Vec<(i64, i64)>,
     /// Another part still has older records than `kept_from`.
@@ -47,16 +51,36 @@ pub fn read(path: &Path, times: Option<(i64, i64)>) -> Result<Report, StoreError
 
 /// Judges a store.
 pub fn answer(path: &Path, question: &Question) -> Result<Report, StoreError> {
-    let asked = question.times.unwrap_or((i64::MIN, i64::MAX));
+    let Some(excerpt) = Excerpt::read(path) else { return answer_with(path, question, Vec::new()) };
+    let asked = question.times.unwrap_or(ALWAYS);
+    let judged = excerpt.closed(asked);
+    let narrowed = (judged != asked).then_some(judged);
+    let question = Question { times: narrowed.or(question.times), ..question.clone() };
+    let mut report = answer_with(path, &question, excerpt.absent(asked))?;
+    excerpt.trim(&mut report);
+    report.proved_ns = report.proved_ns.or(narrowed);
+    Ok(report)
+}
+
+/// `spans` have what the caller knows in addition.
+fn answer_with(path: &Path, question: &Question, spans: Vec<Span>) -> Result<Report, StoreError> {
+    let asked = question.times.unwrap_or(ALWAYS);
     let mut all = Overview::read(path, asked)?;
+    all.facts.spans.extend(spans);
     let uneven = all.facts.kept_from.and_then(|_| complete_from(path));
     all.is_uneven = uneven.is_some();
     all.warnings.extend(uneven.filter(|_| asked.0 == i64::MIN).map(pruned_text));
-    all.finish(asked);
-    let mut report = judge(all.facts, question);
-    report.warnings.extend(all.warnings);
-    report.warnings.extend(silence_warnings(&report, &all.notes));
-    Ok(report)
+    all.warnings.extend(parts::other_stores(path));
+    Ok(all.into_report(question))
+}
+
+/// Judges the parts of an archive.
+#[cfg(feature = "cli")]
+pub(super) fn answer_listed(parts: &[Part], spans: Vec<Span>, question: &Question) -> Result<Report, StoreError> {
+    let mut all = Overview::default();
+    all.facts.spans.extend(spans);
+    parts.iter().try_for_each(|part| all.add_part(part, question.times.unwrap_or(ALWAYS)))?;
+    Ok(all.into_report(question))
 }
 
 /// The losses, and the unproved times between packets, that meet a time. With a stream's key, none of other streams.
@@ -74,12 +98,7 @@ pub fn losses(path: &Path, times: (i64, i64), stream: Option<&str>) -> Result<Ve
 pub fn marks(path: &Path) -> Result<HashMap<String, Marks>, StoreError> {
     let mut all = HashMap::<String, Marks>::new();
     for path in parts::list(path)?.0 {
-        each_note(&path, |_, fact| match Evidence::parse(fact) {
-            Some((key, Evidence::Rules(_))) => _ = all.entry(key.into()).or_default(),
-            Some((key, Evidence::Heartbeat(point))) => all.entry(key.into()).or_default().note_heartbeat(point),
-            Some((key, Evidence::End(point))) => all.entry(key.into()).or_default().note_end(point),
-            _ => {}
-        });
+        each_note(&path, |_, fact| super::evidence::add_mark(&mut all, fact));
     }
     Ok(all)
 }
@@ -90,7 +109,7 @@ fn each_note(part: &Path, mut take: impl FnMut(i64, &Fact<'_>)) {
     let Ok(Found::Whole(manifest)) = Found::read(part) else { return };
     let mut take_all = |facts: &[Fact<'_>]| facts.iter().for_each(|fact| take(manifest.pruned.to_ns, fact));
     take_all(&manifest.facts);
-    let Some(spans) = Spans::open(part).ok().filter(|spans| spans.heads.id == manifest.id) else { return };
+    let Ok(spans) = Spans::of(part, &manifest) else { return };
     let mut bytes = Vec::new();
     for head in spans.heads.all.iter().filter(|head| !head.subject.is_segment()) {
         take_all(&spans.facts(head, &mut bytes).unwrap_or_default());
@@ -115,6 +134,14 @@ impl Overview {
         if is_store { Ok(all) } else { Err(StoreError::NoStore(path.into())) }
     }
 
+    fn into_report(mut self, question: &Question) -> Report {
+        self.finish(question.times.unwrap_or(ALWAYS));
+        let mut report = judge(self.facts, question);
+        report.warnings.extend(self.warnings);
+        report.warnings.extend(silence_warnings(&report, &self.notes));
+        report
+    }
+
     fn run(&mut self, key: &str) -> &mut Run {
         &mut self.streams.entry(key.into()).or_default().run
     }
@@ -130,6 +157,13 @@ impl Overview {
                 Ok(hours) => _ = self.facts.hours.insert(id, hours),
                 Err(error) => self.warnings.push(format!("the store's trading hours are left out: {error}")),
             },
+            Evidence::Groups => {
+                let (key, groups) = key.rsplit_once('\t').unwrap_or_default();
+                if let Some(stream) = self.streams.get_mut(key) {
+                    stream.run.groups.push((i64::MIN, groups.into()));
+                }
+            }
+            Evidence::Forgotten(date) => self.facts.spans.push(lost_span(date)),
             Evidence::Damaged(packets, times) => {
                 let detail = format!("the UDP checksum shows damage in {}", counted(packets, "kept packet"));
                 self.facts.spans.push(Span::during(Cause::NotProved, times, detail));
@@ -145,8 +179,12 @@ impl Overview {
     }
 
     fn add_fact(&mut self, source: Source, fact: &Fact<'_>, present: &mut Vec<Stretch>) {
-        if let (Source::Writer { .. }, Some((key, evidence))) = (source, Evidence::parse(fact)) {
-            return self.add_evidence(key, evidence);
+        if matches!(source, Source::Writer { .. }) && !fact.is_loss() {
+            let known = self.repeated.entry(fact.identity()).or_insert_with(|| fact.owned());
+            if known.times.1 < fact.times.1 {
+                *known = fact.owned();
+            }
+            return;
         }
         match (fact.kind, source) {
             (Kind::Records, Source::Segment { number, is_sealed }) => {
@@ -164,7 +202,7 @@ impl Overview {
                 stream.run.groups.push((fact.times.0, groups.into()));
                 stream.bases.push(fact.numbers.0);
             }
-            (Kind::Watched | Kind::Silent | Kind::NicDrops | Kind::Unplaced, _) => self.notes.push(fact.owned()),
+            (Kind::Unplaced, _) => self.notes.push(fact.owned()),
             _ => {}
         }
     }
@@ -179,6 +217,12 @@ impl Overview {
         };
         let faults = part.each(|_| true, &mut take)?;
         take(Source::Writer { arrival_next: 0 }, super::single::facts_of(&part.path));
+        for fact in std::mem::take(&mut self.repeated).into_values() {
+            match Evidence::parse(&fact) {
+                Some((key, evidence)) => self.add_evidence(key, evidence),
+                None => self.notes.push(fact),
+            }
+        }
         for (key, groups) in groups::read_file(&part.path) {
             self.streams
                 .get_mut(&key)
@@ -393,6 +437,18 @@ impl Part {
             Some((reader.segments().first()?.summary.arrivals.0, reader.times()?.0))
         })
     }
+}
+
+/// The time from which retention has left the records of all parts; `None` if it has taken none.
+#[cfg(feature = "cli")]
+pub(crate) fn kept_from(path: &Path) -> Result<Option<i64>, StoreError> {
+    let mut from = None;
+    for path in parts::list(path)?.0 {
+        let part = Part::open(&path)?;
+        let oldest = if part.start().is_none() { part.oldest() } else { None };
+        from = from.max(part.kept_from(oldest));
+    }
+    Ok(from)
 }
 
 /// The time from which all parts of a store are complete, if another part still has older records.

@@ -2,12 +2,15 @@
 //!
 //! A command that reads a capture first stores it in a file without a name. Its warnings need the marks.
 
+use std::collections::HashMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::OnceLock;
 
+use super::evidence::{Evidence, add_mark};
 use super::fact::Fact;
 use super::notes::{Notes, lock};
+use crate::wire::framing::marks::Marks;
 
 /// The device and the inode of the file, and its notes. A command has only one such file.
 static KEPT: OnceLock<((u64, u64), SingleNotes)> = OnceLock::new();
@@ -20,6 +23,21 @@ impl SingleNotes {
     pub fn of(notes: &Notes) -> Option<SingleNotes> {
         let inbox = lock(&notes.inbox);
         notes.file.is_none().then(|| SingleNotes(inbox.closed.iter().cloned().chain(inbox.evidence()).collect()))
+    }
+
+    /// By the keys of their streams.
+    pub fn marks(&self) -> HashMap<String, Marks> {
+        let mut all = HashMap::new();
+        self.0.iter().for_each(|fact| add_mark(&mut all, fact));
+        all
+    }
+
+    /// The calls of [`Notes::kept_damaged`].
+    pub fn kept_damaged(&self) -> impl Iterator<Item = (u64, (i64, i64))> {
+        self.0.iter().filter_map(|fact| match Evidence::parse(fact)? {
+            (_, Evidence::Damaged(packets, times)) => Some((packets, times)),
+            _ => None,
+        })
     }
 
     /// Gives them to each later reader of this closed file.

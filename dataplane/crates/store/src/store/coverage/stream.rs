@@ -16,6 +16,10 @@ pub(super) struct Numbers(BTreeMap<u64, u64>);
 
 impl Numbers {
     pub(super) fn add(&mut self, mut range: (u64, u64)) {
+        if let Some(mut highest) = self.0.last_entry().filter(|highest| highest.get().checked_add(1) == Some(range.0)) {
+            *highest.get_mut() = range.1.max(*highest.get());
+            return;
+        }
         while let Some((&first, &last)) = self.0.range(..=range.1.saturating_add(1)).next_back()
             && last.saturating_add(1) >= range.0
         {
@@ -23,6 +27,14 @@ impl Numbers {
             range = around(range, (first, last));
         }
         self.0.insert(range.0, range.1);
+    }
+
+    pub(super) fn has(&self, number: u64) -> bool {
+        self.0.range(..=number).next_back().is_some_and(|(_, &last)| number <= last)
+    }
+
+    pub(super) fn range_count(&self) -> usize {
+        self.0.len()
     }
 
     /// The parts of a range that the set does not have, in order.
@@ -155,9 +167,13 @@ fn place_in_time(claims: &mut [Claim]) {
     let mut before = None;
     for row in claims.split_inclusive_mut(Claim::is_timed) {
         let after = row.last().filter(|claim| claim.is_timed()).map(|claim| claim.times);
+        // A run of a repair has only one gap and its fills. The rest of that gap can lie anywhere among them.
+        let latest = row.iter().map(|claim| claim.times.1).max().filter(|_| before.is_none());
         for claim in row.iter_mut().filter(|claim| !claim.is_timed()) {
-            let (from, to) =
-                times_between(before.unwrap_or(claim.times.0), after.map_or(claim.times.1, |times| times.0));
+            let (from, to) = times_between(
+                before.unwrap_or(claim.times.0),
+                after.map_or(latest.unwrap_or(claim.times.1), |times| times.0),
+            );
             claim.times = match claim.kind {
                 Kind::Filled => (claim.times.0.clamp(from, to), claim.times.1.clamp(from, to)),
                 _ => (from, to),

@@ -74,6 +74,8 @@ impl Open {
 #[derive(Default)]
 pub(super) struct Blocks {
     pub paths: Vec<PathBuf>,
+    /// Another process writes to the store.
+    pub is_live: bool,
     /// The one that was used last comes first.
     readers: VecDeque<(usize, Open)>,
     cached: HashMap<BlockName, Arc<Block>>,
@@ -88,7 +90,9 @@ impl Block {
         match kind {
             RecordKind::Message => self.entries.push(Entry { hash: xxh3_128(body), ..entry }),
             RecordKind::StreamBegin => self.entries.push(entry),
-            RecordKind::Gap => self.entries.extend([entry, Entry { sequence: header.sequence_last(body), ..entry }]),
+            RecordKind::Gap | RecordKind::Lost => {
+                self.entries.extend([entry, Entry { sequence: header.sequence_last(body), ..entry }])
+            }
             RecordKind::Raw if has_frames(key) => self.frames.push(frame_name(key, capture_ns, body)),
             _ => {}
         }
@@ -105,7 +109,7 @@ impl Blocks {
         let known = self.readers.iter().position(|(own, _)| *own == segment).and_then(|at| self.readers.remove(at));
         let path = &self.paths[segment];
         // The writer seals the segment of a killed process at the same time.
-        let open = || match Reader::open(path) {
+        let open = || match Reader::open_segment(path, self.is_live) {
             Err(_) if !path.exists() => Reader::open(&path.with_extension("")),
             opened => opened,
         };

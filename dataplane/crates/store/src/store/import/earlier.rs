@@ -13,6 +13,8 @@ use crate::wire::tri::RangeClass;
 
 /// The clocks of two captures can differ by so much, and so long can a run pause. It is the default of `resume_max`.
 pub(super) const NEAR_NS: i64 = 600 * NANOS_PER_SECOND;
+/// A repair of a running store numbers missed runs from the next multiple of this. With a run each second, a capture needs 115 days for so many.
+pub(in crate::store) const RUNS_APART: u32 = 10_000_000;
 /// So many runs before a time and after it are compared, and so many of the newest.
 const NEIGHBOURS: usize = 4;
 /// Messages that one search reads: 12 KiB for each run that is being compared.
@@ -29,6 +31,8 @@ pub(super) type RunName = (SessionKey, u32);
 #[derive(Clone, Copy)]
 pub(super) struct Extent {
     pub base: u64,
+    /// Retention has left its records from this number on. A late fill can outlive the messages around it.
+    pub kept: u64,
     /// The number after its last message or gap.
     pub next: u64,
     /// Its lowest and its highest message. Without any, event records stand for them.
@@ -62,6 +66,8 @@ pub(super) struct Page {
 /// All parts of a store, as they were when it was locked.
 #[derive(Default)]
 pub(in crate::store) struct Earlier {
+    /// If set, the import leaves out the time before it, which retention has deleted.
+    pub(super) kept_from_ns: Option<i64>,
     blocks: Blocks,
     segments: Vec<Segment>,
     runs: BTreeMap<RunName, Run>,
@@ -76,6 +82,7 @@ impl Earlier {
     /// Adds the segments of a part.
     pub fn add(&mut self, directory: &Path, files: &KnownFiles) {
         let imported = imported(files);
+        self.blocks.is_live |= files.is_live;
         for (path, summary) in in_order(directory, files) {
             let mut unread = Vec::new();
             for totals in &summary.streams {
@@ -92,6 +99,11 @@ impl Earlier {
 
     pub(super) fn is_empty(&self) -> bool {
         self.segments.is_empty()
+    }
+
+    #[cfg(feature = "cli")]
+    pub(super) fn has_live_segment(&self) -> bool {
+        self.segments.iter().any(|segment| !segment.is_imported)
     }
 
     /// The numbers of a session's runs, the highest first.
@@ -117,10 +129,12 @@ impl Earlier {
         let (mut rivals, mut seen) = (Vec::new(), None);
         for (name, run) in self.runs.range((session, 0)..=(session, u32::MAX)).rev() {
             let at = run.totals[0].0;
-            if seen.replace(at) != Some(at) {
+            // Such a run lies in a live segment, and begins with late fills.
+            let is_of_repair = name.1 >= RUNS_APART && run.totals[0].1.class(RangeClass::Data).records == 0;
+            if is_of_repair || seen.replace(at) != Some(at) {
                 rivals.push((name.1, self.segments[at].times.0, self.latest_ns(*name)));
             }
-            if !self.segments[at].is_imported {
+            if !self.segments[at].is_imported && !is_of_repair {
                 break;
             }
         }
@@ -286,12 +300,15 @@ impl Run {
             ends = self.entries(blocks, (number, number))?;
         }
         let base = ends.iter().map(|entry| entry.sequence).chain(span.map(|(min, _)| min)).min().unwrap_or(top);
+        let in_order = self.totals.iter().filter_map(|(_, totals)| totals.class(RangeClass::Data).span());
+        let events = ends.iter().filter(|entry| entry.kind != RecordKind::Message).map(|entry| entry.sequence);
+        let kept = in_order.map(|(min, _)| min).chain(events).min().unwrap_or(u64::MAX);
         if ends.iter().any(|entry| entry.kind == RecordKind::Message) {
             ends.retain(|entry| entry.kind == RecordKind::Message);
         }
         ends.sort_by_key(|entry| (entry.sequence, entry.capture_ns));
         let next = top.saturating_add(u64::from(!top_is_free));
-        Ok(ends.first().zip(ends.last()).map(|(&first, &last)| Extent { base, next, first, last }))
+        Ok(ends.first().zip(ends.last()).map(|(&first, &last)| Extent { base, kept, next, first, last }))
     }
 }
 

@@ -1,22 +1,26 @@
 //! Adds capture files to a store that has records. Each message is stored once, and messages that the store lacks fill its gaps.
 //!
 //! It stands between an arbiter and the writer. Records wait in it until the messages after them show which stored run is theirs.
-//! Never does: change a segment; leave out a message whose bytes the store does not have; work on live packets.
+//! Never does: change a segment; leave out a new message without naming it; work on live packets.
 
 mod blocks;
 mod earlier;
 mod matching;
 mod placing;
+#[cfg(feature = "cli")]
+pub mod target;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::Path;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-pub(super) use self::earlier::{Earlier, imported, in_order};
+pub(super) use self::earlier::{Earlier, RUNS_APART, imported, in_order};
 use self::placing::{Context, Incoming, Session};
 use crate::store::coverage::{Import, Notes};
 use crate::store::{RecordKind, RecordMeta, StoreError};
 use crate::units::{StreamId, counted};
+use crate::values::day::instant;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::SessionKey;
@@ -70,6 +74,9 @@ impl Warnings {
 struct Summary {
     known: u64,
     filled: u64,
+    frames_known: u64,
+    /// Messages and whole frames of a time that retention has deleted.
+    pruned: u64,
     below: Warnings,
     mixed: Warnings,
     differing: Warnings,
@@ -106,28 +113,33 @@ pub struct Importer {
 
 /// Ends the imports whose last stored records have come again. Returns a line for each other one.
 pub fn end_reached(imports: &[Import], importer: Option<&Importer>, notes: &Notes) -> Vec<String> {
-    let (Some(part), mut lines) = (notes.directory(), Vec::new()) else { return Vec::new() };
-    let mut reached = BTreeMap::new();
-    for (run, _) in importer.iter().flat_map(|importer| &importer.runs) {
-        for piece in &run.pieces {
-            let highest = reached.entry((run.session, piece.run)).or_insert(None);
-            *highest = piece.reached.max(*highest);
-        }
-    }
-    for import in imports {
-        match importer.is_none_or(|own| own.earlier.is_reached(&part, import.arrivals, &reached, own.times)) {
-            true => notes.import_ends(import),
-            false => lines.push(format!(
-                "an earlier import of {} came further, and has not ended: repeat it with all its input",
-                import.name
-            )),
-        }
-    }
-    lines.dedup();
-    lines
+    let Some(part) = notes.directory() else { return Vec::new() };
+    let mut imports = imports.to_vec();
+    let lines = importer.map(|importer| importer.keep_reached(&mut imports, &part));
+    imports.iter().for_each(|import| notes.import_ends(import));
+    lines.unwrap_or_default()
 }
 
 impl Importer {
+    /// Keeps the imports of a part whose last stored records have come again. Returns a line for each other one.
+    fn keep_reached(&self, imports: &mut Vec<Import>, part: &Path) -> Vec<String> {
+        let mut reached = BTreeMap::new();
+        for (run, _) in &self.runs {
+            for piece in &run.pieces {
+                let highest = reached.entry((run.session, piece.run)).or_insert(None);
+                *highest = piece.reached.max(*highest);
+            }
+        }
+        let further =
+            imports.extract_if(.., |import| !self.earlier.is_reached(part, import.arrivals, &reached, self.times));
+        let line = |Import { name, .. }| {
+            format!("an earlier import of {name} came further, and has not ended: repeat it with all its input")
+        };
+        let mut lines = Vec::from_iter(further.map(line));
+        lines.dedup();
+        lines
+    }
+
     /// `None` for an empty store: it needs no comparison.
     pub(super) fn new(earlier: Earlier) -> Option<Box<Importer>> {
         (!earlier.is_empty()).then(|| Box::new(Importer { earlier, ..Importer::default() }))
@@ -230,11 +242,14 @@ impl Importer {
             None => {
                 let (key, known) = self.frames.get_mut(&held.meta.stream).expect("the stream has begun");
                 let is_known = earlier.take_frame(blocks::frame_name(key, held.meta.capture_ns, body))?;
-                if is_known {
+                let is_pruned = !is_known && Some(held.meta.capture_ns) < earlier.kept_from_ns;
+                summary.frames_known += u64::from(is_known);
+                summary.pruned += u64::from(is_pruned);
+                if is_known || is_pruned {
                     *known += 1;
                     out(Step::Known(held.meta.stream));
                 }
-                (!is_known).then(|| RecordMeta { sequence: held.meta.sequence - *known, ..held.meta })
+                (!is_known && !is_pruned).then(|| RecordMeta { sequence: held.meta.sequence - *known, ..held.meta })
             }
         };
         if let Some(meta) = placed {
@@ -297,12 +312,15 @@ impl Importer {
 
     /// Lines for the user, and whether each points to a fault.
     pub fn lines(&self) -> Vec<(String, bool)> {
-        let Summary { known, filled, below, mixed, differing } = &self.summary;
+        let Summary { known, filled, frames_known, pruned, below, mixed, differing } = &self.summary;
         let count = |what: &str, count: u64, unit| (count > 0).then(|| format!("{what} {}", counted(count, unit)));
         let lines = [
             count("the store already had", *known, "message"),
-            count("the store already had", self.frames.values().map(|(_, known)| known).sum(), "whole frame"),
+            count("the store already had", *frames_known, "whole frame"),
             count("gaps of the store were filled with", *filled, "message"),
+            count("left out", *pruned, "record").zip(self.earlier.kept_from_ns).map(|(what, from_ns)| {
+                format!("{what} of pruned time: retention has deleted the time before {}", instant(from_ns))
+            }),
             below.line("\"sluice feed arbitrate STORE FILE --out NEW\" makes one run of both"),
             mixed.line("import all parts into a new store to get the runs of the sender"),
         ];

@@ -7,9 +7,12 @@ use super::blocks::is_far;
 use super::earlier::{Earlier, Extent, Page};
 use super::{Held, Step, Summary};
 use crate::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, StoreError, stream_key};
-use crate::units::Side;
+use crate::units::{NANOS_PER_SECOND, Side};
 use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::SessionKey;
+
+/// The clocks of two captures differ by less, also if one has TAI.
+const CLOCKS_APART_NS: i64 = 60 * NANOS_PER_SECOND;
 
 /// The run numbers of a session.
 #[derive(Default)]
@@ -28,7 +31,11 @@ pub(super) struct Session {
 pub(super) struct Piece {
     pub run: u32,
     pub base: u64,
-    next: u64,
+    pub next: u64,
+    /// As [`Extent::kept`].
+    kept: u64,
+    /// The capture time of the import's first message behind the stored numbers.
+    pub beyond_ns: Option<i64>,
     /// Its numbers before the import.
     pub stored: Range<u64>,
     /// The highest of them that the import has brought.
@@ -37,7 +44,7 @@ pub(super) struct Piece {
     /// It has a message of the import with exactly the same time.
     has_same_clock: bool,
     /// It also has messages of another run of the sender.
-    is_mixed: bool,
+    pub is_mixed: bool,
     /// The import is among the numbers of that other run, so the piece takes no message.
     is_foreign: bool,
 }
@@ -49,12 +56,16 @@ pub(super) struct Incoming {
     /// It is the first run of its session in this import.
     pub is_first: bool,
     pub begin: RecordMeta,
-    groups: Vec<u8>,
+    /// Its highest message, or else its beginning.
+    pub last: RecordMeta,
+    /// It began in a time that retention has deleted.
+    began_pruned: bool,
+    pub groups: Vec<u8>,
     pub pieces: Vec<Piece>,
     /// A stored run that seems to be its later part.
     pub above: Option<u32>,
     /// The piece for messages that differ from the stored ones, and whether the last stored message did.
-    apart: Option<usize>,
+    pub apart: Option<usize>,
     differs: bool,
     /// The piece whose key its stream has in the writer.
     open: Option<usize>,
@@ -77,11 +88,12 @@ pub(super) struct Context<'a> {
 }
 
 impl Piece {
-    pub fn stored(run: u32, &Extent { base, next, .. }: &Extent, has_same_clock: bool, is_mixed: bool) -> Piece {
+    pub fn stored(run: u32, &Extent { base, next, kept, .. }: &Extent, has_same_clock: bool, is_mixed: bool) -> Piece {
         Piece {
             run,
             base,
             next,
+            kept,
             stored: base..next,
             has_same_clock,
             is_mixed,
@@ -99,6 +111,8 @@ impl Incoming {
             run,
             is_first,
             begin,
+            last: begin,
+            began_pruned: false,
             groups,
             pieces,
             above,
@@ -143,6 +157,15 @@ impl Incoming {
 
     fn message(&mut self, held: &Held, cx: &mut Context<'_>) -> Result<Option<RecordMeta>, StoreError> {
         let (meta, number) = (held.meta, held.meta.sequence);
+        if number >= self.last.sequence {
+            self.last = meta;
+        }
+        let is_pruned = self.is_pruned(number, cx);
+        if is_pruned {
+            self.began_pruned = true;
+            self.begin.sequence = self.begin.sequence.max(number.saturating_add(1));
+            self.gap = None;
+        }
         self.write_gap(cx);
         let mut is_known = false;
         for piece in self.pieces.iter_mut().filter(|piece| piece.stored.contains(&number)) {
@@ -158,9 +181,10 @@ impl Incoming {
             self.differs = !is_known && (self.differs || !piece.is_foreign);
         }
         let next = self.next.max(number.saturating_add(1));
-        if is_known {
+        if is_known || is_pruned {
             (self.has_messages, self.next) = (true, next);
-            cx.summary.known += 1;
+            cx.summary.known += u64::from(is_known);
+            cx.summary.pruned += u64::from(!is_known);
             (cx.out)(Step::Known(meta.stream));
             return Ok(None);
         }
@@ -182,8 +206,23 @@ impl Incoming {
         if piece.stored.contains(&number) {
             cx.summary.filled += 1;
             piece.reached = piece.reached.max(Some(number));
+        } else {
+            piece.beyond_ns = piece.beyond_ns.or(Some(meta.capture_ns));
         }
         Ok(Some(RecordMeta { flags: meta.flags & !FLAG_LATE_FILL | late, ..meta }))
+    }
+
+    /// Whether retention has deleted the place of a number. An archive can have its message, and must not get it again.
+    fn is_pruned(&self, number: u64, cx: &Context<'_>) -> bool {
+        let Some(from_ns) = cx.earlier.kept_from_ns else { return false };
+        let margin_ns = if self.began_pruned { CLOCKS_APART_NS } else { 0 };
+        cx.now_ns < from_ns.saturating_add(margin_ns) && self.pieces.iter().all(|piece| number < piece.kept)
+    }
+
+    /// Whether the sender has marked the end behind its last message.
+    #[cfg(feature = "cli")]
+    pub fn has_end_mark(&self) -> bool {
+        self.marks.end.is_some_and(|end| end.next >= self.next)
     }
 
     /// Gives each mark to the stored run that has the message before it, or else to one that begins there.
@@ -224,7 +263,7 @@ impl Incoming {
         let highest = created.last().copied().max(*newest);
         let run = highest.filter(|_| !is_free).map_or(self.run, |run| run.saturating_add(1));
         created.insert(run);
-        self.pieces.push(Piece { run, base, next: base, ..Piece::default() });
+        self.pieces.push(Piece { run, base, next: base, kept: base, ..Piece::default() });
         self.pieces.len() - 1
     }
 
@@ -292,6 +331,9 @@ impl Incoming {
     }
 
     fn end(&mut self, cx: &mut Context<'_>) {
+        if self.pieces.is_empty() && (self.began_pruned || self.is_pruned(self.next, cx)) {
+            return;
+        }
         self.write_gap(cx);
         if self.pieces.is_empty() {
             self.create(self.begin.sequence, cx);

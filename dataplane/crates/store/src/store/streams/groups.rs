@@ -16,11 +16,11 @@ use crate::units::{SIDES_MAX, Side};
 use crate::wire::tri::{RangeClass, RecordHeader};
 
 /// The name of the file in the store's directory.
-const FILE_NAME: &str = "streams.groups";
+pub(in crate::store) const FILE_NAME: &str = "streams.groups";
 /// The most streams in the file: four times as many as a feed can have at once.
 const LINES_MAX: usize = 16_384;
 /// So many lines with the longest key and four IPv6 groups.
-const FILE_BYTES_MAX: u64 = 512 * LINES_MAX as u64;
+pub(in crate::store) const FILE_BYTES_MAX: u64 = 512 * LINES_MAX as u64;
 
 /// The group of each side, as far as it is known. As text: `A=239.1.1.1:30001 B=239.1.1.2:30001`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -29,7 +29,7 @@ pub struct SideGroups(pub [Option<SocketAddr>; SIDES_MAX]);
 
 impl SideGroups {
     /// `None` if the text names no group.
-    fn parse(text: &str) -> Option<SideGroups> {
+    pub(in crate::store) fn parse(text: &str) -> Option<SideGroups> {
         let mut groups = SideGroups::default();
         for (side, group) in text.split(' ').filter_map(|part| part.split_once('=')) {
             if let Some(side) = (0..SIDES_MAX).find(|&at| side.chars().eq([Side(at as u8).letter()])) {
@@ -74,7 +74,7 @@ pub fn of_streams(reader: &mut Reader) -> Vec<SideGroups> {
 
 /// The capture time, the key and the groups of each beginning of a stream. The lines of the file come first, with the lowest time.
 #[cfg(feature = "capture")]
-pub(super) fn beginnings(reader: &mut Reader) -> Vec<(i64, String, SideGroups)> {
+pub(in crate::store) fn beginnings(reader: &mut Reader) -> Vec<(i64, String, SideGroups)> {
     let mut found = Vec::new();
     each_beginning(reader, |stream, header, groups| found.push((header.capture_ns, stream, groups)));
     let found = found
@@ -162,15 +162,18 @@ pub(in crate::store) fn read_file(directory: &Path) -> Vec<(String, SideGroups)>
 
 /// Adds the streams to the store's file that begin in a sealed segment, and do not end there.
 pub(in crate::store) fn keep_open(directory: &Path, segment: &Path) -> Result<(), StoreError> {
-    let (mut reader, mut begun) = (Reader::open(segment)?, HashMap::new());
-    each_beginning(&mut reader, |stream, header, groups| _ = begun.insert(stream, (header.sequence, groups)));
-    // The last entry of a key counts. An end is a mark with the sequence 0.
+    let mut reader = Reader::open(segment)?;
+    let mut begun = Vec::new();
+    each_beginning(&mut reader, |stream, header, groups| begun.push((stream, (header.sequence, groups))));
+    // An end is a mark with the sequence 0. A key can have several entries, also one of a repair after the live one.
     let totals = reader.segments().iter().flat_map(|segment| &segment.summary.streams);
-    let lowest_marks: HashMap<&str, u64> =
-        totals.map(|totals| (&*totals.key, totals.class(RangeClass::Mark).min)).collect();
+    let mut lowest_marks: HashMap<&str, Vec<u64>> = HashMap::new();
+    for totals in totals {
+        lowest_marks.entry(&totals.key).or_default().push(totals.class(RangeClass::Mark).min);
+    }
     let open = |(stream, (base, groups)): (usize, (u64, SideGroups))| {
         let key = &reader.streams()[stream].key;
-        (lowest_marks.get(key.as_str()) == Some(&base)).then(|| (key.clone(), groups))
+        lowest_marks.get(key.as_str())?.contains(&base).then(|| (key.clone(), groups))
     };
     let mut open: HashMap<String, SideGroups> = begun.into_iter().filter_map(open).collect();
     if open.is_empty() {

@@ -215,7 +215,7 @@ impl<'a> Merge<'a> {
             files.hide_progress();
         }
         // No message may wait for a side that does not exist.
-        if self.layout.sides.as_ref().is_some_and(|sides| sides.has_one) {
+        if matches!(inputs[..], [Input::Store(_)]) || self.layout.sides.as_ref().is_some_and(|sides| sides.has_one) {
             self.feeder.arbiter.end_side(Side::B, self.feeder.now, &mut self.feeder.sink);
         }
         let mut times = [0, 1].map(|at| if at < inputs.len() { self.advance(&mut inputs, at) } else { None });
@@ -293,7 +293,7 @@ impl<'a> Merge<'a> {
             let channel = channels.channel(*side, Origin::Stored(*side, segment.session), segment.session.protocol);
             segment.session = segment.session.in_group(channel.number);
             feeder.arbiter.set_clock(stored.clock);
-            feeder.packet(&stored.arrival, stored.frame, stored.only_fills);
+            feeder.packet(&stored.arrival, stored.frame, false);
             if let Some(marks) = stored.marks {
                 let common = |at_ns| feeder.sink.shifts.common(stored.arrival.side, at_ns);
                 let marks = marks.filter_map(|point| Some(Point { at_ns: common(point.at_ns), ..point }));

@@ -16,7 +16,7 @@ use std::collections::HashMap;
 
 use self::calendar::{Calendar, OpenTimes};
 use self::channels::Line;
-pub(super) use self::channels::addresses;
+pub(crate) use self::channels::addresses;
 pub use self::facts::{Facts, Question, Rules, Run};
 pub(super) use self::facts::{Terms, Watch};
 use self::seam::Seams;
