@@ -58,6 +58,32 @@ fn a_day_of_cme_passes_the_nightly_job_when_its_last_file_has_come() {
     }
 }
 
+/// HKEX OMD-D 2.0, 3.3 and 3.4: each day begins with the same Sequence Reset. A heartbeat has no message.
+#[test]
+fn a_day_of_hkex_with_only_its_reset_is_not_complete() {
+    const RESET: &[u8] = &[8, 0, 100, 0, 1, 0, 0, 0];
+    let packet = |minute: i64, number: u32, message: &[u8]| {
+        let at_us = minute * 60_000_000;
+        let head = [16 + message.len() as u8, 0, u8::from(!message.is_empty()), 0];
+        let send_ns = START_NS + 1000 * at_us;
+        (at_us, frame(1, &[&head[..], &number.to_le_bytes(), &send_ns.to_le_bytes(), message].concat()))
+    };
+    for early_heartbeats in [0, 2] {
+        let folder = Folder::new();
+        folder.capture("monday", [packet(0, 1, RESET), packet(1, 1, &[])]);
+        let opening = (1440 - early_heartbeats..1440).map(|minute| packet(minute, 1, &[]));
+        let orders = (1..=120).map(|nth| packet(1440 + i64::from(nth), nth.into(), &[5, 0, 74, 1, nth]));
+        folder.capture("tuesday", opening.chain([packet(1440, 1, RESET)]).chain(orders));
+        for import in ["monday tuesday --out together", "monday --out apart", "tuesday --out apart"] {
+            folder.ends(0, &format!("feed arbitrate --protocol hkex-omd --side-a {import}"));
+        }
+        for subject in ["monday tuesday --protocol hkex-omd", "together", "apart"] {
+            folder.ends(1, &format!("{subject} --check --time 2026-09-21T15:00..16:00"));
+            folder.ends(0, &format!("{subject} --check --time 2026-09-22T15:00..16:00"));
+        }
+    }
+}
+
 /// Another program has counted the numbers of the halves.
 #[test]
 fn half_of_a_real_day_is_incomplete() {

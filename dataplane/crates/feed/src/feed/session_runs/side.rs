@@ -34,6 +34,9 @@ pub(in crate::feed) const PACKET_MESSAGES: u64 = 256;
 /// After this silence, low numbers of unknown contents are a restart: three missed heartbeats.
 const SILENCE_NS: i64 = 3_000_000_000;
 
+/// A mark that comes so long after an equal one begins the next day. All data of the day between can be lost.
+const MARK_REPEATS_NS_MAX: i64 = 20 * 3_600_000_000_000;
+
 /// What is known about the messages of a packet whose numbers its side has passed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::feed) enum Contents {
@@ -112,7 +115,7 @@ impl SideRun {
 
     /// Whether `claim` is the mark with which the side entered its run, sent again. Publishers send a mark several times.
     pub fn repeats_mark(&self, claim: &PacketRange) -> bool {
-        claim.reset && (claim.first, self.end) == self.entry
+        claim.reset && (claim.first, self.end) == self.entry && self.age_ns(claim.time_ns()) <= MARK_REPEATS_NS_MAX
     }
 
     /// Whether `claim` is a heartbeat that names a message of the side's last packet.

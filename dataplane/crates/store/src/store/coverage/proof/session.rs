@@ -70,6 +70,10 @@ impl Session {
         // A mark can reach the disk before the messages that it follows, and can outlive them.
         ends.retain(|end| end.next == next);
         heartbeats.retain(|point| (first..=next).contains(&point.next));
+        if let Some(reset) = spans.last().filter(|_| next == 1 && rules.is_some_and(|rules| !rules.has_session_id)) {
+            // The run has only its reset, which is message 0. The heartbeats of the next morning have the same number.
+            heartbeats.retain(|point| point.at_ns.saturating_sub(reset.to_ns) <= PAUSE_NS_MAX);
+        }
         heartbeats.extend(&ends);
         heartbeats.sort_unstable_by_key(|point| (point.next, point.at_ns));
         let opening = heartbeats.first().filter(|point| point.next == first);
