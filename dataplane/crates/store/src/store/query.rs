@@ -15,8 +15,8 @@ use crate::store::segments::scan::{Damage, LostSequences, block_damage, unpack};
 use crate::store::segments::segment::Segment;
 use crate::sys::file::read_at;
 use crate::wire::tri::{
-    BlockError, BlockHeader, BlockIndex, Codec, HEADER_BYTES, RangeClass, RecordHeader, Records, SegmentIndex,
-    StampSource,
+    BlockError, BlockHeader, BlockIndex, Codec, HEADER_BYTES, RangeClass, RecordHeader, RecordKind, Records,
+    SegmentIndex, StampSource,
 };
 
 pub(super) mod envelopes;
@@ -149,6 +149,22 @@ impl Reader {
         }
     }
 
+    /// The damage of a segment that cannot be read, or was deleted meanwhile.
+    pub(super) fn unreadable(&self, segment: usize, error: &StoreError) -> Damage {
+        let Segment { path, summary, info, .. } = &self.segments()[segment];
+        let damage = match error {
+            _ if error.is_not_found() => whole_file(path, 0, "the segment was deleted during the query".into()),
+            StoreError::Format { source, .. } => whole_file(path, summary.bytes, source.to_string()),
+            _ => whole_file(path, summary.bytes, error.to_string()),
+        };
+        let lost = Extent::of(summary).sequences;
+        let mut damage = Damage { records: Some(summary.records), lost, ..damage };
+        if !error.is_not_found() {
+            damage.add_gaps_and_fills(info.number, summary);
+        }
+        damage
+    }
+
     /// The missing segments that can hold a part of the answer to a query.
     pub fn missing_in(&self, select: &Select) -> Vec<&MissingSegments> {
         let stream = match *select {
@@ -225,6 +241,21 @@ impl Search {
     pub(super) fn new(reader: &Reader, select: Select) -> Search {
         let holes = reader.holes.iter().filter(|hole| reader.concerns(&hole.extent, &select));
         let ahead = holes.flat_map(|hole| hole.damage.iter().map(|damage| (hole.at, damage.clone()))).collect();
+        Search::with_damage(select, ahead)
+    }
+
+    /// A search of one block. It returns only the damage that it meets there.
+    pub(super) fn in_block(reader: &Reader, select: Select, segment: usize, block: u32) -> Search {
+        let next_segment = reader.segments().len();
+        Search {
+            segment,
+            next_segment,
+            blocks: vec![block].into_iter(),
+            ..Search::with_damage(select, VecDeque::new())
+        }
+    }
+
+    fn with_damage(select: Select, ahead: VecDeque<(Spot, Damage)>) -> Search {
         Search {
             select,
             segment: 0,
@@ -288,6 +319,11 @@ impl Search {
         QueryResult::Record(FoundRecord { stream, arrival, header, body: &self.bytes[body], stamp_source, clock_epoch })
     }
 
+    /// The body of the last record of [`Search::next`].
+    pub(super) fn body(&self, record: &Located) -> &[u8] {
+        &self.bytes[record.body.clone()]
+    }
+
     /// One step. If the host refuses it, the search stays where it is.
     fn advance(&mut self, reader: &mut Reader) -> Result<Advance, StoreError> {
         if let Some(block) = &mut self.block {
@@ -335,19 +371,10 @@ impl Search {
 
     /// Reports a segment that cannot be read, or was deleted meanwhile. The query continues with the next one.
     fn unreadable(&mut self, reader: &Reader, error: &StoreError) -> Advance {
-        (self.block, self.blocks, self.next_segment) = (None, Vec::new().into_iter(), self.segment + 1);
-        let Segment { path, summary, info, .. } = &reader.segments()[self.segment];
-        let damage = match error {
-            _ if error.is_not_found() => whole_file(path, 0, "the segment was deleted during the query".into()),
-            StoreError::Format { source, .. } => whole_file(path, summary.bytes, source.to_string()),
-            _ => whole_file(path, summary.bytes, error.to_string()),
-        };
-        let lost = Extent::of(summary).sequences;
-        let mut damage = Damage { records: Some(summary.records), lost, ..damage };
-        if !error.is_not_found() {
-            damage.add_gaps_and_fills(info.number, summary);
-        }
-        Advance::Damage(Box::new(damage))
+        self.block = None;
+        self.blocks = Vec::new().into_iter();
+        self.next_segment = self.next_segment.max(self.segment + 1);
+        Advance::Damage(Box::new(reader.unreadable(self.segment, error)))
     }
 
     fn open_block(&mut self, reader: &mut Reader, block: u32) -> Result<Advance, StoreError> {
@@ -434,7 +461,7 @@ impl Search {
 /// A record in the memory of a search.
 pub(super) struct Located {
     pub(super) stream: usize,
-    arrival: u64,
+    pub(super) arrival: u64,
     pub(super) header: RecordHeader,
     body: Range<usize>,
 }
@@ -488,7 +515,13 @@ fn is_wanted(
     body: &[u8],
 ) -> bool {
     let is_named = matches!(select, Select::Sequence { .. } | Select::Time { stream: Some(_), .. });
-    selected(select, stream, arrival, record, body) && (is_named || reader.is_selected(stream))
+    let is_refill = || {
+        record.kind == RecordKind::Message
+            && reader.refills.has(arrival, &reader.streams()[stream].key, record.sequence)
+    };
+    selected(select, stream, arrival, record, body)
+        && (is_named || reader.is_selected(stream))
+        && (reader.refills.is_empty() || !is_refill())
 }
 
 #[inline(always)]

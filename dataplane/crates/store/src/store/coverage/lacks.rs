@@ -172,6 +172,10 @@ impl Part {
             let detail = format!("the store has only a part of {}; {next}", import.name);
             lacks.push(Lack { cause: Cause::ImportNotEnded, detail, reach, times: import.times, ..last.clone() });
         }
+        if let Some(excerpt) = &self.excerpt {
+            lacks.retain(|lack| lack.is_of_files() || excerpt.meets(lack.times));
+            lacks.extend((!excerpt.is_ended).then(|| Lack { detail: excerpt.text(), ..last.clone() }));
+        }
         if let Found::Broken(why) = &self.found {
             let detail = format!("the manifest {why}, so nothing is proved; run `{}`", self.repair_command());
             lacks.push(Lack { detail, ..last });
@@ -204,6 +208,11 @@ impl Part {
         }
         let short = next.filter(|&next| next < durable);
         jumps.extend(short.map(|next| Jump { arrivals: (next, durable), before, after: None, is_pending: false }));
+        let newest = manifest.map_or(0, |manifest| manifest.newest.number);
+        jumps.retain(|jump| {
+            let last = jump.after.map_or(newest, |after| after.at.0.saturating_sub(1));
+            !self.leaves_out((jump.before.0.saturating_add(1), last))
+        });
         jumps
     }
 
@@ -223,7 +232,8 @@ impl Part {
         }
         let newest = self.found.whole().map_or(0, |manifest| manifest.newest.number);
         let after = jump.after.map_or(newest.saturating_add(1), |after| after.at.0).max(before);
-        let mut missing = (before.saturating_add(1)..after).filter(|&number| !self.has_number(number));
+        let mut missing = (before.saturating_add(1)..after)
+            .filter(|&number| !self.has_number(number) && !self.leaves_out((number, number)));
         let gone = absent.gone.range(..next).rev().map(|(_, facts)| facts);
         let gone: Vec<_> = gone.take_while(|facts| facts[0].numbers.1 >= first).collect();
         let damage = match (missing.next(), missing.next_back(), faults.segments.range(before..=after).next()) {
@@ -276,7 +286,7 @@ struct Absent {
     reused: BTreeSet<String>,
 }
 
-fn is_other_run(had: &Fact<'_>, new: &Fact<'_>) -> bool {
+pub(super) fn is_other_run(had: &Fact<'_>, new: &Fact<'_>) -> bool {
     let near = (had.times.0.saturating_sub(SAME_TIME_NS), had.times.1.saturating_add(SAME_TIME_NS));
     meet(had.numbers, new.numbers) && !meet(near, new.times)
 }

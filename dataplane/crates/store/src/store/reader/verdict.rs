@@ -7,19 +7,21 @@ use crate::store::StoreError;
 use crate::store::coverage::Cause;
 use crate::store::coverage::lacks::{Reach, Stretch, meet};
 use crate::store::coverage::part::Part;
+use crate::store::coverage::refills::Refills;
 use crate::store::coverage::segment::{follows, pieces};
 use crate::store::segments::file_list::SegmentFile;
 use crate::store::segments::holes::{Extent, Hole};
 use crate::store::segments::missing::MissingFinder;
 use crate::store::segments::segment::Segment;
 use crate::store::segments::summary::SegmentSummary;
-use crate::wire::tri::{RangeClass, SegmentIndex};
+use crate::wire::tri::{RangeClass, SegmentIndex, StampSource};
 
 /// The records of the segments that were read so far.
 #[derive(Default)]
 pub(super) struct Present {
     stretches: Vec<Stretch>,
     filling: BTreeSet<u64>,
+    imported: BTreeSet<u64>,
 }
 
 impl Present {
@@ -28,6 +30,7 @@ impl Present {
         let (number, summary) = (segment.info.number, &segment.summary);
         let has_fills = summary.streams.iter().any(|stream| stream.class(RangeClass::Late).records > 0);
         self.filling.extend(has_fills.then_some(number));
+        self.imported.extend((segment.info.stamp_source == StampSource::File).then_some(number));
         let mut add = |offset, piece: &SegmentSummary| {
             finder.add(number, piece);
             let stretch =
@@ -62,8 +65,12 @@ impl Reader {
         let skipped = self.holes.extract_if(.., |hole| hole.damage.is_empty());
         let skipped: BTreeMap<u64, Extent> = skipped.map(|hole| (hole.extent.arrivals.1, hole.extent)).collect();
         let part = Part::new(&self.path, self.live, self.manifest.clone(), files);
+        let has_repair = !present.filling.is_empty() || !present.imported.is_empty();
+        self.refills = if has_repair { Refills::of(&part, &present.imported)? } else { Refills::default() };
         let (mut lacks, mut healed) = (part.lacks(present.stretches, &present.filling)?, BTreeSet::new());
         healed.extend(lacks.extract_if(.., |lack| lack.cause == Cause::Complete).map(|lack| lack.at.0));
+        let left_out = self.missing.iter().filter(|missing| part.leaves_out((missing.first, missing.last)));
+        healed.extend(left_out.map(|missing| missing.last.saturating_add(1)));
         self.missing.retain(|missing| !healed.contains(&missing.last.saturating_add(1)));
         self.holes.retain(|hole| !healed.contains(&hole.at.0) || hole.damage.iter().any(|it| it.file != self.path));
         let coming = lacks.extract_if(.., |lack| lack.reach == Reach::Coming).last();
