@@ -54,7 +54,7 @@ class Answer:
     alarming: Cause = INCOMPLETE
     # The causes for which this reader has no words.
     mute: Cause = Cause.NONE
-    # The late fills among the rows whose gap record is deleted.
+    # The late fills among the rows whose gap record is deleted, or that lie below the beginning of their stream.
     fills_without_gap: set[bytes] = field(default_factory=set)
     # Only a cursor has these: the stored messages that it loses with their gap record.
     passed: set[bytes] = field(default_factory=set)

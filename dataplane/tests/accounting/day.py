@@ -1,10 +1,12 @@
 """A day of one site: the steps from which events are made."""
 
+import shutil
 import signal
 import time
 from collections.abc import Iterable
 from pathlib import Path
 
+from archive import Archive
 from capture import STORE, Capture, Settings
 from exchange import GAP, SIDES, Cause, Exchange, Packet, excuse, group
 from host import Host
@@ -27,6 +29,11 @@ class Day:
         self.release = release
         # Each store, with what was sent to it.
         self.stores: dict[str, Exchange] = {}
+        # One for each disk. They have files only if the capture uploads.
+        self.archives = [Archive(host, exchange, 1)]
+        self.restores = False
+        # The packets for this disk, also the lost ones. The dictionary is a set with an order.
+        self.sent: dict[Packet, None] = {}
         self.verdicts: list[Verdict] = []
         # A channel sends from the first start that lists it.
         self.sending: set[int] = set()
@@ -60,6 +67,7 @@ class Day:
     def _miss(self, packets: list[Packet]) -> None:
         excuse(packets, Cause.NOT_RUNNING)
         for packet in packets:
+            self.sent[packet] = None
             self.exchange.unwatched.setdefault(packet.run.channel, []).append(packet)
 
     def packets(self, rounds: int = ROUNDS, *, large: bool = False) -> list[Packet]:
@@ -72,6 +80,7 @@ class Day:
         capture = self.running()
         heard = [side for side in sides if side in capture.settings.sides and side != self.lost_side]
         for packet in packets:
+            self.sent[packet] = None
             packet.keeps_header = not capture.settings.release
             if packet.run.channel not in capture.settings.channels:
                 self._miss([packet])
@@ -134,7 +143,7 @@ class Day:
             if not capture.settings.release:
                 wait("the capture gives its verdict", capture.look)
                 messages = self.exchange.messages[self._sent_before_start :]
-                excuses = {message: message.excuse for message in messages}
+                excuses = {message: message.excuse | message.repaired for message in messages}
                 restarted = self._sent_before_start > 0
                 self.verdicts.append(Verdict(capture.status, excuses, restarted, faulty, capture.refused))
             capture.end(signal.SIGTERM, codes)
@@ -144,6 +153,18 @@ class Day:
         """End the capture at once."""
         self.running().end(signal.SIGKILL, (-signal.SIGKILL,))
         self._capture = None
+
+    def replace_disk(self) -> None:
+        """Stop the capture, and delete its store. Only the archive must still have its messages."""
+        self.stop()
+        shutil.rmtree(self.host.folder / STORE)
+        self.exchange = self.exchange.continued()
+        self.archives[-1].close()
+        self.archives.append(Archive(self.host, self.exchange, len(self.archives) + 1))
+        # An earlier release would upload into the folder of the first store.
+        self.release = None
+        for notes in self.sent, self.verdicts, self.sending, self.unplaced, self.races:
+            notes.clear()
 
     def segments(self) -> list[Path]:
         """Give the sealed segments of all parts, oldest first."""

@@ -349,6 +349,24 @@ def upload(day: Day, _: Random) -> None:
     day.burst()
 
 
+@_event
+def new_disk(day: Day, _: Random) -> None:
+    """Begin with an empty disk, and the same destination."""
+    day.burst()
+    day.replace_disk()
+    if day.exchange.shares_session:
+        day.settings = replace(day.settings, sides=SIDES)
+    day.running()
+    day.burst()
+
+
+@_event
+def restore(day: Day, _: Random) -> None:
+    """Restore some time of each archive, at the end of the day."""
+    day.restores = True
+    day.burst()
+
+
 def _stop_with_segments(day: Day) -> list[Path]:
     """Stop the capture when it has made several segments, and give them."""
     while len(day.segments()) < 2:
@@ -359,6 +377,8 @@ def _stop_with_segments(day: Day) -> list[Path]:
         day.burst()
     day.burst()
     day.stop()
+    if day.settings.uploads:
+        day.archives[-1].note_verdict()
     return day.segments()
 
 

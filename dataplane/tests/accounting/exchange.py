@@ -77,6 +77,8 @@ class Message:
     sequence: int
     body: bytes
     excuse: Cause = Cause.NONE
+    # The excuses that a repair has taken.
+    repaired: Cause = Cause.NONE
 
     def __str__(self) -> str:
         return f"channel {self.packet.run.channel} run {self.packet.run.index} number {self.sequence}"
@@ -108,6 +110,17 @@ class Exchange:
         self.unwatched: dict[int, list[Packet]] = {}
         # At these times no packet was on its way.
         self.rests_ns: list[int] = []
+
+    def continued(self) -> "Exchange":
+        """Give the same sender for another store."""
+        other = Exchange(self.protocol, self.random)
+        # A file joins two groups of one session if the numbers of one end where those of the other begin.
+        # So a channel that has not begun stays far from the others.
+        used = {message.packet.run.channel for message in self.messages}
+        other.runs = [run if run.channel in used else Run(run.channel, run.index, 30_000) for run in self.runs]
+        other.shares_session = self.shares_session
+        other.clock_error_ns = self.clock_error_ns
+        return other
 
     def packet(self, channel: int, time_ns: int, *, large: bool = False) -> Packet:
         """Make the next packet of a channel."""
@@ -156,5 +169,6 @@ class Exchange:
     def restore_segments(self) -> None:
         """Undo `lose_segment`, for a copy that got each segment before its loss."""
         self.harm &= ~(Cause.DAMAGED | Cause.PRUNED)
+        self.hidden = Cause.NONE
         for message in self.messages:
             message.excuse &= ~(Cause.DAMAGED | Cause.PRUNED)

@@ -14,6 +14,16 @@ OPENING_NS = 1_710_509_400 * 10**9
 PACKET_NS, SIDE_NS = 1_000_000, 20_000
 
 
+def capture_file(packets: list[Packet], sides: str) -> bytes:
+    """Make a file with these sides of the packets."""
+    frames = (
+        (packet.time_ns + at * SIDE_NS, frame(group(packet.run.channel, side), packet.payload))
+        for packet in packets
+        for at, side in enumerate(sides)
+    )
+    return write_pcap(sorted(frames, key=lambda timed: timed[0]))
+
+
 class _Archive:
     """The packets of an earlier day, and the store for them."""
 
@@ -30,12 +40,7 @@ class _Archive:
         """Write a file with both sides of these packets, and give the command that imports it."""
         self._files += 1
         name = f"{self.store}-{self._files}.pcap"
-        frames = (
-            (packet.time_ns + at * SIDE_NS, frame(group(packet.run.channel, side), packet.payload))
-            for packet in packets
-            for at, side in enumerate(SIDES)
-        )
-        (self.host.folder / name).write_bytes(write_pcap(frames))
+        (self.host.folder / name).write_bytes(capture_file(packets, SIDES))
         return ["feed", "arbitrate", name, "--protocol", self.exchange.protocol.name, "--out", self.store]
 
     def has_messages(self) -> bool:

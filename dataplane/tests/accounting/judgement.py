@@ -64,6 +64,12 @@ class Judgement:
     def __str__(self) -> str:
         return f"{' '.join(time_flag(self.times)) or 'no --time'} gives {self.code}, {self.headline!r}"
 
+    def losses(self) -> set[tuple[object, ...]]:
+        """Give the cause, the stream and the numbers of each span that is not complete."""
+        spans = (span for owner in (self.coverage, *self.coverage["channels"]) for span in owner["spans"])
+        keys = "cause", "stream", "first", "last"
+        return {tuple(span[key] for key in keys) for span in spans if span["cause"] != "complete"}
+
     def breaches(self, lost: dict[int, str], *, is_good: bool, edge_ns: int = 0) -> Iterator[Breach]:
         """Apply the two rules. `lost` has the missing messages by time. A cut file may lack `edge_ns` at each edge."""
         claimed = self.proved or self.times

@@ -39,6 +39,12 @@ def live_day(week: Week, _: Random) -> None:
 
 
 @_event
+def late_file(week: Week, _: Random) -> None:
+    """Repair the store at the end, from a file without losses."""
+    week.has_late_file = True
+
+
+@_event
 def outage_at_open(week: Week, random: Random) -> None:
     """Lose the morning, with the first number."""
     _cut(week, random, range(random.randrange(OPEN - HOUR // 2, CLOSE)))

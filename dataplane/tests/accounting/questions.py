@@ -10,6 +10,7 @@ from random import Random
 import figures
 from answer import Breach, Check
 from capture import Settings
+from exchange import SIDES
 from host import Host
 from judgement import COMPLETE, INCOMPLETE, Judgement
 from ranges import Ranges
@@ -53,6 +54,21 @@ class Questions:
                 yield "live store", partial(self._store, times)
         if any(packet.numbers for packet in self._truth.arrived):
             yield from Ranges(self._host, STORE, self._truth).checks(self._random)
+        # A hidden restart leaves two days in one run, and no repair can separate them.
+        if week.has_late_file and week.is_plain():
+            yield "repair", self._repair
+
+    def _repair(self) -> Iterator[Breach]:
+        """Bring each packet. The store must then have each message once, and each day must be complete."""
+        week = self._week
+        for packet in week.packets:
+            packet.sides = SIDES
+        (self._host.folder / "disk/late.pcap").write_bytes(week.pcap(sorted(week.packets, key=lambda sent: sent.ns)))
+        import_files(self._host, week, ["disk/late.pcap"], STORE)
+        self._truth = Truth(week, len(week.dates))
+        yield from Ranges(self._host, STORE, self._truth).rows()
+        for times in None, *week.hours:
+            yield from self._judge(Judgement(self._host, [STORE], times))
 
     def _import(self) -> None:
         """Import all files at once, or each day, or each file."""

@@ -40,7 +40,7 @@ class Ranges:
 
     def checks(self, random: Random) -> Iterator[tuple[str, Check]]:
         """Give each check with its name."""
-        yield "query", self._rows
+        yield "query", self.rows
         yield "query --time", partial(self._command, random.choice(self._truth.week.hours), "query")
         if self._lost:
             times = [self._around(random.choice(self._lost), random) for _ in range(3)]
@@ -55,7 +55,7 @@ class Ranges:
         filed = range(packet.ns - random.choice((1, MINUTE, HOUR)), packet.ns + random.choice((1, MINUTE, HOUR)))
         return next((times for times in live if packet.ns in times), filed)
 
-    def _rows(self) -> Iterator[Breach]:
+    def rows(self) -> Iterator[Breach]:
         """Each arrived message comes back once, from a side that had it."""
         arrived = {text: packet for packet in self._truth.arrived for text in packet.fields.texts}
         back: Counter[bytes] = Counter()

@@ -63,8 +63,8 @@ def _ending(done: CompletedProcess[bytes]) -> Answer:
 
 
 def _without(span: Span, stream: str, number: int) -> list[Span]:
-    """Take a late fill out of a gap."""
-    if span.cause != GAP or span.stream != stream or number not in span.numbers:
+    """Take a late fill out of the record of a gap or a loss."""
+    if span.stream != stream or number not in span.numbers:
         return [span]
     pieces = range(span.numbers.start, number), range(number + 1, span.numbers.stop)
     return [span._replace(numbers=piece) for piece in pieces if piece]
@@ -98,40 +98,50 @@ class Readers:
         """Give each reader with its name."""
         return {
             "query": lambda: self.query,
-            "query --time": self._query_times,
-            "export": self._export,
+            "query --time": lambda: self.query_of(self.some_times()),
+            "export": self.export,
             "http": self._http,
             "cursor": self._cursor,
             "tables": self._tables,
             "verify": self._verify,
-            "coverage": self._coverage,
-            "coverage --time": lambda: self._coverage(self.some_times()),
+            "coverage": self.coverage,
+            "coverage --time": lambda: self.coverage(self.some_times()),
         }
 
     def _command(self, verb: str, *flags: object) -> CompletedProcess[bytes]:
         return self._host.run("store", verb, self._store, *flags, codes=CODES)
 
     def _add_records(self, answer: Answer, lines: bytes) -> Answer:
+        fills: dict[tuple[str, int], list[bytes]] = {}
+        gaps: list[Span] = []
+        first_numbers: dict[str, int] = {}
         for record in map(json.loads, lines.splitlines()):
             kind, stream, number = record.get("kind"), record.get("stream"), record.get("sequence")
             if kind == "message":
                 bodies = list(self._exchange.protocol.split(bytes.fromhex(record["body"])))
                 answer.rows += (Row(stream, number, body, record["capture_ns"], side=record["side"]) for body in bodies)
                 if record["flags"] & LATE_FILL:
-                    spans = [piece for span in answer.spans for piece in _without(span, stream, number)]
-                    if spans == answer.spans:
-                        answer.fills_without_gap.update(bodies)
-                    answer.spans = spans
+                    fills[stream, number] = bodies
+            elif kind == "gap" and record["flags"] & NOT_HELD:
+                answer.spans.append(Span(INCOMPLETE | Cause.PRUNED, stream, range(number, record["last"] + 1)))
             elif kind == "gap":
-                cause = INCOMPLETE | Cause.PRUNED if record["flags"] & NOT_HELD else GAP
-                answer.spans.append(Span(cause, stream, range(number, record["last"] + 1)))
+                gaps.append(Span(GAP, stream, range(number, record["last"] + 1)))
             elif kind == "lost":
                 last = int.from_bytes(bytes.fromhex(record["body"])[:8], "little")
-                answer.spans.append(Span(Cause.LOST_ON_THIS_HOST, stream, range(number, last + 1)))
+                gaps.append(Span(Cause.LOST_ON_THIS_HOST, stream, range(number, last + 1)))
             elif record.get("marker") == "records are missing":
                 answer.spans += _damage(record["details"]["cause"])
-            elif kind not in ("stream_begin", "stream_end", None):
+            elif kind == "stream_begin":
+                first_numbers.setdefault(stream, number)
+            elif kind not in ("stream_end", None):
                 raise ProgramError(f"a record that nobody sent: {record}")
+        # A fill from another part can come before its gap.
+        for (stream, number), bodies in fills.items():
+            rest = [piece for gap in gaps for piece in _without(gap, stream, number)]
+            if rest == gaps or number < first_numbers.get(stream, 0):
+                answer.fills_without_gap.update(bodies)
+            gaps = rest
+        answer.spans += gaps
         return answer
 
     @cached_property
@@ -146,20 +156,21 @@ class Readers:
         from_ns = self._random.choice(rests_ns[:-1] or rests_ns)
         return range(from_ns, self._random.choice([*(ns for ns in rests_ns if ns > from_ns), ALL.stop]))
 
-    def _query_times(self) -> Answer:
-        times = self.some_times()
+    def query_of(self, times: range) -> Answer:
+        """Ask `store query` for a time."""
         done = self._command("query", "--format", "jsonl", *time_flag(times))
         answer = replace(_ending(done), times_ns=times, alarming=INCOMPLETE | Cause.PRUNED)
         return self._add_records(answer, done.stdout)
 
-    def _export(self) -> Answer:
-        done = self._command("export", "--format", "pcap", "--out", "-")
+    def export(self, times: range = ALL) -> Answer:
+        """Read the export as a capture file."""
+        done = self._command("export", "--format", "pcap", "--out", "-", *time_flag(times))
         rows = [
             Row(None, number, body, capture_ns, CHANNEL_OF_GROUP.get(group, -1), payload)
             for capture_ns, group, payload in read_pcap(done.stdout)
             for number, body in self._exchange.protocol.parse(payload)
         ]
-        return replace(_ending(done), rows=rows)
+        return replace(_ending(done), rows=rows, times_ns=times)
 
     def unplaced(self) -> list[bytes]:
         """Give the payloads of the unplaced packets."""
@@ -231,7 +242,8 @@ class Readers:
         incomplete = self._command("verify").returncode == 3
         return Answer(incomplete, self.query.rows, [Span(INCOMPLETE)] if incomplete else [], mute=GAP | WARNINGS)
 
-    def _coverage(self, times: range = ALL) -> Answer:
+    def coverage(self, times: range = ALL) -> Answer:
+        """Ask `store coverage`."""
         report = json.loads(self._command("coverage", "--json", *time_flag(times)).stdout)
         spans = [_coverage_span(span, None) for span in report["spans"]]
         for channel in report["channels"]:

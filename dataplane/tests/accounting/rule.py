@@ -8,6 +8,7 @@ import re
 from bisect import bisect
 from collections import Counter
 from collections.abc import Iterator
+from itertools import combinations
 from typing import Any, NamedTuple
 
 from answer import ALL, Answer, Breach, Row, Span
@@ -70,6 +71,11 @@ class Account:
                 return False
         return True
 
+    def longest_good(self) -> range | None:
+        """Give the longest good time between two rests."""
+        times = (range(*pair) for pair in combinations(self._exchange.rests_ns, 2))
+        return max(filter(self.is_good, times), key=len, default=None)
+
     def _each_once(self) -> Iterator[Breach]:
         for row in self._answer.rows:
             if row.body not in self._asked:
@@ -105,6 +111,9 @@ class Account:
 
     def _absent(self, message: Message) -> Iterator[Breach]:
         answer, excuse = self._answer, message.excuse
+        # A cursor never goes back, so it does not get a repaired morning.
+        if message.body in answer.passed and message.repaired:
+            return
         if message.body in answer.passed and self._exchange.harm:
             excuse |= GAP | self._exchange.harm
         # Only a gap between two numbers has a known cause.
@@ -172,7 +181,8 @@ class Account:
         for span in self._answer.spans:
             if not span.cause & happened and span.cause != GAP and not self._is_silent_start(span):
                 yield "a false alarm", str(span)
-        if self._answer.incomplete and not happened & self._answer.alarming:
+        has_passed = any(message.body in self._answer.passed for message in self.missing)
+        if self._answer.incomplete and not happened & self._answer.alarming and not has_passed:
             yield "a false alarm", "the answer counts as incomplete"
 
 
@@ -237,6 +247,8 @@ class Verdict(NamedTuple):
     def _numbers(self, missing: list[Message], cause: Cause) -> tuple[int, int]:
         """Count the sequence numbers that were lost for this cause: certainly, and possibly."""
         lost = [message for message in missing if cause in self.excuses.get(message, Cause.NONE)]
-        possibly = {(message.packet.run, message.sequence) for message in lost}
+        # A repair does not pass the arbiter, so the counters can still have its messages.
+        repaired = [message for message in self.excuses if cause in message.repaired]
+        possibly = {(message.packet.run, message.sequence) for message in lost + repaired}
         certainly = {(message.packet.run, message.sequence) for message in lost if message.excuse == cause}
         return len(certainly), len(possibly)

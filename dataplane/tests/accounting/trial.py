@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from functools import partial
 from http.client import HTTPException
-from itertools import chain, combinations
+from itertools import chain
 from pathlib import Path
 from random import Random
 from subprocess import TimeoutExpired
@@ -16,7 +16,7 @@ from typing import NamedTuple
 import planted
 import races
 from answer import Answer, Breach, Check
-from capture import STORE, UPLOAD, Settings
+from capture import STORE, Settings
 from day import Day
 from events import LIVE
 from exchange import SIDES, Cause, Exchange
@@ -26,26 +26,40 @@ from judgement import Judgement
 from outages import OUTAGES
 from questions import Questions
 from readers import Readers
+from repairs import REPAIRS
 from rule import Account
 from sandbox import ProgramError
 from venues import END, SECOND, VENUES, Venue
 from week import DAY, TUESDAY_NS, Week
 from wire import PROTOCOLS
 
-ACTIONS = LIVE | IMPORTS
+ACTIONS = LIVE | REPAIRS | IMPORTS
 # The name of a live day on which nothing happens.
 QUIET = "quiet_day"
 NAMES = (QUIET, *ACTIONS, *OUTAGES)
 # These events share a day, because the readers take most of a day's time.
 NETWORK = ("interface_down", "foreign_sender", "wrong_checksum", "lost_interface")
 SESSIONS = ("next_day", "lost_close")
+ARCHIVE = ("new_disk", "restore")
+# A day with one of these events uploads from its first start.
+UPLOADS = ("upload", *ARCHIVE)
+# Of the fixed seeds, only those with their themes have these events. This keeps the default run short.
+COSTLY = (*SESSIONS, *ARCHIVE, *REPAIRS)
 # Consecutive seeds take these in turn, so a few seeds have all events. The first is a day without events.
-THEMES = ((), *((name,) for name in ACTIONS if name not in NETWORK + SESSIONS), NETWORK, SESSIONS)
+THEMES = (
+    (),
+    *((name,) for name in ACTIONS if name not in NETWORK + COSTLY),
+    NETWORK,
+    SESSIONS,
+    ("killed_repair", "running_repair"),
+    ("stopped_repair", "restore"),
+    ("loss_on_both_sides", "retention", "new_disk"),
+)
 # The weeks of the first seeds.
 WEEKS = (
     "good_days live_day",
     "outage_at_close outage_of_side live_day",
-    "skipped_file outage_at_noon outage_of_side",
+    "skipped_file outage_at_noon outage_of_side late_file",
     "outage_all_day outage_at_open",
 )
 # The weeks take these protocols in turn. Those with end marks, and CME, have two turns.
@@ -75,8 +89,7 @@ def choose(seed: int, *, only_week: bool = False) -> list[Event]:
 
 def _choose_day(seed: int) -> list[Event]:
     random, theme = Random(f"events {seed}"), THEMES[seed % len(THEMES)]
-    # Of the fixed seeds, only one has several sessions. This keeps the default run short.
-    others = [name for name in ACTIONS if seed >= len(THEMES) or name not in SESSIONS]
+    others = [name for name in ACTIONS if seed >= len(THEMES) or name not in COSTLY]
     names = [*theme, *random.choices(others, k=random.randint(0, EVENTS_MAX - len(theme)))] if theme else []
     random.shuffle(names)
     return [Event(name, random.randrange(1000)) for name in names or [QUIET]]
@@ -85,6 +98,7 @@ def _choose_day(seed: int) -> list[Event]:
 def _choose_week(seed: int) -> list[Event]:
     random = Random(f"outages {seed}")
     names = random.choices(list(OUTAGES), k=random.randint(1, 3)) + ["live_day"] * (random.random() < 0.2)
+    names += ["late_file"] * (random.random() < 0.3)
     return [Event(name, random.randrange(1000)) for name in (WEEKS[seed].split() if seed < len(WEEKS) else names)]
 
 
@@ -110,7 +124,7 @@ def first_settings(seed: int, events: list[Event]) -> Settings:
         group_timeout="10s" if needs_timeout else None,
         cores=random.choice((1, 1, 2)),
         rotates=random.random() < 0.7,
-        uploads=random.random() < 0.2 or any(event.name == "upload" for event in events),
+        uploads=random.random() < 0.2 or any(event.name in UPLOADS for event in events),
         sides=random.choice((SIDES, SIDES, SIDES, SIDES, "A")),
     )
 
@@ -136,10 +150,13 @@ def play(seed: int, events: list[Event], keep: Path | None = None, plant: str | 
 
 
 def _happen(day: Day, events: list[Event]) -> None:
+    if events and events[0].name in REPAIRS:
+        # The first start misses the morning.
+        day.sending = set(day.settings.channels)
     for event in events:
-        if event.name in LIVE:
+        if event.name in LIVE | REPAIRS:
             day.running()
-            LIVE[event.name](day, Random(event.seed))
+            ACTIONS[event.name](day, Random(event.seed))
     if not events or events[0].name == QUIET:
         day.running()
         day.burst()
@@ -161,7 +178,7 @@ def _week(host: Host, seed: int, events: list[Event]) -> Iterator[tuple[str, Bre
     week = Week(_venue(seed), random, days, (time.time_ns() // DAY + 1 - days) * DAY if is_live else TUESDAY_NS)
     for event in outages:
         OUTAGES[event.name](week, Random(event.seed))
-    week.avoid_limits()
+    week.avoid_limit()
     week.break_seams()
     for name, check in Questions(host, week, random).checks():
         yield from ((name, (f"week: {what}", example)) for what, example in _guarded(check))
@@ -170,8 +187,7 @@ def _week(host: Host, seed: int, events: list[Event]) -> Iterator[tuple[str, Bre
 def _verdicts(host: Host, store: str, exchange: Exchange, readers: Readers) -> Iterator[Breach]:
     """Ask `--check` for the complete store, for some time, and for a good time if it has one."""
     account = Account(exchange, readers.query)
-    good = filter(account.is_good, (range(*pair) for pair in combinations(exchange.rests_ns, 2)))
-    for times in dict.fromkeys((None, readers.some_times(), max(good, key=len, default=None))):
+    for times in dict.fromkeys((None, readers.some_times(), account.longest_good())):
         judgement = Judgement(host, [store], times)
         edge_ns = 0 if store == STORE else VENUES[exchange.protocol.name].beat_seconds * SECOND
         yield from judgement.breaches(account.lost(times), is_good=account.is_good(times), edge_ns=edge_ns)
@@ -193,9 +209,9 @@ def _ask(day: Day, random: Random, *, quiet: bool) -> Iterator[tuple[str, Breach
             if day.unplaced and has_all_segments and (lost := Counter(day.unplaced) - Counter(readers.unplaced())):
                 yield "export --unplaced", ("a refused packet is not kept", f"{lost.total()} of {len(day.unplaced)}")
     if STORE in day.stores and day.settings.uploads:
-        day.exchange.restore_segments()
-        copy = Readers(day.host, UPLOAD, day.exchange, random)
-        yield from (("upload", breach) for breach in _judge(day.exchange, lambda: copy.query))
+        for archive in day.archives:
+            for name, check in archive.checks(random, restores=day.restores):
+                yield from ((name, (f"archive: {what}", example)) for what, example in _guarded(check))
 
 
 def _judge(exchange: Exchange, reader: Callable[[], Answer]) -> Iterator[Breach]:

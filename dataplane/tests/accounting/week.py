@@ -67,6 +67,8 @@ class Week:
         # The day that a running capture gets, and the times of that day at which no packet was on its way.
         self.live_day: int | None = None
         self.rests_ns: list[int] = []
+        # After all questions, a file with each packet repairs the store.
+        self.has_late_file = False
         self._random = random
         self._labels = count()
         spells = [range(days)] if venue.continues else [range(day, day + 1) for day in range(days)]
@@ -134,15 +136,12 @@ class Week:
                     break
                 packet.sides = ""
 
-    def avoid_limits(self) -> None:
-        """Lose also the opening of a day without data, where it would meet one of two limits of the program."""
+    def avoid_limit(self) -> None:
+        """Lose also the opening of a day without data, where it would meet a limit of the program."""
         for old, new in self.restarts():
-            # HKEX's reset is the same each day. The next one counts as a duplicate, so the lost day gives a false 0.
-            repeats_reset = self.venue.name == "hkex-omd" and not any(packet.fields.texts for packet in old)
             # The next day's opening heartbeats join those of the lost day. An open that needs them is not proved.
             opening = [packet for packet in new if packet.planned_ns < OPEN]
-            needs_beats = opening and not any(packet.numbers for packet in old + opening)
-            if repeats_reset or needs_beats:
+            if opening and not any(packet.numbers for packet in old + opening):
                 self.lose(old.__contains__)
 
     def is_plain(self) -> bool:

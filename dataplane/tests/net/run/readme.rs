@@ -1,4 +1,4 @@
-//! Runs the examples of the README and of the start page word for word, and compares their output.
+//! Runs the examples of the README, the start page and the page on repairs word for word, and compares their output.
 //!
 //! An example is a `console` block. A line with `$ ` is a command. Each line below it must be in its output, in this order.
 //! There, `…` stands for any text.
@@ -93,4 +93,12 @@ fn the_examples_of_the_readme_print_what_it_shows() {
 #[test]
 fn the_examples_of_the_start_page_print_what_it_shows() {
     netns::run(|| run(include_str!("../../../../docs/start.md"), workspace().path()));
+}
+
+#[test]
+fn three_commands_of_the_manual_make_an_incomplete_store_complete() {
+    let page = include_str!("../../../../docs/repair.md");
+    assert_eq!(examples(page).len(), 3);
+    let (start, _) = include_str!("../../../../docs/start.md").split_once("## Get trades").expect("a section");
+    netns::run(move || run(&[start, page].concat(), workspace().path()));
 }
