@@ -253,18 +253,22 @@ class Store:
         skip_damage: bool = False,
         prices: Prices = "decimal",
         times: Times = "ns",
+        levels: int | None = None,
     ) -> Any:  # noqa: ANN401
         """Return the messages of one type as a `pyarrow.Table`, with the columns of `sluice store tables`.
 
-        name: one of `Store.tables`, such as "trade".
-        symbol: one symbol or several. None: all. A number of an instrument gets its symbol from the definitions.
+        name: one of `Store.tables`, such as "trade". In ITCH and DEEP+, that table has only hidden orders.
+        symbol: one symbol, "AAPL,MSFT", or a list. None: all.
+            A number of an instrument gets its symbol from the definitions.
+        levels: for the name "book": the price levels of each side, from 1 (the default) to 50. This table is the order
+            book of ITCH, IEX DEEP or CME. Stale rows give a `LossWarning`.
         start, end, time, stream, skip_damage: as in `Store.query`.
         prices: "float" gives floats in place of exact decimals, also in groups.
         times: "timestamp" gives timestamps in UTC for the columns with nanoseconds since 1970, except in groups.
 
         Losses of the feed that meet the selection give a `LossWarning`. So do messages that no schema describes.
         """
-        rows = self.scan(name, symbol, start, end, time=time, stream=stream, skip_damage=skip_damage)
+        rows = self.scan(name, symbol, start, end, time=time, stream=stream, skip_damage=skip_damage, levels=levels)
         return rows.read_all(prices=prices, times=times)
 
     def scan(
@@ -277,6 +281,7 @@ class Store:
         time: Time | None = None,
         stream: str | None = None,
         skip_damage: bool = False,
+        levels: int | None = None,
     ) -> TableStream:
         """Return the rows of `Store.table` as an Arrow stream. It needs neither pyarrow nor memory for all rows.
 
@@ -284,11 +289,13 @@ class Store:
         """
         if time is not None and (start, end) != (None, None):
             raise ValueError("give either a time, or start and end")
-        symbols = [] if symbol is None else [symbol] if isinstance(symbol, str) else list(symbol)
+        symbols = [] if symbol is None else symbol.split(",") if isinstance(symbol, str) else list(symbol)
         if symbol is not None and not (symbols and all(symbols)):
             raise ValueError(f"symbol = {symbol!r} is empty: give None for all symbols")
+        if levels is not None and not 1 <= levels <= 50:
+            raise ValueError(f"levels = {levels!r}, but a book has 1 to 50 levels")
         selection = _Selection(stream, time=_values.times(start, end) if time is None else _values.time_range(time))
-        return TableStream(self._path, asdict(selection), self._schemas, name, symbols, skip_damage)
+        return TableStream(self._path, asdict(selection), self._schemas, name, symbols, skip_damage, levels)
 
     def __repr__(self) -> str:
         return f"<sluice.Store '{self._shown}'>"

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from sluice import _native
 from sluice._columns import converted
 from sluice._native import Schemas
-from sluice._reports import DamageError, loss, new_losses
+from sluice._reports import DamageError, ambiguous, loss, new_losses
 from sluice._values import Path
 
 if TYPE_CHECKING:
@@ -32,12 +32,21 @@ class TableStream:
     """The result of `Store.scan`: an Arrow stream. Each use reads the store again, batch by batch."""
 
     def __init__(
-        self, path: str, asked: Mapping[str, object], schemas: Schemas, name: str, symbols: list[str], skip_damage: bool
+        self,
+        path: str,
+        asked: Mapping[str, object],
+        schemas: Schemas,
+        name: str,
+        symbols: list[str],
+        skip_damage: bool,
+        levels: int | None = None,
     ) -> None:
-        self._arguments, self._skip_damage = (path, asked, schemas, name, symbols), skip_damage
+        self._arguments = (path, asked, schemas, name, symbols, levels)
+        self._skip_damage = skip_damage
         reading = _native.TableReading(*self._arguments)
         self._reading: _native.TableReading | None = reading
         self._losses = new_losses(reading.warnings, [])
+        self._warned = new_losses(reading.schema_warnings, [])
 
     @property
     def damage(self) -> list[str]:
@@ -85,6 +94,8 @@ class TableStream:
             raise
         if self.damage:
             loss(f"the table is incomplete: {self.damage[0]}")
-        for text in self.warnings:
-            loss(text)
+        new_losses(self.warnings, self._warned)
+        symbols = ",".join(self._arguments[4])
+        if table.num_rows == 0 and symbols != symbols.upper():
+            ambiguous(f"the table has no row of {symbols}; capital letters matter: did you mean {symbols.upper()}?")
         return converted(table, floats=prices == "float", timestamps=times == "timestamp")

@@ -78,7 +78,21 @@ class Tables(Case):
             query = "select _sequence, price from deep.trade where symbol in (?, ?) order by 1"
             expected = database.execute(query, symbols).fetchall()
         self.assertEqual(polars.DataFrame(rows).select("_sequence", "price").rows(), expected)
-        self.assertEqual(store.table("trade", symbol="none").num_rows, 0)
+        self.assertEqual(store.table("trade", symbol=",".join(symbols)).num_rows, len(expected))
+        with self.assertWarnsRegex(sluice.AmbiguousWarning, "did you mean NONE"):
+            self.assertEqual(store.table("trade", symbol="none").num_rows, 0)
+
+    @needs_data
+    def test_a_day_file_needs_a_store_and_its_hidden_trades_warn(self) -> None:
+        file = DATA / "../cases/trades/data/07172025.NASDAQ_ITCH50.gz"
+        with self.assertRaisesRegex(ValueError, "feed arbitrate"):
+            sluice.store(file).table("trade")
+        run("feed", "arbitrate", file, "--out", self.folder / "day")
+        store = sluice.store(self.folder / "day")
+        with caught() as warnings:
+            self.assertEqual(store.table("trade").num_rows, 35)
+            store.scan("trade")
+        self.assertEqual(['view "trades"' in str(warning.message) for warning in warnings], [True, True])
 
     def test_gaps_warn_and_damage_raises(self) -> None:
         with caught() as warnings:
@@ -97,7 +111,7 @@ class Tables(Case):
 
     def test_wrong_arguments_are_refused(self) -> None:
         store = sluice.store(whole())
-        with self.assertRaisesRegex(ValueError, "did you mean trade"):
+        with self.assertRaisesRegex(ValueError, "SQL view"):
             store.table("trades")
         with self.assertRaisesRegex(ValueError, "is empty"):
             store.table("trade", symbol=[])

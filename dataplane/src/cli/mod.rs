@@ -14,6 +14,7 @@ use crate::sys::process::signal::Signals;
 pub mod arguments;
 pub mod check;
 mod completions;
+mod day_file;
 pub mod doctor;
 pub mod feed;
 mod file;

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
 use super::Failure;
+use crate::capture::source::day_file::DayFile;
 use crate::capture::source::file::{FileSource, SourceError};
 use crate::ring::inspect::inspect;
 use crate::store::has_parts;
@@ -20,6 +21,8 @@ const ENTRIES_MAX: usize = 100_000;
 pub enum Kind {
     /// A capture file.
     Capture,
+    /// A day file of Nasdaq's ITCH.
+    DayFile,
     /// A ring's file.
     Ring,
     /// A directory with segments, or one segment.
@@ -45,6 +48,9 @@ impl Kind {
         if FileSource::open(path.to_str()?).is_ok() {
             return Some(Kind::Capture);
         }
+        if DayFile::open(path).is_some() {
+            return Some(Kind::DayFile);
+        }
         inspect(path).is_ok().then_some(Kind::Ring)
     }
 
@@ -58,6 +64,9 @@ impl Kind {
                     "\"sluice feed gaps {shown}\" finds its gaps, \"sluice feed decode {shown}\" prints its messages"
                 ),
             ),
+            Kind::DayFile => {
+                ("a day file of ITCH", format!("\"sluice feed arbitrate {shown} --out day --zstd 1\" makes a store"))
+            }
             Kind::Ring => ("a ring", format!("\"sluice ring stat {shown}\" shows it")),
             Kind::Store => ("a store", format!("\"sluice store info {shown}\" shows it")),
             Kind::Ledgers => ("a directory of ledgers", "\"sluice ledger export\" writes them as files".into()),
@@ -126,11 +135,15 @@ fn is_capture(path: &Path) -> bool {
     if name.starts_with('.') || (path.exists() && !path.is_file()) {
         return false;
     }
+    has_capture_name(path) || !matches!(FileSource::open(&path.to_string_lossy()), Err(SourceError::Format { .. }))
+}
+
+pub(super) fn has_capture_name(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_packing = |ending: &&str| ["gz", "zst", "xz", "lzma", "lz", "bz2", "lz4"].contains(ending);
     let ending = name.rsplit('.').find(|ending| !is_packing(ending)).unwrap_or_default();
     // tcpdump appends a number to each rotated file.
     ["pcap", "pcapng", "cap", "erf"].contains(&ending.trim_end_matches(|c: char| c.is_ascii_digit()))
-        || !matches!(FileSource::open(&path.to_string_lossy()), Err(SourceError::Format { .. }))
 }
 
 pub(super) fn is_segment(path: &Path) -> bool {

@@ -19,6 +19,7 @@ from itch import messages as reference
 from itch.parser import MessageParser
 
 FEEDS = ["sides", "miax", "pair", "channels", "memx", "days", "versions", "nasdaq", "plus", "breaks", "futures"]
+FEEDS += ["arl"]
 SECOND = 10**9
 HOUR = 3600 * SECOND
 NEW_YORK, CHICAGO = ZoneInfo("America/New_York"), ZoneInfo("America/Chicago")
@@ -178,7 +179,9 @@ def iex(site):
     rows = [row for row in rows if row["type"] == "T" and row["trade_id"] not in broken]
     value = sum(Decimal(row["price"]) * int(row["size"]) for row in rows) / 10_000
     assert len(broken) == 3
-    yield "select count(*), sum(price * size) from breaks.trades", [(len(rows), value)]
+    flags = sum(int(row["flags"]) for row in rows)
+    query = "select count(*), sum(price * size), sum(flags), count(instrument) from breaks.trades"
+    yield query, [(len(rows), value, flags, 0)]
 
     ns = ns_of("2024-12-02 10:00", NEW_YORK)
     messages = [
@@ -198,10 +201,10 @@ def iex(site):
 
 def cme(site):
     """Apply factors, cancels and corrections, and turn the date in Chicago. The positions are those of schema 9."""
-    yield (
-        "select count(*), sum(size), count(price) from cme.trades where trading_date = date '2016-11-14'",
-        [(355, 1085, 0)],
-    )
+    real = "from cme.trades where trading_date = date '2016-11-14'"
+    yield f"select count(*), sum(size), count(price), count(distinct instrument) {real}", [(355, 1085, 0, 34)]
+    # One order trades at several prices.
+    yield f"select max_by(raw_price, turn) {real} and instrument = 411873 and _sequence = 10130", [("411.75",)]
 
     def definition(number, symbol, factor, fraction):
         block = bytearray(216)
@@ -268,3 +271,21 @@ def cme(site):
         f"select trading_date, raw_price, {TRADE} from futures.trades where trading_date >= date '2024-01-01' order by size",
         trades,
     )
+
+
+def published(site):
+    """Give the published trades of a real day. Put a message into the day that is nearest to its capture."""
+    site.tables(site.data / "../cases/trades/data/07172025.NASDAQ_ITCH50.gz", "arl", "files")
+    counts = "count(price), sum(size), count(aggressor), count(distinct instrument), count(flags)"
+    yield f"select {counts} from arl.trades where trading_date = date '2025-07-17'", [(46, 1341, 11, 1, 0)]
+
+    midnight_ns = ns_of("2025-07-22", NEW_YORK)
+    packets = []
+    # The capture's clock is late for the first trade, and early for the second one.
+    for number, ns in enumerate((-50_000, 50_000), 1):
+        time = (ns % (24 * HOUR)).to_bytes(6, "big")
+        message = struct.pack("!cHH6sQcI8sIQ", b"P", 1, 0, time, 0, b"B", 10, b"ARL     ", 130_000, number)
+        packets.append((midnight_ns - ns, struct.pack("!10sQHH", b"000012345B", number, 1, len(message)) + message))
+    site.tables(pcap("night.pcap", packets), "arl", "night", "--protocol=moldudp64")
+    query = "select time_ns from arl.trades where trading_date > date '2025-07-20' order by _sequence"
+    yield query, [(midnight_ns - 50_000,), (midnight_ns + 50_000,)]

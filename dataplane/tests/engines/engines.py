@@ -636,7 +636,7 @@ def main():
         if "spark" in args.engines:
             os.mkdir("copy")
         parts = iex, cme, made, released
-        parts += cases.copies, cases.columns, cases.itch, cases.iex, cases.cme
+        parts += cases.copies, cases.columns, cases.itch, cases.iex, cases.cme, cases.published
         queries, wanted = zip(
             *(query for part in parts for query in part(site)), strict=True
         )

@@ -32,6 +32,7 @@ pub struct TableReading {
 #[pymethods]
 impl TableReading {
     #[new]
+    #[pyo3(signature = (path, asked, schemas, table, symbols, levels = None))]
     fn new(
         py: Python<'_>,
         path: PathBuf,
@@ -39,13 +40,16 @@ impl TableReading {
         schemas: &Schemas,
         table: String,
         symbols: Vec<String>,
+        levels: Option<usize>,
     ) -> PyResult<TableReading> {
         let (selection, schemas) = (asked.selection(), schemas.all.clone());
-        let answer = in_thread(py, move || TableAnswer::open(&path, &selection, &schemas, &table, &symbols))?;
+        let open = move || TableAnswer::open_with_levels(&path, &selection, &schemas, &table, &symbols, levels);
+        let answer = in_thread(py, open)?;
         let answer = answer.map_err(|error| asked.refused(error))?;
         let tables = answer.tables();
+        let doubts = Arc::new(Mutex::new(answer.schema_warnings(false)));
         let answer = Mutex::new(Some(answer));
-        let (damage, lost, doubts) = Default::default();
+        let (damage, lost) = Default::default();
         Ok(TableReading { answer, tables, damage, lost, doubts })
     }
 

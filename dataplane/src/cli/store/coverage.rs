@@ -3,14 +3,15 @@
 use std::io::Write;
 use std::path::PathBuf;
 
-use super::failure;
+use super::{failure, time_text};
 use crate::appliance::coverage_summary::Summary;
 use crate::appliance::output;
 use crate::cli::feed::nothing::quoted;
 use crate::cli::question::{QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::store::{StoreError, coverage};
-use crate::values::path_argument;
+use crate::values::day::{DAY_NS, Day};
+use crate::values::{archive_argument, is_archive_url, path_argument};
 
 /// Arguments of `sluice store coverage`.
 ///
@@ -18,8 +19,8 @@ use crate::values::path_argument;
 /// messages' checksums: `store verify` does that.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// A store's directory, or one .tri file.
-    #[arg(value_parser = path_argument())]
+    /// A store's directory, or one .tri file. Or the URL of its upload, with s3://, gs:// or az://: no segment is fetched.
+    #[arg(value_parser = archive_argument())]
     pub(super) path: PathBuf,
     #[command(flatten)]
     question: QuestionArgs,
@@ -45,8 +46,16 @@ pub struct RepairArgs {
 }
 
 pub(super) fn run(args: &Args) -> Outcome {
+    // The reader refuses a file of another kind, which would count as a damaged segment.
+    if args.path.is_file() && !crate::cli::path_kind::is_segment(&args.path) {
+        crate::store::Reader::open(&args.path).map_err(failure)?;
+    }
     let question = args.question.question();
-    let report = coverage::answer(&args.path, &question).map_err(|error| {
+    let name = args.path.to_string_lossy();
+    let is_archive = is_archive_url(&args.path);
+    let report =
+        if is_archive { coverage::archive::answer(&name, &question) } else { coverage::answer(&args.path, &question) };
+    let report = report.map_err(|error| {
         let advice = if matches!(error, StoreError::NoStore(_)) { ". To check captures, give their files" } else { "" };
         let failure = failure(error);
         Failure { message: failure.message + advice, ..failure }
@@ -55,7 +64,11 @@ pub(super) fn run(args: &Args) -> Outcome {
     let mut lines = if args.json { vec![json(&summary)] } else { summary.lines() };
     // Each cause of a loss has its own next step.
     if report.complete && !args.json {
-        lines.push(format!("next: sluice store info {}  # show the streams", quoted(&args.path.to_string_lossy())));
+        let name = quoted(&name);
+        lines.push(match is_archive {
+            true => format!("next: sluice store restore {name}{} --out copy", time_flag(question.times)),
+            false => format!("next: sluice store info {name}  # show the streams"),
+        });
     }
     print(&lines)?;
     Ok(match () {
@@ -63,6 +76,16 @@ pub(super) fn run(args: &Args) -> Outcome {
         () if summary.is_empty() => Exit::NothingFound,
         () => Exit::Done,
     })
+}
+
+/// The flag that selects exactly these times.
+fn time_flag(times: Option<(i64, i64)>) -> String {
+    let Some((from, to)) = times else { return String::new() };
+    if from % DAY_NS == 0 && to.checked_sub(from) == Some(DAY_NS - 1) {
+        return format!(" --time {}", Day::at(from, 0));
+    }
+    let end = |ns: i64| if ns == i64::MIN || ns == i64::MAX { String::new() } else { time_text(ns) };
+    format!(" --time {}..{}", end(from), end(to))
 }
 
 pub(super) fn repair(args: &RepairArgs) -> Outcome {

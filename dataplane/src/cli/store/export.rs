@@ -208,9 +208,9 @@ struct Job<'a> {
 
 impl Job<'_> {
     /// Names the files that are left out, and refuses an empty selection.
-    fn begin(&self, answer: &mut Answer) -> Result<ProgressBar, Failure> {
+    fn begin(&self, answer: &mut Answer, may_be_empty: bool) -> Result<ProgressBar, Failure> {
         answer.readers().for_each(super::say_left_out);
-        if answer.is_at_end().map_err(failure)? {
+        if !may_be_empty && answer.is_at_end().map_err(failure)? {
             return Err(self.args.records.nothing_in(answer));
         }
         let bar = progress_bar(false);
@@ -224,7 +224,7 @@ impl Job<'_> {
         let (args, store) = (self.args, &self.source.path);
         let mut answer = args.records.open(store).map_err(refused)?;
         let mut kept = args.messages.filter(store, &args.records, &answer, schemas).map_err(refused)?;
-        let bar = self.begin(&mut answer)?;
+        let bar = self.begin(&mut answer, false)?;
         let output = Arc::new(Mutex::new(self.writer.open(&args.out)?));
         let (shared, mut has_others) = (Box::new(Shared(Arc::clone(&output))), false);
         let exported = Export::of(&mut answer, self.format, shared, &args.out).and_then(|mut export| {
@@ -242,7 +242,7 @@ impl Job<'_> {
             Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe => return Ok(Exit::Done),
             exported => exported.map_err(failure)?,
         };
-        kept.warn();
+        super::warn(&kept.warnings());
         exported.damage.extend(kept.doubts());
         if has_others && exported.records == 0 && exported.damage.is_empty() {
             return Err(args.messages.nothing_in(&args.records, &answer, true));
@@ -257,7 +257,9 @@ impl Job<'_> {
     }
 
     fn export_table(&self, mut table: TableAnswer, format: TableFormat) -> Outcome {
-        let (args, bar) = (self.args, self.begin(table.source())?);
+        let args = self.args;
+        let may_be_empty = table.reads_earlier_records();
+        let bar = self.begin(table.source(), may_be_empty)?;
         let (mut output, mut exported) = (self.writer.open(&args.out)?, Exported::default());
         let written = write_table(&mut table, format, &mut output, |records, damage| {
             bar.set_position(records);

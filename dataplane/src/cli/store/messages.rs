@@ -10,13 +10,14 @@ use crate::store::{Answer, FoundRecord, RecordKind, StoreError};
 use crate::tables::filter::Filter;
 use crate::tables::formats::output::{TableFormat, TableOutput};
 use crate::tables::formats::text::json_object;
-use crate::tables::{Decoder, Schemas, TableAnswer};
+use crate::tables::{Schemas, StoreDecoder, TableAnswer};
 
 /// Messages by their type and their symbol.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Messages {
     /// Only the messages of this type, with a column for each field. For example `trade` or `quote`.
     ///
+    /// `book` gives the order book of ITCH, IEX DEEP or CME.
     /// A wrong name lists the tables. Hex dumps and capture files have the records of these messages.
     #[arg(long, value_name = "NAME")]
     pub table: Option<String>,
@@ -25,6 +26,9 @@ pub(crate) struct Messages {
     /// If messages have only the number of an instrument, the definitions in the store give its symbol.
     #[arg(long, value_name = "SYMBOL", value_delimiter = ',', value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub symbol: Vec<String>,
+    /// With --table book: the price levels of each side, from 1 to 50 [default: 1].
+    #[arg(long, value_name = "N", requires = "table", value_parser = clap::value_parser!(u8).range(1..=50))]
+    pub levels: Option<u8>,
 }
 
 impl Messages {
@@ -35,7 +39,9 @@ impl Messages {
         records: &Records,
         schemas: &Schemas,
     ) -> Result<Option<TableAnswer>, StoreError> {
-        let open = |table| TableAnswer::open(store, &records.selection(), schemas, table, &self.symbol);
+        let selection = records.selection();
+        let levels = self.levels.map(usize::from);
+        let open = |table| TableAnswer::open_with_levels(store, &selection, schemas, table, &self.symbol, levels);
         self.table.as_deref().map(open).transpose()
     }
 
@@ -84,8 +90,8 @@ impl Kept {
         self.0.as_mut().map_or(Ok(true), |filter| filter.keeps(found))
     }
 
-    pub fn warn(&self) {
-        self.0.iter().for_each(|filter| super::warn(&filter.warnings(true)));
+    pub fn warnings(&self) -> Vec<String> {
+        self.0.iter().flat_map(|filter| filter.warnings(true)).collect()
     }
 
     /// The messages that it could not judge.
@@ -120,16 +126,22 @@ pub(super) fn write_table<E>(
 }
 
 /// Adds the key `messages` to the line of JSON at the end of `line`.
-pub(super) fn add_fields(line: &mut Vec<u8>, decoder: &mut Decoder, key: &str, found: &FoundRecord<'_>, as_text: bool) {
+pub(super) fn add_fields(
+    line: &mut Vec<u8>,
+    decoder: &mut StoreDecoder,
+    found: &FoundRecord<'_>,
+    as_text: bool,
+) -> Result<(), StoreError> {
     line.truncate(line.len() - "}\n".len());
     line.extend_from_slice(b",\"messages\":[");
     if found.header.kind == RecordKind::Message {
-        decoder.decode(key, found.body, |table, fields| {
+        decoder.decode(found, |table, fields| {
             line.extend_from_slice(format!("{{\"table\":\"{table}\",\"fields\":").as_bytes());
             json_object(line, fields, as_text);
             line.extend_from_slice(b"},");
-        });
+        })?;
         line.pop_if(|last| *last == b',');
     }
     line.extend_from_slice(b"]}\n");
+    Ok(())
 }

@@ -15,7 +15,6 @@ use crate::store::{Answer, MissingSegments, Reader, SegmentCopy, has_parts};
 use crate::units::counted;
 
 mod coverage;
-mod day_file;
 pub mod export;
 pub mod info;
 pub(super) mod interrupt;
@@ -23,6 +22,7 @@ pub mod jsonl;
 mod messages;
 pub mod prune;
 pub mod query;
+mod restore;
 pub mod select;
 pub mod serve;
 mod source;
@@ -43,6 +43,8 @@ pub enum Command {
     Verify(verify::Args),
     /// Rebuild a broken manifest from the segments of a store.
     Repair(coverage::RepairArgs),
+    /// Copy a time range of an uploaded store into a local one.
+    Restore(restore::Args),
     /// Write a store as pcapng, pcap, CSV, Parquet or Arrow.
     Export(export::Args),
     /// Write a Parquet table for each message type, to a directory or a bucket.
@@ -60,6 +62,7 @@ pub fn run(command: Command) -> Outcome {
         Command::Info(args) => (&args.path, false),
         Command::Coverage(args) => (&args.path, false),
         Command::Repair(args) => (&args.path, false),
+        Command::Restore(args) => return restore::run(args),
         Command::Query(args) => (&args.path, true),
         Command::Verify(args) => (&args.path, false),
         Command::Export(args) => (&args.path, true),
@@ -70,13 +73,14 @@ pub fn run(command: Command) -> Outcome {
     };
     // The command itself decides whether another directory is an empty store.
     if !has_parts(path) {
-        let right = [Kind::Store, Kind::Directory, Kind::Capture];
-        refuse_others(path, "a store", &right[..2 + usize::from(takes_capture)])?;
+        let right = [Kind::Store, Kind::Directory, Kind::Capture, Kind::DayFile];
+        refuse_others(path, "a store", if takes_capture { &right[..] } else { &right[..2] })?;
     }
     match command {
         Command::Info(args) => info::run(args),
         Command::Coverage(args) => coverage::run(&args),
         Command::Repair(args) => coverage::repair(&args),
+        Command::Restore(args) => restore::run(&args),
         Command::Query(args) => query::run(args),
         Command::Verify(args) => verify::run(args),
         Command::Export(args) => export::run(args),

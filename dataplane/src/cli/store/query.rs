@@ -14,7 +14,7 @@ use crate::store::export::csv;
 use crate::store::{FoundRecord, QueryResult};
 use crate::sys::clock;
 use crate::tables::formats::output::TableFormat;
-use crate::tables::{Decoder, Schemas, TableAnswer};
+use crate::tables::{Schemas, StoreDecoder, TableAnswer};
 use crate::units::counted;
 use crate::values::path_argument;
 
@@ -89,7 +89,7 @@ pub fn run(args: Args) -> Outcome {
     };
     let outcome = match table {
         Some(table) => print_table(&args, &source, table, opened_at),
-        None => print_records(&args, &source, schemas, opened_at),
+        None => print_records(&args, &source, &schemas, opened_at),
     };
     source.judge(outcome, args.partial)
 }
@@ -125,10 +125,11 @@ fn print_table(args: &Args, source: &Source, mut table: TableAnswer, opened_at: 
     Ok(judge(table.source(), &damage, args.partial, true))
 }
 
-fn print_records(args: &Args, source: &Source, schemas: Schemas, opened_at: i64) -> Outcome {
+fn print_records(args: &Args, source: &Source, schemas: &Schemas, opened_at: i64) -> Outcome {
     let mut answer = args.records.open(&source.path).map_err(refused)?;
-    let mut kept = args.messages.filter(&source.path, &args.records, &answer, &schemas).map_err(refused)?;
-    let (mut decoder, mut has_others) = (args.fields.then(|| Decoder::new(schemas)), false);
+    let mut kept = args.messages.filter(&source.path, &args.records, &answer, schemas).map_err(refused)?;
+    let mut decoder = args.fields.then(|| StoreDecoder::new(&source.path, answer.streams(), schemas));
+    let mut has_others = false;
     answer.readers().for_each(super::say_left_out);
     let mut damage = Vec::new();
     let (mut out, mut lines) = (std::io::stdout().lock(), Lines::new(args.numbers));
@@ -162,7 +163,7 @@ fn print_records(args: &Args, source: &Source, schemas: Schemas, opened_at: i64)
                     add_header(&mut rows, args.format, envelope.map(|envelope| envelope.head));
                 }
                 if let Some(decoder) = &mut decoder {
-                    add_fields(&mut rows, decoder, key, &found, args.numbers == Numbers::Text);
+                    add_fields(&mut rows, decoder, &found, args.numbers == Numbers::Text).map_err(refused)?;
                 }
                 records += 1;
             }
@@ -172,7 +173,7 @@ fn print_records(args: &Args, source: &Source, schemas: Schemas, opened_at: i64)
             return Ok(judge(&answer, &damage, args.partial, true));
         }
     }
-    kept.warn();
+    super::warn(&kept.warnings());
     damage.extend(kept.doubts().map(|doubt| source.shown(doubt)));
     let (ended_at, cost) = (clock::monotonic_ns(), answer.cost());
     if !write(&mut out, &mut rows)? || !output::written(out.flush())? {

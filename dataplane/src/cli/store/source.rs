@@ -5,12 +5,10 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
-use super::day_file;
-use crate::capture::source::day_file::DayFile;
 use crate::cli::feed::arbitrate::store_capture;
 use crate::cli::feed::protocol::{self, Transport};
 use crate::cli::path_kind::Kind;
-use crate::cli::{Exit, Failure, Outcome};
+use crate::cli::{Exit, Failure, Outcome, day_file};
 use crate::store::StoreError;
 use crate::store::scan::Damage;
 use crate::tables::Schemas;
@@ -60,15 +58,15 @@ impl Source {
     /// The temporary store is in `beside`, or else in `TMPDIR`.
     pub fn open_in(path: &Path, decoding: &Decoding, beside: Option<&Path>) -> Result<Result<Source, Exit>, Failure> {
         let kind = Kind::of(path);
-        let day_file = if kind.is_none() && path.is_file() { DayFile::open(path) } else { None };
-        if kind != Some(Kind::Capture) && day_file.is_none() {
+        if !matches!(kind, Some(Kind::Capture | Kind::DayFile)) {
             return Ok(Ok(Source { path: path.into(), capture: None }));
         }
         let folder = beside.filter(|folder| folder.is_dir()).map_or_else(std::env::temp_dir, Path::to_path_buf);
         let named = folder.join(format!(".sluice-{}.tri", uuid::Uuid::new_v4().simple()));
-        let merged = match day_file {
-            Some(file) => day_file::store(file, path, &named),
-            None => store_capture(path, &named, decoding.protocol),
+        let merged = match kind {
+            // A whole day would take 25 GB without compression.
+            Some(Kind::DayFile) => day_file::store(path, &named, 1).map(|stored| stored.exit),
+            _ => store_capture(path, &named, decoding.protocol),
         };
         let store = File::open(&named);
         for left in [named.with_extension("tri.partial"), named.clone()] {

@@ -1,5 +1,6 @@
 //! Typed tables: the decoder, the selection by symbol, and the Parquet files.
 
+mod book;
 mod built_in;
 #[cfg(feature = "parquet")]
 mod cases;
@@ -8,6 +9,8 @@ mod lake;
 mod layouts;
 mod sbe;
 mod select;
+#[cfg(feature = "parquet")]
+mod trades;
 
 use std::path::{Path, PathBuf};
 

@@ -74,6 +74,8 @@ fn a_long_number_has_the_symbol_of_its_last_definition_in_any_stream() {
     let found =
         |more: &str| numbers(&rows(folder, 0, &format!("store --schema s.xml --table book {more}")), "_sequence");
     assert_eq!(found("--symbol A"), [1, 4]);
+    let (_, told) = run(folder, 0, "store query store --schema s.xml --table book --symbol A");
+    assert!(told.contains("entries of other instruments") && told.contains("\"Book_Entries\""), "{told}");
     assert_eq!(found("--symbol A --time 2024-03-15T09:00"), [4]);
     assert_eq!(found("--symbol B --time 2024-03-15T09:00"), [3]);
     assert_eq!(found("--symbol C --time 2024-03-15T03:00"), [2]);
@@ -154,7 +156,8 @@ fn query_export_and_http_have_the_same_rows() {
 fn a_wrong_selection_says_what_helps() {
     let folder = trades();
     for (code, arguments, want) in [
-        (2, "--table trades", "there is no table \"trades\": did you mean trade?"),
+        (2, "--table trades", "there is no table \"trades\": all trades are in the SQL view"),
+        (2, "--table quotes", "did you mean quote?"),
         (2, "--table x", "the tables are trade, trade_break, quote,"),
         (2, "--table system_event --symbol AWP", "the table system_event names no instrument"),
         (2, "--schema missing.xml", "schema missing.xml: No such file"),

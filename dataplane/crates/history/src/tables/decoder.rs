@@ -1,6 +1,8 @@
 //! The fields of single records, such as those of a live feed.
 
 use std::collections::HashMap;
+#[cfg(feature = "cli")]
+use std::path::Path;
 use std::sync::Arc;
 
 use super::cells::{Fields, Rows};
@@ -8,7 +10,11 @@ use super::columns::OWN;
 use super::layout::{Layout, Pinned, Source};
 use super::schemas::{BuiltIn, Owner, Schemas};
 use super::stream::Stream;
+#[cfg(feature = "cli")]
+use super::streams::Streams;
 use crate::store::RecordKind;
+#[cfg(feature = "cli")]
+use crate::store::{FoundRecord, StoreError, StreamInfo};
 
 /// Most streams that it remembers. Then it begins again.
 const STREAMS_MAX: usize = 4_096;
@@ -52,20 +58,13 @@ impl Decoder {
     /// Calls `each` with the table and the fields of each message in the body of a record. `key` is that of its stream.
     ///
     /// Bytes that it cannot decode have the table `other`, and the fields `reason` and `body`.
-    pub fn decode(&mut self, key: &str, body: &[u8], mut each: impl FnMut(&str, Fields<'_>)) {
+    pub fn decode(&mut self, key: &str, body: &[u8], each: impl FnMut(&str, Fields<'_>)) {
         if !self.streams.contains_key(key) {
             self.prepare(key);
         }
         let (stream, place) = &self.streams[key];
         let Prepared { layout, rows, .. } = &mut self.prepared[*place];
-        stream.parts(layout, RecordKind::Message, body, |part| {
-            let place = stream.table(&part);
-            let table = &layout.tables[place];
-            let rows = rows[place].get_or_insert_with(|| Rows::new(table));
-            rows.clear();
-            stream.append_fields(body.len() as u32, &part, rows);
-            each(&table.name, rows.fields(table, 0, OWN));
-        });
+        each_message(stream, layout, rows, body, each);
     }
 
     fn prepare(&mut self, key: &str) {
@@ -87,4 +86,50 @@ impl Decoder {
         let stream = Stream::new(key).with_families(families);
         self.streams.insert(key.into(), (stream, place));
     }
+}
+
+/// Decodes single records of a store. Each stream has the same schemas as in a table.
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub struct StoreDecoder {
+    infos: Vec<StreamInfo>,
+    streams: Streams,
+    rows: Vec<Option<Rows>>,
+}
+
+#[cfg(feature = "cli")]
+impl StoreDecoder {
+    /// `infos` are the streams of the answer that has the records.
+    pub fn new(store: &Path, infos: &[StreamInfo], schemas: &Schemas) -> StoreDecoder {
+        let schemas = schemas.for_input(&super::schemas::protocols(infos));
+        let built_in = schemas.built_in(infos.iter().map(|stream| stream.key.as_str()));
+        let layout = Layout::new(&schemas, &built_in, &Pinned::new());
+        let rows = layout.tables.iter().map(|_| None).collect();
+        StoreDecoder { infos: infos.to_vec(), streams: Streams::new(store, layout.into()), rows }
+    }
+
+    /// As [`Decoder::decode`].
+    pub fn decode(&mut self, found: &FoundRecord<'_>, each: impl FnMut(&str, Fields<'_>)) -> Result<(), StoreError> {
+        let (stream, layout) = self.streams.get(found.stream, &self.infos)?;
+        each_message(stream, layout, &mut self.rows, found.body, each);
+        Ok(())
+    }
+}
+
+/// `rows` has the memory for one row of each table.
+fn each_message(
+    stream: &Stream,
+    layout: &Layout,
+    rows: &mut [Option<Rows>],
+    body: &[u8],
+    mut each: impl FnMut(&str, Fields<'_>),
+) {
+    stream.parts(layout, RecordKind::Message, body, |part| {
+        let place = stream.table(&part);
+        let table = &layout.tables[place];
+        let rows = rows[place].get_or_insert_with(|| Rows::new(table));
+        rows.clear();
+        stream.append_fields(body.len() as u32, &part, rows);
+        each(&table.name, rows.fields(table, 0, OWN));
+    });
 }

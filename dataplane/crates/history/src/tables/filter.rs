@@ -3,19 +3,20 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::columns::{Column, Table};
-use super::layout::{DESCRIBE, Layout};
+use super::columns::{Column, Table, Type};
+use super::layout::{DESCRIBE, Layout, Source, TRADES_VIEW};
 use super::message::Unread;
-use super::schemas::Schemas;
+use super::schemas::{BuiltIn, Schemas};
 use super::stream::{Part, Stream, send_time};
 use super::streams::Streams;
 use super::symbols::{Symbols, Verdict};
 use super::tally::Tally;
 use crate::store::scan::Damage;
-use crate::store::{Answer, FoundRecord, RecordKind, Selection, StoreError, StreamInfo};
+use crate::store::{Answer, FoundRecord, RecordKind, Selection, StoreError, StreamInfo, parse_key};
 use crate::units::counted;
+use crate::wire::framing::iextp;
 
-const SYMBOLS_MAX: usize = 1_000;
+pub(super) const SYMBOLS_MAX: usize = 1_000;
 
 /// The tables that a store with these streams can have.
 #[cfg(feature = "cli")]
@@ -36,7 +37,8 @@ pub struct Filter {
     undefined: u64,
     anonymous: u64,
     tally: Tally,
-    unused: Vec<String>,
+    /// The warnings that are known before the first record.
+    known: Vec<String>,
 }
 
 impl Filter {
@@ -65,10 +67,15 @@ impl Filter {
         }
         let symbols =
             (!symbols.is_empty()).then(|| Symbols::new(store, answer, selection.time, layout.clone(), symbols));
-        let (infos, streams) = (answer.streams().to_vec(), Streams::new(store, layout));
-        let unused = schemas.without_streams(answer.streams());
+        let infos = answer.streams().to_vec();
+        let mut streams = Streams::new(store, layout.clone());
+        let mut known = schemas.without_streams(&infos);
+        if let Some(table) = table {
+            known.extend(hidden_trades_warning(table, &mut streams, answer)?);
+            known.extend(entries_warning(&layout.tables[table]).filter(|_| symbols.is_some()));
+        }
         let (store, (unread, undefined, anonymous, tally)) = (store.into(), Default::default());
-        Ok(Filter { store, infos, streams, table, symbols, unread, undefined, anonymous, tally, unused })
+        Ok(Filter { store, infos, streams, table, symbols, unread, undefined, anonymous, tally, known })
     }
 
     pub(super) fn layout(&self) -> &Arc<Layout> {
@@ -164,9 +171,40 @@ impl Filter {
         damage(format!("{} {why}", counted(count, "message")))
     }
 
-    /// What is doubtful about the schemas of the messages so far.
+    /// How the table can mislead, and the doubts about the schemas of the messages so far.
     #[doc(hidden)]
     pub fn warnings(&self, of_older: bool) -> Vec<String> {
-        [self.unused.clone(), self.tally.warnings(self.layout(), of_older)].concat()
+        [self.known.clone(), self.tally.warnings(self.layout(), of_older)].concat()
     }
+}
+
+/// A feed of single orders reports most trades as executions (TotalView-ITCH 5.0, §1.5.1; DEEP+ 1.0, "Trade").
+fn hidden_trades_warning(table: usize, streams: &mut Streams, answer: &Answer) -> Result<Option<String>, StoreError> {
+    if !streams.layout.tables[table].name.eq_ignore_ascii_case("trade") {
+        return Ok(None);
+    }
+    let infos = answer.streams();
+    for place in answer.stream().map_or(0..infos.len(), |place| place..place + 1) {
+        let key = &infos[place].key;
+        let is_deep_plus = parse_key(key).is_some_and(|(session, _)| session.protocol_id == iextp::DEEP_PLUS_1_0);
+        let Some(built_in) = BuiltIn::of(key).filter(|feed| *feed == BuiltIn::Itch || is_deep_plus) else { continue };
+        let (stream, layout) = streams.get(place, infos)?;
+        if stream.families.iter().any(|family| layout.families[*family].source == Source::BuiltIn(built_in)) {
+            let feed = if built_in == BuiltIn::Itch { "ITCH" } else { "DEEP+" };
+            return Ok(Some(format!("in {feed}, the table \"trade\" has only trades of hidden orders; {TRADES_VIEW}")));
+        }
+    }
+    Ok(None)
+}
+
+/// A symbol selects whole messages.
+fn entries_warning(table: &Table) -> Option<String> {
+    let group =
+        table.columns.iter().find(|column| matches!(column.kind, Type::List(_)) && column.names_instrument())?;
+    Some(format!(
+        "a symbol selects whole messages, so {group} can have entries of other instruments; \
+         after \"sluice store tables\", the SQL view \"{table}_{group}\" has each entry with its symbol",
+        group = group.name,
+        table = table.name
+    ))
 }

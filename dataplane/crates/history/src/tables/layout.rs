@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::columns::{ALL, CONTENT, Column, OTHER, OWN, Role, SYMBOLS, Table, Type};
+use super::columns::{ALL, BOOK, CONTENT, Column, OTHER, OWN, Role, SYMBOLS, Table, Type};
 use super::schema::{Block, Content, Encoding, Field, Header, Schema, Template, Word};
 use super::schemas::{BuiltIn, Owner, Schemas, protocols};
 use crate::store::{StoreError, StreamInfo, parse_key};
@@ -137,6 +137,11 @@ impl Layout {
         of_messages.iter().chain(&fixed[..2]).map(|table| table.name.clone()).collect()
     }
 
+    fn has_trades_view(&self) -> bool {
+        self.families.iter().any(|family| matches!(family.source, Source::BuiltIn(_)))
+            || self.tables.iter().any(|table| table.name.starts_with(CME_TRADES))
+    }
+
     /// The table with this name. Capital letters and `_` do not matter.
     pub(super) fn find(&self, wanted: &str) -> Result<usize, StoreError> {
         let loose = |name: &str| name.to_ascii_lowercase().replace('_', "");
@@ -147,13 +152,22 @@ impl Layout {
             return Ok(place);
         }
         let next = match near(wanted, &names) {
+            _ if wanted == BOOK => "a book has rows, but no records: choose CSV, JSON, Parquet or Arrow".into(),
             _ if self.families.is_empty() => format!("sluice knows no message of this feed: {DESCRIBE}"),
+            _ if loose(wanted) == "trades" && self.has_trades_view() => TRADES_VIEW.into(),
             Some(near) => format!("did you mean {near}?"),
             None => format!("the tables are {}", names.join(", ")),
         };
         Err(StoreError::Unsupported(format!("there is no table \"{}\": {next}", wanted.escape_debug())))
     }
 }
+
+/// The beginning of the names of CME's tables with trades.
+pub(super) const CME_TRADES: &str = "MDIncrementalRefreshTradeSummary";
+
+/// The next step for a user who wants all trades.
+pub(super) const TRADES_VIEW: &str =
+    "all trades are in the SQL view \"trades\": run \"sluice store tables\", then \"sluice store sql\"";
 
 /// The next step for a feed whose messages are unknown.
 pub(super) const DESCRIBE: &str =

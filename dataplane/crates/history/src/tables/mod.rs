@@ -3,6 +3,7 @@
 //! Never does: run on a capture core; drop a message that it cannot decode.
 
 mod answer;
+mod book;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod built_in;
@@ -28,4 +29,7 @@ mod tally;
 pub use answer::TableAnswer;
 pub use cells::{Entries, Fields, Value};
 pub use decoder::Decoder;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use decoder::StoreDecoder;
 pub use schemas::Schemas;

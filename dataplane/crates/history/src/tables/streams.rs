@@ -10,7 +10,9 @@ use super::message::Unread;
 use super::schemas::BuiltIn;
 use super::stream::Stream;
 use crate::store::scan::Damage;
-use crate::store::{Answer, FoundRecord, QueryResult, Selection, StoreError, StreamInfo, is_unplaced, parse_key};
+use crate::store::{
+    Answer, FoundRecord, QueryResult, RecordKind, Selection, StoreError, StreamInfo, is_unplaced, parse_key,
+};
 use crate::wire::framing::plan::Plan;
 use crate::wire::framing::segment::Protocol;
 
@@ -104,27 +106,40 @@ impl Streams {
                 Ok(if records.len() < SAMPLED { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
             })?;
         }
-        let fits = |place: usize, family: &Family| {
-            let (tried, mut balance) = (stream.with_families(vec![place]), 0);
-            for (kind, body) in &records {
-                tried.parts(&self.layout, *kind, body, |part| {
-                    balance += match part.message {
-                        Ok(_) => 1,
-                        Err(Unread::Raw) => 0,
-                        // It has the schema's id.
-                        Err(Unread::UnknownType | Unread::Bad(Some(_))) if family.header.schema.is_some() => 1,
-                        Err(_) => -1,
-                    }
-                });
-            }
-            balance > 0
-        };
-        stream.families =
-            self.layout.families_where(|place, family| has(family).unwrap_or_else(|| fits(place, family)));
+        let layout = &*self.layout;
+        let applies =
+            |place: usize, family: &Family| has(family).unwrap_or_else(|| fits(layout, place, &stream, &records));
+        let mut families = layout.families.iter().enumerate();
+        let is_built_in =
+            families.any(|(place, family)| matches!(family.source, Source::BuiltIn(_)) && applies(place, family));
+        // Related feeds share their first messages. So samples alone never replace a built-in schema.
+        let gives_way = |family: &Family| is_built_in && family.is_own_layout() && has(family).is_none();
+        stream.families = layout.families_where(|place, family| !gives_way(family) && applies(place, family));
         self.known.resize(self.known.len().max(place + 1), None);
         self.known[place] = Some(stream);
         Ok(())
     }
+}
+
+/// Whether most messages of some records fit the schema at this place of the layout.
+fn fits(layout: &Layout, place: usize, stream: &Stream, records: &[(RecordKind, Vec<u8>)]) -> bool {
+    let family = &layout.families[place];
+    let tried = stream.with_families(vec![place]);
+    let mut balance = 0;
+    for (kind, body) in records {
+        let before = balance;
+        tried.parts(layout, *kind, body, |part| match part.message {
+            // A fixed layout has no id, and any bytes can have one of its types. So the lengths must agree too.
+            Ok(message) if family.is_own_layout() && message.spare_bytes() > 0 => balance -= 1,
+            Err(_) if family.is_own_layout() && part.hides_others => balance = before - 1,
+            Ok(_) => balance += 1,
+            Err(Unread::Raw) => {}
+            // It has the schema's id.
+            Err(Unread::UnknownType | Unread::Bad(Some(_))) if family.header.schema.is_some() => balance += 1,
+            Err(_) => balance -= 1,
+        });
+    }
+    balance > 0
 }
 
 /// Whether a stream has the packets without a number.

@@ -21,7 +21,7 @@ use crate::store::scan::Damage;
 use crate::store::{Answer, FoundRecord, QueryResult, RecordKind, StoreError};
 use crate::sys::file::read_at;
 use crate::tables::formats::output::TableFormat;
-use crate::tables::{Decoder, Schemas, TableAnswer};
+use crate::tables::{Schemas, StoreDecoder, TableAnswer};
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::http::{Refusal, Request};
 
@@ -78,6 +78,18 @@ impl Selected {
         Ok(Selected::Records(Box::new(answer), kept))
     }
 
+    /// How the selected table can mislead.
+    fn warnings(&self) -> Vec<String> {
+        match self {
+            Selected::Records(_, kept) => kept.warnings(),
+            Selected::Table(table, _) => table.schema_warnings(true),
+        }
+    }
+
+    fn reads_earlier_records(&self) -> bool {
+        matches!(self, Selected::Table(table, _) if table.reads_earlier_records())
+    }
+
     fn answer(&mut self) -> &mut Answer {
         match self {
             Selected::Records(answer, _) => answer,
@@ -93,7 +105,7 @@ struct Opened<'a> {
     asked: &'a Asked,
     selected: Selected,
     /// For the parameter `fields`.
-    decoder: Option<Decoder>,
+    decoder: Option<StoreDecoder>,
     /// The fields of the head.
     fields: String,
     records: u64,
@@ -145,8 +157,8 @@ impl Served {
     fn open<'a>(&'a self, asked: &'a Asked) -> Result<Opened<'a>, Refusal> {
         let permit = self.permit()?;
         let mut selected = Selected::open(&self.store, asked, &self.schemas).map_err(refusal)?;
+        let is_empty = !selected.reads_earlier_records() && selected.answer().is_at_end().map_err(refusal)?;
         let answer = selected.answer();
-        let is_empty = answer.is_at_end().map_err(refusal)?;
         let note = match answer.known_damage().first() {
             Some(damage) if asked.partial => {
                 Some([vec![format!("The answer is incomplete: {damage}")], answer.warnings()].concat().join("; "))
@@ -156,13 +168,14 @@ impl Served {
             _ if is_empty => Some(asked.records.nothing_in(answer).message),
             _ => Some(answer.warnings().join("; ")).filter(|warnings| !warnings.is_empty()),
         };
+        let note = note.into_iter().chain(selected.warnings()).reduce(|all, next| format!("{all}; {next}"));
         let (kind, file) = asked.format.kind();
         let mut fields = format!("Content-Type: {kind}\r\nContent-Disposition: inline; filename=\"{file}\"\r\n");
         if let Some(note) = note {
             let visible = note.chars().map(|c| if c.is_ascii_graphic() || c == ' ' { c } else { '?' });
             fields += &format!("Sluice-Note: {}\r\n", visible.take(NOTE_CHARACTERS_MAX).collect::<String>());
         }
-        let decoder = asked.fields.then(|| Decoder::new(self.schemas.clone()));
+        let decoder = asked.fields.then(|| StoreDecoder::new(&self.store, selected.answer().streams(), &self.schemas));
         Ok(Opened { _permit: permit, store: &self.store, asked, selected, decoder, fields, records: 0, damage: 0 })
     }
 
@@ -188,7 +201,8 @@ impl Opened<'_> {
     fn version(&mut self) -> String {
         let mut hash = Xxh3::new();
         hash.update(format!("{:?}{}", self.asked, self.fields).as_bytes());
-        let time = self.asked.records.time.map_or((i64::MIN, i64::MAX), |time| (time.first, time.last));
+        let time = self.asked.records.time.filter(|_| !self.selected.reads_earlier_records());
+        let time = time.map_or((i64::MIN, i64::MAX), |time| (time.first, time.last));
         let segments = self.selected.answer().readers().flat_map(|reader| reader.segments());
         for segment in segments.filter(|segment| segment.summary.meets_time(time.0, time.1)) {
             hash.update(&segment.info.uuid);
@@ -252,7 +266,7 @@ impl Opened<'_> {
                 _ => lines.push(&mut line, &keys[found.stream], found),
             }
             if let Some(decoder) = &mut decoder {
-                add_fields(&mut line, decoder, &keys[found.stream], found, numbers == Numbers::Text);
+                add_fields(&mut line, decoder, found, numbers == Numbers::Text).map_err(refusal)?;
             }
             out.write_all(&line).map_err(Stop::Output)
         })

@@ -59,7 +59,8 @@ fn by_content(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
     if is_itch(bytes) {
         return Some((
             "a file of NASDAQ ITCH messages without packets or sequence numbers",
-            "it cannot show gaps; give the capture of the multicast feed, or read its tables with \"sluice store query FILE --table trade\"",
+            "it cannot show gaps; \"sluice feed arbitrate FILE --out day --zstd 1\" makes a store; \
+             \"sluice store tables FILE --out lake --feed itch --box files\" writes the tables for the SQL view \"trades\"",
         ));
     }
     let text = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);

@@ -9,7 +9,7 @@ use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::catalog::Declared;
-use super::channels::Naming;
+use super::channels::{Naming, is_of_day_file};
 use super::done::{Done, Notes, Written};
 use super::edges::Edges;
 use super::files::{FORMAT, Files, Finished};
@@ -117,7 +117,7 @@ impl Conversion<'_> {
                     result.complete_before += 1;
                 }
                 _ => {
-                    match naming.names(&job.path, &job.name) {
+                    match naming.names(&job.path, &job.name, job.earlier.as_ref()) {
                         Ok(names) => {
                             job.done.is_damaged = !names.faults.is_empty();
                             result.damage.extend(names.faults.into_iter().map(|fault| of_segment(&job, fault)));
@@ -160,6 +160,10 @@ impl Conversion<'_> {
             .collect::<BTreeSet<String>>()
             .iter()
             .for_each(|form| decoder.update(form.as_bytes()));
+        // The same bytes give other rows after a day file is renamed.
+        for stream in segment.summary.streams.iter().filter(|stream| is_of_day_file(&stream.key)) {
+            decoder.update(stream.key.as_bytes());
+        }
         let own = segment_name(segment.info.number, &segment.info.uuid).trim_end_matches(".tri").to_string();
         let uuid = uuid::Uuid::from_bytes(segment.info.uuid).to_string();
         let (name, id) = self.name.clone().map_or((own, uuid), |name| (name.clone(), name));

@@ -34,6 +34,13 @@ pub(super) struct Written {
     pub bytes: u64,
 }
 
+impl Done {
+    /// The dates of its files.
+    pub fn dates(&self) -> BTreeSet<&str> {
+        self.files.keys().filter_map(|folder| folder.split_once("/date=")?.1.get(..10)).collect()
+    }
+}
+
 impl Lake {
     /// The dates with files of release 0.2.0, and whether there can be more.
     pub(super) fn released_dates(&self) -> Result<(BTreeSet<String>, bool), LakeError> {
@@ -48,7 +55,7 @@ impl Lake {
         let mut dates = BTreeSet::new();
         for key in keys.iter().take(NAMED_MAX) {
             let done: Done = serde_json::from_slice(&self.place.get(key)?.unwrap_or_default()).unwrap_or_default();
-            dates.extend(done.files.keys().filter_map(|folder| Some(folder.split_once("/date=")?.1.get(..10)?.into())));
+            dates.extend(done.dates().into_iter().map(String::from));
         }
         Ok((dates, keys.len() > NAMED_MAX))
     }

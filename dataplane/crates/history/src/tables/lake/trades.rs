@@ -1,4 +1,4 @@
-//! The view `trades`: the same columns for IEX, ITCH and CME. The SQL engine joins the tables. sluice builds no order book.
+//! The view `trades`: the same columns for IEX, ITCH and CME. The SQL engine joins the tables.
 //!
 //! Ids repeat. So each join is within one stream, numbering, instrument and trading date.
 
@@ -6,7 +6,7 @@ use super::copies::{self, FIRST_NS, KEY, LAST_NS, TIME};
 use super::sql::Engine;
 use super::views::Script;
 use crate::tables::columns::{Column, RANGES, SYMBOLS, Type};
-use crate::tables::layout::Source;
+use crate::tables::layout::{CME_TRADES, Source};
 use crate::tables::schemas::BuiltIn;
 
 const HOUR_NS: &str = "3600000000000";
@@ -17,7 +17,7 @@ const FACTOR: Type = Type::Decimal { digits: 18, scale: 9 };
 /// The columns of each message that the search for its copies needs.
 const MESSAGE: &str = "_stream, _sequence, _part, _hash, _content, _send_ns, _capture_ns, box, trading_date, _ns";
 /// Orders and trades with one id are the same only if these columns are equal too.
-const SCOPE: [&str; 4] = ["_stream", "trading_date", "_numbering", "instrument"];
+const SCOPE: [&str; 4] = ["_stream", "trading_date", "_numbering", "own_instrument"];
 
 /// When a trading date begins.
 #[derive(Clone, Copy)]
@@ -68,6 +68,19 @@ struct Messages {
     view: String,
     /// The name of each field, and its column.
     columns: Vec<(String, String)>,
+}
+
+/// The SQL for the columns of the view. In ClickHouse an alias hides a column, so inner columns have other names than these.
+struct Row<'a> {
+    time: &'a str,
+    symbol: &'a str,
+    price: &'a str,
+    raw_price: &'a str,
+    size: &'a str,
+    aggressor: &'a str,
+    instrument: &'a str,
+    turn: &'a str,
+    flags: &'a str,
 }
 
 impl Script<'_> {
@@ -137,21 +150,22 @@ impl Script<'_> {
         )
     }
 
-    /// The view's columns, from time, symbol, price, raw price, size and aggressor.
-    fn row(&self, [time, symbol, price, raw, size, aggressor]: [&str; 6]) -> String {
-        let [long, text] = [Type::Int64, Type::Text];
+    fn row(&self, row: &Row<'_>) -> String {
+        let column = |value, kind, name: &str| format!("{} as {name}", self.cast(value, &kind));
         let columns = [
-            (self.cast(time, &long), "time_ns"),
-            ("trading_date".into(), ""),
-            (self.cast(symbol, &text), "symbol"),
-            (self.cast(price, &PRICE), "price"),
-            (self.cast(raw, &RAW_PRICE), "raw_price"),
-            (self.cast(size, &long), "size"),
-            (self.cast(aggressor, &text), "aggressor"),
-            ("id".into(), "trade_id"),
+            column(row.time, Type::Int64, "time_ns"),
+            "trading_date".into(),
+            column(row.symbol, Type::Text, "symbol"),
+            column(row.price, PRICE, "price"),
+            column(row.raw_price, RAW_PRICE, "raw_price"),
+            column(row.size, Type::Int64, "size"),
+            column(row.aggressor, Type::Text, "aggressor"),
+            "id as trade_id, _stream, _sequence".into(),
+            column(row.instrument, Type::Int64, "instrument"),
+            column(row.turn, Type::Int64, "turn"),
+            column(row.flags, Type::Int32, "flags"),
         ];
-        let named = columns.map(|(value, name)| if name.is_empty() { value } else { format!("{value} as {name}") });
-        format!("select {}, _stream, _sequence", named.join(",\n  "))
+        format!("select {}", columns.join(",\n  "))
     }
 
     /// The messages with one of these types, which share a table. `None` if it has no file.
@@ -176,7 +190,7 @@ impl Script<'_> {
         for (types, values, condition) in parts {
             let Some(Messages { view, columns }) = self.messages(built_in, types) else { continue };
             let select = format!(
-                "select {MESSAGE}, _shift, {time} as own_ns, {instrument} as instrument, {values}\nfrom {view} where {time} is not null{condition}"
+                "select {MESSAGE}, _shift, {time} as own_ns, {instrument} as own_instrument, {values}\nfrom {view} where {time} is not null{condition}"
             );
             selects.push(columns.iter().fold(select, |select, (field, column)| select.replace(field, column)));
         }
@@ -196,30 +210,45 @@ impl Script<'_> {
         built_in: BuiltIn,
         trades: &[(&str, [&str; 4], &str)],
         orders: &[(&str, [&str; 4])],
-    ) -> Option<(String, [&'static str; 3], &'static str)> {
-        let own = format!("{} as amount, {{trade_id}} as id", self.cast("{size}", &Type::Int64));
+    ) -> Option<(String, Row<'static>, &'static str)> {
+        let flags = self.cast(if built_in == BuiltIn::Iex { "{flags}" } else { "null" }, &Type::Int32);
+        let own = format!("{} as amount, {{trade_id}} as id, {flags} as own_flags", self.cast("{size}", &Type::Int64));
         let trades =
             trades.iter().map(|(types, values, only)| (*types, format!("{}, {own}", self.values(*values)), *only));
         let trades = Some(self.select(built_in, &trades.collect::<Vec<_>>())).filter(|trades| !trades.is_empty())?;
-        let columns = "_stream, _sequence, trading_date, _numbering, _ns, _shift, own_ns, instrument, own_symbol, own_price, resting, amount, id";
+        let columns = "_stream, _sequence, trading_date, _numbering, _ns, _shift, own_ns, own_instrument, own_symbol, own_price, resting, amount, id, own_flags";
         let numbered = self.numbered(&trades, Calendar::NewYork);
         let mut from =
             format!("(\n{}\n) t", copies::once(self.engine, columns, &numbered, &format!("trading_date, {KEY}")));
         let orders: Vec<_> = orders.iter().map(|(types, values)| (*types, self.values(*values), "")).collect();
-        let (orders, mut order, mut kept) = (self.select(built_in, &orders), ["own_symbol", "own_price", "null"], "");
+        let orders = self.select(built_in, &orders);
+        let mut row = Row {
+            time: "own_ns",
+            symbol: "own_symbol",
+            price: "own_price",
+            raw_price: "own_price",
+            size: "amount",
+            aggressor: "null",
+            instrument: "null",
+            turn: "0",
+            flags: "own_flags",
+        };
+        let mut kept = "";
         if !orders.is_empty() {
             let aggregates =
                 "min(own_symbol) as order_symbol, min(own_price) as order_price, min(own_side) as order_side";
-            from += &self.join("order", &orders, Calendar::NewYork, &["resting"], aggregates);
-            let aggressor = "case order_side when 'buy' then 'sell' when 'sell' then 'buy' end";
-            order = ["coalesce(own_symbol, order_symbol)", "coalesce(own_price, order_price)", aggressor];
+            from += &self.join("order", &[executed(&orders, &trades)], Calendar::NewYork, &["resting"], aggregates);
+            row.aggressor = "case order_side when 'buy' then 'sell' when 'sell' then 'buy' end";
+            row.symbol = "coalesce(own_symbol, order_symbol)";
+            row.price = "coalesce(own_price, order_price)";
+            row.raw_price = row.price;
         }
         let breaks = self.select(built_in, &[("B", "{trade_id} as id".into(), "")]);
         if !breaks.is_empty() {
             from += &self.join("break", &breaks, Calendar::NewYork, &["id"], "min(own_ns) as break_ns");
             kept = "\nwhere break_ns is null";
         }
-        Some((from, order, kept))
+        Some((from, row, kept))
     }
 
     /// TOPS 1.6 and DEEP 1.0, "Trade Report" and "Trade Break". DEEP+ 1.0 reports the trades of displayed orders as "Order Executed".
@@ -229,8 +258,8 @@ impl Script<'_> {
             ("L", ["{symbol}", "{price}", "null", "{order_id}"], ""),
         ];
         let orders = [("a", ["{symbol}", "{price}", "{side}", "{order_id}"])];
-        let (from, [symbol, price, aggressor], kept) = self.with_orders(BuiltIn::Iex, &trades, &orders)?;
-        Some(format!("{}\nfrom {from}{kept}", self.row(["own_ns", symbol, price, price, "amount", aggressor])))
+        let (from, row, kept) = self.with_orders(BuiltIn::Iex, &trades, &orders)?;
+        Some(format!("{}\nfrom {from}{kept}", self.row(&row)))
     }
 
     /// TotalView-ITCH 5.0, §1.4 and §1.5. A cross reports the shares of its executions again, so these are not printable. The side of
@@ -245,21 +274,23 @@ impl Script<'_> {
             ("A", ["{symbol}", "{price}", "{side}", "{order_id}"]),
             ("U", ["null", "{price}", "null", "{new_order_id}"]),
         ];
-        let (mut from, [symbol, price, aggressor], kept) = self.with_orders(BuiltIn::Itch, &trades, &orders)?;
-        let mut symbol = symbol.to_string();
+        let (mut from, row, kept) = self.with_orders(BuiltIn::Itch, &trades, &orders)?;
+        let mut symbol = row.symbol.to_string();
         if self.has(SYMBOLS) {
             let (number, view) = (self.cast("instrument", &Type::Int32), self.dated(SYMBOLS, Calendar::NewYork));
             let names = format!(
                 "select _scope as _stream, trading_date, _ns, {number} as locate, symbol from {view} where _scope <> ''"
             );
-            let names = format!("select _stream, trading_date, _ns, locate as instrument, symbol from ({names}) s");
+            let names = format!("select _stream, trading_date, _ns, locate as own_instrument, symbol from ({names}) s");
             from += &self.join("name", &[names], Calendar::NewYork, &[], "max_by(symbol, _ns) as name_symbol");
             symbol = format!("coalesce({symbol}, name_symbol)");
         }
-        // A message has the time since midnight in New York.
+        // A message has the time since midnight in New York. Its day is the one that puts it nearest to its capture.
         let day = format!("({} + _shift)", self.engine.quotient("_ns", DAY_NS));
-        let time = format!("{day} * {DAY_NS} + (5 - {}) * {HOUR_NS} + own_ns", summer_hours("trading_date", &day));
-        Some(format!("{}\nfrom {from}{kept}", self.row([&time, &symbol, price, price, "amount", aggressor])))
+        let utc = format!("own_ns + (5 - {}) * {HOUR_NS}", summer_hours("trading_date", &day));
+        let time = format!("_ns + ({utc} - _ns % {DAY_NS} + 36 * {HOUR_NS}) % {DAY_NS} - 12 * {HOUR_NS}");
+        let row = Row { time: &time, symbol: &symbol, instrument: "own_instrument", ..row };
+        Some(format!("{}\nfrom {from}{kept}", self.row(&row)))
     }
 
     /// The tables with files whose names begin so.
@@ -280,7 +311,7 @@ impl Script<'_> {
         let [long, text] = [Type::Int64, Type::Text];
         let id = of("MDTradeEntryID", &long).unwrap_or(self.cast("null", &long));
         let select = format!(
-            "select {MESSAGE}, {} as own_ns, {} as instrument, {} as own_price, {} as amount, {} as own_side, {} as act, {} as turn, {id} as id",
+            "select {MESSAGE}, {} as own_ns, {} as own_instrument, {} as own_price, {} as amount, {} as own_side, {} as act, {} as own_turn, {id} as id",
             self.cast(&self.engine.name("TransactTime"), &long),
             of("SecurityID", &long)?,
             of("MDEntryPx", &RAW_PRICE)?,
@@ -325,16 +356,16 @@ window w as (partition by defined order by defined_ns, defined_symbol, factor)",
 
     /// MDP 3.0, "Trade Summary" and "Trade Correction". Several entries can share an id. Then the size shows which one is meant.
     fn cme(&mut self) -> Option<String> {
-        let tables = self.tables_named("MDIncrementalRefreshTradeSummary");
+        let tables = self.tables_named(CME_TRADES);
         let entries: Vec<String> = tables.into_iter().filter_map(|table| self.entries(table)).collect();
         let numbered = (!entries.is_empty()).then(|| self.numbered(&entries, Calendar::Chicago))?;
-        let columns = "_stream, _sequence, trading_date, _numbering, _ns, own_ns, instrument, own_price, amount, own_side, act, turn, id";
-        let key = format!("trading_date, {KEY}, instrument, turn, own_price");
+        let columns = "_stream, _sequence, trading_date, _numbering, _ns, own_ns, own_instrument, own_price, amount, own_side, act, own_turn, id";
+        let key = format!("trading_date, {KEY}, own_instrument, own_turn, own_price");
         let aggregates = |name: &str| {
             let (changed, deleted) =
-                ("case when act = 'Change' then turn end", "case when act = 'Delete' then own_price end");
+                ("case when act = 'Change' then own_turn end", "case when act = 'Delete' then own_price end");
             format!(
-                "count(distinct case when act = 'New' then turn end) as {name}_news, max({changed}) as {name}_change,
+                "count(distinct case when act = 'New' then own_turn end) as {name}_news, max({changed}) as {name}_change,
   max_by(own_price, {changed}) as {name}_price, max_by(amount, {changed}) as {name}_amount,
   min({deleted}) as {name}_low, max({deleted}) as {name}_high"
             )
@@ -350,18 +381,42 @@ window w as (partition by defined order by defined_ns, defined_symbol, factor)",
         let (mut symbol, mut price) = ("null", "null".to_string());
         if let Some(definitions) = self.definitions() {
             from += &format!(
-                "\nleft join {definitions} i on defined = instrument and _ns >= valid_ns and _ns < invalid_ns"
+                "\nleft join {definitions} i on defined = own_instrument and _ns >= valid_ns and _ns < invalid_ns"
             );
             (symbol, price) = ("defined_symbol", format!("{raw} * factor"));
         }
         let aggressor = "case own_side when 'Buy' then 'buy' when 'Sell' then 'sell' end";
+        let row = Row {
+            time: "own_ns",
+            symbol,
+            price: &price,
+            raw_price: &raw,
+            size: &size,
+            aggressor,
+            instrument: "own_instrument",
+            turn: "own_turn",
+            flags: "null",
+        };
         Some(format!(
             "{}\nfrom {from}
-where (act = 'New' or fix_news = 0 and turn = fix_change)
+where (act = 'New' or fix_news = 0 and own_turn = fix_change)
   and (fix_low is null or fix_news > 1 and (twin_low is null or twin_news > 1 and own_price <> twin_low and own_price <> twin_high))",
-            self.row(["own_ns", symbol, &price, &raw, &size, aggressor])
+            self.row(&row)
         ))
     }
+}
+
+/// Only the orders that a trade names, so that the engine holds no others in memory.
+/// A filter for `trading_date` reaches both sides of a join, but not a subquery of `in`.
+fn executed(orders: &[String], trades: &[String]) -> String {
+    format!(
+        "select o.* from (\n{}\n) o
+join (
+select distinct trading_date as executed_date, resting as executed_id from (\n{}\n) x where resting is not null
+) e on executed_date = trading_date and executed_id = resting",
+        orders.join("\nunion all\n"),
+        trades.join("\nunion all\n")
+    )
 }
 
 fn find<'a>(columns: &'a [Column], name: &str) -> Option<&'a Column> {

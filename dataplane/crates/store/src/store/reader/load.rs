@@ -7,7 +7,7 @@ use super::verdict::Present;
 use super::{INDEXES_MAX, Reader};
 use crate::store::StoreError;
 use crate::store::segments::copies::{Doubles, Originals};
-use crate::store::segments::file_list::{SegmentFile, has_writer_name, remains, segment_name};
+use crate::store::segments::file_list::{SEALED_SUFFIX, SegmentFile, has_writer_name, remains, segment_name};
 use crate::store::segments::holes::{Extent, Hole, whole_file};
 use crate::store::segments::missing::MissingFinder;
 use crate::store::segments::recover::holds_nothing;
@@ -16,6 +16,10 @@ use crate::store::segments::segment::{Segment, missing_footer, open, patiently};
 use crate::store::segments::stream_totals::Passed;
 use crate::store::segments::summary::SegmentSummary;
 use crate::wire::tri::BlockError;
+
+const ACCEPTED: &str = "give a store's directory or a .tri file; \
+    \"sluice feed arbitrate FILE --out STORE\" makes a store from a capture, or from a day file of ITCH 5.0; \
+    a day file must begin with a system event, and have the length before each message";
 
 /// The files that were read so far.
 #[derive(Default)]
@@ -213,6 +217,10 @@ impl Reader {
         if holds_nothing(&open(path)?, path)? {
             self.add_empty(listed, seen);
             return Ok(());
+        }
+        let has_segment_name = path.file_name().is_some_and(|name| name.to_string_lossy().contains(SEALED_SUFFIX));
+        if self.single && !has_segment_name && matches!(error, BlockError::Magic) {
+            return Err(StoreError::Unsupported(format!("{} is not a store: {ACCEPTED}", path.display())));
         }
         let bytes = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
         self.add_unreadable(

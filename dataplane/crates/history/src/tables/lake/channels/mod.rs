@@ -15,7 +15,7 @@ mod naming;
 mod samples;
 
 #[cfg(feature = "parquet")]
-pub(super) use naming::Naming;
+pub(super) use naming::{Naming, is_of_day_file};
 
 /// The position of each group's channel.
 type Positions = BTreeMap<SocketAddr, u16>;

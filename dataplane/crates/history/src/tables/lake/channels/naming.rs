@@ -10,7 +10,9 @@ use super::{KnownGroups, Positions};
 use crate::store::scan::ScanMode;
 use crate::store::streams::groups::of_answer;
 use crate::store::{Answer, Reader, StoreError, parse_key, session_key};
+use crate::tables::lake::done::Done;
 use crate::tables::lake::{Lake, LakeError};
+use crate::tables::stream::name_and_run;
 use crate::wire::framing::segment::SessionKey;
 
 /// How often two hosts that name a new channel at the same time try to agree.
@@ -50,6 +52,17 @@ struct Evidence {
     session: Option<String>,
 }
 
+/// Whether a stream has the name of a day file: the date, and perhaps a letter for the exchange.
+pub fn is_of_day_file(key: &str) -> bool {
+    let session = name_and_run(key).0.strip_prefix("moldudp64/").unwrap_or_default();
+    let date = session.trim_end_matches(char::is_alphabetic);
+    date.len() == 8 && date.starts_with("20") && date.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn is_day_file(channel: &Sampled) -> bool {
+    channel.groups.is_empty() && is_of_day_file(&channel.session)
+}
+
 impl<'a> Naming<'a> {
     pub fn new(
         lake: &'a Lake,
@@ -63,8 +76,13 @@ impl<'a> Naming<'a> {
         Ok(Naming { lake, box_name, is_capture, force, known: lake.groups(box_name)?, groups })
     }
 
-    /// Names the streams of a segment, and stores its samples and its groups.
-    pub fn names(&mut self, segment: &Path, name: &str) -> Result<Names, LakeError> {
+    /// Names the streams of a segment, and stores its samples and its groups. `earlier` is the note of its last conversion.
+    pub(in crate::tables::lake) fn names(
+        &mut self,
+        segment: &Path,
+        name: &str,
+        earlier: Option<&Done>,
+    ) -> Result<Names, LakeError> {
         let mut reader = Reader::open_part(segment, ScanMode::Index, None)?;
         let (channels, mut sampled) = self.channels(&mut reader)?;
         let files = SampleFiles::new(self.lake, &format!("{}_{name}", self.box_name), &sampled);
@@ -72,10 +90,14 @@ impl<'a> Naming<'a> {
         // Of two hosts that write and then read, at least one sees the other.
         for attempt in 0.. {
             let others = files.others()?;
+            self.refuse_other_day_file(&mut reader, &channels, &sampled, &others)?;
             let evidence = self.evidence(&mut reader, &channels, &sampled, &others)?;
             let positions =
                 self.positions(&channels, &sampled, &evidence, self.trusts_positions(&channels, &sampled, &files)?);
             if written.as_ref() == Some(&positions) {
+                for date in earlier.filter(|_| self.is_capture).into_iter().flat_map(Done::dates) {
+                    files.remove_outdated(date)?;
+                }
                 let names = self.named(&reader, &channels, &sampled, &evidence);
                 return self.keep_groups(&sampled).map(|()| names);
             }
@@ -115,6 +137,30 @@ impl<'a> Naming<'a> {
         Ok(all.into_values().unzip())
     }
 
+    /// Only its name gives a day file its stream. So an extract, or the file of another exchange, can claim the same one.
+    fn refuse_other_day_file(
+        &self,
+        reader: &mut Reader,
+        channels: &[Channel],
+        sampled: &[Sampled],
+        others: &[Sampled],
+    ) -> Result<(), StoreError> {
+        for (channel, own) in channels.iter().zip(sampled).filter(|(_, own)| is_day_file(own)) {
+            let [run] = channel.runs[..] else { continue };
+            for other in others.iter().filter(|other| other.session == own.session && is_day_file(other)) {
+                if let Some(sequence) = samples::conflict(reader, run, &own.samples, &other.samples)? {
+                    return Err(StoreError::Unsupported(format!(
+                        "{} has another day file of {}, which differs at message {sequence}: \
+                         give each extract and each exchange its own --feed, and check the dates in the names",
+                        self.lake.name(),
+                        own.session
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn evidence(
         &self,
         reader: &mut Reader,
@@ -143,7 +189,6 @@ impl<'a> Naming<'a> {
                     Relation::Other | Relation::Unknown => {}
                 }
             }
-            let is_day_file = |it: &Sampled| it.groups.is_empty() && it.session.starts_with("moldudp64/");
             for other in others.iter().filter(|it| it.session != own.session && is_day_file(it) != is_day_file(own)) {
                 if evidence.session.is_none()
                     && samples::relation(reader, (&channel.runs, during), &other.samples)? == Relation::Copy

@@ -95,6 +95,29 @@ pub(super) fn relation(
     })
 }
 
+/// The first sample of another day file that shows other messages. `own` are the samples of the run.
+///
+/// Files of one day can be cut at different places. But an extract counts its messages again, so its numbers have other times.
+pub(super) fn conflict(
+    reader: &mut Reader,
+    run: usize,
+    own: &[Sample],
+    others: &[Sample],
+) -> Result<Option<u64>, StoreError> {
+    const SKEW_NS: i64 = SKEW_SECONDS * NANOS_PER_SECOND;
+    let Some((&(low, low_ns, _), &(high, high_ns, _))) = own.first().zip(own.last()) else { return Ok(None) };
+    for &(sequence, ns, hash) in others {
+        let differs = match first_of(reader, run, (sequence, sequence))? {
+            Some((_, _, own_hash)) => own_hash != hash,
+            None => (sequence < low && ns > low_ns + SKEW_NS) || (sequence > high && ns < high_ns - SKEW_NS),
+        };
+        if differs {
+            return Ok(Some(sequence));
+        }
+    }
+    Ok(None)
+}
+
 /// The first and the last time of some samples.
 pub(super) fn times<'a>(samples: impl Iterator<Item = &'a Sample>) -> (i64, i64) {
     samples.fold((i64::MAX, i64::MIN), |(first, last), (_, ns, _)| (first.min(*ns), last.max(*ns)))
@@ -147,6 +170,18 @@ impl<'a> SampleFiles<'a> {
             }
         }
         Ok(all)
+    }
+
+    /// Deletes the files that this input had on a date, with other times than now.
+    pub fn remove_outdated(&self, date: &str) -> Result<(), LakeError> {
+        let folder = self.lake.own(&format!("samples/{date}"));
+        for name in self.lake.place.list_folder(&folder)?.0 {
+            let is_current = self.days.values().any(|(first, last)| name.starts_with(&format!("{first}_{last}_")));
+            if !is_current && name.splitn(3, '_').nth(2) == Some(&self.input) {
+                self.lake.place.remove(&format!("{folder}/{name}"))?;
+            }
+        }
+        Ok(())
     }
 
     pub fn write(&self, channels: &[Sampled]) -> Result<(), LakeError> {
