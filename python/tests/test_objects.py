@@ -15,7 +15,7 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
-from support import ALL, MESSAGES, PATIENCE, Case, caught, lossy, lossy_query, python, wait_until, whole
+from support import ALL, MESSAGES, PATIENCE, Case, caught, lossy, lossy_query, python, store_of, wait_until, whole
 
 import sluice
 
@@ -232,6 +232,11 @@ class LossTests(FeedCase):
         feeds.append(sluice.feed(store=lossy(), events=True))
         list(feeds[-1].batches())
         self.assertEqual([(feed.gaps, feed.missing, feed.lapped) for feed in feeds], [(2, 15, 0)] * 3)
+
+    def test_a_filled_gap_does_not_warn(self) -> None:
+        repaired = store_of("1..100", "111..200", "1..200")
+        for messages in (sluice.store(repaired).query(), sluice.feed(store=repaired)):
+            self.assertEqual(sorted(message.sequence for message in messages), ALL[:200])
 
     def test_a_warning_that_is_an_exception_loses_no_batch(self) -> None:
         with sluice.feed(store=lossy(), cursor=self.cursor, autosave=False) as feed:

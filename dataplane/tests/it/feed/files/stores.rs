@@ -4,6 +4,7 @@ use serde_json::json;
 use sluice::store::{QueryResult, Reader, RecordKind, Select};
 
 use super::{Folder, START_NS, Timed, cme_packet, frame, mold_packets, without};
+use crate::support::mold;
 
 /// Stores what one box has captured.
 fn store(folder: &Folder, name: &str, frames: Vec<Timed>, flags: &str) {
@@ -46,6 +47,27 @@ fn one_store_repairs_another() {
     let mixed = folder.ends(0, "feed arbitrate one two.pcap --json");
     assert_eq!((mixed.each("gaps"), mixed.each("unique")), (json!([[[20, 20]]]), json!([31])));
     folder.ends(2, "feed arbitrate one two --out one");
+}
+
+#[test]
+fn the_export_of_a_repaired_store_is_that_of_a_store_without_a_loss() {
+    let folder = Folder::new();
+    let day = |lost: &[u64]| {
+        let numbers = without(0..=9, lost).into_iter().map(|packet| 1 + 3 * packet);
+        let packets = numbers.map(|first| (1000 * first as i64, frame(1, &mold::packet(first, 3, mold::body))));
+        // MoldUDP64, "End of Session": the count is 0xFFFF.
+        let end = mold::header(b"SESSION001", 31, 0xffff);
+        packets.chain([(40_000, frame(1, &end))]).collect()
+    };
+    store(&folder, "all", day(&[]), "");
+    store(&folder, "repaired", day(&[2, 3, 7]), "");
+    folder.ends(0, "feed arbitrate all.pcap --out repaired");
+    let [all, repaired] = ["all", "repaired"].map(|store| {
+        folder.ends(0, &format!("store export {store} --out {store}.out.pcap"));
+        std::fs::read(folder.path(&format!("{store}.out.pcap"))).expect("written")
+    });
+    assert!(all == repaired);
+    assert_eq!(messages(&folder, "repaired").last().map(|last| last.0), Some(24), "a query keeps its order");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use crate::store::operation::sealed;
 
 mod coverage;
 mod http;
+mod order;
 mod parts;
 mod rows;
 mod table;

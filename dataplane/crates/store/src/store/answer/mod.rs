@@ -15,6 +15,7 @@ use crate::store::{QueryResult, Reader, StoreError, StreamInfo};
 use crate::store::{coverage, parts};
 
 mod losses;
+mod order;
 mod selection;
 #[cfg(all(feature = "capture", feature = "ring"))]
 pub(super) mod whole;
@@ -59,6 +60,9 @@ pub struct Answer {
     stream: Option<usize>,
     /// Parts that are missing, and parts that have the same messages.
     of_parts: Vec<Damage>,
+    /// Those of them that the caller has got.
+    of_parts_given: Vec<Damage>,
+    order: Option<Box<order::Order>>,
     harmless: Vec<Damage>,
     /// `None` after an error.
     selection: Option<Selection>,
@@ -80,6 +84,15 @@ impl Part {
     fn position(&self) -> Option<(usize, i64)> {
         let (Some(search), Some(Next::Record(record))) = (&self.search, &self.next) else { return None };
         Some((search.segment, record.header.capture_ns))
+    }
+
+    /// The last result of its search, with the stream's index in the answer.
+    #[inline(always)]
+    fn enveloped(&mut self, mut next: Next, is_wanted: bool) -> Option<Enveloped<'_>> {
+        if let Next::Record(record) = &mut next {
+            record.stream = self.places[record.stream];
+        }
+        Some(self.search.as_mut()?.enveloped(next, is_wanted))
     }
 
     /// Whether another part still has messages that come before its next record.
@@ -104,6 +117,8 @@ impl Answer {
             streams: Vec::new(),
             stream: None,
             of_parts: Vec::new(),
+            of_parts_given: Vec::new(),
+            order: None,
             harmless: Vec::new(),
             selection: None,
             warnings: OnceLock::new(),
@@ -121,6 +136,8 @@ impl Answer {
         self.warnings.take();
         self.harmless.clear();
         self.of_parts.clear();
+        self.of_parts_given.clear();
+        self.order = None;
         self.has_all &= !selection.unplaced;
         let (paths, of_parts) = self.open_parts(selection)?;
         let mut by_key = HashMap::new();
@@ -153,7 +170,10 @@ impl Answer {
             self.of_parts.extend(is_selected.then(|| damage.clone()));
         }
         self.selection = Some(selection.clone());
-        self.of_parts.extend(selection.time.and_then(|(start, _)| coverage::pruned_start(&self.path, start)));
+        if let Some(times) = selection.time {
+            let pruned = coverage::pruned_start(&self.path, times.0);
+            self.of_parts.extend(pruned.or_else(|| coverage::not_restored(&self.path, times)));
+        }
         Ok(())
     }
 
@@ -214,14 +234,14 @@ impl Answer {
     #[doc(hidden)]
     pub fn step_with_envelope(&mut self, is_wanted: bool) -> Result<Option<Enveloped<'_>>, StoreError> {
         if let Some(damage) = self.of_parts.pop() {
+            self.of_parts_given.push(damage.clone());
             return Ok(Some((QueryResult::Damage(Box::new(damage)), None)));
         }
-        let Some((earliest, mut next)) = self.take_next()? else { return Ok(None) };
-        let Part { places, search: Some(search), .. } = &mut self.parts[earliest] else { return Ok(None) };
-        if let Next::Record(record) = &mut next {
-            record.stream = places[record.stream];
+        if self.order.is_some() {
+            return self.step_in_order(is_wanted);
         }
-        Ok(Some(search.enveloped(next, is_wanted)))
+        let Some((earliest, next)) = self.take_next()? else { return Ok(None) };
+        Ok(self.parts[earliest].enveloped(next, is_wanted))
     }
 
     /// The next result, and the index of its part.
@@ -284,6 +304,12 @@ impl Answer {
         &self.streams
     }
 
+    /// The selected stream.
+    #[doc(hidden)]
+    pub fn stream(&self) -> Option<usize> {
+        self.stream
+    }
+
     /// Earliest and latest capture time of the store's records.
     pub fn times(&self) -> Option<(i64, i64)> {
         span(self.readers().filter_map(Reader::times))
@@ -306,16 +332,28 @@ impl Answer {
         ends.filter(|(_, end)| times.is_none_or(|(from, to)| (from..=to).contains(&end.at_ns))).collect()
     }
 
-    /// Whether [`Answer::step`] has nothing more to return.
+    /// Selects the unplaced packets together with the other records. Call it before the first step.
+    #[doc(hidden)]
+    pub fn select_unplaced_too(&mut self) {
+        self.parts.iter_mut().for_each(|part| part.reader.selects_both = true);
+    }
+
+    /// Begins the same answer again. It does not get the records that were written meanwhile.
+    #[doc(hidden)]
+    pub fn rewind(&mut self) -> Result<(), StoreError> {
+        self.of_parts.extend(self.of_parts_given.drain(..).rev());
+        self.harmless.clear();
+        for part in &mut self.parts {
+            part.next = None;
+            part.search = part.search.take().map(|search| Search::new(&part.reader, search.select));
+        }
+        if self.order.is_some() { self.order_by_numbers() } else { Ok(()) }
+    }
+
+    /// Whether [`Answer::step`] has nothing more to return. With [`Answer::order_by_numbers`], ask before the first step.
     #[doc(hidden)]
     pub fn is_at_end(&mut self) -> Result<bool, StoreError> {
         Ok(self.of_parts.is_empty() && self.earliest()?.is_none())
-    }
-
-    /// The selected stream.
-    #[doc(hidden)]
-    pub fn stream(&self) -> Option<usize> {
-        self.stream
     }
 
     /// The damage so far that has lost no record.

@@ -192,7 +192,7 @@ impl Export {
         Export { keys, rows, taken: 0, exported: Exported { sides: vec![0; SIDES_MAX], ..Exported::default() } }
     }
 
-    /// Begins to write the records of an answer. Errors name `path`.
+    /// Begins to write the records of an answer. A capture gets them in the order of their numbers. Errors name `path`.
     #[cfg(feature = "cli")]
     #[doc(hidden)]
     pub fn of(
@@ -203,6 +203,7 @@ impl Export {
     ) -> Result<Export, StoreError> {
         let mut rows = rows(format, writer, path, || groups::of_answer(answer))?;
         if let Writer::Capture(capture) = &mut rows {
+            answer.order_by_numbers()?;
             capture.end_packets = end_packets::EndPackets::of(answer);
         }
         Ok(Export::new(answer.streams(), rows))

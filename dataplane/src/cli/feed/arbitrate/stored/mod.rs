@@ -1,10 +1,10 @@
 //! A store as a side of `feed arbitrate`. Each message becomes a packet again, so the arbiter finds its run by its time and contents.
 //!
-//! A first reading collects the records that the store has out of order. The second one gives them out at their place.
+//! A first reading finds its channels and restarts. Both readings get the messages in the order of their numbers.
 
 mod records;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -17,19 +17,13 @@ use crate::feed::arbiter::unplaced::Reason;
 use crate::feed::channels::{Named, Origin, Survey};
 use crate::store::streams::groups::SideGroups;
 use crate::store::streams::{channels, groups};
-use crate::store::{
-    FLAG_LATE_FILL, FoundRecord, NO_TIME, QueryResult, Reader, RecordKind, Select, StoreError, UNPLACED_PREFIX,
-    parse_key,
-};
+use crate::store::{Answer, NO_TIME, QueryResult, RecordKind, Selection, StoreError, UNPLACED_PREFIX, parse_key};
 use crate::sys::process::stop;
 use crate::units::{Side, counted};
-use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::marks::Marks;
 use crate::wire::framing::segment::{Framing, Segment, SegmentKind, SessionKey};
 use crate::wire::tri::RecordHeader;
 
-/// The most bytes of late records that wait in memory. Further ones only fill gaps, when their time comes.
-const LATE_BYTES_MAX: usize = 256 << 20;
 /// Records between two checks for a signal.
 const RECORDS_PER_CHECK: u64 = 4096;
 /// The most damaged places that are named.
@@ -40,7 +34,7 @@ const RAISE_NUMBERS: u64 = 1024;
 /// What a stream of the store is.
 enum Content {
     /// A run of a session.
-    Run(SessionKey, u32),
+    Run(SessionKey),
     /// Unplaced packets of a feed.
     Unplaced(String, Reason),
     Other,
@@ -53,23 +47,17 @@ struct Stream {
     groups: SideGroups,
     /// Its highest message.
     last: Option<u64>,
-    /// The stream of the session's run before it.
-    follows: Option<usize>,
     /// Its first message begins a new numbering.
     is_restart: bool,
     /// `None` for a run of a release that kept no marks.
     marks: Option<Marks>,
 }
 
-/// All of a side's store except its reader.
+/// All of a side's store except its records.
 struct Contents {
     side: Side,
     path: String,
     streams: Vec<Stream>,
-    /// Messages that came after their gap, or after a newer run had begun; by stream and sequence. The envelope follows the body.
-    late: BTreeMap<(usize, u64), (RecordHeader, Vec<u8>)>,
-    /// The arrival index from which `late` has no such messages.
-    late_until: u64,
     /// Runs that begin far above the end of the one before: stream, and first sequence.
     raises: Vec<(usize, u64)>,
     /// Long gaps: stream, and the sequence after the gap. A store that has lost the mark of a reset has one there.
@@ -81,7 +69,7 @@ struct Contents {
 
 /// The store of one side.
 pub struct Store {
-    pub reader: Reader,
+    pub answer: Answer,
     contents: Contents,
 }
 
@@ -96,13 +84,8 @@ impl Content {
             let reason = Reason::ALL.into_iter().find(|known| known.label() == reason);
             return reason.map_or(Content::Other, |reason| Content::Unplaced(feed.into(), reason));
         }
-        parse_key(key).map_or(Content::Other, |(session, run)| Content::Run(session, run))
+        parse_key(key).map_or(Content::Other, |(session, _)| Content::Run(session))
     }
-}
-
-/// Appends the envelope of a record, if it has one.
-fn push_envelope(bytes: &mut Vec<u8>, header: &RecordHeader, envelope: Option<&Envelope<'_>>) {
-    envelope.inspect(|envelope| envelope.encode(header.sequence, bytes));
 }
 
 /// One stored message as a packet.
@@ -117,19 +100,6 @@ fn segment<'a>(session: SessionKey, header: &RecordHeader, body: &'a [u8]) -> Se
         reset: false,
         framing: Framing::Whole(1),
         block: body,
-    }
-}
-
-/// The newest run of each session so far, and its stream.
-#[derive(Default)]
-struct Newest(HashMap<SessionKey, (u32, usize)>);
-
-impl Newest {
-    /// Whether a message is out of order. Notes its run.
-    fn is_late(&mut self, session: SessionKey, run: u32, found: &FoundRecord<'_>) -> bool {
-        let newest = self.0.entry(session).or_insert((run, found.stream));
-        *newest = (*newest).max((run, found.stream));
-        found.header.flags & FLAG_LATE_FILL != 0 || run < newest.0
     }
 }
 
@@ -151,18 +121,18 @@ impl Store {
         if args.out.as_deref().and_then(real).is_some_and(|out| real(Path::new(path)) == Some(out)) {
             return Err(Failure::usage(format!("--out {path} is the store of side {side}: write to a new store")));
         }
-        let mut reader = Reader::open(Path::new(path)).map_err(failure)?;
-        reader.selects_both = true;
-        let groups = groups::of_streams(&mut reader);
+        let mut answer = Answer::open(Path::new(path), &Selection::default()).map_err(failure)?;
+        answer.select_unplaced_too();
+        answer.order_by_numbers().map_err(failure)?;
+        let groups = groups::of_answer(&mut answer);
         // A broken manifest must not hide the records.
         let marks = crate::store::coverage::marks(Path::new(path)).unwrap_or_default();
-        let streams = reader.streams().iter().zip(groups).map(|(stream, groups)| Stream {
+        let streams = answer.streams().iter().zip(groups).map(|(stream, groups)| Stream {
             key: stream.key.clone(),
             content: Content::of(&stream.key),
             group: groups.0[side.index()].or_else(|| groups.sides().next().map(|(_, group)| group)),
             groups,
             last: stream.sequences.map(|(_, last)| last),
-            follows: None,
             is_restart: false,
             marks: marks.get(&stream.key).copied(),
         });
@@ -170,22 +140,20 @@ impl Store {
             side,
             path: path.clone(),
             streams: streams.collect(),
-            late: BTreeMap::new(),
-            late_until: u64::MAX,
             raises: Vec::new(),
             leaps: Vec::new(),
             messages: 0,
             unplaced: 0,
             damage: Vec::new(),
         };
-        Ok(Some(Store { reader, contents }))
+        Ok(Some(Store { answer, contents }))
     }
 
     /// Adds the groups of its sessions: those that have sent, and the others of their configured channel.
     pub fn add_groups(&self, named: &mut Named) -> Result<(), Failure> {
-        let configured = channels::recorded(self.reader.path()).map_err(failure)?;
+        let configured = channels::recorded(Path::new(&self.contents.path)).map_err(failure)?;
         for stream in &self.contents.streams {
-            let Content::Run(session, _) = stream.content else { continue };
+            let Content::Run(session) = stream.content else { continue };
             let groups = named.stored.entry(Origin::Stored(self.contents.side, session)).or_default();
             groups.extend(stream.groups.sides().map(|(_, group)| group));
             let mut own = configured.iter().filter(|own| own.number == session.group());
@@ -198,9 +166,9 @@ impl Store {
 
     /// The first reading. The second one reports damage.
     pub fn survey(&mut self, survey: &mut Survey) -> Result<(), Failure> {
-        let (mut query, contents) = (self.reader.query(Select::All), &mut self.contents);
-        let (mut newest, mut late_bytes) = (Newest::default(), 0);
-        while let Some((result, envelope)) = query.step_with_envelope(true).map_err(failure)? {
+        let contents = &mut self.contents;
+        let mut current_streams = HashMap::new();
+        while let Some(result) = self.answer.step().map_err(failure)? {
             let QueryResult::Record(found) = result else { continue };
             if found.arrival.is_multiple_of(RECORDS_PER_CHECK) && stop::asked() {
                 break;
@@ -209,34 +177,25 @@ impl Store {
             if found.header.kind == RecordKind::Gap && last - found.header.sequence > RAISE_NUMBERS {
                 contents.leaps.push((found.stream, last.saturating_add(1)));
             }
-            let (&Content::Run(session, run), RecordKind::Message) =
+            let (&Content::Run(session), RecordKind::Message) =
                 (&contents.streams[found.stream].content, found.header.kind)
             else {
                 continue;
             };
             let packet = segment(session.in_group(0), &found.header, found.body);
             survey.note(contents.side, Origin::Stored(contents.side, session), &packet, found.header.capture_ns);
-            if let Some(&(_, before)) = newest.0.get(&session).filter(|(newest, _)| *newest < run) {
+            if let Some(before) = current_streams.insert(session, found.stream).filter(|before| *before != found.stream)
+            {
                 contents.note_run(found.stream, before, found.header.sequence);
             }
-            if newest.is_late(session, run, &found) {
-                let mut bytes = found.body.to_vec();
-                push_envelope(&mut bytes, &found.header, envelope.as_ref());
-                late_bytes += bytes.len() + 2 * size_of::<RecordHeader>();
-                if late_bytes <= LATE_BYTES_MAX {
-                    contents.late.insert((found.stream, found.header.sequence), (found.header, bytes));
-                } else {
-                    contents.late_until = contents.late_until.min(found.arrival);
-                }
-            }
         }
-        Ok(())
+        self.answer.rewind().map_err(failure)
     }
 
     /// A run that begins with a higher number follows a reset, or only a restart of sluice. It is a reset if both stores leap there.
     pub fn keep_common_raises(&mut self, other: &Store) {
         let session = |store: &Contents, stream: usize| match store.streams[stream].content {
-            Content::Run(session, _) => Some(session.in_group(0)),
+            Content::Run(session) => Some(session.in_group(0)),
             _ => None,
         };
         for at in 0..self.contents.raises.len() {
@@ -252,7 +211,7 @@ impl Store {
 
     /// The second reading.
     pub fn records(&mut self) -> Records<'_> {
-        Records::new(self.reader.query(Select::All), &mut self.contents)
+        Records::new(&mut self.answer, &mut self.contents)
     }
 
     /// `400 messages and 2 unplaced packets of a store`.
@@ -303,15 +262,14 @@ impl Store {
 impl Contents {
     fn has_messages(&self, session: SessionKey) -> bool {
         let mut with_messages = self.streams.iter().filter(|stream| stream.last.is_some());
-        with_messages.any(|stream| matches!(stream.content, Content::Run(own, _) if own == session))
+        with_messages.any(|stream| matches!(stream.content, Content::Run(own) if own == session))
     }
 
     /// Notes that `stream` follows the run `before` of its session, and begins with the message `first`.
     fn note_run(&mut self, stream: usize, before: usize, first: u64) {
         let last = self.streams[before].last.unwrap_or(0);
         let own = &mut self.streams[stream];
-        own.follows = Some(before);
-        if let Content::Run(session, _) = own.content {
+        if let Content::Run(session) = own.content {
             // After lost first messages, the arbiter finds the restart itself, and reports them.
             own.is_restart = first <= last && first <= session.protocol.first_number();
             if first > last.saturating_add(RAISE_NUMBERS) && session.protocol.has_reset_mark() {

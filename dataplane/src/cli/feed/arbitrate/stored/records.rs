@@ -1,20 +1,19 @@
 //! The records of a store as packets, each run in the order of its numbers.
 
-use std::collections::VecDeque;
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::ops::RangeInclusive;
 
-use super::{Content, Contents, DAMAGE_SHOWN, Newest, RECORDS_PER_CHECK, push_envelope, segment};
+use super::{Content, Contents, DAMAGE_SHOWN, RECORDS_PER_CHECK, segment};
 use crate::cli::feed::arbitrate::output::Output;
 use crate::feed::arbiter::Arrival;
 use crate::feed::arbiter::unplaced::{Frame, Unplaced};
 use crate::store::export::pcap::message_payload;
-use crate::store::{FoundRecord, NO_TIME, Query, QueryResult, RecordKind, clock_flag};
+use crate::store::{Answer, FoundRecord, NO_TIME, QueryResult, RecordKind, clock_flag};
 use crate::sys::process::stop;
 use crate::units::CaptureClock;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::marks::{Marks, Point};
-use crate::wire::framing::segment::{Framing, Segment, SegmentKind};
+use crate::wire::framing::segment::{Framing, Segment, SegmentKind, SessionKey};
 use crate::wire::packet::{UdpHeader, VLAN_NONE};
 use crate::wire::tri::{RECORD_HEADER_BYTES, RecordHeader};
 
@@ -29,77 +28,72 @@ fn parts<'a>(header: &RecordHeader, bytes: &'a [u8]) -> Parts<'a> {
     (body, Envelope::decode(header.sequence, rest).map(|(envelope, _)| envelope))
 }
 
-/// A record that is ready.
-struct Ready {
-    stream: usize,
-    header: RecordHeader,
-    bytes: Vec<u8>,
-    /// Its place among the packets of the other side.
-    time_ns: i64,
-    only_fills: bool,
-}
-
 /// A record as a packet.
 pub struct StoredPacket<'a> {
     pub arrival: Arrival<'a>,
     pub frame: Frame<'a>,
     pub clock: CaptureClock,
-    /// It is out of order, so it says nothing about the run that its side is in.
-    pub only_fills: bool,
     /// The marks of its run, if no message of the run follows.
     pub marks: Option<Marks>,
 }
 
 /// The second reading of a store.
 pub struct Records<'a> {
-    query: Query<'a>,
-    queue: Queue<'a>,
+    answer: &'a mut Answer,
+    state: State<'a>,
     has_ended: bool,
 }
 
-struct Queue<'a> {
+struct State<'a> {
     contents: &'a mut Contents,
-    newest: Newest,
-    /// The first one is the current record.
-    ready: VecDeque<Ready>,
-    /// The memory of the last record, for the next one.
-    spare: Vec<u8>,
+    /// For each session, the stream of its last message.
+    current_streams: HashMap<SessionKey, usize>,
+    /// The stream and the header of the current record.
+    current: Option<(usize, RecordHeader)>,
+    /// That record in place of a frame.
+    bytes: Vec<u8>,
     /// For each stream: the send time of its last message, once it has one.
     sent_ns: Vec<Option<i64>>,
+    /// The place of the current record among the packets of the other side.
     time_ns: i64,
 }
 
 impl<'a> Records<'a> {
-    pub(super) fn new(query: Query<'a>, contents: &'a mut Contents) -> Records<'a> {
-        let (sent_ns, (newest, ready, spare)) = (vec![None; contents.streams.len()], Default::default());
-        Records { query, queue: Queue { contents, newest, ready, spare, sent_ns, time_ns: 0 }, has_ended: false }
+    pub(super) fn new(answer: &'a mut Answer, contents: &'a mut Contents) -> Records<'a> {
+        let sent_ns = vec![None; contents.streams.len()];
+        let state =
+            State { contents, current_streams: HashMap::new(), current: None, bytes: Vec::new(), sent_ns, time_ns: 0 };
+        Records { answer, state, has_ended: false }
     }
 
     /// Whether a release that kept no marks has written one of the runs.
     pub fn has_unknown_ends(&self) -> bool {
-        let mut streams = self.queue.contents.streams.iter();
+        let mut streams = self.state.contents.streams.iter();
         streams.any(|stream| matches!(stream.content, Content::Run(..)) && stream.marks.is_none())
     }
 
     /// The time of the current record; `None` at the end.
     pub fn time_ns(&self) -> Option<i64> {
-        self.queue.ready.front().map(|ready| ready.time_ns)
+        self.state.current.map(|_| self.state.time_ns)
     }
 
     /// Goes to the next record; at the beginning, to the first one.
     pub fn advance(&mut self) {
-        let queue = &mut self.queue;
-        queue.spare = queue.ready.pop_front().map(|ready| ready.bytes).unwrap_or_default();
-        while queue.ready.is_empty() && !self.has_ended {
-            match self.query.step_with_envelope(true) {
+        let state = &mut self.state;
+        state.current = None;
+        while state.current.is_none() && !self.has_ended {
+            match self.answer.step_with_envelope(true) {
                 Ok(Some((QueryResult::Record(found), envelope))) => {
                     self.has_ended = found.arrival.is_multiple_of(RECORDS_PER_CHECK) && stop::asked();
-                    queue.add(&found, envelope);
+                    state.add(&found, envelope);
+                    if found.header.kind == RecordKind::Message {
+                        state.time_ns = self.answer.time_reached().unwrap_or(state.time_ns);
+                    }
                 }
-                Ok(Some((QueryResult::Damage(damage), _))) => queue.note_damage(damage.to_string()),
+                Ok(Some((QueryResult::Damage(damage), _))) => state.note_damage(damage.to_string()),
                 Ok(None) => self.has_ended = true,
                 Err(error) => {
-                    queue.note_damage(error.to_string());
+                    state.note_damage(error.to_string());
                     self.has_ended = true;
                 }
             }
@@ -108,14 +102,14 @@ impl<'a> Records<'a> {
 
     /// The current record as a packet. An unplaced packet goes to the output at once.
     pub fn take(&mut self, output: &mut Output) -> Option<StoredPacket<'_>> {
-        let Queue { contents, ready, sent_ns, .. } = &mut self.queue;
-        let Ready { stream: at, header, bytes, only_fills, .. } = ready.front()?;
+        let State { contents, current, bytes, sent_ns, .. } = &mut self.state;
+        let (at, header) = current.as_ref()?;
         let (stream, (body, envelope), side, capture_ns) =
             (&contents.streams[*at], parts(header, &bytes[BODY_AT..]), contents.side, header.capture_ns);
         let clocks = [CaptureClock::Device, CaptureClock::Nic].into_iter();
         let clock = clocks.rev().find(|clock| header.flags & clock_flag(*clock) != 0).unwrap_or(CaptureClock::Recorder);
         let message = match &stream.content {
-            Content::Run(session, _) => segment(*session, header, body),
+            Content::Run(session) => segment(*session, header, body),
             Content::Unplaced(feed, reason) => {
                 let cut = u16::try_from(header.wire_bytes - header.body_bytes).unwrap_or(u16::MAX);
                 output.unplaced(feed, Unplaced { side, reason: *reason, capture_ns, clock, cut, frame: body });
@@ -145,7 +139,7 @@ impl<'a> Records<'a> {
             }
         };
         let frame = Frame { bytes, cut: 0, to: stream.group, envelope };
-        let is_last = !*only_fills && stream.last.is_none_or(|last| header.sequence >= last);
+        let is_last = stream.last.is_none_or(|last| header.sequence >= last);
         let mut marks = is_last.then(|| stream.marks.unwrap_or_default());
         if let Some(marks) = &mut marks
             && segment.session.is_end_event(segment.block)
@@ -153,7 +147,7 @@ impl<'a> Records<'a> {
             marks.note_end(Point { next: header.sequence.saturating_add(1), at_ns: capture_ns });
         }
         let arrival = Arrival { side, capture_ns, segment };
-        Some(StoredPacket { arrival, frame, clock, only_fills: *only_fills, marks })
+        Some(StoredPacket { arrival, frame, clock, marks })
     }
 
     /// Stores a message that the arbiter has not placed, in a frame such as an export writes.
@@ -161,7 +155,7 @@ impl<'a> Records<'a> {
         let (place, rest) = packet.frame.split_first_chunk().expect("the frame of a record");
         let (header, body) = rest.split_first_chunk().expect("the frame of a record");
         let (at, header) = (u64::from_le_bytes(*place) as usize, RecordHeader::parse(header).expect("a header"));
-        let (stream, mut payload, mut frame) = (&self.queue.contents.streams[at], Vec::new(), Vec::new());
+        let (stream, mut payload, mut frame) = (&self.state.contents.streams[at], Vec::new(), Vec::new());
         let (body, envelope) = parts(&header, body);
         let head = envelope.map(|envelope| envelope.head).unwrap_or_default();
         if !message_payload(&mut payload, &stream.key, &header, (head, body), 0) {
@@ -176,7 +170,7 @@ impl<'a> Records<'a> {
     }
 }
 
-impl Queue<'_> {
+impl State<'_> {
     fn note_damage(&mut self, line: String) {
         if self.contents.damage.len() <= DAMAGE_SHOWN && !self.contents.damage.contains(&line) {
             self.contents.damage.push(line);
@@ -185,65 +179,44 @@ impl Queue<'_> {
 
     fn add(&mut self, found: &FoundRecord<'_>, envelope: Option<Envelope<'_>>) {
         let FoundRecord { stream: at, header, body, .. } = *found;
-        let (follows, last) = (self.contents.streams[at].follows, self.contents.streams[at].last);
+        let last = self.contents.streams[at].last;
         match (&self.contents.streams[at].content, header.kind) {
             (Content::Unplaced(..), RecordKind::Raw) => {
                 self.time_ns = header.capture_ns;
-                self.push(at, header, (body, envelope), false);
+                self.set(at, header, (body, envelope));
             }
-            (&Content::Run(session, run), RecordKind::Message) if self.newest.is_late(session, run, found) => {
-                let is_left = self.contents.late.remove(&(at, header.sequence)).is_some();
-                if is_left || found.arrival >= self.contents.late_until {
-                    self.push(at, header, (body, envelope), true);
-                }
-            }
-            (Content::Run(..), RecordKind::Message) => {
+            (&Content::Run(session), RecordKind::Message) => {
                 self.time_ns = header.capture_ns;
-                if let Some(before) = follows {
-                    self.push_late(before, 0..=u64::MAX);
-                }
-                self.push_late(at, 0..=header.sequence);
-                self.push(at, header, (body, envelope), false);
+                self.current_streams.insert(session, at);
+                self.set(at, header, (body, envelope));
             }
-            (&Content::Run(session, _), RecordKind::Gap | RecordKind::Lost)
-                if self.newest.0.get(&session).is_some_and(|(_, newest)| *newest == at) =>
+            (Content::Run(session), RecordKind::Gap | RecordKind::Lost)
+                if self.current_streams.get(session) == Some(&at)
+                    && last.is_some_and(|last| header.sequence_last(body) > last) =>
             {
-                let end = header.sequence_last(body);
-                self.push_late(at, 0..=end);
-                if last.is_some_and(|last| end > last) {
-                    self.push(at, header, (body, envelope), false);
-                }
+                self.set(at, header, (body, envelope));
             }
             // A session without messages becomes its first heartbeat. That has no send time, so it cannot choose between runs.
-            (&Content::Run(session, _), RecordKind::StreamBegin)
+            (&Content::Run(session), RecordKind::StreamBegin)
                 if last.is_none() && !self.contents.has_messages(session) =>
             {
                 if let Some(first) = self.contents.streams[at].marks.and_then(|marks| marks.first_heartbeat) {
                     self.time_ns = header.capture_ns;
                     let header = RecordHeader { sequence: first.next, capture_ns: first.at_ns, ..header };
-                    self.push(at, header, (body, None), false);
+                    self.set(at, header, (body, None));
                 }
             }
             _ => {}
         }
     }
 
-    /// Makes the late messages with these numbers ready.
-    fn push_late(&mut self, at: usize, numbers: RangeInclusive<u64>) {
-        let range = (at, *numbers.start())..=(at, *numbers.end());
-        while let Some(key) = self.contents.late.range(range.clone()).next().map(|(key, _)| *key) {
-            let (header, body) = self.contents.late.remove(&key).expect("it was found");
-            self.push(at, header, parts(&header, &body), false);
-        }
-    }
-
-    fn push(&mut self, stream: usize, header: RecordHeader, (body, envelope): Parts<'_>, only_fills: bool) {
-        let mut bytes = std::mem::take(&mut self.spare);
-        bytes.clear();
-        bytes.extend_from_slice(&(stream as u64).to_le_bytes());
-        bytes.extend_from_slice(&header.encode());
-        bytes.extend_from_slice(body);
-        push_envelope(&mut bytes, &header, envelope.as_ref());
-        self.ready.push_back(Ready { stream, header, bytes, time_ns: self.time_ns, only_fills });
+    /// Makes a record the current one.
+    fn set(&mut self, stream: usize, header: RecordHeader, (body, envelope): Parts<'_>) {
+        self.bytes.clear();
+        self.bytes.extend_from_slice(&(stream as u64).to_le_bytes());
+        self.bytes.extend_from_slice(&header.encode());
+        self.bytes.extend_from_slice(body);
+        envelope.inspect(|envelope| envelope.encode(header.sequence, &mut self.bytes));
+        self.current = Some((stream, header));
     }
 }
