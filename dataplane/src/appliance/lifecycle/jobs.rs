@@ -23,7 +23,7 @@ use crate::ring::replication::metrics::RingStatus;
 use crate::runtime::link::Doorbell;
 use crate::runtime::worker::Worker;
 use crate::store::coverage::FileProgress;
-use crate::store::plan::parts::open_store;
+use crate::store::plan::parts::{Disks, open_store};
 use crate::store::plan::{StoreParts, StoreView};
 use crate::store::{KnownRuns, StampSource, StoreError};
 use crate::sys::xdp::drivers::DriverFacts;
@@ -164,9 +164,11 @@ fn plan_stores(
 ) -> Result<Vec<Arc<StoreView>>, Failure> {
     let (mut views, in_parts) = (Vec::new(), config.in_parts());
     let streams_max = config.feeds.iter().map(|feed| feed.streams_max()).max().unwrap_or(1);
+    let mut disks = (config.stores.len() > 1).then(Disks::default);
     for store in &config.stores {
+        let home = Arc::new(crate::store::handover::Home::new(&store.path, config.writer_cores(store).len()));
         // A wrong value is a mistake in the configuration, not a fault of the host.
-        hand_over::destinations(config, store, store)?;
+        hand_over::destinations(config, store, store, &home)?;
         let writes = |feed: &&config::Feed| feed.store.as_ref() == Some(&store.name);
         let files = config.feeds.iter().filter(writes).flat_map(|f| &f.sides).any(|s| s.source == SourceKind::File);
         let filling_core = config.filling_core(store);
@@ -190,10 +192,10 @@ fn plan_stores(
             writers.push((parts, stored));
         }
         let destinations = |part: &config::Store| {
-            hand_over::destinations(config, store, part).map_err(|wrong| StoreError::Unsupported(wrong.message))
+            hand_over::destinations(config, store, part, &home).map_err(|wrong| StoreError::Unsupported(wrong.message))
         };
-        let (mut writers, parts) =
-            open_store(store, writers, destinations).map_err(|error| Failure::host(error.to_string()))?;
+        let (mut writers, parts) = open_store(store, writers, disks.as_mut(), destinations)
+            .map_err(|error| Failure::host(error.to_string()))?;
         hand_over::keep_box_name(store);
         let mut inputs = ImportInputs::default();
         for side in config.feeds.iter().filter(writes).flat_map(|feed| &feed.sides) {

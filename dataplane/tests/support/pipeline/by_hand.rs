@@ -55,7 +55,7 @@ impl ByHand {
             settings: settings.clone(),
         };
         let (mut writers, mut views) =
-            open_store(settings, vec![(parts, Vec::new())], |_| Ok(Vec::new())).expect("a store");
+            open_store(settings, vec![(parts, Vec::new())], None, |_| Ok(Vec::new())).expect("a store");
         let disk_core = &config.stores[0].core;
         if *disk_core != settings.core {
             workers.push((disk_core.clone(), writers[0].split(&bells[disk_core]).expect("memory")));

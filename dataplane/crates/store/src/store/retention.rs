@@ -2,6 +2,8 @@
 //! counts and deletes files that no index has.
 
 pub(crate) mod delivered;
+pub(crate) mod disk;
+mod oldest;
 pub(crate) mod shared;
 pub(crate) mod waiting;
 
@@ -9,8 +11,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use self::disk::{Offer, Shortage};
+use self::oldest::Oldest;
 use self::shared::{Others, Share};
-use self::waiting::Guard;
+use self::waiting::{Guard, Need};
 use crate::store::StoreError;
 // Paths of earlier releases.
 #[doc(hidden)]
@@ -94,9 +98,11 @@ pub struct RetentionTask {
     begins_ns: Option<i64>,
     /// Until this time the store counts as too short.
     short_until: i64,
-    /// The directory is a part of a store, and the limits are for all parts together.
+    /// The process has more directories. The limits are for all parts of a store together.
     pub(super) share: Option<Share>,
     others: Others,
+    /// Set during a turn on a shared file system.
+    shortage: Option<Shortage>,
 }
 
 impl RetentionTask {
@@ -114,6 +120,7 @@ impl RetentionTask {
             short_until: i64::MIN,
             share: None,
             others: Others::default(),
+            shortage: None,
         }
     }
 
@@ -163,10 +170,42 @@ impl RetentionTask {
             |inventory: &Inventory| age_ns_max.is_some_and(|most| !inventory.all_older(most, clocks.0, clocks.1));
         share.show(&mut board, inventory, open, has_young(inventory));
         let Some(others) = share.others(&board) else { return Ok(false) };
-        (self.others, self.free_again) = (others, board.free_again);
-        let more = self.own_turn(inventory, directory, open, clocks, sweep, over);
-        (board.missing, board.free_again) = (self.others.missing, self.free_again);
+        self.others = others;
+        let more = self.disk_turn(inventory, directory, open, clocks, sweep, over);
         share.show(&mut board, inventory, open, has_young(inventory));
+        more
+    }
+
+    fn disk_turn(
+        &mut self,
+        inventory: &mut Inventory,
+        directory: &Path,
+        open: &[&Path],
+        clocks: (i64, i64),
+        sweep: &mut RetentionRun,
+        over: impl FnMut() -> bool,
+    ) -> Result<bool, StoreError> {
+        let member = self.share.as_ref().and_then(|share| share.disk.clone());
+        let (Some(member), Some(free_bytes_min)) = (&member, self.retention.free_bytes_min) else {
+            // A reload can have removed the limit.
+            member.iter().filter_map(|member| member.try_turn()).for_each(|mut disk| disk.show(Offer::default()));
+            return self.own_turn(inventory, directory, open, clocks, sweep, over);
+        };
+        let Some(mut disk) = member.try_turn() else { return Ok(false) };
+        let offer = |inventory: &Inventory| Offer { free_bytes_min, oldest: Oldest::of(inventory, open) };
+        disk.show(offer(inventory));
+        self.shortage = disk.shortage(directory, clocks.1).inspect_err(|_| disk.show(Offer::default()))?;
+        if self.shortage.is_none() {
+            return Ok(false);
+        }
+        let before = sweep.removed.len();
+        let more = self.own_turn(inventory, directory, open, clocks, sweep, over);
+        if self.shortage.take().is_some_and(|shortage| shortage.bytes > 0) {
+            disk.freed(sweep.removed[before..].iter().map(|removed| removed.disk_bytes).sum(), clocks.1);
+        }
+        // The others must not wait for segments that cannot be deleted.
+        let is_blocked = self.guard.as_ref().and_then(|guard| guard.blocked).is_some_and(|need| need != Need::Limit);
+        disk.show(if is_blocked || more.is_err() { Offer::default() } else { offer(inventory) });
         more
     }
 
@@ -199,10 +238,11 @@ impl RetentionTask {
         mut over: impl FnMut() -> bool,
     ) -> Result<bool, StoreError> {
         let is_read = monotonic_ns >= self.free_again;
-        // The parts of a store share what is left of the last reading.
-        let left = if self.share.is_some() { self.others.missing } else { 0 };
-        let mut missing = if is_read { missing(directory, &self.retention)? } else { left };
-        self.others.missing = missing;
+        let mut missing = match &self.shortage {
+            Some(shortage) => shortage.bytes,
+            None if is_read => missing(directory, &self.retention)?,
+            None => 0,
+        };
         self.lacks_free = if is_read { missing > 0 } else { self.lacks_free };
         if !self.retention.is_bounded() {
             return Ok(false);
@@ -210,11 +250,13 @@ impl RetentionTask {
         let files = inventory.len();
         loop {
             let Some(oldest) = inventory.next_to_delete() else { return Ok(false) };
-            let older = self.others.older(files - inventory.len());
+            let deleted = files - inventory.len();
+            let older = self.others.older(deleted);
+            let older_on_disk = self.shortage.as_ref().map_or(0, |shortage| shortage.older(deleted));
             let total = inventory.disk_bytes_without(open) + self.others.bytes().saturating_sub(older);
             let bound = over_bytes(&self.retention, total)
                 .or_else(|| self.age(inventory, utc_ns, monotonic_ns, &mut sweep.doubt))
-                .or_else(|| (missing > older).then_some(BOUNDS[2]));
+                .or_else(|| (missing > older_on_disk).then_some(BOUNDS[2]));
             let Some(bound) = bound else { return Ok(false) };
             if let Some(guard) = &mut self.guard
                 && !guard.allows(directory, &oldest.path, missing > 0, monotonic_ns)
@@ -237,7 +279,7 @@ impl RetentionTask {
                 // XFS frees space in the background, and its statfs does not wait for that (since Linux 5.19). Without this, more
                 // segments would be deleted for the same bytes.
                 missing = missing.saturating_sub(removed.disk_bytes);
-                (self.others.missing, self.free_again) = (missing, monotonic_ns + FREED_AFTER_NS);
+                self.free_again = monotonic_ns + FREED_AFTER_NS;
             }
             sweep.removed.push(removed);
             if over() {
@@ -307,11 +349,16 @@ pub(super) fn over_bytes(retention: &Retention, total: u64) -> Option<&'static s
     retention.bytes_max.is_some_and(|most| total > most).then_some(BOUNDS[0])
 }
 
-/// Bytes that must become free. 0 for a limit above the size of the file system, because no deletion can reach it.
+/// Bytes that must become free.
 pub(super) fn missing(directory: &Path, retention: &Retention) -> Result<u64, StoreError> {
     let Some(least) = retention.free_bytes_min else { return Ok(0) };
     let space = file::space(directory).map_err(|source| StoreError::io("stat", directory, source))?;
-    Ok(if least <= space.total_bytes { least.saturating_sub(space.available_bytes) } else { 0 })
+    Ok(lacking(&space, least))
+}
+
+/// 0 for a limit above the size of the file system, because no deletion can reach it.
+fn lacking(space: &file::Space, least: u64) -> u64 {
+    if least <= space.total_bytes { least.saturating_sub(space.available_bytes) } else { 0 }
 }
 
 /// Refuses a limit on free space above the size of the file system.
@@ -338,6 +385,11 @@ pub(crate) struct Coverage {
     pub(crate) deleted_below: AtomicU64,
     /// Such segments that had records.
     pub(crate) deleted_open: AtomicU64,
+    /// The thread for files reads a segment that a crash left, and answers no request meanwhile.
+    pub(crate) is_recovering: AtomicBool,
+    /// When a repair last added messages, UTC ns; 0: never.
+    #[cfg(feature = "capture")]
+    pub(crate) repaired_ns: AtomicU64,
 }
 
 /// Disk space of a store, and what retention has deleted so far. Only the thread for files writes it.

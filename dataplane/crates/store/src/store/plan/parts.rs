@@ -12,6 +12,8 @@ use crate::config::Store;
 use crate::feed::arbiter::StoredRuns;
 use crate::store::handover::Destination;
 use crate::store::parts::{COUNT_NAME, number_of};
+#[doc(hidden)]
+pub use crate::store::retention::disk::Disks;
 use crate::store::retention::shared::Share;
 use crate::store::segments::file_list;
 use crate::store::segments::lock::lock_directory;
@@ -33,10 +35,13 @@ pub fn existing(store: &Store) -> Result<Vec<Store>, StoreError> {
 }
 
 /// Makes a worker for each of the `writers`, in their order, and a view for each part.
+///
+/// `disks` is `None` if the process has only this store.
 #[doc(hidden)]
 pub fn open_store(
     store: &Store,
     writers: Vec<Writer>,
+    disks: Option<&mut Disks>,
     destinations: impl Fn(&Store) -> Result<Vec<Destination>, StoreError>,
 ) -> Result<(Vec<StoreWorker>, Vec<Arc<StoreView>>), StoreError> {
     let is_written = |part: &Store| writers.iter().any(|(parts, _)| parts.settings.path == part.path);
@@ -51,14 +56,21 @@ pub fn open_store(
         }
     }
     let count = writers.len() + resting.len();
-    let mut shares = Share::of(count, writers.len() as u64).into_iter().filter(|_| count > 1);
+    let is_shared = count > 1 || disks.is_some();
+    let mut shares = Share::of(count, writers.len() as u64).into_iter().filter(|_| is_shared);
+    let mut own_disks = Disks::default();
+    let disks = disks.unwrap_or(&mut own_disks);
     let stored: Vec<StoredRuns> = writers.iter().flat_map(|(_, stored)| stored).flatten().cloned().collect();
     let (mut runs, parts) = (BTreeMap::new(), writers.len());
     let of_files = writers.iter().filter(|(parts, _)| parts.stamp_source == StampSource::File);
     let mut earlier: Vec<Earlier> = of_files.map(|_| Earlier::default()).collect();
     let mut open_part = |part: &Store, writer: Option<&StoreParts>| -> Result<Opened, StoreError> {
+        let mut share = shares.next();
+        if let Some(share) = &mut share {
+            share.disk = Some(disks.join(&part.path, part.free_min.0 > 0)?);
+        }
         let runs = (!stored.is_empty()).then_some(&mut runs);
-        open(part, writer, destinations(part)?, shares.next(), runs, &mut earlier)
+        open(part, writer, destinations(part)?, share, runs, &mut earlier)
     };
     let (mut workers, mut views) = (Vec::new(), Vec::new());
     let own = resting.first().filter(|part| part.path == store.path).map(|part| open_part(part, None)).transpose()?;
@@ -78,6 +90,7 @@ pub fn open_store(
     if parts > 1 {
         note_count(&store.path, parts)?;
     }
+    workers.iter_mut().try_for_each(StoreWorker::open_inbox)?;
     stored.iter().for_each(|stored| _ = stored.get_or_init(|| runs.clone()));
     let (whole, lock) = (Arc::new((store.name.clone(), store.path.display().to_string())), lock.map(Arc::new));
     let views = views.into_iter().map(|view| StoreView { whole: whole.clone(), _lock: lock.clone(), ..view });

@@ -1,23 +1,19 @@
-//! One retention for all parts of a store. Each part has its own thread for files, which deletes only its own segments.
+//! One limit of size and age for all parts of a store. Each part has its own thread for files, which deletes only its own segments.
 //!
 //! The threads take turns. Each shows its size and its oldest segments. A part deletes a segment only if the limit would still be
 //! exceeded without all older segments of the other parts. So the oldest segments of the store go first, and no part waits for another.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, TryLockError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use super::disk::Member;
+use super::oldest::{Oldest, try_turn};
 use crate::store::segments::inventory::Inventory;
-
-/// The oldest segments that a part shows. Each part can delete about so many in a turn.
-const SHOWN: usize = 64;
 
 /// What a part shows to the others.
 #[derive(Clone, Debug, Default)]
 struct Shown {
-    /// Disk space without the open segments.
-    bytes: u64,
-    /// Time and disk space of its oldest sealed segments, oldest first.
-    oldest: Vec<(i64, u64)>,
+    oldest: Oldest,
     /// It has a sealed segment with records that is within the age limit.
     has_young: bool,
 }
@@ -27,9 +23,6 @@ struct Shown {
 pub(super) struct Board {
     /// `None` until the part has read its directory.
     parts: Vec<Option<Shown>>,
-    /// Bytes that must still become free, and when the file system is asked again.
-    pub missing: u64,
-    pub free_again: i64,
 }
 
 /// A part's place on the board.
@@ -39,39 +32,30 @@ pub(crate) struct Share {
     place: usize,
     /// The parts that get new segments.
     pub writers: u64,
+    /// Its place among the directories of its file system.
+    pub disk: Option<Member>,
 }
 
 impl Share {
     /// A place for each of so many parts.
     #[cfg(any(test, feature = "cli"))]
     pub(crate) fn of(parts: usize, writers: u64) -> Vec<Share> {
-        let board = Arc::new(Mutex::new(Board { parts: vec![None; parts], missing: 0, free_again: i64::MIN }));
-        (0..parts).map(|place| Share { board: board.clone(), place, writers }).collect()
+        let board = Arc::new(Mutex::new(Board { parts: vec![None; parts] }));
+        (0..parts).map(|place| Share { board: board.clone(), place, writers, disk: None }).collect()
     }
 
-    /// `None` while another part has its turn. A deletion can be slow, and this thread must stay free for its writer.
     pub(super) fn try_turn(&self) -> Option<MutexGuard<'_, Board>> {
-        match self.board.try_lock() {
-            Ok(board) => Some(board),
-            Err(TryLockError::Poisoned(board)) => Some(board.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
+        try_turn(&self.board)
     }
 
     /// Shows the part as it is now.
     pub(super) fn show(&self, board: &mut Board, inventory: &Inventory, open: &[&Path], has_young: bool) {
-        let mut oldest: Vec<(i64, u64)> =
-            inventory.sealed_files().take(SHOWN).map(|file| (file.modified_ns, file.disk_bytes)).collect();
-        // A segment is at least as old as the next one, whatever its date.
-        for place in (1..oldest.len()).rev() {
-            oldest[place - 1].0 = oldest[place - 1].0.min(oldest[place].0);
-        }
-        board.parts[self.place] = Some(Shown { bytes: inventory.disk_bytes_without(open), oldest, has_young });
+        board.parts[self.place] = Some(Shown { oldest: Oldest::of(inventory, open), has_young });
     }
 
     /// The other parts, if all of them have shown themselves.
     pub(super) fn others(&self, board: &Board) -> Option<Others> {
-        let mut others = Others { own: board.parts[self.place].clone()?, parts: Vec::new(), missing: board.missing };
+        let mut others = Others { own: board.parts[self.place].clone()?, parts: Vec::new() };
         for (_, shown) in board.parts.iter().enumerate().filter(|(place, _)| *place != self.place) {
             others.parts.push(shown.clone()?);
         }
@@ -84,13 +68,11 @@ impl Share {
 pub(super) struct Others {
     own: Shown,
     parts: Vec<Shown>,
-    /// As [`Board::missing`].
-    pub missing: u64,
 }
 
 impl Others {
     pub fn bytes(&self) -> u64 {
-        self.parts.iter().map(|part| part.bytes).sum()
+        self.parts.iter().map(|part| part.oldest.bytes).sum()
     }
 
     /// Whether another part shows that the clock is right.
@@ -100,12 +82,7 @@ impl Others {
 
     /// The most bytes of the other parts that are older than this part's oldest segment, after `deleted` deletions in this turn.
     pub fn older(&self, deleted: usize) -> u64 {
-        let own_ns = self.own.oldest.get(deleted).map_or(i64::MAX, |(time, _)| *time);
-        let older = |part: &Shown| match part.oldest.partition_point(|(time, _)| *time < own_ns) {
-            SHOWN => part.bytes,
-            count => part.oldest[..count].iter().map(|(_, bytes)| bytes).sum(),
-        };
-        self.parts.iter().map(older).sum()
+        self.parts.iter().map(|part| self.own.oldest.older_in(&part.oldest, deleted)).sum()
     }
 }
 

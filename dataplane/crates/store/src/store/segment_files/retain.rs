@@ -6,8 +6,8 @@ use super::{FilesReport, RETENTION_NS, TURN_NS, Worker};
 use crate::store::retention::RetentionRun;
 use crate::sys::clock;
 
-/// How often retention tries again while a segment waits for its delivery. The parts of a store also look so often,
-/// because a segment of any part can exceed the limit.
+/// How often retention tries again while a segment waits for its delivery. Directories that share a limit also check so often,
+/// because a segment of any of them can exceed the limit.
 const BLOCKED_NS: i64 = 100_000_000;
 
 impl Worker {

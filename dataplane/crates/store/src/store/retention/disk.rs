@@ -1,0 +1,168 @@
+//! The stores and parts of one file system share the deleting for free space.
+//!
+//! Each deletes only its own segments, and only while its own limit is exceeded.
+//! It leaves out as many bytes as the others can free with older segments. So the oldest data on the disk is deleted first.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use super::oldest::{Oldest, try_turn};
+use super::{FREED_AFTER_NS, lacking};
+use crate::store::StoreError;
+use crate::sys::file::{self, Space};
+
+/// The segments that a directory would delete for free space.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Offer {
+    pub free_bytes_min: u64,
+    pub oldest: Oldest,
+}
+
+/// The state of one file system.
+#[derive(Debug)]
+struct Board {
+    /// `None` until a directory with a limit has been read.
+    offers: Vec<Option<Offer>>,
+    /// All stores are open.
+    has_all: bool,
+    /// The last reading, with the bytes that were deleted since.
+    space: Space,
+    /// When the file system is asked again.
+    read_again: i64,
+}
+
+/// The file systems of the stores of a process, by device. Deleting for free space begins when this is dropped.
+#[cfg(feature = "cli")]
+#[derive(Default)]
+#[doc(hidden)]
+pub struct Disks(std::collections::HashMap<u64, Arc<Mutex<Board>>>);
+
+#[cfg(feature = "cli")]
+impl Disks {
+    /// Adds a directory, and creates it if necessary.
+    pub(crate) fn join(&mut self, directory: &Path, has_limit: bool) -> Result<Member, StoreError> {
+        use std::os::unix::fs::MetadataExt;
+
+        std::fs::create_dir_all(directory).map_err(|source| StoreError::io("create", directory, source))?;
+        let device = std::fs::metadata(directory).map_err(|source| StoreError::io("stat", directory, source))?.dev();
+        let space = Space { available_bytes: 0, total_bytes: 0 };
+        let new = || Arc::new(Mutex::new(Board { offers: Vec::new(), has_all: false, space, read_again: i64::MIN }));
+        let board = self.0.entry(device).or_insert_with(new);
+        let offers = &mut board.lock().expect("no thread panics while it holds this lock").offers;
+        offers.push((!has_limit).then(Offer::default));
+        Ok(Member { board: Arc::clone(board), index: offers.len() - 1 })
+    }
+}
+
+#[cfg(feature = "cli")]
+impl Drop for Disks {
+    fn drop(&mut self) {
+        self.0.values().flat_map(|board| board.lock()).for_each(|mut board| board.has_all = true);
+    }
+}
+
+/// One directory of a file system.
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    board: Arc<Mutex<Board>>,
+    /// That of its offer.
+    index: usize,
+}
+
+impl Member {
+    pub(super) fn try_turn(&self) -> Option<Turn<'_>> {
+        Some(Turn { board: try_turn(&self.board)?, index: self.index })
+    }
+}
+
+/// No other directory of the file system deletes for free space during a turn.
+pub(super) struct Turn<'a> {
+    board: MutexGuard<'a, Board>,
+    index: usize,
+}
+
+impl Turn<'_> {
+    pub fn show(&mut self, offer: Offer) {
+        self.board.offers[self.index] = Some(offer);
+    }
+
+    /// `None` until all directories have shown their offers.
+    pub fn shortage(&mut self, directory: &Path, now: i64) -> Result<Option<Shortage>, StoreError> {
+        let board = &mut *self.board;
+        let offers: Option<Vec<Offer>> = board.offers.iter().cloned().collect();
+        let Some(mut others) = offers.filter(|_| board.has_all) else { return Ok(None) };
+        if now >= board.read_again {
+            board.space = file::space(directory).map_err(|source| StoreError::io("stat", directory, source))?;
+        }
+        let own = others.swap_remove(self.index);
+        others.retain(|other| lacking(&board.space, other.free_bytes_min) > 0);
+        Ok(Some(Shortage { bytes: lacking(&board.space, own.free_bytes_min), own: own.oldest, others }))
+    }
+
+    /// Counts deleted bytes as free. Some file systems show them only later.
+    pub fn freed(&mut self, bytes: u64, now: i64) {
+        if bytes > 0 {
+            self.board.space.available_bytes += bytes;
+            self.board.read_again = now + FREED_AFTER_NS;
+        }
+    }
+}
+
+/// The free space that a directory lacks at the beginning of its turn.
+#[derive(Debug)]
+pub(super) struct Shortage {
+    pub bytes: u64,
+    own: Oldest,
+    /// Those whose limit is exceeded too.
+    others: Vec<Offer>,
+}
+
+impl Shortage {
+    /// The most bytes of the others that are older than the directory's oldest segment, after `deleted` deletions in this turn.
+    pub fn older(&self, deleted: usize) -> u64 {
+        self.others.iter().map(|other| self.own.older_in(&other.oldest, deleted)).sum()
+    }
+}
+
+#[cfg(all(test, feature = "cli"))]
+mod tests {
+    use std::fs::{self, File};
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
+    use crate::store::retention::shared::Share;
+    use crate::store::retention::{Retention, RetentionTask, list, segment_name};
+
+    #[test]
+    fn the_oldest_segments_of_the_stores_whose_limit_is_exceeded_go_first() {
+        let folders = [(); 4].map(|()| tempfile::tempdir().unwrap());
+        // Store 0 is quiet, and store 1 is busy. The other two have the oldest segments.
+        for second in 0..50_u64 {
+            let store = if second < 10 { 2 + second as usize % 2 } else { usize::from(!second.is_multiple_of(10)) };
+            let path = folders[store].path().join(segment_name(second + 1, &[0; 16]));
+            fs::write(&path, [1; 4096]).unwrap();
+            File::open(&path).unwrap().set_modified(UNIX_EPOCH + Duration::from_secs(second)).unwrap();
+        }
+        let each = list(folders[0].path()).unwrap()[0].disk_bytes;
+        let mut disks = Disks::default();
+        let mut tasks = Vec::new();
+        for (folder, free_bytes_min) in folders.iter().zip([Some(20 * each), Some(20 * each), Some(each), None]) {
+            let disk = Some(disks.join(folder.path(), free_bytes_min.is_some()).unwrap());
+            let mut task = RetentionTask::new(Retention { free_bytes_min, ..Retention::default() });
+            task.share.insert(Share::of(1, 1).remove(0)).disk = disk;
+            tasks.push(task);
+        }
+        for mut board in disks.0.values().flat_map(|board| board.lock()) {
+            board.space = Space { available_bytes: 5 * each, total_bytes: 100 * each };
+            board.read_again = i64::MAX;
+        }
+        drop(disks);
+        for at in (0..4).cycle().take(12) {
+            tasks[at].sweep(folders[at].path(), &[], 0, 0).unwrap();
+        }
+        let files = folders.iter().flat_map(|folder| list(folder.path()).unwrap());
+        let mut left: Vec<u64> = files.map(|file| file.number.unwrap() - 1).collect();
+        left.sort_unstable();
+        assert_eq!(left, Vec::from_iter((0..10).chain(25..50)));
+    }
+}
