@@ -75,6 +75,26 @@ fn a_block_is_flushed_and_a_segment_rotated_by_time_without_a_packet() {
 }
 
 #[test]
+fn a_stalled_disk_gets_full_blocks() {
+    let mut writer = machine(WriterSettings { sync: SyncPolicy::Never, ..WriterSettings::default() }, 4);
+    writer.segment_ready(grant(1), 0);
+    let mut now = 0;
+    // The first block leaves with one message. Each of the others takes seven.
+    for sequence in 1..=22 {
+        assert_eq!(append(&mut writer, sequence..=sequence, now), 0, "{sequence}");
+        now += NANOS_PER_SECOND;
+        writer.on_tick(now);
+        assert!(writer.deadline().is_none_or(|deadline| deadline > now), "the core can sleep");
+    }
+    for (slot, bytes, _) in writes(&ops(&mut writer)) {
+        writer.on_write(slot, Ok(bytes), now);
+    }
+    assert!(writer.deadline().is_some_and(|deadline| deadline <= now), "the open block is due");
+    writer.on_tick(now);
+    assert_eq!(writes(&ops(&mut writer)).len(), 1);
+}
+
+#[test]
 fn a_full_disk_loses_records_without_a_free_block_and_writing_resumes_with_space() {
     let mut writer = machine(WriterSettings { sync: SyncPolicy::Never, ..WriterSettings::default() }, 3);
     writer.segment_ready(grant(1), 0);

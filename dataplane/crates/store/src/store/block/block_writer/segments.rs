@@ -409,15 +409,19 @@ impl<B: BlockBuffer> StoreWriter<B> {
         }
     }
 
+    /// When the open block ends by its age. Never while an earlier block waits, so that a stalled disk gets full blocks.
+    fn flush_due(&self) -> Option<i64> {
+        let fill = &self.slots[self.filling?].fill;
+        let is_only_block = self.free.len() + 1 == self.slots.len();
+        (fill.records > 0 && is_only_block).then(|| fill.begun.saturating_add(self.settings.flush_ns))
+    }
+
     /// Does everything that is due at `now`: flush, the next segment, a sync, another try on a full disk.
     pub fn on_tick(&mut self, now: i64) {
         if self.unwritten.due.is_some_and(|due| now >= due) {
             self.write_losses(now);
         }
-        if let Some(slot) = self.filling
-            && self.slots[slot].fill.records > 0
-            && now - self.slots[slot].fill.begun >= self.settings.flush_ns
-        {
+        if self.flush_due().is_some_and(|due| now >= due) {
             self.flush(now);
         }
         if let (Some(age), Some(begun)) = (self.settings.segment_ns, self.active.as_ref().and_then(|s| s.begun))
@@ -433,8 +437,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
 
     /// The latest time for the next [`StoreWriter::on_tick`]; `None` if only results of operations can change anything.
     pub fn deadline(&self) -> Option<i64> {
-        let flush = self.filling.map(|slot| &self.slots[slot].fill).filter(|fill| fill.records > 0);
-        let flush = flush.map(|fill| fill.begun + self.settings.flush_ns);
+        let flush = self.flush_due();
         let begun = self.active.as_ref().and_then(|segment| segment.begun);
         let rotate = self.settings.segment_ns.filter(|_| !self.settings.single);
         let rotate = rotate.and_then(|age| begun.map(|begun| begun + age));
