@@ -16,7 +16,7 @@ use crate::store::handover::Stop;
 use crate::store::plan::StoreView;
 use crate::store::status::whole::Stores;
 use crate::sys::clock;
-use crate::sys::process::signal::{Signal, Signals};
+use crate::sys::process::signal::{self, Signal, Signals};
 
 /// Time between two checks whether the deliveries have ended.
 const LOOK: Duration = Duration::from_millis(2);
@@ -67,6 +67,10 @@ impl Appliance {
     pub(crate) fn stop_after(self, ending: &Ending, signals: Option<&Signals>) -> Stopped {
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]);
         self.board.drain();
+        let is_restart = *ending == Ending::Signal && signal::is_restart();
+        if is_restart {
+            cancel_deliveries(&self.stores);
+        }
         self.files_read
             .is_read
             .store(self.capture.files_ended() && !matches!(ending, Ending::Fault(_)), Ordering::Relaxed);
@@ -80,7 +84,9 @@ impl Appliance {
             self.channels.tell();
             self.channels.tell_damaged();
         });
-        end_deliveries(&self.stores, ending, signals);
+        if !is_restart {
+            end_deliveries(&self.stores, ending, signals);
+        }
         let status = Value::Object(self.sources.status());
         let losses = self.sources.losses();
         if let Some(reporter) = self.monitors.reporter {
@@ -90,6 +96,15 @@ impl Appliance {
         drop(self.control);
         drop(self.stores);
         Stopped { status, losses, drained }
+    }
+}
+
+/// Leaves the deliveries to the next start. The capture still runs, so a destination that ends slowly costs no message.
+fn cancel_deliveries(stores: &[Arc<StoreView>]) {
+    let handovers = || stores.iter().flat_map(|store| &store.handover);
+    handovers().for_each(|handover| handover.stop(Stop::Now));
+    while !handovers().all(|handover| handover.has_stopped()) {
+        clock::sleep(LOOK);
     }
 }
 

@@ -80,6 +80,53 @@ fn sigterm_under_full_traffic_loses_nothing_in_generic_mode_either() {
     });
 }
 
+/// A descriptor leaves the process before its driver begins to detach (`close` in fs/open.c). Side B loses a packet at that moment.
+#[test]
+fn a_stop_ends_all_ports_before_it_detaches_the_first() {
+    netns::run(|| {
+        let folder = workspace();
+        let veths = ["a", "b"].map(|name| Veth::new(name, 1, 1500));
+        let run = Run::start(folder.path(), &Config { sides: sides(veths.each_ref()), ..Config::default() });
+        let senders = veths.each_ref().map(|veth| Raw::sender(&veth.outside));
+        let mut publisher = Publisher::new(7, 60);
+        let [first, _lost, third] = [(); 3].map(|()| publisher.frame(1));
+        senders.iter().for_each(|sender| sender.send(&first));
+        run.until("captured", |status| emitted(status) == 1);
+        let is_link = |fd: &PathBuf| fd.read_link().is_ok_and(|name| name.as_os_str() == "anon_inode:bpf_link");
+        let fds = std::fs::read_dir(format!("/proc/{}/fd", run.id())).expect("it runs").flatten();
+        let links: Vec<PathBuf> = fds.map(|fd| fd.path()).filter(is_link).collect();
+        assert_eq!(links.len(), 2);
+        run.signal(Signal::SIGTERM);
+        until("a port is detached", || (!links.iter().all(is_link)).then_some(()));
+        senders[1].send(&third);
+        let report = run.stop();
+        assert_eq!((emitted(&report), set(&streams(&report)[0]["gaps"])), (1, BTreeSet::new()));
+    });
+}
+
+#[test]
+fn a_restart_leaves_its_deliveries_to_the_next_start_and_a_stop_makes_them() {
+    netns::run(|| {
+        let folder = workspace();
+        let copies = folder.path().join("copies");
+        std::fs::create_dir(&copies).expect("writable");
+        let delivered = || std::fs::read_dir(&copies).expect("readable").count();
+        let veth = Veth::new("v", 1, 1500);
+        let store = "segment = \"8MiB\"\non_seal = [\"/bin/cp\", \"-t\", \"copies\"]";
+        let config = Config { sides: sides([&veth]), store, ..Config::default() };
+        let mut publisher = Publisher::new(7, 60);
+        let socket = folder.path().join("notify");
+        let service = [("NOTIFY_SOCKET", socket.to_str().expect("text"))];
+        for (sealed, signal, delivered_at_end) in [(0, Signal::SIGINT, 0), (1, Signal::SIGTERM, 2)] {
+            let run = Run::start_in(folder.path(), &config, &service);
+            Raw::sender(&veth.outside).send(&publisher.frame(1));
+            run.until("captured and delivered", |status| emitted(status) == 1 && delivered() == sealed);
+            run.stop_by(signal);
+            assert_eq!(delivered(), delivered_at_end, "{signal}");
+        }
+    });
+}
+
 /// Bursts come while the cores sleep. Each fits into the link, so the result does not depend on the speed of the host.
 #[test]
 fn cores_that_nap_store_every_frame() {

@@ -32,6 +32,16 @@ pub fn shielded<R>(start: impl FnOnce() -> R) -> R {
 /// Whether a thread has read SIGTERM or SIGINT from its descriptor.
 static STOP_WAS_READ: AtomicBool = AtomicBool::new(false);
 
+/// Whether [`Signals::wait`] has read SIGINT.
+static INTERRUPT_WAS_READ: AtomicBool = AtomicBool::new(false);
+
+/// Whether the service manager restarts this process. The unit has `RestartKillSignal=SIGINT`: see systemd.kill(5).
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub fn is_restart() -> bool {
+    INTERRUPT_WAS_READ.load(Ordering::Relaxed) && std::env::var_os("NOTIFY_SOCKET").is_some()
+}
+
 pub(super) fn note_stop() {
     STOP_WAS_READ.store(true, Ordering::Relaxed);
 }
@@ -122,13 +132,12 @@ impl Signals {
             Ok(_) | Err(nix::errno::Errno::EINTR) => {}
             Err(error) => return Err(error.into()),
         }
-        let signal = self.0.read_signal()?.map(|info| match info.ssi_signo == signal::Signal::SIGHUP as u32 {
-            true => Signal::Reload,
-            false => Signal::Stop,
-        });
-        if signal == Some(Signal::Stop) {
-            note_stop();
+        let Some(info) = self.0.read_signal()? else { return Ok(None) };
+        if info.ssi_signo == signal::Signal::SIGHUP as u32 {
+            return Ok(Some(Signal::Reload));
         }
-        Ok(signal)
+        INTERRUPT_WAS_READ.fetch_or(info.ssi_signo == signal::Signal::SIGINT as u32, Ordering::Relaxed);
+        note_stop();
+        Ok(Some(Signal::Stop))
     }
 }
