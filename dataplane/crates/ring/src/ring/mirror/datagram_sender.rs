@@ -110,6 +110,11 @@ pub struct LiveSettings {
     pub heartbeat_ns: i64,
 }
 
+/// Heartbeats show a lost last datagram. After so many in a row, they only show that the source runs.
+const QUICK_HEARTBEATS: u32 = 100;
+/// The time between the later ones: half of the shortest `silence` that a mirror can have.
+const IDLE_HEARTBEAT_NS: i64 = 5_000_000;
+
 struct Target {
     /// `None` is the group.
     id: Option<SessionId>,
@@ -183,6 +188,8 @@ pub struct LiveSender {
     burst: Burst,
     /// When the last datagram was sent.
     sent_ns: i64,
+    /// Heartbeats since the last record.
+    idle_heartbeats: u32,
     /// Since when the oldest unsent record has been waiting (fixed linger).
     waiting_ns: Option<i64>,
     counters: LiveCounters,
@@ -199,6 +206,7 @@ impl LiveSender {
             cursor: head + 1,
             burst: Burst::default(),
             sent_ns: now,
+            idle_heartbeats: 0,
             waiting_ns: None,
             counters: LiveCounters::default(),
             settings,
@@ -226,17 +234,19 @@ impl LiveSender {
         while handed < max && self.build(ring, now, max - handed) {
             handed += self.hand_over(out, max - handed);
             self.sent_ns = now;
+            self.idle_heartbeats = 0;
             if !self.burst.is_done() {
                 return handed;
             }
         }
-        if handed == 0 && now - self.sent_ns >= self.settings.heartbeat_ns && self.waiting_ns.is_none() {
+        if handed == 0 && now - self.sent_ns >= self.heartbeat_ns() && self.waiting_ns.is_none() {
             // The last sequence that was sent, not the ring's head. A newer record would be announced before its
             // datagram, and every mirror would ask for it.
             let beat = Header::bare(kind::HEARTBEAT, self.settings.session, self.cursor - 1);
             self.burst.bytes.extend_from_slice(&beat.encode());
             self.burst.ends.push(HEADER_BYTES);
             self.counters.heartbeats += 1;
+            self.idle_heartbeats = self.idle_heartbeats.saturating_add(1);
             handed += self.hand_over(out, max);
             self.sent_ns = now;
         }
@@ -282,6 +292,11 @@ impl LiveSender {
         self.size_frames();
     }
 
+    fn heartbeat_ns(&self) -> i64 {
+        let quick_ns = self.settings.heartbeat_ns;
+        if self.idle_heartbeats < QUICK_HEARTBEATS { quick_ns } else { quick_ns.max(IDLE_HEARTBEAT_NS) }
+    }
+
     fn has_listeners(&self) -> bool {
         self.targets.iter().any(|target| target.to.is_some())
     }
@@ -305,7 +320,7 @@ impl LiveSender {
         }
         match (self.waiting_ns, self.settings.linger) {
             (Some(since), Linger::Fixed(us)) => Some(since + i64::from(us) * 1000),
-            _ => Some(self.sent_ns + self.settings.heartbeat_ns),
+            _ => Some(self.sent_ns + self.heartbeat_ns()),
         }
     }
 

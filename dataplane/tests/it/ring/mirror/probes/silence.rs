@@ -48,6 +48,13 @@ fn ring_heartbeat_carries_the_last_sent_sequence() {
     let beats: Vec<Header> = quiet.0.iter().map(|(_, bytes)| Header::decode(bytes).unwrap()).collect();
     assert_eq!(beats.len(), 10);
     assert!(beats.iter().all(|beat| beat.kind == kind::HEARTBEAT && beat.sequence == ring.head()));
+    // Later they come more slowly, until the next record.
+    let mut count =
+        |ms: std::ops::Range<i64>| ms.map(|at| sender.poll_datagrams(at * MS, &mut quiet, 64)).sum::<usize>();
+    count(411..600);
+    assert_eq!(count(600..700), 20);
+    ring.produce(1, 1);
+    assert_eq!(count(700..710), 10);
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub const DEAD_NS: i64 = 5 * NANOS_PER_SECOND;
 pub const PUNCH_NS: i64 = 200 * NANOS_PER_MILLI;
 /// Interval of PUNCH while datagrams come, so that a NAT on the path keeps its entry. The same as in ringfire.
 pub const PUNCH_KEEPALIVE_NS: i64 = 5 * NANOS_PER_SECOND;
-/// After this time without a datagram the mirror sends PUNCH often again: a thousand heartbeats.
+/// After this time without a datagram the mirror sends PUNCH often again: at least 200 heartbeats.
 pub const UNHEARD_NS: i64 = NANOS_PER_SECOND;
 /// Longest payload of a frame other than DATA: an ACCEPT has 64 bytes, later kinds may have more.
 const SMALL_BYTES_MAX: u32 = 1024;

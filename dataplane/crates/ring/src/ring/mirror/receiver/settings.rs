@@ -45,7 +45,7 @@ pub struct MirrorSettings {
     pub datagrams_from: Vec<IpAddr>,
     /// Longest time from connect to a complete handshake.
     pub handshake_ns_max: i64,
-    /// Silence after which the source counts as silent, with datagrams (heartbeats come each millisecond).
+    /// Silence after which the source counts as silent, with datagrams (heartbeats come each 1 to 5 ms).
     pub silent_datagrams_ns: i64,
     /// The same with a TCP stream (heartbeats come each 200 ms).
     pub silent_stream_ns: i64,
