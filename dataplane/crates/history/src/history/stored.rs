@@ -140,6 +140,11 @@ impl StoredRecords {
         &self.reader
     }
 
+    /// As [`Reader::close_file`].
+    pub fn close_file(&mut self) {
+        self.reader.close_file();
+    }
+
     /// The keys that the streams of feeds have in a ring, oldest first.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         self.keys.iter().filter_map(|(_, key)| key.as_deref())

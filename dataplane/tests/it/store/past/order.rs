@@ -12,6 +12,8 @@ fn the_ring_gives_all_that_it_has_and_its_end_is_the_end() {
     let mut reader = site.open(&ring, Begin::Oldest, Save::OnRequest).expect("opens");
     assert_eq!((Ranges::read(&mut reader, 100).as_str(), reader.is_in_store()), ("1..100", true));
     assert_eq!((Ranges::read(&mut reader, 200).as_str(), reader.is_in_store()), ("101..200", false));
+    let mut files = std::fs::read_dir("/proc/self/fd").expect("listed").flatten().flat_map(|fd| fd.path().read_link());
+    assert_eq!(files.find(|file| file.starts_with(&site.store)), None, "retention can free each segment");
     drop(publisher);
     assert_eq!(Ranges::read(&mut reader, 0), "201..400");
 }

@@ -74,7 +74,9 @@ impl<H: Host> Reader<H> {
         self.notice_parts()?;
         if let Some(order) = &mut self.order {
             assert!(self.store.parts.len() == 1 && self.detours.is_empty(), "only one part has the order of the ring");
-            (order.may_miss, self.in_store) = (std::mem::take(&mut order.needs_store), false);
+            order.may_miss = std::mem::take(&mut order.needs_store);
+            self.in_store = false;
+            self.close_files();
         }
         Ok(Step::Again)
     }

@@ -211,6 +211,7 @@ impl<H: Host> Reader<H> {
             return self.await_ring(now_ns);
         }
         self.in_store = self.must_wait(now_ns)?;
+        self.close_files();
         Ok(if self.in_store { Step::Wait } else { Step::Again })
     }
 
@@ -247,6 +248,7 @@ impl<H: Host> Reader<H> {
 
     /// Checks the next part. One at a time, so that a reader of the ring pauses only for a moment.
     pub(super) fn check_part(&mut self, now_ns: i64) -> Result<Step, HistoryError> {
+        self.close_files();
         if !self.has_parts() {
             self.store.check_ns = now_ns + if self.in_store { PARTS_EVERY_NS } else { CHECK_EVERY_NS };
             if self.in_store {
@@ -269,6 +271,13 @@ impl<H: Host> Reader<H> {
         }
         let is_current = self.in_store || (self.check_store(now_ns)? && self.catch_up(index)?);
         if is_current { Ok(Step::Again) } else { self.join_store() }
+    }
+
+    /// A reader in the ring keeps no segment open, so that retention can free its space.
+    pub(super) fn close_files(&mut self) {
+        if !self.in_store {
+            self.store.parts.iter_mut().flat_map(|part| &mut part.records).for_each(|records| records.close_file());
+        }
     }
 
     /// Moves the place of a part over the records that came from the ring. False: the part must be read.
