@@ -8,8 +8,8 @@ use crate::appliance::exit::{Exit, Failure};
 use crate::config::capture::protocols::all_to_toml;
 use crate::config::capture::tables::folder_name;
 use crate::config::{Config, Finding, Store};
-use crate::disk::location::Location;
-use crate::store::handover::{Deliver, Destination, Label, PutFile, command_within};
+use crate::disk::location::{Location, LocationError};
+use crate::store::handover::{Deliver, Destination, Home, Label, ManifestCopy, Remote, RemoteError, command_within};
 use crate::sys::durable::{self, Durability};
 use crate::sys::file;
 use crate::sys::process::host;
@@ -27,14 +27,25 @@ pub(crate) const TABLES_OF_DAMAGE: Exit = Exit::Difference;
 ///
 /// # Errors
 /// The value of `upload` or of `tables` is wrong.
-pub(crate) fn destinations(config: &Config, whole: &Store, store: &Store) -> Result<Vec<Destination>, Failure> {
+pub(crate) fn destinations(
+    config: &Config,
+    whole: &Store,
+    store: &Store,
+    home: &Arc<Home>,
+) -> Result<Vec<Destination>, Failure> {
     let mut destinations = Vec::new();
-    if let Some(url) = &store.upload {
-        let place = Location::for_files(url);
-        let place = place.map_err(|error| Failure::usage(format!("store \"{}\": {error}", store.name)))?;
-        let place = Arc::new(place);
-        let manifest = store.upload_manifest.then(|| upload_manifest(place.clone(), store.path.clone()));
-        let (label, deliver) = (upload_label(&place), upload(place, store.path.clone()));
+    let open = |url: &str| {
+        Location::for_files(url).map_err(|error| Failure::usage(format!("store \"{}\": {error}", store.name)))
+    };
+    if let Some((url, top)) = store.upload.as_ref().zip(whole.upload.as_ref()) {
+        let own = open(url)?;
+        let label = upload_label(&own);
+        let place = if url == top { own } else { open(top)? };
+        let remote = Arc::new(Upload { place, store: whole.path.clone() });
+        let has_retention = whole.retain.0 > 0 || whole.free_min.0 > 0 || !whole.retain_age.0.is_zero();
+        let manifest =
+            store.upload_manifest.then(|| ManifestCopy::new(remote.clone(), home.clone(), &store.path, has_retention));
+        let deliver = upload(remote, home.clone(), store.path.clone());
         destinations.push(Destination { label, deliver, is_command: false, has_time_limit: true, manifest });
     }
     if let Some(label) = command_label(store) {
@@ -49,8 +60,7 @@ pub(crate) fn destinations(config: &Config, whole: &Store, store: &Store) -> Res
         });
     }
     if let Some(url) = &whole.tables {
-        let place = Location::for_files(url);
-        let place = place.map_err(|error| Failure::usage(format!("store \"{}\": {error}", store.name)))?;
+        let place = open(url)?;
         let (label, deliver) = (tables_label(config, whole, &place), tables(config, whole, url));
         destinations.push(Destination { label, deliver, is_command: true, has_time_limit: true, manifest: None });
     }
@@ -113,24 +123,55 @@ pub fn command_label(store: &Store) -> Option<Label> {
     Some(Label::new("on_seal", store.on_seal.first()?, &store.on_seal.join("\0")))
 }
 
-/// Refuses a destination in the store. A link or a mount can change after the start.
-fn check_outside(place: &Location, store: &Path) -> Result<(), String> {
-    let inside = place.directory().filter(|directory| is_within(directory, store));
-    inside.map_or(Ok(()), |directory| Err(format!("{} leads into the store itself", directory.display())))
+/// The destination that `upload` names, and the directory of its store.
+struct Upload {
+    place: Location,
+    store: PathBuf,
 }
 
-fn upload_manifest(place: Arc<Location>, store: PathBuf) -> PutFile {
-    Box::new(move |name, bytes| {
-        check_outside(&place, &store)?;
-        place.put(name, bytes).map_err(|error| error.to_string())
-    })
+impl Upload {
+    /// Refuses a key that leads into the store. A link or a mount can change after the start.
+    fn check_outside(&self, key: &str) -> Result<(), String> {
+        let path = self.place.directory().map(|directory| directory.join(key));
+        let inside = path.as_deref().and_then(Path::parent).filter(|directory| is_within(directory, &self.store));
+        inside.map_or(Ok(()), |directory| Err(format!("{} leads into the store itself", directory.display())))
+    }
 }
 
-fn upload(place: Arc<Location>, store: PathBuf) -> Deliver {
+fn remote_error(error: LocationError) -> RemoteError {
+    let text = error.to_string();
+    let is_denied = match error {
+        LocationError::Io { source, .. } => source.kind() == std::io::ErrorKind::PermissionDenied,
+        _ => text.contains("403 Forbidden"),
+    };
+    RemoteError { text, is_denied }
+}
+
+impl Remote for Upload {
+    fn get(&self, key: &str) -> Result<Option<Vec<u8>>, RemoteError> {
+        self.place.get(key).map_err(remote_error)
+    }
+
+    fn put(&self, key: &str, bytes: Vec<u8>, replace: bool) -> Result<(), RemoteError> {
+        self.check_outside(key).map_err(|text| RemoteError { text, is_denied: false })?;
+        self.place.create(key, bytes, &[], replace).map_err(remote_error)?;
+        self.place.sync_folders_of(std::iter::once(key.into())).map_err(remote_error)
+    }
+
+    fn list(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), RemoteError> {
+        self.place.list_folder(folder).map_err(remote_error)
+    }
+
+    fn name(&self, key: &str) -> String {
+        self.place.name(key).trim_end_matches('/').into()
+    }
+}
+
+fn upload(to: Arc<Upload>, home: Arc<Home>, part: PathBuf) -> Deliver {
     Box::new(move |segment, patience| {
-        check_outside(&place, &store)?;
-        let name = segment.file_name().unwrap_or_default().to_string_lossy();
-        let sent = place.send_file(&name, segment, &|| patience.is_over(), &|| patience.progress());
+        let key = home.prefix(&part) + &segment.file_name().unwrap_or_default().to_string_lossy();
+        to.check_outside(&key)?;
+        let sent = to.place.send_file(&key, segment, &|| patience.is_over(), &|| patience.progress());
         sent.map_err(|error| error.to_string())
     })
 }

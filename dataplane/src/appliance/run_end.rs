@@ -153,6 +153,9 @@ fn undelivered(status: &Value) -> Vec<String> {
                 lines.push(format!(
                     "{name} is still missing {waiting} from {first}{why}: they wait in the store for the next start"
                 ));
+            } else if let Some(error) = to["error"].as_str() {
+                lines
+                    .push(format!("{name} is still missing the manifest (last try: {error}): the next start sends it"));
             }
         }
     }

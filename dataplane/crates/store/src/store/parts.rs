@@ -33,6 +33,29 @@ pub fn path(store: &Path, number: usize) -> PathBuf {
     store.join(store_name(number))
 }
 
+/// The folder of a further store at the destination of an upload. The numbers begin with 2.
+pub(crate) fn other_store_name(number: u32) -> String {
+    format!("store-{number}")
+}
+
+/// The number in the name of such a folder.
+pub(crate) fn other_store(name: &str) -> Option<u32> {
+    name.rsplit_once('-')?.1.parse().ok().filter(|&number| number > 1 && other_store_name(number) == name)
+}
+
+/// The warning about such a folder.
+pub(crate) fn other_store_text(folder: impl std::fmt::Display) -> String {
+    format!("this result leaves out another store that has uploaded here: see `sluice {folder}`")
+}
+
+/// The warnings about the further stores in a directory.
+pub(crate) fn other_stores(store: &Path) -> Vec<String> {
+    let entries = fs::read_dir(store).into_iter().flatten().flatten();
+    let mut numbers = Vec::from_iter(entries.filter_map(|entry| other_store(entry.file_name().to_str()?)));
+    numbers.sort_unstable();
+    numbers.into_iter().map(|number| other_store_text(store.join(other_store_name(number)).display())).collect()
+}
+
 /// The damage of a part whose directory does not exist.
 #[doc(hidden)]
 pub fn missing_damage(part: &Path) -> Damage {
@@ -55,7 +78,7 @@ fn numbers(store: &Path) -> Result<Vec<usize>, StoreError> {
 }
 
 /// The number in the store's file; 0 without the file. `None` if the file is damaged.
-fn noted_count(store: &Path) -> Option<usize> {
+pub(crate) fn noted_count(store: &Path) -> Option<usize> {
     let path = store.join(COUNT_NAME);
     if !path.is_file() {
         return Some(0);

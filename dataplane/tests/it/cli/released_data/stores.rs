@@ -176,6 +176,38 @@ fn a_released_store_with_losses_gives_its_rows_and_names_each_loss() {
 }
 
 #[test]
+fn a_new_run_continues_a_released_upload_and_a_rollback_erases_nothing() {
+    let Some(released) = Released::copy(FOURTH) else { return };
+    // The release uploads these files of a closed store.
+    let plain = ["segments.manifest", "segments.spans"];
+    let upload = |name: &str| {
+        std::fs::copy(released.path("store-losses").join(name), released.path("up").join(name)).expect("copied");
+    };
+    std::fs::create_dir(released.path("up")).expect("a folder");
+    let old = released.names("store-losses", ".tri");
+    old.iter().map(String::as_str).chain(plain).for_each(upload);
+    let channels = || {
+        let report: Value =
+            serde_json::from_str(&released.output(&["store", "coverage", "up", "--json"])).expect("JSON");
+        report["channels"].as_array().expect("a list").clone()
+    };
+    let before = channels();
+    assert!(before[0].to_string().contains("the disk was full"));
+    // Only the upload has the old facts now.
+    old.iter().for_each(|name| std::fs::remove_file(released.path("store-losses").join(name)).expect("there"));
+    std::fs::remove_file(released.path("store-losses/segments.spans")).expect("there");
+    released.capture_into("store-losses", "upload = \"up\"\nupload_manifest = true");
+    let continued = channels();
+    assert_eq!(released.names("up", ".tri").len(), old.len() + 1);
+    assert!(continued.len() == before.len() + 1 && continued.contains(&before[0]), "{continued:?}");
+    // After a rollback, the release replaces its two files by the local ones.
+    plain.into_iter().for_each(upload);
+    assert_eq!(channels(), continued);
+    std::fs::remove_file(released.path("up").join(&old[0])).expect("there");
+    assert!(json!(channels()).to_string().contains("segment 1 is missing"));
+}
+
+#[test]
 fn released_header_records_give_the_same_udp_payloads() {
     let Some(released) = Released::copy(FOURTH) else { return };
     released.output(&["store", "export", "store-headers", "--out", "exported.pcap"]);

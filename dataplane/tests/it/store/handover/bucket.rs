@@ -160,3 +160,15 @@ fn a_bucket_that_cannot_work_is_refused_with_the_reason() {
         }
     }
 }
+
+#[test]
+fn a_key_that_may_only_write_delivers_the_segments_and_replaces_no_manifest() {
+    let folder = folder(&format!("{UPLOAD}\nupload_manifest = true"));
+    let (url, parts) = server(|request| match request.starts_with("GET") {
+        true => Answer::Error(403, "AccessDenied"),
+        false => Answer::Normal,
+    });
+    let told = ended(client(folder.path(), RUN, &url), 3).1;
+    assert!(told.contains("is still missing the manifest") && told.contains("rights to read and to list"), "{told}");
+    assert!(objects(&parts) == segments(&folder.path().join("store")));
+}

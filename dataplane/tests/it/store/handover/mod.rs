@@ -2,6 +2,7 @@
 
 #[cfg(feature = "object-store")]
 mod bucket;
+mod days;
 mod manifest;
 
 use std::collections::BTreeMap;

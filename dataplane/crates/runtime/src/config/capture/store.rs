@@ -72,7 +72,7 @@ pub struct Store {
     /// Copy each sealed segment there: a directory, or `s3://BUCKET/PREFIX`, `gs://…`, `az://…`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upload: Option<String>,
-    /// Also copy the manifest and the spans to `upload`. Readers of the copy then notice a missing end.
+    /// Make the copy at `upload` a complete store, with the facts of each day. sluice must be able to read and list it.
     #[serde(default)]
     pub upload_manifest: bool,
     /// Run this command for each sealed segment: the program and its arguments. The segment's path comes last.

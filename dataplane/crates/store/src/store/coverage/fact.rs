@@ -73,6 +73,21 @@ impl<'a> Fact<'a> {
         matches!(self.kind, Kind::Lost | Kind::Vanished)
     }
 
+    /// Whether a later state of it can have a later end.
+    pub(super) fn can_grow(&self) -> bool {
+        matches!(self.kind, Kind::Watched | Kind::Silent)
+    }
+
+    /// Equal for all copies and states of one fact.
+    pub(super) fn identity(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        match self.can_grow() {
+            true => Fact::new(self.kind, &self.key, (0, 0), (self.times.0, 0)).encode(&mut bytes),
+            false => self.encode(&mut bytes),
+        }
+        bytes
+    }
+
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let key = &self.key[..self.key.floor_char_boundary(u16::MAX.into())];
         out.extend([self.kind as u8, self.reason]);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use super::excerpt::Excerpt;
 use super::fact::{Fact, Kind};
 use super::manifest::{Edge, Found, Manifest};
 use super::segment::{self, Content, tag_of};
@@ -60,6 +61,10 @@ pub(crate) struct Part {
     pub(super) files: BTreeMap<Name, SegmentFile>,
     /// Retention has taken the segments below this number.
     pub(super) floor: u64,
+    /// It has only some time of an archive.
+    pub(super) excerpt: Option<Excerpt>,
+    /// The spans of an archive. Its `files` are then only a listing.
+    pub(super) fetched_spans: Option<Vec<u8>>,
 }
 
 pub(super) fn name_of(path: &Path) -> Option<Name> {
@@ -102,7 +107,15 @@ impl Part {
                 SegmentFile { path, number: Some(number), sealed: true, bytes: 0, disk_bytes: 0, modified_ns: 0 };
             files.entry(name).or_insert(file);
         }
-        let mut part = Part { path: path.into(), is_live, found, files, floor: 0 };
+        let mut part = Part {
+            path: path.into(),
+            is_live,
+            found,
+            files,
+            floor: 0,
+            excerpt: Excerpt::read(path),
+            fetched_spans: None,
+        };
         let is_foreign = |manifest: &Manifest| {
             let has_other_spans = spans::id_in(path).is_some_and(|id| id != manifest.id);
             !part.files.contains_key(&manifest.newest.name()) && (has_other_spans || part.contradicts(manifest))
@@ -113,8 +126,18 @@ impl Part {
         let pruned = part.found.whole().map_or(0, |manifest| manifest.pruned.number);
         let oldest = part.files.keys().next().map(|name| name.0).filter(|&number| number != u64::MAX);
         part.floor = oldest.unwrap_or_else(|| pruned.max(part.delivered()).saturating_add(1));
+        let is_uploaded = |manifest: &Manifest| part.excerpt.is_some() || (!is_live && manifest.archive.is_some());
+        if part.found.whole().is_some_and(is_uploaded) {
+            // No retention works on an upload, so its oldest segments must be there too.
+            part.floor = part.floor.min(pruned.saturating_add(1));
+        }
         part.widen_losses();
         part
+    }
+
+    /// Whether a restore has left out the segments with these numbers, because they are of other times.
+    pub(crate) fn leaves_out(&self, numbers: (u64, u64)) -> bool {
+        self.excerpt.as_ref().is_some_and(|excerpt| excerpt.leaves_out(numbers))
     }
 
     /// A writer drops records only when all its blocks wait for the disk. If it was killed then, these blocks are lost too.
@@ -182,10 +205,13 @@ impl Part {
 
     /// The spans, unless they are of another store.
     pub(super) fn spans(&self) -> Option<Spans> {
-        Spans::open(&self.path).ok().filter(|spans| match self.found.whole() {
-            Some(manifest) => manifest.id == spans.heads.id,
-            None => self.owns(spans).unwrap_or(self.files.is_empty()),
-        })
+        if let Some(bytes) = &self.fetched_spans {
+            return Spans::of_bytes(bytes.clone()).ok();
+        }
+        match self.found.whole() {
+            Some(manifest) => Spans::of(&self.path, manifest).ok(),
+            None => Spans::open(&self.path).ok().filter(|spans| self.owns(spans).unwrap_or(self.files.is_empty())),
+        }
     }
 
     /// Gives the facts in the order of the store. A segment that the spans do not describe is read if `is_needed` accepts its number.
@@ -206,13 +232,14 @@ impl Part {
         let names: BTreeSet<&Name> = entries.keys().chain(self.files.keys()).collect();
         for name in names.into_iter().filter(|name| name.0 >= self.floor) {
             let (file, mut is_described) = (self.files.get(name), false);
-            let present = Source::Segment { number: name.0, is_sealed: file.is_some_and(|file| file.sealed) };
+            let present = Source::Segment { number: name.0, is_sealed: file.is_none_or(|file| file.sealed) };
             for head in entries.get(name).into_iter().flatten() {
                 let source = match file {
                     _ if !head.subject.is_segment() => Source::Writer { arrival_next: head.subject.edge.arrival_next },
                     _ if is_described || Some(*name) > newest => continue,
                     Some(file) if !file.sealed => continue,
                     Some(file) if is_unchanged(file, head) => present,
+                    None if self.leaves_out((name.0, name.0)) => present,
                     _ => Source::Gone,
                 };
                 let facts = spans.as_ref().and_then(|spans| spans.facts(head, &mut bytes));
@@ -241,6 +268,9 @@ impl Part {
     /// `None` for a file that a writer has only begun, or has deleted meanwhile.
     pub(super) fn read(&self, name: Name, listed: &SegmentFile) -> Result<Option<Content>, StoreError> {
         let path = &listed.path;
+        if self.fetched_spans.is_some() {
+            return Err(StoreError::Unsupported(format!("{} has another size than at its seal", path.display())));
+        }
         let file = match open(path).or_else(|error| open(&path.with_extension("")).map_err(|_| error)) {
             Err(error) if error.is_not_found() && self.is_live && listed.bytes > 0 => return Ok(None),
             file => file?,

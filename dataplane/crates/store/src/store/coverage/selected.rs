@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::excerpt::{ALWAYS, Excerpt};
 use super::fact::around;
 use super::overview::{complete_from, pruned_text, silences};
 use super::report::{Cause, Span};
@@ -24,10 +25,16 @@ pub struct Warnings {
     pub losses: Vec<Span>,
 }
 
-/// The damage of a start in a time that only some parts still have. `i64::MIN` is no start.
+/// The damage of a start in a time that only some parts still have, or that was not restored. `i64::MIN` is no start.
 pub fn pruned_start(store: &Path, start_ns: i64) -> Option<Damage> {
-    let what = (start_ns != i64::MIN).then(|| pruned_after(store, start_ns))??;
-    Some(whole_file(store, 0, what))
+    let pruned = (start_ns != i64::MIN).then(|| pruned_after(store, start_ns))?;
+    pruned.map(|what| whole_file(store, 0, what)).or_else(|| not_restored(store, (start_ns, start_ns)))
+}
+
+/// The damage of a selected time that a restored copy does not have.
+pub(crate) fn not_restored(store: &Path, times: (i64, i64)) -> Option<Damage> {
+    let absent = Excerpt::read(store)?.absent(times).pop()?;
+    Some(whole_file(store, 0, format!("{}: `sluice store restore` fetches the rest", absent.detail)))
 }
 
 /// The warnings about a time, with the losses that `is_selected` accepts. With a stream's key, they name no other channel.
@@ -39,7 +46,8 @@ pub fn warnings(
 ) -> Warnings {
     let Warnings { lines, losses } = losses_among(store, times, stream, is_selected);
     let pruned = (times.0 == i64::MIN).then(|| pruned_after(store, times.0)).flatten();
-    Warnings { lines: pruned.into_iter().chain(lines).chain(silences(store, times, stream)).collect(), losses }
+    let lines = pruned.into_iter().chain(lines).chain(silences(store, times, stream));
+    Warnings { lines: lines.chain(crate::store::parts::other_stores(store)).collect(), losses }
 }
 
 /// As [`warnings`], without retention and silent channels.
@@ -49,7 +57,9 @@ pub(crate) fn losses_among(
     stream: Option<&str>,
     is_selected: impl Fn(&Span) -> bool,
 ) -> Warnings {
-    let mut lines = Vec::new();
+    let is_open = times.0 == i64::MIN || times.1 == i64::MAX;
+    let excerpt = Excerpt::read(store).filter(|excerpt| is_open && excerpt.times != [ALWAYS]);
+    let mut lines = Vec::from_iter(excerpt.map(|excerpt| excerpt.text()));
     let mut losses = match super::losses(store, times, stream) {
         Ok(losses) => losses,
         // A reader can wait for its store.

@@ -19,6 +19,8 @@ const RETRY_NS: i64 = NANOS_PER_SECOND;
 const RETRY_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
 /// How often the directory is read, because users copy and delete segments.
 const SCAN_NS: i64 = 60 * NANOS_PER_SECOND;
+/// The first scan of an upload with facts, and the next one after their failure.
+const FACTS_SCAN_NS: i64 = 3 * NANOS_PER_SECOND;
 /// Time for the remaining segments at a stop. The service manager allows 90 s for everything.
 const STOP_NS: i64 = 30 * NANOS_PER_SECOND;
 /// Failures in a row that end [`Stop::WhenDone`].
@@ -86,6 +88,8 @@ struct Lane {
     /// The start of the present try, and [`State::added`] at that time.
     running: Option<(i64, u64)>,
     error: Option<String>,
+    /// Why the last upload of the facts failed.
+    facts_error: Option<String>,
     retry_at: i64,
     retry_ns: i64,
     /// Failures in a row since the stop began.
@@ -197,10 +201,11 @@ impl Backlog {
             todo_bytes: 0,
             running: None,
             error: None,
+            facts_error: None,
             retry_at: 0,
             retry_ns: RETRY_NS,
             failures: 0,
-            scan_at: clock::monotonic_ns() + SCAN_NS,
+            scan_at: clock::monotonic_ns() + if destination.manifest.is_some() { FACTS_SCAN_NS } else { SCAN_NS },
             delivered: 0,
             failed: 0,
             missed: 0,
@@ -297,6 +302,21 @@ impl Backlog {
                 Outcome::Failed(error) => self.failed(state, index, name, error),
                 Outcome::Gone => self.forget(state, name, self.settings.is_watched),
             }
+        });
+    }
+
+    /// Takes the state of an upload's facts. Logs the first failure of a row.
+    pub(super) fn tried_facts(&self, index: usize, error: Option<String>) {
+        self.change(|state| {
+            let lane = &mut state.lanes[index];
+            if let (Some(error), None) = (&error, &lane.facts_error) {
+                crate::log::error!(
+                    store = self.store,
+                    "the manifest is not uploaded, so the copy's end is not proved: {error}"
+                );
+                lane.scan_at = lane.scan_at.min(clock::monotonic_ns() + FACTS_SCAN_NS);
+            }
+            lane.facts_error = error;
         });
     }
 
@@ -415,7 +435,7 @@ impl Backlog {
                 blocks_retention: state.blocked.is_some() && oldest.is_some() && lane.todo.first() == oldest,
                 running_ns: lane.running.map(|(since, _)| now - since),
                 is_overtaken: lane.is_command && lane.running.is_some_and(|(_, added)| state.added >= added + 2),
-                error: lane.error().cloned(),
+                error: lane.error().or(lane.facts_error.as_ref()).cloned(),
                 delivered: lane.delivered,
                 failed: lane.failed,
                 missed: lane.missed,

@@ -5,8 +5,10 @@
 
 mod backlog;
 mod command;
+mod home;
 mod journal;
 mod manifest;
+mod remote;
 #[cfg(test)]
 mod tests;
 
@@ -21,14 +23,18 @@ use self::backlog::{Next, Outcome};
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use self::command::command_within;
+#[doc(hidden)]
+pub use self::home::Home;
 use self::journal::Journal;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use self::journal::has_worked;
 pub(crate) use self::journal::retire;
-use self::manifest::ManifestCopy;
 #[doc(hidden)]
-pub use self::manifest::PutFile;
+pub use self::manifest::ManifestCopy;
+use self::manifest::Try;
+#[doc(hidden)]
+pub use self::remote::{Remote, RemoteError};
 use crate::store::StoreError;
 use crate::store::retention::Removed;
 use crate::store::retention::delivered::LIST_NAME;
@@ -110,7 +116,7 @@ pub struct Destination {
     pub has_time_limit: bool,
     /// Set if it also gets the manifest and the spans.
     #[doc(hidden)]
-    pub manifest: Option<PutFile>,
+    pub manifest: Option<ManifestCopy>,
 }
 
 impl Destination {
@@ -177,7 +183,7 @@ impl Handover {
         let mut handover = Handover { backlog, threads: Vec::new(), on_drop: Stop::Now };
         for (index, Destination { label, deliver, manifest, .. }) in destinations.into_iter().enumerate() {
             let (backlog, patience) = (handover.backlog.clone(), handover.backlog.patience(index));
-            let (manifest, journal) = (manifest.map(ManifestCopy::new), journal.clone());
+            let journal = journal.clone();
             let mut courier = Courier { index, label, deliver, manifest, backlog, journal, _lock: lock.clone() };
             let thread = std::thread::Builder::new()
                 .name("store-handover".into())
@@ -269,15 +275,14 @@ impl Courier {
                 Next::Segment(name) => {
                     let outcome = self.hand_over(&name);
                     self.backlog.tried(self.index, &name, outcome);
-                    // During a backlog the scans send it, so that the spans do not travel with each segment.
-                    if self.backlog.status()[self.index].waiting == 0 {
-                        self.send_manifest();
-                    }
                 }
                 Next::Scan => {
                     self.backlog.scan();
                     self.journal().repair();
-                    self.send_manifest();
+                    // A stop begins with a scan, so the last state is sent too. A waiting segment takes the facts along.
+                    if self.backlog.status()[self.index].waiting == 0 {
+                        _ = self.send(None);
+                    }
                 }
                 Next::End { waiting: 0 } => return,
                 Next::End { waiting } => {
@@ -293,15 +298,22 @@ impl Courier {
         self.journal.lock().expect("no thread panics while it holds this lock")
     }
 
-    /// Updates the destination's manifest, unless its segments fail. A stop begins with a scan, so the last state is sent too.
-    fn send_manifest(&mut self) {
-        if self.manifest.is_none() || self.backlog.status()[self.index].error.is_some() {
-            return;
+    /// Sends a segment with its facts, or only the facts.
+    fn send(&mut self, segment: Option<&str>) -> Result<(), String> {
+        let Courier { index, deliver, manifest, backlog, journal, .. } = self;
+        let patience = backlog.patience(*index);
+        let mut send = |name: &str| deliver(&backlog.directory.join(name), &patience);
+        let Some(manifest) = manifest else { return segment.map_or(Ok(()), send) };
+        let delivered =
+            || journal.lock().expect("no thread panics while it holds this lock").entries()[*index].done.clone();
+        let mut means = Try { send: &mut send, delivered: &delivered, is_over: &|| patience.is_over() };
+        let mut result = Ok(());
+        match segment {
+            Some(name) => result = manifest.deliver(name, backlog.status()[*index].waiting <= 1, &mut means),
+            None => manifest.update(&mut means),
         }
-        let done = self.journal().entries()[self.index].done.clone();
-        if let Some(manifest) = &mut self.manifest {
-            manifest.update(&self.backlog.store, &self.backlog.directory, |name| done.contains(name));
-        }
+        backlog.tried_facts(*index, manifest.error.clone());
+        result
     }
 
     fn hand_over(&mut self, name: &str) -> Outcome {
@@ -310,7 +322,7 @@ impl Courier {
             return Outcome::Gone;
         }
         let patience = self.backlog.patience(self.index);
-        if let Err(error) = (self.deliver)(&path, &patience) {
+        if let Err(error) = self.send(Some(name)) {
             return Outcome::Failed(error);
         }
         self.journal().note(self.index, name);

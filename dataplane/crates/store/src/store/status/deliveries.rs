@@ -96,8 +96,12 @@ impl StoreView {
         for of in handover.destinations() {
             let sign = |reason: HealthReason, why: &str| {
                 let (waiting, oldest) = (counted(of.waiting, "segment"), lasting(seconds(of.oldest_ns)));
-                let what =
-                    format!("store \"{store}\": {} is missing {waiting}, the oldest for {oldest}: {why}", of.label);
+                let missing = if of.waiting == 0 {
+                    "the newest manifest".into()
+                } else {
+                    format!("{waiting}, the oldest for {oldest}")
+                };
+                let what = format!("store \"{store}\": {} is missing {missing}: {why}", of.label);
                 let sign = Sign::new(reason, SignRule::Holds, format!("{store} {}", of.label.kind), what);
                 sign.after(reason.after_ns().min(late_ns))
             };

@@ -18,9 +18,9 @@ use crate::sys::file::{self, SmallFileError};
 use crate::wire::framing::segment::SessionKey;
 
 /// The name of the file in the store's own directory.
-const FILE_NAME: &str = "streams.channels";
+pub(in crate::store) const FILE_NAME: &str = "streams.channels";
 /// 512 bytes for each number that a key can have.
-const FILE_BYTES_MAX: u64 = 512 << 16;
+pub(in crate::store) const FILE_BYTES_MAX: u64 = 512 << 16;
 /// The most messages that are compared with one stream. Each costs one read.
 const COMPARED_MAX: usize = 16;
 /// The least equal messages that prove a copy. Different channels can begin their day with the same few messages.

@@ -1,0 +1,120 @@
+//! An upload with `upload_manifest` keeps the proof of each day, whatever happens to the local store.
+
+use std::os::unix::fs::MetadataExt;
+
+use super::*;
+
+/// A host that stores days of March 2024, one in each run.
+struct Site(tempfile::TempDir);
+
+impl Site {
+    fn new() -> Site {
+        let site = Site(tempfile::tempdir().expect("a folder"));
+        configure(site.0.path(), "upload = \"up\"\nupload_manifest = true");
+        site
+    }
+
+    fn path(&self, name: &str) -> std::path::PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// Both outputs of a command.
+    #[track_caller]
+    fn sluice(&self, line: &str, code: i32) -> String {
+        let (output, told) = ended(command_in(self.0.path(), &Vec::from_iter(line.split(' '))), code);
+        output + &told
+    }
+
+    fn generate(&self, day: u32) {
+        let flags = format!("--session {day} --start 2024-03-{day}T14:00:00Z --out a.pcapng");
+        self.sluice(&format!("feed generate --protocol deep --messages 200 {flags}"), 0);
+    }
+
+    #[track_caller]
+    fn trade(&self, day: u32) -> String {
+        self.generate(day);
+        self.sluice("run run.toml", 0)
+    }
+
+    #[track_caller]
+    fn verdict(&self, store: &str, day: u32, code: i32) -> String {
+        self.sluice(&format!("store coverage {store} --check --time 2024-03-{day}"), code)
+    }
+
+    fn copy_files(&self, from: &str, to: &str) {
+        fs::create_dir_all(self.path(to)).expect("a folder");
+        for entry in fs::read_dir(self.path(from)).expect("a folder").flatten() {
+            fs::copy(entry.path(), self.path(to).join(entry.file_name())).expect("copied");
+        }
+    }
+}
+
+#[test]
+fn only_damage_changes_an_archived_day() {
+    let site = Site::new();
+    site.trade(11);
+    let before = site.verdict("up", 11, 0);
+    let object = site.path("up/days/2024-03-11.spans");
+    let written = || fs::metadata(&object).map(|file| (file.ino(), file.mtime_nsec())).expect("there");
+    let first_written = written();
+    site.trade(12);
+    // As retention does it. The repair takes the segment's facts out of the local spans.
+    let oldest = segments(&site.path("store")).into_keys().next().expect("a segment");
+    fs::remove_file(site.path("store").join(&oldest)).expect("there");
+    fs::remove_file(site.path("store/segments.spans")).expect("there");
+    site.sluice("store repair store", 0);
+    site.trade(13);
+    assert_eq!(site.verdict("up", 11, 0), before);
+    assert_eq!(written(), first_written, "an old day does not travel again");
+
+    let bytes = fs::read(&object).expect("there");
+    fs::write(&object, &bytes[..bytes.len() - 1]).expect("writable");
+    assert!(site.verdict("up", 11, 1).contains("days/2024-03-11.spans"));
+    site.verdict("up", 13, 0);
+    fs::write(&object, bytes).expect("writable");
+    fs::remove_file(site.path("up").join(oldest)).expect("there");
+    assert!(site.sluice("store coverage up --check", 1).contains("segment 1 is missing"));
+    site.sluice("store query up", 3);
+    site.verdict("up", 12, 0);
+}
+
+#[test]
+fn a_new_disk_and_a_disk_from_a_backup_get_folders_of_their_own() {
+    let site = Site::new();
+    site.trade(11);
+    site.copy_files("store", "backup");
+    site.trade(12);
+    let first = || (segments(&site.path("up")), fs::read(site.path("up/segments.manifest")).expect("there"));
+    let before = first();
+
+    fs::remove_dir_all(site.path("store")).expect("there");
+    assert!(site.trade(13).contains("is uploaded to up/store-2"));
+    site.trade(14);
+    assert!(segments(&site.path("up/store-2")) == segments(&site.path("store")));
+
+    fs::remove_dir_all(site.path("store")).expect("there");
+    site.copy_files("backup", "store");
+    site.trade(15);
+    assert!(segments(&site.path("up/store-3")) == segments(&site.path("store")));
+
+    assert!(first() == before);
+    assert!(site.verdict("up", 12, 0).contains("`sluice up/store-2`"));
+    site.verdict("up/store-2", 13, 0);
+    site.verdict("up/store-3", 11, 0);
+}
+
+#[test]
+fn an_upload_without_its_last_part_is_incomplete() {
+    let site = Site::new();
+    for (part, day) in [(0, 11), (1, 12)] {
+        site.generate(day);
+        site.sluice(&format!("feed arbitrate a.pcapng --out {day}"), 0);
+        site.copy_files(&day.to_string(), &format!("store/part-{part}"));
+    }
+    fs::write(site.path("store/parts"), "2\n").expect("writable");
+    site.trade(13);
+    site.sluice("store coverage up --check", 0);
+    assert_eq!(fs::read(site.path("up/streams.channels")).ok(), fs::read(site.path("store/streams.channels")).ok());
+    fs::remove_dir_all(site.path("up/part-1")).expect("there");
+    assert!(site.sluice("store coverage up --check", 1).contains("this part of the store is missing"));
+}
