@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::book::BookAnswer;
 use super::cells::{Fields, Rows};
-use super::columns::Table;
+use super::columns::{BOOK, Table};
 use super::filter::Filter;
 use super::layout::Layout;
 use super::schemas::Schemas;
@@ -49,9 +50,8 @@ const STEP_RECORDS: u64 = 1 << 20;
 /// ```
 pub struct TableAnswer {
     answer: Answer,
-    filter: Filter,
+    content: Content,
     layout: Arc<Layout>,
-    table: usize,
     rows: Rows,
     rows_left: u64,
     records: u64,
@@ -60,8 +60,25 @@ pub struct TableAnswer {
     is_at_end: bool,
 }
 
+enum Content {
+    /// With the index of their table in the layout.
+    Messages(Box<Filter>, usize),
+    /// It reads the store itself, because it needs the messages before the selection.
+    Book(Box<BookAnswer>),
+}
+
+impl Content {
+    fn table<'a>(&'a self, layout: &'a Layout) -> &'a Table {
+        match self {
+            Content::Messages(_, table) => &layout.tables[*table],
+            Content::Book(book) => &book.table,
+        }
+    }
+}
+
 impl TableAnswer {
     /// Opens the table with this name. If `symbols` is not empty, it has only the messages that name one of them.
+    /// The table `book` has the best bid and offer of ITCH, IEX DEEP and CME.
     ///
     /// # Errors
     /// Those of [`Answer::open`]. [`StoreError::Unsupported`] if there is no such table, or if it has no symbols.
@@ -72,17 +89,42 @@ impl TableAnswer {
         table: &str,
         symbols: &[String],
     ) -> Result<TableAnswer, StoreError> {
+        TableAnswer::open_with_levels(store, selection, schemas, table, symbols, None)
+    }
+
+    /// As [`TableAnswer::open`], with the number of price levels for the table `book`.
+    #[doc(hidden)]
+    pub fn open_with_levels(
+        store: &Path,
+        selection: &Selection,
+        schemas: &Schemas,
+        table: &str,
+        symbols: &[String],
+        levels: Option<usize>,
+    ) -> Result<TableAnswer, StoreError> {
         let mut selection = selection.clone();
         selection.unplaced |= table == "unplaced";
         let answer = Answer::open(store, &selection)?;
-        let filter = Filter::new((store, &selection, &answer), schemas, Some(table), symbols)?;
-        let (layout, table) = (filter.layout().clone(), filter.table().expect("a table is named"));
-        let rows = Rows::new(&layout.tables[table]);
+        let of_book = table.eq_ignore_ascii_case(BOOK).then(|| Arc::new(Layout::of_streams(schemas, answer.streams())));
+        let (layout, content) = match of_book.filter(|layout| layout.find(table).is_err()) {
+            Some(layout) => {
+                let book = BookAnswer::open(store, &selection, &answer, layout.clone(), symbols, levels.unwrap_or(1))?;
+                (layout, Content::Book(Box::new(book)))
+            }
+            None if levels.is_some() => {
+                return Err(StoreError::Unsupported("only sluice's own table book has levels: leave them out".into()));
+            }
+            None => {
+                let filter = Filter::new((store, &selection, &answer), schemas, Some(table), symbols)?;
+                let table = filter.table().expect("a table is named");
+                (filter.layout().clone(), Content::Messages(Box::new(filter), table))
+            }
+        };
+        let rows = Rows::new(content.table(&layout));
         Ok(TableAnswer {
             answer,
-            filter,
+            content,
             layout,
-            table,
             rows,
             rows_left: u64::MAX,
             records: 0,
@@ -100,8 +142,20 @@ impl TableAnswer {
         if let Some(damage) = self.damage.take() {
             return Ok(Some(Err(damage)));
         }
+        let filter = match &mut self.content {
+            Content::Messages(filter, _) => filter,
+            Content::Book(book) if book.is_at_end() || self.rows_left == 0 => {
+                return Ok(book.doubt().map(|doubt| Err(Box::new(doubt))));
+            }
+            Content::Book(book) => {
+                self.records += book.read(&mut self.rows, self.rows_left, STEP_RECORDS)?;
+                self.rows_left -= self.rows.len() as u64;
+                self.damage = book.take_damage().map(Box::new);
+                return Ok(Some(Ok(self.rows.len())));
+            }
+        };
         if self.is_at_end || self.rows_left == 0 {
-            return Ok(self.filter.doubt().map(|doubt| Err(Box::new(doubt))));
+            return Ok(filter.doubt().map(|doubt| Err(Box::new(doubt))));
         }
         let (mut checked, last) = (0, self.records + STEP_RECORDS);
         while self.records < last && self.rows_left > 0 {
@@ -117,7 +171,7 @@ impl TableAnswer {
                 }
             };
             self.records += 1;
-            self.filter.select(
+            filter.select(
                 &found,
                 #[inline(always)]
                 |stream, part, layout| {
@@ -155,7 +209,10 @@ impl TableAnswer {
     /// The messages so far that have no table, or whose schema may be the wrong one. `of_older`: also older ones than their schema.
     #[doc(hidden)]
     pub fn schema_warnings(&self, of_older: bool) -> Vec<String> {
-        self.filter.warnings(of_older)
+        match &self.content {
+            Content::Messages(filter, _) => filter.warnings(of_older),
+            Content::Book(book) => book.warnings(of_older),
+        }
     }
 
     /// The names of all tables of the store.
@@ -164,7 +221,7 @@ impl TableAnswer {
     }
 
     pub(super) fn table(&self) -> &Table {
-        &self.layout.tables[self.table]
+        self.content.table(&self.layout)
     }
 }
 
@@ -193,6 +250,12 @@ impl TableAnswer {
     #[doc(hidden)]
     pub fn limit(&mut self, rows: Option<u64>) {
         self.rows_left = rows.unwrap_or(u64::MAX);
+    }
+
+    /// Whether it has earlier records to read. So it can have rows although the selection has no record.
+    #[doc(hidden)]
+    pub fn reads_earlier_records(&self) -> bool {
+        matches!(&self.content, Content::Book(book) if !book.is_at_end())
     }
 
     /// The records that it has read.

@@ -137,6 +137,9 @@ pub struct Table {
 /// In SQL, the rows of all boxes have the name of their table, and this.
 pub(super) const ALL: &str = "_boxes";
 
+/// The table of price levels, unless a schema has a message of this name.
+pub(super) const BOOK: &str = "book";
+
 /// The column of a file with the hash of each message.
 pub(super) const CONTENT: &str = "_content";
 

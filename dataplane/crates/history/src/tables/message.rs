@@ -123,7 +123,7 @@ impl<'a> Message<'a> {
 
     /// Calls `visit` with the bytes of each block. Returns the end of the message; `None` if a length is wrong, or `visit` says no.
     #[inline(always)]
-    fn walk(&self, mut visit: impl FnMut(&Block, &'a [u8]) -> bool) -> Option<usize> {
+    pub fn walk(&self, mut visit: impl FnMut(&Block, &'a [u8]) -> bool) -> Option<usize> {
         let block = &self.template.block;
         visit(block, self.bytes.get(..self.block_length)?).then_some(())?;
         if block.tail.is_empty() {
@@ -247,7 +247,7 @@ fn is_within_limits(block: &Block, bytes: &[u8]) -> bool {
 
 /// Text ends at its first zero (SBE 1.0, "String"). Fixed layouts fill it with spaces instead.
 #[inline(always)]
-fn unpadded(text: &[u8]) -> &[u8] {
+pub(super) fn unpadded(text: &[u8]) -> &[u8] {
     let mut text = &text[..text.iter().position(|byte| *byte == 0).unwrap_or(text.len())];
     while let [before @ .., b' '] = text {
         text = before;

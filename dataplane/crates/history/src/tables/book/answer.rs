@@ -1,0 +1,239 @@
+//! Reads the sessions of a selection one after the other. So only one session's orders are in memory.
+
+use std::collections::{HashSet, VecDeque};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use super::ahead::{Item, ReadAhead};
+use super::definitions::Definitions;
+use super::levels::Books;
+use super::replay::Replay;
+use super::rows::{self, LEVELS_MAX, Output};
+use super::sessions::{self, Run, Session};
+use super::venue::{VENUES, Venue, is_cme};
+use crate::store::coverage::Span;
+use crate::store::scan::Damage;
+use crate::store::{Answer, Selection, StoreError, StreamInfo};
+use crate::tables::cells::Rows;
+use crate::tables::columns::Table;
+use crate::tables::filter::SYMBOLS_MAX;
+use crate::tables::layout::Layout;
+use crate::tables::message::Unread;
+use crate::tables::stream::{Stream, name_and_run};
+use crate::tables::streams::{Lookup, Streams};
+use crate::tables::tally::Tally;
+use crate::units::counted;
+
+/// The session that is being read.
+struct Current {
+    replay: Replay,
+    stream: Stream,
+    later_runs: std::vec::IntoIter<Run>,
+    run: Option<ReadAhead>,
+}
+
+pub(crate) struct BookAnswer {
+    pub table: Table,
+    store: PathBuf,
+    /// Selects one run at a time.
+    reader: Arc<Mutex<Answer>>,
+    infos: Vec<StreamInfo>,
+    streams: Streams,
+    losses: Vec<Span>,
+    sessions: VecDeque<Session>,
+    current: Option<Current>,
+    books: Books,
+    /// They are read at the first step, and only for CME.
+    definitions: Arc<Definitions>,
+    needs_definitions: bool,
+    /// The instruments without a symbol.
+    undefined: u64,
+    /// The key of a selected stream that has no book.
+    left_out: Option<String>,
+    tally: Tally,
+    /// Damage that is not yet returned, and the texts of all damage. Several streams can meet the same.
+    damage: VecDeque<Damage>,
+    noted: HashSet<String>,
+}
+
+impl BookAnswer {
+    /// `asked` has this `selection` of `store`.
+    pub fn open(
+        store: &Path,
+        selection: &Selection,
+        asked: &Answer,
+        layout: Arc<Layout>,
+        symbols: &[String],
+        levels: usize,
+    ) -> Result<BookAnswer, StoreError> {
+        let refusal = |what: String| Err(StoreError::Unsupported(what));
+        if !(1..=LEVELS_MAX).contains(&levels) {
+            return refusal(format!("the table book has 1 to {LEVELS_MAX} levels"));
+        }
+        if symbols.len() > SYMBOLS_MAX {
+            return refusal(format!("give at most {SYMBOLS_MAX} symbols"));
+        }
+        if selection.arrival.is_some() || selection.unplaced {
+            return refusal("select the rows of the table book by time or by sequence".into());
+        }
+        let reader = Answer::open(store, &Selection::default())?;
+        let only = asked.stream().map(|stream| asked.streams()[stream].key.as_str());
+        let sessions = sessions::selected(&mut Lookup::new(store), &reader, selection, only)?;
+        let has_cme = layout.families.iter().any(is_cme);
+        let table = rows::table(levels, has_cme);
+        let mut book = BookAnswer {
+            store: store.into(),
+            infos: reader.streams().to_vec(),
+            streams: Streams::new(store, layout),
+            losses: reader.losses().to_vec(),
+            sessions: VecDeque::new(),
+            current: None,
+            books: Books::new(levels, symbols, Output::new(&table, has_cme)),
+            definitions: Arc::default(),
+            needs_definitions: has_cme,
+            undefined: 0,
+            left_out: None,
+            tally: Tally::default(),
+            damage: VecDeque::new(),
+            noted: HashSet::new(),
+            table,
+            reader: Arc::new(Mutex::new(reader)),
+        };
+        for session in sessions {
+            match book.venue_of(&session)? {
+                Some(_) => book.sessions.push_back(session),
+                None => book.left_out = Some(session.runs[0].key.escape_debug().to_string()),
+            }
+        }
+        // It can hide a whole session.
+        asked.known_damage().into_iter().for_each(|damage| book.note(damage));
+        match &book.left_out {
+            Some(key) if book.sessions.is_empty() => refusal(format!("{key} has no book: {VENUES}")),
+            _ => Ok(book),
+        }
+    }
+
+    fn venue_of(&mut self, session: &Session) -> Result<Option<(Venue, Stream)>, StoreError> {
+        for run in &session.runs {
+            let (stream, layout) = self.streams.get(run.stream, &self.infos)?;
+            if let Some(found) = Venue::of(&run.key, stream, layout, &self.definitions) {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether nothing is left to read or to report.
+    pub fn is_at_end(&self) -> bool {
+        self.current.is_none() && self.sessions.is_empty() && self.damage.is_empty() && !self.books.output.has_waiting()
+    }
+
+    /// Fills the empty `rows`. Returns the number of records that it has read.
+    pub fn read(&mut self, rows: &mut Rows, rows_max: u64, records_max: u64) -> Result<u64, StoreError> {
+        self.books.output.begin_batch(rows_max);
+        let records = self.read_records(records_max);
+        std::mem::swap(rows, &mut self.books.output.batch);
+        records
+    }
+
+    fn read_records(&mut self, records_max: u64) -> Result<u64, StoreError> {
+        let mut records = 0;
+        while records < records_max && self.books.output.has_room() && self.damage.is_empty() {
+            let Some(Current { replay, stream, run: Some(run), .. }) = &mut self.current else {
+                if self.current.is_none() && self.sessions.is_empty() {
+                    break;
+                }
+                self.begin_run()?;
+                continue;
+            };
+            match run.step()? {
+                Item::Message(head, body) => {
+                    records += 1;
+                    if !replay.apply(head, body, stream, &self.streams.layout, &mut self.books, &mut self.tally)? {
+                        self.end_session();
+                    }
+                }
+                Item::Damage(damage) => {
+                    replay.is_after_damage = true;
+                    self.note(*damage);
+                }
+                Item::End => self.begin_run()?,
+            }
+        }
+        Ok(records)
+    }
+
+    fn begin_run(&mut self) -> Result<(), StoreError> {
+        let Some(current) = &mut self.current else { return self.begin_session() };
+        current.run = None;
+        let Some(run) = current.later_runs.as_slice().first() else {
+            current.replay.end(&mut self.books);
+            self.end_session();
+            return Ok(());
+        };
+        current.run = Some(ReadAhead::start(&self.store, self.reader.clone(), &run.key)?);
+        current.stream.run = name_and_run(&run.key).1;
+        current.later_runs.next();
+        Ok(())
+    }
+
+    fn begin_session(&mut self) -> Result<(), StoreError> {
+        if self.needs_definitions {
+            let last_ns = self.sessions.iter().map(|session| session.times.1).fold(i64::MIN, i64::max);
+            let times = (self.sessions[0].times.0, last_ns);
+            let mut definitions = Definitions::default();
+            if let Some(damage) = definitions.read(&self.store, &self.infos, &self.streams.layout, times)? {
+                self.note(damage);
+            }
+            self.definitions = Arc::new(definitions);
+            self.needs_definitions = false;
+        }
+        let session = self.sessions.pop_front().expect("a session is left");
+        let (venue, stream) = self.venue_of(&session)?.expect("a listed session has a book");
+        self.books.output.begin_session(&stream.name, venue.is_cme());
+        let replay = Replay::new(venue, &stream.name, &session, &self.losses);
+        self.current = Some(Current { replay, stream, later_runs: session.runs.into_iter(), run: None });
+        Ok(())
+    }
+
+    fn end_session(&mut self) {
+        self.undefined += self.books.all.iter().filter(|book| book.row.symbol.is_none()).count() as u64;
+        self.books.end_session();
+        self.current = None;
+    }
+
+    fn note(&mut self, damage: Damage) {
+        if self.noted.insert(damage.to_string()) {
+            self.damage.push_back(damage);
+        }
+    }
+
+    pub fn take_damage(&mut self) -> Option<Damage> {
+        self.damage.pop_front()
+    }
+
+    /// Why the rows so far can be incomplete. Each reason is returned once.
+    pub fn doubt(&mut self) -> Option<Damage> {
+        let what = match std::mem::take(&mut self.tally.unread[Unread::Bad(None).place()]) {
+            0 => {
+                let undefined = Some(std::mem::take(&mut self.undefined)).filter(|count| *count > 0)?;
+                let defined: HashSet<&String> = self.definitions.symbols().collect();
+                let symbol = self.books.wanted.iter().find(|symbol| !defined.contains(symbol))?.escape_debug();
+                let instruments = counted(undefined, "instrument");
+                format!("{instruments} may be {symbol}: the store defines neither the symbol nor their numbers")
+            }
+            bad => format!("{} could not be decoded (see the table \"other\")", counted(bad, "message")),
+        };
+        Some(Damage { file: self.store.clone(), offset: 0, bytes: 0, what, records: None, lost: Vec::new() })
+    }
+
+    pub fn warnings(&self, of_older: bool) -> Vec<String> {
+        let mut warnings = self.tally.warnings(&self.streams.layout, of_older);
+        warnings.extend(self.left_out.iter().map(|key| format!("streams such as {key} are left out: {VENUES}")));
+        if let Some(cause) = &self.books.output.first_cause {
+            let rows = counted(self.books.output.stale_rows, "stale row");
+            warnings.push(format!("the book has {rows}, whose levels may be wrong; first cause: {cause}"));
+        }
+        warnings
+    }
+}

@@ -1,0 +1,165 @@
+//! The books of one session. A book gives a row if its shown levels or its state have changed.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::mem::discriminant;
+use std::sync::Arc;
+
+use super::rows::{Level, Moment, Output, Row, State};
+use crate::store::StoreError;
+
+/// Indexes of a book's sides.
+pub(super) const BID: usize = 0;
+pub(super) const ASK: usize = 1;
+/// Most orders of ITCH, or levels of DEEP, that are open at one time.
+pub(super) const OPEN_MAX: usize = 25_000_000;
+/// Most instruments of a session, and most definitions.
+pub(super) const INSTRUMENTS_MAX: usize = 4_000_000;
+
+/// Refuses one more of something that has reached its limit.
+#[inline]
+pub(super) fn check_room(count: usize, limit: usize, what: &str) -> Result<(), StoreError> {
+    if count < limit {
+        return Ok(());
+    }
+    let next = "select fewer symbols, or a shorter time";
+    Err(StoreError::Unsupported(format!("the table book holds at most {limit} {what}: {next}")))
+}
+
+/// A symbol as the other tables show it: without padding, and as Latin-1 unless it is UTF-8.
+pub(super) fn symbol_text(bytes: &[u8]) -> String {
+    let bytes = crate::tables::message::unpadded(bytes);
+    str::from_utf8(bytes).map_or_else(|_| bytes.iter().copied().map(char::from).collect(), String::from)
+}
+
+#[derive(Default)]
+pub(super) struct Book {
+    /// The best level first.
+    pub sides: [VecDeque<Level>; 2],
+    /// Its instrument, and with `has_row` its last row.
+    pub row: Row,
+    pub has_row: bool,
+}
+
+impl Book {
+    /// Changes the level of a price, and removes it at size 0. Returns the number of better levels.
+    #[inline]
+    pub fn change(&mut self, side: usize, price: i64, change: impl FnOnce(&mut Level)) -> usize {
+        let levels = &mut self.sides[side];
+        let depth = levels.partition_point(|level| if side == BID { level.price > price } else { level.price < price });
+        if levels.get(depth).is_none_or(|level| level.price != price) {
+            levels.insert(depth, Level { price, ..Level::default() });
+        }
+        change(&mut levels[depth]);
+        if levels[depth].size == 0 {
+            levels.remove(depth);
+        }
+        depth
+    }
+}
+
+pub(super) struct Books {
+    pub all: Vec<Book>,
+    /// The indexes of the books whose rows have become trusted since the last loss.
+    trusted: Vec<usize>,
+    pub shown_levels: usize,
+    /// Empty for all symbols.
+    pub wanted: BTreeSet<String>,
+    /// That of the newest message.
+    pub now: Moment,
+    /// The cause of the session's first loss.
+    first_loss: Option<Arc<str>>,
+    /// The reading has reached the selection.
+    is_selected: bool,
+    pub output: Output,
+}
+
+impl Books {
+    pub fn new(shown_levels: usize, symbols: &[String], output: Output) -> Books {
+        Books {
+            all: Vec::new(),
+            trusted: Vec::new(),
+            shown_levels,
+            wanted: symbols.iter().cloned().collect(),
+            now: Moment::default(),
+            first_loss: None,
+            is_selected: false,
+            output,
+        }
+    }
+
+    pub fn wants(&self, symbol: Option<&str>) -> bool {
+        self.wanted.is_empty() || symbol.is_some_and(|symbol| self.wanted.contains(symbol))
+    }
+
+    /// Returns the index of the new book.
+    pub fn add(&mut self, instrument: Option<i64>, symbol: Option<String>) -> usize {
+        self.all.push(Book { row: Row { instrument, symbol, ..Row::default() }, ..Book::default() });
+        self.all.len() - 1
+    }
+
+    /// The state in a feed that cannot heal.
+    pub fn lasting_state(&self) -> State {
+        self.first_loss.clone().map_or(State::Complete, State::Stale)
+    }
+
+    /// Ends an event of one book. Its first row waits for a level.
+    pub fn publish(&mut self, index: usize, state: State) {
+        let Book { sides, row, has_row } = &mut self.all[index];
+        let mut is_changed = *has_row && discriminant(&state) != discriminant(&row.state);
+        for (levels, shown) in sides.iter().zip(&mut row.sides) {
+            let count = levels.iter().take(self.shown_levels).rposition(|level| level.size > 0).map_or(0, |at| at + 1);
+            if !levels.range(..count).eq(shown.iter()) {
+                shown.clear();
+                shown.extend(levels.range(..count));
+                is_changed = true;
+            }
+        }
+        if !is_changed {
+            return;
+        }
+        let was_trusted = *has_row && !matches!(row.state, State::Stale(_));
+        if !was_trusted && !matches!(state, State::Stale(_)) {
+            self.trusted.push(index);
+        }
+        *has_row = true;
+        row.state = state;
+        row.moment = self.now;
+        if self.is_selected {
+            self.output.push(row);
+        }
+    }
+
+    /// Repeats each trusted row as a stale one. Otherwise an `asof` join would find the trusted row.
+    pub fn lose(&mut self, moment: Moment, cause: Arc<str>) {
+        for index in self.trusted.drain(..) {
+            let Book { row, has_row, .. } = &mut self.all[index];
+            if *has_row && !matches!(row.state, State::Stale(_)) {
+                row.state = State::Stale(cause.clone());
+                row.moment = moment;
+                if self.is_selected {
+                    self.output.push(row);
+                }
+            }
+        }
+        self.first_loss.get_or_insert(cause);
+    }
+
+    /// The first call of a session writes the standing rows.
+    #[inline]
+    pub fn begin_selection(&mut self) {
+        if !std::mem::replace(&mut self.is_selected, true) {
+            let mut standing: Vec<&Row> = self.all.iter().filter(|book| book.has_row).map(|book| &book.row).collect();
+            standing.sort_by_key(|row| (row.moment.sequence, row.moment.time_ns));
+            standing.into_iter().for_each(|row| self.output.push(row));
+        }
+    }
+
+    pub fn end_session(&mut self) {
+        self.begin_selection();
+        self.all.clear();
+        self.trusted.clear();
+        self.now = Moment::default();
+        self.first_loss = None;
+        self.is_selected = false;
+    }
+}

@@ -1,0 +1,329 @@
+//! The table `book`: published books, losses and repairs, and the rules that the real files lack.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs;
+use std::io::Read;
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::store::serve::Server;
+use crate::support;
+
+const ITCH: &str = "moldudp64/DAY/r0";
+/// Indexes of columns.
+const SEQUENCE: usize = 2;
+const TIME: usize = 4;
+const INSTRUMENT: usize = 5;
+const SYMBOL: usize = 6;
+const STATE: usize = 7;
+const LEVELS: usize = 8;
+
+type Row = Vec<String>;
+
+/// The lines after the header. Decimals lose the zeros at their end.
+fn cells(csv: &str) -> Vec<Row> {
+    let cell =
+        |text: &str| if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }.into();
+    csv.lines().skip(1).map(|line| line.split(',').map(cell).collect()).collect()
+}
+
+#[track_caller]
+fn book(folder: &Path, arguments: &str) -> Vec<Row> {
+    cells(&run(folder, 0, &format!("store query --table book {arguments}")).0)
+}
+
+/// The sequence, the symbol, the state and the levels of each row.
+#[track_caller]
+fn brief(folder: &Path, arguments: &str) -> Vec<String> {
+    let line = |row: &Row| format!("{} {}", row[SEQUENCE], row[SYMBOL..].join(",").trim_end_matches(','));
+    book(folder, arguments).iter().map(line).collect()
+}
+
+fn sequence(row: &Row) -> u64 {
+    row[SEQUENCE].parse().expect("a sequence")
+}
+
+/// A folder with links to the real files.
+fn real() -> Option<TempDir> {
+    let data = support::data()?.canonicalize().expect("the data");
+    let folder = tempfile::tempdir().expect("a folder");
+    for (name, target) in [
+        ("real", "../cases/trades/data"),
+        ("cme.pcap", "feeds/Cme.Mdp3.Sbe.v1.6.Cme.Mdp3.Sbe.v6.1.pcap"),
+        ("cme.xml", "sbe/schemas/cme-mdp3-v9.xml"),
+    ] {
+        std::os::unix::fs::symlink(data.join(target), folder.path().join(name)).expect("a link");
+    }
+    Some(folder)
+}
+
+fn published(folder: &Path, name: &str) -> Vec<Row> {
+    let file = fs::File::open(folder.join("real").join(name)).expect("a file");
+    let mut csv = String::new();
+    flate2::read::GzDecoder::new(file).read_to_string(&mut csv).expect("text");
+    cells(&csv)
+}
+
+/// Drops 1 % of the packets, compares the standing rows at each sequence, and repairs the store. Returns the rows with loss.
+fn lose_and_repair(folder: &Path, capture: &str, flags: &str, whole: &[Row]) -> Vec<Row> {
+    run(folder, 0, &format!("feed split {capture} --out . --loss-a 1% --seed 3"));
+    run(folder, 0, "feed arbitrate a.pcap --out lossy");
+    let lossy = book(folder, &format!("lossy {flags}"));
+    assert!(lossy.iter().any(|row| row[STATE] == "stale"));
+    let mut changes = BTreeMap::<_, [Option<&Row>; 2]>::new();
+    for (input, rows) in [whole, &lossy].into_iter().enumerate() {
+        for row in rows {
+            changes.entry((&row[INSTRUMENT..STATE], sequence(row))).or_default()[input] = Some(row);
+        }
+    }
+    let mut standing = HashMap::<_, [Option<&Row>; 2]>::new();
+    for ((instrument, _), new) in changes {
+        let rows = standing.entry(instrument).or_default();
+        *rows = [new[0].or(rows[0]), new[1].or(rows[1])];
+        let [Some(right), Some(own)] = rows else { continue };
+        let is_exact = right[STATE] == "complete" && own[STATE] == "complete";
+        let agree = |(a, b): (&String, &String)| a == b || (!is_exact && (a.is_empty() || b.is_empty()));
+        assert!(own[STATE] == "stale" || right.iter().zip(*own).skip(LEVELS).all(agree), "{right:?}\n{own:?}");
+    }
+    run(folder, 0, "feed arbitrate b.pcap --out lossy");
+    assert!(book(folder, &format!("lossy {flags}")) == whole, "the repaired store has other rows");
+    lossy
+}
+
+#[test]
+fn a_day_of_nasdaq_has_the_published_ten_levels() {
+    let Some(folder) = real() else { return };
+    let folder = folder.path();
+    let rows = book(folder, "real/07172025.NASDAQ_ITCH50.gz --levels 10");
+    assert_eq!(rows.len(), 3_214);
+    assert!(rows.iter().all(|row| row[SYMBOL..LEVELS] == ["ARL", "complete"]));
+    let truth = published(folder, "arl.book.csv.gz");
+    assert_eq!(truth.len(), 3_359);
+    for want in truth {
+        let at: u64 = want[0].parse().expect("a sequence");
+        let row = &rows[rows.partition_point(|row| sequence(row) <= at) - 1];
+        let levels = want[2..].iter().map(|cell| if cell == "0" { "" } else { cell });
+        assert!(levels.eq(&row[LEVELS..]) && (sequence(row) < at || row[TIME] == want[1]), "{want:?}\n{row:?}");
+    }
+    run(folder, 0, "store export real/07172025.NASDAQ_ITCH50.gz --out arl.pcap");
+    let best = book(folder, "arl.pcap");
+    assert_eq!(best.len(), 818);
+    lose_and_repair(folder, "arl.pcap", "--levels 1", &best);
+}
+
+#[test]
+fn a_morning_of_iex_has_the_best_prices_of_another_program() {
+    let Some(folder) = real() else { return };
+    let rows = book(folder.path(), "real/20231002_DEEP.pcap.gz");
+    let units = |price: &str| price.parse::<f64>().map_or(String::new(), |price| (price * 1e4).round().to_string());
+    let top = |row: &Row| {
+        let [symbol, state, bid, bid_size, count, ask, ask_size, _] = &row[SYMBOL..] else { panic!("{row:?}") };
+        assert_eq!([state, count], ["complete", ""]);
+        vec![symbol.clone(), units(bid), bid_size.clone(), units(ask), ask_size.clone()]
+    };
+    assert!(rows.iter().map(top).eq(published(folder.path(), "deep.top.csv.gz")));
+}
+
+#[test]
+fn a_book_of_deep_is_right_or_stale() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    run(folder, 0, "feed generate --protocol deep --messages 1500 --out day.pcap");
+    lose_and_repair(folder, "day.pcap", "--levels 3", &book(folder, "day.pcap --levels 3"));
+}
+
+#[test]
+fn a_real_book_of_cme_heals() {
+    let Some(folder) = real() else { return };
+    let folder = folder.path();
+    run(folder, 0, "store export cme.pcap --out merged.pcap");
+    let flags = "--schema cme.xml --levels 10";
+    let whole = book(folder, &format!("merged.pcap {flags}"));
+    assert_eq!(whole.len(), 4_884);
+    let lossy = lose_and_repair(folder, "merged.pcap", flags, &whole);
+    assert!(lossy.iter().filter(|row| row[STATE] != "stale").count() > 4_000);
+}
+
+/// A message of ITCH 5.0 about an order.
+fn order(kind: u8, locate: u8, id: u64, rest: &[&[u8]]) -> Vec<u8> {
+    [&[kind, 0, locate][..], &[0; 8], &id.to_be_bytes(), &rest.concat()].concat()
+}
+
+/// The stock with locate 1 has the symbol S1.
+fn add(locate: u8, id: u64, side: u8, size: u32, dollars: u32) -> Vec<u8> {
+    let symbol = format!("S{locate:<7}");
+    order(b'A', locate, id, &[&[side], &size.to_be_bytes(), symbol.as_bytes(), &(dollars * 10_000).to_be_bytes()])
+}
+
+fn start() -> Vec<u8> {
+    [&b"S"[..], &[0; 10], b"O"].concat()
+}
+
+/// Adds messages to `store`. Each one's sequence is its second in this minute.
+fn write(folder: &Path, key: &str, minute: i64, first: u64, bodies: &[Vec<u8>]) {
+    let timed = |(sequence, body)| (sequence, MIDNIGHT + (60 * minute + sequence as i64) * SECOND, body);
+    add_segment(&folder.join("store"), key, (first..).zip(bodies.iter().cloned()).map(timed));
+}
+
+#[test]
+fn each_message_of_itch_changes_the_level_of_its_order() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    let number = u32::to_be_bytes;
+    let messages = [
+        start(),
+        add(1, 1, b'B', 100, 10),
+        [b"F", &add(1, 2, b'B', 50, 10)[1..], b"FIRM"].concat(),
+        order(b'C', 1, 1, &[&number(30), &[0; 8], b"N", &number(90_000)]),
+        order(b'X', 1, 2, &[&number(20)]),
+        order(b'E', 1, 2, &[&number(30), &[0; 8]]),
+        order(b'U', 1, 1, &[&3u64.to_be_bytes(), &number(5), &number(110_000)]),
+        add(1, 4, b'B', 1, 9),
+        [b"P", &add(1, 3, b'B', 5, 11)[1..], &[0; 8]].concat(),
+        add(1, 5, b'S', 7, 8),
+        order(b'D', 1, 2, &[]),
+        add(2, 6, b'S', 1, 20),
+    ];
+    write(folder, ITCH, 0, 1, &messages);
+    let want = [
+        "2 S1,complete,10,100,1",
+        "3 S1,complete,10,150,2",
+        "4 S1,complete,10,120,2",
+        "5 S1,complete,10,100,2",
+        "6 S1,complete,10,70,1",
+        "7 S1,complete,11,5,1",
+        "10 S1,complete,11,5,1,8,7,1",
+        "11 S1,stale,11,5,1,8,7,1",
+        "12 S2,complete,,,,20,1,1",
+    ];
+    assert_eq!(brief(folder, "store"), want);
+    assert_eq!(brief(folder, "store --symbol S2"), want[8..]);
+    assert_eq!(brief(folder, "store --sequence 9..10"), want[5..7]);
+    assert_eq!(brief(folder, "store --sequence 12"), want[7..]);
+    assert_eq!(brief(folder, "store --sequence 12 --limit 1"), want[7..8]);
+    write(folder, ITCH, 0, 13, &[b"D is cut".to_vec()]);
+    let (csv, told) = run(folder, 3, "store query store --table book");
+    assert!(csv.contains("S2,stale") && told.contains("1 message could not be decoded"), "{csv}{told}");
+    assert_eq!(told.matches("first cause: message 11 names an unknown order").count(), 1, "{told}");
+}
+
+#[test]
+fn a_book_continues_in_the_next_run_and_is_stale_from_a_loss_until_a_new_start() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    write(folder, ITCH, 0, 1, &[start(), add(1, 1, b'B', 1, 10)]);
+    write(folder, "moldudp64/DAY/r1", 1, 3, &[add(1, 2, b'B', 1, 10)]);
+    write(folder, "moldudp64/DAY/r2", 3, 9, &[add(1, 3, b'B', 1, 10)]);
+    write(folder, "moldudp64/DAY/r3", 4, 1, &[start(), add(1, 1, b'B', 1, 7)]);
+    write(folder, "moldudp64/DAY/r4", 5, 2, &[add(1, 1, b'B', 1, 6)]);
+    let want = [
+        "2 S1,complete,10,1,1",
+        "3 S1,complete,10,2,2",
+        "4 S1,stale,10,2,2",
+        "9 S1,stale,10,3,3",
+        "2 S1,complete,7,1,1",
+        "3 S1,stale,7,1,1",
+        "2 S1,stale,6,1,1",
+    ];
+    assert_eq!(brief(folder, "store"), want);
+    assert_eq!(brief(folder, "store --stream r1 --sequence 3"), want[1..2]);
+    assert_eq!(brief(folder, "store --time 2024-03-15T00:00:30"), want[..1]);
+    assert_eq!(brief(folder, "store --time 2024-03-15T00:01"), want[..3]);
+    // No record has this time.
+    assert_eq!(brief(folder, "store --time 2024-03-15T00:02"), want[2..3]);
+    let (_, told) = run(folder, 0, "store export store --table book --levels 2 --time 2024-03-15T00:02 --out x.csv");
+    assert!(told.contains("first cause: sluice was not running: messages 4 to 8"), "{told}");
+    let server = Server::start(&folder.join("store"), &[]);
+    let served = server.curl("?table=book&levels=2&time=2024-03-15T00:02", &[]);
+    assert!(served == (Some(0), 200, fs::read(folder.join("x.csv")).expect("written")));
+    assert_eq!(server.curl("?table=book&levels=51", &[]).1, 400);
+}
+
+#[test]
+fn damage_makes_the_book_stale_and_the_answer_incomplete() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    write(folder, ITCH, 0, 1, &[start(), add(1, 1, b'B', 1, 10)]);
+    write(folder, ITCH, 0, 3, &[add(77, 2, b'B', 1, 10)]);
+    for entry in fs::read_dir(folder.join("store")).expect("a store").flatten() {
+        let mut bytes = fs::read(entry.path()).unwrap_or_default();
+        if let Some(at) = bytes.windows(8).position(|symbol| symbol == b"S77     ") {
+            bytes[at] ^= 1;
+            fs::write(entry.path(), bytes).expect("written");
+        }
+    }
+    let (_, told) = run(folder, 3, "store query store --table book");
+    assert!(told.contains("first cause: damaged"), "{told}");
+    assert_eq!(brief(folder, "store --partial"), ["2 S1,complete,10,1,1", "3 S1,stale,10,1,1"]);
+}
+
+/// A message of CME's schema 1, version 9.
+fn of_cme(template: u16, block: &[u8], groups: &[u8]) -> Vec<u8> {
+    let head = [(10 + block.len() + groups.len()) as u16, block.len() as u16, template, 1, 9];
+    [&head.map(u16::to_le_bytes).concat(), block, groups].concat()
+}
+
+/// An event with one entry of `MDIncrementalRefreshBook46`: a bid of size 1.
+fn bid(instrument: u32, counter: u32, action: u8, level: u8, price: i64) -> Vec<u8> {
+    let numbers = [1, instrument, counter, 1].map(u32::to_le_bytes).concat();
+    let entry = [&(price * 1_000_000_000).to_le_bytes()[..], &numbers, &[level, action, b'0'], &[0; 5]].concat();
+    of_cme(46, &[0, 0, 0, 0, 0, 0, 0, 0, 0x80, 0, 0], &[&[32, 0, 1], &entry[..], &[24], &[0; 7]].concat())
+}
+
+#[test]
+fn a_book_of_cme_stands_only_if_its_counter_follows() {
+    let Some(folder) = real() else { return };
+    let folder = folder.path();
+    let key = "cme-mdp3/r0";
+    let [new, change, delete, overlay] = [0, 1, 2, 5];
+    let reset = of_cme(4, &[0, 0, 0, 0, 0, 0, 0, 0, 0x80], &[2, 0, 1, 0, 0]);
+    write(folder, key, 0, 1, &[bid(1, 1, new, 1, 10), bid(2, 1, new, 1, 20), bid(3, 1, new, 1, 30)]);
+    let after_gap = [
+        bid(1, 2, change, 2, 9),
+        bid(2, 3, change, 2, 19),
+        bid(3, 0, change, 2, 29),
+        bid(1, 3, new, 1, 11),
+        bid(1, 4, delete, 1, 11),
+        bid(1, 5, change, 1, 12),
+        bid(2, 4, overlay, 1, 20),
+        reset,
+    ];
+    write(folder, key, 0, 5, &after_gap);
+    let line = |row: &Row| [SEQUENCE, INSTRUMENT, STATE, LEVELS, LEVELS + 6].map(|column| &row[column][..]).join(",");
+    let rows: Vec<String> = book(folder, "store --schema cme.xml --levels 2").iter().map(line).collect();
+    assert_eq!(rows[3..6], ["4,1,stale,10,", "4,2,stale,20,", "4,3,stale,30,"]);
+    assert_eq!(rows[6..9], ["5,1,partial,10,9", "6,2,partial,,19", "7,3,partial,,29"]);
+    assert_eq!(rows[9..11], ["8,1,partial,11,10", "9,1,partial,10,"]);
+    assert_eq!(rows[11..], ["10,1,partial,,", "11,2,partial,,", "12,3,partial,,"]);
+    let (_, told) = run(folder, 3, "store query store --table book --schema cme.xml --symbol X");
+    assert!(told.contains("3 instruments may be X"), "{told}");
+
+    // `MDInstrumentDefinitionFuture54` has `Symbol` at 35, `SecurityID` at 55, and `DisplayFactor` at 99.
+    let mut block = [0; 216];
+    block[35] = b'X';
+    block[55] = 2;
+    block[99..107].copy_from_slice(&10_000_000i64.to_le_bytes());
+    write(folder, "cme-mdp3/g2/r0", 1, 1, &[of_cme(54, &block, &[0; 12])]);
+    assert_eq!(brief(folder, "store --schema cme.xml --symbol X --limit 1"), ["2 X,partial,20,1,1,,,,0.01"]);
+}
+
+#[test]
+fn a_feed_without_a_book_is_refused_unless_its_schema_has_that_message() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    write(folder, IEX, 0, 1, &[trade("AWP", 1, 1)]);
+    for (flags, want) in [
+        ("--table book", "ITCH 5.0, IEX DEEP, or CME"),
+        ("--table trade --levels 2", "table book has levels"),
+        ("--table book --arrival 1", "by time or by sequence"),
+        ("--table book --format hex", "no records"),
+    ] {
+        let (_, told) = run(folder, 2, &format!("store query store {flags}"));
+        assert!(told.contains(want), "{flags}: {told}");
+    }
+    let own = r#"<message id="1" name="book"><field name="own" type="uint8"/></message>"#;
+    fs::write(folder.join("s.xml"), layouts::schema(0, "", own)).expect("written");
+    write(folder, ITCH, 1, 1, &[layouts::message(1, 0, &[7], &[])]);
+    assert_eq!(numbers(&rows(folder, 0, "store --table book --schema s.xml"), "own"), [7]);
+}
