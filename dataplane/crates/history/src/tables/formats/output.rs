@@ -1,12 +1,14 @@
 //! Writes the rows of an answer in one of the formats.
 
 use std::io::{self, Write};
+#[cfg(feature = "parquet")]
+use std::thread::JoinHandle;
 
 #[cfg(feature = "parquet")]
 use arrow_ipc::writer::{FileWriter, StreamWriter};
 
 #[cfg(feature = "parquet")]
-use super::parquet::{OpenGroup, ParquetFile};
+use super::parquet::{Group, OpenGroup, ParquetFile};
 use super::text::{csv_line, json_object};
 use crate::tables::TableAnswer;
 #[cfg(feature = "parquet")]
@@ -36,8 +38,9 @@ pub enum TableFormat {
 pub enum TableOutput<W: Write + Send> {
     /// With the lines that wait. The header waits for the first row.
     Text(W, Vec<u8>, TableFormat),
+    /// With the rows that wait, and the thread that encodes the row group before them.
     #[cfg(feature = "parquet")]
-    Parquet(Box<ParquetFile<W>>, Vec<Rows>),
+    Parquet(Box<ParquetFile<W>>, Vec<Rows>, Option<JoinHandle<io::Result<Group>>>),
     #[cfg(feature = "parquet")]
     Arrow(Box<StreamWriter<W>>),
     #[cfg(feature = "parquet")]
@@ -53,7 +56,9 @@ impl<W: Write + Send> TableOutput<W> {
             }
             TableFormat::Jsonl { .. } => TableOutput::Text(out, Vec::new(), format),
             #[cfg(feature = "parquet")]
-            TableFormat::Parquet => TableOutput::Parquet(Box::new(ParquetFile::new(answer.table(), out)?), Vec::new()),
+            TableFormat::Parquet => {
+                TableOutput::Parquet(Box::new(ParquetFile::new(answer.table(), out)?), Vec::new(), None)
+            }
             #[cfg(feature = "parquet")]
             TableFormat::Arrow => {
                 TableOutput::Arrow(Box::new(StreamWriter::try_new(out, &answer.arrow_schema()).map_err(io_error)?))
@@ -86,12 +91,17 @@ impl<W: Write + Send> TableOutput<W> {
                 out.write_all(lines).map(|()| lines.clear())
             }
             #[cfg(feature = "parquet")]
-            TableOutput::Parquet(file, waiting) => {
+            TableOutput::Parquet(file, waiting, encoding) => {
                 waiting.push(answer.take_rows());
                 if waiting.iter().map(Rows::bytes).sum::<usize>() < GROUP_BYTES {
                     return Ok(());
                 }
-                file.add(OpenGroup::new(answer.table(), std::mem::take(waiting))?.close()?)
+                add_encoded(file, encoding.take())?;
+                let table = answer.table().clone();
+                let rows = std::mem::take(waiting);
+                let thread = std::thread::Builder::new().name("sluice-encode".into());
+                *encoding = Some(thread.spawn(move || OpenGroup::new(&table, rows)?.close())?);
+                Ok(())
             }
             #[cfg(feature = "parquet")]
             TableOutput::Arrow(writer) => writer.write(&answer.take_batch()).map_err(io_error),
@@ -104,7 +114,8 @@ impl<W: Write + Send> TableOutput<W> {
         let mut out = match self {
             TableOutput::Text(mut out, lines, _) => out.write_all(&lines).map(|()| out)?,
             #[cfg(feature = "parquet")]
-            TableOutput::Parquet(mut file, waiting) => {
+            TableOutput::Parquet(mut file, waiting, encoding) => {
+                add_encoded(&mut file, encoding)?;
                 if !waiting.is_empty() {
                     file.add(OpenGroup::new(_answer.table(), waiting)?.close()?)?;
                 }
@@ -117,6 +128,15 @@ impl<W: Write + Send> TableOutput<W> {
         };
         out.flush()
     }
+}
+
+#[cfg(feature = "parquet")]
+fn add_encoded<W: Write + Send>(
+    file: &mut ParquetFile<W>,
+    thread: Option<JoinHandle<io::Result<Group>>>,
+) -> io::Result<()> {
+    let Some(thread) = thread else { return Ok(()) };
+    file.add(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?)
 }
 
 #[cfg(feature = "parquet")]
