@@ -1,8 +1,9 @@
-//! A store's manifest and spans: any bytes as a whole file, as the text of a slot, and as the facts of an entry.
+//! A store's manifest, spans and inbox: any bytes as a whole file, as the text of a slot, and as the facts of an entry.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
     sluice::store::coverage::parse_any(input);
+    sluice::store::inbox::parse_any(input);
 });

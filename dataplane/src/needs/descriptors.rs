@@ -13,8 +13,8 @@ const DESCRIPTORS_OF_AN_INTERFACE: u64 = 12;
 /// Of a feed: the doorbell of its losses, its ring.
 const DESCRIPTORS_OF_A_FEED: u64 = 4;
 /// Of a store: its two locks, the segment that is written, the next, the one that is sealed, a directory that is listed.
-/// Of its manifest: three segments that wait, and the old and the new spans.
-const DESCRIPTORS_OF_A_STORE: u64 = 12;
+/// Of its manifest: three segments that wait, and the old and the new spans. Of its inbox: a lock, a file and a segment.
+const DESCRIPTORS_OF_A_STORE: u64 = 15;
 /// Of an upload: the segment, the record, four connections, and the runtime of the client. A command needs fewer.
 const DESCRIPTORS_OF_A_DESTINATION: u64 = 12;
 /// Of a serve or a mirror beside its connections: sockets for streams and datagrams, the ring, its folder.
@@ -110,6 +110,11 @@ pub fn threads(config: &Config) -> Vec<String> {
     threads.extend(working.map(|core| format!("core {core}")));
     threads.extend(config.stores.iter().map(|store| format!("files of store {}", store.name)));
     threads.extend(config.stores.iter().map(|store| format!("manifest of store {}", store.name)));
+    let is_live = |store: &&config::Store| {
+        let feeds = config.feeds.iter().filter(|feed| feed.store.as_ref() == Some(&store.name));
+        feeds.flat_map(|feed| &feed.sides).all(|side| side.source != config::SourceKind::File)
+    };
+    threads.extend(config.stores.iter().filter(is_live).map(|store| format!("inbox of store {}", store.name)));
     threads.extend(destinations(config));
     let published = config.feeds.iter().filter(|feed| feed.publish.is_some());
     threads.extend(published.map(|feed| format!("ring file of feed {}", feed.name)));

@@ -160,7 +160,9 @@ fn foreign(key: &str, directory: &Path, writer: &Writer, problems: &mut HostProb
     let rights = if ends { writer.rights_at_start() } else { Some(writer.rights()) };
     let Some(rights) = rights else { return };
     let files = entries.flatten().take(ENTRIES_MAX).map(|entry| entry.path()).filter(|path| path.is_file());
-    let mut foreign = files.filter(|path| !rights.may_change(path) && !path.ends_with(file::LOCK_NAME));
+    // The next holder of a lock replaces its file.
+    let is_lock = |path: &Path| path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".sluice."));
+    let mut foreign = files.filter(|path| !rights.may_change(path) && !is_lock(path));
     let Some(first) = foreign.next() else { return };
     let (count, user, shown) = (1 + foreign.count(), writer.name(), directory.display());
     let owner = std::fs::metadata(&first).map_or(0, |file| std::os::unix::fs::MetadataExt::uid(&file));

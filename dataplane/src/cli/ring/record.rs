@@ -17,6 +17,8 @@ use crate::values::{self, Span, path_argument};
 
 /// How long one wait for a record lasts.
 const WAIT: Duration = Duration::from_millis(100);
+/// The same during a repair.
+const REPAIR_WAIT: Duration = Duration::from_micros(500);
 /// Time between two checks for signals.
 const LOOK_NS: i64 = 100 * NANOS_PER_MILLI;
 
@@ -75,6 +77,7 @@ pub fn run(args: Args) -> Outcome {
         SyncSettings { flush_ns: args.flush.nanos(), segment_bytes: SEGMENT_BYTES, ..SyncSettings::default() };
     let signals = take_signals()?;
     let Some(mut recorder) = open(&args, &attach, settings, &signals)? else { return Ok(Exit::Done) };
+    recorder.open_inbox().map_err(failure)?;
     let mut faults = 0;
     let unread = record(&args, &mut recorder, &signals, &mut faults).map_err(failure)?;
     let (taken, short) = (recorder.taken(), recorder.shortfall());
@@ -114,6 +117,7 @@ pub fn run(args: Args) -> Outcome {
 /// Records until the ring ends or a signal comes. Returns the records that the ring had at the signal, and that are not read.
 fn record(args: &Args, recorder: &mut RingRecorder, signals: &Signals, faults: &mut u64) -> Result<u64, HistoryError> {
     let (mut looked_at, mut flushed_at) = (0, clock::monotonic_ns());
+    let mut repairs_until = 0;
     loop {
         let now = clock::monotonic_ns();
         if now - looked_at >= LOOK_NS {
@@ -126,7 +130,10 @@ fn record(args: &Args, recorder: &mut RingRecorder, signals: &Signals, faults: &
             recorder.flush()?;
             flushed_at = now;
         }
-        match step(recorder, WAIT, faults)? {
+        if recorder.serve_inbox()? {
+            repairs_until = now + LOOK_NS;
+        }
+        match step(recorder, if now < repairs_until { REPAIR_WAIT } else { WAIT }, faults)? {
             Received::Died if !args.follow => return Ok(0),
             Received::Replaced { followed: false, .. } => return Ok(0),
             _ => {}

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use nix::fcntl::{FallocateFlags, fallocate};
 
 #[doc(hidden)]
-pub use super::lock::LOCK_NAME;
+pub use super::lock::{LOCK_NAME, is_name_locked, lock_name};
 pub use super::lock::{Lock, is_locked, lock_exclusive};
 
 /// Alignment of block memory: a page, and the largest logical sector for O_DIRECT.

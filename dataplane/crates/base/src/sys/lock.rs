@@ -19,7 +19,7 @@ const TRIES_MAX: u32 = 16;
 pub struct Lock {
     /// The file in a directory. It is freed first.
     inner: Option<(Held, PathBuf)>,
-    _own: Held,
+    _own: Option<Held>,
 }
 
 impl Drop for Lock {
@@ -65,7 +65,7 @@ pub fn lock_exclusive(path: &Path) -> io::Result<Option<Lock>> {
     if is_directory {
         let inner = std::path::absolute(path.join(LOCK_NAME))?;
         match lock_inner(&inner) {
-            Ok(held) => return Ok(held.map(|held| Lock { inner: Some((held, inner)), _own: own })),
+            Ok(held) => return Ok(held.map(|held| Lock { inner: Some((held, inner)), _own: Some(own) })),
             // This process cannot change the directory either.
             Err(error) if is_unwritable(&error) => {}
             // Retention must still be able to make room. NFS 3 can run without its lock service.
@@ -75,7 +75,14 @@ pub fn lock_exclusive(path: &Path) -> io::Result<Option<Lock>> {
             Err(error) => return Err(io::Error::new(error.kind(), format!("{LOCK_NAME}: {error}"))),
         }
     }
-    Ok(Some(Lock { inner: None, _own: own }))
+    Ok(Some(Lock { inner: None, _own: Some(own) }))
+}
+
+/// Takes a lock whose file exists only while it is held; `None` if another process has it.
+#[doc(hidden)]
+pub fn lock_name(path: &Path) -> io::Result<Option<Lock>> {
+    let path = std::path::absolute(path)?;
+    Ok(lock_inner(&path)?.map(|held| Lock { inner: Some((held, path)), _own: None }))
 }
 
 fn lock_inner(path: &Path) -> io::Result<Option<Held>> {
@@ -83,7 +90,7 @@ fn lock_inner(path: &Path) -> io::Result<Option<Held>> {
         let file = match open_inner(path, true) {
             // Another user has made it. It is replaced if that user's process has ended.
             Err(error) if is_unwritable(&error) && path.exists() => {
-                if is_inner_locked(path)? {
+                if is_name_locked(path)? {
                     return Ok(None);
                 }
                 fs::remove_file(path)?;
@@ -119,10 +126,12 @@ fn is_unwritable(error: &io::Error) -> bool {
 /// Whether a process has the exclusive lock of `path`.
 pub fn is_locked(path: &Path) -> io::Result<bool> {
     let is_held = Held::take(File::open(path)?, File::try_lock_shared)?.is_none();
-    Ok(is_held || is_inner_locked(&path.join(LOCK_NAME))?)
+    Ok(is_held || is_name_locked(&path.join(LOCK_NAME))?)
 }
 
-fn is_inner_locked(path: &Path) -> io::Result<bool> {
+/// Whether a process has the lock of [`lock_name`].
+#[doc(hidden)]
+pub fn is_name_locked(path: &Path) -> io::Result<bool> {
     const NO_LOCK: [i32; 6] = [libc::ENOENT, libc::ENOTDIR, libc::ELOOP, libc::EACCES, libc::ESTALE, libc::ENOLCK];
     match open_inner(path, false).and_then(|file| Held::take(file, File::try_lock_shared)) {
         Err(error) if error.raw_os_error().is_some_and(|code| NO_LOCK.contains(&code)) => Ok(false),

@@ -9,6 +9,7 @@ use super::{HistoryError, Taken, ring_key, stored_last};
 use crate::ring::feed::follow::FeedFollower;
 use crate::ring::feed::part_files::ring_files;
 use crate::ring::{ConsumerSettings, RawReader, Received, StartAt, Wait};
+use crate::store::inbox::Inbox;
 use crate::store::{
     Closed, Reader, RecordKind, RecordMeta, StampSource, StoreError, SyncSettings, SyncStore, without_parts,
 };
@@ -24,10 +25,14 @@ const BLOB_BLOCK_BYTES: usize = 16 << 20;
 const BLOB_BLOCKS: usize = 3;
 /// Numbers for streams in the store: as many as a ring has indexes.
 const STREAM_IDS: u32 = 4_096;
+/// A repair waits while the ring has more unread records.
+const REPAIR_LAG_MAX: u64 = 64;
 
 /// Writes a ring into a store, and continues the store of an earlier recorder.
 pub struct RingRecorder {
     source: Source,
+    /// Dropped before the store.
+    inbox: Option<Inbox>,
     store: SyncStore,
     taken: Taken,
     /// The reader's lapped and skipped records after the last step.
@@ -152,6 +157,7 @@ impl RingRecorder {
         }
         Ok(RingRecorder {
             source,
+            inbox: None,
             store,
             taken: Taken::default(),
             losses: (0, 0),
@@ -160,6 +166,23 @@ impl RingRecorder {
             is_new_ring: true,
             lap: None,
         })
+    }
+
+    /// Lets other processes repair the store of a feed. [`RingRecorder::serve_inbox`] must then be called between the steps.
+    #[doc(hidden)]
+    pub fn open_inbox(&mut self) -> Result<(), HistoryError> {
+        if self.is_feed() {
+            self.inbox = Inbox::of(&mut self.store, STREAM_IDS)?;
+        }
+        Ok(())
+    }
+
+    /// Appends some records of a repair. Returns whether one is running.
+    #[doc(hidden)]
+    pub fn serve_inbox(&mut self) -> Result<bool, HistoryError> {
+        let Some(inbox) = &mut self.inbox else { return Ok(false) };
+        // The ring comes first, because its producer does not wait.
+        Ok(inbox.has_task() && (self.source.lag() > REPAIR_LAG_MAX || inbox.serve(&mut self.store)?))
     }
 
     /// Whether the ring is the one of a feed.
@@ -239,6 +262,7 @@ impl RingRecorder {
     /// The disk does not accept the data.
     pub fn close(mut self) -> Result<Closed, HistoryError> {
         self.store_lap();
+        self.inbox = None;
         Ok(self.store.close()?)
     }
 }

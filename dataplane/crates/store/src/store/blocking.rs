@@ -3,9 +3,11 @@
 mod packer;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use self::packer::Packer;
+use crate::store::coverage::Notes;
 use crate::store::disk_io::{Disk, StoreIo};
 use crate::store::known_streams::KnownFiles;
 use crate::store::retention::Retention;
@@ -135,6 +137,7 @@ impl SyncStore {
         path: &Path,
         settings: SyncSettings,
     ) -> Result<(SyncStore, StoredRuns, Option<Box<Importer>>), StoreError> {
+        let _owner = crate::store::segments::owner::act_as_writer_of(path);
         let (stored, mut earlier) = (StoredRuns::default(), Earlier::default());
         let store = SyncStore::create_after(path, settings, |files| {
             stored.get_or_init(|| sessions::read(path, files, true));
@@ -322,7 +325,12 @@ impl SyncStore {
         self.writer.body_bytes_max()
     }
 
-    fn tick(&mut self) -> Result<(), StoreError> {
+    /// For the inbox.
+    pub(super) fn writer_and_notes(&mut self) -> (&mut StoreWriter<AlignedBuffer>, &Arc<Notes>) {
+        (&mut self.writer, self.io.files().notes())
+    }
+
+    pub(super) fn tick(&mut self) -> Result<(), StoreError> {
         self.until_tick = APPENDS_PER_TICK;
         self.now = clock::monotonic_ns();
         self.writer.on_tick(self.now);
@@ -358,7 +366,7 @@ impl SyncStore {
 
     /// The way to the manifest.
     #[doc(hidden)]
-    pub fn notes(&mut self) -> &crate::store::coverage::Notes {
+    pub fn notes(&mut self) -> &Notes {
         self.io.files().notes()
     }
 

@@ -26,6 +26,8 @@ mod headers;
 #[cfg(feature = "capture")]
 #[doc(hidden)]
 pub mod import;
+#[doc(hidden)]
+pub mod inbox;
 mod known_streams;
 #[doc(hidden)]
 pub mod parts;

@@ -50,6 +50,7 @@ pub fn store_worker_with(
     let opened = open(&parts.settings, Some(&parts), destinations, None, None, &mut earlier)?;
     let (mut worker, view) = with_writer(parts, opened)?;
     worker.compare_with(earlier.pop().and_then(Importer::new));
+    worker.open_inbox()?;
     Ok((Box::new(worker.finishing(view.handover.clone())), Arc::new(view)))
 }
 

@@ -8,6 +8,7 @@ mod frames;
 mod import;
 mod marks;
 pub mod publish;
+mod repairs;
 mod requests;
 mod shortage;
 #[doc(hidden)]
@@ -26,6 +27,7 @@ use self::shortage::Shortage;
 use self::unplaced::UNPLACED_STREAMS;
 use super::clock_flag;
 use super::handover::{Backlog, Handover};
+use super::inbox::Inbox;
 use super::segment_files::{Files, FilesReport, FilesRequest};
 use super::status::counters::{StoreCounter, StoreLog, StreamCounters, StreamNames, ids_per_feed};
 use super::{
@@ -110,6 +112,7 @@ pub struct StoreWorker {
     /// The core that compresses and writes the blocks, if that is another one.
     disk_core: Option<DiskCore>,
     marks: RunMarks,
+    inbox: Option<Inbox>,
     files: Files,
     comparison: Option<import::Comparison>,
     /// The imports that end with this run, and whether all files were read.
@@ -176,6 +179,7 @@ impl StoreWorker {
             writer: StoreWriter::new(settings, pool).with_loss_records(),
             marks: RunMarks::new(streams.len(), files.notes()),
             files,
+            inbox: None,
             disk_core: None,
             comparison: None,
             imports: Default::default(),
@@ -561,6 +565,7 @@ impl Worker for StoreWorker {
         if self.writer.deadline().is_some_and(|deadline| deadline <= turn.now) {
             self.writer.on_tick(turn.now);
         }
+        self.serve_inbox(turn.now);
         // All blocks: a turn can fill several, and a nap may follow.
         while self.disk_core.is_none() && self.writer.compress_step(turn.now) {
             work += 1;
@@ -615,6 +620,7 @@ impl Worker for StoreWorker {
     }
 
     fn finish(&mut self) {
+        self.inbox = None;
         if !self.closed {
             // The time of `drain` is over.
             let now = clock::monotonic_ns();

@@ -122,6 +122,27 @@ pub fn is_root() -> bool {
     nix::unistd::geteuid().is_root()
 }
 
+/// Until its drop, this thread of root uses files as another user (setfsuid(2)). Threads that it starts meanwhile keep that user.
+#[doc(hidden)]
+pub struct FileUser {
+    before: (Uid, Gid),
+    _of_this_thread: std::marker::PhantomData<*const ()>,
+}
+
+impl FileUser {
+    pub fn assume(user: u32, group: u32) -> FileUser {
+        let before = (nix::unistd::setfsuid(user.into()), nix::unistd::setfsgid(group.into()));
+        FileUser { before, _of_this_thread: std::marker::PhantomData }
+    }
+}
+
+impl Drop for FileUser {
+    fn drop(&mut self) {
+        nix::unistd::setfsuid(self.before.0);
+        nix::unistd::setfsgid(self.before.1);
+    }
+}
+
 /// Changes every thread to `identity`. No thread may have given up privileges before: the C library ends a process if some threads
 /// cannot change. The calling thread keeps its capabilities in `kept`; all other threads lose theirs.
 ///

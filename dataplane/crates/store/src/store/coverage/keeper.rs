@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -307,7 +308,8 @@ impl Keeper {
                 self.unread.insert(path);
             }
             let now = clock::monotonic_ns();
-            let is_due = now >= due_at;
+            let saves = self.notes.saves_asked.load(Ordering::Acquire);
+            let is_due = now >= due_at || !self.notes.is_saved();
             let mut result = match sealed {
                 Ok((path, file)) => self.add(path, Ok(file)),
                 Err(RecvTimeoutError::Timeout) if has_work || is_due => self.read_one().map(drop),
@@ -317,6 +319,9 @@ impl Keeper {
             if is_due || now >= look_at || inbox.is_empty() && !has_work {
                 result = self.update(is_due).and(result);
                 look_at = now + LOOK_EVERY.as_nanos() as i64;
+            }
+            if is_due && result.is_ok() {
+                self.notes.saves_done.store(saves, Ordering::Release);
             }
             if is_due || result.is_err() {
                 due_at = now + WRITE_EVERY_NS;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -92,6 +92,9 @@ pub struct Notes {
     pub(super) inbox: Mutex<Inbox>,
     /// The marks that a core has offered, by stream key.
     pub(super) offered: Mutex<HashMap<Arc<str>, Marks>>,
+    /// Counts the calls of [`Notes::ask_to_save`], and those whose notes are durable.
+    pub(super) saves_asked: AtomicU64,
+    pub(super) saves_done: AtomicU64,
     /// A single file has no manifest.
     pub(super) file: Option<Mutex<ManifestFile>>,
 }
@@ -160,6 +163,16 @@ impl Notes {
     /// Tells that a recorder missed records of its ring between two capture times. They can be of each stream.
     pub fn lapped(&self, times: (i64, i64)) {
         lock(&self.inbox).closed.push(Fact { reason: 8, ..Fact::new(Kind::Lost, "", (0, 0), times) });
+    }
+
+    /// Asks the manifest's thread to write all notes so far.
+    pub(crate) fn ask_to_save(&self) {
+        self.saves_asked.fetch_add(1, Ordering::Release);
+    }
+
+    /// Whether it has done so.
+    pub(crate) fn is_saved(&self) -> bool {
+        self.saves_done.load(Ordering::Acquire) == self.saves_asked.load(Ordering::Relaxed)
     }
 
     /// The imports that have not ended.

@@ -10,6 +10,7 @@ pub(crate) mod inventory;
 pub(super) mod lock;
 #[doc(hidden)]
 pub mod missing;
+pub(crate) mod owner;
 pub(crate) mod prefetch;
 pub(crate) mod recover;
 pub mod scan;

@@ -31,6 +31,18 @@ impl StoreView {
         losses
     }
 
+    /// A feed's gaps stay in the live verdict, because its ring has missed them. After a repair, only the store knows what it lacks.
+    #[cfg(feature = "cli")]
+    pub(super) fn name_repair(&self, losses: &mut [Loss]) {
+        let repaired_ns = self.coverage.repaired_ns.load(Ordering::Relaxed) as i64;
+        for loss in losses.iter_mut().filter(|loss| matches!(loss.kind, LossKind::FeedGap | LossKind::NotRunning)) {
+            if self.has_feed(&loss.name) && loss.times.map_or(0, |(_, last_ns)| last_ns) < repaired_ns {
+                loss.next_step =
+                    format!("the store has had a repair since: \"sluice {}\" shows what it still lacks", self.whole.1);
+            }
+        }
+    }
+
     fn not_stored(&self, name: &str, cause: LostCause) -> Loss {
         let records = self.counters.get(StoreCounter::Lost(cause));
         let loss = Loss { key: cause.label().into(), ..Loss::new(LossKind::NotStored, name, records) };

@@ -58,6 +58,8 @@ impl Source for Stores {
     }
 
     fn losses(&self, out: &mut Vec<Loss>) {
+        // The capture has listed its losses by now.
+        self.0.iter().for_each(|part| part.name_repair(out));
         out.extend(self.0.iter().flat_map(|part| part.losses(part.name())));
     }
 

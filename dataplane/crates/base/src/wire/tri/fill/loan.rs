@@ -89,7 +89,7 @@ impl<'a> Loan<'a> {
     }
 
     /// Appends a packet: `write` writes a record for each of its `messages`. `None`, and no record, if that fails or if the writer must take
-    /// the packet itself: at the end of a block, and at a step of the clock.
+    /// the packet itself: at the end of a block, at a step of the clock, and among the numbers of a repair.
     #[inline(always)]
     pub fn append(
         &mut self,
@@ -99,7 +99,8 @@ impl<'a> Loan<'a> {
     ) -> Option<()> {
         let NewPacket { side, first, count, capture_ns, send_ns, .. } = *packet;
         let (Block { fill, headers, buffer, serial, .. }, flags) = (&mut self.block, self.flags);
-        let stream = self.streams.get_mut(packet.stream.0 as usize)?.as_mut()?;
+        let stream =
+            self.streams.get_mut(packet.stream.0 as usize)?.as_mut().filter(|it| first >= it.repaired_below)?;
         if let Some(clock) = self.watched {
             let (time, last) = (LastTime { capture_ns, clock }, &mut stream.times[side.index() % SIDES_MAX]);
             *last = Some(time).filter(|time| !time.steps_back(*last))?;

@@ -50,6 +50,8 @@ pub struct Stream {
     pub stored_before: u64,
     /// Messages that lanes have appended, and that the writer's owner has not counted yet.
     pub from_lanes: u64,
+    /// A repair can have stored lower sequences, so the writer must compare them.
+    pub repaired_below: u64,
     /// The newest block that has the stream, and its place there.
     pub block: u64,
     pub local: u16,

@@ -10,6 +10,7 @@ mod lending;
 mod loss_records;
 mod open_segment;
 pub(in crate::store) mod packing;
+mod repairs;
 mod segments;
 pub mod settings;
 
@@ -18,6 +19,7 @@ use std::collections::VecDeque;
 use self::clock_steps::ClockSteps;
 use self::loss_records::{Dropped, LossRecords, Row};
 use self::open_segment::OpenSegment;
+use self::repairs::Repairs;
 use self::settings::{BlockBuffer, Counters, Op, SegmentGrant, WriterSettings};
 use crate::store::RecordMeta;
 use crate::store::block::block_loss::{LossLog, LostCause};
@@ -124,6 +126,7 @@ pub struct StoreWriter<B> {
     losses: LossLog,
     unwritten: LossRecords,
     steps: ClockSteps,
+    repairs: Option<Box<Repairs>>,
     counters: Counters,
     scratch: Vec<u8>,
 }
@@ -191,6 +194,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
             losses: LossLog::new(settings.loss_ranges_max),
             unwritten: LossRecords::default(),
             steps: ClockSteps::default(),
+            repairs: None,
             counters: Counters::default(),
             scratch: match settings.codec {
                 Codec::None => Vec::new(),
@@ -224,16 +228,18 @@ impl<B: BlockBuffer> StoreWriter<B> {
             lost: 0,
             stored_before,
             from_lanes: 0,
+            repaired_below: self.repairs.as_ref().map_or(0, |repairs| repairs.below(key)),
             block: 0,
             local: 0,
             times: Default::default(),
         });
     }
 
-    /// The newest stream of each number, with its stored and its lost data records.
+    /// The newest live stream of each number, with its stored and its lost data records.
     #[cfg(feature = "capture")]
     pub(crate) fn current_streams(&self) -> impl Iterator<Item = (&StreamName, [u64; 2])> {
-        self.streams.iter().flatten().map(|stream| (&stream.name, [stream.stored, stream.lost]))
+        let live = self.repairs.as_ref().map_or(usize::MAX, |repairs| repairs.first_id as usize);
+        self.streams.iter().take(live).flatten().map(|stream| (&stream.name, [stream.stored, stream.lost]))
     }
 
     /// Sets the clock of all later records. A change begins a new block.
@@ -265,6 +271,11 @@ impl<B: BlockBuffer> StoreWriter<B> {
     /// Copies one record into the open block. Otherwise counts it as lost, and returns the cause.
     #[inline]
     pub fn append(&mut self, meta: &RecordMeta, body: &[u8], now: i64) -> Result<(), LostCause> {
+        if self.meets_repair(meta) { self.append_rest(meta, body, now) } else { self.append_new(meta, body, now) }
+    }
+
+    #[inline]
+    fn append_new(&mut self, meta: &RecordMeta, body: &[u8], now: i64) -> Result<(), LostCause> {
         self.count_appended(meta, 1);
         if body.len() > self.body_bytes_max() {
             return Err(self.lose(LostCause::TooLong, meta, 1, body, now));
@@ -292,6 +303,9 @@ impl<B: BlockBuffer> StoreWriter<B> {
         block: &[u8],
         now: i64,
     ) -> Result<(), LostCause> {
+        if self.meets_repair(meta) {
+            return self.append_rests(*meta, Messages::new(block, framing), now);
+        }
         self.count_appended(meta, count);
         self.watch_time(meta, now);
         // The short path: nearly every packet is of a stream that the open block knows, and fits into its open chunk.
@@ -416,7 +430,6 @@ impl<B: BlockBuffer> StoreWriter<B> {
     }
 
     /// Whether the disk is full, or no segment can be made. Otherwise it works, however slowly.
-    #[cfg(feature = "capture")]
     pub(crate) fn is_failing(&self) -> bool {
         self.is_short_of_space() || self.segment_broken || self.closing.iter().any(|segment| segment.seal_tries > 0)
     }
