@@ -44,6 +44,8 @@ use crate::wire::tri::{SECTOR_BYTES, SegmentInfo, UuidText};
 /// Time between two tries to make a segment on a full disk. Writing must continue within a second after there is space, and this leaves
 /// time to make the segment.
 const RETRY: Duration = Duration::from_millis(200);
+/// How long a writer may take from the opening of its store to its first request.
+const FIRST_REQUEST: Duration = Duration::from_secs(5);
 /// How often retention checks its limits.
 const RETENTION_NS: i64 = retention::SWEEP_EVERY_NS;
 /// Time limit for one turn of deletions or of reading the directory, so that requests wait no longer.
@@ -360,7 +362,7 @@ impl Worker {
         self.measure_room();
         std::mem::take(&mut self.start_lines).into_iter().for_each(|line| self.tell(FilesReport::Trouble(line)));
         // The first segment comes before recovery, because the capture waits for it.
-        let mut wait = RETRY;
+        let mut wait = if self.notify.is_some() { FIRST_REQUEST } else { RETRY };
         loop {
             let asked = inbox.recv_timeout(wait);
             let idle = asked.is_err();
@@ -567,6 +569,7 @@ impl Worker {
 
     fn recover_one(&mut self) {
         let segment = self.leftovers.remove(0);
+        self.coverage.is_recovering.store(true, Ordering::Relaxed);
         let report = match recover(&segment.path) {
             Ok((path, records, damage)) => {
                 self.inventory.update_file(&path, clock::monotonic_ns(), false);
@@ -578,6 +581,7 @@ impl Worker {
             Err(error) => FilesReport::Trouble(error.to_string()),
         };
         self.inventory.update_file(&segment.path, clock::monotonic_ns(), false);
+        self.coverage.is_recovering.store(false, Ordering::Relaxed);
         self.tell(report);
     }
 }

@@ -172,6 +172,10 @@ impl StoreView {
         if self.running_syncs.load(Ordering::Relaxed) > 0 {
             return Some(get(StoreCounter::Syncs) + get(StoreCounter::FailedSyncs));
         }
+        // The spare segment waits for the recovery, which can take long on a good disk.
+        if self.coverage.is_recovering.load(Ordering::Relaxed) && get(StoreCounter::InFlight) == 0 {
+            return None;
+        }
         self.awaits_disk().then(|| get(StoreCounter::WrittenBlocks) + get(StoreCounter::FailedBlocks))
     }
 
