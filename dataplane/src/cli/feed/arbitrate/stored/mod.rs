@@ -109,7 +109,8 @@ impl Store {
         let is_store = |path: &&String| {
             let path = Path::new(path);
             // A capture is not opened for this.
-            (path.is_dir() || path.to_string_lossy().contains(".tri")) && Kind::of(path) == Some(Kind::Store)
+            let may_be = path.is_dir() || path.to_string_lossy().contains(".tri");
+            may_be && (crate::store::has_parts(path) || Kind::of(path) == Some(Kind::Store))
         };
         let Some(path) = paths.iter().find(is_store) else { return Ok(None) };
         if paths.len() > 1 {
