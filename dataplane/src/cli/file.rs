@@ -6,7 +6,8 @@ use std::path::Path;
 use clap::CommandFactory;
 
 use super::Program;
-use super::path_kind::{has_captures, is_segment};
+use super::path_kind::{has_capture_name, has_captures, is_segment};
+use crate::values::is_archive_url;
 
 /// Puts the command before a path: `store coverage` for a store, `check` for a configuration, and `feed gaps` for all else.
 /// The name of a command is always that command, also if a file has this name.
@@ -33,6 +34,9 @@ pub(super) fn with_command(mut given: Vec<OsString>) -> Vec<OsString> {
 }
 
 fn is_store(path: &Path) -> bool {
+    if is_archive_url(path) {
+        return path.extension().is_none() || !(has_capture_name(path) || is_segment(path));
+    }
     is_segment(path) || (path.is_dir() && !has_captures(path))
 }
 

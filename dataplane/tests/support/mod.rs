@@ -2,6 +2,7 @@
 #![allow(dead_code)]
 
 pub mod answers;
+pub mod archive;
 pub mod command;
 mod data_folder;
 pub mod feed;

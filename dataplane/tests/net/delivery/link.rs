@@ -15,6 +15,8 @@ pub struct Link {
     pub is_down: AtomicBool,
     /// Bytes that have passed.
     pub bytes: AtomicU64,
+    /// The first line of each GET or HEAD request.
+    pub reads: Mutex<Vec<String>>,
     bits_per_second: u64,
     free_at: Mutex<Instant>,
 }
@@ -27,6 +29,7 @@ impl Link {
             url,
             is_down: false.into(),
             bytes: 0.into(),
+            reads: Mutex::default(),
             bits_per_second,
             free_at: Instant::now().into(),
         });
@@ -56,6 +59,11 @@ impl Link {
                     clock::sleep(Duration::from_millis(10));
                 }
                 return Ok(());
+            }
+            // Such a request is short, and its client waits for the answer. So it begins a read.
+            if buffer.starts_with(b"GET /") || buffer.starts_with(b"HEAD /") {
+                let line = String::from_utf8_lossy(&buffer[..bytes]).lines().next().map(String::from);
+                self.reads.lock().expect("no panic").extend(line);
             }
             let due = {
                 let mut free_at = self.free_at.lock().expect("no panic");

@@ -1,6 +1,7 @@
 //! Sealed segments that wait for their destination during a live capture: health, retention, a full disk, and the stop.
 
 mod link;
+mod restore;
 mod s3;
 
 use std::fs;

@@ -71,7 +71,7 @@ fn patiently(what: &str, holds: impl Fn() -> bool) {
 }
 
 #[test]
-fn segments_reach_s3_after_a_kill_and_a_start_during_an_outage() {
+fn segments_reach_s3_after_a_kill_and_an_outage_and_come_back() {
     with_server(|_| {
         let trial = Trial::new(10, "1MiB");
         let mut live = trial.start();
@@ -83,6 +83,8 @@ fn segments_reach_s3_after_a_kill_and_a_start_during_an_outage() {
         live.run.until("a segment waits", |status| destination(status)["waiting_segments"].as_u64() > Some(0));
         trial.link.is_down.store(false, Relaxed);
         trial.finish(live, begun);
+        // The server's start takes seconds, so both share it.
+        restore::judge_and_restore_a_day();
     });
 }
 

@@ -26,7 +26,7 @@ pub use path::path;
 pub use path::path_argument;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
-pub use path::with_variables;
+pub use path::{archive_argument, is_archive_url, with_variables};
 #[doc(hidden)]
 pub use path::{local, path_or_url};
 pub use range::{TimeRange, range, time_range};

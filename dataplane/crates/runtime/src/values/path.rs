@@ -35,6 +35,9 @@ pub fn local<P: AsRef<Path>>(path: P) -> Result<P, String> {
     };
     let next = match text.trim_start().split_once("://") {
         Some((scheme, _)) if scheme.eq_ignore_ascii_case("file") => "leave out \"file://\"",
+        Some(("s3" | "gs" | "az", _)) => {
+            "name a file or folder of this host. \"sluice store restore URL --time DATE --out DIR\" fetches an uploaded store"
+        }
         Some((scheme, _)) if is_scheme(scheme) => {
             "name a file or folder of this host, and copy the data with another tool"
         }
@@ -70,6 +73,24 @@ pub fn with_variables<T>(variables: BTreeMap<String, String>, read: impl FnOnce(
 pub fn path_argument() -> impl clap::builder::TypedValueParser<Value = PathBuf> {
     use clap::builder::TypedValueParser;
     clap::builder::OsStringValueParser::new().try_map(|text| expand(&text, &|name| env::var_os(name)).and_then(local))
+}
+
+/// Whether a path is a URL at which a store can be uploaded.
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub fn is_archive_url(path: &Path) -> bool {
+    matches!(path.to_str().and_then(|text| text.split_once("://")), Some(("s3" | "gs" | "az" | "file", _)))
+}
+
+/// As [`path_argument`], but it accepts such a URL too.
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub fn archive_argument() -> impl clap::builder::TypedValueParser<Value = PathBuf> {
+    use clap::builder::TypedValueParser;
+    clap::builder::OsStringValueParser::new().try_map(|text| {
+        let path = expand(&text, &|name| env::var_os(name))?;
+        if is_archive_url(&path) { Ok(path) } else { local(path) }
+    })
 }
 
 fn expand(text: &OsStr, variable: &dyn Fn(&str) -> Option<OsString>) -> Result<PathBuf, String> {

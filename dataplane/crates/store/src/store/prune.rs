@@ -80,6 +80,7 @@ impl Plan {
     /// As [`Plan::new`]. Without `keeps_waiting` it also selects segments that wait for a destination.
     #[doc(hidden)]
     pub fn with(directory: &Path, retention: &Retention, utc_ns: i64, keeps_waiting: bool) -> Result<Plan, StoreError> {
+        crate::store::segments::lock::refuse_restored(directory)?;
         reachable(directory, retention)?;
         let (parts, _) = parts::list(directory)?;
         let (live, staying, destinations) =

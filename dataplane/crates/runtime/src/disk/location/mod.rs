@@ -8,6 +8,7 @@ mod object_store;
 mod parts;
 #[cfg(feature = "object-store")]
 mod provider;
+mod reading;
 #[cfg(feature = "object-store")]
 mod silence;
 

@@ -2,9 +2,11 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{
     Attribute, Attributes, Error, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, RetryConfig,
@@ -21,6 +23,9 @@ const FETCHES: usize = 16;
 /// Time between two checks whether to stop.
 const CHECK: Duration = Duration::from_millis(100);
 
+/// The most entries of one listing: 19 years with a segment each minute.
+const LISTED_MAX: usize = 10_000_000;
+
 type Fetched = Result<Option<Vec<u8>>, Error>;
 
 /// A bucket and a prefix.
@@ -28,6 +33,7 @@ pub struct Bucket {
     url: String,
     prefix: String,
     store: Arc<dyn ObjectStore>,
+    pages: Option<Arc<dyn PaginatedListStore>>,
     runtime: Runtime,
     ahead: Mutex<VecDeque<(String, JoinHandle<Fetched>)>>,
     parts: Box<Mutex<Parts>>,
@@ -60,6 +66,7 @@ impl Bucket {
             url,
             prefix,
             store: client.objects,
+            pages: client.pages,
             runtime,
             ahead: Mutex::default(),
             parts,
@@ -128,6 +135,48 @@ impl Bucket {
         let name = |path: &Path| path.filename().map(String::from);
         let objects = listed.objects.iter().filter_map(|object| name(&object.location));
         Ok((objects.collect(), listed.common_prefixes.iter().filter_map(name).collect()))
+    }
+
+    /// At least the entries of a folder between two names, each object with its size.
+    ///
+    /// ListObjectsV2 lists in the order of the keys, as Google and Azure do. Amazon's directory buckets have no order and no `start-after`.
+    pub(super) fn list_pages(
+        &self,
+        folder: &str,
+        after: &str,
+        before: &str,
+    ) -> Result<Vec<(String, Option<u64>)>, LocationError> {
+        let pages = self.pages.as_ref().expect("each provider lists in pages");
+        let is_ordered = !self.url.split('/').nth(2).is_some_and(|bucket| bucket.ends_with("--x-s3"));
+        let path = format!("{}/", self.path(folder)?);
+        let prefix = path.trim_start_matches('/');
+        let offset = is_ordered.then(|| format!("{prefix}{after}"));
+        let mut options = PaginatedListOptions { offset, delimiter: Some("/".into()), ..Default::default() };
+        let name = |path: &Path| path.filename().unwrap_or_default().to_owned();
+        let mut entries = Vec::new();
+        while entries.len() <= LISTED_MAX {
+            let request = pages.list_paginated(Some(prefix).filter(|prefix| !prefix.is_empty()), options.clone());
+            let page = self.runtime.block_on(request).map_err(self.failed(folder))?;
+            entries.extend(page.result.objects.iter().map(|object| (name(&object.location), Some(object.size))));
+            entries.extend(page.result.common_prefixes.iter().map(|folder| (name(folder), None)));
+            let is_beyond = page.result.objects.last().is_some_and(|last| name(&last.location).as_str() >= before);
+            options.offset = None;
+            options.page_token = page.page_token.filter(|token| !token.is_empty());
+            if options.page_token.is_none() || (is_ordered && is_beyond) {
+                return Ok(entries);
+            }
+        }
+        Err(LocationError::Store { key: self.name(folder), message: format!("it has more than {LISTED_MAX} objects") })
+    }
+
+    pub(super) fn get_range(&self, key: &str, range: Range<u64>) -> Result<Vec<u8>, LocationError> {
+        let asked = range.end - range.start;
+        let bytes = self.runtime.block_on(self.store.get_range(&self.path(key)?, range)).map_err(self.failed(key))?;
+        if bytes.len() as u64 != asked {
+            let message = format!("the server sent {} bytes instead of {asked}", bytes.len());
+            return Err(LocationError::Store { key: self.name(key), message });
+        }
+        Ok(bytes.into())
     }
 
     pub(super) fn get(&self, key: &str) -> Result<Option<Vec<u8>>, LocationError> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::list::PaginatedListStore;
 use object_store::multipart::MultipartStore;
 use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
 
@@ -15,6 +16,8 @@ use super::silence::Connector;
 pub(super) struct Client {
     pub(super) objects: Arc<dyn ObjectStore>,
     pub(super) parts: Arc<dyn MultipartStore>,
+    /// Lists from a key on.
+    pub(super) pages: Option<Arc<dyn PaginatedListStore>>,
     /// The server or the account, if the environment names one.
     pub(super) server: Option<String>,
 }
@@ -22,7 +25,11 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn of(store: impl ObjectStore + MultipartStore, server: Option<String>) -> Client {
         let store = Arc::new(store);
-        Client { objects: store.clone(), parts: store, server }
+        Client { objects: store.clone(), parts: store, pages: None, server }
+    }
+
+    fn paged(store: impl ObjectStore + MultipartStore + PaginatedListStore + Clone, server: Option<String>) -> Client {
+        Client { pages: Some(Arc::new(store.clone())), ..Client::of(store, server) }
     }
 
     /// Opens no connection.
@@ -37,7 +44,7 @@ impl Client {
                 let endpoint = get(AmazonS3ConfigKey::S3Endpoint).or_else(|| get(AmazonS3ConfigKey::Endpoint));
                 let connector =
                     connector("AWS", endpoint.as_deref(), is_on(get(AmazonS3ConfigKey::Client(allow_http))))?;
-                builder.with_http_connector(connector).build().map(|store| Client::of(store, endpoint))
+                builder.with_http_connector(connector).build().map(|store| Client::paged(store, endpoint))
             }
             Some(("gs", _)) => {
                 let builder = GoogleCloudStorageBuilder::from_env().with_url(url).with_retry(retry);
@@ -45,7 +52,7 @@ impl Client {
                 let endpoint = get(GoogleConfigKey::BaseUrl);
                 let connector =
                     connector("GOOGLE", endpoint.as_deref(), is_on(get(GoogleConfigKey::Client(allow_http))))?;
-                builder.with_http_connector(connector).build().map(|store| Client::of(store, endpoint))
+                builder.with_http_connector(connector).build().map(|store| Client::paged(store, endpoint))
             }
             _ => {
                 let builder = MicrosoftAzureBuilder::from_env().with_url(url).with_retry(retry);
@@ -55,7 +62,7 @@ impl Client {
                     is_on(get(AzureConfigKey::Client(allow_http))) || is_on(get(AzureConfigKey::UseEmulator));
                 let connector = connector("AZURE", endpoint.as_deref(), is_plain)?;
                 let server = endpoint.or_else(|| get(AzureConfigKey::AccountName));
-                builder.with_http_connector(connector).build().map(|store| Client::of(store, server))
+                builder.with_http_connector(connector).build().map(|store| Client::paged(store, server))
             }
         };
         built.map_err(|error| with_cause(&error))

@@ -3,11 +3,12 @@
 //! `object_store` 0.14 gives a request 30 s in total. The `read_timeout` of `reqwest` 0.13 does not help: it runs from the start of
 //! a request to the head of its answer (`PendingRequest::poll`). A dead link also ends by `TCP_USER_TIMEOUT`, which `reqwest` sets to 30 s.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use http_body::Body;
@@ -28,6 +29,10 @@ const BUFFERED_FACTOR: f64 = 2.0;
 /// Time between two checks for progress. Only checks count, so a process that was stopped does not blame the server.
 const CHECK: Duration = Duration::from_millis(100);
 
+/// The options with which a client was made. Each client reads all CA certificates, and a start opens a bucket several times
+/// before it captures. So only the first client is made at once, to show a fault. The others are made at their first request.
+static WORKING_OPTIONS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
 /// Makes clients with a limit on silence.
 #[derive(Debug)]
 pub(super) struct Connector {
@@ -44,14 +49,20 @@ impl HttpConnector for Connector {
             .map_err(|error| object_store::Error::Generic { store: "read_timeout", source: error.into() })?;
         let options = options.clone().with_read_timeout_disabled();
         let options = if self.keeps_timeout { options } else { options.with_timeout_disabled() };
-        let client = ReqwestConnector::default().connect(&options)?;
+        let mut working = WORKING_OPTIONS.lock().unwrap_or_else(PoisonError::into_inner);
+        let name = format!("{options:?}");
+        let client = match working.contains(&name) {
+            true => OnceLock::new(),
+            false => OnceLock::from(ReqwestConnector::default().connect(&options)?),
+        };
+        working.insert(name);
         Ok(HttpClient::new(Watched { client, large: OnceLock::new(), options, limit: limit.unwrap_or(SILENCE) }))
     }
 }
 
 #[derive(Debug)]
 struct Watched {
-    client: HttpClient,
+    client: OnceLock<HttpClient>,
     /// The client for large bodies, made when the first one comes.
     large: OnceLock<Result<reqwest::Client, String>>,
     options: ClientOptions,
@@ -66,7 +77,7 @@ impl HttpService for Watched {
             return self.call_large(request).await;
         }
         let (mut bytes, nothing) = (Vec::new(), AtomicU64::new(0));
-        let (head, mut body) = self.unless_silent(self.client.execute(request), &nothing).await??.into_parts();
+        let (head, mut body) = self.unless_silent(self.client()?.execute(request), &nothing).await??.into_parts();
         while let Some(frame) = self.unless_silent(poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)), &nothing).await? {
             bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
         }
@@ -75,6 +86,15 @@ impl HttpService for Watched {
 }
 
 impl Watched {
+    fn client(&self) -> Result<&HttpClient, HttpError> {
+        if let Some(client) = self.client.get() {
+            return Ok(client);
+        }
+        let made = ReqwestConnector::default().connect(&self.options);
+        let client = made.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+        Ok(self.client.get_or_init(|| client))
+    }
+
     async fn call_large(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let client = self.large.get_or_init(|| large_request::client(&self.options).map_err(|error| error.to_string()));
         let client =

@@ -4,12 +4,31 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::store::StoreError;
+use crate::store::segments::file_list::RESTORED_NAME;
 use crate::sys::{clock, file};
 
 /// How often the start tries to lock the directory: a reader can hold the lock for a moment.
 const LOCK_TRIES: u32 = 25;
 
+/// A restored copy has the id and the numbers of its archive. So a new segment there would collide with one of the archive.
+pub(crate) fn refuse_restored(directory: &Path) -> Result<(), StoreError> {
+    if !directory.join(RESTORED_NAME).exists() {
+        return Ok(());
+    }
+    let path = directory.display();
+    Err(StoreError::Unsupported(format!(
+        "{path} is a restored copy, which only `sluice store restore` changes. \
+         `sluice feed arbitrate {path} --out NEW` makes an ordinary store of it"
+    )))
+}
+
+/// Refuses a restored copy.
 pub(crate) fn lock_directory(directory: &Path) -> Result<file::Lock, StoreError> {
+    refuse_restored(directory)?;
+    lock_any_directory(directory)
+}
+
+pub(crate) fn lock_any_directory(directory: &Path) -> Result<file::Lock, StoreError> {
     for _ in 0..LOCK_TRIES {
         match file::lock_exclusive(directory) {
             Ok(Some(lock)) => return Ok(lock),

@@ -1,0 +1,75 @@
+//! `sluice store restore` copies a time range of an uploaded store into a local one.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+
+use indicatif::HumanBytes;
+
+use super::{failure, progress_bar, warn};
+use crate::appliance::coverage_summary::Summary;
+use crate::appliance::output;
+use crate::cli::{Exit, Failure, Outcome};
+use crate::store::coverage::{self, Cause, archive};
+use crate::sys::clock;
+use crate::units::{NANOS_PER_SECOND, counted};
+use crate::values::{TimeRange, archive_argument, path_argument, time_range};
+
+/// The time between two lines of progress, if standard error is no terminal.
+const LINE_EVERY_NS: i64 = 10 * NANOS_PER_SECOND;
+
+/// Arguments of `sluice store restore`.
+///
+/// The command tests each checksum, and ends with the verdict of the copy. Repeat it after an interruption: it keeps the complete
+/// segments. Another --time adds that time to the copy.
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    /// The `upload` of a store: a URL with s3://, gs:// or az://, or a directory.
+    #[arg(value_parser = archive_argument())]
+    archive: PathBuf,
+    /// A new directory, or an earlier copy of this archive.
+    #[arg(long, value_name = "DIR", value_parser = path_argument())]
+    out: PathBuf,
+    /// Restore these capture times, as in `store query`. A date is the complete day in UTC. Without it, restore all.
+    #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
+    time: Option<TimeRange>,
+}
+
+pub(super) fn run(args: &Args) -> Outcome {
+    let url = args.archive.to_string_lossy();
+    let times = args.time.map(|time| (time.first, time.last));
+    let bar = progress_bar(true);
+    let line_at_ns = AtomicI64::new(i64::MIN);
+    let progress = |done: u64, total: u64| {
+        bar.set_length(total);
+        bar.set_position(done);
+        if bar.is_hidden() && done < total && clock::monotonic_ns() >= line_at_ns.load(Relaxed) {
+            line_at_ns.store(clock::monotonic_ns() + LINE_EVERY_NS, Relaxed);
+            let _ = writeln!(std::io::stderr(), "sluice: fetched {} of {}", HumanBytes(done), HumanBytes(total));
+        }
+    };
+    let restored = archive::restore(&url, &args.out, times, &progress);
+    bar.finish_and_clear();
+    let restored = restored.map_err(failure)?;
+    warn(&restored.warnings);
+    if !restored.has_copy {
+        let message = format!("{url} has no segment of this time: \"sluice {url}\" shows its times");
+        return Err(Failure { message, exit: Exit::NothingFound });
+    }
+    output::print(&format!(
+        "{}: fetched {} ({}), had {} already\n",
+        args.out.display(),
+        counted(restored.fetched_segments, "segment"),
+        HumanBytes(restored.fetched_bytes),
+        restored.kept_segments
+    ))?;
+    if !restored.damage.is_empty() {
+        restored.damage.iter().for_each(|line| eprintln!("damage: {line}"));
+        let message = "the archive has damage: \"sluice store verify\" names the messages that the copy lacks".into();
+        return Err(Failure { message, exit: Exit::Damage });
+    }
+    let report = coverage::read(&args.out, times).map_err(failure)?;
+    output::print(&(Summary::new(&report, times).lines().join("\n") + "\n"))?;
+    let has_damage = report.all_spans().any(|span| span.cause == Cause::Damaged);
+    Ok(if has_damage { Exit::Damage } else { Exit::Done })
+}
