@@ -111,7 +111,7 @@ fn runs_that_were_imported_out_of_order_follow_each_other() {
     // The runs of three hours, and the order of their imports.
     for (runs, imports) in [([0, 0, 1], [0, 2, 1]), ([1, 0, 0], [1, 0, 2])] {
         let folder = tempfile::tempdir().unwrap();
-        let sent: Vec<_> = (0..90).map(|at| message(runs[at / 30], at as u64, at as i64)).collect();
+        let sent: Vec<_> = (0..90).map(|at| message(runs[at / 30], at as u64, at as i64 / 4)).collect();
         imports.iter().for_each(|hour| append(folder.path(), &sent[30 * hour..][..30]));
         assert!(read(&mut ordered(folder.path(), &Selection::default())) == (sent, 0), "{imports:?}");
     }

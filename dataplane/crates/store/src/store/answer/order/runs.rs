@@ -114,9 +114,10 @@ impl Extent {
         self.has_only_fills || self.highest.sequence < other.lowest.sequence
     }
 
+    /// It compares the beginnings, because the two can come from hosts with different clocks.
     fn precedes(&self, other: &Extent) -> bool {
-        let is_earlier = |(last, first): (Stored, Stored)| last.capture_ns < first.capture_ns;
-        self.may_precede(other) && self.last.zip(other.first).is_some_and(is_earlier)
+        let is_earlier = |(own, other): (Stored, Stored)| own.capture_ns < other.capture_ns;
+        self.may_precede(other) && self.first.zip(other.first).is_some_and(is_earlier)
     }
 
     fn may_overtake(&self, other: &Extent) -> bool {
