@@ -67,7 +67,7 @@ fn a_day_has_one_verdict_in_the_store_the_archive_and_the_copy() {
     assert!(site.run(1, "copy6 --check --time 2024-03-05").contains("has only 2024-03-06"));
     assert!(site.run(3, "store query copy6 --time 2024-03-06..2024-03-07").contains("sluice store restore"));
     assert!(site.run(0, "store query copy6").contains("warning: this copy of"));
-    assert!(site.run(2, "feed arbitrate 5.pcapng --out copy6").contains("is a restored copy"));
+    assert!(site.run(4, "feed arbitrate 5.pcapng --out copy6").contains("is a restored copy"));
     assert!(site.run(2, "store restore URL --out store").contains("choose a new directory"));
     assert!(site.run(2, "store query s3://firm/feed").contains("sluice store restore"));
 
