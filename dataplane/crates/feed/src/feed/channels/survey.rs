@@ -265,6 +265,10 @@ impl Heard {
 
     #[inline(never)]
     fn sample(&mut self, segment: &Segment<'_>, salt: u64, side: Side, capture_ns: i64) {
+        if segment.reset && segment.first == 0 {
+            // All channels can begin their day with the same message 0, so it shows no copy.
+            return;
+        }
         if is_blank(segment.block) {
             // Of a cut packet only the length is known. It is even, unlike a fingerprint.
             let (number, print) = (segment.first.wrapping_add(salt), 2 * segment.block.len() as u64);
