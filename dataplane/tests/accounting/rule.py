@@ -188,6 +188,9 @@ class Account:
 
 def _denies(span: Span, message: Message, row: Row) -> bool:
     """Tell whether a span says that the store lacks this row. Damage without a last number only doubts it."""
+    # A damaged file stays after a repair, and readers name it with all numbers that it can have had.
+    if span.cause == Cause.DAMAGED and Cause.DAMAGED in message.repaired:
+        return False
     if span.numbers.stop != ALL.stop:
         return span.stream == row.stream and row.sequence in span.numbers
     if span.times_ns == ALL or span.is_total or span.cause & (INCOMPLETE | Cause.PRUNED):

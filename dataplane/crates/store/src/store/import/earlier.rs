@@ -277,12 +277,19 @@ impl Run {
     fn read_extent(&self, blocks: &mut Blocks) -> Result<Option<Extent>, StoreError> {
         let top_of = |totals: &StreamTotals| totals.classes.iter().map(|class| class.max).max().unwrap_or(0);
         let highest = self.totals.iter().max_by_key(|(_, totals)| top_of(totals));
-        let (Some(oldest), Some(highest)) = (self.totals.first(), highest) else { return Ok(None) };
+        let Some(highest) = highest else { return Ok(None) };
         let top = top_of(&highest.1);
         let mut ends = blocks.entries((highest.0, &highest.1.key), (top, top), usize::MAX)?;
         // A base is the only number that a record names without using it.
         let top_is_free = !ends.is_empty() && ends.iter().all(|entry| entry.kind == RecordKind::StreamBegin);
-        ends.extend(blocks.entries((oldest.0, &oldest.1.key), (0, u64::MAX), 1)?);
+        // After retention, the oldest segment can have only the run's end at a stop. That record names no number.
+        for (segment, totals) in self.totals.iter().take(2) {
+            let oldest = blocks.entries((*segment, &totals.key), (0, u64::MAX), 1)?;
+            if !oldest.is_empty() {
+                ends.extend(oldest);
+                break;
+            }
+        }
         let spans = self.totals.iter().flat_map(|(_, totals)| messages(totals));
         let span = spans.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
         for number in span.into_iter().flat_map(<[u64; 2]>::from) {
