@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read, Seek, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +68,14 @@ fn damaged() -> Halt {
     Halt::Failed(format!("{NAME} is damaged, or of a newer version"))
 }
 
+/// Takes no link, because the answer is written into the file.
+fn open_regular(path: &Path) -> Result<File, Halt> {
+    let named = Some(path.symlink_metadata()?).filter(fs::Metadata::is_file).ok_or_else(damaged)?;
+    let file = file::open_existing(path)?;
+    let opened = file.metadata()?;
+    if opened.dev() == named.dev() && opened.ino() == named.ino() { Ok(file) } else { Err(damaged()) }
+}
+
 pub(super) struct Reading {
     pub part: PathBuf,
     pub notes: Arc<Notes>,
@@ -122,8 +130,7 @@ impl Reading {
 
     /// Appends a file, and writes the answer into it. The command still has it open.
     fn take(&self, path: &Path) -> Result<u64, Halt> {
-        let file =
-            File::options().read(true).write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
+        let file = open_regular(path)?;
         let mut head = [0; HEAD_BYTES];
         file::read_at(&file, &mut head, 0)?;
         let head = Head::parse(&head).ok_or_else(damaged)?;

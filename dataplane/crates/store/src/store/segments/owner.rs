@@ -18,9 +18,9 @@ pub fn act_as_writer_of(part: &Path) -> Option<FileUser> {
     let manifest = manifest_of(part).filter(|manifest| privilege::is_root() && manifest.uid() != 0)?;
     let directory = part.metadata().ok()?;
     let write_bit = match () {
-        () if directory.uid() == manifest.uid() => libc::S_IWUSR,
-        () if directory.gid() == manifest.gid() => libc::S_IWGRP,
-        () => libc::S_IWOTH,
+        () if directory.uid() == manifest.uid() => 0o200,
+        () if directory.gid() == manifest.gid() => 0o020,
+        () => 0o002,
     };
     let user = FileUser::assume(manifest.uid(), manifest.gid());
     // A copy can keep its owner, and lie in a folder that only root can enter.
