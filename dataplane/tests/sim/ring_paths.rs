@@ -27,6 +27,7 @@ const WAN_RECORDS: i64 = 20_000;
 struct Percentiles {
     p50: i64,
     p90: i64,
+    p95: i64,
     p99: i64,
     p999: i64,
     max: i64,
@@ -83,7 +84,7 @@ fn wan(unicast: bool, copies: u8) -> Percentiles {
     assert_eq!(world.tally().gaps, 0);
     latencies.sort_unstable();
     let at = |part: f64| latencies[((latencies.len() - 1) as f64 * part) as usize];
-    Percentiles { p50: at(0.5), p90: at(0.9), p99: at(0.99), p999: at(0.999), max: at(1.0) }
+    Percentiles { p50: at(0.5), p90: at(0.9), p95: at(0.95), p99: at(0.99), p999: at(0.999), max: at(1.0) }
 }
 
 #[test]
@@ -99,7 +100,7 @@ fn ring_wan() {
     // A loss costs a stream a round trip and a half and everything behind it waits; so it does with one copy of each
     // datagram, whose hole is asked for and answered. With two copies one loss costs nothing.
     // Both copies of one record in 10,000 are lost, and the 100 records of a round trip wait for it. So 1 % are late on average.
-    assert!(dup.p90 < WAN_DELAY_NS + MS && dup.p99 < WAN_DELAY_NS + 2 * MS, "two copies: p99 {} us", dup.p99 / US);
+    assert!(dup.p95 < WAN_DELAY_NS + MS, "two copies: p95 {} us", dup.p95 / US);
     assert!(dup.p99 < udp.p99 && dup.p99 < tcp.p99);
     assert!(udp.p50 >= WAN_DELAY_NS && tcp.p50 >= WAN_DELAY_NS && dup.p50 >= WAN_DELAY_NS);
     assert!(udp.max < 20 * WAN_DELAY_NS && tcp.max < 20 * WAN_DELAY_NS);
