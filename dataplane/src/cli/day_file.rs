@@ -8,7 +8,9 @@ use jiff::tz::TimeZone;
 use super::shown::failure;
 use super::{Exit, Failure, Outcome, listen_for_stop, styled_bar};
 use crate::capture::source::day_file::DayFile;
-use crate::store::{Answer, Codec, QueryResult, RecordKind, RecordMeta, Selection, SyncSettings, SyncStore};
+use crate::store::{
+    Answer, Codec, QueryResult, RecordKind, RecordMeta, Selection, SyncPolicy, SyncSettings, SyncStore,
+};
 use crate::sys::process::stop;
 use crate::units::{NANOS_PER_SECOND, Side, StreamId, counted};
 use crate::wire::framing::marks::{Marks, Point};
@@ -20,6 +22,7 @@ const DAY_NS: i64 = 86_400 * NANOS_PER_SECOND;
 const CHECKED: u64 = 1 << 16;
 /// A segment reserves its full size. So a small file gets segments of this size.
 const SEGMENT_BYTES_MIN: u64 = 16 << 20;
+const SYNC_EVERY_NS: i64 = NANOS_PER_SECOND / 4;
 
 /// The first date in a name, such as `2020-01-30`. Nasdaq writes `01302020.NASDAQ_ITCH50`, `20200130.BX_ITCH_50` and `S013020-v50.txt`.
 fn date_in(name: &str) -> Option<Date> {
@@ -178,6 +181,10 @@ pub(super) fn store(path: &Path, out: &Path, zstd: i32) -> Result<Stored, Failur
         return Err(Failure::usage(format!("{} has several parts: give day files their own store", out.display())));
     }
     let mut settings = SyncSettings::default();
+    // The disk works during the import. Otherwise the seal of a segment would wait for all its bytes.
+    if !super::path_kind::is_segment(out) {
+        settings.sync = SyncPolicy::Interval(SYNC_EVERY_NS);
+    }
     if zstd > 0 {
         settings.codec = Codec::Zstd;
         settings.zstd_level = zstd;
