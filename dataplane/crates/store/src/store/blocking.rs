@@ -26,11 +26,7 @@ use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::{Framing, Messages, SessionKey};
 use crate::wire::tri::RECORD_HEADER_BYTES;
 #[cfg(feature = "cli")]
-use crate::{
-    feed::arbiter::StoredRuns,
-    store::import::{Earlier, Importer},
-    store::sessions,
-};
+use crate::{feed::arbiter::StoredRuns, store::earlier::Earlier, store::import::Importer, store::sessions};
 
 /// Appends between two readings of the clock: a reading takes about 30 ns, an append 20 ns.
 const APPENDS_PER_TICK: u32 = 256;
@@ -427,8 +423,10 @@ impl SyncStore {
                 since = clock::monotonic_ns();
                 continue;
             }
-            if self.progress() != seen {
-                (seen, since) = (self.progress(), self.now);
+            // A seal waits behind the recovery of a crash's segment, which reads that whole file.
+            if self.progress() != seen || self.io.files().is_recovering() {
+                seen = self.progress();
+                since = self.now;
             } else if self.now - since > self.patience_ns {
                 let cause = if self.writer.is_full() { FULL } else { "the disk does not respond" };
                 let records = self.writer.in_flight_data();

@@ -17,6 +17,8 @@ mod blocking;
 #[doc(hidden)]
 pub mod coverage;
 pub mod disk_io;
+#[cfg(feature = "capture")]
+mod earlier;
 mod error;
 #[cfg(feature = "capture")]
 pub mod export;

@@ -7,8 +7,9 @@ pub mod parts;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::earlier::Earlier;
 use super::handover::{self, Deliver, Destination, Handover};
-use super::import::{Earlier, Importer};
+use super::import::Importer;
 use super::known_streams::KnownFiles;
 use super::retention::Retention;
 use super::retention::shared::Share;

@@ -149,7 +149,6 @@ pub struct Files {
     notes: Arc<Notes>,
     retention: Latest<Retention>,
     room: Arc<Room>,
-    #[cfg_attr(not(feature = "capture"), expect(dead_code, reason = "only a capture has a status"))]
     pub(super) coverage: Arc<Coverage>,
 }
 
@@ -272,6 +271,11 @@ impl Files {
     /// The disk space, as the thread last read it.
     pub fn room(&self) -> Arc<Room> {
         Arc::clone(&self.room)
+    }
+
+    /// Whether the thread is sealing a segment that a crash left.
+    pub(super) fn is_recovering(&self) -> bool {
+        self.coverage.is_recovering.load(Ordering::Relaxed)
     }
 
     /// Sends a request. Never waits.

@@ -10,7 +10,7 @@ use crate::feed::arbiter::StoredRun;
 use crate::feed::fingerprint::fingerprint;
 use crate::store::coverage::absent::each_absent;
 use crate::store::coverage::manifest::Found;
-use crate::store::import::{Earlier, RUNS_APART, imported, in_order};
+use crate::store::earlier::{Earlier, RUNS_APART, imported, in_order};
 use crate::store::known_streams::KnownFiles;
 use crate::store::{FLAG_LATE_FILL, FoundRecord, QueryResult, Reader, RecordKind, SegmentSummary, Select, parse_key};
 use crate::wire::framing::segment::SessionKey;

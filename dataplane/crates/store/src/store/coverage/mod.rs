@@ -33,15 +33,15 @@ pub use manifest::Import;
 pub use notes::{FileProgress, Loss, Notes, Progress};
 pub use overview::{answer, complete_from, losses, marks, read};
 pub use proof::{Facts, Question, Rules, Run, judge};
-#[cfg(feature = "cli")]
-pub(super) use {overview::kept_from, proof::addresses};
 pub use report::{Cause, Channel, Report, Span, State};
-pub(super) use selected::{losses_among, not_restored};
 pub use selected::{Warnings, pruned_start, warnings};
+pub(super) use selected::{losses_among, not_restored};
 pub use single::SingleNotes;
 pub(super) use upkeep::note_pruned;
 pub use upkeep::repair;
 pub use watch::{Expected, Watched};
+#[cfg(feature = "cli")]
+pub(super) use {overview::kept_from, proof::addresses};
 
 /// Parses bytes as each of the formats, with and without their checksums. Returns how many accept them. For the fuzzer.
 pub fn parse_any(bytes: &[u8]) -> usize {

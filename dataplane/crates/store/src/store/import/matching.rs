@@ -2,11 +2,11 @@
 //!
 //! Equal messages alone are no proof, because the loops of a snapshot channel can all be equal.
 
-use super::blocks::{is_far, since};
-use super::earlier::{Earlier, Extent, NEAR_NS, Page};
 use super::placing::{Incoming, Piece, Session};
 use super::{Held, RecordKind, RecordMeta, StoreError};
 use crate::store::NO_TIME;
+use crate::store::earlier::blocks::{is_far, since};
+use crate::store::earlier::{Earlier, Extent, NEAR_NS, Page};
 
 /// The comparison with a run of another time ends when so many more messages differ than are equal.
 const DIFFERENCES_MAX: u64 = 64;

@@ -3,8 +3,6 @@
 //! It stands between an arbiter and the writer. Records wait in it until the messages after them show which stored run is theirs.
 //! Never does: change a segment; leave out a new message without naming it; work on live packets.
 
-mod blocks;
-mod earlier;
 mod matching;
 mod placing;
 #[cfg(feature = "cli")]
@@ -15,9 +13,9 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-pub(super) use self::earlier::{Earlier, RUNS_APART, imported, in_order};
 use self::placing::{Context, Incoming, Session};
 use crate::store::coverage::{Import, Notes};
+use crate::store::earlier::{Earlier, blocks};
 use crate::store::{RecordKind, RecordMeta, StoreError};
 use crate::units::{StreamId, counted};
 use crate::values::day::instant;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::blocks::is_far;
-use super::earlier::{Earlier, Extent, Page};
 use super::{Held, Step, Summary};
+use crate::store::earlier::blocks::is_far;
+use crate::store::earlier::{Earlier, Extent, Page};
 use crate::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, StoreError, stream_key};
 use crate::units::{NANOS_PER_SECOND, Side};
 use crate::wire::framing::marks::Marks;

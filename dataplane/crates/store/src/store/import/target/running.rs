@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
 use crate::store::coverage::{self, Cause, Report, Span};
-use crate::store::import::blocks::since;
-use crate::store::import::earlier::{Earlier, Extent, NEAR_NS, RUNS_APART};
+use crate::store::earlier::blocks::since;
+use crate::store::earlier::{Earlier, Extent, NEAR_NS, RUNS_APART};
 use crate::store::import::placing::{Incoming, Piece, Session};
 use crate::store::import::{Importer, Warnings};
 use crate::store::{StoreError, stream_key};

@@ -1,10 +1,12 @@
 //! The runs and frames that a store had before an import. Finds runs by time, and their messages by number.
 
+pub(super) mod blocks;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
-use super::blocks::{Blocks, Entry, FrameName, TimedBlock, has_frames};
+use self::blocks::{Blocks, Entry, FrameName, TimedBlock, has_frames};
 use crate::store::known_streams::KnownFiles;
 use crate::store::{NO_TIME, RecordKind, SegmentSummary, StampSource, StoreError, StreamTotals, parse_key};
 use crate::units::NANOS_PER_SECOND;
@@ -14,7 +16,7 @@ use crate::wire::tri::RangeClass;
 /// The clocks of two captures can differ by so much, and so long can a run pause. It is the default of `resume_max`.
 pub(super) const NEAR_NS: i64 = 600 * NANOS_PER_SECOND;
 /// A repair of a running store numbers missed runs from the next multiple of this. With a run each second, a capture needs 115 days for so many.
-pub(in crate::store) const RUNS_APART: u32 = 10_000_000;
+pub(super) const RUNS_APART: u32 = 10_000_000;
 /// So many runs before a time and after it are compared, and so many of the newest.
 const NEIGHBOURS: usize = 4;
 /// Messages that one search reads: 12 KiB for each run that is being compared.
@@ -65,7 +67,7 @@ pub(super) struct Page {
 
 /// All parts of a store, as they were when it was locked.
 #[derive(Default)]
-pub(in crate::store) struct Earlier {
+pub(super) struct Earlier {
     /// If set, the import leaves out the time before it, which retention has deleted.
     pub(super) kept_from_ns: Option<i64>,
     blocks: Blocks,
@@ -325,14 +327,14 @@ fn messages(totals: &StreamTotals) -> impl Iterator<Item = (u64, u64)> {
 }
 
 /// The first arrival indexes of the segments from files. With the times of a device, only the header shows this.
-pub(in crate::store) fn imported(files: &KnownFiles) -> BTreeSet<u64> {
+pub(super) fn imported(files: &KnownFiles) -> BTreeSet<u64> {
     let indexed = files.indexed.iter().map(|entry| (entry.info.stamp_source, &entry.summary));
     let all = indexed.chain(files.others.iter().map(|(_, summary)| (summary.stamp_source, summary)));
     all.filter(|(source, _)| *source == StampSource::File).map(|(_, summary)| summary.arrivals.0).collect()
 }
 
 /// The segments with records, the oldest first.
-pub(in crate::store) fn in_order<'a>(directory: &Path, files: &'a KnownFiles) -> Vec<(PathBuf, &'a SegmentSummary)> {
+pub(super) fn in_order<'a>(directory: &Path, files: &'a KnownFiles) -> Vec<(PathBuf, &'a SegmentSummary)> {
     let indexed = files.indexed.iter().map(|entry| (directory.join(entry.name()), &entry.summary));
     let mut segments: Vec<(PathBuf, &SegmentSummary)> =
         indexed.chain(files.others.iter().map(|(path, summary)| (path.clone(), summary))).collect();

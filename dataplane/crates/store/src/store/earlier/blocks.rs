@@ -20,7 +20,7 @@ const READERS_MAX: usize = 32;
 
 /// A message, or a number that an event record names.
 #[derive(Clone, Copy)]
-pub(super) struct Entry {
+pub(in crate::store) struct Entry {
     stream: u32,
     pub kind: RecordKind,
     pub sequence: u64,
@@ -30,25 +30,25 @@ pub(super) struct Entry {
 }
 
 /// The capture time and the hash of a whole frame.
-pub(super) type FrameName = (i64, u128);
+pub(in crate::store) type FrameName = (i64, u128);
 
 /// Side and reason of an unplaced packet depend on the other inputs, so its key does not count.
-pub(super) fn frame_name(key: &str, capture_ns: i64, frame: &[u8]) -> FrameName {
+pub(in crate::store) fn frame_name(key: &str, capture_ns: i64, frame: &[u8]) -> FrameName {
     (capture_ns, xxh3_128_with_seed(frame, if is_unplaced(key) { 0 } else { xxh3_64(key.as_bytes()) }))
 }
 
-pub(super) fn has_frames(key: &str) -> bool {
+pub(in crate::store) fn has_frames(key: &str) -> bool {
     is_unplaced(key) || key.starts_with(RAW_PREFIX)
 }
 
 /// A block: its segment, and its first and last arrival index.
-pub(super) type BlockName = (usize, u64, u64);
+pub(in crate::store) type BlockName = (usize, u64, u64);
 /// A block with its earliest and latest capture time.
-pub(super) type TimedBlock = (BlockName, i64, i64);
+pub(in crate::store) type TimedBlock = (BlockName, i64, i64);
 
 /// The records of a block. Both lists are sorted.
 #[derive(Default)]
-pub(super) struct Block {
+pub(in crate::store) struct Block {
     entries: Vec<Entry>,
     pub frames: Vec<FrameName>,
 }
@@ -72,7 +72,7 @@ impl Open {
 }
 
 #[derive(Default)]
-pub(super) struct Blocks {
+pub(in crate::store) struct Blocks {
     pub paths: Vec<PathBuf>,
     /// Another process writes to the store.
     pub is_live: bool,
@@ -196,12 +196,12 @@ impl Blocks {
 /// By one clock, the copies of a message are usually so close.
 const CLOSE_NS: u64 = 10_000_000;
 
-pub(super) fn is_far(stored: &Entry, meta: &RecordMeta) -> bool {
+pub(in crate::store) fn is_far(stored: &Entry, meta: &RecordMeta) -> bool {
     since(stored, meta).unsigned_abs() > CLOSE_NS
 }
 
 /// The time from a stored record to one of the import. The sender's clock is the same in all captures, so it comes first.
-pub(super) fn since(stored: &Entry, meta: &RecordMeta) -> i64 {
+pub(in crate::store) fn since(stored: &Entry, meta: &RecordMeta) -> i64 {
     match stored.send_ns != NO_TIME && meta.send_ns != NO_TIME {
         true => meta.send_ns.saturating_sub(stored.send_ns),
         false => meta.capture_ns.saturating_sub(stored.capture_ns),
