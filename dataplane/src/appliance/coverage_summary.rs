@@ -177,7 +177,9 @@ fn next_step(cause: Cause, has_refusals: bool) -> &'static str {
             "if the feed was closed then, give only its trading hours with --time. Otherwise check the lines, and merge in another copy"
         }
         Cause::ImportNotEnded => "run the same import again. It adds only what is missing",
-        Cause::Pruned => "\"sluice store restore\" fetches this time from the upload. To keep more, raise retain or retain_age",
+        Cause::Pruned => {
+            "\"sluice store restore\" fetches this time from the upload. To keep more, raise retain or retain_age"
+        }
         Cause::Silent if has_refusals => {
             "look at the refused packets with \"sluice store export --unplaced\". For other spans, check the joins"
         }

@@ -58,16 +58,28 @@ fn a_day_of_cme_passes_the_nightly_job_when_its_last_file_has_come() {
     }
 }
 
-/// HKEX OMD-D 2.0, 3.3 and 3.4: each day begins with the same Sequence Reset. A heartbeat has no message.
+/// HKEX OMD-D 2.0, 3.4.2: each channel begins each day with this Sequence Reset.
+const RESET: &[u8] = &[8, 0, 100, 0, 1, 0, 0, 0];
+
+/// HKEX OMD-D 2.0, 3.3. A heartbeat has no message.
+fn hkex_packet(group: u8, minute: i64, number: u32, message: &[u8]) -> Timed {
+    let at_us = minute * 60_000_000;
+    let head = [16 + message.len() as u8, 0, u8::from(!message.is_empty()), 0];
+    let send_ns = START_NS + 1000 * at_us;
+    (at_us, frame(group, &[&head[..], &number.to_le_bytes(), &send_ns.to_le_bytes(), message].concat()))
+}
+
+#[test]
+fn a_channel_of_hkex_with_only_its_reset_is_no_copy_of_another() {
+    let folder = Folder::new();
+    let orders = (1..=120).map(|nth: u8| hkex_packet(1, nth.into(), nth.into(), &[5, 0, 74, 1, nth]));
+    folder.capture("day", orders.chain([1, 2].map(|group| hkex_packet(group, 0, 1, RESET))));
+    folder.ends(3, "day --protocol hkex-omd --check --time 2026-09-21T15:00..16:00");
+}
+
 #[test]
 fn a_day_of_hkex_with_only_its_reset_is_not_complete() {
-    const RESET: &[u8] = &[8, 0, 100, 0, 1, 0, 0, 0];
-    let packet = |minute: i64, number: u32, message: &[u8]| {
-        let at_us = minute * 60_000_000;
-        let head = [16 + message.len() as u8, 0, u8::from(!message.is_empty()), 0];
-        let send_ns = START_NS + 1000 * at_us;
-        (at_us, frame(1, &[&head[..], &number.to_le_bytes(), &send_ns.to_le_bytes(), message].concat()))
-    };
+    let packet = |minute: i64, number: u32, message: &[u8]| hkex_packet(1, minute, number, message);
     for early_heartbeats in [0, 2] {
         let folder = Folder::new();
         folder.capture("monday", [packet(0, 1, RESET), packet(1, 1, &[])]);
