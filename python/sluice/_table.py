@@ -60,7 +60,7 @@ class TableStream:
 
     @property
     def warnings(self) -> list[str]:
-        """The messages of the last reading that have no table, or whose schema may be the wrong one."""
+        """The doubts of the last reading: messages without a table, a schema that may be wrong, and stale rows."""
         return self._reading.schema_warnings if self._reading is not None else []
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> CapsuleType:
@@ -98,4 +98,6 @@ class TableStream:
         symbols = ",".join(self._arguments[4])
         if table.num_rows == 0 and symbols != symbols.upper():
             ambiguous(f"the table has no row of {symbols}; capital letters matter: did you mean {symbols.upper()}?")
+        elif table.num_rows == 0 and self._arguments[3].lower() == "book":
+            ambiguous(f"the book has no row of {symbols or 'any symbol'} in the selection")
         return converted(table, floats=prices == "float", timestamps=times == "timestamp")

@@ -241,11 +241,57 @@ fn a_book_continues_in_the_next_run_and_is_stale_from_a_loss_until_a_new_start()
 }
 
 #[test]
-fn damage_makes_the_book_stale_and_the_answer_incomplete() {
+fn a_snapshot_has_a_channel_after_its_last_message() {
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();
     write(folder, ITCH, 0, 1, &[start(), add(1, 1, b'B', 1, 10)]);
-    write(folder, ITCH, 0, 3, &[add(77, 2, b'B', 1, 10)]);
+    write(folder, "moldudp64/BUSY/r0", 0, 1, &[start(), add(2, 1, b'B', 1, 20), add(2, 2, b'B', 1, 20)]);
+    let rows = book(folder, "store --time 2024-03-15T00:00:02.5");
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| &row[SYMBOL])), ["S1", "S2"]);
+    let (_, told) = run(folder, 0, "store query store --table book --symbol S1,S2,S3");
+    assert!(told.contains("the book has no row of S3\n"), "{told}");
+}
+
+#[test]
+fn a_book_stands_as_long_as_heartbeats_come() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    write(folder, ITCH, 0, 1, &[start(), add(1, 1, b'B', 1, 10), start()]);
+    run(folder, 0, "store export store --out day.pcap");
+    // The last packet becomes a heartbeat of MoldUDP64, ten minutes later. Its message stays as the frame's padding.
+    let mut capture = fs::read(folder.join("day.pcap")).expect("written");
+    let record = capture.last_chunk_mut::<{ 16 + 14 + 20 + 8 + 20 + 14 }>().expect("a packet");
+    record[..4].copy_from_slice(&((MIDNIGHT / SECOND) as u32 + 600).to_le_bytes());
+    let ip = &mut record[16 + 14..];
+    ip[3] -= 14;
+    // The identification grows by as much, so the checksum stays right.
+    ip[5] += 14;
+    ip[24..28].copy_from_slice(&[0, 28, 0, 0]);
+    ip[47] = 0;
+    fs::write(folder.join("day.pcap"), capture).expect("written");
+    assert_eq!(brief(folder, "day.pcap --protocol moldudp64 --time 2024-03-15T00:09"), ["2 S1,complete,10,1,1"]);
+    run(folder, 6, "store query day.pcap --protocol moldudp64 --table book --time 2024-03-15T00:10:01");
+}
+
+#[test]
+fn a_loss_before_the_selection_is_named_before_the_first_row() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    write(folder, ITCH, 0, 1, &[start(), add(1, 1, b'B', 1, 10)]);
+    write(folder, "moldudp64/DAY/r1", 0, 5, &[add(1, 2, b'B', 1, 10), add(1, 3, b'B', 1, 10)]);
+    write(folder, "moldudp64/LATE/r0", 10, 7, &[add(1, 2, b'B', 1, 10)]);
+    let warnings = |second: i64| {
+        let instant = sluice::store::Selection::between(MIDNIGHT + second * SECOND, MIDNIGHT + second * SECOND);
+        let book =
+            sluice::history::TableAnswer::open(&folder.join("store"), &instant, &Default::default(), "book", &[]);
+        book.expect("a book").schema_warnings(true).concat()
+    };
+    assert_eq!(warnings(1), "");
+    assert!(warnings(6).contains("messages 3 to 4"));
+    assert!(warnings(607).contains("late start"));
+}
+
+fn damage_stock_77(folder: &Path) {
     for entry in fs::read_dir(folder.join("store")).expect("a store").flatten() {
         let mut bytes = fs::read(entry.path()).unwrap_or_default();
         if let Some(at) = bytes.windows(8).position(|symbol| symbol == b"S77     ") {
@@ -253,6 +299,27 @@ fn damage_makes_the_book_stale_and_the_answer_incomplete() {
             fs::write(entry.path(), bytes).expect("written");
         }
     }
+}
+
+#[test]
+fn a_time_in_a_damaged_end_of_a_run_is_incomplete() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    for (nth, locate) in [(1, 77), (2, 1), (3, 77)] {
+        write(folder, ITCH, 10 * nth as i64, nth, &[add(locate, nth, b'B', 1, 10)]);
+    }
+    damage_stock_77(folder);
+    run(folder, 3, "store query store --table book --time 2024-03-15T00:10");
+    run(folder, 3, "store query store --table book --time 2024-03-15T00:30");
+}
+
+#[test]
+fn damage_makes_the_book_stale_and_the_answer_incomplete() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    write(folder, ITCH, 0, 1, &[start(), add(1, 1, b'B', 1, 10)]);
+    write(folder, ITCH, 0, 3, &[add(77, 2, b'B', 1, 10)]);
+    damage_stock_77(folder);
     let (_, told) = run(folder, 3, "store query store --table book");
     assert!(told.contains("first cause: damaged"), "{told}");
     assert_eq!(brief(folder, "store --partial"), ["2 S1,complete,10,1,1", "3 S1,stale,10,1,1"]);

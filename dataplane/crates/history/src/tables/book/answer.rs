@@ -20,7 +20,7 @@ use crate::tables::filter::SYMBOLS_MAX;
 use crate::tables::layout::Layout;
 use crate::tables::message::Unread;
 use crate::tables::stream::{Stream, name_and_run};
-use crate::tables::streams::{Lookup, Streams};
+use crate::tables::streams::Streams;
 use crate::tables::tally::Tally;
 use crate::units::counted;
 
@@ -50,6 +50,8 @@ pub(crate) struct BookAnswer {
     undefined: u64,
     /// The key of a selected stream that has no book.
     left_out: Option<String>,
+    /// Until the reading begins: a loss that the warnings of the selection lack. HTTP and Python's `scan` warn only then.
+    earlier_loss: Option<String>,
     tally: Tally,
     /// Damage that is not yet returned, and the texts of all damage. Several streams can meet the same.
     damage: VecDeque<Damage>,
@@ -78,7 +80,7 @@ impl BookAnswer {
         }
         let reader = Answer::open(store, &Selection::default())?;
         let only = asked.stream().map(|stream| asked.streams()[stream].key.as_str());
-        let sessions = sessions::selected(&mut Lookup::new(store), &reader, selection, only)?;
+        let sessions = sessions::selected(store, &reader, selection, only)?;
         let has_cme = layout.families.iter().any(is_cme);
         let table = rows::table(levels, has_cme);
         let mut book = BookAnswer {
@@ -93,6 +95,7 @@ impl BookAnswer {
             needs_definitions: has_cme,
             undefined: 0,
             left_out: None,
+            earlier_loss: None,
             tally: Tally::default(),
             damage: VecDeque::new(),
             noted: HashSet::new(),
@@ -101,7 +104,12 @@ impl BookAnswer {
         };
         for session in sessions {
             match book.venue_of(&session)? {
-                Some(_) => book.sessions.push_back(session),
+                Some((venue, _)) => {
+                    if !venue.is_cme() && book.earlier_loss.is_none() {
+                        book.earlier_loss = session.earlier_loss(&book.losses, asked.losses());
+                    }
+                    book.sessions.push_back(session);
+                }
                 None => book.left_out = Some(session.runs[0].key.escape_debug().to_string()),
             }
         }
@@ -130,6 +138,7 @@ impl BookAnswer {
 
     /// Fills the empty `rows`. Returns the number of records that it has read.
     pub fn read(&mut self, rows: &mut Rows, rows_max: u64, records_max: u64) -> Result<u64, StoreError> {
+        self.earlier_loss = None;
         self.books.output.begin_batch(rows_max);
         let records = self.read_records(records_max);
         std::mem::swap(rows, &mut self.books.output.batch);
@@ -230,6 +239,12 @@ impl BookAnswer {
     pub fn warnings(&self, of_older: bool) -> Vec<String> {
         let mut warnings = self.tally.warnings(&self.streams.layout, of_older);
         warnings.extend(self.left_out.iter().map(|key| format!("streams such as {key} are left out: {VENUES}")));
+        warnings.extend(self.earlier_loss.iter().map(|loss| format!("an earlier loss makes a book stale: {loss}")));
+        // The caller explains an answer without any row.
+        if self.is_at_end() && (1..self.books.wanted.len()).contains(&self.books.without_row.len()) {
+            let symbols: Vec<&str> = self.books.without_row.iter().map(String::as_str).collect();
+            warnings.push(format!("the book has no row of {}", symbols.join(" or ").escape_debug()));
+        }
         if let Some(cause) = &self.books.output.first_cause {
             let rows = counted(self.books.output.stale_rows, "stale row");
             warnings.push(format!("the book has {rows}, whose levels may be wrong; first cause: {cause}"));

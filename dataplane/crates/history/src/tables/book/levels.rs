@@ -64,6 +64,8 @@ pub(super) struct Books {
     pub shown_levels: usize,
     /// Empty for all symbols.
     pub wanted: BTreeSet<String>,
+    /// The wanted symbols that have had no row in any session.
+    pub without_row: BTreeSet<String>,
     /// That of the newest message.
     pub now: Moment,
     /// The cause of the session's first loss.
@@ -80,6 +82,7 @@ impl Books {
             trusted: Vec::new(),
             shown_levels,
             wanted: symbols.iter().cloned().collect(),
+            without_row: symbols.iter().cloned().collect(),
             now: Moment::default(),
             first_loss: None,
             is_selected: false,
@@ -120,6 +123,9 @@ impl Books {
         let was_trusted = *has_row && !matches!(row.state, State::Stale(_));
         if !was_trusted && !matches!(state, State::Stale(_)) {
             self.trusted.push(index);
+        }
+        if !*has_row && let Some(symbol) = &row.symbol {
+            self.without_row.remove(symbol);
         }
         *has_row = true;
         row.state = state;

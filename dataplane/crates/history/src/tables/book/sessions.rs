@@ -1,17 +1,23 @@
 //! Chooses the runs that a selection needs, and turns its times into sequences. A late fill then counts at its place.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
+use std::path::Path;
 
-use crate::store::coverage::Span;
+use crate::store::coverage::{self, Span};
 use crate::store::{Answer, Selection, StoreError, StreamInfo, is_unplaced};
 use crate::tables::stream::name_and_run;
 use crate::tables::streams::Lookup;
+use crate::units::NANOS_PER_SECOND;
+use crate::wire::framing::marks::Marks;
 use crate::wire::tri::{FLAG_LATE_FILL, RecordHeader};
 
+const ALWAYS: (i64, i64) = (i64::MIN, i64::MAX);
 /// Each step of a search backwards is so many times longer than the one before.
 const GROWTH: u8 = 16;
 const FIRST_STEP_NS: i64 = 1_000_000;
+/// The longest interval of heartbeats. Where a capture ends, the verdict lets a channel be silent for its interval.
+const QUIET_NS: i64 = 60 * NANOS_PER_SECOND;
 
 pub(super) struct Run {
     pub key: String,
@@ -22,6 +28,8 @@ pub(super) struct Run {
     sequences: (u64, u64),
     /// The capture times of its first and its last readable message.
     times: (i64, i64),
+    /// As `times`. But where damage hides an end, it has the time of the run's segments.
+    outer_times: (i64, i64),
 }
 
 /// Runs of one channel whose numbers rise. Their books continue.
@@ -29,6 +37,21 @@ pub(super) struct Session {
     pub runs: Vec<Run>,
     pub times: (i64, i64),
     pub window: Window,
+}
+
+impl Session {
+    /// A loss up to the end of the selection that is not among the selection's own losses, `told`.
+    pub fn earlier_loss(&self, losses: &[Span], told: &[Span]) -> Option<String> {
+        let begin = &self.runs[0];
+        let name = name_and_run(&begin.key).0.escape_debug();
+        if begin.sequences.0 > 1 {
+            return Some(format!("late start: {name} begins with message {}", begin.sequences.0));
+        }
+        let is_own = |loss: &&Span| self.runs.iter().any(|run| loss.stream.as_ref() == Some(&run.key));
+        let loss = losses.iter().filter(is_own).find(|loss| loss.first.is_some_and(|at| at <= self.window.last))?;
+        let (first, last) = loss.first.zip(loss.last).filter(|_| !told.contains(loss))?;
+        Some(format!("{}: messages {first} to {last} of {name}", loss.cause.text()))
+    }
 }
 
 /// The selected part of a session.
@@ -43,22 +66,26 @@ pub(super) struct Window {
 
 /// The sessions that meet a selection, the earliest first. `all` has the whole store, and `only` is the selected stream's key.
 pub(super) fn selected(
-    lookup: &mut Lookup,
+    store: &Path,
     all: &Answer,
     selection: &Selection,
     only: Option<&str>,
 ) -> Result<Vec<Session>, StoreError> {
-    let (from_ns, to_ns) = selection.time.unwrap_or((i64::MIN, i64::MAX));
-    let mut channels = channels_between(all, from_ns, to_ns);
+    let (from_ns, to_ns) = selection.time.unwrap_or(ALWAYS);
+    let lookup = &mut Lookup::new(store);
+    let marks = coverage::marks(store)?;
+    let stored = segment_times(all);
+    let mut channels = channels_between(&stored, &marks, from_ns, to_ns);
     channels.retain(|name, _| only.is_none_or(|key| name_and_run(key).0 == *name));
     for (stream, info) in all.streams().iter().enumerate() {
         if let Some(runs) = channels.get_mut(name_and_run(&info.key).0) {
-            runs.extend(Run::read(lookup, stream, info)?);
+            runs.extend(Run::read(lookup, stream, info, stored.get(&*info.key).copied().unwrap_or(ALWAYS))?);
         }
     }
     let mut sessions = Vec::new();
     for mut runs in channels.into_values().flat_map(split_at_restarts) {
         let Some(last) = runs.iter().rposition(|run| only.is_none_or(|key| run.key == key)) else { continue };
+        let is_continued = last + 1 < runs.len();
         runs.truncate(last + 1);
         let begin = &runs[if only.is_some() { last } else { 0 }];
         let end = &runs[last];
@@ -67,7 +94,13 @@ pub(super) fn selected(
         let times = (begin.times.0, lost_end.map_or(end.times.1, |loss| loss.to_ns));
         let highest = lost_end.and_then(|loss| loss.last).unwrap_or(end.sequences.1);
         let (mut first, mut last) = selection.sequence.unwrap_or((0, u64::MAX));
-        if to_ns < times.0 || times.1 < from_ns || highest < first {
+        let own_marks = marks.get(&end.key).copied().unwrap_or_default();
+        let own_marks = own_marks.filter_map(|mark| (mark.next <= highest.saturating_add(1)).then_some(mark));
+        let mut until_ns = last_packet_ns(&own_marks, lost_end.map_or(end.outer_times.1, |loss| loss.to_ns));
+        if own_marks.end.is_none() && !end.is_before_restart && !is_continued {
+            until_ns = all.times().map_or(until_ns, |store| store.1.clamp(until_ns, until_ns.saturating_add(QUIET_NS)));
+        }
+        if to_ns < begin.outer_times.0 || until_ns < from_ns || highest < first {
             continue;
         }
         let is_instant = first == last || from_ns == to_ns;
@@ -82,16 +115,40 @@ pub(super) fn selected(
     Ok(sessions)
 }
 
-/// An empty list for each channel whose segments lie around some capture times.
-fn channels_between(all: &Answer, from_ns: i64, to_ns: i64) -> BTreeMap<&str, Vec<Run>> {
+/// A book stands after its last message, as long as its channel sends heartbeats.
+fn last_packet_ns(marks: &Marks, message_ns: i64) -> i64 {
+    marks.last_heartbeat.iter().chain(&marks.end).map(|mark| mark.at_ns).fold(message_ns, i64::max)
+}
+
+fn widen<'a>(spans: &mut BTreeMap<&'a str, (i64, i64)>, name: &'a str, (first, last): (i64, i64)) {
+    let span = spans.entry(name).or_insert((first, last));
+    *span = (span.0.min(first), span.1.max(last));
+}
+
+/// By the key of each run: the capture times of its segments.
+fn segment_times(all: &Answer) -> BTreeMap<&str, (i64, i64)> {
     let mut spans = BTreeMap::new();
     for reader in all.readers() {
         for info in reader.streams().iter().filter(|info| !is_unplaced(&info.key)) {
-            for (first, last) in info.segments.iter().map(|&segment| reader.segments()[segment].summary.time_span) {
-                let span = spans.entry(name_and_run(&info.key).0).or_insert((first, last));
-                *span = (span.0.min(first), span.1.max(last));
+            for &segment in &info.segments {
+                widen(&mut spans, &info.key, reader.segments()[segment].summary.time_span);
             }
         }
+    }
+    spans
+}
+
+/// An empty list for each channel that can have a book between some capture times.
+fn channels_between<'a>(
+    stored: &BTreeMap<&'a str, (i64, i64)>,
+    marks: &HashMap<String, Marks>,
+    from_ns: i64,
+    to_ns: i64,
+) -> BTreeMap<&'a str, Vec<Run>> {
+    let mut spans = BTreeMap::new();
+    for (&key, &(first, last)) in stored {
+        let last = marks.get(key).map_or(last, |marks| last_packet_ns(marks, last));
+        widen(&mut spans, name_and_run(key).0, (first, last.saturating_add(QUIET_NS)));
     }
     spans.retain(|_, span| span.0 <= to_ns && from_ns <= span.1);
     spans.into_keys().map(|name| (name, Vec::new())).collect()
@@ -137,11 +194,17 @@ fn highest_until(lookup: &mut Lookup, runs: &[Run], ns: i64) -> Result<u64, Stor
 }
 
 impl Run {
-    /// `None` for a stream without numbers.
-    fn read(lookup: &mut Lookup, stream: usize, info: &StreamInfo) -> Result<Option<Run>, StoreError> {
+    /// `None` for a stream without numbers. `stored` has the times of its segments.
+    fn read(
+        lookup: &mut Lookup,
+        stream: usize,
+        info: &StreamInfo,
+        stored: (i64, i64),
+    ) -> Result<Option<Run>, StoreError> {
         let Some((lowest, highest)) = info.sequences else { return Ok(None) };
         let mut selection = Selection::of_stream(&info.key);
         let mut times: Option<(i64, i64)> = None;
+        let mut readable = (u64::MAX, 0);
         for end in [lowest, highest] {
             // Damage can hide the message at an end, and the first messages can have come late.
             let mut reach = 1u64;
@@ -149,7 +212,8 @@ impl Run {
             while !is_found {
                 is_found = reach >= highest - lowest;
                 selection.sequence = Some((end.saturating_sub(reach), end.saturating_add(reach)));
-                each_message(lookup, &selection, |&RecordHeader { capture_ns: ns, flags, .. }| {
+                each_message(lookup, &selection, |&RecordHeader { capture_ns: ns, flags, sequence, .. }| {
+                    readable = (readable.0.min(sequence), readable.1.max(sequence));
                     times = Some(times.map_or((ns, ns), |(first, last)| (first.min(ns), last.max(ns))));
                     is_found |= end == highest || flags & FLAG_LATE_FILL == 0;
                 })?;
@@ -157,8 +221,17 @@ impl Run {
             }
         }
         // The replay of a run without a readable message reports its damage.
-        let times = times.unwrap_or((i64::MIN, i64::MAX));
-        Ok(Some(Run { key: info.key.clone(), stream, is_before_restart: false, sequences: (lowest, highest), times }))
+        let times = times.unwrap_or(ALWAYS);
+        let first_ns = if readable.0 == lowest { times.0 } else { stored.0 };
+        let last_ns = if readable.1 == highest { times.1 } else { stored.1 };
+        Ok(Some(Run {
+            key: info.key.clone(),
+            stream,
+            is_before_restart: false,
+            sequences: (lowest, highest),
+            times,
+            outer_times: (first_ns, last_ns),
+        }))
     }
 }
 
