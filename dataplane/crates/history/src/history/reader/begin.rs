@@ -10,6 +10,7 @@ use super::live::Live;
 use super::order::Order;
 use super::part::{OWN, Store};
 use super::{Begin, HistorySettings, Host, Reader, note_protocol};
+use crate::history::fills::is_late;
 use crate::history::identity::{listed, protocol_of};
 use crate::history::position::PartPosition;
 use crate::history::streams::Streams;
@@ -276,7 +277,7 @@ impl<H: Host> Reader<H> {
         Ok(())
     }
 
-    /// The lowest message or gap of a stream in `first..=last`.
+    /// The lowest message or gap of a stream in `first..=last`. A late fill does not count: it is returned before its place.
     fn find(&mut self, key: &str, first: u64, last: u64) -> Result<Option<Found>, StoreError> {
         let mut all = Vec::new();
         for (index, part) in self.store.parts.iter_mut().enumerate() {
@@ -284,7 +285,8 @@ impl<H: Host> Reader<H> {
             let Some((stream, _)) = records.stream(key) else { continue };
             all.extend(records.find(Select::Sequence { stream, first, last }, |found| {
                 let has_sequence = matches!(found.header.kind, RecordKind::Message | RecordKind::Gap);
-                has_sequence.then_some((found.header.sequence, found.header.capture_ns, index, found.arrival))
+                let place = (found.header.sequence, found.header.capture_ns, index, found.arrival);
+                (has_sequence && !is_late(&found.header)).then_some(place)
             })?);
         }
         Ok(all.into_iter().min())
@@ -397,6 +399,48 @@ impl<H: Host> Reader<H> {
         self.find(&key, sequence, sequence)
     }
 
+    /// The arrival index at which to continue, if the last returned message was a late fill without a gap record.
+    fn behind_the_last_fill(&mut self) -> Result<Option<u64>, StoreError> {
+        let Some((key, sequence, capture_ns)) = self.streams.anchor() else { return Ok(None) };
+        let key = key.to_owned();
+        let Some(records) = &mut self.store.parts[OWN].records else { return Ok(None) };
+        if records.first_fill(&key, sequence, sequence)?.is_none() {
+            return Ok(None);
+        }
+        let first_segment = records.stream(&key).and_then(|(_, info)| info.segments.first().copied());
+        let begin = first_segment.map(|segment| records.reader().segments()[segment].summary.arrivals.0);
+        if self.find(&key, 0, sequence)?.is_some() {
+            // The fill came just before the stream's next record.
+            let next = self.find(&key, sequence, u64::MAX)?;
+            return Ok(next.and_then(|(.., part, arrival)| (part == OWN).then_some(arrival)));
+        }
+        // The stream begins in damage, and the fill came there. Records behind it can have earlier times.
+        self.go_to_time(OWN, capture_ns.saturating_sub(DISORDER_NS))?;
+        Ok(begin.filter(|&begin| begin < self.store.parts[OWN].offset()))
+    }
+
+    /// A position lacks ended streams. If the next beginning of one is lost and repaired, only its old end shows the fills.
+    #[cold]
+    pub(super) fn note_end_before_fills(&mut self, stream: usize, first: u64) -> Result<(), StoreError> {
+        let key = self.key(stream);
+        let resumed_at = self.order.as_ref().and_then(|order| order.resumed_at);
+        let Some((resumed_at, last)) = resumed_at.zip(first.checked_sub(1)) else { return Ok(()) };
+        let Some(records) = &mut self.store.parts[OWN].records else { return Ok(()) };
+        let Some((stream, _)) = records.stream(&key) else { return Ok(()) };
+        if records.first_fill(&key, last, last)?.is_none() {
+            return Ok(());
+        }
+        let mut next = None;
+        records.find(Select::Sequence { stream, first: 0, last }, |found| {
+            if found.arrival < resumed_at && matches!(found.header.kind, RecordKind::Message | RecordKind::Gap) {
+                next = next.max(Some(found.header.sequence_last(found.body).saturating_add(1)));
+            }
+            (found.arrival >= resumed_at).then_some(())
+        })?;
+        next.into_iter().for_each(|next| self.streams.ended_at(&key, next));
+        Ok(())
+    }
+
     /// Goes to the last record from a time without parts, and returns the arrival index after it. `read_to`: see [`Position::arrival`].
     pub(super) fn go_to_the_last(&mut self, read_to: Option<u64>) -> Result<u64, StoreError> {
         self.streams.set_floors();
@@ -409,6 +453,10 @@ impl<H: Host> Reader<H> {
             // A part of a gap can remain.
             self.go_to(index, arrival);
             return Ok(arrival.saturating_add(1));
+        }
+        if let Some(arrival) = self.behind_the_last_fill()? {
+            self.go_to(OWN, arrival);
+            return Ok(arrival);
         }
         let Some((key, sequence, capture_ns)) = self.streams.anchor() else { return self.go_to_the_beginning() };
         let (first, records) = (self.store.parts[OWN].first, self.store.parts[OWN].records.as_ref());

@@ -146,6 +146,9 @@ impl<H: Host> Reader<H> {
             Verdict::Next | Verdict::Known => return Ok(false),
         };
         if !self.has_parts() {
+            if next.is_none() && record.has_sequence() {
+                self.note_end_before_fills(record.stream, record.first)?;
+            }
             // Only a new part can have them.
             return Ok(self.notice_parts()?);
         }
