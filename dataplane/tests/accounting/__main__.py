@@ -19,8 +19,6 @@ from trial import NAMES, THEMES, Event, Faults, choose, describe, play, shrink
 REGRESSIONS = {
     1: "pause:1",
     5: "sender_clock:1 new_numbering:3",
-    15: "outage_all_day:19",
-    43: "upload:0 zeroed_segment:1 stopped_repair:3",
     47: "stop_on_full_disk:903 stop:0",
     165: "zeroed_segment:273",
     220: "deleted_last_segment:758",

@@ -52,7 +52,7 @@ THEMES = (
     NETWORK,
     SESSIONS,
     ("killed_repair", "running_repair"),
-    ("stopped_repair", "restore"),
+    ("stopped_repair", "zeroed_segment", "restore"),
     ("loss_on_both_sides", "retention", "new_disk"),
 )
 # The weeks of the first seeds.

@@ -1,11 +1,12 @@
-//! Tells a start how far the streams had come in segments that are deleted or damaged now.
+//! Tells a start or an import how far the streams had come in segments that are deleted or damaged now.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
 
-use super::fact::Kind;
-use super::part::Part;
+use super::fact::{Fact, Kind};
+use super::part::{Part, Source, info_of};
 use super::spans::{Spans, Subject};
+use crate::store::StoreError;
 
 /// Gives the key, the last sequence and the last time of each range that absent segments had, the oldest first.
 /// It reads the newest `segments_max` of them. `present` has the arrival index behind each readable segment.
@@ -31,4 +32,23 @@ pub(crate) fn each_absent(
             }
         }
     }
+}
+
+/// Adds the lowest number that each stream had in a damaged or missing segment of a part. Pruned segments do not count.
+pub(crate) fn add_lowest_lost(part: &Path, lowest: &mut HashMap<String, u64>) -> Result<(), StoreError> {
+    let part = Part::open(part)?;
+    // A file of zeros can have kept its size and its date. Retention can have taken a file since the listing.
+    let is_unreadable = |number: u64| {
+        let mut files = part.files.range((number, 0)..=(number, u32::MAX));
+        files.all(|(_, file)| info_of(&file.path).is_none() && file.path.symlink_metadata().is_ok())
+    };
+    let take = |source, facts: &[Fact<'_>]| {
+        if source == Source::Gone || matches!(source, Source::Segment { number, .. } if is_unreadable(number)) {
+            for fact in facts.iter().filter(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled)) {
+                let known = lowest.entry(fact.key.to_string()).or_insert(u64::MAX);
+                *known = fact.numbers.0.min(*known);
+            }
+        }
+    };
+    part.each(|_| false, take).map(drop)
 }

@@ -72,7 +72,7 @@ pub(super) fn name_of(path: &Path) -> Option<Name> {
     Some((number.parse().ok()?, u32::from_str_radix(rest.get(..8)?, 16).ok()?))
 }
 
-fn info_of(path: &Path) -> Option<SegmentInfo> {
+pub(super) fn info_of(path: &Path) -> Option<SegmentInfo> {
     read_info(&open(path).ok()?, path).ok()
 }
 

@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use self::blocks::{Blocks, Entry, FrameName, TimedBlock, has_frames};
+use crate::store::coverage::absent::add_lowest_lost;
 use crate::store::known_streams::KnownFiles;
-use crate::store::{NO_TIME, RecordKind, SegmentSummary, StampSource, StoreError, StreamTotals, parse_key};
+use crate::store::{NO_TIME, RecordKind, SegmentSummary, StampSource, StoreError, StreamTotals, parse_key, stream_key};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::framing::segment::SessionKey;
 use crate::wire::tri::RangeClass;
@@ -78,12 +79,16 @@ pub(super) struct Earlier {
     seconds: HashMap<i64, Vec<TimedBlock>>,
     /// How often the import has brought each stored frame: the newest frames, and those before.
     brought: [HashMap<FrameName, usize>; 2],
+    parts: Vec<PathBuf>,
+    /// The lowest number of each stream in damaged or missing segments. It is read at the first need.
+    lowest_lost: Option<HashMap<String, u64>>,
 }
 
 impl Earlier {
     /// Adds the segments of a part.
     pub fn add(&mut self, directory: &Path, files: &KnownFiles) {
         let imported = imported(files);
+        self.parts.push(directory.into());
         self.blocks.is_live |= files.is_live;
         for (path, summary) in in_order(directory, files) {
             let mut unread = Vec::new();
@@ -199,6 +204,16 @@ impl Earlier {
         runs
     }
 
+    /// The lowest number that the run had in a damaged or missing segment.
+    pub(super) fn lowest_lost(&mut self, name: RunName) -> Result<Option<u64>, StoreError> {
+        if self.lowest_lost.is_none() {
+            let mut lowest = HashMap::new();
+            self.parts.iter().try_for_each(|part| add_lowest_lost(part, &mut lowest))?;
+            self.lowest_lost = Some(lowest);
+        }
+        Ok(self.lowest_lost.as_ref().and_then(|lowest| lowest.get(&stream_key(&name.0, name.1)).copied()))
+    }
+
     /// `None` if the store has no readable record of the run.
     pub(super) fn extent(&mut self, name: RunName) -> Result<Option<Extent>, StoreError> {
         let Some(run) = self.runs.get_mut(&name) else { return Ok(None) };
@@ -222,6 +237,19 @@ impl Earlier {
             *page = Page { first: Some(first), messages };
         }
         Ok(page.messages.binary_search_by_key(&number, |entry| entry.sequence).ok().map(|at| page.messages[at]))
+    }
+
+    /// Whether a number from `since_ns` or later was in a segment that retention has taken during the import.
+    /// That segment's time then counts as pruned.
+    pub(super) fn was_deleted(&mut self, session: SessionKey, number: u64, since_ns: i64) -> bool {
+        let end_ns = self.blocks.deleted.iter().map(|at| self.segments[*at].times.1).max();
+        let Some(end_ns) = end_ns.filter(|&end_ns| since_ns <= end_ns) else { return false };
+        let mut all = self.runs.range((session, 0)..=(session, u32::MAX)).flat_map(|(_, run)| &run.totals);
+        let was_there = all.any(|(at, totals)| {
+            self.blocks.deleted.contains(at) && messages(totals).any(|(min, max)| (min..=max).contains(&number))
+        });
+        self.kept_from_ns = self.kept_from_ns.max(was_there.then(|| end_ns.saturating_add(1)));
+        was_there
     }
 
     /// Whether the store has this frame. Each stored frame stands for one frame of the import.
@@ -292,6 +320,10 @@ impl Run {
                 break;
             }
         }
+        // The gap of a repaired morning lies in a later segment, so it does not show what retention has left.
+        let in_order = self.totals.iter().filter_map(|(_, totals)| totals.class(RangeClass::Data).span());
+        let events = ends.iter().filter(|entry| entry.kind != RecordKind::Message).map(|entry| entry.sequence);
+        let kept = in_order.map(|(min, _)| min).chain(events).min().unwrap_or(u64::MAX);
         let spans = self.totals.iter().flat_map(|(_, totals)| messages(totals));
         let span = spans.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
         for number in span.into_iter().flat_map(<[u64; 2]>::from) {
@@ -309,9 +341,6 @@ impl Run {
             ends = self.entries(blocks, (number, number))?;
         }
         let base = ends.iter().map(|entry| entry.sequence).chain(span.map(|(min, _)| min)).min().unwrap_or(top);
-        let in_order = self.totals.iter().filter_map(|(_, totals)| totals.class(RangeClass::Data).span());
-        let events = ends.iter().filter(|entry| entry.kind != RecordKind::Message).map(|entry| entry.sequence);
-        let kept = in_order.map(|(min, _)| min).chain(events).min().unwrap_or(u64::MAX);
         if ends.iter().any(|entry| entry.kind == RecordKind::Message) {
             ends.retain(|entry| entry.kind == RecordKind::Message);
         }

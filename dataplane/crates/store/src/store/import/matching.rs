@@ -80,9 +80,17 @@ impl Incoming {
         times: (i64, i64),
         earlier: &mut Earlier,
     ) -> Result<Option<Compared>, StoreError> {
-        let Some(extent) = earlier.extent((self.session, run))? else { return Ok(None) };
-        let mut found = Compared { run, extent, equal: 0, different: 0, shift_ns: u64::MAX, balance: [0; 2] };
+        let Some(mut extent) = earlier.extent((self.session, run))? else { return Ok(None) };
         let is_near = earlier.is_near((self.session, run), times);
+        // A lost beginning returns to its run. In a new run, an archive would have its messages under two keys.
+        if is_near
+            && messages.first().is_some_and(|first| first.meta.sequence < extent.base)
+            && let Some(lowest) = earlier.lowest_lost((self.session, run))?
+        {
+            extent.base = extent.base.min(lowest);
+            extent.kept = extent.kept.min(lowest);
+        }
+        let mut found = Compared { run, extent, equal: 0, different: 0, shift_ns: u64::MAX, balance: [0; 2] };
         let mut page = Page::default();
         for held in messages.iter().filter(|held| (extent.base..extent.next).contains(&held.meta.sequence)) {
             match earlier.message((self.session, run), &mut page, held.meta.sequence)? {
