@@ -115,7 +115,12 @@ fn tables(config: &Config, store: &Store, url: &str) -> Deliver {
 }
 
 pub fn upload_label(place: &Location) -> Label {
-    let (target, server) = place.identity();
+    folder_label(place, "")
+}
+
+fn folder_label(place: &Location, folder: &str) -> Label {
+    let (top, server) = place.identity();
+    let target = if folder.is_empty() { top } else { format!("{top}/{}", folder.trim_end_matches('/')) };
     Label::new("upload", &target, &format!("{target}\0{server}"))
 }
 
@@ -152,14 +157,19 @@ impl Remote for Upload {
         self.place.get(key).map_err(remote_error)
     }
 
-    fn put(&self, key: &str, bytes: Vec<u8>, replace: bool) -> Result<(), RemoteError> {
+    fn put(&self, key: &str, bytes: Vec<u8>, replace: bool) -> Result<bool, RemoteError> {
         self.check_outside(key).map_err(|text| RemoteError { text, is_denied: false })?;
-        self.place.create(key, bytes, &[], replace).map_err(remote_error)?;
-        self.place.sync_folders_of(std::iter::once(key.into())).map_err(remote_error)
+        let is_written = self.place.create(key, bytes, &[], replace).map_err(remote_error)?;
+        self.place.sync_folders_of(std::iter::once(key.into())).map_err(remote_error)?;
+        Ok(is_written)
     }
 
     fn list(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), RemoteError> {
         self.place.list_folder(folder).map_err(remote_error)
+    }
+
+    fn label(&self, folder: &str) -> Label {
+        folder_label(&self.place, folder)
     }
 
     fn name(&self, key: &str) -> String {

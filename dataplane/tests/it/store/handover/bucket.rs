@@ -18,7 +18,7 @@ enum Answer {
     Error(u16, &'static str),
 }
 
-/// The path, the number and the bytes of each part that has arrived.
+/// The path, the number and the bytes of each part that has arrived. An object in one request has the number 0.
 type Parts = Arc<Mutex<Vec<(String, u32, Vec<u8>)>>>;
 type Script = Arc<dyn Fn(&str) -> Answer + Send + Sync>;
 
@@ -30,7 +30,9 @@ fn serve(connection: &TcpStream, parts: &Parts, script: &Script) -> io::Result<(
         if input.read_line(&mut request)? == 0 {
             return Ok(());
         }
+        let mut must_be_new = false;
         while input.read_line(&mut line)? > 2 {
+            must_be_new |= line.to_ascii_lowercase().starts_with("if-none-match:");
             if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
                 length = value.trim().parse().expect("a number");
             }
@@ -49,6 +51,16 @@ fn serve(connection: &TcpStream, parts: &Parts, script: &Script) -> io::Result<(
             (_, Some(number)) => {
                 parts.lock().expect("no panic").push((path.into(), number.parse().expect("a number"), body));
                 (200, String::new())
+            }
+            _ if request.starts_with("PUT") => {
+                let mut parts = parts.lock().expect("no panic");
+                if must_be_new && parts.iter().any(|part| part.0 == path) {
+                    (412, "<Error><Code>PreconditionFailed</Code></Error>".into())
+                } else {
+                    parts.retain(|part| part.0 != path);
+                    parts.push((path.into(), 0, body));
+                    (200, String::new())
+                }
             }
             _ if query.starts_with("uploads") => {
                 (200, "<InitiateMultipartUploadResult><UploadId>1</UploadId></InitiateMultipartUploadResult>".into())
@@ -162,13 +174,38 @@ fn a_bucket_that_cannot_work_is_refused_with_the_reason() {
 }
 
 #[test]
-fn a_key_that_may_only_write_delivers_the_segments_and_replaces_no_manifest() {
-    let folder = folder(&format!("{UPLOAD}\nupload_manifest = true"));
+fn a_key_that_may_only_write_delivers_the_manifest_and_spares_that_of_another_store() {
+    let folder = tempfile::tempdir().expect("a folder");
+    done(command_in(
+        folder.path(),
+        &["feed", "generate", "--protocol", "deep", "--messages", "200", "--out", "a.pcapng"],
+    ));
+    configure(folder.path(), &format!("{UPLOAD}\nupload_manifest = true"));
     let (url, parts) = server(|request| match request.starts_with("GET") {
         true => Answer::Error(403, "AccessDenied"),
         false => Answer::Normal,
     });
-    let told = ended(client(folder.path(), RUN, &url), 3).1;
-    assert!(told.contains("is still missing the manifest") && told.contains("rights to read and to list"), "{told}");
-    assert!(objects(&parts) == segments(&folder.path().join("store")));
+    let store = folder.path().join("store");
+    let run = || {
+        let told = ended(client(folder.path(), RUN, &url), 0).1;
+        assert_eq!(told.matches("rights to read and to list").count(), 1, "{told}");
+        objects(&parts)
+    };
+    // Version 0.3.0 writes neither the claim nor the note of the folder.
+    let remove_claim = || parts.lock().expect("no panic").retain(|part| !part.0.ends_with("store.owner"));
+    let first = run();
+    assert!(first["segments.spans"] == fs::read(store.join("segments.spans")).expect("the spans"));
+    remove_claim();
+    fs::remove_file(store.join("upload.folders")).expect("the note");
+    assert!(run()["segments.manifest"] != first["segments.manifest"], "the upload continues");
+
+    remove_claim();
+    let of_old_disk = objects(&parts);
+    fs::remove_dir_all(&store).expect("a store");
+    for _ in 0..2 {
+        let all = run();
+        assert!(of_old_disk.iter().all(|(key, bytes)| all[key] == *bytes));
+        assert!(segments(&store).iter().all(|(name, bytes)| all[&format!("store-2/{name}")] == *bytes));
+        assert!(all.contains_key("store-2/segments.manifest"));
+    }
 }

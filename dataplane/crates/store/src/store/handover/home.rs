@@ -2,11 +2,13 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard, Once};
 
+use super::folders::{self, NO_FOLDER};
 use super::remote::Visit;
-use crate::store::coverage::days::{Folder, Identity, Owner, Updater};
+use crate::store::coverage::days::{self, Folder, Identity, Owner, Updater};
 use crate::store::parts;
+use crate::store::retention::delivered;
 use crate::store::streams::channels;
 use crate::sys::file::{self, SmallFileError};
 
@@ -14,6 +16,8 @@ use crate::sys::file::{self, SmallFileError};
 const CLAIM_NAME: &str = "store.owner";
 /// Folders that one try claims. It needs a second one only if another store starts at the same moment.
 const CLAIMS_MAX: usize = 8;
+/// Folders that a store tries if it cannot list them.
+const UNLISTED_MAX: u32 = 1000;
 
 /// The parts of a store share it, so that all use the same folder.
 #[doc(hidden)]
@@ -22,11 +26,16 @@ pub struct Home {
     /// The parts that have a writer. Their uploads can begin before the file `parts` exists.
     writers: usize,
     chosen: Mutex<Chosen>,
+    warning: Once,
 }
 
 #[derive(Default)]
 struct Chosen {
     prefix: Option<String>,
+    /// Another store's manifest was found there.
+    has_conflict: bool,
+    /// This process has taken a `store-N` without reading. It has none of the earlier deliveries.
+    has_moved: bool,
     /// For the files that belong to all parts.
     updater: Updater,
 }
@@ -37,7 +46,7 @@ fn prefix_of(number: u32) -> String {
 
 impl Home {
     pub fn new(store: &Path, writers: usize) -> Home {
-        Home { store: store.into(), writers, chosen: Mutex::default() }
+        Home { store: store.into(), writers, chosen: Mutex::default(), warning: Once::new() }
     }
 
     fn chosen(&self) -> MutexGuard<'_, Chosen> {
@@ -46,32 +55,123 @@ impl Home {
 
     /// The beginning of the keys of a part. Until a folder is chosen, they lead to the top.
     pub fn prefix(&self, part: &Path) -> String {
-        let own = part.file_name().filter(|_| part != self.store).map(|name| format!("{}/", name.display()));
-        self.chosen().prefix.clone().unwrap_or_default() + &own.unwrap_or_default()
+        self.chosen().prefix.clone().unwrap_or_default() + &self.folder_of(part)
+    }
+
+    fn folder_of(&self, part: &Path) -> String {
+        part.file_name().filter(|_| part != self.store).map(|name| format!("{}/", name.display())).unwrap_or_default()
     }
 
     /// Chooses the folder, at the first call or after a conflict.
     pub(super) fn choose(&self, top: &Visit<'_>, has_conflict: bool) -> Result<(), String> {
         let mut chosen = self.chosen();
-        if chosen.prefix.is_none() || has_conflict {
-            let prefix = prefix_of(self.find(top)?);
-            if !prefix.is_empty() {
-                let (path, own) = (self.store.display(), top.remote.name(&prefix));
-                crate::log::warn!(
-                    "{} has the files of another store: {path} is uploaded to {own}",
-                    top.remote.name("")
-                );
-            }
-            *chosen = Chosen { prefix: Some(prefix), ..Chosen::default() };
+        if has_conflict {
+            chosen.has_conflict = true;
+            _ = self.note(top, NO_FOLDER);
+        }
+        if chosen.prefix.is_none() || chosen.has_conflict {
+            *chosen = self.take(top, self.find(top)?);
         }
         Ok(())
     }
 
-    fn find(&self, top: &Visit<'_>) -> Result<u32, String> {
+    /// Chooses the folder without reading. Returns whether it lacks the earlier deliveries.
+    pub(super) fn choose_unread(&self, top: &Visit<'_>) -> Result<bool, String> {
+        let mut chosen = self.chosen();
+        if chosen.prefix.is_none() || chosen.has_conflict {
+            let known = if chosen.has_conflict { None } else { self.recall(top)? };
+            let number = known.map_or_else(|| self.claim_unread(top), Ok)?;
+            *chosen = Chosen { has_moved: known.is_none() && number > 1, ..self.take(top, number) };
+        }
+        Ok(chosen.has_moved)
+    }
+
+    /// Logs once for all parts.
+    pub(super) fn warn_unread(&self, top: &Visit<'_>) {
+        self.warning.call_once(|| {
+            crate::log::warn!(
+                "{} gets the manifest, but not the facts of each day, so local retention erases its older proof: \
+                 give sluice the rights to read and to list it",
+                top.remote.name("")
+            );
+        });
+    }
+
+    fn take(&self, top: &Visit<'_>, number: u32) -> Chosen {
+        let prefix = prefix_of(number);
+        if !prefix.is_empty() {
+            let (path, own) = (self.store.display(), top.remote.name(&prefix));
+            crate::log::warn!("{} has the files of another store: {path} is uploaded to {own}", top.remote.name(""));
+        }
+        // A full disk must not stop the upload. Without the note, a store that cannot read takes a new folder.
+        _ = self.note(top, number);
+        Chosen { prefix: Some(prefix), ..Chosen::default() }
+    }
+
+    fn note(&self, top: &Visit<'_>, number: u32) -> Result<(), String> {
+        folders::note(&self.store, &top.remote.label(""), number)
+    }
+
+    fn parts(&self) -> Result<Vec<PathBuf>, String> {
+        Ok(parts::list(&self.store).map_err(|error| error.to_string())?.0)
+    }
+
+    fn claims(&self) -> Result<Vec<String>, String> {
         let mut claims = Vec::new();
-        for part in parts::list(&self.store).map_err(|error| error.to_string())?.0 {
+        for part in self.parts()? {
             claims.extend(Identity::read(&part).map_err(|error| error.to_string())?.claims());
         }
+        Ok(claims)
+    }
+
+    fn first_claim(&self) -> Result<Vec<u8>, String> {
+        Ok(self.claims()?.into_iter().next().ok_or("the store has no manifest yet")?.into_bytes())
+    }
+
+    /// The folder that the store's own records show. Version 0.3.0 notes only its deliveries, which go to the top.
+    fn recall(&self, top: &Visit<'_>) -> Result<Option<u32>, String> {
+        if let Some(number) = folders::noted(&self.store, &top.remote.label("")) {
+            return Ok((number != NO_FOLDER).then_some(number));
+        }
+        let has_delivered = self.parts()?.iter().any(|part| {
+            let label = top.remote.label(&self.folder_of(part));
+            delivered::read(part).is_ok_and(|all| all.iter().any(|entry| entry.has_worked && entry.label == label))
+        });
+        if !has_delivered {
+            return Ok(None);
+        }
+        // The note comes first. Otherwise the next start could take this claim for that of another store.
+        let claim = self.first_claim()?;
+        let is_taken = self.note(top, 1).is_ok() && top.put_new(CLAIM_NAME, claim) == Ok(false);
+        Ok((!is_taken).then_some(1))
+    }
+
+    /// Takes the first folder in which the claim and the manifests are new. An upload of version 0.3.0 has no claim.
+    fn claim_unread(&self, top: &Visit<'_>) -> Result<u32, String> {
+        self.note(top, NO_FOLDER)?;
+        let claim = self.first_claim()?;
+        'folders: for number in 1..=UNLISTED_MAX {
+            let folder = top.below(&prefix_of(number));
+            if !folder.put_new(CLAIM_NAME, claim.clone())? {
+                continue;
+            }
+            if folder.put_new(CLAIM_NAME, claim.clone())? {
+                return Err("the server ignores If-None-Match".into());
+            }
+            for part in self.parts()? {
+                if let Some((name, bytes)) = days::empty_manifest(&part).map_err(|error| error.to_string())?
+                    && !folder.below(&self.folder_of(&part)).put_new(name, bytes)?
+                {
+                    continue 'folders;
+                }
+            }
+            return Ok(number);
+        }
+        Err(format!("other stores have taken each folder of {}", top.remote.name("")))
+    }
+
+    fn find(&self, top: &Visit<'_>) -> Result<u32, String> {
+        let claims = self.claims()?;
         let mut numbers = Vec::from_iter(top.entries("")?.1.iter().filter_map(|name| parts::other_store(name)));
         numbers.push(1);
         numbers.sort_unstable();
@@ -87,7 +187,10 @@ impl Home {
         let claim = claims.first().ok_or("the store has no manifest yet")?;
         for number in (next..=u32::MAX).filter(|number| *number == next || !numbers.contains(number)).take(CLAIMS_MAX) {
             let folder = top.below(&prefix_of(number));
-            folder.create(CLAIM_NAME, claim.clone().into_bytes())?;
+            if folder.create(CLAIM_NAME, claim.clone().into_bytes())? {
+                // A key that may list but not read is denied only now.
+                _ = self.note(top, number);
+            }
             if folder.get(CLAIM_NAME)?.ok_or("the destination does not return a new object")? == claim.as_bytes() {
                 return Ok(number);
             }

@@ -73,10 +73,12 @@ impl ManifestCopy {
             if !top.cannot_read.get() {
                 return Err(error);
             }
-            // A segment's name is unique, so it overwrites nothing.
-            self.prefix = None;
-            self.note(Err(error));
-            return (means.send)(name);
+            if let Err(error) = self.enter_unread(&top, means) {
+                self.prefix = None;
+                self.note(Err(error.clone()));
+                // A segment's name is unique, so it overwrites nothing.
+                return if self.failures < FAILURES_MAX { Err(error) } else { (means.send)(name) };
+            }
         }
         // A reader must know of all parts before it finds a segment. The update repeats this, and reports a failure.
         _ = self.home.send_common(&top);
@@ -111,14 +113,59 @@ impl ManifestCopy {
     }
 
     fn send_facts(&mut self, top: &Visit<'_>, means: &mut Try<'_>) -> Result<(), String> {
+        top.cannot_read.set(false);
+        let result = self.send_days(top, means);
+        if result.is_ok() || !top.cannot_read.get() {
+            return result;
+        }
+        // Without the right to list, S3 also denies a missing key. So a denial never shows that a day is new.
+        let folder = self.enter_unread(top, means)?;
+        let delivered = self.delivered(means);
+        let copy = days::plain_copy(&self.directory, &|name| delivered.contains(name));
+        for (name, bytes) in copy.map_err(|error| error.to_string())? {
+            self.updater.send(&folder, name, bytes)?;
+        }
+        self.send_lists(top, &folder)?;
+        self.home.warn_unread(top);
+        Ok(())
+    }
+
+    fn send_days(&mut self, top: &Visit<'_>, means: &mut Try<'_>) -> Result<(), String> {
         let (folder, uploaded) = self.enter(top, means)?;
+        self.send_lists(top, &folder)?;
+        let delivered = self.delivered(means);
+        self.updater.update(&self.directory, &uploaded, &folder, &|name| delivered.contains(name))
+    }
+
+    /// Sends the parts, channels and groups.
+    fn send_lists(&mut self, top: &Visit<'_>, folder: &Visit<'_>) -> Result<(), String> {
         self.home.send_common(top)?;
         if let Some(bytes) = read_optional(&self.directory.join(groups::FILE_NAME), groups::FILE_BYTES_MAX)? {
-            self.updater.send(&folder, groups::FILE_NAME, bytes)?;
+            self.updater.send(folder, groups::FILE_NAME, bytes)?;
         }
+        Ok(())
+    }
+
+    fn delivered(&self, means: &Try<'_>) -> BTreeSet<String> {
         let mut delivered = (means.delivered)();
         delivered.extend(self.last_sent.clone());
-        self.updater.update(&self.directory, &uploaded, &folder, &|name| delivered.contains(name))
+        delivered
+    }
+
+    /// The part's folder at a destination that denies reading or listing.
+    fn enter_unread<'a>(&mut self, top: &Visit<'a>, means: &mut Try<'_>) -> Result<Visit<'a>, String> {
+        let advice = "upload_manifest needs the rights to read and to list, or conditional writes";
+        let has_moved = self.home.choose_unread(top).map_err(|error| format!("{advice}: {error}"))?;
+        let folder = top.below(&self.home.prefix(&self.directory));
+        if self.prefix.as_ref() != Some(&folder.prefix) {
+            self.updater = Updater::default();
+            self.last_sent = None;
+            if has_moved {
+                self.send_again(&(means.delivered)(), means)?;
+            }
+            self.prefix = Some(folder.prefix.clone());
+        }
+        Ok(folder)
     }
 
     /// The part's folder and its manifest, after a check that no other store writes there.
@@ -149,6 +196,10 @@ impl ManifestCopy {
         if !strays.is_empty() {
             folder.list("")?.iter().for_each(|name| _ = strays.remove(name));
         }
-        strays.iter().filter(|name| self.directory.join(name).exists()).try_for_each(|name| (means.send)(name))
+        self.send_again(&strays, means)
+    }
+
+    fn send_again(&self, names: &BTreeSet<String>, means: &mut Try<'_>) -> Result<(), String> {
+        names.iter().filter(|name| self.directory.join(name).exists()).try_for_each(|name| (means.send)(name))
     }
 }

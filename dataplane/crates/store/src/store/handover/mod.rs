@@ -5,6 +5,7 @@
 
 mod backlog;
 mod command;
+mod folders;
 mod home;
 mod journal;
 mod manifest;

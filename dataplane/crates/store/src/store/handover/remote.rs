@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use crate::store::coverage::days::{Folder, Uploaded};
+use crate::store::retention::delivered::Label;
 
 /// A failed request.
 #[doc(hidden)]
@@ -16,10 +17,12 @@ pub struct RemoteError {
 #[doc(hidden)]
 pub trait Remote: Send + Sync {
     fn get(&self, key: &str) -> Result<Option<Vec<u8>>, RemoteError>;
-    /// Without `replace`, an existing object stays.
-    fn put(&self, key: &str, bytes: Vec<u8>, replace: bool) -> Result<(), RemoteError>;
+    /// Without `replace`, an existing object stays, and the result is false.
+    fn put(&self, key: &str, bytes: Vec<u8>, replace: bool) -> Result<bool, RemoteError>;
     /// The names of the objects and of the folders in a folder.
     fn list(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), RemoteError>;
+    /// The identity of a folder, as in the record of deliveries. The top is `""`.
+    fn label(&self, folder: &str) -> Label;
     /// For messages.
     fn name(&self, key: &str) -> String;
 }
@@ -47,8 +50,7 @@ impl<'a> Visit<'a> {
 
     fn read_error(&self, error: RemoteError) -> String {
         self.cannot_read.set(error.is_denied);
-        let advice = if error.is_denied { "upload_manifest needs the rights to read and to list: " } else { "" };
-        format!("{advice}{}", error.text)
+        error.text
     }
 
     pub(super) fn entries(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), String> {
@@ -59,12 +61,17 @@ impl<'a> Visit<'a> {
         Uploaded::fetch(&mut |key| self.get(key))
     }
 
-    /// Writes an object unless it exists. Some servers refuse conditional requests: they get a check and a plain request.
-    pub(super) fn create(&self, name: &str, bytes: Vec<u8>) -> Result<(), String> {
-        if self.remote.put(&self.key(name)?, bytes.clone(), false).is_err() && self.get(name)?.is_none() {
-            self.put(name, bytes)?;
+    /// Writes an object unless it exists. Returns whether it is new.
+    pub(super) fn put_new(&self, name: &str, bytes: Vec<u8>) -> Result<bool, String> {
+        self.remote.put(&self.key(name)?, bytes, false).map_err(|error| error.text)
+    }
+
+    /// As [`Visit::put_new`]. Some servers refuse conditional requests: they get a check and a plain request.
+    pub(super) fn create(&self, name: &str, bytes: Vec<u8>) -> Result<bool, String> {
+        match self.put_new(name, bytes.clone()) {
+            Err(_) if self.get(name)?.is_none() => self.put(name, bytes).map(|()| true),
+            created => Ok(created == Ok(true)),
         }
-        Ok(())
     }
 }
 
@@ -74,7 +81,7 @@ impl Folder for Visit<'_> {
     }
 
     fn put(&self, key: &str, bytes: Vec<u8>) -> Result<(), String> {
-        self.remote.put(&self.key(key)?, bytes, true).map_err(|error| error.text)
+        self.remote.put(&self.key(key)?, bytes, true).map(drop).map_err(|error| error.text)
     }
 
     fn list(&self, folder: &str) -> Result<Vec<String>, String> {

@@ -7,6 +7,8 @@ mod gather;
 mod identity;
 mod object;
 #[cfg(feature = "capture")]
+mod plain;
+#[cfg(feature = "capture")]
 mod sorting;
 #[cfg(all(test, feature = "capture"))]
 mod tests;
@@ -18,6 +20,8 @@ pub(crate) use gather::{Gathered, gather};
 #[cfg(feature = "capture")]
 pub(crate) use identity::{Identity, Owner};
 pub(super) use object::DayObject;
+#[cfg(feature = "capture")]
+pub(crate) use plain::{empty_manifest, plain_copy};
 #[cfg(feature = "capture")]
 pub(crate) use update::{Folder, Updater, is_unused};
 #[cfg(feature = "capture")]
