@@ -129,16 +129,21 @@ fn a_missed_run_takes_no_number_of_the_capture() {
 fn pruned_time_is_left_out() {
     netns::run(|| {
         let mut site = Site::new();
+        site.lose(1..10);
         let run = site.start();
-        site.send(1..20);
+        site.send(10..20);
         run.stop();
         site.lose(20..30);
         let run = site.start();
         site.send(30..40);
+        site.repair(1..12);
         run.stop();
-        done(site.path(), &["store", "prune", "store", "--max-bytes", "20K", "--force"]);
+        let paths = site.path().join("store").read_dir().unwrap().map(|entry| entry.unwrap().path());
+        let segments = paths.filter(|path| path.extension() == Some("tri".as_ref()));
+        std::fs::remove_file(segments.min().unwrap()).unwrap();
+        done(site.path(), &["store", "repair", "store"]);
         let said = site.repair(1..40);
-        assert!(said.contains("left out 19 records of pruned time"), "{said}");
-        site.assert_has(20..40);
+        assert!(said.contains("left out 10 records of pruned time"), "{said}");
+        site.assert_has((1..10).chain(20..40));
     });
 }

@@ -99,6 +99,9 @@ fn a_new_disk_and_a_disk_from_a_backup_get_folders_of_their_own() {
 
     assert!(first() == before);
     assert!(site.verdict("up", 12, 0).contains("`sluice up/store-2`"));
+    for archive in ["up".into(), format!("file://{}", site.path("up").display())] {
+        site.sluice(&format!("store coverage {archive} --check"), 3);
+    }
     site.verdict("up/store-2", 13, 0);
     site.verdict("up/store-3", 11, 0);
 }

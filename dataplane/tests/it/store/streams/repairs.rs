@@ -54,3 +54,75 @@ fn each_channel_goes_to_its_part() {
         assert_eq!(json(&folder.output("store export s --out e.pcap --json"))["rebuilt_headers"], 0);
     }
 }
+
+fn delete_oldest_segment(folder: &Folder) {
+    let paths = folder.path("s").read_dir().unwrap().map(|entry| entry.unwrap().path());
+    std::fs::remove_file(paths.filter(|path| path.extension() == Some("tri".as_ref())).min().unwrap()).unwrap();
+}
+
+#[test]
+fn fills_that_outlive_their_day_prove_nothing_and_lack_nothing() {
+    let folder = Folder::new();
+    for packets in [day(0, |_, number| number % 30 != 0), day(1, |_, _| true), day(0, |_, _| true)] {
+        folder.capture("day", packets);
+        folder.printed("feed arbitrate day --out s");
+    }
+    let begin_ns = || json(&folder.output("store coverage s --check --json"))["times_ns"][0].as_i64().unwrap();
+    let first_ns = begin_ns();
+    delete_oldest_segment(&folder);
+    folder.printed("store repair s");
+    folder.printed("store coverage s --check");
+    assert_eq!(begin_ns(), first_ns + 86_400 * SECOND);
+    let pruned = folder.output(&format!("store coverage s --check --time ..{}", first_ns + SECOND / 20));
+    assert!(pruned.status.code() == Some(1) && text(&pruned.stdout).contains("pruned"), "{pruned:?}");
+}
+
+#[test]
+fn a_segment_that_is_pruned_during_the_comparison_is_not_stored_again() {
+    use sluice::store::import::{Step, target::Target};
+    use sluice::store::{RecordKind, RecordMeta, SyncSettings, parse_key};
+    use sluice::units::{Side, StreamId};
+
+    let folder = Folder::new();
+    for last in [50, 90] {
+        folder.capture("day", day(0, |channel, number| channel == 1 && number <= last && number != 70));
+        folder.printed("feed arbitrate day --out s");
+    }
+    let report: serde_json::Value = json(&folder.output("store coverage s --json"));
+    let span = &report["channels"][0]["spans"][0];
+    let (session, run) = parse_key(span["stream"].as_str().unwrap()).unwrap();
+    let time_ns = |number: u64| span["from_ns"].as_i64().unwrap() + (number as i64 - 1) * 1_000_000;
+    let meta = |number| RecordMeta::message(StreamId(0), Side::A, number, time_ns(number));
+    let mut importer = Target::open(&folder.path("s"), SyncSettings::default()).unwrap().importer.unwrap();
+    delete_oldest_segment(&folder);
+    importer.begin(0, &RecordMeta { kind: RecordKind::StreamBegin, ..meta(1) }, session, run);
+    (1..=90).for_each(|number| importer.push(&meta(number), &mold::body(number << 1)));
+    let mut left_out = 0;
+    while importer.step(true, &mut |step| left_out += u64::from(matches!(step, Step::Known(_)))).unwrap() {}
+    let lines = format!("{:?}", importer.lines());
+    assert!(left_out == 89 && lines.contains("left out 50 records of pruned time"), "{left_out}: {lines}");
+}
+
+#[test]
+fn a_live_store_proves_no_time_before_its_start_and_its_pruned_time_never_shrinks() {
+    use sluice::store::coverage::Watched;
+    use sluice::store::{SyncSettings, SyncStore};
+
+    let folder = Folder::new();
+    for packets in [day(0, |_, number| number != 30), day(1, |_, _| true), day(0, |_, _| true), day(2, |_, _| true)] {
+        folder.capture("day", packets);
+        folder.printed("feed arbitrate day --out s");
+    }
+    let report = json(&folder.output("store coverage s --json"));
+    let first_ns = report["times_ns"][0].as_i64().unwrap();
+    for (deleted, until_ns, words) in [(0, first_ns - SECOND, "not proved"), (3, first_ns + 86_400 * SECOND, "pruned")]
+    {
+        let mut store = SyncStore::create(&folder.path("s"), SyncSettings::default()).unwrap();
+        let watched = Watched { packets: None, feed_last_ns: None, is_silent: false, refused: None };
+        store.notes().watch(report["channels"][0]["groups"].as_str().unwrap(), watched);
+        (0..deleted).for_each(|_| delete_oldest_segment(&folder));
+        store.close().unwrap();
+        let verdict = folder.output(&format!("store coverage s --check --time ..{until_ns}"));
+        assert!(!verdict.status.success() && text(&verdict.stdout).contains(words), "{verdict:?}");
+    }
+}

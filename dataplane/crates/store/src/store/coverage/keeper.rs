@@ -130,7 +130,13 @@ impl Keeper {
         let taken = std::mem::replace(&mut self.known, kept);
         self.outdated += taken.len();
         let edges = taken.into_values().chain(Some(self.state.newest).filter(|edge| edge.number < number));
-        self.state.pruned = edges.chain([self.state.pruned]).max_by_key(|edge| edge.number).unwrap_or_default();
+        let edges = Vec::from_iter(edges.chain([self.state.pruned]));
+        self.state.pruned = edges.iter().copied().max_by_key(|edge| edge.number).unwrap_or_default();
+        if !lock(&self.notes.inbox).channels.is_empty() {
+            // The old times of a repair must not move the end of a live store's pruned time back. A future time was a wrong clock.
+            let past = edges.iter().map(|edge| edge.to_ns).filter(|&to_ns| to_ns <= clock::utc_ns());
+            self.state.pruned.to_ns = past.fold(self.state.pruned.to_ns, i64::max);
+        }
     }
 
     fn follow_retention(&mut self) {

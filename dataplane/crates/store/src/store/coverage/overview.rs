@@ -70,14 +70,22 @@ fn answer_with(path: &Path, question: &Question, spans: Vec<Span>) -> Result<Rep
     let uneven = all.facts.kept_from.and_then(|_| complete_from(path));
     all.is_uneven = uneven.is_some();
     all.warnings.extend(uneven.filter(|_| asked.0 == i64::MIN).map(pruned_text));
-    all.warnings.extend(parts::other_stores(path));
+    let others = parts::other_stores(path);
+    all.facts.has_open_end |= !others.is_empty() && asked.1 == i64::MAX;
+    all.warnings.extend(others);
     Ok(all.into_report(question))
 }
 
-/// Judges the parts of an archive.
+/// Judges the parts of an archive. `has_open_end`: another store can have the later sessions.
 #[cfg(feature = "cli")]
-pub(super) fn answer_listed(parts: &[Part], spans: Vec<Span>, question: &Question) -> Result<Report, StoreError> {
+pub(super) fn answer_listed(
+    parts: &[Part],
+    spans: Vec<Span>,
+    has_open_end: bool,
+    question: &Question,
+) -> Result<Report, StoreError> {
     let mut all = Overview::default();
+    all.facts.has_open_end = has_open_end;
     all.facts.spans.extend(spans);
     parts.iter().try_for_each(|part| all.add_part(part, question.times.unwrap_or(ALWAYS)))?;
     Ok(all.into_report(question))
@@ -294,6 +302,7 @@ impl Overview {
         let drops: Vec<&Fact<'_>> = self.notes.iter().filter(|note| note.kind == Kind::NicDrops).collect();
         let run = |(key, mut stream): (String, Stream)| {
             let run = std::mem::take(&mut stream.run);
+            stream.forget_lone_fills(self.facts.kept_from.unwrap_or(i64::MIN));
             let bases = BTreeSet::from_iter(stream.bases.clone());
             let mut spans = stream.spans(&key, |times, next| self.explain(&key, times, next));
             spans.shrink_to_fit();
@@ -317,12 +326,15 @@ impl Overview {
         let end = captured.iter().map(|times| times.1).max().unwrap_or(0);
         self.facts.runs = self.runs(&uncovered((i64::MIN, i64::MAX), captured));
         self.add_notes(kept_from);
-        if asked.0 != i64::MIN && asked.0 < kept_from {
+        let first_named = if asked.0 == i64::MIN { asked.1 } else { asked.0 };
+        if first_named < kept_from {
             // Retention goes by the order of the imports, so an older day can still be there.
+            // A live store has only repairs there, which say nothing of the other channels.
+            let keeps_days = !self.is_uneven && self.facts.watches.is_empty();
             let spans = self.facts.runs.iter().flat_map(|run| &run.spans).map(Span::times);
-            let kept = spans.filter(|times| !self.is_uneven && times.1 < kept_from).collect();
+            let kept = spans.filter(|times| keeps_days && times.1 < kept_from).collect();
             let pruned = |times| Span::during(Cause::Pruned, times, pruned_text(kept_from));
-            self.facts.spans.extend(uncovered((asked.0, kept_from.min(asked.1)), kept).into_iter().map(pruned));
+            self.facts.spans.extend(uncovered((first_named, kept_from.min(asked.1)), kept).into_iter().map(pruned));
         }
         if self.facts.is_running && end < asked.1 && asked.1 != i64::MAX {
             self.warnings.push(format!("the capture is running, and has reached {}", instant(end)));

@@ -96,6 +96,22 @@ impl Stream {
         }
     }
 
+    /// A fill can outlive its gap and the messages around it. It then lies below this number.
+    fn lowest(&self) -> Option<u64> {
+        self.claims.iter().filter(|claim| claim.kind != Kind::Filled).map(|claim| claim.numbers.0).min()
+    }
+
+    /// Drops such fills of pruned time. They would seem to be a session, and would prove the time between them.
+    pub(super) fn forget_lone_fills(&mut self, kept_from: i64) {
+        let lowest = self.lowest().unwrap_or(u64::MAX);
+        let had_claims = !self.claims.is_empty();
+        self.claims.retain(|claim| claim.numbers.1 >= lowest || claim.times.1 >= kept_from);
+        if had_claims && self.claims.is_empty() {
+            // A repair of a stopped store has begun the stream again, behind its last number.
+            self.bases.clear();
+        }
+    }
+
     /// The spans in the order of their sequences. `explain` gets the times of sequences that no fact names, and the cause behind them.
     pub(super) fn spans(
         mut self,
@@ -104,8 +120,7 @@ impl Stream {
     ) -> Vec<Span> {
         // A damaged fact can end before it begins. Its stream then has no order to check.
         let is_checked = cfg!(debug_assertions) && self.claims.iter().all(|claim| claim.numbers.0 <= claim.numbers.1);
-        // A fill can outlive its gap and the messages around it.
-        let lowest = self.claims.iter().filter(|claim| claim.kind != Kind::Filled).map(|claim| claim.numbers.0).min();
+        let lowest = self.lowest();
         self.claims.sort_by_key(|claim| (claim.cause, claim.kind == Kind::Filled));
         let (mut known, mut claims) = (Numbers::default(), Vec::new());
         for claim in self.claims {

@@ -76,6 +76,8 @@ pub(in crate::store) struct Blocks {
     pub paths: Vec<PathBuf>,
     /// Another process writes to the store.
     pub is_live: bool,
+    /// The segments that retention has taken before they were read.
+    pub deleted: BTreeSet<usize>,
     /// The one that was used last comes first.
     readers: VecDeque<(usize, Open)>,
     cached: HashMap<BlockName, Arc<Block>>,
@@ -114,7 +116,10 @@ impl Blocks {
             opened => opened,
         };
         let reader = match known.map_or_else(|| open().map(Open::new), |(_, reader)| Ok(reader)) {
-            Err(error) if error.is_not_found() => return Ok(None),
+            Err(error) if error.is_not_found() => {
+                self.deleted.insert(segment);
+                return Ok(None);
+            }
             reader => reader?,
         };
         self.readers.truncate(READERS_MAX - 1);

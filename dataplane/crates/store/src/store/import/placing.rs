@@ -162,9 +162,7 @@ impl Incoming {
         }
         let is_pruned = self.is_pruned(number, cx);
         if is_pruned {
-            self.began_pruned = true;
-            self.begin.sequence = self.begin.sequence.max(number.saturating_add(1));
-            self.gap = None;
+            self.begin_behind(number);
         }
         self.write_gap(cx);
         let mut is_known = false;
@@ -181,7 +179,12 @@ impl Incoming {
             self.differs = !is_known && (self.differs || !piece.is_foreign);
         }
         let next = self.next.max(number.saturating_add(1));
-        if is_known || is_pruned {
+        let was_deleted =
+            !is_known && cx.earlier.was_deleted(self.session, number, cx.now_ns.saturating_sub(CLOCKS_APART_NS));
+        if was_deleted {
+            self.begin_behind(number);
+        }
+        if is_known || is_pruned || was_deleted {
             (self.has_messages, self.next) = (true, next);
             cx.summary.known += u64::from(is_known);
             cx.summary.pruned += u64::from(!is_known);
@@ -210,6 +213,13 @@ impl Incoming {
             piece.beyond_ns = piece.beyond_ns.or(Some(meta.capture_ns));
         }
         Ok(Some(RecordMeta { flags: meta.flags & !FLAG_LATE_FILL | late, ..meta }))
+    }
+
+    /// Leaves out a pruned number, and the gap before it.
+    fn begin_behind(&mut self, number: u64) {
+        self.began_pruned = true;
+        self.begin.sequence = self.begin.sequence.max(number.saturating_add(1));
+        self.gap = None;
     }
 
     /// Whether retention has deleted the place of a number. An archive can have its message, and must not get it again.

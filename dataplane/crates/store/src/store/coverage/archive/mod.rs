@@ -21,7 +21,7 @@ use crate::units::counted;
 pub fn answer(url: &str, question: &Question) -> Result<Report, StoreError> {
     let asked = question.times.unwrap_or(ALWAYS);
     let remote = remote::Remote::open(url)?;
-    let Survey { parts, missing, warnings, .. } = Survey::of(&remote, &[asked])?;
+    let Survey { parts, missing, has_other_store, warnings, .. } = Survey::of(&remote, &[asked])?;
     let mut spans = Vec::from_iter(missing.into_iter().map(|text| Span::during(Cause::Damaged, ALWAYS, text)));
     let unknown: usize = parts.iter().map(|part| part.choice.unknown.len()).sum();
     let doubt = (unknown > 0).then(|| {
@@ -36,7 +36,7 @@ pub fn answer(url: &str, question: &Question) -> Result<Report, StoreError> {
         return Ok(Report { spans, warnings, ..Report::default() });
     }
     let parts = Vec::from_iter(parts.into_iter().filter_map(|part| part.into_listed(&remote, asked)));
-    let mut report = answer_listed(&parts, spans, question)?;
+    let mut report = answer_listed(&parts, spans, has_other_store && asked.1 == i64::MAX, question)?;
     let doubt = doubt.filter(|_| !is_in_doubt && (!report.complete || asked.0 == i64::MIN));
     report.warnings.splice(0..0, warnings.into_iter().chain(doubt));
     Ok(report)

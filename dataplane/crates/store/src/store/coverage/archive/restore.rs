@@ -42,7 +42,7 @@ pub fn restore(
     let remote = Remote::open(url)?;
     let times_before = times_in(store)?;
     let times = joined(&times_before, asked.unwrap_or(ALWAYS));
-    let Survey { parts: mut all, part_count, missing, warnings } = Survey::of(&remote, &times)?;
+    let Survey { parts: mut all, part_count, missing, warnings, .. } = Survey::of(&remote, &times)?;
     all.iter_mut().try_for_each(|part| add_unknown(&remote, part, &times))?;
     if missing.is_empty() && all.iter().all(|part| part.choice.numbers.is_empty()) {
         return Ok(Restored { warnings, ..Restored::default() });

@@ -21,6 +21,8 @@ pub(super) struct Survey {
     pub part_count: usize,
     /// A line for each missing part.
     pub missing: Vec<String>,
+    /// It has a folder such as `store-2`.
+    pub has_other_store: bool,
     pub warnings: Vec<String>,
 }
 
@@ -46,6 +48,7 @@ impl Survey {
         let missing = absent.map(|name| parts::missing_damage(Path::new(&name)).to_string()).collect();
         let others = top.iter().filter(|name| parts::other_store(name).is_some());
         let mut warnings = Vec::from_iter(others.map(|name| parts::other_store_text(remote.name_of(name))));
+        let has_other_store = !warnings.is_empty();
         if part_count > 0 && !top.iter().any(|name| name == parts::COUNT_NAME) {
             warnings
                 .push(format!("{} does not say how many parts it has, so the last ones can be missing", remote.name));
@@ -54,7 +57,7 @@ impl Survey {
             let segments = counted(part.choice.foreign as u64, "segment");
             warnings.push(format!("left out {segments} of another store in {}", remote.name_of(&part.folder)));
         }
-        Ok(Survey { parts: all, part_count, missing, warnings })
+        Ok(Survey { parts: all, part_count, missing, has_other_store, warnings })
     }
 }
 

@@ -72,6 +72,8 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
             skipped = seams.skipped_dates(scene.extent.1);
             let late = line.sessions.first().filter(|first| asked.0 == i64::MIN && first.is_late());
             latest_start = latest_start.max(late.map(|first| first.times.0));
+            let oldest = line.sessions.first().filter(|_| asked.0 == i64::MIN && !line.watches.is_empty());
+            latest_start = latest_start.max(kept_from.filter(|&from| oldest.is_some_and(|first| first.times.0 < from)));
             has_proof |= is_expected;
             is_closed &= !due.meets(scene.closed(asked));
         }
@@ -103,13 +105,14 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
     }
     let is_empty = report.all_spans().next().is_none();
     report.is_closed = has_proof && is_closed && is_empty;
-    // Without an end, the question can also concern later sessions.
-    let has_doubt = asked.1 == i64::MAX && (has_open_end || (is_empty && !report.is_closed));
+    // Without an end, the question can also concern later sessions. An open question must touch a session.
+    let is_open = asked.0 == i64::MIN || asked.1 == i64::MAX;
+    let has_doubt = (asked.1 == i64::MAX && has_open_end) || (is_open && is_empty && !report.is_closed);
     let best = if has_proof && !has_doubt { State::Complete } else { State::NotProved };
     report.state = report.all_spans().map(|span| span.cause.state()).fold(best, State::max);
     report.complete = report.state == State::Complete;
     if let Some(from) = latest_start.filter(|_| report.complete) {
-        // The store begins in the middle of a session.
+        // The store begins in the middle of a session, or behind the remains of pruned time.
         let last = report.all_spans().map(|span| span.to_ns).max().filter(|_| asked.1 == i64::MAX);
         report.proved_ns = Some((from, last.unwrap_or(report.proved_ns.unwrap_or(asked).1).max(from)));
     }

@@ -76,6 +76,9 @@ impl<'a> Seams<'a> {
         }
         let mut spans = Vec::new();
         for seam in self.all() {
+            // What a repair has left in pruned time is not the beginning of a live store.
+            let is_start = self.asked.0 == i64::MIN && !is_between_packets && self.begins_in_pruned_time(seam);
+            let seam = if is_start && seam.after.is_some() { Seam { before: None, ..seam } } else { seam };
             let is_edge = seam.before.is_none() || seam.after.is_none();
             spans.extend(match (seam.before, seam.after) {
                 (None, Some(_)) if is_between_packets && self.asked.0 != i64::MIN => {
@@ -141,11 +144,12 @@ impl<'a> Seams<'a> {
         let same = seam.before.filter(|before| before.id == after.id && before.end_ns.is_none());
         let (span, possible) = match same {
             Some(before) if before.next == after.first => return None,
+            _ if self.is_cut_by_retention(seam) => return None,
             Some(before) if before.next < after.first && before.busy.is_some() => {
                 let span = Span::during(Cause::NotRunning, seam.times(), NO_CAPTURE.into());
                 (span.with_numbers(&before.key, (before.next, after.first - 1)), TimeSet::one(seam.times()))
             }
-            _ if !after.is_late() || self.is_cut_by_retention(seam) => return None,
+            _ if !after.is_late() => return None,
             _ => {
                 let mut possible = self.due.within(seam.times());
                 if possible.hull().is_none() {
@@ -161,7 +165,13 @@ impl<'a> Seams<'a> {
     }
 
     fn is_cut_by_retention(&self, seam: Seam<'_>) -> bool {
-        self.kept_from.is_some() && seam.before.is_none() && seam.after.is_some_and(|after| !after.has_beginning)
+        self.begins_in_pruned_time(seam) && seam.after.is_some_and(|after| !after.has_beginning)
+    }
+
+    /// Imports are pruned in their own order, so their times do not show this.
+    fn begins_in_pruned_time(&self, seam: Seam<'_>) -> bool {
+        let is_live = !self.line.watches.is_empty();
+        self.kept_from.is_some_and(|from| seam.before.is_none_or(|before| is_live && before.times.1 < from))
     }
 
     /// The due time of a seam that its marks do not prove.
@@ -223,7 +233,8 @@ impl<'a> Seams<'a> {
     /// The question has no beginning. A live store then begins at its first start, or where retention ends.
     fn whole_start(&self, seam: Seam<'_>, first: &Session) -> Vec<Span> {
         let first_ns = first.times.0;
-        if self.is_cut_by_retention(seam) {
+        let is_pruned = !self.line.watches.is_empty() && Some(first_ns) < self.kept_from;
+        if is_pruned || self.is_cut_by_retention(seam) {
             return Vec::new();
         }
         let start_ns = self.line.watched.hull().map(|watched| watched.0);
@@ -270,7 +281,10 @@ impl<'a> Seams<'a> {
         let until_ns = watch.map_or(last_ns, |watch| watch.times.1.max(last_ns));
         let mut silence = self.unproved(seam).within((last_ns, until_ns.max(self.asked.0)));
         if seam.has_end_mark() {
-            silence = silence.without(&self.calendar.without_hours);
+            // Live channels beside a silent one show that the feed is open, also without hours.
+            let noted = self.line.silences.iter().map(Span::times);
+            let open = TimeSet::of(noted.filter(|&(from, to)| to.saturating_sub(from) > self.timeout_ns(to)));
+            silence = silence.without(&self.calendar.without_hours.without(&open));
         }
         let written_ns = last_ns.saturating_add(WRITTEN_AFTER_NS);
         let heard_ns = watch.map_or(last_ns, |watch| watch.last_packet_ns.clamp(last_ns, written_ns));

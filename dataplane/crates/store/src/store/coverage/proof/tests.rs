@@ -204,3 +204,25 @@ fn equal_heartbeats_of_two_mornings_do_not_prove_the_day_between_them() {
     let hours = |day| Some((day * DAY_NS + 9 * HOUR, day * DAY_NS + 15 * HOUR));
     assert_eq!([0, 1].map(|day| state(&facts, hours(day))), [State::Incomplete, State::Complete]);
 }
+
+#[test]
+fn an_old_end_mark_does_not_excuse_a_silence_beside_live_channels() {
+    for (day, expected) in [(0, State::Complete), (2, State::NotProved)] {
+        let mut facts = live(kept(ALL_MARKS, |hour| hour < 24), None);
+        let times = (day * DAY_NS + 17 * HOUR, day * DAY_NS + 20 * HOUR);
+        facts.silences.push((GROUPS.into(), Span::during(Cause::Silent, times, String::new())));
+        assert_eq!(state(&facts, None), expected, "day {day}");
+    }
+}
+
+#[test]
+fn a_repaired_morning_or_evening_in_pruned_time_is_not_the_beginning_of_a_live_store() {
+    for repaired in [8..11, 14..17] {
+        let mut facts = live(kept(ALL_MARKS, |hour| repaired.contains(&hour) || hour >= 36), None);
+        facts.kept_from = Some(35 * HOUR);
+        facts.watches[0].times.0 = 35 * HOUR;
+        facts.runs[1].base = None;
+        let report = judge(facts, &Question::default());
+        assert!(report.complete && report.proved_ns.is_some_and(|times| times.0 == 35 * HOUR), "{report:?}");
+    }
+}
