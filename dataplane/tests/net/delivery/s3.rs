@@ -50,7 +50,17 @@ impl Trial {
         let mut sizes = Vec::new();
         for path in files.filter(|path| path.extension().is_some_and(|extension| extension == "tri")) {
             let (name, bytes) = (path.file_name().expect("a name").display(), fs::read(&path).expect("readable"));
-            assert!(curl(&[], &format!("lake/day/{name}")).as_ref() == Some(&bytes), "{name}");
+            // A server's 5xx or timeout says nothing about the object. curl does not repeat a 404.
+            let copy = self.folder.path().join("object");
+            let flags = ["--retry", "3", "--output", copy.to_str().expect("UTF-8")];
+            let found = curl(&flags, &format!("lake/day/{name}")).and_then(|_| fs::read(&copy).ok());
+            let log = fs::read_to_string(self.folder.path().join("run.log")).unwrap_or_default();
+            let size = found.as_ref().map(Vec::len);
+            assert!(
+                found.as_ref() == Some(&bytes),
+                "{name}: the bucket gives {size:?} of {} bytes\n{log}",
+                bytes.len()
+            );
             sizes.push(bytes.len());
         }
         let (sent, failed) = (self.link.bytes.load(Relaxed), &destination(&report)["failed_tries"]);
