@@ -122,6 +122,9 @@ class Readers:
                 answer.rows += (Row(stream, number, body, record["capture_ns"], side=record["side"]) for body in bodies)
                 if record["flags"] & LATE_FILL:
                     fills[stream, number] = bodies
+                else:
+                    # Retention can have taken the record of the beginning.
+                    first_numbers.setdefault(stream, number)
             elif kind == "gap" and record["flags"] & NOT_HELD:
                 answer.spans.append(Span(INCOMPLETE | Cause.PRUNED, stream, range(number, record["last"] + 1)))
             elif kind == "gap":
@@ -262,4 +265,5 @@ class Readers:
             alarming=~Cause.PRUNED if times == ALL else ~Cause.NONE,
             mute=self._exchange.hidden,
             proved=[span for span in spans if not span.cause],
+            fills_without_gap=self.query.fills_without_gap,
         )

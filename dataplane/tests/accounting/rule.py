@@ -24,7 +24,9 @@ class Account:
         self._asked = {sent.body: sent for sent in exchange.messages if sent.packet.time_ns in answer.times_ns}
         self._back = {self._asked[row.body]: row for row in answer.rows if row.body in self._asked}
         self.missing = [message for message in self._asked.values() if message not in self._back]
-        self._oldest_ns = min((message.packet.time_ns for message in self._back), default=ALL.stop)
+        # A repair can outlive the messages around it.
+        captured = (message.packet.time_ns for message in self._back if not message.repaired)
+        self._oldest_ns = min(captured, default=ALL.stop)
         self._run_of_stream: dict[str | None, Run] = {}
         self._extent: dict[Run, range] = {}
         for message, row in self._back.items():
@@ -102,7 +104,9 @@ class Account:
         for span in self._answer.spans:
             if _denies(span, message, row):
                 yield "a message came back, but is reported as lost", f"{message} at {row.capture_ns} in {span}"
-        if self._answer.proved is not None:
+        # A fill that outlives its gap lies before the store's beginning, which the verdict leaves out.
+        is_pruned_time = Cause.PRUNED in self._exchange.harm and row.body in self._answer.fills_without_gap
+        if self._answer.proved is not None and not is_pruned_time:
             spans = self._answer.proved + self._answer.spans
             if not any(
                 span.channel in (None, packet.run.channel) and row.capture_ns in span.times_ns for span in spans
