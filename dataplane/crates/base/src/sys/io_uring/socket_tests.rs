@@ -162,10 +162,11 @@ fn a_futex_wait_ends_with_a_wake_and_at_once_when_the_word_has_changed() {
             crate::skipped::skip("this kernel does not know the futex wait of io_uring", false);
             continue;
         }
-        let word = AtomicU32::new(5);
-        ring.futex_wait(&word, 4, 1).expect("queues");
+        // Each ring gets another address, because the thread of a cancelled wait stays for a while.
+        let word: &AtomicU32 = Box::leak(Box::new(AtomicU32::new(5)));
+        ring.futex_wait(word, 4, 1).expect("queues");
         assert_eq!(wait(&mut ring, 1).outcome(), Err(libc::EAGAIN));
-        ring.futex_wait(&word, 5, 2).expect("queues");
+        ring.futex_wait(word, 5, 2).expect("queues");
         ring.submit_and_wait(Some(Duration::from_millis(1))).expect("waits");
         assert!(ring.next_completion().is_none());
         // SAFETY: the word exists, and a wake does not read it.
@@ -173,7 +174,7 @@ fn a_futex_wait_ends_with_a_wake_and_at_once_when_the_word_has_changed() {
         let pause = |_: &u32| crate::sys::clock::sleep(Duration::from_millis(1));
         assert!((0..10_000).inspect(pause).any(|_| wake() == 1), "nothing waits on the word");
         assert_eq!(wait(&mut ring, 2).result, 0);
-        ring.futex_wait(&word, 5, 3).expect("queues");
+        ring.futex_wait(word, 5, 3).expect("queues");
         ring.cancel_wait(3, 4).expect("queues");
         assert_eq!(wait(&mut ring, 3).outcome(), Err(libc::ECANCELED));
     }
