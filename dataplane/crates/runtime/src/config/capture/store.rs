@@ -72,7 +72,7 @@ pub struct Store {
     /// Copy each sealed segment there: a directory, or `s3://BUCKET/PREFIX`, `gs://…`, `az://…`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upload: Option<String>,
-    /// Make the copy at `upload` a complete store, with the facts of each day. sluice must be able to read and list it.
+    /// Make the copy at `upload` a complete store, with the facts of each day. These need the rights to read and to list.
     #[serde(default)]
     pub upload_manifest: bool,
     /// Run this command for each sealed segment: the program and its arguments. The segment's path comes last.
