@@ -364,7 +364,9 @@ fn a_full_disk_under_load_loses_only_the_reported_messages_and_all_jobs_continue
         eprintln!("{} segments a side; resident KiB {resident:?}, descriptors {open:?}", sent.load(Ordering::Relaxed));
         assert!(open[1] <= open[0] + DESCRIPTORS_MORE_MAX, "descriptors after each full disk: {open:?}");
         assert!(resident[1] <= resident[0] + GROWTH_KIB_MAX, "KiB after each full disk: {resident:?}");
-        let status = run.until("what is in flight arrives", |status| residue(status) == 0);
+        // No ledger is durable while retention has passed the last sync.
+        let has_durable = |status: &Value| status["ledger"]["durable"].as_u64() > Some(0);
+        let status = run.until("what is in flight arrives", |status| residue(status) == 0 && has_durable(status));
         let durable = status["ledger"]["durable"].as_u64().expect("a sequence");
         let report = run.stop();
         check_store(&report, directory);
