@@ -88,8 +88,8 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
             report.channels.push(channel);
         }
     }
-    if question.times.is_some() && !question.is_between_packets && !is_all_left_out {
-        let unknown = TimeSet::one(scene.closed(asked)).without(&TimeSet::of(all_expected));
+    if !is_all_left_out {
+        let unknown = scene.needing_capture(question).without(&TimeSet::of(all_expected));
         let span = |&times| Span::during(Cause::NotRunning, times, seam::NO_CAPTURE.into());
         spans.extend(unknown.ranges().iter().map(span));
     }
@@ -173,6 +173,16 @@ impl Scene {
         let first = if from == i64::MIN { self.extent.0.min(to) } else { from };
         let last = if to == i64::MAX { self.extent.1.max(from) } else { to };
         (first, last)
+    }
+
+    /// The asked time that is a loss if no channel is expected in it, such as a date between two imports.
+    fn needing_capture(&self, question: &Question) -> TimeSet {
+        let has_length = self.extent.0 < self.extent.1;
+        match question.times {
+            Some(asked) if !question.is_between_packets => TimeSet::one(self.closed(asked)),
+            Some(asked) if asked != ALWAYS && has_length => TimeSet::one(self.extent).within(asked),
+            _ => TimeSet::default(),
+        }
     }
 
     /// The times for which a channel needs a proof, without regard to the trading hours.
