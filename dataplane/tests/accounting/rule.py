@@ -144,9 +144,17 @@ class Account:
         # The time between two runs can hide the end of one, the start of the other, and complete runs.
         if span.cause in UNSEEN and message.packet.time_ns in span.times_ns:
             return True
+        if span.is_total and self._has_neighbours(span, message):
+            return True
         if span.numbers == ALL:
             return named is run and message.packet.time_ns in span.times_ns
         return named is run and message.sequence in span.numbers
+
+    def _has_neighbours(self, span: Span, message: Message) -> bool:
+        """Tell whether a span has the rows on both sides of a loss. A burst is stamped before any of it is captured."""
+        own = (row for other, row in self._back.items() if other.packet.run is message.packet.run)
+        numbers = [row.sequence for row in own if row.capture_ns in span.times_ns]
+        return bool(numbers) and min(numbers) < message.sequence < max(numbers)
 
     def _is_inside(self, message: Message) -> bool:
         return message.sequence in self._extent.get(message.packet.run, ())
