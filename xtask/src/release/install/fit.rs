@@ -6,9 +6,10 @@ use toml::{Table, Value};
 const COUNTS: [(&str, &str, i64); 4] =
     [("store", "blocks_in_flight", 8), ("interface", "ring", 64), ("interface", "frames", 0), ("feed", "link", 64)];
 /// Section, key and value, for keys that an example has set. `free_min` would delete the segments on a small disk.
-const SMALLER: [(&str, &str, &str); 4] = [
+const SMALLER: [(&str, &str, &str); 5] = [
     ("interface", "zero_copy", "off"),
     ("feed", "publish_arena", "4MiB"),
+    ("store", "block", "256KiB"),
     ("store", "segment", "64MiB"),
     ("store", "free_min", "1MiB"),
 ];
