@@ -1,4 +1,4 @@
-//! Reads the messages of a run on a second thread. So decompressing and checking do not delay the books.
+//! Reads the messages of a run on a second thread. The first thread updates the order books meanwhile.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, sync_channel};

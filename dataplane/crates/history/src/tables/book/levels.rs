@@ -1,4 +1,4 @@
-//! The books of one session. A book gives a row if its shown levels or its state have changed.
+//! The order books of one session. A change of the shown levels or of the state writes a row.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::mem::discriminant;
@@ -59,7 +59,7 @@ impl Book {
 
 pub(super) struct Books {
     pub all: Vec<Book>,
-    /// The indexes of the books whose rows have become trusted since the last loss.
+    /// The index of each order book that has had a `complete` or `partial` row since the last loss.
     trusted: Vec<usize>,
     pub shown_levels: usize,
     /// Empty for all symbols.

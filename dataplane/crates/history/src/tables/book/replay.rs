@@ -141,7 +141,7 @@ impl Replay {
         format!("{}: messages {first} to {last} of {}", cause.text(), self.name)
     }
 
-    /// Makes the books stale if the verdict doubts a time between the last two messages.
+    /// Marks each order book as stale if a time between the last two messages is "not proved".
     fn meets_doubt(&mut self, before_ns: i64, books: &mut Books) -> bool {
         let now_ns = books.now.capture_ns;
         while self.doubts.pop_if(|doubt| doubt.to_ns < before_ns.min(now_ns)).is_some() {}

@@ -180,7 +180,7 @@ impl Home {
         for &number in numbers.iter().rev() {
             match self.owner(&top.below(&prefix_of(number)), &claims)? {
                 Owner::This => return Ok(number),
-                Owner::Nobody => next = number,
+                Owner::Unused => next = number,
                 Owner::Unknown | Owner::Other => {}
             }
         }
@@ -200,7 +200,7 @@ impl Home {
 
     fn owner(&self, folder: &Visit<'_>, claims: &[String]) -> Result<Owner, String> {
         let mut owner = match folder.get(CLAIM_NAME)? {
-            None => Owner::Nobody,
+            None => Owner::Unused,
             Some(found) if claims.iter().any(|claim| claim.as_bytes() == found) => Owner::This,
             Some(_) => Owner::Unknown,
         };

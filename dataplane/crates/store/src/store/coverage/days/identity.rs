@@ -12,7 +12,8 @@ use crate::store::segments::file_list::{has_writer_name, segment_paths};
 /// For a store with parts, the highest value counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Owner {
-    Nobody,
+    /// No store uses the folder.
+    Unused,
     /// The folder is in use, and nothing shows by which store.
     Unknown,
     This,
@@ -50,7 +51,7 @@ impl Identity {
 
     pub(crate) fn owner_by_manifest(&self, uploaded: &Uploaded) -> Owner {
         let theirs = match &uploaded.found {
-            Found::Nothing => return Owner::Nobody,
+            Found::Nothing => return Owner::Unused,
             Found::Broken(_) => return Owner::Unknown,
             Found::Whole(manifest) => manifest,
         };
@@ -68,6 +69,6 @@ impl Identity {
     pub(crate) fn owner_by_names(&self, listed: &[String]) -> Owner {
         let names = listed.iter().filter_map(|name| segment_name(Path::new(name)));
         let owners = names.map(|name| if self.names.contains(&name) { Owner::This } else { Owner::Unknown });
-        owners.max().unwrap_or(Owner::Nobody)
+        owners.max().unwrap_or(Owner::Unused)
     }
 }
