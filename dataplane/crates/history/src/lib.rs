@@ -11,6 +11,8 @@ pub mod history;
 #[doc(hidden)]
 pub mod tables;
 
+#[cfg(feature = "tables")]
+use sluice_base::sync;
 #[doc(hidden)] // For the examples.
 pub use sluice_base::units;
 #[cfg(feature = "ring")]

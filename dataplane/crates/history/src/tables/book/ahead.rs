@@ -6,17 +6,22 @@ use std::sync::{Arc, Mutex};
 
 use crate::store::scan::Damage;
 use crate::store::{Answer, QueryResult, RecordKind, Selection, StoreError};
+use crate::sync::prefetch::prefetch_after;
 
-/// A batch ends at this many messages, or bytes.
-const BATCH_MESSAGES: usize = 8_192;
-const BATCH_BYTES: usize = 256 << 10;
-const BATCHES_AHEAD: usize = 16;
+/// A batch ends at this many messages, or bytes. All batches together fit a CPU's second cache.
+const BATCH_MESSAGES: usize = 2_048;
+const BATCH_BYTES: usize = 64 << 10;
+const BATCHES_AHEAD: usize = 4;
+/// A batch is in the cache of the other thread's CPU. This is about 40 messages.
+const PREFETCH_BYTES: usize = 1_280;
 
 #[derive(Clone, Copy)]
 pub(super) struct Head {
     pub sequence: u64,
     pub capture_ns: i64,
-    bytes: usize,
+    /// The offsets of its body in the batch.
+    start: u32,
+    end: u32,
 }
 
 pub(super) enum Item<'a> {
@@ -27,12 +32,28 @@ pub(super) enum Item<'a> {
 
 #[derive(Default)]
 struct Batch {
-    heads: std::vec::IntoIter<Head>,
+    heads: Vec<Head>,
     bodies: Vec<u8>,
-    /// The offset of the next body.
-    at: usize,
     /// It comes after the messages.
     last: Option<Result<Item<'static>, StoreError>>,
+}
+
+impl Batch {
+    fn has_room(&self) -> bool {
+        self.last.is_none() && self.heads.len() < BATCH_MESSAGES && self.bodies.len() < BATCH_BYTES
+    }
+
+    #[inline(always)]
+    fn push(&mut self, sequence: u64, capture_ns: i64, body: &[u8]) {
+        let start = self.bodies.len() as u32;
+        self.bodies.extend_from_slice(body);
+        self.heads.push(Head { sequence, capture_ns, start, end: self.bodies.len() as u32 });
+    }
+
+    #[inline(always)]
+    fn body(&self, head: &Head) -> &[u8] {
+        &self.bodies[head.start as usize..head.end as usize]
+    }
 }
 
 /// When it is dropped, the thread ends after its present batch.
@@ -40,20 +61,27 @@ pub(super) struct ReadAhead {
     /// The lock only keeps a `TableAnswer` shareable between threads.
     batches: Mutex<Receiver<Batch>>,
     batch: Batch,
+    /// The index of the next message in `batch`.
+    next: usize,
 }
 
 impl ReadAhead {
     /// Selects the stream with this key in `reader`, in the order of its numbers.
-    pub fn start(store: &Path, reader: Arc<Mutex<Answer>>, key: &str) -> Result<ReadAhead, StoreError> {
+    pub fn of_store(store: &Path, reader: Arc<Mutex<Answer>>, key: &str) -> Result<ReadAhead, StoreError> {
         let mut answer = reader.lock().expect("no reader has panicked");
         answer.select(&Selection::of_stream(key))?;
         answer.order_by_numbers()?;
         drop(answer);
+        ReadAhead::start(store, move |batch| read_store(&mut reader.lock().expect("no reader has panicked"), batch))
+    }
+
+    fn start(input: &Path, mut fill: impl FnMut(&mut Batch) + Send + 'static) -> Result<ReadAhead, StoreError> {
         let (sender, batches) = sync_channel(BATCHES_AHEAD);
         let read = move || {
-            let mut answer = reader.lock().expect("no reader has panicked");
             loop {
-                let batch = read_batch(&mut answer);
+                let heads = Vec::with_capacity(BATCH_MESSAGES);
+                let mut batch = Batch { heads, bodies: Vec::with_capacity(2 * BATCH_BYTES), last: None };
+                fill(&mut batch);
                 let is_last = matches!(batch.last, Some(Ok(Item::End)));
                 if sender.send(batch).is_err() || is_last {
                     return;
@@ -61,42 +89,45 @@ impl ReadAhead {
             }
         };
         let thread = std::thread::Builder::new().name("sluice-book".into()).spawn(read);
-        thread.map_err(|source| StoreError::io("start a thread for", store, source))?;
-        Ok(ReadAhead { batches: Mutex::new(batches), batch: Batch::default() })
+        thread.map_err(|source| StoreError::io("start a thread for", input, source))?;
+        Ok(ReadAhead { batches: Mutex::new(batches), batch: Batch::default(), next: 0 })
+    }
+
+    /// The message that comes so many steps after the next one, if it is in the same batch.
+    #[inline(always)]
+    pub fn peek(&self, steps: usize) -> Option<&[u8]> {
+        self.batch.heads.get(self.next + steps).map(|head| self.batch.body(head))
     }
 
     /// It must not be called after [`Item::End`].
     #[inline(always)]
     pub fn step(&mut self) -> Result<Item<'_>, StoreError> {
-        loop {
-            if let Some(head) = self.batch.heads.next() {
-                self.batch.at += head.bytes;
-                return Ok(Item::Message(head, &self.batch.bodies[self.batch.at - head.bytes..self.batch.at]));
-            }
+        while self.next == self.batch.heads.len() {
             if let Some(last) = self.batch.last.take() {
                 return last;
             }
             self.batch = self.batches.get_mut().expect("never locked").recv().expect("the thread sends its end");
+            self.next = 0;
         }
+        let head = &self.batch.heads[self.next];
+        let body = self.batch.body(head);
+        prefetch_after(head, PREFETCH_BYTES);
+        prefetch_after(body, PREFETCH_BYTES);
+        self.next += 1;
+        Ok(Item::Message(*head, body))
     }
 }
 
-fn read_batch(answer: &mut Answer) -> Batch {
-    let mut heads = Vec::with_capacity(BATCH_MESSAGES);
-    let mut bodies = Vec::with_capacity(2 * BATCH_BYTES);
-    let mut last = None;
-    while last.is_none() && heads.len() < BATCH_MESSAGES && bodies.len() < BATCH_BYTES {
+fn read_store(answer: &mut Answer, batch: &mut Batch) {
+    while batch.has_room() {
         match answer.step_with_envelope(false) {
             Ok(Some((QueryResult::Record(found), _))) if found.header.kind == RecordKind::Message => {
-                let bytes = found.body.len();
-                heads.push(Head { sequence: found.header.sequence, capture_ns: found.header.capture_ns, bytes });
-                bodies.extend_from_slice(found.body);
+                batch.push(found.header.sequence, found.header.capture_ns, found.body);
             }
             Ok(Some((QueryResult::Record(_), _))) => {}
-            Ok(Some((QueryResult::Damage(damage), _))) => last = Some(Ok(Item::Damage(damage))),
-            Ok(None) => last = Some(Ok(Item::End)),
-            Err(error) => last = Some(Err(error)),
+            Ok(Some((QueryResult::Damage(damage), _))) => batch.last = Some(Ok(Item::Damage(damage))),
+            Ok(None) => batch.last = Some(Ok(Item::End)),
+            Err(error) => batch.last = Some(Err(error)),
         }
     }
-    Batch { heads: heads.into_iter(), bodies, at: 0, last }
 }

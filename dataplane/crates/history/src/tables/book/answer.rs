@@ -155,6 +155,7 @@ impl BookAnswer {
                 self.begin_run()?;
                 continue;
             };
+            replay.prefetch(run, &self.books);
             match run.step()? {
                 Item::Message(head, body) => {
                     records += 1;
@@ -180,7 +181,7 @@ impl BookAnswer {
             self.end_session();
             return Ok(());
         };
-        current.run = Some(ReadAhead::start(&self.store, self.reader.clone(), &run.key)?);
+        current.run = Some(ReadAhead::of_store(&self.store, self.reader.clone(), &run.key)?);
         current.stream.run = name_and_run(&run.key).1;
         current.later_runs.next();
         Ok(())

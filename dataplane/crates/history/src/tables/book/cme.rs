@@ -3,7 +3,6 @@
 //! An update names its level by position, so it is right without the earlier ones. `RptSeq` counts the entries of each
 //! instrument. So it shows whether a lost packet had one of them.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -154,7 +153,8 @@ impl Cme {
         for index in self.in_event.drain(..) {
             self.instruments[index].is_in_event = false;
             if self.instruments[index].is_wanted {
-                let shown = books.all[index].sides.iter().flat_map(|levels| levels.iter().take(books.shown_levels));
+                let sides = books.all[index].sides.iter();
+                let shown = sides.flat_map(|levels| levels.iter().rev().take(books.shown_levels));
                 let is_known = shown.filter(|level| level.size > 0).count() == 2 * books.shown_levels;
                 books.publish(index, if is_known { State::Complete } else { State::Partial });
             }
@@ -163,24 +163,27 @@ impl Cme {
 }
 
 fn forget(book: &mut Book) {
-    book.sides.iter_mut().for_each(VecDeque::clear);
+    book.sides.iter_mut().for_each(Vec::clear);
 }
 
 /// `None` if the entry has another action, lacks a value, or contradicts the book.
-fn update(levels: &mut VecDeque<Level>, depth: &mut usize, entry: &Tagged<'_>) -> Option<()> {
-    let at = entry.number(Tag::Level).filter(|level| (1..=LEVELS_MAX as i64).contains(level))? as usize - 1;
+fn update(levels: &mut Vec<Level>, depth: &mut usize, entry: &Tagged<'_>) -> Option<()> {
+    let number = entry.number(Tag::Level).filter(|level| (1..=LEVELS_MAX as i64).contains(level))? as usize;
     let price = entry.decimal(Tag::Price)?;
     let orders = entry.number(Tag::Orders).and_then(|orders| orders.try_into().ok());
     let level = entry.number(Tag::Size).filter(|size| *size > 0).map(|size| Level { price, size, orders });
-    *depth = (*depth).max(at + 1);
-    levels.resize(*depth, Level::default());
+    *depth = (*depth).max(number);
+    levels.splice(..0, std::iter::repeat_n(Level::default(), *depth - levels.len()));
+    let at = *depth - number;
     let agrees = levels[at].size == 0 || levels[at].price == price;
     match entry.number(Tag::Action)? {
-        NEW => levels.insert(at, level?),
+        NEW => {
+            levels.insert(at + 1, level?);
+            levels.remove(0);
+        }
         CHANGE if agrees => levels[at] = level?,
         DELETE if agrees => _ = levels.remove(at),
         _ => return None,
     }
-    levels.truncate(*depth);
     Some(())
 }

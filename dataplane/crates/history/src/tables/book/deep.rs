@@ -36,6 +36,7 @@ impl Deep {
             self.open_levels = self.open_levels + usize::from(size > 0) - usize::from(level.size > 0);
             level.size = size.into();
         });
+        books.all[book].check_levels()?;
         if message[1] & EVENT_COMPLETE != 0 {
             books.publish(book, books.lasting_state());
         }

@@ -2,29 +2,29 @@
 //!
 //! The trades of §1.5 change no book. The offsets are those of the specification; the schema has checked each length.
 
-use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
-use foldhash::HashMap;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::levels::{ASK, BID, Books, OPEN_MAX, check_room, symbol_text};
+use super::ahead::ReadAhead;
+use super::levels::{ASK, BID, Book, Books, OPEN_MAX, check_room, symbol_text};
+use super::orders::{Order, Orders};
 use super::rows::State;
 use crate::store::StoreError;
+use crate::sync::prefetch::prefetch_after;
 use crate::units::NANOS_PER_SECOND;
 
 /// The rule of New York since 2007.
 const NEW_YORK: &str = "EST5EDT,M3.2.0,M11.1.0";
 const HALF_DAY_NS: i64 = 43_200 * NANOS_PER_SECOND;
-
-#[derive(Clone, Copy)]
-struct Order {
-    price: u32,
-    size: u32,
-    locate: u16,
-    is_buy: bool,
-}
+/// So many messages early, each step loads what the step before it has found: the stock, its order and book, the side's levels.
+const STOCK_AHEAD: usize = 18;
+const ORDER_AHEAD: usize = 12;
+const LEVELS_AHEAD: usize = 5;
+/// The bytes of `D`, the shortest message about an order.
+const ORDER_BYTES_MIN: usize = 19;
+const UNKNOWN: &str = "names an unknown order";
 
 #[derive(Clone, Default)]
 struct Stock {
@@ -39,7 +39,7 @@ struct Stock {
 #[derive(Default)]
 pub(super) struct Itch {
     /// The open orders of the wanted symbols.
-    orders: HashMap<u64, Order>,
+    orders: Orders,
     /// By stock locate.
     stocks: Vec<Stock>,
     midnight_ns: i64,
@@ -53,7 +53,38 @@ fn field<const N: usize>(message: &[u8], at: usize) -> [u8; N] {
     *message[at..].first_chunk().expect("the schema has checked the length")
 }
 
+fn side(is_buy: bool) -> usize {
+    if is_buy { BID } else { ASK }
+}
+
 impl Itch {
+    /// No schema has checked these messages. A wrong guess about one costs only time.
+    #[inline(always)]
+    pub fn prefetch(&self, run: &ReadAhead, books: &Books) {
+        let stock = |steps| {
+            let message = run.peek(steps).filter(|message| message.len() >= ORDER_BYTES_MIN)?;
+            Some((message, self.stocks.get(usize::from(u16::from_be_bytes(field(message, 1))))?))
+        };
+        let wanted = |steps| {
+            let (message, stock) = stock(steps)?;
+            Some((message, u64::from_be_bytes(field(message, 11)), &books.all[stock.book? as usize]))
+        };
+        if let Some((_, stock)) = stock(STOCK_AHEAD) {
+            prefetch_after(&stock.book, 0);
+        }
+        if let Some((message, id, book)) = wanted(ORDER_AHEAD) {
+            book.sides.iter().for_each(|levels| prefetch_after(levels, 0));
+            self.orders.prefetch(id);
+            if let (b'U', Some(new_id)) = (message[0], message[19..].first_chunk()) {
+                self.orders.prefetch(u64::from_be_bytes(*new_id));
+            }
+        }
+        if let Some((message, id, book)) = wanted(LEVELS_AHEAD) {
+            let is_buy = self.orders.get(id).map_or(message.get(19) == Some(&b'B'), |order| order.is_buy);
+            book.prefetch_levels(side(is_buy));
+        }
+    }
+
     #[inline]
     pub fn apply(&mut self, message: &[u8], books: &mut Books) -> Result<(), StoreError> {
         let time_of_day_ns = i64::from_be_bytes(field(message, 3)) & 0xffff_ffff_ffff;
@@ -73,71 +104,38 @@ impl Itch {
             let symbol = symbol_text(stock.symbol.insert(field(message, 24)));
             stock.book = books.wants(Some(&symbol)).then(|| books.add(Some(locate.into()), Some(symbol)) as u32);
         }
-        if stock.symbol.is_some() && stock.book.is_none() {
+        let Some(book) = stock.book.map(|book| &mut books.all[book as usize]) else {
+            if stock.symbol.is_none() {
+                self.publish(locate, Some(UNKNOWN), books);
+            }
             return Ok(());
-        }
+        };
+        let orders = &mut self.orders;
         let id = u64::from_be_bytes(field(message, 11));
         let number = |at| u32::from_be_bytes(field(message, at));
         let applied = match message[0] {
             b'A' | b'F' if stock.symbol != Some(field(message, 24)) => Err("has the stock locate of another symbol"),
             b'A' | b'F' if !matches!(message[19], b'B' | b'S') => Err("has no side"),
             b'A' | b'F' => {
-                check_room(self.orders.len(), OPEN_MAX, "open orders")?;
-                self.add(id, Order { price: number(32), size: number(20), locate, is_buy: message[19] == b'B' }, books)
+                check_room(orders.len(), OPEN_MAX, "open orders")?;
+                add(
+                    Order { id, price: number(32), size: number(20), locate, is_buy: message[19] == b'B' },
+                    orders,
+                    book,
+                )
             }
-            b'U' => self.subtract(id, locate, None, books).and_then(|(old, depth)| {
-                let new = Order { price: number(31), size: number(27), ..old };
-                Ok(self.add(u64::from_be_bytes(field(message, 19)), new, books)?.min(depth))
+            b'U' => subtract(id, locate, None, orders, book).and_then(|(old, depth)| {
+                let id = u64::from_be_bytes(field(message, 19));
+                Ok(add(Order { id, price: number(31), size: number(27), ..old }, orders, book)?.min(depth))
             }),
             // `C` has a price of its own, but the shares leave the order's level.
-            kind => self.subtract(id, locate, (kind != b'D').then(|| number(19)), books).map(|(_, depth)| depth),
+            kind => subtract(id, locate, (kind != b'D').then(|| number(19)), orders, book).map(|(_, depth)| depth),
         };
+        book.check_levels()?;
         if !applied.is_ok_and(|depth| depth >= books.shown_levels) {
             self.publish(locate, applied.err(), books);
         }
         Ok(())
-    }
-
-    fn add(&mut self, id: u64, order: Order, books: &mut Books) -> Applied {
-        let Entry::Vacant(entry) = self.orders.entry(id) else { return Err("adds an order that is already open") };
-        if order.size == 0 {
-            return Ok(usize::MAX);
-        }
-        entry.insert(order);
-        Ok(self.change_level(order, order.size.into(), 1, books))
-    }
-
-    /// Takes some shares of an order, or all. Returns the order, and the number of levels above it.
-    fn subtract(
-        &mut self,
-        id: u64,
-        locate: u16,
-        shares: Option<u32>,
-        books: &mut Books,
-    ) -> Result<(Order, usize), &'static str> {
-        let mut entry = match self.orders.entry(id) {
-            Entry::Occupied(entry) if entry.get().locate == locate => entry,
-            _ => return Err("names an unknown order"),
-        };
-        let order = *entry.get();
-        let shares = shares.unwrap_or(order.size);
-        let is_ended = shares >= order.size;
-        if is_ended {
-            entry.remove();
-        } else {
-            entry.get_mut().size -= shares;
-        }
-        let depth = self.change_level(order, -i64::from(shares.min(order.size)), -i32::from(is_ended), books);
-        if shares > order.size { Err("takes more shares than its order has") } else { Ok((order, depth)) }
-    }
-
-    #[inline]
-    fn change_level(&self, order: Order, shares: i64, orders: i32, books: &mut Books) -> usize {
-        let book = self.stocks[usize::from(order.locate)].book.expect("an open order has a book");
-        books.all[book as usize].change(if order.is_buy { BID } else { ASK }, order.price.into(), |level| {
-            level.size += shares;
-            *level.orders.get_or_insert(0) += orders;
-        })
     }
 
     fn publish(&mut self, locate: u16, contradiction: Option<&str>, books: &mut Books) {
@@ -162,4 +160,38 @@ impl Itch {
         }
         self.midnight_ns
     }
+}
+
+#[inline(always)]
+fn add(order: Order, orders: &mut Orders, book: &mut Book) -> Applied {
+    if !orders.insert(order) {
+        return Err("adds an order that is already open");
+    }
+    if order.size == 0 {
+        return Ok(usize::MAX);
+    }
+    Ok(change_level(order, order.size.into(), 1, book))
+}
+
+/// Takes some shares of an order, or all. Returns the order, and the number of levels above it.
+#[inline(always)]
+fn subtract(
+    id: u64,
+    locate: u16,
+    shares: Option<u32>,
+    orders: &mut Orders,
+    book: &mut Book,
+) -> Result<(Order, usize), &'static str> {
+    let order = orders.subtract(id, locate, shares.unwrap_or(u32::MAX)).ok_or(UNKNOWN)?;
+    let shares = shares.unwrap_or(order.size);
+    let depth = change_level(order, -i64::from(shares.min(order.size)), -i32::from(shares >= order.size), book);
+    if shares > order.size { Err("takes more shares than its order has") } else { Ok((order, depth)) }
+}
+
+#[inline(always)]
+fn change_level(order: Order, shares: i64, orders: i32, book: &mut Book) -> usize {
+    book.change(side(order.is_buy), order.price.into(), |level| {
+        level.size += shares;
+        *level.orders.get_or_insert(0) += orders;
+    })
 }

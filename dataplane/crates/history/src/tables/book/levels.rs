@@ -1,11 +1,12 @@
 //! The order books of one session. A change of the shown levels or of the state writes a row.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::sync::Arc;
 
 use super::rows::{Level, Moment, Output, Row, State};
 use crate::store::StoreError;
+use crate::sync::prefetch::prefetch_after;
 
 /// Indexes of a book's sides.
 pub(super) const BID: usize = 0;
@@ -14,6 +15,10 @@ pub(super) const ASK: usize = 1;
 pub(super) const OPEN_MAX: usize = 25_000_000;
 /// Most instruments of a session, and most definitions.
 pub(super) const INSTRUMENTS_MAX: usize = 4_000_000;
+/// Most levels of one side. A new level moves all better ones, so this limits the time of a message.
+const SIDE_LEVELS_MAX: usize = 100_000;
+/// The best levels, which are searched one by one. In Nasdaq's real day of ARL, nine of ten changes are among the best 18.
+const NEAR_LEVELS: usize = 20;
 
 /// Refuses one more of something that has reached its limit.
 #[inline]
@@ -33,25 +38,56 @@ pub(super) fn symbol_text(bytes: &[u8]) -> String {
 
 #[derive(Default)]
 pub(super) struct Book {
-    /// The best level first.
-    pub sides: [VecDeque<Level>; 2],
+    /// The best level is the last, so most changes move few levels.
+    pub sides: [Vec<Level>; 2],
     /// Its instrument, and with `has_row` its last row.
     pub row: Row,
     pub has_row: bool,
 }
 
 impl Book {
+    #[inline(always)]
+    pub fn prefetch_levels(&self, side: usize) {
+        let levels = &self.sides[side];
+        let near = &levels[levels.len().saturating_sub(NEAR_LEVELS)..];
+        (0..=NEAR_LEVELS * size_of::<Level>()).step_by(64).for_each(|bytes| prefetch_after(near, bytes));
+    }
+
+    /// Refuses a book that has grown beyond its limit.
+    #[inline(always)]
+    pub fn check_levels(&self) -> Result<(), StoreError> {
+        if self.sides.iter().all(|levels| levels.len() <= SIDE_LEVELS_MAX) {
+            return Ok(());
+        }
+        let symbol = self.row.symbol.as_deref().unwrap_or_default().escape_debug();
+        let what = format!("the table book holds at most {SIDE_LEVELS_MAX} levels of a side, and {symbol} has more");
+        Err(StoreError::Unsupported(format!("{what}: select other symbols")))
+    }
+
     /// Changes the level of a price, and removes it at size 0. Returns the number of better levels.
-    #[inline]
+    #[inline(always)]
     pub fn change(&mut self, side: usize, price: i64, change: impl FnOnce(&mut Level)) -> usize {
         let levels = &mut self.sides[side];
-        let depth = levels.partition_point(|level| if side == BID { level.price > price } else { level.price < price });
-        if levels.get(depth).is_none_or(|level| level.price != price) {
-            levels.insert(depth, Level { price, ..Level::default() });
-        }
-        change(&mut levels[depth]);
-        if levels[depth].size == 0 {
-            levels.remove(depth);
+        // Inverted bits have the reverse order. So both sides share one comparison, without a branch.
+        let invert = -i64::from(side == ASK);
+        let is_not_better = |level: &Level| level.price ^ invert <= price ^ invert;
+        let near = levels.iter().rev().take(NEAR_LEVELS).position(is_not_better);
+        let depth = near.unwrap_or_else(|| levels.len() - levels.partition_point(is_not_better));
+        let end = levels.len() - depth;
+        match levels[..end].last_mut().filter(|level| level.price == price) {
+            Some(level) => {
+                change(level);
+                if level.size == 0 {
+                    levels.remove(end - 1);
+                }
+            }
+            None => {
+                let mut level = Level { price, ..Level::default() };
+                change(&mut level);
+                if level.size > 0 {
+                    levels.insert(end, level);
+                }
+            }
         }
         depth
     }
@@ -110,10 +146,13 @@ impl Books {
         let Book { sides, row, has_row } = &mut self.all[index];
         let mut is_changed = *has_row && discriminant(&state) != discriminant(&row.state);
         for (levels, shown) in sides.iter().zip(&mut row.sides) {
-            let count = levels.iter().take(self.shown_levels).rposition(|level| level.size > 0).map_or(0, |at| at + 1);
-            if !levels.range(..count).eq(shown.iter()) {
+            let mut best = &levels[levels.len().saturating_sub(self.shown_levels)..];
+            while let [Level { size: 0, .. }, better @ ..] = best {
+                best = better;
+            }
+            if !best.iter().rev().eq(shown.iter()) {
                 shown.clear();
-                shown.extend(levels.range(..count));
+                shown.extend(best.iter().rev());
                 is_changed = true;
             }
         }

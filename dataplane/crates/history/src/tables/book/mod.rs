@@ -10,6 +10,7 @@ mod deep;
 mod definitions;
 mod itch;
 mod levels;
+mod orders;
 mod replay;
 mod rows;
 mod sessions;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::ahead::Head;
+use super::ahead::{Head, ReadAhead};
 use super::levels::Books;
 use super::rows::Moment;
 use super::sessions::{Session, Window};
@@ -52,6 +52,14 @@ impl Replay {
             next: None,
             has_ended: false,
             is_after_damage: false,
+        }
+    }
+
+    /// Loads the memory that the next messages will need. Only ITCH has more than the CPU's cache holds.
+    #[inline(always)]
+    pub fn prefetch(&self, run: &ReadAhead, books: &Books) {
+        if let Venue::Itch(itch) = &self.venue {
+            itch.prefetch(run, books);
         }
     }
 
