@@ -1,4 +1,4 @@
-//! Puts a day file of Nasdaq's ITCH into a store. The position of a message is its sequence, and the file's name has the date.
+//! Reads a day file of Nasdaq's ITCH for a store or a book. The position of a message is its sequence, and the file's name has the date.
 
 use std::path::Path;
 
@@ -12,6 +12,7 @@ use crate::store::{
     Answer, Codec, QueryResult, RecordKind, RecordMeta, Selection, SyncPolicy, SyncSettings, SyncStore,
 };
 use crate::sys::process::stop;
+use crate::tables::DayMessages;
 use crate::units::{NANOS_PER_SECOND, Side, StreamId, counted};
 use crate::wire::framing::marks::{Marks, Point};
 
@@ -79,8 +80,12 @@ impl Day {
             time_ns: midnight_ns,
             has_end: false,
             has_more: false,
-            bar: styled_bar(0, "{wide_bar} {bytes}/{total_bytes} {eta}"),
+            bar: indicatif::ProgressBar::hidden(),
         })
+    }
+
+    fn show_progress(&mut self) {
+        self.bar = styled_bar(0, "{wide_bar} {bytes}/{total_bytes} {eta}");
     }
 
     #[inline(always)]
@@ -157,11 +162,52 @@ impl Day {
         Ok(self.sequence - known)
     }
 
-    /// After the last message: why the day is not complete.
-    fn fault(&self) -> Option<String> {
+    /// After the last message: reports why the day is not complete.
+    fn judge(&self, path: &Path) -> Exit {
         let more = self.has_more.then(|| "more messages follow the event \"end of messages\"".into());
         let no_end = || (!self.has_end).then(|| "it ends before the event \"end of messages\"".into());
-        more.or_else(|| self.file.damage()).or_else(no_end)
+        let Some(what): Option<String> = more.or_else(|| self.file.damage()).or_else(no_end) else { return Exit::Done };
+        eprintln!("sluice: {}: the file is read only up to message {}: {what}", path.display(), self.sequence);
+        Exit::Damage
+    }
+}
+
+/// A day file that the table `book` reads, without a store.
+pub(super) struct Unstored {
+    day: Day,
+    failure: Option<Failure>,
+}
+
+impl Unstored {
+    pub fn open(path: &Path) -> Result<Unstored, Failure> {
+        Ok(Unstored { day: Day::open(path)?, failure: None })
+    }
+
+    pub fn show_progress(&mut self) {
+        self.day.show_progress();
+    }
+
+    pub fn key(&self) -> String {
+        self.day.key.clone()
+    }
+
+    /// Reads what the table has left, because only a file's end has its checksum. [`Exit::Damage`] if the day lacks its end.
+    pub fn finish(&mut self, path: &Path) -> Outcome {
+        while self.next_message().is_some() {}
+        self.day.bar.finish_and_clear();
+        self.failure.take().map_or_else(|| Ok(self.day.judge(path)), Err)
+    }
+}
+
+impl DayMessages for Unstored {
+    fn next_message(&mut self) -> Option<(RecordMeta, &[u8])> {
+        if self.failure.is_some() {
+            return None;
+        }
+        self.day.message().unwrap_or_else(|failure| {
+            self.failure = Some(failure);
+            None
+        })
     }
 }
 
@@ -176,6 +222,7 @@ pub(super) struct Stored {
 /// Adds a day to a store's directory, or writes it as one `.tri` file. `zstd` is a level, or 0.
 pub(super) fn store(path: &Path, out: &Path, zstd: i32) -> Result<Stored, Failure> {
     let mut day = Day::open(path)?;
+    day.show_progress();
     listen_for_stop()?;
     if crate::store::has_parts(out) {
         return Err(Failure::usage(format!("{} has several parts: give day files their own store", out.display())));
@@ -202,11 +249,7 @@ pub(super) fn store(path: &Path, out: &Path, zstd: i32) -> Result<Stored, Failur
     let closed = store.close().map_err(failure);
     let appended = appended?;
     closed?;
-    let fault = day.fault();
-    if let Some(what) = &fault {
-        eprintln!("sluice: {}: the file is read only up to message {}: {what}", path.display(), day.sequence);
-    }
-    Ok(Stored { read: day.sequence, appended, exit: if fault.is_some() { Exit::Damage } else { Exit::Done } })
+    Ok(Stored { read: day.sequence, appended, exit: day.judge(path) })
 }
 
 /// `sluice feed arbitrate DAYFILE --out STORE`.

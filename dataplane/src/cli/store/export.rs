@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::messages::{Messages, Stopped, write_table};
 use super::select::{Records, refused};
-use super::source::{Decoding, Source};
+use super::source::{Asked, Decoding, Source};
 use super::{failure, judge, progress_bar};
 use crate::appliance::output::remove_when_interrupted;
 use crate::cli::{Exit, Failure, Outcome};
@@ -170,14 +170,15 @@ pub fn run(args: Args) -> Outcome {
     let writer = Writer::new(COMMAND).input(&args.path).force(args.force);
     writer.check(&args.out)?;
     let schemas = args.decoding.schemas()?;
-    let source = match Source::open(&args.path, &args.decoding)? {
+    let asked = Asked { messages: &args.messages, records: &args.records, schemas: &schemas };
+    let source = match Source::open(&args.path, &args.decoding, table_format(format).and(Some(&asked)))? {
         Ok(source) => source,
         Err(exit) => return Ok(exit),
     };
     remove_when_interrupted(COMMAND)?;
     let job = Job { args: &args, source: &source, writer, format, packing };
     let table = match table_format(format) {
-        Some(rows) => args.messages.open_table(&source.path, &args.records, &schemas).map_err(refused)?.zip(Some(rows)),
+        Some(rows) => source.open_table(&asked)?.zip(Some(rows)),
         None => None,
     };
     let outcome = match table {
@@ -213,7 +214,7 @@ impl Job<'_> {
         if !may_be_empty && answer.is_at_end().map_err(failure)? {
             return Err(self.args.records.nothing_in(answer));
         }
-        let bar = progress_bar(false);
+        let bar = if self.source.show_progress() { ProgressBar::hidden() } else { progress_bar(false) };
         bar.set_length(
             answer.readers().flat_map(|reader| reader.segments()).map(|segment| segment.summary.records).sum(),
         );
@@ -273,6 +274,7 @@ impl Job<'_> {
             Err(Stopped::Output(source)) => return Err(failure(StoreError::io("write", &args.out, source))),
             Err(Stopped::Store(error)) => return Err(failure(error)),
         };
+        self.source.finish_table()?;
         super::warn(&table.schema_warnings(true));
         if exported.records == 0 && exported.damage.is_empty() {
             return Err(args.messages.nothing_in(&args.records, table.source(), true));

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::jsonl::{Lines, Numbers};
 use super::messages::{Messages, Stopped, add_fields, write_table};
 use super::select::{Records, refused};
-use super::source::{Decoding, Source};
+use super::source::{Asked, Decoding, Source};
 use super::{Interrupt, failure, judge, print_damage};
 use crate::appliance::output;
 use crate::cli::{Exit, Failure, Outcome};
@@ -78,15 +78,14 @@ pub fn run(args: Args) -> Outcome {
         return Err(Failure::usage("--fields needs --format jsonl; for columns in CSV, give --table"));
     }
     let schemas = args.decoding.schemas()?;
-    let source = match Source::open(&args.path, &args.decoding)? {
+    let asked = Asked { messages: &args.messages, records: &args.records, schemas: &schemas };
+    let rows = (args.format != Format::Hex).then_some(&asked);
+    let source = match Source::open(&args.path, &args.decoding, rows)? {
         Ok(source) => source,
         Err(exit) => return Ok(exit),
     };
     let opened_at = clock::monotonic_ns();
-    let table = match args.format {
-        Format::Hex => None,
-        _ => args.messages.open_table(&source.path, &args.records, &schemas).map_err(refused)?,
-    };
+    let table = rows.map_or(Ok(None), |asked| source.open_table(asked))?;
     let outcome = match table {
         Some(table) => print_table(&args, &source, table, opened_at),
         None => print_records(&args, &source, &schemas, opened_at),
@@ -112,6 +111,9 @@ fn print_table(args: &Args, source: &Source, mut table: TableAnswer, opened_at: 
         Err(Stopped::Output(error)) => output::written(Err(error)).map(|_| None)?,
         Err(Stopped::Caller(())) => return Err(Failure { message: "interrupted".into(), exit: Exit::Damage }),
     };
+    if rows.is_some() {
+        source.finish_table()?;
+    }
     if args.stats {
         let (micros, cost) = ((clock::monotonic_ns() - opened_at) as f64 / 1000.0, table.source().cost());
         let (rows, records) = (counted(rows.unwrap_or(0), "row"), counted(table.records(), "record"));

@@ -1,17 +1,23 @@
 //! The store of a command. A capture file or a day file in its place goes into a temporary store first.
+//! Only the whole book of a day file needs none.
 
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 
+use super::messages::Messages;
+use super::select::{Records, refused};
+use crate::cli::day_file::Unstored;
 use crate::cli::feed::arbitrate::store_capture;
 use crate::cli::feed::protocol::{self, Transport};
 use crate::cli::path_kind::Kind;
 use crate::cli::{Exit, Failure, Outcome, day_file};
 use crate::store::StoreError;
 use crate::store::scan::Damage;
-use crate::tables::Schemas;
+use crate::tables::{Schemas, TableAnswer};
 use crate::values::path_argument;
 
 /// How messages are decoded.
@@ -44,15 +50,37 @@ pub(super) struct Source {
 
 struct Capture {
     path: PathBuf,
+    content: Content,
+    is_whole: Cell<bool>,
+}
+
+enum Content {
     /// The temporary store. It has no name, so it ends with the process.
-    _store: File,
-    is_whole: bool,
+    Store { _file: File },
+    /// The table's thread reads it.
+    Day(Arc<Mutex<Unstored>>),
+}
+
+/// The table that a command asks for.
+pub(super) struct Asked<'a> {
+    pub messages: &'a Messages,
+    pub records: &'a Records,
+    pub schemas: &'a Schemas,
 }
 
 impl Source {
-    /// `Err` inside: the capture has no feed, and this is reported.
-    pub fn open(path: &Path, decoding: &Decoding) -> Result<Result<Source, Exit>, Failure> {
-        Source::open_in(path, decoding, None)
+    /// `rows` is `None` for an output that has only records. `Err` inside: the capture has no feed, and this is reported.
+    pub fn open(path: &Path, decoding: &Decoding, rows: Option<&Asked<'_>>) -> Result<Result<Source, Exit>, Failure> {
+        let needs_no_store = |asked: &Asked<'_>| {
+            let table = asked.messages.table.as_deref();
+            table.is_some_and(|table| TableAnswer::reads_day_file(table, &asked.records.selection(), asked.schemas))
+        };
+        if !rows.is_some_and(needs_no_store) || Kind::of(path) != Some(Kind::DayFile) {
+            return Source::open_in(path, decoding, None);
+        }
+        let content = Content::Day(Arc::new(Mutex::new(Unstored::open(path)?)));
+        let capture = Capture { path: path.into(), content, is_whole: true.into() };
+        Ok(Ok(Source { path: path.into(), capture: Some(capture) }))
     }
 
     /// The temporary store is in `beside`, or else in `TMPDIR`.
@@ -79,7 +107,35 @@ impl Source {
         };
         let store = store.map_err(|source| super::failure(StoreError::io("open", &named, source)))?;
         let own = PathBuf::from(format!("/proc/self/fd/{}", store.as_raw_fd()));
-        Ok(Ok(Source { path: own, capture: Some(Capture { path: path.into(), _store: store, is_whole }) }))
+        let capture =
+            Capture { path: path.into(), content: Content::Store { _file: store }, is_whole: is_whole.into() };
+        Ok(Ok(Source { path: own, capture: Some(capture) }))
+    }
+
+    /// The rows of the table, if one is named.
+    pub fn open_table(&self, asked: &Asked<'_>) -> Result<Option<TableAnswer>, Failure> {
+        let Asked { messages, records, schemas } = asked;
+        let Some(Capture { path, content: Content::Day(day), .. }) = &self.capture else {
+            return messages.open_table(&self.path, records, schemas).map_err(refused);
+        };
+        let key = day.lock().expect("no reader has panicked").key();
+        let levels = messages.levels.map(usize::from);
+        TableAnswer::of_day_file(path, &key, day.clone(), &messages.symbol, levels).map(Some).map_err(refused)
+    }
+
+    /// Shows the progress of a day file without a store. False for any other input.
+    pub fn show_progress(&self) -> bool {
+        let Some(Capture { content: Content::Day(day), .. }) = &self.capture else { return false };
+        day.lock().expect("no reader has panicked").show_progress();
+        true
+    }
+
+    /// After the last row of a table: finds whether a day file without a store is complete.
+    pub fn finish_table(&self) -> Result<(), Failure> {
+        if let Some(Capture { path, content: Content::Day(day), is_whole }) = &self.capture {
+            is_whole.set(day.lock().expect("no reader has panicked").finish(path)? == Exit::Done);
+        }
+        Ok(())
     }
 
     /// The name for the files of a capture, with a hash of its bytes; `None` for a store.
@@ -110,7 +166,7 @@ impl Source {
 
     /// The result of the command, if a part of the capture could not be read.
     pub fn judge(&self, outcome: Outcome, partial: bool) -> Outcome {
-        let is_incomplete = !partial && self.capture.as_ref().is_some_and(|capture| !capture.is_whole);
+        let is_incomplete = !partial && self.capture.as_ref().is_some_and(|capture| !capture.is_whole.get());
         match outcome {
             Ok(Exit::Done) if is_incomplete => {
                 eprintln!(

@@ -208,6 +208,50 @@ fn each_message_of_itch_changes_the_level_of_its_order() {
     assert_eq!(told.matches("first cause: message 11 names an unknown order").count(), 1, "{told}");
 }
 
+/// Each message follows its length.
+fn day_file(messages: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
+    messages.into_iter().flat_map(|message| [vec![0, message.len() as u8], message].concat()).collect()
+}
+
+#[test]
+fn a_day_file_needs_no_temporary_store_and_gives_the_answer_of_one() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    let orders = (1..5_000).map(|id| add(id as u8 % 3, id, b'B', 1, id as u32 % 70));
+    let odd = [order(b'D', 1, 9_999, &[]), order(b'D', 9, 1, &[]), add(9, 5_000, b'S', 1, 1), b"Z".to_vec()];
+    let end = [&start()[..11], b"C"].concat();
+    let whole = day_file([start()].into_iter().chain(orders).chain(odd).chain([end]));
+    let mut packed = Vec::new();
+    flate2::read::GzEncoder::new(&whole[..], flate2::Compression::fast()).read_to_end(&mut packed).expect("packed");
+    // RFC 1952, §2.3: the checksum and the length are the last eight bytes.
+    let checksum = packed.len() - 8;
+    packed[checksum] ^= 1;
+    for (bytes, exit) in [(&whole[..], 0), (&whole[..100_001], 3), (&whole.repeat(2)[..], 3), (&packed[..], 3)] {
+        fs::write(folder.join("2024-03-15.itch"), bytes).expect("written");
+        for flags in ["--levels 2", "--symbol S1 --limit 1"] {
+            let words = format!("store query 2024-03-15.itch --table book {flags}");
+            let stored = run(folder, exit, &format!("{words} --sequence 1.."));
+            let mut command = support::command::command_in(folder, &Vec::from_iter(words.split(' ')));
+            let ended = command.env("TMPDIR", "absent").output().expect("sluice starts");
+            assert_eq!((ended.status.code(), text(&ended.stderr)), (Some(exit), stored.1), "{flags}");
+            assert!(text(&ended.stdout) == stored.0, "{flags}");
+        }
+    }
+}
+
+#[test]
+fn a_side_with_too_many_levels_is_refused() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    let bids = (1..=100_001).map(|id| add(1, id, b'B', 1, id as u32));
+    let messages = [start(), add(2, 0, b'B', 1, 1)].into_iter().chain(bids);
+    fs::write(folder.join("2024-03-15.itch"), day_file(messages)).expect("written");
+    let (_, told) = run(folder, 2, "store export 2024-03-15.itch --table book --out book.csv");
+    assert!(told.contains("at most 100000 levels of a side, and S1 has more"), "{told}");
+    assert!(!folder.join("book.csv").exists());
+    assert_eq!(brief(folder, "2024-03-15.itch --symbol S2 --partial"), ["2 S2,complete,1,1,1"]);
+}
+
 #[test]
 fn a_book_continues_in_the_next_run_and_is_stale_from_a_loss_until_a_new_start() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -383,6 +427,7 @@ fn a_feed_without_a_book_is_refused_unless_its_schema_has_that_message() {
     for (flags, want) in [
         ("--table book", "ITCH 5.0, IEX DEEP, or CME"),
         ("--table trade --levels 2", "table book has levels"),
+        ("--table order_book", "did you mean book?"),
         ("--table book --arrival 1", "by time or by sequence"),
         ("--table book --format hex", "no records"),
     ] {

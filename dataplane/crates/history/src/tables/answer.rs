@@ -120,17 +120,12 @@ impl TableAnswer {
                 (filter.layout().clone(), Content::Messages(Box::new(filter), table))
             }
         };
+        Ok(TableAnswer::new(answer, layout, content))
+    }
+
+    fn new(answer: Answer, layout: Arc<Layout>, content: Content) -> TableAnswer {
         let rows = Rows::new(content.table(&layout));
-        Ok(TableAnswer {
-            answer,
-            content,
-            layout,
-            rows,
-            rows_left: u64::MAX,
-            records: 0,
-            damage: None,
-            is_at_end: false,
-        })
+        TableAnswer { answer, content, layout, rows, rows_left: u64::MAX, records: 0, damage: None, is_at_end: false }
     }
 
     /// Reads the next rows, which can be none. Or returns selected records that the store cannot give. `None` at the end.
@@ -246,6 +241,26 @@ impl TableAnswer {
 
 #[cfg(feature = "cli")]
 impl TableAnswer {
+    /// Whether this table of a day file needs no store. A selection needs the store's index, and a schema its samples.
+    #[doc(hidden)]
+    pub fn reads_day_file(table: &str, selection: &Selection, schemas: &Schemas) -> bool {
+        table.eq_ignore_ascii_case(BOOK) && *selection == Selection::default() && schemas.each().next().is_none()
+    }
+
+    /// The table `book` of a day file. Its stream has this `key`, and [`TableAnswer::source`] has no records.
+    #[doc(hidden)]
+    pub fn of_day_file(
+        file: &Path,
+        key: &str,
+        day: Arc<std::sync::Mutex<dyn super::DayMessages>>,
+        symbols: &[String],
+        levels: Option<usize>,
+    ) -> Result<TableAnswer, StoreError> {
+        let layout = Arc::new(Layout::of(Vec::new(), &[super::schemas::BuiltIn::Itch], &Default::default()));
+        let book = BookAnswer::of_day(file, key, day, layout.clone(), symbols, levels.unwrap_or(1))?;
+        Ok(TableAnswer::new(Answer::without_records(file), layout, Content::Book(Box::new(book))))
+    }
+
     /// Ends the answer after this many rows.
     #[doc(hidden)]
     pub fn limit(&mut self, rows: Option<u64>) {

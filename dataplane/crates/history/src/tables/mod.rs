@@ -27,6 +27,9 @@ mod symbols;
 mod tally;
 
 pub use answer::TableAnswer;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use book::DayMessages;
 pub use cells::{Entries, Fields, Value};
 pub use decoder::Decoder;
 #[cfg(feature = "cli")]

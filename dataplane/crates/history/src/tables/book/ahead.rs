@@ -4,9 +4,12 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex};
 
+#[cfg(feature = "cli")]
+use crate::store::RecordMeta;
 use crate::store::scan::Damage;
 use crate::store::{Answer, QueryResult, RecordKind, Selection, StoreError};
 use crate::sync::prefetch::prefetch_after;
+use crate::sys::process::signal;
 
 /// A batch ends at this many messages, or bytes. All batches together fit a CPU's second cache.
 const BATCH_MESSAGES: usize = 2_048;
@@ -14,6 +17,14 @@ const BATCH_BYTES: usize = 64 << 10;
 const BATCHES_AHEAD: usize = 4;
 /// A batch is in the cache of the other thread's CPU. This is about 40 messages.
 const PREFETCH_BYTES: usize = 1_280;
+
+/// The messages of ITCH in a file that is no store, in the order of their numbers.
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub trait DayMessages: Send {
+    /// `None` at the end, and after an error. The owner of the file reports why it ended.
+    fn next_message(&mut self) -> Option<(RecordMeta, &[u8])>;
+}
 
 #[derive(Clone, Copy)]
 pub(super) struct Head {
@@ -75,6 +86,19 @@ impl ReadAhead {
         ReadAhead::start(store, move |batch| read_store(&mut reader.lock().expect("no reader has panicked"), batch))
     }
 
+    #[cfg(feature = "cli")]
+    pub fn of_day(file: &Path, day: Arc<Mutex<dyn DayMessages>>) -> Result<ReadAhead, StoreError> {
+        ReadAhead::start(file, move |batch| {
+            let mut day = day.lock().expect("no reader has panicked");
+            while batch.has_room() {
+                match day.next_message() {
+                    Some((meta, body)) => batch.push(meta.sequence, meta.capture_ns, body),
+                    None => batch.last = Some(Ok(Item::End)),
+                }
+            }
+        })
+    }
+
     fn start(input: &Path, mut fill: impl FnMut(&mut Batch) + Send + 'static) -> Result<ReadAhead, StoreError> {
         let (sender, batches) = sync_channel(BATCHES_AHEAD);
         let read = move || {
@@ -88,7 +112,7 @@ impl ReadAhead {
                 }
             }
         };
-        let thread = std::thread::Builder::new().name("sluice-book".into()).spawn(read);
+        let thread = signal::shielded(|| std::thread::Builder::new().name("sluice-book".into()).spawn(read));
         thread.map_err(|source| StoreError::io("start a thread for", input, source))?;
         Ok(ReadAhead { batches: Mutex::new(batches), batch: Batch::default(), next: 0 })
     }

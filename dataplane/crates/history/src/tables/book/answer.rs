@@ -58,36 +58,27 @@ pub(crate) struct BookAnswer {
     noted: HashSet<String>,
 }
 
+fn refusal(what: String) -> Result<BookAnswer, StoreError> {
+    Err(StoreError::Unsupported(what))
+}
+
 impl BookAnswer {
-    /// `asked` has this `selection` of `store`.
-    pub fn open(
-        store: &Path,
-        selection: &Selection,
-        asked: &Answer,
-        layout: Arc<Layout>,
-        symbols: &[String],
-        levels: usize,
-    ) -> Result<BookAnswer, StoreError> {
-        let refusal = |what: String| Err(StoreError::Unsupported(what));
+    /// An answer without a session.
+    fn new(store: &Path, layout: Arc<Layout>, symbols: &[String], levels: usize) -> Result<BookAnswer, StoreError> {
         if !(1..=LEVELS_MAX).contains(&levels) {
             return refusal(format!("the table book has 1 to {LEVELS_MAX} levels"));
         }
         if symbols.len() > SYMBOLS_MAX {
             return refusal(format!("give at most {SYMBOLS_MAX} symbols"));
         }
-        if selection.arrival.is_some() || selection.unplaced {
-            return refusal("select the rows of the table book by time or by sequence".into());
-        }
-        let reader = Answer::open(store, &Selection::default())?;
-        let only = asked.stream().map(|stream| asked.streams()[stream].key.as_str());
-        let sessions = sessions::selected(store, &reader, selection, only)?;
         let has_cme = layout.families.iter().any(is_cme);
         let table = rows::table(levels, has_cme);
-        let mut book = BookAnswer {
+        Ok(BookAnswer {
             store: store.into(),
-            infos: reader.streams().to_vec(),
+            reader: Arc::new(Mutex::new(Answer::without_records(store))),
+            infos: Vec::new(),
             streams: Streams::new(store, layout),
-            losses: reader.losses().to_vec(),
+            losses: Vec::new(),
             sessions: VecDeque::new(),
             current: None,
             books: Books::new(levels, symbols, Output::new(&table, has_cme)),
@@ -100,8 +91,48 @@ impl BookAnswer {
             damage: VecDeque::new(),
             noted: HashSet::new(),
             table,
-            reader: Arc::new(Mutex::new(reader)),
-        };
+        })
+    }
+
+    /// All rows of a day file, whose stream has this `key`. `layout` has only ITCH.
+    #[cfg(feature = "cli")]
+    pub fn of_day(
+        file: &Path,
+        key: &str,
+        day: Arc<Mutex<dyn super::DayMessages>>,
+        layout: Arc<Layout>,
+        symbols: &[String],
+        levels: usize,
+    ) -> Result<BookAnswer, StoreError> {
+        let mut book = BookAnswer::new(file, layout, symbols, levels)?;
+        let stream = Stream::new(key).with_families(vec![0]);
+        let (venue, stream) =
+            Venue::of(key, &stream, &book.streams.layout, &book.definitions).expect("ITCH has a book");
+        let window = sessions::Window { first: Some(0), last: u64::MAX, times: None };
+        let current = book.begin(Session { runs: Vec::new(), times: sessions::ALWAYS, window }, venue, stream);
+        current.run = Some(ReadAhead::of_day(file, day)?);
+        Ok(book)
+    }
+
+    /// `asked` has this `selection` of `store`.
+    pub fn open(
+        store: &Path,
+        selection: &Selection,
+        asked: &Answer,
+        layout: Arc<Layout>,
+        symbols: &[String],
+        levels: usize,
+    ) -> Result<BookAnswer, StoreError> {
+        let mut book = BookAnswer::new(store, layout, symbols, levels)?;
+        if selection.arrival.is_some() || selection.unplaced {
+            return refusal("select the rows of the table book by time or by sequence".into());
+        }
+        let reader = Answer::open(store, &Selection::default())?;
+        let only = asked.stream().map(|stream| asked.streams()[stream].key.as_str());
+        let sessions = sessions::selected(store, &reader, selection, only)?;
+        book.infos = reader.streams().to_vec();
+        book.losses = reader.losses().to_vec();
+        book.reader = Arc::new(Mutex::new(reader));
         for session in sessions {
             match book.venue_of(&session)? {
                 Some((venue, _)) => {
@@ -200,10 +231,14 @@ impl BookAnswer {
         }
         let session = self.sessions.pop_front().expect("a session is left");
         let (venue, stream) = self.venue_of(&session)?.expect("a listed session has a book");
+        self.begin(session, venue, stream);
+        Ok(())
+    }
+
+    fn begin(&mut self, session: Session, venue: Venue, stream: Stream) -> &mut Current {
         self.books.output.begin_session(&stream.name, venue.is_cme());
         let replay = Replay::new(venue, &stream.name, &session, &self.losses);
-        self.current = Some(Current { replay, stream, later_runs: session.runs.into_iter(), run: None });
-        Ok(())
+        self.current.insert(Current { replay, stream, later_runs: session.runs.into_iter(), run: None })
     }
 
     fn end_session(&mut self) {

@@ -12,7 +12,7 @@ use crate::units::NANOS_PER_SECOND;
 use crate::wire::framing::marks::Marks;
 use crate::wire::tri::{FLAG_LATE_FILL, RecordHeader};
 
-const ALWAYS: (i64, i64) = (i64::MIN, i64::MAX);
+pub(super) const ALWAYS: (i64, i64) = (i64::MIN, i64::MAX);
 /// Each step of a search backwards is so many times longer than the one before.
 const GROWTH: u8 = 16;
 const FIRST_STEP_NS: i64 = 1_000_000;

@@ -110,10 +110,19 @@ impl Answer {
     /// # Errors
     /// There is no store, or the selection does not fit it: [`StoreError::Stream`], [`StoreError::Unsupported`].
     pub fn open(path: &Path, selection: &Selection) -> Result<Answer, StoreError> {
-        let mut answer = Answer {
+        let mut answer = Answer::without_records(path);
+        answer.has_all = *selection == Selection::default();
+        answer.select(selection)?;
+        Ok(answer)
+    }
+
+    /// An answer that reads nothing, and reports nothing as missing.
+    #[doc(hidden)]
+    pub fn without_records(path: &Path) -> Answer {
+        Answer {
             path: path.into(),
             parts: Vec::new(),
-            has_all: *selection == Selection::default(),
+            has_all: false,
             streams: Vec::new(),
             stream: None,
             of_parts: Vec::new(),
@@ -122,9 +131,7 @@ impl Answer {
             harmless: Vec::new(),
             selection: None,
             warnings: OnceLock::new(),
-        };
-        answer.select(selection)?;
-        Ok(answer)
+        }
     }
 
     /// Begins another answer, from what the store has now. If the store was opened with the default selection, this is quick.
