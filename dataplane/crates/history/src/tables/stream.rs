@@ -96,6 +96,12 @@ impl Stream {
         Stream { families, ..self.clone() }
     }
 
+    /// Whether a record of messages is exactly one message that can be decoded.
+    #[inline(always)]
+    pub fn is_message(&self, layout: &Layout, body: &[u8]) -> bool {
+        matches!(self.holds, Holds::Message) && self.read(layout, body, true).is_ok()
+    }
+
     /// Calls `each` with the messages of a record. Each byte of the record is in one of them, except lengths and padding.
     #[inline(always)]
     pub fn parts(&self, layout: &Layout, kind: RecordKind, body: &[u8], mut each: impl FnMut(Part<'_>)) {

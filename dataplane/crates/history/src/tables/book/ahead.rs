@@ -1,4 +1,4 @@
-//! Reads the messages of a run on a second thread. The first thread updates the order books meanwhile.
+//! Reads and checks the messages of a run on a second thread. The first thread updates the order books meanwhile.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -10,6 +10,8 @@ use crate::store::scan::Damage;
 use crate::store::{Answer, QueryResult, RecordKind, Selection, StoreError};
 use crate::sync::prefetch::prefetch_after;
 use crate::sys::process::signal;
+use crate::tables::layout::Layout;
+use crate::tables::stream::Stream;
 
 /// A batch ends at this many messages, or bytes. All batches together fit a CPU's second cache.
 const BATCH_MESSAGES: usize = 2_048;
@@ -30,6 +32,8 @@ pub trait DayMessages: Send {
 pub(super) struct Head {
     pub sequence: u64,
     pub capture_ns: i64,
+    /// It is one message, and has passed the [`Check`].
+    pub is_checked: bool,
     /// The offsets of its body in the batch.
     start: u32,
     end: u32,
@@ -58,12 +62,27 @@ impl Batch {
     fn push(&mut self, sequence: u64, capture_ns: i64, body: &[u8]) {
         let start = self.bodies.len() as u32;
         self.bodies.extend_from_slice(body);
-        self.heads.push(Head { sequence, capture_ns, start, end: self.bodies.len() as u32 });
+        self.heads.push(Head { sequence, capture_ns, is_checked: false, start, end: self.bodies.len() as u32 });
     }
 
     #[inline(always)]
     fn body(&self, head: &Head) -> &[u8] {
         &self.bodies[head.start as usize..head.end as usize]
+    }
+}
+
+/// The schema of a venue whose rules read plain bytes. Its check of lengths and values would take a quarter of the first thread's time.
+pub(super) struct Check {
+    pub stream: Stream,
+    pub layout: Arc<Layout>,
+}
+
+impl Check {
+    fn mark(&self, batch: &mut Batch) {
+        for head in &mut batch.heads {
+            let body = &batch.bodies[head.start as usize..head.end as usize];
+            head.is_checked = self.stream.is_message(&self.layout, body);
+        }
     }
 }
 
@@ -78,17 +97,28 @@ pub(super) struct ReadAhead {
 
 impl ReadAhead {
     /// Selects the stream with this key in `reader`, in the order of its numbers.
-    pub fn of_store(store: &Path, reader: Arc<Mutex<Answer>>, key: &str) -> Result<ReadAhead, StoreError> {
+    pub fn of_store(
+        store: &Path,
+        reader: Arc<Mutex<Answer>>,
+        key: &str,
+        check: Option<Check>,
+    ) -> Result<ReadAhead, StoreError> {
         let mut answer = reader.lock().expect("no reader has panicked");
         answer.select(&Selection::of_stream(key))?;
         answer.order_by_numbers()?;
         drop(answer);
-        ReadAhead::start(store, move |batch| read_store(&mut reader.lock().expect("no reader has panicked"), batch))
+        ReadAhead::start(store, check, move |batch| {
+            read_store(&mut reader.lock().expect("no reader has panicked"), batch)
+        })
     }
 
     #[cfg(feature = "cli")]
-    pub fn of_day(file: &Path, day: Arc<Mutex<dyn DayMessages>>) -> Result<ReadAhead, StoreError> {
-        ReadAhead::start(file, move |batch| {
+    pub fn of_day(
+        file: &Path,
+        day: Arc<Mutex<dyn DayMessages>>,
+        check: Option<Check>,
+    ) -> Result<ReadAhead, StoreError> {
+        ReadAhead::start(file, check, move |batch| {
             let mut day = day.lock().expect("no reader has panicked");
             while batch.has_room() {
                 match day.next_message() {
@@ -99,13 +129,20 @@ impl ReadAhead {
         })
     }
 
-    fn start(input: &Path, mut fill: impl FnMut(&mut Batch) + Send + 'static) -> Result<ReadAhead, StoreError> {
+    fn start(
+        input: &Path,
+        check: Option<Check>,
+        mut fill: impl FnMut(&mut Batch) + Send + 'static,
+    ) -> Result<ReadAhead, StoreError> {
         let (sender, batches) = sync_channel(BATCHES_AHEAD);
         let read = move || {
             loop {
                 let heads = Vec::with_capacity(BATCH_MESSAGES);
                 let mut batch = Batch { heads, bodies: Vec::with_capacity(2 * BATCH_BYTES), last: None };
                 fill(&mut batch);
+                if let Some(check) = &check {
+                    check.mark(&mut batch);
+                }
                 let is_last = matches!(batch.last, Some(Ok(Item::End)));
                 if sender.send(batch).is_err() || is_last {
                     return;

@@ -4,7 +4,7 @@ use std::collections::{HashSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use super::ahead::{Item, ReadAhead};
+use super::ahead::{Check, Item, ReadAhead};
 use super::definitions::Definitions;
 use super::levels::Books;
 use super::replay::Replay;
@@ -30,6 +30,12 @@ struct Current {
     stream: Stream,
     later_runs: std::vec::IntoIter<Run>,
     run: Option<ReadAhead>,
+}
+
+impl Current {
+    fn check(&self, layout: &Arc<Layout>) -> Option<Check> {
+        (!self.replay.venue.is_cme()).then(|| Check { stream: self.stream.clone(), layout: layout.clone() })
+    }
 }
 
 pub(crate) struct BookAnswer {
@@ -104,13 +110,12 @@ impl BookAnswer {
         symbols: &[String],
         levels: usize,
     ) -> Result<BookAnswer, StoreError> {
-        let mut book = BookAnswer::new(file, layout, symbols, levels)?;
+        let mut book = BookAnswer::new(file, layout.clone(), symbols, levels)?;
         let stream = Stream::new(key).with_families(vec![0]);
-        let (venue, stream) =
-            Venue::of(key, &stream, &book.streams.layout, &book.definitions).expect("ITCH has a book");
+        let (venue, stream) = Venue::of(key, &stream, &layout, &book.definitions).expect("ITCH has a book");
         let window = sessions::Window { first: Some(0), last: u64::MAX, times: None };
         let current = book.begin(Session { runs: Vec::new(), times: sessions::ALWAYS, window }, venue, stream);
-        current.run = Some(ReadAhead::of_day(file, day)?);
+        current.run = Some(ReadAhead::of_day(file, day, current.check(&layout))?);
         Ok(book)
     }
 
@@ -212,7 +217,8 @@ impl BookAnswer {
             self.end_session();
             return Ok(());
         };
-        current.run = Some(ReadAhead::of_store(&self.store, self.reader.clone(), &run.key)?);
+        let check = current.check(&self.streams.layout);
+        current.run = Some(ReadAhead::of_store(&self.store, self.reader.clone(), &run.key, check)?);
         current.stream.run = name_and_run(&run.key).1;
         current.later_runs.next();
         Ok(())

@@ -18,7 +18,7 @@ use crate::units::NANOS_PER_SECOND;
 /// The rule of New York since 2007.
 const NEW_YORK: &str = "EST5EDT,M3.2.0,M11.1.0";
 const HALF_DAY_NS: i64 = 43_200 * NANOS_PER_SECOND;
-/// So many messages early, each step loads what the step before it has found: the stock, its order and book, the side's levels.
+/// The messages between a prefetch and its use. The stock leads to the book, and the order has the side of its levels.
 const STOCK_AHEAD: usize = 18;
 const ORDER_AHEAD: usize = 12;
 const LEVELS_AHEAD: usize = 5;
@@ -118,11 +118,8 @@ impl Itch {
             b'A' | b'F' if !matches!(message[19], b'B' | b'S') => Err("has no side"),
             b'A' | b'F' => {
                 check_room(orders.len(), OPEN_MAX, "open orders")?;
-                add(
-                    Order { id, price: number(32), size: number(20), locate, is_buy: message[19] == b'B' },
-                    orders,
-                    book,
-                )
+                let is_buy = message[19] == b'B';
+                add(Order { id, price: number(32), size: number(20), locate, is_buy }, orders, book)
             }
             b'U' => subtract(id, locate, None, orders, book).and_then(|(old, depth)| {
                 let id = u64::from_be_bytes(field(message, 19));

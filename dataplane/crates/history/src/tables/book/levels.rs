@@ -19,6 +19,8 @@ pub(super) const INSTRUMENTS_MAX: usize = 4_000_000;
 const SIDE_LEVELS_MAX: usize = 100_000;
 /// The best levels, which are searched one by one. In Nasdaq's real day of ARL, nine of ten changes are among the best 18.
 const NEAR_LEVELS: usize = 20;
+/// The bytes of a cache line.
+pub(super) const LINE_BYTES: usize = 64;
 
 /// Refuses one more of something that has reached its limit.
 #[inline]
@@ -50,7 +52,9 @@ impl Book {
     pub fn prefetch_levels(&self, side: usize) {
         let levels = &self.sides[side];
         let near = &levels[levels.len().saturating_sub(NEAR_LEVELS)..];
-        (0..=NEAR_LEVELS * size_of::<Level>()).step_by(64).for_each(|bytes| prefetch_after(near, bytes));
+        for line in 0..(NEAR_LEVELS * size_of::<Level>()).div_ceil(LINE_BYTES) {
+            prefetch_after(near, line * LINE_BYTES);
+        }
     }
 
     /// Refuses a book that has grown beyond its limit.
@@ -71,9 +75,12 @@ impl Book {
         // Inverted bits have the reverse order. So both sides share one comparison, without a branch.
         let invert = -i64::from(side == ASK);
         let is_not_better = |level: &Level| level.price ^ invert <= price ^ invert;
-        let near = levels.iter().rev().take(NEAR_LEVELS).position(is_not_better);
-        let depth = near.unwrap_or_else(|| levels.len() - levels.partition_point(is_not_better));
-        let end = levels.len() - depth;
+        let (far, near) = levels.split_at(levels.len().saturating_sub(NEAR_LEVELS));
+        let end = match near.iter().rposition(is_not_better) {
+            Some(index) => far.len() + index + 1,
+            None => far.partition_point(is_not_better),
+        };
+        let depth = levels.len() - end;
         match levels[..end].last_mut().filter(|level| level.price == price) {
             Some(level) => {
                 change(level);
@@ -190,13 +197,19 @@ impl Books {
     }
 
     /// The first call of a session writes the standing rows.
-    #[inline]
+    #[inline(always)]
     pub fn begin_selection(&mut self) {
-        if !std::mem::replace(&mut self.is_selected, true) {
-            let mut standing: Vec<&Row> = self.all.iter().filter(|book| book.has_row).map(|book| &book.row).collect();
-            standing.sort_by_key(|row| (row.moment.sequence, row.moment.time_ns));
-            standing.into_iter().for_each(|row| self.output.push(row));
+        if !self.is_selected {
+            self.is_selected = true;
+            self.write_standing_rows();
         }
+    }
+
+    #[cold]
+    fn write_standing_rows(&mut self) {
+        let mut standing: Vec<&Row> = self.all.iter().filter(|book| book.has_row).map(|book| &book.row).collect();
+        standing.sort_by_key(|row| (row.moment.sequence, row.moment.time_ns));
+        standing.into_iter().for_each(|row| self.output.push(row));
     }
 
     pub fn end_session(&mut self) {

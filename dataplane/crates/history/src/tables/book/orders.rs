@@ -7,6 +7,7 @@ use std::hash::BuildHasher;
 
 use foldhash::quality::RandomState;
 
+use super::levels::LINE_BYTES;
 use crate::sync::prefetch::prefetch_after;
 
 const SLOTS_MIN: usize = 1 << 10;
@@ -61,7 +62,7 @@ impl Orders {
     pub fn prefetch(&self, id: u64) {
         let home = &self.slots[self.home(id)];
         prefetch_after(home, 0);
-        prefetch_after(home, 64);
+        prefetch_after(home, LINE_BYTES);
     }
 
     #[inline(always)]

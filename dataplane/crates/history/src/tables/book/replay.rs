@@ -12,11 +12,11 @@ use crate::store::coverage::{Cause, Span};
 use crate::store::{RecordKind, StoreError};
 use crate::tables::layout::Layout;
 use crate::tables::message::Unread;
-use crate::tables::stream::{Part, Stream};
+use crate::tables::stream::Stream;
 use crate::tables::tally::Tally;
 
 pub(super) struct Replay {
-    venue: Venue,
+    pub venue: Venue,
     tags: Tags,
     name: String,
     window: Window,
@@ -93,38 +93,42 @@ impl Replay {
         self.next = Some(head.sequence.saturating_add(1));
         self.is_after_damage = false;
         self.has_ended = self.venue.system_event(body) == Some(b'C');
-        let mut result = Ok(head.sequence < self.window.last || self.window.times.is_some());
+        let continues = head.sequence < self.window.last || self.window.times.is_some();
         if !self.doubts.is_empty() && self.meets_doubt(before_ns, books) && self.venue.is_cme() {
-            return result;
+            return Ok(continues);
         }
-        stream.parts(
-            layout,
-            RecordKind::Message,
-            body,
-            #[inline(always)]
-            |part| {
-                tally.note(&part);
-                if let Err(error) = self.apply_part(&part, books) {
-                    result = Err(error);
-                }
-            },
-        );
-        result
+        match &mut self.venue {
+            Venue::Itch(itch) if head.is_checked => itch.apply(body, books)?,
+            Venue::Deep(deep) if head.is_checked => deep.apply(body, books)?,
+            _ => self.apply_parts(body, stream, layout, books, tally)?,
+        }
+        Ok(continues)
     }
 
-    #[inline(always)]
-    fn apply_part(&mut self, part: &Part<'_>, books: &mut Books) -> Result<(), StoreError> {
-        match (&mut self.venue, &part.message) {
-            (Venue::Itch(itch), Ok(_)) => itch.apply(part.bytes, books),
-            (Venue::Deep(deep), Ok(_)) => deep.apply(part.bytes, books),
-            (Venue::Cme(cme), Ok(message)) => cme.apply(message, &mut self.tags, books),
-            // These venues add types without a new version. A new version of CME can have other types for its book.
-            (Venue::Itch(_) | Venue::Deep(_), Err(Unread::UnknownType)) => Ok(()),
-            (_, Err(_)) => {
-                self.lose(format!("message {} of {} could not be decoded", books.now.sequence, self.name), books);
-                Ok(())
+    /// A packet of CME, or a message that has failed its check.
+    #[inline(never)]
+    fn apply_parts(
+        &mut self,
+        body: &[u8],
+        stream: &Stream,
+        layout: &Layout,
+        books: &mut Books,
+        tally: &mut Tally,
+    ) -> Result<(), StoreError> {
+        let mut result = Ok(());
+        stream.parts(layout, RecordKind::Message, body, |part| {
+            tally.note(&part);
+            match (&mut self.venue, &part.message) {
+                (Venue::Cme(cme), Ok(message)) if result.is_ok() => result = cme.apply(message, &mut self.tags, books),
+                (venue, Ok(_)) => assert!(venue.is_cme(), "a decoded message of another venue has passed its check"),
+                // These venues add types without a new version. A new version of CME can have other types for its book.
+                (Venue::Itch(_) | Venue::Deep(_), Err(Unread::UnknownType)) => {}
+                (_, Err(_)) => {
+                    self.lose(format!("message {} of {} could not be decoded", books.now.sequence, self.name), books);
+                }
             }
-        }
+        });
+        result
     }
 
     /// The store has no further message of the session.
