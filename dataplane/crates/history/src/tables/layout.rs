@@ -154,12 +154,9 @@ impl Layout {
         let next = match near(wanted, &names) {
             _ if wanted == BOOK => "a book has rows, but no records: choose CSV, JSON, Parquet or Arrow".into(),
             _ if self.families.is_empty() => format!("sluice knows no message of this feed: {DESCRIBE}"),
-            _ if loose(wanted).contains(BOOK) && !names.iter().any(|name| loose(name).contains(BOOK)) => {
-                format!("did you mean {BOOK}?")
-            }
             _ if loose(wanted) == "trades" && self.has_trades_view() => TRADES_VIEW.into(),
             Some(near) => format!("did you mean {near}?"),
-            None => format!("the tables are {}", names.join(", ")),
+            None => format!("the tables are {}; ITCH, IEX DEEP and CME also have {BOOK}", names.join(", ")),
         };
         Err(StoreError::Unsupported(format!("there is no table \"{}\": {next}", wanted.escape_debug())))
     }

@@ -65,7 +65,7 @@ impl Book {
         }
         let symbol = self.row.symbol.as_deref().unwrap_or_default().escape_debug();
         let what = format!("the table book holds at most {SIDE_LEVELS_MAX} levels of a side, and {symbol} has more");
-        Err(StoreError::Unsupported(format!("{what}: select other symbols")))
+        Err(StoreError::Unsupported(format!("{what}: ask only for other symbols")))
     }
 
     /// Changes the level of a price, and removes it at size 0. Returns the number of better levels.

@@ -15,7 +15,7 @@ use crate::store::segments::scan::{Damage, read_footer, read_info, scan};
 use crate::store::segments::segment::{Segment, missing_footer, open, patiently};
 use crate::store::segments::stream_totals::Passed;
 use crate::store::segments::summary::SegmentSummary;
-use crate::wire::tri::BlockError;
+use crate::wire::tri::{BlockError, HEADER_BYTES};
 
 const ACCEPTED: &str = "give a store's directory or a .tri file; \
     \"sluice feed arbitrate FILE --out STORE\" makes a store from a capture, or from a day file of ITCH 5.0; \
@@ -219,10 +219,11 @@ impl Reader {
             return Ok(());
         }
         let has_segment_name = path.file_name().is_some_and(|name| name.to_string_lossy().contains(SEALED_SUFFIX));
-        if self.single && !has_segment_name && matches!(error, BlockError::Magic) {
+        let bytes = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
+        let lacks_header = matches!(error, BlockError::Magic) || bytes < HEADER_BYTES as u64;
+        if self.single && !has_segment_name && lacks_header {
             return Err(StoreError::Unsupported(format!("{} is not a store: {ACCEPTED}", path.display())));
         }
-        let bytes = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
         self.add_unreadable(
             listed,
             Damage { offset, ..whole_file(path, bytes, format!("not a segment: {error}")) },
