@@ -167,7 +167,7 @@ impl Day {
         let more = self.has_more.then(|| "more messages follow the event \"end of messages\"".into());
         let no_end = || (!self.has_end).then(|| "it ends before the event \"end of messages\"".into());
         let Some(what): Option<String> = more.or_else(|| self.file.damage()).or_else(no_end) else { return Exit::Done };
-        eprintln!("sluice: {}: the file is read only up to message {}: {what}", path.display(), self.sequence);
+        eprintln!("sluice: {}: the reading ends after message {}: {what}", path.display(), self.sequence);
         Exit::Damage
     }
 }
@@ -193,6 +193,9 @@ impl Unstored {
 
     /// Reads what the table has left, because only a file's end has its checksum. [`Exit::Damage`] if the day lacks its end.
     pub fn finish(&mut self, path: &Path) -> Outcome {
+        if self.day.bar.is_hidden() {
+            self.show_progress();
+        }
         while self.next_message().is_some() {}
         self.day.bar.finish_and_clear();
         self.failure.take().map_or_else(|| Ok(self.day.judge(path)), Err)

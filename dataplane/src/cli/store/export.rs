@@ -90,7 +90,7 @@ fn format(asked: Option<FormatName>, out: &Path) -> Result<Format, Failure> {
 /// Arguments of `sluice store export`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// A store's directory, one .tri file, or a capture file.
+    /// A store's directory, one .tri file, a capture file, or a day file of Nasdaq's ITCH.
     #[arg(value_parser = path_argument())]
     pub path: PathBuf,
     /// The format [default: the one that the output's name ends in].
@@ -170,7 +170,8 @@ pub fn run(args: Args) -> Outcome {
     let writer = Writer::new(COMMAND).input(&args.path).force(args.force);
     writer.check(&args.out)?;
     let schemas = args.decoding.schemas()?;
-    let asked = Asked { messages: &args.messages, records: &args.records, schemas: &schemas };
+    let prints_rows = args.out == Path::new("-");
+    let asked = Asked { messages: &args.messages, records: &args.records, schemas: &schemas, prints_rows };
     let source = match Source::open(&args.path, &args.decoding, table_format(format).and(Some(&asked)))? {
         Ok(source) => source,
         Err(exit) => return Ok(exit),
@@ -214,7 +215,7 @@ impl Job<'_> {
         if !may_be_empty && answer.is_at_end().map_err(failure)? {
             return Err(self.args.records.nothing_in(answer));
         }
-        let bar = if self.source.show_progress() { ProgressBar::hidden() } else { progress_bar(false) };
+        let bar = if self.source.is_unstored() { ProgressBar::hidden() } else { progress_bar(false) };
         bar.set_length(
             answer.readers().flat_map(|reader| reader.segments()).map(|segment| segment.summary.records).sum(),
         );
@@ -270,7 +271,9 @@ impl Job<'_> {
         bar.finish_and_clear();
         exported.records = match written {
             Ok(rows) => rows,
-            Err(Stopped::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(Exit::Done),
+            Err(Stopped::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
+                return self.source.finish_table().map(|()| Exit::Done);
+            }
             Err(Stopped::Output(source)) => return Err(failure(StoreError::io("write", &args.out, source))),
             Err(Stopped::Store(error)) => return Err(failure(error)),
         };

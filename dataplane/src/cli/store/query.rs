@@ -35,7 +35,7 @@ pub enum Format {
 /// Arguments of `sluice store query`.
 #[derive(clap::Args, Debug)]
 pub struct Args {
-    /// A store's directory, one .tri file, or a capture file.
+    /// A store's directory, one .tri file, a capture file, or a day file of Nasdaq's ITCH.
     #[arg(value_parser = path_argument())]
     pub path: PathBuf,
     /// Which records to print.
@@ -78,7 +78,7 @@ pub fn run(args: Args) -> Outcome {
         return Err(Failure::usage("--fields needs --format jsonl; for columns in CSV, give --table"));
     }
     let schemas = args.decoding.schemas()?;
-    let asked = Asked { messages: &args.messages, records: &args.records, schemas: &schemas };
+    let asked = Asked { messages: &args.messages, records: &args.records, schemas: &schemas, prints_rows: true };
     let rows = (args.format != Format::Hex).then_some(&asked);
     let source = match Source::open(&args.path, &args.decoding, rows)? {
         Ok(source) => source,
@@ -111,9 +111,7 @@ fn print_table(args: &Args, source: &Source, mut table: TableAnswer, opened_at: 
         Err(Stopped::Output(error)) => output::written(Err(error)).map(|_| None)?,
         Err(Stopped::Caller(())) => return Err(Failure { message: "interrupted".into(), exit: Exit::Damage }),
     };
-    if rows.is_some() {
-        source.finish_table()?;
-    }
+    source.finish_table()?;
     if args.stats {
         let (micros, cost) = ((clock::monotonic_ns() - opened_at) as f64 / 1000.0, table.source().cost());
         let (rows, records) = (counted(rows.unwrap_or(0), "row"), counted(table.records(), "record"));

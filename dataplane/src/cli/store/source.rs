@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, IsTerminal};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -66,6 +66,8 @@ pub(super) struct Asked<'a> {
     pub messages: &'a Messages,
     pub records: &'a Records,
     pub schemas: &'a Schemas,
+    /// The rows go to standard output. On a terminal, a progress bar would stand between them.
+    pub prints_rows: bool,
 }
 
 impl Source {
@@ -114,20 +116,23 @@ impl Source {
 
     /// The rows of the table, if one is named.
     pub fn open_table(&self, asked: &Asked<'_>) -> Result<Option<TableAnswer>, Failure> {
-        let Asked { messages, records, schemas } = asked;
+        let Asked { messages, records, schemas, prints_rows } = asked;
         let Some(Capture { path, content: Content::Day(day), .. }) = &self.capture else {
             return messages.open_table(&self.path, records, schemas).map_err(refused);
         };
-        let key = day.lock().expect("no reader has panicked").key();
+        let mut unstored = day.lock().expect("no reader has panicked");
+        if !(*prints_rows && io::stdout().is_terminal()) {
+            unstored.show_progress();
+        }
+        let key = unstored.key();
+        drop(unstored);
         let levels = messages.levels.map(usize::from);
         TableAnswer::of_day_file(path, &key, day.clone(), &messages.symbol, levels).map(Some).map_err(refused)
     }
 
-    /// Shows the progress of a day file without a store. False for any other input.
-    pub fn show_progress(&self) -> bool {
-        let Some(Capture { content: Content::Day(day), .. }) = &self.capture else { return false };
-        day.lock().expect("no reader has panicked").show_progress();
-        true
+    /// Whether it is a day file without a store, which has its own progress bar.
+    pub fn is_unstored(&self) -> bool {
+        matches!(&self.capture, Some(Capture { content: Content::Day(_), .. }))
     }
 
     /// After the last row of a table: finds whether a day file without a store is complete.

@@ -237,6 +237,18 @@ fn a_day_file_needs_no_temporary_store_and_gives_the_answer_of_one() {
             assert!(text(&ended.stdout) == stored.0, "{flags}");
         }
     }
+    // A closed pipe does not hide the wrong checksum.
+    for words in ["query", "export --out - --format csv"] {
+        let words = format!("store {words} 2024-03-15.itch --table book");
+        let mut command = support::command::command_in(folder, &Vec::from_iter(words.split(' ')));
+        let closed = std::io::pipe().expect("a pipe").1;
+        let ended = command.stdout(closed).output().expect("sluice starts");
+        assert_eq!(ended.status.code(), Some(3), "{ended:?}");
+        assert!(text(&ended.stderr).contains("earlier messages can be wrong"), "{ended:?}");
+    }
+    fs::write(folder.join("2024-03-15.itch"), day_file([start()])).expect("written");
+    let (_, told) = run(folder, 2, "store query 2024-03-15.itch --table book");
+    assert!(told.contains("is not a store: give"), "{told}");
 }
 
 #[test]
@@ -427,7 +439,7 @@ fn a_feed_without_a_book_is_refused_unless_its_schema_has_that_message() {
     for (flags, want) in [
         ("--table book", "ITCH 5.0, IEX DEEP, or CME"),
         ("--table trade --levels 2", "table book has levels"),
-        ("--table order_book", "did you mean book?"),
+        ("--table bbo", "also have book"),
         ("--table book --arrival 1", "by time or by sequence"),
         ("--table book --format hex", "no records"),
     ] {

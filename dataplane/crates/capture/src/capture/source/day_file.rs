@@ -45,7 +45,8 @@ impl DayFile {
     /// After the last message: why the rest of the file was not read.
     pub fn damage(&self) -> Option<String> {
         let cut = || format!("the bytes from offset {} on are no whole message", self.input.offset());
-        self.input.broken.clone().or_else(|| self.is_cut.then(cut))
+        let unproved = |broken| format!("{broken}; so earlier messages can be wrong too");
+        self.input.broken.as_ref().map(unproved).or_else(|| self.is_cut.then(cut))
     }
 
     /// The bytes of the file that are read, and all of them.
