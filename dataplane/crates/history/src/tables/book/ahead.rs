@@ -13,7 +13,7 @@ use crate::sys::process::signal;
 use crate::tables::layout::Layout;
 use crate::tables::stream::Stream;
 
-/// A batch ends at this many messages, or bytes. All batches together fit a CPU's second cache.
+/// A batch ends at this many messages, or bytes. Few small batches leave the CPU's cache to the books.
 const BATCH_MESSAGES: usize = 2_048;
 const BATCH_BYTES: usize = 64 << 10;
 const BATCHES_AHEAD: usize = 4;
