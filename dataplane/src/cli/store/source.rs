@@ -80,6 +80,10 @@ impl Source {
         if !rows.is_some_and(needs_no_store) || Kind::of(path) != Some(Kind::DayFile) {
             return Source::open_in(path, decoding, None);
         }
+        let mut sample = Unstored::open(path)?;
+        if !TableAnswer::fits_day_file(&sample.key(), &mut sample) {
+            return Source::open_in(path, decoding, None);
+        }
         let content = Content::Day(Arc::new(Mutex::new(Unstored::open(path)?)));
         let capture = Capture { path: path.into(), content, is_whole: true.into() };
         Ok(Ok(Source { path: path.into(), capture: Some(capture) }))

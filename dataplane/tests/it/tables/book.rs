@@ -249,6 +249,11 @@ fn a_day_file_needs_no_temporary_store_and_gives_the_answer_of_one() {
     fs::write(folder.join("2024-03-15.itch"), day_file([start()])).expect("written");
     let (_, told) = run(folder, 2, "store query 2024-03-15.itch --table book");
     assert!(told.contains("is not a store: give"), "{told}");
+    let foreign = std::iter::repeat_n(vec![b'z'; 21], 300);
+    let messages = [start()].into_iter().chain(foreign).chain([add(1, 1, b'B', 1, 1), [&start()[..11], b"C"].concat()]);
+    fs::write(folder.join("2024-03-15.itch"), day_file(messages)).expect("written");
+    let (_, told) = run(folder, 2, "store query 2024-03-15.itch --table book");
+    assert!(told.contains("has no book"), "{told}");
 }
 
 #[test]

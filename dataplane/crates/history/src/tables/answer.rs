@@ -247,6 +247,18 @@ impl TableAnswer {
         table.eq_ignore_ascii_case(BOOK) && *selection == Selection::default() && schemas.each().next().is_none()
     }
 
+    /// Whether the first messages of a day file are ITCH 5.0, by the rule for a stored stream.
+    #[doc(hidden)]
+    pub fn fits_day_file(key: &str, day: &mut dyn super::DayMessages) -> bool {
+        let next = || day.next_message().map(|(_, body)| (crate::store::RecordKind::Message, body.to_vec()));
+        let records: Vec<_> = std::iter::from_fn(next).take(super::streams::SAMPLED).collect();
+        super::streams::fits(&TableAnswer::itch_layout(), 0, &super::stream::Stream::new(key), &records)
+    }
+
+    fn itch_layout() -> Layout {
+        Layout::of(Vec::new(), &[super::schemas::BuiltIn::Itch], &Default::default())
+    }
+
     /// The table `book` of a day file. Its stream has this `key`, and [`TableAnswer::source`] has no records.
     #[doc(hidden)]
     pub fn of_day_file(
@@ -256,7 +268,7 @@ impl TableAnswer {
         symbols: &[String],
         levels: Option<usize>,
     ) -> Result<TableAnswer, StoreError> {
-        let layout = Arc::new(Layout::of(Vec::new(), &[super::schemas::BuiltIn::Itch], &Default::default()));
+        let layout = Arc::new(TableAnswer::itch_layout());
         let book = BookAnswer::of_day(file, key, day, layout.clone(), symbols, levels.unwrap_or(1))?;
         Ok(TableAnswer::new(Answer::without_records(file), layout, Content::Book(Box::new(book))))
     }

@@ -17,7 +17,7 @@ use crate::wire::framing::plan::Plan;
 use crate::wire::framing::segment::Protocol;
 
 /// The first records of a stream that show whether a schema fits it.
-const SAMPLED: usize = 256;
+pub(super) const SAMPLED: usize = 256;
 
 /// Reads a store again.
 pub(super) struct Lookup {
@@ -122,7 +122,7 @@ impl Streams {
 }
 
 /// Whether most messages of some records fit the schema at this place of the layout.
-fn fits(layout: &Layout, place: usize, stream: &Stream, records: &[(RecordKind, Vec<u8>)]) -> bool {
+pub(super) fn fits(layout: &Layout, place: usize, stream: &Stream, records: &[(RecordKind, Vec<u8>)]) -> bool {
     let family = &layout.families[place];
     let tried = stream.with_families(vec![place]);
     let mut balance = 0;
