@@ -1,8 +1,8 @@
-//! Root repairs the stores of a running service and of its recorder.
+//! Root repairs the stores of a running service and of its recorder. A service also completes the repair that a release has left.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use sluice::store::inbox::Repair;
 use sluice::store::{FLAG_LATE_FILL, RecordKind, RecordMeta};
@@ -98,4 +98,37 @@ fn a_store_behind_a_link_takes_a_repair() {
 #[test]
 fn a_store_with_lanes_and_a_core_for_its_disk_takes_a_repair() {
     netns::run(|| repair_beside_live_packets(true));
+}
+
+/// The release and its repair were both killed before the writer had read the inbox.
+#[test]
+fn a_run_appends_the_fills_of_a_released_inbox() {
+    let Some(data) = crate::support::data() else { return };
+    netns::run(move || {
+        let folder = workspace();
+        let directory = folder.path();
+        // Not with tar's own xz, which a host can lack.
+        let packed = std::fs::File::open(data.join("released/0e89cce2/store-inbox.tar.xz")).expect("released data");
+        let mut plain = std::fs::File::create(directory.join("store.tar")).expect("room");
+        std::io::copy(&mut liblzma::read::XzDecoder::new(packed), &mut plain).expect("xz");
+        let tar = Command::new("tar").args(["--extract", "--file=store.tar"]).current_dir(directory).status();
+        assert!(tar.expect("tar runs").success());
+        std::fs::rename(directory.join("store-inbox"), directory.join("store")).expect("unpacked");
+        let sequences = || {
+            let query = ["store", "query", "store", "--stream", "moldudp64/0000000101/r0", "--format", "jsonl"];
+            let rows = text(&output(directory, &query).stdout);
+            let rows = rows.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).expect("JSON"));
+            let messages = rows.filter(|row| row["kind"] == "message");
+            let mut sequences: Vec<u64> = messages.map(|row| row["sequence"].as_u64().expect("a number")).collect();
+            sequences.sort_unstable();
+            sequences
+        };
+        assert_eq!(sequences(), Vec::from_iter((1..=10).chain(21..=30)));
+        let veth = Veth::new("v", 1, 1500);
+        let run = Run::start(directory, &Config { sides: vec![&veth.inside], ..Config::default() });
+        wait("the store has the fills", || sequences().len() >= 30);
+        run.stop();
+        assert_eq!(sequences(), Vec::from_iter(1..=30));
+        done(directory, &["store", "verify", "store"]);
+    });
 }

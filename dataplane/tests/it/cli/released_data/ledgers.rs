@@ -4,7 +4,7 @@ use std::process::Command;
 
 use sha2::{Digest, Sha256};
 
-use super::{FIRST, FOURTH, Released, SECOND, THIRD};
+use super::{FIFTH, FIRST, FOURTH, Released, SECOND, THIRD};
 use crate::support::command::{sluice_in, text};
 use crate::support::ring::mirrors::{Sluice, tcp_address};
 use crate::support::wait::until;
@@ -57,6 +57,15 @@ fn real_ledgers_of_the_second_release_are_exported_and_served() {
     released.output(&["ledger", "follow", &url, "--start", "2", "--end", "29", "--out", "followed"]);
     holds_the_sums(&released, "followed", 28);
     assert_eq!(server.terminate(), Some(0));
+}
+
+#[test]
+fn ledgers_that_a_release_has_imported_are_exported() {
+    let Some(released) = Released::copy(FIFTH) else { return };
+    released.output(&["ledger", "export", "ledgers", "--out", "exported"]);
+    holds_the_sums(&released, "exported", 196);
+    assert_eq!(released.names("exported", ".xdr").len(), 196);
+    released.output(&["ledger", "gaps", "ledgers", "--verify"]);
 }
 
 #[test]

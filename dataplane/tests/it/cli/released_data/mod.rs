@@ -5,19 +5,22 @@ mod rings;
 mod stores;
 mod surface;
 mod tables;
+mod verdicts;
 
 use std::collections::HashMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
 
 use crate::support;
-use crate::support::command::{sluice_in, text};
+use crate::support::command::{SLUICE, sluice_in, text};
 
 /// The commits of the releases.
 const FIRST: &str = "39fc011";
 const SECOND: &str = "ab1974bc";
 const THIRD: &str = "4b3a5073";
 const FOURTH: &str = "f6515726";
+const FIFTH: &str = "0e89cce2";
 
 /// A copy of what one released version wrote, named after its commit; removed at the end.
 struct Released {
@@ -71,6 +74,30 @@ impl Released {
              [[store]]\nname = \"main\"\npath = \"{store}\"\ncore = \"all\"\nsegment = \"4MiB\"\n{keys}"
         );
         std::fs::write(self.path("run.toml"), config).expect("writes");
+    }
+
+    /// Runs a program in a mount namespace whose `/srv` is this folder's `srv`. The host's `/srv` stays untouched.
+    fn with_own_srv(&self, words: &[&str]) -> std::io::Result<Output> {
+        // The program can be below /srv itself, so the shell opens it first.
+        let script = r#"exec 9< "$0" && mkdir -p srv && mount --bind srv /srv && exec /proc/self/fd/9 "$@""#;
+        let mut unshare = Command::new("unshare");
+        unshare.args(["--user", "--map-root-user", "--mount", "sh", "-c", script]);
+        unshare.args(words).current_dir(self.folder.path()).output()
+    }
+
+    /// Whether this user can make that namespace. If not, the test counts as skipped.
+    fn has_own_srv(&self) -> bool {
+        let works = self.with_own_srv(&["/bin/sh", "-c", "true"]).is_ok_and(|output| output.status.success());
+        if !works {
+            support::skip("no mount namespace for this user (unshare --user --mount)", false);
+        }
+        works
+    }
+
+    /// Runs the prepared `run.toml` in that namespace.
+    fn run_with_own_srv(&self) {
+        let output = self.with_own_srv(&[SLUICE, "run", "run.toml"]).expect("starts");
+        assert!(output.status.success(), "{output:?}");
     }
 
     /// The names in a folder that end with `suffix`, sorted.

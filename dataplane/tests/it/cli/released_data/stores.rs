@@ -1,15 +1,13 @@
 //! Stores of the releases, and their lists of deliveries.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
 use super::{FIRST, FOURTH, Released, Rows, SECOND, THIRD};
 use crate::feed::gap_truth::payloads;
-use crate::support::command::{SLUICE, sluice_in};
-use crate::support::skip;
+use crate::support::command::sluice_in;
 
 #[test]
 fn a_released_store_is_read_record_by_record() {
@@ -219,27 +217,15 @@ fn released_header_records_give_the_same_udp_payloads() {
     assert_eq!(read("exported.pcap"), expected);
 }
 
-/// Runs a program in a mount namespace whose `/srv` is the folder `srv` in `folder`. The host's `/srv` stays untouched.
-fn with_own_srv(folder: &Path, words: &[&str]) -> std::io::Result<std::process::Output> {
-    // The program can be below /srv itself, so the shell opens it first.
-    let script = r#"exec 9< "$0" && mkdir -p srv && mount --bind srv /srv && exec /proc/self/fd/9 "$@""#;
-    Command::new("unshare")
-        .args(["--user", "--map-root-user", "--mount", "sh", "-c", script])
-        .args(words)
-        .current_dir(folder)
-        .output()
-}
-
 #[test]
 fn segments_that_a_release_has_delivered_are_not_delivered_again() {
     let Some(released) = Released::copy(THIRD) else { return };
-    if !with_own_srv(released.folder.path(), &["/bin/sh", "-c", "true"]).is_ok_and(|output| output.status.success()) {
-        return skip("no mount namespace for this user (unshare --user --mount)", false);
+    if !released.has_own_srv() {
+        return;
     }
     released.prepare_run("store-parts", "upload = \"/srv/archive\"\n");
     let delivered_by_a_run = || {
-        let output = with_own_srv(released.folder.path(), &[SLUICE, "run", "run.toml"]).expect("starts");
-        assert!(output.status.success(), "{output:?}");
+        released.run_with_own_srv();
         let segments = |part: &str| if released.path(part).exists() { released.names(part, ".tri").len() } else { 0 };
         ["srv/archive/part-0", "srv/archive/part-1"].map(segments)
     };

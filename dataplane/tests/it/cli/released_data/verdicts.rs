@@ -1,0 +1,98 @@
+//! Stores and uploads of the releases that have marks, hours or fills: their rows, and their verdicts.
+//!
+//! Only a live capture reads an inbox, so the test of the released one is in `net/run/inbox.rs`.
+
+use serde_json::{Value, json};
+
+use super::{FIFTH, Released, Rows, copy};
+use crate::support::command::sluice_in;
+
+/// The first of these times ends before the only loss of `store-repaired`, and the second includes it.
+const BEFORE_THE_LOSS: &str = "2026-12-30T18:53:33..18:53:42";
+const WITH_THE_LOSS: &str = "2026-12-30T18:53:33..18:53:45";
+
+/// The exit code of `--check`, and the stream and the numbers of each span that is not complete.
+fn verdict(released: &Released, subject: &str, flags: &[&str]) -> (Option<i32>, Value) {
+    let output = sluice_in(released.folder.path(), &[&[subject, "--check", "--json"], flags].concat());
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    let channels = report["channels"].as_array().expect("a list");
+    let spans = channels.iter().chain([&report]).flat_map(|owner| owner["spans"].as_array().expect("a list"));
+    let missing = spans.filter(|span| span["cause"] != "complete");
+    (output.status.code(), missing.map(|span| json!([span["stream"], span["first"], span["last"]])).collect())
+}
+
+fn complete() -> (Option<i32>, Value) {
+    (Some(0), json!([]))
+}
+
+fn only_loss_of_the_repaired_store() -> (Option<i32>, Value) {
+    (Some(1), json!([["cboe-pitch/2/g2/r1", 22, 24]]))
+}
+
+fn has_the_verdicts_of_the_upload(released: &Released, subject: &str) {
+    assert_eq!(verdict(released, subject, &["--time", BEFORE_THE_LOSS]), complete(), "{subject}");
+    assert_eq!(verdict(released, subject, &["--time", WITH_THE_LOSS]), only_loss_of_the_repaired_store(), "{subject}");
+}
+
+fn rows(released: &Released, store: &str) -> Rows {
+    Rows::read(&released.output(&["store", "query", store]))
+}
+
+#[test]
+fn released_marks_give_each_day_its_verdict() {
+    let Some(released) = Released::copy(FIFTH) else { return };
+    rows(&released, "store-days").equal(&released.printed("store-days.csv.gz"), 1_764);
+    let day = |date| verdict(&released, "store-days", &["--time", date]);
+    assert_eq!(day("2026-03-02"), complete());
+    assert_eq!(day("2026-03-03"), (Some(1), json!([["moldudp64/0002051502/r0", 50, 59]])));
+    assert_eq!(day("2026-03-04"), complete());
+}
+
+#[test]
+fn a_released_store_that_was_repaired_lacks_only_its_lost_messages() {
+    let Some(released) = Released::copy(FIFTH) else { return };
+    rows(&released, "store-repaired").equal(&released.printed("store-repaired.csv.gz"), 237);
+    assert_eq!(verdict(&released, "store-repaired", &[]), only_loss_of_the_repaired_store());
+    released.output(&["store", "verify", "store-repaired"]);
+}
+
+#[test]
+fn a_run_continues_a_released_upload_in_its_top_folder() {
+    let Some(released) = Released::copy(FIFTH) else { return };
+    if !released.has_own_srv() {
+        return;
+    }
+    let archive = "srv/archive-t6";
+    std::fs::create_dir_all(released.path(archive)).expect("a folder");
+    copy(&released.path("upload"), &released.path(archive));
+    // A second delivery would bring these back.
+    let old = released.names("store-repaired", ".tri");
+    old.iter().for_each(|name| std::fs::remove_file(released.path(archive).join(name)).expect("uploaded"));
+    released.prepare_run("store-repaired", "upload = \"/srv/archive-t6\"\nupload_manifest = true\n");
+    released.run_with_own_srv();
+    let mut new = released.names("store-repaired", ".tri");
+    new.retain(|name| !old.contains(name));
+    assert_eq!((old.len(), new.len()), (2, 1));
+    assert_eq!(released.names(archive, ".tri"), new);
+    let mut folders = released.names(archive, "");
+    folders.retain(|name| released.path(archive).join(name).is_dir());
+    assert_eq!(folders, ["days"]);
+}
+
+#[cfg(feature = "object-store")]
+#[test]
+fn a_released_upload_is_judged_and_restored() {
+    let Some(released) = Released::copy(FIFTH) else { return };
+    let url = format!("file://{}", released.path("upload").display());
+    has_the_verdicts_of_the_upload(&released, &url);
+    released.output(&["store", "restore", &url, "--out", "restored"]);
+    rows(&released, "restored").equal(&released.printed("store-restored.csv.gz"), 237);
+    has_the_verdicts_of_the_upload(&released, "restored");
+}
+
+#[test]
+fn a_released_restore_has_the_rows_and_verdicts_of_its_upload() {
+    let Some(released) = Released::copy(FIFTH) else { return };
+    rows(&released, "store-restored").equal(&released.printed("store-restored.csv.gz"), 237);
+    has_the_verdicts_of_the_upload(&released, "store-restored");
+}
