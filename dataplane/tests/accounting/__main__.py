@@ -12,6 +12,7 @@ from pathlib import Path
 
 import seeded
 import table
+from known import KNOWN_FAULTS, known_fault
 from planted import PLANTS
 from trial import NAMES, THEMES, Event, Faults, choose, describe, play, shrink
 
@@ -71,19 +72,27 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
     days = [choose(seed, only_week=arguments.weeks) if arguments.events is None else arguments.events for seed in seeds]
     is_default = not (arguments.seed or arguments.seeds or arguments.events or arguments.weeks)
     if is_default:
-        seeds += list(REGRESSIONS)
-        days += ([_event(text) for text in events.split()] for events in REGRESSIONS.values())
+        fixed = [*REGRESSIONS.items(), *((known.seed, known.outages) for known in KNOWN_FAULTS)]
+        seeds += [seed for seed, _ in fixed]
+        days += ([_event(text) for text in events.split()] for _, events in fixed)
     results = pool.map(partial(_play, arguments.keep), seeds, days)
     # The table uses the CPUs while the last seeds wait.
     lines = pool.map(partial(table.line, arguments.keep), table.protocols() if is_default else ())
     failed = []
-    for seed, events, faults in zip(seeds, days, results, strict=True):
+    expected = 0
+    for seed, events, found in zip(seeds, days, results, strict=True):
+        known = known_fault(seed, events)
+        faults = known.unexpected(found) if known else found
+        if known and not faults:
+            _print(f"KNOWN FAULT: {known.name}", seed, events, found)
+            expected += 1
         if faults:
             _print("FAILED", seed, events, faults)
             failed.append((seed, events, faults))
     for seed, shrunk in [(failure[0], pool.submit(shrink, *failure)) for failure in failed[: arguments.shrink]]:
         _print("SHRUNK", seed, *shrunk.result())
-    print(f"accounting: {len(seeds) - len(failed)} of {len(seeds)} seeds pass")
+    others = f", and {expected} show a known fault" if expected else ""
+    print(f"accounting: {len(seeds) - len(failed) - expected} of {len(seeds)} seeds pass{others}")
     return (not is_default or _table(lines, prints_all=False)) and not failed
 
 

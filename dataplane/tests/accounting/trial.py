@@ -178,7 +178,6 @@ def _week(host: Host, seed: int, events: list[Event]) -> Iterator[tuple[str, Bre
     week = Week(_venue(seed), random, days, (time.time_ns() // DAY + 1 - days) * DAY if is_live else TUESDAY_NS)
     for event in outages:
         OUTAGES[event.name](week, Random(event.seed))
-    week.avoid_limit()
     week.break_seams()
     for name, check in Questions(host, week, random).checks():
         yield from ((name, (f"week: {what}", example)) for what, example in _guarded(check))

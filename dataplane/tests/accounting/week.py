@@ -136,14 +136,6 @@ class Week:
                     break
                 packet.sides = ""
 
-    def avoid_limit(self) -> None:
-        """Lose also the opening of a day without data, where it would meet a limit of the program."""
-        for old, new in self.restarts():
-            # The next day's opening heartbeats join those of the lost day. An open that needs them is not proved.
-            opening = [packet for packet in new if packet.planned_ns < OPEN]
-            if opening and not any(packet.numbers for packet in old + opening):
-                self.lose(old.__contains__)
-
     def is_plain(self) -> bool:
         """Tell whether each side shows each restart. Otherwise nobody can know how many messages are missing."""
         return all(

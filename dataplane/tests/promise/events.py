@@ -10,8 +10,8 @@ from dataclasses import replace
 from pathlib import Path
 from random import Random
 
-from host import require_none, segments
-from network import FIRST, Network
+from host import held, in_gaps, require_none, segments
+from network import FIRST, Network, span
 from sandbox import ProgramError, wait
 from server import URL, set_node
 from trial import EXIT_HOST, Trial, choose_keys
@@ -23,6 +23,7 @@ LONG_BURST = 5000, 500
 # Failed writes after which a full disk has had its effect.
 FAILED_WRITES = 6
 SEGMENT_HEADER_BYTES = 512
+KNOWN_FAULT = "`ledger gaps` names the open segment with a damaged header, but not its ledgers"
 
 Action = Callable[[Trial, Random], None]
 ACTIONS: dict[str, Action] = {}
@@ -251,6 +252,27 @@ def foreign_segment(trial: Trial, random: Random) -> None:
     trial.start()
 
 
+def _flip_bit(path: Path, at: int) -> None:
+    with path.open("r+b") as segment:
+        os.pwrite(segment.fileno(), bytes([os.pread(segment.fileno(), 1, at)[0] ^ 1]), at)
+
+
+def _expect_known_fault(trial: Trial, path: Path) -> None:
+    """Write more ledgers to a segment whose header is damaged. The rule wants their numbers in a gap."""
+    data_dir = trial.account.data_dir
+    first = trial.network.tip + 1
+    trial.settle()
+    # If the segment was full, the next one shows where the gap ends.
+    if path == segments(data_dir)[-1]:
+        report = trial.host.gaps(data_dir, "--verify")
+        if first in held(report) | in_gaps(report) or path.name not in json.dumps(report["faults"]):
+            raise ProgramError(f"the known fault has changed: {KNOWN_FAULT}: {report}")
+        print(f"KNOWN FAULT: {KNOWN_FAULT}", flush=True)
+    while path == segments(data_dir)[-1]:
+        trial.settle()
+    trial.account.excused |= span(first, trial.network.tip) - trial.host.ledgers_of(segments(data_dir)[-1])
+
+
 @event
 def damage(trial: Trial, random: Random) -> None:
     """Change a bit of a segment, cut it or delete it. A bit can also change while the server runs."""
@@ -263,18 +285,30 @@ def damage(trial: Trial, random: Random) -> None:
     path = random.choice(segments(trial.account.data_dir)[-3:])
     trial.account.excused |= trial.host.ledgers_of(path)
     at = random.randrange(64 if kind == "header" else path.stat().st_size)
-    if kind == "bit while running" and path == segments(trial.account.data_dir)[-1]:
-        # Without its header, the open segment's later ledgers have no numbers: `ledger gaps` names only the file.
-        at = max(at, SEGMENT_HEADER_BYTES)
     if kind == "delete":
         path.unlink()
     elif kind == "cut":
         os.truncate(path, at)
     else:
-        with path.open("r+b") as segment:
-            os.pwrite(segment.fileno(), bytes([os.pread(segment.fileno(), 1, at)[0] ^ 1]), at)
+        _flip_bit(path, at)
     if kind != "bit while running":
         trial.start()
+    elif at < SEGMENT_HEADER_BYTES and path == segments(trial.account.data_dir)[-1]:
+        _expect_known_fault(trial, path)
+
+
+@event
+def damaged_open_header(trial: Trial, random: Random) -> None:
+    """Change a bit of the header of the segment that the server writes."""
+    add_segments(trial, 3)
+    full = segments(trial.account.data_dir)[-1]
+    # A new segment has room for the next ledger.
+    while (path := segments(trial.account.data_dir)[-1]) == full:
+        trial.settle()
+    trial.check()
+    trial.account.excused |= trial.host.ledgers_of(path)
+    _flip_bit(path, random.randrange(SEGMENT_HEADER_BYTES))
+    _expect_known_fault(trial, path)
 
 
 @event
