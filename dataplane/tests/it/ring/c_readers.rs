@@ -26,8 +26,8 @@ use crate::support::wait::BOUND;
 pub const C: (&str, &[&str]) = ("cc", &["-std=c11"]);
 const CPP: (&str, &[&str]) = ("c++", &["-x", "c++", "-std=c++17"]);
 const WARNINGS: &[&str] = &["-O2", "-Wall", "-Wextra", "-Wpedantic", "-Werror"];
-/// With a sanitizer, -O2 takes much longer to compile.
-const SANITIZERS: [&str; 3] = ["", "-O1 -fsanitize=thread", "-O1 -fsanitize=address,undefined"];
+/// With a sanitizer, even -O1 takes twice as long to compile as -O0.
+const SANITIZERS: [&str; 3] = ["", "-O0 -fsanitize=thread", "-O0 -fsanitize=address,undefined"];
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -281,7 +281,8 @@ fn c_readers_count_lost_records_and_follow_a_restarted_producer() {
             let body = &bytes[sequence as usize % 256..][..sequence as usize % 200];
             fixed.push(&line(sequence));
             blobs.push(&sequence, sequence as u32, body).expect("short");
-            if sequence % 1_000 == 0 {
+            // Each yield gives all spinning readers a complete time slice, so the yields decide the time of this test.
+            if sequence % 5_000 == 0 {
                 std::thread::yield_now();
             }
         }

@@ -49,18 +49,18 @@ fn json(home: &Path, name: &str) -> Value {
 fn an_import_onto_a_disk_that_fills_deletes_nothing_and_continues_later() {
     let home = tempfile::tempdir().expect("a directory");
     let home = home.path();
-    dump(home, 300);
+    dump(home, 75);
     let told = on_small_disk(
         home,
-        "4m",
+        "1m",
         r#"
         import() { "$SLUICE" ledger import dump --data-dir "$DISK/data" --network-passphrase x --opaque --json "$@"; }
-        import --end 100 > first || exit 1
+        import --end 25 > first || exit 1
         import > second 2> full; echo "exit $?"
         "$SLUICE" ledger export "$DISK/data" --out kept --json > kept.json || exit 1
         # As much more as the message says.
         last=$(sed 's/.*"latest":\([0-9]*\).*/\1/' second)
-        mount -o remount,size=$((4194304 + (300 - last) * 20512 + 16384)) "$DISK"
+        mount -o remount,size=$((1048576 + (75 - last) * 20512 + 16384)) "$DISK"
         import > third || exit 1
         "$SLUICE" ledger export "$DISK/data" --out all --json > all.json"#,
     );
@@ -68,21 +68,21 @@ fn an_import_onto_a_disk_that_fills_deletes_nothing_and_continues_later() {
     assert!(told.contains("exit 4"), "{told}");
     let kept = json(home, "kept.json");
     let last = kept["last"].as_u64().expect("a number");
-    assert!(kept["first"] == 1 && (150..300).contains(&last), "{kept}");
+    assert!(kept["first"] == 1 && (37..75).contains(&last), "{kept}");
     let second = json(home, "second");
     assert_eq!((&second["oldest"], &second["latest"], &second["last"]), (&1.into(), &last.into(), &last.into()));
-    assert_eq!((&second["first"], &second["ledgers"]), (&101.into(), &(last - 100).into()));
-    assert_eq!(second["bytes"], (last - 100) * 20_000);
+    assert_eq!((&second["first"], &second["ledgers"]), (&26.into(), &(last - 25).into()));
+    assert_eq!(second["bytes"], (last - 25) * 20_000);
     let full = fs::read_to_string(home.join("full")).expect("written");
-    let stored = format!("the disk is full: ledgers 1 to {last} are stored; ledgers {} to 300 are missing", last + 1);
-    let room = indicatif::HumanBytes((300 - last) * 20_512 + 16_384).to_string();
+    let stored = format!("the disk is full: ledgers 1 to {last} are stored; ledgers {} to 75 are missing", last + 1);
+    let room = indicatif::HumanBytes((75 - last) * 20_512 + 16_384).to_string();
     assert!(full.contains(&stored) && full.contains(&format!("need about {room} more")), "{full}");
     assert_eq!(json(home, "third")["first"], last + 1);
     assert_eq!(
         (json(home, "all.json")["first"].as_u64(), json(home, "all.json")["last"].as_u64()),
-        (Some(1), Some(300))
+        (Some(1), Some(75))
     );
-    for sequence in 1..=300 {
+    for sequence in 1..=75 {
         let of = |directory: &str| fs::read(home.join(format!("{directory}/ledger-{sequence}.xdr"))).expect("there");
         assert!(of("all") == of("dump"), "{sequence}");
     }

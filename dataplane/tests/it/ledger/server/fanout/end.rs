@@ -104,7 +104,7 @@ fn a_source_that_does_not_continue_begins_another_run() {
     server.until(FanoutCounter::Written, 3);
     server.ledger(9, &ledger_bytes(9, 100));
     assert_eq!(raw.next(), close(1012, "retention reset"));
-    let mut raw = Raw::subscribe(server.address, "start=9");
+    raw = Raw::subscribe(server.address, "start=9");
     assert_eq!(raw.until(is_end(9)).len(), 3);
     assert_ne!(server.view.run(), before);
     assert!(raw.head.contains(&server.view.run()), "{}", raw.head);
@@ -114,7 +114,7 @@ fn a_source_that_does_not_continue_begins_another_run() {
     server.push(SourceEvent::Run(upstream.into()));
     assert_eq!(raw.next(), close(1012, "retention reset"));
     server.ledger(50, &ledger_bytes(50, 100));
-    let mut raw = Raw::subscribe(server.address, "start=50");
+    raw = Raw::subscribe(server.address, "start=50");
     assert_eq!(raw.until(is_end(50)).len(), 3);
     assert!(raw.head.contains(upstream), "{}", raw.head);
     // The same one again: ledgers are missing, and the name stays.
@@ -123,6 +123,8 @@ fn a_source_that_does_not_continue_begins_another_run() {
     server.ledger(60, &ledger_bytes(60, 100));
     server.until_is(FanoutCounter::Latest, 60);
     assert_eq!(server.view.run(), upstream);
+    // The stop would wait 10 s for a client that does not answer its close.
+    drop(raw);
     server.stop(Duration::from_secs(20)).expect("drains");
     let server = Fanout::start_keeping(settings(), directory.path(), 100);
     assert_eq!(server.view.run(), upstream);
