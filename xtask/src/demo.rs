@@ -107,11 +107,14 @@ fn build() -> Result<(PathBuf, bool), String> {
         return Ok((release, true));
     }
     crate::setup::ensure(&[Group::Build])?;
-    if !shell::target_folder().join("demo-build/sluice").exists() {
+    if !shell::target_folder().join("debug/sluice").exists() {
         println!("Building sluice without optimisation, once. This takes a few minutes.");
     }
-    let small = ["build", "--profile", "demo-build", "-p", "sluice", "--no-default-features", "--features", "cli"];
-    Ok((shell::built(&mut shell::cargo(&small))?, false))
+    // In the profile of the tests, so that `cargo xtask test` reuses the dependencies. It builds our own crates again with more
+    // features, so here they get the fastest build.
+    let mut cargo = shell::cargo(&["build", "-p", "sluice", "--no-default-features", "--features", "cli"]);
+    cargo.args(["base", "feed", "store"].map(|name| format!("--config=profile.dev.package.sluice-{name}.opt-level=0")));
+    Ok((shell::built(cargo.env("CARGO_INCREMENTAL", "0"))?, false))
 }
 
 struct Demo {
