@@ -9,7 +9,7 @@ mod ab;
 mod build;
 mod criterion;
 mod figures;
-mod host;
+pub mod host;
 mod live;
 mod peers;
 mod stats;

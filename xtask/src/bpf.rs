@@ -414,6 +414,7 @@ fn output(command: &mut Command) -> Result<String, String> {
 }
 
 fn finish(mut command: Command, what: &str) -> Result<(), String> {
-    let status = command.status().map_err(|e| format!("{what}: {}: {e}", command.get_program().to_string_lossy()))?;
+    let status = crate::shell::counted(command.status())
+        .map_err(|e| format!("{what}: {}: {e}", command.get_program().to_string_lossy()))?;
     if status.success() { Ok(()) } else { Err(format!("{what} failed ({status})")) }
 }

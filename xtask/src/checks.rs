@@ -16,4 +16,6 @@ pub mod stellar;
 pub mod steps;
 pub mod tally;
 pub mod test;
+pub mod tiers;
+pub mod times;
 pub mod verify;

@@ -47,7 +47,7 @@ enum Task {
     },
     /// Show sluice at work on this host: it merges two copies of a data feed, both with losses, to one complete stream.
     Demo(demo::Args),
-    /// Run all tests that need no root and no packages besides those for the build.
+    /// Run the tests that need no root and no packages besides those for the build. The slow ones run only with --all.
     Test(test::Args),
     /// Check the format, the lints, and the rules of tidy.
     Lint(checks::steps::Args),

@@ -81,27 +81,30 @@ pub fn shown(command: &Command) -> String {
     line
 }
 
+/// Passes on the result of a wait for a process, and counts its CPU time for the step of this thread.
+pub fn counted<T>(waited: T) -> T {
+    crate::machine::children_cpu_seconds();
+    waited
+}
+
 /// Prints the command and runs it in this terminal. Returns an error if it fails.
 pub fn run(command: &mut Command) -> Result<(), String> {
     let line = shown(command);
     eprintln!("$ {line}");
-    let status = command.status().map_err(|error| format!("cannot start \"{line}\": {error}"))?;
+    let status = counted(command.status()).map_err(|error| format!("cannot start \"{line}\": {error}"))?;
     status.success().then_some(()).ok_or_else(|| format!("\"{line}\" failed ({status})"))
 }
 
 /// Runs the command without output, and returns whether it succeeded.
 pub fn succeeds(command: &mut Command) -> bool {
     let quiet = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    quiet.status().is_ok_and(|status| status.success())
+    counted(quiet.status()).is_ok_and(|status| status.success())
 }
 
 /// Runs the command and returns its output.
 pub fn output(command: &mut Command) -> Result<String, String> {
     let line = shown(command);
-    let output = command
-        .stdin(Stdio::null())
-        .stderr(Stdio::inherit())
-        .output()
+    let output = counted(command.stdin(Stdio::null()).stderr(Stdio::inherit()).output())
         .map_err(|error| format!("cannot start \"{line}\": {error}"))?;
     if !output.status.success() {
         return Err(format!("\"{line}\" failed ({})", output.status));
@@ -181,7 +184,8 @@ const TAIL_LINES: usize = 40;
 /// Runs a command without output. An error contains the last lines of it.
 pub fn quiet(command: &mut Command) -> Result<(), String> {
     let line = shown(command);
-    let output = command.stdin(Stdio::null()).output().map_err(|error| format!("cannot start \"{line}\": {error}"))?;
+    let output =
+        counted(command.stdin(Stdio::null()).output()).map_err(|error| format!("cannot start \"{line}\": {error}"))?;
     if output.status.success() {
         return Ok(());
     }

@@ -48,7 +48,7 @@ fn the_arbiter_keeps_its_invariants() {
         eprintln!("seed {seed}: {tally:?}");
         return;
     }
-    let seeds = std::env::var("SLUICE_SEEDS").map_or(SEEDS, |n| n.parse().expect("SLUICE_SEEDS is a number"));
+    let seeds = crate::seeds(SEEDS).end;
     let mut total = Tally::default();
     for seed in 0..seeds {
         let run = catch_unwind(AssertUnwindSafe(|| simulate(seed, InjectedBug::None)));

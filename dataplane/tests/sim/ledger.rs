@@ -154,6 +154,7 @@ fn planted_bugs_of_flows_are_caught() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn planted_bugs_of_relays_are_caught() {
     let bugs = [
         Bug::RelayEarly,

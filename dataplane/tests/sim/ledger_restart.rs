@@ -36,6 +36,7 @@ fn ledgers_of_two_runs_are_never_joined() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn planted_bugs_of_identity_are_caught() {
     let bugs =
         [Bug::RunHidden, Bug::ResetKeepsSegments, Bug::RelayRunHidden, Bug::RelayResetKeeps, Bug::RelayGapHidden];

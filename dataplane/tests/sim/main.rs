@@ -20,8 +20,12 @@ mod ring_world;
 mod store;
 mod trading_day;
 
-/// The seed in `SLUICE_SEED`, or else as many seeds as `SLUICE_SEEDS` or `default` gives.
-fn seeds(default: u64) -> std::ops::Range<u64> {
+/// The seed in `SLUICE_SEED`, or else as many seeds as `SLUICE_SEEDS` gives.
+///
+/// Without both, CI and `cargo xtask test --all` play `all` seeds, and a quick run plays a tenth of them.
+fn seeds(all: u64) -> std::ops::Range<u64> {
     let number = |name| Some(std::env::var(name).ok()?.parse::<u64>().expect("a number"));
-    number("SLUICE_SEED").map_or(0..number("SLUICE_SEEDS").unwrap_or(default), |seed| seed..seed + 1)
+    let plays_all = std::env::var_os("SLUICE_ALL_SEEDS").is_some();
+    let count = number("SLUICE_SEEDS").unwrap_or(if plays_all { all } else { all.div_ceil(10) });
+    number("SLUICE_SEED").map_or(0..count, |seed| seed..seed + 1)
 }

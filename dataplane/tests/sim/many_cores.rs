@@ -132,6 +132,7 @@ fn capture(sides: &[Vec<Vec<Scripted>>; 2], cores: usize) -> (Messages, BTreeMap
 }
 
 #[test]
+#[ignore = "slow"]
 fn sixteen_cores_store_the_same_messages_as_one() {
     let Some(data) = support::data() else { return };
     let (sides, sent) = traffic(&data);

@@ -23,7 +23,7 @@ fn ring_mirrors_end_with_the_same_bytes_or_a_declared_gap() {
         eprintln!("seed {seed}: {tally:?}");
         return;
     }
-    let seeds = std::env::var("SLUICE_SEEDS").map_or(SEEDS, |n| n.parse().expect("SLUICE_SEEDS is a number"));
+    let seeds = crate::seeds(SEEDS).end;
     let mut total = Tally::default();
     for seed in 0..seeds {
         match catch_unwind(AssertUnwindSafe(|| simulate(seed, InjectedBug::None, false))) {
@@ -40,6 +40,7 @@ fn ring_mirrors_end_with_the_same_bytes_or_a_declared_gap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ring_planted_bugs_are_caught() {
     let faults = [
         InjectedBug::EarlyIsGap,

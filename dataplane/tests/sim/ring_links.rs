@@ -103,6 +103,7 @@ fn narrow_seconds(serve: ServeSettings, is_released: bool) -> (u64, i64, World) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn ring_datagrams_survive_a_narrow_link_as_tcp_does() {
     let (lost, tcp_ns, _) = narrow_seconds(tcp(), false);
     assert_eq!(lost, 0);
@@ -167,6 +168,7 @@ fn ring_repairs_learn_the_round_trip_and_the_reordering() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ring_datagrams_that_cannot_arrive_are_tried_with_growing_pauses() {
     // A firewall, and a path that carries only heartbeats.
     for (link, serve) in [(Link { loss: 1.0, ..LONG }, unicast(1)), (Link { mtu: 100, ..LONG }, multicast())] {

@@ -88,6 +88,7 @@ fn wan(unicast: bool, copies: u8) -> Percentiles {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ring_wan() {
     let paths = [("tcp", wan(false, 1)), ("udp", wan(true, 1)), ("udp --dup 2", wan(true, 2))];
     println!("50 ms one way, 1 % loss, 1,000 records/s, {WAN_RECORDS} records; one way, ms");

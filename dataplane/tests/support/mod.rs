@@ -61,7 +61,12 @@ pub fn in_own_process(body: impl FnOnce()) {
         return body();
     }
     let mut child = std::process::Command::new(std::env::current_exe().expect("a test program"));
-    child.args(["--exact", std::thread::current().name().expect("a test's thread"), "--nocapture"]);
+    child.args([
+        "--exact",
+        std::thread::current().name().expect("a test's thread"),
+        "--include-ignored",
+        "--nocapture",
+    ]);
     let output = child.env(IS_CHILD, "1").output().expect("the test program starts");
     eprint!("{}", command::text(&output.stderr));
     assert!(output.status.success(), "the test's process: {}", output.status);

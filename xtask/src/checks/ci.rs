@@ -3,8 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use super::steps::{Log, Steps};
-use super::{lint, test, verify};
-use crate::setup;
+use super::{lint, test, times, verify};
+use crate::{setup, shell};
+
+const TIMES: &str = "out/ci-times.md";
 
 #[derive(clap::Subcommand)]
 pub enum Task {
@@ -30,6 +32,15 @@ pub fn run(task: Task) -> Result<(), String> {
         // The sum must be the last line, so no error message follows it.
         Task::End { log } => Log::read(&log)?.report(".ci/run").or_else(|_| std::process::exit(1)),
     }
+}
+
+fn end(log: &Log) -> Result<(), String> {
+    match shell::write(&shell::root().join(TIMES), &times::page(log)) {
+        Ok(()) => println!("\nThe times of the steps and of the slowest tests are in {TIMES}."),
+        Err(reason) => println!("\nThe times are not saved: {reason}"),
+    }
+    // The sum must be the last line, so no error message follows it.
+    log.report(".ci/run").or_else(|_| std::process::exit(1))
 }
 
 fn begin(log: &Path, asked: &[String]) -> Result<(), String> {

@@ -19,6 +19,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use crate::checks::tally::Tally;
+use crate::checks::tiers::Tier;
 use crate::shell;
 
 #[derive(clap::Args)]
@@ -78,7 +79,7 @@ pub fn run(args: Args) -> Result<(), String> {
 
 /// The models are quick enough for CI too.
 pub fn loom_step(tally: &mut Tally) -> Result<(), String> {
-    crate::checks::tally::count(tally, &mut loom())
+    crate::checks::tally::count(tally, Tier::All, &mut loom())
 }
 
 fn loom() -> Command {
@@ -110,7 +111,7 @@ fn miri(_: &Args) -> Result<String, String> {
         "-p",
         "sluice-ring",
     ]);
-    cargo.args(["--lib", "--", "units::", "sync::", "wire::", "feed::"]);
+    cargo.args(["--lib", "--", "--include-ignored", "units::", "sync::", "wire::", "feed::"]);
     cargo.args(["ring::raw::", "sys::shared_memory::tests::rows_are_found_with_a_mask"]);
     cargo.args(["sys::shared_memory::tests::nothing_outside_is_given_out"]);
     cargo.env_remove("RUSTUP_TOOLCHAIN").env("CARGO_TARGET_DIR", shell::root().join("target/miri"));

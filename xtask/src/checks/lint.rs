@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use crate::checks::steps::{self, Step, Steps};
+use crate::checks::tally;
 use crate::setup::{self, Group};
 use crate::{docs, shell, tidy};
 
@@ -16,7 +17,7 @@ pub const QUICK: [Step; 2] =
 
 pub const COMPILING: [Step; 5] = [
     ("reference", |_| docs::check()),
-    ("clippy", |_| shell::run(&mut shell::cargo(&CLIPPY))),
+    ("clippy", |_| clippy()),
     // The variable names a built libFuzzer, so libfuzzer-sys does not compile its own. A check links nothing.
     ("clippy-fuzz", |_| shell::run(clippy_in("dataplane/fuzz").env("CUSTOM_LIBFUZZER_PATH", "/dev/null"))),
     ("clippy-python", |_| shell::run(&mut clippy_in("python"))),
@@ -32,6 +33,12 @@ pub fn run(args: steps::Args) -> Result<(), String> {
         steps.run(&COMPILING);
     }
     steps.end(&args, "cargo xtask lint")
+}
+
+/// `--all-targets` leaves out the test programs with `test = false`, and cargo ignores `--test` beside it. So they get a second run.
+fn clippy() -> Result<(), String> {
+    let of_tests = CLIPPY.map(|word| if word == "--all-targets" { "--test=*" } else { word });
+    tally::all([CLIPPY, of_tests].map(|args| shell::run(&mut shell::cargo(&args))))
 }
 
 /// Checks a workspace beside the main one. It shares the target folder, so that common dependencies are checked once.

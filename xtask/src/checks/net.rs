@@ -50,7 +50,7 @@ pub fn xdp_step(tally: &mut Tally) -> Result<(), String> {
 /// Without root each test counts as skipped, and in CI this is an error.
 fn tests(tally: &mut Tally, harness: &[&str]) -> Result<(), String> {
     if shell::is_root() {
-        return tally::count(tally, program()?.args(harness));
+        return tally::program_test(tally, program()?.args(harness));
     }
     if shell::is_ci() {
         return Err("the net tests must run with CI=true: run this as root".into());

@@ -53,5 +53,5 @@ pub fn step(tally: &mut Tally) -> Result<(), String> {
 }
 
 fn tests(tally: &mut Tally, mut program: Command, names: &[&str]) -> Result<(), String> {
-    tally::count(tally, program.current_dir(shell::root().join("dataplane")).arg("--test-threads=3").args(names))
+    tally::program_test(tally, program.current_dir(shell::root().join("dataplane")).arg("--test-threads=3").args(names))
 }

@@ -66,7 +66,7 @@ fn compare(commit: &str, report: &mut String) -> Result<(), String> {
         FIRST => tool.arg("--known").arg(format!("{TOOLS}/api-breaks.tsv")),
         _ => tool.arg("--documented"),
     };
-    let output = tool.output().map_err(|error| format!("cannot start python3: {error}"))?;
+    let output = shell::counted(tool.output()).map_err(|error| format!("cannot start python3: {error}"))?;
     *report = String::from_utf8_lossy(&output.stdout).into_owned();
     // A parameter that became generic is no break.
     let is_shown =

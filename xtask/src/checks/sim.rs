@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use super::tally::stream;
+use super::tiers::Tier;
 use crate::shell;
 
 #[derive(clap::Args)]
@@ -41,18 +43,18 @@ pub fn run(args: Args) -> Result<(), String> {
     named(&mut cargo, args.name.as_deref())
 }
 
-/// Runs the tests with `name` in their name. If there is none, runs those with `#[ignore]`, which are too long for CI. If there
+/// Runs the tests with `name` in their name, also the slow ones. If there is none, runs those that are too long for CI. If there
 /// is still none, returns an error, because the name is wrong.
 pub fn named(cargo: &mut Command, name: Option<&str>) -> Result<(), String> {
     // Test names have underscores, but users type dashes.
     cargo.args(name.map(|name| name.replace('-', "_")));
-    let mut tally = crate::checks::tally::stream(cargo, true)?;
-    if tally.success && tally.passed == 0 && name.is_some() {
-        tally = crate::checks::tally::stream(cargo.arg("--ignored"), true)?;
+    let mut tally = Tier::All.run(cargo, |cargo| stream(cargo, true))?;
+    if tally.success && tally.is_empty() && name.is_some() {
+        tally = stream(cargo.arg("--ignored"), true)?;
     }
-    match (tally.success, tally.passed, name) {
+    match (tally.success, tally.is_empty(), name) {
         (false, ..) => Err(format!("\"{}\" failed", shell::shown(cargo))),
-        (true, 0, Some(name)) => Err(format!("no test has a name that contains \"{name}\"")),
+        (true, true, Some(name)) => Err(format!("no test has a name that contains \"{name}\"")),
         _ => Ok(()),
     }
 }

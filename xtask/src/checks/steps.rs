@@ -9,7 +9,7 @@ use std::time::{Instant, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use super::tally::Tally;
-use crate::machine::cpu_times;
+use crate::machine::{self, cpu_times};
 use crate::shell;
 
 /// A name, and the check. Each step builds what it needs, so it can run alone.
@@ -42,7 +42,7 @@ impl Args {
 pub struct Log {
     /// The steps that have not ended.
     waiting: Vec<String>,
-    ended: Vec<Ended>,
+    pub ended: Vec<Ended>,
     pub tally: Tally,
     started: SystemTime,
     /// In ticks of 10 ms.
@@ -50,9 +50,10 @@ pub struct Log {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Ended {
-    name: String,
-    seconds: f64,
+pub struct Ended {
+    pub name: String,
+    pub seconds: f64,
+    pub cpu_seconds: f64,
     fault: Option<String>,
 }
 
@@ -120,8 +121,10 @@ impl Steps {
         }
         println!("── {name}");
         let started = Instant::now();
+        let cpu_before = machine::children_cpu_seconds();
         let mut tally = Tally::default();
         let fault = body(&mut tally).err();
+        let cpu_seconds = machine::children_cpu_seconds() - cpu_before;
         let seconds = started.elapsed().as_secs_f64();
         match &fault {
             None => println!("   {name}: ok, {seconds:.1} s"),
@@ -133,7 +136,7 @@ impl Steps {
         }
         let mut log = self.log();
         log.waiting.retain(|waiting| waiting != name);
-        log.ended.push(Ended { name: name.into(), seconds, fault });
+        log.ended.push(Ended { name: name.into(), seconds, cpu_seconds, fault });
         log.tally.add(tally);
         // After an error the step still waits in the file, which fails the run.
         if let Some(Err(error)) = self.file.as_ref().map(|file| log.write(file)) {
@@ -175,6 +178,11 @@ impl Log {
         shell::write(file, &serde_json::to_string(self).map_err(|error| error.to_string())?)
     }
 
+    /// The time since the run began.
+    pub fn seconds(&self) -> f64 {
+        self.started.elapsed().unwrap_or_default().as_secs_f64()
+    }
+
     /// The steps that have failed, or did not run.
     fn to_repeat(&self) -> Vec<&str> {
         let failed = self.ended.iter().filter(|step| step.fault.is_some()).map(|step| &step.name);
@@ -188,10 +196,10 @@ impl Log {
         for Ended { name, fault, .. } in &self.ended {
             fault.iter().for_each(|reason| println!("FAILED {name}: {reason}"));
         }
-        for Ended { name, seconds, fault } in &self.ended {
+        for Ended { name, seconds, fault, .. } in &self.ended {
             println!("{name:<14} {seconds:>7.1} s{}", if fault.is_some() { "  FAILED" } else { "" });
         }
-        println!("{:<14} {:>7.1} s", "all", self.started.elapsed().unwrap_or_default().as_secs_f64());
+        println!("{:<14} {:>7.1} s", "all", self.seconds());
         if !self.waiting.is_empty() {
             println!("steps that did not run: {}", self.waiting.len());
         }

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde::{Deserialize, Serialize};
 
+use super::tiers::Tier;
 use crate::{shell, skipped};
 
 /// Results of tests.
@@ -17,7 +18,24 @@ pub struct Tally {
     pub skipped: Vec<String>,
     /// Whether the command ended with exit code 0.
     pub success: bool,
+    /// The elapsed time of each test. Only CI measures it.
+    pub seconds: BTreeMap<String, f64>,
+    /// The tests with `#[ignore]` that the harness has named, and the number that it has counted.
+    #[serde(skip)]
+    pub ignored: Vec<Ignored>,
+    #[serde(skip)]
+    pub ignored_count: u64,
 }
+
+/// A test that did not run because of its `#[ignore]`.
+pub struct Ignored {
+    pub name: String,
+    pub reason: String,
+}
+
+/// The harness prints the time of each test only with these flags. Stable Rust accepts them with this variable.
+const TIME_FLAGS: [&str; 2] = ["-Zunstable-options", "--report-time"];
+const UNSTABLE: &str = "RUSTC_BOOTSTRAP";
 
 /// Number of last output lines to show after a failure. This is enough for a panic with its backtrace and the list of failed
 /// tests.
@@ -33,20 +51,34 @@ pub fn all(results: impl IntoIterator<Item = Result<(), String>>) -> Result<(), 
 }
 
 /// Runs one `cargo test` with all features. Shows its output only after a failure.
-pub fn cargo_test(tally: &mut Tally, what: &[&str], harness: &[&str]) -> Result<(), String> {
-    count(tally, shell::cargo(&["test", "--all-features", "--no-fail-fast"]).args(what).arg("--").args(harness))
+pub fn cargo_test(tally: &mut Tally, tier: Tier, what: &[&str], harness: &[&str]) -> Result<(), String> {
+    let mut cargo = shell::cargo(&["test", "--all-features", "--no-fail-fast"]);
+    cargo.args(what);
+    // rustdoc runs the examples itself, without the runner.
+    if shell::is_ci() && !what.contains(&"--doc") {
+        // Only the tests get the variable. If cargo had it, build scripts would run again.
+        cargo.arg(format!("--config=target.'cfg(all())'.runner='env {UNSTABLE}=1'")).arg("--").args(TIME_FLAGS);
+    } else {
+        cargo.arg("--");
+    }
+    count(tally, tier, cargo.args(harness))
+}
+
+/// The same for all tiers of a built test program.
+pub fn program_test(tally: &mut Tally, program: &mut Command) -> Result<(), String> {
+    if shell::is_ci() {
+        program.env(UNSTABLE, "1").args(TIME_FLAGS);
+    }
+    count(tally, Tier::All, program)
 }
 
 /// The same for any command that ends with flags for the test harness.
-pub fn count(tally: &mut Tally, tests: &mut Command) -> Result<(), String> {
+pub fn count(tally: &mut Tally, tier: Tier, tests: &mut Command) -> Result<(), String> {
     // Without --show-output, the test harness hides the output of passed tests, and with it the lines of skipped ones.
-    let mut one = stream(tests.arg("--show-output"), false)?;
-    if one.success && one.passed == 0 {
+    let one = tier.run(tests.arg("--show-output"), |tests| stream(tests, false))?;
+    if one.success && one.is_empty() {
         return Err(format!("\"{}\" ran no test", shell::shown(tests)));
     }
-    // The test harness counts a skipped test as passed.
-    let names: BTreeSet<&str> = one.skipped.iter().map(|skipped| name_and_reason(skipped).0).collect();
-    one.passed = one.passed.saturating_sub(names.len() as u64);
     let success = one.success;
     tally.add(one);
     success.then_some(()).ok_or_else(|| format!("\"{}\" failed", shell::shown(tests)))
@@ -86,7 +118,7 @@ pub fn stream(cargo: &mut Command, verbose: bool) -> Result<Tally, String> {
             }
         }
     }
-    tally.success = child.wait().map_err(|error| format!("\"{line}\": {error}"))?.success();
+    tally.success = shell::counted(child.wait()).map_err(|error| format!("\"{line}\": {error}"))?.success();
     if !tally.success {
         tail.iter().for_each(|line| println!("{line}"));
     }
@@ -94,6 +126,17 @@ pub fn stream(cargo: &mut Command, verbose: bool) -> Result<Tally, String> {
 }
 
 impl Tally {
+    /// Whether no test has passed or was skipped.
+    pub fn is_empty(&self) -> bool {
+        self.passed == 0 && self.skipped.is_empty()
+    }
+
+    /// Corrects the number of passed tests. The test harness counts a test that has called `skip` as passed.
+    pub fn subtract_skipped(&mut self) {
+        let names: BTreeSet<&str> = self.skipped.iter().map(|skipped| name_and_reason(skipped).0).collect();
+        self.passed = self.passed.saturating_sub(names.len() as u64);
+    }
+
     pub fn skip(&mut self, what: &str, reason: &str) {
         let skipped = format!("{what}: {}", reason.split_whitespace().collect::<Vec<_>>().join(" "));
         if !self.skipped.contains(&skipped) {
@@ -105,6 +148,19 @@ impl Tally {
         self.passed += one.passed;
         self.failed += one.failed;
         self.skipped.extend(one.skipped);
+        for (name, seconds) in one.seconds {
+            *self.seconds.entry(name).or_default() += seconds;
+        }
+    }
+
+    /// Removes and returns the ignored tests. If other output has damaged the line of one, it would never run, so that is an error.
+    pub fn take_ignored(&mut self) -> Result<Vec<Ignored>, String> {
+        let count = std::mem::take(&mut self.ignored_count);
+        let named = std::mem::take(&mut self.ignored);
+        match named.len() as u64 >= count {
+            true => Ok(named),
+            false => Err(format!("the test harness ignored {count} tests, but named only {}", named.len())),
+        }
     }
 
     /// Removes the tests that were skipped for lack of the real data, and returns their names.
@@ -133,11 +189,14 @@ impl Tally {
     }
 
     /// Reads one line of output, and returns whether it is the result of a test program.
-    fn read(&mut self, line: &str) -> bool {
+    pub fn read(&mut self, line: &str) -> bool {
         if let Some(skipped) = skipped::read(line).map(str::to_string)
             && !self.skipped.contains(&skipped)
         {
             self.skipped.push(skipped);
+        }
+        if let Some((name, outcome)) = line.strip_prefix("test ").and_then(|rest| rest.split_once(" ... ")) {
+            self.read_outcome(name.trim_end_matches(" - should panic"), outcome);
         }
         let Some(result) = line.strip_prefix("test result: ") else { return false };
         let count = |word: &str| {
@@ -148,7 +207,19 @@ impl Tally {
         };
         self.passed += count("passed");
         self.failed += count("failed");
+        self.ignored_count += count("ignored");
         true
+    }
+
+    /// Reads the end of a test's line: `ok <1.250s>`, or `ignored, REASON`.
+    fn read_outcome(&mut self, name: &str, outcome: &str) {
+        if let Some(reason) = outcome.strip_prefix("ignored") {
+            self.ignored.push(Ignored { name: name.into(), reason: reason.trim_start_matches(", ").into() });
+        } else if let Some(seconds) =
+            outcome.strip_prefix("ok <").and_then(|rest| rest.strip_suffix("s>")?.parse().ok())
+        {
+            self.seconds.insert(name.into(), seconds);
+        }
     }
 }
 
@@ -170,6 +241,9 @@ mod tests {
         );
         assert!(tally.read("test result: FAILED. 1 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out"));
         assert_eq!((tally.passed, tally.failed), (4, 2));
+        assert!(tally.take_ignored().is_err(), "no line has named the ignored test");
+        assert!(!tally.read("test it::b ... ok <1.250s>"));
+        assert_eq!(tally.seconds, [("it::b".to_string(), 1.25)].into());
     }
 
     /// With --nocapture, the line of a skipped test is behind the words of the test harness.

@@ -1,10 +1,11 @@
-//! `cargo xtask test`: runs all tests that need no root and no packages besides those for the build.
+//! `cargo xtask test`: runs the tests that need no root and no packages besides those for the build. `tiers.rs` says which are slow.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::checks::steps::{self, Step, Steps};
 use crate::checks::tally::{Tally, cargo_test};
+use crate::checks::tiers::Tier;
 use crate::setup::{self, Group};
 use crate::shell;
 
@@ -12,8 +13,6 @@ use crate::shell;
 pub const INTEGRATION: [&str; 4] = ["-p", "sluice", "--test", "it"];
 /// The same for all tests of this command that can read the real data.
 const WITH_DATA: [&str; 6] = ["-p", "sluice", "--test", "it", "--test", "sim"];
-/// In the names of the tests that build the library again, with single features. `cargo xtask verify` runs them.
-pub const OUTSIDE: &str = "cargo_builds";
 /// C programs test this package, in `cargo xtask verify`.
 const NO_TESTS: &str = "--exclude=sluice-capi";
 /// Tests that run beside one for each CPU.
@@ -22,14 +21,10 @@ const WAITING_TESTS: usize = 3;
 /// The step with the tests of a list.
 pub const DATA: &str = "data";
 
-const BUILD: [Step; 1] = [("build", |_| shell::run(build_command().arg("--no-run")))];
-/// Many integration tests wait for other processes. The other tests use the CPUs meanwhile.
-const WAITING: [Step; 1] = [("it", |tally| cargo_test(tally, &INTEGRATION, &[&threads(), "--skip", OUTSIDE]))];
-const UNIT: [Step; 1] = [("unit", |tally| cargo_test(tally, &["--workspace", NO_TESTS, "--lib", "--bins"], &[]))];
-const COMPUTING: [Step; 4] = [
-    ("sim", |tally| cargo_test(tally, &["-p", "sluice", "--test", "sim"], &[])),
+/// The steps without tiers.
+const OTHERS: [Step; 3] = [
     ("surface", |tally| crate::surface::check(&crate::docs::binary()?).map(|()| tally.passed += 1)),
-    ("doc", |tally| cargo_test(tally, &["--workspace", NO_TESTS, "--doc"], &[])),
+    ("doc", |tally| cargo_test(tally, Tier::All, &["--workspace", NO_TESTS, "--doc"], &[])),
     ("tune", tune),
 ];
 
@@ -37,6 +32,9 @@ const COMPUTING: [Step; 4] = [
 pub struct Args {
     #[command(flatten)]
     steps: steps::Args,
+    /// Also run the slow tests, and all seeds of the simulations. This is the default with CI=true.
+    #[arg(long)]
+    all: bool,
     /// Write the names of the tests that lack the real data to FILE, and do not count these tests.
     #[arg(long, value_name = "FILE")]
     list_without_data: Option<PathBuf>,
@@ -46,7 +44,7 @@ pub struct Args {
 }
 
 pub fn names() -> Vec<&'static str> {
-    steps::names(&[&BUILD, &UNIT, &WAITING, &COMPUTING])
+    [&["build", "unit", "it", "sim"][..], &steps::names(&[&OTHERS])].concat()
 }
 
 pub fn run(args: Args) -> Result<(), String> {
@@ -59,14 +57,24 @@ pub fn run(args: Args) -> Result<(), String> {
     if !steps.is_done() {
         setup::ensure(&[Group::Build])?;
     }
-    steps.run(&BUILD);
-    steps.run(&UNIT);
-    steps::both(|| steps.run(&WAITING), || steps.run(&COMPUTING));
+    let tier = if args.all || shell::is_ci() { Tier::All } else { Tier::Quick };
+    let tests =
+        |name, what: &[&str], harness: &[&str]| steps.step(name, |tally| cargo_test(tally, tier, what, harness));
+    steps.step("build", |_| shell::run(build_command().arg("--no-run")));
+    tests("unit", &["--workspace", NO_TESTS, "--lib", "--bins"], &[]);
+    // Many integration tests wait for other processes. The other tests use the CPUs meanwhile.
+    steps::both(
+        || tests("it", &INTEGRATION, &[&threads()]),
+        || {
+            tests("sim", &["-p", "sluice", "--test", "sim"], &[]);
+            steps.run(&OTHERS);
+        },
+    );
     if let Some(list) = &args.list_without_data {
         let names = steps.log().tally.take_without_data();
         shell::write(list, &names.iter().map(|name| format!("{name}\n")).collect::<String>())?;
     }
-    steps.end(&args.steps, "cargo xtask test")
+    steps.end(&args.steps, if args.all { "cargo xtask test --all" } else { "cargo xtask test" })
 }
 
 /// Runs the integration tests of a list. Each name must be a test, so that none is left out unnoticed.
@@ -76,7 +84,7 @@ fn only(tally: &mut Tally, list: &Path) -> Result<(), String> {
     if names.is_empty() {
         return Err(format!("{} names no test", list.display()));
     }
-    cargo_test(tally, &WITH_DATA, &[&[&threads(), "--exact"], &names[..]].concat())?;
+    cargo_test(tally, Tier::All, &WITH_DATA, &[&[&threads(), "--include-ignored", "--exact"], &names[..]].concat())?;
     match tally.passed as usize + tally.skipped.len() {
         found if found < names.len() => Err(format!("{} names {} tests, but {found} ran", list.display(), names.len())),
         _ => Ok(()),

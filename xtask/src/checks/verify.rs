@@ -7,14 +7,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::checks::steps::{self, Step, Steps};
 use crate::checks::tally::{Tally, cargo_test, stream};
-use crate::checks::test::{INTEGRATION, OUTSIDE};
+use crate::checks::test::INTEGRATION;
+use crate::checks::tiers::Tier;
 use crate::checks::{accounting, deep, deny, engines, lint, net, refused, released, stellar};
 use crate::release::{install, library, python};
 use crate::{docs, setup, shell, vm};
 
+/// In the names of the tests that build the library again, with single features.
+const OUTSIDE: &str = "cargo_builds";
+
 /// These steps start cargo, so they run before other builds hold its lock.
 const FIRST: [Step; 2] =
-    [("build-more", |_| build()), ("foreign", |tally| cargo_test(tally, &INTEGRATION, &["foreign_reader"]))];
+    [("build-more", |_| build()), ("foreign", |tally| cargo_test(tally, Tier::All, &INTEGRATION, &["foreign_reader"]))];
 
 /// These tests mostly wait, but must get a CPU at once.
 const PUNCTUAL: [Step; 5] = [
@@ -29,7 +33,10 @@ const PUNCTUAL: [Step; 5] = [
 const IN_IDLE_TIME: [&[Step]; 3] = [
     &lint::COMPILING,
     &released::STEPS,
-    &[("features", |_| features()), ("outside", |tally| cargo_test(tally, &INTEGRATION, &[OUTSIDE]))],
+    &[
+        ("features", |_| features()),
+        ("outside", |tally| cargo_test(tally, Tier::All, &INTEGRATION, &["--ignored", OUTSIDE])),
+    ],
 ];
 /// The same, without the lock of the target folder.
 const ALSO_IN_IDLE_TIME: [Step; 4] =
@@ -43,7 +50,7 @@ const IN_PAIRS: [Step; 9] = [
     ("stellar", stellar::step),
     ("python", python::step),
     ("library", library::step),
-    ("page", |tally| cargo_test(tally, &["-p", "sluice", "--test", "page"], &["--test-threads=1"])),
+    ("page", |tally| cargo_test(tally, Tier::All, &["-p", "sluice", "--test", "page"], &["--test-threads=1"])),
     ("benches", |_| benches()),
     ("demo", demo),
 ];

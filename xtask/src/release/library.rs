@@ -104,7 +104,7 @@ impl Bench {
                 PROGRAMS.iter().map(|source| self.compile(index, build, source)).collect::<Result<_, _>>()?;
             let mut programs = Vec::new();
             for (mut compiler, program) in compiling {
-                let status = compiler.wait().map_err(|error| error.to_string())?;
+                let status = shell::counted(compiler.wait()).map_err(|error| error.to_string())?;
                 status.success().then_some(()).ok_or_else(|| format!("{} does not compile", program.display()))?;
                 programs.push(program);
             }
@@ -181,7 +181,7 @@ impl Bench {
     fn start(&self, program: &Path, words: &[&str]) -> Result<Option<String>, String> {
         let mut command: Command = shell::command(program);
         command.args(words).env("LD_LIBRARY_PATH", &self.libraries);
-        let output = command.output().map_err(|error| format!("{}: {error}", program.display()))?;
+        let output = shell::counted(command.output()).map_err(|error| format!("{}: {error}", program.display()))?;
         let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         if errors.contains("unexpected memory mapping") {
             return Ok(None);

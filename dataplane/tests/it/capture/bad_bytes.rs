@@ -113,6 +113,7 @@ fn beginnings(path: &Path) -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_files_cost_bounded_work_and_no_panic() {
     let Some(data) = support::data() else { return };
     let mut copies = 0;
@@ -138,6 +139,7 @@ fn damaged_files_cost_bounded_work_and_no_panic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_for_blocks_takes_time_in_proportion_to_the_file() {
     // Every four bytes look like the head of a block of 16 MiB: each is tried, none is whole.
     let mut bytes = b"\x0a\x0d\x0d\x0a\x1c\0\0\0\x4d\x3c\x2b\x1a\x01\0\0\0".to_vec();

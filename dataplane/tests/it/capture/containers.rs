@@ -212,6 +212,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(pipe_cases()))]
 
     #[test]
+    #[ignore = "slow"]
     fn joined_files_come_through_a_pipe_that_dribbles(parts in parts()) {
         let (bytes, want, _) = joined(&parts);
         let reader = Box::new(Dribble(io::Cursor::new(bytes), 0));
@@ -234,6 +235,7 @@ proptest! {
 
     /// A packed file that is cut gives the packets before the cut, and reports the cut.
     #[test]
+    #[ignore = "slow"]
     fn a_cut_packing_is_damage(pack in 1..PACKS.len(), keep in 1..100usize) {
         let file = file_of(0, &bodies(0, 400));
         let packed = PACKS[pack].1(&file);

@@ -85,6 +85,7 @@ fn lossy_sides(messages: u64) -> Sides {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_segment_on_its_way_from_queue_to_disk_allocates_nothing() {
     let sides = lossy_sides(40_000);
     allocates_nothing(&sides, "aaaa");

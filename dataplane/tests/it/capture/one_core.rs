@@ -74,6 +74,7 @@ fn a_port_whose_clock_is_a_day_ahead_is_read_while_the_other_is_never_empty() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lanes_store_the_same_as_links() {
     for (seed, loss, record) in [(1, 0.0, "merged"), (2, 0.001, "both"), (3, 0.001, "raw")] {
         let split = [0; 2].map(|_| SideSplit { loss, duplicate: loss, ..SideSplit::default() });

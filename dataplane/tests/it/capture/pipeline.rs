@@ -397,6 +397,7 @@ fn stalled(feed: &str, store: &str, tampering: &Tampering, stalls: &AtomicBool) 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_disk_does_not_slow_the_rings() {
     let store = "segment = \"16MiB\"\nblock = \"128KiB\"\nblocks_in_flight = 4\nflush = \"50ms\"\n";
     let tampering = Tampering::default();
@@ -405,6 +406,7 @@ fn a_slow_disk_does_not_slow_the_rings() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_blocked_store_core_does_not_slow_the_rings() {
     // The session restarts while the store's link is full: its second stream must be known all the same.
     let tampering = Tampering::default();

@@ -64,6 +64,7 @@ fn written(folder: &Path) -> (String, Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_report_has_the_counters_of_the_run() {
     let folder = tempfile::tempdir().expect("a folder");
     let made = lossy();
@@ -125,6 +126,7 @@ fn a_report_has_the_counters_of_the_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_process_serves_its_report_and_a_killed_one_leaves_a_complete_file() {
     let folder = tempfile::tempdir().expect("a folder");
     let control = tcp_address();

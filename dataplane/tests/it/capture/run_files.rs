@@ -246,6 +246,7 @@ fn every_frame_of_a_side_is_stored_even_if_it_is_damaged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_capture_file_that_does_not_fit_on_the_disk_is_an_error() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("large.pcap");

@@ -446,6 +446,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn garbled_captures_are_judged_without_a_panic(
         host in proptest::sample::select(&HOSTS[..]),
         harms in proptest::collection::vec((any::<proptest::sample::Index>(), harm()), 1..40),

@@ -32,6 +32,7 @@ fn check(words: &[&str]) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_help_fits_80_columns_and_has_an_example() {
     assert!(check(&[]) > 40);
 }

@@ -83,6 +83,7 @@ fn groups(config: &Config) -> Vec<Vec<String>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_contents_pair_96_channels() {
     let folder = Folder::new();
     // The addresses of side B are in the opposite order.
@@ -119,6 +120,7 @@ fn the_protocol_is_found_if_96_groups_send_in_turn() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_group_is_configured_or_named() {
     let folder = Folder::new();
     folder.capture("mixed.pcap", |number| {
@@ -166,6 +168,7 @@ fn a_pair_without_a_common_message_has_a_warning() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn vlans_and_senders_are_in_the_sides() {
     let folder = Folder::new();
     let on = |vlan, number| Udp { tags: vec![(VLAN, vlan)], ..cme([232, 1, 0, 1], 1, number) };
@@ -202,6 +205,7 @@ fn names_stay_text_and_a_described_protocol_is_copied() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_refusal_has_its_reason_and_writes_nothing() {
     let folder = Folder::new();
     folder.capture("feed.pcap", |number| vec![cme([239, 1, 0, 1], 1, number)]);

@@ -30,6 +30,7 @@ fn json(text: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_and_old_names_do_the_same() {
     let Some(folder) = with_capture() else { return };
     let at = folder.path();
@@ -60,6 +61,7 @@ fn new_and_old_names_do_the_same() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn json_is_the_format_jsonl() {
     let Some(folder) = with_capture() else { return };
     for command in ["feed decode day.pcap.gz", "store query day.pcap.gz --limit 5 --fields"] {
@@ -126,6 +128,7 @@ fn a_wrong_command_gets_its_next_step() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commas_separate_symbols() {
     let Some(folder) = with_capture() else { return };
     let rows = |symbols: &str| run(folder.path(), 0, &format!("store query day.pcap.gz --symbol {symbols}")).0;

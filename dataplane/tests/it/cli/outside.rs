@@ -135,6 +135,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 "#;
 
 #[test]
+#[ignore = "builds the library again: cargo xtask verify outside"]
 fn cargo_builds_an_outside_program_of_each_feature() {
     let programs = [
         ("capture", CAPTURE),

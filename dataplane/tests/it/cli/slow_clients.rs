@@ -34,6 +34,7 @@ impl Server {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stopped_mirror_is_shown_until_it_is_back() {
     let (ring, copy, bind) = (Shm::new("slow-source"), Shm::new("slow-copy"), tcp_address());
     let mut source = Source::create(ring.path(), 1 << 20, 1);
@@ -56,6 +57,7 @@ fn a_stopped_mirror_is_shown_until_it_is_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stopped_subscriber_is_shown_until_it_reads_again() {
     let listen = tcp_address();
     let source = "synthetic_interval = \"50ms\"\nsynthetic_size = \"100KiB\"\ndata_dir = \"ledgers\"";

@@ -40,6 +40,7 @@ fn hold<const N: usize>(situations: [(&str, String, &str, Outcome); N]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_three_commands_agree_for_every_user() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("the loopback");
     let used = listener.local_addr().expect("bound");
@@ -67,6 +68,7 @@ fn the_three_commands_agree_for_every_user() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_three_commands_agree_about_mounts_and_other_users() {
     let may_mount = std::process::Command::new("unshare").args(["--mount", "true"]).status();
     if !nix::unistd::geteuid().is_root() || !may_mount.is_ok_and(|status| status.success()) {

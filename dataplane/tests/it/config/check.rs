@@ -287,6 +287,7 @@ fn files_of_the_table(folder: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_reports_all_problems_at_once_and_run_uses_the_same_words() {
     let folder = tempfile::tempdir().expect("a folder");
     files_of_the_table(folder.path());

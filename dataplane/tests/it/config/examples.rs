@@ -46,6 +46,7 @@ fn moved(text: &str, folder: &Path) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_example_passes_check() {
     let folder = tempfile::tempdir().expect("a folder");
     site(folder.path());

@@ -47,6 +47,7 @@ fn ledgers(data_dir: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_file_of_the_unit_is_judged_for_the_service_and_a_flag_chooses_the_other_start() {
     let host = Host::new("Environment=PLACE=../elsewhere", &ledgers("$PLACE"));
     let by_hand = std::fs::read_to_string(host.at("sluice.toml")).expect("reads").replace("$PLACE", "/no/such");
@@ -75,6 +76,7 @@ fn the_file_of_the_unit_is_judged_for_the_service_and_a_flag_chooses_the_other_s
 }
 
 #[test]
+#[ignore = "slow"]
 fn drop_ins_change_the_answer_of_both_commands() {
     let capture = "[[interface]]\nname = \"lo\"\ncores = [\"a\"]\nmode = \"generic\"\n";
     for (drop_in, more, part) in [

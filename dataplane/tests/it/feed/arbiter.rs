@@ -148,6 +148,7 @@ fn merged_of(outcome: &Outcome, run: usize) -> u32 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn splits_of_a_synthetic_source() {
     let source = synthetic();
     let configs = configs();
@@ -156,6 +157,7 @@ fn splits_of_a_synthetic_source() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn splits_of_the_deep_capture() {
     let Some(data) = support::data() else { return };
     let source = segments(&data.join("iex/DEEP10.first-7884.pcap.gz"));
@@ -164,6 +166,7 @@ fn splits_of_the_deep_capture() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn splits_of_the_tops_capture() {
     let Some(data) = support::data() else { return };
     let source = segments(&data.join("iex/TOPS16.pcapng.gz"));
@@ -219,6 +222,7 @@ fn a_small_window_loses_no_message_only_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn commands_split_and_arbitrate_and_give_the_result_as_exit_code() {
     let Some(data) = support::data() else { return };
     let dir = tempfile::tempdir().unwrap();

@@ -342,6 +342,7 @@ fn streams_that_are_left_out_make_the_result_incomplete() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_gap_is_counted_and_json_lists_all() {
     let folder = tempfile::tempdir().expect("a folder");
     const GAPS: u64 = 70_000;

@@ -128,6 +128,7 @@ fn shortest(mut work: impl FnMut()) -> Duration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_packet_of_one_stream_costs_the_same_among_thousands() {
     let (few, many) = (in_turn(8), in_turn(4_000));
     let scan = |packets: &[Packet]| {

@@ -50,6 +50,7 @@ fn left_behind(folder: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn impossible_measurements_are_refused_before_the_start() {
     for (args, part) in [
         ("stray", "unexpected argument 'stray'"),

@@ -149,6 +149,7 @@ fn publish(publisher: &mut FeedPublisher, keys: &[SessionKey; 2], sequences: std
 }
 
 #[test]
+#[ignore = "slow"]
 fn c_examples_print_what_the_rust_reader_reads() {
     let folder = tempfile::tempdir().expect("a folder");
     let Some(mut printers) = compile(folder.path(), C, "examples/c/print_feed.c") else { return };
@@ -249,6 +250,7 @@ fn halt(program: &Child) {
 /// Rings of 8 records are overwritten under the readers, at full speed, then replaced by a restarted producer. Every record is whole
 /// or counted.
 #[test]
+#[ignore = "slow"]
 fn c_readers_count_lost_records_and_follow_a_restarted_producer() {
     const RECORDS: u64 = 200_000;
     let folder = tempfile::tempdir().expect("a folder");
@@ -299,6 +301,7 @@ fn c_readers_count_lost_records_and_follow_a_restarted_producer() {
 
 /// A mirror's ring begins late and has a gap: C and Rust count the same.
 #[test]
+#[ignore = "slow"]
 fn c_readers_skip_records_that_the_mirror_never_had() {
     let folder = tempfile::tempdir().expect("a folder");
     let Some(programs) = compile(folder.path(), C, "dataplane/tests/c/check_ring.c") else { return };
@@ -325,6 +328,7 @@ fn c_readers_skip_records_that_the_mirror_never_had() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn c_readers_refuse_what_they_cannot_read() {
     let folder = tempfile::tempdir().expect("a folder");
     let Some(programs) = compile(folder.path(), C, "dataplane/tests/c/check_ring.c") else { return };

@@ -89,6 +89,7 @@ fn open(ring: &Shm) -> FeedFollower {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ring_feed_has_the_messages_of_the_store_in_the_same_order() {
     for (seed, restarts) in [(3, 0), (8, 2)] {
         let directory = tempfile::tempdir().expect("a directory");
@@ -127,6 +128,7 @@ fn ring_feed_has_the_messages_of_the_store_in_the_same_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ring_feed_does_not_wait_for_a_stalled_disk() {
     let seed = 21;
     let directory = tempfile::tempdir().expect("a directory");

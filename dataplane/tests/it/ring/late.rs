@@ -121,6 +121,7 @@ fn c_command(program: &Path, ring: &Shm, start: u64, count: u64) -> Command {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_start_gives_each_key_also_in_small_rings_with_many_streams() {
     let folder = tempfile::tempdir().expect("a folder");
     let Some(program) = c_reader(folder.path(), "count_keys") else { return };
@@ -190,6 +191,7 @@ fn a_mirror_that_joins_a_quiet_feed_gives_each_key() {
 
 /// The copy of a ring of an earlier release, which has the key no more.
 #[test]
+#[ignore = "slow"]
 fn a_message_without_a_key_is_delivered_and_recorded() {
     let folder = tempfile::tempdir().expect("a folder");
     let Some(program) = c_reader(folder.path(), "count_keys") else { return };

@@ -24,6 +24,8 @@ fn main() {
 pub fn cargo(folder: &Path) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(folder).env_remove("RUSTFLAGS").env("CARGO_TERM_COLOR", "never");
+    // CI sets it for the test harness. With it, build scripts would run again.
+    command.env_remove("RUSTC_BOOTSTRAP");
     command
 }
 
@@ -96,6 +98,7 @@ fn an_outside_consumer_builds_little() {
 }
 
 #[test]
+#[ignore = "builds the library again: cargo xtask verify outside"]
 fn cargo_builds_an_outside_consumer() {
     let ring = support::ring::mirrors::Shm::new("outside");
     let Some(program) = build("ring", PROGRAM, &["run", "--", ring.text()]) else { return };

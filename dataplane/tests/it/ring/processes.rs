@@ -119,6 +119,7 @@ fn answer(asks: &Path, answers: &Path, parent: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_wake_is_lost_between_processes() {
     let (asks, answers) = (Shm::new("futex-asks"), Shm::new("futex-answers"));
     let mut asking = RingProducer::<Line>::create(&asks, &small(8)).expect("made");
@@ -440,7 +441,8 @@ fn a_reader_without_write_access_can_read() {
     if std::fs::metadata("/proc/self").expect("a /proc").uid() != 0 {
         return read_without_leave(&records, &waiting);
     }
-    let mut command = Command::new(std::env::current_exe().expect("a test binary"));
+    // By this path, the other user need not enter the target folder. That of CI is in root's cache.
+    let mut command = Command::new("/proc/self/exe");
     command.args(["--exact", "ring::processes::plays_its_part", "--nocapture"]);
     command.env(PART, [&["read-only"], &words[..]].concat().join(" "));
     command.stdout(Stdio::null()).stdin(Stdio::null()).current_dir("/").uid(OTHER).gid(OTHER);

@@ -64,6 +64,7 @@ fn assert_whole(report: &Value, what: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_mode_delivers_every_record_in_order() {
     let modes = [
         "",
@@ -91,6 +92,7 @@ fn every_mode_delivers_every_record_in_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn records_from_before_the_mirror_joined_do_not_count_as_lost() {
     for mirror in ["tcp", "udp", "multicast"] {
         let words = format!("--rate 5000 --seconds 0.6 --json --mirror {mirror} --join-after 130ms");
@@ -208,6 +210,7 @@ fn a_run_that_is_stopped_leaves_nothing() {
 
 /// Two readers, and others that are none: they cost nothing.
 #[test]
+#[ignore = "slow"]
 fn readers_elsewhere_send_their_stamps_back() {
     let (ring, listen) = (Shm::new("stress"), tcp_address());
     let load = "--rate 5000 --seconds 0.4 --readers 2 --json";
@@ -258,6 +261,7 @@ fn both_processes_report_a_reader_that_loses_a_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn readers_that_do_not_come_are_not_waited_for_for_ever() {
     let (ring, listen) = (Shm::new("stress"), tcp_address());
     let words = format!("source {} --listen {listen} --wait 200ms", ring.text());

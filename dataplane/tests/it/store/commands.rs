@@ -145,6 +145,7 @@ fn exports_are_read_back_and_a_foreign_reader_counts_the_same() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_export_with_gaps_has_the_gaps_of_its_store() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name).to_str().unwrap().to_string();

@@ -76,6 +76,7 @@ fn read(mut reader: HistoryReader, stop_after: u64, stop: impl Fn()) -> Read {
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_of_a_running_feed_is_complete_for_a_stopped_reader() {
     let seed = 18;
     let directory = tempfile::tempdir().expect("a directory");
@@ -247,6 +248,7 @@ fn history_continues_at_the_cursor_of_the_last_reader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_repeats_only_the_messages_that_a_program_had_not_processed() {
     let directory = tempfile::tempdir().expect("a directory");
     let (ring, store) = (Shm::new("history-cursor"), directory.path().join("store"));

@@ -105,6 +105,7 @@ fn live_fills_before_during_and_after_a_repair_are_stored_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_next_writer_or_the_command_completes_the_file_of_a_killed_writer() {
     for restarts in [true, false] {
         let folder = tempfile::tempdir().unwrap();

@@ -158,6 +158,7 @@ fn retention_neither_counts_nor_deletes_the_index() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_run_does_not_let_the_index_grow() {
     let folder = tempfile::tempdir().unwrap();
     // Each entry is as large as its streams are many.

@@ -73,6 +73,7 @@ fn a_refresh_takes_in_all_that_is_new() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn records_behind_a_large_hole_of_a_live_segment_are_found() {
     let folder = tempfile::tempdir().unwrap();
     let settings = SyncSettings { segment_bytes: 64 << 20, ..settings() };

@@ -47,6 +47,7 @@ const WHOLE: &str = "upload = \"up\"\nupload_manifest = true";
 const SHORT: &str = "--messages 200";
 
 #[test]
+#[ignore = "slow"]
 fn a_day_has_one_verdict_in_the_store_the_archive_and_the_copy() {
     let site = Site::new();
     generate(site.0.path(), 1, SHORT);

@@ -196,6 +196,7 @@ fn store_serve_asks_for_a_token_over_tls() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn store_serve_loses_no_message_of_a_running_feed() {
     let seed = 5;
     let directory = tempfile::tempdir().expect("a directory");

@@ -134,6 +134,7 @@ fn a_book_of_deep_is_right_or_stale() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_real_book_of_cme_heals() {
     let Some(folder) = real() else { return };
     let folder = folder.path();
@@ -214,6 +215,7 @@ fn day_file(messages: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_day_file_needs_no_temporary_store_and_gives_the_answer_of_one() {
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();

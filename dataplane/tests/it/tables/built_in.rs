@@ -70,6 +70,7 @@ fn compare_iex(capture: &Path, rows: &str, decoder: &mut Decoder, types: Option<
 }
 
 #[test]
+#[ignore = "slow"]
 fn iex_has_the_golden_rows() {
     let Some(data) = support::data() else { return };
     let compare = |capture: &Path| compare_iex(capture, &golden(capture, "messages"), &mut decoder_of(&[]), None);

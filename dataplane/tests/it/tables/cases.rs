@@ -23,6 +23,7 @@ fn inputs() -> Option<TempDir> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_schema_is_used_only_for_its_own_streams() {
     let Some(folder) = inputs() else { return };
     let folder = folder.path();

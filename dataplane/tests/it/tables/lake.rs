@@ -55,6 +55,7 @@ fn convert(folder: &Path, code: i32, more: &str) -> Json {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_slices_keep_their_order_and_give_the_same_bytes_with_any_threads() {
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();
@@ -289,6 +290,7 @@ fn the_benchmark_runs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_key_converts_each_sealed_segment_also_of_an_own_protocol() {
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();

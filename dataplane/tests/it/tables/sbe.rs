@@ -162,6 +162,7 @@ fn a_real_capture_has_the_totals_also_with_a_newer_schema_beside_its_own() {
 
 #[cfg(feature = "parquet")]
 #[test]
+#[ignore = "slow"]
 fn the_real_pair_of_cme_has_its_messages_by_template() {
     let Some(data) = support::data() else { return };
     let (folder, pair) = (tempfile::tempdir().expect("a folder"), data.join("../cases/trading-day/data/cme-310"));

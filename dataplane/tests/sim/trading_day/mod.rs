@@ -196,6 +196,7 @@ fn check(seeds: &[u32]) -> (usize, u64, BTreeSet<u32>) {
 
 /// In these days one side loses the last packets before a restart, or the first one after it.
 #[test]
+#[ignore = "slow"]
 fn rare_losses_at_a_restart_open_no_further_run() {
     for seed in [4387, 7774, 49_034] {
         assert_eq!(check(&[seed]).2, BTreeSet::new());
@@ -203,6 +204,7 @@ fn rare_losses_at_a_restart_open_no_further_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_payload_can_be_read_back_whatever_the_description_says() {
     let mut seeds: Vec<u32> = crate::seeds(0).map(|seed| seed as u32).collect();
     if seeds.is_empty() {

@@ -39,7 +39,7 @@ pub fn run(args: &Args) -> Result<String, String> {
 fn simulate(args: &Args, program: &Path, filter: &str) -> Result<String, String> {
     let play = |seeds: u64| {
         let mut test = shell::command(program);
-        test.current_dir(shell::root().join("dataplane")).arg(filter);
+        test.current_dir(shell::root().join("dataplane")).args(["--include-ignored", filter]);
         tests(test.env_remove("SLUICE_SEED").env("SLUICE_SEEDS", seeds.to_string()))
     };
     let started = Instant::now();

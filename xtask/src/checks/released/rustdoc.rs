@@ -59,7 +59,7 @@ fn rustdoc(name: &str, root: &Path, dependencies: &[OsString]) -> Result<(), Str
     rustdoc.args(features.map(|feature| format!("--cfg=feature=\"{feature}\""))).args(dependencies);
     let library =
         if package.join("crates").is_dir() { joined::write(&package, &out)? } else { package.join("src/lib.rs") };
-    match rustdoc.arg(library).arg("--out-dir").arg(&out).status() {
+    match shell::counted(rustdoc.arg(library).arg("--out-dir").arg(&out).status()) {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(format!("rustdoc failed for the library of {name} ({status})")),
         Err(error) => Err(format!("cannot start rustdoc: {error}")),
@@ -71,7 +71,7 @@ fn dependencies() -> Result<Vec<OsString>, String> {
     // `cargo xtask lint` shares this build. A lint fails it, but the dependencies come first.
     let mut clippy = shell::cargo(&CLIPPY[..1]);
     clippy.arg("--message-format=json").args(&CLIPPY[1..]).stderr(std::process::Stdio::inherit());
-    let messages = clippy.output().map_err(|error| format!("cannot start cargo: {error}"))?.stdout;
+    let messages = shell::counted(clippy.output()).map_err(|error| format!("cannot start cargo: {error}"))?.stdout;
     let artifacts: Vec<Value> = serde_json::Deserializer::from_slice(&messages).into_iter().flatten().collect();
     let mut metadata =
         shell::cargo(&["metadata", "--format-version=1", "--all-features", "--filter-platform=host-tuple"]);

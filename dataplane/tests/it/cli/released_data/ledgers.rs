@@ -41,6 +41,7 @@ fn released_ledgers_are_exported_and_served() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn real_ledgers_of_the_second_release_are_exported_and_served() {
     let Some(released) = Released::copy(SECOND) else { return };
     released.output(&["ledger", "export", "ledgers", "--out", "exported"]);

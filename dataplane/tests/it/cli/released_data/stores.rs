@@ -31,6 +31,7 @@ fn a_released_store_is_read_record_by_record() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_released_store_whose_writer_was_killed_is_read_and_continued() {
     let Some(released) = Released::copy(FIRST) else { return };
     let printed = released.printed("store-killed.csv.gz");
@@ -75,6 +76,7 @@ fn restore_time(released: &Released, store: &str) -> PathBuf {
 }
 
 #[test]
+#[ignore = "slow"]
 fn released_stores_are_read_with_and_without_their_index() {
     for (commit, store, records) in STORES {
         let Some(released) = Released::copy(commit) else { return };

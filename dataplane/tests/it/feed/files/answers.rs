@@ -64,6 +64,7 @@ fn many_runs_are_summed_up_and_each_gap_has_the_times_of_its_run() {
 
 /// The expected values were counted with another program.
 #[test]
+#[ignore = "slow"]
 fn the_leads_of_the_real_cme_pair_are_within_one_percent() {
     let Some(folder) = Folder::with_cases() else { return };
     let near = |found: &serde_json::Value, exact: i64| {

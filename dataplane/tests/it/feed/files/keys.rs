@@ -65,6 +65,7 @@ impl Folder {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_edit_of_the_lists_keeps_the_runs() {
     let edits: [&[&[u8]]; 5] =
         [&[&[1, 2], &[11, 12]], &[&[2, 1], &[12, 11]], &[&[2]], &[&[13, 12]], &[&[11, 13, 12], &[1, 3, 2]]];

@@ -39,6 +39,7 @@ fn report(folder: &Folder, bytes: &[u8], code: i32) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_file_is_read_as_a_pipe_is() {
     let folder = Folder::new();
     let (first, second) = (pcap(&folder, 1..1501), pcap(&folder, 1501..1801));

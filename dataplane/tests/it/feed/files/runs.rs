@@ -77,6 +77,7 @@ fn random_day(folder: &Folder, protocol: &str, seed: u64) -> Vec<(u64, u64)> {
 
 /// `SLUICE_DAYS` sets the seeds, such as `0..300`. The files of a wrong day are kept.
 #[test]
+#[ignore = "slow"]
 fn both_commands_find_the_true_losses_of_random_days() {
     let mut wrong = Vec::new();
     let seeds = std::env::var("SLUICE_DAYS").unwrap_or_else(|_| "0..18".into());
@@ -200,6 +201,7 @@ fn a_sender_that_sets_its_clock_back_continues_its_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_late_side_fills_seventy_thousand_gaps() {
     let folder = Folder::new();
     let side = |group: u8| part("moldudp64", group, 0, (u64::from(group)..140_000).step_by(2));
@@ -210,6 +212,7 @@ fn a_late_side_fills_seventy_thousand_gaps() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_channels_are_merged_and_too_many_are_a_fault() {
     let folder = Folder::new();
     let write = |channels: u16| {

@@ -78,6 +78,7 @@ fn a_channel_of_hkex_with_only_its_reset_is_no_copy_of_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_day_of_hkex_with_only_its_reset_is_not_complete() {
     let packet = |minute: i64, number: u32, message: &[u8]| hkex_packet(1, minute, number, message);
     for early_heartbeats in [0, 2] {
@@ -98,6 +99,7 @@ fn a_day_of_hkex_with_only_its_reset_is_not_complete() {
 
 /// Another program has counted the numbers of the halves.
 #[test]
+#[ignore = "slow"]
 fn half_of_a_real_day_is_incomplete() {
     let Some(folder) = Folder::with_cases() else { return };
     folder.part_of_the_day("first", 0..28_859);
@@ -124,6 +126,7 @@ fn half_of_a_real_day_is_incomplete() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_changed_bit_in_a_real_day_is_found() {
     let Some(folder) = Folder::with_cases() else { return };
     folder.part_of_the_day("good", 0..57_719);

@@ -128,6 +128,7 @@ fn made(data: &Path) -> Vec<(String, Value)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn gaps_finds_the_protocol_and_the_losses_of_each_copy() {
     let Some(data) = support::data() else { return };
     for (file, expected) in made(&data) {
@@ -147,6 +148,7 @@ fn gaps_finds_the_protocol_and_the_losses_of_each_copy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn arbitrate_returns_messages_that_only_one_copy_has() {
     let Some(data) = support::data() else { return };
     for (file, expected) in made(&data) {
@@ -158,6 +160,7 @@ fn arbitrate_returns_messages_that_only_one_copy_has() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_generated_session_of_each_protocol_is_split_and_put_together_again() {
     let folder = tempfile::tempdir().expect("room");
     for about in ABOUT {

@@ -148,6 +148,7 @@ fn plain(value: &serde_json::Value) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn jsonl_holds_what_csv_holds() {
     let Some(data) = support::data() else { return };
     for name in ["example1.pcap", "DEEP10.first-7884.pcap.gz"] {

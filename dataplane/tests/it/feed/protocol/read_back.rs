@@ -113,6 +113,7 @@ pub fn assert_only_sent(protocol: &str, capture: &Path, store: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn real_packets_come_back_byte_for_byte() {
     let Some(data) = support::data() else { return };
     // Each file starts the program twice, so a sample of each market is the default.
@@ -193,6 +194,7 @@ fn side(protocol: &str, count: u64, lag_ns: i64) -> Vec<Packet> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_side_comes_back_from_an_import_a_run_and_a_merge_of_stores() {
     for protocol in ["iex-tp", "moldudp64", "own"] {
         let (site, mut sent) = (Site::new(protocol), side(protocol, 3, 0));
@@ -224,6 +226,7 @@ fn one_side_comes_back_from_an_import_a_run_and_a_merge_of_stores() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_message_keeps_the_header_of_its_own_packet_where_sides_cut_differently() {
     for protocol in ["iex-tp", "moldudp64", "own"] {
         let site = Site::new(protocol);

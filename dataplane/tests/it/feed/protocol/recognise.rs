@@ -110,6 +110,7 @@ fn a_part_of_a_name_or_a_market_leads_to_the_protocol() {
 
 /// A protocol that the packets are not of finds nothing, and no number is too wild for it.
 #[test]
+#[ignore = "slow"]
 fn a_protocol_that_is_not_the_captures_finds_nothing() {
     let Some(data) = data() else { return };
     let day = data.join("reported/captures/day.pcap");

@@ -33,6 +33,7 @@ fn seventy_sessions_need_no_more_than_sixty_four_places() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn five_thousand_snapshot_loops_are_all_stored() {
     let Some(cases) = cases() else { return };
     let file = cases.join("many-loops.pcap.xz");

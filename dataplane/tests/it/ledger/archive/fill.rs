@@ -42,6 +42,7 @@ fn older_and_next_ledgers_are_added_to_the_directory_of_a_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_gap_is_filled_from_every_form_but_not_from_another_history() {
     let Some(site) = Site::new() else { return };
     with_a_gap(&site);

@@ -46,6 +46,7 @@ fn json(home: &Path, name: &str) -> Value {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_import_onto_a_disk_that_fills_deletes_nothing_and_continues_later() {
     let home = tempfile::tempdir().expect("a directory");
     let home = home.path();
@@ -107,6 +108,7 @@ fn an_import_onto_a_full_disk_reports_no_ledger() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_reports_the_ledgers_that_a_full_disk_did_not_take() {
     let home = tempfile::tempdir().expect("a directory");
     let home = home.path();
@@ -137,6 +139,7 @@ fn a_server_reports_the_ledgers_that_a_full_disk_did_not_take() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_appliance_names_the_ledgers_that_a_full_disk_did_not_take() {
     let home = tempfile::tempdir().expect("a directory");
     let home = home.path();

@@ -68,6 +68,7 @@ fn both(home: &Path, source: &Path, code: (i32, i32), bounds: (u32, u32)) -> [St
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_form_of_a_file_is_recognised() {
     let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");

@@ -114,6 +114,7 @@ fn every_real_batch_goes_through_an_import_and_comes_out_the_same() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn batches_of_several_ledgers_are_taken_apart_where_they_were_joined() {
     let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
@@ -164,6 +165,7 @@ fn batches_of_several_ledgers_are_taken_apart_where_they_were_joined() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_damaged_object_is_named_and_complete_ones_are_stored() {
     let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
@@ -217,6 +219,7 @@ fn a_damaged_object_is_named_and_complete_ones_are_stored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dump_goes_through_and_an_import_is_gone_on_with() {
     let Some(data) = support::data() else { return };
     let home = tempfile::tempdir().expect("a directory");
@@ -249,6 +252,7 @@ fn a_dump_goes_through_and_an_import_is_gone_on_with() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_meta_stream_that_skips_fails_as_a_source_does_and_dense_ones_go_through() {
     let Some(data) = support::data() else { return };
     let mut dense = 0;

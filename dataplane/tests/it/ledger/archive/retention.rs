@@ -74,6 +74,7 @@ fn ledgers_are_written_replayed_and_there_when_it_opens_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_ledger_is_replayed_in_pieces() {
     let path = tempfile::tempdir().expect("a directory");
     let mut keep = settings(path.path(), 1);
@@ -192,6 +193,7 @@ fn an_imported_directory_is_gone_on_with_by_any_source_of_its_network() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_processes_do_not_share_a_directory_and_a_reader_does_not_mind() {
     let path = tempfile::tempdir().expect("a directory");
     let mut writer = Writer::start(path.path(), &["1", "1000000", "50", "seal"]);
@@ -453,6 +455,7 @@ fn plays_its_part() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_kill_9_at_any_moment_all_durable_ledgers_are_complete() {
     let seed = seed();
     let mut random = Pcg64Mcg::seed_from_u64(seed);

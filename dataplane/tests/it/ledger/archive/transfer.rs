@@ -44,6 +44,7 @@ fn a_bounded_import_reports_the_stored_ledgers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn generated_ledgers_go_through_one_file() {
     let home = tempfile::tempdir().expect("a directory");
     let at = |name: &str| home.path().join(name);

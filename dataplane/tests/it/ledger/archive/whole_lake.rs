@@ -23,6 +23,7 @@ pub(super) fn hash(site: &Site, history: &str, sequence: u32) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_gap_is_named_listed_and_filled() {
     let Some(site) = Site::new() else { return };
     site.store("old", HISTORY, 2, 10);

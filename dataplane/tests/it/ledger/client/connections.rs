@@ -269,6 +269,7 @@ fn the_consumers_end_ends_the_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn metas_are_checked_inside_where_the_program_can() {
     let server = LedgerServer::start();
     server.publisher().ledger(5, b"no meta");

@@ -40,6 +40,7 @@ fn publish(server: &LedgerServer) -> std::thread::JoinHandle<()> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_behind_a_proxy_that_cuts_gets_every_ledger_once() {
     let seed: u64 = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(7);
     eprintln!("SEED={seed}");
@@ -61,6 +62,7 @@ fn a_client_behind_a_proxy_that_cuts_gets_every_ledger_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_command_writes_every_ledger_behind_such_a_proxy() {
     let server = LedgerServer::start();
     server.publisher().ledger(1, &ledger(1));

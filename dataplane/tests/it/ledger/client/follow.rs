@@ -119,6 +119,7 @@ fn a_real_stream_that_skips_fails_the_sources_contract() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_real_meta_reaches_the_follower_byte_for_byte() {
     let Some(data) = support::data() else { return };
     let server = LedgerServer::start();

@@ -32,6 +32,7 @@ fn an_outside_follower_builds_no_kernel_crate() {
 }
 
 #[test]
+#[ignore = "builds the library again: cargo xtask verify outside"]
 fn cargo_builds_an_outside_follower() {
     let server = LedgerServer::start();
     (3..=5).for_each(|sequence| server.publisher().ledger(sequence, &vec![7; 1000 * sequence as usize]));

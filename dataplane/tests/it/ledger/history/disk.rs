@@ -8,6 +8,7 @@ use crate::support;
 use crate::support::command::{SLUICE, text};
 
 #[test]
+#[ignore = "slow"]
 fn ledgers_stay_when_other_files_fill_the_disk() {
     let Some(site) = Site::new() else { return };
     let allowed = Command::new("unshare").args(["--mount", "true"]).stderr(Stdio::null()).status();

@@ -78,6 +78,7 @@ fn await_failure(server: &Server, reason: &str, words: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_stand_in_answers_the_recorded_calls_as_the_real_node() {
     let Some(site) = Site::new() else { return };
     let mut compare = Command::new("python3");
@@ -86,6 +87,7 @@ fn the_stand_in_answers_the_recorded_calls_as_the_real_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restart_takes_the_program_for_the_new_protocol() {
     let Some(site) = site() else { return };
     install(&site, "export NODE_PROTOCOL=27");
@@ -99,6 +101,7 @@ fn a_restart_takes_the_program_for_the_new_protocol() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_reset_network_stays_unhealthy_after_a_restart_and_is_served() {
     let Some(site) = site() else { return };
     stop_at(run(&site, "start_ledger = 2"), 20);
@@ -150,6 +153,7 @@ fn buckets_outside_the_storage_are_named_and_not_rebuilt() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_passphrase_needs_a_reset_and_a_lock_or_a_wrong_key_never_rebuilds() {
     let Some(site) = site() else { return };
     let refused = |words: &str| {
@@ -178,6 +182,7 @@ fn another_passphrase_needs_a_reset_and_a_lock_or_a_wrong_key_never_rebuilds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_start_far_beyond_the_archive_is_a_failure() {
     let Some(site) = site() else { return };
     fs::create_dir_all(site.path("archive/.well-known")).expect("made");

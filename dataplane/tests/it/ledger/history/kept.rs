@@ -186,6 +186,7 @@ fn each_of_many_fast_deletions_is_logged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_standing_reset_deletes_only_for_a_ledger_that_breaks_the_history() {
     let Some(site) = Site::new() else { return };
     copy_in(&site, 0, &chain(&site, 0, 10..=12));
@@ -319,6 +320,7 @@ fn a_source_that_repeats_ledgers_replaces_the_damaged_ones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ledgers_that_a_full_disk_lost_at_the_end_stay_listed_until_they_come_again() {
     let Some(site) = Site::new() else { return };
     copy_in(&site, 0, &chain(&site, 0, 2..=3));

@@ -19,6 +19,7 @@ fn a_failing_node_leaves_the_server_unhealthy_and_its_pauses_grow() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_subscriber_stays_through_torn_ledgers_until_another_history_comes() {
     let Some(site) = Site::new() else { return };
     let torn = |stream: Vec<u8>| stream[..stream.len() - 100].to_vec();
@@ -47,6 +48,7 @@ fn a_subscriber_stays_through_torn_ledgers_until_another_history_comes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_captive_node_continues_after_a_crash_and_is_rebuilt_for_a_raised_start() {
     let Some(site) = Site::new() else { return };
     site.set(&[("crash", "10")]);

@@ -169,6 +169,7 @@ fn a_ledger_of_another_network_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_source_continues_the_same_history() {
     let Some(site) = Site::new() else { return };
     site.captive(&site.node, "5").reach(20).stop(0);

@@ -93,6 +93,7 @@ fn a_running_client_continues_on_a_rebuilt_server_of_its_history_only() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_takes_each_ledger_from_a_server_that_has_it() {
     let Some(site) = Site::new() else { return };
     let silent = site.server("silent", address(), First, (2, 10));

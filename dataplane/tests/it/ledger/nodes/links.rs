@@ -31,6 +31,7 @@ fn narrow(to: SocketAddr) -> SocketAddr {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_follower_and_a_relay_leave_a_slow_path() {
     let Some(site) = Site::new() else { return };
     let server = site.server("a", address(), History::First, (2, 2));

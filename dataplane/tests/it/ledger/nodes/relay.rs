@@ -47,6 +47,7 @@ fn two_servers_that_are_killed_in_turns_make_one_stream() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_upstream_that_hangs_falls_behind_or_stops_is_left_and_counted() {
     let Some(site) = Site::new() else { return };
     let (a, b) = (site.server("a", address(), First, (2, 4)), site.server("b", address(), FirstExtended, (2, 4)));
@@ -158,6 +159,7 @@ fn a_relay_refuses_another_history_and_generated_ledgers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_relay_keeps_its_ledgers_at_a_gap_and_fills_it_later() {
     let Some(site) = Site::new() else { return };
     let (at, second) = (address(), address());
@@ -185,6 +187,7 @@ fn a_relay_keeps_its_ledgers_at_a_gap_and_fills_it_later() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_relay_takes_each_ledger_from_an_upstream_that_has_it() {
     let Some(site) = Site::new() else { return };
     let other = site.server("other", address(), Other, (11, 25));

@@ -193,6 +193,7 @@ fn descriptors() -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_thousand_idle_subscribers_are_borne() {
     let mut server = Fanout::start(settings());
     // Each has two in this process; the rest of the tests need some as well.

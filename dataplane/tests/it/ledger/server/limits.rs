@@ -72,6 +72,7 @@ fn end(sequence: u32, chunks: u32, ledger: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ledger_of_256_mib_passes_and_one_byte_more_does_not() {
     let mut chunker = Chunker::new(ChunkSizes::new(CHUNK, None).expect("a cut"));
     let mut packer = ChunkCompressor::new(1).expect("zstd");

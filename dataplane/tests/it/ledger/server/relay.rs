@@ -35,6 +35,7 @@ fn follow(url: &str, start: u32, end: u32, expected: impl Fn(u32) -> Vec<u8>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn real_metas_go_through_two_relays_byte_for_byte() {
     let Some(data) = support::data() else { return };
     let server = LedgerServer::start();

@@ -52,6 +52,7 @@ fn the_node_gets_the_defaults_for_events_that_it_knows() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_node_is_rebuilt_only_for_a_reason_that_the_log_names() {
     let Some(site) = Site::new() else { return };
     let start = |tip: u32, offline_info: &str, is_rebuilt: bool, reason: &str| {

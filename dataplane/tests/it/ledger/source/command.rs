@@ -22,6 +22,7 @@ fn written_pid(path: &Path) -> u32 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_commands_ledgers_come_as_they_were_written_and_its_exit_is_judged() {
     let directory = tempfile::tempdir().expect("a directory");
     let metas = [meta(70, 0), meta(71, 3_000_000), meta(72, 5_000), meta(73, 60)];
@@ -83,6 +84,7 @@ fn chunks_leave_while_the_command_still_writes_its_ledger() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stop_ends_the_process_group_although_another_process_holds_the_pipe() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name);

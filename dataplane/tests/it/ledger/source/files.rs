@@ -29,6 +29,7 @@ fn in_order(sequences: &[u32]) -> (usize, Outcome) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_real_meta_comes_through_the_pipe_and_the_file_source_byte_for_byte() {
     let Some(data) = crate::support::data() else { return };
     let directory = tempfile::tempdir().expect("a directory");

@@ -37,6 +37,7 @@ impl Source for Told {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_is_read_before_anything_is_packed_and_nothing_goes_raw() {
     let directory = tempfile::tempdir().expect("a directory");
     let bytes = 12 << 20;

@@ -50,6 +50,7 @@ fn each_field_is_that_of_get_events() {
 
 /// The counts are from `filters.jsonl`, which has the same filters in base64.
 #[test]
+#[ignore = "slow"]
 fn flags_take_words_and_addresses() {
     let Some(site) = Site::new() else { return };
     let file = case(&site, PUBNET);
@@ -89,6 +90,7 @@ fn flags_take_words_and_addresses() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stream_a_directory_a_lake_and_the_iterator_give_the_same_events() {
     let Some(site) = loaded("10051") else { return };
     let server = site.serve(&RPC);

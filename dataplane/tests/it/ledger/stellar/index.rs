@@ -39,6 +39,7 @@ fn add_table(site: &Site, sequences: std::ops::Range<u32>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_ledger_takes_at_most_96_bytes_at_the_peak() {
     const LEDGERS: u32 = 200_000;
     /// Four huge pages: the allocator takes memory in such steps.

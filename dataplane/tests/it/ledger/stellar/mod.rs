@@ -138,6 +138,7 @@ impl Client {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_benchmark_runs() {
     let Some(site) = Site::new() else { return };
     let mut python = std::process::Command::new("python3");

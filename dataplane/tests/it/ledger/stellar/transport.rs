@@ -104,6 +104,7 @@ fn each_form_of_a_request_is_read_or_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_that_reads_nothing_holds_one_place_and_one_ledger() {
     let Some(site) = loaded("10053") else { return };
     let server = site.serve(&[&RPC[..], &["--rpc-clients-max", "1"]].concat());
@@ -142,6 +143,7 @@ fn a_client_that_reads_nothing_holds_one_place_and_one_ledger() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tls_and_tokens_are_those_of_the_stream() {
     let Some(site) = loaded("10048") else { return };
     if Command::new("curl").arg("--version").output().is_err() {
@@ -174,6 +176,7 @@ fn tls_and_tokens_are_those_of_the_stream() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn slow_readers_get_only_a_part_of_the_memory() {
     let Some(site) = loaded("10048") else { return };
     let server = site.serve(&[&RPC[..], &["--rpc-memory-max", "64MiB"]].concat());

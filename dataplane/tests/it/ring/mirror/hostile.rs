@@ -107,6 +107,7 @@ fn blind_punches_get_nothing() {
 
 /// 200 requests for everything are answered within the rate, and another mirror is served meanwhile.
 #[test]
+#[ignore = "slow"]
 fn a_flood_of_naks_is_answered_within_its_rate() {
     let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
     let mut source = Source::create(&ring, 1 << 16, 34);

@@ -52,6 +52,7 @@ impl Drop for PeerMirror {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_mirror_of_ringfire_follows_our_server() {
     for way in Way::ALL {
         let (ring, copy) = (Shm::new("source"), Shm::new("peer-copy"));

@@ -83,6 +83,7 @@ fn read_through(path: &Path) -> usize {
 
 /// The same as the fuzz target `ring`, with seeds: header, slots and descriptors damaged in every way.
 #[test]
+#[ignore = "slow"]
 fn damaged_rings_cost_bounded_work() {
     use rand::{RngExt, SeedableRng};
     let values = [0, 1, 7, 8, 16, 63, 64, 128, 1 << 31, 1 << 32, 1 << 62, 1 << 63, u64::MAX - 1, u64::MAX];

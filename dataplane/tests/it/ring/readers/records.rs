@@ -208,6 +208,7 @@ fn an_inline_sender_gets_the_published_records() {
 
 /// A producer laps its readers without pause; every word of a record that is accepted tells the same sequence.
 #[test]
+#[ignore = "slow"]
 fn no_record_is_mixed_under_continuous_lapping() {
     let path = Shm::new("torn");
     let mut producer = RingProducer::<Line>::create(&path, &small(2)).expect("made");

@@ -109,6 +109,7 @@ fn objects(parts: &Parts) -> BTreeMap<String, Vec<u8>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn segments_are_uploaded_to_a_bucket_and_again_to_another_server() {
     let folder = folder(UPLOAD);
     for _ in 0..2 {
@@ -120,6 +121,7 @@ fn segments_are_uploaded_to_a_bucket_and_again_to_another_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_upload_outlasts_the_limit_on_silence_and_repeats_only_a_failed_part() {
     let folder = folder(UPLOAD);
     let store = folder.path().join("store");
@@ -138,6 +140,7 @@ fn a_slow_upload_outlasts_the_limit_on_silence_and_repeats_only_a_failed_part() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_silent_or_busy_server_fails_the_upload_but_not_the_start() {
     let folder = folder(UPLOAD);
     let (url, _) = server(|_| Answer::Error(503, "SlowDown"));

@@ -79,6 +79,7 @@ fn only_damage_changes_an_archived_day() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_disk_and_a_disk_from_a_backup_get_folders_of_their_own() {
     let site = Site::new();
     site.trade(11);

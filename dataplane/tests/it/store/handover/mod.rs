@@ -94,6 +94,7 @@ fn a_command_gets_each_segment_once_also_the_last_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn segments_that_a_command_refuses_outlive_retention_and_prune() {
     let folder = folder("on_seal = [\"/bin/cp\", \"-t\", \"copies\"]\nretain = \"1MiB\"");
     let (folder, store) = (folder.path(), folder.path().join("store"));
@@ -148,6 +149,7 @@ fn prune_deletes_waiting_segments_only_on_request() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn upload_and_on_seal_do_not_wait_for_each_other() {
     let folder = folder("upload = \"first\"\non_seal = [\"/bin/cp\", \"-t\", \"copies\"]");
     let folder = folder.path();
@@ -182,6 +184,7 @@ fn until_gone(process: u32) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_that_hangs_ends_with_sluice_or_at_its_limit() {
     let folder = folder(HANGS);
     let folder = folder.path();
@@ -252,6 +255,7 @@ fn a_destination_that_cannot_work_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_destination_that_has_worked_does_not_stop_a_start() {
     let folder = folder("upload = \"mount/copies\"");
     let folder = folder.path();

@@ -49,6 +49,7 @@ fn a_store_that_several_feeds_write_gets_time_for_the_first_flush() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_growing_store_is_refused_when_it_has_passed_the_ring_without_its_stream() {
     let (site, ring) = (Site::new(), Shm::new("past-growing"));
     let _ring = FIRST_DAY.publish(&ring, 1..=1_000);

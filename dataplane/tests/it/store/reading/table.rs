@@ -213,6 +213,7 @@ fn each_harmed_store(check: impl Fn(&Path, &str, (u64, u64)) + Sync) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_way_of_reading_a_harmed_store_ends_as_a_success() {
     each_harmed_store(|folder, harm, _| {
         for &way in WAYS {
@@ -222,6 +223,7 @@ fn no_way_of_reading_a_harmed_store_ends_as_a_success() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_harm_in_the_asked_range_makes_an_answer_incomplete() {
     each_harmed_store(|folder, harm, (first, last)| {
         let time = |sequence: u64| BEGIN_NS + sequence as i64 * 1_000_000;
@@ -266,6 +268,7 @@ fn no_way_of_reading_ends_as_a_success_when_the_store_is_pruned_meanwhile() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pruned_history_a_copy_and_few_descriptors_leave_each_reading_complete() {
     let folder = tempfile::tempdir().unwrap();
     let store = folder.path().join("s");

@@ -8,6 +8,7 @@ fn block_end(bytes: &[u8], begin: usize) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_a_cut_at_any_byte_all_complete_blocks_are_read_and_the_cut_is_reported() {
     let (bytes, records, ends) = unsealed(21, 55, 20);
     assert!(ends.len() >= 3, "{ends:?}");
@@ -75,6 +76,7 @@ fn block_fits(bytes: &[u8], end: usize, cut: usize) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flipped_bit_loses_only_its_block_and_is_reported() {
     let (bytes, records, ends) = unsealed(31, 400, 55);
     let mut random = Pcg64Mcg::seed_from_u64(32);
@@ -180,6 +182,7 @@ fn forge(bytes: &mut [u8], begin: usize, chunks_too: bool) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wild_fields_under_right_checksums_are_refused_or_read_without_a_panic() {
     use sluice::store::known_runs;
     let directory = tempfile::tempdir().unwrap();

@@ -41,6 +41,7 @@ fn numbers(folder: &Folder) -> (Vec<u64>, BTreeSet<u64>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_repeat_adds_only_what_is_missing() {
     for writer in WRITERS {
         let folder = Folder::new();
@@ -59,6 +60,7 @@ fn a_repeat_adds_only_what_is_missing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn parts_in_any_order_give_each_message_once() {
     for protocol in ["moldudp64", "cme-mdp3", "cboe-pitch"] {
         let (folder, mut sent) = (Folder::new(), BTreeSet::new());
@@ -125,6 +127,7 @@ fn a_repeat_brings_back_a_deleted_segment() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_import_ends_with_its_repeat() {
     let folder = Folder::new();
     let day = |packets| (0..packets).map(|at| (at * 1000, frame(1, &mold::packet(1 + 30 * at as u64, 30, mold::body))));
@@ -209,6 +212,7 @@ fn a_hidden_restart_doubles_no_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_overlapping_parts_give_each_message_once() {
     for seed in 0..6 {
         let mut random = rand_pcg::Pcg64Mcg::seed_from_u64(seed);

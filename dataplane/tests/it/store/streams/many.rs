@@ -44,6 +44,7 @@ fn has_sessions(store: &Path, count: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn thousands_of_sessions_are_stored_in_segments_with_a_limited_table() {
     for writer in WRITERS {
         let folder = Folder::new();
@@ -58,6 +59,7 @@ fn thousands_of_sessions_are_stored_in_segments_with_a_limited_table() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_recorder_of_a_played_store_gets_the_key_of_each_session() {
     let (folder, ring) = (Folder::new(), Shm::new("store-sessions"));
     folder.store_frames("arbitrate", "moldudp64", sessions(STREAMS));

@@ -26,6 +26,7 @@ fn store_in_parts(folder: &Folder, store: &str, has: impl Fn(u64) -> bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_channel_goes_to_its_part() {
     for source in ["vendor", "other"] {
         let folder = Folder::new();

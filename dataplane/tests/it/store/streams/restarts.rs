@@ -21,6 +21,7 @@ fn the_parts_of_a_rotated_capture_are_one_run_with_a_gap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_continues_after_its_last_message_gap_or_base() {
     let heartbeat = |next: u64| (next as i64 * 1_000_000, frame(1, &mold::header(mold::SESSION, next, 0)));
     for writer in WRITERS {
@@ -87,6 +88,7 @@ fn a_silent_session_that_lost_its_place_continues_its_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn readers_of_ring_and_store_get_the_gap_of_a_restart() {
     let (folder, ring) = (Folder::new(), Shm::new("store-restart"));
     folder.store_frames("arbitrate", "moldudp64", messages(1..101));

@@ -41,6 +41,7 @@ fn a_late_side_begins_no_clock_epoch() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_over_files_waits_for_a_slow_first_segment() {
     let strace = ["-f", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=fallocate"];
     if !Command::new("strace").args(strace).arg("true").output().is_ok_and(|output| output.status.success()) {

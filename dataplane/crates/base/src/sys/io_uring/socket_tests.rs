@@ -156,6 +156,7 @@ fn a_dropped_ring_cancels_its_requests() {
 }
 
 #[test]
+#[ignore = "needs Linux 6.7: cargo xtask test"]
 fn a_futex_wait_ends_with_a_wake_and_at_once_when_the_word_has_changed() {
     for mut ring in rings() {
         if !ring.knows_futex_wait() {

@@ -476,6 +476,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs UDP_SEGMENT and UDP_GRO: cargo xtask test"]
     fn a_train_arrives_as_its_datagrams() {
         for whole in [false, true] {
             let receiver = UdpSocket::bind(&local(), false).expect("binds");

@@ -238,6 +238,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn the_library_reads_the_values_and_the_limits_of_own_columns() {
         let columns = vec![
             Column::new("label", Type::Text, Role::Label),

@@ -68,6 +68,7 @@ fn the_client_requests_as_many_connections_as_the_server_offers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn connections_in_any_order_give_each_ledger_once() {
     for seed in 0..200_u64 {
         let mut world = World::new();

@@ -414,6 +414,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn what_is_no_batch_is_refused() {
         assert_eq!(split(&[0; 11]), Err(BatchError::Short(11)));
         let words = |words: [u32; 3]| words.iter().flat_map(|word| word.to_be_bytes()).collect::<Vec<u8>>();

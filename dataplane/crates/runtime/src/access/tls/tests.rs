@@ -151,6 +151,7 @@ fn a_client_of_another_protocol_gets_an_alert() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn received_bytes_may_be_cut_anywhere() {
     let pair = Pair::new();
     let server = pair.server();
@@ -190,6 +191,7 @@ fn other_protocols_are_found_at_the_first_byte() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wrong_bytes_end_a_session_within_its_limits() {
     let pair = Pair::new();
     let server = pair.server();

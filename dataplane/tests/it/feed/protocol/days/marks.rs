@@ -46,6 +46,7 @@ fn mold_day() -> (Day, HashMap<String, Marks>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_piece_of_a_day_adds_its_marks_to_the_stored_run() {
     let (day, marks) = mold_day();
     let config = format!(

@@ -166,6 +166,7 @@ fn limits_hold_in_all_and_for_each_address() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_write_timeout_closes_a_frozen_client_but_not_a_slow_one() {
     let mut server = Fanout::start(sluice_settings(|settings| settings.audience.time.write_ns = 2_000 * MILLI));
     server.chunk_bytes = 256 << 10;

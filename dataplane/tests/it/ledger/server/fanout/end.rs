@@ -94,6 +94,7 @@ fn a_ledger_that_begins_again_is_given_from_its_new_beginning() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_source_that_does_not_continue_begins_another_run() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut server = Fanout::start_keeping(settings(), directory.path(), 100);
@@ -132,6 +133,7 @@ fn a_source_that_does_not_continue_begins_another_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_left_of_a_server_that_was_stopped() {
     let mut server = Fanout::start(sluice_settings(|settings| settings.drain_ns = 0));
     let mut raws: Vec<Raw> = (0..10).map(|_| Raw::subscribe(server.address, "")).collect();

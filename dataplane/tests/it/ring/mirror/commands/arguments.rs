@@ -107,6 +107,7 @@ fn once_is_one_mirror_and_one_connection() {
 
 /// The recipes of the documents that the product was asked from, on the loopback; only addresses differ.
 #[test]
+#[ignore = "slow"]
 fn the_recipes_run() {
     // LAN: one datagram for all mirrors.
     let (ring, copy) = (Shm::new("ticks"), Shm::new("copy"));

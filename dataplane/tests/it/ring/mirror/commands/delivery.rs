@@ -70,6 +70,7 @@ fn a_hub_passes_on_what_it_mirrors() {
 
 /// A mirror may begin at what is still there, at a sequence, or at what comes next.
 #[test]
+#[ignore = "slow"]
 fn late_joiners_begin_where_they_ask() {
     for way in Way::ALL {
         let ring = Shm::new("source");
@@ -99,6 +100,7 @@ fn late_joiners_begin_where_they_ask() {
 
 /// What a lap costs a mirror that is stopped is what it costs a reader of the source that is as slow.
 #[test]
+#[ignore = "slow"]
 fn after_a_gap_readers_of_the_copy_are_as_lapped_as_readers_of_the_source() {
     for way in Way::ALL {
         let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
@@ -149,6 +151,7 @@ fn a_source_has_any_address_or_a_name() {
 
 /// Blobs of every length, those that no datagram carries among them; lengths, flags and bytes are the source's.
 #[test]
+#[ignore = "slow"]
 fn blobs_are_copied_in_every_transport() {
     use sluice::ring::{BlobConsumer, BlobProducer, ConsumerSettings, StartAt};
 
@@ -219,6 +222,7 @@ fn slow_path(to: &str, bytes_per_second: usize) -> String {
 
 /// A record that is on its way for longer than silence may last.
 #[test]
+#[ignore = "slow"]
 fn a_long_blob_comes_over_a_slow_path() {
     use sluice::ring::{BlobConsumer, BlobProducer, ConsumerSettings, StartAt};
 

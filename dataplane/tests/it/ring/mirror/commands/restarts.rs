@@ -49,6 +49,7 @@ fn a_killed_serve_is_found_again_without_a_gap() {
 
 /// A new producer is a new history, in a new file. The reader notices the new file, and follows it.
 #[test]
+#[ignore = "slow"]
 fn a_restarted_producer_is_followed_with_a_new_file() {
     for (way, killed) in Way::ALL.into_iter().flat_map(|way| [(way, false), (way, true)]) {
         let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
@@ -111,6 +112,7 @@ fn a_silent_source_shows_in_the_copy() {
 /// A producer that dies while its serve lives on shows in the copy, and in the copy's copy, as a stall; a hub that takes its
 /// file over again shows as alive.
 #[test]
+#[ignore = "slow"]
 fn mirrors_and_their_mirrors_notice_a_dead_producer() {
     together(Way::ALL, |way| {
         let (ring, hub, leaf) = (Shm::new("source"), Shm::new("hub"), Shm::new("leaf"));
@@ -166,6 +168,7 @@ fn the_end_of_a_connection_does_not_change_the_state_of_the_producer() {
 
 /// The pause is for sources that are not there: one that restarts is followed at once, each time.
 #[test]
+#[ignore = "slow"]
 fn every_restart_of_a_producer_is_followed_without_a_pause() {
     let (ring, copy) = (Shm::new("source"), Shm::new("copy"));
     let mut source = Source::create(&ring, CAPACITY, 1);
@@ -201,6 +204,7 @@ fn plays_the_source() {
 
 /// kill -9 of the producer's process while it publishes; the next one is another history.
 #[test]
+#[ignore = "slow"]
 fn a_producer_killed_as_it_publishes_is_followed() {
     struct Killed(std::process::Child);
     impl Drop for Killed {

@@ -73,6 +73,7 @@ fn printers(site: &Site) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_part_that_ends_alone_or_is_missing_or_doubled_is_reported() {
     let (site, ring, doubled) = (Site::new(), Shm::new("parts"), Shm::new("doubled"));
     let mut capture = Capture::start(&site, Some(&ring), Cores::Parts(2)).send_all(1..=5);
@@ -133,6 +134,7 @@ fn a_part_that_ends_alone_or_is_missing_or_doubled_is_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn readers_follow_a_restart_with_other_cores() {
     let (site, ring) = (Site::new(), Shm::new("parts"));
     let program = compile(site.folder.path(), C, "dataplane/tests/c/follow_feed.c").unwrap_or_default();

@@ -40,6 +40,7 @@ impl Sink for Calls {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_short_path_passes_on_and_counts_the_same_as_the_general_path() {
     let (block, mut shortened) = ([1, 0, 7].repeat(4), [0; 2]);
     for seed in 0..600 {

@@ -102,6 +102,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_retention_deletes_and_one_chain_is_served() {
     let (seeds, mut tally) = (number("SLUICE_SEEDS").unwrap_or(SEEDS), Tally::default());
     for seed in number("SLUICE_SEED").map_or(0..seeds, |seed| seed..seed + 1) {
