@@ -44,7 +44,7 @@ pub fn run(args: Args) -> Result<(), String> {
     let out_dir =
         if args.out_dir.starts_with("dataplane") { shell::root().join(args.out_dir) } else { here(&args.out_dir)? };
     std::fs::create_dir_all(&out_dir).map_err(|error| format!("{}: {error}", out_dir.display()))?;
-    let python = environment(&shell::root().join("target/venv"))?;
+    let python = environment(&shell::target_folder().join("venv"))?;
     let mut golden = shell::command(python);
     golden.arg("-c").arg(include_str!("golden.py")).arg(file).arg(out_dir).arg(args.packets.unwrap_or(0).to_string());
     // Does not print the command line, because it contains the script.

@@ -25,6 +25,7 @@ mod shell;
 mod skipped;
 mod surface;
 mod tidy;
+mod tools;
 mod vm;
 
 /// Tools for developers of this project.

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::shell;
+use crate::{shell, tools};
 
 /// The purposes of packages. Each command names its groups.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -190,24 +190,24 @@ pub fn ensure(groups: &[Group]) -> Result<(), String> {
 
 /// Unpacks Debian's `promtool` below the target folder. An installation of `prometheus` would start a server.
 fn promtool() -> Result<(), String> {
-    let (folder, partial) = (shell::target_folder().join("promtool"), shell::target_folder().join("promtool.partial"));
-    if folder.join("usr/bin/promtool").is_file() || shell::find("promtool").is_some() {
+    if shell::find("promtool").is_some() {
         return Ok(());
     }
-    println!("setup: unpacking promtool for the tests of the alerts");
-    shell::empty_folder(&partial)?;
-    let download = |package| shell::quiet(apt(&[], &["download", package]).current_dir(&partial));
-    // Debian 12 has no package for the tool alone.
-    let either = || download("promtool").or_else(|_| download("prometheus"));
-    if let Err(reason) = either() {
-        shell::quiet(&mut apt(elevation().ok_or(reason)?, &["update"]))?;
-        either()?;
-    }
-    for package in shell::file_names(&partial)? {
-        shell::quiet(shell::command("dpkg-deb").current_dir(&partial).args(["--extract", &package, "."]))?;
-    }
-    shell::remove_folder(&folder)?;
-    std::fs::rename(&partial, &folder).map_err(|error| format!("{}: {error}", folder.display()))
+    let folder = shell::target_folder().join("promtool");
+    tools::make_once(&folder, "", || {
+        println!("setup: unpacking promtool for the tests of the alerts");
+        let download = |package| shell::quiet(apt(&[], &["download", package]).current_dir(&folder));
+        // Debian 12 has no package for the tool alone.
+        let either = || download("promtool").or_else(|_| download("prometheus"));
+        if let Err(reason) = either() {
+            shell::quiet(&mut apt(elevation().ok_or(reason)?, &["update"]))?;
+            either()?;
+        }
+        for package in shell::file_names(&folder)? {
+            shell::quiet(shell::command("dpkg-deb").current_dir(&folder).args(["--extract", &package, "."]))?;
+        }
+        Ok(())
+    })
 }
 
 fn packages(missing: &[&'static Need]) -> Result<(), String> {

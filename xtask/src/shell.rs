@@ -151,19 +151,6 @@ pub fn empty_folder(path: &Path) -> Result<(), String> {
     std::fs::create_dir_all(path).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// Lets `make` fill an empty folder, unless an earlier call with the same `inputs` has completed it.
-pub fn make_once(folder: &Path, inputs: &str, make: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
-    let mark = folder.join("made-from");
-    // Scripts of Python and conda contain their own path, so a moved folder is made again.
-    let inputs = format!("{}\n{inputs}", folder.display());
-    if read(&mark).is_ok_and(|earlier| earlier == inputs) {
-        return Ok(());
-    }
-    empty_folder(folder)?;
-    make()?;
-    write(&mark, &inputs)
-}
-
 /// Removes a folder with its content, if it exists.
 pub fn remove_folder(path: &Path) -> Result<(), String> {
     match std::fs::remove_dir_all(path) {

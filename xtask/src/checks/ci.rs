@@ -11,10 +11,14 @@ const TIMES: &str = "out/ci-times.md";
 #[derive(clap::Subcommand)]
 pub enum Task {
     /// Write the log, run the quick checks, and install the packages.
-    #[command(about = "Run the checks of CI.", override_usage = ".ci/run [STEP]...")]
+    #[command(about = "Run the checks of CI.", override_usage = ".ci/run [--fresh] [STEP]...")]
     Begin {
         #[arg(hide = true)]
         log: PathBuf,
+        /// Empty the cache first, so that all dependencies are built and all tools are installed again.
+        // The script does this, because this program is in the cache too.
+        #[arg(long)]
+        fresh: bool,
         /// The default is all steps.
         #[arg(value_name = "STEP", value_parser = names())]
         steps: Vec<String>,
@@ -28,9 +32,8 @@ const TOGETHER: [&str; 3] = ["it", "sim", test::DATA];
 
 pub fn run(task: Task) -> Result<(), String> {
     match task {
-        Task::Begin { log, steps } => begin(&log, &steps),
-        // The sum must be the last line, so no error message follows it.
-        Task::End { log } => Log::read(&log)?.report(".ci/run").or_else(|_| std::process::exit(1)),
+        Task::Begin { log, steps, fresh: _ } => begin(&log, &steps),
+        Task::End { log } => end(&Log::read(&log)?),
     }
 }
 

@@ -114,7 +114,7 @@ fn miri(_: &Args) -> Result<String, String> {
     cargo.args(["--lib", "--", "--include-ignored", "units::", "sync::", "wire::", "feed::"]);
     cargo.args(["ring::raw::", "sys::shared_memory::tests::rows_are_found_with_a_mask"]);
     cargo.args(["sys::shared_memory::tests::nothing_outside_is_given_out"]);
-    cargo.env_remove("RUSTUP_TOOLCHAIN").env("CARGO_TARGET_DIR", shell::root().join("target/miri"));
+    cargo.env_remove("RUSTUP_TOOLCHAIN").env("CARGO_TARGET_DIR", shell::target_folder().join("miri"));
     cargo.env("MIRIFLAGS", "-Zmiri-disable-isolation").env("PROPTEST_CASES", "8");
     tests(&mut cargo)
 }

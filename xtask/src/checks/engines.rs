@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::s3;
 use super::tally::Tally;
-use crate::shell;
+use crate::{shell, tools};
 
 /// From conda-forge: DuckDB's wheel has no client for S3.
 const PROGRAMS: [&str; 2] = ["duckdb-cli=1.5.1", "duckdb-extension-httpfs=1.5.1"];
@@ -48,12 +48,9 @@ fn install(cluster: bool) -> Result<PathBuf, String> {
     }
     let folder = shell::target_folder().join(if cluster { "engines-cluster" } else { "engines" });
     let more = |names: &'static [&'static str]| names.iter().filter(move |_| cluster);
-    let wanted = format!("{PROGRAMS:?} {PACKAGES:?} {CLUSTER_PROGRAMS:?} {CLUSTER_PACKAGES:?}");
-    shell::make_once(&folder, &wanted, || {
-        shell::run(s3::conda(&folder.join("programs")).args(PROGRAMS).args(more(&CLUSTER_PROGRAMS)))?;
-        shell::run(shell::command("python3").args(["-m", "venv"]).arg(folder.join("python")))?;
-        let mut pip = shell::command(folder.join("python/bin/python"));
-        shell::run(pip.args(crate::release::python::PIP).args(PACKAGES).args(more(&CLUSTER_PACKAGES)))
+    tools::make_once(&folder, &tools::python()?, || {
+        shell::run(tools::conda(&folder.join("programs")).args(PROGRAMS).args(more(&CLUSTER_PROGRAMS)))?;
+        shell::run(tools::venv(&folder.join("python"))?.args(PACKAGES).args(more(&CLUSTER_PACKAGES)))
     })?;
     Ok(folder)
 }

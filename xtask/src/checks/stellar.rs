@@ -4,9 +4,9 @@
 
 use std::path::{Path, PathBuf};
 
+use super::accounting;
 use super::tally::{self, Tally};
-use super::{accounting, s3};
-use crate::shell;
+use crate::{shell, tools};
 
 /// From conda-forge: the SDK needs a newer Node.js than Debian has.
 const NODE: &str = "nodejs=22";
@@ -74,10 +74,9 @@ fn install() -> Result<PathBuf, String> {
     ] {
         has.then_some(()).ok_or(lack)?;
     }
-    let (folder, wanted) =
-        (shell::target_folder().join("stellar"), format!("{NODE} {NODE_PACKAGE} {PYTHON_PACKAGES:?}"));
-    shell::make_once(&folder, &wanted, || {
-        shell::run(s3::conda(&folder.join("node")).arg(NODE))?;
+    let folder = shell::target_folder().join("stellar");
+    tools::make_once(&folder, &tools::python()?, || {
+        shell::run(tools::conda(&folder.join("node")).arg(NODE))?;
         let mut npm = shell::command(folder.join("node/bin/node"));
         npm.arg(folder.join("node/bin/npm")).args([
             "install",
@@ -87,9 +86,7 @@ fn install() -> Result<PathBuf, String> {
             "--no-fund",
         ]);
         shell::run(npm.arg("--prefix").arg(&folder).arg(NODE_PACKAGE))?;
-        shell::run(shell::command("python3").args(["-m", "venv"]).arg(folder.join("python")))?;
-        let mut pip = shell::command(folder.join("python/bin/python"));
-        shell::run(pip.args(crate::release::python::PIP).args(PYTHON_PACKAGES))
+        shell::run(tools::venv(&folder.join("python"))?.args(PYTHON_PACKAGES))
     })?;
     Ok(folder)
 }

@@ -1,6 +1,4 @@
-//! This host's Debian: its release, its mirror, and the cache for systems that the tests make from its packages.
-
-use std::path::PathBuf;
+//! This host's Debian: its release and its mirror, for the systems that the tests make from its packages.
 
 use crate::shell;
 
@@ -21,13 +19,6 @@ pub fn mirror(suite: &str) -> Result<String, String> {
         .lines()
         .find_map(of_suite)
         .ok_or_else(|| format!("apt has no source for \"{suite}\": run \"apt-get update\""))
-}
-
-/// The project's folder in the user's cache.
-pub fn cache() -> Result<PathBuf, String> {
-    let home = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));
-    let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or(home);
-    Ok(cache.ok_or("neither XDG_CACHE_HOME nor HOME is set: the cache needs a folder")?.join("sluice"))
 }
 
 /// The packages of a field `Depends:`, without versions. Of alternatives, takes the first one.

@@ -84,7 +84,7 @@ pub fn run(args: Args) -> Result<(), String> {
     let recipe = Recipe { binary, library: Some(library::build(sysroot)?), revision: args.revision, quick: false };
     let Built { package, tarball, mut files } = assemble(&recipe, &out)?;
     let rpm = rpm::pack(&recipe, &package)?;
-    let installed = Tree::of_package(&package, shell::root().join("target/dist/installed"))?;
+    let installed = Tree::of_package(&package, shell::target_folder().join("dist/installed"))?;
     let image = image::pack(&installed, &out)?;
     let wheel = wheel::pack(&installed, sysroot, &out)?;
     files.extend([&rpm, &image, &wheel].map(PathBuf::clone));
@@ -144,7 +144,7 @@ pub fn quick_library(out: &Path) -> Result<PathBuf, String> {
 
 /// A release has a target folder of its own, because its flags differ from `cargo build --release`.
 fn build_folder() -> PathBuf {
-    shell::root().join("target/dist/build")
+    shell::target_folder().join("dist/build")
 }
 
 /// Builds the release program and returns its path.

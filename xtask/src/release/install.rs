@@ -95,8 +95,8 @@ fn outside(release: bool, binary: Option<PathBuf>) -> Result<Tally, String> {
 
 /// Packs this program twice. Both packages must be identical.
 fn quick_package(binary: PathBuf) -> Result<PathBuf, String> {
-    let folder = shell::root().join("target/dist/quick");
-    let again = shell::root().join("target/dist/again");
+    let folder = shell::target_folder().join("dist/quick");
+    let again = shell::target_folder().join("dist/again");
     // The files of another version would be installed too.
     shell::remove_folder(&folder)?;
     let recipe = dist::Recipe { binary, library: None, revision: 1, quick: true };

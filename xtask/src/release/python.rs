@@ -13,9 +13,7 @@ use crate::checks::accounting::SUPPORT;
 use crate::checks::released::TOOLS;
 use crate::checks::tally::{Tally, all};
 use crate::shell;
-
-/// Options of each `pip install`. Packages that are not imported need no compiling.
-pub const PIP: [&str; 6] = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"];
+use crate::tools::{self, PIP};
 
 /// DuckDB 1.x cuts times with a zone to microseconds, so the tests also run with it. It has a folder beside the environment's programs.
 const DUCKDB_1: (&str, &str) = ("duckdb==1.5.5", "../duckdb-1");
@@ -99,19 +97,16 @@ pub fn run() -> Result<(), String> {
 pub fn environment() -> Result<PathBuf, String> {
     static MADE: LazyLock<Result<PathBuf, String>> = LazyLock::new(|| {
         let folder = shell::target_folder().join("python/environment");
-        let python = shell::output(shell::command("python3").arg("--version"))?;
         let packages = shell::read(&shell::root().join("python/requirements.txt"))?;
-        shell::make_once(&folder, &format!("{python}{packages}{DUCKDB_1:?}"), || make_environment(&folder))?;
+        tools::make_once(&folder, &(tools::python()? + &packages), || make_environment(&folder))?;
         Ok(folder.join("bin"))
     });
     MADE.clone()
 }
 
 fn make_environment(folder: &Path) -> Result<(), String> {
-    shell::run(shell::command("python3").args(["-m", "venv"]).arg(folder))
-        .map_err(|error| format!("{error}: install python3-venv"))?;
+    shell::run(tools::venv(folder)?.args(["-r", "python/requirements.txt"]))?;
     let programs = folder.join("bin");
-    shell::run(shell::command(programs.join("python")).args(PIP).args(["-r", "python/requirements.txt"]))?;
     let (version, own_folder) = DUCKDB_1;
     shell::run(
         shell::command(programs.join("python")).args(PIP).args([version, "--target"]).arg(programs.join(own_folder)),

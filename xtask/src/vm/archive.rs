@@ -16,7 +16,7 @@ impl Archive {
     /// Reads the current lists of `suite` from this host's mirror. Backports need those of their release too.
     pub fn open(suite: &str) -> Result<Archive, String> {
         let release = suite.trim_end_matches("-backports");
-        let archive = Archive { release: release.into(), folder: debian::cache()?.join("vm/apt").join(release) };
+        let archive = Archive { release: release.into(), folder: crate::tools::cache()?.join("vm/apt").join(release) };
         let mirror = debian::mirror(&debian::suite()?)?;
         let source = |suite: &str| {
             format!("deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] {mirror} {suite} main\n")

@@ -1,11 +1,10 @@
 //! The parts of a guest: QEMU, a disk with Debian, and kernels. Each is made once from Debian's packages, and stays in the cache.
 
-use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
 
 use super::archive::Archive;
 use crate::release::debian;
-use crate::shell;
+use crate::{shell, tools};
 
 /// The guest's packages: systemd, the tools of the manual, and the libraries of a sluice with all features.
 const PACKAGES: &str = "systemd,udev,dbus,mount,iproute2,ethtool,procps,mawk,libelf1,libpcap0.8,zlib1g";
@@ -88,20 +87,25 @@ impl Kernel {
 
     /// The folder with `vmlinuz` and `initrd`. With `update`, asks the mirror whether the suite has a newer kernel.
     pub fn folder(self, update: bool) -> Result<PathBuf, String> {
-        let name = format!("kernel-{}-{}", self.suite(), digest((MODULES, EXTRA_MODULES, INIT)));
-        let folder = debian::cache()?.join("vm").join(&name);
-        let cached = std::fs::read_to_string(folder.join("package")).ok();
-        if cached.is_some() && !update {
-            return Ok(folder);
+        let name = format!("kernel-{}", self.suite());
+        if update {
+            let folder = tools::cache()?.join("vm").join(&name);
+            let newest = self.image(&Archive::open(self.suite())?)?;
+            if shell::read(&folder.join("package")) != Ok(newest) {
+                shell::remove_folder(&folder)?;
+            }
         }
-        let archive = Archive::open(self.suite())?;
+        made(&name, |to| {
+            let archive = Archive::open(self.suite())?;
+            kernel(&archive, &self.image(&archive)?, to)
+        })
+    }
+
+    /// The name of the package with the suite's newest kernel.
+    fn image(self, archive: &Archive) -> Result<String, String> {
         let depends = archive.depends(&format!("linux-image-amd64/{}", self.suite()))?;
         let image = depends.into_iter().find(|name| name.starts_with("linux-image-"));
-        let image = image.ok_or_else(|| format!("linux-image-amd64 of {} names no kernel", self.suite()))?;
-        if cached.as_ref() != Some(&image) {
-            shell::remove_folder(&folder)?;
-        }
-        made(&name, |to| kernel(&archive, &image, to))
+        image.ok_or_else(|| format!("linux-image-amd64 of {} names no kernel", self.suite()))
     }
 }
 
@@ -119,7 +123,7 @@ pub fn qemu() -> Result<PathBuf, String> {
 /// The guest's disk. It has the release of this host, so a program that was built here runs there.
 pub fn disk() -> Result<PathBuf, String> {
     let suite = debian::suite()?;
-    let folder = made(&format!("disk-{suite}-{}", digest((PACKAGES, AGENT, AGENT_UNIT, MASKED))), |to| {
+    let folder = made(&format!("disk-{suite}"), |to| {
         let root = to.join("root");
         let mut mmdebstrap = shell::command("mmdebstrap");
         mmdebstrap.args(["--variant=essential", &format!("--include={PACKAGES}"), &suite]).arg(&root);
@@ -140,24 +144,14 @@ pub fn disk() -> Result<PathBuf, String> {
     Ok(folder.join("disk"))
 }
 
-/// A folder of the cache. If it is missing, `make` fills it. It gets its name only when it is complete.
+/// A folder of the cache. If it is missing or its recipe has changed, `make` fills it.
 fn made(name: &str, make: impl FnOnce(&Path) -> Result<(), String>) -> Result<PathBuf, String> {
-    let folder = debian::cache()?.join("vm").join(name);
-    if !folder.is_dir() {
+    let folder = tools::cache()?.join("vm").join(name);
+    tools::make_once(&folder, concat!(include_str!("archive.rs"), include_str!("../release/debian.rs")), || {
         println!("vm: making {}", folder.display());
-        let partial = folder.with_file_name(format!("{name}.partial"));
-        shell::empty_folder(&partial)?;
-        make(&partial)?;
-        std::fs::rename(&partial, &folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    }
+        make(&folder)
+    })?;
     Ok(folder)
-}
-
-/// A part of a name in the cache, so that another recipe makes the part again.
-fn digest(recipe: impl Hash) -> String {
-    let mut hasher = std::hash::DefaultHasher::new();
-    recipe.hash(&mut hasher);
-    format!("{:08x}", hasher.finish() as u32)
 }
 
 fn program(path: &Path, text: &str) -> Result<(), String> {

@@ -14,7 +14,7 @@ const LAKE: &str = "--out s3://lake/test --galexie NETWORK";
 
 fn find(name: &str) -> Option<PathBuf> {
     // `cargo xtask setup` installs the server here.
-    let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).join("../s3/bin");
+    let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).join("../s3/conda/bin");
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).chain([installed]).map(|folder| folder.join(name)).find(|file| file.is_file())
 }

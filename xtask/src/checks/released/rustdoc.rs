@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::joined;
 use crate::checks::lint::CLIPPY;
 use crate::release::earlier::{self, RELEASES};
-use crate::shell;
+use crate::{shell, tools};
 
 /// The name of the working tree among the commits.
 pub const TODAY: &str = "today";
@@ -30,9 +30,9 @@ fn folder(name: &str) -> PathBuf {
 pub fn describe() -> Result<(), String> {
     let dependencies = dependencies()?;
     // The names of the dependencies' files have a hash of their version and of the compiler.
-    let inputs = format!("{dependencies:?}{}{}", include_str!("rustdoc.rs"), include_str!("joined.rs"));
+    let inputs = format!("{dependencies:?}{}", include_str!("joined.rs"));
     for commit in RELEASES {
-        shell::make_once(&folder(commit), &inputs, || {
+        tools::make_once(&folder(commit), &inputs, || {
             let sources = folder(commit).join("sources");
             earlier::unpack(commit, &sources)?;
             rustdoc(commit, &sources, &dependencies)

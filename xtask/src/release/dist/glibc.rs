@@ -4,8 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::checks::s3::conda;
-use crate::shell;
+use crate::{shell, tools};
 
 pub const VERSION: &str = "2.28";
 
@@ -34,10 +33,10 @@ impl Sysroot {
         if minor.is_none_or(|minor| minor > HOST_MINOR_MAX) {
             return Err(format!("the headers of {} are too new: build on Debian 12", host.trim()));
         }
-        let folder = shell::root().join("target/dist/glibc");
-        shell::make_once(&folder, &format!("{PACKAGES:?}"), || {
+        let folder = shell::target_folder().join("dist/glibc");
+        tools::make_once(&folder, "", || {
             shell::find("micromamba").ok_or("micromamba is missing, which installs its sysroot")?;
-            shell::run(conda(&folder.join("conda")).args(PACKAGES))
+            shell::run(tools::conda(&folder.join("conda")).args(PACKAGES))
         })?;
         // The linker takes an archive only from a folder without the shared library.
         shell::empty_folder(&folder.join("static"))?;

@@ -49,7 +49,7 @@ impl Drop for Storage {
 /// Makes the image of the program in `installed`, and returns the path of its archive in `out`.
 pub fn pack(installed: &Tree, out: &Path) -> Result<PathBuf, String> {
     let version = env!("CARGO_PKG_VERSION");
-    let context = shell::root().join("target/dist/image");
+    let context = shell::target_folder().join("dist/image");
     fill(&Tree::new(context.join("files"))?, installed)?;
     let name = format!("localhost/sluice:{version}");
     let storage = Storage::new()?;

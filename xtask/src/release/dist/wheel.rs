@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use super::glibc::{self, Sysroot};
 use super::tree::Tree;
 use super::{notices, pages};
-use crate::release::python::PIP;
-use crate::shell;
+use crate::{shell, tools};
 
 const TOOLS: [&str; 2] = ["maturin", "wheel==0.45.1"];
 const MANIFEST: &str = "python/Cargo.toml";
@@ -15,7 +14,7 @@ const MANIFEST: &str = "python/Cargo.toml";
 /// Makes the wheel with the program in `installed`, and returns its path in `out`.
 pub fn pack(installed: &Tree, sysroot: Option<&Sysroot>, out: &Path) -> Result<PathBuf, String> {
     let tools = tools()?;
-    let work = Tree::new(shell::root().join("target/dist/wheel"))?;
+    let work = Tree::new(shell::target_folder().join("dist/wheel"))?;
     let file = build(&tools, sysroot, work.root())?;
     shell::quiet(shell::command(tools.join("wheel")).current_dir(work.root()).args(["unpack", &file]))?;
     let name = format!("sluice-{}", env!("CARGO_PKG_VERSION"));
@@ -52,13 +51,10 @@ fn build(tools: &Path, sysroot: Option<&Sysroot>, to: &Path) -> Result<String, S
 
 /// The folder with the programs of [`TOOLS`]. maturin has the version of the tests.
 pub fn tools() -> Result<PathBuf, String> {
-    let folder = shell::root().join("target/dist/python");
+    let folder = shell::target_folder().join("dist/python");
     let versions = shell::root().join("python/requirements.txt");
-    let python = shell::output(shell::command("python3").arg("--version"))?;
-    shell::make_once(&folder, &format!("{python}{TOOLS:?}{}", shell::read(&versions)?), || {
-        shell::run(shell::command("python3").args(["-m", "venv"]).arg(&folder))
-            .map_err(|error| format!("{error}: install python3-venv"))?;
-        shell::run(shell::command(folder.join("bin/python")).args(PIP).args(TOOLS).arg("--constraint").arg(&versions))
+    tools::make_once(&folder, &(tools::python()? + &shell::read(&versions)?), || {
+        shell::run(tools::venv(&folder)?.args(TOOLS).arg("--constraint").arg(&versions))
     })?;
     Ok(folder.join("bin"))
 }

@@ -56,7 +56,7 @@ impl Booted {
     pub fn start(root: &mut Root) -> Result<Booted, String> {
         let group = groups()?.join(format!("sluice-install-{}", std::process::id()));
         std::fs::create_dir(&group).map_err(|error| format!("{}: {error}", group.display()))?;
-        let log = shell::root().join("target/dist/systemd.log");
+        let log = shell::target_folder().join("dist/systemd.log");
         let file = File::create(&log).map_err(|error| format!("{}: {error}", log.display()))?;
         let both = file.try_clone().map_err(|error| error.to_string())?;
         let mut unshare = shell::command("sh");

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::release::debian;
-use crate::shell;
+use crate::{shell, tools};
 
 /// The folder in which commands start. It contains the package and the tarball.
 const WORK: &str = "/var/tmp";
@@ -54,7 +54,7 @@ pub fn remove_copies() -> Result<(), String> {
 }
 
 fn copies() -> PathBuf {
-    shell::root().join("target/dist/roots")
+    shell::target_folder().join("dist/roots")
 }
 
 /// The dependencies of the package.
@@ -65,36 +65,27 @@ fn wanted(package: &Path) -> Result<Vec<String>, String> {
 
 /// The minimal Debian of this release with these packages. Makes it if it does not exist.
 fn made(packages: &[String]) -> Result<PathBuf, String> {
-    let bare = bare(packages)?;
-    if !bare.is_dir() {
-        bootstrap(&bare, packages)?;
-    }
+    let suite = debian::suite()?;
+    let name = format!("{suite}-{}-{}", std::env::consts::ARCH, packages.join("-"));
+    let folder = tools::cache()?.join("bare-root").join(name);
+    let bare = folder.join("root");
+    tools::make_once(&folder, include_str!("../debian.rs"), || bootstrap(&bare, &suite, packages))?;
     Ok(bare)
 }
 
-/// The path of the minimal Debian in the cache.
-fn bare(packages: &[String]) -> Result<PathBuf, String> {
-    let name = format!("{}-{}-{}", debian::suite()?, std::env::consts::ARCH, packages.join("-"));
-    Ok(debian::cache()?.join("bare-root").join(name))
-}
-
-fn bootstrap(bare: &Path, packages: &[String]) -> Result<(), String> {
+fn bootstrap(bare: &Path, suite: &str, packages: &[String]) -> Result<(), String> {
     if shell::find("debootstrap").is_none() {
         return Err("debootstrap is missing: install it".into());
     }
-    let suite = debian::suite()?;
-    let partial = bare.with_extension("partial");
-    shell::empty_folder(&partial)?;
     println!("install: making a minimal Debian {suite} with {}", packages.join(", "));
     let mut debootstrap = shell::command("debootstrap");
-    debootstrap.args(["--variant=minbase", &format!("--include={}", packages.join(",")), &suite]);
-    shell::quiet(debootstrap.arg(&partial).arg(debian::mirror(&suite)?))?;
+    debootstrap.args(["--variant=minbase", &format!("--include={}", packages.join(",")), suite]);
+    shell::quiet(debootstrap.arg(bare).arg(debian::mirror(suite)?))?;
     // Deletes the downloaded packages. Later tests must need no mirror.
-    shell::empty_folder(&partial.join("var/cache/apt/archives"))?;
-    shell::empty_folder(&partial.join("var/lib/apt/lists"))?;
+    shell::empty_folder(&bare.join("var/cache/apt/archives"))?;
+    shell::empty_folder(&bare.join("var/lib/apt/lists"))?;
     // Prevents questions to the user.
-    shell::write(&partial.join("etc/apt/apt.conf.d/90assume-yes"), "APT::Get::Assume-Yes \"true\";\n")?;
-    std::fs::rename(&partial, bare).map_err(|error| format!("{}: {error}", bare.display()))
+    shell::write(&bare.join("etc/apt/apt.conf.d/90assume-yes"), "APT::Get::Assume-Yes \"true\";\n")
 }
 
 impl Root {
