@@ -97,7 +97,7 @@ enum Task {
     Stellar,
     /// Check the dependencies: licences, sources, duplicates, known vulnerabilities.
     Deny(deny::Args),
-    /// Run the tests that take long or need nightly Rust: loom, Miri, 100,000 seeds, fuzzing, slow deliveries.
+    /// Run the tests that take long or need nightly Rust: loom, Miri, 100,000 seeds, fuzzing, slow deliveries, rollbacks.
     /// Record each run in bench/results/deep-runs.md.
     Deep(deep::Args),
 }

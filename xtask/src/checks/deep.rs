@@ -7,11 +7,13 @@
 //! | `seeds` | the simulations with many seeds |
 //! | `fuzz` | each fuzz target |
 //! | `delivery` | deliveries over a slow link, through an outage, and to a command that hangs |
+//! | `rollback` | the accounting test, in which the program of an earlier release continues the store |
 //! | `dist` | the release package on a minimal Debian |
 //! | `scripts` | all scripts of bench/nic in their short form |
 //! | `soak` | many rounds of load and faults, to find leaks of memory and file descriptors |
 
 mod fuzz;
+mod rollback;
 mod seeds;
 
 use std::path::Path;
@@ -39,12 +41,13 @@ pub struct Args {
 
 type Part = (&'static str, fn(&Args) -> Result<String, String>);
 
-const PARTS: [Part; 8] = [
+const PARTS: [Part; 9] = [
     ("loom", |_| tests(&mut loom())),
     ("miri", miri),
     ("seeds", seeds::run),
     ("fuzz", fuzz::run),
     ("delivery", delivery),
+    ("rollback", rollback::run),
     ("dist", dist),
     ("scripts", scripts),
     ("soak", soak),

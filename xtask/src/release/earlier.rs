@@ -24,8 +24,12 @@ pub fn unpack(commit: &str, root: &Path) -> Result<(), String> {
     shell::empty_folder(root)?;
     let archive = root.with_extension("tar");
     shell::output(shell::command("git").args(["archive", commit, "--output"]).arg(&archive))?;
+    // With the commit's old file times, cargo would take an earlier build of another release for current.
     shell::output(
-        shell::command("tar").args(["--extract", "--no-same-owner", "--file"]).arg(&archive).current_dir(root),
+        shell::command("tar")
+            .args(["--extract", "--no-same-owner", "--touch", "--file"])
+            .arg(&archive)
+            .current_dir(root),
     )?;
     Ok(())
 }
