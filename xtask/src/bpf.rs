@@ -64,6 +64,10 @@ pub fn clippy() -> Result<(), String> {
     finish(check, "clippy on the XDP program")
 }
 
+fn build_folder() -> PathBuf {
+    crate::shell::target_folder().join("bpf")
+}
+
 fn object_path(bpf: &Path) -> PathBuf {
     bpf.join("sluice.bpf.o")
 }
@@ -211,10 +215,10 @@ impl Toolchain {
         })
     }
 
-    /// Builds below `bpf/target` and returns the path of the program.
+    /// Builds below the target folder and returns the path of the program.
     fn build(&self, bpf: &Path) -> Result<PathBuf, String> {
         finish(self.cargo(bpf, "build"), "building the XDP program")?;
-        Ok(bpf.join("target").join(TARGET).join("release/sluice"))
+        Ok(build_folder().join(TARGET).join("release/sluice"))
     }
 
     fn cargo(&self, bpf: &Path, action: &str) -> Command {
@@ -223,10 +227,14 @@ impl Toolchain {
             command.env_remove(name);
         }
         command.current_dir(bpf).args([action, "--quiet", "--release", "--locked", "--bin", "sluice"]);
-        command.args(["--target", TARGET, "-Z", "build-std=core"]).arg("--target-dir").arg(bpf.join("target"));
+        command.args(["--target", TARGET, "-Z", "build-std=core"]).arg("--target-dir").arg(build_folder());
         // A stable compiler accepts -Z flags only with this variable.
         command.env("RUSTC_BOOTSTRAP", "1").env("RUSTC", &self.rustc).env("LLC", &self.llc);
-        command.env("CARGO_ENCODED_RUSTFLAGS", format!("-Clinker={}", bpf.join("linker.sh").display()));
+        // By its name: with the path of this clone in the flags, each other clone would build the standard library again.
+        let mut path = bpf.as_os_str().to_owned();
+        path.push(":");
+        path.push(std::env::var_os("PATH").unwrap_or_default());
+        command.env("PATH", path).env("CARGO_ENCODED_RUSTFLAGS", "-Clinker=linker.sh");
         command
     }
 }
