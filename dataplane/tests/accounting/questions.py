@@ -20,6 +20,15 @@ from venues import END, SECOND, START
 from week import FILE_NS, HOUR, MINUTE, NEAR_NS, Week, clock
 
 STORE = "disk/week"
+MIDNIGHT_FAULT = "an end mark does not prove the hours after UTC midnight"
+
+
+def _expect_midnight_fault(lines: list[str]) -> Iterator[Breach]:
+    """Check the report of a good day for this known fault. It depends on the clock, so it has no seed in known.py."""
+    if lines[0].startswith("Incomplete:") and any("T00:00:00.000.." in line and "no capture" in line for line in lines):
+        print(f"KNOWN FAULT: {MIDNIGHT_FAULT}", flush=True)
+    else:
+        yield f"the known fault has changed: {MIDNIGHT_FAULT}", str(lines)
 
 
 class Questions:
@@ -177,4 +186,9 @@ class Questions:
         # The hours are longer than the live day. Only a session id and an end mark can prove the rest.
         has_marks = venue.names_sessions and END in venue.controls
         has_all = all(packet.sides for packet in self._week.packets if packet.day == self._week.live_day)
-        yield from figures.of_report(self._truth, report, is_good=has_all and has_marks and bool(settings.hours))
+        is_good = has_all and has_marks and bool(settings.hours)
+        # The hours end at a full minute. Only a run in the last hour of a date has hours beyond midnight.
+        if is_good and now_ns + HOUR >= self._week.dates[-1].stop + MINUTE:
+            yield from _expect_midnight_fault(report["coverage"][0]["lines"])
+            is_good = False
+        yield from figures.of_report(self._truth, report, is_good=is_good)
