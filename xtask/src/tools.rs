@@ -13,9 +13,9 @@ pub const PIP: [&str; 6] = ["-m", "pip", "install", "--quiet", "--disable-pip-ve
 
 /// The project's folder in the user's cache. `.ci/cache.sh` names the same one.
 pub fn cache() -> Result<PathBuf, String> {
-    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
-    Ok(cache.ok_or("neither XDG_CACHE_HOME nor HOME is set: the cache needs a folder")?.join("sluice"))
+    Ok(cache.ok_or("neither XDG_CACHE_HOME nor HOME is an absolute path: the cache needs a folder")?.join("sluice"))
 }
 
 /// Lets `make` fill an empty folder, unless an earlier call has completed it with the same recipe.

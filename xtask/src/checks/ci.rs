@@ -16,7 +16,7 @@ pub enum Task {
         #[arg(hide = true)]
         log: PathBuf,
         /// Empty the cache first, so that all dependencies are built and all tools are installed again.
-        // The script does this, because this program is in the cache too.
+        // The script does that, because this program is in the cache too. It then calls this command again, without the flag.
         #[arg(long)]
         fresh: bool,
         /// The default is all steps.
@@ -32,15 +32,19 @@ const TOGETHER: [&str; 3] = ["it", "sim", test::DATA];
 
 pub fn run(task: Task) -> Result<(), String> {
     match task {
-        Task::Begin { log, steps, fresh: _ } => begin(&log, &steps),
+        Task::Begin { log, steps, fresh: true } => Steps::logged(Log::new(&select(&steps)), &log).map(drop),
+        Task::Begin { log, steps, fresh: false } => begin(&log, &steps),
         Task::End { log } => end(&Log::read(&log)?),
     }
 }
 
 fn end(log: &Log) -> Result<(), String> {
-    match shell::write(&shell::root().join(TIMES), &times::page(log)) {
-        Ok(()) => println!("\nThe times of the steps and of the slowest tests are in {TIMES}."),
-        Err(reason) => println!("\nThe times are not saved: {reason}"),
+    // The repeat of a failed step must not replace the times of all steps.
+    if log.ended.len() == names().len() {
+        match shell::write(&shell::root().join(TIMES), &times::page(log)) {
+            Ok(()) => println!("\nThe times of the steps and of the slowest tests are in {TIMES}."),
+            Err(reason) => println!("\nThe times are not saved: {reason}"),
+        }
     }
     // The sum must be the last line, so no error message follows it.
     log.report(".ci/run").or_else(|_| std::process::exit(1))

@@ -12,6 +12,7 @@ pub fn page(log: &Log) -> String {
         "# Times of CI\n\n\
          One run of `.ci/run` at commit {:.8}, on {:.10}: {}, {} CPUs, Linux {}.\n\
          Several steps and tests run at once, so an elapsed time includes the waits for a CPU and for cargo's lock.\n\
+         The CPU time is that of the programs which a step starts, without the work of `xtask` itself.\n\
          [Contributing](../../docs/contributing.md#steps-of-ci) says how to measure again.\n\n\
          | step | elapsed, s | CPU, s |\n| --- | ---: | ---: |\n",
         fact("commit"),
