@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::shell;
+use crate::{shell, tools};
 
 /// The decoder and its version.
 const DECODER: &str = "iex-parser==1.7.0";
@@ -61,17 +61,12 @@ fn rewrite(test: &str) -> Result<(), String> {
 
 /// Makes the Python environment if it does not exist, and returns its Python.
 fn environment(venv: &Path) -> Result<PathBuf, String> {
-    let python = venv.join("bin/python");
-    let (package, version) = DECODER.split_once("==").unwrap_or((DECODER, ""));
-    let probe = format!("import importlib.metadata as m, iex_parser; assert m.version('{package}') == '{version}'");
-    if python.exists() && shell::succeeds(shell::command(&python).args(["-c", &probe])) {
-        return Ok(python);
-    }
-    if !shell::succeeds(shell::command("python3").args(["-c", "import venv, ensurepip"])) {
-        return Err(format!("golden: Python's venv is missing: {}", crate::advice::install(&["python3-venv"])));
-    }
-    shell::run(shell::command("python3").args(["-m", "venv", "--clear"]).arg(venv))?;
-    let install = shell::run(shell::command(&python).args(["-m", "pip", "install", "--quiet", DECODER]));
-    install.map_err(|error| format!("golden: {error}: pip must reach a package index that has {DECODER}"))?;
-    Ok(python)
+    tools::make_once(venv, &tools::python()?, || {
+        if !shell::succeeds(shell::command("python3").args(["-c", "import venv, ensurepip"])) {
+            return Err(format!("golden: Python's venv is missing: {}", crate::advice::install(&["python3-venv"])));
+        }
+        let install = shell::run(tools::venv(venv)?.arg(DECODER));
+        install.map_err(|error| format!("golden: {error}: pip must reach a package index that has {DECODER}"))
+    })?;
+    Ok(venv.join("bin/python"))
 }

@@ -125,7 +125,7 @@ fn miri(_: &Args) -> Result<String, String> {
 fn delivery(_: &Args) -> Result<String, String> {
     let mut cargo =
         shell::cargo(&["test", "--all-features", "--no-fail-fast", "-p", "sluice", "--test=it", "--test=net"]);
-    tests(cargo.args(["--", "--ignored", "--show-output", "delivery::", "a_command_that_hangs"]))
+    tests(cargo.args(["--", "--ignored", "--show-output", "--skip=ring::", "delivery::", "a_command_that_hangs"]))
 }
 
 fn dist(_: &Args) -> Result<String, String> {

@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_ring_sleeps_until_a_job_has_ended() {
-        let Ok(mut ring) = CoreRing::new(8) else { return };
+        let mut ring = CoreRing::new(8).expect("io_uring, or else epoll");
         ring.enable(&[], 0).expect("enables");
         let mut threads = DiskThreads::start("sluice-test", 1).expect("threads");
         threads.run(|| thread::sleep(Duration::from_millis(20)));
