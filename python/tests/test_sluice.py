@@ -167,7 +167,8 @@ class Tests(unittest.TestCase):
         self.assertEqual([self.names[index] for index in records["stream_index"]], [m.stream for m in expected])
         bodies = [batch.body(row).tobytes() for batch in self.batches for row in range(len(batch))]
         self.assertEqual(bodies, [m.body for m in expected])
-        batch = self.batches[0]
+        # A quick reader's first batch can have only event records, which have no body.
+        batch = next(batch for batch in self.batches if (batch.records["end"] > 0).any())
         first = int(np.argmax(batch.records["end"] > 0))
         self.assertTrue(np.shares_memory(batch.body(first), batch.bodies))
         is_message = records["kind"] == sluice.Kind.MESSAGE
