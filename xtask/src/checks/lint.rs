@@ -35,7 +35,8 @@ pub fn run(args: steps::Args) -> Result<(), String> {
     steps.end(&args, "cargo xtask lint")
 }
 
-/// `--all-targets` leaves out the test programs with `test = false`, and cargo ignores `--test` beside it. So they get a second run.
+/// Runs clippy twice. `--all-targets` does not check the test programs with `test = false` (`it`, `net` and `page`), so the second
+/// run selects them with `--test`. One command cannot do both, because cargo ignores `--test` if it also gets `--all-targets`.
 fn clippy() -> Result<(), String> {
     let of_tests = CLIPPY.map(|word| if word == "--all-targets" { "--test=*" } else { word });
     tally::all([CLIPPY, of_tests].map(|args| shell::run(&mut shell::cargo(&args))))
