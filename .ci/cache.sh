@@ -39,16 +39,19 @@ empty_cache() {
 # Removes all that was built from this project's packages. Cargo gives them the same file names in each clone, and compares only
 # file times. So it would take the last clone's programs for those of a clone with older files.
 remove_own_code() {
-    local names unit profile
+    local names units unit profile
     [ -d "$CARGO_TARGET_DIR" ] || return 0
     # The first name in a manifest is that of its package. Tests write packages named outside-FEATURE.
     names=$(find . -name target -prune -o -name Cargo.toml -exec grep -h -m1 '^name = ' {} + | cut -d'"' -f2 | paste -sd'|')
     [ -n "$names" ] || return 1
+    # A failed search must fail the run, because it could leave the last clone's code in the cache.
+    units=$(find "$CARGO_TARGET_DIR/" -maxdepth 5 -regextype posix-extended -regex ".*/\.fingerprint/($names|outside-.*)-[0-9a-f]{16}") || return
     while read -r unit; do
+        [ -n "$unit" ] || continue
         profile=${unit%/.fingerprint/*}
         # Cargo builds a unit again if its fingerprint is missing. Its files have the same hash in their names.
         rm -rf "$unit" "$profile"/{build,deps}/*-"${unit##*-}"* || return
-    done < <(find "$CARGO_TARGET_DIR/" -maxdepth 5 -regextype posix-extended -regex ".*/\.fingerprint/($names|outside-.*)-[0-9a-f]{16}")
+    done <<<"$units"
     # The Python environment has the last clone's package installed.
     rm -rf "$CARGO_TARGET_DIR"/python/environment/lib/*/site-packages/sluice{,-*}
 }
