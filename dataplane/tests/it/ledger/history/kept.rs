@@ -292,7 +292,10 @@ fn the_manual_backs_up_a_live_server_and_restores_it() {
     let server = site.pipe(&["--retention", "64"]).reach(20);
     until("ledger 20 is written", || site.reader("data").record(20).map(drop));
     site.set(&[("apply", "0.01"), ("tip", "26")]);
+    // A backup that copies such a file fails whenever the server renames it first.
+    fs::write(site.path("data/ledgers/segment-0000009999.ledgers.tmp"), "").expect("written");
     run(backup);
+    assert!(!shell(&site, &[], "ls backup/ledgers").contains(".tmp"));
     server.reach(26).stop(0);
     for has_begun_again in [false, true] {
         fs::remove_dir_all(site.path("data")).expect("removed");
