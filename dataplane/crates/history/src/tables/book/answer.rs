@@ -11,7 +11,7 @@ use super::replay::Replay;
 use super::rows::{self, LEVELS_MAX, Output};
 use super::sessions::{self, Run, Session};
 use super::venue::{VENUES, Venue, is_cme};
-use crate::store::coverage::Span;
+use crate::store::coverage::{ALL_TIMES, Span};
 use crate::store::scan::Damage;
 use crate::store::{Answer, Selection, StoreError, StreamInfo};
 use crate::tables::cells::Rows;
@@ -114,7 +114,7 @@ impl BookAnswer {
         let stream = Stream::new(key).with_families(vec![0]);
         let (venue, stream) = Venue::of(key, &stream, &layout, &book.definitions).expect("ITCH has a book");
         let window = sessions::Window { first: Some(0), last: u64::MAX, times: None };
-        let current = book.begin(Session { runs: Vec::new(), times: sessions::ALWAYS, window }, venue, stream);
+        let current = book.begin(Session { runs: Vec::new(), times: ALL_TIMES, window }, venue, stream);
         current.run = Some(ReadAhead::of_day(file, day, current.check(&layout))?);
         Ok(book)
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use crate::store::coverage::{self, Span};
+use crate::store::coverage::{self, ALL_TIMES, Span};
 use crate::store::{Answer, Selection, StoreError, StreamInfo, is_unplaced};
 use crate::tables::stream::name_and_run;
 use crate::tables::streams::Lookup;
@@ -12,7 +12,6 @@ use crate::units::NANOS_PER_SECOND;
 use crate::wire::framing::marks::Marks;
 use crate::wire::tri::{FLAG_LATE_FILL, RecordHeader};
 
-pub(super) const ALWAYS: (i64, i64) = (i64::MIN, i64::MAX);
 /// Each step of a search backwards is so many times longer than the one before.
 const GROWTH: u8 = 16;
 const FIRST_STEP_NS: i64 = 1_000_000;
@@ -71,7 +70,7 @@ pub(super) fn selected(
     selection: &Selection,
     only: Option<&str>,
 ) -> Result<Vec<Session>, StoreError> {
-    let (from_ns, to_ns) = selection.time.unwrap_or(ALWAYS);
+    let (from_ns, to_ns) = selection.time.unwrap_or(ALL_TIMES);
     let lookup = &mut Lookup::new(store);
     let marks = coverage::marks(store)?;
     let stored = segment_times(all);
@@ -79,7 +78,7 @@ pub(super) fn selected(
     channels.retain(|name, _| only.is_none_or(|key| name_and_run(key).0 == *name));
     for (stream, info) in all.streams().iter().enumerate() {
         if let Some(runs) = channels.get_mut(name_and_run(&info.key).0) {
-            runs.extend(Run::read(lookup, stream, info, stored.get(&*info.key).copied().unwrap_or(ALWAYS))?);
+            runs.extend(Run::read(lookup, stream, info, stored.get(&*info.key).copied().unwrap_or(ALL_TIMES))?);
         }
     }
     let mut sessions = Vec::new();
@@ -221,7 +220,7 @@ impl Run {
             }
         }
         // The replay of a run without a readable message reports its damage.
-        let times = times.unwrap_or(ALWAYS);
+        let times = times.unwrap_or(ALL_TIMES);
         let first_ns = if readable.0 == lowest { times.0 } else { stored.0 };
         let last_ns = if readable.1 == highest { times.1 } else { stored.1 };
         Ok(Some(Run {

@@ -2,10 +2,8 @@
 
 use super::{Answer, Selection};
 use crate::store::coverage::lacks::meet;
-use crate::store::coverage::{self, Span, Warnings};
+use crate::store::coverage::{self, ALL_TIMES, Span, Warnings};
 use crate::store::{QueryResult, StreamInfo, is_unplaced};
-
-const ALWAYS: (i64, i64) = (i64::MIN, i64::MAX);
 
 /// A stream's key without its run.
 fn session(key: &str) -> &str {
@@ -45,7 +43,7 @@ impl Answer {
                     |first| self.first_time(&Selection { arrival: Some((first, u64::MAX)), ..selection.clone() });
                 (from(first)?, from(last).unwrap_or(i64::MAX))
             }
-            None => selection.time.unwrap_or(ALWAYS),
+            None => selection.time.unwrap_or(ALL_TIMES),
         };
         Some(coverage::warnings(&self.path, times, key, |_| has_messages))
     }
@@ -77,7 +75,7 @@ impl Answer {
             }
         };
         // Only a time with a beginning asks for the numbers before a store's first packet.
-        let times = if first < lowest && lowest > 1 { (self.times()?.0, i64::MAX) } else { ALWAYS };
+        let times = if first < lowest && lowest > 1 { (self.times()?.0, i64::MAX) } else { ALL_TIMES };
         Some(coverage::losses_among(&self.path, times, None, is_selected))
     }
 

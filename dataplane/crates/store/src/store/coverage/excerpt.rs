@@ -8,16 +8,15 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::fact::{around, meet};
 use super::report::{Cause, Report, Span};
 use super::stream::uncovered;
+use super::time_range::TimeRange;
 use crate::store::segments::file_list::RESTORED_NAME;
 use crate::sys::file::{self, SmallFileError};
 use crate::values::day::instant;
 
 /// Room for 500,000 ranges.
 const FILE_BYTES_MAX: u64 = 16 << 20;
-pub(super) const ALWAYS: (i64, i64) = (i64::MIN, i64::MAX);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Excerpt {
@@ -49,43 +48,42 @@ impl Excerpt {
         first <= last && next.is_none_or(|range| last < range.0)
     }
 
-    pub(super) fn meets(&self, times: (i64, i64)) -> bool {
-        self.times.iter().any(|&own| meet(own, times))
+    pub(super) fn touches(&self, times: TimeRange) -> bool {
+        self.times.iter().any(|&own| times.touches(own.into()))
     }
 
     /// Replaces an open end by that of the restored time.
-    pub(super) fn closed(&self, (from, to): (i64, i64)) -> (i64, i64) {
-        let own = self.times.iter().copied().reduce(around).unwrap_or(ALWAYS);
-        let first = if from == i64::MIN { own.0.min(to) } else { from };
-        let last = if to == i64::MAX { own.1.max(from) } else { to };
-        (first, last)
+    pub(super) fn closed(&self, asked: TimeRange) -> TimeRange {
+        let restored = self.times.iter().map(|&times| TimeRange::from(times)).reduce(TimeRange::hull);
+        asked.closed_by(restored.unwrap_or(TimeRange::ALWAYS))
     }
 
     /// The asked times that were not restored. Until the restore has ended, all are.
-    pub(super) fn absent(&self, asked: (i64, i64)) -> Vec<Span> {
+    pub(super) fn absent(&self, asked: TimeRange) -> Vec<Span> {
+        let closed = self.closed(asked).into();
         if !self.is_ended {
-            return vec![Span::during(Cause::Pruned, self.closed(asked), self.text())];
+            return vec![Span::during(Cause::Pruned, closed, self.text())];
         }
-        let absent = uncovered(self.closed(asked), self.times.clone());
+        let absent = uncovered(closed, self.times.clone());
         absent.into_iter().map(|times| Span::during(Cause::Pruned, times, self.text())).collect()
     }
 
     /// Removes what a report says about other times. It lacks most of their facts.
     pub(super) fn trim(&self, report: &mut Report) {
-        report.spans.retain(|span| span.cause == Cause::Pruned || self.meets(span.times()));
+        report.spans.retain(|span| span.cause == Cause::Pruned || self.touches(span.times()));
         for channel in &mut report.channels {
-            channel.spans.retain(|span| self.meets(span.times()));
+            channel.spans.retain(|span| self.touches(span.times()));
         }
     }
 
     pub(super) fn text(&self) -> String {
-        let end = |ns: i64| if ns == i64::MIN || ns == i64::MAX { String::new() } else { instant(ns) };
-        let (from, to) = self.closed(ALWAYS);
+        let times = self.closed(TimeRange::ALWAYS);
+        let [from, to] = [times.start(), times.end()].map(|edge| edge.map(instant).unwrap_or_default());
         let amount = match self.times.len() {
             _ if !self.is_ended => return "the restore has not ended".into(),
             1 => "only",
             _ => "only some times of",
         };
-        format!("this copy of {} has {amount} {}..{}", self.archive.escape_debug(), end(from), end(to))
+        format!("this copy of {} has {amount} {from}..{to}", self.archive.escape_debug())
     }
 }

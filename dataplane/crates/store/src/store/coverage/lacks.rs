@@ -12,6 +12,7 @@ use super::part::{Faults, Part, Source};
 use super::report::Cause;
 use super::segment::is_numbered;
 use super::stream::Numbers;
+use super::time_range::ALL_TIMES;
 use crate::store::parts::number_of;
 use crate::store::segments::holes::{Spot, times_between, whole_file};
 use crate::store::segments::scan::{Damage, LostSequences};
@@ -19,7 +20,6 @@ use crate::store::{LostCause, SegmentSummary, StoreError};
 use crate::values::day::instant;
 use crate::wire::tri::RangeClass;
 
-const ALWAYS: (i64, i64) = (i64::MIN, i64::MAX);
 /// Two captures of the same messages differ by less, also if one has TAI.
 const SAME_TIME_NS: i64 = 60_000_000_000;
 const END: Spot = (u64::MAX, 0);
@@ -143,7 +143,7 @@ impl Part {
         let arrivals = (end.saturating_sub(u64::from(!self.is_live)), u64::MAX);
         let (cause, detail, facts) = (Cause::Damaged, String::new(), Vec::new());
         let last =
-            Lack { cause, detail, at: END, arrivals, times: ALWAYS, records: None, reach: Reach::Unknown, facts };
+            Lack { cause, detail, at: END, arrivals, times: ALL_TIMES, records: None, reach: Reach::Unknown, facts };
         let (jumps, manifest, mut lacks) = (self.jumps(&present), self.found.whole(), Vec::new());
         let has_losses = manifest.is_some_and(|known| known.losses_to >= self.floor || known.losses().next().is_some());
         if has_losses || !jumps.is_empty() {
@@ -173,7 +173,7 @@ impl Part {
             lacks.push(Lack { cause: Cause::ImportNotEnded, detail, reach, times: import.times, ..last.clone() });
         }
         if let Some(excerpt) = &self.excerpt {
-            lacks.retain(|lack| lack.is_of_files() || excerpt.meets(lack.times));
+            lacks.retain(|lack| lack.is_of_files() || excerpt.touches(lack.times.into()));
             lacks.extend((!excerpt.is_ended).then(|| Lack { detail: excerpt.text(), ..last.clone() }));
         }
         if let Found::Broken(why) = &self.found {

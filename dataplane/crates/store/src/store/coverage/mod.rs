@@ -26,6 +26,7 @@ mod selected;
 mod single;
 mod spans;
 mod stream;
+mod time_range;
 mod upkeep;
 mod watch;
 
@@ -37,6 +38,7 @@ pub use report::{Cause, Channel, Report, Span, State};
 pub use selected::{Warnings, pruned_start, warnings};
 pub(super) use selected::{losses_among, not_restored};
 pub use single::SingleNotes;
+pub use time_range::ALL_TIMES;
 pub(super) use upkeep::note_pruned;
 pub use upkeep::repair;
 pub use watch::{Expected, Watched};

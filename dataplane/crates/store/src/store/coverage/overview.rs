@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::dates::lost_span;
 use super::evidence::Evidence;
-use super::excerpt::{ALWAYS, Excerpt};
+use super::excerpt::Excerpt;
 use super::fact::{Fact, Kind, MISFIT, around, meet};
 use super::lacks::{Lack, Reach, Stretch, reason_text};
 use super::manifest::Found;
@@ -15,6 +15,7 @@ use super::report::{Cause, Report, Span, State};
 use super::segment::is_numbered;
 use super::spans::Spans;
 use super::stream::{Stream, has_pause, uncovered};
+use super::time_range::{ALL_TIMES, TimeRange};
 use crate::metrics::refused::Refused;
 use crate::store::parts;
 use crate::store::segments::scan::ScanMode;
@@ -52,9 +53,9 @@ pub fn read(path: &Path, times: Option<(i64, i64)>) -> Result<Report, StoreError
 /// Judges a store.
 pub fn answer(path: &Path, question: &Question) -> Result<Report, StoreError> {
     let Some(excerpt) = Excerpt::read(path) else { return answer_with(path, question, Vec::new()) };
-    let asked = question.times.unwrap_or(ALWAYS);
+    let asked = question.asked();
     let judged = excerpt.closed(asked);
-    let narrowed = (judged != asked).then_some(judged);
+    let narrowed = (judged != asked).then_some(judged.into());
     let question = Question { times: narrowed.or(question.times), ..question.clone() };
     let mut report = answer_with(path, &question, excerpt.absent(asked))?;
     excerpt.trim(&mut report);
@@ -64,14 +65,14 @@ pub fn answer(path: &Path, question: &Question) -> Result<Report, StoreError> {
 
 /// `spans` have what the caller knows in addition.
 fn answer_with(path: &Path, question: &Question, spans: Vec<Span>) -> Result<Report, StoreError> {
-    let asked = question.times.unwrap_or(ALWAYS);
+    let asked = question.asked();
     let mut all = Overview::read(path, asked)?;
     all.facts.spans.extend(spans);
     let uneven = all.facts.kept_from.and_then(|_| complete_from(path));
     all.is_uneven = uneven.is_some();
-    all.warnings.extend(uneven.filter(|_| asked.0 == i64::MIN).map(pruned_text));
+    all.warnings.extend(uneven.filter(|_| !asked.has_start()).map(pruned_text));
     let others = parts::other_stores(path);
-    all.facts.has_open_end |= !others.is_empty() && asked.1 == i64::MAX;
+    all.facts.has_open_end |= !others.is_empty() && !asked.has_end();
     all.warnings.extend(others);
     Ok(all.into_report(question))
 }
@@ -87,7 +88,7 @@ pub(super) fn answer_listed(
     let mut all = Overview::default();
     all.facts.has_open_end = has_open_end;
     all.facts.spans.extend(spans);
-    parts.iter().try_for_each(|part| all.add_part(part, question.times.unwrap_or(ALWAYS)))?;
+    parts.iter().try_for_each(|part| all.add_part(part, question.asked()))?;
     Ok(all.into_report(question))
 }
 
@@ -125,11 +126,10 @@ fn each_note(part: &Path, mut take: impl FnMut(i64, &Fact<'_>)) {
 }
 
 impl Overview {
-    fn read(path: &Path, asked: (i64, i64)) -> Result<Overview, StoreError> {
+    fn read(path: &Path, asked: TimeRange) -> Result<Overview, StoreError> {
         let (paths, missing) = parts::list(path)?;
         let mut all = Overview::default();
-        let missing =
-            missing.iter().map(|damage| Span::during(Cause::Damaged, (i64::MIN, i64::MAX), damage.to_string()));
+        let missing = missing.iter().map(|damage| Span::during(Cause::Damaged, ALL_TIMES, damage.to_string()));
         all.facts.spans.extend(missing);
         let mut is_store = !all.facts.spans.is_empty();
         for path in &paths {
@@ -143,7 +143,7 @@ impl Overview {
     }
 
     fn into_report(mut self, question: &Question) -> Report {
-        self.finish(question.times.unwrap_or(ALWAYS));
+        self.finish(question.asked());
         let mut report = judge(self.facts, question);
         report.warnings.extend(self.warnings);
         report.warnings.extend(silence_warnings(&report, &self.notes));
@@ -215,7 +215,7 @@ impl Overview {
         }
     }
 
-    fn add_part(&mut self, part: &Part, asked: (i64, i64)) -> Result<(), StoreError> {
+    fn add_part(&mut self, part: &Part, asked: TimeRange) -> Result<(), StoreError> {
         let (mut present, mut filling) = (Vec::new(), BTreeSet::new());
         let mut take = |source, facts: &[Fact<'_>]| {
             facts.iter().for_each(|fact| self.add_fact(source, fact, &mut present));
@@ -259,7 +259,7 @@ impl Overview {
         }
         self.facts.is_running |= part.is_live;
         let doubt = match &part.found {
-            _ if times.is_some_and(|times| asked.1 < times.1) => None,
+            _ if times.is_some_and(|times| asked.to_ns < times.1) => None,
             Found::Nothing if part.path.is_file() && part.files.values().all(|file| file.sealed) => None,
             Found::Nothing => Some("it has no manifest"),
             Found::Broken(_) => Some("its manifest is broken"),
@@ -285,7 +285,7 @@ impl Overview {
 
     /// The cause of sequences that a stream skips without a fact. `next` is the cause behind them.
     fn explain(&self, key: &str, times: (i64, i64), next: Cause) -> Option<(Cause, String)> {
-        match self.facts.spans.iter().find(|span| span.cause == Cause::Damaged && meet(span.times(), times)) {
+        match self.facts.spans.iter().find(|span| span.cause == Cause::Damaged && span.times().touches(times.into())) {
             Some(span) => Some((Cause::Damaged, span.detail.clone())),
             // The stream was in another part then. The store's own span or warning tells this.
             None if self.facts.kept_from.is_some_and(|from| times.0 < from) => None,
@@ -307,7 +307,7 @@ impl Overview {
             let mut spans = stream.spans(&key, |times, next| self.explain(&key, times, next));
             spans.shrink_to_fit();
             for gap in spans.iter_mut().filter(|span| span.cause == Cause::LostOnAllSides) {
-                if gap.first.is_some_and(|first| bases.contains(&first)) && has_pause(idle, gap.times()) {
+                if gap.first.is_some_and(|first| bases.contains(&first)) && has_pause(idle, gap.times().into()) {
                     gap.detail = "possible cause: no capture or file has this time".into();
                 }
                 name_drops(gap, &drops);
@@ -318,28 +318,28 @@ impl Overview {
     }
 
     /// Completes the facts and the warnings.
-    fn finish(&mut self, asked: (i64, i64)) {
+    fn finish(&mut self, asked: TimeRange) {
         let kept_from = self.facts.kept_from.unwrap_or(i64::MIN);
         self.notes.retain(|note| note.kind == Kind::Unplaced || note.times.1 >= kept_from);
         self.notes.sort_by_key(|note| note.times);
         let captured: Vec<_> = self.watched().chain(self.recorded.iter().copied()).collect();
         let end = captured.iter().map(|times| times.1).max().unwrap_or(0);
-        self.facts.runs = self.runs(&uncovered((i64::MIN, i64::MAX), captured));
+        self.facts.runs = self.runs(&uncovered(ALL_TIMES, captured));
         self.add_notes(kept_from);
-        let first_named = if asked.0 == i64::MIN { asked.1 } else { asked.0 };
+        let first_named = asked.start().unwrap_or(asked.to_ns);
         if first_named < kept_from {
             // Retention goes by the order of the imports, so an older day can still be there.
             // A live store has only repairs there, which say nothing of the other channels.
             let keeps_days = !self.is_uneven && self.facts.watches.is_empty();
             let spans = self.facts.runs.iter().flat_map(|run| &run.spans).map(Span::times);
-            let kept = spans.filter(|times| keeps_days && times.1 < kept_from).collect();
+            let kept = spans.filter(|times| keeps_days && times.to_ns < kept_from).map(Into::into).collect();
             let pruned = |times| Span::during(Cause::Pruned, times, pruned_text(kept_from));
-            self.facts.spans.extend(uncovered((first_named, kept_from.min(asked.1)), kept).into_iter().map(pruned));
+            self.facts.spans.extend(uncovered((first_named, kept_from.min(asked.to_ns)), kept).into_iter().map(pruned));
         }
-        if self.facts.is_running && end < asked.1 && asked.1 != i64::MAX {
+        if self.facts.is_running && end < asked.to_ns && asked.has_end() {
             self.warnings.push(format!("the capture is running, and has reached {}", instant(end)));
         }
-        self.notes.retain(|note| meet(note.times, asked));
+        self.notes.retain(|note| asked.touches(note.times.into()));
         let unplaced = self.notes.iter().filter(|note| note.kind == Kind::Unplaced).map(|note| note.numbers.0);
         if let Some(packets) = unplaced.reduce(u64::saturating_add) {
             let packets = counted(packets, "unplaced packet");
@@ -350,14 +350,14 @@ impl Overview {
     fn add_notes(&mut self, kept_from: i64) {
         for note in &self.notes {
             let groups = note.key.to_string();
-            let times = (note.times.0.max(kept_from), note.times.1);
+            let times = TimeRange::new(note.times.0.max(kept_from), note.times.1);
             match note.kind {
-                Kind::Watched if times.0 <= times.1 => {
+                Kind::Watched if times.from_ns <= times.to_ns => {
                     let terms = self.terms.get(&(groups.clone(), note.times.0)).copied();
                     self.facts.watches.push(Watch { groups, times, last_packet_ns: note.numbers.1 as i64, terms });
                 }
                 Kind::Silent => {
-                    self.facts.silences.push((groups, Span::during(Cause::Silent, times, silent_text(note))))
+                    self.facts.silences.push((groups, Span::during(Cause::Silent, times.into(), silent_text(note))))
                 }
                 Kind::Unplaced if note.reason != MISFIT => {
                     let detail =

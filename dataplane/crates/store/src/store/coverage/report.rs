@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::fact::count;
+use super::time_range::TimeRange;
 
 /// What a store has and what it lacks.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
@@ -90,8 +91,8 @@ impl Span {
         Span { stream: Some(key.into()), first: Some(numbers.0), last: Some(numbers.1), messages, ..self }
     }
 
-    pub(super) fn times(&self) -> (i64, i64) {
-        (self.from_ns, self.to_ns)
+    pub(super) fn times(&self) -> TimeRange {
+        TimeRange::new(self.from_ns, self.to_ns)
     }
 }
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::excerpt::{ALWAYS, Excerpt};
-use super::fact::around;
+use super::excerpt::Excerpt;
 use super::overview::{complete_from, pruned_text, silences};
 use super::report::{Cause, Span};
+use super::time_range::{ALL_TIMES, TimeRange};
 use crate::store::StoreError;
 use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::Damage;
@@ -33,7 +33,7 @@ pub fn pruned_start(store: &Path, start_ns: i64) -> Option<Damage> {
 
 /// The damage of a selected time that a restored copy does not have.
 pub(crate) fn not_restored(store: &Path, times: (i64, i64)) -> Option<Damage> {
-    let absent = Excerpt::read(store)?.absent(times).pop()?;
+    let absent = Excerpt::read(store)?.absent(times.into()).pop()?;
     Some(whole_file(store, 0, format!("{}: `sluice store restore` fetches the rest", absent.detail)))
 }
 
@@ -45,7 +45,7 @@ pub fn warnings(
     is_selected: impl Fn(&Span) -> bool,
 ) -> Warnings {
     let Warnings { lines, losses } = losses_among(store, times, stream, is_selected);
-    let pruned = (times.0 == i64::MIN).then(|| pruned_after(store, times.0)).flatten();
+    let pruned = (!TimeRange::from(times).has_start()).then(|| pruned_after(store, times.0)).flatten();
     let lines = pruned.into_iter().chain(lines).chain(silences(store, times, stream));
     Warnings { lines: lines.chain(crate::store::parts::other_stores(store)).collect(), losses }
 }
@@ -57,8 +57,8 @@ pub(crate) fn losses_among(
     stream: Option<&str>,
     is_selected: impl Fn(&Span) -> bool,
 ) -> Warnings {
-    let is_open = times.0 == i64::MIN || times.1 == i64::MAX;
-    let excerpt = Excerpt::read(store).filter(|excerpt| is_open && excerpt.times != [ALWAYS]);
+    let is_open = TimeRange::from(times).is_open();
+    let excerpt = Excerpt::read(store).filter(|excerpt| is_open && excerpt.times != [ALL_TIMES]);
     let mut lines = Vec::from_iter(excerpt.map(|excerpt| excerpt.text()));
     let mut losses = match super::losses(store, times, stream) {
         Ok(losses) => losses,
@@ -94,15 +94,15 @@ fn total_lines(losses: &[Span]) -> impl Iterator<Item = String> {
     let mut by_cause = BTreeMap::<Cause, Vec<&Span>>::new();
     losses.iter().for_each(|loss| by_cause.entry(loss.cause).or_default().push(loss));
     by_cause.into_iter().map(|(cause, losses)| {
-        let (from, to) = losses.iter().map(|loss| loss.times()).reduce(around).expect("a cause has a loss");
+        let times = losses.iter().map(|loss| loss.times()).reduce(TimeRange::hull).expect("a cause has a loss");
         let messages = losses.iter().filter_map(|loss| loss.messages).reduce(u64::saturating_add);
         format!(
             "{}: {}{} in all, from {} to {}: `sluice store coverage --json` lists each",
             cause.text(),
             counted(losses.len() as u64, "span"),
             messages.map_or(String::new(), |messages| format!(" with {}", counted(messages, "message"))),
-            instant(from),
-            instant(to)
+            instant(times.from_ns),
+            instant(times.to_ns)
         )
     })
 }

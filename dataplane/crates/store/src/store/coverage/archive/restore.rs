@@ -8,8 +8,10 @@ use std::path::Path;
 use super::download::{self, Download, TEMPORARY_SUFFIX};
 use super::remote::{Remote, side_by_side};
 use super::survey::{Survey, Surveyed};
-use crate::store::coverage::excerpt::{ALWAYS, Excerpt};
-use crate::store::coverage::fact::{around, meet};
+use crate::config::capture::hours;
+use crate::store::coverage::excerpt::Excerpt;
+use crate::store::coverage::fact::meet;
+use crate::store::coverage::time_range::ALL_TIMES;
 use crate::store::coverage::{manifest, spans};
 use crate::store::segments::file_list::RESTORED_NAME;
 use crate::store::segments::lock::lock_any_directory;
@@ -41,7 +43,7 @@ pub fn restore(
 ) -> Result<Restored, StoreError> {
     let remote = Remote::open(url)?;
     let times_before = times_in(store)?;
-    let times = joined(&times_before, asked.unwrap_or(ALWAYS));
+    let times = with_time(&times_before, asked.unwrap_or(ALL_TIMES));
     let Survey { parts: mut all, part_count, missing, warnings, .. } = Survey::of(&remote, &times)?;
     all.iter_mut().try_for_each(|part| add_unknown(&remote, part, &times))?;
     if missing.is_empty() && all.iter().all(|part| part.choice.numbers.is_empty()) {
@@ -101,13 +103,11 @@ fn times_in(store: &Path) -> Result<Vec<(i64, i64)>, StoreError> {
     }
 }
 
-/// Adds a time to others that are in order and apart.
-fn joined(times: &[(i64, i64)], new: (i64, i64)) -> Vec<(i64, i64)> {
-    let reach = (new.0.saturating_sub(1), new.1.saturating_add(1));
-    let (touched, mut all): (Vec<_>, Vec<_>) = times.iter().copied().partition(|&old| meet(old, reach));
-    all.push(touched.into_iter().fold(new, around));
-    all.sort_unstable();
-    all
+/// Adds a time to others that are in order and apart. Here a time includes its end, but not for [`hours::joined`].
+fn with_time(times: &[(i64, i64)], new: (i64, i64)) -> Vec<(i64, i64)> {
+    let all = times.iter().chain([&new]).map(|&(first_ns, last_ns)| (first_ns, last_ns.saturating_add(1)));
+    let last_ns = |end_ns| if end_ns == ALL_TIMES.1 { end_ns } else { end_ns - 1 };
+    hours::joined(all).into_iter().map(|(first_ns, end_ns)| (first_ns, last_ns(end_ns))).collect()
 }
 
 /// Chooses among the segments without facts. Their neighbours come too, because these prove the edges of the time.
@@ -115,8 +115,8 @@ fn add_unknown(remote: &Remote, part: &mut Surveyed, times: &[(i64, i64)]) -> Re
     let unknown = &part.choice.unknown;
     let has_time = side_by_side(unknown, &|object| {
         let own =
-            if times == [ALWAYS] { None } else { download::times_of(remote, &part.key_of(object), object.bytes)? };
-        Ok(times.iter().any(|&asked| meet(asked, own.unwrap_or(ALWAYS))))
+            if times == [ALL_TIMES] { None } else { download::times_of(remote, &part.key_of(object), object.bytes)? };
+        Ok(times.iter().any(|&asked| meet(asked, own.unwrap_or(ALL_TIMES))))
     })?;
     // The number of the object before, if that one was chosen.
     let mut before = None;

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 
 use super::channels::Line;
-use super::times::{TimeSet, Times, dates_of};
+use super::time_set::TimeSet;
 use crate::config::capture::hours::Hours;
+use crate::store::coverage::time_range::TimeRange;
 use crate::values::day::DAY_NS;
 
 /// The day on which summer time ends has 25 hours. A longer period has several sessions, so no mark proves all of it.
@@ -14,11 +15,12 @@ const PERIOD_NS_MAX: i64 = DAY_NS + DAY_NS / 24;
 pub(super) struct OpenTimes(HashMap<u64, TimeSet>);
 
 impl OpenTimes {
-    pub(super) fn new(hours: &HashMap<u64, Hours>, needed: Times) -> OpenTimes {
+    pub(super) fn new(hours: &HashMap<u64, Hours>, needed: TimeRange) -> OpenTimes {
         // So the periods at both ends are whole, and one lies before the first packet.
-        let from = needed.0.saturating_sub(8 * DAY_NS);
-        let to = needed.1.saturating_add(2 * DAY_NS);
-        OpenTimes(hours.iter().map(|(&id, hours)| (id, TimeSet::of(hours.open_between(from, to)))).collect())
+        let from = needed.from_ns.saturating_sub(8 * DAY_NS);
+        let to = needed.to_ns.saturating_add(2 * DAY_NS);
+        let open = |hours: &Hours| TimeSet::of(hours.open_between(from, to).into_iter().map(TimeRange::from));
+        OpenTimes(hours.iter().map(|(&id, hours)| (id, open(hours))).collect())
     }
 }
 
@@ -31,17 +33,17 @@ pub(super) struct Calendar {
 impl Calendar {
     pub(super) fn new(line: &Line, open_times: &OpenTimes) -> Calendar {
         let mut changes =
-            Vec::from_iter(line.watches.iter().filter_map(|watch| Some((watch.times.0, watch.terms?.hours_id))));
+            Vec::from_iter(line.watches.iter().filter_map(|watch| Some((watch.times.from_ns, watch.terms?.hours_id))));
         changes.dedup_by_key(|(_, id)| *id);
         let mut open = Vec::new();
         // The first hours also hold before the first start, unless an import or an earlier release has data of that time.
         if let Some((start_ns, _)) = changes.first_mut().filter(|(start_ns, _)| !line.has_data_before(*start_ns)) {
-            *start_ns = i64::MIN;
+            *start_ns = TimeRange::ALWAYS.from_ns;
         }
-        let mut without_hours = vec![(i64::MIN, changes.first().map_or(i64::MAX, |first| first.0))];
-        without_hours.retain(|times| times.0 < times.1);
+        let mut without_hours = vec![TimeRange::between(None, changes.first().map(|first| first.0))];
+        without_hours.retain(|times| times.has_length());
         for (nth, (start_ns, id)) in changes.iter().enumerate() {
-            let valid = (*start_ns, changes.get(nth + 1).map_or(i64::MAX, |next| next.0));
+            let valid = TimeRange::between(Some(*start_ns), changes.get(nth + 1).map(|next| next.0));
             match open_times.0.get(id) {
                 Some(times) => open.extend(times.within(valid).ranges()),
                 None => without_hours.push(valid),
@@ -52,13 +54,13 @@ impl Calendar {
     }
 
     /// The period of the hours around a moment; only the moment itself while the feed is closed. `None` if no hours give days.
-    pub(super) fn period_at(&self, ns: i64) -> Option<Times> {
-        let period = self.open.meeting((ns, ns)).first().copied().unwrap_or((ns, ns));
-        (!self.without_hours.meets((ns, ns)) && period.1.saturating_sub(period.0) <= PERIOD_NS_MAX).then_some(period)
+    pub(super) fn period_at(&self, ns: i64) -> Option<TimeRange> {
+        let period = self.open.overlapping(TimeRange::at(ns)).first().copied().unwrap_or(TimeRange::at(ns));
+        (!self.without_hours.overlaps(TimeRange::at(ns)) && period.length_ns() <= PERIOD_NS_MAX).then_some(period)
     }
 
     /// The period around a moment, or else its UTC date.
-    pub(super) fn day_at(&self, ns: i64) -> Times {
-        self.period_at(ns).unwrap_or_else(|| dates_of((ns, ns)))
+    pub(super) fn day_at(&self, ns: i64) -> TimeRange {
+        self.period_at(ns).unwrap_or_else(|| TimeRange::at(ns).dates())
     }
 }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::facts::{Run, Terms, Watch, heartbeat_ns, protocol_of};
 use super::session::{Session, name_of};
-use super::times::{TimeSet, Times, dates_of};
-use crate::store::coverage::fact::meet;
+use super::time_set::TimeSet;
 use crate::store::coverage::report::{Channel, Span};
+use crate::store::coverage::time_range::TimeRange;
 use crate::store::{RAW_PREFIX, parse_key};
 
 /// A watch begins at the first look at its channel. Packets can come so much earlier.
@@ -28,7 +28,7 @@ pub(super) struct Line {
     pub watches: Vec<Watch>,
     pub watched: TimeSet,
     /// It is not expected before this time.
-    pub since_ns: i64,
+    pub since_ns: Option<i64>,
     pub silences: Vec<Span>,
 }
 
@@ -43,13 +43,13 @@ impl Line {
 
     /// Whether it has packets from before a start of the capture.
     pub(super) fn has_data_before(&self, start_ns: i64) -> bool {
-        self.sessions.first().is_some_and(|first| first.times.0 < start_ns.saturating_sub(FIRST_LOOK_NS))
+        self.sessions.first().is_some_and(|first| first.times.from_ns < start_ns.saturating_sub(FIRST_LOOK_NS))
     }
 
     /// The times of its sessions that are from files.
     pub(super) fn imported(&self) -> TimeSet {
         let live = TimeSet::of(self.watched.hull());
-        let pieces = self.sessions.iter().flat_map(|session| match self.watched.meets(session.times) {
+        let pieces = self.sessions.iter().flat_map(|session| match self.watched.overlaps(session.times) {
             true => TimeSet::one(session.times).without(&live).ranges().to_vec(),
             false => vec![session.times],
         });
@@ -57,7 +57,7 @@ impl Line {
     }
 
     pub(super) fn terms_at(&self, ns: i64) -> Option<Terms> {
-        let begun = self.watches.partition_point(|watch| watch.times.0 <= ns);
+        let begun = self.watches.partition_point(|watch| watch.times.from_ns <= ns);
         self.watches[begun.saturating_sub(1)..].iter().find_map(|watch| watch.terms)
     }
 
@@ -71,11 +71,12 @@ impl Line {
     }
 
     /// Adds its own spans of a time to those of its seams.
-    pub(super) fn into_channel(self, asked: Times, mut spans: Vec<Span>) -> Channel {
-        let newest = self.sessions.iter().rfind(|session| session.times.0 <= asked.1).or(self.sessions.first());
+    pub(super) fn into_channel(self, asked: TimeRange, mut spans: Vec<Span>) -> Channel {
+        let newest =
+            self.sessions.iter().rfind(|session| session.times.from_ns <= asked.to_ns).or(self.sessions.first());
         let channel = newest.map_or(&self.groups[..], Session::name).to_owned();
         let own = self.sessions.into_iter().flat_map(|session| session.spans);
-        spans.extend(own.filter(|span| meet(span.times(), asked)));
+        spans.extend(own.filter(|span| span.times().touches(asked)));
         spans.sort_by(|a, b| (a.from_ns, &a.stream, a.first).cmp(&(b.from_ns, &b.stream, b.first)));
         Channel { channel, groups: self.groups, spans }
     }
@@ -159,8 +160,10 @@ fn owners(entries: &BTreeMap<String, Entry>) -> Vec<usize> {
 impl Entry {
     fn into_lines(mut self, groups: &str) -> Vec<Line> {
         self.watches.sort_by_key(|watch| watch.times);
-        self.sessions.sort_by(|a, b| (a.times.0, a.first, a.next, &a.key).cmp(&(b.times.0, b.first, b.next, &b.key)));
-        let first_date = self.sessions.first().map(|session| dates_of(session.times).0);
+        self.sessions.sort_by(|a, b| {
+            (a.times.from_ns, a.first, a.next, &a.key).cmp(&(b.times.from_ns, b.first, b.next, &b.key))
+        });
+        let first_date = self.sessions.first().map(|session| session.times.dates().from_ns);
         let mut by_id = BTreeMap::<_, Vec<Session>>::new();
         for session in self.sessions {
             let id = parse_key(&session.key).map(|(key, _)| (key.message_protocol(), key.channel));
@@ -180,8 +183,8 @@ impl Entry {
         }
         for line in &mut lines {
             // A configuration names groups, and not the channels in them.
-            let own_date = line.sessions.first().map(|session| dates_of(session.times).0);
-            line.since_ns = own_date.filter(|_| self.watches.is_empty() || own_date != first_date).unwrap_or(i64::MIN);
+            let own_date = line.sessions.first().map(|session| session.times.dates().from_ns);
+            line.since_ns = own_date.filter(|_| self.watches.is_empty() || own_date != first_date);
             line.groups = groups.into();
             line.watched = TimeSet::of(self.watches.iter().map(|watch| watch.times));
             line.watches = self.watches.clone();
@@ -197,26 +200,27 @@ fn one_after_another(sessions: Vec<Session>, heartbeat_ns: i64) -> Vec<Vec<Sessi
     let mut row_of_id = HashMap::<String, usize>::new();
     // The time of each row's last message, and the row's index.
     let mut free = BTreeSet::<(i64, usize)>::new();
-    let busy = |row: &[Session]| row.last().map_or((0, 0), |session| session.busy.unwrap_or(session.times));
+    let busy =
+        |row: &[Session]| row.last().map_or(TimeRange::default(), |session| session.busy.unwrap_or(session.times));
     // A slow side can still bring the old session, so two sessions of one channel can overlap a little.
-    let overlap_max = |(first, last): Times| heartbeat_ns.min(last.saturating_sub(first) / 2);
+    let overlap_max = |busy: TimeRange| heartbeat_ns.min(busy.length_ns() / 2);
     for session in sessions {
         let own = session.busy.unwrap_or(session.times);
-        let newest = free.range(..=(own.0.saturating_add(overlap_max(own)), usize::MAX)).next_back();
+        let newest = free.range(..=(own.from_ns.saturating_add(overlap_max(own)), usize::MAX)).next_back();
         let is_free =
-            |&(last_ns, index): &(i64, usize)| last_ns.saturating_sub(own.0) <= overlap_max(busy(&rows[index]));
+            |&(last_ns, index): &(i64, usize)| last_ns.saturating_sub(own.from_ns) <= overlap_max(busy(&rows[index]));
         let newest_free = newest.copied().filter(is_free).map(|(_, index)| index);
         let index = *row_of_id.entry(session.id.clone()).or_insert(newest_free.unwrap_or(rows.len()));
         if index == rows.len() {
             rows.push(Vec::new());
         }
         let row = &mut rows[index];
-        free.remove(&(busy(row).1, index));
+        free.remove(&(busy(row).to_ns, index));
         match row.last_mut() {
             Some(last) if last.is_continued_by(&session) => last.append(session),
             _ => row.push(session),
         }
-        free.insert((busy(row).1, index));
+        free.insert((busy(row).to_ns, index));
     }
     rows
 }

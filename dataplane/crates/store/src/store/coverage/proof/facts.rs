@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use crate::config::capture::hours::Hours;
 use crate::config::capture::protocols;
 use crate::store::coverage::report::Span;
+use crate::store::coverage::time_range::TimeRange;
 use crate::store::parse_key;
 use crate::wire::framing::marks::Point;
 use crate::wire::framing::segment::SessionKey;
@@ -19,6 +20,12 @@ pub struct Question {
     pub quiet: Vec<String>,
     /// Do not ask for a proof before a channel's first packet, or behind the last packet of all channels.
     pub is_between_packets: bool,
+}
+
+impl Question {
+    pub(crate) fn asked(&self) -> TimeRange {
+        self.times.map_or(TimeRange::ALWAYS, TimeRange::from)
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -98,7 +105,7 @@ pub(super) fn heartbeat_ns(protocol: &str) -> i64 {
 #[derive(Clone, Debug)]
 pub(crate) struct Watch {
     pub groups: String,
-    pub times: (i64, i64),
+    pub times: TimeRange,
     /// Its record can still be on the way to the disk.
     pub last_packet_ns: i64,
     /// Earlier releases have kept none.

@@ -4,200 +4,136 @@
 //! proves nothing. So the work is at the [seams](seam): before, between and behind the sessions of a channel.
 
 mod calendar;
+mod channel_verdict;
 mod channels;
 mod facts;
+mod scene;
 mod seam;
 mod session;
 #[cfg(test)]
 mod tests;
-mod times;
+mod time_set;
 
-use std::collections::HashMap;
-
-use self::calendar::{Calendar, OpenTimes};
+use self::calendar::OpenTimes;
+use self::channel_verdict::{ChannelVerdict, Context, Proof, judge_channel};
 use self::channels::Line;
 pub(crate) use self::channels::addresses;
 pub use self::facts::{Facts, Question, Rules, Run};
 pub(super) use self::facts::{Terms, Watch};
-use self::seam::Seams;
-use self::times::{ALWAYS, TimeSet, Times, dates_of};
-use super::fact::{around, meet};
-use super::report::{Cause, Channel, Report, Span, State};
-use crate::units::{NANOS_PER_SECOND, counted};
+use self::scene::Scene;
+use self::time_set::TimeSet;
+use super::report::{self, Cause, Report, Span, State};
+use super::time_range::TimeRange;
+use crate::units::counted;
 use crate::values::day::{DAY_NS, Day};
-
-/// A shorter pause of all channels in a file counts as captured time. A longer one can be a file that was left out.
-const FILE_PAUSE_NS: i64 = 3_600 * NANOS_PER_SECOND;
 
 /// Answers a question about a capture or a store.
 pub fn judge(facts: Facts, question: &Question) -> Report {
     let Facts { runs, watches, silences, hours, mut spans, kept_from, is_running, has_open_end } = facts;
-    let asked = question.times.unwrap_or(ALWAYS);
+    let asked = question.asked();
     let mut lines = channels::lines(runs, watches, silences);
     let scene = Scene::of(&lines, is_running);
-    let mut report = Report::default();
-    for name in question.without.iter().chain(&question.quiet) {
-        if !lines.iter().any(|line| line.is_called(name)) {
-            report.warnings.push(format!("no channel has the name or the group {name}"));
-        }
-    }
+    let mut warnings = unknown_names(&lines, question);
     lines.retain(|line| !question.without.iter().any(|name| line.is_called(name)));
-    let is_all_left_out = lines.is_empty() && !question.without.is_empty();
-    report.warnings.extend(is_all_left_out.then(|| "--without leaves out all channels".into()));
-    spans.retain(|span| meet(span.times(), asked));
+
+    spans.retain(|span| span.times().touches(asked));
     let pruned = TimeSet::of(spans.iter().filter(|span| span.cause == Cause::Pruned).map(Span::times));
-    let open_times = OpenTimes::new(&hours, around(scene.extent, scene.closed(asked)));
-    let mut all_expected = pruned.ranges().to_vec();
-    let mut skipped_dates = Vec::new();
-    let mut latest_start = None;
-    let mut has_proof = false;
-    let mut is_closed = true;
-    for line in lines {
-        let expected = scene.expected(&line).without(&pruned);
-        all_expected.extend(expected.ranges());
-        let is_expected = expected.meets(asked);
-        let is_quiet = line.is_quiet_at(asked.1) || question.quiet.iter().any(|name| line.is_called(name));
-        let mut own_asked = asked;
-        let mut skipped = Vec::new();
-        let mut found = Vec::new();
-        if !is_quiet && line.can_prove() {
-            let calendar = Calendar::new(&line, &open_times);
-            let due = calendar.open.and(&expected);
-            let captured = &scene.captured;
-            let mut seams =
-                Seams { line: &line, calendar: &calendar, due: &due, captured, asked, kept_from, is_running };
-            found = seams.judge(question.is_between_packets);
-            own_asked = seams.asked;
-            found.extend(line.silences.iter().filter(|span| calendar.open.within(span.times()).meets(asked)).cloned());
-            skipped = seams.skipped_dates(scene.extent.1);
-            let late = line.sessions.first().filter(|first| asked.0 == i64::MIN && first.is_late());
-            latest_start = latest_start.max(late.map(|first| first.times.0));
-            let oldest = line.sessions.first().filter(|_| asked.0 == i64::MIN && !line.watches.is_empty());
-            latest_start = latest_start.max(kept_from.filter(|&from| oldest.is_some_and(|first| first.times.0 < from)));
-            has_proof |= is_expected;
-            is_closed &= !due.meets(scene.closed(asked));
-        }
-        if own_asked != asked {
-            let proved = report.proved_ns.unwrap_or(asked);
-            let from = proved.0.max(own_asked.0);
-            report.proved_ns = Some((from, proved.1.min(own_asked.1).max(from)));
-        }
-        let channel = line.into_channel(own_asked, found);
-        skipped_dates.extend(skipped.into_iter().map(|dates| (dates, channel.channel.clone())));
-        if is_expected || !channel.spans.is_empty() {
-            report.channels.push(channel);
-        }
-    }
-    if !is_all_left_out {
-        let unknown = scene.needing_capture(question).without(&TimeSet::of(all_expected));
-        let span = |&times| Span::during(Cause::NotRunning, times, seam::NO_CAPTURE.into());
-        spans.extend(unknown.ranges().iter().map(span));
+    let open_times = OpenTimes::new(&hours, scene.extent.hull(asked.closed_by(scene.extent)));
+    let context = Context { question, scene: &scene, open_times, pruned: &pruned, kept_from, is_running };
+    let verdicts = Vec::from_iter(lines.into_iter().map(|line| judge_channel(line, &context)));
+
+    if verdicts.is_empty() && !question.without.is_empty() {
+        warnings.push("--without leaves out all channels".into());
+    } else {
+        spans.extend(without_capture(&verdicts, &context));
     }
     for span in &mut spans {
-        (span.from_ns, span.to_ns) = scene.closed(span.times());
+        let closed = span.times().closed_by(scene.extent);
+        span.from_ns = closed.from_ns;
+        span.to_ns = closed.to_ns;
     }
     spans.sort_by_key(Span::times);
-    report.spans = spans;
+    warnings.extend(skipped_text(&verdicts));
+    join(verdicts, Report { spans, warnings, ..Report::default() }, asked, has_open_end)
+}
+
+/// The warnings about the names in a question that no channel has.
+fn unknown_names(lines: &[Line], question: &Question) -> Vec<String> {
+    let names = question.without.iter().chain(&question.quiet);
+    let unknown = names.filter(|name| !lines.iter().any(|line| line.is_called(name)));
+    unknown.map(|name| format!("no channel has the name or the group {name}")).collect()
+}
+
+/// The spans of the asked time in which no channel is expected, because nothing has captured it.
+fn without_capture(verdicts: &[ChannelVerdict], context: &Context<'_>) -> Vec<Span> {
+    let expected = verdicts.iter().flat_map(|verdict| verdict.expected.ranges());
+    let explained = TimeSet::of(expected.chain(context.pruned.ranges()).copied());
+    let unknown = context.scene.needing_capture(context.question).without(&explained);
+    let span = |&times: &TimeRange| Span::during(Cause::NotRunning, times.into(), seam::NO_CAPTURE.into());
+    unknown.ranges().iter().map(span).collect()
+}
+
+/// Adds the channels to a report that has the spans of no single channel, and gives it its state.
+fn join(verdicts: Vec<ChannelVerdict>, mut report: Report, asked: TimeRange, has_open_end: bool) -> Report {
+    let proofs = || verdicts.iter().filter_map(|verdict| verdict.proof.as_ref());
+    let has_proof = verdicts.iter().any(|verdict| verdict.proof.is_some() && verdict.expected.overlaps(asked));
+    let is_due = proofs().any(|proof| proof.is_due);
+    let late_start_ns = proofs().filter_map(|proof| proof.late_start_ns).max();
+    let mut proved = judged_by_all(proofs(), asked);
+
+    let is_listed = |verdict: &ChannelVerdict| verdict.expected.overlaps(asked) || !verdict.listed.spans.is_empty();
+    report.channels = verdicts.into_iter().filter(is_listed).map(|verdict| verdict.listed).collect();
     report.channels.sort_by(|a, b| order(a).cmp(&order(b)));
-    report.warnings.extend(skipped_text(&skipped_dates));
     if !has_proof && !report.channels.is_empty() {
         report.warnings.push("no channel can prove this time: raw frames and quiet channels prove nothing".into());
     }
+
     let is_empty = report.all_spans().next().is_none();
-    report.is_closed = has_proof && is_closed && is_empty;
+    report.is_closed = has_proof && !is_due && is_empty;
     // Without an end, the question can also concern later sessions. An open question must touch a session.
-    let is_open = asked.0 == i64::MIN || asked.1 == i64::MAX;
-    let has_doubt = (asked.1 == i64::MAX && has_open_end) || (is_open && is_empty && !report.is_closed);
+    let has_doubt = (!asked.has_end() && has_open_end) || (asked.is_open() && is_empty && !report.is_closed);
     let best = if has_proof && !has_doubt { State::Complete } else { State::NotProved };
     report.state = report.all_spans().map(|span| span.cause.state()).fold(best, State::max);
     report.complete = report.state == State::Complete;
-    if let Some(from) = latest_start.filter(|_| report.complete) {
-        // The store begins in the middle of a session, or behind the remains of pruned time.
-        let last = report.all_spans().map(|span| span.to_ns).max().filter(|_| asked.1 == i64::MAX);
-        report.proved_ns = Some((from, last.unwrap_or(report.proved_ns.unwrap_or(asked).1).max(from)));
-    }
     report.end_proved = report.complete || (report.state == State::Incomplete && !has_open_end);
+
+    if let Some(from_ns) = late_start_ns.filter(|_| report.complete) {
+        let last_ns = report.all_spans().map(|span| span.to_ns).max().filter(|_| !asked.has_end());
+        let to_ns = last_ns.unwrap_or(proved.unwrap_or(asked).to_ns);
+        proved = Some(TimeRange::new(from_ns, to_ns.max(from_ns)));
+    }
+    report.proved_ns = proved.map(Into::into);
     assert!(!report.complete || !report.channels.is_empty(), "only a channel can prove a time");
-    assert!(report.proved_ns.is_none_or(|(from, to)| asked.0 <= from && from <= to), "only asked time is proved");
+    assert!(report.proved_ns.is_none_or(|(from, to)| asked.from_ns <= from && from <= to), "only asked time is proved");
     report
 }
 
-fn order(channel: &Channel) -> (usize, &str, &str) {
+/// The time that all channels have judged; `None` if that is all of the asked time.
+fn judged_by_all<'a>(proofs: impl Iterator<Item = &'a Proof>, asked: TimeRange) -> Option<TimeRange> {
+    let shorter = proofs.map(|proof| proof.judged).filter(|&judged| judged != asked);
+    shorter.fold(None, |common, judged| {
+        let common = common.unwrap_or(asked);
+        let from_ns = common.from_ns.max(judged.from_ns);
+        Some(TimeRange::new(from_ns, common.to_ns.min(judged.to_ns).max(from_ns)))
+    })
+}
+
+fn order(channel: &report::Channel) -> (usize, &str, &str) {
     (channel.channel.len(), &channel.channel, &channel.groups)
 }
 
-fn skipped_text(skipped: &[(Times, String)]) -> Option<String> {
-    let ((first_ns, _), channel) = skipped.iter().min()?;
-    let first = Day::at(*first_ns, 0);
-    let dates = TimeSet::of(skipped.iter().map(|(dates, _)| *dates));
-    let more = match dates.length() / DAY_NS {
+/// The warning about the dates that a question without times leaves out.
+fn skipped_text(verdicts: &[ChannelVerdict]) -> Option<String> {
+    let skipped = verdicts.iter().flat_map(|verdict| {
+        let dates = verdict.proof.iter().flat_map(|proof| &proof.skipped_dates);
+        dates.map(|&dates| (dates, &verdict.listed.channel))
+    });
+    let (earliest, channel) = skipped.clone().min()?;
+    let first = Day::at(earliest.from_ns, 0);
+    let dates = TimeSet::of(skipped.map(|(dates, _)| dates));
+    let more = match dates.length_ns() / DAY_NS {
         ..=1 => String::new(),
         count => format!(", and channels have none on {}", counted(count as u64 - 1, "later date")),
     };
     Some(format!("channel {channel} has no session on {first}{more}: judge a trading day with --time DATE"))
-}
-
-/// What the channels together show.
-struct Scene {
-    /// From the first to the last known time.
-    extent: Times,
-    /// Each run of a live capture.
-    processes: TimeSet,
-    /// A process was running, or a file has packets.
-    captured: TimeSet,
-    /// By protocol.
-    dates_with_data: HashMap<String, TimeSet>,
-}
-
-impl Scene {
-    fn of(lines: &[Line], is_running: bool) -> Scene {
-        let processes = TimeSet::of(lines.iter().flat_map(|line| line.watched.ranges()).copied());
-        let mut of_files = Vec::<Times>::new();
-        let mut dates = HashMap::<String, Vec<Times>>::new();
-        for line in lines {
-            let sessions = line.sessions.iter().map(|session| session.times);
-            of_files.extend(line.imported().ranges());
-            dates.entry(line.protocol.clone()).or_default().extend(sessions.map(dates_of));
-        }
-        let sessions = lines.iter().flat_map(|line| &line.sessions).map(|session| session.times);
-        let extent = sessions.chain(processes.hull()).reduce(around).unwrap_or_default();
-        let of_files = TimeSet::of(of_files).bridged(FILE_PAUSE_NS);
-        let future = is_running.then_some((processes.hull().unwrap_or(extent).1, i64::MAX));
-        let captured = TimeSet::of(of_files.ranges().iter().chain(processes.ranges()).copied().chain(future));
-        let dates_with_data = dates.into_iter().map(|(protocol, dates)| (protocol, TimeSet::of(dates))).collect();
-        Scene { extent, processes, captured, dates_with_data }
-    }
-
-    /// Replaces an open end by that of the data.
-    fn closed(&self, (from, to): Times) -> Times {
-        let first = if from == i64::MIN { self.extent.0.min(to) } else { from };
-        let last = if to == i64::MAX { self.extent.1.max(from) } else { to };
-        (first, last)
-    }
-
-    /// The asked time that is a loss if no channel is expected in it, such as a date between two imports.
-    fn needing_capture(&self, question: &Question) -> TimeSet {
-        let has_length = self.extent.0 < self.extent.1;
-        match question.times {
-            Some(asked) if !question.is_between_packets => TimeSet::one(self.closed(asked)),
-            Some(asked) if asked != ALWAYS && has_length => TimeSet::one(self.extent).within(asked),
-            _ => TimeSet::default(),
-        }
-    }
-
-    /// The times for which a channel needs a proof, without regard to the trading hours.
-    fn expected(&self, line: &Line) -> TimeSet {
-        let since = (line.since_ns, i64::MAX);
-        if line.watches.is_empty() {
-            return self.dates_with_data[&line.protocol].within(since);
-        }
-        // A configuration holds until the next start.
-        let processes = self.processes.ranges();
-        let configured = (0..processes.len()).filter(|&nth| line.watched.meets(processes[nth])).map(|nth| {
-            let from = if nth == 0 { i64::MIN } else { processes[nth].0 };
-            (from, processes.get(nth + 1).map_or(i64::MAX, |next| next.0))
-        });
-        let imported = line.sessions.iter().filter(|session| !line.watched.meets(session.times));
-        TimeSet::of(configured.chain(imported.map(|session| dates_of(session.times)))).within(since)
-    }
 }

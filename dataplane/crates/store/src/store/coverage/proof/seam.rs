@@ -4,8 +4,9 @@ use super::calendar::Calendar;
 use super::channels::Line;
 use super::facts::heartbeat_ns;
 use super::session::Session;
-use super::times::{ALWAYS, TimeSet, Times, dates_of};
+use super::time_set::TimeSet;
 use crate::store::coverage::report::{Cause, Span};
+use crate::store::coverage::time_range::TimeRange;
 use crate::units::NANOS_PER_SECOND;
 
 pub(super) const NO_CAPTURE: &str = "no capture has this time";
@@ -23,11 +24,13 @@ struct Seam<'a> {
 }
 
 impl Seam<'_> {
-    fn times(self) -> Times {
-        let from = self.before.map_or(i64::MIN, |before| before.times.1);
-        let to = self.after.map_or(i64::MAX, |after| after.times.0);
+    fn times(self) -> TimeRange {
+        let last_ns = self.before.map(|before| before.times.to_ns);
+        let first_ns = self.after.map(|after| after.times.from_ns);
+        let TimeRange { from_ns, to_ns } = TimeRange::between(last_ns, first_ns);
         // Sessions can overlap. The old one can repeat its end mark, or the clock was set back.
-        if self.has_end_mark() { (from.min(to), to) } else { (from.min(to), from.max(to)) }
+        let end_ns = if self.has_end_mark() { to_ns } else { from_ns.max(to_ns) };
+        TimeRange::new(from_ns.min(to_ns), end_ns)
     }
 
     fn has_end_mark(self) -> bool {
@@ -51,9 +54,9 @@ impl Seam<'_> {
         }
     }
 
-    fn span(self, cause: Cause, times: Times, detail: &str) -> Span {
+    fn span(self, cause: Cause, times: TimeRange, detail: &str) -> Span {
         let stream = self.before.or(self.after).map(|session| session.key.clone());
-        Span { stream, ..Span::during(cause, times, detail.into()) }
+        Span { stream, ..Span::during(cause, times.into(), detail.into()) }
     }
 }
 
@@ -63,7 +66,7 @@ pub(super) struct Seams<'a> {
     /// The channel is expected, and its feed is open.
     pub due: &'a TimeSet,
     pub captured: &'a TimeSet,
-    pub asked: Times,
+    pub asked: TimeRange,
     pub kept_from: Option<i64>,
     pub is_running: bool,
 }
@@ -74,38 +77,51 @@ impl<'a> Seams<'a> {
         if !is_between_packets {
             self.allow_cuts();
         }
-        let mut spans = Vec::new();
-        for seam in self.all() {
-            // What a repair has left in pruned time is not the beginning of a live store.
-            let is_start = self.asked.0 == i64::MIN && !is_between_packets && self.begins_in_pruned_time(seam);
-            let seam = if is_start && seam.after.is_some() { Seam { before: None, ..seam } } else { seam };
-            let is_edge = seam.before.is_none() || seam.after.is_none();
-            spans.extend(match (seam.before, seam.after) {
-                (None, Some(_)) if is_between_packets && self.asked.0 != i64::MIN => {
-                    self.missing(seam).unwrap_or_default()
-                }
-                (Some(last), None) if is_between_packets => self.early_end(seam, last),
-                _ if is_between_packets && is_edge => Vec::new(),
-                (None, None) => self.without_packets(seam),
-                (None, Some(first)) if self.asked.0 == i64::MIN => self.whole_start(seam, first),
-                (Some(last), None) if self.asked.1 == i64::MAX => self.whole_end(seam, last),
-                (Some(before), Some(after)) if self.asked == ALWAYS => self.whole_change(seam, before, after),
-                _ => self.of_asked_time(seam),
-            });
-        }
-        spans.retain(|span| span.from_ns <= self.asked.1 && self.asked.0 <= span.to_ns);
+        let judge = if is_between_packets { Self::judge_between_packets } else { Self::judge_whole };
+        let mut spans = Vec::from_iter(self.all().flat_map(|seam| judge(self, seam)));
+        spans.retain(|span| span.times().touches(self.asked));
         assert!(spans.iter().all(|span| span.from_ns <= span.to_ns), "no span ends before it begins");
         spans
     }
 
+    /// The rules for a reader's warnings. At the edges of a channel, only a known loss counts.
+    fn judge_between_packets(&self, seam: Seam<'_>) -> Vec<Span> {
+        match (seam.before, seam.after) {
+            (Some(before), Some(after)) => self.between_sessions(seam, before, after),
+            (Some(last), None) => self.early_end(seam, last),
+            (None, Some(_)) if self.asked.has_start() => self.missing(seam).unwrap_or_default(),
+            (None, _) => Vec::new(),
+        }
+    }
+
+    /// The rules for a verdict. Each asked time needs a proof, and a question without a start or an end asks for whole sessions.
+    fn judge_whole(&self, mut seam: Seam<'_>) -> Vec<Span> {
+        if !self.asked.has_start() && seam.after.is_some() && self.begins_in_pruned_time(seam) {
+            // What a repair has left in pruned time is not the beginning of a live store.
+            seam.before = None;
+        }
+        match (seam.before, seam.after) {
+            (Some(before), Some(after)) => self.between_sessions(seam, before, after),
+            (None, None) => self.without_packets(seam),
+            (None, Some(first)) if !self.asked.has_start() => self.whole_start(seam, first),
+            (Some(last), None) if !self.asked.has_end() => self.whole_end(seam, last),
+            _ => self.of_asked_time(seam),
+        }
+    }
+
+    fn between_sessions(&self, seam: Seam<'_>, before: &Session, after: &Session) -> Vec<Span> {
+        if self.asked == TimeRange::ALWAYS { self.whole_change(seam, before, after) } else { self.of_asked_time(seam) }
+    }
+
     /// The whole dates behind end marks that the question leaves out, up to `until_ns`.
-    pub(super) fn skipped_dates(&self, until_ns: i64) -> Vec<Times> {
-        let seams = self.all().filter(|seam| self.asked == ALWAYS && seam.has_end_mark());
-        let dates = seams.map(Seam::times).map(|(from, to)| {
-            let end = if to == i64::MAX { dates_of((until_ns, until_ns)).1 } else { dates_of((to, to)).0 };
-            (dates_of((from, from)).1, end)
+    pub(super) fn skipped_dates(&self, until_ns: i64) -> Vec<TimeRange> {
+        let seams = self.all().filter(|seam| self.asked == TimeRange::ALWAYS && seam.has_end_mark());
+        let dates = seams.map(Seam::times).map(|pause| {
+            let date = |ns| TimeRange::at(ns).dates();
+            let end_ns = pause.end().map_or(date(until_ns).to_ns, |first_ns| date(first_ns).from_ns);
+            TimeRange::new(date(pause.from_ns).to_ns, end_ns)
         });
-        dates.filter(|&dates| dates.0 < dates.1 && self.calendar.without_hours.meets(dates)).collect()
+        dates.filter(|&dates| dates.has_length() && self.calendar.without_hours.overlaps(dates)).collect()
     }
 
     fn all(&self) -> impl Iterator<Item = Seam<'a>> + use<'a> {
@@ -115,21 +131,21 @@ impl<'a> Seams<'a> {
 
     /// A file that was cut at an edge of the asked time has no packet beyond it. It may lack one heartbeat interval there.
     fn allow_cuts(&mut self) {
-        let (from, to) = self.asked;
+        let asked = self.asked;
         for seam in self.all() {
-            let (last_ns, first_ns) = seam.times();
+            let TimeRange { from_ns: last_ns, to_ns: first_ns } = seam.times();
             let is_cut = |edge_ns: i64, packet_ns: i64| {
-                (last_ns..=first_ns).contains(&edge_ns)
-                    && (from..=to).contains(&packet_ns)
+                seam.times().touches(TimeRange::at(edge_ns))
+                    && asked.touches(TimeRange::at(packet_ns))
                     && edge_ns.abs_diff(packet_ns) <= heartbeat_ns(&self.line.protocol).unsigned_abs()
-                    && !self.captured.meets((edge_ns, edge_ns))
-                    && !self.line.watched.meets((packet_ns, packet_ns))
+                    && !self.captured.overlaps(TimeRange::at(edge_ns))
+                    && !self.line.watched.overlaps(TimeRange::at(packet_ns))
                     && !self.of_asked_time(seam).is_empty()
             };
-            if seam.after.is_some() && is_cut(from, first_ns) {
-                self.asked.0 = first_ns;
-            } else if seam.before.is_some() && is_cut(to, last_ns) {
-                self.asked.1 = last_ns;
+            if seam.after.is_some() && is_cut(asked.from_ns, first_ns) {
+                self.asked.from_ns = first_ns;
+            } else if seam.before.is_some() && is_cut(asked.to_ns, last_ns) {
+                self.asked.to_ns = last_ns;
             }
         }
     }
@@ -146,7 +162,7 @@ impl<'a> Seams<'a> {
             Some(before) if before.next == after.first => return None,
             _ if self.is_cut_by_retention(seam) => return None,
             Some(before) if before.next < after.first && before.busy.is_some() => {
-                let span = Span::during(Cause::NotRunning, seam.times(), NO_CAPTURE.into());
+                let span = Span::during(Cause::NotRunning, seam.times().into(), NO_CAPTURE.into());
                 (span.with_numbers(&before.key, (before.next, after.first - 1)), TimeSet::one(seam.times()))
             }
             _ if !after.is_late() => return None,
@@ -154,14 +170,16 @@ impl<'a> Seams<'a> {
                 let mut possible = self.due.within(seam.times());
                 if possible.hull().is_none() {
                     // Hours excuse silence, but no missing number.
-                    possible = TimeSet::one((after.times.0, after.times.0));
+                    possible = TimeSet::one(TimeRange::at(after.times.from_ns));
                 }
-                let (from, to) = possible.hull()?;
-                let from = if seam.before.is_none() { from.max(self.asked.0).min(to) } else { from };
-                (late_start(after, (from, to)), possible)
+                let mut times = possible.hull()?;
+                if seam.before.is_none() {
+                    times.from_ns = times.from_ns.max(self.asked.from_ns).min(times.to_ns);
+                }
+                (late_start(after, times), possible)
             }
         };
-        Some(Vec::from_iter(possible.meets(self.asked).then_some(span)))
+        Some(Vec::from_iter(possible.overlaps(self.asked).then_some(span)))
     }
 
     fn is_cut_by_retention(&self, seam: Seam<'_>) -> bool {
@@ -171,7 +189,7 @@ impl<'a> Seams<'a> {
     /// Imports are pruned in their own order, so their times do not show this.
     fn begins_in_pruned_time(&self, seam: Seam<'_>) -> bool {
         let is_live = !self.line.watches.is_empty();
-        self.kept_from.is_some_and(|from| seam.before.is_none_or(|before| is_live && before.times.1 < from))
+        self.kept_from.is_some_and(|from| seam.before.is_none_or(|before| is_live && before.times.to_ns < from))
     }
 
     /// The due time of a seam that its marks do not prove.
@@ -185,11 +203,12 @@ impl<'a> Seams<'a> {
         if let Some(after) = seam.after.filter(|after| after.has_first_number())
             && (after.has_session_id() || end_ns.is_some())
         {
-            let first_ns = after.times.0;
-            let common_date = Some(dates_of((first_ns, first_ns))).filter(|date| end_ns >= Some(date.0));
+            let first_ns = after.times.from_ns;
+            let common_date = Some(TimeRange::at(first_ns).dates()).filter(|date| end_ns >= Some(date.from_ns));
             let day = self.calendar.period_at(first_ns).or(common_date).or(after.whole_date());
-            let has_open_run =
-                |day: &Times| end_ns.is_none() && seam.before.is_some_and(|before| before.times.1 >= day.0);
+            let has_open_run = |day: &TimeRange| {
+                end_ns.is_none() && seam.before.is_some_and(|before| before.times.to_ns >= day.from_ns)
+            };
             proved.extend(day.filter(|day| !has_open_run(day)));
         }
         self.due.within(seam.times()).without(&TimeSet::of(proved))
@@ -199,9 +218,10 @@ impl<'a> Seams<'a> {
     fn name_causes(&self, seam: Seam<'_>, unproved: &TimeSet) -> Vec<Span> {
         let unproved = unproved.within(self.asked);
         // The marks that an earlier release did not keep could have proved these days.
-        let ends = seam.before.map(|before| (before, before.times.1)).into_iter();
-        let ends =
-            ends.chain(seam.after.map(|after| (after, after.times.0))).filter(|(session, _)| !session.keeps_marks);
+        let ends = seam.before.map(|before| (before, before.times.to_ns)).into_iter();
+        let ends = ends
+            .chain(seam.after.map(|after| (after, after.times.from_ns)))
+            .filter(|(session, _)| !session.keeps_marks);
         let unknown = TimeSet::of(ends.map(|(_, ns)| self.calendar.day_at(ns)));
         let absent = unproved.without(self.captured).without(&unknown);
         let mut spans = spans_of(seam, Cause::NotProved, &unproved.without(&absent), seam.doubt());
@@ -217,47 +237,47 @@ impl<'a> Seams<'a> {
     /// An imported channel has stopped while others went on. A live capture notes such a silence itself.
     fn early_end(&self, seam: Seam<'_>, last: &Session) -> Vec<Span> {
         let silence = self.unproved(seam).and(self.captured);
-        let is_long = silence.length() > self.timeout_ns(last.times.1) && !self.is_running;
-        let is_asked = !seam.has_end_mark() || self.asked.1 != i64::MAX;
+        let is_long = silence.length_ns() > self.timeout_ns(last.times.to_ns) && !self.is_running;
+        let is_asked = !seam.has_end_mark() || self.asked.has_end();
         let counts = is_long && is_asked && last.keeps_marks && self.line.watches.is_empty();
         if counts { self.name_causes(seam, &silence) } else { Vec::new() }
     }
 
     fn without_packets(&self, seam: Seam<'_>) -> Vec<Span> {
         let watched = self.line.watched.hull().expect("a channel has a packet, or was configured");
-        let from = if self.asked.0 == i64::MIN { watched.0 } else { self.asked.0 };
-        let to = if self.asked.1 == i64::MAX { watched.1 } else { self.asked.1 };
-        self.name_causes(seam, &self.due.within((from, to)))
+        let from_ns = self.asked.start().unwrap_or(watched.from_ns);
+        let to_ns = self.asked.end().unwrap_or(watched.to_ns);
+        self.name_causes(seam, &self.due.within(TimeRange { from_ns, to_ns }))
     }
 
     /// The question has no beginning. A live store then begins at its first start, or where retention ends.
     fn whole_start(&self, seam: Seam<'_>, first: &Session) -> Vec<Span> {
-        let first_ns = first.times.0;
+        let first_ns = first.times.from_ns;
         let is_pruned = !self.line.watches.is_empty() && Some(first_ns) < self.kept_from;
         if is_pruned || self.is_cut_by_retention(seam) {
             return Vec::new();
         }
-        let start_ns = self.line.watched.hull().map(|watched| watched.0);
+        let start_ns = self.line.watched.hull().map(|watched| watched.from_ns);
         let start_ns = start_ns.filter(|&start_ns| !self.line.has_data_before(start_ns));
         let Some(begin_ns) = start_ns.max(self.kept_from.filter(|&from| from <= first_ns.saturating_add(1))) else {
-            let at_ns = first_ns.min(self.asked.1);
-            return Vec::from_iter(first.is_late().then(|| late_start(first, (at_ns, at_ns))));
+            let at_ns = first_ns.min(self.asked.to_ns);
+            return Vec::from_iter(first.is_late().then(|| late_start(first, TimeRange::at(at_ns))));
         };
-        let mut silence = self.due.within((begin_ns, first_ns));
+        let mut silence = self.due.within(TimeRange::new(begin_ns, first_ns));
         if first.has_first_number() {
             let day = TimeSet::one(self.calendar.day_at(first_ns));
             silence = silence.without(&day).without(&self.calendar.without_hours);
         }
-        if silence.length() > self.timeout_ns(first_ns) { self.name_causes(seam, &silence) } else { Vec::new() }
+        if silence.length_ns() > self.timeout_ns(first_ns) { self.name_causes(seam, &silence) } else { Vec::new() }
     }
 
     /// The question has no times. Without hours, it does not ask for the time between two whole sessions.
     fn whole_change(&self, seam: Seam<'_>, before: &Session, after: &Session) -> Vec<Span> {
-        let (from, to) = seam.times();
-        let day_end_ns = self.calendar.day_at(from).1;
-        let begins_again = after.first < before.next && to > day_end_ns;
+        let TimeRange { from_ns, to_ns } = seam.times();
+        let day_end_ns = self.calendar.day_at(from_ns).to_ns;
+        let begins_again = after.first < before.next && to_ns > day_end_ns;
         let lacks_end = before.lacks_end_mark() && (before.id != after.id || begins_again);
-        let rest_of_day = (from, to.min(day_end_ns));
+        let rest_of_day = TimeRange::new(from_ns, to_ns.min(day_end_ns));
         let mut spans = self.missing(seam).unwrap_or_else(|| {
             let unproved = self.unproved(seam);
             let in_hours = unproved.without(&self.calendar.without_hours);
@@ -276,25 +296,26 @@ impl<'a> Seams<'a> {
 
     /// The question has no end. A running store then ends at the channel's newest packet.
     fn whole_end(&self, seam: Seam<'_>, last: &Session) -> Vec<Span> {
-        let last_ns = last.times.1;
+        let last_ns = last.times.to_ns;
         let watch = self.line.watches.last();
-        let until_ns = watch.map_or(last_ns, |watch| watch.times.1.max(last_ns));
-        let mut silence = self.unproved(seam).within((last_ns, until_ns.max(self.asked.0)));
+        let until_ns = watch.map_or(last_ns, |watch| watch.times.to_ns.max(last_ns));
+        let mut silence = self.unproved(seam).within(TimeRange::new(last_ns, until_ns.max(self.asked.from_ns)));
         if seam.has_end_mark() {
             // Live channels beside a silent one show that the feed is open, also without hours.
             let noted = self.line.silences.iter().map(Span::times);
-            let open = TimeSet::of(noted.filter(|&(from, to)| to.saturating_sub(from) > self.timeout_ns(to)));
+            let open = TimeSet::of(noted.filter(|times| times.length_ns() > self.timeout_ns(times.to_ns)));
             silence = silence.without(&self.calendar.without_hours.without(&open));
         }
         let written_ns = last_ns.saturating_add(WRITTEN_AFTER_NS);
         let heard_ns = watch.map_or(last_ns, |watch| watch.last_packet_ns.clamp(last_ns, written_ns));
         let timeout_ns = self.timeout_ns(until_ns);
-        let is_closed = self.calendar.period_at(last_ns).is_some_and(|period| period.1 < until_ns);
+        let is_closed = self.calendar.period_at(last_ns).is_some_and(|period| period.to_ns < until_ns);
         let is_over = !self.is_running || (is_closed && until_ns.saturating_sub(heard_ns) > timeout_ns);
         if is_over && last.lacks_end_mark() {
-            return vec![end_missing(seam, last, (last_ns, silence.hull().map_or(last_ns, |silence| silence.1)))];
+            let end_ns = silence.hull().map_or(last_ns, |silence| silence.to_ns);
+            return vec![end_missing(seam, last, TimeRange::new(last_ns, end_ns))];
         }
-        if !is_over && silence.within((heard_ns, i64::MAX)).length() <= timeout_ns {
+        if !is_over && silence.within(TimeRange::since(heard_ns)).length_ns() <= timeout_ns {
             return Vec::new();
         }
         if seam.has_end_mark() {
@@ -311,7 +332,7 @@ fn spans_of(seam: Seam<'_>, cause: Cause, times: &TimeSet, detail: &str) -> Vec<
     ranges.iter().map(|&times| seam.span(cause, times, detail)).collect()
 }
 
-fn end_missing(seam: Seam<'_>, session: &Session, times: Times) -> Span {
+fn end_missing(seam: Seam<'_>, session: &Session, times: TimeRange) -> Span {
     seam.span(
         Cause::EndMissing,
         times,
@@ -320,8 +341,8 @@ fn end_missing(seam: Seam<'_>, session: &Session, times: Times) -> Span {
 }
 
 /// A gap at the beginning of a session has a span of its own, so this one leaves out its numbers.
-fn late_start(session: &Session, times: Times) -> Span {
-    let span = Span::during(Cause::LateStart, times, "the session began before its first packet here".into());
+fn late_start(session: &Session, times: TimeRange) -> Span {
+    let span = Span::during(Cause::LateStart, times.into(), "the session began before its first packet here".into());
     match session.rules.filter(|rules| rules.first_number < session.first) {
         Some(rules) => span.with_numbers(&session.key, (rules.first_number, session.first - 1)),
         None => Span { stream: Some(session.key.clone()), ..span },

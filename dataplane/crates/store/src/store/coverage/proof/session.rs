@@ -1,9 +1,8 @@
 //! A run with its marks. Runs that a pause or an import has split become one again.
 
 use super::facts::{Rules, Run};
-use super::times::{Times, dates_of};
-use crate::store::coverage::fact::around;
 use crate::store::coverage::report::{Cause, Span};
+use crate::store::coverage::time_range::TimeRange;
 use crate::store::{parse_key, session_key};
 use crate::values::day::DAY_NS;
 use crate::wire::framing::marks::Point;
@@ -26,9 +25,9 @@ pub(super) struct Session {
     pub first: u64,
     pub next: u64,
     /// Of its first and its last packet.
-    pub times: Times,
+    pub times: TimeRange,
     /// Of its first and its last message, if it has one.
-    pub busy: Option<Times>,
+    pub busy: Option<TimeRange>,
     /// It begins with a gap, so no packet shows when `first` was sent.
     pub begins_with_gap: bool,
     /// The record of its beginning is there.
@@ -86,8 +85,8 @@ impl Session {
             gap.to_ns = heartbeats.last().map_or(gap.to_ns, |point| point.at_ns.max(gap.to_ns));
         }
         spans.iter_mut().filter(|span| is_gap(span)).for_each(|gap| narrow(gap, &heartbeats));
-        let busy = spans.iter().map(Span::times).reduce(around);
-        let times = heartbeats.iter().map(|point| (point.at_ns, point.at_ns)).chain(busy).reduce(around)?;
+        let busy = spans.iter().map(Span::times).reduce(TimeRange::hull);
+        let times = heartbeats.iter().map(|point| TimeRange::at(point.at_ns)).chain(busy).reduce(TimeRange::hull)?;
         Some(Session {
             keeps_marks: rules.is_some(),
             rules: rules.or_else(|| Rules::of_key(&key)),
@@ -126,14 +125,14 @@ impl Session {
     }
 
     /// The UTC date that has both its first number and its end mark.
-    pub(super) fn whole_date(&self) -> Option<Times> {
+    pub(super) fn whole_date(&self) -> Option<TimeRange> {
         let end_ns = self.end_ns.filter(|_| self.has_first_number())?;
-        Some(dates_of((end_ns, end_ns))).filter(|date| date.0 <= self.busy.unwrap_or(self.times).0)
+        Some(TimeRange::at(end_ns).dates()).filter(|date| date.from_ns <= self.busy.unwrap_or(self.times).from_ns)
     }
 
     /// Whether the numbers and the times of a run continue this one.
     pub(super) fn is_continued_by(&self, later: &Session) -> bool {
-        let is_near = self.has_session_id() || later.times.0.saturating_sub(self.times.1) <= PAUSE_NS_MAX;
+        let is_near = self.has_session_id() || later.times.from_ns.saturating_sub(self.times.to_ns) <= PAUSE_NS_MAX;
         let is_after_end = self.end_ns.is_some() && !self.has_session_id() && later.busy.is_some();
         self.id == later.id && later.first == self.next && is_near && !is_after_end
     }
@@ -141,7 +140,7 @@ impl Session {
     pub(super) fn append(&mut self, mut later: Session) {
         assert_eq!(later.first, self.next, "no number is missing between joined runs");
         if let Some(gap) = later.spans.first_mut().filter(|_| later.begins_with_gap) {
-            gap.from_ns = gap.from_ns.min(self.times.1);
+            gap.from_ns = gap.from_ns.min(self.times.to_ns);
         }
         if later.next > self.next {
             self.end_ns = None;
@@ -150,8 +149,8 @@ impl Session {
         self.end_ns = self.end_ns.or(later.end_ns);
         self.rules = self.rules.or(later.rules);
         self.next = later.next;
-        self.times = around(self.times, later.times);
-        self.busy = self.busy.into_iter().chain(later.busy).reduce(around);
+        self.times = self.times.hull(later.times);
+        self.busy = self.busy.into_iter().chain(later.busy).reduce(TimeRange::hull);
         self.spans.append(&mut later.spans);
     }
 }

@@ -99,7 +99,7 @@ pub(super) fn with_hours(mut facts: Facts, open: Option<&str>) -> Facts {
 
 pub(super) fn capture_period(channel: usize, times: (i64, i64), has_hours: bool) -> Watch {
     let terms = Some(Terms { hours_id: has_hours.into(), timeout_ns: TIMEOUT_NS, is_quiet: false });
-    Watch { groups: groups_of(channel), times, last_packet_ns: 0, terms }
+    Watch { groups: groups_of(channel), times: times.into(), last_packet_ns: 0, terms }
 }
 
 /// No packet of some hours arrives.
