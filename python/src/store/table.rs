@@ -43,7 +43,8 @@ impl TableReading {
         levels: Option<usize>,
     ) -> PyResult<TableReading> {
         let (selection, schemas) = (asked.selection(), schemas.all.clone());
-        let open = move || TableAnswer::open_with_levels(&path, &selection, &schemas, &table, &symbols, levels);
+        let notes = Default::default();
+        let open = move || TableAnswer::open_with_levels(&path, &notes, &selection, &schemas, &table, &symbols, levels);
         let answer = in_thread(py, open)?;
         let answer = answer.map_err(|error| asked.refused(error))?;
         let tables = answer.tables();

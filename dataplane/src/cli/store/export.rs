@@ -224,7 +224,7 @@ impl Job<'_> {
 
     fn export_records(&self, schemas: &Schemas) -> Outcome {
         let (args, store) = (self.args, &self.source.path);
-        let mut answer = args.records.open(store).map_err(refused)?;
+        let mut answer = args.records.open(store).map_err(refused)?.with_notes(&self.source.notes);
         let mut kept = args.messages.filter(store, &args.records, &answer, schemas).map_err(refused)?;
         let bar = self.begin(&mut answer, false)?;
         let output = Arc::new(Mutex::new(self.writer.open(&args.out)?));

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::select::Records;
 use crate::cli::{Exit, Failure};
+use crate::store::coverage::FileNotes;
 use crate::store::scan::Damage;
 use crate::store::{Answer, FoundRecord, RecordKind, StoreError};
 use crate::tables::filter::Filter;
@@ -36,12 +37,14 @@ impl Messages {
     pub fn open_table(
         &self,
         store: &Path,
+        notes: &FileNotes,
         records: &Records,
         schemas: &Schemas,
     ) -> Result<Option<TableAnswer>, StoreError> {
         let selection = records.selection();
         let levels = self.levels.map(usize::from);
-        let open = |table| TableAnswer::open_with_levels(store, &selection, schemas, table, &self.symbol, levels);
+        let open =
+            |table| TableAnswer::open_with_levels(store, notes, &selection, schemas, table, &self.symbol, levels);
         self.table.as_deref().map(open).transpose()
     }
 

@@ -16,6 +16,7 @@ use crate::cli::feed::protocol::{self, Transport};
 use crate::cli::path_kind::Kind;
 use crate::cli::{Exit, Failure, Outcome, day_file};
 use crate::store::StoreError;
+use crate::store::coverage::FileNotes;
 use crate::store::scan::Damage;
 use crate::tables::{Schemas, TableAnswer};
 use crate::values::path_argument;
@@ -45,6 +46,8 @@ impl Decoding {
 pub(super) struct Source {
     /// The path to read.
     pub path: PathBuf,
+    /// The marks of a capture. Its temporary store cannot keep them, so each reader of `path` needs these.
+    pub notes: FileNotes,
     capture: Option<Capture>,
 }
 
@@ -86,27 +89,28 @@ impl Source {
         }
         let content = Content::Day(Arc::new(Mutex::new(Unstored::open(path)?)));
         let capture = Capture { path: path.into(), content, is_whole: true.into() };
-        Ok(Ok(Source { path: path.into(), capture: Some(capture) }))
+        Ok(Ok(Source { path: path.into(), notes: FileNotes::default(), capture: Some(capture) }))
     }
 
     /// The temporary store is in `beside`, or else in `TMPDIR`.
     pub fn open_in(path: &Path, decoding: &Decoding, beside: Option<&Path>) -> Result<Result<Source, Exit>, Failure> {
         let kind = Kind::of(path);
         if !matches!(kind, Some(Kind::Capture | Kind::DayFile)) {
-            return Ok(Ok(Source { path: path.into(), capture: None }));
+            return Ok(Ok(Source { path: path.into(), notes: FileNotes::default(), capture: None }));
         }
         let folder = beside.filter(|folder| folder.is_dir()).map_or_else(std::env::temp_dir, Path::to_path_buf);
         let named = folder.join(format!(".sluice-{}.tri", uuid::Uuid::new_v4().simple()));
         let merged = match kind {
             // A whole day would take 25 GB without compression.
-            Some(Kind::DayFile) => day_file::store(path, &named, 1).map(|stored| stored.exit),
+            Some(Kind::DayFile) => day_file::store(path, &named, 1).map(|stored| (stored.exit, FileNotes::default())),
             _ => store_capture(path, &named, decoding.protocol),
         };
         let store = File::open(&named);
         for left in [named.with_extension("tri.partial"), named.clone()] {
             let _ = fs::remove_file(left);
         }
-        let is_whole = match merged? {
+        let (exit, notes) = merged?;
+        let is_whole = match exit {
             Exit::Done => true,
             Exit::Damage => false,
             exit => return Ok(Err(exit)),
@@ -115,14 +119,14 @@ impl Source {
         let own = PathBuf::from(format!("/proc/self/fd/{}", store.as_raw_fd()));
         let capture =
             Capture { path: path.into(), content: Content::Store { _file: store }, is_whole: is_whole.into() };
-        Ok(Ok(Source { path: own, capture: Some(capture) }))
+        Ok(Ok(Source { path: own, notes, capture: Some(capture) }))
     }
 
     /// The rows of the table, if one is named.
     pub fn open_table(&self, asked: &Asked<'_>) -> Result<Option<TableAnswer>, Failure> {
         let Asked { messages, records, schemas, prints_rows } = asked;
         let Some(Capture { path, content: Content::Day(day), .. }) = &self.capture else {
-            return messages.open_table(&self.path, records, schemas).map_err(refused);
+            return messages.open_table(&self.path, &self.notes, records, schemas).map_err(refused);
         };
         let mut unstored = day.lock().expect("no reader has panicked");
         if !(*prints_rows && io::stdout().is_terminal()) {

@@ -152,12 +152,13 @@ mod converting {
             Ok(source) => source,
             Err(exit) => return Ok(exit),
         };
-        let mut answer = Answer::open(&source.path, &Selection::default()).map_err(|error| failure(error.into()))?;
+        let answer = Answer::open(&source.path, &Selection::default()).map_err(|error| failure(error.into()))?;
+        let mut answer = answer.with_notes(&source.notes);
         answer.readers().for_each(say_left_out);
         let bar = progress_bar(false);
         // One segment does not show where its streams begin and end.
         let losses = match args.path.parent().filter(|_| args.sealed).zip(answer.times()) {
-            Some((store, times)) => coverage::warnings(store, times, None, |_| true).losses,
+            Some((store, times)) => coverage::warnings(store, &Default::default(), times, None, |_| true).losses,
             None => answer.losses().to_vec(),
         };
         let conversion = Conversion {

@@ -9,6 +9,7 @@ use super::columns::{BOOK, Table};
 use super::filter::Filter;
 use super::layout::Layout;
 use super::schemas::Schemas;
+use crate::store::coverage::FileNotes;
 use crate::store::scan::Damage;
 use crate::store::{Answer, QueryResult, Selection, StoreError};
 
@@ -89,13 +90,14 @@ impl TableAnswer {
         table: &str,
         symbols: &[String],
     ) -> Result<TableAnswer, StoreError> {
-        TableAnswer::open_with_levels(store, selection, schemas, table, symbols, None)
+        TableAnswer::open_with_levels(store, &FileNotes::default(), selection, schemas, table, symbols, None)
     }
 
-    /// As [`TableAnswer::open`], with the number of price levels for the table `book`.
+    /// As [`TableAnswer::open`], with the notes of a single file, and the number of price levels for the table `book`.
     #[doc(hidden)]
     pub fn open_with_levels(
         store: &Path,
+        notes: &FileNotes,
         selection: &Selection,
         schemas: &Schemas,
         table: &str,
@@ -104,7 +106,7 @@ impl TableAnswer {
     ) -> Result<TableAnswer, StoreError> {
         let mut selection = selection.clone();
         selection.unplaced |= table == "unplaced";
-        let answer = Answer::open(store, &selection)?;
+        let answer = Answer::open(store, &selection)?.with_notes(notes);
         let of_book = table.eq_ignore_ascii_case(BOOK).then(|| Arc::new(Layout::of_streams(schemas, answer.streams())));
         let (layout, content) = match of_book.filter(|layout| layout.find(table).is_err()) {
             Some(layout) => {

@@ -40,6 +40,7 @@ use crate::feed::channels::{Channels, ClockOffset, Survey};
 use crate::feed::session_runs::JUMP_MAX_DEFAULT;
 use crate::feed::split::{ExpectedLoss, TRUTH_FORMAT};
 use crate::feed::truth::compare;
+use crate::store::coverage::FileNotes;
 use crate::store::import::Importer;
 use crate::store::import::target::store_around;
 use crate::sys::process::stop;
@@ -204,18 +205,25 @@ pub fn run(args: Args) -> Outcome {
     if let Some((file, out)) = args.day_file().zip(args.out.as_deref()) {
         return crate::cli::day_file::import(&file, out, args.zstd, args.json);
     }
-    merge_and_report(args, true)
+    merge_and_report(args, None)
 }
 
 /// Stores the messages of one capture in the file `out`, for another command. It reports only on standard error.
 ///
-pub(crate) fn store_capture(capture: &Path, out: &Path, protocol: Transport) -> Outcome {
+pub(crate) fn store_capture(capture: &Path, out: &Path, protocol: Transport) -> Result<(Exit, FileNotes), Failure> {
     let args = Args::of(["--out".as_ref(), out, "--".as_ref(), capture])?;
-    let outcome = merge_and_report(Args { protocol, ..args }, false);
-    if stop::asked() { Err(Failure { message: "interrupted".into(), exit: Exit::Damage }) } else { outcome }
+    let mut notes = FileNotes::default();
+    let outcome = merge_and_report(Args { protocol, ..args }, Some(&mut notes));
+    if stop::asked() {
+        Err(Failure { message: "interrupted".into(), exit: Exit::Damage })
+    } else {
+        Ok((outcome?, notes))
+    }
 }
 
-fn merge_and_report(args: Args, prints_report: bool) -> Outcome {
+/// A command that goes on to read the stored file gets its notes in `for_reader`, and prints no report.
+fn merge_and_report(args: Args, for_reader: Option<&mut FileNotes>) -> Outcome {
+    let prints_report = for_reader.is_none();
     let truth = args.truth.as_deref().map(read_truth).transpose()?;
     crate::cli::listen_for_stop()?;
     let [a, b] = args.paths();
@@ -266,6 +274,9 @@ fn merge_and_report(args: Args, prints_report: bool) -> Outcome {
     let has_feed = nothing.is_empty() && !is_misread;
     let finished = output.finish(is_read, has_feed);
     let is_refused = output.is_waiting() && !has_feed;
+    if let Some(notes) = for_reader {
+        *notes = output.file_notes();
+    }
     let stored = match output.is_waiting() {
         false => finished.and(output.close(args.out.as_deref())),
         true if is_refused => finished.map(|()| Some(0)),

@@ -10,7 +10,7 @@ use crate::appliance::import_inputs::ImportInputs;
 use crate::cli::Failure;
 use crate::feed::arbiter::unplaced::Unplaced;
 use crate::feed::arbiter::{Arrival, STREAMS_MAX_FILES, Sink, StoredRuns};
-use crate::store::coverage::{Import, SingleNotes};
+use crate::store::coverage::{FileNotes, Import};
 use crate::store::import::target::{Opened, Target};
 use crate::store::import::{Importer, Step, end_reached};
 use crate::store::streams::groups::SideGroups;
@@ -263,7 +263,7 @@ impl Output {
         else {
             return Ok(None);
         };
-        let notes = SingleNotes::of(file.notes()).expect("the records wait in a single file");
+        let notes = FileNotes::of(file.notes()).expect("the records wait in a single file");
         file.close().map_err(store_failure)?;
         let is_covered = |import: &Import| read.is_some_and(|inputs| inputs.covers(import));
         let delivered = target.deliver(importer, &notes, &is_covered).map_err(store_failure)?;
@@ -271,14 +271,15 @@ impl Output {
         Ok(Some(delivered.messages))
     }
 
+    /// What the manifest would have, if the store is a single file.
+    pub fn file_notes(&mut self) -> FileNotes {
+        self.store.as_mut().and_then(|store| FileNotes::of(store.notes())).unwrap_or_default()
+    }
+
     /// Seals the store. Returns the number of stored messages, if there is a store.
     pub fn close(&mut self, path: Option<&Path>) -> Result<Option<u64>, Failure> {
-        let Some(mut store) = self.store.take() else { return Ok(None) };
-        let notes = SingleNotes::of(store.notes());
+        let Some(store) = self.store.take() else { return Ok(None) };
         let closed = store.close().map_err(store_failure)?;
-        if let Some((notes, path)) = notes.zip(path) {
-            notes.keep_for(path);
-        }
         for damage in &closed.damage {
             eprintln!("sluice: {}: earlier damage: {damage:?}", path.unwrap_or(Path::new("")).display());
         }

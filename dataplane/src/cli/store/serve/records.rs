@@ -68,7 +68,7 @@ impl Selected {
             Format::Arrow => Some(TableFormat::Arrow),
         };
         if let Some(format) = format
-            && let Some(mut table) = asked.messages.open_table(store, &asked.records, schemas)?
+            && let Some(mut table) = asked.messages.open_table(store, &Default::default(), &asked.records, schemas)?
         {
             table.limit(asked.limit);
             return Ok(Selected::Table(Box::new(table), format));

@@ -5,7 +5,7 @@ use super::{Begin, Host, Reader};
 use crate::history::fills::{Fill, is_late};
 use crate::history::streams::Streams;
 use crate::history::{HistoryError, published, ring_key};
-use crate::store::coverage::{self, Cause, Span};
+use crate::store::coverage::{self, Cause, FileNotes, Span};
 use crate::store::scan::{Damage, LostSequences};
 use crate::store::{RecordKind, Select};
 use crate::wire::feed_record::FeedMeta;
@@ -90,7 +90,9 @@ impl<H: Host> Reader<H> {
             is_inside && loss.messages.is_some() && (loss.from_ns >= from_ns || !matches!(begin, Begin::Time(_)))
         };
         let times = (from_ns, i64::MAX);
-        self.store_warnings = coverage::warnings(&self.store.path, times, only, |loss| !comes_as_gap(loss)).lines;
+        let warnings =
+            coverage::warnings(&self.store.path, &FileNotes::default(), times, only, |loss| !comes_as_gap(loss));
+        self.store_warnings = warnings.lines;
     }
 
     /// The capture time at which a reader begins with this sequence, if the store has it.

@@ -132,7 +132,7 @@ impl BookAnswer {
         if selection.arrival.is_some() || selection.unplaced {
             return refusal("select the rows of the table book by time or by sequence".into());
         }
-        let reader = Answer::open(store, &Selection::default())?;
+        let reader = Answer::open(store, &Selection::default())?.with_notes(asked.notes());
         let only = asked.stream().map(|stream| asked.streams()[stream].key.as_str());
         let sessions = sessions::selected(store, &reader, selection, only)?;
         book.infos = reader.streams().to_vec();

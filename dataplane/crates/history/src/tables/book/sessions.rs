@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use crate::store::coverage::{self, ALL_TIMES, Span};
+use crate::store::coverage::{ALL_TIMES, Span};
 use crate::store::{Answer, Selection, StoreError, StreamInfo, is_unplaced};
 use crate::tables::stream::name_and_run;
 use crate::tables::streams::Lookup;
@@ -72,7 +72,7 @@ pub(super) fn selected(
 ) -> Result<Vec<Session>, StoreError> {
     let (from_ns, to_ns) = selection.time.unwrap_or(ALL_TIMES);
     let lookup = &mut Lookup::new(store);
-    let marks = coverage::marks(store)?;
+    let marks = all.marks()?;
     let stored = segment_times(all);
     let mut channels = channels_between(&stored, &marks, from_ns, to_ns);
     channels.retain(|name, _| only.is_none_or(|key| name_and_run(key).0 == *name));

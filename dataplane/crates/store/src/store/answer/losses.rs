@@ -1,9 +1,12 @@
 //! Finds the losses of the feed that meet the selection of an answer.
 
+use std::collections::HashMap;
+
 use super::{Answer, Selection};
 use crate::store::coverage::lacks::meet;
-use crate::store::coverage::{self, ALL_TIMES, Span, Warnings};
-use crate::store::{QueryResult, StreamInfo, is_unplaced};
+use crate::store::coverage::{self, ALL_TIMES, FileNotes, Span, Warnings};
+use crate::store::{QueryResult, StoreError, StreamInfo, is_unplaced};
+use crate::wire::framing::marks::Marks;
 
 /// A stream's key without its run.
 fn session(key: &str) -> &str {
@@ -23,6 +26,27 @@ impl Answer {
     #[doc(hidden)]
     pub fn losses(&self) -> &[Span] {
         &self.judged().losses
+    }
+
+    /// Gives it the notes of the writer of its single file. Such a file has no manifest that could keep them.
+    #[doc(hidden)]
+    pub fn with_notes(self, notes: &FileNotes) -> Answer {
+        assert!(self.warnings.get().is_none(), "no warning was given without the notes");
+        Answer { notes: notes.clone(), ..self }
+    }
+
+    /// The notes from [`Answer::with_notes`], for another answer about the same store.
+    #[doc(hidden)]
+    pub fn notes(&self) -> &FileNotes {
+        &self.notes
+    }
+
+    /// The marks of each stream whose writer has kept them.
+    #[doc(hidden)]
+    pub fn marks(&self) -> Result<HashMap<String, Marks>, StoreError> {
+        let mut marks = self.notes.marks();
+        marks.extend(coverage::marks(&self.path)?);
+        Ok(marks)
     }
 
     fn judged(&self) -> &Warnings {
@@ -45,7 +69,7 @@ impl Answer {
             }
             None => selection.time.unwrap_or(ALL_TIMES),
         };
-        Some(coverage::warnings(&self.path, times, key, |_| has_messages))
+        Some(coverage::warnings(&self.path, &self.notes, times, key, |_| has_messages))
     }
 
     fn judge_sequences(&self, stream: &StreamInfo, (first, last): (u64, u64)) -> Option<Warnings> {
@@ -76,7 +100,7 @@ impl Answer {
         };
         // Only a time with a beginning asks for the numbers before a store's first packet.
         let times = if first < lowest && lowest > 1 { (self.times()?.0, i64::MAX) } else { ALL_TIMES };
-        Some(coverage::losses_among(&self.path, times, None, is_selected))
+        Some(coverage::losses_among(&self.path, &self.notes, times, None, is_selected))
     }
 
     /// The capture time of the first record of another selection.

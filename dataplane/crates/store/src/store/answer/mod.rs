@@ -66,6 +66,7 @@ pub struct Answer {
     harmless: Vec<Damage>,
     /// `None` after an error.
     selection: Option<Selection>,
+    notes: coverage::FileNotes,
     warnings: OnceLock<coverage::Warnings>,
 }
 
@@ -130,6 +131,7 @@ impl Answer {
             order: None,
             harmless: Vec::new(),
             selection: None,
+            notes: coverage::FileNotes::default(),
             warnings: OnceLock::new(),
         }
     }
@@ -333,7 +335,7 @@ impl Answer {
 impl Answer {
     /// The end marks within the selected times, by stream key. A broken manifest has none.
     pub(crate) fn end_marks(&self) -> HashMap<String, crate::wire::framing::marks::Point> {
-        let marks = crate::store::coverage::marks(&self.path).unwrap_or_default();
+        let marks = self.marks().unwrap_or_default();
         let ends = marks.into_iter().filter_map(|(key, marks)| Some((key, marks.end?)));
         let times = self.selection.as_ref().and_then(|selection| selection.time);
         ends.filter(|(_, end)| times.is_none_or(|(from, to)| (from..=to).contains(&end.at_ns))).collect()

@@ -7,6 +7,7 @@ use super::dates::lost_span;
 use super::evidence::Evidence;
 use super::excerpt::Excerpt;
 use super::fact::{Fact, Kind, MISFIT, around, meet};
+use super::file_notes::FileNotes;
 use super::lacks::{Lack, Reach, Stretch, reason_text};
 use super::manifest::Found;
 use super::part::{Part, Source};
@@ -52,21 +53,26 @@ pub fn read(path: &Path, times: Option<(i64, i64)>) -> Result<Report, StoreError
 
 /// Judges a store.
 pub fn answer(path: &Path, question: &Question) -> Result<Report, StoreError> {
-    let Some(excerpt) = Excerpt::read(path) else { return answer_with(path, question, Vec::new()) };
+    answer_with_notes(path, &FileNotes::default(), question)
+}
+
+/// As [`answer`], also for a single file whose writer has left its `notes`.
+fn answer_with_notes(path: &Path, notes: &FileNotes, question: &Question) -> Result<Report, StoreError> {
+    let Some(excerpt) = Excerpt::read(path) else { return answer_with(path, notes, question, Vec::new()) };
     let asked = question.asked();
     let judged = excerpt.closed(asked);
     let narrowed = (judged != asked).then_some(judged.into());
     let question = Question { times: narrowed.or(question.times), ..question.clone() };
-    let mut report = answer_with(path, &question, excerpt.absent(asked))?;
+    let mut report = answer_with(path, notes, &question, excerpt.absent(asked))?;
     excerpt.trim(&mut report);
     report.proved_ns = report.proved_ns.or(narrowed);
     Ok(report)
 }
 
 /// `spans` have what the caller knows in addition.
-fn answer_with(path: &Path, question: &Question, spans: Vec<Span>) -> Result<Report, StoreError> {
+fn answer_with(path: &Path, notes: &FileNotes, question: &Question, spans: Vec<Span>) -> Result<Report, StoreError> {
     let asked = question.asked();
-    let mut all = Overview::read(path, asked)?;
+    let mut all = Overview::read(path, notes, asked)?;
     all.facts.spans.extend(spans);
     let uneven = all.facts.kept_from.and_then(|_| complete_from(path));
     all.is_uneven = uneven.is_some();
@@ -88,13 +94,19 @@ pub(super) fn answer_listed(
     let mut all = Overview::default();
     all.facts.has_open_end = has_open_end;
     all.facts.spans.extend(spans);
-    parts.iter().try_for_each(|part| all.add_part(part, question.asked()))?;
+    parts.iter().try_for_each(|part| all.add_part(part, &FileNotes::default(), question.asked()))?;
     Ok(all.into_report(question))
 }
 
 /// The losses, and the unproved times between packets, that meet a time. With a stream's key, none of other streams.
-pub fn losses(path: &Path, times: (i64, i64), stream: Option<&str>) -> Result<Vec<Span>, StoreError> {
-    let report = answer(path, &Question { times: Some(times), is_between_packets: true, ..Question::default() })?;
+pub(super) fn losses(
+    path: &Path,
+    notes: &FileNotes,
+    times: (i64, i64),
+    stream: Option<&str>,
+) -> Result<Vec<Span>, StoreError> {
+    let question = Question { times: Some(times), is_between_packets: true, ..Question::default() };
+    let report = answer_with_notes(path, notes, &question)?;
     let mut spans = report.spans;
     spans.extend(report.channels.into_iter().flat_map(|channel| channel.spans));
     spans.retain(|span| span.cause.state() != State::Complete && span.cause != Cause::Pruned);
@@ -114,7 +126,6 @@ pub fn marks(path: &Path) -> Result<HashMap<String, Marks>, StoreError> {
 
 /// Gives the readable facts of a part's writers, each with the time up to which retention has taken records.
 fn each_note(part: &Path, mut take: impl FnMut(i64, &Fact<'_>)) {
-    super::single::facts_of(part).iter().for_each(|fact| take(i64::MIN, fact));
     let Ok(Found::Whole(manifest)) = Found::read(part) else { return };
     let mut take_all = |facts: &[Fact<'_>]| facts.iter().for_each(|fact| take(manifest.pruned.to_ns, fact));
     take_all(&manifest.facts);
@@ -126,7 +137,7 @@ fn each_note(part: &Path, mut take: impl FnMut(i64, &Fact<'_>)) {
 }
 
 impl Overview {
-    fn read(path: &Path, asked: TimeRange) -> Result<Overview, StoreError> {
+    fn read(path: &Path, notes: &FileNotes, asked: TimeRange) -> Result<Overview, StoreError> {
         let (paths, missing) = parts::list(path)?;
         let mut all = Overview::default();
         let missing = missing.iter().map(|damage| Span::during(Cause::Damaged, ALL_TIMES, damage.to_string()));
@@ -136,7 +147,7 @@ impl Overview {
             let part = Part::open(path)?;
             if !part.files.is_empty() || !matches!(part.found, Found::Nothing) {
                 is_store = true;
-                all.add_part(&part, asked)?;
+                all.add_part(&part, notes, asked)?;
             }
         }
         if is_store { Ok(all) } else { Err(StoreError::NoStore(path.into())) }
@@ -215,7 +226,7 @@ impl Overview {
         }
     }
 
-    fn add_part(&mut self, part: &Part, asked: TimeRange) -> Result<(), StoreError> {
+    fn add_part(&mut self, part: &Part, notes: &FileNotes, asked: TimeRange) -> Result<(), StoreError> {
         let (mut present, mut filling) = (Vec::new(), BTreeSet::new());
         let mut take = |source, facts: &[Fact<'_>]| {
             facts.iter().for_each(|fact| self.add_fact(source, fact, &mut present));
@@ -224,7 +235,7 @@ impl Overview {
             }
         };
         let faults = part.each(|_| true, &mut take)?;
-        take(Source::Writer { arrival_next: 0 }, super::single::facts_of(&part.path));
+        take(Source::Writer { arrival_next: 0 }, notes.facts());
         for fact in std::mem::take(&mut self.repeated).into_values() {
             match Evidence::parse(&fact) {
                 Some((key, evidence)) => self.add_evidence(key, evidence),

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::excerpt::Excerpt;
-use super::overview::{complete_from, pruned_text, silences};
+use super::file_notes::FileNotes;
+use super::overview::{complete_from, losses, pruned_text, silences};
 use super::report::{Cause, Span};
 use super::time_range::{ALL_TIMES, TimeRange};
 use crate::store::StoreError;
@@ -40,11 +41,12 @@ pub(crate) fn not_restored(store: &Path, times: (i64, i64)) -> Option<Damage> {
 /// The warnings about a time, with the losses that `is_selected` accepts. With a stream's key, they name no other channel.
 pub fn warnings(
     store: &Path,
+    notes: &FileNotes,
     times: (i64, i64),
     stream: Option<&str>,
     is_selected: impl Fn(&Span) -> bool,
 ) -> Warnings {
-    let Warnings { lines, losses } = losses_among(store, times, stream, is_selected);
+    let Warnings { lines, losses } = losses_among(store, notes, times, stream, is_selected);
     let pruned = (!TimeRange::from(times).has_start()).then(|| pruned_after(store, times.0)).flatten();
     let lines = pruned.into_iter().chain(lines).chain(silences(store, times, stream));
     Warnings { lines: lines.chain(crate::store::parts::other_stores(store)).collect(), losses }
@@ -53,6 +55,7 @@ pub fn warnings(
 /// As [`warnings`], without retention and silent channels.
 pub(crate) fn losses_among(
     store: &Path,
+    notes: &FileNotes,
     times: (i64, i64),
     stream: Option<&str>,
     is_selected: impl Fn(&Span) -> bool,
@@ -60,7 +63,7 @@ pub(crate) fn losses_among(
     let is_open = TimeRange::from(times).is_open();
     let excerpt = Excerpt::read(store).filter(|excerpt| is_open && excerpt.times != [ALL_TIMES]);
     let mut lines = Vec::from_iter(excerpt.map(|excerpt| excerpt.text()));
-    let mut losses = match super::losses(store, times, stream) {
+    let mut losses = match losses(store, notes, times, stream) {
         Ok(losses) => losses,
         // A reader can wait for its store.
         Err(StoreError::NoStore(_)) => Vec::new(),

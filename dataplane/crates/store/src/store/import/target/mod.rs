@@ -17,7 +17,7 @@ use self::transfer::Transfer;
 use super::{Earlier, Importer};
 use crate::feed::arbiter::StoredRuns;
 use crate::store::coverage::manifest::Found;
-use crate::store::coverage::{self, Import, SingleNotes};
+use crate::store::coverage::{self, FileNotes, Import};
 use crate::store::inbox::{Repair, act_as_writer_of};
 use crate::store::known_streams::KnownFiles;
 use crate::store::segments::lock::lock_directory;
@@ -139,7 +139,7 @@ impl Target {
     pub fn deliver(
         mut self,
         importer: &mut Importer,
-        notes: &SingleNotes,
+        notes: &FileNotes,
         is_covered: &dyn Fn(&Import) -> bool,
     ) -> Result<Delivered, StoreError> {
         let (Some(waiting), Some(repair)) = (&mut self.waiting, &self.repair) else {

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::Waiting;
 use super::routes::Route;
 use super::running::{Admission, Reason, Share};
-use crate::store::coverage::{Import, SingleNotes};
+use crate::store::coverage::{FileNotes, Import};
 use crate::store::inbox::{InboxFile, Repair, act_as_writer_of};
 use crate::store::{
     FLAG_CUT, FLAG_LATE_FILL, FoundRecord, QueryResult, Reader, RecordKind, RecordMeta, Select, StoreError,
@@ -189,7 +189,7 @@ impl<'a> Transfer<'a> {
     }
 
     /// Copies the marks that the store lacks, and the doubts.
-    pub fn notes(&mut self, notes: &SingleNotes) -> Result<(), StoreError> {
+    pub fn notes(&mut self, notes: &FileNotes) -> Result<(), StoreError> {
         let stored: HashMap<String, Marks> = coverage::marks(&self.target.store)?;
         for (key, marks) in notes.marks() {
             let (key, share) = self.in_store(&key);
