@@ -9,7 +9,9 @@ use crate::config::capture::protocols::all_to_toml;
 use crate::config::capture::tables::folder_name;
 use crate::config::{Config, Finding, Store};
 use crate::disk::location::{Location, LocationError};
-use crate::store::handover::{Deliver, Destination, Home, Label, ManifestCopy, Remote, RemoteError, command_within};
+use crate::store::archive::delivery::{
+    Deliver, Destination, Home, Label, ManifestCopy, Remote, RemoteError, command_within,
+};
 use crate::sys::durable::{self, Durability};
 use crate::sys::file;
 use crate::sys::process::host;

@@ -16,7 +16,7 @@ use crate::appliance::hand_over;
 use crate::appliance::time_limit::TimeLimit;
 use crate::config::{Config, SourceKind, Store};
 use crate::disk::location::Location;
-use crate::store::handover::has_worked;
+use crate::store::archive::delivery::has_worked;
 use crate::store::plan::parts::existing;
 use crate::sys::file;
 use crate::sys::process::cpu;

@@ -166,7 +166,7 @@ fn plan_stores(
     let streams_max = config.feeds.iter().map(|feed| feed.streams_max()).max().unwrap_or(1);
     let mut disks = (config.stores.len() > 1).then(Disks::default);
     for store in &config.stores {
-        let home = Arc::new(crate::store::handover::Home::new(&store.path, config.writer_cores(store).len()));
+        let home = Arc::new(crate::store::archive::delivery::Home::new(&store.path, config.writer_cores(store).len()));
         // A wrong value is a mistake in the configuration, not a fault of the host.
         hand_over::destinations(config, store, store, &home)?;
         let writes = |feed: &&config::Feed| feed.store.as_ref() == Some(&store.name);

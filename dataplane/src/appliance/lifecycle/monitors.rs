@@ -20,7 +20,7 @@ use crate::needs::filters::FilteredSide;
 use crate::ring::replication::metrics::RingStatus;
 use crate::ring::replication::readers::RingsWithReaders;
 use crate::store::plan::{StoreView, store_books};
-use crate::store::status::whole::Stores;
+use crate::store::status::all_parts::Stores;
 use crate::sys::xdp::program::{Reason, XdpProgram};
 
 /// The parts of the status that the control loop updates.

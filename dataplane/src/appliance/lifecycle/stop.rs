@@ -12,9 +12,9 @@ use crate::appliance::interface::attach::detach;
 use crate::config::Config;
 use crate::ledger;
 use crate::metrics::loss::Loss;
-use crate::store::handover::Stop;
+use crate::store::archive::delivery::Stop;
 use crate::store::plan::StoreView;
-use crate::store::status::whole::Stores;
+use crate::store::status::all_parts::Stores;
 use crate::sys::clock;
 use crate::sys::process::signal::{self, Signal, Signals};
 

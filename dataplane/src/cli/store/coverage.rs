@@ -9,7 +9,7 @@ use crate::appliance::output;
 use crate::cli::feed::nothing::quoted;
 use crate::cli::question::{QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
-use crate::store::{StoreError, coverage};
+use crate::store::{StoreError, archive, coverage};
 use crate::values::day::{DAY_NS, Day};
 use crate::values::{archive_argument, is_archive_url, path_argument};
 
@@ -53,8 +53,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     let question = args.question.question();
     let name = args.path.to_string_lossy();
     let is_archive = is_archive_url(&args.path);
-    let report =
-        if is_archive { coverage::archive::answer(&name, &question) } else { coverage::answer(&args.path, &question) };
+    let report = if is_archive { archive::answer(&name, &question) } else { coverage::answer(&args.path, &question) };
     let report = report.map_err(|error| {
         let advice = if matches!(error, StoreError::NoStore(_)) { ". To check captures, give their files" } else { "" };
         let failure = failure(error);

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::thread::JoinHandle;
 
-use sluice::store::inbox::{Inbox, Repair};
+use sluice::store::repair::inbox::{Inbox, Repair};
 use sluice::store::{
     FLAG_LATE_FILL, Reader, RecordKind, RecordMeta, Select, StoreError, SyncSettings, SyncStore, coverage,
 };

@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use sluice::store::inbox::Repair;
+use sluice::store::repair::inbox::Repair;
 use sluice::store::{FLAG_LATE_FILL, RecordKind, RecordMeta};
 use sluice::sys::clock;
 use sluice::units::{Side, StreamId};

@@ -9,7 +9,7 @@ use super::{HistoryError, Taken, ring_key, stored_last};
 use crate::ring::feed::follow::FeedFollower;
 use crate::ring::feed::part_files::ring_files;
 use crate::ring::{ConsumerSettings, RawReader, Received, StartAt, Wait};
-use crate::store::inbox::Inbox;
+use crate::store::repair::inbox::Inbox;
 use crate::store::{
     Closed, Reader, RecordKind, RecordMeta, StampSource, StoreError, SyncSettings, SyncStore, without_parts,
 };

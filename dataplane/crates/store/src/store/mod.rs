@@ -1,7 +1,97 @@
 //! The store: `.tri` segments with checksummed blocks. Finds records by stream and sequence, or by time.
 //!
-//! The files in `block/` do no I/O.
+//! In the source, each folder uses only those below it in this table. `cargo xtask tidy` checks that.
+//!
+//! | folder | job |
+//! | --- | --- |
+//! | `worker` | runs a live store on a core, and shows its status |
+//! | `repair` | adds the messages that a store lacks, from captures or from another store |
+//! | `write` | creates and seals the segments, and carries out the writes |
+//! | `archive` | uploads sealed segments, judges an upload, and restores it |
+//! | `read` | answers queries, verifies and exports |
+//! | `prune` | deletes segments on a user's request |
+//! | `coverage` | keeps the manifest, and gives the verdict |
+//! | `retention` | deletes the oldest segments when a limit is reached |
+//! | `block` | packs records into blocks, without I/O |
+//! | `parts`, `segments` | find and read the directories and the files |
+//! | `headers`, `streams`, `error` | the packets' headers, the streams' names, and the errors |
+//!
 //! Never does: keep a frame after a turn; write a sector twice; stop the capture.
+
+#[doc(hidden)]
+pub mod archive;
+pub mod block;
+#[doc(hidden)]
+pub mod coverage;
+mod error;
+mod headers;
+mod old_paths;
+#[doc(hidden)]
+pub mod parts;
+pub mod prune;
+#[doc(hidden)]
+pub mod read;
+#[doc(hidden)]
+pub mod repair;
+pub mod retention;
+pub mod segments;
+#[doc(hidden)]
+pub mod streams;
+#[cfg(feature = "capture")]
+mod worker;
+mod write;
+
+#[cfg(feature = "capture")]
+#[doc(inline)]
+pub use archive::delivery as handover;
+pub use block::block_loss::{LOSS_RANGES_MAX, LossCount, LossLog, LossRange, LostCause};
+pub use block::block_writer::StoreWriter;
+pub use block::block_writer::settings::{
+    BlockBuffer, Counters, DiskError, Op, SegmentGrant, SyncPolicy, WriterSettings,
+};
+pub use error::StoreError;
+#[cfg(feature = "ring")]
+#[doc(hidden)]
+pub use error::some_keys;
+#[doc(hidden)]
+pub use headers::{count_envelopes, is_header};
+#[doc(hidden)]
+pub use old_paths::*;
+#[cfg(feature = "ring")]
+#[doc(hidden)]
+pub use parts::has_parts;
+#[doc(hidden)]
+pub use parts::list as parts_of;
+#[cfg(all(feature = "capture", feature = "ring"))]
+#[doc(hidden)]
+pub use read::answer::all_parts::WholeStore;
+#[doc(inline)]
+pub use read::answer::{Answer, Selection};
+#[cfg(feature = "capture")]
+#[doc(inline)]
+pub use read::export;
+#[doc(inline)]
+pub use read::query::{FoundRecord, Query, QueryCost, QueryResult, Select};
+#[cfg(feature = "ring")]
+#[doc(hidden)]
+pub use read::reader::without_parts;
+#[doc(inline)]
+pub use read::reader::{Reader, StreamInfo, Wanted};
+#[doc(inline)]
+pub use read::verify::{Verified, verify, verify_while};
+pub use segments::copies::SegmentCopy;
+pub use segments::known_runs::{KnownRuns, known_runs};
+pub use segments::missing::MissingSegments;
+pub use segments::scan;
+pub use segments::segment::{LazyIndex, LoadedIndex, Segment};
+pub use segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use worker::store_worker::unplaced;
+#[cfg(feature = "capture")]
+pub use worker::{plan, status};
+pub use write::sync_store::{Closed, SyncSettings, SyncStore};
+pub use write::{disk_io, segment_files};
 
 use crate::config::capture::protocols;
 use crate::units::Side;
@@ -10,89 +100,6 @@ use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
 pub use crate::wire::tri::{Codec, FLAG_CUT, FLAG_LATE_FILL, NO_TIME, RecordKind, StampSource, clock_flag, clock_name};
 #[doc(inline)]
 pub use crate::wire::tri::{RecordMeta, fill::ClockState};
-
-mod answer;
-pub mod block;
-mod blocking;
-#[doc(hidden)]
-pub mod coverage;
-pub mod disk_io;
-#[cfg(feature = "capture")]
-mod earlier;
-mod error;
-#[cfg(feature = "capture")]
-pub mod export;
-#[cfg(feature = "capture")]
-pub mod handover;
-mod headers;
-#[cfg(feature = "capture")]
-#[doc(hidden)]
-pub mod import;
-#[doc(hidden)]
-pub mod inbox;
-mod known_streams;
-#[doc(hidden)]
-pub mod parts;
-#[cfg(feature = "capture")]
-pub mod plan;
-pub mod prune;
-mod query;
-mod reader;
-pub mod retention;
-pub mod segment_files;
-pub mod segments;
-#[cfg(feature = "capture")]
-#[doc(hidden)]
-pub mod sessions;
-mod settled;
-#[cfg(feature = "capture")]
-pub mod status;
-#[cfg(feature = "capture")]
-mod store_worker;
-#[doc(hidden)]
-pub mod streams;
-mod verify;
-
-mod old_paths;
-#[doc(hidden)]
-pub use old_paths::*;
-
-pub use crate::store::block::block_loss::{LOSS_RANGES_MAX, LossCount, LossLog, LossRange, LostCause};
-pub use crate::store::block::block_writer::StoreWriter;
-pub use crate::store::block::block_writer::settings::{
-    BlockBuffer, Counters, DiskError, Op, SegmentGrant, SyncPolicy, WriterSettings,
-};
-pub use crate::store::blocking::{Closed, SyncSettings, SyncStore};
-pub use crate::store::known_streams::{KnownRuns, known_runs};
-pub use crate::store::segments::copies::SegmentCopy;
-pub use crate::store::segments::missing::MissingSegments;
-pub use crate::store::segments::scan;
-pub use crate::store::segments::segment::{LazyIndex, LoadedIndex, Segment};
-pub use crate::store::segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
-#[cfg(all(feature = "capture", feature = "ring"))]
-#[doc(hidden)]
-pub use answer::whole::WholeStore;
-pub use answer::{Answer, Selection};
-pub use error::StoreError;
-#[cfg(feature = "ring")]
-#[doc(hidden)]
-pub use error::some_keys;
-#[doc(hidden)]
-pub use headers::{count_envelopes, is_header};
-#[cfg(feature = "ring")]
-#[doc(hidden)]
-pub use parts::has_parts;
-#[doc(hidden)]
-pub use parts::list as parts_of;
-pub use query::{FoundRecord, Query, QueryCost, QueryResult, Select};
-#[cfg(feature = "ring")]
-#[doc(hidden)]
-pub use reader::without_parts;
-pub use reader::{Reader, StreamInfo, Wanted};
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub use store_worker::unplaced;
-pub use verify::{Verified, verify, verify_while};
 
 /// The key of a stream in the store: its session and run, for example `iex-tp/0x8004/1/0x43810000/r0`.
 ///

@@ -11,8 +11,8 @@ use crate::cli::Failure;
 use crate::feed::arbiter::unplaced::Unplaced;
 use crate::feed::arbiter::{Arrival, STREAMS_MAX_FILES, Sink, StoredRuns};
 use crate::store::coverage::{FileNotes, Import};
-use crate::store::import::target::{Opened, Target};
-use crate::store::import::{Importer, Step, end_reached};
+use crate::store::repair::import::target::{Opened, Target};
+use crate::store::repair::import::{Importer, Step, end_reached};
 use crate::store::streams::groups::SideGroups;
 use crate::store::unplaced::{UNPLACED_STREAMS, unplaced_key, unplaced_place, unplaced_record};
 use crate::store::{

@@ -80,7 +80,7 @@ fn fills_that_outlive_their_day_prove_nothing_and_lack_nothing() {
 
 #[test]
 fn a_segment_that_is_pruned_during_the_comparison_is_not_stored_again() {
-    use sluice::store::import::{Step, target::Target};
+    use sluice::store::repair::import::{Step, target::Target};
     use sluice::store::{RecordKind, RecordMeta, SyncSettings, parse_key};
     use sluice::units::{Side, StreamId};
 

@@ -1,60 +1,41 @@
-//! What a store should have, and what it lacks. docs/formats/tri.md describes the two files.
+//! What a store should have, and what it lacks.
 //!
-//! A [`keeper`] writes the manifest and the spans. [`lacks`] holds the segments against them, and [`proof`] gives the verdict.
+//! A writer records its facts in the [`manifest`]. A reader holds the segments against them in [`verdict`]. Then the [`mod@judge`]
+//! decides whether a time is complete, and answers with a [`report`]. To change a rule of the verdict, begin with the judge.
 
-#[cfg(feature = "capture")]
-pub(super) mod absent;
-#[cfg(feature = "cli")]
-pub mod archive;
-pub(super) mod brought;
-mod dates;
-pub(super) mod days;
-mod evidence;
-mod excerpt;
-mod fact;
-mod file_notes;
-pub(super) mod keeper;
-pub(super) mod lacks;
+pub(super) mod judge;
 pub(super) mod manifest;
-mod notes;
-mod overview;
-pub(super) mod part;
-mod proof;
-pub(super) mod refills;
-mod report;
-pub(super) mod segment;
-mod selected;
-mod spans;
-mod stream;
-mod time_range;
-mod upkeep;
-mod watch;
+pub(super) mod report;
+pub(super) mod time_range;
+pub(super) mod verdict;
 
-pub use file_notes::FileNotes;
-pub use manifest::Import;
-pub use notes::{FileProgress, Loss, Notes, Progress};
-pub use overview::{answer, complete_from, marks, read};
-pub use proof::{Facts, Question, Rules, Run, judge};
-pub use report::{Cause, Channel, Report, Span, State};
-pub use selected::{Warnings, pruned_start, warnings};
-pub(super) use selected::{losses_among, not_restored};
-pub use time_range::ALL_TIMES;
-pub(super) use upkeep::note_pruned;
-pub use upkeep::repair;
-pub use watch::{Expected, Watched};
 #[cfg(feature = "cli")]
-pub(super) use {overview::kept_from, proof::addresses};
+pub(super) use judge::addresses;
+pub use judge::{Facts, Question, Rules, Run, judge};
+pub use manifest::capture_period::{Expected, Watched};
+pub use manifest::file::Import;
+pub use manifest::file_notes::FileNotes;
+pub(super) use manifest::maintenance::note_pruned;
+pub use manifest::maintenance::repair;
+pub use manifest::notes::{FileProgress, Loss, Notes, Progress};
+pub use report::{Cause, Channel, Report, Span, State};
+pub use time_range::ALL_TIMES;
+#[cfg(feature = "cli")]
+pub(super) use verdict::all_parts::kept_from;
+pub use verdict::all_parts::{answer, complete_from, marks, read};
+pub use verdict::query_warnings::{Warnings, pruned_start, warnings};
+pub(super) use verdict::query_warnings::{losses_among, not_restored};
 
 /// Parses bytes as each of the formats, with and without their checksums. Returns how many accept them. For the fuzzer.
 pub fn parse_any(bytes: &[u8]) -> usize {
     let mut entries = std::io::Cursor::new(bytes);
-    let id = fact::words::<3>(bytes).map_or(0, |(start, _)| start[2]);
-    days::DayObject::parse(bytes, id, 0);
+    let id = manifest::fact::words::<3>(bytes).map_or(0, |(start, _)| start[2]);
+    crate::store::archive::day_objects::DayObject::parse(bytes, id, 0);
     let accepted = [
-        manifest::Manifest::parse(bytes).is_ok(),
-        serde_json::from_slice::<manifest::Manifest>(bytes).is_ok(),
-        spans::read_heads(&mut entries, bytes.len() as u64).is_ok(),
-        fact::Fact::parse_all(bytes).is_some(),
+        manifest::file::Manifest::parse(bytes).is_ok(),
+        serde_json::from_slice::<manifest::file::Manifest>(bytes).is_ok(),
+        manifest::spans::read_heads(&mut entries, bytes.len() as u64).is_ok(),
+        manifest::fact::Fact::parse_all(bytes).is_some(),
         #[cfg(feature = "capture")]
         !super::streams::channels::parse_all(bytes).is_empty(),
     ];

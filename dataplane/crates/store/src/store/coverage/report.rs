@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::fact::count;
+use super::manifest::fact::count;
 use super::time_range::TimeRange;
 
 /// What a store has and what it lacks.
@@ -91,7 +91,7 @@ impl Span {
         Span { stream: Some(key.into()), first: Some(numbers.0), last: Some(numbers.1), messages, ..self }
     }
 
-    pub(super) fn times(&self) -> TimeRange {
+    pub(crate) fn times(&self) -> TimeRange {
         TimeRange::new(self.from_ns, self.to_ns)
     }
 }

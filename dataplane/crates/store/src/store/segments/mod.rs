@@ -7,6 +7,7 @@ pub mod file_list;
 pub(crate) mod holes;
 pub(crate) mod index_file;
 pub(crate) mod inventory;
+pub(super) mod known_runs;
 pub(super) mod lock;
 #[doc(hidden)]
 pub mod missing;

@@ -7,3 +7,4 @@
 pub mod channels;
 #[doc(hidden)]
 pub mod groups;
+pub(super) mod seen_ranges;

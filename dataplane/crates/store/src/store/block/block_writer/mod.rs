@@ -5,11 +5,11 @@
 //! is issued. So a block can wait while the disk is full.
 
 mod clock_steps;
+pub(in crate::store) mod compression;
 #[cfg(feature = "capture")]
 mod lending;
 mod loss_records;
 mod open_segment;
-pub(in crate::store) mod packing;
 mod repairs;
 mod segments;
 pub mod settings;

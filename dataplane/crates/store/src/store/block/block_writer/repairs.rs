@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::settings::BlockBuffer;
 use super::{SlotState, StoreWriter};
 use crate::store::block::block_loss::LostCause;
-use crate::store::coverage::brought::Brought;
+use crate::store::streams::seen_ranges::Brought;
 use crate::units::StreamId;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::Messages;

@@ -1,0 +1,126 @@
+//! Sorts facts into the dates that they concern. Each date also gets the rules, hours and groups that it needs. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::object::DayObject;
+use crate::store::coverage::manifest::dates::{date_of, dates_of, times_of};
+use crate::store::coverage::manifest::evidence::Evidence;
+use crate::store::coverage::manifest::fact::{Fact, Kind};
+use crate::store::coverage::manifest::spans::Entry;
+use crate::values::day::DAY_NS;
+
+const HOUR_NS: i64 = DAY_NS / 24;
+/// A longer fact has an open end, or is from a wrong clock. Only its first and its last date get it.
+const DATES_MAX: i64 = 400;
+
+/// The topic of a fact without a date of its own.
+#[derive(PartialEq, Eq, Hash)]
+enum Topic {
+    Rules(String),
+    Groups(String),
+    Terms(String, i64),
+    Hours(u64),
+}
+
+fn topic_of(fact: &Fact<'_>) -> Option<Topic> {
+    match Evidence::parse(fact)? {
+        (key, Evidence::Rules(_)) => Some(Topic::Rules(key.into())),
+        (line, Evidence::Groups) => Some(Topic::Groups(line.rsplit_once('\t')?.0.into())),
+        (groups, Evidence::Terms(_, from_ns)) => Some(Topic::Terms(groups.into(), from_ns)),
+        (_, Evidence::Hours(id)) => Some(Topic::Hours(id)),
+        _ => None,
+    }
+}
+
+fn limited_dates(times: (i64, i64)) -> Vec<i64> {
+    let (first, last) = dates_of(times).into_inner();
+    if last - first < DATES_MAX { (first..=last).collect() } else { vec![first, last] }
+}
+
+#[derive(Default)]
+pub(super) struct Sorting {
+    days: BTreeMap<i64, DayObject>,
+    undated: HashMap<Topic, Fact<'static>>,
+    /// Earlier dates have their watches and silences already.
+    since_ns: i64,
+}
+
+impl Sorting {
+    pub(super) fn new(noted_ns: i64) -> Sorting {
+        Sorting { since_ns: noted_ns.saturating_sub(DAY_NS), ..Sorting::default() }
+    }
+
+    /// Keeps the facts without a date, for the dates that need them.
+    pub(super) fn learn(&mut self, facts: &[Fact<'_>]) {
+        self.undated.extend(facts.iter().filter_map(|fact| Some((topic_of(fact)?, fact.owned()))));
+    }
+
+    /// Takes the entry of a segment, or one with losses.
+    pub(super) fn add_entry(&mut self, entry: &Entry) {
+        let dates = entry.facts.iter().flat_map(|fact| match fact.kind {
+            // A repair can put records of an old date beside those of today.
+            Kind::Records => vec![date_of(fact.times.0), date_of(fact.times.1)],
+            _ => limited_dates(fact.times),
+        });
+        for date in BTreeSet::from_iter(dates) {
+            self.days.entry(date).or_default().add(entry.clone());
+        }
+    }
+
+    /// Takes a writer's fact that is final, and no loss.
+    pub(super) fn add_note(&mut self, fact: &Fact<'_>) {
+        if topic_of(fact).is_some() {
+            return;
+        }
+        let (from, to) = fact.times;
+        let since_ns = if fact.can_grow() { self.since_ns.min(to).max(from) } else { from };
+        for date in limited_dates((since_ns, to)) {
+            let mut note = fact.owned();
+            // Each date has it up to its own end. So a capture that runs for months leaves the past dates unchanged.
+            let end_ns = times_of(date).1 + 1;
+            if note.can_grow() && end_ns < to {
+                note.times.1 = end_ns;
+                note.numbers.1 = note.numbers.1.min(end_ns as u64);
+            }
+            self.days.entry(date).or_default().add_note(note);
+        }
+    }
+
+    /// Takes the part of an open fact that will stay true. The uploaded manifest has all of it.
+    pub(super) fn add_open(&mut self, fact: &Fact<'_>) {
+        if fact.can_grow() {
+            // The writer takes a short silence back if a packet comes in time.
+            let sure_ns = fact.times.1.saturating_sub(if fact.kind == Kind::Silent { HOUR_NS } else { 0 });
+            // Whole hours, so that the object does not travel each minute.
+            let end_ns = sure_ns / HOUR_NS * HOUR_NS;
+            if fact.times.0 < end_ns {
+                let numbers = (fact.numbers.0, fact.numbers.1.min(end_ns as u64));
+                self.add_note(&Fact { times: (fact.times.0, end_ns), numbers, ..fact.clone() });
+            }
+        } else if !matches!(Evidence::parse(fact), Some((_, Evidence::Heartbeat(_)))) {
+            self.add_note(fact);
+        }
+    }
+
+    pub(super) fn finish(mut self) -> BTreeMap<i64, DayObject> {
+        for day in self.days.values_mut() {
+            let mut topics = Vec::new();
+            let mut streams = BTreeSet::new();
+            for fact in day.facts() {
+                match fact.kind {
+                    Kind::Watched => topics.push(Topic::Terms(fact.key.to_string(), fact.times.0)),
+                    _ => streams.extend(fact.key.split('\t').find(|field| !field.is_empty())),
+                }
+            }
+            topics.extend(streams.into_iter().flat_map(|key| [Topic::Rules(key.into()), Topic::Groups(key.into())]));
+            while let Some(topic) = topics.pop() {
+                let Some(fact) = self.undated.get(&topic) else { continue };
+                if let Some((_, Evidence::Terms(terms, _))) = Evidence::parse(fact) {
+                    topics.push(Topic::Hours(terms.hours_id));
+                }
+                day.add_note(fact.clone());
+            }
+        }
+        self.days
+    }
+}

@@ -1,0 +1,345 @@
+//! Passes each sealed segment to the store's destinations: an upload, a command, or both. Each destination has its own thread.
+//!
+//! A failed delivery is tried again until it succeeds. Retention, the status and the stop share one list of the segments that wait.
+//! A record in the store's directory has the delivered ones, so a restart continues with the others, oldest first.
+
+mod backlog;
+mod command;
+mod folder_choice;
+mod folder_record;
+mod journal;
+mod manifest_upload;
+mod remote;
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+pub(crate) use self::backlog::{Backlog, DestinationStatus};
+use self::backlog::{Next, Outcome};
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use self::command::command_within;
+#[doc(hidden)]
+pub use self::folder_choice::Home;
+use self::journal::Journal;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use self::journal::has_worked;
+pub(crate) use self::journal::retire;
+#[doc(hidden)]
+pub use self::manifest_upload::ManifestCopy;
+use self::manifest_upload::Try;
+#[doc(hidden)]
+pub use self::remote::{Remote, RemoteError};
+use crate::store::StoreError;
+use crate::store::retention::Removed;
+use crate::store::retention::delivered::LIST_NAME;
+#[doc(hidden)]
+pub use crate::store::retention::delivered::Label;
+use crate::sys::process::privilege;
+use crate::sys::{clock, file};
+use crate::units::NANOS_PER_SECOND;
+
+/// The name of the list in the store's directory. No segment has this suffix.
+pub const DONE_NAME: &str = LIST_NAME;
+/// How long a stop waits for a delivery that should have ended. A write to a dead network file system never returns.
+const ABANDON_NS: i64 = 800_000_000;
+/// Time between two checks whether the threads have ended.
+const LOOK: Duration = Duration::from_millis(2);
+
+/// Delivers one segment. It must end when [`Patience::is_over`] returns true.
+pub type Deliver = Box<dyn FnMut(&Path, &Patience) -> Result<(), String> + Send>;
+
+/// How long a delivery may take: without limit, until the process stops.
+#[derive(Debug)]
+pub struct Patience {
+    until_ns: AtomicI64,
+    /// The destination has accepted a part of the segment in this try.
+    has_progress: AtomicBool,
+    /// This try has delivered all that it can, but the segment is damaged.
+    met_damage: AtomicBool,
+}
+
+impl Default for Patience {
+    fn default() -> Patience {
+        Patience { until_ns: AtomicI64::new(i64::MAX), has_progress: false.into(), met_damage: false.into() }
+    }
+}
+
+impl Patience {
+    /// Whether the delivery must end now.
+    pub fn is_over(&self) -> bool {
+        clock::monotonic_ns() >= self.until_ns.load(Ordering::Relaxed)
+    }
+
+    fn end_at(&self, until_ns: i64) {
+        self.until_ns.store(until_ns, Ordering::Relaxed);
+    }
+
+    /// Reports that the destination has accepted a part. So it no longer counts as failing.
+    #[cfg(feature = "cli")]
+    #[doc(hidden)]
+    pub fn progress(&self) {
+        self.has_progress.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Counters of the deliveries since the start.
+#[derive(Debug, Default)]
+pub struct HandedOver {
+    /// Segments that every destination has received.
+    pub segments: AtomicU64,
+    /// Segments that wait for a destination.
+    pub waiting: AtomicU64,
+    /// Failed tries.
+    pub failed: AtomicU64,
+    /// Segments that were deleted or damaged before their delivery.
+    pub missed: AtomicU64,
+}
+
+/// One destination of a store.
+#[doc(hidden)]
+pub struct Destination {
+    #[doc(hidden)]
+    pub label: Label,
+    #[doc(hidden)]
+    pub deliver: Deliver,
+    /// Nothing shows whether a command works or hangs.
+    #[doc(hidden)]
+    pub is_command: bool,
+    /// A try that hangs ends by itself.
+    #[doc(hidden)]
+    pub has_time_limit: bool,
+    /// Set if it also gets the manifest and the spans.
+    #[doc(hidden)]
+    pub manifest: Option<ManifestCopy>,
+}
+
+impl Destination {
+    /// The destination of a program that uses the library.
+    pub(crate) fn unnamed(deliver: Deliver) -> Destination {
+        Destination { label: Label::unnamed(), deliver, is_command: false, has_time_limit: false, manifest: None }
+    }
+}
+
+/// The rules for all destinations of a store.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Settings {
+    /// A segment that has waited this long is late.
+    pub(crate) late_ns: i64,
+    /// The input is files, which can wait.
+    pub(crate) from_files: bool,
+    /// The store's thread for files reports each deletion at once. Otherwise [`Handover::removed`] does it later.
+    pub(crate) is_watched: bool,
+}
+
+/// How long the deliveries continue when the process ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum Stop {
+    /// They end at once.
+    Now,
+    /// For 30 s, or until a try fails.
+    Soon,
+    /// As long as they succeed: all input is read, so no data is lost meanwhile.
+    WhenDone,
+}
+
+/// Controls the threads. When it is dropped, they deliver the remaining segments, for at most 30 s.
+pub struct Handover {
+    backlog: Arc<Backlog>,
+    threads: Vec<(JoinHandle<()>, Arc<Patience>)>,
+    on_drop: Stop,
+}
+
+impl Handover {
+    /// Starts the thread for the segments of a directory.
+    ///
+    /// # Errors
+    /// When the directory cannot be read, or the thread cannot start.
+    pub fn start(store: &str, directory: &Path, deliver: Deliver) -> Result<Handover, StoreError> {
+        let settings = Settings { late_ns: i64::MAX, from_files: false, is_watched: false };
+        let mut handover = Handover::start_all(store, directory, vec![Destination::unnamed(deliver)], settings, None)?;
+        handover.on_drop = Stop::Soon;
+        Ok(handover)
+    }
+
+    /// Starts a thread for each destination. They hold the directory's `lock`, so that no second process writes the record.
+    pub(crate) fn start_all(
+        store: &str,
+        directory: &Path,
+        destinations: Vec<Destination>,
+        settings: Settings,
+        lock: Option<Arc<file::Lock>>,
+    ) -> Result<Handover, StoreError> {
+        let labels: Vec<Label> = destinations.iter().map(|destination| destination.label.clone()).collect();
+        let journal = Journal::open(store, directory, &labels);
+        let backlog = Arc::new(Backlog::new(store, directory, &destinations, journal.entries(), settings)?);
+        let journal = Arc::new(Mutex::new(journal));
+        let mut handover = Handover { backlog, threads: Vec::new(), on_drop: Stop::Now };
+        for (index, Destination { label, deliver, manifest, .. }) in destinations.into_iter().enumerate() {
+            let (backlog, patience) = (handover.backlog.clone(), handover.backlog.patience(index));
+            let journal = journal.clone();
+            let mut courier = Courier { index, label, deliver, manifest, backlog, journal, _lock: lock.clone() };
+            let thread = std::thread::Builder::new()
+                .name("store-handover".into())
+                .spawn(move || match privilege::renounce() {
+                    Ok(()) => courier.run(),
+                    Err(error) => crate::log::error!("store-handover: giving up capabilities: {error}"),
+                })
+                .map_err(|source| StoreError::io("start a thread for", Path::new("store-handover"), source))?;
+            handover.threads.push((thread, patience));
+        }
+        Ok(handover)
+    }
+
+    /// The counters, for the control thread.
+    pub fn counts(&self) -> Arc<HandedOver> {
+        self.backlog.counts.clone()
+    }
+
+    /// Reports a sealed segment. Never waits for a delivery.
+    pub fn sealed(&self) {
+        self.backlog.scan_soon();
+    }
+
+    /// Reports deleted segments. Never waits for a delivery.
+    pub fn removed(&self, removed: &[Removed]) {
+        removed.iter().for_each(|removed| self.backlog.removed(&removed.path));
+    }
+
+    #[doc(hidden)]
+    pub fn backlog(&self) -> Arc<Backlog> {
+        self.backlog.clone()
+    }
+
+    /// The state of each destination.
+    pub(crate) fn destinations(&self) -> Vec<DestinationStatus> {
+        self.backlog.status()
+    }
+
+    /// Begins the stop. A later call can only shorten it.
+    #[doc(hidden)]
+    pub fn stop(&self, how: Stop) {
+        self.backlog.stop(how);
+    }
+
+    /// Whether each thread has ended, or will not be waited for.
+    #[doc(hidden)]
+    pub fn has_stopped(&self) -> bool {
+        let overdue = clock::monotonic_ns() - ABANDON_NS;
+        let has_ended = |(thread, patience): &(JoinHandle<()>, Arc<Patience>)| {
+            thread.is_finished() || patience.until_ns.load(Ordering::Relaxed) < overdue
+        };
+        self.threads.iter().all(has_ended)
+    }
+
+    /// Delivers the remaining segments, for at most 30 s.
+    pub(crate) fn finish(&self) {
+        self.stop_and_wait(Stop::Soon);
+    }
+
+    fn stop_and_wait(&self, how: Stop) {
+        self.stop(how);
+        while !self.has_stopped() {
+            clock::sleep(LOOK);
+        }
+    }
+}
+
+impl Drop for Handover {
+    fn drop(&mut self) {
+        self.stop_and_wait(self.on_drop);
+    }
+}
+
+/// The thread of one destination.
+struct Courier {
+    index: usize,
+    label: Label,
+    deliver: Deliver,
+    manifest: Option<ManifestCopy>,
+    backlog: Arc<Backlog>,
+    journal: Arc<Mutex<Journal>>,
+    _lock: Option<Arc<file::Lock>>,
+}
+
+impl Courier {
+    fn run(&mut self) {
+        loop {
+            match self.backlog.next(self.index) {
+                Next::Segment(name) => {
+                    let outcome = self.hand_over(&name);
+                    self.backlog.tried(self.index, &name, outcome);
+                }
+                Next::Scan => {
+                    self.backlog.scan();
+                    self.journal().repair();
+                    // A stop begins with a scan, so the last state is sent too. A waiting segment takes the facts along.
+                    if self.backlog.status()[self.index].waiting == 0 {
+                        _ = self.send(None);
+                    }
+                }
+                Next::End { waiting: 0 } => return,
+                Next::End { waiting } => {
+                    let (store, destination) = (self.backlog.store.as_str(), self.label.kind.as_str());
+                    let what = "these segments are not delivered yet: the next start delivers them";
+                    return crate::log::warn!(store, destination, segments = waiting, "{what}");
+                }
+            }
+        }
+    }
+
+    fn journal(&self) -> std::sync::MutexGuard<'_, Journal> {
+        self.journal.lock().expect("no thread panics while it holds this lock")
+    }
+
+    /// Sends a segment with its facts, or only the facts.
+    fn send(&mut self, segment: Option<&str>) -> Result<(), String> {
+        let Courier { index, deliver, manifest, backlog, journal, .. } = self;
+        let patience = backlog.patience(*index);
+        let mut send = |name: &str| deliver(&backlog.directory.join(name), &patience);
+        let Some(manifest) = manifest else { return segment.map_or(Ok(()), send) };
+        let delivered =
+            || journal.lock().expect("no thread panics while it holds this lock").entries()[*index].done.clone();
+        let mut means = Try { send: &mut send, delivered: &delivered, is_over: &|| patience.is_over() };
+        let mut result = Ok(());
+        match segment {
+            Some(name) => result = manifest.deliver(name, backlog.status()[*index].waiting <= 1, &mut means),
+            None => manifest.update(&mut means),
+        }
+        backlog.tried_facts(*index, manifest.error.clone());
+        result
+    }
+
+    fn hand_over(&mut self, name: &str) -> Outcome {
+        let (path, begun) = (self.backlog.directory.join(name), clock::monotonic_ns());
+        if let Ok(false) = path.try_exists() {
+            return Outcome::Gone;
+        }
+        let patience = self.backlog.patience(self.index);
+        if let Err(error) = self.send(Some(name)) {
+            return Outcome::Failed(error);
+        }
+        self.journal().note(self.index, name);
+        let (store, destination) = (self.backlog.store.as_str(), self.label.kind.as_str());
+        if patience.met_damage.swap(false, Ordering::Relaxed) {
+            let what = "the segment is damaged: the destination may be missing some of its messages";
+            crate::log::error!(store, destination, segment = %path.display(), "{what}");
+            return Outcome::Damaged;
+        }
+        let seconds = (clock::monotonic_ns() - begun) / NANOS_PER_SECOND;
+        crate::log::info!(store, destination, segment = %path.display(), seconds, "delivered the segment");
+        Outcome::Delivered
+    }
+}
+
+/// Runs a command for each segment, with the segment's path as last argument. Its output goes to the log of the process.
+pub fn command(words: Vec<String>) -> Deliver {
+    command::command_within(words, None, None)
+}

@@ -1,0 +1,90 @@
+//! The requests of an upload for its small objects.
+
+use std::cell::Cell;
+
+use crate::store::archive::day_objects::{Folder, Uploaded};
+use crate::store::retention::delivered::Label;
+
+/// A failed request.
+#[doc(hidden)]
+pub struct RemoteError {
+    pub text: String,
+    /// The credentials lack the right.
+    pub is_denied: bool,
+}
+
+/// The directory or bucket that `upload` names. Keys are relative to it.
+#[doc(hidden)]
+pub trait Remote: Send + Sync {
+    fn get(&self, key: &str) -> Result<Option<Vec<u8>>, RemoteError>;
+    /// Without `replace`, an existing object stays, and the result is false.
+    fn put(&self, key: &str, bytes: Vec<u8>, replace: bool) -> Result<bool, RemoteError>;
+    /// The names of the objects and of the folders in a folder.
+    fn list(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), RemoteError>;
+    /// The identity of a folder, as in the record of deliveries. The top is `""`.
+    fn label(&self, folder: &str) -> Label;
+    /// For messages.
+    fn name(&self, key: &str) -> String;
+}
+
+/// A folder of a [`Remote`], during one try.
+#[derive(Clone)]
+pub(super) struct Visit<'a> {
+    pub(super) remote: &'a dyn Remote,
+    /// Empty, or with a slash at its end.
+    pub(super) prefix: String,
+    pub(super) is_over: &'a dyn Fn() -> bool,
+    /// Set when a request to read was denied.
+    pub(super) cannot_read: &'a Cell<bool>,
+}
+
+impl<'a> Visit<'a> {
+    pub(super) fn below(&self, prefix: &str) -> Visit<'a> {
+        Visit { prefix: format!("{}{prefix}", self.prefix), ..self.clone() }
+    }
+
+    /// The key for the next request, unless the time is over.
+    fn key(&self, name: &str) -> Result<String, String> {
+        if (self.is_over)() { Err("sluice has stopped".into()) } else { Ok(format!("{}{name}", self.prefix)) }
+    }
+
+    fn read_error(&self, error: RemoteError) -> String {
+        self.cannot_read.set(error.is_denied);
+        error.text
+    }
+
+    pub(super) fn entries(&self, folder: &str) -> Result<(Vec<String>, Vec<String>), String> {
+        self.remote.list(&self.key(folder)?).map_err(|error| self.read_error(error))
+    }
+
+    pub(super) fn uploaded(&self) -> Result<Uploaded, String> {
+        Uploaded::fetch(&mut |key| self.get(key))
+    }
+
+    /// Writes an object unless it exists. Returns whether it is new.
+    pub(super) fn put_new(&self, name: &str, bytes: Vec<u8>) -> Result<bool, String> {
+        self.remote.put(&self.key(name)?, bytes, false).map_err(|error| error.text)
+    }
+
+    /// As [`Visit::put_new`]. Some servers refuse conditional requests: they get a check and a plain request.
+    pub(super) fn create(&self, name: &str, bytes: Vec<u8>) -> Result<bool, String> {
+        match self.put_new(name, bytes.clone()) {
+            Err(_) if self.get(name)?.is_none() => self.put(name, bytes).map(|()| true),
+            created => Ok(created == Ok(true)),
+        }
+    }
+}
+
+impl Folder for Visit<'_> {
+    fn get(&self, key: &str) -> Result<Option<Vec<u8>>, String> {
+        self.remote.get(&self.key(key)?).map_err(|error| self.read_error(error))
+    }
+
+    fn put(&self, key: &str, bytes: Vec<u8>) -> Result<(), String> {
+        self.remote.put(&self.key(key)?, bytes, true).map(drop).map_err(|error| error.text)
+    }
+
+    fn list(&self, folder: &str) -> Result<Vec<String>, String> {
+        Ok(self.entries(folder)?.0)
+    }
+}

@@ -1,0 +1,20 @@
+//! The copy of a store in a bucket or a folder: uploads it, judges it where it lies, and restores a time of it.
+//!
+//! Begin with `delivery`, which passes each sealed segment to its destinations. [`day_objects`] has the facts that go with the segments.
+//! `verdict` and `restore` read an archive through `fetch`, and never write to it.
+
+pub(super) mod day_objects;
+#[cfg(feature = "capture")]
+pub mod delivery;
+#[cfg(feature = "cli")]
+mod fetch;
+#[cfg(feature = "cli")]
+mod restore;
+#[cfg(feature = "cli")]
+mod verdict;
+
+#[cfg(feature = "cli")]
+pub use {
+    restore::{Restored, restore},
+    verdict::answer,
+};

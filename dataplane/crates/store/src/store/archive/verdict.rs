@@ -1,0 +1,37 @@
+//! Judges an uploaded store where it lies.
+//!
+//! Never does: fetch a segment.
+
+use super::fetch::listing::Survey;
+use super::fetch::remote::Remote;
+use crate::store::StoreError;
+use crate::store::coverage::judge::Question;
+use crate::store::coverage::report::{Cause, Report, Span};
+use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
+use crate::store::coverage::verdict::all_parts::answer_listed;
+use crate::units::counted;
+
+/// Judges an archive by its facts and a listing.
+pub fn answer(url: &str, question: &Question) -> Result<Report, StoreError> {
+    let asked = question.asked();
+    let remote = Remote::open(url)?;
+    let Survey { parts, missing, has_other_store, warnings, .. } = Survey::of(&remote, &[asked.into()])?;
+    let mut spans = Vec::from_iter(missing.into_iter().map(|text| Span::during(Cause::Damaged, ALL_TIMES, text)));
+    let unknown: usize = parts.iter().map(|part| part.choice.unknown.len()).sum();
+    let doubt = (unknown > 0).then(|| {
+        let segments = counted(unknown as u64, "segment");
+        format!("{segments} without facts can have this time: run `sluice store restore`, and judge the copy")
+    });
+    let has_facts = !spans.is_empty() || parts.iter().any(|part| part.has_facts_until(asked.to_ns));
+    // Numbers prove a given time, whatever other segments have. But only facts show where an archive begins.
+    let is_in_doubt = !has_facts || asked == TimeRange::ALWAYS;
+    spans.extend(doubt.clone().filter(|_| is_in_doubt).map(|text| Span::during(Cause::NotProved, asked.into(), text)));
+    if doubt.is_some() && !has_facts {
+        return Ok(Report { spans, warnings, ..Report::default() });
+    }
+    let parts = Vec::from_iter(parts.into_iter().filter_map(|part| part.into_listed(&remote, asked.into())));
+    let mut report = answer_listed(&parts, spans, has_other_store && !asked.has_end(), question)?;
+    let doubt = doubt.filter(|_| !is_in_doubt && (!report.complete || !asked.has_start()));
+    report.warnings.splice(0..0, warnings.into_iter().chain(doubt));
+    Ok(report)
+}

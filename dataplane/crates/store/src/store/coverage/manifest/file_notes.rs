@@ -1,0 +1,43 @@
+//! The notes of a single file, for the process that wrote it. Such a file has no manifest.
+//!
+//! A command that reads a capture first stores it in a file without a name. Its warnings need the marks,
+//! so the command takes them from the writer and gives them to the reader.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use super::evidence::{Evidence, add_mark};
+use super::fact::Fact;
+use super::notes::{Notes, lock};
+use crate::wire::framing::marks::Marks;
+
+/// The facts that a manifest would have. The default has none, as for a store in a directory.
+#[derive(Clone, Debug, Default)]
+pub struct FileNotes(Arc<[Fact<'static>]>);
+
+impl FileNotes {
+    /// `None` for a directory.
+    pub fn of(notes: &Notes) -> Option<FileNotes> {
+        let inbox = lock(&notes.inbox);
+        notes.file.is_none().then(|| FileNotes(inbox.closed.iter().cloned().chain(inbox.evidence()).collect()))
+    }
+
+    /// By the keys of their streams.
+    pub fn marks(&self) -> HashMap<String, Marks> {
+        let mut all = HashMap::new();
+        self.0.iter().for_each(|fact| add_mark(&mut all, fact));
+        all
+    }
+
+    /// The calls of [`Notes::kept_damaged`].
+    pub fn kept_damaged(&self) -> impl Iterator<Item = (u64, (i64, i64))> {
+        self.0.iter().filter_map(|fact| match Evidence::parse(fact)? {
+            (_, Evidence::Damaged(packets, times)) => Some((packets, times)),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn facts(&self) -> &[Fact<'static>] {
+        &self.0
+    }
+}

@@ -1,0 +1,53 @@
+//! Work on the manifest and the spans outside a writer: repair and pruning.
+
+use std::path::Path;
+
+use super::file::Found;
+use super::manifest_writer::Keeper;
+use crate::store::StoreError;
+use crate::store::parts;
+use crate::store::segments::file_list::list;
+use crate::store::segments::lock::lock_directory;
+use crate::sys::file;
+
+/// Makes the manifests and spans of a store whole again. It changes no segment, and forgets no loss that it can still read.
+/// Returns lines for the user.
+pub fn repair(path: &Path, forget_imports: bool) -> Result<Vec<String>, StoreError> {
+    let mut lines = Vec::new();
+    for part in parts::list(path)?.0 {
+        let _lock = lock_directory(&part)?;
+        let (files, name) = (list(&part)?, part.display());
+        let is_absent = matches!(Found::read(&part)?, Found::Nothing);
+        if files.is_empty() && is_absent && part == path {
+            continue;
+        }
+        let mut first = Keeper::open(&part, &files)?;
+        first.must_rewrite = true;
+        first.rewrite_if_due()?;
+        first.save(forget_imports)?;
+        // The damaged entries are gone now, so their segments are read again.
+        let mut keeper = Keeper::open(&part, &files)?;
+        while keeper.read_one()? {}
+        keeper.state.is_open |= files.iter().any(|file| !file.sealed);
+        keeper.save(false)?;
+        lines.push(match &first.was_broken {
+            Some(why) => format!("{name}: the manifest {why}: made it again; repeat each import that did not end"),
+            None if is_absent => format!("{name}: made a manifest from the segments"),
+            None => format!("{name}: the manifest is whole; made the spans again"),
+        });
+        let forgotten = first.state.imports.iter().filter(|_| forget_imports);
+        lines.extend(forgotten.map(|import| format!("{name}: forgot the import of {}", import.name)));
+    }
+    if lines.is_empty() { Err(StoreError::NoStore(path.into())) } else { Ok(lines) }
+}
+
+/// Notes that the segments up to this number were pruned. A running writer sees that by itself.
+pub(crate) fn note_pruned(part: &Path, number: u64) -> Result<(), StoreError> {
+    if Found::read(part)?.whole().is_none() || file::is_locked(part).unwrap_or(false) {
+        return Ok(());
+    }
+    let _lock = lock_directory(part)?;
+    let mut keeper = Keeper::open(part, &list(part)?)?;
+    keeper.forget_below(number.saturating_add(1));
+    if keeper.was_broken.is_some() { Ok(()) } else { keeper.save(false) }
+}

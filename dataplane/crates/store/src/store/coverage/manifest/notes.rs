@@ -1,0 +1,220 @@
+//! What a writer tells the manifest: all that its segments do not show.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::capture_period::{Expected, Watch, Watched};
+use super::evidence::{Evidence, OpenMarks};
+use super::fact::{Fact, Kind};
+use super::file::{Edge, Import, ManifestFile};
+use crate::store::StoreError;
+use crate::store::coverage::judge::Terms;
+use crate::sys::clock;
+use crate::wire::framing::marks::Marks;
+
+/// Tries to note the last progress, 1 ms apart. The manifest's thread needs only the time of a copy.
+const END_TRIES_MAX: u32 = 5000;
+/// Most imports that have begun and not ended.
+const IMPORTS_MAX: usize = 1_000;
+/// A longer name of an import is cut.
+const NAME_BYTES_MAX: usize = 400;
+
+/// Sequences of one stream that this host has dropped.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Loss {
+    /// The stream's key. Empty for losses that fit into no list: they can concern each stream.
+    pub stream: Arc<str>,
+    /// The first sequence.
+    pub first: u64,
+    /// The last sequence.
+    pub last: u64,
+    /// As in a record of kind 7.
+    pub reason: u8,
+    /// Capture times of the first and the last record, or times around them.
+    pub times: (i64, i64),
+}
+
+/// How far a writer is.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Progress {
+    /// The arrival index behind the newest record that is synced; 0 before the first sync. No earlier write is still running.
+    pub durable_next: u64,
+    /// The arrival index of the next record. Dropped records count.
+    pub arrival_next: u64,
+    /// The losses whose record of kind 7 is not in a file yet.
+    pub unwritten: Vec<Loss>,
+}
+
+/// How far the files of a capture are. The control loop sets it.
+#[derive(Debug, Default)]
+pub struct FileProgress {
+    /// The stop came after their end.
+    pub is_read: AtomicBool,
+    /// All their messages are stored, and the process still runs other jobs.
+    pub is_stored: AtomicBool,
+}
+
+/// The notes that the manifest does not have yet.
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    pub(crate) channels: BTreeMap<String, Watch>,
+    /// By groups.
+    terms: BTreeMap<String, Terms>,
+    /// As JSON, by their ids.
+    hours: BTreeMap<u64, String>,
+    pub(crate) marks: OpenMarks,
+    pub(crate) closed: Vec<Fact<'static>>,
+    pub(crate) sealed: Vec<(PathBuf, Option<Edge>)>,
+    pub(crate) ended: Vec<Import>,
+    /// They end before the store closes, once the records before this arrival index are synced.
+    pub(super) ended_at: Option<u64>,
+    arrival_first: u64,
+}
+
+impl Inbox {
+    /// The evidence that the spans do not have yet.
+    pub(crate) fn evidence(&self) -> impl Iterator<Item = Fact<'static>> {
+        let terms = self.channels.iter().filter_map(|(groups, watch)| {
+            Some(Evidence::Terms(*self.terms.get(groups)?, watch.begin_ns()).fact(groups))
+        });
+        terms.chain(self.hours.iter().map(|(&id, text)| Evidence::Hours(id).fact(text))).chain(self.marks.open())
+    }
+}
+
+/// The way from a writer to the manifest of its store or part.
+#[derive(Debug, Default)]
+pub struct Notes {
+    pub(crate) progress: Mutex<Progress>,
+    pub(super) inbox: Mutex<Inbox>,
+    /// The marks that a core has offered, by stream key.
+    pub(super) offered: Mutex<HashMap<Arc<str>, Marks>>,
+    /// Counts the calls of [`Notes::ask_to_save`], and those whose notes are durable.
+    pub(super) saves_asked: AtomicU64,
+    pub(super) saves_done: AtomicU64,
+    /// A single file has no manifest.
+    pub(crate) file: Option<Mutex<ManifestFile>>,
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Notes {
+    /// Changes the progress. Never waits: returns false if another thread is copying it. A core may call it.
+    pub fn progress(&self, update: impl FnOnce(&mut Progress)) -> bool {
+        self.progress.try_lock().map(|mut progress| update(&mut progress)).is_ok()
+    }
+
+    /// Repeats a change of the progress until it succeeds, at the end of a writer.
+    pub(crate) fn insist(&self, mut note: impl FnMut(&Notes) -> bool) {
+        // A poisoned lock never opens.
+        for _ in 0..END_TRIES_MAX {
+            if note(self) {
+                return;
+            }
+            clock::sleep(std::time::Duration::from_millis(1));
+        }
+    }
+
+    /// Tells the state of the channel with these groups. It is watched from the first call until the store closes.
+    pub fn watch(&self, groups: &str, watched: Watched) {
+        let (Inbox { channels, closed, .. }, now) = (&mut *lock(&self.inbox), clock::utc_ns());
+        channels.entry(groups.into()).or_insert_with(|| Watch::new(now, watched)).look(groups, now, watched, closed);
+    }
+
+    /// Tells the configuration of the channel with these groups.
+    pub fn expect(&self, groups: &str, Expected { hours, timeout_ns, is_quiet }: Expected<'_>) {
+        let mut inbox = lock(&self.inbox);
+        let text = hours.map(|hours| serde_json::to_string(hours).expect("lists of texts"));
+        let hours_id = text.as_ref().map_or(0, |text| xxh3_64(text.as_bytes()).max(1));
+        inbox.hours.extend(text.map(|text| (hours_id, text)));
+        inbox.terms.insert(groups.into(), Terms { hours_id, timeout_ns, is_quiet });
+    }
+
+    /// Adds marks of a stream. Without a call, the stream counts as one of a release that has kept no marks.
+    pub fn mark(&self, stream_key: &str, marks: Marks) {
+        lock(&self.inbox).marks.add(stream_key, &marks, clock::monotonic_ns());
+    }
+
+    /// As [`Notes::mark`], for a core: exchanges `marks` for an empty table. It never waits, so it can also change nothing.
+    #[cfg(feature = "capture")]
+    pub(crate) fn offer_marks(&self, marks: &mut HashMap<Arc<str>, Marks>) {
+        if let Ok(mut offered) = self.offered.try_lock()
+            && offered.is_empty()
+        {
+            std::mem::swap(&mut *offered, marks);
+        }
+    }
+
+    /// Tells that packets with a wrong checksum were kept after right ones, between two capture times.
+    pub fn kept_damaged(&self, packets: u64, times: (i64, i64)) {
+        lock(&self.inbox).closed.push(Evidence::Damaged(packets, times).fact(""));
+    }
+
+    /// Tells that the NIC or the kernel dropped frames between two times, UTC ns.
+    pub fn nic_dropped(&self, frames: u64, times: (i64, i64)) {
+        lock(&self.inbox).closed.push(Fact::new(Kind::NicDrops, "", (frames, 0), times));
+    }
+
+    /// Tells that a recorder missed records of its ring between two capture times. They can be of each stream.
+    pub fn lapped(&self, times: (i64, i64)) {
+        lock(&self.inbox).closed.push(Fact { reason: 8, ..Fact::new(Kind::Lost, "", (0, 0), times) });
+    }
+
+    /// Asks the manifest's thread to write all notes so far.
+    pub(crate) fn ask_to_save(&self) {
+        self.saves_asked.fetch_add(1, Ordering::Release);
+    }
+
+    /// Whether it has done so.
+    pub(crate) fn is_saved(&self) -> bool {
+        self.saves_done.load(Ordering::Acquire) == self.saves_asked.load(Ordering::Relaxed)
+    }
+
+    /// The imports that have not ended.
+    pub fn imports(&self) -> Vec<Import> {
+        self.file.as_ref().map(|file| lock(file).manifest.imports.clone()).unwrap_or_default()
+    }
+
+    /// The directory of the manifest.
+    pub fn directory(&self) -> Option<PathBuf> {
+        self.file.as_ref().map(|file| lock(file).directory.clone())
+    }
+
+    /// The records from this arrival index on belong to no earlier import.
+    pub(super) fn writer_begins(&self, arrival: u64) {
+        lock(&self.inbox).arrival_first = arrival;
+        let Some(mut file) = self.file.as_ref().map(lock) else { return };
+        file.manifest.imports.iter_mut().for_each(|import| import.arrivals.1 = import.arrivals.1.min(arrival));
+        file.manifest.imports.dedup();
+    }
+
+    /// Writes an import into the manifest, and waits for the disk.
+    pub fn import_begins(&self, id: String, name: String, times: (i64, i64)) -> Result<Import, StoreError> {
+        let mut import = Import { id, name, times, arrivals: (lock(&self.inbox).arrival_first, u64::MAX) };
+        let Some(mut file) = self.file.as_ref().map(lock) else { return Ok(import) };
+        if file.manifest.imports.len() >= IMPORTS_MAX {
+            let command = format!("sluice store repair {} --forget-imports", file.directory.display());
+            return Err(StoreError::Unsupported(format!(
+                "{IMPORTS_MAX} imports did not end: run `{command}`, then repeat them"
+            )));
+        }
+        import.name.truncate(import.name.floor_char_boundary(NAME_BYTES_MAX));
+        file.manifest.imports.push(import.clone());
+        file.write().map(|()| import)
+    }
+
+    /// Ends an import when the store has closed.
+    pub fn import_ends(&self, import: &Import) {
+        lock(&self.inbox).ended.push(import.clone());
+    }
+
+    /// Lets these imports end as soon as the records before an arrival index are synced.
+    pub(crate) fn imports_end_at(&self, arrival_next: u64) {
+        lock(&self.inbox).ended_at = Some(arrival_next);
+    }
+}

@@ -1,0 +1,487 @@
+//! Joins the facts and the lacks of all parts, and gives them to the judge.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::Path;
+
+use super::missing::{Lack, Reach, Stretch, reason_text};
+use super::stream_spans::{Stream, has_pause, uncovered};
+use crate::metrics::refused::Refused;
+use crate::store::coverage::judge::{Facts, Question, Run, Terms, Watch, addresses, judge};
+use crate::store::coverage::manifest::dates::lost_span;
+use crate::store::coverage::manifest::evidence::Evidence;
+use crate::store::coverage::manifest::fact::{Fact, Kind, MISFIT, around, meet};
+use crate::store::coverage::manifest::file::Found;
+use crate::store::coverage::manifest::file_notes::FileNotes;
+use crate::store::coverage::manifest::part::{Part, Source};
+use crate::store::coverage::manifest::restored_times::Excerpt;
+use crate::store::coverage::manifest::segment_facts::is_numbered;
+use crate::store::coverage::manifest::spans::Spans;
+use crate::store::coverage::report::{Cause, Report, Span, State};
+use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
+use crate::store::parts;
+use crate::store::segments::scan::ScanMode;
+use crate::store::streams::groups;
+use crate::store::{Reader, StoreError, parse_key};
+use crate::units::counted;
+use crate::values::day::instant;
+use crate::wire::framing::marks::Marks;
+
+/// Most channels that the warnings name.
+const SILENT_SHOWN: usize = 5;
+
+#[derive(Default)]
+struct Overview {
+    facts: Facts,
+    warnings: Vec<String>,
+    /// By the groups and the beginning of a watch.
+    terms: HashMap<(String, i64), Terms>,
+    streams: HashMap<String, Stream>,
+    /// The facts of the writers.
+    notes: Vec<Fact<'static>>,
+    /// By [`Fact::identity`]: the newest state of each such fact of the present part. An upload repeats a fact on each date.
+    repeated: BTreeMap<Vec<u8>, Fact<'static>>,
+    /// The times of the records that are there.
+    recorded: Vec<(i64, i64)>,
+    /// Another part still has older records than `kept_from`.
+    is_uneven: bool,
+}
+
+/// What a store has and lacks, in all its sessions or between two capture times.
+pub fn read(path: &Path, times: Option<(i64, i64)>) -> Result<Report, StoreError> {
+    answer(path, &Question { times, ..Question::default() })
+}
+
+/// Judges a store.
+pub fn answer(path: &Path, question: &Question) -> Result<Report, StoreError> {
+    answer_with_notes(path, &FileNotes::default(), question)
+}
+
+/// As [`answer`], also for a single file whose writer has left its `notes`.
+fn answer_with_notes(path: &Path, notes: &FileNotes, question: &Question) -> Result<Report, StoreError> {
+    let Some(excerpt) = Excerpt::read(path) else { return answer_with(path, notes, question, Vec::new()) };
+    let asked = question.asked();
+    let judged = excerpt.closed(asked);
+    let narrowed = (judged != asked).then_some(judged.into());
+    let question = Question { times: narrowed.or(question.times), ..question.clone() };
+    let mut report = answer_with(path, notes, &question, excerpt.absent(asked))?;
+    excerpt.trim(&mut report);
+    report.proved_ns = report.proved_ns.or(narrowed);
+    Ok(report)
+}
+
+/// `spans` have what the caller knows in addition.
+fn answer_with(path: &Path, notes: &FileNotes, question: &Question, spans: Vec<Span>) -> Result<Report, StoreError> {
+    let asked = question.asked();
+    let mut all = Overview::read(path, notes, asked)?;
+    all.facts.spans.extend(spans);
+    let uneven = all.facts.kept_from.and_then(|_| complete_from(path));
+    all.is_uneven = uneven.is_some();
+    all.warnings.extend(uneven.filter(|_| !asked.has_start()).map(pruned_text));
+    let others = parts::other_stores(path);
+    all.facts.has_open_end |= !others.is_empty() && !asked.has_end();
+    all.warnings.extend(others);
+    Ok(all.into_report(question))
+}
+
+/// Judges the parts of an archive. `has_open_end`: another store can have the later sessions.
+#[cfg(feature = "cli")]
+pub(crate) fn answer_listed(
+    parts: &[Part],
+    spans: Vec<Span>,
+    has_open_end: bool,
+    question: &Question,
+) -> Result<Report, StoreError> {
+    let mut all = Overview::default();
+    all.facts.has_open_end = has_open_end;
+    all.facts.spans.extend(spans);
+    parts.iter().try_for_each(|part| all.add_part(part, &FileNotes::default(), question.asked()))?;
+    Ok(all.into_report(question))
+}
+
+/// The losses, and the unproved times between packets, that meet a time. With a stream's key, none of other streams.
+pub(crate) fn losses(
+    path: &Path,
+    notes: &FileNotes,
+    times: (i64, i64),
+    stream: Option<&str>,
+) -> Result<Vec<Span>, StoreError> {
+    let question = Question { times: Some(times), is_between_packets: true, ..Question::default() };
+    let report = answer_with_notes(path, notes, &question)?;
+    let mut spans = report.spans;
+    spans.extend(report.channels.into_iter().flat_map(|channel| channel.spans));
+    spans.retain(|span| span.cause.state() != State::Complete && span.cause != Cause::Pruned);
+    spans.retain(|span| stream.zip(span.stream.as_deref()).is_none_or(|(asked, own)| asked == own));
+    spans.sort_by_key(Span::times);
+    Ok(spans)
+}
+
+/// The marks of each stream whose writer has kept them.
+pub fn marks(path: &Path) -> Result<HashMap<String, Marks>, StoreError> {
+    let mut all = HashMap::<String, Marks>::new();
+    for path in parts::list(path)?.0 {
+        each_note(&path, |_, fact| crate::store::coverage::manifest::evidence::add_mark(&mut all, fact));
+    }
+    Ok(all)
+}
+
+/// Gives the readable facts of a part's writers, each with the time up to which retention has taken records.
+fn each_note(part: &Path, mut take: impl FnMut(i64, &Fact<'_>)) {
+    let Ok(Found::Whole(manifest)) = Found::read(part) else { return };
+    let mut take_all = |facts: &[Fact<'_>]| facts.iter().for_each(|fact| take(manifest.pruned.to_ns, fact));
+    take_all(&manifest.facts);
+    let Ok(spans) = Spans::of(part, &manifest) else { return };
+    let mut bytes = Vec::new();
+    for head in spans.heads.all.iter().filter(|head| !head.subject.is_segment()) {
+        take_all(&spans.facts(head, &mut bytes).unwrap_or_default());
+    }
+}
+
+impl Overview {
+    fn read(path: &Path, notes: &FileNotes, asked: TimeRange) -> Result<Overview, StoreError> {
+        let (paths, missing) = parts::list(path)?;
+        let mut all = Overview::default();
+        let missing = missing.iter().map(|damage| Span::during(Cause::Damaged, ALL_TIMES, damage.to_string()));
+        all.facts.spans.extend(missing);
+        let mut is_store = !all.facts.spans.is_empty();
+        for path in &paths {
+            let part = Part::open(path)?;
+            if !part.files.is_empty() || !matches!(part.found, Found::Nothing) {
+                is_store = true;
+                all.add_part(&part, notes, asked)?;
+            }
+        }
+        if is_store { Ok(all) } else { Err(StoreError::NoStore(path.into())) }
+    }
+
+    fn into_report(mut self, question: &Question) -> Report {
+        self.finish(question.asked());
+        let mut report = judge(self.facts, question);
+        report.warnings.extend(self.warnings);
+        report.warnings.extend(silence_warnings(&report, &self.notes));
+        report
+    }
+
+    fn run(&mut self, key: &str) -> &mut Run {
+        &mut self.streams.entry(key.into()).or_default().run
+    }
+
+    fn add_evidence(&mut self, key: &str, evidence: Evidence) {
+        match evidence {
+            Evidence::Rules(rules) => self.run(key).rules = Some(rules),
+            Evidence::Heartbeat(point) => self.run(key).heartbeats.push(point),
+            Evidence::End(point) => self.run(key).ends.push(point),
+            Evidence::Terms(terms, from_ns) => _ = self.terms.insert((key.into(), from_ns), terms),
+            Evidence::Hours(id) if self.facts.hours.contains_key(&id) => {}
+            Evidence::Hours(id) => match serde_json::from_str(key) {
+                Ok(hours) => _ = self.facts.hours.insert(id, hours),
+                Err(error) => self.warnings.push(format!("the store's trading hours are left out: {error}")),
+            },
+            Evidence::Groups => {
+                let (key, groups) = key.rsplit_once('\t').unwrap_or_default();
+                if let Some(stream) = self.streams.get_mut(key) {
+                    stream.run.groups.push((i64::MIN, groups.into()));
+                }
+            }
+            Evidence::Forgotten(date) => self.facts.spans.push(lost_span(date)),
+            Evidence::Damaged(packets, times) => {
+                let detail = format!("the UDP checksum shows damage in {}", counted(packets, "kept packet"));
+                self.facts.spans.push(Span::during(Cause::NotProved, times, detail));
+            }
+        }
+    }
+
+    fn claim(&mut self, cause: Cause, fact: &Fact<'_>, detail: &str) {
+        match self.streams.get_mut(&*fact.key) {
+            Some(stream) => stream.claim(cause, fact, detail),
+            None => self.streams.entry(fact.key.to_string()).or_default().claim(cause, fact, detail),
+        }
+    }
+
+    fn add_fact(&mut self, source: Source, fact: &Fact<'_>, present: &mut Vec<Stretch>) {
+        if matches!(source, Source::Writer { .. }) && !fact.is_loss() {
+            let known = self.repeated.entry(fact.identity()).or_insert_with(|| fact.owned());
+            if known.times.1 < fact.times.1 {
+                *known = fact.owned();
+            }
+            return;
+        }
+        match (fact.kind, source) {
+            (Kind::Records, Source::Segment { number, is_sealed }) => {
+                present.push(Stretch { at: (number, 0), arrivals: fact.numbers, times: fact.times, is_sealed });
+            }
+            (Kind::Stored | Kind::Filled, Source::Segment { .. }) => self.claim(Cause::Complete, fact, ""),
+            (Kind::Gap, _) => self.claim(Cause::LostOnAllSides, fact, ""),
+            (Kind::RestartGap, _) => self.claim(Cause::NotRunning, fact, ""),
+            (Kind::Lost, _) if is_numbered(&fact.key) => {
+                self.claim(Cause::LostOnThisHost, fact, reason_text(fact.reason))
+            }
+            (Kind::Groups, _) => {
+                let (key, groups) = fact.key.rsplit_once('\t').unwrap_or_default();
+                let stream = self.streams.entry(key.into()).or_default();
+                stream.run.groups.push((fact.times.0, groups.into()));
+                stream.bases.push(fact.numbers.0);
+            }
+            (Kind::Unplaced, _) => self.notes.push(fact.owned()),
+            _ => {}
+        }
+    }
+
+    fn add_part(&mut self, part: &Part, notes: &FileNotes, asked: TimeRange) -> Result<(), StoreError> {
+        let (mut present, mut filling) = (Vec::new(), BTreeSet::new());
+        let mut take = |source, facts: &[Fact<'_>]| {
+            facts.iter().for_each(|fact| self.add_fact(source, fact, &mut present));
+            if let Source::Segment { number, .. } = source {
+                filling.extend(facts.iter().any(|fact| fact.kind == Kind::Filled).then_some(number));
+            }
+        };
+        let faults = part.each(|_| true, &mut take)?;
+        take(Source::Writer { arrival_next: 0 }, notes.facts());
+        for fact in std::mem::take(&mut self.repeated).into_values() {
+            match Evidence::parse(&fact) {
+                Some((key, evidence)) => self.add_evidence(key, evidence),
+                None => self.notes.push(fact),
+            }
+        }
+        for (key, groups) in groups::read_file(&part.path) {
+            self.streams
+                .get_mut(&key)
+                .into_iter()
+                .for_each(|stream| stream.run.groups.push((i64::MIN, groups.to_string())));
+        }
+        let times = present.iter().map(|stretch| stretch.times).reduce(around);
+        self.recorded.extend(present.iter().map(|stretch| stretch.times));
+        self.facts.kept_from =
+            self.facts.kept_from.max(part.kept_from(present.first().map(|first| (first.arrivals.0, first.times.0))));
+        let lacks = part.lacks(present.clone(), &filling)?;
+        let told: BTreeSet<&String> =
+            lacks.iter().filter(|lack| lack.cause != Cause::Complete).map(|lack| &lack.detail).collect();
+        for (&number, damage) in faults.segments.iter().filter(|(_, damage)| !told.contains(damage)) {
+            let before = present[..present.partition_point(|stretch| stretch.at.0 < number)].last();
+            let after = present.get(present.partition_point(|stretch| stretch.at.0 <= number));
+            let from = before.filter(|_| number != u64::MAX).map_or(i64::MIN, |before| before.times.1);
+            let to = after.map_or(i64::MAX, |after| after.times.0);
+            self.facts.spans.push(Span::during(Cause::Damaged, (from.min(to), from.max(to)), damage.clone()));
+        }
+        lacks.into_iter().filter(|lack| lack.cause != Cause::Complete).for_each(|lack| self.add_lack(lack));
+        let path = part.path.display();
+        if faults.has_bad_spans {
+            let command = part.repair_command();
+            self.warnings.push(format!("the spans of {path} are missing or damaged: run `{command}`"));
+        }
+        self.facts.is_running |= part.is_live;
+        let doubt = match &part.found {
+            _ if times.is_some_and(|times| asked.to_ns < times.1) => None,
+            Found::Nothing if part.path.is_file() && part.files.values().all(|file| file.sealed) => None,
+            Found::Nothing => Some("it has no manifest"),
+            Found::Broken(_) => Some("its manifest is broken"),
+            Found::Whole(manifest) => (manifest.is_open && !part.is_live).then_some("its last writer did not close it"),
+        };
+        self.facts.has_open_end |= doubt.is_some();
+        self.warnings.extend(doubt.map(|why| format!("the end of {path} is not proved: {why}")));
+        Ok(())
+    }
+
+    fn add_lack(&mut self, lack: Lack) {
+        for fact in lack.facts.iter().filter(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled)) {
+            self.claim(lack.cause, fact, &lack.detail);
+        }
+        if lack.reach != Reach::Named || !lack.facts.iter().any(|fact| is_numbered(&fact.key)) {
+            self.facts.spans.push(Span::during(lack.cause, lack.times, lack.detail));
+        }
+    }
+
+    fn watched(&self) -> impl Iterator<Item = (i64, i64)> {
+        self.notes.iter().filter(|note| note.kind == Kind::Watched).map(|note| note.times)
+    }
+
+    /// The cause of sequences that a stream skips without a fact. `next` is the cause behind them.
+    fn explain(&self, key: &str, times: (i64, i64), next: Cause) -> Option<(Cause, String)> {
+        match self.facts.spans.iter().find(|span| span.cause == Cause::Damaged && span.times().touches(times.into())) {
+            Some(span) => Some((Cause::Damaged, span.detail.clone())),
+            // The stream was in another part then. The store's own span or warning tells this.
+            None if self.facts.kept_from.is_some_and(|from| times.0 < from) => None,
+            // They still wait for the disk.
+            None if self.facts.is_running && next == Cause::LostOnThisHost => None,
+            // A program that uses the library numbers its records as it likes.
+            None => parse_key(key).map(|_| (Cause::LostOnThisHost, "the store has no record of the cause".into())),
+        }
+    }
+
+    /// Gives each stream its spans. Nothing captured in the times of `idle`.
+    fn runs(&mut self, idle: &[(i64, i64)]) -> Vec<Run> {
+        let streams = std::mem::take(&mut self.streams);
+        let drops: Vec<&Fact<'_>> = self.notes.iter().filter(|note| note.kind == Kind::NicDrops).collect();
+        let run = |(key, mut stream): (String, Stream)| {
+            let run = std::mem::take(&mut stream.run);
+            stream.forget_lone_fills(self.facts.kept_from.unwrap_or(i64::MIN));
+            let bases = BTreeSet::from_iter(stream.bases.clone());
+            let mut spans = stream.spans(&key, |times, next| self.explain(&key, times, next));
+            spans.shrink_to_fit();
+            for gap in spans.iter_mut().filter(|span| span.cause == Cause::LostOnAllSides) {
+                if gap.first.is_some_and(|first| bases.contains(&first)) && has_pause(idle, gap.times().into()) {
+                    gap.detail = "possible cause: no capture or file has this time".into();
+                }
+                name_drops(gap, &drops);
+            }
+            Run { key, base: bases.first().copied(), spans, ..run }
+        };
+        streams.into_iter().map(run).collect()
+    }
+
+    /// Completes the facts and the warnings.
+    fn finish(&mut self, asked: TimeRange) {
+        let kept_from = self.facts.kept_from.unwrap_or(i64::MIN);
+        self.notes.retain(|note| note.kind == Kind::Unplaced || note.times.1 >= kept_from);
+        self.notes.sort_by_key(|note| note.times);
+        let captured: Vec<_> = self.watched().chain(self.recorded.iter().copied()).collect();
+        let end = captured.iter().map(|times| times.1).max().unwrap_or(0);
+        self.facts.runs = self.runs(&uncovered(ALL_TIMES, captured));
+        self.add_notes(kept_from);
+        let first_named = asked.start().unwrap_or(asked.to_ns);
+        if first_named < kept_from {
+            // Retention goes by the order of the imports, so an older day can still be there.
+            // A live store has only repairs there, which say nothing of the other channels.
+            let keeps_days = !self.is_uneven && self.facts.watches.is_empty();
+            let spans = self.facts.runs.iter().flat_map(|run| &run.spans).map(Span::times);
+            let kept = spans.filter(|times| keeps_days && times.to_ns < kept_from).map(Into::into).collect();
+            let pruned = |times| Span::during(Cause::Pruned, times, pruned_text(kept_from));
+            self.facts.spans.extend(uncovered((first_named, kept_from.min(asked.to_ns)), kept).into_iter().map(pruned));
+        }
+        if self.facts.is_running && end < asked.to_ns && asked.has_end() {
+            self.warnings.push(format!("the capture is running, and has reached {}", instant(end)));
+        }
+        self.notes.retain(|note| asked.touches(note.times.into()));
+        let unplaced = self.notes.iter().filter(|note| note.kind == Kind::Unplaced).map(|note| note.numbers.0);
+        if let Some(packets) = unplaced.reduce(u64::saturating_add) {
+            let packets = counted(packets, "unplaced packet");
+            self.warnings.push(format!("{packets} can have more messages: see `sluice store query --unplaced`"));
+        }
+    }
+
+    fn add_notes(&mut self, kept_from: i64) {
+        for note in &self.notes {
+            let groups = note.key.to_string();
+            let times = TimeRange::new(note.times.0.max(kept_from), note.times.1);
+            match note.kind {
+                Kind::Watched if times.from_ns <= times.to_ns => {
+                    let terms = self.terms.get(&(groups.clone(), note.times.0)).copied();
+                    self.facts.watches.push(Watch { groups, times, last_packet_ns: note.numbers.1 as i64, terms });
+                }
+                Kind::Silent => {
+                    self.facts.silences.push((groups, Span::during(Cause::Silent, times.into(), silent_text(note))))
+                }
+                Kind::Unplaced if note.reason != MISFIT => {
+                    let detail =
+                        format!("{} can differ from the stored messages", counted(note.numbers.0, "unplaced packet"));
+                    self.facts.spans.push(Span::during(Cause::NotProved, note.times, detail));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// The lines for the silences that a report has.
+fn silence_warnings(report: &Report, notes: &[Fact<'static>]) -> Vec<String> {
+    let silent = report.channels.iter().filter(|channel| channel.spans.iter().any(|span| span.cause == Cause::Silent));
+    let groups: BTreeSet<&str> = silent.flat_map(|channel| addresses(&channel.groups)).collect();
+    silent_lines(notes.iter().filter(|note| addresses(&note.key).any(|group| groups.contains(group))))
+}
+
+/// The NIC's counters name no channel, so its drops are only a possible cause. `drops` are in order.
+fn name_drops(gap: &mut Span, drops: &[&Fact<'_>]) {
+    let begun = &drops[..drops.partition_point(|drops| drops.times.0 <= gap.to_ns)];
+    if let Some(drops) = begun.last().filter(|drops| drops.times.1 >= gap.from_ns) {
+        gap.detail = format!("possible cause: the NIC or the kernel dropped {}", counted(drops.numbers.0, "frame"));
+    }
+}
+
+fn silent_text(silence: &Fact<'_>) -> String {
+    match Refused::ALL.into_iter().find(|cause| cause.number() == silence.numbers.1) {
+        Some(cause) => format!("messages may be missing: {}", cause.text()),
+        None if silence.numbers.0 == 0 => "it had sent no packet since the start".into(),
+        None => "other channels were live".into(),
+    }
+}
+
+/// One line for each channel, with its longest silence. One with refused packets counts first.
+fn silent_lines<'a>(notes: impl Iterator<Item = &'a Fact<'static>>) -> Vec<String> {
+    let (mut longest, length) = (BTreeMap::new(), |note: &Fact<'_>| note.times.1.saturating_sub(note.times.0));
+    for note in notes.filter(|note| note.kind == Kind::Silent) {
+        let known = longest.entry(&note.key).or_insert(note);
+        *known = std::cmp::max_by_key(*known, note, |note| (note.numbers.1 != 0, length(note)));
+    }
+    let line = |note: &&Fact<'_>| {
+        let (from, to) = (instant(note.times.0), instant(note.times.1));
+        format!("channel {} was silent from {from} to {to}: {}", note.key, silent_text(note))
+    };
+    let more = (longest.len() > SILENT_SHOWN).then(|| format!("{} channels were silent in all", longest.len()));
+    longest.values().take(SILENT_SHOWN).map(line).chain(more).collect()
+}
+
+/// The warnings about channels that were silent in a time. With a stream's key, only about its channel.
+pub(crate) fn silences(path: &Path, times: (i64, i64), stream: Option<&str>) -> Vec<String> {
+    let mut notes = Vec::new();
+    for path in parts::list(path).unwrap_or_default().0 {
+        each_note(&path, |pruned_ns, fact| {
+            if fact.kind == Kind::Silent && meet(fact.times, times) && fact.times.1 > pruned_ns {
+                notes.push(fact.owned());
+            }
+        });
+    }
+    if let Some(report) = stream.filter(|_| !notes.is_empty()).and_then(|_| read(path, None).ok()) {
+        let has_stream = |spans: &[Span]| spans.iter().any(|span| span.stream.as_deref() == stream);
+        let own = report.channels.iter().filter(|channel| has_stream(&channel.spans));
+        let own: Vec<&str> = own.flat_map(|channel| addresses(&channel.groups)).collect();
+        notes.retain(|note| addresses(&note.key).any(|address| own.contains(&address)));
+    }
+    silent_lines(notes.iter())
+}
+
+pub(crate) fn pruned_text(from_ns: i64) -> String {
+    format!("retention has deleted records before {}", instant(from_ns))
+}
+
+impl Part {
+    /// The time from which retention has left all records; `None` if it has taken none. `oldest` has the first arrival index and time.
+    fn kept_from(&self, oldest: Option<(u64, i64)>) -> Option<i64> {
+        let edge = match (self.start(), oldest) {
+            _ if self.path.is_file() => return None,
+            (Some(edge), _) => edge,
+            (None, Some((arrival, time))) => return (arrival > 0).then_some(time),
+            (None, None) => self.found.whole()?.newest,
+        };
+        (edge.number > 0).then(|| edge.to_ns.saturating_add(1))
+    }
+
+    fn oldest(&self) -> Option<(u64, i64)> {
+        self.files.values().find_map(|file| {
+            let reader = Reader::open_part(&file.path, ScanMode::Index, None).ok()?;
+            Some((reader.segments().first()?.summary.arrivals.0, reader.times()?.0))
+        })
+    }
+}
+
+/// The time from which retention has left the records of all parts; `None` if it has taken none.
+#[cfg(feature = "cli")]
+pub(crate) fn kept_from(path: &Path) -> Result<Option<i64>, StoreError> {
+    let mut from = None;
+    for path in parts::list(path)?.0 {
+        let part = Part::open(&path)?;
+        let oldest = if part.start().is_none() { part.oldest() } else { None };
+        from = from.max(part.kept_from(oldest));
+    }
+    Ok(from)
+}
+
+/// The time from which all parts of a store are complete, if another part still has older records.
+pub fn complete_from(path: &Path) -> Option<i64> {
+    let paths = parts::list(path).ok().filter(|(paths, _)| paths.len() > 1)?.0;
+    let parts = paths.iter().filter_map(|path| Part::open(path).ok()).map(|part| {
+        let oldest = part.oldest();
+        (part.kept_from(oldest), oldest)
+    });
+    let mut parts: Vec<_> = parts.collect();
+    parts.sort_unstable();
+    parts.pop()?.0.filter(|&from| parts.iter().any(|(_, oldest)| oldest.is_some_and(|(_, time)| time < from)))
+}

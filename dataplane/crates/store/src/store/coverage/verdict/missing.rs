@@ -1,0 +1,361 @@
+//! The verdict: which records should a part have that it does not have, and why?
+//!
+//! Each record that a store receives gets the next arrival index. So a part is complete if it has each index from the end of
+//! retention to the manifest's durable one. The facts only name the messages and the cause of what is absent.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::stream_spans::Numbers;
+pub(crate) use crate::store::coverage::manifest::fact::meet;
+use crate::store::coverage::manifest::fact::{Fact, Kind, around, count};
+use crate::store::coverage::manifest::file::Found;
+use crate::store::coverage::manifest::part::{Faults, Part, Source};
+use crate::store::coverage::manifest::segment_facts::is_numbered;
+use crate::store::coverage::report::Cause;
+use crate::store::coverage::time_range::ALL_TIMES;
+use crate::store::parts::number_of;
+use crate::store::segments::holes::{Spot, times_between, whole_file};
+use crate::store::segments::scan::{Damage, LostSequences};
+use crate::store::{LostCause, SegmentSummary, StoreError};
+use crate::values::day::instant;
+use crate::wire::tri::RangeClass;
+
+/// Two captures of the same messages differ by less, also if one has TAI.
+const SAME_TIME_NS: i64 = 60_000_000_000;
+const END: Spot = (u64::MAX, 0);
+
+/// Records of one segment whose arrival indexes follow each other.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stretch {
+    pub(crate) at: Spot,
+    pub(crate) arrivals: (u64, u64),
+    pub(crate) times: (i64, i64),
+    pub(crate) is_sealed: bool,
+}
+
+/// How much is known of the messages of a lack.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Reach {
+    /// Its facts name all.
+    Named,
+    /// They are those that the streams skip there.
+    Skipped,
+    /// They can be of each stream.
+    Unknown,
+    /// A running import still brings them.
+    Coming,
+}
+
+/// Records that a part should have. With [`Cause::Complete`], an import has stored their messages again.
+#[derive(Clone, Debug)]
+pub(crate) struct Lack {
+    pub(crate) cause: Cause,
+    pub(crate) detail: String,
+    /// It comes before the records at this place.
+    pub(crate) at: Spot,
+    pub(crate) arrivals: (u64, u64),
+    pub(crate) times: (i64, i64),
+    /// The size of its jump; `None` if it is no jump of the arrival index.
+    pub(crate) records: Option<u64>,
+    pub(crate) reach: Reach,
+    pub(crate) facts: Vec<Fact<'static>>,
+}
+
+/// Absent arrival indexes.
+struct Jump {
+    /// The first one, and the one behind the last.
+    arrivals: (u64, u64),
+    /// The number and the latest time of the segment before it.
+    before: (u64, i64),
+    after: Option<Stretch>,
+    /// Its blocks can still be on their way to the disk.
+    is_pending: bool,
+}
+
+/// The words for the reason in a record of kind 7.
+pub(super) fn reason_text(reason: u8) -> &'static str {
+    match LostCause::ALL.get(usize::from(reason)) {
+        Some(LostCause::DiskSlow) => "the disk was too slow",
+        Some(LostCause::NoSpace) => "the disk was full",
+        Some(LostCause::WriteError) => "a write failed",
+        Some(LostCause::TooLong) => "a record was longer than a block",
+        Some(LostCause::Closed) => "the store was closing",
+        Some(LostCause::Unregistered) => "the stream had not begun",
+        None if reason == 6 => "the link to the store was full",
+        None if reason == 7 => "the arbiter had no free frame",
+        None if reason == 8 => "the recorder missed records of its ring",
+        None => "the store dropped records",
+    }
+}
+
+impl Lack {
+    /// Whether it is a jump that no record of a loss explains.
+    pub(crate) fn is_of_files(&self) -> bool {
+        self.records.is_some() && !self.facts.iter().any(Fact::is_loss)
+    }
+
+    /// As queries report it.
+    pub(crate) fn damage(&self, part: &Part) -> Damage {
+        let named = self.facts.iter().filter(|fact| is_numbered(&fact.key) || crate::store::is_unplaced(&fact.key));
+        let sum = named.clone().map(|fact| count(fact.numbers)).reduce(u64::saturating_add);
+        let lost = named.map(sequences);
+        let records = sum.filter(|_| self.reach == Reach::Named && !self.is_of_files()).or(self.records);
+        let since = (self.times.0 != i64::MIN).then(|| format!(" (from {})", instant(self.times.0)));
+        let what = format!("{}: {}{}", self.cause.text(), self.detail, since.unwrap_or_default());
+        Damage { records, lost: lost.collect(), ..whole_file(&part.path, 0, what) }
+    }
+}
+
+impl Damage {
+    /// Adds the gaps and late fills of a segment that cannot be read. Its totals name only the messages in order.
+    pub(crate) fn add_gaps_and_fills(&mut self, number: u64, listed: &SegmentSummary) {
+        let in_order: u64 = listed.streams.iter().map(|totals| totals.class(RangeClass::Data).records).sum();
+        let Some(Ok(part)) = self.file.parent().filter(|_| in_order < listed.records).map(Part::open) else { return };
+        let (mut absent, own) = (Absent::default(), Source::Segment { number, is_sealed: true });
+        // After an error the damage only names fewer sequences.
+        _ = part.each(|_| false, |source, facts| absent.take(if source == own { Source::Gone } else { source }, facts));
+        let gone = absent.gone.iter().filter(|(first, _)| meet((**first, **first), listed.arrivals));
+        let facts = gone.flat_map(|(_, facts)| &facts[1..]).filter(|fact| is_numbered(&fact.key));
+        if facts.clone().any(|fact| fact.kind != Kind::Stored) {
+            let joined = absent.still(facts.map(|fact| Fact { kind: Kind::Stored, ..fact.clone() }).collect());
+            self.lost.retain(|lost| !is_numbered(&lost.stream));
+            self.lost.extend(joined.iter().map(sequences));
+        }
+    }
+}
+
+fn sequences(fact: &Fact<'_>) -> LostSequences {
+    LostSequences { stream: fact.key.to_string(), first: fact.numbers.0, last: Some(fact.numbers.1) }
+}
+
+impl Part {
+    /// The command that repairs its manifest and its spans.
+    pub(super) fn repair_command(&self) -> String {
+        let store = number_of(&self.path).and(self.path.parent()).filter(|store| !store.as_os_str().is_empty());
+        format!("sluice store repair {}", store.unwrap_or(&self.path).display())
+    }
+
+    /// Holds the records that are there against the manifest. `filling` has the numbers of the segments with late fills.
+    pub(crate) fn lacks(&self, mut present: Vec<Stretch>, filling: &BTreeSet<u64>) -> Result<Vec<Lack>, StoreError> {
+        present.sort_unstable_by_key(|stretch| stretch.arrivals);
+        let end = present.iter().map(|stretch| stretch.arrivals.1.saturating_add(1)).max().unwrap_or(0);
+        // A reader that stops at the last record must meet it. One that follows a writer meets the jump later.
+        let arrivals = (end.saturating_sub(u64::from(!self.is_live)), u64::MAX);
+        let (cause, detail, facts) = (Cause::Damaged, String::new(), Vec::new());
+        let last =
+            Lack { cause, detail, at: END, arrivals, times: ALL_TIMES, records: None, reach: Reach::Unknown, facts };
+        let (jumps, manifest, mut lacks) = (self.jumps(&present), self.found.whole(), Vec::new());
+        let has_losses = manifest.is_some_and(|known| known.losses_to >= self.floor || known.losses().next().is_some());
+        if has_losses || !jumps.is_empty() {
+            let after = jumps.iter().filter_map(|jump| Some(jump.after?.at.0));
+            let near: BTreeSet<u64> = after.flat_map(|number| [number, number.saturating_add(1)]).collect();
+            let mut absent = Absent::default();
+            let is_needed = |number| near.contains(&number) || filling.contains(&number);
+            let faults = self.each(is_needed, |source, facts| absent.take(source, facts))?;
+            let mut behind = absent.losses.split_off(&end);
+            for jump in jumps.iter().rev() {
+                // The record of a loss comes behind its jump.
+                let losses = absent.losses.split_off(&(jump.arrivals.0 + 1)).into_values().flatten().collect();
+                lacks.extend(self.explain(jump, losses, &absent, &faults, &last));
+            }
+            absent.losses.append(&mut behind);
+            lacks.reverse();
+            for (&arrival, losses) in &absent.losses {
+                let arrivals = if arrival < end { (arrival, arrival) } else { last.arrivals };
+                lacks.extend(absent.lost(losses.clone(), Lack { arrivals, ..last.clone() }));
+            }
+        }
+        for import in manifest.into_iter().flat_map(|manifest| &manifest.imports) {
+            let is_running = self.is_live && import.arrivals.1 == u64::MAX;
+            let (reach, next) =
+                if is_running { (Reach::Coming, "wait for its end") } else { (Reach::Unknown, "start it again") };
+            let detail = format!("the store has only a part of {}; {next}", import.name);
+            lacks.push(Lack { cause: Cause::ImportNotEnded, detail, reach, times: import.times, ..last.clone() });
+        }
+        if let Some(excerpt) = &self.excerpt {
+            lacks.retain(|lack| lack.is_of_files() || excerpt.touches(lack.times.into()));
+            lacks.extend((!excerpt.is_ended).then(|| Lack { detail: excerpt.text(), ..last.clone() }));
+        }
+        if let Found::Broken(why) = &self.found {
+            let detail = format!("the manifest {why}, so nothing is proved; run `{}`", self.repair_command());
+            lacks.push(Lack { detail, ..last });
+        }
+        Ok(lacks)
+    }
+
+    fn jumps(&self, present: &[Stretch]) -> Vec<Jump> {
+        let manifest = self.found.whole();
+        let durable = manifest.map_or(0, |manifest| manifest.durable_next);
+        let start = self.start().or_else(|| {
+            let manifest = manifest.filter(|_| present.is_empty())?;
+            // A destination can take a segment away before the manifest has it.
+            let is_ahead = || self.is_live || self.delivered() > manifest.newest.number;
+            match self.floor > manifest.newest.number {
+                true => (!is_ahead()).then_some(manifest.newest),
+                false => Some(manifest.pruned),
+            }
+        });
+        let mut next = start.map(|edge| edge.arrival_next);
+        let time = start.filter(|edge| edge.number > 0).map_or(i64::MIN, |edge| edge.to_ns);
+        let (mut before, mut is_sealed, mut jumps) = ((self.floor.saturating_sub(1), time), false, Vec::new());
+        for stretch in present {
+            if let Some(next) = next.filter(|&next| next < stretch.arrivals.0) {
+                let is_pending = self.is_live && !(is_sealed && stretch.is_sealed) && next >= durable;
+                jumps.push(Jump { arrivals: (next, stretch.arrivals.0), before, after: Some(*stretch), is_pending });
+            }
+            next = next.max(Some(stretch.arrivals.1.saturating_add(1)));
+            (before, is_sealed) = ((stretch.at.0, stretch.times.1), stretch.is_sealed);
+        }
+        let short = next.filter(|&next| next < durable);
+        jumps.extend(short.map(|next| Jump { arrivals: (next, durable), before, after: None, is_pending: false }));
+        let newest = manifest.map_or(0, |manifest| manifest.newest.number);
+        jumps.retain(|jump| {
+            let last = jump.after.map_or(newest, |after| after.at.0.saturating_sub(1));
+            !self.leaves_out((jump.before.0.saturating_add(1), last))
+        });
+        jumps
+    }
+
+    fn explain(
+        &self,
+        jump: &Jump,
+        losses: Vec<Fact<'static>>,
+        absent: &Absent,
+        faults: &Faults,
+        last: &Lack,
+    ) -> Vec<Lack> {
+        let ((first, next), (before, from_ns)) = (jump.arrivals, jump.before);
+        let mut lack = Lack { records: Some(next - first), reach: Reach::Skipped, ..last.clone() };
+        lack.times = times_between(from_ns, jump.after.map_or(i64::MAX, |after| after.times.0));
+        if let Some(after) = jump.after {
+            (lack.at, lack.arrivals) = (after.at, (first, next - 1));
+        }
+        let newest = self.found.whole().map_or(0, |manifest| manifest.newest.number);
+        let after = jump.after.map_or(newest.saturating_add(1), |after| after.at.0).max(before);
+        let mut missing = (before.saturating_add(1)..after)
+            .filter(|&number| !self.has_number(number) && !self.leaves_out((number, number)));
+        let gone = absent.gone.range(..next).rev().map(|(_, facts)| facts);
+        let gone: Vec<_> = gone.take_while(|facts| facts[0].numbers.1 >= first).collect();
+        let damage = match (missing.next(), missing.next_back(), faults.segments.range(before..=after).next()) {
+            (Some(one), None, _) => Some(format!("segment {one} is missing")),
+            (Some(one), Some(other), _) => Some(format!("segments {one} to {other} are missing")),
+            (None, _, Some((_, damage))) => Some(damage.clone()),
+            _ if !gone.is_empty() => Some("a segment has fewer records than at its seal".into()),
+            _ => jump.after.is_none().then(|| "the manifest names records behind the last one".into()),
+        };
+        let is_explained = !losses.is_empty() || jump.is_pending;
+        let lost = absent.lost(losses, lack.clone());
+        match damage {
+            Some(damage) => lack.detail = damage,
+            None if is_explained => return Vec::from_iter(lost),
+            None => {
+                (lack.cause, lack.detail) = (Cause::LostOnThisHost, "records were dropped, or lost in a crash".into())
+            }
+        }
+        let known = gone.iter().map(|facts| count((facts[0].numbers.0.max(first), facts[0].numbers.1.min(next - 1))));
+        if known.fold(0, u64::saturating_add) >= next - first {
+            lack.times = gone.iter().map(|facts| facts[0].times).reduce(around).unwrap_or(lack.times);
+            lack.reach = Reach::Named;
+        }
+        let had: Vec<_> = gone.into_iter().flat_map(|facts| &facts[1..]).cloned().collect();
+        let has_messages =
+            |facts: &[Fact<'_>]| facts.iter().any(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled));
+        let can_heal = lack.reach == Reach::Named && has_messages(&had);
+        lack.facts = absent.still(had);
+        if can_heal && !has_messages(&lack.facts) {
+            lack.cause = Cause::Complete;
+        } else if lack.facts.iter().any(|fact| absent.reused.contains(&*fact.key)) {
+            lack.reach = Reach::Skipped;
+        }
+        lost.into_iter().chain([lack]).collect()
+    }
+}
+
+/// The facts about absent records.
+#[derive(Default)]
+struct Absent {
+    /// By an arrival index behind them.
+    losses: BTreeMap<u64, Vec<Fact<'static>>>,
+    /// What deleted or damaged segments had, by the first arrival index. Each list begins with its [`Kind::Records`].
+    gone: BTreeMap<u64, Vec<Fact<'static>>>,
+    /// What the streams of both have got since then.
+    later: HashMap<String, Numbers>,
+    /// Around the sequences and the times that each stream had in such segments.
+    had: HashMap<String, Fact<'static>>,
+    /// The streams that got these sequences at another time: a new run has taken the key.
+    reused: BTreeSet<String>,
+}
+
+pub(crate) fn is_other_run(had: &Fact<'_>, new: &Fact<'_>) -> bool {
+    let near = (had.times.0.saturating_sub(SAME_TIME_NS), had.times.1.saturating_add(SAME_TIME_NS));
+    meet(had.numbers, new.numbers) && !meet(near, new.times)
+}
+
+impl Absent {
+    fn take(&mut self, source: Source, facts: &[Fact<'_>]) {
+        let mut arrival = if let Source::Writer { arrival_next } = source { arrival_next } else { 0 };
+        for fact in facts {
+            let list = match (source, fact.kind) {
+                (_, Kind::Records) => {
+                    arrival = fact.numbers.0;
+                    self.gone.extend((source == Source::Gone).then(|| (arrival, vec![fact.owned()])));
+                    continue;
+                }
+                (_, Kind::Lost | Kind::Vanished) => Some(self.losses.entry(arrival).or_default()),
+                (Source::Gone, Kind::Stored | Kind::Filled | Kind::Gap | Kind::RestartGap) => {
+                    self.gone.get_mut(&arrival)
+                }
+                (_, Kind::Stored) if self.had.get(&*fact.key).is_some_and(|had| is_other_run(had, fact)) => {
+                    self.reused.insert(fact.key.to_string());
+                    continue;
+                }
+                (_, Kind::Stored | Kind::Filled) => {
+                    self.later.get_mut(&*fact.key).into_iter().for_each(|later| later.add(fact.numbers));
+                    continue;
+                }
+                _ => continue,
+            };
+            list.into_iter().for_each(|list| list.push(fact.owned()));
+            self.later.entry(fact.key.to_string()).or_default();
+            if !fact.is_loss() {
+                let had = self.had.entry(fact.key.to_string()).or_insert_with(|| fact.owned());
+                (had.numbers, had.times) = (around(had.numbers, fact.numbers), around(had.times, fact.times));
+            }
+        }
+    }
+
+    /// The numbers that nothing has filled, each once.
+    fn still(&self, mut facts: Vec<Fact<'static>>) -> Vec<Fact<'static>> {
+        facts.sort_by(|a, b| (&a.key, a.numbers).cmp(&(&b.key, b.numbers)));
+        facts.dedup_by(|next, fact| {
+            let joins = (&next.key, next.kind, next.reason) == (&fact.key, fact.kind, fact.reason)
+                && next.numbers.0 <= fact.numbers.1.saturating_add(1);
+            if joins {
+                (fact.numbers, fact.times) = (around(fact.numbers, next.numbers), around(fact.times, next.times));
+            }
+            joins
+        });
+        let rest = |fact: Fact<'static>| {
+            let rest = self.later[&*fact.key].absent(fact.numbers);
+            rest.into_iter().map(move |numbers| Fact { numbers, ..fact.clone() })
+        };
+        facts.into_iter().flat_map(rest).collect()
+    }
+
+    /// The lack of these losses, at the place of `lack`.
+    fn lost(&self, mut losses: Vec<Fact<'static>>, lack: Lack) -> Option<Lack> {
+        // Headers go and come back with their messages.
+        if losses.iter().any(|fact| is_numbered(&fact.key)) {
+            losses.retain(|fact| !crate::store::is_header(&fact.key));
+        }
+        let facts = self.still(losses);
+        let times = facts.iter().map(|fact| fact.times).reduce(around)?;
+        let reasons: BTreeSet<&str> = facts.iter().map(|fact| reason_text(fact.reason)).collect();
+        let (cause, detail) = match facts.iter().any(|fact| fact.kind == Kind::Vanished) {
+            true => (Cause::Damaged, "records of an open segment were gone at the next start".into()),
+            false => (Cause::LostOnThisHost, Vec::from_iter(reasons).join(", and ")),
+        };
+        let reach = if facts.iter().any(|fact| fact.key.is_empty()) { Reach::Unknown } else { Reach::Named };
+        Some(Lack { cause, detail, times, reach, facts, ..lack })
+    }
+}

@@ -1,0 +1,219 @@
+//! Gives each sequence of one stream exactly one state. No I/O.
+
+use std::collections::BTreeMap;
+
+use crate::store::coverage::judge::Run;
+use crate::store::coverage::manifest::fact::{Fact, Kind, around};
+use crate::store::coverage::report::{Cause, Span};
+use crate::store::segments::holes::times_between;
+
+/// A message can be a little older than the one before it, because it was held. More is a step of the clock.
+const DISORDER_NS: i64 = 1_000_000_000;
+
+/// A set of numbers, as ranges that do not touch.
+#[derive(Debug, Default)]
+pub(crate) struct Numbers(BTreeMap<u64, u64>);
+
+impl Numbers {
+    pub(crate) fn add(&mut self, mut range: (u64, u64)) {
+        if let Some(mut highest) = self.0.last_entry().filter(|highest| highest.get().checked_add(1) == Some(range.0)) {
+            *highest.get_mut() = range.1.max(*highest.get());
+            return;
+        }
+        while let Some((&first, &last)) = self.0.range(..=range.1.saturating_add(1)).next_back()
+            && last.saturating_add(1) >= range.0
+        {
+            self.0.remove(&first);
+            range = around(range, (first, last));
+        }
+        self.0.insert(range.0, range.1);
+    }
+
+    pub(crate) fn has(&self, number: u64) -> bool {
+        self.0.range(..=number).next_back().is_some_and(|(_, &last)| number <= last)
+    }
+
+    pub(crate) fn range_count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The parts of a range that the set does not have, in order.
+    pub(crate) fn absent(&self, (first, last): (u64, u64)) -> Vec<(u64, u64)> {
+        let (mut absent, mut top) = (Vec::new(), Some(last));
+        for (&low, &high) in self.0.range(..=last).rev().take_while(|(_, high)| **high >= first) {
+            absent.extend(top.filter(|&top| top > high).map(|top| (high + 1, top)));
+            top = low.checked_sub(1);
+        }
+        absent.extend(top.filter(|&top| top >= first).map(|top| (first, top)));
+        absent.reverse();
+        absent
+    }
+}
+
+/// What one fact says of some sequences.
+#[derive(Clone, Debug)]
+struct Claim {
+    cause: Cause,
+    kind: Kind,
+    numbers: (u64, u64),
+    times: (i64, i64),
+    detail: Box<str>,
+}
+
+impl Claim {
+    /// Takes the next claim in, if it only continues this one.
+    fn join(&mut self, next: &Claim) -> bool {
+        let joins = (self.cause, &self.detail) == (next.cause, &next.detail)
+            && self.numbers.1.checked_add(1) == Some(next.numbers.0)
+            && (self.cause != Cause::Complete || next.times.0 >= self.times.1.saturating_sub(DISORDER_NS));
+        if joins {
+            (self.numbers.1, self.times) = (next.numbers.1, around(self.times, next.times));
+        }
+        joins
+    }
+
+    /// Whether its times are those at which its messages came.
+    fn is_timed(&self) -> bool {
+        matches!(self.kind, Kind::Stored | Kind::Lost)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Stream {
+    claims: Vec<Claim>,
+    /// Its groups and its marks.
+    pub(crate) run: Run,
+    /// The first sequence of each beginning.
+    pub(super) bases: Vec<u64>,
+}
+
+impl Stream {
+    pub(super) fn claim(&mut self, cause: Cause, fact: &Fact<'_>, detail: &str) {
+        let claim = Claim { cause, kind: fact.kind, numbers: fact.numbers, times: fact.times, detail: detail.into() };
+        if !self.claims.last_mut().is_some_and(|last| last.kind == claim.kind && last.join(&claim)) {
+            self.claims.reserve_exact(usize::from(self.claims.is_empty()));
+            self.claims.push(claim);
+        }
+    }
+
+    /// A fill can outlive its gap and the messages around it. It then lies below this number.
+    fn lowest(&self) -> Option<u64> {
+        self.claims.iter().filter(|claim| claim.kind != Kind::Filled).map(|claim| claim.numbers.0).min()
+    }
+
+    /// Drops such fills of pruned time. They would seem to be a session, and would prove the time between them.
+    pub(super) fn forget_lone_fills(&mut self, kept_from: i64) {
+        let lowest = self.lowest().unwrap_or(u64::MAX);
+        let had_claims = !self.claims.is_empty();
+        self.claims.retain(|claim| claim.numbers.1 >= lowest || claim.times.1 >= kept_from);
+        if had_claims && self.claims.is_empty() {
+            // A repair of a stopped store has begun the stream again, behind its last number.
+            self.bases.clear();
+        }
+    }
+
+    /// The spans in the order of their sequences. `explain` gets the times of sequences that no fact names, and the cause behind them.
+    pub(crate) fn spans(
+        mut self,
+        key: &str,
+        explain: impl Fn((i64, i64), Cause) -> Option<(Cause, String)>,
+    ) -> Vec<Span> {
+        // A damaged fact can end before it begins. Its stream then has no order to check.
+        let is_checked = cfg!(debug_assertions) && self.claims.iter().all(|claim| claim.numbers.0 <= claim.numbers.1);
+        let lowest = self.lowest();
+        self.claims.sort_by_key(|claim| (claim.cause, claim.kind == Kind::Filled));
+        let (mut known, mut claims) = (Numbers::default(), Vec::new());
+        for claim in self.claims {
+            claims.extend(known.absent(claim.numbers).into_iter().map(|numbers| Claim { numbers, ..claim.clone() }));
+            known.add(claim.numbers);
+        }
+        claims.sort_unstable_by_key(|claim| claim.numbers);
+        place_in_time(&mut claims);
+        let mut joined: Vec<Claim> = Vec::new();
+        for claim in claims {
+            if let Some(before) = joined.last().filter(|before| lowest.is_some_and(|lowest| before.numbers.1 >= lowest))
+                && before.numbers.1 + 1 < claim.numbers.0
+            {
+                let numbers = (before.numbers.1 + 1, claim.numbers.0 - 1);
+                let times = times_between(before.times.1, claim.times.0);
+                let skipped = |(cause, detail): (Cause, String)| Claim {
+                    cause,
+                    kind: Kind::Gap,
+                    numbers,
+                    times,
+                    detail: detail.into(),
+                };
+                let restart =
+                    self.bases.contains(&claim.numbers.0).then(|| (Cause::NotRunning, "the stream began again".into()));
+                let explained = explain(times, claim.cause);
+                joined.extend(
+                    explained.map(|why| restart.filter(|_| why.0 == Cause::LostOnThisHost).unwrap_or(why)).map(skipped),
+                );
+            }
+            if !joined.last_mut().is_some_and(|last| last.join(&claim)) {
+                joined.push(claim);
+            }
+        }
+        if is_checked {
+            invariants(&joined, &known);
+        }
+        let span = |Claim { cause, numbers, times, detail, .. }| {
+            Span::during(cause, times, detail.into()).with_numbers(key, numbers)
+        };
+        joined.into_iter().map(span).collect()
+    }
+}
+
+/// Checks that the final claims give each known sequence exactly one state. Only debug builds call it.
+fn invariants(claims: &[Claim], known: &Numbers) {
+    assert!(claims.is_sorted_by(|a, b| a.numbers.1 < b.numbers.0), "no sequence has two states");
+    let mut claimed = Numbers::default();
+    for claim in claims {
+        assert!(claim.numbers.0 <= claim.numbers.1, "no span is empty");
+        claimed.add(claim.numbers);
+    }
+    for (&first, &last) in &known.0 {
+        assert!(claimed.absent((first, last)).is_empty(), "each sequence of a fact has a state");
+    }
+}
+
+/// A gap is noticed later than it happens. Its messages were sent between those around it.
+fn place_in_time(claims: &mut [Claim]) {
+    let mut before = None;
+    for row in claims.split_inclusive_mut(Claim::is_timed) {
+        let after = row.last().filter(|claim| claim.is_timed()).map(|claim| claim.times);
+        // A run of a repair has only one gap and its fills. The rest of that gap can lie anywhere among them.
+        let latest = row.iter().map(|claim| claim.times.1).max().filter(|_| before.is_none());
+        for claim in row.iter_mut().filter(|claim| !claim.is_timed()) {
+            let (from, to) = times_between(
+                before.unwrap_or(claim.times.0),
+                after.map_or(latest.unwrap_or(claim.times.1), |times| times.0),
+            );
+            claim.times = match claim.kind {
+                Kind::Filled => (claim.times.0.clamp(from, to), claim.times.1.clamp(from, to)),
+                _ => (from, to),
+            };
+        }
+        before = after.map(|times| times.1);
+    }
+}
+
+/// The parts of a time that none of `covered` has. Each shares its ends with the times around it.
+pub(crate) fn uncovered((from, to): (i64, i64), mut covered: Vec<(i64, i64)>) -> Vec<(i64, i64)> {
+    covered.retain(|&times| crate::store::coverage::manifest::fact::meet(times, (from, to)));
+    if covered.is_empty() {
+        return Vec::from_iter((from <= to).then_some((from, to)));
+    }
+    covered.sort_unstable();
+    let (mut rest, mut next) = (Vec::new(), from);
+    for times in covered.into_iter().chain([(to, to)]) {
+        rest.extend((next < times.0).then_some((next, times.0)));
+        next = next.max(times.1);
+    }
+    rest
+}
+
+/// Whether a time overlaps one of `pauses`, which are in order and apart.
+pub(super) fn has_pause(pauses: &[(i64, i64)], (from, to): (i64, i64)) -> bool {
+    pauses.get(pauses.partition_point(|pause| pause.1 <= from)).is_some_and(|pause| pause.0 < to)
+}

@@ -1,0 +1,416 @@
+//! The answer to a user's query: the selected records of all parts of a store, and all that is missing among them.
+
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+pub use self::selection::Selection;
+use crate::store::read::query::envelopes::Enveloped;
+use crate::store::read::query::{Next, Search};
+use crate::store::segments::scan::{Damage, ScanMode};
+use crate::store::segments::stream_totals::{merge, span, stream_place};
+#[cfg(feature = "cli")]
+use crate::store::{MissingSegments, QueryCost, Select};
+use crate::store::{QueryResult, Reader, StoreError, StreamInfo};
+use crate::store::{coverage, parts};
+
+#[cfg(all(feature = "capture", feature = "ring"))]
+pub(crate) mod all_parts;
+mod order;
+mod selection;
+mod warnings;
+
+/// The selected records of a store. It is complete if [`Answer::step`] returns no damage and no error.
+/// [`Answer::warnings`] names the messages that the feed has lost.
+///
+/// Records come in the order of their arrival. The parts of a store are merged by capture time, and each stream keeps its order.
+///
+/// ```
+/// # use sluice_store as sluice;
+/// use sluice::store::{Answer, QueryResult, RecordMeta, Selection, SyncSettings, SyncStore};
+/// use sluice::units::{Side, StreamId};
+///
+/// let folder = tempfile::tempdir()?;
+/// let mut store = SyncStore::create(folder.path(), SyncSettings::default())?;
+/// store.stream_begin_key(StreamId(0), "prices");
+/// for sequence in 1..=5 {
+///     store.append(&RecordMeta::message(StreamId(0), Side::A, sequence, 0), b"tick")?;
+/// }
+/// store.close()?;
+///
+/// let mut selection = Selection::default();
+/// selection.sequence = Some((2, 3));
+/// let (mut answer, mut sequences) = (Answer::open(folder.path(), &selection)?, Vec::new());
+/// while let Some(result) = answer.step()? {
+///     match result {
+///         QueryResult::Record(record) => sequences.push(record.header.sequence),
+///         QueryResult::Damage(damage) => return Err(damage.to_string().into()),
+///     }
+/// }
+/// assert_eq!(sequences, [2, 3]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub struct Answer {
+    path: PathBuf,
+    parts: Vec<Part>,
+    /// Whether the readers have all segments, so that they can serve another selection.
+    has_all: bool,
+    streams: Vec<StreamInfo>,
+    /// The selected stream.
+    stream: Option<usize>,
+    /// Parts that are missing, and parts that have the same messages.
+    of_parts: Vec<Damage>,
+    /// Those of them that the caller has got.
+    of_parts_given: Vec<Damage>,
+    order: Option<Box<order::Order>>,
+    harmless: Vec<Damage>,
+    /// `None` after an error.
+    selection: Option<Selection>,
+    notes: coverage::FileNotes,
+    warnings: OnceLock<coverage::Warnings>,
+}
+
+struct Part {
+    reader: Reader,
+    /// The places of the reader's streams in the list of the answer.
+    places: Vec<usize>,
+    /// `None` if the part has no more results.
+    search: Option<Search>,
+    next: Option<Next>,
+    predecessors: parts::Predecessors,
+}
+
+impl Part {
+    /// The segment and the capture time of its next record.
+    fn position(&self) -> Option<(usize, i64)> {
+        let (Some(search), Some(Next::Record(record))) = (&self.search, &self.next) else { return None };
+        Some((search.segment, record.header.capture_ns))
+    }
+
+    /// The last result of its search, with the stream's index in the answer.
+    #[inline(always)]
+    fn enveloped(&mut self, mut next: Next, is_wanted: bool) -> Option<Enveloped<'_>> {
+        if let Next::Record(record) = &mut next {
+            record.stream = self.places[record.stream];
+        }
+        Some(self.search.as_mut()?.enveloped(next, is_wanted))
+    }
+
+    /// Whether another part still has messages that come before its next record.
+    #[inline]
+    fn waits_for(&self, parts: &[Part]) -> bool {
+        let is_unread = |(&part, &last): (&usize, &usize)| parts[part].position().is_some_and(|(at, _)| at <= last);
+        let earlier = self.search.as_ref().and_then(|search| self.predecessors.get(search.segment));
+        earlier.is_some_and(|earlier| earlier.iter().any(is_unread))
+    }
+}
+
+impl Answer {
+    /// Opens a store: a directory, or one segment. The answer has the records that were written before this call.
+    ///
+    /// # Errors
+    /// There is no store, or the selection does not fit it: [`StoreError::Stream`], [`StoreError::Unsupported`].
+    pub fn open(path: &Path, selection: &Selection) -> Result<Answer, StoreError> {
+        let mut answer = Answer::without_records(path);
+        answer.has_all = *selection == Selection::default();
+        answer.select(selection)?;
+        Ok(answer)
+    }
+
+    /// An answer that reads nothing, and reports nothing as missing.
+    #[doc(hidden)]
+    pub fn without_records(path: &Path) -> Answer {
+        Answer {
+            path: path.into(),
+            parts: Vec::new(),
+            has_all: false,
+            streams: Vec::new(),
+            stream: None,
+            of_parts: Vec::new(),
+            of_parts_given: Vec::new(),
+            order: None,
+            harmless: Vec::new(),
+            selection: None,
+            notes: coverage::FileNotes::default(),
+            warnings: OnceLock::new(),
+        }
+    }
+
+    /// Begins another answer, from what the store has now. If the store was opened with the default selection, this is quick.
+    ///
+    /// # Errors
+    /// As [`Answer::open`]. The answer has no records then.
+    pub fn select(&mut self, selection: &Selection) -> Result<(), StoreError> {
+        self.selection = None;
+        self.warnings.take();
+        self.harmless.clear();
+        self.of_parts.clear();
+        self.of_parts_given.clear();
+        self.order = None;
+        self.has_all &= !selection.unplaced;
+        let (paths, of_parts) = self.open_parts(selection)?;
+        let mut by_key = HashMap::new();
+        self.streams.clear();
+        for part in &mut self.parts {
+            for stream in part.reader.streams() {
+                let place = stream_place(&mut self.streams, &mut by_key, &stream.key).expect("a stream has a key");
+                merge(&mut self.streams[place], stream);
+                part.places.push(place);
+            }
+        }
+        self.stream = selection.stream_among(&self.streams).map_err(|error| self.unknown_stream(error, &of_parts))?;
+        if selection.arrival.is_some() && paths > 1 {
+            return Err(StoreError::Unsupported(
+                "each part of this store has its own arrival indexes: give one part".into(),
+            ));
+        }
+        let predecessors = parts::predecessors(self.readers());
+        for (part, predecessors) in self.parts.iter_mut().zip(predecessors) {
+            part.predecessors = predecessors;
+            let stream = part.places.iter().position(|&place| Some(place) == self.stream);
+            if stream.is_some() || self.stream.is_none() {
+                part.search = Some(Search::new(&part.reader, selection.select(&part.reader, stream)));
+            }
+        }
+        self.of_parts = of_parts.into_iter().chain(self.doubled().filter(|_| !selection.unplaced)).collect();
+        for (times, damage) in self.parts.iter().filter_map(|part| part.reader.coming.as_ref()) {
+            let is_selected = selection.arrival.is_none()
+                && selection.time.is_none_or(|time| coverage::verdict::missing::meet(time, *times));
+            self.of_parts.extend(is_selected.then(|| damage.clone()));
+        }
+        self.selection = Some(selection.clone());
+        if let Some(times) = selection.time {
+            let pruned = coverage::pruned_start(&self.path, times.0);
+            self.of_parts.extend(pruned.or_else(|| coverage::not_restored(&self.path, times)));
+        }
+        Ok(())
+    }
+
+    /// Adds to the error that the store has lost records: they may be those of the stream.
+    fn unknown_stream(&self, error: StoreError, of_parts: &[Damage]) -> StoreError {
+        let StoreError::Stream { wanted, candidates } = &error else { return error };
+        let holes = self.readers().flat_map(|reader| &reader.holes).flat_map(|hole| &hole.damage);
+        match holes.chain(of_parts).find(|damage| damage.records != Some(0)) {
+            Some(damage) if !candidates.iter().any(|key| key.contains(wanted.as_str())) => {
+                StoreError::Unsupported(format!("{error}; or it was in a part that is lost: {damage}"))
+            }
+            _ => error,
+        }
+    }
+
+    /// A selected stream of which several parts have the same messages.
+    fn doubled(&self) -> Option<Damage> {
+        let is_selected = |key: &&str| self.stream.is_none_or(|only| self.streams[only].key == *key);
+        parts::doubled(self.readers()).into_iter().find(is_selected).map(|key| parts::doubled_damage(&self.path, key))
+    }
+
+    /// Opens or refreshes the readers. Returns the number of paths that can be parts, and the parts that are missing.
+    fn open_parts(&mut self, selection: &Selection) -> Result<(usize, Vec<Damage>), StoreError> {
+        let readers = self.parts.drain(..).map(|part| (part.reader.path().to_path_buf(), part.reader));
+        let mut known: HashMap<PathBuf, Reader> = readers.collect();
+        let (paths, missing) = parts::list(&self.path)?;
+        for path in &paths {
+            let reader = match known.remove(path).filter(|_| self.has_all) {
+                Some(mut reader) => reader.refresh().map(|()| reader),
+                None => Reader::open_part(path, ScanMode::Index, (!self.has_all).then(|| selection.wanted())),
+            };
+            match reader {
+                Ok(reader) => self.parts.push(Part {
+                    reader,
+                    places: Vec::new(),
+                    search: None,
+                    next: None,
+                    predecessors: Vec::new(),
+                }),
+                // Its writer has not begun, or retention has deleted all of it.
+                Err(StoreError::NoStore(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if self.parts.is_empty() { Err(parts::nothing_in(&self.path, &missing)) } else { Ok((paths.len(), missing)) }
+    }
+
+    /// The next record, or selected records that the store cannot give; `None` at the end. The answer continues after damage.
+    ///
+    /// # Errors
+    /// The host lacks descriptors or memory. The next call tries again.
+    pub fn step(&mut self) -> Result<Option<QueryResult<'_>>, StoreError> {
+        Ok(self.step_with_envelope(false)?.map(|(result, _)| result))
+    }
+
+    /// As [`Answer::step`], with the envelope if it `is_wanted`.
+    #[inline(always)]
+    #[doc(hidden)]
+    pub fn step_with_envelope(&mut self, is_wanted: bool) -> Result<Option<Enveloped<'_>>, StoreError> {
+        if let Some(damage) = self.of_parts.pop() {
+            self.of_parts_given.push(damage.clone());
+            return Ok(Some((QueryResult::Damage(Box::new(damage)), None)));
+        }
+        if self.order.is_some() {
+            return self.step_in_order(is_wanted);
+        }
+        let Some((earliest, next)) = self.take_next()? else { return Ok(None) };
+        Ok(self.parts[earliest].enveloped(next, is_wanted))
+    }
+
+    /// The next result, and the index of its part.
+    #[inline(always)]
+    fn take_next(&mut self) -> Result<Option<(usize, Next)>, StoreError> {
+        // The only part needs no comparison, so its record is not written to memory and read again.
+        while let [Part { next: None, search: Some(search), reader, .. }] = &mut self.parts[..] {
+            match search.next(reader)? {
+                Some(Next::Damage(damage)) if damage.records == Some(0) => self.harmless.push(*damage),
+                next => return Ok(next.map(|next| (0, next))),
+            }
+        }
+        Ok(self.earliest()?.and_then(|part| Some((part, self.parts[part].next.take()?))))
+    }
+
+    /// The part with the next result. Damage comes as soon as its part reaches it.
+    fn earliest(&mut self) -> Result<Option<usize>, StoreError> {
+        let mut earliest: Option<(usize, i64)> = None;
+        for (place, part) in self.parts.iter_mut().enumerate() {
+            while let (None, Some(search)) = (&part.next, &mut part.search) {
+                match search.next(&mut part.reader)? {
+                    Some(Next::Damage(damage)) if damage.records == Some(0) => self.harmless.push(*damage),
+                    None => break,
+                    next => part.next = next,
+                }
+            }
+            let time = match &part.next {
+                Some(Next::Record(record)) => record.header.capture_ns,
+                Some(Next::Damage(_)) => return Ok(Some(place)),
+                None => continue,
+            };
+            earliest = earliest.filter(|(_, known)| *known <= time).or(Some((place, time)));
+        }
+        let Some((place, _)) = earliest else { return Ok(None) };
+        Ok(Some(if self.parts[place].waits_for(&self.parts) { self.earliest_ready().unwrap_or(place) } else { place }))
+    }
+
+    /// The earliest part that waits for no other one. Imports in a wrong order can leave none.
+    #[cold]
+    fn earliest_ready(&self) -> Option<usize> {
+        let ready = self.parts.iter().enumerate().filter(|(_, part)| !part.waits_for(&self.parts));
+        ready.filter_map(|(place, part)| Some((part.position()?.1, place))).min().map(|(_, place)| place)
+    }
+
+    /// The damage that is already known, and that [`Answer::step`] will return. Reading can find more.
+    pub fn known_damage(&self) -> Vec<Damage> {
+        let mut known = self.of_parts.clone();
+        for part in &self.parts {
+            if let Some(Next::Damage(damage)) = &part.next {
+                known.push(Damage::clone(damage));
+            }
+            let ahead = part.search.iter().flat_map(Search::damage_ahead);
+            known.extend(ahead.filter(|damage| damage.records != Some(0)).cloned());
+        }
+        known
+    }
+
+    /// All streams of the store, selected or not. Their `segments` are empty.
+    pub fn streams(&self) -> &[StreamInfo] {
+        &self.streams
+    }
+
+    /// The selected stream.
+    #[doc(hidden)]
+    pub fn stream(&self) -> Option<usize> {
+        self.stream
+    }
+
+    /// Earliest and latest capture time of the store's records.
+    pub fn times(&self) -> Option<(i64, i64)> {
+        span(self.readers().filter_map(Reader::times))
+    }
+
+    /// The reader of each part.
+    #[doc(hidden)]
+    pub fn readers(&self) -> impl Iterator<Item = &Reader> + Clone {
+        self.parts.iter().map(|part| &part.reader)
+    }
+}
+
+#[cfg(feature = "cli")]
+impl Answer {
+    /// The end marks within the selected times, by stream key. A broken manifest has none.
+    pub(crate) fn end_marks(&self) -> HashMap<String, crate::wire::framing::marks::Point> {
+        let marks = self.marks().unwrap_or_default();
+        let ends = marks.into_iter().filter_map(|(key, marks)| Some((key, marks.end?)));
+        let times = self.selection.as_ref().and_then(|selection| selection.time);
+        ends.filter(|(_, end)| times.is_none_or(|(from, to)| (from..=to).contains(&end.at_ns))).collect()
+    }
+
+    /// Selects the unplaced packets together with the other records. Call it before the first step.
+    #[doc(hidden)]
+    pub fn select_unplaced_too(&mut self) {
+        self.parts.iter_mut().for_each(|part| part.reader.selects_both = true);
+    }
+
+    /// Begins the same answer again. It does not get the records that were written meanwhile.
+    #[doc(hidden)]
+    pub fn rewind(&mut self) -> Result<(), StoreError> {
+        self.of_parts.extend(self.of_parts_given.drain(..).rev());
+        self.harmless.clear();
+        for part in &mut self.parts {
+            part.next = None;
+            part.search = part.search.take().map(|search| Search::new(&part.reader, search.select));
+        }
+        if self.order.is_some() { self.order_by_numbers() } else { Ok(()) }
+    }
+
+    /// Whether [`Answer::step`] has nothing more to return. With [`Answer::order_by_numbers`], ask before the first step.
+    #[doc(hidden)]
+    pub fn is_at_end(&mut self) -> Result<bool, StoreError> {
+        Ok(self.of_parts.is_empty() && self.earliest()?.is_none())
+    }
+
+    /// The damage so far that has lost no record.
+    #[doc(hidden)]
+    pub fn harmless(&self) -> &[Damage] {
+        &self.harmless
+    }
+
+    /// The missing segments that can hold a part of the answer.
+    #[doc(hidden)]
+    pub fn missing(&self) -> Vec<&MissingSegments> {
+        let searched = self.parts.iter().filter_map(|part| Some((&part.reader, part.search.as_ref()?)));
+        searched.flat_map(|(reader, search)| reader.missing_in(&search.select)).collect()
+    }
+
+    /// The work so far.
+    #[doc(hidden)]
+    pub fn cost(&self) -> QueryCost {
+        let costs = self.parts.iter().filter_map(|part| part.search.as_ref()).map(|search| search.cost);
+        costs.fold(QueryCost::default(), |sum, cost| QueryCost {
+            blocks: sum.blocks + cost.blocks,
+            chunks: sum.chunks + cost.chunks,
+            bytes: sum.bytes + cost.bytes,
+        })
+    }
+
+    /// Calls `read` with the reader of each part, and the places of its streams in [`Answer::streams`].
+    pub(crate) fn each_part(&mut self, mut read: impl FnMut(&mut Reader, &[usize])) {
+        self.parts.iter_mut().for_each(|part| read(&mut part.reader, &part.places));
+    }
+
+    /// For each stream, the capture times of its lowest and its highest sequence. `None` if it has no readable message.
+    #[doc(hidden)]
+    pub fn stream_times(&mut self) -> Result<Vec<Option<(i64, i64)>>, StoreError> {
+        let mut times = vec![None; self.streams.len()];
+        for Part { reader, places, .. } in &mut self.parts {
+            for (stream, &place) in places.iter().enumerate() {
+                let ends = reader.streams()[stream].sequences.into_iter().flat_map(|(first, last)| [first, last]);
+                for sequence in ends {
+                    let mut query = reader.query(Select::Sequence { stream, first: sequence, last: sequence });
+                    while let Some(result) = query.step()? {
+                        let QueryResult::Record(found) = result else { continue };
+                        let time = found.header.kind.is_data().then_some(found.header.capture_ns);
+                        times[place] = span(times[place].into_iter().chain(time.map(|time| (time, time))));
+                    }
+                }
+            }
+        }
+        Ok(times)
+    }
+}

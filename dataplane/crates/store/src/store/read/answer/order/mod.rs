@@ -1,0 +1,212 @@
+//! Gives the messages of an answer in the order of their numbers.
+//!
+//! A message is *late* if it is a late fill, or if it was stored after a later run of its session began.
+//! The usual reading skips these messages. A second reading finds them by the indexes, and the two are merged.
+
+mod late;
+mod runs;
+
+use std::collections::{BTreeSet, HashSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use self::late::{Late, Message};
+use self::runs::{Place, Runs};
+use super::{Answer, Part};
+use crate::store::read::query::Next;
+use crate::store::read::query::envelopes::Enveloped;
+use crate::store::segments::scan::Damage;
+use crate::store::{QueryResult, StoreError};
+use crate::wire::tri::RecordKind;
+
+/// The state of the merge. An answer without late messages has none.
+pub(super) struct Order {
+    runs: Runs,
+    late: Late,
+    /// For each session: the usual reading has no more messages below this place.
+    reached: Vec<Place>,
+    /// The usual reading is at its end.
+    has_ended: bool,
+    /// The sessions whose next message is a late one.
+    due: BTreeSet<Due>,
+    /// The sessions whose next late message is not read yet.
+    unread: Vec<usize>,
+    /// The late message that the caller has.
+    current: Option<Arc<Message>>,
+    /// See [`Answer::time_reached`].
+    time_ns: Option<i64>,
+    /// File and offset of the damage that the caller has got.
+    reported: HashSet<(PathBuf, u64)>,
+}
+
+/// A session, in the order of its next late message.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Due {
+    capture_ns: i64,
+    arrival: u64,
+    session: usize,
+}
+
+impl Due {
+    fn of(session: usize, message: &Message) -> Due {
+        Due { capture_ns: message.record.header.capture_ns, arrival: message.record.arrival, session }
+    }
+}
+
+/// The source of the next result.
+enum Choice {
+    /// The usual reading of this part.
+    Usual(usize),
+    /// The usual reading of this part is at a late message.
+    Skip(usize),
+    /// The late messages of this session.
+    Late(usize),
+    End,
+}
+
+impl Answer {
+    /// Gives the same results in another order: each stream by its numbers, and the runs of a session one after the other.
+    /// Call it before the first step. It lasts until the next selection.
+    ///
+    /// A late message keeps its capture time. It stands among other sessions by that time, as far as its number allows.
+    /// Event records do not change or move. The fills of a gap come before its record.
+    #[doc(hidden)]
+    pub fn order_by_numbers(&mut self) -> Result<(), StoreError> {
+        if self.selection.is_some() {
+            let runs = Runs::find(&mut self.parts, &self.streams, self.stream)?;
+            self.order = (!runs.starts.is_empty()).then(|| Box::new(Order::new(&self.parts, runs)));
+        }
+        Ok(())
+    }
+
+    /// The capture time that fits the place of the last message. `None` if each message has that time itself.
+    #[doc(hidden)]
+    pub fn time_reached(&self) -> Option<i64> {
+        self.order.as_ref()?.time_ns
+    }
+
+    #[inline(never)]
+    pub(super) fn step_in_order(&mut self, with_envelope: bool) -> Result<Option<Enveloped<'_>>, StoreError> {
+        let choice = loop {
+            let earliest = self.earliest()?;
+            let order = self.order.as_mut().expect("the answer has late messages");
+            order.prepare(&mut self.parts)?;
+            match earliest.map(|at| order.choose(at, &self.parts[at])).unwrap_or_else(|| order.choose_at_end()) {
+                Choice::Skip(part) => self.parts[part].next = None,
+                choice => break choice,
+            }
+        };
+        let order = self.order.as_mut().expect("the answer has late messages");
+        Ok(match choice {
+            Choice::Usual(part) => {
+                let part = &mut self.parts[part];
+                part.next.take().and_then(|next| part.enveloped(next, with_envelope))
+            }
+            Choice::Late(session) => Some(order.take(session).enveloped(with_envelope)),
+            Choice::End => order.unreported().map(|damage| (QueryResult::Damage(Box::new(damage)), None)),
+            Choice::Skip(_) => unreachable!("the loop skips"),
+        })
+    }
+}
+
+impl Order {
+    fn new(parts: &[Part], runs: Runs) -> Order {
+        Order {
+            late: Late::new(parts, &runs),
+            reached: runs.starts.clone(),
+            has_ended: false,
+            due: BTreeSet::new(),
+            unread: (0..runs.starts.len()).collect(),
+            current: None,
+            time_ns: None,
+            reported: HashSet::new(),
+            runs,
+        }
+    }
+
+    fn prepare(&mut self, parts: &mut [Part]) -> Result<(), StoreError> {
+        while let Some(&session) = self.unread.last() {
+            self.late.prepare(session, parts, &self.runs)?;
+            self.unread.pop();
+            self.reach(session, self.reached[session]);
+        }
+        Ok(())
+    }
+
+    /// Notes that the usual reading has no more messages below a place. Returns whether a late one is left up to there.
+    fn reach(&mut self, session: usize, place: Place) -> bool {
+        self.reached[session] = place.max(self.reached[session]);
+        let Some(first) = self.late.first(session).filter(|first| first.place <= place) else { return false };
+        self.due.insert(Due::of(session, first));
+        true
+    }
+
+    /// Chooses between the late messages and the next result of the part with the index `at`.
+    fn choose(&mut self, at: usize, part: &Part) -> Choice {
+        let record = match part.next.as_ref().expect("the part has a result") {
+            Next::Record(record) => record,
+            Next::Damage(damage) => {
+                self.reported.insert((damage.file.clone(), damage.offset));
+                return Choice::Usual(at);
+            }
+        };
+        let header = &record.header;
+        let run = self.runs.of_stream[part.places[record.stream]];
+        if run.is_some_and(|run| run.is_late(at, record.arrival, header)) {
+            return Choice::Skip(at);
+        }
+        if !header.kind.is_data() && !matches!(header.kind, RecordKind::Gap | RecordKind::Lost) {
+            return Choice::Usual(at);
+        }
+        let last = header.sequence_last(part.search.as_ref().expect("the part has a result").body(record));
+        let behind = run.filter(|run| self.reach(run.session, run.place(last)));
+        // A gap has the time when the wait for its messages ended. So earlier messages of other sessions can follow it.
+        if (header.kind.is_data() || behind.is_some())
+            && let Some(due) = self.due.first().filter(|due| due.capture_ns < header.capture_ns)
+        {
+            return self.choose_by_time(*due);
+        }
+        if let Some(run) = behind {
+            self.time_ns.get_or_insert(header.capture_ns);
+            return Choice::Late(run.session);
+        }
+        if header.kind.is_data() {
+            self.time_ns = Some(header.capture_ns);
+            if let Some(run) = run {
+                self.reach(run.session, run.place_after(last));
+            }
+        }
+        Choice::Usual(at)
+    }
+
+    /// Chooses after the end of the usual reading.
+    fn choose_at_end(&mut self) -> Choice {
+        if !std::mem::replace(&mut self.has_ended, true) {
+            for session in 0..self.reached.len() {
+                self.reach(session, Place::END);
+            }
+        }
+        self.due.first().copied().map_or(Choice::End, |due| self.choose_by_time(due))
+    }
+
+    fn choose_by_time(&mut self, due: Due) -> Choice {
+        self.time_ns = self.time_ns.max(Some(due.capture_ns));
+        Choice::Late(due.session)
+    }
+
+    fn take(&mut self, session: usize) -> &Message {
+        let message = self.late.take(session).expect("a chosen session has a message");
+        let was_due = self.due.remove(&Due::of(session, &message));
+        debug_assert!(was_due, "no message of the usual reading belongs before it");
+        let run = self.runs.of_stream[message.record.stream].expect("a late message has a run");
+        self.reached[session] = run.place_after(message.place.sequence).max(self.reached[session]);
+        self.unread.push(session);
+        self.current.insert(message)
+    }
+
+    /// Damage that only the second reading has met, such as a segment that was deleted between the two.
+    fn unreported(&mut self) -> Option<Damage> {
+        let mut damage = std::iter::from_fn(|| self.late.damage.pop());
+        damage.find(|damage| self.reported.insert((damage.file.clone(), damage.offset)))
+    }
+}

@@ -1,0 +1,102 @@
+//! The records that a user asks for. Commands, HTTP, C and Python give it the same meaning.
+
+use crate::store::read::reader::find_stream;
+use crate::store::{Reader, Select, StoreError, StreamInfo, UNPLACED_PREFIX, Wanted, is_unplaced};
+
+/// Selects records. The default selects all, except unplaced packets. All ranges include their ends.
+///
+/// A selection inside a gap has no record, but a warning:
+///
+/// ```
+/// # use sluice_store as sluice;
+/// use sluice::store::{Answer, RecordKind, RecordMeta, Selection, SyncSettings, SyncStore};
+/// use sluice::units::{Side, StreamId};
+///
+/// let folder = tempfile::tempdir()?;
+/// let mut store = SyncStore::create(folder.path(), SyncSettings::default())?;
+/// store.stream_begin_key(StreamId(0), "moldudp64/DAY/r0");
+/// let message = |sequence, capture_ns| RecordMeta::message(StreamId(0), Side::A, sequence, capture_ns);
+/// store.append(&message(1, 100), b"tick")?;
+/// store.append(&RecordMeta { kind: RecordKind::Gap, ..message(2, 900) }, &8_u64.to_le_bytes())?;
+/// store.append(&message(9, 900), b"tick")?;
+/// store.close()?;
+///
+/// let mut selection = Selection::default();
+/// selection.time = Some((400, 500));
+/// let warnings = Answer::open(folder.path(), &selection)?.warnings();
+/// assert!(warnings.concat().contains("messages 2 to 8"));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Selection {
+    /// One stream: its key, or a part that only this key contains.
+    pub stream: Option<String>,
+    /// Sequences. They need `stream`, unless the store has only one.
+    pub sequence: Option<(u64, u64)>,
+    /// Capture times, UTC ns. Not together with `sequence`.
+    pub time: Option<(i64, i64)>,
+    /// Arrival indexes, to continue an earlier answer. Not together with `stream`, `sequence` or `time`.
+    pub arrival: Option<(u64, u64)>,
+    /// The unplaced packets instead of the messages.
+    pub unplaced: bool,
+}
+
+impl Selection {
+    /// All records of one stream.
+    #[doc(hidden)]
+    pub fn of_stream(key: impl Into<String>) -> Selection {
+        Selection { stream: Some(key.into()), ..Selection::default() }
+    }
+
+    /// All records from one capture time to another.
+    #[doc(hidden)]
+    pub fn between(first_ns: i64, last_ns: i64) -> Selection {
+        Selection { time: Some((first_ns, last_ns)), ..Selection::default() }
+    }
+
+    /// Selects the segments to open.
+    pub(crate) fn wanted(&self) -> Wanted {
+        let stream = if self.unplaced { Some(UNPLACED_PREFIX.into()) } else { self.stream.clone() };
+        Wanted { stream, sequence: self.sequence, time: self.time }
+    }
+
+    /// The stream that the selection names, or the only one that its sequences can mean.
+    pub(crate) fn stream_among(&self, streams: &[StreamInfo]) -> Result<Option<usize>, StoreError> {
+        let refusal = |text: &str| Err(StoreError::Unsupported(text.into()));
+        let asks_unplaced = self.unplaced || self.stream.as_deref().is_some_and(is_unplaced);
+        let is_selected = |stream: usize| is_unplaced(&streams[stream].key) == asks_unplaced;
+        match self {
+            Selection { sequence: Some(_), time: Some(_), .. } => refusal("give either sequences or times, not both"),
+            Selection { arrival: Some(_), stream, sequence, time, .. }
+                if stream.is_some() || sequence.is_some() || time.is_some() =>
+            {
+                refusal("give arrival indexes without a stream, sequences or times")
+            }
+            Selection { stream: Some(wanted), .. } => match streams.iter().position(|stream| stream.key == *wanted) {
+                Some(stream) => Ok(Some(stream)),
+                None => find_stream(streams, wanted, is_selected).map(Some),
+            },
+            Selection { sequence: Some(_), .. } if (0..streams.len()).any(is_selected) => {
+                find_stream(streams, "", is_selected).map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// The query for a reader. `stream` is the result of [`Selection::stream_among`], as a place in the reader's list.
+    pub(crate) fn select(&self, reader: &Reader, stream: Option<usize>) -> Select {
+        if let Some((first, last)) = self.arrival {
+            // Later, a record can still come before one that is there. A user who continues after the last one would miss it.
+            let settled = if reader.is_live() { reader.settled().0.saturating_sub(1) } else { u64::MAX };
+            return Select::Arrival { first, last: last.min(settled) };
+        }
+        let (first, last) = self.sequence.unwrap_or((0, u64::MAX));
+        match (self.time, stream) {
+            (Some((from, to)), stream) => Select::Time { from, to, stream },
+            (None, Some(stream)) => Select::Sequence { stream, first, last },
+            // With sequences, the store has no stream of the selected kind. Its damage may have had one.
+            (None, None) => Select::All,
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Finds the losses of the feed that meet the selection of an answer.
+
+use std::collections::HashMap;
+
+use super::{Answer, Selection};
+use crate::store::coverage::verdict::missing::meet;
+use crate::store::coverage::{self, ALL_TIMES, FileNotes, Span, Warnings};
+use crate::store::{QueryResult, StoreError, StreamInfo, is_unplaced};
+use crate::wire::framing::marks::Marks;
+
+/// A stream's key without its run.
+fn session(key: &str) -> &str {
+    key.rsplit_once("/r").map_or(key, |(session, _)| session)
+}
+
+impl Answer {
+    /// Lines for the user that name each loss of the feed in the selection, and each time that no sequence proves.
+    /// They do not make the answer incomplete. Of more than ten losses, they give the totals and the first ten.
+    ///
+    /// The first call after a selection reads the store's coverage. [`Selection`] has an example.
+    pub fn warnings(&self) -> Vec<String> {
+        self.judged().lines.clone()
+    }
+
+    /// All losses behind [`Answer::warnings`].
+    #[doc(hidden)]
+    pub fn losses(&self) -> &[Span] {
+        &self.judged().losses
+    }
+
+    /// Gives it the notes of the writer of its single file. Such a file has no manifest that could keep them.
+    #[doc(hidden)]
+    pub fn with_notes(self, notes: &FileNotes) -> Answer {
+        assert!(self.warnings.get().is_none(), "no warning was given without the notes");
+        Answer { notes: notes.clone(), ..self }
+    }
+
+    /// The notes from [`Answer::with_notes`], for another answer about the same store.
+    #[doc(hidden)]
+    pub fn notes(&self) -> &FileNotes {
+        &self.notes
+    }
+
+    /// The marks of each stream whose writer has kept them.
+    #[doc(hidden)]
+    pub fn marks(&self) -> Result<HashMap<String, Marks>, StoreError> {
+        let mut marks = self.notes.marks();
+        marks.extend(coverage::marks(&self.path)?);
+        Ok(marks)
+    }
+
+    fn judged(&self) -> &Warnings {
+        self.warnings.get_or_init(|| self.judge().unwrap_or_default())
+    }
+
+    fn judge(&self) -> Option<Warnings> {
+        let selection = self.selection.as_ref()?;
+        let stream = self.stream.map(|stream| &self.streams[stream]);
+        let key = stream.map(|stream| stream.key.as_str());
+        let has_messages = !selection.unplaced && !key.is_some_and(is_unplaced);
+        if let Some(sequences) = selection.sequence {
+            return self.judge_sequences(stream.filter(|_| has_messages)?, sequences);
+        }
+        let times = match selection.arrival {
+            Some((first, last)) => {
+                let from =
+                    |first| self.first_time(&Selection { arrival: Some((first, u64::MAX)), ..selection.clone() });
+                (from(first)?, from(last).unwrap_or(i64::MAX))
+            }
+            None => selection.time.unwrap_or(ALL_TIMES),
+        };
+        Some(coverage::warnings(&self.path, &self.notes, times, key, |_| has_messages))
+    }
+
+    fn judge_sequences(&self, stream: &StreamInfo, (first, last): (u64, u64)) -> Option<Warnings> {
+        let (lowest, highest) = stream.sequences.unwrap_or((u64::MAX, 0));
+        // The usual small query needs no coverage: the store has each asked number.
+        if lowest <= first && last <= highest && stream.data_records.checked_sub(1) == highest.checked_sub(lowest) {
+            return None;
+        }
+        let time = |sequence: u64| {
+            let sequence = Some((sequence.min(highest), u64::MAX));
+            self.first_time(&Selection { sequence, ..Selection::of_stream(&stream.key) })
+        };
+        let from_ns = time(first).unwrap_or(i64::MIN);
+        let to_ns = time(last).unwrap_or(i64::MAX);
+        let is_selected = |loss: &Span| {
+            let key = loss.stream.as_deref().unwrap_or(&stream.key);
+            match loss.first.zip(loss.last) {
+                Some(lost) => {
+                    // Numbers between two runs have the key of the earlier one.
+                    let is_before = lost.1.checked_add(1) == Some(lowest) && session(key) == session(&stream.key);
+                    (key == stream.key || is_before) && meet(lost, (first, last))
+                }
+                None if key != stream.key => false,
+                None if loss.from_ns >= to_ns => last > highest && loss.stream.is_some(),
+                None if loss.to_ns <= from_ns => first < lowest && loss.stream.is_some(),
+                None => true,
+            }
+        };
+        // Only a time with a beginning asks for the numbers before a store's first packet.
+        let times = if first < lowest && lowest > 1 { (self.times()?.0, i64::MAX) } else { ALL_TIMES };
+        Some(coverage::losses_among(&self.path, &self.notes, times, None, is_selected))
+    }
+
+    /// The capture time of the first record of another selection.
+    fn first_time(&self, selection: &Selection) -> Option<i64> {
+        let mut answer = Answer::open(&self.path, selection).ok()?;
+        loop {
+            if let QueryResult::Record(found) = answer.step().ok()?? {
+                return Some(found.header.capture_ns);
+            }
+        }
+    }
+}

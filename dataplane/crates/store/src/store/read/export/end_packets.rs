@@ -1,0 +1,64 @@
+//! The end packets of an exported capture. They have no message, so the store has only their number and time.
+
+use std::collections::BTreeMap;
+
+use crate::store::read::query::FoundRecord;
+use crate::wire::framing::marks::Point;
+use crate::wire::framing::segment::SessionKey;
+use crate::wire::tri::{RecordHeader, RecordKind};
+
+/// The end of one run.
+#[derive(Clone, Copy)]
+#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the commands export end packets"))]
+struct End {
+    session: SessionKey,
+    /// The run's highest message.
+    last: u64,
+    mark: Point,
+}
+
+pub(super) struct EndPacket {
+    pub stream: usize,
+    /// That of the last message, with the time of the mark.
+    pub header: RecordHeader,
+    pub payload: Vec<u8>,
+}
+
+/// An export has the end packet of a run if it has the run's last message, and the time of the mark.
+#[derive(Default)]
+pub(super) struct EndPackets {
+    /// By the stream's place in the answer.
+    ends: Vec<Option<End>>,
+    /// By time and stream.
+    waiting: BTreeMap<(i64, usize), EndPacket>,
+}
+
+impl EndPackets {
+    #[cfg(feature = "cli")]
+    pub fn of(answer: &crate::store::Answer) -> EndPackets {
+        let marks = answer.end_marks();
+        let end = |stream: &crate::store::StreamInfo| {
+            let mark = *marks.get(&stream.key)?;
+            let (_, last) = stream.sequences.filter(|(_, last)| *last < mark.next)?;
+            Some(End { session: crate::store::parse_key(&stream.key)?.0, last, mark })
+        };
+        EndPackets { ends: answer.streams().iter().map(end).collect(), waiting: BTreeMap::new() }
+    }
+
+    /// Notes an exported record. `head` is the header of its packet.
+    pub fn note(&mut self, found: &FoundRecord<'_>, head: &[u8]) {
+        let is_last = |end: &mut End| found.header.kind == RecordKind::Message && found.header.sequence == end.last;
+        if let Some(End { session, mark, .. }) = self.ends.get_mut(found.stream).and_then(|end| end.take_if(is_last))
+            && !session.is_end_event(found.body)
+            && let Some(payload) = session.end_packet(head, mark.next)
+        {
+            let header = RecordHeader { capture_ns: mark.at_ns, ..found.header };
+            self.waiting.insert((mark.at_ns, found.stream), EndPacket { stream: found.stream, header, payload });
+        }
+    }
+
+    /// The next packet that came before this time.
+    pub fn take_before(&mut self, time_ns: i64) -> Option<EndPacket> {
+        self.waiting.first_entry().filter(|first| first.key().0 < time_ns).map(|first| first.remove())
+    }
+}

@@ -1,0 +1,384 @@
+//! pcapng and pcap. A raw record becomes its original frame. Messages become the datagram that brought them.
+//! If that is not possible, each message becomes a frame with a rebuilt header.
+
+use std::collections::HashMap;
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use super::datagram::{Datagram, begins};
+use super::end_packets::EndPackets;
+use super::{Exported, ExportedMessages, is_packet, session_of, unpacked};
+use crate::disk::output::Packing;
+use crate::store::read::query::FoundRecord;
+use crate::store::streams::groups::SideGroups;
+use crate::store::{RING_PREFIX, StoreError};
+use crate::units::{SIDES_MAX, Side};
+use crate::wire::framing::envelope::{Delimiter, Envelope};
+use crate::wire::framing::iextp;
+use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
+use crate::wire::framing::write::{Packet, write};
+use crate::wire::packet::{LinkType, UdpHeader, VLAN_NONE};
+use crate::wire::pcap::{InterfaceName, PcapWriter, PcapngWriter};
+use crate::wire::tri::{NO_TIME, RecordHeader, RecordKind};
+
+/// UDP port of generated frames if the store has none. No service uses it, and the decoders accept any port.
+const PORT: u16 = 10_378;
+
+/// Assumed length of a missing message in the stream offsets of generated frames: the usual length of IEX messages. A reader accepts it as
+/// the size of a gap. So the number of lost bytes that a gap report shows for an export is only an estimate.
+const MISSING_BYTES: u64 = 34;
+
+enum Format<W: Write> {
+    /// The writer, and the number of sides that have an interface. The interface has the number of the side.
+    Pcapng(PcapngWriter<W>, u8),
+    Pcap(PcapWriter<W>),
+}
+
+pub(super) struct Capture<W: Write> {
+    format: Format<W>,
+    path: PathBuf,
+    datagram: Datagram,
+    messages: ExportedMessages,
+    payload: Vec<u8>,
+    frame: Vec<u8>,
+    /// By stream.
+    reached: HashMap<usize, Reached>,
+    /// By the stream's place in the reader.
+    groups: Vec<SideGroups>,
+    pub(super) end_packets: EndPackets,
+}
+
+/// The stream offsets for rebuilt headers of IEX-TP. The store has no offsets of single messages. But after a gap, a reader needs packets whose
+/// offsets follow each other.
+#[derive(Clone, Copy)]
+struct Reached {
+    /// The next sequence.
+    sequence: u64,
+    /// Its offset.
+    offset: u64,
+}
+
+impl Reached {
+    /// The offset of a message with a block of this length.
+    fn offset(&mut self, sequence: u64, bytes: u64) -> u64 {
+        let missing = |messages: u64| messages.saturating_mul(MISSING_BYTES);
+        let Some(messages) = sequence.checked_sub(self.sequence) else {
+            // A late message belongs before messages that are already written.
+            return self.offset.saturating_sub(missing(self.sequence - sequence));
+        };
+        let offset = self.offset.saturating_add(missing(messages));
+        *self = Reached { sequence: sequence.saturating_add(1), offset: offset.saturating_add(bytes) };
+        offset
+    }
+}
+
+impl<W: Write> Capture<W> {
+    pub(super) fn pcapng(writer: W, path: &Path, groups: Vec<SideGroups>) -> Result<Capture<W>, StoreError> {
+        let writer = PcapngWriter::new(writer, &[]).map_err(|source| StoreError::io("write", path, source))?;
+        Ok(Capture::new(Format::Pcapng(writer, 0), path, groups))
+    }
+
+    pub(super) fn pcap(writer: W, path: &Path, groups: Vec<SideGroups>) -> Result<Capture<W>, StoreError> {
+        let writer =
+            PcapWriter::new(writer, LinkType::Ethernet).map_err(|source| StoreError::io("write", path, source))?;
+        Ok(Capture::new(Format::Pcap(writer), path, groups))
+    }
+
+    fn new(format: Format<W>, path: &Path, groups: Vec<SideGroups>) -> Capture<W> {
+        Capture {
+            format,
+            path: path.into(),
+            datagram: Datagram::default(),
+            messages: ExportedMessages::default(),
+            payload: Vec::new(),
+            frame: Vec::new(),
+            reached: HashMap::new(),
+            groups,
+            end_packets: EndPackets::default(),
+        }
+    }
+
+    /// Takes the next record. `keys` are those of the streams.
+    pub(super) fn put(
+        &mut self,
+        keys: &[String],
+        found: &FoundRecord<'_>,
+        envelope: Option<&Envelope<'_>>,
+        exported: &mut Exported,
+    ) -> Result<(), StoreError> {
+        let (header, key) = (&found.header, &keys[found.stream]);
+        if is_packet(header.kind) {
+            self.write_end_packets(header.capture_ns, keys, exported)?;
+            self.end_packets.note(found, envelope.map(|envelope| envelope.head).unwrap_or_default());
+        }
+        match (header.kind, envelope) {
+            (kind, _) if !is_packet(kind) || (kind == RecordKind::Raw && key.starts_with(RING_PREFIX)) => {
+                exported.skipped += 1
+            }
+            // The first record of its packet has its bytes.
+            (_, Some(envelope)) if envelope.delimiter == Delimiter::Whole && !begins(found, envelope) => {
+                self.messages.joined[header.side.index()] += 1
+            }
+            (_, Some(envelope)) => {
+                if !self.datagram.continues_with(found, envelope) {
+                    self.end_datagram(keys, exported)?;
+                }
+                if self.datagram.add(found, envelope) {
+                    self.end_datagram(keys, exported)?;
+                }
+            }
+            (RecordKind::Raw, None) => {
+                self.end_datagram(keys, exported)?;
+                found.body.clone_into(&mut self.frame);
+                self.write_frame(header, header.wire_bytes, exported)?;
+            }
+            (_, None) => {
+                self.end_datagram(keys, exported)?;
+                self.rebuild((found.stream, key), header, (found.body, None), exported)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_end_packets(
+        &mut self,
+        before_ns: i64,
+        keys: &[String],
+        exported: &mut Exported,
+    ) -> Result<(), StoreError> {
+        while let Some(end) = self.end_packets.take_before(before_ns) {
+            self.end_datagram(keys, exported)?;
+            self.payload = end.payload;
+            self.messages.end_packets[end.header.side.index()] += 1;
+            self.write_payload((end.stream, &keys[end.stream]), &end.header, exported)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the messages that wait for the rest of their datagram.
+    pub(super) fn end_datagram(&mut self, keys: &[String], exported: &mut Exported) -> Result<(), StoreError> {
+        if self.datagram.messages.is_empty() {
+            return Ok(());
+        }
+        let mut datagram = std::mem::take(&mut self.datagram);
+        self.note_offset(&datagram);
+        if datagram.is_complete() && datagram.payload.len() <= UdpHeader::PAYLOAD_BYTES_MAX {
+            let first = &datagram.messages[0];
+            self.messages.joined[first.header.side.index()] += datagram.messages.len() as u64 - 1;
+            std::mem::swap(&mut self.payload, &mut datagram.payload);
+            self.write_payload((first.stream, &keys[first.stream]), &first.header, exported)?;
+        } else {
+            for message in &datagram.messages {
+                let (body, envelope) = datagram.parts(message);
+                self.rebuild(
+                    (message.stream, &keys[message.stream]),
+                    &message.header,
+                    (body, Some(envelope.head)),
+                    exported,
+                )?;
+            }
+        }
+        datagram.clear();
+        self.datagram = datagram;
+        Ok(())
+    }
+
+    /// Takes the stream offset from a stored header. It is exact for messages at the start or at the end of their packet.
+    fn note_offset(&mut self, datagram: &Datagram) {
+        let (first, count) = (&datagram.messages[0], datagram.messages.len());
+        let (sequence, envelope) = (first.header.sequence, datagram.parts(first).1);
+        let (Delimiter::IexTp, Some(header)) = (envelope.delimiter, iextp::Header::read(envelope.head)) else { return };
+        let (length, index) = (u64::from(header.payload_length), u64::from(envelope.index(sequence)));
+        let own: u64 = datagram.messages.iter().map(|message| 2 + u64::from(message.header.body_bytes)).sum();
+        let (sequence, before) = match u64::from(header.count).saturating_sub(count as u64) {
+            0 => (sequence.saturating_add(count as u64), length),
+            others => (sequence, length.saturating_sub(own) * index / others),
+        };
+        self.reached.insert(first.stream, Reached { sequence, offset: header.offset.saturating_add(before) });
+    }
+
+    /// Writes a message as a packet of its own. `head` is the header of the packet that brought it.
+    fn rebuild(
+        &mut self,
+        (stream, key): (usize, &str),
+        header: &RecordHeader,
+        (body, head): (&[u8], Option<&[u8]>),
+        exported: &mut Exported,
+    ) -> Result<(), StoreError> {
+        let reached = self.reached.entry(stream).or_insert(Reached { sequence: 1, offset: 0 });
+        let offset = reached.offset(header.sequence, 2 + body.len() as u64);
+        if !message_payload(&mut self.payload, key, header, (head.unwrap_or_default(), body), offset) {
+            exported.skipped += 1;
+            return Ok(());
+        }
+        *(if head.is_some() { &mut self.messages.apart } else { &mut self.messages.without_header }) += 1;
+        self.write_payload((stream, key), header, exported)
+    }
+
+    fn write_payload(
+        &mut self,
+        (stream, key): (usize, &str),
+        header: &RecordHeader,
+        exported: &mut Exported,
+    ) -> Result<(), StoreError> {
+        self.frame.clear();
+        // A side without a group, such as a request server, gets the group of another side.
+        let groups = self.groups[stream];
+        let stored = groups.0[header.side.index()].or_else(|| groups.sides().next().map(|(_, group)| group));
+        let group = stored.unwrap_or_else(|| invented_group(header.side, session_of(key)));
+        frame_of(header.side, group).write_frame(&self.payload, &mut self.frame);
+        self.write_frame(header, self.frame.len() as u32, exported)
+    }
+
+    /// `bytes` is the length of the frame on the network.
+    fn write_frame(&mut self, header: &RecordHeader, bytes: u32, exported: &mut Exported) -> Result<(), StoreError> {
+        let written = match &mut self.format {
+            Format::Pcapng(writer, sides) => add_sides(writer, sides, header.side)
+                .and_then(|()| writer.packet(header.side.0.into(), header.capture_ns, bytes, &self.frame)),
+            Format::Pcap(writer) => writer.packet(header.capture_ns, bytes, &self.frame),
+        };
+        exported.count(header.side);
+        written.map_err(|source| StoreError::io("write", &self.path, source))
+    }
+
+    /// Writes the end of the file.
+    pub(super) fn finish(mut self, keys: &[String], exported: &mut Exported) -> Result<ExportedMessages, StoreError> {
+        self.end_datagram(keys, exported)?;
+        self.write_end_packets(i64::MAX, keys, exported)?;
+        let finished = match self.format {
+            Format::Pcapng(writer, _) => writer.finish().map(drop),
+            Format::Pcap(writer) => writer.finish().map(drop),
+        };
+        finished.map(|()| self.messages).map_err(|source| StoreError::io("write", &self.path, source))
+    }
+}
+
+/// Writes an interface for each side up to this one, before the side's first packet.
+fn add_sides<W: Write>(writer: &mut PcapngWriter<W>, sides: &mut u8, side: Side) -> io::Result<()> {
+    while *sides <= side.0 {
+        writer.interface(InterfaceName { name: &format!("side {}", Side(*sides)), link: LinkType::Ethernet })?;
+        *sides += 1;
+    }
+    Ok(())
+}
+
+/// For a stream without stored groups: a group of the organisation-local scope (RFC 2365). The last byte is the side.
+fn invented_group(side: Side, session: Option<SessionKey>) -> SocketAddr {
+    // If only the group names the stream, each stream has a group of its own, for both sides.
+    let group = session.filter(|session| session.protocol.by_group()).map(|session| session.group().to_be_bytes());
+    let group = group.map_or([192, 0, 1 + side.0], |[high, low]| [193 + high.min(60), low, 1]);
+    SocketAddr::new(Ipv4Addr::new(239, group[0], group[1], group[2]).into(), PORT)
+}
+
+/// The store has no source addresses. These are private ones; the last byte is the side.
+fn frame_of(side: Side, group: SocketAddr) -> UdpHeader<IpAddr> {
+    let last = 1 + side.0;
+    UdpHeader {
+        src_mac: [0x02, 0, 0, 0, 0, last],
+        vlan: VLAN_NONE,
+        src: match group {
+            SocketAddr::V4(_) => Ipv4Addr::new(10, 0, 0, last).into(),
+            SocketAddr::V6(_) => Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, last.into()).into(),
+        },
+        dst: group.ip(),
+        src_port: group.port(),
+        dst_port: group.port(),
+        identification: 0,
+    }
+}
+
+/// The header of the feed for one message, and the message. Returns false if it is too long for a datagram.
+///
+/// `head` is the stored header of its packet, or empty.
+#[doc(hidden)]
+pub fn message_payload(
+    out: &mut Vec<u8>,
+    key: &str,
+    record: &RecordHeader,
+    (head, body): (&[u8], &[u8]),
+    offset: u64,
+) -> bool {
+    let unknown = SessionId([b' '; 10]);
+    let unknown = SessionKey { protocol: Protocol::MoldUdp64, protocol_id: 0, channel: 0, session: unknown };
+    let session = session_of(key).unwrap_or(unknown);
+    if head.len() + body.len() > UdpHeader::PAYLOAD_BYTES_MAX - iextp::HEADER_BYTES - 2 {
+        return false;
+    }
+    out.clear();
+    let (first, send_ns) = (record.sequence, (record.send_ns != NO_TIME).then_some(record.send_ns));
+    let packet = Packet { first, count: 1, send_ns, messages: &[body] };
+    match session.protocol {
+        Protocol::IexTp => {}
+        Protocol::Described(plan) => return plan.get().write_over(head, &session, &packet, out),
+        _ => return write(&session, &packet, out),
+    }
+    let (payload_length, send_ns) = ((2 + body.len()) as u16, send_ns.unwrap_or(0));
+    let header = iextp::Header { payload_length, count: 1, offset, first, send_ns, ..iextp::Header::of(&session) };
+    out.extend_from_slice(&header.encode());
+    iextp::write_message(body, out);
+    true
+}
+
+/// Reads a pcapng export back: counts the packets, in total and for each interface. Fails at any damage.
+pub fn count_pcapng(path: &Path) -> Result<(u64, Vec<u64>), StoreError> {
+    pcapng_in(unpacked(path, Packing::None)?, path)
+}
+
+pub(super) fn pcapng_in(mut reader: impl Read, path: &Path) -> Result<(u64, Vec<u64>), StoreError> {
+    let io = |source| StoreError::io("read back", path, source);
+    let (mut count, mut sides, mut body) = (0, vec![0; SIDES_MAX], Vec::new());
+    let mut head = [0; 8];
+    while fill(&mut reader, &mut head).map_err(io)? {
+        let [kind, total] = [0, 4].map(|at| word(&head, at));
+        if total < 12 || total % 4 != 0 {
+            return Err(io(io::Error::new(io::ErrorKind::InvalidData, "a block with a wrong length")));
+        }
+        body.resize(total as usize - 8, 0);
+        reader.read_exact(&mut body).map_err(io)?;
+        if word(&body, body.len() - 4) != total {
+            return Err(io(io::Error::new(io::ErrorKind::InvalidData, "a block whose lengths differ")));
+        }
+        if kind == 6 {
+            count += 1;
+            let side = word(&body, 0) as usize;
+            *sides.get_mut(side).ok_or_else(|| io(io::ErrorKind::InvalidData.into()))? += 1;
+        }
+    }
+    Ok((count, sides))
+}
+
+/// Reads a pcap export back.
+pub fn count_pcap(path: &Path) -> Result<u64, StoreError> {
+    pcap_in(unpacked(path, Packing::None)?, path)
+}
+
+pub(super) fn pcap_in(mut reader: impl Read, path: &Path) -> Result<u64, StoreError> {
+    let io = |source| StoreError::io("read back", path, source);
+    let (mut head, mut body, mut count) = ([0; 24], Vec::new(), 0);
+    reader.read_exact(&mut head).map_err(io)?;
+    let mut record = [0; 16];
+    while fill(&mut reader, &mut record).map_err(io)? {
+        body.resize(word(&record, 8) as usize, 0);
+        reader.read_exact(&mut body).map_err(io)?;
+        count += 1;
+    }
+    Ok(count)
+}
+
+fn word(bytes: &[u8], at: usize) -> u32 {
+    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+}
+
+/// Fills `bytes`. Returns false at the end of the file.
+fn fill(reader: &mut impl Read, bytes: &mut [u8]) -> io::Result<bool> {
+    let mut done = 0;
+    while done < bytes.len() {
+        match reader.read(&mut bytes[done..])? {
+            0 if done == 0 => return Ok(false),
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            count => done += count,
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,14 @@
+//! Reads the records of a store, also while a writer adds to it.
+//!
+//! Begin with [`answer`], which gives a user the selected records of all parts. For each part it has a [`reader`], which knows the
+//! segments, and a [`query`], which walks their blocks. `export` and [`verify`] build on these.
+//! `stored_runs` looks up single messages for a repair.
+
+pub(super) mod answer;
+#[cfg(feature = "capture")]
+pub mod export;
+pub(super) mod query;
+pub(super) mod reader;
+#[cfg(feature = "capture")]
+pub(super) mod stored_runs;
+pub(super) mod verify;

@@ -1,0 +1,571 @@
+//! Queries: records of a stream by sequence, or of all streams by time, in the order of their arrival.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use self::envelopes::OpenChunk;
+use self::narrow::{candidates, chunks, next_segment};
+use crate::store::StoreError;
+use crate::store::is_header;
+use crate::store::read::reader::Reader;
+use crate::store::segments::holes::{Extent, Hole, Spot, whole_file};
+use crate::store::segments::missing::MissingSegments;
+use crate::store::segments::scan::{Damage, LostSequences, block_damage, unpack};
+use crate::store::segments::segment::Segment;
+use crate::sys::file::read_at;
+use crate::wire::tri::{
+    BlockError, BlockHeader, BlockIndex, Codec, HEADER_BYTES, RangeClass, RecordHeader, RecordKind, Records,
+    SegmentIndex, StampSource,
+};
+
+pub(crate) mod envelopes;
+pub(crate) mod narrow;
+
+/// Selects the records of a query.
+///
+/// Unplaced packets are left out, unless the query names their stream, or [`Wanted`](crate::store::Wanted) asks for them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Select {
+    /// All records.
+    All,
+    /// Records of a stream with a sequence in `first..=last`. For a gap, its complete range counts.
+    Sequence {
+        /// The stream's place in [`Reader::streams`].
+        stream: usize,
+        /// First sequence.
+        first: u64,
+        /// Last sequence.
+        last: u64,
+    },
+    /// Records captured in `from..=to` (UTC ns), of one stream or of all.
+    Time {
+        /// Earliest capture time.
+        from: i64,
+        /// Latest capture time.
+        to: i64,
+        /// Only this stream.
+        stream: Option<usize>,
+    },
+    /// Records with arrival indexes in `first..=last`, to continue after an earlier query.
+    Arrival {
+        /// First arrival index.
+        first: u64,
+        /// Last arrival index.
+        last: u64,
+    },
+}
+
+/// A record that a query found.
+#[derive(Clone, Copy, Debug)]
+pub struct FoundRecord<'a> {
+    /// The stream's place in [`Reader::streams`].
+    pub stream: usize,
+    /// Arrival index.
+    pub arrival: u64,
+    /// The header of the record.
+    pub header: RecordHeader,
+    /// The body.
+    pub body: &'a [u8],
+    /// The source of its capture time, unless its flags name a better clock.
+    pub stamp_source: StampSource,
+    /// Grows when the wall clock is set.
+    pub clock_epoch: u8,
+}
+
+/// One result of a query.
+#[derive(Debug)]
+pub enum QueryResult<'a> {
+    /// A record.
+    Record(FoundRecord<'a>),
+    /// Selected records that are missing, damaged, doubled, or were deleted after the store was opened. The query continues after them.
+    /// With `records == Some(0)`, no record is lost.
+    Damage(Box<Damage>),
+}
+
+/// The work of a query so far.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct QueryCost {
+    /// Blocks whose index was read.
+    pub blocks: u64,
+    /// Chunks that were read and checked; of a compressed block, the complete block.
+    pub chunks: u64,
+    /// Bytes of them.
+    pub bytes: u64,
+}
+
+/// A running query. Call [`Query::step`] until it returns `None`.
+pub struct Query<'r> {
+    reader: &'r mut Reader,
+    search: Search,
+}
+
+/// The state of a query. It belongs to one reader, which is not refreshed meanwhile.
+pub(super) struct Search {
+    pub(crate) select: Select,
+    /// The segment that is being read, and the next one to look at.
+    pub(crate) segment: usize,
+    next_segment: usize,
+    blocks: std::vec::IntoIter<u32>,
+    block: Option<OpenBlock>,
+    chunk: OpenChunk,
+    /// The damage that the search has not reached yet.
+    ahead: VecDeque<(Spot, Damage)>,
+    bytes: Vec<u8>,
+    stored: Vec<u8>,
+    pub(super) cost: QueryCost,
+}
+
+struct OpenBlock {
+    segment: usize,
+    index: Arc<(BlockHeader, BlockIndex)>,
+    offset: u64,
+    chunks: std::vec::IntoIter<u16>,
+    /// The place in the current chunk: next byte and end in `bytes`, and the arrival index of the next record.
+    at: usize,
+    end: usize,
+    arrival: u64,
+    unpacked: bool,
+}
+
+impl Reader {
+    /// Starts a query.
+    pub fn query(&mut self, select: Select) -> Query<'_> {
+        Query { search: Search::new(self, select), reader: self }
+    }
+
+    /// Whether a hole may have selected records.
+    fn concerns(&self, extent: &Extent, select: &Select) -> bool {
+        let has = |stream: usize, first, last| {
+            self.streams().get(stream).is_some_and(|stream| extent.has(&stream.key, first, last))
+        };
+        match *select {
+            Select::All => true,
+            Select::Sequence { stream, first, last } => has(stream, first, last),
+            Select::Time { from, to, stream } => {
+                from <= extent.times.1 && to >= extent.times.0 && stream.is_none_or(|stream| has(stream, 0, u64::MAX))
+            }
+            Select::Arrival { first, last } => first <= last && first <= extent.arrivals.1 && last >= extent.arrivals.0,
+        }
+    }
+
+    /// The damage of a segment that cannot be read, or was deleted meanwhile.
+    pub(crate) fn unreadable(&self, segment: usize, error: &StoreError) -> Damage {
+        let Segment { path, summary, info, .. } = &self.segments()[segment];
+        let damage = match error {
+            _ if error.is_not_found() => whole_file(path, 0, "the segment was deleted during the query".into()),
+            StoreError::Format { source, .. } => whole_file(path, summary.bytes, source.to_string()),
+            _ => whole_file(path, summary.bytes, error.to_string()),
+        };
+        let lost = Extent::of(summary).sequences;
+        let mut damage = Damage { records: Some(summary.records), lost, ..damage };
+        if !error.is_not_found() {
+            damage.add_gaps_and_fills(info.number, summary);
+        }
+        damage
+    }
+
+    /// The missing segments that can hold a part of the answer to a query.
+    pub fn missing_in(&self, select: &Select) -> Vec<&MissingSegments> {
+        let stream = match *select {
+            Select::Sequence { stream, .. } => Some(self.streams()[stream].key.as_str()),
+            _ => None,
+        };
+        self.missing().iter().filter(|missing| missing.touches(select, stream)).collect()
+    }
+}
+
+impl MissingSegments {
+    /// Whether the answer to a query lacks records because of these segments. `stream` is the key of the selected stream.
+    pub fn touches(&self, select: &Select, stream: Option<&str>) -> bool {
+        match *select {
+            Select::All | Select::Arrival { .. } => true,
+            Select::Time { from, to, .. } => from <= self.times.1 && to >= self.times.0,
+            Select::Sequence { first, last, .. } => self.lost.iter().any(|lost| {
+                Some(lost.stream.as_str()) == stream && lost.first <= last && lost.last.is_none_or(|end| end >= first)
+            }),
+        }
+    }
+}
+
+impl Query<'_> {
+    /// The next record or damage; `None` at the end.
+    ///
+    /// # Errors
+    /// The host lacks descriptors or memory. The next call tries again.
+    pub fn step(&mut self) -> Result<Option<QueryResult<'_>>, StoreError> {
+        Ok(self.search.next(self.reader)?.map(|next| self.search.result(next)))
+    }
+
+    /// Calls `each` with the next records that are in memory, as [`Query::step`] would return them. It is faster, because it moves no
+    /// results. Damage is left for the next step.
+    #[cfg(all(feature = "cli", feature = "parquet"))]
+    #[inline(always)]
+    #[doc(hidden)]
+    pub fn rest_of_chunk(
+        &mut self,
+        mut each: impl FnMut(&FoundRecord<'_>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let Search { block: Some(block), bytes, select, .. } = &mut self.search else { return Ok(()) };
+        let (segment, (BlockHeader { stamp_source, clock_epoch, .. }, index)) =
+            (&self.reader.segments()[block.segment], &*block.index);
+        let (stamp_source, clock_epoch) = (*stamp_source, *clock_epoch);
+        let mut records = Records::from(bytes.get(..block.end).unwrap_or_default(), block.at);
+        while block.at < block.end
+            && let Some(Ok((header, body))) = records.next()
+        {
+            let arrival = block.arrival;
+            (block.at, block.arrival) = (records.position(), arrival + 1);
+            let stream = index.streams.get(usize::from(header.local)).and_then(|(id, _)| segment.stream_of(*id));
+            if let Some(stream) =
+                stream.filter(|stream| is_wanted(self.reader, select, *stream, arrival, &header, body))
+            {
+                each(&FoundRecord { stream, arrival, header, body, stamp_source, clock_epoch })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The work so far.
+    pub fn cost(&self) -> QueryCost {
+        self.search.cost
+    }
+
+    /// The key of a stream.
+    pub fn key(&self, stream: usize) -> &str {
+        &self.reader.streams()[stream].key
+    }
+}
+
+impl Search {
+    pub(crate) fn new(reader: &Reader, select: Select) -> Search {
+        let holes = reader.holes.iter().filter(|hole| reader.concerns(&hole.extent, &select));
+        let ahead = holes.flat_map(|hole| hole.damage.iter().map(|damage| (hole.at, damage.clone()))).collect();
+        Search::with_damage(select, ahead)
+    }
+
+    /// A search of one block. It returns only the damage that it meets there.
+    pub(super) fn in_block(reader: &Reader, select: Select, segment: usize, block: u32) -> Search {
+        let next_segment = reader.segments().len();
+        Search {
+            segment,
+            next_segment,
+            blocks: vec![block].into_iter(),
+            ..Search::with_damage(select, VecDeque::new())
+        }
+    }
+
+    fn with_damage(select: Select, ahead: VecDeque<(Spot, Damage)>) -> Search {
+        Search {
+            select,
+            segment: 0,
+            next_segment: 0,
+            blocks: Vec::new().into_iter(),
+            block: None,
+            chunk: OpenChunk::default(),
+            ahead,
+            bytes: Vec::new(),
+            stored: Vec::new(),
+            cost: QueryCost::default(),
+        }
+    }
+
+    /// The damage that is known, and was not returned yet.
+    pub(super) fn damage_ahead(&self) -> impl Iterator<Item = &Damage> {
+        self.ahead.iter().map(|(_, damage)| damage)
+    }
+
+    /// Finds the next record or damage; `None` at the end.
+    #[inline(always)]
+    pub(crate) fn next(&mut self, reader: &mut Reader) -> Result<Option<Next>, StoreError> {
+        // The short path: nearly every record is in the chunk of the one before it.
+        if let Some(block) = self.block.as_mut().filter(|block| block.at < block.end) {
+            match walk(block, &self.bytes, reader, &self.select) {
+                Advance::Found(record) => return Ok(Some(Next::Record(record))),
+                Advance::Damage(damage) => return Ok(Some(Next::Damage(damage))),
+                Advance::Nothing | Advance::End => {}
+            }
+        }
+        self.next_any(reader)
+    }
+
+    #[inline(never)]
+    fn next_any(&mut self, reader: &mut Reader) -> Result<Option<Next>, StoreError> {
+        loop {
+            let advance = match self.advance(reader) {
+                Err(error) if error.is_shortage() => return Err(error),
+                Err(error @ (StoreError::Io { .. } | StoreError::Format { .. })) => self.unreadable(reader, &error),
+                advance => advance?,
+            };
+            match advance {
+                Advance::Found(record) => return Ok(Some(Next::Record(record))),
+                Advance::Damage(damage) => return Ok(Some(Next::Damage(damage))),
+                Advance::Nothing => {}
+                Advance::End => return Ok(None),
+            }
+        }
+    }
+
+    /// The last result of [`Search::next`], with the body of its record.
+    #[inline(always)]
+    pub(crate) fn result(&self, next: Next) -> QueryResult<'_> {
+        let Located { stream, arrival, header, body } = match next {
+            Next::Record(record) => record,
+            Next::Damage(damage) => return QueryResult::Damage(damage),
+        };
+        let block = self.block.as_ref().map(|block| &block.index.0);
+        let (stamp_source, clock_epoch) =
+            block.map_or_else(Default::default, |block| (block.stamp_source, block.clock_epoch));
+        QueryResult::Record(FoundRecord { stream, arrival, header, body: &self.bytes[body], stamp_source, clock_epoch })
+    }
+
+    /// The body of the last record of [`Search::next`].
+    pub(crate) fn body(&self, record: &Located) -> &[u8] {
+        &self.bytes[record.body.clone()]
+    }
+
+    /// One step. If the host refuses it, the search stays where it is.
+    fn advance(&mut self, reader: &mut Reader) -> Result<Advance, StoreError> {
+        if let Some(block) = &mut self.block {
+            if block.at < block.end {
+                return Ok(walk(block, &self.bytes, reader, &self.select));
+            }
+            if let Some(&chunk) = block.chunks.as_slice().first() {
+                return self.read_chunk(reader, chunk);
+            }
+            self.block = None;
+        }
+        if let Some(&block) = self.blocks.as_slice().first() {
+            let spot = (reader.segments()[self.segment].info.number, reader.entry(self.segment, block)?.offset);
+            return self.damage_before(spot).map_or_else(|| self.open_block(reader, block), Ok);
+        }
+        let Some(place) = next_segment(reader, &self.select, self.next_segment) else {
+            self.next_segment = reader.segments().len();
+            return Ok(self.damage_before((u64::MAX, u64::MAX)).unwrap_or(Advance::End));
+        };
+        (self.segment, self.next_segment) = (place, place);
+        match self.damage_before((reader.segments()[place].info.number, 0)) {
+            Some(damage) => Ok(damage),
+            None => self.open_segment(reader),
+        }
+    }
+
+    fn damage_before(&mut self, spot: Spot) -> Option<Advance> {
+        self.ahead.pop_front_if(|(at, _)| *at <= spot).map(|(_, damage)| Advance::Damage(Box::new(damage)))
+    }
+
+    fn open_segment(&mut self, reader: &mut Reader) -> Result<Advance, StoreError> {
+        reader.index(self.segment)?;
+        self.next_segment = self.segment + 1;
+        let segment = &reader.segments()[self.segment];
+        let index = segment.index.load()?;
+        self.blocks = candidates(segment, index, &self.select).into_iter();
+        let behind_footer = |damage| Hole::behind_footer(segment.info.number, &segment.summary, &index.index, damage);
+        let hole = index.damage.as_ref().map(behind_footer);
+        if let Some(Hole { at, damage, .. }) = hole.filter(|hole| reader.concerns(&hole.extent, &self.select)) {
+            let place = self.ahead.partition_point(|(known, _)| *known <= at);
+            damage.into_iter().for_each(|damage| self.ahead.insert(place, (at, damage)));
+        }
+        Ok(Advance::Nothing)
+    }
+
+    /// Reports a segment that cannot be read, or was deleted meanwhile. The query continues with the next one.
+    fn unreadable(&mut self, reader: &Reader, error: &StoreError) -> Advance {
+        self.block = None;
+        self.blocks = Vec::new().into_iter();
+        self.next_segment = self.next_segment.max(self.segment + 1);
+        Advance::Damage(Box::new(reader.unreadable(self.segment, error)))
+    }
+
+    fn open_block(&mut self, reader: &mut Reader, block: u32) -> Result<Advance, StoreError> {
+        let place = self.segment;
+        let (entry, read) = (reader.entry(place, block)?, reader.block(place, block)?);
+        self.blocks.next();
+        self.cost.blocks += 1;
+        match read {
+            Ok(index) => {
+                let chunks = chunks(&index, &reader.segments()[place], &self.select).into_iter();
+                let offset = entry.offset;
+                self.block = Some(OpenBlock {
+                    segment: place,
+                    index,
+                    offset,
+                    chunks,
+                    at: 0,
+                    end: 0,
+                    arrival: 0,
+                    unpacked: false,
+                });
+                Ok(Advance::Nothing)
+            }
+            Err(error) => Ok(Advance::Damage(Box::new(Damage {
+                file: reader.segments()[place].path.clone(),
+                offset: entry.offset,
+                bytes: entry.padded_bytes(),
+                what: error.to_string(),
+                records: Some(entry.record_count.into()),
+                lost: sequences_in(&reader.index(place)?.index, block),
+            }))),
+        }
+    }
+
+    fn read_chunk(&mut self, reader: &mut Reader, chunk: u16) -> Result<Advance, StoreError> {
+        let block = self.block.as_mut().expect("a block is open");
+        let (header, index) = &*block.index;
+        let number = usize::from(chunk);
+        let span = index.chunk_span(header, number);
+        let records_at = block.offset + HEADER_BYTES as u64;
+        let file = reader.file(block.segment)?;
+        block.chunks.next();
+        let read = match header.codec {
+            Codec::None => {
+                self.bytes.resize(span.len(), 0);
+                let read = read_at(file, &mut self.bytes, records_at + span.start as u64);
+                self.cost.bytes += span.len() as u64;
+                (block.at, block.end) = (0, span.len());
+                read.map(|_| Ok(()))
+            }
+            Codec::Zstd if block.unpacked => {
+                (block.at, block.end) = (span.start, span.end);
+                Ok(Ok(()))
+            }
+            Codec::Zstd => {
+                self.stored.resize(header.records_bytes as usize, 0);
+                let read = read_at(file, &mut self.stored, records_at);
+                self.cost.bytes += u64::from(header.records_bytes);
+                (block.at, block.end) = (span.start, span.end);
+                read.map(|_| unpack(header, &self.stored, &mut self.bytes))
+            }
+        };
+        self.cost.chunks += 1;
+        let path = &reader.segments()[block.segment].path;
+        let read = read.map_err(|source| StoreError::io("read", path, source))?;
+        block.unpacked = header.codec == Codec::Zstd && read.is_ok();
+        let checked = read.and_then(|()| index.check_chunk(number, &self.bytes[block.at..block.end]));
+        if let Err(error) = checked {
+            block.at = block.end;
+            let damage = chunk_damage(path, block.offset, header, index, number, error);
+            if error == BlockError::Codec {
+                // None of its chunks can be read.
+                block.chunks = Vec::new().into_iter();
+            }
+            return Ok(Advance::Damage(Box::new(damage)));
+        }
+        let before: u64 = index.chunks[..number].iter().map(|chunk| u64::from(chunk.records)).sum();
+        block.arrival = header.arrival_first + before;
+        self.chunk = OpenChunk { begin: block.at, arrival: block.arrival, envelopes: None };
+        Ok(Advance::Nothing)
+    }
+}
+
+/// A record in the memory of a search.
+pub(crate) struct Located {
+    pub(crate) stream: usize,
+    pub(crate) arrival: u64,
+    pub(crate) header: RecordHeader,
+    body: Range<usize>,
+}
+
+/// A result of a search.
+pub(crate) enum Next {
+    Record(Located),
+    Damage(Box<Damage>),
+}
+
+enum Advance {
+    Found(Located),
+    Damage(Box<Damage>),
+    Nothing,
+    End,
+}
+
+/// Finds the next selected record in the current chunk.
+#[inline(always)]
+fn walk(block: &mut OpenBlock, bytes: &[u8], reader: &Reader, select: &Select) -> Advance {
+    let segment = &reader.segments()[block.segment];
+    let (header, index) = &*block.index;
+    let mut records = Records::from(&bytes[..block.end], block.at);
+    while let Some(record) = records.next() {
+        let Ok((record, body)) = record else {
+            // The checksum is right, so a writer wrote this.
+            let error = BlockError::Record(block.at as u32);
+            block.at = block.end;
+            return Advance::Damage(Box::new(block_damage(&segment.path, block.offset, header, index, error)));
+        };
+        let arrival = block.arrival;
+        block.arrival += 1;
+        block.at = records.position();
+        let stream = index.streams.get(usize::from(record.local)).and_then(|(id, _)| segment.stream_of(*id));
+        let Some(stream) = stream else { continue };
+        if is_wanted(reader, select, stream, arrival, &record, body) {
+            return Advance::Found(Located { stream, arrival, header: record, body: block.at - body.len()..block.at });
+        }
+    }
+    block.at = block.end;
+    Advance::Nothing
+}
+
+#[inline(always)]
+fn is_wanted(
+    reader: &Reader,
+    select: &Select,
+    stream: usize,
+    arrival: u64,
+    record: &RecordHeader,
+    body: &[u8],
+) -> bool {
+    let is_named = matches!(select, Select::Sequence { .. } | Select::Time { stream: Some(_), .. });
+    let is_refill = || {
+        record.kind == RecordKind::Message
+            && reader.refills.has(arrival, &reader.streams()[stream].key, record.sequence)
+    };
+    selected(select, stream, arrival, record, body)
+        && (is_named || reader.is_selected(stream))
+        && (reader.refills.is_empty() || !is_refill())
+}
+
+#[inline(always)]
+fn selected(select: &Select, stream: usize, arrival: u64, record: &RecordHeader, body: &[u8]) -> bool {
+    match *select {
+        Select::All => true,
+        Select::Sequence { stream: wanted, first, last } => {
+            stream == wanted && record.sequence <= last && record.sequence_last(body) >= first
+        }
+        Select::Time { from, to, stream: wanted } => {
+            (from..=to).contains(&record.capture_ns) && wanted.is_none_or(|wanted| wanted == stream)
+        }
+        Select::Arrival { first, last } => (first..=last).contains(&arrival),
+    }
+}
+
+/// The sequences in a block, by the index of its segment.
+fn sequences_in(index: &SegmentIndex, block: u32) -> Vec<LostSequences> {
+    let ranges = index.ranges.iter().filter(|range| range.block == block && range.class == RangeClass::Data);
+    let ranges = ranges.filter(|range| !is_header(&index.streams[range.stream as usize]));
+    let key = |stream: u32| index.streams[stream as usize].clone();
+    ranges.map(|range| LostSequences { stream: key(range.stream), first: range.min, last: Some(range.max) }).collect()
+}
+
+/// The damage of one chunk, with only its records and sequences.
+fn chunk_damage(
+    path: &std::path::Path,
+    offset: u64,
+    header: &BlockHeader,
+    index: &BlockIndex,
+    number: usize,
+    error: BlockError,
+) -> Damage {
+    if error == BlockError::Codec {
+        return block_damage(path, offset, header, index, error);
+    }
+    let of_chunk = index.ranges.iter().filter(|range| usize::from(range.chunk) == number).copied().collect();
+    let index_of_chunk = BlockIndex { ranges: of_chunk, ..index.clone() };
+    let header_of_chunk = BlockHeader { record_count: index.chunks[number].records, ..*header };
+    let mut damage = block_damage(path, offset, &header_of_chunk, &index_of_chunk, error);
+    if header.codec == Codec::None {
+        let span = index.chunk_span(header, number);
+        damage.offset = offset + (HEADER_BYTES + span.start) as u64;
+        damage.bytes = span.len() as u64;
+    }
+    damage
+}

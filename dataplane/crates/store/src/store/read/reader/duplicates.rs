@@ -1,0 +1,92 @@
+//! Finds the messages that an archive has twice, so that queries return them once.
+//!
+//! A host can lose a segment after its upload. A repair then stores its messages again, and these are uploaded too.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use crate::store::StoreError;
+use crate::store::coverage::manifest::fact::{Fact, Kind, around};
+use crate::store::coverage::manifest::part::{Part, Source};
+use crate::store::coverage::verdict::missing::is_other_run;
+use crate::store::coverage::verdict::stream_spans::Numbers;
+
+/// The second copies in one part, by the last arrival index of their stretch.
+#[derive(Default)]
+pub(crate) struct Refills(BTreeMap<u64, Refill>);
+
+#[derive(Default)]
+struct Refill {
+    arrival_first: u64,
+    /// By the key of their stream.
+    numbers: HashMap<String, Numbers>,
+}
+
+/// The messages of a stream in the facts so far.
+struct Earlier {
+    numbers: Numbers,
+    /// Around their numbers and their times.
+    extent: Fact<'static>,
+}
+
+impl Refills {
+    /// `imported` has the numbers of the segments from files.
+    pub(crate) fn of(part: &Part, imported: &BTreeSet<u64>) -> Result<Refills, StoreError> {
+        let mut refills = Refills::default();
+        let mut streams = HashMap::new();
+        if part.excerpt.is_some() || part.found.whole().is_some_and(|manifest| manifest.archive.is_some()) {
+            let take = |source, facts: &[Fact<'_>]| {
+                if let Source::Segment { number, .. } = source
+                    && part.has_number(number)
+                {
+                    refills.add_segment(facts, imported.contains(&number), &mut streams);
+                }
+            };
+            part.each(|_| false, take)?;
+        }
+        Ok(refills)
+    }
+
+    fn add_segment(&mut self, facts: &[Fact<'_>], is_imported: bool, streams: &mut HashMap<String, Earlier>) {
+        let has_messages = |fact: &Fact<'_>| matches!(fact.kind, Kind::Stored | Kind::Filled);
+        let mut arrivals = (0, 0);
+        for fact in facts {
+            if fact.kind == Kind::Records {
+                arrivals = fact.numbers;
+            }
+            let Some(earlier) = streams.get(&*fact.key).filter(|_| has_messages(fact)) else { continue };
+            let mut new = Numbers::default();
+            earlier.numbers.absent(fact.numbers).into_iter().for_each(|numbers| new.add(numbers));
+            // The host counts a lost segment as repaired by the same signs.
+            let is_repair = fact.kind == Kind::Filled || (is_imported && !is_other_run(&earlier.extent, fact));
+            for numbers in new.absent(fact.numbers) {
+                if is_repair {
+                    let refill = self.0.entry(arrivals.1).or_default();
+                    refill.arrival_first = arrivals.0;
+                    refill.numbers.entry(fact.key.to_string()).or_default().add(numbers);
+                } else {
+                    // A new run has taken the key of a lost one.
+                    streams.remove(&*fact.key);
+                }
+            }
+        }
+        for fact in facts.iter().filter(|fact| has_messages(fact)) {
+            let first = || Earlier { numbers: Numbers::default(), extent: fact.owned() };
+            let earlier = streams.entry(fact.key.to_string()).or_insert_with(first);
+            earlier.numbers.add(fact.numbers);
+            earlier.extent.numbers = around(earlier.extent.numbers, fact.numbers);
+            earlier.extent.times = around(earlier.extent.times, fact.times);
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether an earlier segment has this message too.
+    #[cold]
+    pub(crate) fn has(&self, arrival: u64, key: &str, number: u64) -> bool {
+        let refill = self.0.range(arrival..).next().filter(|(_, refill)| refill.arrival_first <= arrival);
+        refill.and_then(|(_, refill)| refill.numbers.get(key)).is_some_and(|numbers| numbers.has(number))
+    }
+}

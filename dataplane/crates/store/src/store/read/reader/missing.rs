@@ -1,0 +1,114 @@
+//! Makes holes of what the store lacks, so that each query meets them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Reader;
+use crate::store::StoreError;
+use crate::store::coverage::Cause;
+use crate::store::coverage::manifest::part::Part;
+use crate::store::coverage::manifest::segment_facts::{follows, pieces};
+use crate::store::coverage::verdict::missing::{Reach, Stretch, meet};
+use crate::store::read::reader::duplicates::Refills;
+use crate::store::segments::file_list::SegmentFile;
+use crate::store::segments::holes::{Extent, Hole};
+use crate::store::segments::missing::MissingFinder;
+use crate::store::segments::segment::Segment;
+use crate::store::segments::summary::SegmentSummary;
+use crate::wire::tri::{RangeClass, SegmentIndex, StampSource};
+
+/// The records of the segments that were read so far.
+#[derive(Default)]
+pub(super) struct Present {
+    stretches: Vec<Stretch>,
+    filling: BTreeSet<u64>,
+    imported: BTreeSet<u64>,
+}
+
+impl Present {
+    /// Takes the next segment, and gives it to `finder` too.
+    pub(super) fn add(&mut self, segment: &Segment, finder: &mut MissingFinder) {
+        let (number, summary) = (segment.info.number, &segment.summary);
+        let has_fills = summary.streams.iter().any(|stream| stream.class(RangeClass::Late).records > 0);
+        self.filling.extend(has_fills.then_some(number));
+        self.imported.extend((segment.info.stamp_source == StampSource::File).then_some(number));
+        let mut add = |offset, piece: &SegmentSummary| {
+            finder.add(number, piece);
+            let stretch =
+                |times| Stretch { at: (number, offset), arrivals: piece.arrivals, times, is_sealed: segment.sealed };
+            self.stretches.extend(piece.times().map(stretch));
+        };
+        if !has_jump(summary) {
+            return add(0, summary);
+        }
+        let mut piece = SegmentIndex { streams: segment.index.streams.clone(), ..SegmentIndex::default() };
+        for (blocks, ranges) in pieces(&segment.index, follows) {
+            (piece.blocks, piece.ranges) = (blocks.to_vec(), ranges.to_vec());
+            add(blocks[0].offset, &SegmentSummary::of(&piece));
+        }
+    }
+}
+
+fn has_jump(summary: &SegmentSummary) -> bool {
+    summary.blocks > 0 && summary.arrivals.1.saturating_sub(summary.arrivals.0) >= summary.arrival_count()
+}
+
+/// The places in a growing segment where its writer has dropped records. A block that is still being written leaves room instead.
+pub(super) fn drops_in(segment: &Segment) -> usize {
+    let blocks = if has_jump(&segment.summary) { &segment.index.blocks[..] } else { &[] };
+    let neighbours = blocks.iter().zip(blocks.iter().skip(1));
+    neighbours.filter(|(a, b)| !follows(a, b) && a.offset + a.padded_bytes() == b.offset).count()
+}
+
+impl Reader {
+    /// Adds the lacks to the holes. A lack that a damaged or missing file already shows only names its messages there.
+    pub(super) fn add_lacks(&mut self, files: &[SegmentFile], present: Present) -> Result<(), StoreError> {
+        let skipped = self.holes.extract_if(.., |hole| hole.damage.is_empty());
+        let skipped: BTreeMap<u64, Extent> = skipped.map(|hole| (hole.extent.arrivals.1, hole.extent)).collect();
+        let part = Part::new(&self.path, self.live, self.manifest.clone(), files);
+        let has_repair = !present.filling.is_empty() || !present.imported.is_empty();
+        self.refills = if has_repair { Refills::of(&part, &present.imported)? } else { Refills::default() };
+        let (mut lacks, mut healed) = (part.lacks(present.stretches, &present.filling)?, BTreeSet::new());
+        healed.extend(lacks.extract_if(.., |lack| lack.cause == Cause::Complete).map(|lack| lack.at.0));
+        let left_out = self.missing.iter().filter(|missing| part.leaves_out((missing.first, missing.last)));
+        healed.extend(left_out.map(|missing| missing.last.saturating_add(1)));
+        self.missing.retain(|missing| !healed.contains(&missing.last.saturating_add(1)));
+        self.holes.retain(|hole| !healed.contains(&hole.at.0) || hole.damage.iter().any(|it| it.file != self.path));
+        let coming = lacks.extract_if(.., |lack| lack.reach == Reach::Coming).last();
+        self.coming = coming.map(|lack| (lack.times, lack.damage(&part)));
+        let of_files = self.holes.len();
+        for lack in lacks {
+            let mut damage = lack.damage(&part);
+            let shows = |hole: &&mut Hole| {
+                meet(hole.extent.arrivals, lack.arrivals) && hole.damage.iter().any(|damage| damage.records != Some(0))
+            };
+            if let Some(hole) = self.holes[..of_files].iter_mut().filter(|_| lack.is_of_files()).find(shows) {
+                hole.extent.sequences.extend(damage.lost.iter().cloned());
+                if lack.reach == Reach::Named {
+                    hole.damage[0].lost = damage.lost;
+                }
+                continue;
+            }
+            let mut extent = Extent {
+                arrivals: lack.arrivals,
+                times: lack.times,
+                sequences: damage.lost.clone(),
+                has_others: lack.reach != Reach::Named,
+            };
+            match (lack.reach, skipped.get(&lack.arrivals.1)) {
+                (Reach::Named, _) => {}
+                (Reach::Skipped, Some(skipped)) => {
+                    extent.sequences.extend(skipped.sequences.iter().cloned());
+                    extent.has_others = false;
+                    if damage.lost.is_empty() {
+                        damage.lost.extend(skipped.sequences.iter().filter(|lost| lost.last.is_some()).cloned());
+                        damage.lost.sort_by(|a, b| a.stream.cmp(&b.stream));
+                    }
+                }
+                _ => extent.sequences.clear(),
+            }
+            self.damage.push(damage.clone());
+            self.holes.push(Hole { at: lack.at, extent, damage: vec![damage] });
+        }
+        Ok(())
+    }
+}

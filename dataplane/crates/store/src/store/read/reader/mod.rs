@@ -1,0 +1,475 @@
+//! Reads a store: a directory of segments or one file, also after a crash or while a writer adds to it.
+
+pub(super) mod duplicates;
+pub(super) mod watermark;
+use std::collections::{HashMap, VecDeque};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use self::duplicates::Refills;
+use crate::store::coverage::manifest::file::Found;
+use crate::store::segments::copies::SegmentCopy;
+use crate::store::segments::file_list::{self, PARTIAL_SUFFIX, SEALED_SUFFIX, SegmentFile};
+use crate::store::segments::holes::Hole;
+use crate::store::segments::index_file::IndexedSegments;
+use crate::store::segments::missing::MissingSegments;
+use crate::store::segments::scan::{Damage, ScanMode, read_block};
+use crate::store::segments::segment::{LoadedIndex, Segment, patiently};
+pub use crate::store::segments::stream_totals::StreamInfo;
+use crate::store::segments::stream_totals::{Passed, add_segment, count, discount, merge, span, stream_place};
+use crate::store::segments::summary::SegmentSummary;
+use crate::store::{StoreError, is_unplaced};
+use crate::sys::file;
+use crate::wire::tri::{BlockEntry, BlockError, BlockHeader, BlockIndex};
+
+mod load;
+mod missing;
+
+/// Most indexes of sealed segments in memory. A store of 5 TB has 5,000 segments.
+const INDEXES_MAX: usize = 256;
+/// Most block indexes in memory: about 3 KiB each, so 48 MiB. This is enough for 16 GiB of blocks of 1 MiB.
+const BLOCKS_CACHED_MAX: usize = 16 * 1024;
+/// Most readings of the directory. A segment can get its final name between the listing and the opening.
+const LIST_TRIES: u32 = 5;
+
+/// Header and index area of a block, after the check of their checksum.
+type CheckedBlock = Arc<(BlockHeader, BlockIndex)>;
+
+/// Selects segments when a store is opened. The reader keeps no index of other segments.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Wanted {
+    /// A stream's key, or a part of it. With `unplaced/`, the queries of all streams return the unplaced packets instead.
+    pub stream: Option<String>,
+    /// First and last sequence.
+    pub sequence: Option<(u64, u64)>,
+    /// Earliest and latest capture time, UTC ns.
+    pub time: Option<(i64, i64)>,
+}
+
+impl Wanted {
+    fn may_be_in(&self, summary: &SegmentSummary) -> bool {
+        let named = |key: &str| self.stream.as_ref().is_none_or(|wanted| key.contains(wanted));
+        let (first, last) = self.sequence.unwrap_or((0, u64::MAX));
+        let by_stream = self.stream.is_none() && self.sequence.is_none()
+            || summary.streams.iter().any(|stream| stream.meets(first, last) && named(&stream.key));
+        by_stream && self.time.is_none_or(|(from, to)| summary.meets_time(from, to))
+    }
+}
+
+/// An open store. It keeps at most one file open.
+pub struct Reader {
+    path: PathBuf,
+    single: bool,
+    depth: ScanMode,
+    live: bool,
+    /// It is one segment of a directory that a writer has locked.
+    is_of_live_store: bool,
+    /// It was read before the files.
+    manifest: Found,
+    /// The files at the last refresh, and their paths in order.
+    files: Vec<SegmentFile>,
+    paths: Vec<PathBuf>,
+    /// Whether the store's index may replace the footers, and its entries that are not used yet.
+    by_index: bool,
+    index: IndexedSegments,
+    segments: Vec<Segment>,
+    streams: Vec<StreamInfo>,
+    by_key: HashMap<String, usize>,
+    damage: Vec<Damage>,
+    empty: Vec<PathBuf>,
+    copies: Vec<SegmentCopy>,
+    missing: Vec<MissingSegments>,
+    /// The capture times that a running import has not finished. A reader that follows the store only waits for them.
+    pub(super) coming: Option<((i64, i64), Damage)>,
+    /// In the order of the store.
+    pub(crate) holes: Vec<Hole>,
+    pub(crate) refills: Refills,
+    /// The number of segments at the beginning that are sealed, and whose arrival indexes rise.
+    pub(crate) ordered: usize,
+    wanted: Option<Wanted>,
+    /// Queries of all streams return the unplaced packets and the other records together.
+    #[doc(hidden)]
+    pub selects_both: bool,
+    passed: Passed,
+    /// Block indexes, by segment and place in the file. A complete block never changes.
+    blocks: HashMap<([u8; 16], u64), CheckedBlock>,
+    /// The segments whose index is in memory and can be freed, in the order of their reading.
+    indexed: VecDeque<usize>,
+    /// The segment that was read last, and its file.
+    open: Option<(usize, File)>,
+}
+
+impl Reader {
+    /// Opens a store for queries. Reads the footers, and the indexes of blocks in unsealed segments. A query checks the records that it
+    /// reads. A store with parts is refused: [`Answer`](crate::store::Answer) reads it.
+    pub fn open(path: &Path) -> Result<Reader, StoreError> {
+        Reader::open_with(path, ScanMode::Index)
+    }
+
+    /// Opens a store for one query. Memory grows with the segments that can contain the answer, not with the store.
+    /// [`Reader::streams`] and [`Reader::times`] still cover the complete store.
+    ///
+    /// # Errors
+    /// As [`Reader::open`].
+    pub fn open_for(path: &Path, wanted: Wanted) -> Result<Reader, StoreError> {
+        Reader::open_part(without_parts(path)?, ScanMode::Index, Some(wanted))
+    }
+
+    /// Opens a store. With [`ScanMode::Full`] it reads and checks every byte of unsealed segments.
+    pub fn open_with(path: &Path, depth: ScanMode) -> Result<Reader, StoreError> {
+        Reader::open_part(without_parts(path)?, depth, None)
+    }
+
+    /// Opens the segments of one directory, also if it has parts.
+    #[doc(hidden)]
+    pub fn open_part(path: &Path, depth: ScanMode, wanted: Option<Wanted>) -> Result<Reader, StoreError> {
+        Reader::begin(path, depth, wanted, true, false)
+    }
+
+    /// Opens a store without its index file: reads and checks every footer.
+    pub(super) fn open_segments(path: &Path) -> Result<Reader, StoreError> {
+        Reader::begin(path, ScanMode::Index, None, false, false)
+    }
+
+    /// Opens one segment of a directory. If a writer runs there, the reserved space behind the last block is not searched.
+    #[cfg(feature = "capture")]
+    pub(crate) fn open_segment(path: &Path, is_of_live_store: bool) -> Result<Reader, StoreError> {
+        Reader::begin(path, ScanMode::Index, None, false, is_of_live_store)
+    }
+
+    fn begin(
+        path: &Path,
+        depth: ScanMode,
+        wanted: Option<Wanted>,
+        by_index: bool,
+        is_of_live_store: bool,
+    ) -> Result<Reader, StoreError> {
+        let metadata = std::fs::metadata(path).map_err(|source| StoreError::io("open", path, source))?;
+        let mut reader = Reader {
+            path: path.into(),
+            single: !metadata.is_dir(),
+            depth,
+            live: false,
+            is_of_live_store,
+            manifest: Found::Nothing,
+            files: Vec::new(),
+            paths: Vec::new(),
+            by_index: by_index && metadata.is_dir(),
+            index: IndexedSegments::default(),
+            segments: Vec::new(),
+            streams: Vec::new(),
+            by_key: HashMap::new(),
+            damage: Vec::new(),
+            empty: Vec::new(),
+            copies: Vec::new(),
+            missing: Vec::new(),
+            coming: None,
+            holes: Vec::new(),
+            refills: Refills::default(),
+            ordered: 0,
+            wanted,
+            selects_both: false,
+            passed: Passed::default(),
+            blocks: HashMap::new(),
+            indexed: VecDeque::new(),
+            open: None,
+        };
+        reader.refresh()?;
+        if !reader.segments.is_empty() || !reader.empty.is_empty() || reader.passed.segments > 0 {
+            return Ok(reader);
+        }
+        if reader.single {
+            let first = reader.damage.first().map_or("not a .tri file".into(), ToString::to_string);
+            return Err(StoreError::Unsupported(first));
+        }
+        if reader.damage.is_empty() && !reader.live {
+            return Err(StoreError::NoStore(path.into()));
+        }
+        Ok(reader)
+    }
+
+    /// Adds new segments and new blocks, and removes deleted segments.
+    pub fn refresh(&mut self) -> Result<(), StoreError> {
+        self.open = None;
+        let (path, was_live) = (&self.path, self.live);
+        self.live = self.is_of_live_store
+            || patiently(|| file::is_locked(path).map_err(|source| StoreError::io("check the lock of", path, source)))?;
+        let before = std::mem::replace(&mut self.manifest, Found::read(&self.path)?);
+        if was_live && self.live && before.agrees_with(&self.manifest) && self.grow()? {
+            return Ok(());
+        }
+        // A reader for one query has not kept all segments, so it needs the index again. Others need only the newest segments.
+        if self.by_index && (self.files.is_empty() || self.wanted.is_some()) {
+            self.index = IndexedSegments::read(&self.path);
+        }
+        let loaded = self.list_and_load();
+        self.index = IndexedSegments::default();
+        self.rebuild();
+        loaded
+    }
+
+    fn list_and_load(&mut self) -> Result<(), StoreError> {
+        for _ in 0..LIST_TRIES {
+            let files = patiently(|| self.list())?;
+            self.files.clear();
+            self.paths.clear();
+            if self.load(&files)? {
+                self.paths = files.iter().map(|file| file.path.clone()).collect();
+                self.paths.sort_unstable();
+                self.files = files;
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the new blocks of unsealed segments. Returns false if anything else may have changed.
+    fn grow(&mut self) -> Result<bool, StoreError> {
+        let unsealed = self.files.iter().filter(|file| !file.sealed).count();
+        let read = self.segments.iter().filter(|segment| !segment.sealed).count();
+        let plain = !self.files.is_empty() && self.copies.is_empty() && self.missing.is_empty() && unsealed == read;
+        if !plain || (!self.single && patiently(|| file_list::segment_paths(&self.path))? != self.paths) {
+            return Ok(false);
+        }
+        for place in 0..self.segments.len() {
+            let segment = &mut self.segments[place];
+            if segment.sealed {
+                continue;
+            }
+            let (before, drops) = (segment.summary.clone(), missing::drops_in(segment));
+            let went_on = segment.go_on(self.depth, self.live);
+            let is_damaged =
+                segment.scan.as_ref().is_none_or(|scan| !scan.damage.is_empty()) || missing::drops_in(segment) != drops;
+            // The first block decides what is a copy, and what is missing before it.
+            if went_on.is_err() || is_damaged || (before.blocks == 0 && segment.summary.blocks > 0) {
+                return Ok(false);
+            }
+            self.recount(place, &before);
+        }
+        Ok(true)
+    }
+
+    /// Updates the totals of the streams after a segment has grown.
+    fn recount(&mut self, place: usize, before: &SegmentSummary) {
+        let segment = &mut self.segments[place];
+        for (id, totals) in segment.summary.streams.iter().enumerate() {
+            if id >= segment.to_stream.len() {
+                segment.to_stream.push(usize::MAX);
+            }
+            if segment.to_stream[id] == usize::MAX
+                && let Some(stream) = stream_place(&mut self.streams, &mut self.by_key, &totals.key)
+            {
+                segment.to_stream[id] = stream;
+                add_segment(&mut self.streams[stream], place);
+            }
+            if let Some(stream) = self.streams.get_mut(segment.to_stream[id]) {
+                before.streams.get(id).into_iter().for_each(|before| discount(stream, before));
+                count(stream, totals);
+            }
+        }
+    }
+
+    fn list(&self) -> Result<Vec<SegmentFile>, StoreError> {
+        if !self.single {
+            let sealed = self.files.iter().filter(|file| file.sealed);
+            return file_list::list_again(&self.path, sealed.map(|file| (file.path.clone(), file.clone())).collect());
+        }
+        let text = self.path.to_string_lossy();
+        let (sealed, known) = (text.ends_with(SEALED_SUFFIX), text.ends_with(PARTIAL_SUFFIX));
+        let sealed = sealed || !known;
+        Ok(vec![SegmentFile { path: self.path.clone(), number: None, sealed, bytes: 0, disk_bytes: 0, modified_ns: 0 }])
+    }
+
+    /// Builds the list of streams from the segments.
+    fn rebuild(&mut self) {
+        self.streams.clear();
+        self.by_key.clear();
+        for (place, segment) in self.segments.iter_mut().enumerate() {
+            segment.to_stream.clear();
+            for totals in &segment.summary.streams {
+                // A stream has no key if the only block with its key is lost. No record refers to it.
+                let stream = stream_place(&mut self.streams, &mut self.by_key, &totals.key);
+                segment.to_stream.push(stream.unwrap_or(usize::MAX));
+                if let Some(stream) = stream {
+                    add_segment(&mut self.streams[stream], place);
+                    count(&mut self.streams[stream], totals);
+                }
+            }
+        }
+        for passed in &self.passed.streams {
+            if let Some(stream) = stream_place(&mut self.streams, &mut self.by_key, &passed.key) {
+                merge(&mut self.streams[stream], passed);
+            }
+        }
+        self.indexed = (0..self.segments.len()).filter(|&place| self.segments[place].can_free_index()).collect();
+        self.free_indexes();
+        let mut next = 0;
+        let follows = |segment: &&Segment| {
+            let (first, last) = segment.summary.arrivals;
+            segment.sealed
+                && segment.summary.blocks > 0
+                && first >= std::mem::replace(&mut next, last.saturating_add(1))
+        };
+        self.ordered = self.segments.iter().take_while(follows).count();
+    }
+
+    fn free_indexes(&mut self) {
+        let too_many = self.indexed.len().saturating_sub(INDEXES_MAX);
+        self.indexed.drain(..too_many).for_each(|place| drop(self.segments[place].index.take()));
+    }
+
+    /// The path of the store.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The segments in order.
+    pub fn segments(&self) -> &[Segment] {
+        &self.segments
+    }
+
+    /// The streams in order of their first appearance.
+    pub fn streams(&self) -> &[StreamInfo] {
+        &self.streams
+    }
+
+    /// Earliest and latest capture time of the store's records.
+    pub fn times(&self) -> Option<(i64, i64)> {
+        span(self.segments.iter().filter_map(|segment| segment.summary.times()).chain(self.passed.times))
+    }
+
+    /// Files without a record, left by a power cut. The next writer of the store renames them.
+    pub fn empty(&self) -> &[PathBuf] {
+        &self.empty
+    }
+
+    /// Files that are copies of other segments. Their records are read once, from the original.
+    pub fn copies(&self) -> &[SegmentCopy] {
+        &self.copies
+    }
+
+    /// Segments that are missing in the middle of the store: deleted, moved or lost.
+    pub fn missing(&self) -> &[MissingSegments] {
+        &self.missing
+    }
+
+    /// Damage that was found while opening, and in refreshes.
+    pub fn damage(&self) -> &[Damage] {
+        &self.damage
+    }
+
+    /// Whether another process was writing to the store at the last refresh.
+    pub fn is_live(&self) -> bool {
+        self.live
+    }
+
+    /// The stream with exactly this key.
+    #[doc(hidden)]
+    pub fn stream_with_key(&self, key: &str) -> Option<usize> {
+        self.by_key.get(key).copied()
+    }
+
+    /// Whether queries of all streams return the records of a stream: usually unplaced packets or the others, not both.
+    #[inline]
+    pub(crate) fn is_selected(&self, stream: usize) -> bool {
+        let asked = self.wanted.as_ref().and_then(|wanted| wanted.stream.as_deref()).is_some_and(is_unplaced);
+        self.selects_both || is_unplaced(&self.streams[stream].key) == asked
+    }
+
+    /// The stream with this key, or the only one whose key contains the text. Unplaced packets need a text that begins with `unplaced/`.
+    pub fn find_stream(&self, wanted: &str) -> Result<usize, StoreError> {
+        match self.stream_with_key(wanted) {
+            Some(stream) => Ok(stream),
+            None => find_stream(&self.streams, wanted, |stream| self.is_selected(stream)),
+        }
+    }
+
+    /// The file of a segment. Opens it if necessary.
+    pub(crate) fn file(&mut self, segment: usize) -> Result<&File, StoreError> {
+        let file = match self.open.take().filter(|(open, _)| *open == segment) {
+            Some((_, file)) => file,
+            None => self.segments[segment].open()?,
+        };
+        Ok(&self.open.insert((segment, file)).1)
+    }
+
+    /// Closes its file until the next query. A deleted segment keeps its disk space while it is open.
+    #[doc(hidden)]
+    pub fn close_file(&mut self) {
+        self.open = None;
+    }
+
+    /// The index of a segment. Reads it if necessary.
+    pub(crate) fn index(&mut self, segment: usize) -> Result<&LoadedIndex, StoreError> {
+        if !self.segments[segment].index.is_loaded() {
+            self.open = None;
+            self.segments[segment].index.load()?;
+            self.indexed.push_back(segment);
+            self.free_indexes();
+        }
+        self.segments[segment].index.load()
+    }
+
+    /// The entry of a block in the segment's index.
+    pub(crate) fn entry(&mut self, segment: usize, block: u32) -> Result<BlockEntry, StoreError> {
+        let entry = self.index(segment)?.index.blocks.get(block as usize).copied();
+        // If the file was damaged meanwhile, its index can be shorter now.
+        entry
+            .ok_or_else(|| StoreError::format(&self.segments[segment].path, 0, BlockError::Index("a block is missing")))
+    }
+
+    /// Header and index of a block, from memory if they were read before.
+    pub(crate) fn block(&mut self, segment: usize, block: u32) -> Result<Result<CheckedBlock, BlockError>, StoreError> {
+        let (entry, uuid) = (self.entry(segment, block)?, self.segments[segment].info.uuid);
+        if let Some(known) = self.blocks.get(&(uuid, entry.offset)) {
+            return Ok(Ok(known.clone()));
+        }
+        let read = read_block(self.file(segment)?, &entry, &uuid);
+        let read = read.map_err(|source| StoreError::io("read", &self.segments[segment].path, source))?;
+        Ok(read.map(|read| {
+            if self.blocks.len() >= BLOCKS_CACHED_MAX {
+                self.blocks.clear();
+            }
+            let read = Arc::new(read);
+            self.blocks.insert((uuid, entry.offset), read.clone());
+            read
+        }))
+    }
+
+    /// Empties the caches of the reader and of the kernel, to measure reads from the disk.
+    pub fn drop_caches(&mut self) -> Result<(), StoreError> {
+        self.blocks.clear();
+        for segment in 0..self.segments.len() {
+            let dropped = file::drop_cache(self.file(segment)?);
+            dropped.map_err(|source| StoreError::io("drop the cache of", &self.segments[segment].path, source))?;
+        }
+        Ok(())
+    }
+}
+
+/// Refuses a store with parts. The segments of its own directory would look like all of it.
+#[doc(hidden)]
+pub fn without_parts(path: &Path) -> Result<&Path, StoreError> {
+    if !path.join("part-0").is_dir() && !path.join("parts").is_file() {
+        return Ok(path);
+    }
+    let path = path.display();
+    Err(StoreError::Unsupported(format!("store {path} has several parts: give one of them, such as {path}/part-0")))
+}
+
+/// The only stream whose key contains the text, among those that `is_selected` accepts.
+pub(super) fn find_stream(
+    streams: &[StreamInfo],
+    wanted: &str,
+    is_selected: impl Fn(usize) -> bool,
+) -> Result<usize, StoreError> {
+    let all = (0..streams.len()).filter(|&stream| is_unplaced(wanted) || is_selected(stream));
+    let matches: Vec<usize> = all.clone().filter(|&stream| streams[stream].key.contains(wanted)).collect();
+    if let [stream] = matches[..] {
+        return Ok(stream);
+    }
+    let listed = if matches.is_empty() { all.collect() } else { matches };
+    let candidates = listed.into_iter().map(|stream| streams[stream].key.clone()).collect();
+    Err(StoreError::Stream { wanted: wanted.into(), candidates })
+}

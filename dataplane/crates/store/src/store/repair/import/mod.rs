@@ -1,0 +1,328 @@
+//! Adds capture files to a store that has records. Each message is stored once, and messages that the store lacks fill its gaps.
+//!
+//! It stands between an arbiter and the writer. Records wait in it until the messages after them show which stored run is theirs.
+//! Never does: change a segment; leave out a new message without naming it; work on live packets.
+
+mod deduplication;
+mod run_matching;
+#[cfg(feature = "cli")]
+pub mod target;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::Path;
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use self::deduplication::{Context, Incoming, Session};
+use crate::store::coverage::{Import, Notes};
+use crate::store::read::stored_runs::{Earlier, blocks};
+use crate::store::{RecordKind, RecordMeta, StoreError};
+use crate::units::{StreamId, counted};
+use crate::values::day::instant;
+use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::marks::Marks;
+use crate::wire::framing::segment::SessionKey;
+
+/// Memory of the waiting records. The older half is placed when it is full, so each decision sees about 40,000 later messages.
+const HELD_BYTES_MAX: usize = 16 << 20;
+
+/// A task for the writer.
+pub enum Step<'a> {
+    /// The next records of the stream have this key.
+    Key(StreamId, &'a str),
+    /// The next record begins a packet that the arbiter has not held. Its time can show a step of the clock.
+    Arrival(&'a RecordMeta),
+    /// A record to append, with its body and its envelope.
+    Record(&'a RecordMeta, &'a [u8], Option<&'a Envelope<'a>>),
+    /// The store has a message or a frame of this stream.
+    Known(StreamId),
+}
+
+/// A waiting record.
+struct Held {
+    meta: RecordMeta,
+    hash: u128,
+    is_arrival: bool,
+    /// Its place in `Importer::runs`. A whole frame has none.
+    run: Option<usize>,
+    body_bytes: usize,
+    /// The first sequence of its packet.
+    first: u64,
+    envelope_bytes: usize,
+}
+
+/// The first of some equal warnings, and their number.
+#[derive(Default)]
+struct Warnings(Option<String>, u64);
+
+impl Warnings {
+    fn add(&mut self, line: impl FnOnce() -> String) {
+        self.0.get_or_insert_with(line);
+        self.1 += 1;
+    }
+
+    fn line(&self, remedy: &str) -> Option<String> {
+        let more =
+            if self.1 > 1 { format!(" (likewise in {})", counted(self.1 - 1, "more run")) } else { String::new() };
+        Some(format!("{}{more}: {remedy}", self.0.as_ref()?))
+    }
+}
+
+#[derive(Default)]
+struct Summary {
+    known: u64,
+    filled: u64,
+    frames_known: u64,
+    /// Messages and whole frames of a time that retention has deleted.
+    pruned: u64,
+    below: Warnings,
+    mixed: Warnings,
+    differing: Warnings,
+}
+
+/// The comparison of one import with its store.
+#[derive(Default)]
+pub struct Importer {
+    earlier: Earlier,
+    sessions: Vec<Session>,
+    /// By feed and session.
+    session_places: HashMap<(usize, SessionKey), usize>,
+    /// Each with the place of its session.
+    runs: Vec<(Incoming, usize)>,
+    run_places: HashMap<(usize, SessionKey, u32), usize>,
+    /// For each stream number, the place of its run.
+    streams: Vec<usize>,
+    /// For each stream of whole frames: its key, and the frames that were left out.
+    frames: HashMap<StreamId, (String, u64)>,
+    /// The places in `runs` of those with new marks.
+    marked: BTreeSet<usize>,
+    held: Vec<Held>,
+    bytes: Vec<u8>,
+    /// The first sequence of the current packet, and its encoded envelope.
+    envelope: (u64, Vec<u8>),
+    /// The records and bytes that are placed, and the records whose runs are known.
+    placed: (usize, usize),
+    due: usize,
+    is_arrival: bool,
+    /// The earliest and the latest capture time of the records.
+    times: Option<(i64, i64)>,
+    summary: Summary,
+}
+
+/// Ends the imports whose last stored records have come again. Returns a line for each other one.
+pub fn end_reached(imports: &[Import], importer: Option<&Importer>, notes: &Notes) -> Vec<String> {
+    let Some(part) = notes.directory() else { return Vec::new() };
+    let mut imports = imports.to_vec();
+    let lines = importer.map(|importer| importer.keep_reached(&mut imports, &part));
+    imports.iter().for_each(|import| notes.import_ends(import));
+    lines.unwrap_or_default()
+}
+
+impl Importer {
+    /// Keeps the imports of a part whose last stored records have come again. Returns a line for each other one.
+    fn keep_reached(&self, imports: &mut Vec<Import>, part: &Path) -> Vec<String> {
+        let mut reached = BTreeMap::new();
+        for (run, _) in &self.runs {
+            for piece in &run.pieces {
+                let highest = reached.entry((run.session, piece.run)).or_insert(None);
+                *highest = piece.reached.max(*highest);
+            }
+        }
+        let further =
+            imports.extract_if(.., |import| !self.earlier.is_reached(part, import.arrivals, &reached, self.times));
+        let line = |Import { name, .. }| {
+            format!("an earlier import of {name} came further, and has not ended: repeat it with all its input")
+        };
+        let mut lines = Vec::from_iter(further.map(line));
+        lines.dedup();
+        lines
+    }
+
+    /// `None` for an empty store: it needs no comparison.
+    pub(crate) fn new(earlier: Earlier) -> Option<Box<Importer>> {
+        (!earlier.is_empty()).then(|| Box::new(Importer { earlier, ..Importer::default() }))
+    }
+
+    /// Names the run that the record `begin` will open.
+    pub fn begin(&mut self, feed: usize, begin: &RecordMeta, session: SessionKey, run: u32) {
+        let of_session = *self.session_places.entry((feed, session)).or_insert(self.sessions.len());
+        let is_first = of_session == self.sessions.len();
+        if is_first {
+            self.sessions.push(Session { newest: self.earlier.runs_of(session).next(), ..Session::default() });
+        }
+        let place = *self.run_places.entry((feed, session, run)).or_insert(self.runs.len());
+        if place == self.runs.len() {
+            self.runs.push((Incoming::new(session, run, is_first, *begin), of_session));
+        }
+        let stream = begin.stream.0 as usize;
+        self.streams.resize(self.streams.len().max(stream + 1), 0);
+        self.streams[stream] = place;
+        self.invariants();
+    }
+
+    /// Names a stream of raw frames or unplaced packets. The caller registers it with the writer.
+    pub fn begin_frames(&mut self, stream: StreamId, key: &str) {
+        self.frames.insert(stream, (key.into(), 0));
+    }
+
+    /// Sets the packet of the next messages.
+    pub fn set_envelope(&mut self, envelope: Option<&Envelope<'_>>) {
+        self.envelope.1.clear();
+        if let Some(envelope) = envelope {
+            self.envelope.0 = envelope.first;
+            envelope.encode(envelope.first, &mut self.envelope.1);
+        }
+    }
+
+    /// Makes the next message or frame a [`Step::Arrival`].
+    pub fn note_arrival(&mut self) {
+        self.is_arrival = true;
+    }
+
+    /// Takes a record.
+    pub fn push(&mut self, meta: &RecordMeta, body: &[u8]) {
+        let run = (meta.kind != RecordKind::Raw).then(|| self.streams[meta.stream.0 as usize]);
+        if meta.kind == RecordKind::StreamEnd {
+            // Only the end gives a place to a last gap, or to a run without messages.
+            self.marked.extend(run);
+        }
+        let envelope = if meta.kind == RecordKind::Message { &self.envelope.1[..] } else { &[] };
+        let (body_bytes, first, envelope_bytes) = (body.len(), self.envelope.0, envelope.len());
+        let (from, to) = self.times.unwrap_or((i64::MAX, i64::MIN));
+        self.times = Some((from.min(meta.capture_ns), to.max(meta.capture_ns)));
+        self.bytes.extend_from_slice(body);
+        self.bytes.extend_from_slice(envelope);
+        let is_arrival = meta.kind.is_data() && std::mem::take(&mut self.is_arrival);
+        self.held.push(Held { is_arrival, meta: *meta, hash: xxh3_128(body), run, body_bytes, first, envelope_bytes });
+        self.invariants();
+    }
+
+    /// Takes the heartbeats and the end mark of an open stream.
+    pub fn add_marks(&mut self, stream: StreamId, marks: &Marks) {
+        let run = self.streams[stream.0 as usize];
+        self.runs[run].0.marks.add(marks);
+        self.marked.insert(run);
+    }
+
+    /// Gives out new marks with the keys of their stored runs. These are known only when no record waits.
+    pub fn take_marks(&mut self, mut take: impl FnMut(&str, Marks)) {
+        while self.is_empty()
+            && let Some(run) = self.marked.pop_first()
+        {
+            self.runs[run].0.place_marks(&mut take);
+        }
+    }
+
+    /// Whether no record waits.
+    pub fn is_empty(&self) -> bool {
+        self.held.is_empty()
+    }
+
+    /// Places one record, and returns whether one was due. With `flush`, no record waits for later ones.
+    pub fn step(&mut self, flush: bool, out: &mut dyn FnMut(Step<'_>)) -> Result<bool, StoreError> {
+        if self.due == 0 {
+            let is_full = self.bytes.len() + size_of_val(&self.held[..]) >= HELD_BYTES_MAX;
+            if self.is_empty() || !(flush || is_full) {
+                return Ok(false);
+            }
+            self.find_runs(if flush { self.held.len() } else { self.held.len().div_ceil(2) })?;
+        }
+        let Importer { earlier, summary, placed: (records, bytes), .. } = self;
+        let held = &self.held[*records];
+        let (body, envelope) = self.bytes[*bytes..][..held.body_bytes + held.envelope_bytes].split_at(held.body_bytes);
+        let placed = match held.run.map(|run| &mut self.runs[run]) {
+            Some((run, session)) => {
+                let (session, now_ns) = (&mut self.sessions[*session], held.meta.capture_ns);
+                let placed = run.place(held, body, &mut Context { earlier, session, summary, out, now_ns })?;
+                run.invariants();
+                placed
+            }
+            None => {
+                let (key, known) = self.frames.get_mut(&held.meta.stream).expect("the stream has begun");
+                let is_known = earlier.take_frame(blocks::frame_name(key, held.meta.capture_ns, body))?;
+                let is_pruned = !is_known && Some(held.meta.capture_ns) < earlier.kept_from_ns;
+                summary.frames_known += u64::from(is_known);
+                summary.pruned += u64::from(is_pruned);
+                if is_known || is_pruned {
+                    *known += 1;
+                    out(Step::Known(held.meta.stream));
+                }
+                (!is_known && !is_pruned).then(|| RecordMeta { sequence: held.meta.sequence - *known, ..held.meta })
+            }
+        };
+        if let Some(meta) = placed {
+            if held.is_arrival {
+                out(Step::Arrival(&meta));
+            }
+            out(Step::Record(
+                &meta,
+                body,
+                Envelope::decode(held.first, envelope).as_ref().map(|(envelope, _)| envelope),
+            ));
+        }
+        (*records, *bytes) = (*records + 1, *bytes + body.len() + envelope.len());
+        if *records == self.due {
+            self.held.drain(..*records);
+            self.bytes.drain(..*bytes);
+            (self.placed, self.due) = ((0, 0), 0);
+        }
+        self.invariants();
+        Ok(true)
+    }
+
+    /// Checks the lists against each other, in debug builds. It takes constant time.
+    fn invariants(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        assert_eq!(self.sessions.len(), self.session_places.len(), "each session has one name");
+        assert_eq!(self.runs.len(), self.run_places.len(), "each run has one name");
+        assert!(self.due <= self.held.len(), "only waiting records are due");
+        let (records, bytes) = self.placed;
+        assert!(records < self.due || self.placed == (0, 0), "only due records are placed");
+        let next_end = bytes + self.held.get(records).map_or(0, |held| held.body_bytes + held.envelope_bytes);
+        assert!(next_end <= self.bytes.len(), "the next record has its bytes");
+        assert!(records + 1 < self.held.len() || next_end == self.bytes.len(), "no bytes follow the last record");
+    }
+
+    /// Finds the stored runs for the first `due` records.
+    fn find_runs(&mut self, due: usize) -> Result<(), StoreError> {
+        let mut of_runs: BTreeMap<usize, Vec<&Held>> = BTreeMap::new();
+        for (at, held) in self.held.iter().enumerate() {
+            if let Some(run) = held.run.filter(|run| at < due || of_runs.contains_key(run)) {
+                of_runs.entry(run).or_default().push(held);
+            }
+        }
+        for (run, records) in of_runs {
+            let (run, session) = &mut self.runs[run];
+            if self.sessions[*session].newest.is_some() {
+                run.find_pieces(&records, &mut self.sessions[*session], &mut self.earlier)?;
+            }
+        }
+        self.due = due;
+        Ok(())
+    }
+
+    /// The number that a run of the first feed has in the store.
+    pub fn stored_run(&self, session: SessionKey, run: u32) -> Option<u32> {
+        Some(self.runs[*self.run_places.get(&(0, session, run))?].0.pieces.first()?.run)
+    }
+
+    /// Lines for the user, and whether each points to a fault.
+    pub fn lines(&self) -> Vec<(String, bool)> {
+        let Summary { known, filled, frames_known, pruned, below, mixed, differing } = &self.summary;
+        let count = |what: &str, count: u64, unit| (count > 0).then(|| format!("{what} {}", counted(count, unit)));
+        let lines = [
+            count("the store already had", *known, "message"),
+            count("the store already had", *frames_known, "whole frame"),
+            count("gaps of the store were filled with", *filled, "message"),
+            count("left out", *pruned, "record").zip(self.earlier.kept_from_ns).map(|(what, from_ns)| {
+                format!("{what} of pruned time: retention has deleted the time before {}", instant(from_ns))
+            }),
+            below.line("\"sluice feed arbitrate STORE FILE --out NEW\" makes one run of both"),
+            mixed.line("import all parts into a new store to get the runs of the sender"),
+        ];
+        let fault = differing.line("check that the store and the input are of the same feed");
+        lines.into_iter().flatten().map(|line| (line, false)).chain(fault.map(|line| (line, true))).collect()
+    }
+}

@@ -1,0 +1,175 @@
+//! Finds the stored runs that are pieces of a run of the import: by equal messages, or else by numbers and times.
+//!
+//! Equal messages alone are no proof, because the loops of a snapshot channel can all be equal.
+
+use super::deduplication::{Incoming, Piece, Session};
+use super::{Held, RecordKind, RecordMeta, StoreError};
+use crate::store::NO_TIME;
+use crate::store::read::stored_runs::blocks::{is_far, since};
+use crate::store::read::stored_runs::{Earlier, Extent, NEAR_NS, Page};
+
+/// The comparison with a run of another time ends when so many more messages differ than are equal.
+const DIFFERENCES_MAX: u64 = 64;
+
+/// A stored run, compared with the messages that wait.
+struct Compared {
+    run: u32,
+    extent: Extent,
+    equal: u64,
+    different: u64,
+    /// The least time between two equal messages.
+    shift_ns: u64,
+    /// Equal less different messages: of those that are close in time, and of those that are far.
+    balance: [i64; 2],
+}
+
+impl Compared {
+    /// Whether it has messages of this run and of another one. A missing part has then hidden a restart.
+    fn is_mixed(&self) -> bool {
+        self.shift_ns == 0 && self.balance[0] > 0 && self.balance[1] < 0
+    }
+}
+
+impl Incoming {
+    /// Adds the pieces that its waiting records prove.
+    pub(super) fn find_pieces(
+        &mut self,
+        records: &[&Held],
+        session: &mut Session,
+        earlier: &mut Earlier,
+    ) -> Result<(), StoreError> {
+        let of_kind = |kind| records.iter().copied().filter(move |held| held.meta.kind == kind);
+        let messages: Vec<&Held> = of_kind(RecordKind::Message).collect();
+        let (first, last) = match (messages.first().zip(messages.last()), of_kind(RecordKind::StreamEnd).next()) {
+            (Some((first, last)), _) => (first.meta, last.meta),
+            (None, Some(end)) if self.pieces.is_empty() => (self.begin, end.meta),
+            _ => return Ok(()),
+        };
+        earlier.survey(first.capture_ns, last.capture_ns)?;
+        let times = [(first.capture_ns, last.capture_ns), (first.send_ns, last.send_ns)];
+        let mut runs = earlier.candidates(self.session, times);
+        runs.extend(session.matched.last().map(|run| run.saturating_add(1)));
+        runs.insert(self.run);
+        let mut all = Vec::new();
+        for run in runs.into_iter().filter(|run| self.pieces.iter().all(|piece| piece.run != *run)) {
+            all.extend(self.compare(run, &messages, times[0], earlier)?);
+        }
+        all.sort_by_key(|found| (found.shift_ns, session.matched.contains(&found.run)));
+        for found in &all {
+            if found.is_mixed() || self.is_copy(found, (&first, &last), session) {
+                self.add_piece(found, session);
+            }
+        }
+        if self.pieces.iter().all(|piece| piece.base > first.sequence) {
+            let last_sent = if self.is_joined() { earlier.last_sent(self.session)? } else { None };
+            self.find_room(&all, &first, last_sent, session, earlier);
+        }
+        Ok(())
+    }
+
+    fn add_piece(&mut self, found: &Compared, session: &mut Session) {
+        session.matched.insert(found.run);
+        session.is_renumbered |= found.run != self.run;
+        self.pieces.push(Piece::stored(found.run, &found.extent, found.shift_ns == 0, found.is_mixed()));
+    }
+
+    fn compare(
+        &self,
+        run: u32,
+        messages: &[&Held],
+        times: (i64, i64),
+        earlier: &mut Earlier,
+    ) -> Result<Option<Compared>, StoreError> {
+        let Some(mut extent) = earlier.extent((self.session, run))? else { return Ok(None) };
+        let is_near = earlier.is_near((self.session, run), times);
+        // A lost beginning returns to its run. In a new run, an archive would have its messages under two keys.
+        if is_near
+            && messages.first().is_some_and(|first| first.meta.sequence < extent.base)
+            && let Some(lowest) = earlier.lowest_lost((self.session, run))?
+        {
+            extent.base = extent.base.min(lowest);
+            extent.kept = extent.kept.min(lowest);
+        }
+        let mut found = Compared { run, extent, equal: 0, different: 0, shift_ns: u64::MAX, balance: [0; 2] };
+        let mut page = Page::default();
+        for held in messages.iter().filter(|held| (extent.base..extent.next).contains(&held.meta.sequence)) {
+            match earlier.message((self.session, run), &mut page, held.meta.sequence)? {
+                Some(stored) if stored.hash == held.hash => {
+                    // Some framings have a whole packet in its first message. The others are empty in each run.
+                    let counts = held.body_bytes > 0 || since(&stored, &held.meta) == 0;
+                    found.equal += u64::from(counts);
+                    found.balance[usize::from(is_far(&stored, &held.meta))] += i64::from(counts);
+                    found.shift_ns = found.shift_ns.min(since(&stored, &held.meta).unsigned_abs());
+                }
+                Some(_) if !is_near && found.different > found.equal + DIFFERENCES_MAX => break,
+                Some(stored) => {
+                    found.different += 1;
+                    found.balance[usize::from(is_far(&stored, &held.meta))] -= 1;
+                }
+                None => {}
+            }
+        }
+        Ok(Some(found))
+    }
+
+    /// Whether the equal messages were sent once, and not in two runs.
+    fn is_copy(&self, found: &Compared, (first, last): (&RecordMeta, &RecordMeta), session: &Session) -> bool {
+        let Compared { extent, shift_ns, .. } = *found;
+        let overlaps = |piece: &Piece| piece.stored.start < extent.next && extent.base < piece.stored.end;
+        let is_free = !session.matched.contains(&found.run) && !self.pieces.iter().any(overlaps);
+        // Two runs of one sender follow each other, so their equal messages are about one run apart.
+        let stored_ns = extent.last.capture_ns.abs_diff(extent.first.capture_ns);
+        let is_same_time = shift_ns <= stored_ns.max(last.capture_ns.abs_diff(first.capture_ns)) / 2;
+        let has_other_clock = first.send_ns == NO_TIME
+            && found.different == 0
+            && (self.session.protocol.names_session() || (self.is_joined() && shift_ns <= NEAR_NS as u64));
+        found.equal > found.different && (shift_ns == 0 || (is_free && (is_same_time || has_other_clock)))
+    }
+
+    /// Whether the capture began in the middle of this run.
+    fn is_joined(&self) -> bool {
+        self.is_first && self.begin.sequence > self.session.protocol.first_number()
+    }
+
+    /// Adds the run that lacks the record `first` at its time: in a gap, or at its end.
+    fn find_room(
+        &mut self,
+        all: &[Compared],
+        first: &RecordMeta,
+        last_sent: Option<u32>,
+        session: &mut Session,
+        earlier: &Earlier,
+    ) {
+        let (number, is_named) = (first.sequence, self.session.protocol.names_session());
+        let is_only = is_named && self.is_joined() && earlier.runs_of(self.session).nth(1).is_none();
+        let is_near = |pause_ns: i64| pause_ns >= 0 && (is_named || pause_ns <= NEAR_NS);
+        // The run that was being sent at that time, and the one after it.
+        let ages = || all.iter().map(|found| (since(&found.extent.first, first), found.run));
+        let current = ages().filter(|(age_ns, _)| *age_ns >= 0).min().map(|(_, run)| run);
+        let following = ages().filter(|(age_ns, _)| *age_ns < 0 && is_near(age_ns.saturating_neg())).max();
+        let following = following.map(|(_, run)| run);
+        let distance = |found: &Compared| {
+            let (Compared { run, extent, .. }, pause_ns) = (found, since(&found.extent.last, first));
+            let follows = current == Some(*run) && self.is_first && is_near(pause_ns);
+            let fits = match number {
+                _ if number < extent.base => false,
+                _ if *run == self.run || since(&extent.first, first) == 0 => true,
+                // The arbiter has decided about the end of the last run.
+                _ if number >= extent.next => follows && self.is_joined() && Some(*run) != last_sent,
+                _ if number < extent.first.sequence => is_only || following == Some(*run),
+                _ if number > extent.last.sequence => is_only || follows,
+                _ => is_only || (current == Some(*run) && pause_ns <= 0),
+            };
+            fits.then_some((current != Some(*run), pause_ns.unsigned_abs()))
+        };
+        let free =
+            all.iter().filter(|found| found.equal + found.different == 0 && !session.matched.contains(&found.run));
+        match free.filter_map(|found| Some((distance(found)?, found))).min_by_key(|(distance, _)| *distance) {
+            Some((_, found)) => self.add_piece(found, session),
+            None => {
+                let above = all.iter().find(|found| following == Some(found.run) && number < found.extent.base);
+                self.above = above.filter(|found| found.different == 0).map(|found| found.run);
+            }
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! The store that gets an import, with or without parts and a running writer.
+//!
+//! A stopped store without parts gets its missing records at once. For any other store they wait in a temporary file.
+//! Only the end of the source shows which run a lost morning belongs to, and whether a session is over.
+
+mod routes;
+mod running_store;
+mod transfer;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use self::routes::Routes;
+use self::running_store::Admission;
+use self::transfer::Transfer;
+use super::{Earlier, Importer};
+use crate::feed::arbiter::StoredRuns;
+use crate::store::coverage::manifest::file::Found;
+use crate::store::coverage::{self, FileNotes, Import};
+use crate::store::repair::inbox::{Repair, act_as_writer_of};
+use crate::store::segments::known_runs::KnownFiles;
+use crate::store::segments::lock::lock_directory;
+use crate::store::write::resume;
+use crate::store::{StoreError, SyncPolicy, SyncSettings, SyncStore, parts};
+use crate::sys::{clock, file};
+
+/// The directory of the temporary file, inside the store. The next repair deletes what a kill has left.
+const FOLDER_NAME: &str = ".sluice.missing";
+const FILE_NAME: &str = "records.tri";
+
+/// All that an import writes with.
+pub struct Opened {
+    pub target: Target,
+    /// The store itself, or the temporary file.
+    pub writer: SyncStore,
+    /// The runs that the arbiter continues.
+    pub stored_runs: StoredRuns,
+    pub importer: Option<Box<Importer>>,
+}
+
+/// A store that no other import can change.
+pub struct Target {
+    /// Dropped before the lock of the repair.
+    waiting: Option<Waiting>,
+    repair: Option<Repair>,
+}
+
+/// A store whose records wait in the temporary file.
+struct Waiting {
+    store: PathBuf,
+    settings: SyncSettings,
+    routes: Routes,
+    /// The time before its segments were read.
+    opened_ns: i64,
+    /// Keeps a capture from starting in a stopped store.
+    lock: Option<file::Lock>,
+}
+
+/// The result of [`Target::deliver`].
+pub struct Delivered {
+    pub messages: u64,
+    /// Lines for the user, and whether each points to a fault.
+    pub lines: Vec<(String, bool)>,
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(self.store.join(FOLDER_NAME));
+    }
+}
+
+/// The store of which a directory is one part.
+pub fn store_around(path: &Path) -> Option<PathBuf> {
+    // A part can be a link to another disk, and a link can lead to a part.
+    [std::path::absolute(path), fs::canonicalize(path)].into_iter().flatten().find_map(|part| {
+        let store = parts::number_of(&part).and(part.parent())?;
+        store.join(parts::COUNT_NAME).is_file().then(|| store.into())
+    })
+}
+
+impl Target {
+    pub fn open(path: &Path, settings: SyncSettings) -> Result<Opened, StoreError> {
+        let repair = path.is_dir().then(|| Repair::begin(path)).transpose()?;
+        let _ = fs::remove_dir_all(path.join(FOLDER_NAME));
+        let is_running = repair.as_ref().is_some_and(|repair| !repair.served().is_empty());
+        let mut opened = match repair {
+            Some(repair) if is_running || parts::has_parts(path) => Target::open_waiting(path, settings, repair)?,
+            repair => {
+                let (writer, stored_runs, importer) = SyncStore::resume(path, settings)?;
+                Opened { target: Target { waiting: None, repair }, writer, stored_runs, importer }
+            }
+        };
+        // Retention in a store of files goes by the order of the imports, so it says nothing about a time.
+        if let Some(importer) = opened.importer.as_mut().filter(|own| is_running || own.earlier.has_live_segment()) {
+            importer.earlier.kept_from_ns = coverage::kept_from(path)?;
+        }
+        Ok(opened)
+    }
+
+    fn open_waiting(store: &Path, settings: SyncSettings, repair: Repair) -> Result<Opened, StoreError> {
+        let _owner = act_as_writer_of(store);
+        let lock = repair.served().is_empty().then(|| lock_directory(store)).transpose()?;
+        let (paths, missing) = parts::list(store)?;
+        if let Some(damage) = missing.first() {
+            return Err(StoreError::Unsupported(format!("{damage}: a repair could store its messages twice")));
+        }
+        let opened_ns = clock::utc_ns();
+        let mut earlier = Earlier::default();
+        let mut runs = BTreeMap::new();
+        let mut routes = Routes::default();
+        for part in paths {
+            let files = KnownFiles::without_lock(&part)?;
+            resume::add_newest(&mut runs, resume::read(&part, &files, true));
+            earlier.add(&part, &files);
+            let is_writable = match repair.served() {
+                [] => part != store || !files.others.is_empty(),
+                served => served.contains(&part),
+            };
+            routes.add(part, files, is_writable);
+        }
+        let waiting = Waiting { store: store.into(), settings, routes, opened_ns, lock };
+        let folder = store.join(FOLDER_NAME);
+        fs::create_dir(&folder).map_err(|source| StoreError::io("create", &folder, source))?;
+        let temporary = SyncSettings { sync: SyncPolicy::Never, ..settings };
+        Ok(Opened {
+            writer: SyncStore::create(&folder.join(FILE_NAME), temporary)?,
+            target: Target { waiting: Some(waiting), repair: Some(repair) },
+            stored_runs: StoredRuns::new(runs.into()),
+            importer: Some(Box::new(Importer { earlier, ..Importer::default() })),
+        })
+    }
+
+    /// Whether the records need [`Target::deliver`] to reach the store.
+    pub fn is_waiting(&self) -> bool {
+        self.waiting.is_some()
+    }
+
+    /// Moves the closed temporary file into the parts. `is_covered` accepts the unfinished imports that this one has repeated.
+    pub fn deliver(
+        mut self,
+        importer: &mut Importer,
+        notes: &FileNotes,
+        is_covered: &dyn Fn(&Import) -> bool,
+    ) -> Result<Delivered, StoreError> {
+        let (Some(waiting), Some(repair)) = (&mut self.waiting, &self.repair) else {
+            unreachable!("the caller has asked whether records wait")
+        };
+        let mut lines = Vec::new();
+        let mut ended = Vec::new();
+        for (part, path) in waiting.routes.writable() {
+            let mut imports = Found::read(path)?.imports();
+            imports.retain(is_covered);
+            lines.extend(importer.keep_reached(&mut imports, path).into_iter().map(|line| (line, false)));
+            ended.extend(imports.into_iter().map(|import| (part, import)));
+        }
+        let is_running = !repair.served().is_empty();
+        let admission =
+            is_running.then(|| Admission::decide(importer, &waiting.store, waiting.opened_ns)).transpose()?;
+        let file = waiting.store.join(FOLDER_NAME).join(FILE_NAME);
+        let mut transfer = Transfer::new(waiting, repair, admission);
+        if file.exists() {
+            transfer.records(&file)?;
+        }
+        transfer.notes(notes)?;
+        ended.iter().try_for_each(|(part, import)| transfer.end_import(*part, import))?;
+        lines.extend(transfer.lines());
+        Ok(Delivered { messages: transfer.close()?, lines })
+    }
+}

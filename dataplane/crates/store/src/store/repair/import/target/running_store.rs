@@ -1,0 +1,269 @@
+//! Decides which records of an import a running store takes, and names the others.
+//!
+//! The live arbiter owns the next numbers of its runs, and the next run of each session. A repair takes neither.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
+
+use crate::store::coverage::{self, Cause, Report, Span};
+use crate::store::read::stored_runs::blocks::since;
+use crate::store::read::stored_runs::{Earlier, Extent, NEAR_NS, RUNS_APART};
+use crate::store::repair::import::deduplication::{Incoming, Piece, Session};
+use crate::store::repair::import::{Importer, Warnings};
+use crate::store::{StoreError, stream_key};
+use crate::sys::clock;
+use crate::units::{NANOS_PER_SECOND, counted};
+
+/// With the default `flush`, a running capture has written a packet after this time.
+const WRITTEN_AFTER_NS: i64 = 3 * NANOS_PER_SECOND;
+/// The numbers from here on stay for the capture's own runs.
+const RUNS_END: u32 = 4_000_000_000;
+
+/// What a running store takes of one run in the temporary file.
+#[derive(Clone)]
+pub(super) enum Share {
+    /// The run is over.
+    All,
+    /// The live run has passed the numbers below this one.
+    Below(u64),
+    /// All, as late fills of one gap in the run `key`. The gap ends below `next`.
+    Fills {
+        key: String,
+        next: u64,
+    },
+    Nothing(Reason),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reason {
+    Ahead,
+    NeedsRun,
+    Differs,
+}
+
+impl Share {
+    /// Moves a piece into the run `stored`.
+    fn fills(run: &mut Incoming, piece: usize, stored: u32, next: u64) -> Share {
+        run.pieces[piece].run = stored;
+        Share::Fills { key: stream_key(&run.session, stored), next }
+    }
+}
+
+/// Where a run stands among those of its session in the source.
+#[derive(Clone, Copy)]
+struct Order {
+    is_followed: bool,
+    /// `None` if the source lacks the live run.
+    is_before_live: Option<bool>,
+}
+
+struct LeftOut {
+    messages: u64,
+    first: u64,
+    last: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Admission {
+    /// By the keys in the temporary file.
+    shares: HashMap<String, Share>,
+    left_out: BTreeMap<Reason, BTreeMap<String, LeftOut>>,
+}
+
+/// The store and the time at which the source was read to its end.
+struct Present<'a> {
+    store: &'a Path,
+    earlier: &'a mut Earlier,
+    now_ns: i64,
+    /// The comparison has seen all packets that the capture got before this time.
+    written_ns: i64,
+    /// The store's verdict, and whether its trading hours are over. Only a source that goes beyond the store needs them.
+    verdict: Option<(Report, bool)>,
+}
+
+impl Admission {
+    pub fn decide(importer: &mut Importer, store: &Path, opened_ns: i64) -> Result<Admission, StoreError> {
+        let Importer { earlier, sessions, runs, summary, .. } = importer;
+        // These warnings are about new runs.
+        for warnings in [&mut summary.below, &mut summary.mixed, &mut summary.differing] {
+            *warnings = Warnings::default();
+        }
+        let written_ns = opened_ns - WRITTEN_AFTER_NS;
+        let mut present = Present { store, earlier, now_ns: clock::utc_ns(), written_ns, verdict: None };
+        let mut of_sessions: Vec<Vec<&mut Incoming>> = sessions.iter().map(|_| Vec::new()).collect();
+        runs.iter_mut().for_each(|(run, session)| of_sessions[*session].push(run));
+        let mut admission = Admission::default();
+        for (session, runs) in sessions.iter_mut().zip(of_sessions) {
+            admission.add_session(session, runs, &mut present)?;
+        }
+        Ok(admission)
+    }
+
+    /// `runs` are in the order of the source.
+    fn add_session(
+        &mut self,
+        session: &mut Session,
+        runs: Vec<&mut Incoming>,
+        present: &mut Present<'_>,
+    ) -> Result<(), StoreError> {
+        let live = present.earlier.last_sent(runs[0].session)?;
+        let live_at = runs.iter().position(|run| run.pieces.iter().any(|piece| Some(piece.run) == live));
+        let count = runs.len();
+        let mut free_runs = (session.newest.unwrap_or(0) / RUNS_APART + 1).saturating_mul(RUNS_APART)..RUNS_END;
+        for (at, run) in runs.into_iter().enumerate() {
+            let order = Order { is_followed: at + 1 < count, is_before_live: live_at.map(|live_at| at < live_at) };
+            for index in 0..run.pieces.len() {
+                let piece = &run.pieces[index];
+                let key = stream_key(&run.session, piece.run);
+                let share = if run.apart == Some(index) {
+                    Share::Nothing(Reason::Differs)
+                } else if !session.created.contains(&piece.run) {
+                    present.of_stored_run(run, piece, order.is_followed)?
+                } else if let Some((above, base)) = present.run_above(run, piece, session, order.is_followed)? {
+                    session.matched.insert(above);
+                    Share::fills(run, index, above, base)
+                } else if piece.run == 0 && run.session.protocol.names_session() {
+                    // The capture would use this key for the same messages.
+                    let is_over = (run.has_end_mark() && run.last.capture_ns <= present.now_ns)
+                        || present.is_missed(run, order)?;
+                    if is_over { Share::All } else { Share::Nothing(Reason::Ahead) }
+                } else if piece.base < piece.next && present.is_missed(run, order)? {
+                    let next = piece.next;
+                    free_runs
+                        .next()
+                        .map_or(Share::Nothing(Reason::NeedsRun), |free| Share::fills(run, index, free, next))
+                } else {
+                    Share::Nothing(Reason::Ahead)
+                };
+                self.shares.entry(key).or_insert(share);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn share(&self, key: &str) -> Share {
+        self.shares.get(key).cloned().unwrap_or(Share::All)
+    }
+
+    pub fn leave_out(&mut self, key: &str, number: u64, reason: Reason) {
+        let runs = self.left_out.entry(reason).or_default();
+        let Some(run) = runs.get_mut(key) else {
+            runs.insert(key.into(), LeftOut { messages: 1, first: number, last: number });
+            return;
+        };
+        run.messages += 1;
+        run.first = run.first.min(number);
+        run.last = run.last.max(number);
+    }
+
+    /// Lines for the user, and whether each points to a fault.
+    pub fn lines(&self) -> impl Iterator<Item = (String, bool)> {
+        self.left_out.iter().filter_map(|(reason, runs)| {
+            let mut warnings = Warnings::default();
+            for (key, LeftOut { messages, first, last }) in runs {
+                let session = key.rsplit_once("/r").map_or(&key[..], |(session, _)| session);
+                warnings.add(|| format!("left out {} of {session}, {first}..{last}", counted(*messages, "message")));
+            }
+            let line = warnings.line(match reason {
+                Reason::Ahead => "the running capture has not passed these numbers, and their session is not over",
+                Reason::NeedsRun => "the session has no free run number: stop the capture, and repeat the command",
+                Reason::Differs => "they differ from the stored ones: check that store and input are of the same feed",
+            });
+            Some((line?, *reason != Reason::Ahead))
+        })
+    }
+}
+
+impl Present<'_> {
+    /// `is_followed`: the source has a later run of the session.
+    fn of_stored_run(&mut self, run: &Incoming, piece: &Piece, is_followed: bool) -> Result<Share, StoreError> {
+        let passed = Share::Below(piece.stored.end);
+        let extent = self.earlier.extent((run.session, piece.run))?;
+        let Some(Extent { last, .. }) = extent.filter(|_| piece.next > piece.stored.end) else { return Ok(passed) };
+        // A replay can still be sending the rest of a file. So the capture must have been silent for as long as that rest took.
+        let rest_ns = piece.beyond_ns.map_or(0, |beyond_ns| run.last.capture_ns.saturating_sub(beyond_ns));
+        let has_ended = (is_followed || run.has_end_mark()) && last.capture_ns.saturating_add(rest_ns) <= self.now_ns;
+        let is_over = has_ended
+            || self.earlier.last_sent(run.session)? != Some(piece.run)
+            || self.has_seen_end(&stream_key(&run.session, piece.run))?;
+        Ok(if is_over { Share::All } else { passed })
+    }
+
+    /// Whether the trading hours have ended, or the stream's channel has a later session.
+    fn has_seen_end(&mut self, key: &str) -> Result<bool, StoreError> {
+        let (report, is_closed) = self.verdict()?;
+        let is_own = |span: &Span| span.stream.as_deref() == Some(key);
+        let is_end = |span: &Span| span.cause == Cause::EndMissing || (span.cause == Cause::Complete && !is_own(span));
+        let has_end = |spans: &[Span]| {
+            let last = spans.iter().rfind(|span| is_own(span) && span.cause == Cause::Complete);
+            last.is_some_and(|last| spans.iter().any(|span| span.from_ns >= last.to_ns && is_end(span)))
+        };
+        Ok(*is_closed || report.channels.iter().any(|channel| has_end(&channel.spans)))
+    }
+
+    fn verdict(&mut self) -> Result<&(Report, bool), StoreError> {
+        let verdict = match self.verdict.take() {
+            Some(verdict) => verdict,
+            None => {
+                let is_closed = coverage::read(self.store, Some((self.now_ns, self.now_ns)))?.is_closed;
+                (coverage::read(self.store, None)?, is_closed)
+            }
+        };
+        Ok(self.verdict.insert(verdict))
+    }
+
+    /// The number and the base of the stored run that continues a new piece.
+    fn run_above(
+        &mut self,
+        run: &Incoming,
+        piece: &Piece,
+        session: &Session,
+        is_followed: bool,
+    ) -> Result<Option<(u32, u64)>, StoreError> {
+        let mut matched = run.pieces.iter().filter(|own| !own.stored.is_empty()).peekable();
+        if matched.peek().is_some() {
+            let above = matched.filter(|own| own.stored.start >= piece.next && !own.is_mixed);
+            return Ok(above.map(|own| (own.run, own.stored.start)).min_by_key(|(_, base)| *base));
+        }
+        if is_followed || run.has_end_mark() {
+            return Ok(None);
+        }
+        // The source ends before the store begins. As after a restart, only the next run in time can continue it.
+        let mut later = Vec::new();
+        let times = [run.last.capture_ns, run.last.send_ns].map(|time_ns| (time_ns, time_ns));
+        for stored in self.earlier.candidates(run.session, times) {
+            let Some(extent) = self.earlier.extent((run.session, stored))? else { continue };
+            let pause_ns = since(&extent.first, &run.last).saturating_neg();
+            if pause_ns >= 0 || extent.base == piece.next {
+                later.push((pause_ns.saturating_abs(), stored, extent.base));
+            }
+        }
+        let continues = |&(pause_ns, stored, base): &(i64, u32, u64)| {
+            let is_near = pause_ns <= NEAR_NS || run.session.protocol.names_session();
+            is_near && base >= piece.next && !session.matched.contains(&stored)
+        };
+        Ok(later.into_iter().min().filter(continues).map(|(_, stored, base)| (stored, base)))
+    }
+
+    /// Whether the capture can no longer get a run that the store lacks.
+    fn is_missed(&mut self, run: &Incoming, order: Order) -> Result<bool, StoreError> {
+        let has_ended = order.is_followed || run.has_end_mark();
+        let was_due = has_ended && run.last.capture_ns <= self.now_ns && run.begin.capture_ns <= self.written_ns;
+        let live = self.earlier.last_sent(run.session)?;
+        let Some(live) = live.map(|live| self.earlier.extent((run.session, live))).transpose()?.flatten() else {
+            return Ok(was_due || self.is_replaced(run)?);
+        };
+        let is_older = order.is_before_live.unwrap_or(since(&live.last, &run.last) <= 0);
+        Ok(is_older || (was_due && live.last.capture_ns <= run.begin.capture_ns))
+    }
+
+    /// Whether another session has begun in the groups of a run, after its last message.
+    fn is_replaced(&mut self, run: &Incoming) -> Result<bool, StoreError> {
+        let groups = String::from_utf8_lossy(&run.groups);
+        let is_shared = |group: &str| coverage::addresses(&groups).any(|own| own == group);
+        let channels = self.verdict()?.0.channels.iter();
+        let channels = channels.filter(|channel| coverage::addresses(&channel.groups).any(is_shared));
+        let is_later = |span: &Span| span.cause == Cause::Complete && span.from_ns > run.last.capture_ns;
+        Ok(channels.flat_map(|channel| &channel.spans).any(is_later))
+    }
+}

@@ -1,0 +1,254 @@
+//! Copies the temporary file of an import into the parts of its store: by a writer of its own, or through their inboxes.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
+
+use super::Waiting;
+use super::routes::Route;
+use super::running_store::{Admission, Reason, Share};
+use crate::store::coverage::{FileNotes, Import};
+use crate::store::repair::inbox::{InboxFile, Repair, act_as_writer_of};
+use crate::store::{
+    FLAG_CUT, FLAG_LATE_FILL, FoundRecord, QueryResult, Reader, RecordKind, RecordMeta, Select, StoreError,
+    SyncSettings, SyncStore, UNPLACED_PREFIX, coverage,
+};
+use crate::units::StreamId;
+use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::marks::Marks;
+use crate::wire::tri::RecordHeader;
+
+/// Stands for the feed in the keys of unplaced packets, because a running feed numbers its own ones.
+const FEED_NAME: &str = "@repair";
+/// Blocks of 1 MiB for each part.
+const BLOCKS: usize = 8;
+
+enum Writer {
+    Own(Box<SyncStore>),
+    Inbox(Box<InboxFile>),
+}
+
+/// A run of the temporary file, between its beginning and its end.
+struct Stream {
+    /// In the store.
+    key: String,
+    share: Share,
+    route: Route,
+    id: StreamId,
+    /// The parts whose writers know its id.
+    parts: Vec<usize>,
+}
+
+pub(super) struct Transfer<'a> {
+    target: &'a mut Waiting,
+    repair: &'a Repair,
+    /// If the store is running.
+    admission: Option<Admission>,
+    /// By part. Each is opened for its first record.
+    writers: BTreeMap<usize, Writer>,
+    ids: u32,
+    free_ids: Vec<StreamId>,
+    messages: u64,
+}
+
+fn meta_of(header: &RecordHeader, stream: StreamId) -> RecordMeta {
+    let RecordHeader { kind, side, flags, sequence, capture_ns, .. } = *header;
+    let is_cut = kind == RecordKind::Raw && flags & FLAG_CUT != 0;
+    let send_ns = if is_cut { header.wire_bytes.into() } else { header.send_ns };
+    RecordMeta { kind, side, flags, stream, sequence, capture_ns, send_ns }
+}
+
+impl<'a> Transfer<'a> {
+    pub fn new(target: &'a mut Waiting, repair: &'a Repair, admission: Option<Admission>) -> Transfer<'a> {
+        Transfer { target, repair, admission, writers: BTreeMap::new(), ids: 0, free_ids: Vec::new(), messages: 0 }
+    }
+
+    pub fn records(&mut self, file: &Path) -> Result<(), StoreError> {
+        let mut reader = Reader::open(file)?;
+        reader.selects_both = true;
+        let keys = Vec::from_iter(reader.streams().iter().map(|stream| stream.key.clone()));
+        let mut streams: Vec<Option<Stream>> = keys.iter().map(|_| None).collect();
+        let mut query = reader.query(Select::All);
+        while let Some((result, envelope)) = query.step_with_envelope(true)? {
+            let found = match result {
+                QueryResult::Record(found) => found,
+                QueryResult::Damage(damage) => return Err(StoreError::Unsupported(damage.to_string())),
+            };
+            let stream = streams[found.stream].get_or_insert_with(|| self.begin(&keys[found.stream], &found));
+            self.record(stream, &found, envelope.as_ref())?;
+            if found.header.kind == RecordKind::StreamEnd {
+                self.free_ids.extend(streams[found.stream].take().map(|stream| stream.id));
+            }
+        }
+        Ok(())
+    }
+
+    /// A key of the temporary file as the store has it, and the share of its records.
+    fn in_store(&self, key: &str) -> (String, Share) {
+        let Some(admission) = &self.admission else { return (key.into(), Share::All) };
+        let share = admission.share(key);
+        let key = match (&share, key.strip_prefix(UNPLACED_PREFIX).and_then(|rest| rest.split_once('/'))) {
+            (Share::Fills { key, .. }, _) => key.clone(),
+            (_, Some((_, side_and_reason))) => format!("{UNPLACED_PREFIX}{FEED_NAME}/{side_and_reason}"),
+            _ => key.into(),
+        };
+        (key, share)
+    }
+
+    fn begin(&mut self, key: &str, first: &FoundRecord<'_>) -> Stream {
+        let (key, share) = self.in_store(key);
+        let has_groups = first.header.kind == RecordKind::StreamBegin && !matches!(share, Share::Nothing(_));
+        let route = self.target.routes.route(&key, if has_groups { first.body } else { &[] });
+        let id = self.free_ids.pop().unwrap_or_else(|| {
+            self.ids += 1;
+            StreamId(self.ids - 1)
+        });
+        Stream { key, share, route, id, parts: Vec::new() }
+    }
+
+    fn record(
+        &mut self,
+        stream: &mut Stream,
+        found: &FoundRecord<'_>,
+        envelope: Option<&Envelope<'_>>,
+    ) -> Result<(), StoreError> {
+        let mut meta = meta_of(&found.header, stream.id);
+        match (&stream.share, meta.kind) {
+            (Share::All, _) => {}
+            (&Share::Below(next), RecordKind::Message) if meta.sequence < next => {}
+            (Share::Fills { .. }, RecordKind::Message) => meta.flags |= FLAG_LATE_FILL,
+            // The gap comes first. So the store knows of each number that the source lacks, or that a kill has left out.
+            (&Share::Fills { next, .. }, RecordKind::StreamBegin) if meta.sequence < next => {
+                self.append(stream, meta, found.body, None)?;
+                let gap = RecordMeta { kind: RecordKind::Gap, ..meta };
+                return self.append(stream, gap, &(next - 1).to_le_bytes(), None);
+            }
+            (share, RecordKind::Message) => {
+                let reason = if let Share::Nothing(reason) = share { *reason } else { Reason::Ahead };
+                let admission = self.admission.as_mut().expect("a stopped store takes all");
+                admission.leave_out(&stream.key, meta.sequence, reason);
+                return Ok(());
+            }
+            _ => return Ok(()),
+        }
+        self.append(stream, meta, found.body, envelope)
+    }
+
+    fn append(
+        &mut self,
+        stream: &mut Stream,
+        mut meta: RecordMeta,
+        body: &[u8],
+        envelope: Option<&Envelope<'_>>,
+    ) -> Result<(), StoreError> {
+        let has_number = !matches!(meta.kind, RecordKind::StreamEnd | RecordKind::Raw);
+        let part = stream.route.part_of(if has_number { meta.sequence } else { u64::MAX });
+        if meta.kind == RecordKind::Raw {
+            let next = self.target.routes.parts[part].known.raw.entry(stream.key.clone()).or_insert(1);
+            meta.sequence = *next;
+            *next += 1;
+        }
+        let is_new = !stream.parts.contains(&part);
+        stream.parts.extend(is_new.then_some(part));
+        self.messages += u64::from(meta.kind == RecordKind::Message);
+        match self.writer(part)? {
+            Writer::Own(store) => {
+                if is_new {
+                    store.stream_begin_key(stream.id, &stream.key);
+                }
+                store.set_envelope(envelope);
+                store.append(&meta, body)
+            }
+            Writer::Inbox(file) => {
+                if is_new {
+                    file.stream_begin_key(stream.id, &stream.key);
+                }
+                file.set_envelope(envelope);
+                file.append(&meta, body)
+            }
+        }
+    }
+
+    fn writer(&mut self, part: usize) -> Result<&mut Writer, StoreError> {
+        let path = &self.target.routes.parts[part].path;
+        Ok(match self.writers.entry(part) {
+            Entry::Occupied(writer) => writer.into_mut(),
+            Entry::Vacant(free) if self.admission.is_some() => {
+                free.insert(Writer::Inbox(Box::new(self.repair.file(path)?)))
+            }
+            Entry::Vacant(free) => {
+                if *path == self.target.store {
+                    // The writer takes this lock itself.
+                    self.target.lock = None;
+                }
+                let _owner = act_as_writer_of(path);
+                let settings = SyncSettings { blocks_in_flight: BLOCKS, ..self.target.settings };
+                free.insert(Writer::Own(Box::new(SyncStore::create(path, settings)?)))
+            }
+        })
+    }
+
+    /// Copies the marks that the store lacks, and the doubts.
+    pub fn notes(&mut self, notes: &FileNotes) -> Result<(), StoreError> {
+        let stored: HashMap<String, Marks> = coverage::marks(&self.target.store)?;
+        for (key, marks) in notes.marks() {
+            let (key, share) = self.in_store(&key);
+            let marks = match share {
+                Share::All | Share::Fills { .. } => marks,
+                Share::Below(next) => marks.filter_map(|point| (point.next <= next).then_some(point)),
+                Share::Nothing(_) => continue,
+            };
+            let has_them = |stored: &Marks| {
+                let mut both = *stored;
+                both.add(&marks);
+                both == *stored
+            };
+            if stored.get(&key).is_some_and(has_them) {
+                continue;
+            }
+            let part = self.target.routes.route(&key, &[]).part_of(u64::MAX);
+            match self.writer(part)? {
+                Writer::Own(store) => store.notes().mark(&key, marks),
+                Writer::Inbox(file) => file.mark(&key, marks),
+            }
+        }
+        let has_messages = self.messages > 0;
+        for (packets, times) in notes.kept_damaged().filter(|_| has_messages) {
+            match self.writer(self.target.routes.first())? {
+                Writer::Own(store) => store.notes().kept_damaged(packets, times),
+                Writer::Inbox(file) => file.kept_damaged(packets, times),
+            }
+        }
+        Ok(())
+    }
+
+    pub fn end_import(&mut self, part: usize, import: &Import) -> Result<(), StoreError> {
+        match self.writer(part)? {
+            Writer::Own(store) => {
+                // The new writer has set the end of its arrival indexes.
+                let is_same = |own: &Import| own.id == import.id && own.arrivals.0 == import.arrivals.0;
+                store.flush()?;
+                let notes = store.notes();
+                notes.imports().into_iter().filter(is_same).for_each(|own| notes.import_ends(&own));
+            }
+            Writer::Inbox(file) => file.import_ends(import),
+        }
+        Ok(())
+    }
+
+    pub fn lines(&self) -> impl Iterator<Item = (String, bool)> {
+        self.admission.iter().flat_map(Admission::lines)
+    }
+
+    /// Waits until the parts have all records. Returns the number of new messages.
+    pub fn close(self) -> Result<u64, StoreError> {
+        let mut files = Vec::new();
+        for writer in self.writers.into_values() {
+            match writer {
+                Writer::Own(store) => _ = store.close()?,
+                Writer::Inbox(file) => files.push(*file),
+            }
+        }
+        if files.is_empty() { Ok(self.messages) } else { self.repair.deliver(files) }
+    }
+}

@@ -1,0 +1,8 @@
+//! Adds the messages that a store lacks, from capture files or from another store. It never changes a stored record.
+//!
+//! Begin with `import`. It compares the new messages with the stored ones, and passes on only those that are new.
+//! If the store's writer runs in another process, these messages reach it through the [`inbox`].
+
+#[cfg(feature = "capture")]
+pub mod import;
+pub mod inbox;

@@ -1,0 +1,186 @@
+//! Creates a store's worker, its thread for files and its status from the configuration.
+
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod parts;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::status::counters::{StoreCounter, StreamCounters, ids_per_feed};
+pub use super::store_worker::StoreParts;
+use super::store_worker::StoreWorker;
+use crate::config::{Fsync, Store};
+use crate::feed::arbiter::StoredRun;
+use crate::metrics::counter::{CounterWriter, counters};
+#[doc(hidden)] // Paths of earlier releases.
+pub use crate::metrics::table::StoredCounts as FeedBook;
+use crate::runtime::worker::Worker;
+use crate::store::archive::delivery::{self, Deliver, Destination, Handover};
+use crate::store::read::stored_runs::Earlier;
+use crate::store::repair::import::Importer;
+use crate::store::retention::Retention;
+use crate::store::retention::shared::Share;
+use crate::store::retention::waiting::Deliveries;
+use crate::store::segments::known_runs::KnownFiles;
+#[doc(hidden)]
+pub use crate::store::worker::status::{StoreView, metrics, store_books};
+use crate::store::write::resume;
+use crate::store::write::segment_files::{Files, FilesSettings, Notify};
+use crate::store::{Codec, StampSource, StoreError, SyncPolicy, WriterSettings};
+use crate::wire::framing::segment::SessionKey;
+
+/// Opens the directory, repairs it after a crash, and makes the worker.
+///
+/// # Errors
+/// When the directory cannot be made, locked or read.
+pub fn store_worker(parts: StoreParts) -> Result<(Box<dyn Worker>, Arc<StoreView>), StoreError> {
+    store_worker_with(parts, None)
+}
+
+/// Like [`store_worker`]; `deliver` gets each sealed segment.
+///
+/// # Errors
+/// As [`store_worker`].
+pub fn store_worker_with(
+    parts: StoreParts,
+    deliver: Option<Deliver>,
+) -> Result<(Box<dyn Worker>, Arc<StoreView>), StoreError> {
+    let mut earlier = Vec::from_iter((parts.stamp_source == StampSource::File).then(Earlier::default));
+    let destinations = deliver.map(Destination::unnamed).into_iter().collect();
+    let opened = open(&parts.settings, Some(&parts), destinations, None, None, &mut earlier)?;
+    let (mut worker, view) = with_writer(parts, opened)?;
+    worker.compare_with(earlier.pop().and_then(Importer::new));
+    worker.open_inbox()?;
+    Ok((Box::new(worker.finishing(view.handover.clone())), Arc::new(view)))
+}
+
+/// A locked directory with its threads. The deliveries outlive the worker: the caller ends them through the view.
+struct Opened {
+    files: Files,
+    arrival_first: u64,
+    handover: Option<Arc<Handover>>,
+    share: Option<Share>,
+}
+
+/// Opens the directory of a store or of a part. Adds its sessions to `runs`, for the arbiters that continue them.
+///
+/// Each writer of files has one of `earlier`, which gets the segments.
+fn open(
+    settings: &Store,
+    writer: Option<&StoreParts>,
+    destinations: Vec<Destination>,
+    share: Option<Share>,
+    runs: Option<&mut BTreeMap<SessionKey, StoredRun>>,
+    earlier: &mut [Earlier],
+) -> Result<Opened, StoreError> {
+    let notify = writer.map(|parts| parts.doorbell.clone()).map(|bell| Box::new(move || bell.event.signal()) as Notify);
+    let from_files = writer.is_some_and(|parts| parts.stamp_source == StampSource::File);
+    let read = |files: &KnownFiles| {
+        if let Some(runs) = runs {
+            resume::add_newest(runs, resume::read(&settings.path, files, !earlier.is_empty()));
+        }
+        earlier.iter_mut().for_each(|earlier| earlier.add(&settings.path, files));
+    };
+    let mut handover = None;
+    let (files, arrival_first) = Files::start_guarded(files_settings(settings), notify, share.clone(), read, |lock| {
+        if destinations.is_empty() {
+            delivery::retire(&settings.name, &settings.path);
+            return Ok(None);
+        }
+        let late_ns = Some(settings.deliver_within.nanos()).filter(|&late| late > 0).unwrap_or(i64::MAX);
+        let rules = delivery::Settings { late_ns, from_files, is_watched: true };
+        let started = Handover::start_all(&settings.name, &settings.path, destinations, rules, lock)?;
+        Ok(Some(handover.insert(Arc::new(started)).backlog() as Arc<dyn Deliveries>))
+    })?;
+    Ok(Opened { files, arrival_first, handover, share })
+}
+
+impl Opened {
+    /// The view, and the counters that it shows.
+    fn view(&self, settings: &Store, feeds: &[String], streams_max: u32) -> (StoreView, CounterWriter<StoreCounter>) {
+        let (writer, reader) = counters();
+        let (name, path) = (settings.name.clone(), settings.path.display().to_string());
+        let view = StoreView {
+            whole: Arc::new((name.clone(), path.clone())),
+            name,
+            path,
+            feeds: feeds.to_vec(),
+            counters: reader,
+            streams: (0..ids_per_feed(streams_max) as usize * feeds.len()).map(|_| StreamCounters::default()).collect(),
+            names: Arc::default(),
+            log: Arc::default(),
+            retention: self.files.retention(),
+            room: self.files.room(),
+            known_runs: self.files.known_runs().clone(),
+            coverage: self.files.coverage.clone(),
+            handed: self.handover.as_ref().map(|handover| handover.counts()).unwrap_or_default(),
+            handover: self.handover.clone(),
+            notes: self.files.notes().clone(),
+            search: settings.search.clone(),
+            share: self.share.clone(),
+            awaits_disk: Arc::default(),
+            running_syncs: Arc::default(),
+            _resting: None,
+            _lock: None,
+        };
+        (view, writer)
+    }
+}
+
+fn with_writer(parts: StoreParts, opened: Opened) -> Result<(StoreWorker, StoreView), StoreError> {
+    let (view, counters) = opened.view(&parts.settings, &parts.feeds, parts.streams_max);
+    let settings = writer_settings(&parts.settings, opened.arrival_first);
+    let (streams, names, log) = (view.streams.clone(), view.names.clone(), view.log.clone());
+    let worker = StoreWorker::new(parts, settings, opened.files, counters, streams, names, log)?;
+    let view =
+        StoreView { awaits_disk: worker.awaits_disk.clone(), running_syncs: worker.running_syncs.clone(), ..view };
+    Ok((worker.with_backlog(opened.handover.map(|handover| handover.backlog())), view))
+}
+
+fn files_settings(store: &Store) -> FilesSettings {
+    FilesSettings {
+        directory: store.path.clone(),
+        single: None,
+        preallocate_bytes: store.segment.0,
+        block_bytes: store.block.0 as u32,
+        direct: store.direct,
+        retention: retention(store),
+    }
+}
+
+/// The retention limits of a store.
+pub fn retention(store: &Store) -> Retention {
+    let bound = |bytes: u64| (bytes > 0).then_some(bytes);
+    Retention {
+        bytes_max: bound(store.retain.0),
+        age_ns_max: Some(store.retain_age.nanos()).filter(|&age| age > 0),
+        free_bytes_min: bound(store.free_min.0),
+    }
+}
+
+fn writer_settings(store: &Store, arrival_first: u64) -> WriterSettings {
+    WriterSettings {
+        block_bytes: store.block.0 as usize,
+        flush_ns: store.flush.nanos(),
+        segment_bytes: store.segment.0,
+        segment_ns: Some(store.rotate.nanos()).filter(|&rotate| rotate > 0),
+        sync: match store.fsync {
+            Fsync::Seal => SyncPolicy::Never,
+            Fsync::Interval => SyncPolicy::Interval(store.fsync_interval.nanos()),
+            Fsync::Block => SyncPolicy::EveryBlock,
+        },
+        codec: if store.zstd > 0 { Codec::Zstd } else { Codec::None },
+        zstd_level: store.zstd.max(1),
+        arrival_first,
+        ..WriterSettings::default()
+    }
+}
+
+#[doc(hidden)] // For programs of earlier releases.
+#[derive(Default)]
+pub struct StoreDesk {
+    pub losses: Vec<(String, &'static str, u64, u64)>,
+    pub losses_truncated: bool,
+    pub told: Vec<String>,
+}

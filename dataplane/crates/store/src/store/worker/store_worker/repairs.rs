@@ -1,0 +1,34 @@
+//! Lets a live store take repairs from its inbox.
+
+use std::sync::atomic::Ordering;
+
+use super::StoreWorker;
+use crate::store::repair::inbox::Inbox;
+use crate::store::{StampSource, StoreError};
+use crate::sys::clock;
+use crate::units::counted;
+
+impl StoreWorker {
+    /// A run over files gets no inbox: it compares with the records that the store had at its start.
+    pub(in crate::store) fn open_inbox(&mut self) -> Result<(), StoreError> {
+        if self.parts.stamp_source != StampSource::File {
+            let doorbell = self.parts.doorbell.clone();
+            let notify = Box::new(move || doorbell.event.signal());
+            let notes = self.files.notes().clone();
+            let streams = self.streams.len() as u32;
+            self.inbox = Some(Inbox::start(&self.parts.settings.path, &mut self.writer, streams, notes, notify)?);
+        }
+        Ok(())
+    }
+
+    /// A stop does not wait for a repair. Its file stays for the next writer.
+    #[inline]
+    pub(super) fn serve_inbox(&mut self, now: i64) {
+        if let Some(inbox) = self.inbox.as_mut().filter(|inbox| inbox.has_task() && !self.stopped)
+            && let Some(messages @ 1..) = inbox.turn(&mut self.writer, now)
+        {
+            self.files.coverage.repaired_ns.store(clock::utc_ns() as u64, Ordering::Relaxed);
+            self.own_lines.push(format!("a repair has added {}", counted(messages, "message")));
+        }
+    }
+}

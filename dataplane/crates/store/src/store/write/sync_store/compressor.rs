@@ -1,0 +1,72 @@
+//! Compresses blocks on a second thread. It works on copies, so the writer keeps the memory that io_uring has registered.
+
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use crate::store::StoreWriter;
+use crate::store::block::block_writer::compression::pack;
+use crate::sys::file::AlignedBuffer;
+use crate::sys::process::signal;
+
+/// Most blocks that the thread has at one time. Each takes twice its size.
+const JOBS_MAX: usize = 4;
+
+#[derive(Default)]
+struct Job {
+    records: Vec<u8>,
+    packed: Vec<u8>,
+    /// The result of [`pack`].
+    bytes: Option<usize>,
+}
+
+/// The thread ends soon after this is dropped.
+pub(super) struct Packer {
+    jobs: Sender<Job>,
+    done: Receiver<Job>,
+    free: Vec<Job>,
+}
+
+impl Packer {
+    /// `None` if the host refuses a thread.
+    pub fn start(level: i32) -> Option<Packer> {
+        let (jobs, given) = channel::<Job>();
+        let (finished, done) = channel();
+        let work = move || {
+            for mut job in given {
+                job.bytes = pack(&job.records, level, &mut job.packed);
+                if finished.send(job).is_err() {
+                    return;
+                }
+            }
+        };
+        signal::shielded(|| std::thread::Builder::new().name("sluice-pack".into()).spawn(work)).ok()?;
+        Some(Packer { jobs, done, free: (0..JOBS_MAX).map(|_| Job::default()).collect() })
+    }
+
+    /// Takes the finished blocks from the thread, and gives it the next ones.
+    pub fn exchange(&mut self, writer: &mut StoreWriter<AlignedBuffer>, now: i64) {
+        while let Ok(job) = self.done.try_recv() {
+            self.finish(job, writer, now);
+        }
+        for records in writer.unpacked().skip(JOBS_MAX - self.free.len()) {
+            let Some(mut job) = self.free.pop() else { return };
+            records.clone_into(&mut job.records);
+            self.jobs.send(job).expect("the thread runs until the packer is dropped");
+        }
+    }
+
+    /// Waits for one block. Returns false if the thread has none.
+    pub fn wait(&mut self, writer: &mut StoreWriter<AlignedBuffer>, now: i64) -> bool {
+        if self.free.len() == JOBS_MAX {
+            return false;
+        }
+        let job = self.done.recv().expect("the thread runs until the packer is dropped");
+        self.finish(job, writer, now);
+        true
+    }
+
+    fn finish(&mut self, job: Job, writer: &mut StoreWriter<AlignedBuffer>, now: i64) {
+        assert_eq!(writer.unpacked().next().map(<[u8]>::len), Some(job.records.len()), "blocks return in their order");
+        writer.set_packed(job.bytes.map(|bytes| &job.packed[..bytes]), now);
+        self.free.push(job);
+    }
+}
