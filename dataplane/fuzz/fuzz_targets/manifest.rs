@@ -5,5 +5,6 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
     sluice::store::coverage::parse_any(input);
+    sluice::store::archive::parse_any(input);
     sluice::store::repair::inbox::parse_any(input);
 });

@@ -6,6 +6,7 @@ use crate::appliance::exit::Failure;
 use crate::capture::plan::channels::{AllChannels, FeedChannels, of_config};
 use crate::config::{Config, Finding, Store};
 use crate::feed::channels::known::{GroupSet, Known, KnownChannel, Numbered};
+use crate::store::read::known_channels;
 use crate::store::streams::channels;
 
 /// The channels of a start.
@@ -32,7 +33,7 @@ impl ChannelKeys {
         // A capture loses packets while it starts. So only a start with other channels reads the segments.
         let before = match names.iter().all(|name| is_recorded(name, &self.feeds[*name], &recorded)) {
             true => Known { channels: recorded.clone(), ..Known::default() },
-            false => channels::known(&store.path).map_err(|error| error.to_string())?,
+            false => known_channels::known(&store.path).map_err(|error| error.to_string())?,
         };
         let (mut resting, mut listed) = (before.channels.clone(), Vec::new());
         for &name in &names {

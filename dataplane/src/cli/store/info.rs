@@ -8,9 +8,10 @@ use serde_json::json;
 use super::{failure, judge_store, missing_text, time_text, totals};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::metrics::fields::counted;
+use crate::store::read::stream_groups;
 use crate::store::segment_files::uuid_text;
 use crate::store::segments::scan::{Damage, ScanMode};
-use crate::store::streams::groups::{self, SideGroups};
+use crate::store::streams::groups::SideGroups;
 use crate::store::{Reader, Segment, SegmentSummary, StreamInfo, WholeStore, is_unplaced};
 use crate::values::path_argument;
 
@@ -34,7 +35,7 @@ pub fn run(args: Args) -> Outcome {
     store.readers.iter().for_each(super::say_left_out);
     let mut groups: HashMap<String, SideGroups> = HashMap::new();
     for reader in &mut store.readers {
-        for (found, stream) in groups::of_streams(reader).into_iter().zip(reader.streams()) {
+        for (found, stream) in stream_groups::of_streams(reader).into_iter().zip(reader.streams()) {
             groups.entry(stream.key.clone()).or_default().complete(found);
         }
     }

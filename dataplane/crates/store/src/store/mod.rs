@@ -85,6 +85,14 @@ pub use segments::missing::MissingSegments;
 pub use segments::scan;
 pub use segments::segment::{LazyIndex, LoadedIndex, Segment};
 pub use segments::summary::{ClassTotals, SegmentSummary, StreamTotals};
+use streams::keys::RAW_PREFIX;
+#[cfg(any(feature = "capture", feature = "ring"))]
+#[doc(hidden)]
+pub use streams::keys::RING_PREFIX;
+#[doc(hidden)]
+pub use streams::keys::{UNPLACED_PREFIX, is_unplaced};
+#[doc(inline)]
+pub use streams::keys::{parse_key, raw_key, session_key, stream_key};
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use worker::store_worker::unplaced;
@@ -93,171 +101,6 @@ pub use worker::{plan, status};
 pub use write::sync_store::{Closed, SyncSettings, SyncStore};
 pub use write::{disk_io, segment_files};
 
-use crate::config::capture::protocols;
-use crate::units::Side;
-use crate::wire::framing::key_text::{escaped, unescape, without_padding};
-use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
 pub use crate::wire::tri::{Codec, FLAG_CUT, FLAG_LATE_FILL, NO_TIME, RecordKind, StampSource, clock_flag, clock_name};
 #[doc(inline)]
 pub use crate::wire::tri::{RecordMeta, fill::ClockState};
-
-/// The key of a stream in the store: its session and run, for example `iex-tp/0x8004/1/0x43810000/r0`.
-///
-/// Different sessions have different keys. A MoldUDP64 session is written without the spaces at its end. Characters that are not visible,
-/// `/` and `\` are written as `\x20`.
-pub fn stream_key(session: &SessionKey, run: u32) -> String {
-    format!("{}/r{run}", session_key(session))
-}
-
-/// The key of a stream without its run.
-pub fn session_key(session: &SessionKey) -> String {
-    match session.protocol {
-        Protocol::MoldUdp64 => {
-            format!("moldudp64/{}{}", escaped(without_padding(&session.session.0)), group_key(session))
-        }
-        _ => session.to_string(),
-    }
-}
-
-/// The multicast group in a key. The first group is left out, so that keys without a group stay valid.
-fn group_key(session: &SessionKey) -> String {
-    match session.group() {
-        0 => String::new(),
-        group => format!("/g{}", group + 1),
-    }
-}
-
-/// The session and run of a stream's key; `None` for other keys.
-pub fn parse_key(key: &str) -> Option<(SessionKey, u32)> {
-    let (session, run) = key.rsplit_once("/r")?;
-    let run = run.parse().ok()?;
-    // A session can have the name "g2". Then the text before it is not a session.
-    let of_group = session.rsplit_once("/g").and_then(|(session, group)| {
-        let group = group.parse::<u16>().ok()?.checked_sub(1).filter(|group| *group > 0)?;
-        Some(parse_session(session)?.in_group(group))
-    });
-    Some((of_group.or_else(|| parse_session(session))?, run))
-}
-
-fn parse_session(session: &str) -> Option<SessionKey> {
-    if let Some(id) = session.strip_prefix("moldudp64/") {
-        let mut session = SessionId::default();
-        unescape(id, &mut session.0)?;
-        return Some(SessionKey { protocol: Protocol::MoldUdp64, protocol_id: 0, channel: 0, session });
-    }
-    let Some(parts) = session.strip_prefix("iex-tp/0x") else {
-        let (name, parts) = session.split_once('/').unwrap_or((session, ""));
-        let protocol = described(name)?;
-        // Earlier releases wrote a session into the keys of this protocol.
-        let earlier = || protocol.key(parts.rsplit_once('/').filter(|_| name == "tmx-xmt")?.0);
-        return protocol.key(parts).or_else(earlier);
-    };
-    let mut parts = parts.split('/');
-    let protocol_id = u16::from_str_radix(parts.next()?, 16).ok()?;
-    let channel = parts.next()?.parse().ok()?;
-    let id = u32::from_str_radix(parts.next()?.strip_prefix("0x")?, 16).ok()?;
-    if parts.next().is_some() {
-        return None;
-    }
-    Some(SessionKey { protocol: Protocol::IexTp, protocol_id, channel, session: SessionId::from_u32(id) })
-}
-
-/// The protocol with this name: built in, or from the configuration.
-fn described(name: &str) -> Option<Protocol> {
-    crate::wire::framing::known::named(name).or_else(|| protocols::find(name))
-}
-
-/// The prefix of the keys of raw frames.
-const RAW_PREFIX: &str = "raw/";
-
-/// The prefix of the keys of unplaced packets. Their kind is [`RecordKind::Raw`].
-#[doc(hidden)]
-pub const UNPLACED_PREFIX: &str = "unplaced/";
-
-/// Whether a key, or the beginning of one, names unplaced packets.
-#[inline]
-#[doc(hidden)]
-pub fn is_unplaced(key: &str) -> bool {
-    key.starts_with(UNPLACED_PREFIX)
-}
-
-/// The prefix of the keys of records of a ring that is not of a feed. Their kind is [`RecordKind::Raw`].
-#[cfg(any(feature = "capture", feature = "ring"))]
-#[doc(hidden)]
-pub const RING_PREFIX: &str = "ring/";
-
-/// The key of a side's raw frames: `raw/FEED/A`.
-pub fn raw_key(feed: &str, side: Side) -> String {
-    format!("{RAW_PREFIX}{feed}/{side}")
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    fn mold(id: [u8; 10]) -> SessionKey {
-        SessionKey { protocol: Protocol::MoldUdp64, protocol_id: 0, channel: 0, session: SessionId(id) }
-    }
-
-    #[test]
-    fn keys_of_moldudp64_sessions_keep_what_is_not_padding() {
-        let keys = [*b"A         ", *b" A        ", *b"A B       ", *b"A/r1\\x20  ", [b' '; 10], [0; 10]];
-        let keys = keys.map(|id| stream_key(&mold(id), 3));
-        let zeros = format!("moldudp64/{}/r3", "\\x00".repeat(10));
-        let expected = [
-            "moldudp64/A/r3",
-            "moldudp64/\\x20A/r3",
-            "moldudp64/A\\x20B/r3",
-            "moldudp64/A\\x2fr1\\x5cx20/r3",
-            "moldudp64//r3",
-            &zeros,
-        ];
-        assert_eq!(keys, expected);
-    }
-
-    #[test]
-    fn a_session_that_is_called_like_a_group_is_no_group() {
-        for (id, group) in [(*b"g2        ", 0), (*b"g2        ", 4), (*b"g\0\0\0\0\0\0\0\0\0", 0), (*b"          ", 1)]
-        {
-            let session = mold(id).in_group(group);
-            assert_eq!(parse_key(&stream_key(&session, 3)), Some((session, 3)), "{}", stream_key(&session, 3));
-        }
-        let cme = protocols::find("cme-mdp3").expect("known");
-        let session = crate::wire::framing::write::key_of(cme, 0, 0).in_group(2);
-        assert_eq!(stream_key(&session, 0), "cme-mdp3/g3/r0");
-        assert_eq!(parse_key("cme-mdp3/g3/r0"), Some((session, 0)));
-    }
-
-    #[test]
-    fn a_key_of_tmx_with_the_session_of_earlier_releases_names_its_stream() {
-        let stream = parse_key("tmx-xmt/81.213/g2/r4").expect("a key");
-        assert_eq!(parse_key("tmx-xmt/81.213/70001/g2/r4"), Some(stream));
-    }
-
-    proptest! {
-        #[test]
-        fn a_key_names_one_session_and_run(
-            id in prop_oneof![
-                any::<[u8; 10]>(),
-                prop::array::uniform10(prop::sample::select(&b" A/r1\\x20"[..])),
-            ],
-            run: u32,
-            (protocol_id, channel, number) in any::<(u16, u32, u32)>(),
-        ) {
-            let iex = SessionKey { protocol: Protocol::IexTp, protocol_id, channel, session: SessionId::from_u32(number) };
-            for session in [mold(id), iex] {
-                let key = stream_key(&session, run);
-                prop_assert!(key.len() <= crate::wire::tri::KEY_BYTES_MAX);
-                prop_assert_eq!(parse_key(&key), Some((session, run)), "{}", key);
-            }
-        }
-
-        #[test]
-        fn no_text_stops_the_parser(text in "\\PC{0,40}", id in "[ -~]{0,30}") {
-            parse_key(&text);
-            parse_key(&format!("moldudp64/{id}/r1"));
-        }
-    }
-}

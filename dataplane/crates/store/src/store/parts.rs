@@ -1,17 +1,15 @@
 //! The parts of a store. Each is an ordinary store with its own writer: the directory itself, and `part-0`, `part-1`, … in it.
 
-use std::collections::{BTreeMap, HashMap};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::store::StoreError;
 use crate::store::segments::file_list::MANIFEST_NAME;
 use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::Damage;
 use crate::store::segments::segment::patiently;
-use crate::store::{RAW_PREFIX, Reader, StoreError, is_unplaced};
 use crate::sys::file;
 use crate::wire::parts::store_name;
-use crate::wire::tri::RangeClass;
 
 const PREFIX: &str = "part-";
 /// The file with the most parts that the store ever had.
@@ -130,83 +128,4 @@ pub(crate) fn nothing_in(store: &Path, missing: &[Damage]) -> StoreError {
         Some(damage) => StoreError::Unsupported(format!("{}; {damage}", StoreError::NoStore(store.into()))),
         None => StoreError::NoStore(store.into()),
     }
-}
-
-/// The messages of a stream in one segment.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Range<'a> {
-    key: &'a str,
-    sequences: (u64, u64),
-    part: usize,
-    segment: usize,
-}
-
-/// The ranges of the streams that are in several parts, in order. Each part numbers its raw frames by itself.
-///
-/// A stream can move to another part and back. But each start begins new segments, so the ranges of its segments never overlap.
-fn moved_ranges<'a>(readers: impl Iterator<Item = &'a Reader> + Clone) -> Vec<Range<'a>> {
-    if readers.clone().nth(1).is_none() {
-        return Vec::new();
-    }
-    let is_numbered = |key: &str| key.contains("/r") && !key.starts_with(RAW_PREFIX) && !is_unplaced(key);
-    let mut parts: HashMap<&str, usize> = HashMap::new();
-    for stream in readers.clone().flat_map(Reader::streams).filter(|stream| is_numbered(&stream.key)) {
-        *parts.entry(&stream.key).or_default() += 1;
-    }
-    parts.retain(|_, count| *count > 1);
-    let mut ranges = Vec::new();
-    for (part, reader) in readers.enumerate().filter(|_| !parts.is_empty()) {
-        for (segment, file) in reader.segments().iter().enumerate() {
-            for totals in file.summary.streams.iter().filter(|totals| parts.contains_key(&*totals.key)) {
-                let range = |sequences| Range { key: &totals.key, sequences, part, segment };
-                ranges.extend(totals.class(RangeClass::Data).span().map(range));
-            }
-        }
-    }
-    ranges.sort_unstable();
-    ranges
-}
-
-/// For each segment of a part: the other parts with earlier messages of its streams, each with the last such segment.
-pub(crate) type Predecessors = Vec<BTreeMap<usize, usize>>;
-
-/// The predecessors in each part. Capture times do not show them if the clock was set back between two starts.
-pub(crate) fn predecessors<'a>(readers: impl Iterator<Item = &'a Reader> + Clone) -> Vec<Predecessors> {
-    let mut all = vec![Predecessors::new(); readers.clone().count()];
-    for ranges in moved_ranges(readers).chunk_by(|a, b| a.key == b.key) {
-        let mut earlier: BTreeMap<usize, &Range<'_>> = BTreeMap::new();
-        for range in ranges {
-            let own = &mut all[range.part];
-            for before in
-                earlier.values().filter(|before| before.part != range.part && before.sequences.1 < range.sequences.0)
-            {
-                own.resize(own.len().max(range.segment + 1), BTreeMap::new());
-                let last = own[range.segment].entry(before.part).or_default();
-                *last = before.segment.max(*last);
-            }
-            earlier.insert(range.part, range);
-        }
-    }
-    all
-}
-
-/// The streams of which two parts have messages with the same sequences.
-#[doc(hidden)]
-pub fn doubled<'a>(readers: impl Iterator<Item = &'a Reader> + Clone) -> Vec<&'a str> {
-    let overlaps = |ranges: &&[Range<'_>]| {
-        // The range that reaches highest so far.
-        let (mut end, mut owner) = (ranges[0].sequences.1, ranges[0].part);
-        ranges[1..].iter().any(|&Range { sequences: (first, last), part, .. }| {
-            let is_doubled = first <= end && part != owner;
-            (end, owner) = (end, owner).max((last, part));
-            is_doubled
-        })
-    };
-    moved_ranges(readers).chunk_by(|a, b| a.key == b.key).filter(overlaps).map(|ranges| ranges[0].key).collect()
-}
-
-/// The damage for one of the [`doubled`] streams.
-#[doc(hidden)]
-pub fn doubled_damage(store: &Path, key: &str) -> Damage {
-    whole_file(store, 0, format!("several parts have messages of {key} with the same sequences"))
 }

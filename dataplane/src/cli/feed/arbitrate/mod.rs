@@ -41,6 +41,7 @@ use crate::feed::session_runs::JUMP_MAX_DEFAULT;
 use crate::feed::split::{ExpectedLoss, TRUTH_FORMAT};
 use crate::feed::truth::compare;
 use crate::store::coverage::FileNotes;
+use crate::store::read::known_channels;
 use crate::store::repair::import::Importer;
 use crate::store::repair::import::target::store_around;
 use crate::sys::process::stop;
@@ -373,7 +374,7 @@ fn layout(
     let protocol = protocol::settled(args.protocol, &sampled)?;
     // A truth file has the places of its own source.
     if let Some(out) = args.out.as_deref().filter(|_| args.truth.is_none()) {
-        named.known = crate::store::streams::channels::known(out).map_err(|error| Failure::host(error.to_string()))?;
+        named.known = known_channels::known(out).map_err(|error| Failure::host(error.to_string()))?;
         named.protocol = protocol.fixed();
     }
     stores.iter().flatten().try_for_each(|store| store.add_groups(&mut named))?;

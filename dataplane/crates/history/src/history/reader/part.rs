@@ -7,6 +7,7 @@ use super::Host;
 use crate::history::position::PartPosition;
 use crate::history::ring_key;
 use crate::history::stored::StoredRecords;
+use crate::store::read::moved_streams;
 use crate::store::{Segment, StoreError, parts};
 use crate::units::NANOS_PER_MILLI;
 use crate::wire::tri::RangeClass;
@@ -235,8 +236,9 @@ impl Store {
         self.is_complete = faults.is_empty();
         let size = self.all().map(|records| records.reader().streams().len() + records.reader().segments().len()).sum();
         if std::mem::replace(&mut self.compared, size) != size {
-            let doubled = parts::doubled(self.all().map(StoredRecords::reader));
-            let text = |key| format!("{}; only one message comes for each", parts::doubled_damage(&self.path, key));
+            let doubled = moved_streams::doubled(self.all().map(StoredRecords::reader));
+            let text =
+                |key| format!("{}; only one message comes for each", moved_streams::doubled_damage(&self.path, key));
             faults.extend(doubled.into_iter().map(text));
         }
         faults.retain(|fault| self.reported.insert(fault.clone()));

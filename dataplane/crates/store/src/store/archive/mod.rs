@@ -18,3 +18,9 @@ pub use {
     restore::{Restored, restore},
     verdict::answer,
 };
+
+/// Parses bytes as the object of a date, for the store that they name. For the fuzzer.
+pub fn parse_any(bytes: &[u8]) {
+    let id = super::coverage::manifest::fact::words::<3>(bytes).map_or(0, |(start, _)| start[2]);
+    day_objects::DayObject::parse(bytes, id, 0);
+}

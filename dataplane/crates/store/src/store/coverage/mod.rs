@@ -5,10 +5,12 @@
 
 pub(super) mod judge;
 pub(super) mod manifest;
+pub(super) mod ranges;
 pub(super) mod report;
 pub(super) mod time_range;
 pub(super) mod verdict;
 
+pub use super::block::progress::Loss;
 #[cfg(feature = "cli")]
 pub(super) use judge::addresses;
 pub use judge::{Facts, Question, Rules, Run, judge};
@@ -17,7 +19,7 @@ pub use manifest::file::Import;
 pub use manifest::file_notes::FileNotes;
 pub(super) use manifest::maintenance::note_pruned;
 pub use manifest::maintenance::repair;
-pub use manifest::notes::{FileProgress, Loss, Notes, Progress};
+pub use manifest::notes::{FileProgress, Notes};
 pub use report::{Cause, Channel, Report, Span, State};
 pub use time_range::ALL_TIMES;
 #[cfg(feature = "cli")]
@@ -29,8 +31,6 @@ pub(super) use verdict::query_warnings::{losses_among, not_restored};
 /// Parses bytes as each of the formats, with and without their checksums. Returns how many accept them. For the fuzzer.
 pub fn parse_any(bytes: &[u8]) -> usize {
     let mut entries = std::io::Cursor::new(bytes);
-    let id = manifest::fact::words::<3>(bytes).map_or(0, |(start, _)| start[2]);
-    crate::store::archive::day_objects::DayObject::parse(bytes, id, 0);
     let accepted = [
         manifest::file::Manifest::parse(bytes).is_ok(),
         serde_json::from_slice::<manifest::file::Manifest>(bytes).is_ok(),

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::manifest::fact::count;
+use super::ranges::count;
 use super::time_range::TimeRange;
 
 /// What a store has and what it lacks.

@@ -7,8 +7,12 @@
 pub(super) mod answer;
 #[cfg(feature = "capture")]
 pub mod export;
+#[cfg(feature = "capture")]
+pub mod known_channels;
+pub mod moved_streams;
 pub(super) mod query;
 pub(super) mod reader;
 #[cfg(feature = "capture")]
 pub(super) mod stored_runs;
+pub mod stream_groups;
 pub(super) mod verify;

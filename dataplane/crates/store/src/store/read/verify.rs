@@ -8,6 +8,7 @@ use crate::store::RecordKind;
 use crate::store::StoreError;
 use crate::store::is_header;
 use crate::store::parts;
+use crate::store::read::moved_streams;
 use crate::store::read::reader::Reader;
 use crate::store::segments::copies::SegmentCopy;
 use crate::store::segments::missing::MissingSegments;
@@ -70,7 +71,8 @@ pub fn verify_while(path: &Path, mut go_on: impl FnMut(u64, u64) -> bool) -> Res
         return Err(StoreError::NoStore(path.into()));
     }
     let mut out = Verified { damage: missing, ..Verified::default() };
-    out.damage.extend(parts::doubled(readers.iter()).into_iter().map(|key| parts::doubled_damage(path, key)));
+    out.damage
+        .extend(moved_streams::doubled(readers.iter()).into_iter().map(|key| moved_streams::doubled_damage(path, key)));
     let total: u64 = readers.iter().flat_map(Reader::segments).map(|segment| segment.summary.bytes).sum();
     for reader in readers {
         verify_part(&mut out, reader, &mut |done| go_on(done, total))?;

@@ -35,7 +35,7 @@ impl KnownRuns {
         self.raw.get(key).copied().unwrap_or(1)
     }
 
-    fn add(&mut self, summary: &SegmentSummary) {
+    pub(crate) fn add(&mut self, summary: &SegmentSummary) {
         for stream in &summary.streams {
             if stream.key.starts_with(RAW_PREFIX) || stream.key.starts_with(UNPLACED_PREFIX) {
                 // A loss record has the numbers of dropped frames.
@@ -69,25 +69,6 @@ pub(crate) struct KnownFiles {
     /// Another process writes to the directory.
     #[cfg(feature = "capture")]
     pub(crate) is_live: bool,
-}
-
-#[cfg(feature = "cli")]
-impl KnownFiles {
-    /// The files as a reader sees them, all in `others`. A writer can seal and delete segments meanwhile.
-    pub(crate) fn without_lock(directory: &Path) -> Result<KnownFiles, StoreError> {
-        let reader = match crate::store::Reader::open_part(directory, ScanMode::Index, None) {
-            Err(StoreError::NoStore(_)) => return Ok(KnownFiles::default()),
-            reader => reader?,
-        };
-        let mut known = KnownFiles { is_live: reader.is_live(), ..KnownFiles::default() };
-        for segment in reader.segments().iter().filter(|segment| segment.summary.blocks > 0) {
-            known.runs.add(&segment.summary);
-            // The last block of a live segment can be from a repair.
-            let summary = SegmentSummary { stamp_source: segment.info.stamp_source, ..segment.summary.clone() };
-            known.others.push((segment.path.clone(), summary));
-        }
-        Ok(known)
-    }
 }
 
 /// The numbers that the segments of a directory use. Reads the footer of sealed segments, and the blocks' indexes of the others. Ignores

@@ -7,10 +7,11 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use crate::store::StoreError;
+use crate::store::segments::file_list::SegmentFile;
 use crate::store::segments::scan::{Damage, Scan, ScanMode, read_footer, read_info, scan};
 use crate::store::segments::summary::SegmentSummary;
 use crate::sys::clock;
-use crate::sys::file::read_at;
+use crate::sys::file::{is_locked, read_at};
 use crate::wire::tri::{BlockError, BlockHeader, BlockKind, HEADER_BYTES, RangeClass, SegmentIndex, SegmentInfo};
 
 /// A reader waits about half a second for descriptors or memory.
@@ -210,4 +211,19 @@ pub(crate) fn missing_footer(file: &File, path: &Path, scan: &mut Scan) -> Damag
         records: has_all.then_some(0),
         lost: Vec::new(),
     }
+}
+
+/// The totals of one file: from its footer, or else from its blocks.
+pub(crate) fn read_summary(listed: &SegmentFile) -> Result<SegmentSummary, StoreError> {
+    let path = &listed.path;
+    let file = open(path)?;
+    let info = read_info(&file, path)?;
+    if listed.sealed
+        && let Some(index) = read_footer(&file, path, &info)?
+    {
+        return Ok(SegmentSummary::of(&index));
+    }
+    let is_live =
+        !listed.sealed && is_locked(path).map_err(|source| StoreError::io("check the lock of", path, source))?;
+    Ok(SegmentSummary::of(&scan(&file, path, ScanMode::Index, is_live)?.index))
 }

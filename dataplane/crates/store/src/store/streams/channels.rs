@@ -3,28 +3,18 @@
 //! A record that begins a stream has only the groups that had sent by then, and retention deletes it.
 //! So each start writes the configured channels into a file. The records add those of imports and of earlier releases.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
-use std::{fmt, io};
+use std::io;
+use std::path::Path;
 
-use super::groups;
-use crate::feed::channels::known::{GroupSet, Known, KnownChannel, StoredMessages, listed};
-use crate::feed::fingerprint::fingerprint;
-use crate::store::segments::scan::ScanMode;
-use crate::store::{QueryResult, Reader, RecordKind, Select, StoreError, parse_key, parts_of};
+use crate::feed::channels::known::{GroupSet, KnownChannel, listed};
+use crate::store::StoreError;
 use crate::sys::durable::{self, Durability};
 use crate::sys::file::{self, SmallFileError};
-use crate::wire::framing::segment::SessionKey;
 
 /// The name of the file in the store's own directory.
 pub(in crate::store) const FILE_NAME: &str = "streams.channels";
 /// 512 bytes for each number that a key can have.
 pub(in crate::store) const FILE_BYTES_MAX: u64 = 512 << 16;
-/// The most messages that are compared with one stream. Each costs one read.
-const COMPARED_MAX: usize = 16;
-/// The least equal messages that prove a copy. Different channels can begin their day with the same few messages.
-const EQUAL_MIN: usize = 4;
 
 /// The channels in the store's file, oldest first. The records replace a line that cannot be read.
 ///
@@ -73,141 +63,4 @@ pub fn record(store: &Path, channels: &[KnownChannel]) -> Result<(), StoreError>
     durable::write(&path, ".partial", text.as_bytes(), Durability::Data)
         .and_then(|()| file::sync_directory(store))
         .map_err(|source| StoreError::io("write", &path, source))
-}
-
-/// All channels of a store, from its file and its records. Empty for a new store. Changes nothing, and takes no lock.
-///
-/// # Errors
-/// A part cannot be opened.
-pub fn known(store: &Path) -> Result<Known, StoreError> {
-    if !store.is_dir() {
-        return Ok(Known::default());
-    }
-    let (mut readers, mut beginnings) = (Vec::new(), Vec::new());
-    let mut streams: BTreeMap<SessionKey, Vec<Stream>> = BTreeMap::new();
-    for part in parts_of(store)?.0 {
-        let mut reader = match Reader::open_part(&part, ScanMode::Index, None) {
-            Err(StoreError::NoStore(_)) => continue,
-            reader => reader?,
-        };
-        beginnings.extend(groups::beginnings(&mut reader));
-        for (index, stream) in reader.streams().iter().enumerate() {
-            if let Some((session, _)) = parse_key(&stream.key) {
-                let stream = Stream { part: readers.len(), index, number: session.group() };
-                streams.entry(session.in_group(0)).or_default().push(stream);
-            }
-        }
-        readers.push(reader);
-    }
-    beginnings.sort_by_key(|(capture_ns, ..)| *capture_ns);
-    let (mut channels, mut recorded) = (Vec::new(), recorded(store)?);
-    for (_, key, groups) in beginnings {
-        if let Some((session, _)) = parse_key(&key) {
-            add_beginning(&mut channels, channel(&session, groups.sides().map(|(_, group)| group).collect()));
-        }
-    }
-    // The file is newer than the records of its channels.
-    channels.retain(|found| {
-        let Some(own) = recorded.iter_mut().rfind(|own| is_same(own, found)) else { return true };
-        own.former.extend(found.all_groups().filter(|group| !own.groups.contains(group)));
-        false
-    });
-    channels.extend(recorded);
-    let mut used: BTreeSet<(String, u16)> = channels.iter().map(|own| (own.protocol.clone(), own.number)).collect();
-    for (session, streams) in &streams {
-        let unnamed = streams.iter().filter(|stream| used.insert((session.protocol.name().into(), stream.number)));
-        channels.extend(unnamed.map(|stream| channel(&session.in_group(stream.number), GroupSet::new())));
-    }
-    let messages = Messages { store: store.into(), readers: Mutex::new(readers), streams };
-    Ok(Known { channels, others: Vec::new(), messages: Some(Arc::new(messages)) })
-}
-
-fn channel(session: &SessionKey, groups: GroupSet) -> KnownChannel {
-    KnownChannel {
-        protocol: session.protocol.name().into(),
-        number: session.group(),
-        groups,
-        ..KnownChannel::default()
-    }
-}
-
-fn is_same(one: &KnownChannel, other: &KnownChannel) -> bool {
-    (one.number, &one.protocol) == (other.number, &other.protocol)
-        && one.all_groups().any(|group| other.all_groups().any(|theirs| theirs == group))
-}
-
-/// Adds the groups of a newer record. It can lack a side that had not sent yet.
-fn add_beginning(channels: &mut Vec<KnownChannel>, mut new: KnownChannel) {
-    channels.retain_mut(|old| {
-        if is_same(old, &new) {
-            if new.groups.is_subset(&old.groups) {
-                new.groups.clone_from(&old.groups);
-            }
-            new.former.extend(old.all_groups().filter(|group| !new.groups.contains(group)));
-            return false;
-        }
-        // An earlier release has moved the channel to another number. The old one must not win as an equal set.
-        if (new.groups.is_subset(&old.groups) || old.groups.is_subset(&new.groups)) && old.protocol == new.protocol {
-            old.former.append(&mut old.groups);
-        }
-        true
-    });
-    channels.push(new);
-}
-
-/// A stream in one part.
-struct Stream {
-    part: usize,
-    index: usize,
-    number: u16,
-}
-
-struct Messages {
-    store: PathBuf,
-    readers: Mutex<Vec<Reader>>,
-    /// By their session without its number.
-    streams: BTreeMap<SessionKey, Vec<Stream>>,
-}
-
-impl fmt::Debug for Messages {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the messages of {}", self.store.display())
-    }
-}
-
-impl Messages {
-    fn streams(&self, session: &SessionKey) -> impl Iterator<Item = &Stream> {
-        self.streams.get(&session.in_group(0)).into_iter().flatten()
-    }
-}
-
-impl StoredMessages for Messages {
-    fn has(&self, session: &SessionKey) -> bool {
-        self.streams(session).any(|stream| stream.number == session.group())
-    }
-
-    fn copies_of(&self, session: &SessionKey, samples: &[(u64, u64)]) -> BTreeSet<u16> {
-        let mut readers = self.readers.lock().expect("no thread panics while it holds this lock");
-        let copies = self.streams(session).filter(|stream| is_copy(&mut readers[stream.part], stream.index, samples));
-        copies.map(|stream| stream.number).collect()
-    }
-}
-
-/// Whether a stream has enough of the samples, and contradicts none that is compared.
-fn is_copy(reader: &mut Reader, stream: usize, samples: &[(u64, u64)]) -> bool {
-    let Some((first, last)) = reader.streams()[stream].sequences else { return false };
-    let inside: Vec<_> = samples.iter().filter(|(sequence, _)| (first..=last).contains(sequence)).collect();
-    let mut equal = 0;
-    for &&(sequence, print) in inside.iter().rev().step_by(inside.len().div_ceil(COMPARED_MAX).max(1)) {
-        let mut query = reader.query(Select::Sequence { stream, first: sequence, last: sequence });
-        while let Ok(Some(result)) = query.step() {
-            match result {
-                QueryResult::Record(found) if found.header.kind != RecordKind::Message => {}
-                QueryResult::Record(found) if fingerprint(found.body) != print => return false,
-                QueryResult::Record(_) => equal += 1,
-                _ => {}
-            }
-        }
-    }
-    equal >= samples.len().clamp(1, EQUAL_MIN)
 }

@@ -1,10 +1,13 @@
-//! What a store knows of its streams beside their records: their groups and their channels.
+//! The names of streams, and what a store knows of them beside their records.
 //!
-//! Never does: change a segment.
+//! Begin with [`keys`]. [`groups`] and `channels` are the files that say which multicast groups have brought a stream.
+//! [`number_set`] and [`seen_ranges`] keep track of a stream's sequence numbers.
+//!
+//! Never does: read or change a segment.
 
 #[cfg(feature = "capture")]
-#[doc(hidden)]
 pub mod channels;
-#[doc(hidden)]
 pub mod groups;
+pub(super) mod keys;
+pub(super) mod number_set;
 pub(super) mod seen_ranges;

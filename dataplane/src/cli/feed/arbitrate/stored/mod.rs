@@ -15,8 +15,9 @@ use crate::cli::feed::nothing::{Nothing, quoted};
 use crate::cli::path_kind::Kind;
 use crate::feed::arbiter::unplaced::Reason;
 use crate::feed::channels::{Named, Origin, Survey};
+use crate::store::read::stream_groups;
+use crate::store::streams::channels;
 use crate::store::streams::groups::SideGroups;
-use crate::store::streams::{channels, groups};
 use crate::store::{Answer, NO_TIME, QueryResult, RecordKind, Selection, StoreError, UNPLACED_PREFIX, parse_key};
 use crate::sys::process::stop;
 use crate::units::{Side, counted};
@@ -125,7 +126,7 @@ impl Store {
         let mut answer = Answer::open(Path::new(path), &Selection::default()).map_err(failure)?;
         answer.select_unplaced_too();
         answer.order_by_numbers().map_err(failure)?;
-        let groups = groups::of_answer(&mut answer);
+        let groups = stream_groups::of_answer(&mut answer);
         // A broken manifest must not hide the records.
         let marks = crate::store::coverage::marks(Path::new(path)).unwrap_or_default();
         let streams = answer.streams().iter().zip(groups).map(|(stream, groups)| Stream {

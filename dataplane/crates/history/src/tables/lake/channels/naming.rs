@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::samples::{self, Relation, SampleFiles, Sampled};
 use super::{KnownGroups, Positions};
+use crate::store::read::stream_groups::of_answer;
 use crate::store::scan::ScanMode;
-use crate::store::streams::groups::of_answer;
 use crate::store::{Answer, Reader, StoreError, parse_key, session_key};
 use crate::tables::lake::done::Done;
 use crate::tables::lake::{Lake, LakeError};

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use crate::store::coverage::manifest::fact::{Fact, Kind, around, meet};
+use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::manifest::file::Manifest;
 use crate::store::coverage::manifest::part::Name;
 use crate::store::coverage::manifest::spans::{Spans, Subject};
+use crate::store::coverage::ranges::{around, meet};
 
 /// A segment in the listing.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 use super::settings::BlockBuffer;
 use super::{Slot, SlotState, StoreWriter};
 use crate::store::RecordMeta;
-use crate::store::coverage::{Loss, Notes};
+use crate::store::block::progress::{Loss, Progress};
 use crate::units::Side;
 use crate::wire::tri::fill::StreamName;
 use crate::wire::tri::{Extent, RecordKind};
@@ -115,8 +115,8 @@ impl<B: BlockBuffer> StoreWriter<B> {
         self
     }
 
-    /// Gives the progress and the unwritten losses to the manifest. Never waits: returns false while its thread reads them.
-    pub(crate) fn note_progress(&mut self, notes: &Notes) -> bool {
+    /// Brings the manifest's copy of the progress and of the unwritten losses up to date.
+    pub(crate) fn note_progress(&mut self, progress: &mut Progress) {
         let arrival_next = self.arrival_next() + self.unwritten.jump;
         let LossRecords { placed, waiting, generation, noted, unlisted, .. } = &mut self.unwritten;
         let loss = |stream, reason, Extent { first, last, from_ns, to_ns }| Loss {
@@ -126,15 +126,14 @@ impl<B: BlockBuffer> StoreWriter<B> {
             reason,
             times: (from_ns, to_ns),
         };
-        notes.progress(|progress| {
-            (progress.durable_next, progress.arrival_next) = (self.synced_next, arrival_next);
-            if std::mem::replace(noted, *generation) != *generation {
-                let listed = placed.iter().map(|(_, each)| each).chain(&*waiting);
-                progress.unwritten.clear();
-                progress.unwritten.extend(listed.map(|each| loss(each.name.key.clone(), each.reason, each.extent)));
-                progress.unwritten.extend(unlisted.map(|(reason, extent)| loss(Default::default(), reason, extent)));
-            }
-        })
+        progress.durable_next = self.synced_next;
+        progress.arrival_next = arrival_next;
+        if std::mem::replace(noted, *generation) != *generation {
+            let listed = placed.iter().map(|(_, each)| each).chain(&*waiting);
+            progress.unwritten.clear();
+            progress.unwritten.extend(listed.map(|each| loss(each.name.key.clone(), each.reason, each.extent)));
+            progress.unwritten.extend(unlisted.map(|(reason, extent)| loss(Default::default(), reason, extent)));
+        }
     }
 
     /// Takes a loss that happened before the writer. Its sender has counted it.

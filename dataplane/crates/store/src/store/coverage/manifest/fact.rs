@@ -119,17 +119,3 @@ pub(crate) fn words<const N: usize>(bytes: &[u8]) -> Option<([u64; N], &[u8])> {
     let words = bytes.as_chunks().0.first_chunk::<N>()?;
     Some((words.map(u64::from_le_bytes), &bytes[8 * N..]))
 }
-
-/// The smallest range that contains both.
-pub(crate) fn around<T: Ord>(a: (T, T), b: (T, T)) -> (T, T) {
-    (a.0.min(b.0), a.1.max(b.1))
-}
-
-pub(crate) fn meet<T: Ord>(a: (T, T), b: (T, T)) -> bool {
-    a.0 <= b.1 && b.0 <= a.1
-}
-
-/// How many numbers a range has.
-pub(crate) fn count((first, last): (u64, u64)) -> u64 {
-    last.saturating_sub(first).saturating_add(1)
-}

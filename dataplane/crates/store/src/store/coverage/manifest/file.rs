@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::dates::{self, Archive};
-use super::fact::{Fact, Kind, around, put, words};
+use super::fact::{Fact, Kind, put, words};
 use crate::store::StoreError;
+use crate::store::coverage::ranges::around;
 pub(crate) use crate::store::segments::file_list::MANIFEST_NAME as NAME;
 use crate::store::segments::segment::patiently;
 use crate::sys::durable::{self, Durability};

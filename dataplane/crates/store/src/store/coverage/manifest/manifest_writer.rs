@@ -13,11 +13,12 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use super::fact::{Fact, Kind};
 use super::file::{self, Edge, Found, Manifest, ManifestFile};
-use super::notes::{Loss, Notes, lock};
+use super::notes::{Notes, lock};
 use super::part::{Name, Part, name_of};
 use super::segment_facts;
 use super::spans::{self, Subject};
 use crate::store::StoreError;
+use crate::store::block::progress::Loss;
 use crate::store::segments::file_list::{self, SegmentFile, has_writer_name};
 use crate::sys::clock;
 use crate::sys::process::privilege;

@@ -12,6 +12,7 @@ use super::evidence::{Evidence, OpenMarks};
 use super::fact::{Fact, Kind};
 use super::file::{Edge, Import, ManifestFile};
 use crate::store::StoreError;
+use crate::store::block::progress::Progress;
 use crate::store::coverage::judge::Terms;
 use crate::sys::clock;
 use crate::wire::framing::marks::Marks;
@@ -22,32 +23,6 @@ const END_TRIES_MAX: u32 = 5000;
 const IMPORTS_MAX: usize = 1_000;
 /// A longer name of an import is cut.
 const NAME_BYTES_MAX: usize = 400;
-
-/// Sequences of one stream that this host has dropped.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Loss {
-    /// The stream's key. Empty for losses that fit into no list: they can concern each stream.
-    pub stream: Arc<str>,
-    /// The first sequence.
-    pub first: u64,
-    /// The last sequence.
-    pub last: u64,
-    /// As in a record of kind 7.
-    pub reason: u8,
-    /// Capture times of the first and the last record, or times around them.
-    pub times: (i64, i64),
-}
-
-/// How far a writer is.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Progress {
-    /// The arrival index behind the newest record that is synced; 0 before the first sync. No earlier write is still running.
-    pub durable_next: u64,
-    /// The arrival index of the next record. Dropped records count.
-    pub arrival_next: u64,
-    /// The losses whose record of kind 7 is not in a file yet.
-    pub unwritten: Vec<Loss>,
-}
 
 /// How far the files of a capture are. The control loop sets it.
 #[derive(Debug, Default)]
@@ -109,11 +84,11 @@ impl Notes {
         self.progress.try_lock().map(|mut progress| update(&mut progress)).is_ok()
     }
 
-    /// Repeats a change of the progress until it succeeds, at the end of a writer.
-    pub(crate) fn insist(&self, mut note: impl FnMut(&Notes) -> bool) {
+    /// As [`Notes::progress`], but tries again until it succeeds. For the end of a writer.
+    pub(crate) fn insist(&self, mut update: impl FnMut(&mut Progress)) {
         // A poisoned lock never opens.
         for _ in 0..END_TRIES_MAX {
-            if note(self) {
+            if self.progress(&mut update) {
                 return;
             }
             clock::sleep(std::time::Duration::from_millis(1));

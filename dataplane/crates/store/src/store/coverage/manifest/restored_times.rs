@@ -8,9 +8,9 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::store::coverage::ranges::uncovered;
 use crate::store::coverage::report::{Cause, Report, Span};
 use crate::store::coverage::time_range::TimeRange;
-use crate::store::coverage::verdict::stream_spans::uncovered;
 use crate::store::segments::file_list::RESTORED_NAME;
 use crate::sys::file::{self, SmallFileError};
 use crate::values::day::instant;

@@ -5,10 +5,11 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use super::fact::{DIFFERS, Fact, Kind, MISFIT, around, count};
+use super::fact::{DIFFERS, Fact, Kind, MISFIT};
 use super::file::Edge;
 use super::spans::Subject;
 use crate::store::StoreError;
+use crate::store::coverage::ranges::{around, count};
 use crate::store::segments::scan::{ScanMode, read_block, read_footer, read_info, scan, unpack};
 use crate::store::segments::segment::missing_footer;
 use crate::store::segments::summary::SegmentSummary;

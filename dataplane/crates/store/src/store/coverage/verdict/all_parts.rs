@@ -4,24 +4,25 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 
 use super::missing::{Lack, Reach, Stretch, reason_text};
-use super::stream_spans::{Stream, has_pause, uncovered};
+use super::stream_spans::Stream;
 use crate::metrics::refused::Refused;
 use crate::store::coverage::judge::{Facts, Question, Run, Terms, Watch, addresses, judge};
 use crate::store::coverage::manifest::dates::lost_span;
 use crate::store::coverage::manifest::evidence::Evidence;
-use crate::store::coverage::manifest::fact::{Fact, Kind, MISFIT, around, meet};
+use crate::store::coverage::manifest::fact::{Fact, Kind, MISFIT};
 use crate::store::coverage::manifest::file::Found;
 use crate::store::coverage::manifest::file_notes::FileNotes;
 use crate::store::coverage::manifest::part::{Part, Source};
 use crate::store::coverage::manifest::restored_times::Excerpt;
 use crate::store::coverage::manifest::segment_facts::is_numbered;
 use crate::store::coverage::manifest::spans::Spans;
+use crate::store::coverage::ranges::{around, has_pause, meet, uncovered};
 use crate::store::coverage::report::{Cause, Report, Span, State};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
 use crate::store::parts;
-use crate::store::segments::scan::ScanMode;
+use crate::store::segments::segment::read_summary;
 use crate::store::streams::groups;
-use crate::store::{Reader, StoreError, parse_key};
+use crate::store::{StoreError, parse_key};
 use crate::units::counted;
 use crate::values::day::instant;
 use crate::wire::framing::marks::Marks;
@@ -456,8 +457,8 @@ impl Part {
 
     fn oldest(&self) -> Option<(u64, i64)> {
         self.files.values().find_map(|file| {
-            let reader = Reader::open_part(&file.path, ScanMode::Index, None).ok()?;
-            Some((reader.segments().first()?.summary.arrivals.0, reader.times()?.0))
+            let summary = read_summary(file).ok()?;
+            Some((summary.arrivals.0, summary.times()?.0))
         })
     }
 }

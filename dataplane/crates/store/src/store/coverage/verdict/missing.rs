@@ -5,17 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::stream_spans::Numbers;
-pub(crate) use crate::store::coverage::manifest::fact::meet;
-use crate::store::coverage::manifest::fact::{Fact, Kind, around, count};
+use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::manifest::file::Found;
 use crate::store::coverage::manifest::part::{Faults, Part, Source};
 use crate::store::coverage::manifest::segment_facts::is_numbered;
+use crate::store::coverage::ranges::{around, count, meet};
 use crate::store::coverage::report::Cause;
 use crate::store::coverage::time_range::ALL_TIMES;
 use crate::store::parts::number_of;
 use crate::store::segments::holes::{Spot, times_between, whole_file};
 use crate::store::segments::scan::{Damage, LostSequences};
+use crate::store::streams::number_set::NumberSet;
 use crate::store::{LostCause, SegmentSummary, StoreError};
 use crate::values::day::instant;
 use crate::wire::tri::RangeClass;
@@ -279,7 +279,7 @@ struct Absent {
     /// What deleted or damaged segments had, by the first arrival index. Each list begins with its [`Kind::Records`].
     gone: BTreeMap<u64, Vec<Fact<'static>>>,
     /// What the streams of both have got since then.
-    later: HashMap<String, Numbers>,
+    later: HashMap<String, NumberSet>,
     /// Around the sequences and the times that each stream had in such segments.
     had: HashMap<String, Fact<'static>>,
     /// The streams that got these sequences at another time: a new run has taken the key.

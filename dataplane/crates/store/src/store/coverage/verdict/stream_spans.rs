@@ -1,54 +1,14 @@
 //! Gives each sequence of one stream exactly one state. No I/O.
 
-use std::collections::BTreeMap;
-
 use crate::store::coverage::judge::Run;
-use crate::store::coverage::manifest::fact::{Fact, Kind, around};
+use crate::store::coverage::manifest::fact::{Fact, Kind};
+use crate::store::coverage::ranges::around;
 use crate::store::coverage::report::{Cause, Span};
 use crate::store::segments::holes::times_between;
+use crate::store::streams::number_set::NumberSet;
 
 /// A message can be a little older than the one before it, because it was held. More is a step of the clock.
 const DISORDER_NS: i64 = 1_000_000_000;
-
-/// A set of numbers, as ranges that do not touch.
-#[derive(Debug, Default)]
-pub(crate) struct Numbers(BTreeMap<u64, u64>);
-
-impl Numbers {
-    pub(crate) fn add(&mut self, mut range: (u64, u64)) {
-        if let Some(mut highest) = self.0.last_entry().filter(|highest| highest.get().checked_add(1) == Some(range.0)) {
-            *highest.get_mut() = range.1.max(*highest.get());
-            return;
-        }
-        while let Some((&first, &last)) = self.0.range(..=range.1.saturating_add(1)).next_back()
-            && last.saturating_add(1) >= range.0
-        {
-            self.0.remove(&first);
-            range = around(range, (first, last));
-        }
-        self.0.insert(range.0, range.1);
-    }
-
-    pub(crate) fn has(&self, number: u64) -> bool {
-        self.0.range(..=number).next_back().is_some_and(|(_, &last)| number <= last)
-    }
-
-    pub(crate) fn range_count(&self) -> usize {
-        self.0.len()
-    }
-
-    /// The parts of a range that the set does not have, in order.
-    pub(crate) fn absent(&self, (first, last): (u64, u64)) -> Vec<(u64, u64)> {
-        let (mut absent, mut top) = (Vec::new(), Some(last));
-        for (&low, &high) in self.0.range(..=last).rev().take_while(|(_, high)| **high >= first) {
-            absent.extend(top.filter(|&top| top > high).map(|top| (high + 1, top)));
-            top = low.checked_sub(1);
-        }
-        absent.extend(top.filter(|&top| top >= first).map(|top| (first, top)));
-        absent.reverse();
-        absent
-    }
-}
 
 /// What one fact says of some sequences.
 #[derive(Clone, Debug)]
@@ -122,7 +82,7 @@ impl Stream {
         let is_checked = cfg!(debug_assertions) && self.claims.iter().all(|claim| claim.numbers.0 <= claim.numbers.1);
         let lowest = self.lowest();
         self.claims.sort_by_key(|claim| (claim.cause, claim.kind == Kind::Filled));
-        let (mut known, mut claims) = (Numbers::default(), Vec::new());
+        let (mut known, mut claims) = (NumberSet::default(), Vec::new());
         for claim in self.claims {
             claims.extend(known.absent(claim.numbers).into_iter().map(|numbers| Claim { numbers, ..claim.clone() }));
             known.add(claim.numbers);
@@ -165,15 +125,15 @@ impl Stream {
 }
 
 /// Checks that the final claims give each known sequence exactly one state. Only debug builds call it.
-fn invariants(claims: &[Claim], known: &Numbers) {
+fn invariants(claims: &[Claim], known: &NumberSet) {
     assert!(claims.is_sorted_by(|a, b| a.numbers.1 < b.numbers.0), "no sequence has two states");
-    let mut claimed = Numbers::default();
+    let mut claimed = NumberSet::default();
     for claim in claims {
         assert!(claim.numbers.0 <= claim.numbers.1, "no span is empty");
         claimed.add(claim.numbers);
     }
-    for (&first, &last) in &known.0 {
-        assert!(claimed.absent((first, last)).is_empty(), "each sequence of a fact has a state");
+    for range in known.ranges() {
+        assert!(claimed.absent(range).is_empty(), "each sequence of a fact has a state");
     }
 }
 
@@ -196,24 +156,4 @@ fn place_in_time(claims: &mut [Claim]) {
         }
         before = after.map(|times| times.1);
     }
-}
-
-/// The parts of a time that none of `covered` has. Each shares its ends with the times around it.
-pub(crate) fn uncovered((from, to): (i64, i64), mut covered: Vec<(i64, i64)>) -> Vec<(i64, i64)> {
-    covered.retain(|&times| crate::store::coverage::manifest::fact::meet(times, (from, to)));
-    if covered.is_empty() {
-        return Vec::from_iter((from <= to).then_some((from, to)));
-    }
-    covered.sort_unstable();
-    let (mut rest, mut next) = (Vec::new(), from);
-    for times in covered.into_iter().chain([(to, to)]) {
-        rest.extend((next < times.0).then_some((next, times.0)));
-        next = next.max(times.1);
-    }
-    rest
-}
-
-/// Whether a time overlaps one of `pauses`, which are in order and apart.
-pub(super) fn has_pause(pauses: &[(i64, i64)], (from, to): (i64, i64)) -> bool {
-    pauses.get(pauses.partition_point(|pause| pause.1 <= from)).is_some_and(|pause| pause.0 < to)
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use crate::store::parts;
+use crate::store::read::moved_streams;
 use crate::store::segments::scan::{Damage, ScanMode};
 use crate::store::segments::stream_totals::{merge, stream_place};
 use crate::store::{Reader, StoreError, StreamInfo};
@@ -65,7 +66,7 @@ impl WholeStore {
 
     /// The streams of which two parts have the same messages, each with its damage.
     pub fn doubled(&self) -> Vec<(String, Damage)> {
-        let keys = parts::doubled(self.readers.iter());
-        keys.into_iter().map(|key| (key.into(), parts::doubled_damage(&self.path, key))).collect()
+        let keys = moved_streams::doubled(self.readers.iter());
+        keys.into_iter().map(|key| (key.into(), moved_streams::doubled_damage(&self.path, key))).collect()
     }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 pub use self::selection::Selection;
+use crate::store::read::moved_streams;
 use crate::store::read::query::envelopes::Enveloped;
 use crate::store::read::query::{Next, Search};
 use crate::store::segments::scan::{Damage, ScanMode};
@@ -77,7 +78,7 @@ struct Part {
     /// `None` if the part has no more results.
     search: Option<Search>,
     next: Option<Next>,
-    predecessors: parts::Predecessors,
+    predecessors: moved_streams::Predecessors,
 }
 
 impl Part {
@@ -164,7 +165,7 @@ impl Answer {
                 "each part of this store has its own arrival indexes: give one part".into(),
             ));
         }
-        let predecessors = parts::predecessors(self.readers());
+        let predecessors = moved_streams::predecessors(self.readers());
         for (part, predecessors) in self.parts.iter_mut().zip(predecessors) {
             part.predecessors = predecessors;
             let stream = part.places.iter().position(|&place| Some(place) == self.stream);
@@ -174,8 +175,8 @@ impl Answer {
         }
         self.of_parts = of_parts.into_iter().chain(self.doubled().filter(|_| !selection.unplaced)).collect();
         for (times, damage) in self.parts.iter().filter_map(|part| part.reader.coming.as_ref()) {
-            let is_selected = selection.arrival.is_none()
-                && selection.time.is_none_or(|time| coverage::verdict::missing::meet(time, *times));
+            let is_selected =
+                selection.arrival.is_none() && selection.time.is_none_or(|time| coverage::ranges::meet(time, *times));
             self.of_parts.extend(is_selected.then(|| damage.clone()));
         }
         self.selection = Some(selection.clone());
@@ -201,7 +202,10 @@ impl Answer {
     /// A selected stream of which several parts have the same messages.
     fn doubled(&self) -> Option<Damage> {
         let is_selected = |key: &&str| self.stream.is_none_or(|only| self.streams[only].key == *key);
-        parts::doubled(self.readers()).into_iter().find(is_selected).map(|key| parts::doubled_damage(&self.path, key))
+        moved_streams::doubled(self.readers())
+            .into_iter()
+            .find(is_selected)
+            .map(|key| moved_streams::doubled_damage(&self.path, key))
     }
 
     /// Opens or refreshes the readers. Returns the number of paths that can be parts, and the parts that are missing.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::{Answer, Selection};
-use crate::store::coverage::verdict::missing::meet;
+use crate::store::coverage::ranges::meet;
 use crate::store::coverage::{self, ALL_TIMES, FileNotes, Span, Warnings};
 use crate::store::{QueryResult, StoreError, StreamInfo, is_unplaced};
 use crate::wire::framing::marks::Marks;

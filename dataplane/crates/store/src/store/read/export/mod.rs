@@ -9,8 +9,9 @@ use std::path::Path;
 use crate::disk::output::Packing;
 use crate::store::read::query::{FoundRecord, QueryResult, Select};
 use crate::store::read::reader::Reader;
+use crate::store::read::stream_groups;
 use crate::store::segments::scan::Damage;
-use crate::store::streams::groups::{self, SideGroups};
+use crate::store::streams::groups::SideGroups;
 use crate::store::{StoreError, StreamInfo, parse_key};
 use crate::sys::durable::{self, AtomicFile, Durability};
 use crate::units::{SIDES_MAX, Side};
@@ -165,7 +166,7 @@ pub fn write_to(
     path: &Path,
     mut progress: impl FnMut(u64),
 ) -> Result<Exported, StoreError> {
-    let rows = rows(format, writer, path, || groups::of_streams(reader))?;
+    let rows = rows(format, writer, path, || stream_groups::of_streams(reader))?;
     let mut export = Export::new(reader.streams(), rows);
     let mut query = reader.query(select);
     while let Some((result, envelope)) = query.step_with_envelope(format.is_capture())? {
@@ -201,7 +202,7 @@ impl Export {
         writer: Box<dyn Write + Send>,
         path: &Path,
     ) -> Result<Export, StoreError> {
-        let mut rows = rows(format, writer, path, || groups::of_answer(answer))?;
+        let mut rows = rows(format, writer, path, || stream_groups::of_answer(answer))?;
         if let Writer::Capture(capture) = &mut rows {
             answer.order_by_numbers()?;
             capture.end_packets = end_packets::EndPackets::of(answer);

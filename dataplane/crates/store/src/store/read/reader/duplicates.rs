@@ -5,10 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::store::StoreError;
-use crate::store::coverage::manifest::fact::{Fact, Kind, around};
+use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::manifest::part::{Part, Source};
+use crate::store::coverage::ranges::around;
 use crate::store::coverage::verdict::missing::is_other_run;
-use crate::store::coverage::verdict::stream_spans::Numbers;
+use crate::store::streams::number_set::NumberSet;
 
 /// The second copies in one part, by the last arrival index of their stretch.
 #[derive(Default)]
@@ -18,12 +19,12 @@ pub(crate) struct Refills(BTreeMap<u64, Refill>);
 struct Refill {
     arrival_first: u64,
     /// By the key of their stream.
-    numbers: HashMap<String, Numbers>,
+    numbers: HashMap<String, NumberSet>,
 }
 
 /// The messages of a stream in the facts so far.
 struct Earlier {
-    numbers: Numbers,
+    numbers: NumberSet,
     /// Around their numbers and their times.
     extent: Fact<'static>,
 }
@@ -54,7 +55,7 @@ impl Refills {
                 arrivals = fact.numbers;
             }
             let Some(earlier) = streams.get(&*fact.key).filter(|_| has_messages(fact)) else { continue };
-            let mut new = Numbers::default();
+            let mut new = NumberSet::default();
             earlier.numbers.absent(fact.numbers).into_iter().for_each(|numbers| new.add(numbers));
             // The host counts a lost segment as repaired by the same signs.
             let is_repair = fact.kind == Kind::Filled || (is_imported && !is_other_run(&earlier.extent, fact));
@@ -70,7 +71,7 @@ impl Refills {
             }
         }
         for fact in facts.iter().filter(|fact| has_messages(fact)) {
-            let first = || Earlier { numbers: Numbers::default(), extent: fact.owned() };
+            let first = || Earlier { numbers: NumberSet::default(), extent: fact.owned() };
             let earlier = streams.entry(fact.key.to_string()).or_insert_with(first);
             earlier.numbers.add(fact.numbers);
             earlier.extent.numbers = around(earlier.extent.numbers, fact.numbers);

@@ -8,6 +8,7 @@ mod command;
 mod format;
 mod new_file;
 mod reading;
+mod stored_since;
 
 pub use self::appending::Inbox;
 pub use self::command::Repair;

@@ -11,8 +11,9 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::format::{self, HEAD_BYTES, Head, NAME, PREFIX_BYTES, RECORDS_AT, Record, SERVED_NAME, Table};
+use super::stored_since::read_since;
 use crate::store::coverage::Notes;
-use crate::store::streams::seen_ranges::{self, Brought};
+use crate::store::streams::seen_ranges::Brought;
 use crate::store::write::segment_files::Notify;
 use crate::store::{RecordKind, StoreError, is_unplaced, known_runs};
 use crate::sys::{clock, file};
@@ -218,7 +219,7 @@ impl Reading {
     fn streams_of(&self, table: &Table) -> Result<Vec<Stream>, StoreError> {
         let keys = table.streams.iter().map(|(key, _)| key.as_str());
         let mut stored = keys.clone().map(|key| (key, Brought::default())).collect();
-        seen_ranges::read_since(&self.part, table.first_segment, &mut stored)?;
+        read_since(&self.part, table.first_segment, &mut stored)?;
         let known = keys.clone().any(is_unplaced).then(|| known_runs(&self.part)).transpose()?;
         let stream = |(key, below): &(String, u64)| Stream {
             stored: stored.remove(key.as_str()).unwrap_or_default(),

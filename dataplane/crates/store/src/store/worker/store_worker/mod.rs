@@ -634,7 +634,7 @@ impl Worker for StoreWorker {
         }
         self.end_import();
         self.marks.finish(self.files.notes());
-        self.files.notes().insist(|notes| self.writer.note_progress(notes));
+        self.files.notes().insist(|progress| self.writer.note_progress(progress));
         self.files.stop();
         // The last reports of the thread for files: in a short run, recovery ends only now.
         while let Some(report) = self.files.try_report() {

@@ -13,7 +13,7 @@ impl StoreWorker {
     /// Publishes the counters and the lost ranges.
     pub(super) fn publish(&mut self, now: i64) {
         self.check_space(now);
-        self.writer.note_progress(self.files.notes());
+        self.files.notes().progress(|progress| self.writer.note_progress(progress));
         if let Some(comparison) = &mut self.comparison {
             comparison.importer.take_marks(|key, marks| self.marks.add(key.into(), &marks));
         }

@@ -19,6 +19,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 
 use crate::store::coverage::Notes;
 use crate::store::coverage::manifest::manifest_writer::{self, Keeper};
+use crate::store::read::stream_groups;
 pub use crate::store::retention::Room;
 use crate::store::retention::shared::Share;
 use crate::store::retention::waiting::{Deliveries, Guard};
@@ -34,7 +35,6 @@ use crate::store::segments::recover::{holds_bytes, set_aside};
 use crate::store::segments::scan::Damage;
 pub use crate::store::segments::seal::partial_path;
 use crate::store::segments::seal::{WRITE_FOOTER, seal, sync_parent, write_aligned};
-use crate::store::streams::groups;
 use crate::store::{DiskError, KnownRuns, SegmentGrant, StampSource, StoreError};
 use crate::sync::latest::Latest;
 use crate::sys::process::privilege;
@@ -555,7 +555,7 @@ impl Worker {
             guard.sealed(path);
         }
         if self.settings.single.is_none()
-            && let Err(error) = groups::keep_open(&self.settings.directory, path)
+            && let Err(error) = stream_groups::keep_open(&self.settings.directory, path)
         {
             self.tell(FilesReport::Trouble(error.to_string()));
         }

@@ -7,20 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::compressor::Packer;
-#[cfg(feature = "cli")]
-use crate::feed::arbiter::StoredRuns;
 use crate::store::coverage::Notes;
-#[cfg(feature = "cli")]
-use crate::store::read::stored_runs::Earlier;
-#[cfg(feature = "cli")]
-use crate::store::repair::import::Importer;
 use crate::store::retention::Retention;
 use crate::store::segments::file_list::SEALED_SUFFIX;
 use crate::store::segments::known_runs::KnownFiles;
 use crate::store::segments::scan::Damage;
 use crate::store::write::disk_io::{Disk, StoreIo};
-#[cfg(feature = "cli")]
-use crate::store::write::resume;
 use crate::store::write::segment_files::{Files, FilesReport, FilesSettings};
 use crate::store::{
     ClockState, Codec, Counters, KnownRuns, LossRange, LostCause, RecordMeta, StampSource, StoreError, StoreWriter,
@@ -132,23 +124,8 @@ impl SyncStore {
         SyncStore::create_after(path, settings, |_| ())
     }
 
-    /// As [`SyncStore::create`]. Also returns the runs that an arbiter continues, and the comparison with the stored records.
-    #[cfg(feature = "cli")]
-    #[doc(hidden)]
-    pub fn resume(
-        path: &Path,
-        settings: SyncSettings,
-    ) -> Result<(SyncStore, StoredRuns, Option<Box<Importer>>), StoreError> {
-        let _owner = crate::store::segments::owner::act_as_writer_of(path);
-        let (stored, mut earlier) = (StoredRuns::default(), Earlier::default());
-        let store = SyncStore::create_after(path, settings, |files| {
-            stored.get_or_init(|| resume::read(path, files, true));
-            earlier.add(path, files);
-        })?;
-        Ok((store, stored, Importer::new(earlier)))
-    }
-
-    fn create_after(
+    /// As [`SyncStore::create`]. `read` sees the files of the directory under its lock, before the first write.
+    pub(in crate::store) fn create_after(
         path: &Path,
         settings: SyncSettings,
         read: impl FnOnce(&KnownFiles),
@@ -388,7 +365,7 @@ impl SyncStore {
             self.trouble.push(error.to_string());
             self.wait_for(StoreWriter::is_closed)?;
         }
-        self.io.files().notes().insist(|notes| self.writer.note_progress(notes));
+        self.io.files().notes().insist(|progress| self.writer.note_progress(progress));
         self.io.files().stop();
         while let Some(report) = self.io.files().try_report() {
             self.note(&report);
@@ -486,7 +463,7 @@ impl SyncStore {
             }
             reports.into_iter().flatten().for_each(|event| self.keep(event));
             if moved == 0 {
-                self.writer.note_progress(self.io.files().notes());
+                self.io.files().notes().progress(|progress| self.writer.note_progress(progress));
                 return Ok(());
             }
         }

@@ -21,8 +21,9 @@ use crate::store::coverage::{self, FileNotes, Import};
 use crate::store::repair::inbox::{Repair, act_as_writer_of};
 use crate::store::segments::known_runs::KnownFiles;
 use crate::store::segments::lock::lock_directory;
+use crate::store::segments::scan::ScanMode;
 use crate::store::write::resume;
-use crate::store::{StoreError, SyncPolicy, SyncSettings, SyncStore, parts};
+use crate::store::{Reader, SegmentSummary, StoreError, SyncPolicy, SyncSettings, SyncStore, parts};
 use crate::sys::{clock, file};
 
 /// The directory of the temporary file, inside the store. The next repair deletes what a kill has left.
@@ -86,16 +87,24 @@ impl Target {
         let is_running = repair.as_ref().is_some_and(|repair| !repair.served().is_empty());
         let mut opened = match repair {
             Some(repair) if is_running || parts::has_parts(path) => Target::open_waiting(path, settings, repair)?,
-            repair => {
-                let (writer, stored_runs, importer) = SyncStore::resume(path, settings)?;
-                Opened { target: Target { waiting: None, repair }, writer, stored_runs, importer }
-            }
+            repair => Target::open_directly(path, settings, repair)?,
         };
         // Retention in a store of files goes by the order of the imports, so it says nothing about a time.
         if let Some(importer) = opened.importer.as_mut().filter(|own| is_running || own.earlier.has_live_segment()) {
             importer.earlier.kept_from_ns = coverage::kept_from(path)?;
         }
         Ok(opened)
+    }
+
+    fn open_directly(store: &Path, settings: SyncSettings, repair: Option<Repair>) -> Result<Opened, StoreError> {
+        let _owner = act_as_writer_of(store);
+        let stored_runs = StoredRuns::default();
+        let mut earlier = Earlier::default();
+        let writer = SyncStore::create_after(store, settings, |files| {
+            stored_runs.get_or_init(|| resume::read(store, files, true));
+            earlier.add(store, files);
+        })?;
+        Ok(Opened { target: Target { waiting: None, repair }, writer, stored_runs, importer: Importer::new(earlier) })
     }
 
     fn open_waiting(store: &Path, settings: SyncSettings, repair: Repair) -> Result<Opened, StoreError> {
@@ -110,7 +119,7 @@ impl Target {
         let mut runs = BTreeMap::new();
         let mut routes = Routes::default();
         for part in paths {
-            let files = KnownFiles::without_lock(&part)?;
+            let files = files_without_lock(&part)?;
             resume::add_newest(&mut runs, resume::read(&part, &files, true));
             earlier.add(&part, &files);
             let is_writable = match repair.served() {
@@ -167,4 +176,20 @@ impl Target {
         lines.extend(transfer.lines());
         Ok(Delivered { messages: transfer.close()?, lines })
     }
+}
+
+/// The files of a part as a reader sees them, all in `others`. A writer can seal and delete segments meanwhile.
+fn files_without_lock(directory: &Path) -> Result<KnownFiles, StoreError> {
+    let reader = match Reader::open_part(directory, ScanMode::Index, None) {
+        Err(StoreError::NoStore(_)) => return Ok(KnownFiles::default()),
+        reader => reader?,
+    };
+    let mut known = KnownFiles { is_live: reader.is_live(), ..KnownFiles::default() };
+    for segment in reader.segments().iter().filter(|segment| segment.summary.blocks > 0) {
+        known.runs.add(&segment.summary);
+        // The last block of a live segment can be from a repair.
+        let summary = SegmentSummary { stamp_source: segment.info.stamp_source, ..segment.summary.clone() };
+        known.others.push((segment.path.clone(), summary));
+    }
+    Ok(known)
 }

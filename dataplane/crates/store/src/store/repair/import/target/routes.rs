@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::store::read::stream_groups;
 use crate::store::segments::known_runs::KnownFiles;
 use crate::store::segments::scan::ScanMode;
-use crate::store::streams::groups::{self, SideGroups};
+use crate::store::streams::groups::SideGroups;
 use crate::store::{KnownRuns, Reader};
 use crate::wire::tri::RangeClass;
 
@@ -95,7 +96,7 @@ impl Routes {
         let mut all = HashMap::new();
         for (part, path) in self.writable() {
             let Ok(mut reader) = Reader::open_part(path, ScanMode::Index, None) else { continue };
-            for (capture_ns, _, groups) in groups::beginnings(&mut reader) {
+            for (capture_ns, _, groups) in stream_groups::beginnings(&mut reader) {
                 for (_, group) in groups.sides() {
                     let newest = all.entry(group).or_insert((capture_ns, part));
                     *newest = (*newest).max((capture_ns, part));
