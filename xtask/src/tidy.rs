@@ -34,7 +34,7 @@ const WITHOUT_SYS: &[&str] = &["units", "wire", "sync", "measure", "feed"];
 const JOBS: &[&str] = &["capture", "store", "ring", "ledger"];
 
 /// Files of higher modules that belong to the store. As a job, they use no other job.
-const OF_THE_STORE: &[&str] = &["cli/store/", "appliance/hand_over.rs"];
+const OF_THE_STORE: &[&str] = &["cli/store/", "appliance/delivery.rs"];
 
 /// Packages that the product promises to use.
 const PACKAGES: &[&str] =
@@ -185,7 +185,7 @@ fn is_pure(inside: &str) -> bool {
         "ledger/encode/item",
         "ledger/encode/message",
         "ledger/encode/policy",
-        "ledger/node/words",
+        "ledger/node/log_parser",
         "ledger/pacing",
         "ledger/pool",
         "ledger/server/flows",

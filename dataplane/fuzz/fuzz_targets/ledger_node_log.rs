@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::ledger::node::words::{LastWords, Line, Severity};
+use sluice::ledger::node::log_parser::{LastWords, Line, Severity};
 
 fuzz_target!(|bytes: &[u8]| {
     let mut words = LastWords::default();

@@ -5,10 +5,10 @@
 mod channel_keys;
 pub(crate) mod coverage_summary;
 pub mod daily_report;
+pub(crate) mod delivery;
 pub mod directories;
 pub mod exit;
 pub mod explain;
-pub(crate) mod hand_over;
 pub mod host_check;
 pub(crate) mod import_inputs;
 pub mod interface;

@@ -6,7 +6,7 @@ use super::host_check;
 use super::host_check::Before;
 use super::host_check::service::{Service, UNIT};
 use super::host_check::start::Start;
-use super::{directories, hand_over};
+use super::{delivery, directories};
 use crate::appliance::exit::{Exit, Failure};
 use crate::config::{self, Config, Finding};
 use crate::sys::process::privilege;
@@ -104,7 +104,7 @@ fn check_file_for(config: &Config, start: &Start) -> Checked {
     checked.findings.extend(capture::plan::check_files(config));
     checked.findings.extend(ring::replication::plan::check_files(config));
     checked.findings.extend(ledger::preflight::check_files(config));
-    checked.findings.extend(config.stores.iter().flat_map(hand_over::refused));
+    checked.findings.extend(config.stores.iter().flat_map(delivery::refused));
     check_places(config, service, &mut checked);
     checked.warnings.extend(config::warn(config, cpus.len()));
     checked.warnings.extend(config::warn_whole(config, cpus));

@@ -10,9 +10,9 @@ use std::time::Duration;
 use super::service::paths::Use;
 use super::start::Start;
 use super::{Before, HostProblems, Writer, files};
+use crate::appliance::delivery;
 use crate::appliance::directories::{self, OutputDirectory};
 use crate::appliance::exit::Exit;
-use crate::appliance::hand_over;
 use crate::appliance::time_limit::TimeLimit;
 use crate::config::{Config, SourceKind, Store};
 use crate::disk::location::Location;
@@ -48,9 +48,9 @@ pub(super) fn check(config: &Config, start: &Start, writer: &Writer, before: Bef
         let mut worked = vec![false; tables + usize::from(lake.is_some())];
         for part in existing(store).unwrap_or_else(|_| vec![store.clone()]) {
             let place = part.upload.as_deref().and_then(|url| Location::for_files(url).ok());
-            let labels = place.iter().map(hand_over::upload_label).chain(hand_over::command_label(&part));
+            let labels = place.iter().map(delivery::upload_label).chain(delivery::command_label(&part));
             let labels: Vec<_> =
-                labels.chain(lake.iter().map(|lake| hand_over::tables_label(config, store, lake))).collect();
+                labels.chain(lake.iter().map(|lake| delivery::tables_label(config, store, lake))).collect();
             worked.iter_mut().zip(has_worked(&part.path, &labels)).for_each(|(any, one)| *any |= one);
         }
         let mut report = |kind: &str, problem: Option<(String, Exit)>, has_worked: bool| {
@@ -120,7 +120,7 @@ impl Judge<'_> {
             return Some((format!("is \"{url}\", but {refusal}"), Exit::Host));
         };
         let (inner, stores) = (directory.clone(), self.config.stores.clone());
-        let around = move || stores.into_iter().find(|other| hand_over::is_within(&inner, &other.path));
+        let around = move || stores.into_iter().find(|other| delivery::is_within(&inner, &other.path));
         match self.in_time(has_worked, around)? {
             Some(Store { name, .. }) => {
                 let shown = directory.display();

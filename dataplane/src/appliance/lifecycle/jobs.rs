@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use super::channel_watch::ChannelWatch;
 use crate::appliance::channel_keys::ChannelKeys;
+use crate::appliance::delivery;
 use crate::appliance::exit::Failure;
-use crate::appliance::hand_over;
 use crate::appliance::import_inputs::ImportInputs;
 use crate::appliance::interface::HostInterface;
 use crate::appliance::interface::open::open_queue;
@@ -168,7 +168,7 @@ fn plan_stores(
     for store in &config.stores {
         let home = Arc::new(crate::store::archive::delivery::Home::new(&store.path, config.writer_cores(store).len()));
         // A wrong value is a mistake in the configuration, not a fault of the host.
-        hand_over::destinations(config, store, store, &home)?;
+        delivery::destinations(config, store, store, &home)?;
         let writes = |feed: &&config::Feed| feed.store.as_ref() == Some(&store.name);
         let files = config.feeds.iter().filter(writes).flat_map(|f| &f.sides).any(|s| s.source == SourceKind::File);
         let filling_core = config.filling_core(store);
@@ -192,11 +192,11 @@ fn plan_stores(
             writers.push((parts, stored));
         }
         let destinations = |part: &config::Store| {
-            hand_over::destinations(config, store, part, &home).map_err(|wrong| StoreError::Unsupported(wrong.message))
+            delivery::destinations(config, store, part, &home).map_err(|wrong| StoreError::Unsupported(wrong.message))
         };
         let (mut writers, parts) = open_store(store, writers, disks.as_mut(), destinations)
             .map_err(|error| Failure::host(error.to_string()))?;
-        hand_over::keep_box_name(store);
+        delivery::keep_box_name(store);
         let mut inputs = ImportInputs::default();
         for side in config.feeds.iter().filter(writes).flat_map(|feed| &feed.sides) {
             side.file.iter().for_each(|file| inputs.add_path(file, side.trailer));

@@ -112,7 +112,7 @@ mod converting {
     use std::path::Path;
 
     use super::{Args, failure, location};
-    use crate::appliance::hand_over::{TABLES_OF_DAMAGE, is_within};
+    use crate::appliance::delivery::{TABLES_OF_DAMAGE, is_within};
     use crate::cli::store::source::Source;
     use crate::cli::store::{damage_json, judge_damage, print_warnings, progress_bar, say_left_out, warn};
     use crate::cli::{Failure, Outcome, listen_for_stop};

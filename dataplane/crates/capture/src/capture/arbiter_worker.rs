@@ -1,6 +1,6 @@
 //! The arbiter worker of one feed: takes frames from the queue workers, merges the sides, and passes the messages to the store.
 
-mod inbox;
+mod input_links;
 mod items;
 pub(super) mod lanes;
 mod recent_gaps;
@@ -15,7 +15,7 @@ use std::any::Any;
 use std::os::fd::RawFd;
 use std::sync::Arc;
 
-use self::inbox::Inbox;
+use self::input_links::InputLinks;
 use self::lanes::LaneState;
 use self::recent_gaps::RecentGaps;
 pub use self::report_request::ReportRequest;
@@ -107,7 +107,7 @@ pub struct ArbiterWorker {
     areas: Areas,
     inputs: Vec<LinkReceiver<RxItem>>,
     /// `None` while it is in use.
-    inbox: Option<Box<Inbox>>,
+    input_links: Option<Box<InputLinks>>,
     lanes: LaneState,
     outlet: Outlet,
     reports: Arc<ReportRequest>,
@@ -239,7 +239,7 @@ impl ArbiterWorker {
             protocol: parts.protocol,
             time: parts.time,
             arbiter: parts.arbiter,
-            inbox: Some(Box::new(Inbox::new(parts.areas.clone(), parts.inputs.len()))),
+            input_links: Some(Box::new(InputLinks::new(parts.areas.clone(), parts.inputs.len()))),
             lanes: LaneState::new(),
             areas: parts.areas,
             inputs: parts.inputs,

@@ -9,7 +9,7 @@ use super::counters::upstream::UpstreamCounter;
 pub use super::counters::*;
 #[doc(hidden)]
 pub use super::counters::{FanoutMetricsWriter as FanoutBooks, fanout_metrics as fanout_books};
-use super::node::words::{Cause, Failure};
+use super::node::log_parser::{Cause, Failure};
 use super::ranges::Ranges;
 use crate::metrics::counter::CounterReader;
 use crate::metrics::counter_table::{self, add_json, samples, to_json};

@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::words::{Cause, Failure};
+use super::log_parser::{Cause, Failure};
 use crate::sys::file;
 
 /// With a cause's label. The file has the text, if the disk has room.

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use self::words::Failure;
+use self::log_parser::Failure;
 use crate::sync::latest::Latest;
 
 pub(crate) mod archives;
+pub mod log_parser;
 pub(crate) mod marks;
 pub(crate) mod output;
-pub mod words;
 
 /// The last failure of a server's node. Clones share it.
 #[derive(Clone)]

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::NodeHealth;
 use super::archives::Archives;
-use super::words::{Failure, LastWords, Line, Severity};
+use super::log_parser::{Failure, LastWords, Line, Severity};
 use crate::sys::clock;
 use crate::sys::process::background;
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::ledger::archive::history::History;
 use crate::ledger::archive::room::Refusal;
-use crate::ledger::node::words::{Cause, Failure};
+use crate::ledger::node::log_parser::{Cause, Failure};
 use crate::ledger::node::{NodeHealth, marks};
 use crate::ledger::ranges::Ranges;
 use crate::sys::file;

@@ -2,7 +2,7 @@
 //!
 //! Begin with [`answer`], which gives a user the selected records of all parts. For each part it has a [`reader`], which knows the
 //! segments, and a [`query`], which walks their blocks. `export` and [`verify`] build on these.
-//! `stored_runs` looks up single messages for a repair.
+//! `snapshot` looks up single messages for a repair.
 
 pub(super) mod answer;
 #[cfg(feature = "capture")]
@@ -13,6 +13,6 @@ pub mod moved_streams;
 pub(super) mod query;
 pub(super) mod reader;
 #[cfg(feature = "capture")]
-pub(super) mod stored_runs;
+pub(super) mod snapshot;
 pub mod stream_groups;
 pub(super) mod verify;

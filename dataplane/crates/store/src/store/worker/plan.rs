@@ -17,7 +17,7 @@ use crate::metrics::counter::{CounterWriter, counters};
 pub use crate::metrics::table::StoredCounts as FeedBook;
 use crate::runtime::worker::Worker;
 use crate::store::archive::delivery::{self, Deliver, Destination, Handover};
-use crate::store::read::stored_runs::Earlier;
+use crate::store::read::snapshot::Earlier;
 use crate::store::repair::import::Importer;
 use crate::store::retention::Retention;
 use crate::store::retention::shared::Share;

@@ -10,7 +10,7 @@ use crate::feed::arbiter::StoredRun;
 use crate::feed::fingerprint::fingerprint;
 use crate::store::coverage::manifest::file::Found;
 use crate::store::coverage::verdict::lost_segments::each_absent;
-use crate::store::read::stored_runs::{Earlier, RUNS_APART, imported, in_order};
+use crate::store::read::snapshot::{Earlier, RUNS_APART, imported, in_order};
 use crate::store::segments::known_runs::KnownFiles;
 use crate::store::{FLAG_LATE_FILL, FoundRecord, QueryResult, Reader, RecordKind, SegmentSummary, Select, parse_key};
 use crate::wire::framing::segment::SessionKey;

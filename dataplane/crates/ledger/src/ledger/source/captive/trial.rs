@@ -11,7 +11,7 @@ use std::time::Duration;
 use toml::Table;
 
 use super::needs::STATE_KEYS;
-use crate::ledger::node::words::{Cause, LastWords, Line};
+use crate::ledger::node::log_parser::{Cause, LastWords, Line};
 use crate::sys::clock;
 use crate::sys::process::privilege::Identity;
 use crate::units::NANOS_PER_SECOND;

@@ -9,7 +9,7 @@ use super::{Phase, SourceStep, SourceWorker};
 use crate::disk::threads::DiskThreads;
 use crate::ledger::counters::SourceCounter;
 use crate::ledger::node::NodeHealth;
-use crate::ledger::node::words::{Cause, Failure};
+use crate::ledger::node::log_parser::{Cause, Failure};
 use crate::ledger::source::Source;
 use crate::ledger::source::common_disk::CommonDisk;
 use crate::sys::clock;

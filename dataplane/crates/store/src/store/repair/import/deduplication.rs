@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::{Held, Step, Summary};
-use crate::store::read::stored_runs::blocks::is_far;
-use crate::store::read::stored_runs::{Earlier, Extent, Page};
+use crate::store::read::snapshot::blocks::is_far;
+use crate::store::read::snapshot::{Earlier, Extent, Page};
 use crate::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, StoreError, stream_key};
 use crate::units::{NANOS_PER_SECOND, Side};
 use crate::wire::framing::marks::Marks;

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use self::deduplication::{Context, Incoming, Session};
 use crate::store::coverage::{Import, Notes};
-use crate::store::read::stored_runs::{Earlier, blocks};
+use crate::store::read::snapshot::{Earlier, blocks};
 use crate::store::{RecordKind, RecordMeta, StoreError};
 use crate::units::{StreamId, counted};
 use crate::values::day::instant;

@@ -5,8 +5,8 @@
 use super::deduplication::{Incoming, Piece, Session};
 use super::{Held, RecordKind, RecordMeta, StoreError};
 use crate::store::NO_TIME;
-use crate::store::read::stored_runs::blocks::{is_far, since};
-use crate::store::read::stored_runs::{Earlier, Extent, NEAR_NS, Page};
+use crate::store::read::snapshot::blocks::{is_far, since};
+use crate::store::read::snapshot::{Earlier, Extent, NEAR_NS, Page};
 
 /// The comparison with a run of another time ends when so many more messages differ than are equal.
 const DIFFERENCES_MAX: u64 = 64;

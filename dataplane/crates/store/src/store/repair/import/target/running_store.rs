@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
 use crate::store::coverage::{self, Cause, Report, Span};
-use crate::store::read::stored_runs::blocks::since;
-use crate::store::read::stored_runs::{Earlier, Extent, NEAR_NS, RUNS_APART};
+use crate::store::read::snapshot::blocks::since;
+use crate::store::read::snapshot::{Earlier, Extent, NEAR_NS, RUNS_APART};
 use crate::store::repair::import::deduplication::{Incoming, Piece, Session};
 use crate::store::repair::import::{Importer, Warnings};
 use crate::store::{StoreError, stream_key};

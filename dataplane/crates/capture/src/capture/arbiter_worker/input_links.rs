@@ -17,7 +17,7 @@ use crate::wire::template::Untagged;
 /// For each place: the queue worker has tested the checksum.
 static TESTED: [Usual; NO_PLACE as usize + 1] = [Usual::Any; NO_PLACE as usize + 1];
 
-pub(super) struct Inbox {
+pub(super) struct InputLinks {
     /// The worker's areas. The lanes borrow the whole worker while they read frames.
     areas: Areas,
     fairness: Fairness,
@@ -28,9 +28,9 @@ pub(super) struct Inbox {
     items: Vec<RxItem>,
 }
 
-impl Inbox {
-    pub fn new(areas: Areas, links: usize) -> Inbox {
-        Inbox {
+impl InputLinks {
+    pub fn new(areas: Areas, links: usize) -> InputLinks {
+        InputLinks {
             areas,
             fairness: Fairness::new(links),
             bypass: Bypass::default(),
@@ -41,7 +41,7 @@ impl Inbox {
 
     /// Takes the earliest items. It stops when a link runs empty: the queue worker may bring earlier frames before the next turn.
     fn gather(&mut self, links: &mut [LinkReceiver<RxItem>]) {
-        let Inbox { fairness, heads, items, .. } = self;
+        let InputLinks { fairness, heads, items, .. } = self;
         let chosen = fairness.choose(|input| links[input].len());
         heads.clear();
         heads.extend(chosen.filter_map(|input| Some(Head { time_ns: links[input].peek()?.time_ns(), input })));
@@ -96,10 +96,10 @@ impl ArbiterWorker {
     /// Returns the number of items. While more wait, the turn counts as full, so that the core does not nap.
     #[inline(never)]
     pub(super) fn take_in_time(&mut self, turn: &mut Turn<'_>) -> usize {
-        let mut inbox = self.inbox.take().expect("not in use");
-        inbox.gather(&mut self.inputs);
+        let mut input_links = self.input_links.take().expect("not in use");
+        input_links.gather(&mut self.inputs);
         let has_more = !self.inputs.iter().all(LinkReceiver::is_empty);
-        let Inbox { areas, bypass, items, .. } = &mut *inbox;
+        let InputLinks { areas, bypass, items, .. } = &mut *input_links;
         let count = items.len();
         items.iter().take(AHEAD_FRAMES).for_each(|item| prefetch(areas, Some(item)));
         let mut rest = items.drain(..);
@@ -122,7 +122,7 @@ impl ArbiterWorker {
             );
         }
         drop(rest);
-        self.inbox = Some(inbox);
+        self.input_links = Some(input_links);
         if has_more { count.max(BATCH_ITEMS) } else { count }
     }
 
