@@ -2,15 +2,15 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use sluice::ledger::node::log_parser::{LastWords, Line, Severity};
+use sluice::ledger::node::log_parser::{RecentLines, Line, Severity};
 
 fuzz_target!(|bytes: &[u8]| {
-    let mut words = LastWords::default();
+    let mut recent = RecentLines::default();
     for line in bytes.split(|byte| *byte == b'\n').map(Line::parse) {
         assert!(!line.gives_up() || line.severity == Severity::Error);
         let _ = line.missing_checkpoint();
-        words.note(&line, 0);
+        recent.note(&line, 0);
     }
-    let text = words.explain("ended", 0).text;
+    let text = recent.explain("ended", 0).text;
     assert!(text.chars().count() < 1000 && !text.contains(char::is_control), "{text}");
 });

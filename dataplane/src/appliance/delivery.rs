@@ -10,7 +10,7 @@ use crate::config::capture::tables::folder_name;
 use crate::config::{Config, Finding, Store};
 use crate::disk::location::{Location, LocationError};
 use crate::store::archive::delivery::{
-    Deliver, Destination, Home, Label, ManifestCopy, Remote, RemoteError, command_within,
+    Deliver, Destination, Label, ManifestCopy, Remote, RemoteError, StoreFolder, command_within,
 };
 use crate::sys::durable::{self, Durability};
 use crate::sys::file;
@@ -33,7 +33,7 @@ pub(crate) fn destinations(
     config: &Config,
     whole: &Store,
     store: &Store,
-    home: &Arc<Home>,
+    store_folder: &Arc<StoreFolder>,
 ) -> Result<Vec<Destination>, Failure> {
     let mut destinations = Vec::new();
     let open = |url: &str| {
@@ -45,9 +45,10 @@ pub(crate) fn destinations(
         let place = if url == top { own } else { open(top)? };
         let remote = Arc::new(Upload { place, store: whole.path.clone() });
         let has_retention = whole.retain.0 > 0 || whole.free_min.0 > 0 || !whole.retain_age.0.is_zero();
-        let manifest =
-            store.upload_manifest.then(|| ManifestCopy::new(remote.clone(), home.clone(), &store.path, has_retention));
-        let deliver = upload(remote, home.clone(), store.path.clone());
+        let manifest = store
+            .upload_manifest
+            .then(|| ManifestCopy::new(remote.clone(), store_folder.clone(), &store.path, has_retention));
+        let deliver = upload(remote, store_folder.clone(), store.path.clone());
         destinations.push(Destination { label, deliver, is_command: false, has_time_limit: true, manifest });
     }
     if let Some(label) = command_label(store) {
@@ -179,9 +180,9 @@ impl Remote for Upload {
     }
 }
 
-fn upload(to: Arc<Upload>, home: Arc<Home>, part: PathBuf) -> Deliver {
+fn upload(to: Arc<Upload>, store_folder: Arc<StoreFolder>, part: PathBuf) -> Deliver {
     Box::new(move |segment, patience| {
-        let key = home.prefix(&part) + &segment.file_name().unwrap_or_default().to_string_lossy();
+        let key = store_folder.prefix(&part) + &segment.file_name().unwrap_or_default().to_string_lossy();
         to.check_outside(&key)?;
         let sent = to.place.send_file(&key, segment, &|| patience.is_over(), &|| patience.progress());
         sent.map_err(|error| error.to_string())

@@ -166,9 +166,10 @@ fn plan_stores(
     let streams_max = config.feeds.iter().map(|feed| feed.streams_max()).max().unwrap_or(1);
     let mut disks = (config.stores.len() > 1).then(Disks::default);
     for store in &config.stores {
-        let home = Arc::new(crate::store::archive::delivery::Home::new(&store.path, config.writer_cores(store).len()));
+        let store_folder =
+            Arc::new(crate::store::archive::delivery::StoreFolder::new(&store.path, config.writer_cores(store).len()));
         // A wrong value is a mistake in the configuration, not a fault of the host.
-        delivery::destinations(config, store, store, &home)?;
+        delivery::destinations(config, store, store, &store_folder)?;
         let writes = |feed: &&config::Feed| feed.store.as_ref() == Some(&store.name);
         let files = config.feeds.iter().filter(writes).flat_map(|f| &f.sides).any(|s| s.source == SourceKind::File);
         let filling_core = config.filling_core(store);
@@ -192,7 +193,8 @@ fn plan_stores(
             writers.push((parts, stored));
         }
         let destinations = |part: &config::Store| {
-            delivery::destinations(config, store, part, &home).map_err(|wrong| StoreError::Unsupported(wrong.message))
+            delivery::destinations(config, store, part, &store_folder)
+                .map_err(|wrong| StoreError::Unsupported(wrong.message))
         };
         let (mut writers, parts) = open_store(store, writers, disks.as_mut(), destinations)
             .map_err(|error| Failure::host(error.to_string()))?;

@@ -78,7 +78,7 @@ impl Appliance {
         self.read_missed();
         // Before the workers stop: they then empty the receive rings, and no socket closes while the program uses it.
         detach(&self.interfaces);
-        self.stores.iter().flat_map(|store| &store.handover).for_each(|handover| handover.backlog().release_input());
+        self.stores.iter().flat_map(|store| &store.delivery).for_each(|delivery| delivery.backlog().release_input());
         // The queues stop before the stores, so the manifests get the last packets.
         let drained = self.launched.stop_with(self.drain, || {
             self.channels.tell();
@@ -101,16 +101,16 @@ impl Appliance {
 
 /// Leaves the deliveries to the next start. The capture still runs, so a destination that ends slowly costs no message.
 fn cancel_deliveries(stores: &[Arc<StoreView>]) {
-    let handovers = || stores.iter().flat_map(|store| &store.handover);
-    handovers().for_each(|handover| handover.stop(Stop::Now));
-    while !handovers().all(|handover| handover.has_stopped()) {
+    let deliveries = || stores.iter().flat_map(|store| &store.delivery);
+    deliveries().for_each(|delivery| delivery.stop(Stop::Now));
+    while !deliveries().all(|delivery| delivery.has_stopped()) {
         clock::sleep(LOOK);
     }
 }
 
 /// Delivers the last segments of all stores at the same time. All data is on the disk by now.
 fn end_deliveries(stores: &[Arc<StoreView>], ending: &Ending, signals: Option<&Signals>) {
-    let handovers = || stores.iter().flat_map(|store| &store.handover);
+    let deliveries = || stores.iter().flat_map(|store| &store.delivery);
     let (how, limit) = match ending {
         // The next start is more urgent: nothing is captured until then.
         Ending::Fault(_) => (Stop::Now, ""),
@@ -128,15 +128,15 @@ fn end_deliveries(stores: &[Arc<StoreView>], ending: &Ending, signals: Option<&S
     if *ending == Ending::Signal {
         is_asked(Duration::ZERO);
     }
-    handovers().for_each(|handover| handover.stop(how));
+    deliveries().for_each(|delivery| delivery.stop(how));
     let mut log_at = clock::monotonic_ns() + FIRST_LINE_NS;
-    while !handovers().all(|handover| handover.has_stopped()) {
+    while !deliveries().all(|delivery| delivery.has_stopped()) {
         if is_asked(LOOK) {
-            handovers().for_each(|handover| handover.stop(Stop::Now));
+            deliveries().for_each(|delivery| delivery.stop(Stop::Now));
         }
         if clock::monotonic_ns() >= log_at {
             log_at += NEXT_LINE_NS;
-            let segments: u64 = handovers().map(|handover| handover.counts().waiting.load(Ordering::Relaxed)).sum();
+            let segments: u64 = deliveries().map(|delivery| delivery.counts().waiting.load(Ordering::Relaxed)).sum();
             tracing::info!(segments, "delivering the last segments{limit}; SIGINT or SIGTERM ends this");
         }
     }

@@ -7,7 +7,7 @@ use crate::store::StoreError;
 use crate::store::segments::file_list::MANIFEST_NAME;
 use crate::store::segments::holes::whole_file;
 use crate::store::segments::scan::Damage;
-use crate::store::segments::segment::patiently;
+use crate::store::segments::segment::retry_on_shortage;
 use crate::sys::file;
 use crate::wire::parts::store_name;
 
@@ -67,7 +67,7 @@ fn numbers(store: &Path) -> Result<Vec<usize>, StoreError> {
     }
     let io = |source| StoreError::io("list", store, source);
     let mut numbers = Vec::new();
-    for entry in patiently(|| fs::read_dir(store).map_err(io))? {
+    for entry in retry_on_shortage(|| fs::read_dir(store).map_err(io))? {
         let path = entry.map_err(io)?.path();
         numbers.extend(number_of(&path).filter(|_| path.is_dir()));
     }

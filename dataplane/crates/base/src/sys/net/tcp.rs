@@ -16,7 +16,7 @@ const KEEPALIVE_PROBES: libc::c_int = 3;
 
 /// How long to try again if an address is in use. The kernel frees the sockets of a killed process with io_uring only after
 /// some time (10 to 100 ms on 6.18), and a restart is faster.
-const BIND_PATIENCE_NS: i64 = 2_000_000_000;
+const BIND_TIMEOUT_NS: i64 = 2_000_000_000;
 /// Pause between two attempts.
 const BIND_PAUSE: Duration = Duration::from_millis(20);
 
@@ -33,7 +33,7 @@ pub fn unbound(error: &io::Error) -> &'static str {
 
 /// Binds. If the address is in use, it tries again for 2 s.
 pub fn patiently<T>(mut bind: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    let end = clock::monotonic_ns() + BIND_PATIENCE_NS;
+    let end = clock::monotonic_ns() + BIND_TIMEOUT_NS;
     loop {
         match bind() {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && clock::monotonic_ns() < end => {

@@ -165,13 +165,13 @@ fn without_seeds(line: &str) -> String {
 
 /// The last errors of one start of a node, each with its time.
 #[derive(Default)]
-pub struct LastWords {
+pub struct RecentLines {
     errors: VecDeque<(i64, String)>,
     /// The last other line without a level.
     plain: Option<(i64, String)>,
 }
 
-impl LastWords {
+impl RecentLines {
     pub fn note(&mut self, line: &Line, now: i64) {
         if line.is_error() {
             self.errors.retain(|(_, text)| *text != line.text);
@@ -210,12 +210,12 @@ mod tests {
 
     #[test]
     fn a_backtrace_hides_no_reason_and_an_old_error_is_none() {
-        let mut words = LastWords::default();
-        words.note(&Line::parse(b"fatal error during commit: database or disk is full\n"), 0);
-        (0..100).for_each(|frame| words.note(&Line::parse(format!("{frame}: main").as_bytes()), 1));
-        assert_eq!(words.explain("ended", RECENT_NS).cause, Cause::FullDisk);
+        let mut recent = RecentLines::default();
+        recent.note(&Line::parse(b"fatal error during commit: database or disk is full\n"), 0);
+        (0..100).for_each(|frame| recent.note(&Line::parse(format!("{frame}: main").as_bytes()), 1));
+        assert_eq!(recent.explain("ended", RECENT_NS).cause, Cause::FullDisk);
         assert_eq!(
-            words.explain("ended", RECENT_NS + 1),
+            recent.explain("ended", RECENT_NS + 1),
             Failure { cause: Cause::Ended, text: "ended: 99: main".into() }
         );
     }

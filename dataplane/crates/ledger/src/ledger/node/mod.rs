@@ -1,4 +1,4 @@
-//! A ledger node's own words, and its failure: the health shows it until the node gives a new ledger.
+//! A ledger node's log, and its failure: the health shows it until the node gives a new ledger.
 //!
 //! Never does: judge a node by its silence at the start. A first catch-up can take hours.
 

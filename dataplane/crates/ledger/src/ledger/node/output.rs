@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::NodeHealth;
 use super::archives::Archives;
-use super::log_parser::{Failure, LastWords, Line, Severity};
+use super::log_parser::{Failure, Line, RecentLines, Severity};
 use crate::sys::clock;
 use crate::sys::process::background;
 
@@ -16,17 +16,17 @@ const LINE_BYTES_MAX: u64 = 4096;
 const MISSES_PER_QUESTION: u32 = 3;
 
 #[derive(Default)]
-struct Heard {
-    words: Mutex<LastWords>,
+struct LogState {
+    recent: Mutex<RecentLines>,
     /// Why the node has given up.
     verdict: OnceLock<Failure>,
-    /// All lines are in `words`.
+    /// All lines are in `recent`.
     is_closed: AtomicBool,
 }
 
-impl Heard {
-    fn words(&self) -> MutexGuard<'_, LastWords> {
-        self.words.lock().unwrap_or_else(PoisonError::into_inner)
+impl LogState {
+    fn recent(&self) -> MutexGuard<'_, RecentLines> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -35,47 +35,47 @@ pub(crate) struct NodeOutput {
     pub health: NodeHealth,
     /// The node's standard error, until its start.
     pub writer: Option<PipeWriter>,
-    heard: Arc<Heard>,
+    state: Arc<LogState>,
 }
 
 impl NodeOutput {
     /// The thread ends with the last process that can write to it.
     pub fn start(health: &NodeHealth, archives: Option<Archives>) -> io::Result<NodeOutput> {
         let (reader, writer) = io::pipe()?;
-        let heard = Arc::<Heard>::default();
-        let listener = Listener { health: health.clone(), heard: heard.clone(), archives, missed: 0, misses: 0 };
-        background::spawn("sluice-node-log", move || listener.run(reader))?;
-        Ok(NodeOutput { health: health.clone(), writer: Some(writer), heard })
+        let state = Arc::<LogState>::default();
+        let log_reader = LogReader { health: health.clone(), state: state.clone(), archives, missed: 0, misses: 0 };
+        background::spawn("sluice-node-log", move || log_reader.run(reader))?;
+        Ok(NodeOutput { health: health.clone(), writer: Some(writer), state })
     }
 
     pub fn has_given_up(&self) -> bool {
-        self.heard.verdict.get().is_some()
+        self.state.verdict.get().is_some()
     }
 
     /// Whether the node's last line is read.
     pub fn is_closed(&self) -> bool {
-        self.heard.is_closed.load(Ordering::Acquire)
+        self.state.is_closed.load(Ordering::Acquire)
     }
 
     /// Reports the node's end to the health. Returns the event with the node's reason.
     pub fn report_end(&self, event: &str) -> String {
-        let verdict = self.heard.verdict.get().cloned();
-        let failure = verdict.unwrap_or_else(|| self.heard.words().explain(event, clock::monotonic_ns()));
+        let verdict = self.state.verdict.get().cloned();
+        let failure = verdict.unwrap_or_else(|| self.state.recent().explain(event, clock::monotonic_ns()));
         self.health.fail(failure.clone());
         failure.text
     }
 }
 
-struct Listener {
+struct LogReader {
     health: NodeHealth,
-    heard: Arc<Heard>,
+    state: Arc<LogState>,
     archives: Option<Archives>,
     /// The checkpoint that the node has missed last, and how often.
     missed: u32,
     misses: u32,
 }
 
-impl Listener {
+impl LogReader {
     fn run(mut self, reader: PipeReader) {
         let mut reader = BufReader::new(reader);
         let mut bytes = Vec::new();
@@ -86,16 +86,17 @@ impl Listener {
             }
             bytes.clear();
         }
-        self.heard.is_closed.store(true, Ordering::Release);
+        self.state.is_closed.store(true, Ordering::Release);
     }
 
     fn hear(&mut self, line: &Line) {
         log(line);
         let now = clock::monotonic_ns();
-        self.heard.words().note(line, now);
+        self.state.recent().note(line, now);
         if line.gives_up() {
             // The node repeats its line. A ledger from before it may have cleared the health meanwhile.
-            let verdict = self.heard.verdict.get_or_init(|| self.heard.words().explain("the node cannot recover", now));
+            let verdict =
+                self.state.verdict.get_or_init(|| self.state.recent().explain("the node cannot recover", now));
             if self.health.failure().as_ref() != Some(verdict) {
                 self.health.fail(verdict.clone());
                 self.health.save();
@@ -108,7 +109,7 @@ impl Listener {
             self.missed = checkpoint;
             let archives = self.archives.as_ref().filter(|_| self.misses.is_multiple_of(MISSES_PER_QUESTION));
             if let Some(lack) = archives.and_then(|archives| archives.lack(checkpoint)) {
-                let failure = self.heard.words().explain(&lack, now);
+                let failure = self.state.recent().explain(&lack, now);
                 crate::log::error!("{}", failure.text);
                 self.health.fail(failure);
             }

@@ -6,10 +6,10 @@ use std::fs;
 use std::path::Path;
 
 use super::fetch::download::{self, Download, TEMPORARY_SUFFIX};
-use super::fetch::listing::{Survey, Surveyed};
+use super::fetch::listing::{ListedPart, Listing};
 use super::fetch::remote::{Remote, side_by_side};
 use crate::config::capture::hours;
-use crate::store::coverage::manifest::restored_times::Excerpt;
+use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::manifest::{file, spans};
 use crate::store::coverage::ranges::meet;
 use crate::store::coverage::time_range::ALL_TIMES;
@@ -44,7 +44,7 @@ pub fn restore(
     let remote = Remote::open(url)?;
     let times_before = times_in(store)?;
     let times = with_time(&times_before, asked.unwrap_or(ALL_TIMES));
-    let Survey { parts: mut all, part_count, missing, warnings, .. } = Survey::of(&remote, &times)?;
+    let Listing { parts: mut all, part_count, missing, warnings, .. } = Listing::of(&remote, &times)?;
     all.iter_mut().try_for_each(|part| add_unknown(&remote, part, &times))?;
     if missing.is_empty() && all.iter().all(|part| part.choice.numbers.is_empty()) {
         return Ok(Restored { warnings, ..Restored::default() });
@@ -57,7 +57,11 @@ pub fn restore(
     }
     all.iter().try_for_each(|part| refuse_other_store(&remote, part, store))?;
     for part in &all {
-        begin(part, &store.join(&part.folder), &Excerpt { is_ended: false, ..part.excerpt(&remote, &times_before) })?;
+        begin(
+            part,
+            &store.join(&part.folder),
+            &RestoredTimes { is_ended: false, ..part.restored(&remote, &times_before) },
+        )?;
         if part.folder.is_empty() && part_count > 0 {
             write(store, parts::COUNT_NAME, format!("{part_count}\n").as_bytes())?;
         }
@@ -74,7 +78,7 @@ pub fn restore(
     let damage = download::fetch(&remote, &waiting, progress)?;
     // The top folder comes last.
     for part in all.iter().rev() {
-        write_excerpt(&store.join(&part.folder), &part.excerpt(&remote, &times))?;
+        write_restored_times(&store.join(&part.folder), &part.restored(&remote, &times))?;
     }
     Ok(Restored {
         has_copy: true,
@@ -93,8 +97,8 @@ fn names_in(directory: &Path) -> impl Iterator<Item = String> {
 /// The times that a copy has. Refuses a directory with other files.
 fn times_in(store: &Path) -> Result<Vec<(i64, i64)>, StoreError> {
     let harmless = [LOCK_NAME, "lost+found", &format!("{RESTORED_NAME}{TEMPORARY_SUFFIX}")];
-    match Excerpt::read(store) {
-        Some(excerpt) => Ok(excerpt.times),
+    match RestoredTimes::read(store) {
+        Some(restored) => Ok(restored.times),
         None if !store.is_file() && names_in(store).all(|name| harmless.contains(&name.as_str())) => Ok(Vec::new()),
         None => Err(StoreError::Unsupported(format!(
             "{} is neither empty nor a restored copy: choose a new directory",
@@ -111,7 +115,7 @@ fn with_time(times: &[(i64, i64)], new: (i64, i64)) -> Vec<(i64, i64)> {
 }
 
 /// Chooses among the segments without facts. Their neighbours come too, because these prove the edges of the time.
-fn add_unknown(remote: &Remote, part: &mut Surveyed, times: &[(i64, i64)]) -> Result<(), StoreError> {
+fn add_unknown(remote: &Remote, part: &mut ListedPart, times: &[(i64, i64)]) -> Result<(), StoreError> {
     let unknown = &part.choice.unknown;
     let has_time = side_by_side(unknown, &|object| {
         let own =
@@ -134,8 +138,8 @@ fn add_unknown(remote: &Remote, part: &mut Surveyed, times: &[(i64, i64)]) -> Re
     Ok(())
 }
 
-fn refuse_other_store(remote: &Remote, part: &Surveyed, store: &Path) -> Result<(), StoreError> {
-    let Some(old) = Excerpt::read(&store.join(&part.folder)) else { return Ok(()) };
+fn refuse_other_store(remote: &Remote, part: &ListedPart, store: &Path) -> Result<(), StoreError> {
+    let Some(old) = RestoredTimes::read(&store.join(&part.folder)) else { return Ok(()) };
     let is_same = match &part.facts {
         Some(facts) if old.id != 0 => old.id == facts.manifest.id,
         _ => old.id == 0 && (old.archive == remote.name || (part.is_empty() && old.segments.is_empty())),
@@ -151,20 +155,20 @@ fn refuse_other_store(remote: &Remote, part: &Surveyed, store: &Path) -> Result<
 }
 
 /// Writes the facts of a part, and deletes the pieces that a killed restore has left.
-fn begin(part: &Surveyed, directory: &Path, excerpt: &Excerpt) -> Result<(), StoreError> {
+fn begin(part: &ListedPart, directory: &Path, restored: &RestoredTimes) -> Result<(), StoreError> {
     fs::create_dir_all(directory).map_err(|source| StoreError::io("create", directory, source))?;
     for path in names_in(directory).filter(|name| name.ends_with(TEMPORARY_SUFFIX)).map(|name| directory.join(name)) {
         fs::remove_file(&path).map_err(|source| StoreError::io("delete", &path, source))?;
     }
-    write_excerpt(directory, excerpt)?;
+    write_restored_times(directory, restored)?;
     let Some(facts) = &part.facts else { return Ok(()) };
     write(directory, groups::FILE_NAME, facts.groups.as_bytes())?;
     write(directory, spans::NAME, &facts.spans)?;
     write(directory, file::NAME, &facts.manifest.file())
 }
 
-fn write_excerpt(directory: &Path, excerpt: &Excerpt) -> Result<(), StoreError> {
-    write(directory, RESTORED_NAME, &serde_json::to_vec(excerpt).expect("numbers and texts"))
+fn write_restored_times(directory: &Path, restored: &RestoredTimes) -> Result<(), StoreError> {
+    write(directory, RESTORED_NAME, &serde_json::to_vec(restored).expect("numbers and texts"))
 }
 
 fn write(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), StoreError> {

@@ -2,7 +2,7 @@
 //!
 //! Never does: fetch a segment.
 
-use super::fetch::listing::Survey;
+use super::fetch::listing::Listing;
 use super::fetch::remote::Remote;
 use crate::store::StoreError;
 use crate::store::coverage::judge::Question;
@@ -15,7 +15,7 @@ use crate::units::counted;
 pub fn answer(url: &str, question: &Question) -> Result<Report, StoreError> {
     let asked = question.asked();
     let remote = Remote::open(url)?;
-    let Survey { parts, missing, has_other_store, warnings, .. } = Survey::of(&remote, &[asked.into()])?;
+    let Listing { parts, missing, has_other_store, warnings, .. } = Listing::of(&remote, &[asked.into()])?;
     let mut spans = Vec::from_iter(missing.into_iter().map(|text| Span::during(Cause::Damaged, ALL_TIMES, text)));
     let unknown: usize = parts.iter().map(|part| part.choice.unknown.len()).sum();
     let doubt = (unknown > 0).then(|| {

@@ -13,16 +13,16 @@ use crate::sys::file::{self, Space};
 
 /// The segments that a directory would delete for free space.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Offer {
+pub(super) struct Candidates {
     pub free_bytes_min: u64,
     pub oldest: Oldest,
 }
 
 /// The state of one file system.
 #[derive(Debug)]
-struct Board {
+struct SharedState {
     /// `None` until a directory with a limit has been read.
-    offers: Vec<Option<Offer>>,
+    offers: Vec<Option<Candidates>>,
     /// All stores are open.
     has_all: bool,
     /// The last reading, with the bytes that were deleted since.
@@ -35,7 +35,7 @@ struct Board {
 #[cfg(feature = "cli")]
 #[derive(Default)]
 #[doc(hidden)]
-pub struct Disks(std::collections::HashMap<u64, Arc<Mutex<Board>>>);
+pub struct Disks(std::collections::HashMap<u64, Arc<Mutex<SharedState>>>);
 
 #[cfg(feature = "cli")]
 impl Disks {
@@ -46,64 +46,65 @@ impl Disks {
         std::fs::create_dir_all(directory).map_err(|source| StoreError::io("create", directory, source))?;
         let device = std::fs::metadata(directory).map_err(|source| StoreError::io("stat", directory, source))?.dev();
         let space = Space { available_bytes: 0, total_bytes: 0 };
-        let new = || Arc::new(Mutex::new(Board { offers: Vec::new(), has_all: false, space, read_again: i64::MIN }));
-        let board = self.0.entry(device).or_insert_with(new);
-        let offers = &mut board.lock().expect("no thread panics while it holds this lock").offers;
-        offers.push((!has_limit).then(Offer::default));
-        Ok(Member { board: Arc::clone(board), index: offers.len() - 1 })
+        let new =
+            || Arc::new(Mutex::new(SharedState { offers: Vec::new(), has_all: false, space, read_again: i64::MIN }));
+        let state = self.0.entry(device).or_insert_with(new);
+        let offers = &mut state.lock().expect("no thread panics while it holds this lock").offers;
+        offers.push((!has_limit).then(Candidates::default));
+        Ok(Member { state: Arc::clone(state), index: offers.len() - 1 })
     }
 }
 
 #[cfg(feature = "cli")]
 impl Drop for Disks {
     fn drop(&mut self) {
-        self.0.values().flat_map(|board| board.lock()).for_each(|mut board| board.has_all = true);
+        self.0.values().flat_map(|state| state.lock()).for_each(|mut state| state.has_all = true);
     }
 }
 
 /// One directory of a file system.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
-    board: Arc<Mutex<Board>>,
+    state: Arc<Mutex<SharedState>>,
     /// That of its offer.
     index: usize,
 }
 
 impl Member {
     pub(super) fn try_turn(&self) -> Option<Turn<'_>> {
-        Some(Turn { board: try_turn(&self.board)?, index: self.index })
+        Some(Turn { state: try_turn(&self.state)?, index: self.index })
     }
 }
 
 /// No other directory of the file system deletes for free space during a turn.
 pub(super) struct Turn<'a> {
-    board: MutexGuard<'a, Board>,
+    state: MutexGuard<'a, SharedState>,
     index: usize,
 }
 
 impl Turn<'_> {
-    pub fn show(&mut self, offer: Offer) {
-        self.board.offers[self.index] = Some(offer);
+    pub fn show(&mut self, offer: Candidates) {
+        self.state.offers[self.index] = Some(offer);
     }
 
     /// `None` until all directories have shown their offers.
     pub fn shortage(&mut self, directory: &Path, now: i64) -> Result<Option<Shortage>, StoreError> {
-        let board = &mut *self.board;
-        let offers: Option<Vec<Offer>> = board.offers.iter().cloned().collect();
-        let Some(mut others) = offers.filter(|_| board.has_all) else { return Ok(None) };
-        if now >= board.read_again {
-            board.space = file::space(directory).map_err(|source| StoreError::io("stat", directory, source))?;
+        let state = &mut *self.state;
+        let offers: Option<Vec<Candidates>> = state.offers.iter().cloned().collect();
+        let Some(mut others) = offers.filter(|_| state.has_all) else { return Ok(None) };
+        if now >= state.read_again {
+            state.space = file::space(directory).map_err(|source| StoreError::io("stat", directory, source))?;
         }
         let own = others.swap_remove(self.index);
-        others.retain(|other| lacking(&board.space, other.free_bytes_min) > 0);
-        Ok(Some(Shortage { bytes: lacking(&board.space, own.free_bytes_min), own: own.oldest, others }))
+        others.retain(|other| lacking(&state.space, other.free_bytes_min) > 0);
+        Ok(Some(Shortage { bytes: lacking(&state.space, own.free_bytes_min), own: own.oldest, others }))
     }
 
     /// Counts deleted bytes as free. Some file systems show them only later.
     pub fn freed(&mut self, bytes: u64, now: i64) {
         if bytes > 0 {
-            self.board.space.available_bytes += bytes;
-            self.board.read_again = now + FREED_AFTER_NS;
+            self.state.space.available_bytes += bytes;
+            self.state.read_again = now + FREED_AFTER_NS;
         }
     }
 }
@@ -114,7 +115,7 @@ pub(super) struct Shortage {
     pub bytes: u64,
     own: Oldest,
     /// Those whose limit is exceeded too.
-    others: Vec<Offer>,
+    others: Vec<Candidates>,
 }
 
 impl Shortage {
@@ -152,9 +153,9 @@ mod tests {
             task.share.insert(Share::of(1, 1).remove(0)).disk = disk;
             tasks.push(task);
         }
-        for mut board in disks.0.values().flat_map(|board| board.lock()) {
-            board.space = Space { available_bytes: 5 * each, total_bytes: 100 * each };
-            board.read_again = i64::MAX;
+        for mut state in disks.0.values().flat_map(|state| state.lock()) {
+            state.space = Space { available_bytes: 5 * each, total_bytes: 100 * each };
+            state.read_again = i64::MAX;
         }
         drop(disks);
         for at in (0..4).cycle().take(12) {

@@ -11,7 +11,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use self::disk::{Offer, Shortage};
+use self::disk::{Candidates, Shortage};
 use self::oldest::Oldest;
 use self::shared::{Others, Share};
 use self::waiting::{Guard, Need};
@@ -164,15 +164,15 @@ impl RetentionTask {
         let Some(share) = self.share.clone() else {
             return self.own_turn(inventory, directory, open, clocks, sweep, over);
         };
-        let Some(mut board) = share.try_turn() else { return Ok(false) };
+        let Some(mut state) = share.try_turn() else { return Ok(false) };
         let age_ns_max = self.retention.age_ns_max;
         let has_young =
             |inventory: &Inventory| age_ns_max.is_some_and(|most| !inventory.all_older(most, clocks.0, clocks.1));
-        share.show(&mut board, inventory, open, has_young(inventory));
-        let Some(others) = share.others(&board) else { return Ok(false) };
+        share.show(&mut state, inventory, open, has_young(inventory));
+        let Some(others) = share.others(&state) else { return Ok(false) };
         self.others = others;
         let more = self.disk_turn(inventory, directory, open, clocks, sweep, over);
-        share.show(&mut board, inventory, open, has_young(inventory));
+        share.show(&mut state, inventory, open, has_young(inventory));
         more
     }
 
@@ -188,13 +188,13 @@ impl RetentionTask {
         let member = self.share.as_ref().and_then(|share| share.disk.clone());
         let (Some(member), Some(free_bytes_min)) = (&member, self.retention.free_bytes_min) else {
             // A reload can have removed the limit.
-            member.iter().filter_map(|member| member.try_turn()).for_each(|mut disk| disk.show(Offer::default()));
+            member.iter().filter_map(|member| member.try_turn()).for_each(|mut disk| disk.show(Candidates::default()));
             return self.own_turn(inventory, directory, open, clocks, sweep, over);
         };
         let Some(mut disk) = member.try_turn() else { return Ok(false) };
-        let offer = |inventory: &Inventory| Offer { free_bytes_min, oldest: Oldest::of(inventory, open) };
+        let offer = |inventory: &Inventory| Candidates { free_bytes_min, oldest: Oldest::of(inventory, open) };
         disk.show(offer(inventory));
-        self.shortage = disk.shortage(directory, clocks.1).inspect_err(|_| disk.show(Offer::default()))?;
+        self.shortage = disk.shortage(directory, clocks.1).inspect_err(|_| disk.show(Candidates::default()))?;
         if self.shortage.is_none() {
             return Ok(false);
         }
@@ -205,7 +205,7 @@ impl RetentionTask {
         }
         // The others must not wait for segments that cannot be deleted.
         let is_blocked = self.guard.as_ref().and_then(|guard| guard.blocked).is_some_and(|need| need != Need::Limit);
-        disk.show(if is_blocked || more.is_err() { Offer::default() } else { offer(inventory) });
+        disk.show(if is_blocked || more.is_err() { Candidates::default() } else { offer(inventory) });
         more
     }
 

@@ -38,10 +38,10 @@ impl Oldest {
 }
 
 /// `None` while another thread has its turn. A deletion can be slow, and this thread must stay free for its writer.
-pub(super) fn try_turn<T>(board: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
-    match board.try_lock() {
-        Ok(board) => Some(board),
-        Err(TryLockError::Poisoned(board)) => Some(board.into_inner()),
+pub(super) fn try_turn<T>(state: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
+    match state.try_lock() {
+        Ok(state) => Some(state),
+        Err(TryLockError::Poisoned(state)) => Some(state.into_inner()),
         Err(TryLockError::WouldBlock) => None,
     }
 }

@@ -12,7 +12,7 @@ use crate::store::segments::inventory::Inventory;
 
 /// What a part shows to the others.
 #[derive(Clone, Debug, Default)]
-struct Shown {
+struct PartUsage {
     oldest: Oldest,
     /// It has a sealed segment with records that is within the age limit.
     has_young: bool,
@@ -20,15 +20,15 @@ struct Shown {
 
 /// The state of the whole store.
 #[derive(Debug)]
-pub(super) struct Board {
+pub(super) struct SharedState {
     /// `None` until the part has read its directory.
-    parts: Vec<Option<Shown>>,
+    parts: Vec<Option<PartUsage>>,
 }
 
-/// A part's place on the board.
+/// A part's place in the shared state.
 #[derive(Clone, Debug)]
 pub(crate) struct Share {
-    board: Arc<Mutex<Board>>,
+    state: Arc<Mutex<SharedState>>,
     place: usize,
     /// The parts that get new segments.
     pub writers: u64,
@@ -40,23 +40,23 @@ impl Share {
     /// A place for each of so many parts.
     #[cfg(any(test, feature = "cli"))]
     pub(crate) fn of(parts: usize, writers: u64) -> Vec<Share> {
-        let board = Arc::new(Mutex::new(Board { parts: vec![None; parts] }));
-        (0..parts).map(|place| Share { board: board.clone(), place, writers, disk: None }).collect()
+        let state = Arc::new(Mutex::new(SharedState { parts: vec![None; parts] }));
+        (0..parts).map(|place| Share { state: state.clone(), place, writers, disk: None }).collect()
     }
 
-    pub(super) fn try_turn(&self) -> Option<MutexGuard<'_, Board>> {
-        try_turn(&self.board)
+    pub(super) fn try_turn(&self) -> Option<MutexGuard<'_, SharedState>> {
+        try_turn(&self.state)
     }
 
     /// Shows the part as it is now.
-    pub(super) fn show(&self, board: &mut Board, inventory: &Inventory, open: &[&Path], has_young: bool) {
-        board.parts[self.place] = Some(Shown { oldest: Oldest::of(inventory, open), has_young });
+    pub(super) fn show(&self, state: &mut SharedState, inventory: &Inventory, open: &[&Path], has_young: bool) {
+        state.parts[self.place] = Some(PartUsage { oldest: Oldest::of(inventory, open), has_young });
     }
 
     /// The other parts, if all of them have shown themselves.
-    pub(super) fn others(&self, board: &Board) -> Option<Others> {
-        let mut others = Others { own: board.parts[self.place].clone()?, parts: Vec::new() };
-        for (_, shown) in board.parts.iter().enumerate().filter(|(place, _)| *place != self.place) {
+    pub(super) fn others(&self, state: &SharedState) -> Option<Others> {
+        let mut others = Others { own: state.parts[self.place].clone()?, parts: Vec::new() };
+        for (_, shown) in state.parts.iter().enumerate().filter(|(place, _)| *place != self.place) {
             others.parts.push(shown.clone()?);
         }
         Some(others)
@@ -66,8 +66,8 @@ impl Share {
 /// The rest of the store during one turn. A store without parts has the default.
 #[derive(Debug, Default)]
 pub(super) struct Others {
-    own: Shown,
-    parts: Vec<Shown>,
+    own: PartUsage,
+    parts: Vec<PartUsage>,
 }
 
 impl Others {

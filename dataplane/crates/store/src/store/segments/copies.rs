@@ -47,7 +47,7 @@ impl Originals {
 /// Two signs must agree: the segments are not those of one writer, and two of them have the same sequences of a stream. Segments of
 /// other days show only the first sign. Two feeds with the same key in one store show only the second.
 #[derive(Debug, Default)]
-pub(crate) struct Doubles {
+pub(crate) struct Overlaps {
     /// Number and next arrival index of the last segment.
     last: Option<(u64, u64)>,
     is_mixed: bool,
@@ -62,7 +62,7 @@ struct Covered {
     highest: u64,
 }
 
-impl Doubles {
+impl Overlaps {
     /// Takes the next segment.
     pub(crate) fn add(&mut self, number: u64, path: &Path, summary: &SegmentSummary) {
         if summary.blocks == 0 {

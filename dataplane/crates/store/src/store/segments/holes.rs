@@ -7,7 +7,7 @@ use crate::store::segments::summary::{SegmentSummary, StreamTotals};
 use crate::wire::tri::{RangeClass, SegmentIndex};
 
 /// A place in a store: the number of a segment, and a byte in it.
-pub(crate) type Spot = (u64, u64);
+pub(crate) type Position = (u64, u64);
 
 /// The records that a hole may have had.
 #[derive(Clone, Debug)]
@@ -47,7 +47,7 @@ pub(crate) fn sequences_of(totals: &StreamTotals) -> Option<LostSequences> {
 #[derive(Clone, Debug)]
 pub(crate) struct Hole {
     /// It comes before the records at this place.
-    pub(crate) at: Spot,
+    pub(crate) at: Position,
     pub(crate) extent: Extent,
     pub(crate) damage: Vec<Damage>,
 }

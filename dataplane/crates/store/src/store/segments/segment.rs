@@ -181,7 +181,7 @@ impl LoadedIndex {
 }
 
 /// Tries again while the host lacks descriptors or memory. Another thread or process may soon free some.
-pub(crate) fn patiently<T>(mut attempt: impl FnMut() -> Result<T, StoreError>) -> Result<T, StoreError> {
+pub(crate) fn retry_on_shortage<T>(mut attempt: impl FnMut() -> Result<T, StoreError>) -> Result<T, StoreError> {
     for _ in 0..SHORTAGE_TRIES {
         match attempt() {
             Err(error) if error.is_shortage() => clock::sleep(SHORTAGE_PAUSE),
@@ -192,7 +192,7 @@ pub(crate) fn patiently<T>(mut attempt: impl FnMut() -> Result<T, StoreError>) -
 }
 
 pub(crate) fn open(path: &Path) -> Result<File, StoreError> {
-    patiently(|| File::open(path).map_err(|source| StoreError::io("open", path, source)))
+    retry_on_shortage(|| File::open(path).map_err(|source| StoreError::io("open", path, source)))
 }
 
 /// The damage of a sealed segment without a readable footer. If the footer's header follows the last block, no record is lost there.

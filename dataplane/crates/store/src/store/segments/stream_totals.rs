@@ -25,14 +25,14 @@ pub struct StreamInfo {
 
 /// Totals of the segments that the reader does not keep.
 #[derive(Default)]
-pub(crate) struct Passed {
+pub(crate) struct SkippedTotals {
     pub(crate) segments: usize,
     pub(crate) times: Option<(i64, i64)>,
     pub(crate) streams: Vec<StreamInfo>,
     by_key: HashMap<Arc<str>, usize>,
 }
 
-impl Passed {
+impl SkippedTotals {
     pub(crate) fn add(&mut self, summary: &SegmentSummary) {
         self.segments += 1;
         self.times = span(self.times.into_iter().chain(summary.times()));

@@ -4,7 +4,7 @@ use super::number_set::NumberSet;
 use crate::wire::tri::{FLAG_LATE_FILL, RecordKind, RecordMeta};
 
 #[derive(Debug, Default)]
-pub(crate) struct Brought {
+pub(crate) struct SeenRanges {
     pub(crate) messages: NumberSet,
     pub(crate) gaps: NumberSet,
 }
@@ -18,7 +18,7 @@ pub(crate) fn numbers_of(meta: &RecordMeta, body: &[u8]) -> Option<(u64, u64)> {
     }
 }
 
-impl Brought {
+impl SeenRanges {
     pub(crate) fn add(&mut self, meta: &RecordMeta, body: &[u8]) {
         match numbers_of(meta, body) {
             Some(numbers) if meta.kind == RecordKind::Gap => self.gaps.add(numbers),

@@ -17,7 +17,7 @@ use crate::metrics::counter::{CounterWriter, counters};
 pub use crate::metrics::table::StoredCounts as FeedBook;
 use crate::runtime::worker::Worker;
 use crate::store::archive::delivery::{self, Deliver, Destination, Handover};
-use crate::store::read::snapshot::Earlier;
+use crate::store::read::snapshot::Snapshot;
 use crate::store::repair::import::Importer;
 use crate::store::retention::Retention;
 use crate::store::retention::shared::Share;
@@ -46,43 +46,43 @@ pub fn store_worker_with(
     parts: StoreParts,
     deliver: Option<Deliver>,
 ) -> Result<(Box<dyn Worker>, Arc<StoreView>), StoreError> {
-    let mut earlier = Vec::from_iter((parts.stamp_source == StampSource::File).then(Earlier::default));
+    let mut snapshot = Vec::from_iter((parts.stamp_source == StampSource::File).then(Snapshot::default));
     let destinations = deliver.map(Destination::unnamed).into_iter().collect();
-    let opened = open(&parts.settings, Some(&parts), destinations, None, None, &mut earlier)?;
+    let opened = open(&parts.settings, Some(&parts), destinations, None, None, &mut snapshot)?;
     let (mut worker, view) = with_writer(parts, opened)?;
-    worker.compare_with(earlier.pop().and_then(Importer::new));
+    worker.compare_with(snapshot.pop().and_then(Importer::new));
     worker.open_inbox()?;
-    Ok((Box::new(worker.finishing(view.handover.clone())), Arc::new(view)))
+    Ok((Box::new(worker.finishing(view.delivery.clone())), Arc::new(view)))
 }
 
 /// A locked directory with its threads. The deliveries outlive the worker: the caller ends them through the view.
 struct Opened {
     files: Files,
     arrival_first: u64,
-    handover: Option<Arc<Handover>>,
+    delivery: Option<Arc<Handover>>,
     share: Option<Share>,
 }
 
 /// Opens the directory of a store or of a part. Adds its sessions to `runs`, for the arbiters that continue them.
 ///
-/// Each writer of files has one of `earlier`, which gets the segments.
+/// Each writer of files has one of `snapshot`, which gets the segments.
 fn open(
     settings: &Store,
     writer: Option<&StoreParts>,
     destinations: Vec<Destination>,
     share: Option<Share>,
     runs: Option<&mut BTreeMap<SessionKey, StoredRun>>,
-    earlier: &mut [Earlier],
+    snapshot: &mut [Snapshot],
 ) -> Result<Opened, StoreError> {
     let notify = writer.map(|parts| parts.doorbell.clone()).map(|bell| Box::new(move || bell.event.signal()) as Notify);
     let from_files = writer.is_some_and(|parts| parts.stamp_source == StampSource::File);
     let read = |files: &KnownFiles| {
         if let Some(runs) = runs {
-            resume::add_newest(runs, resume::read(&settings.path, files, !earlier.is_empty()));
+            resume::add_newest(runs, resume::read(&settings.path, files, !snapshot.is_empty()));
         }
-        earlier.iter_mut().for_each(|earlier| earlier.add(&settings.path, files));
+        snapshot.iter_mut().for_each(|snapshot| snapshot.add(&settings.path, files));
     };
-    let mut handover = None;
+    let mut delivery = None;
     let (files, arrival_first) = Files::start_guarded(files_settings(settings), notify, share.clone(), read, |lock| {
         if destinations.is_empty() {
             delivery::retire(&settings.name, &settings.path);
@@ -91,9 +91,9 @@ fn open(
         let late_ns = Some(settings.deliver_within.nanos()).filter(|&late| late > 0).unwrap_or(i64::MAX);
         let rules = delivery::Settings { late_ns, from_files, is_watched: true };
         let started = Handover::start_all(&settings.name, &settings.path, destinations, rules, lock)?;
-        Ok(Some(handover.insert(Arc::new(started)).backlog() as Arc<dyn Deliveries>))
+        Ok(Some(delivery.insert(Arc::new(started)).backlog() as Arc<dyn Deliveries>))
     })?;
-    Ok(Opened { files, arrival_first, handover, share })
+    Ok(Opened { files, arrival_first, delivery, share })
 }
 
 impl Opened {
@@ -114,8 +114,8 @@ impl Opened {
             room: self.files.room(),
             known_runs: self.files.known_runs().clone(),
             coverage: self.files.coverage.clone(),
-            handed: self.handover.as_ref().map(|handover| handover.counts()).unwrap_or_default(),
-            handover: self.handover.clone(),
+            handed: self.delivery.as_ref().map(|delivery| delivery.counts()).unwrap_or_default(),
+            delivery: self.delivery.clone(),
             notes: self.files.notes().clone(),
             search: settings.search.clone(),
             share: self.share.clone(),
@@ -135,7 +135,7 @@ fn with_writer(parts: StoreParts, opened: Opened) -> Result<(StoreWorker, StoreV
     let worker = StoreWorker::new(parts, settings, opened.files, counters, streams, names, log)?;
     let view =
         StoreView { awaits_disk: worker.awaits_disk.clone(), running_syncs: worker.running_syncs.clone(), ..view };
-    Ok((worker.with_backlog(opened.handover.map(|handover| handover.backlog())), view))
+    Ok((worker.with_backlog(opened.delivery.map(|delivery| delivery.backlog())), view))
 }
 
 fn files_settings(store: &Store) -> FilesSettings {

@@ -10,7 +10,7 @@ use crate::feed::arbiter::StoredRun;
 use crate::feed::fingerprint::fingerprint;
 use crate::store::coverage::manifest::file::Found;
 use crate::store::coverage::verdict::lost_segments::each_absent;
-use crate::store::read::snapshot::{Earlier, RUNS_APART, imported, in_order};
+use crate::store::read::snapshot::{RUNS_APART, Snapshot, imported, in_order};
 use crate::store::segments::known_runs::KnownFiles;
 use crate::store::{FLAG_LATE_FILL, FoundRecord, QueryResult, Reader, RecordKind, SegmentSummary, Select, parse_key};
 use crate::wire::framing::segment::SessionKey;
@@ -65,12 +65,12 @@ pub(in crate::store) fn read(
     is_compared: bool,
 ) -> BTreeMap<SessionKey, StoredRun> {
     let (segments, mut sessions) = (in_order(directory, files), StoredSessions::new());
-    let mut earlier = Earlier::default();
+    let mut snapshot = Snapshot::default();
     if !imported(files).is_empty() || files.runs.runs.values().any(|next| *next > RUNS_APART) {
-        earlier.add(directory, files);
+        snapshot.add(directory, files);
     }
     for (place, (_, summary)) in segments.iter().enumerate() {
-        add_totals(&mut sessions, place, summary, &mut earlier);
+        add_totals(&mut sessions, place, summary, &mut snapshot);
     }
     let mut end = StoreEnd { sessions, bytes: END_BYTES, lookups: LOOKUPS_MAX };
     for (place, (path, _)) in segments.iter().enumerate().rev().take(SEGMENTS_MAX) {
@@ -96,12 +96,12 @@ pub(in crate::store) fn read(
         .collect()
 }
 
-fn add_totals(sessions: &mut StoredSessions, place: usize, summary: &SegmentSummary, earlier: &mut Earlier) {
+fn add_totals(sessions: &mut StoredSessions, place: usize, summary: &SegmentSummary, snapshot: &mut Snapshot) {
     for totals in &summary.streams {
         let Some((key, run)) = parse_key(&totals.key) else { continue };
         let (data, marks) = (totals.class(RangeClass::Data).span(), totals.class(RangeClass::Mark).span());
         let session = sessions.entry(key).or_insert_with(|| StoredSession {
-            last_sent: earlier.last_sent(key).ok().flatten(),
+            last_sent: snapshot.last_sent(key).ok().flatten(),
             ..StoredSession::default()
         });
         let next_run = session.newest.next_run.max(run.saturating_add(1));

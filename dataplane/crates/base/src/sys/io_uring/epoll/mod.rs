@@ -22,7 +22,7 @@ const DISK_THREADS: usize = 4;
 /// Most writes and syncs that wait for a thread, in addition to one write for each block.
 const DISK_CALLS_MAX: usize = 256;
 /// How long a dropped ring waits for running writes and syncs.
-const DISK_PATIENCE: Duration = Duration::from_secs(1);
+const DISK_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct EpollRing {
     /// Requests and their keys, until the next submission.
@@ -30,7 +30,7 @@ pub(super) struct EpollRing {
     done: VecDeque<Completion>,
     waiting: Waiting,
     /// The threads signal it after each result.
-    bell: Arc<Event>,
+    eventfd: Arc<Event>,
     disk: Option<Threads>,
     /// `None` until the ring is enabled.
     disk_cpus: Option<Vec<usize>>,
@@ -51,12 +51,12 @@ impl EpollRing {
         /// `IORING_MAX_ENTRIES`, to which io_uring lowers the number too.
         const ENTRIES_MAX: u32 = 32_768;
         let entries = entries.clamp(1, ENTRIES_MAX) as usize;
-        let bell = Arc::new(Event::new()?);
+        let eventfd = Arc::new(Event::new()?);
         Ok(EpollRing {
             queue: VecDeque::with_capacity(entries),
             done: VecDeque::with_capacity(2 * entries),
-            waiting: Waiting::new(&bell)?,
-            bell,
+            waiting: Waiting::new(&eventfd)?,
+            eventfd,
             disk: None,
             disk_cpus: None,
             blocks: 0,
@@ -84,7 +84,7 @@ impl EpollRing {
     fn disk(&mut self) -> io::Result<&mut Threads> {
         if self.disk.is_none() {
             let cpus = self.disk_cpus.as_deref().expect("the ring is enabled");
-            self.disk = Some(Threads::start(DISK_THREADS, self.blocks + DISK_CALLS_MAX, cpus, &self.bell)?);
+            self.disk = Some(Threads::start(DISK_THREADS, self.blocks + DISK_CALLS_MAX, cpus, &self.eventfd)?);
         }
         Ok(self.disk.as_mut().expect("they are started"))
     }
@@ -107,7 +107,7 @@ impl EpollRing {
     fn sleep_on(&mut self, call: BlockingCall, key: u64) -> io::Result<()> {
         let free = self.sleepers.iter().position(|sleeper| sleeper.thread.is_idle()).unwrap_or(self.sleepers.len());
         if free == self.sleepers.len() {
-            self.sleepers.push(Sleeper { thread: Threads::start(1, 1, &[], &self.bell)?, key });
+            self.sleepers.push(Sleeper { thread: Threads::start(1, 1, &[], &self.eventfd)?, key });
         }
         self.sleepers[free].key = key;
         self.sleepers[free].thread.run(call, key)
@@ -170,7 +170,7 @@ impl EpollRing {
         }
         let began_ns = clock::monotonic_ns();
         let mut left = timeout;
-        // An event can complete nothing: a send continues, or the bell rang for a result that was taken.
+        // An event can complete nothing: a send continues, or the eventfd was signalled for a result that was taken.
         while self.waiting.sleep(left, &mut self.done)? {
             self.take_results();
             let slept = Duration::from_nanos((clock::monotonic_ns() - began_ns) as u64);
@@ -191,7 +191,7 @@ impl EpollRing {
 impl Drop for EpollRing {
     /// The caller closes its files next, so no write may begin later. The blocks of one that hangs are never freed.
     fn drop(&mut self) {
-        if self.disk.take().is_some_and(|disk| !disk.stop(DISK_PATIENCE)) {
+        if self.disk.take().is_some_and(|disk| !disk.stop(DISK_STOP_TIMEOUT)) {
             std::mem::forget(std::mem::take(&mut self.arenas));
         }
     }

@@ -28,18 +28,18 @@ pub(super) struct Threads {
 struct Shared {
     calls: Mutex<Receiver<(BlockingCall, u64)>>,
     results: SyncSender<Completion>,
-    bell: Arc<Event>,
+    eventfd: Arc<Event>,
     is_stopped: AtomicBool,
 }
 
 impl Threads {
     /// Starts `count` threads without signals and capabilities. If `cpus` is empty, they run on those of the caller.
-    pub(super) fn start(count: usize, calls_max: usize, cpus: &[usize], bell: &Arc<Event>) -> io::Result<Threads> {
+    pub(super) fn start(count: usize, calls_max: usize, cpus: &[usize], eventfd: &Arc<Event>) -> io::Result<Threads> {
         let (calls, queue) = sync_channel(calls_max);
         let (out, results) = sync_channel(calls_max);
         let (started, starts) = sync_channel(count);
         let is_stopped = AtomicBool::new(false);
-        let shared = Arc::new(Shared { calls: Mutex::new(queue), results: out, bell: bell.clone(), is_stopped });
+        let shared = Arc::new(Shared { calls: Mutex::new(queue), results: out, eventfd: eventfd.clone(), is_stopped });
         for _ in 0..count {
             let shared = shared.clone();
             let started = started.clone();
@@ -89,7 +89,7 @@ impl Shared {
         while let Some((call, key)) = next() {
             let result = if self.is_stopped.load(Ordering::Relaxed) { -libc::ECANCELED } else { carry_out(call) };
             let _ = self.results.send(Completion { user_data: key, result, flags: 0 });
-            self.bell.signal();
+            self.eventfd.signal();
         }
     }
 }

@@ -29,8 +29,8 @@ const ACCEPTS_MAX: usize = 128;
 const SLEEP_MAX: Duration = Duration::from_secs(u32::MAX as u64);
 /// `IORING_CQE_F_MORE` (linux/io_uring.h): the request continues.
 const MORE: u32 = 2;
-/// The data of the bell's events. All others have their descriptor.
-const BELL: u64 = u64::MAX;
+/// The data of the eventfd's events. All others have their descriptor.
+const EVENTFD: u64 = u64::MAX;
 
 pub(super) struct Waiting {
     epoll: Epoll,
@@ -57,10 +57,10 @@ impl Counts {
 }
 
 impl Waiting {
-    /// Each signal of `bell` ends a sleep. It is never read: each write is an edge (`eventfd_write` in Linux's fs/eventfd.c).
-    pub(super) fn new(bell: &Event) -> io::Result<Waiting> {
+    /// Each signal of `eventfd` ends a sleep. It is never read: each write is an edge (`eventfd_write` in Linux's fs/eventfd.c).
+    pub(super) fn new(eventfd: &Event) -> io::Result<Waiting> {
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
-        epoll.add(bell, EpollEvent::new(EpollFlags::EPOLLIN | EpollFlags::EPOLLET, BELL))?;
+        epoll.add(eventfd, EpollEvent::new(EpollFlags::EPOLLIN | EpollFlags::EPOLLET, EVENTFD))?;
         Ok(Waiting { epoll, waiters: Vec::new(), counts: Counts::default(), checked_ns: 0 })
     }
 
@@ -154,7 +154,7 @@ impl Waiting {
             Err(Errno::EINTR) => 0,
             count => count?,
         };
-        for event in events[..count].iter().filter(|event| event.data() != BELL) {
+        for event in events[..count].iter().filter(|event| event.data() != EVENTFD) {
             self.ready(event.data() as RawFd, event.events().bits(), done);
         }
         self.checked_ns = clock::monotonic_ns();

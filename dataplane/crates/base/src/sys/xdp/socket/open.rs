@@ -24,7 +24,7 @@ const HUGE_PAGE_BYTES: u32 = 2 << 20;
 const UMEM_BYTES_MAX: u64 = 1 << 32;
 /// How long to try again if another socket seems to use a queue: the kernel needs some milliseconds to release a
 /// closed socket.
-const RELEASE_PATIENCE_NS: i64 = 500_000_000;
+const RELEASE_TIMEOUT_NS: i64 = 500_000_000;
 const RELEASE_POLL: Duration = Duration::from_millis(5);
 const SO_BUSY_POLL: libc::c_int = 46;
 const SO_PREFER_BUSY_POLL: libc::c_int = 69;
@@ -194,7 +194,7 @@ impl Context<'_> {
 
     /// A closed socket's queue is released by kernel work that runs a little later: a restart would find it busy.
     pub(super) fn socket_patiently(&self, settings: &XskSettings, umem: &Umem) -> Result<Rings, XskError> {
-        let deadline = clock::monotonic_ns() + RELEASE_PATIENCE_NS;
+        let deadline = clock::monotonic_ns() + RELEASE_TIMEOUT_NS;
         loop {
             match self.socket(settings, umem) {
                 Err(XskError::Busy { .. }) if clock::monotonic_ns() < deadline => clock::sleep(RELEASE_POLL),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use toml::Table;
 
 use super::needs::STATE_KEYS;
-use crate::ledger::node::log_parser::{Cause, LastWords, Line};
+use crate::ledger::node::log_parser::{Cause, Line, RecentLines};
 use crate::sys::clock;
 use crate::sys::process::privilege::Identity;
 use crate::units::NANOS_PER_SECOND;
@@ -34,12 +34,12 @@ pub(super) fn refusal(binary: &Path, mut table: Table, user: Option<&Identity>) 
     DirBuilder::new().mode(0o700).create(&directory)?;
     let log = offline_info(binary, &table, &directory, user);
     let _ = fs::remove_dir_all(&directory);
-    let mut words = LastWords::default();
+    let mut recent = RecentLines::default();
     for line in BufReader::new(log?.take(LOG_BYTES_MAX)).split(b'\n') {
-        words.note(&Line::parse(&line?), 0);
+        recent.note(&Line::parse(&line?), 0);
     }
     // With a good file the node fails too, because it has no database.
-    let failure = words.explain("the node refuses it", 0);
+    let failure = recent.explain("the node refuses it", 0);
     Ok((failure.cause == Cause::Configuration).then_some(failure.text))
 }
 

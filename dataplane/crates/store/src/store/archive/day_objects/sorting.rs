@@ -18,7 +18,7 @@ const DATES_MAX: i64 = 400;
 enum Topic {
     Rules(String),
     Groups(String),
-    Terms(String, i64),
+    ChannelConfig(String, i64),
     Hours(u64),
 }
 
@@ -26,7 +26,7 @@ fn topic_of(fact: &Fact<'_>) -> Option<Topic> {
     match Evidence::parse(fact)? {
         (key, Evidence::Rules(_)) => Some(Topic::Rules(key.into())),
         (line, Evidence::Groups) => Some(Topic::Groups(line.rsplit_once('\t')?.0.into())),
-        (groups, Evidence::Terms(_, from_ns)) => Some(Topic::Terms(groups.into(), from_ns)),
+        (groups, Evidence::ChannelConfig(_, from_ns)) => Some(Topic::ChannelConfig(groups.into(), from_ns)),
         (_, Evidence::Hours(id)) => Some(Topic::Hours(id)),
         _ => None,
     }
@@ -108,15 +108,15 @@ impl Sorting {
             let mut streams = BTreeSet::new();
             for fact in day.facts() {
                 match fact.kind {
-                    Kind::Watched => topics.push(Topic::Terms(fact.key.to_string(), fact.times.0)),
+                    Kind::Watched => topics.push(Topic::ChannelConfig(fact.key.to_string(), fact.times.0)),
                     _ => streams.extend(fact.key.split('\t').find(|field| !field.is_empty())),
                 }
             }
             topics.extend(streams.into_iter().flat_map(|key| [Topic::Rules(key.into()), Topic::Groups(key.into())]));
             while let Some(topic) = topics.pop() {
                 let Some(fact) = self.undated.get(&topic) else { continue };
-                if let Some((_, Evidence::Terms(terms, _))) = Evidence::parse(fact) {
-                    topics.push(Topic::Hours(terms.hours_id));
+                if let Some((_, Evidence::ChannelConfig(config, _))) = Evidence::parse(fact) {
+                    topics.push(Topic::Hours(config.hours_id));
                 }
                 day.add_note(fact.clone());
             }

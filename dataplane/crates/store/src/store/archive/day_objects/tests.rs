@@ -7,7 +7,7 @@ use std::fs;
 use super::gather::gather;
 use super::update::{Folder, Updater};
 use super::uploaded::Uploaded;
-use crate::store::coverage::judge::Terms;
+use crate::store::coverage::judge::ChannelConfig;
 use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
 use crate::store::coverage::manifest::file::{self, Edge, Manifest};
@@ -50,13 +50,14 @@ fn the_work_for_one_day_does_not_grow_in_a_year() {
     let store = tempfile::tempdir().expect("a folder");
     let bucket = Bucket::default();
     let mut updater = Updater::default();
-    let terms = Evidence::Terms(Terms { hours_id: 7, timeout_ns: 1, is_quiet: false }, at(0)).fact(GROUPS);
+    let config =
+        Evidence::ChannelConfig(ChannelConfig { hours_id: 7, timeout_ns: 1, is_quiet: false }, at(0)).fact(GROUPS);
     let hours = Evidence::Hours(7).fact("{}");
     let mut costs = Vec::new();
     for day in 0..365 {
         let mut own = Manifest { is_open: true, written_ns: at(24 * day + 24), ..Manifest::default() };
         own.facts =
-            vec![Fact::new(Kind::Watched, GROUPS, (0, 0), (at(0), own.written_ns)), terms.clone(), hours.clone()];
+            vec![Fact::new(Kind::Watched, GROUPS, (0, 0), (at(0), own.written_ns)), config.clone(), hours.clone()];
         let mut entries = spans::start(own.id);
         for hour in 24 * day..24 * day + 24 {
             own.newest = Edge { number: hour + 1, tag: 9, arrival_next: hour + 1, to_ns: at(hour + 1) - 1 };
@@ -78,5 +79,5 @@ fn the_work_for_one_day_does_not_grow_in_a_year() {
     let mut entries = spans::parse(&gathered.spans, gathered.manifest.id).0;
     let notes = entries.pop().expect("the notes").facts;
     assert!(entries.iter().map(|entry| entry.subject.edge.number).eq(2_353..=2_472));
-    assert_eq!(notes, [terms, hours, Fact::new(Kind::Watched, GROUPS, (0, 0), (at(0), at(2_472)))]);
+    assert_eq!(notes, [config, hours, Fact::new(Kind::Watched, GROUPS, (0, 0), (at(0), at(2_472)))]);
 }

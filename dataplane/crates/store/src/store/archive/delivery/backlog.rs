@@ -78,7 +78,7 @@ struct Waiting {
 
 /// One destination.
 #[derive(Debug)]
-struct Lane {
+struct DestinationQueue {
     label: Label,
     is_command: bool,
     has_time_limit: bool,
@@ -100,7 +100,7 @@ struct Lane {
     missed: u64,
 }
 
-impl Lane {
+impl DestinationQueue {
     fn error(&self) -> Option<&String> {
         self.error.as_ref().filter(|_| !self.todo.is_empty() && !self.patience.has_progress.load(Relaxed))
     }
@@ -124,7 +124,7 @@ struct State {
     waiting: BTreeMap<String, Waiting>,
     /// The segments that every destination has.
     delivered: HashSet<String>,
-    lanes: Vec<Lane>,
+    queues: Vec<DestinationQueue>,
     /// Segments that were added to `waiting`.
     added: u64,
     blocked: Option<Need>,
@@ -144,14 +144,14 @@ impl State {
         if self.knows(name) || !name.ends_with(SEALED_SUFFIX) {
             return;
         }
-        if (0..self.lanes.len()).all(&has) {
+        if (0..self.queues.len()).all(&has) {
             self.delivered.insert(name.into());
             return;
         }
         let Some(file) = read_metadata(path) else { return };
-        for (_, lane) in self.lanes.iter_mut().enumerate().filter(|(index, _)| !has(*index)) {
-            lane.todo.insert(name.into());
-            lane.todo_bytes += file.bytes;
+        for (_, queue) in self.queues.iter_mut().enumerate().filter(|(index, _)| !has(*index)) {
+            queue.todo.insert(name.into());
+            queue.todo_bytes += file.bytes;
         }
         let age_ns = clock::utc_ns().saturating_sub(file.modified_ns).max(0);
         self.waiting.insert(name.into(), Waiting { since_ns: clock::monotonic_ns() - age_ns, bytes: file.bytes });
@@ -160,10 +160,10 @@ impl State {
 
     /// Takes a segment from one destination's list. False if it was not there.
     fn take(&mut self, index: usize, name: &str) -> bool {
-        let lane = &mut self.lanes[index];
-        let was_there = lane.todo.remove(name);
+        let queue = &mut self.queues[index];
+        let was_there = queue.todo.remove(name);
         if was_there {
-            lane.todo_bytes -= self.waiting[name].bytes;
+            queue.todo_bytes -= self.waiting[name].bytes;
         }
         was_there
     }
@@ -192,7 +192,7 @@ impl Backlog {
         entries: &[Entry],
         settings: Settings,
     ) -> Result<Backlog, StoreError> {
-        let lane = |destination: &Destination| Lane {
+        let queue = |destination: &Destination| DestinationQueue {
             label: destination.label.clone(),
             is_command: destination.is_command,
             has_time_limit: destination.has_time_limit,
@@ -210,7 +210,7 @@ impl Backlog {
             failed: 0,
             missed: 0,
         };
-        let mut state = State { lanes: destinations.iter().map(lane).collect(), ..State::default() };
+        let mut state = State { queues: destinations.iter().map(queue).collect(), ..State::default() };
         for path in segment_paths(directory)? {
             state.add(&path, |index| entries[index].done.contains(name(&path)));
         }
@@ -238,7 +238,7 @@ impl Backlog {
         let result = change(&mut state);
         self.counts.waiting.store(state.waiting.len() as u64, Relaxed);
         let needs_space = self.settings.from_files && state.blocked.is_some_and(|need| need != Need::Limit);
-        let pauses = needs_space && !state.is_released && state.lanes.iter().all(|lane| lane.error().is_none());
+        let pauses = needs_space && !state.is_released && state.queues.iter().all(|queue| queue.error().is_none());
         self.pauses_input.store(pauses, Relaxed);
         self.changed.notify_all();
         result
@@ -257,7 +257,7 @@ impl Backlog {
     }
 
     pub(super) fn patience(&self, index: usize) -> Arc<Patience> {
-        self.state().lanes[index].patience.clone()
+        self.state().queues[index].patience.clone()
     }
 
     /// Waits for the next job of a destination.
@@ -265,23 +265,23 @@ impl Backlog {
         let mut state = self.state();
         loop {
             let (now, stop, added) = (clock::monotonic_ns(), state.stop, state.added);
-            let lane = &mut state.lanes[index];
-            let is_over = stop.is_some_and(|stop| now >= stop.until_ns || lane.failures >= stop.tries);
-            if now >= lane.scan_at && !is_over {
-                lane.scan_at = now + SCAN_NS;
+            let queue = &mut state.queues[index];
+            let is_over = stop.is_some_and(|stop| now >= stop.until_ns || queue.failures >= stop.tries);
+            if now >= queue.scan_at && !is_over {
+                queue.scan_at = now + SCAN_NS;
                 return Next::Scan;
             }
-            let until = match lane.todo.first() {
+            let until = match queue.todo.first() {
                 first if is_over || (first.is_none() && stop.is_some()) => {
-                    return Next::End { waiting: lane.todo.len() };
+                    return Next::End { waiting: queue.todo.len() };
                 }
-                Some(first) if now >= lane.retry_at => {
-                    lane.running = Some((now, added));
-                    lane.limit(stop, now);
+                Some(first) if now >= queue.retry_at => {
+                    queue.running = Some((now, added));
+                    queue.limit(stop, now);
                     return Next::Segment(first.clone());
                 }
-                Some(_) => lane.retry_at.min(lane.scan_at),
-                None => lane.scan_at,
+                Some(_) => queue.retry_at.min(queue.scan_at),
+                None => queue.scan_at,
             };
             let waited = self.changed.wait_timeout(state, Duration::from_nanos((until - now) as u64));
             state = waited.expect("no thread panics while it holds this lock").0;
@@ -291,10 +291,10 @@ impl Backlog {
     /// Takes the result of a try.
     pub(super) fn tried(&self, index: usize, name: &str, outcome: Outcome) {
         self.change(|state| {
-            let lane = &mut state.lanes[index];
-            lane.running = None;
-            if lane.patience.has_progress.swap(false, Relaxed) {
-                lane.retry_ns = RETRY_NS;
+            let queue = &mut state.queues[index];
+            queue.running = None;
+            if queue.patience.has_progress.swap(false, Relaxed) {
+                queue.retry_ns = RETRY_NS;
             }
             match outcome {
                 Outcome::Delivered => self.delivered(state, index, name, true),
@@ -308,24 +308,24 @@ impl Backlog {
     /// Takes the state of an upload's facts. Logs the first failure of a row.
     pub(super) fn tried_facts(&self, index: usize, error: Option<String>) {
         self.change(|state| {
-            let lane = &mut state.lanes[index];
-            if let (Some(error), None) = (&error, &lane.facts_error) {
+            let queue = &mut state.queues[index];
+            if let (Some(error), None) = (&error, &queue.facts_error) {
                 crate::log::error!(
                     store = self.store,
                     "the manifest is not uploaded, so the copy's end is not proved: {error}"
                 );
-                lane.scan_at = lane.scan_at.min(clock::monotonic_ns() + FACTS_SCAN_NS);
+                queue.scan_at = queue.scan_at.min(clock::monotonic_ns() + FACTS_SCAN_NS);
             }
-            lane.facts_error = error;
+            queue.facts_error = error;
         });
     }
 
     fn delivered(&self, state: &mut State, index: usize, name: &str, is_whole: bool) {
-        let lane = &mut state.lanes[index];
-        (lane.error, lane.retry_ns, lane.failures) = (None, RETRY_NS, 0);
-        *if is_whole { &mut lane.delivered } else { &mut lane.missed } += 1;
+        let queue = &mut state.queues[index];
+        (queue.error, queue.retry_ns, queue.failures) = (None, RETRY_NS, 0);
+        *if is_whole { &mut queue.delivered } else { &mut queue.missed } += 1;
         self.counts.missed.fetch_add(u64::from(!is_whole), Relaxed);
-        if state.take(index, name) && state.lanes.iter().all(|lane| !lane.todo.contains(name)) {
+        if state.take(index, name) && state.queues.iter().all(|queue| !queue.todo.contains(name)) {
             state.waiting.remove(name);
             state.delivered.insert(name.into());
             self.counts.segments.fetch_add(u64::from(is_whole), Relaxed);
@@ -333,29 +333,30 @@ impl Backlog {
     }
 
     fn failed(&self, state: &mut State, index: usize, name: &str, error: String) {
-        let lane = &mut state.lanes[index];
-        if lane.error.as_ref() != Some(&error) {
-            let (store, destination, path) = (self.store.as_str(), lane.label.kind.as_str(), self.directory.join(name));
+        let queue = &mut state.queues[index];
+        if queue.error.as_ref() != Some(&error) {
+            let (store, destination, path) =
+                (self.store.as_str(), queue.label.kind.as_str(), self.directory.join(name));
             crate::log::error!(store, destination, "{}: not delivered: {error}", path.display());
         }
-        lane.error = Some(error);
-        lane.failed += 1;
+        queue.error = Some(error);
+        queue.failed += 1;
         self.counts.failed.fetch_add(1, Relaxed);
-        lane.retry_at = clock::monotonic_ns() + lane.retry_ns;
-        lane.retry_ns = (lane.retry_ns * 2).min(RETRY_NS_MAX);
+        queue.retry_at = clock::monotonic_ns() + queue.retry_ns;
+        queue.retry_ns = (queue.retry_ns * 2).min(RETRY_NS_MAX);
         if state.stop.is_some() {
-            lane.failures = if lane.patience.is_over() { u32::MAX } else { lane.failures + 1 };
+            queue.failures = if queue.patience.is_over() { u32::MAX } else { queue.failures + 1 };
         }
     }
 
     /// Removes a deleted segment. With `counts`, it is a loss for each destination that lacks it.
     fn forget(&self, state: &mut State, name: &str, counts: bool) {
         state.delivered.remove(name);
-        for index in 0..state.lanes.len() {
+        for index in 0..state.queues.len() {
             if state.take(index, name) && counts {
-                let lane = &mut state.lanes[index];
-                lane.missed += 1;
-                let (store, destination) = (self.store.as_str(), lane.label.kind.as_str());
+                let queue = &mut state.queues[index];
+                queue.missed += 1;
+                let (store, destination) = (self.store.as_str(), queue.label.kind.as_str());
                 crate::log::error!(
                     store,
                     destination,
@@ -380,7 +381,7 @@ impl Backlog {
     }
 
     pub(super) fn scan_soon(&self) {
-        self.change(|state| state.lanes.iter_mut().for_each(|lane| lane.scan_at = 0));
+        self.change(|state| state.queues.iter_mut().for_each(|queue| queue.scan_at = 0));
     }
 
     /// Compares the lists with the directory.
@@ -413,9 +414,9 @@ impl Backlog {
         self.change(|state| {
             let before = state.stop.unwrap_or(Stopping { until_ns, tries });
             state.stop = Some(Stopping { until_ns: until_ns.min(before.until_ns), tries: tries.min(before.tries) });
-            for lane in &mut state.lanes {
-                (lane.retry_at, lane.retry_ns, lane.scan_at) = (0, RETRY_NS, 0);
-                lane.limit(state.stop, now);
+            for queue in &mut state.queues {
+                (queue.retry_at, queue.retry_ns, queue.scan_at) = (0, RETRY_NS, 0);
+                queue.limit(state.stop, now);
             }
         });
     }
@@ -423,25 +424,25 @@ impl Backlog {
     pub(super) fn status(&self) -> Vec<DestinationStatus> {
         let (state, now) = (self.state(), clock::monotonic_ns());
         let oldest = state.waiting.keys().next();
-        let status = |lane: &Lane| {
-            let oldest_ns = lane.todo.first().map_or(0, |first| now - state.waiting[first].since_ns).max(0);
+        let status = |queue: &DestinationQueue| {
+            let oldest_ns = queue.todo.first().map_or(0, |first| now - state.waiting[first].since_ns).max(0);
             DestinationStatus {
-                label: lane.label.clone(),
-                waiting: lane.todo.len() as u64,
-                waiting_bytes: lane.todo_bytes,
-                range: lane.todo.first().cloned().zip(lane.todo.last().cloned()),
+                label: queue.label.clone(),
+                waiting: queue.todo.len() as u64,
+                waiting_bytes: queue.todo_bytes,
+                range: queue.todo.first().cloned().zip(queue.todo.last().cloned()),
                 oldest_ns,
                 is_late: oldest_ns > self.settings.late_ns,
-                blocks_retention: state.blocked.is_some() && oldest.is_some() && lane.todo.first() == oldest,
-                running_ns: lane.running.map(|(since, _)| now - since),
-                is_overtaken: lane.is_command && lane.running.is_some_and(|(_, added)| state.added >= added + 2),
-                error: lane.error().or(lane.facts_error.as_ref()).cloned(),
-                delivered: lane.delivered,
-                failed: lane.failed,
-                missed: lane.missed,
+                blocks_retention: state.blocked.is_some() && oldest.is_some() && queue.todo.first() == oldest,
+                running_ns: queue.running.map(|(since, _)| now - since),
+                is_overtaken: queue.is_command && queue.running.is_some_and(|(_, added)| state.added >= added + 2),
+                error: queue.error().or(queue.facts_error.as_ref()).cloned(),
+                delivered: queue.delivered,
+                failed: queue.failed,
+                missed: queue.missed,
             }
         };
-        state.lanes.iter().map(status).collect()
+        state.queues.iter().map(status).collect()
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, Once};
 
 use super::folder_record::{self, NO_FOLDER};
-use super::remote::Visit;
+use super::remote::RemoteFolder;
 use crate::store::archive::day_objects::{self, Folder, Identity, Owner, Updater};
 use crate::store::parts;
 use crate::store::retention::delivered;
@@ -21,7 +21,7 @@ const UNLISTED_MAX: u32 = 1000;
 
 /// The parts of a store share it, so that all use the same folder.
 #[doc(hidden)]
-pub struct Home {
+pub struct StoreFolder {
     store: PathBuf,
     /// The parts that have a writer. Their uploads can begin before the file `parts` exists.
     writers: usize,
@@ -44,9 +44,9 @@ fn prefix_of(number: u32) -> String {
     if number == 1 { String::new() } else { parts::other_store_name(number) + "/" }
 }
 
-impl Home {
-    pub fn new(store: &Path, writers: usize) -> Home {
-        Home { store: store.into(), writers, chosen: Mutex::default(), warning: Once::new() }
+impl StoreFolder {
+    pub fn new(store: &Path, writers: usize) -> StoreFolder {
+        StoreFolder { store: store.into(), writers, chosen: Mutex::default(), warning: Once::new() }
     }
 
     fn chosen(&self) -> MutexGuard<'_, Chosen> {
@@ -63,7 +63,7 @@ impl Home {
     }
 
     /// Chooses the folder, at the first call or after a conflict.
-    pub(super) fn choose(&self, top: &Visit<'_>, has_conflict: bool) -> Result<(), String> {
+    pub(super) fn choose(&self, top: &RemoteFolder<'_>, has_conflict: bool) -> Result<(), String> {
         let mut chosen = self.chosen();
         if has_conflict {
             chosen.has_conflict = true;
@@ -76,7 +76,7 @@ impl Home {
     }
 
     /// Chooses the folder without reading. Returns whether it lacks the earlier deliveries.
-    pub(super) fn choose_unread(&self, top: &Visit<'_>) -> Result<bool, String> {
+    pub(super) fn choose_unread(&self, top: &RemoteFolder<'_>) -> Result<bool, String> {
         let mut chosen = self.chosen();
         if chosen.prefix.is_none() || chosen.has_conflict {
             let known = if chosen.has_conflict { None } else { self.recall(top)? };
@@ -87,7 +87,7 @@ impl Home {
     }
 
     /// Logs once for all parts.
-    pub(super) fn warn_unread(&self, top: &Visit<'_>) {
+    pub(super) fn warn_unread(&self, top: &RemoteFolder<'_>) {
         self.warning.call_once(|| {
             crate::log::warn!(
                 "{} gets the manifest, but not the facts of each day, so local retention erases its older proof: \
@@ -97,7 +97,7 @@ impl Home {
         });
     }
 
-    fn take(&self, top: &Visit<'_>, number: u32) -> Chosen {
+    fn take(&self, top: &RemoteFolder<'_>, number: u32) -> Chosen {
         let prefix = prefix_of(number);
         if !prefix.is_empty() {
             let (path, own) = (self.store.display(), top.remote.name(&prefix));
@@ -108,7 +108,7 @@ impl Home {
         Chosen { prefix: Some(prefix), ..Chosen::default() }
     }
 
-    fn note(&self, top: &Visit<'_>, number: u32) -> Result<(), String> {
+    fn note(&self, top: &RemoteFolder<'_>, number: u32) -> Result<(), String> {
         folder_record::note(&self.store, &top.remote.label(""), number)
     }
 
@@ -129,7 +129,7 @@ impl Home {
     }
 
     /// The folder that the store's own records show. Version 0.3.0 notes only its deliveries, which go to the top.
-    fn recall(&self, top: &Visit<'_>) -> Result<Option<u32>, String> {
+    fn recall(&self, top: &RemoteFolder<'_>) -> Result<Option<u32>, String> {
         if let Some(number) = folder_record::noted(&self.store, &top.remote.label("")) {
             return Ok((number != NO_FOLDER).then_some(number));
         }
@@ -147,7 +147,7 @@ impl Home {
     }
 
     /// Takes the first folder in which the claim and the manifests are new. An upload of version 0.3.0 has no claim.
-    fn claim_unread(&self, top: &Visit<'_>) -> Result<u32, String> {
+    fn claim_unread(&self, top: &RemoteFolder<'_>) -> Result<u32, String> {
         self.note(top, NO_FOLDER)?;
         let claim = self.first_claim()?;
         'folders: for number in 1..=UNLISTED_MAX {
@@ -170,7 +170,7 @@ impl Home {
         Err(format!("other stores have taken each folder of {}", top.remote.name("")))
     }
 
-    fn find(&self, top: &Visit<'_>) -> Result<u32, String> {
+    fn find(&self, top: &RemoteFolder<'_>) -> Result<u32, String> {
         let claims = self.claims()?;
         let mut numbers = Vec::from_iter(top.entries("")?.1.iter().filter_map(|name| parts::other_store(name)));
         numbers.push(1);
@@ -198,7 +198,7 @@ impl Home {
         Err(format!("other stores have taken each new folder of {}", top.remote.name("")))
     }
 
-    fn owner(&self, folder: &Visit<'_>, claims: &[String]) -> Result<Owner, String> {
+    fn owner(&self, folder: &RemoteFolder<'_>, claims: &[String]) -> Result<Owner, String> {
         let mut owner = match folder.get(CLAIM_NAME)? {
             None => Owner::Unused,
             Some(found) if claims.iter().any(|claim| claim.as_bytes() == found) => Owner::This,
@@ -218,7 +218,7 @@ impl Home {
     }
 
     /// Sends the number of parts and the channels.
-    pub(super) fn send_common(&self, top: &Visit<'_>) -> Result<(), String> {
+    pub(super) fn send_common(&self, top: &RemoteFolder<'_>) -> Result<(), String> {
         let mut chosen = self.chosen();
         let folder = top.below(chosen.prefix.as_deref().expect("a folder is chosen"));
         let count = parts::noted_count(&self.store).unwrap_or(0).max(self.writers);

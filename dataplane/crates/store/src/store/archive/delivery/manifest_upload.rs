@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::folder_choice::{Home, read_optional};
-use super::remote::{Remote, Visit};
+use super::folder_choice::{StoreFolder, read_optional};
+use super::remote::{Remote, RemoteFolder};
 use crate::store::archive::day_objects::{self, Folder, Identity, Owner, Updater, Uploaded};
 use crate::store::segments::file_list::number_in;
 use crate::store::streams::groups;
@@ -17,7 +17,7 @@ const BATCH_MAX: u32 = 64;
 const FAILURES_MAX: u32 = 2;
 
 /// The means of one try.
-pub(super) struct Try<'a> {
+pub(super) struct Attempt<'a> {
     /// Uploads the segment with this name.
     pub(super) send: &'a mut dyn FnMut(&str) -> Result<(), String>,
     /// The names of the delivered segments.
@@ -29,7 +29,7 @@ pub(super) struct Try<'a> {
 #[doc(hidden)]
 pub struct ManifestCopy {
     remote: Arc<dyn Remote>,
-    home: Arc<Home>,
+    store_folder: Arc<StoreFolder>,
     directory: PathBuf,
     /// A delivered segment can be deleted at once, with its facts. So they must arrive first.
     has_retention: bool,
@@ -45,10 +45,15 @@ pub struct ManifestCopy {
 }
 
 impl ManifestCopy {
-    pub fn new(remote: Arc<dyn Remote>, home: Arc<Home>, directory: &Path, has_retention: bool) -> ManifestCopy {
+    pub fn new(
+        remote: Arc<dyn Remote>,
+        store_folder: Arc<StoreFolder>,
+        directory: &Path,
+        has_retention: bool,
+    ) -> ManifestCopy {
         ManifestCopy {
             remote,
-            home,
+            store_folder,
             directory: directory.into(),
             has_retention,
             prefix: None,
@@ -61,14 +66,18 @@ impl ManifestCopy {
     }
 
     /// Uploads a segment and its facts. `is_last`: no other segment waits.
-    pub(super) fn deliver(&mut self, name: &str, is_last: bool, means: &mut Try<'_>) -> Result<(), String> {
+    pub(super) fn deliver(&mut self, name: &str, is_last: bool, means: &mut Attempt<'_>) -> Result<(), String> {
         if self.credit > 0 && !is_last {
             self.credit -= 1;
             return (means.send)(name);
         }
         let remote = self.remote.clone();
-        let top =
-            Visit { remote: &*remote, prefix: String::new(), is_over: means.is_over, cannot_read: &Cell::new(false) };
+        let top = RemoteFolder {
+            remote: &*remote,
+            prefix: String::new(),
+            is_over: means.is_over,
+            cannot_read: &Cell::new(false),
+        };
         if let Err(error) = self.enter(&top, means) {
             if !top.cannot_read.get() {
                 return Err(error);
@@ -81,7 +90,7 @@ impl ManifestCopy {
             }
         }
         // A reader must know of all parts before it finds a segment. The update repeats this, and reports a failure.
-        _ = self.home.send_common(&top);
+        _ = self.store_folder.send_common(&top);
         if self.last_sent.as_deref() != Some(name) {
             (means.send)(name)?;
             self.last_sent = Some(name.into());
@@ -96,13 +105,17 @@ impl ManifestCopy {
     }
 
     /// Sends the facts that have changed without a new segment.
-    pub(super) fn update(&mut self, means: &mut Try<'_>) {
+    pub(super) fn update(&mut self, means: &mut Attempt<'_>) {
         if day_objects::is_unused(&self.directory) {
             return;
         }
         let remote = self.remote.clone();
-        let top =
-            Visit { remote: &*remote, prefix: String::new(), is_over: means.is_over, cannot_read: &Cell::new(false) };
+        let top = RemoteFolder {
+            remote: &*remote,
+            prefix: String::new(),
+            is_over: means.is_over,
+            cannot_read: &Cell::new(false),
+        };
         let result = self.send_facts(&top, means);
         self.note(result);
     }
@@ -112,7 +125,7 @@ impl ManifestCopy {
         self.failures = if self.error.is_some() { self.failures.saturating_add(1) } else { 0 };
     }
 
-    fn send_facts(&mut self, top: &Visit<'_>, means: &mut Try<'_>) -> Result<(), String> {
+    fn send_facts(&mut self, top: &RemoteFolder<'_>, means: &mut Attempt<'_>) -> Result<(), String> {
         top.cannot_read.set(false);
         let result = self.send_days(top, means);
         if result.is_ok() || !top.cannot_read.get() {
@@ -126,11 +139,11 @@ impl ManifestCopy {
             self.updater.send(&folder, name, bytes)?;
         }
         self.send_lists(top, &folder)?;
-        self.home.warn_unread(top);
+        self.store_folder.warn_unread(top);
         Ok(())
     }
 
-    fn send_days(&mut self, top: &Visit<'_>, means: &mut Try<'_>) -> Result<(), String> {
+    fn send_days(&mut self, top: &RemoteFolder<'_>, means: &mut Attempt<'_>) -> Result<(), String> {
         let (folder, uploaded) = self.enter(top, means)?;
         self.send_lists(top, &folder)?;
         let delivered = self.delivered(means);
@@ -138,25 +151,29 @@ impl ManifestCopy {
     }
 
     /// Sends the parts, channels and groups.
-    fn send_lists(&mut self, top: &Visit<'_>, folder: &Visit<'_>) -> Result<(), String> {
-        self.home.send_common(top)?;
+    fn send_lists(&mut self, top: &RemoteFolder<'_>, folder: &RemoteFolder<'_>) -> Result<(), String> {
+        self.store_folder.send_common(top)?;
         if let Some(bytes) = read_optional(&self.directory.join(groups::FILE_NAME), groups::FILE_BYTES_MAX)? {
             self.updater.send(folder, groups::FILE_NAME, bytes)?;
         }
         Ok(())
     }
 
-    fn delivered(&self, means: &Try<'_>) -> BTreeSet<String> {
+    fn delivered(&self, means: &Attempt<'_>) -> BTreeSet<String> {
         let mut delivered = (means.delivered)();
         delivered.extend(self.last_sent.clone());
         delivered
     }
 
     /// The part's folder at a destination that denies reading or listing.
-    fn enter_unread<'a>(&mut self, top: &Visit<'a>, means: &mut Try<'_>) -> Result<Visit<'a>, String> {
+    fn enter_unread<'a>(
+        &mut self,
+        top: &RemoteFolder<'a>,
+        means: &mut Attempt<'_>,
+    ) -> Result<RemoteFolder<'a>, String> {
         let advice = "upload_manifest needs the rights to read and to list, or conditional writes";
-        let has_moved = self.home.choose_unread(top).map_err(|error| format!("{advice}: {error}"))?;
-        let folder = top.below(&self.home.prefix(&self.directory));
+        let has_moved = self.store_folder.choose_unread(top).map_err(|error| format!("{advice}: {error}"))?;
+        let folder = top.below(&self.store_folder.prefix(&self.directory));
         if self.prefix.as_ref() != Some(&folder.prefix) {
             self.updater = Updater::default();
             self.last_sent = None;
@@ -169,10 +186,14 @@ impl ManifestCopy {
     }
 
     /// The part's folder and its manifest, after a check that no other store writes there.
-    fn enter<'a>(&mut self, top: &Visit<'a>, means: &mut Try<'_>) -> Result<(Visit<'a>, Uploaded), String> {
+    fn enter<'a>(
+        &mut self,
+        top: &RemoteFolder<'a>,
+        means: &mut Attempt<'_>,
+    ) -> Result<(RemoteFolder<'a>, Uploaded), String> {
         for has_conflict in [false, true] {
-            self.home.choose(top, has_conflict)?;
-            let folder = top.below(&self.home.prefix(&self.directory));
+            self.store_folder.choose(top, has_conflict)?;
+            let folder = top.below(&self.store_folder.prefix(&self.directory));
             let uploaded = folder.uploaded()?;
             let identity = Identity::read(&self.directory).map_err(|error| error.to_string())?;
             if identity.owner_by_manifest(&uploaded) == Owner::Other {
@@ -186,11 +207,16 @@ impl ManifestCopy {
             }
             return Ok((folder, uploaded));
         }
-        Err(format!("another store writes to {}", top.remote.name(&self.home.prefix(&self.directory))))
+        Err(format!("another store writes to {}", top.remote.name(&self.store_folder.prefix(&self.directory))))
     }
 
     /// Repeats the deliveries that went to another folder of the destination. Version 0.3.0 knows only its top.
-    fn send_strays(&self, folder: &Visit<'_>, uploaded: &Uploaded, means: &mut Try<'_>) -> Result<(), String> {
+    fn send_strays(
+        &self,
+        folder: &RemoteFolder<'_>,
+        uploaded: &Uploaded,
+        means: &mut Attempt<'_>,
+    ) -> Result<(), String> {
         let mut strays = (means.delivered)();
         strays.retain(|name| number_in(name) > Some(uploaded.newest()));
         if !strays.is_empty() {
@@ -199,7 +225,7 @@ impl ManifestCopy {
         self.send_again(&strays, means)
     }
 
-    fn send_again(&self, names: &BTreeSet<String>, means: &mut Try<'_>) -> Result<(), String> {
+    fn send_again(&self, names: &BTreeSet<String>, means: &mut Attempt<'_>) -> Result<(), String> {
         names.iter().filter(|name| self.directory.join(name).exists()).try_for_each(|name| (means.send)(name))
     }
 }

@@ -25,15 +25,15 @@ use self::backlog::{Next, Outcome};
 #[doc(hidden)]
 pub use self::command::command_within;
 #[doc(hidden)]
-pub use self::folder_choice::Home;
+pub use self::folder_choice::StoreFolder;
 use self::journal::Journal;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use self::journal::has_worked;
 pub(crate) use self::journal::retire;
+use self::manifest_upload::Attempt;
 #[doc(hidden)]
 pub use self::manifest_upload::ManifestCopy;
-use self::manifest_upload::Try;
 #[doc(hidden)]
 pub use self::remote::{Remote, RemoteError};
 use crate::store::StoreError;
@@ -164,9 +164,9 @@ impl Handover {
     /// When the directory cannot be read, or the thread cannot start.
     pub fn start(store: &str, directory: &Path, deliver: Deliver) -> Result<Handover, StoreError> {
         let settings = Settings { late_ns: i64::MAX, from_files: false, is_watched: false };
-        let mut handover = Handover::start_all(store, directory, vec![Destination::unnamed(deliver)], settings, None)?;
-        handover.on_drop = Stop::Soon;
-        Ok(handover)
+        let mut delivery = Handover::start_all(store, directory, vec![Destination::unnamed(deliver)], settings, None)?;
+        delivery.on_drop = Stop::Soon;
+        Ok(delivery)
     }
 
     /// Starts a thread for each destination. They hold the directory's `lock`, so that no second process writes the record.
@@ -181,21 +181,22 @@ impl Handover {
         let journal = Journal::open(store, directory, &labels);
         let backlog = Arc::new(Backlog::new(store, directory, &destinations, journal.entries(), settings)?);
         let journal = Arc::new(Mutex::new(journal));
-        let mut handover = Handover { backlog, threads: Vec::new(), on_drop: Stop::Now };
+        let mut delivery = Handover { backlog, threads: Vec::new(), on_drop: Stop::Now };
         for (index, Destination { label, deliver, manifest, .. }) in destinations.into_iter().enumerate() {
-            let (backlog, patience) = (handover.backlog.clone(), handover.backlog.patience(index));
+            let (backlog, patience) = (delivery.backlog.clone(), delivery.backlog.patience(index));
             let journal = journal.clone();
-            let mut courier = Courier { index, label, deliver, manifest, backlog, journal, _lock: lock.clone() };
+            let mut delivery_thread =
+                DeliveryThread { index, label, deliver, manifest, backlog, journal, _lock: lock.clone() };
             let thread = std::thread::Builder::new()
                 .name("store-handover".into())
                 .spawn(move || match privilege::renounce() {
-                    Ok(()) => courier.run(),
+                    Ok(()) => delivery_thread.run(),
                     Err(error) => crate::log::error!("store-handover: giving up capabilities: {error}"),
                 })
                 .map_err(|source| StoreError::io("start a thread for", Path::new("store-handover"), source))?;
-            handover.threads.push((thread, patience));
+            delivery.threads.push((thread, patience));
         }
-        Ok(handover)
+        Ok(delivery)
     }
 
     /// The counters, for the control thread.
@@ -259,7 +260,7 @@ impl Drop for Handover {
 }
 
 /// The thread of one destination.
-struct Courier {
+struct DeliveryThread {
     index: usize,
     label: Label,
     deliver: Deliver,
@@ -269,12 +270,12 @@ struct Courier {
     _lock: Option<Arc<file::Lock>>,
 }
 
-impl Courier {
+impl DeliveryThread {
     fn run(&mut self) {
         loop {
             match self.backlog.next(self.index) {
                 Next::Segment(name) => {
-                    let outcome = self.hand_over(&name);
+                    let outcome = self.deliver_segment(&name);
                     self.backlog.tried(self.index, &name, outcome);
                 }
                 Next::Scan => {
@@ -301,13 +302,13 @@ impl Courier {
 
     /// Sends a segment with its facts, or only the facts.
     fn send(&mut self, segment: Option<&str>) -> Result<(), String> {
-        let Courier { index, deliver, manifest, backlog, journal, .. } = self;
+        let DeliveryThread { index, deliver, manifest, backlog, journal, .. } = self;
         let patience = backlog.patience(*index);
         let mut send = |name: &str| deliver(&backlog.directory.join(name), &patience);
         let Some(manifest) = manifest else { return segment.map_or(Ok(()), send) };
         let delivered =
             || journal.lock().expect("no thread panics while it holds this lock").entries()[*index].done.clone();
-        let mut means = Try { send: &mut send, delivered: &delivered, is_over: &|| patience.is_over() };
+        let mut means = Attempt { send: &mut send, delivered: &delivered, is_over: &|| patience.is_over() };
         let mut result = Ok(());
         match segment {
             Some(name) => result = manifest.deliver(name, backlog.status()[*index].waiting <= 1, &mut means),
@@ -317,7 +318,7 @@ impl Courier {
         result
     }
 
-    fn hand_over(&mut self, name: &str) -> Outcome {
+    fn deliver_segment(&mut self, name: &str) -> Outcome {
         let (path, begun) = (self.backlog.directory.join(name), clock::monotonic_ns());
         if let Ok(false) = path.try_exists() {
             return Outcome::Gone;

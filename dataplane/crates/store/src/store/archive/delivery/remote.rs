@@ -29,7 +29,7 @@ pub trait Remote: Send + Sync {
 
 /// A folder of a [`Remote`], during one try.
 #[derive(Clone)]
-pub(super) struct Visit<'a> {
+pub(super) struct RemoteFolder<'a> {
     pub(super) remote: &'a dyn Remote,
     /// Empty, or with a slash at its end.
     pub(super) prefix: String,
@@ -38,9 +38,9 @@ pub(super) struct Visit<'a> {
     pub(super) cannot_read: &'a Cell<bool>,
 }
 
-impl<'a> Visit<'a> {
-    pub(super) fn below(&self, prefix: &str) -> Visit<'a> {
-        Visit { prefix: format!("{}{prefix}", self.prefix), ..self.clone() }
+impl<'a> RemoteFolder<'a> {
+    pub(super) fn below(&self, prefix: &str) -> RemoteFolder<'a> {
+        RemoteFolder { prefix: format!("{}{prefix}", self.prefix), ..self.clone() }
     }
 
     /// The key for the next request, unless the time is over.
@@ -66,7 +66,7 @@ impl<'a> Visit<'a> {
         self.remote.put(&self.key(name)?, bytes, false).map_err(|error| error.text)
     }
 
-    /// As [`Visit::put_new`]. Some servers refuse conditional requests: they get a check and a plain request.
+    /// As [`RemoteFolder::put_new`]. Some servers refuse conditional requests: they get a check and a plain request.
     pub(super) fn create(&self, name: &str, bytes: Vec<u8>) -> Result<bool, String> {
         match self.put_new(name, bytes.clone()) {
             Err(_) if self.get(name)?.is_none() => self.put(name, bytes).map(|()| true),
@@ -75,7 +75,7 @@ impl<'a> Visit<'a> {
     }
 }
 
-impl Folder for Visit<'_> {
+impl Folder for RemoteFolder<'_> {
     fn get(&self, key: &str) -> Result<Option<Vec<u8>>, String> {
         self.remote.get(&self.key(key)?).map_err(|error| self.read_error(error))
     }

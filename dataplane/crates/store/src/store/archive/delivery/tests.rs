@@ -44,14 +44,14 @@ fn each_segment_is_handed_over_once_in_order_and_at_the_stop() {
     segment(folder.path(), 2);
     segment(folder.path(), 1);
     fs::write(folder.path().join("0000000003-00000000.tri.partial"), "being written").expect("room");
-    let handover = Handover::start("s", folder.path(), into(&got, 1)).expect("started");
+    let delivery = Handover::start("s", folder.path(), into(&got, 1)).expect("started");
     wait_for(|| lines().len() == 2);
     segment(folder.path(), 4);
-    handover.sealed();
+    delivery.sealed();
     wait_for(|| lines().len() == 3);
     segment(folder.path(), 5);
-    let counts = handover.counts();
-    drop(handover);
+    let counts = delivery.counts();
+    drop(delivery);
     assert_eq!(lines(), ["1", "2", "4", "5"]);
     let count = |value: &AtomicU64| value.load(Ordering::Relaxed);
     assert_eq!((count(&counts.segments), count(&counts.failed), count(&counts.waiting)), (4, 1, 0));
@@ -65,15 +65,15 @@ fn what_retention_deletes_before_is_counted() {
     let folder = tempfile::tempdir().expect("a folder");
     let [first, second] = [1, 2].map(|number| segment(folder.path(), number));
     let got = Arc::new(Mutex::new(Vec::new()));
-    let handover = Handover::start("s", folder.path(), into(&got, 0)).expect("started");
+    let delivery = Handover::start("s", folder.path(), into(&got, 0)).expect("started");
     wait_for(|| got.lock().expect("no panic").len() == 2);
     // Deleted before the thread could see it.
     let third = first.with_file_name("0000000003-00000000.tri");
     fs::remove_file(&first).expect("there");
     let removed = [first, third].map(|path| Removed { path, disk_bytes: 0, bound: "bytes" });
-    handover.removed(&removed);
-    let counts = handover.counts();
-    drop(handover);
+    delivery.removed(&removed);
+    let counts = delivery.counts();
+    drop(delivery);
     assert_eq!(counts.missed.load(Ordering::Relaxed), 1);
     assert!(second.exists());
 }
@@ -114,9 +114,9 @@ fn start(directory: &Path, destinations: Vec<Destination>) -> Handover {
 fn deliver_all(directory: &Path, targets: &[(&str, &str)]) -> Vec<usize> {
     let lists: Vec<_> = targets.iter().map(|_| Arc::new(Mutex::new(Vec::new()))).collect();
     let each = targets.iter().zip(&lists).map(|((kind, target), list)| destination(kind, target, into(list, 0)));
-    let handover = start(directory, each.collect());
-    handover.finish();
-    assert_eq!(handover.counts().waiting.load(Ordering::Relaxed), 0);
+    let delivery = start(directory, each.collect());
+    delivery.finish();
+    assert_eq!(delivery.counts().waiting.load(Ordering::Relaxed), 0);
     lists.iter().map(|list| list.lock().expect("no panic").len()).collect()
 }
 
@@ -165,8 +165,8 @@ fn a_waiting_segment_stays_until_a_live_capture_needs_its_space() {
         fs::File::open(&old).and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("dated");
         let failing = vec![destination("upload", "/a", into(&Arc::default(), u32::MAX))];
         let settings = Settings { late_ns, from_files, is_watched: true };
-        let handover = Handover::start_all("s", folder.path(), failing, settings, None).expect("started");
-        assert_eq!([Need::Limit, Need::FreeMin, Need::Room].map(|need| handover.backlog.keeps(&old, need)), expected);
+        let delivery = Handover::start_all("s", folder.path(), failing, settings, None).expect("started");
+        assert_eq!([Need::Limit, Need::FreeMin, Need::Room].map(|need| delivery.backlog.keeps(&old, need)), expected);
     }
 }
 
@@ -176,10 +176,10 @@ fn a_delivery_that_never_returns_does_not_hold_the_stop() {
     segment(folder.path(), 1);
     let (release, blocked) = crossbeam_channel::bounded::<()>(0);
     let stuck: Deliver = Box::new(move |_, _| blocked.recv().map_err(|error| error.to_string()));
-    let handover = start(folder.path(), vec![destination("upload", "/a", stuck)]);
-    wait_for(|| handover.destinations()[0].running_ns.is_some());
-    handover.stop(Stop::Now);
-    wait_for(|| handover.has_stopped());
-    assert_eq!(handover.destinations()[0].waiting, 1);
+    let delivery = start(folder.path(), vec![destination("upload", "/a", stuck)]);
+    wait_for(|| delivery.destinations()[0].running_ns.is_some());
+    delivery.stop(Stop::Now);
+    wait_for(|| delivery.has_stopped());
+    assert_eq!(delivery.destinations()[0].waiting, 1);
     drop(release);
 }

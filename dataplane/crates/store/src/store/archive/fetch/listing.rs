@@ -7,16 +7,16 @@ use super::segment_choice::{Candidates, Choice, Object};
 use crate::store::archive::day_objects::{Gathered, gather};
 use crate::store::coverage::manifest::file::{Edge, Found, Manifest};
 use crate::store::coverage::manifest::part::Part;
-use crate::store::coverage::manifest::restored_times::Excerpt;
+use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::manifest::spans::Spans;
 use crate::store::segments::file_list::SegmentFile;
 use crate::store::{StoreError, parts};
 use crate::units::counted;
 use crate::wire::parts::store_name;
 
-pub(crate) struct Survey {
+pub(crate) struct Listing {
     /// The top folder comes first, also if it is empty.
-    pub parts: Vec<Surveyed>,
+    pub parts: Vec<ListedPart>,
     /// The number of `part-N` that the store should have.
     pub part_count: usize,
     /// A line for each missing part.
@@ -26,7 +26,7 @@ pub(crate) struct Survey {
     pub warnings: Vec<String>,
 }
 
-pub(crate) struct Surveyed {
+pub(crate) struct ListedPart {
     /// Empty, or with a slash at its end.
     pub folder: String,
     /// `None` without a manifest.
@@ -34,13 +34,13 @@ pub(crate) struct Surveyed {
     pub choice: Choice,
 }
 
-impl Survey {
-    pub(crate) fn of(remote: &Remote, times: &[(i64, i64)]) -> Result<Survey, StoreError> {
+impl Listing {
+    pub(crate) fn of(remote: &Remote, times: &[(i64, i64)]) -> Result<Listing, StoreError> {
         let top = remote.top()?;
         let part_count = part_count(remote, &top)?;
         let mut folders = vec![String::new()];
         folders.extend((0..part_count).map(|number| format!("{}/", store_name(number))));
-        let mut all = side_by_side(&folders, &|folder| Surveyed::of(remote, folder, times))?;
+        let mut all = side_by_side(&folders, &|folder| ListedPart::of(remote, folder, times))?;
         if part_count == 0 && all[0].is_empty() {
             return Err(StoreError::NoStore(remote.name.clone().into()));
         }
@@ -57,7 +57,7 @@ impl Survey {
             let segments = counted(part.choice.foreign as u64, "segment");
             warnings.push(format!("left out {segments} of another store in {}", remote.name_of(&part.folder)));
         }
-        Ok(Survey { parts: all, part_count, missing, has_other_store, warnings })
+        Ok(Listing { parts: all, part_count, missing, has_other_store, warnings })
     }
 }
 
@@ -78,8 +78,8 @@ impl Object {
     }
 }
 
-impl Surveyed {
-    fn of(remote: &Remote, folder: &str, times: &[(i64, i64)]) -> Result<Surveyed, StoreError> {
+impl ListedPart {
+    fn of(remote: &Remote, folder: &str, times: &[(i64, i64)]) -> Result<ListedPart, StoreError> {
         let failed = |source| StoreError::io("read", Path::new(&remote.name_of(folder)), source);
         let mut get = |keys: &[String]| {
             side_by_side(keys, &|key| remote.get(&format!("{folder}{key}"))).map_err(|error| error.to_string())
@@ -91,7 +91,7 @@ impl Surveyed {
         let candidates = Candidates::new(manifest, spans.as_ref(), times);
         // A segment is uploaded before its facts. So the listing comes last, and has all that they name.
         let choice = candidates.choose(&remote.segments(folder, candidates.numbers())?);
-        Ok(Surveyed { folder: folder.into(), facts, choice })
+        Ok(ListedPart { folder: folder.into(), facts, choice })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -107,7 +107,7 @@ impl Surveyed {
         format!("{}{}", self.folder, object.file_name())
     }
 
-    pub(crate) fn excerpt(&self, remote: &Remote, times: &[(i64, i64)]) -> Excerpt {
+    pub(crate) fn restored(&self, remote: &Remote, times: &[(i64, i64)]) -> RestoredTimes {
         let mut segments = self.choice.numbers.clone();
         segments.sort_unstable();
         segments.dedup_by(|next, range| {
@@ -117,7 +117,7 @@ impl Surveyed {
             }
             touches
         });
-        Excerpt {
+        RestoredTimes {
             archive: remote.name.clone(),
             id: self.facts.as_ref().map_or(0, |facts| facts.manifest.id),
             is_ended: true,
@@ -128,7 +128,7 @@ impl Surveyed {
 
     /// The part as a restore would leave it; `None` without a manifest.
     pub(crate) fn into_listed(self, remote: &Remote, asked: (i64, i64)) -> Option<Part> {
-        let excerpt = self.excerpt(remote, &[asked]);
+        let restored = self.restored(remote, &[asked]);
         let path = PathBuf::from(remote.name_of(&self.folder));
         let file = |object: &Object| SegmentFile {
             path: path.join(object.file_name()),
@@ -146,7 +146,7 @@ impl Surveyed {
             floor: manifest.pruned.number.saturating_add(1),
             found: Found::Whole(Box::new(manifest)),
             files,
-            excerpt: Some(excerpt),
+            restored: Some(restored),
             fetched_spans: Some(spans),
         })
     }

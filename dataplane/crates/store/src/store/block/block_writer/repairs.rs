@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::settings::BlockBuffer;
 use super::{SlotState, StoreWriter};
 use crate::store::block::block_loss::LostCause;
-use crate::store::streams::seen_ranges::Brought;
+use crate::store::streams::seen_ranges::SeenRanges;
 use crate::units::StreamId;
 use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::segment::Messages;
@@ -26,9 +26,9 @@ struct Repaired {
     key: Arc<str>,
     /// All numbers of its repairs are lower.
     below: u64,
-    by_repairs: Brought,
+    by_repairs: SeenRanges,
     /// Since its last repair began.
-    live: Brought,
+    live: SeenRanges,
 }
 
 pub(super) struct Repairs {
@@ -96,12 +96,12 @@ impl<B: BlockBuffer> StoreWriter<B> {
         for (key, below) in streams {
             let place = *repairs.by_key.entry(key.clone()).or_insert(repairs.streams.len());
             if place == repairs.streams.len() {
-                let by_repairs = Brought::default();
-                repairs.streams.push(Repaired { key: key.clone(), below: 0, by_repairs, live: Brought::default() });
+                let by_repairs = SeenRanges::default();
+                repairs.streams.push(Repaired { key: key.clone(), below: 0, by_repairs, live: SeenRanges::default() });
             }
             let stream = &mut repairs.streams[place];
             stream.below = stream.below.max(*below);
-            stream.live = Brought::default();
+            stream.live = SeenRanges::default();
             repairs.current.push(place);
         }
         for stream in self.streams.iter_mut().flatten() {

@@ -1,7 +1,7 @@
 //! The times before, between and behind the sessions of one channel. Only a first number or an end mark can prove them.
 
 use super::calendar::Calendar;
-use super::channels::Line;
+use super::channels::Channel;
 use super::facts::heartbeat_ns;
 use super::session::Session;
 use super::time_set::TimeSet;
@@ -14,16 +14,16 @@ pub(super) const NO_CAPTURE: &str = "no capture has this time";
 const TIMEOUT_NS: i64 = 10 * NANOS_PER_SECOND;
 /// With the default `flush`, a running capture has written a packet and its marks after this time.
 const WRITTEN_AFTER_NS: i64 = 3 * NANOS_PER_SECOND;
-/// A seam with more periods of the hours gets one span for all.
+/// A boundary with more periods of the hours gets one span for all.
 const PERIODS_MAX: usize = 16;
 
 #[derive(Clone, Copy)]
-struct Seam<'a> {
+struct Boundary<'a> {
     before: Option<&'a Session>,
     after: Option<&'a Session>,
 }
 
-impl Seam<'_> {
+impl Boundary<'_> {
     fn times(self) -> TimeRange {
         let last_ns = self.before.map(|before| before.times.to_ns);
         let first_ns = self.after.map(|after| after.times.from_ns);
@@ -60,8 +60,8 @@ impl Seam<'_> {
     }
 }
 
-pub(super) struct Seams<'a> {
-    pub line: &'a Line,
+pub(super) struct Boundaries<'a> {
+    pub channel: &'a Channel,
     pub calendar: &'a Calendar,
     /// The channel is expected, and its feed is open.
     pub due: &'a TimeSet,
@@ -71,52 +71,56 @@ pub(super) struct Seams<'a> {
     pub is_running: bool,
 }
 
-impl<'a> Seams<'a> {
+impl<'a> Boundaries<'a> {
     /// The asked times that lack a proof. At the edges of a cut file, it shortens `asked`.
     pub(super) fn judge(&mut self, is_between_packets: bool) -> Vec<Span> {
         if !is_between_packets {
             self.allow_cuts();
         }
         let judge = if is_between_packets { Self::judge_between_packets } else { Self::judge_whole };
-        let mut spans = Vec::from_iter(self.all().flat_map(|seam| judge(self, seam)));
+        let mut spans = Vec::from_iter(self.all().flat_map(|boundary| judge(self, boundary)));
         spans.retain(|span| span.times().touches(self.asked));
         assert!(spans.iter().all(|span| span.from_ns <= span.to_ns), "no span ends before it begins");
         spans
     }
 
     /// The rules for a reader's warnings. At the edges of a channel, only a known loss counts.
-    fn judge_between_packets(&self, seam: Seam<'_>) -> Vec<Span> {
-        match (seam.before, seam.after) {
-            (Some(before), Some(after)) => self.between_sessions(seam, before, after),
-            (Some(last), None) => self.early_end(seam, last),
-            (None, Some(_)) if self.asked.has_start() => self.missing(seam).unwrap_or_default(),
+    fn judge_between_packets(&self, boundary: Boundary<'_>) -> Vec<Span> {
+        match (boundary.before, boundary.after) {
+            (Some(before), Some(after)) => self.between_sessions(boundary, before, after),
+            (Some(last), None) => self.early_end(boundary, last),
+            (None, Some(_)) if self.asked.has_start() => self.missing(boundary).unwrap_or_default(),
             (None, _) => Vec::new(),
         }
     }
 
     /// The rules for a verdict. Each asked time needs a proof, and a question without a start or an end asks for whole sessions.
-    fn judge_whole(&self, mut seam: Seam<'_>) -> Vec<Span> {
-        if !self.asked.has_start() && seam.after.is_some() && self.begins_in_pruned_time(seam) {
+    fn judge_whole(&self, mut boundary: Boundary<'_>) -> Vec<Span> {
+        if !self.asked.has_start() && boundary.after.is_some() && self.begins_in_pruned_time(boundary) {
             // What a repair has left in pruned time is not the beginning of a live store.
-            seam.before = None;
+            boundary.before = None;
         }
-        match (seam.before, seam.after) {
-            (Some(before), Some(after)) => self.between_sessions(seam, before, after),
-            (None, None) => self.without_packets(seam),
-            (None, Some(first)) if !self.asked.has_start() => self.whole_start(seam, first),
-            (Some(last), None) if !self.asked.has_end() => self.whole_end(seam, last),
-            _ => self.of_asked_time(seam),
+        match (boundary.before, boundary.after) {
+            (Some(before), Some(after)) => self.between_sessions(boundary, before, after),
+            (None, None) => self.without_packets(boundary),
+            (None, Some(first)) if !self.asked.has_start() => self.whole_start(boundary, first),
+            (Some(last), None) if !self.asked.has_end() => self.whole_end(boundary, last),
+            _ => self.of_asked_time(boundary),
         }
     }
 
-    fn between_sessions(&self, seam: Seam<'_>, before: &Session, after: &Session) -> Vec<Span> {
-        if self.asked == TimeRange::ALWAYS { self.whole_change(seam, before, after) } else { self.of_asked_time(seam) }
+    fn between_sessions(&self, boundary: Boundary<'_>, before: &Session, after: &Session) -> Vec<Span> {
+        if self.asked == TimeRange::ALWAYS {
+            self.whole_change(boundary, before, after)
+        } else {
+            self.of_asked_time(boundary)
+        }
     }
 
     /// The whole dates behind end marks that the question leaves out, up to `until_ns`.
     pub(super) fn skipped_dates(&self, until_ns: i64) -> Vec<TimeRange> {
-        let seams = self.all().filter(|seam| self.asked == TimeRange::ALWAYS && seam.has_end_mark());
-        let dates = seams.map(Seam::times).map(|pause| {
+        let boundaries = self.all().filter(|boundary| self.asked == TimeRange::ALWAYS && boundary.has_end_mark());
+        let dates = boundaries.map(Boundary::times).map(|pause| {
             let date = |ns| TimeRange::at(ns).dates();
             let end_ns = pause.end().map_or(date(until_ns).to_ns, |first_ns| date(first_ns).from_ns);
             TimeRange::new(date(pause.from_ns).to_ns, end_ns)
@@ -124,56 +128,56 @@ impl<'a> Seams<'a> {
         dates.filter(|&dates| dates.has_length() && self.calendar.without_hours.overlaps(dates)).collect()
     }
 
-    fn all(&self) -> impl Iterator<Item = Seam<'a>> + use<'a> {
-        let sessions = &self.line.sessions[..];
-        (0..=sessions.len()).map(move |nth| Seam { before: sessions[..nth].last(), after: sessions.get(nth) })
+    fn all(&self) -> impl Iterator<Item = Boundary<'a>> + use<'a> {
+        let sessions = &self.channel.sessions[..];
+        (0..=sessions.len()).map(move |nth| Boundary { before: sessions[..nth].last(), after: sessions.get(nth) })
     }
 
     /// A file that was cut at an edge of the asked time has no packet beyond it. It may lack one heartbeat interval there.
     fn allow_cuts(&mut self) {
         let asked = self.asked;
-        for seam in self.all() {
-            let TimeRange { from_ns: last_ns, to_ns: first_ns } = seam.times();
+        for boundary in self.all() {
+            let TimeRange { from_ns: last_ns, to_ns: first_ns } = boundary.times();
             let is_cut = |edge_ns: i64, packet_ns: i64| {
-                seam.times().touches(TimeRange::at(edge_ns))
+                boundary.times().touches(TimeRange::at(edge_ns))
                     && asked.touches(TimeRange::at(packet_ns))
-                    && edge_ns.abs_diff(packet_ns) <= heartbeat_ns(&self.line.protocol).unsigned_abs()
+                    && edge_ns.abs_diff(packet_ns) <= heartbeat_ns(&self.channel.protocol).unsigned_abs()
                     && !self.captured.overlaps(TimeRange::at(edge_ns))
-                    && !self.line.watched.overlaps(TimeRange::at(packet_ns))
-                    && !self.of_asked_time(seam).is_empty()
+                    && !self.channel.capture_times.overlaps(TimeRange::at(packet_ns))
+                    && !self.of_asked_time(boundary).is_empty()
             };
-            if seam.after.is_some() && is_cut(asked.from_ns, first_ns) {
+            if boundary.after.is_some() && is_cut(asked.from_ns, first_ns) {
                 self.asked.from_ns = first_ns;
-            } else if seam.before.is_some() && is_cut(asked.to_ns, last_ns) {
+            } else if boundary.before.is_some() && is_cut(asked.to_ns, last_ns) {
                 self.asked.to_ns = last_ns;
             }
         }
     }
 
-    fn of_asked_time(&self, seam: Seam<'_>) -> Vec<Span> {
-        self.missing(seam).unwrap_or_else(|| self.name_causes(seam, &self.unproved(seam)))
+    fn of_asked_time(&self, boundary: Boundary<'_>) -> Vec<Span> {
+        self.missing(boundary).unwrap_or_else(|| self.name_causes(boundary, &self.unproved(boundary)))
     }
 
-    /// `Some` if numbers are missing in a seam, with their span if they can lie in the asked time. No mark proves such a seam.
-    fn missing(&self, seam: Seam<'_>) -> Option<Vec<Span>> {
-        let after = seam.after?;
-        let same = seam.before.filter(|before| before.id == after.id && before.end_ns.is_none());
+    /// `Some` if numbers are missing in a boundary, with their span if they can lie in the asked time. No mark proves such a boundary.
+    fn missing(&self, boundary: Boundary<'_>) -> Option<Vec<Span>> {
+        let after = boundary.after?;
+        let same = boundary.before.filter(|before| before.id == after.id && before.end_ns.is_none());
         let (span, possible) = match same {
             Some(before) if before.next == after.first => return None,
-            _ if self.is_cut_by_retention(seam) => return None,
+            _ if self.is_cut_by_retention(boundary) => return None,
             Some(before) if before.next < after.first && before.busy.is_some() => {
-                let span = Span::during(Cause::NotRunning, seam.times().into(), NO_CAPTURE.into());
-                (span.with_numbers(&before.key, (before.next, after.first - 1)), TimeSet::one(seam.times()))
+                let span = Span::during(Cause::NotRunning, boundary.times().into(), NO_CAPTURE.into());
+                (span.with_numbers(&before.key, (before.next, after.first - 1)), TimeSet::one(boundary.times()))
             }
             _ if !after.is_late() => return None,
             _ => {
-                let mut possible = self.due.within(seam.times());
+                let mut possible = self.due.within(boundary.times());
                 if possible.hull().is_none() {
                     // Hours excuse silence, but no missing number.
                     possible = TimeSet::one(TimeRange::at(after.times.from_ns));
                 }
                 let mut times = possible.hull()?;
-                if seam.before.is_none() {
+                if boundary.before.is_none() {
                     times.from_ns = times.from_ns.max(self.asked.from_ns).min(times.to_ns);
                 }
                 (late_start(after, times), possible)
@@ -182,83 +186,83 @@ impl<'a> Seams<'a> {
         Some(Vec::from_iter(possible.overlaps(self.asked).then_some(span)))
     }
 
-    fn is_cut_by_retention(&self, seam: Seam<'_>) -> bool {
-        self.begins_in_pruned_time(seam) && seam.after.is_some_and(|after| !after.has_beginning)
+    fn is_cut_by_retention(&self, boundary: Boundary<'_>) -> bool {
+        self.begins_in_pruned_time(boundary) && boundary.after.is_some_and(|after| !after.has_beginning)
     }
 
     /// Imports are pruned in their own order, so their times do not show this.
-    fn begins_in_pruned_time(&self, seam: Seam<'_>) -> bool {
-        let is_live = !self.line.watches.is_empty();
-        self.kept_from.is_some_and(|from| seam.before.is_none_or(|before| is_live && before.times.to_ns < from))
+    fn begins_in_pruned_time(&self, boundary: Boundary<'_>) -> bool {
+        let is_live = !self.channel.capture_periods.is_empty();
+        self.kept_from.is_some_and(|from| boundary.before.is_none_or(|before| is_live && before.times.to_ns < from))
     }
 
-    /// The due time of a seam that its marks do not prove.
-    fn unproved(&self, seam: Seam<'_>) -> TimeSet {
+    /// The due time of a boundary that its marks do not prove.
+    fn unproved(&self, boundary: Boundary<'_>) -> TimeSet {
         let mut proved = Vec::new();
-        let end_ns = seam.before.and_then(|before| before.end_ns);
-        if let Some((before, end_ns)) = seam.before.zip(end_ns) {
+        let end_ns = boundary.before.and_then(|before| before.end_ns);
+        if let Some((before, end_ns)) = boundary.before.zip(end_ns) {
             proved.extend(self.calendar.period_at(end_ns).or(before.whole_date()));
         }
         // Without a session id or an end mark, a first number can be a failover in the middle of a day.
-        if let Some(after) = seam.after.filter(|after| after.has_first_number())
+        if let Some(after) = boundary.after.filter(|after| after.has_first_number())
             && (after.has_session_id() || end_ns.is_some())
         {
             let first_ns = after.times.from_ns;
             let common_date = Some(TimeRange::at(first_ns).dates()).filter(|date| end_ns >= Some(date.from_ns));
             let day = self.calendar.period_at(first_ns).or(common_date).or(after.whole_date());
             let has_open_run = |day: &TimeRange| {
-                end_ns.is_none() && seam.before.is_some_and(|before| before.times.to_ns >= day.from_ns)
+                end_ns.is_none() && boundary.before.is_some_and(|before| before.times.to_ns >= day.from_ns)
             };
             proved.extend(day.filter(|day| !has_open_run(day)));
         }
-        self.due.within(seam.times()).without(&TimeSet::of(proved))
+        self.due.within(boundary.times()).without(&TimeSet::of(proved))
     }
 
     /// Tells unproved time with a capture from that without one.
-    fn name_causes(&self, seam: Seam<'_>, unproved: &TimeSet) -> Vec<Span> {
+    fn name_causes(&self, boundary: Boundary<'_>, unproved: &TimeSet) -> Vec<Span> {
         let unproved = unproved.within(self.asked);
         // The marks that an earlier release did not keep could have proved these days.
-        let ends = seam.before.map(|before| (before, before.times.to_ns)).into_iter();
+        let ends = boundary.before.map(|before| (before, before.times.to_ns)).into_iter();
         let ends = ends
-            .chain(seam.after.map(|after| (after, after.times.from_ns)))
+            .chain(boundary.after.map(|after| (after, after.times.from_ns)))
             .filter(|(session, _)| !session.keeps_marks);
         let unknown = TimeSet::of(ends.map(|(_, ns)| self.calendar.day_at(ns)));
         let absent = unproved.without(self.captured).without(&unknown);
-        let mut spans = spans_of(seam, Cause::NotProved, &unproved.without(&absent), seam.doubt());
-        spans.extend(spans_of(seam, Cause::NotRunning, &absent, NO_CAPTURE));
+        let mut spans = spans_of(boundary, Cause::NotProved, &unproved.without(&absent), boundary.doubt());
+        spans.extend(spans_of(boundary, Cause::NotRunning, &absent, NO_CAPTURE));
         spans
     }
 
     fn timeout_ns(&self, at_ns: i64) -> i64 {
-        let default_ns = TIMEOUT_NS.max(3 * heartbeat_ns(&self.line.protocol));
-        self.line.terms_at(at_ns).map_or(default_ns, |terms| terms.timeout_ns)
+        let default_ns = TIMEOUT_NS.max(3 * heartbeat_ns(&self.channel.protocol));
+        self.channel.config_at(at_ns).map_or(default_ns, |config| config.timeout_ns)
     }
 
     /// An imported channel has stopped while others went on. A live capture notes such a silence itself.
-    fn early_end(&self, seam: Seam<'_>, last: &Session) -> Vec<Span> {
-        let silence = self.unproved(seam).and(self.captured);
+    fn early_end(&self, boundary: Boundary<'_>, last: &Session) -> Vec<Span> {
+        let silence = self.unproved(boundary).and(self.captured);
         let is_long = silence.length_ns() > self.timeout_ns(last.times.to_ns) && !self.is_running;
-        let is_asked = !seam.has_end_mark() || self.asked.has_end();
-        let counts = is_long && is_asked && last.keeps_marks && self.line.watches.is_empty();
-        if counts { self.name_causes(seam, &silence) } else { Vec::new() }
+        let is_asked = !boundary.has_end_mark() || self.asked.has_end();
+        let counts = is_long && is_asked && last.keeps_marks && self.channel.capture_periods.is_empty();
+        if counts { self.name_causes(boundary, &silence) } else { Vec::new() }
     }
 
-    fn without_packets(&self, seam: Seam<'_>) -> Vec<Span> {
-        let watched = self.line.watched.hull().expect("a channel has a packet, or was configured");
-        let from_ns = self.asked.start().unwrap_or(watched.from_ns);
-        let to_ns = self.asked.end().unwrap_or(watched.to_ns);
-        self.name_causes(seam, &self.due.within(TimeRange { from_ns, to_ns }))
+    fn without_packets(&self, boundary: Boundary<'_>) -> Vec<Span> {
+        let capture_times = self.channel.capture_times.hull().expect("a channel has a packet, or was configured");
+        let from_ns = self.asked.start().unwrap_or(capture_times.from_ns);
+        let to_ns = self.asked.end().unwrap_or(capture_times.to_ns);
+        self.name_causes(boundary, &self.due.within(TimeRange { from_ns, to_ns }))
     }
 
     /// The question has no beginning. A live store then begins at its first start, or where retention ends.
-    fn whole_start(&self, seam: Seam<'_>, first: &Session) -> Vec<Span> {
+    fn whole_start(&self, boundary: Boundary<'_>, first: &Session) -> Vec<Span> {
         let first_ns = first.times.from_ns;
-        let is_pruned = !self.line.watches.is_empty() && Some(first_ns) < self.kept_from;
-        if is_pruned || self.is_cut_by_retention(seam) {
+        let is_pruned = !self.channel.capture_periods.is_empty() && Some(first_ns) < self.kept_from;
+        if is_pruned || self.is_cut_by_retention(boundary) {
             return Vec::new();
         }
-        let start_ns = self.line.watched.hull().map(|watched| watched.from_ns);
-        let start_ns = start_ns.filter(|&start_ns| !self.line.has_data_before(start_ns));
+        let start_ns = self.channel.capture_times.hull().map(|capture_times| capture_times.from_ns);
+        let start_ns = start_ns.filter(|&start_ns| !self.channel.has_data_before(start_ns));
         let Some(begin_ns) = start_ns.max(self.kept_from.filter(|&from| from <= first_ns.saturating_add(1))) else {
             let at_ns = first_ns.min(self.asked.to_ns);
             return Vec::from_iter(first.is_late().then(|| late_start(first, TimeRange::at(at_ns))));
@@ -268,72 +272,72 @@ impl<'a> Seams<'a> {
             let day = TimeSet::one(self.calendar.day_at(first_ns));
             silence = silence.without(&day).without(&self.calendar.without_hours);
         }
-        if silence.length_ns() > self.timeout_ns(first_ns) { self.name_causes(seam, &silence) } else { Vec::new() }
+        if silence.length_ns() > self.timeout_ns(first_ns) { self.name_causes(boundary, &silence) } else { Vec::new() }
     }
 
     /// The question has no times. Without hours, it does not ask for the time between two whole sessions.
-    fn whole_change(&self, seam: Seam<'_>, before: &Session, after: &Session) -> Vec<Span> {
-        let TimeRange { from_ns, to_ns } = seam.times();
+    fn whole_change(&self, boundary: Boundary<'_>, before: &Session, after: &Session) -> Vec<Span> {
+        let TimeRange { from_ns, to_ns } = boundary.times();
         let day_end_ns = self.calendar.day_at(from_ns).to_ns;
         let begins_again = after.first < before.next && to_ns > day_end_ns;
         let lacks_end = before.lacks_end_mark() && (before.id != after.id || begins_again);
         let rest_of_day = TimeRange::new(from_ns, to_ns.min(day_end_ns));
-        let mut spans = self.missing(seam).unwrap_or_else(|| {
-            let unproved = self.unproved(seam);
+        let mut spans = self.missing(boundary).unwrap_or_else(|| {
+            let unproved = self.unproved(boundary);
             let in_hours = unproved.without(&self.calendar.without_hours);
             if lacks_end {
-                return self.name_causes(seam, &in_hours.without(&TimeSet::one(rest_of_day)));
+                return self.name_causes(boundary, &in_hours.without(&TimeSet::one(rest_of_day)));
             }
-            let mut spans = self.name_causes(seam, &in_hours);
-            if !seam.has_end_mark() {
-                spans.extend(spans_of(seam, Cause::NotProved, &unproved.without(&in_hours), seam.doubt()));
+            let mut spans = self.name_causes(boundary, &in_hours);
+            if !boundary.has_end_mark() {
+                spans.extend(spans_of(boundary, Cause::NotProved, &unproved.without(&in_hours), boundary.doubt()));
             }
             spans
         });
-        spans.extend(lacks_end.then(|| end_missing(seam, before, rest_of_day)));
+        spans.extend(lacks_end.then(|| end_missing(boundary, before, rest_of_day)));
         spans
     }
 
     /// The question has no end. A running store then ends at the channel's newest packet.
-    fn whole_end(&self, seam: Seam<'_>, last: &Session) -> Vec<Span> {
+    fn whole_end(&self, boundary: Boundary<'_>, last: &Session) -> Vec<Span> {
         let last_ns = last.times.to_ns;
-        let watch = self.line.watches.last();
-        let until_ns = watch.map_or(last_ns, |watch| watch.times.to_ns.max(last_ns));
-        let mut silence = self.unproved(seam).within(TimeRange::new(last_ns, until_ns.max(self.asked.from_ns)));
-        if seam.has_end_mark() {
+        let period = self.channel.capture_periods.last();
+        let until_ns = period.map_or(last_ns, |period| period.times.to_ns.max(last_ns));
+        let mut silence = self.unproved(boundary).within(TimeRange::new(last_ns, until_ns.max(self.asked.from_ns)));
+        if boundary.has_end_mark() {
             // Live channels beside a silent one show that the feed is open, also without hours.
-            let noted = self.line.silences.iter().map(Span::times);
+            let noted = self.channel.silences.iter().map(Span::times);
             let open = TimeSet::of(noted.filter(|times| times.length_ns() > self.timeout_ns(times.to_ns)));
             silence = silence.without(&self.calendar.without_hours.without(&open));
         }
         let written_ns = last_ns.saturating_add(WRITTEN_AFTER_NS);
-        let heard_ns = watch.map_or(last_ns, |watch| watch.last_packet_ns.clamp(last_ns, written_ns));
+        let heard_ns = period.map_or(last_ns, |period| period.last_packet_ns.clamp(last_ns, written_ns));
         let timeout_ns = self.timeout_ns(until_ns);
         let is_closed = self.calendar.period_at(last_ns).is_some_and(|period| period.to_ns < until_ns);
         let is_over = !self.is_running || (is_closed && until_ns.saturating_sub(heard_ns) > timeout_ns);
         if is_over && last.lacks_end_mark() {
             let end_ns = silence.hull().map_or(last_ns, |silence| silence.to_ns);
-            return vec![end_missing(seam, last, TimeRange::new(last_ns, end_ns))];
+            return vec![end_missing(boundary, last, TimeRange::new(last_ns, end_ns))];
         }
         if !is_over && silence.within(TimeRange::since(heard_ns)).length_ns() <= timeout_ns {
             return Vec::new();
         }
-        if seam.has_end_mark() {
-            self.name_causes(seam, &silence)
+        if boundary.has_end_mark() {
+            self.name_causes(boundary, &silence)
         } else {
-            spans_of(seam, Cause::NotProved, &silence, seam.doubt())
+            spans_of(boundary, Cause::NotProved, &silence, boundary.doubt())
         }
     }
 }
 
-fn spans_of(seam: Seam<'_>, cause: Cause, times: &TimeSet, detail: &str) -> Vec<Span> {
+fn spans_of(boundary: Boundary<'_>, cause: Cause, times: &TimeSet, detail: &str) -> Vec<Span> {
     let hull = times.hull();
     let ranges = if times.ranges().len() > PERIODS_MAX { hull.as_slice() } else { times.ranges() };
-    ranges.iter().map(|&times| seam.span(cause, times, detail)).collect()
+    ranges.iter().map(|&times| boundary.span(cause, times, detail)).collect()
 }
 
-fn end_missing(seam: Seam<'_>, session: &Session, times: TimeRange) -> Span {
-    seam.span(
+fn end_missing(boundary: Boundary<'_>, session: &Session, times: TimeRange) -> Span {
+    boundary.span(
         Cause::EndMissing,
         times,
         &format!("the packets stop before number {}, without an end mark", session.next),

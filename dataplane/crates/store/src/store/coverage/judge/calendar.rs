@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::channels::Line;
+use super::channels::Channel;
 use super::time_set::TimeSet;
 use crate::config::capture::hours::Hours;
 use crate::store::coverage::time_range::TimeRange;
@@ -31,13 +31,14 @@ pub(super) struct Calendar {
 }
 
 impl Calendar {
-    pub(super) fn new(line: &Line, open_times: &OpenTimes) -> Calendar {
-        let mut changes =
-            Vec::from_iter(line.watches.iter().filter_map(|watch| Some((watch.times.from_ns, watch.terms?.hours_id))));
+    pub(super) fn new(channel: &Channel, open_times: &OpenTimes) -> Calendar {
+        let mut changes = Vec::from_iter(
+            channel.capture_periods.iter().filter_map(|period| Some((period.times.from_ns, period.config?.hours_id))),
+        );
         changes.dedup_by_key(|(_, id)| *id);
         let mut open = Vec::new();
         // The first hours also hold before the first start, unless an import or an earlier release has data of that time.
-        if let Some((start_ns, _)) = changes.first_mut().filter(|(start_ns, _)| !line.has_data_before(*start_ns)) {
+        if let Some((start_ns, _)) = changes.first_mut().filter(|(start_ns, _)| !channel.has_data_before(*start_ns)) {
             *start_ns = TimeRange::ALWAYS.from_ns;
         }
         let mut without_hours = vec![TimeRange::between(None, changes.first().map(|first| first.0))];

@@ -1,18 +1,18 @@
 //! Judges one channel. Its verdict does not depend on that of another channel.
 
-use super::boundary::Seams;
+use super::boundary::Boundaries;
 use super::calendar::{Calendar, OpenTimes};
-use super::channels::Line;
+use super::channels::Channel;
 use super::facts::Question;
 use super::time_set::TimeSet;
-use super::timeline::Scene;
+use super::timeline::Timeline;
 use crate::store::coverage::report;
 use crate::store::coverage::time_range::TimeRange;
 
 /// What is the same for all channels.
 pub(super) struct Context<'a> {
     pub question: &'a Question,
-    pub scene: &'a Scene,
+    pub timeline: &'a Timeline,
     pub open_times: OpenTimes,
     /// Retention has deleted these times, so they need no proof.
     pub pruned: &'a TimeSet,
@@ -41,33 +41,34 @@ pub(super) struct Proof {
     pub is_due: bool,
 }
 
-pub(super) fn judge_channel(line: Line, context: &Context<'_>) -> ChannelVerdict {
-    let Context { question, scene, kept_from, is_running, .. } = *context;
+pub(super) fn judge_channel(channel: Channel, context: &Context<'_>) -> ChannelVerdict {
+    let Context { question, timeline, kept_from, is_running, .. } = *context;
     let asked = question.asked();
-    let expected = scene.expected(&line).without(context.pruned);
-    let is_quiet = line.is_quiet_at(asked.to_ns) || question.quiet.iter().any(|name| line.is_called(name));
-    if is_quiet || !line.can_prove() {
-        return ChannelVerdict { listed: line.into_channel(asked, Vec::new()), expected, proof: None };
+    let expected = timeline.expected(&channel).without(context.pruned);
+    let is_quiet = channel.is_quiet_at(asked.to_ns) || question.quiet.iter().any(|name| channel.is_called(name));
+    if is_quiet || !channel.can_prove() {
+        return ChannelVerdict { listed: channel.into_report(asked, Vec::new()), expected, proof: None };
     }
 
-    let calendar = Calendar::new(&line, &context.open_times);
+    let calendar = Calendar::new(&channel, &context.open_times);
     let due = calendar.open.and(&expected);
-    let captured = &scene.captured;
-    let mut seams = Seams { line: &line, calendar: &calendar, due: &due, captured, asked, kept_from, is_running };
-    let mut spans = seams.judge(question.is_between_packets);
-    spans.extend(line.silences.iter().filter(|span| calendar.open.within(span.times()).overlaps(asked)).cloned());
+    let captured = &timeline.captured;
+    let mut boundaries =
+        Boundaries { channel: &channel, calendar: &calendar, due: &due, captured, asked, kept_from, is_running };
+    let mut spans = boundaries.judge(question.is_between_packets);
+    spans.extend(channel.silences.iter().filter(|span| calendar.open.within(span.times()).overlaps(asked)).cloned());
     let proof = Proof {
-        judged: seams.asked,
-        skipped_dates: seams.skipped_dates(scene.extent.to_ns),
-        late_start_ns: late_start_ns(&line, kept_from).filter(|_| !asked.has_start()),
-        is_due: due.overlaps(asked.closed_by(scene.extent)),
+        judged: boundaries.asked,
+        skipped_dates: boundaries.skipped_dates(timeline.extent.to_ns),
+        late_start_ns: late_start_ns(&channel, kept_from).filter(|_| !asked.has_start()),
+        is_due: due.overlaps(asked.closed_by(timeline.extent)),
     };
-    ChannelVerdict { listed: line.into_channel(proof.judged, spans), expected, proof: Some(proof) }
+    ChannelVerdict { listed: channel.into_report(proof.judged, spans), expected, proof: Some(proof) }
 }
 
-fn late_start_ns(line: &Line, kept_from: Option<i64>) -> Option<i64> {
-    let first = line.sessions.first()?;
+fn late_start_ns(channel: &Channel, kept_from: Option<i64>) -> Option<i64> {
+    let first = channel.sessions.first()?;
     let first_ns = first.times.from_ns;
-    let retention_ns = kept_from.filter(|&kept_from| !line.watches.is_empty() && first_ns < kept_from);
+    let retention_ns = kept_from.filter(|&kept_from| !channel.capture_periods.is_empty() && first_ns < kept_from);
     retention_ns.or(first.is_late().then_some(first_ns))
 }

@@ -1,15 +1,15 @@
-//! Collects runs and times of watching under their channels.
+//! Collects runs and capture periods under their channels.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::facts::{Run, Terms, Watch, heartbeat_ns, protocol_of};
+use super::facts::{CapturePeriod, ChannelConfig, Run, heartbeat_ns, protocol_of};
 use super::session::{Session, name_of};
 use super::time_set::TimeSet;
-use crate::store::coverage::report::{Channel, Span};
+use crate::store::coverage::report::{self, Span};
 use crate::store::coverage::time_range::TimeRange;
 use crate::store::{RAW_PREFIX, parse_key};
 
-/// A watch begins at the first look at its channel. Packets can come so much earlier.
+/// A capture period begins at the first look at its channel. Packets can come so much earlier.
 const FIRST_LOOK_NS: i64 = 3 * crate::units::NANOS_PER_SECOND;
 
 /// The addresses in `A=239.1.1.1:30001 B=239.1.1.2:30001`. An edit can give a group to another side.
@@ -19,20 +19,20 @@ pub(crate) fn addresses(groups: &str) -> impl Iterator<Item = &str> {
 
 /// One channel: sessions that follow each other. The same groups can carry several channels.
 #[derive(Default)]
-pub(super) struct Line {
+pub(super) struct Channel {
     pub protocol: String,
     groups: String,
     /// By their first packets.
     pub sessions: Vec<Session>,
     /// In order.
-    pub watches: Vec<Watch>,
-    pub watched: TimeSet,
+    pub capture_periods: Vec<CapturePeriod>,
+    pub capture_times: TimeSet,
     /// It is not expected before this time.
     pub since_ns: Option<i64>,
     pub silences: Vec<Span>,
 }
 
-impl Line {
+impl Channel {
     pub(super) fn is_called(&self, name: &str) -> bool {
         let has_name = |session: &Session| {
             let mut keys = session.spans.iter().filter_map(|span| span.stream.as_ref()).chain([&session.key]);
@@ -48,21 +48,21 @@ impl Line {
 
     /// The times of its sessions that are from files.
     pub(super) fn imported(&self) -> TimeSet {
-        let live = TimeSet::of(self.watched.hull());
-        let pieces = self.sessions.iter().flat_map(|session| match self.watched.overlaps(session.times) {
+        let live = TimeSet::of(self.capture_times.hull());
+        let pieces = self.sessions.iter().flat_map(|session| match self.capture_times.overlaps(session.times) {
             true => TimeSet::one(session.times).without(&live).ranges().to_vec(),
             false => vec![session.times],
         });
         TimeSet::of(pieces)
     }
 
-    pub(super) fn terms_at(&self, ns: i64) -> Option<Terms> {
-        let begun = self.watches.partition_point(|watch| watch.times.from_ns <= ns);
-        self.watches[begun.saturating_sub(1)..].iter().find_map(|watch| watch.terms)
+    pub(super) fn config_at(&self, ns: i64) -> Option<ChannelConfig> {
+        let begun = self.capture_periods.partition_point(|period| period.times.from_ns <= ns);
+        self.capture_periods[begun.saturating_sub(1)..].iter().find_map(|period| period.config)
     }
 
     pub(super) fn is_quiet_at(&self, ns: i64) -> bool {
-        self.terms_at(ns).is_some_and(|terms| terms.is_quiet)
+        self.config_at(ns).is_some_and(|config| config.is_quiet)
     }
 
     /// Raw frames have only our own numbers.
@@ -70,15 +70,15 @@ impl Line {
         !self.sessions.first().is_some_and(|session| session.key.starts_with(RAW_PREFIX))
     }
 
-    /// Adds its own spans of a time to those of its seams.
-    pub(super) fn into_channel(self, asked: TimeRange, mut spans: Vec<Span>) -> Channel {
+    /// Adds its own spans of a time to those of its boundaries.
+    pub(super) fn into_report(self, asked: TimeRange, mut spans: Vec<Span>) -> report::Channel {
         let newest =
             self.sessions.iter().rfind(|session| session.times.from_ns <= asked.to_ns).or(self.sessions.first());
         let channel = newest.map_or(&self.groups[..], Session::name).to_owned();
         let own = self.sessions.into_iter().flat_map(|session| session.spans);
         spans.extend(own.filter(|span| span.times().touches(asked)));
         spans.sort_by(|a, b| (a.from_ns, &a.stream, a.first).cmp(&(b.from_ns, &b.stream, b.first)));
-        Channel { channel, groups: self.groups, spans }
+        report::Channel { channel, groups: self.groups, spans }
     }
 }
 
@@ -86,13 +86,17 @@ impl Line {
 #[derive(Default)]
 struct Entry {
     sessions: Vec<Session>,
-    watches: Vec<Watch>,
+    capture_periods: Vec<CapturePeriod>,
     silences: Vec<Span>,
     /// The groups that its stream had later.
     successor: Option<String>,
 }
 
-pub(super) fn lines(runs: Vec<Run>, watches: Vec<Watch>, silences: Vec<(String, Span)>) -> Vec<Line> {
+pub(super) fn collect(
+    runs: Vec<Run>,
+    capture_periods: Vec<CapturePeriod>,
+    silences: Vec<(String, Span)>,
+) -> Vec<Channel> {
     let mut entries = BTreeMap::<String, Entry>::new();
     for mut run in runs {
         run.groups.sort_unstable();
@@ -102,8 +106,8 @@ pub(super) fn lines(runs: Vec<Run>, watches: Vec<Watch>, silences: Vec<(String, 
         }
         entries.entry(newest).or_default().sessions.extend(Session::all_of(run));
     }
-    for watch in watches {
-        entries.entry(watch.groups.clone()).or_default().watches.push(watch);
+    for period in capture_periods {
+        entries.entry(period.groups.clone()).or_default().capture_periods.push(period);
     }
     for (groups, span) in silences {
         entries.entry(groups).or_default().silences.push(span);
@@ -113,11 +117,11 @@ pub(super) fn lines(runs: Vec<Run>, watches: Vec<Watch>, silences: Vec<(String, 
     for (owner, entry) in owners(&entries).into_iter().zip(entries.into_values()) {
         let all = joined.entry(owner).or_default();
         all.sessions.extend(entry.sessions);
-        all.watches.extend(entry.watches);
+        all.capture_periods.extend(entry.capture_periods);
         all.silences.extend(entry.silences);
     }
     let groups = |owner: usize| if names[owner].starts_with('\t') { "" } else { &names[owner][..] };
-    joined.into_iter().flat_map(|(owner, entry)| entry.into_lines(groups(owner))).collect()
+    joined.into_iter().flat_map(|(owner, entry)| entry.into_channels(groups(owner))).collect()
 }
 
 /// The name of the entry for a stream whose groups are unknown, as in a recorded ring.
@@ -158,8 +162,8 @@ fn owners(entries: &BTreeMap<String, Entry>) -> Vec<usize> {
 }
 
 impl Entry {
-    fn into_lines(mut self, groups: &str) -> Vec<Line> {
-        self.watches.sort_by_key(|watch| watch.times);
+    fn into_channels(mut self, groups: &str) -> Vec<Channel> {
+        self.capture_periods.sort_by_key(|period| period.times);
         self.sessions.sort_by(|a, b| {
             (a.times.from_ns, a.first, a.next, &a.key).cmp(&(b.times.from_ns, b.first, b.next, &b.key))
         });
@@ -169,28 +173,28 @@ impl Entry {
             let id = parse_key(&session.key).map(|(key, _)| (key.message_protocol(), key.channel));
             by_id.entry((protocol_of(&session.key).to_owned(), id)).or_default().push(session);
         }
-        let mut lines = Vec::new();
+        let mut channels = Vec::new();
         for ((protocol, _), sessions) in by_id {
             let rows = one_after_another(sessions, heartbeat_ns(&protocol));
-            lines.extend(rows.into_iter().map(|sessions| Line {
+            channels.extend(rows.into_iter().map(|sessions| Channel {
                 protocol: protocol.clone(),
                 sessions,
-                ..Line::default()
+                ..Channel::default()
             }));
         }
-        if lines.is_empty() && !self.watches.is_empty() {
-            lines.push(Line::default());
+        if channels.is_empty() && !self.capture_periods.is_empty() {
+            channels.push(Channel::default());
         }
-        for line in &mut lines {
+        for channel in &mut channels {
             // A configuration names groups, and not the channels in them.
-            let own_date = line.sessions.first().map(|session| session.times.dates().from_ns);
-            line.since_ns = own_date.filter(|_| self.watches.is_empty() || own_date != first_date);
-            line.groups = groups.into();
-            line.watched = TimeSet::of(self.watches.iter().map(|watch| watch.times));
-            line.watches = self.watches.clone();
-            line.silences = std::mem::take(&mut self.silences);
+            let own_date = channel.sessions.first().map(|session| session.times.dates().from_ns);
+            channel.since_ns = own_date.filter(|_| self.capture_periods.is_empty() || own_date != first_date);
+            channel.groups = groups.into();
+            channel.capture_times = TimeSet::of(self.capture_periods.iter().map(|period| period.times));
+            channel.capture_periods = self.capture_periods.clone();
+            channel.silences = std::mem::take(&mut self.silences);
         }
-        lines
+        channels
     }
 }
 

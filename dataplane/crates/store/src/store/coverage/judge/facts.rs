@@ -33,10 +33,10 @@ pub struct Facts {
     pub(crate) runs: Vec<Run>,
     /// Damage and doubts that can concern each channel.
     pub(crate) spans: Vec<Span>,
-    pub(crate) watches: Vec<Watch>,
+    pub(crate) capture_periods: Vec<CapturePeriod>,
     /// Each with the groups of its channel.
     pub(crate) silences: Vec<(String, Span)>,
-    /// By [`Terms::hours_id`].
+    /// By [`ChannelConfig::hours_id`].
     pub(crate) hours: HashMap<u64, Hours>,
     /// Retention has taken records before this time.
     pub(crate) kept_from: Option<i64>,
@@ -103,18 +103,18 @@ pub(super) fn heartbeat_ns(protocol: &str) -> i64 {
 
 /// One process has captured a channel.
 #[derive(Clone, Debug)]
-pub(crate) struct Watch {
+pub(crate) struct CapturePeriod {
     pub groups: String,
     pub times: TimeRange,
     /// Its record can still be on the way to the disk.
     pub last_packet_ns: i64,
     /// Earlier releases have kept none.
-    pub terms: Option<Terms>,
+    pub config: Option<ChannelConfig>,
 }
 
 /// What the configuration says about a channel. It holds until the next start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Terms {
+pub(crate) struct ChannelConfig {
     /// A hash of the trading hours; 0 without them.
     pub hours_id: u64,
     pub timeout_ns: i64,

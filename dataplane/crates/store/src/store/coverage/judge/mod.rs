@@ -1,7 +1,7 @@
 //! The one rule for "Complete", for captures and stores. It reads no file and no clock.
 //!
 //! A channel's time is proved between two of its packets if no number is missing between them. That sluice was listening
-//! proves nothing. So the work is at the [seams](seam): before, between and behind the sessions of a channel.
+//! proves nothing. So the work is at the [boundaries](boundary): before, between and behind the sessions of a channel.
 
 mod boundary;
 mod calendar;
@@ -16,12 +16,12 @@ mod timeline;
 
 use self::calendar::OpenTimes;
 use self::channel_verdict::{ChannelVerdict, Context, Proof, judge_channel};
-use self::channels::Line;
+use self::channels::Channel;
 pub(crate) use self::channels::addresses;
+pub(crate) use self::facts::{CapturePeriod, ChannelConfig};
 pub use self::facts::{Facts, Question, Rules, Run};
-pub(crate) use self::facts::{Terms, Watch};
 use self::time_set::TimeSet;
-use self::timeline::Scene;
+use self::timeline::Timeline;
 use super::report::{self, Cause, Report, Span, State};
 use super::time_range::TimeRange;
 use crate::units::counted;
@@ -29,18 +29,18 @@ use crate::values::day::{DAY_NS, Day};
 
 /// Answers a question about a capture or a store.
 pub fn judge(facts: Facts, question: &Question) -> Report {
-    let Facts { runs, watches, silences, hours, mut spans, kept_from, is_running, has_open_end } = facts;
+    let Facts { runs, capture_periods, silences, hours, mut spans, kept_from, is_running, has_open_end } = facts;
     let asked = question.asked();
-    let mut lines = channels::lines(runs, watches, silences);
-    let scene = Scene::of(&lines, is_running);
-    let mut warnings = unknown_names(&lines, question);
-    lines.retain(|line| !question.without.iter().any(|name| line.is_called(name)));
+    let mut channels = channels::collect(runs, capture_periods, silences);
+    let timeline = Timeline::of(&channels, is_running);
+    let mut warnings = unknown_names(&channels, question);
+    channels.retain(|channel| !question.without.iter().any(|name| channel.is_called(name)));
 
     spans.retain(|span| span.times().touches(asked));
     let pruned = TimeSet::of(spans.iter().filter(|span| span.cause == Cause::Pruned).map(Span::times));
-    let open_times = OpenTimes::new(&hours, scene.extent.hull(asked.closed_by(scene.extent)));
-    let context = Context { question, scene: &scene, open_times, pruned: &pruned, kept_from, is_running };
-    let verdicts = Vec::from_iter(lines.into_iter().map(|line| judge_channel(line, &context)));
+    let open_times = OpenTimes::new(&hours, timeline.extent.hull(asked.closed_by(timeline.extent)));
+    let context = Context { question, timeline: &timeline, open_times, pruned: &pruned, kept_from, is_running };
+    let verdicts = Vec::from_iter(channels.into_iter().map(|channel| judge_channel(channel, &context)));
 
     if verdicts.is_empty() && !question.without.is_empty() {
         warnings.push("--without leaves out all channels".into());
@@ -48,7 +48,7 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
         spans.extend(without_capture(&verdicts, &context));
     }
     for span in &mut spans {
-        let closed = span.times().closed_by(scene.extent);
+        let closed = span.times().closed_by(timeline.extent);
         span.from_ns = closed.from_ns;
         span.to_ns = closed.to_ns;
     }
@@ -58,9 +58,9 @@ pub fn judge(facts: Facts, question: &Question) -> Report {
 }
 
 /// The warnings about the names in a question that no channel has.
-fn unknown_names(lines: &[Line], question: &Question) -> Vec<String> {
+fn unknown_names(channels: &[Channel], question: &Question) -> Vec<String> {
     let names = question.without.iter().chain(&question.quiet);
-    let unknown = names.filter(|name| !lines.iter().any(|line| line.is_called(name)));
+    let unknown = names.filter(|name| !channels.iter().any(|channel| channel.is_called(name)));
     unknown.map(|name| format!("no channel has the name or the group {name}")).collect()
 }
 
@@ -68,7 +68,7 @@ fn unknown_names(lines: &[Line], question: &Question) -> Vec<String> {
 fn without_capture(verdicts: &[ChannelVerdict], context: &Context<'_>) -> Vec<Span> {
     let expected = verdicts.iter().flat_map(|verdict| verdict.expected.ranges());
     let explained = TimeSet::of(expected.chain(context.pruned.ranges()).copied());
-    let unknown = context.scene.needing_capture(context.question).without(&explained);
+    let unknown = context.timeline.needing_capture(context.question).without(&explained);
     let span = |&times: &TimeRange| Span::during(Cause::NotRunning, times.into(), boundary::NO_CAPTURE.into());
     unknown.ranges().iter().map(span).collect()
 }

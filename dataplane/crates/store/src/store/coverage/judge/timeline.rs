@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::channels::Line;
+use super::channels::Channel;
 use super::facts::Question;
 use super::time_set::TimeSet;
 use crate::store::coverage::time_range::TimeRange;
@@ -11,7 +11,7 @@ use crate::units::NANOS_PER_SECOND;
 /// A shorter pause of all channels in a file counts as captured time. A longer one can be a file that was left out.
 const FILE_PAUSE_NS: i64 = 3_600 * NANOS_PER_SECOND;
 
-pub(super) struct Scene {
+pub(super) struct Timeline {
     /// From the first to the last known time.
     pub extent: TimeRange,
     /// A process was running, or a file has packets.
@@ -22,23 +22,23 @@ pub(super) struct Scene {
     dates_with_data: HashMap<String, TimeSet>,
 }
 
-impl Scene {
-    pub(super) fn of(lines: &[Line], is_running: bool) -> Scene {
-        let processes = TimeSet::of(lines.iter().flat_map(|line| line.watched.ranges()).copied());
+impl Timeline {
+    pub(super) fn of(channels: &[Channel], is_running: bool) -> Timeline {
+        let processes = TimeSet::of(channels.iter().flat_map(|channel| channel.capture_times.ranges()).copied());
         let mut of_files = Vec::<TimeRange>::new();
         let mut dates = HashMap::<String, Vec<TimeRange>>::new();
-        for line in lines {
-            let sessions = line.sessions.iter().map(|session| session.times);
-            of_files.extend(line.imported().ranges());
-            dates.entry(line.protocol.clone()).or_default().extend(sessions.map(TimeRange::dates));
+        for channel in channels {
+            let sessions = channel.sessions.iter().map(|session| session.times);
+            of_files.extend(channel.imported().ranges());
+            dates.entry(channel.protocol.clone()).or_default().extend(sessions.map(TimeRange::dates));
         }
-        let sessions = lines.iter().flat_map(|line| &line.sessions).map(|session| session.times);
+        let sessions = channels.iter().flat_map(|channel| &channel.sessions).map(|session| session.times);
         let extent = sessions.chain(processes.hull()).reduce(TimeRange::hull).unwrap_or_default();
         let of_files = TimeSet::of(of_files).bridged(FILE_PAUSE_NS);
         let future = is_running.then(|| TimeRange::since(processes.hull().unwrap_or(extent).to_ns));
         let captured = TimeSet::of(of_files.ranges().iter().chain(processes.ranges()).copied().chain(future));
         let dates_with_data = dates.into_iter().map(|(protocol, dates)| (protocol, TimeSet::of(dates))).collect();
-        Scene { extent, captured, processes, dates_with_data }
+        Timeline { extent, captured, processes, dates_with_data }
     }
 
     /// The asked time that is a loss if no channel is expected in it, such as a date between two imports.
@@ -54,18 +54,19 @@ impl Scene {
     }
 
     /// The times for which a channel needs a proof, without regard to the trading hours.
-    pub(super) fn expected(&self, line: &Line) -> TimeSet {
-        let since = TimeRange::between(line.since_ns, None);
-        if line.watches.is_empty() {
-            return self.dates_with_data[&line.protocol].within(since);
+    pub(super) fn expected(&self, channel: &Channel) -> TimeSet {
+        let since = TimeRange::between(channel.since_ns, None);
+        if channel.capture_periods.is_empty() {
+            return self.dates_with_data[&channel.protocol].within(since);
         }
         // A configuration holds until the next start. The first one also holds for the time before it.
         let processes = self.processes.ranges();
-        let configured = (0..processes.len()).filter(|&nth| line.watched.overlaps(processes[nth])).map(|nth| {
-            let start_ns = (nth > 0).then_some(processes[nth].from_ns);
-            TimeRange::between(start_ns, processes.get(nth + 1).map(|next| next.from_ns))
-        });
-        let imported = line.sessions.iter().filter(|session| !line.watched.overlaps(session.times));
+        let configured =
+            (0..processes.len()).filter(|&nth| channel.capture_times.overlaps(processes[nth])).map(|nth| {
+                let start_ns = (nth > 0).then_some(processes[nth].from_ns);
+                TimeRange::between(start_ns, processes.get(nth + 1).map(|next| next.from_ns))
+            });
+        let imported = channel.sessions.iter().filter(|session| !channel.capture_times.overlaps(session.times));
         TimeSet::of(configured.chain(imported.map(|session| session.times.dates()))).within(since)
     }
 }

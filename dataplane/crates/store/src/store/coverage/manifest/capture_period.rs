@@ -5,14 +5,14 @@ use crate::config::capture::hours::Hours;
 use crate::metrics::refused::Refused;
 
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct OpenPeriod {
     times: (i64, i64),
     last: Watched,
 }
 
-impl Watch {
-    pub(crate) fn new(now_ns: i64, first: Watched) -> Watch {
-        Watch { times: (now_ns, now_ns), last: first }
+impl OpenPeriod {
+    pub(crate) fn new(now_ns: i64, first: Watched) -> OpenPeriod {
+        OpenPeriod { times: (now_ns, now_ns), last: first }
     }
 
     /// Takes the state of now, and adds the facts that have ended to `closed`.
@@ -20,7 +20,7 @@ impl Watch {
         if now_ns < self.times.1 {
             // The clock went back.
             closed.extend(self.facts(groups));
-            *self = Watch::new(now_ns, new);
+            *self = OpenPeriod::new(now_ns, new);
         } else if self.last.is_silent && !new.is_silent {
             closed.extend(self.silence(groups));
         }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::dates::{date_of, times_of};
 use super::fact::{Fact, Kind};
-use crate::store::coverage::judge::{Rules, Terms};
+use crate::store::coverage::judge::{ChannelConfig, Rules};
 use crate::units::NANOS_PER_SECOND;
 use crate::wire::framing::marks::{Marks, Point};
 
@@ -24,7 +24,7 @@ pub(crate) enum Evidence {
     Heartbeat(Point),
     End(Point),
     /// Of a channel's groups, for the watch that began at this time.
-    Terms(Terms, i64),
+    ChannelConfig(ChannelConfig, i64),
     /// The key has trading hours as JSON. This is their id.
     Hours(u64),
     /// Packets were kept with a wrong checksum between two times. No key.
@@ -44,9 +44,9 @@ impl Evidence {
             }
             Evidence::Heartbeat(point) => (2, (point.next, 0), (point.at_ns, point.at_ns)),
             Evidence::End(point) => (3, (point.next, 0), (point.at_ns, point.at_ns)),
-            Evidence::Terms(terms, from_ns) => {
-                let reason = if terms.is_quiet { 5 } else { 4 };
-                (reason, (terms.hours_id, terms.timeout_ns as u64), (from_ns, from_ns))
+            Evidence::ChannelConfig(config, from_ns) => {
+                let reason = if config.is_quiet { 5 } else { 4 };
+                (reason, (config.hours_id, config.timeout_ns as u64), (from_ns, from_ns))
             }
             Evidence::Hours(id) => (6, (id, 0), (0, 0)),
             Evidence::Damaged(packets, times) => (7, (packets, 0), times),
@@ -70,8 +70,8 @@ impl Evidence {
             2 => Evidence::Heartbeat(point),
             3 => Evidence::End(point),
             4 | 5 => {
-                let terms = Terms { hours_id: first, timeout_ns: second as i64, is_quiet: fact.reason == 5 };
-                Evidence::Terms(terms, fact.times.0)
+                let config = ChannelConfig { hours_id: first, timeout_ns: second as i64, is_quiet: fact.reason == 5 };
+                Evidence::ChannelConfig(config, fact.times.0)
             }
             6 => Evidence::Hours(first),
             7 => Evidence::Damaged(first, fact.times),

@@ -12,7 +12,7 @@ use super::fact::{Fact, Kind, put, words};
 use crate::store::StoreError;
 use crate::store::coverage::ranges::around;
 pub(crate) use crate::store::segments::file_list::MANIFEST_NAME as NAME;
-use crate::store::segments::segment::patiently;
+use crate::store::segments::segment::retry_on_shortage;
 use crate::sys::durable::{self, Durability};
 use crate::sys::file::{self, SmallFileError};
 
@@ -119,7 +119,7 @@ impl Found {
     }
 
     fn read_file(path: &Path) -> Result<Found, StoreError> {
-        patiently(|| match file::read_small(path, 2 * SLOT_BYTES_MAX as u64) {
+        retry_on_shortage(|| match file::read_small(path, 2 * SLOT_BYTES_MAX as u64) {
             Ok(bytes) => Ok(Found::of_bytes(&bytes)),
             Err(SmallFileError::Read(error)) if file::is_shortage(&error) => Err(StoreError::io("read", path, error)),
             Err(SmallFileError::Read(error))

@@ -18,8 +18,8 @@ pub struct FileNotes(Arc<[Fact<'static>]>);
 impl FileNotes {
     /// `None` for a directory.
     pub fn of(notes: &Notes) -> Option<FileNotes> {
-        let inbox = lock(&notes.inbox);
-        notes.file.is_none().then(|| FileNotes(inbox.closed.iter().cloned().chain(inbox.evidence()).collect()))
+        let pending = lock(&notes.pending);
+        notes.file.is_none().then(|| FileNotes(pending.closed.iter().cloned().chain(pending.evidence()).collect()))
     }
 
     /// By the keys of their streams.

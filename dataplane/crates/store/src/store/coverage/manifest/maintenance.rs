@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::file::Found;
-use super::manifest_writer::Keeper;
+use super::manifest_writer::ManifestWriter;
 use crate::store::StoreError;
 use crate::store::parts;
 use crate::store::segments::file_list::list;
@@ -21,15 +21,15 @@ pub fn repair(path: &Path, forget_imports: bool) -> Result<Vec<String>, StoreErr
         if files.is_empty() && is_absent && part == path {
             continue;
         }
-        let mut first = Keeper::open(&part, &files)?;
+        let mut first = ManifestWriter::open(&part, &files)?;
         first.must_rewrite = true;
         first.rewrite_if_due()?;
         first.save(forget_imports)?;
         // The damaged entries are gone now, so their segments are read again.
-        let mut keeper = Keeper::open(&part, &files)?;
-        while keeper.read_one()? {}
-        keeper.state.is_open |= files.iter().any(|file| !file.sealed);
-        keeper.save(false)?;
+        let mut manifest_writer = ManifestWriter::open(&part, &files)?;
+        while manifest_writer.read_one()? {}
+        manifest_writer.state.is_open |= files.iter().any(|file| !file.sealed);
+        manifest_writer.save(false)?;
         lines.push(match &first.was_broken {
             Some(why) => format!("{name}: the manifest {why}: made it again; repeat each import that did not end"),
             None if is_absent => format!("{name}: made a manifest from the segments"),
@@ -47,7 +47,7 @@ pub(crate) fn note_pruned(part: &Path, number: u64) -> Result<(), StoreError> {
         return Ok(());
     }
     let _lock = lock_directory(part)?;
-    let mut keeper = Keeper::open(part, &list(part)?)?;
-    keeper.forget_below(number.saturating_add(1));
-    if keeper.was_broken.is_some() { Ok(()) } else { keeper.save(false) }
+    let mut manifest_writer = ManifestWriter::open(part, &list(part)?)?;
+    manifest_writer.forget_below(number.saturating_add(1));
+    if manifest_writer.was_broken.is_some() { Ok(()) } else { manifest_writer.save(false) }
 }

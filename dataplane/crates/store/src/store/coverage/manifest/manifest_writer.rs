@@ -32,7 +32,7 @@ const OPEN_SEGMENTS_MAX: usize = 2;
 /// Most closed facts that wait for disk space. Losses always stay.
 const WAITING_MAX: usize = 10_000;
 
-pub(crate) struct Keeper {
+pub(crate) struct ManifestWriter {
     directory: PathBuf,
     notes: Arc<Notes>,
     /// The next manifest, without its imports and open facts.
@@ -54,15 +54,15 @@ pub(crate) struct Keeper {
     trouble: Option<String>,
 }
 
-impl Keeper {
+impl ManifestWriter {
     /// Takes over a locked directory with these files. Writes nothing yet.
-    pub(crate) fn open(directory: &Path, files: &[SegmentFile]) -> Result<Keeper, StoreError> {
+    pub(crate) fn open(directory: &Path, files: &[SegmentFile]) -> Result<ManifestWriter, StoreError> {
         let part = Part::new(directory, false, Found::read(directory)?, files);
         let spans = part.spans();
         let id = spans.as_ref().map_or_else(|| uuid::Uuid::new_v4().as_u64_pair().1 >> 12, |spans| spans.heads.id);
         let state = part.found.whole().cloned().unwrap_or(Manifest { id, ..Manifest::default() });
         let file = ManifestFile { directory: directory.into(), manifest: state.clone() };
-        let mut keeper = Keeper {
+        let mut manifest_writer = ManifestWriter {
             directory: directory.into(),
             notes: Arc::new(Notes { file: Some(file.into()), ..Notes::default() }),
             state,
@@ -78,22 +78,23 @@ impl Keeper {
         for subject in spans.iter().flat_map(|spans| &spans.heads.all).map(|head| head.subject) {
             let is_replaced = !part.files.contains_key(&subject.edge.name()) && part.has_number(subject.edge.number);
             if subject.is_segment() && !is_replaced {
-                keeper.note(subject.edge);
+                manifest_writer.note(subject.edge);
             } else if part.found.whole().is_none() && !subject.is_segment() {
-                keeper.state.losses_to = keeper.state.losses_to.max(subject.edge.number);
+                manifest_writer.state.losses_to = manifest_writer.state.losses_to.max(subject.edge.number);
             }
         }
-        let unread = part.files.iter().filter(|(name, file)| file.sealed && !keeper.known.contains_key(name));
-        keeper.unread = unread.map(|(_, file)| file.path.clone()).collect();
+        let unread = part.files.iter().filter(|(name, file)| file.sealed && !manifest_writer.known.contains_key(name));
+        manifest_writer.unread = unread.map(|(_, file)| file.path.clone()).collect();
         let delivered = part.found.whole().filter(|known| known.is_open).map_or(0, |_| part.delivered());
-        if delivered > keeper.state.newest.number && delivered < part.floor {
+        if delivered > manifest_writer.state.newest.number && delivered < part.floor {
             // The writer was killed after a destination had taken a segment away, and before the manifest had it.
-            keeper.state.arrival_next = keeper.state.arrival_next.max(keeper.state.durable_next);
-            keeper.state.durable_next = keeper.state.newest.arrival_next;
-            keeper.first_number = delivered.saturating_add(1);
+            manifest_writer.state.arrival_next =
+                manifest_writer.state.arrival_next.max(manifest_writer.state.durable_next);
+            manifest_writer.state.durable_next = manifest_writer.state.newest.arrival_next;
+            manifest_writer.first_number = delivered.saturating_add(1);
         }
-        keeper.forget_below(part.floor);
-        Ok(keeper)
+        manifest_writer.forget_below(part.floor);
+        Ok(manifest_writer)
     }
 
     /// Takes the next segment number and arrival index by the files, and returns those that the store has never used.
@@ -133,7 +134,7 @@ impl Keeper {
         let edges = taken.into_values().chain(Some(self.state.newest).filter(|edge| edge.number < number));
         let edges = Vec::from_iter(edges.chain([self.state.pruned]));
         self.state.pruned = edges.iter().copied().max_by_key(|edge| edge.number).unwrap_or_default();
-        if !lock(&self.notes.inbox).channels.is_empty() {
+        if !lock(&self.notes.pending).channels.is_empty() {
             // The old times of a repair must not move the end of a live store's pruned time back. A future time was a wrong clock.
             let past = edges.iter().map(|edge| edge.to_ns).filter(|&to_ns| to_ns <= clock::utc_ns());
             self.state.pruned.to_ns = past.fold(self.state.pruned.to_ns, i64::max);
@@ -217,23 +218,24 @@ impl Keeper {
             let numbers = (loss.first, loss.last.max(loss.first));
             Fact { reason: loss.reason, ..Fact::new(Kind::Lost, &loss.stream, numbers, loss.times) }
         };
-        let mut inbox = lock(&notes.inbox);
-        let watches = inbox.channels.iter().flat_map(|(groups, watch)| watch.facts(groups));
-        let mut open: Vec<Fact<'static>> = watches.chain(progress.unwritten.iter().map(lost)).collect();
+        let mut pending = lock(&notes.pending);
+        let periods = pending.channels.iter().flat_map(|(groups, period)| period.facts(groups));
+        let mut open: Vec<Fact<'static>> = periods.chain(progress.unwritten.iter().map(lost)).collect();
         let room = WAITING_MAX.saturating_sub(self.state.facts.len());
-        self.state.facts.extend(inbox.closed.drain(..).take(room));
+        self.state.facts.extend(pending.closed.drain(..).take(room));
         if room > 0 {
-            inbox.marks.close(clock::monotonic_ns(), &mut self.state.facts);
+            pending.marks.close(clock::monotonic_ns(), &mut self.state.facts);
         }
         // Behind the losses, because a full manifest keeps its first facts.
-        open.extend(inbox.evidence());
-        let is_synced = inbox.ended_at.is_some_and(|next| next <= self.state.durable_next.max(self.state.arrival_next));
+        open.extend(pending.evidence());
+        let is_synced =
+            pending.ended_at.is_some_and(|next| next <= self.state.durable_next.max(self.state.arrival_next));
         let ended = if (self.state.is_open && !is_synced) || !progress.unwritten.is_empty() {
             Vec::new()
         } else {
-            std::mem::take(&mut inbox.ended)
+            std::mem::take(&mut pending.ended)
         };
-        drop(inbox);
+        drop(pending);
         if !self.state.is_open {
             self.state.facts.append(&mut open);
         }
@@ -256,7 +258,7 @@ impl Keeper {
 
     /// Checks the next manifest against the one before it, in debug builds.
     ///
-    /// A manifest from the disk can have any numbers. So only the keeper's own changes are checked.
+    /// A manifest from the disk can have any numbers. So only the changes of this writer are checked.
     fn invariants(&self, before: &Manifest) {
         if !cfg!(debug_assertions) {
             return;
@@ -286,30 +288,30 @@ impl Keeper {
     }
 
     /// Writes the manifest, and starts the thread. A store on a full disk starts without a manifest, and gets it later.
-    pub(crate) fn start(mut self) -> Result<(Running, Arc<Notes>), StoreError> {
+    pub(crate) fn start(mut self) -> Result<(ManifestThread, Arc<Notes>), StoreError> {
         if let Some(why) = &self.was_broken {
             crate::log::warn!("the manifest of {} {why}: made it again", self.directory.display());
         }
         self.state.is_open = true;
         let result = self.update(true);
         self.tell(result);
-        let (notes, (sealed, inbox)) = (Arc::clone(&self.notes), bounded(OPEN_SEGMENTS_MAX));
+        let (notes, (sealed, pending)) = (Arc::clone(&self.notes), bounded(OPEN_SEGMENTS_MAX));
         let thread = std::thread::Builder::new()
             .name("store-manifest".into())
             .spawn(move || match privilege::renounce() {
-                Ok(()) => self.run(&inbox),
+                Ok(()) => self.run(&pending),
                 Err(error) => crate::log::error!("store-manifest: giving up capabilities: {error}"),
             })
             .map_err(|source| StoreError::io("start a thread for", Path::new("store-manifest"), source))?;
-        Ok((Running { notes: Arc::clone(&notes), thread: Some((sealed, thread)) }, notes))
+        Ok((ManifestThread { notes: Arc::clone(&notes), thread: Some((sealed, thread)) }, notes))
     }
 
-    fn run(mut self, inbox: &Receiver<(PathBuf, File)>) {
+    fn run(mut self, pending: &Receiver<(PathBuf, File)>) {
         let (mut due_at, mut look_at) = (0, 0);
         loop {
             let has_work = !self.unread.is_empty() && self.trouble.is_none();
-            let sealed = inbox.recv_timeout(if has_work { Duration::ZERO } else { LOOK_EVERY });
-            let by_name = std::mem::take(&mut lock(&self.notes.inbox).sealed);
+            let sealed = pending.recv_timeout(if has_work { Duration::ZERO } else { LOOK_EVERY });
+            let by_name = std::mem::take(&mut lock(&self.notes.pending).sealed);
             for (path, edge) in by_name {
                 edge.into_iter().for_each(|edge| self.note(edge));
                 self.unread.insert(path);
@@ -323,7 +325,7 @@ impl Keeper {
                 Err(RecvTimeoutError::Timeout) => Ok(()),
                 Err(RecvTimeoutError::Disconnected) => return self.close(),
             };
-            if is_due || now >= look_at || inbox.is_empty() && !has_work {
+            if is_due || now >= look_at || pending.is_empty() && !has_work {
                 result = self.update(is_due).and(result);
                 look_at = now + LOOK_EVERY.as_nanos() as i64;
             }
@@ -347,7 +349,10 @@ impl Keeper {
         let Manifest { newest, durable_next, arrival_next, .. } = self.state;
         let is_unused = (newest.number, durable_next, arrival_next) == (0, 0, 0) && self.notes.imports().is_empty();
         let is_part = crate::store::parts::number_of(&self.directory).is_some();
-        if is_unused && !is_part && lock(&self.notes.inbox).channels.is_empty() && !spans::has_entries(&self.directory)
+        if is_unused
+            && !is_part
+            && lock(&self.notes.pending).channels.is_empty()
+            && !spans::has_entries(&self.directory)
         {
             [file::NAME, spans::NAME].iter().for_each(|name| _ = fs::remove_file(self.directory.join(name)));
         }
@@ -357,12 +362,12 @@ impl Keeper {
 type Sealed = Sender<(PathBuf, File)>;
 
 /// The running thread. Dropping it closes the manifest.
-pub(crate) struct Running {
+pub(crate) struct ManifestThread {
     notes: Arc<Notes>,
     thread: Option<(Sealed, JoinHandle<()>)>,
 }
 
-impl Running {
+impl ManifestThread {
     /// Tells that a segment has its final name. Never waits.
     pub(crate) fn sealed(&self, path: &Path) {
         let Some((sealed, _)) = &self.thread else { return };
@@ -371,11 +376,11 @@ impl Running {
             Ok(Err(full)) => segment_facts::read_edge(&full.into_inner().1, path),
             Err(_) => None,
         };
-        lock(&self.notes.inbox).sealed.push((path.into(), edge));
+        lock(&self.notes.pending).sealed.push((path.into(), edge));
     }
 }
 
-impl Drop for Running {
+impl Drop for ManifestThread {
     fn drop(&mut self) {
         if let Some((sealed, thread)) = self.thread.take() {
             drop(sealed);

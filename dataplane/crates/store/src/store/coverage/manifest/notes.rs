@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::capture_period::{Expected, Watch, Watched};
+use super::capture_period::{Expected, OpenPeriod, Watched};
 use super::evidence::{Evidence, OpenMarks};
 use super::fact::{Fact, Kind};
 use super::file::{Edge, Import, ManifestFile};
 use crate::store::StoreError;
 use crate::store::block::progress::Progress;
-use crate::store::coverage::judge::Terms;
+use crate::store::coverage::judge::ChannelConfig;
 use crate::sys::clock;
 use crate::wire::framing::marks::Marks;
 
@@ -35,10 +35,10 @@ pub struct FileProgress {
 
 /// The notes that the manifest does not have yet.
 #[derive(Debug, Default)]
-pub(super) struct Inbox {
-    pub(crate) channels: BTreeMap<String, Watch>,
+pub(super) struct PendingNotes {
+    pub(crate) channels: BTreeMap<String, OpenPeriod>,
     /// By groups.
-    terms: BTreeMap<String, Terms>,
+    configs: BTreeMap<String, ChannelConfig>,
     /// As JSON, by their ids.
     hours: BTreeMap<u64, String>,
     pub(crate) marks: OpenMarks,
@@ -50,13 +50,13 @@ pub(super) struct Inbox {
     arrival_first: u64,
 }
 
-impl Inbox {
+impl PendingNotes {
     /// The evidence that the spans do not have yet.
     pub(crate) fn evidence(&self) -> impl Iterator<Item = Fact<'static>> {
-        let terms = self.channels.iter().filter_map(|(groups, watch)| {
-            Some(Evidence::Terms(*self.terms.get(groups)?, watch.begin_ns()).fact(groups))
+        let configs = self.channels.iter().filter_map(|(groups, period)| {
+            Some(Evidence::ChannelConfig(*self.configs.get(groups)?, period.begin_ns()).fact(groups))
         });
-        terms.chain(self.hours.iter().map(|(&id, text)| Evidence::Hours(id).fact(text))).chain(self.marks.open())
+        configs.chain(self.hours.iter().map(|(&id, text)| Evidence::Hours(id).fact(text))).chain(self.marks.open())
     }
 }
 
@@ -64,7 +64,7 @@ impl Inbox {
 #[derive(Debug, Default)]
 pub struct Notes {
     pub(crate) progress: Mutex<Progress>,
-    pub(super) inbox: Mutex<Inbox>,
+    pub(super) pending: Mutex<PendingNotes>,
     /// The marks that a core has offered, by stream key.
     pub(super) offered: Mutex<HashMap<Arc<str>, Marks>>,
     /// Counts the calls of [`Notes::ask_to_save`], and those whose notes are durable.
@@ -85,7 +85,7 @@ impl Notes {
     }
 
     /// As [`Notes::progress`], but tries again until it succeeds. For the end of a writer.
-    pub(crate) fn insist(&self, mut update: impl FnMut(&mut Progress)) {
+    pub(crate) fn final_progress(&self, mut update: impl FnMut(&mut Progress)) {
         // A poisoned lock never opens.
         for _ in 0..END_TRIES_MAX {
             if self.progress(&mut update) {
@@ -97,22 +97,25 @@ impl Notes {
 
     /// Tells the state of the channel with these groups. It is watched from the first call until the store closes.
     pub fn watch(&self, groups: &str, watched: Watched) {
-        let (Inbox { channels, closed, .. }, now) = (&mut *lock(&self.inbox), clock::utc_ns());
-        channels.entry(groups.into()).or_insert_with(|| Watch::new(now, watched)).look(groups, now, watched, closed);
+        let (PendingNotes { channels, closed, .. }, now) = (&mut *lock(&self.pending), clock::utc_ns());
+        channels
+            .entry(groups.into())
+            .or_insert_with(|| OpenPeriod::new(now, watched))
+            .look(groups, now, watched, closed);
     }
 
     /// Tells the configuration of the channel with these groups.
     pub fn expect(&self, groups: &str, Expected { hours, timeout_ns, is_quiet }: Expected<'_>) {
-        let mut inbox = lock(&self.inbox);
+        let mut pending = lock(&self.pending);
         let text = hours.map(|hours| serde_json::to_string(hours).expect("lists of texts"));
         let hours_id = text.as_ref().map_or(0, |text| xxh3_64(text.as_bytes()).max(1));
-        inbox.hours.extend(text.map(|text| (hours_id, text)));
-        inbox.terms.insert(groups.into(), Terms { hours_id, timeout_ns, is_quiet });
+        pending.hours.extend(text.map(|text| (hours_id, text)));
+        pending.configs.insert(groups.into(), ChannelConfig { hours_id, timeout_ns, is_quiet });
     }
 
     /// Adds marks of a stream. Without a call, the stream counts as one of a release that has kept no marks.
     pub fn mark(&self, stream_key: &str, marks: Marks) {
-        lock(&self.inbox).marks.add(stream_key, &marks, clock::monotonic_ns());
+        lock(&self.pending).marks.add(stream_key, &marks, clock::monotonic_ns());
     }
 
     /// As [`Notes::mark`], for a core: exchanges `marks` for an empty table. It never waits, so it can also change nothing.
@@ -127,17 +130,17 @@ impl Notes {
 
     /// Tells that packets with a wrong checksum were kept after right ones, between two capture times.
     pub fn kept_damaged(&self, packets: u64, times: (i64, i64)) {
-        lock(&self.inbox).closed.push(Evidence::Damaged(packets, times).fact(""));
+        lock(&self.pending).closed.push(Evidence::Damaged(packets, times).fact(""));
     }
 
     /// Tells that the NIC or the kernel dropped frames between two times, UTC ns.
     pub fn nic_dropped(&self, frames: u64, times: (i64, i64)) {
-        lock(&self.inbox).closed.push(Fact::new(Kind::NicDrops, "", (frames, 0), times));
+        lock(&self.pending).closed.push(Fact::new(Kind::NicDrops, "", (frames, 0), times));
     }
 
     /// Tells that a recorder missed records of its ring between two capture times. They can be of each stream.
     pub fn lapped(&self, times: (i64, i64)) {
-        lock(&self.inbox).closed.push(Fact { reason: 8, ..Fact::new(Kind::Lost, "", (0, 0), times) });
+        lock(&self.pending).closed.push(Fact { reason: 8, ..Fact::new(Kind::Lost, "", (0, 0), times) });
     }
 
     /// Asks the manifest's thread to write all notes so far.
@@ -162,7 +165,7 @@ impl Notes {
 
     /// The records from this arrival index on belong to no earlier import.
     pub(super) fn writer_begins(&self, arrival: u64) {
-        lock(&self.inbox).arrival_first = arrival;
+        lock(&self.pending).arrival_first = arrival;
         let Some(mut file) = self.file.as_ref().map(lock) else { return };
         file.manifest.imports.iter_mut().for_each(|import| import.arrivals.1 = import.arrivals.1.min(arrival));
         file.manifest.imports.dedup();
@@ -170,7 +173,7 @@ impl Notes {
 
     /// Writes an import into the manifest, and waits for the disk.
     pub fn import_begins(&self, id: String, name: String, times: (i64, i64)) -> Result<Import, StoreError> {
-        let mut import = Import { id, name, times, arrivals: (lock(&self.inbox).arrival_first, u64::MAX) };
+        let mut import = Import { id, name, times, arrivals: (lock(&self.pending).arrival_first, u64::MAX) };
         let Some(mut file) = self.file.as_ref().map(lock) else { return Ok(import) };
         if file.manifest.imports.len() >= IMPORTS_MAX {
             let command = format!("sluice store repair {} --forget-imports", file.directory.display());
@@ -185,11 +188,11 @@ impl Notes {
 
     /// Ends an import when the store has closed.
     pub fn import_ends(&self, import: &Import) {
-        lock(&self.inbox).ended.push(import.clone());
+        lock(&self.pending).ended.push(import.clone());
     }
 
     /// Lets these imports end as soon as the records before an arrival index are synced.
     pub(crate) fn imports_end_at(&self, arrival_next: u64) {
-        lock(&self.inbox).ended_at = Some(arrival_next);
+        lock(&self.pending).ended_at = Some(arrival_next);
     }
 }

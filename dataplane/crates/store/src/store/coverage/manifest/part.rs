@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::fact::{Fact, Kind};
 use super::file::{Edge, Found, Manifest};
-use super::restored_times::Excerpt;
+use super::restored_times::RestoredTimes;
 use super::segment_facts::{self, Content, tag_of};
 use super::spans::{self, Head, Spans};
 use crate::store::StoreError;
@@ -13,7 +13,7 @@ use crate::store::retention::delivered;
 use crate::store::segments::file_list::{self, PARTIAL_SUFFIX, SegmentFile, has_writer_name, number_in};
 use crate::store::segments::recover::holds_nothing;
 use crate::store::segments::scan::{read_footer, read_info};
-use crate::store::segments::segment::{open, patiently};
+use crate::store::segments::segment::{open, retry_on_shortage};
 use crate::sys::file;
 use crate::wire::tri::SegmentInfo;
 
@@ -62,7 +62,7 @@ pub(crate) struct Part {
     /// Retention has taken the segments below this number.
     pub(crate) floor: u64,
     /// It has only some time of an archive.
-    pub(crate) excerpt: Option<Excerpt>,
+    pub(crate) restored: Option<RestoredTimes>,
     /// The spans of an archive. Its `files` are then only a listing.
     pub(crate) fetched_spans: Option<Vec<u8>>,
 }
@@ -79,12 +79,13 @@ pub(crate) fn info_of(path: &Path) -> Option<SegmentInfo> {
 impl Part {
     /// Reads a directory, or takes one file.
     pub(crate) fn open(path: &Path) -> Result<Part, StoreError> {
-        let is_live = patiently(|| file::is_locked(path).map_err(|source| StoreError::io("open", path, source)))?;
+        let is_live =
+            retry_on_shortage(|| file::is_locked(path).map_err(|source| StoreError::io("open", path, source)))?;
         let found = Found::read(path)?;
         let sealed = !delivered::name(path).ends_with(PARTIAL_SUFFIX);
         let files = match file_list::read_metadata(path) {
             Some(file) => vec![SegmentFile { sealed, ..file }],
-            None => patiently(|| file_list::list(path))?,
+            None => retry_on_shortage(|| file_list::list(path))?,
         };
         Ok(Part::new(path, is_live, found, &files))
     }
@@ -113,7 +114,7 @@ impl Part {
             found,
             files,
             floor: 0,
-            excerpt: Excerpt::read(path),
+            restored: RestoredTimes::read(path),
             fetched_spans: None,
         };
         let is_foreign = |manifest: &Manifest| {
@@ -126,7 +127,7 @@ impl Part {
         let pruned = part.found.whole().map_or(0, |manifest| manifest.pruned.number);
         let oldest = part.files.keys().next().map(|name| name.0).filter(|&number| number != u64::MAX);
         part.floor = oldest.unwrap_or_else(|| pruned.max(part.delivered()).saturating_add(1));
-        let is_uploaded = |manifest: &Manifest| part.excerpt.is_some() || (!is_live && manifest.archive.is_some());
+        let is_uploaded = |manifest: &Manifest| part.restored.is_some() || (!is_live && manifest.archive.is_some());
         if part.found.whole().is_some_and(is_uploaded) {
             // No retention works on an upload, so its oldest segments must be there too.
             part.floor = part.floor.min(pruned.saturating_add(1));
@@ -137,7 +138,7 @@ impl Part {
 
     /// Whether a restore has left out the segments with these numbers, because they are of other times.
     pub(crate) fn leaves_out(&self, numbers: (u64, u64)) -> bool {
-        self.excerpt.as_ref().is_some_and(|excerpt| excerpt.leaves_out(numbers))
+        self.restored.as_ref().is_some_and(|restored| restored.leaves_out(numbers))
     }
 
     /// A writer drops records only when all its blocks wait for the disk. If it was killed then, these blocks are lost too.

@@ -19,7 +19,7 @@ use crate::values::day::instant;
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Excerpt {
+pub(crate) struct RestoredTimes {
     /// The URL or path of the archive.
     pub archive: String,
     /// Of the part's manifest; 0 without one.
@@ -32,12 +32,12 @@ pub(crate) struct Excerpt {
     pub segments: Vec<(u64, u64)>,
 }
 
-impl Excerpt {
+impl RestoredTimes {
     /// `None` unless the directory is restored. An unreadable file counts as a restore that has not ended.
-    pub(crate) fn read(directory: &Path) -> Option<Excerpt> {
+    pub(crate) fn read(directory: &Path) -> Option<RestoredTimes> {
         match file::read_small(&directory.join(RESTORED_NAME), FILE_BYTES_MAX) {
             Err(SmallFileError::Read(error)) if error.kind() == ErrorKind::NotFound => None,
-            Err(_) => directory.join(RESTORED_NAME).exists().then(Excerpt::default),
+            Err(_) => directory.join(RESTORED_NAME).exists().then(RestoredTimes::default),
             Ok(bytes) => Some(serde_json::from_slice(&bytes).unwrap_or_default()),
         }
     }

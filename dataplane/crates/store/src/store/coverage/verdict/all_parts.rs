@@ -1,19 +1,19 @@
-//! Joins the facts and the lacks of all parts, and gives them to the judge.
+//! Joins the facts and the missing records of all parts, and gives them to the judge.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 
-use super::missing::{Lack, Reach, Stretch, reason_text};
+use super::missing::{Certainty, MissingRecords, RecordRange, reason_text};
 use super::stream_spans::Stream;
 use crate::metrics::refused::Refused;
-use crate::store::coverage::judge::{Facts, Question, Run, Terms, Watch, addresses, judge};
+use crate::store::coverage::judge::{CapturePeriod, ChannelConfig, Facts, Question, Run, addresses, judge};
 use crate::store::coverage::manifest::dates::lost_span;
 use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind, MISFIT};
 use crate::store::coverage::manifest::file::Found;
 use crate::store::coverage::manifest::file_notes::FileNotes;
 use crate::store::coverage::manifest::part::{Part, Source};
-use crate::store::coverage::manifest::restored_times::Excerpt;
+use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::manifest::segment_facts::is_numbered;
 use crate::store::coverage::manifest::spans::Spans;
 use crate::store::coverage::ranges::{around, has_pause, meet, uncovered};
@@ -31,11 +31,11 @@ use crate::wire::framing::marks::Marks;
 const SILENT_SHOWN: usize = 5;
 
 #[derive(Default)]
-struct Overview {
+struct StoreFacts {
     facts: Facts,
     warnings: Vec<String>,
-    /// By the groups and the beginning of a watch.
-    terms: HashMap<(String, i64), Terms>,
+    /// By the groups and the beginning of a capture period.
+    configs: HashMap<(String, i64), ChannelConfig>,
     streams: HashMap<String, Stream>,
     /// The facts of the writers.
     notes: Vec<Fact<'static>>,
@@ -59,13 +59,13 @@ pub fn answer(path: &Path, question: &Question) -> Result<Report, StoreError> {
 
 /// As [`answer`], also for a single file whose writer has left its `notes`.
 fn answer_with_notes(path: &Path, notes: &FileNotes, question: &Question) -> Result<Report, StoreError> {
-    let Some(excerpt) = Excerpt::read(path) else { return answer_with(path, notes, question, Vec::new()) };
+    let Some(restored) = RestoredTimes::read(path) else { return answer_with(path, notes, question, Vec::new()) };
     let asked = question.asked();
-    let judged = excerpt.closed(asked);
+    let judged = restored.closed(asked);
     let narrowed = (judged != asked).then_some(judged.into());
     let question = Question { times: narrowed.or(question.times), ..question.clone() };
-    let mut report = answer_with(path, notes, &question, excerpt.absent(asked))?;
-    excerpt.trim(&mut report);
+    let mut report = answer_with(path, notes, &question, restored.absent(asked))?;
+    restored.trim(&mut report);
     report.proved_ns = report.proved_ns.or(narrowed);
     Ok(report)
 }
@@ -73,7 +73,7 @@ fn answer_with_notes(path: &Path, notes: &FileNotes, question: &Question) -> Res
 /// `spans` have what the caller knows in addition.
 fn answer_with(path: &Path, notes: &FileNotes, question: &Question, spans: Vec<Span>) -> Result<Report, StoreError> {
     let asked = question.asked();
-    let mut all = Overview::read(path, notes, asked)?;
+    let mut all = StoreFacts::read(path, notes, asked)?;
     all.facts.spans.extend(spans);
     let uneven = all.facts.kept_from.and_then(|_| complete_from(path));
     all.is_uneven = uneven.is_some();
@@ -92,7 +92,7 @@ pub(crate) fn answer_listed(
     has_open_end: bool,
     question: &Question,
 ) -> Result<Report, StoreError> {
-    let mut all = Overview::default();
+    let mut all = StoreFacts::default();
     all.facts.has_open_end = has_open_end;
     all.facts.spans.extend(spans);
     parts.iter().try_for_each(|part| all.add_part(part, &FileNotes::default(), question.asked()))?;
@@ -137,10 +137,10 @@ fn each_note(part: &Path, mut take: impl FnMut(i64, &Fact<'_>)) {
     }
 }
 
-impl Overview {
-    fn read(path: &Path, notes: &FileNotes, asked: TimeRange) -> Result<Overview, StoreError> {
+impl StoreFacts {
+    fn read(path: &Path, notes: &FileNotes, asked: TimeRange) -> Result<StoreFacts, StoreError> {
         let (paths, missing) = parts::list(path)?;
-        let mut all = Overview::default();
+        let mut all = StoreFacts::default();
         let missing = missing.iter().map(|damage| Span::during(Cause::Damaged, ALL_TIMES, damage.to_string()));
         all.facts.spans.extend(missing);
         let mut is_store = !all.facts.spans.is_empty();
@@ -171,7 +171,7 @@ impl Overview {
             Evidence::Rules(rules) => self.run(key).rules = Some(rules),
             Evidence::Heartbeat(point) => self.run(key).heartbeats.push(point),
             Evidence::End(point) => self.run(key).ends.push(point),
-            Evidence::Terms(terms, from_ns) => _ = self.terms.insert((key.into(), from_ns), terms),
+            Evidence::ChannelConfig(config, from_ns) => _ = self.configs.insert((key.into(), from_ns), config),
             Evidence::Hours(id) if self.facts.hours.contains_key(&id) => {}
             Evidence::Hours(id) => match serde_json::from_str(key) {
                 Ok(hours) => _ = self.facts.hours.insert(id, hours),
@@ -198,7 +198,7 @@ impl Overview {
         }
     }
 
-    fn add_fact(&mut self, source: Source, fact: &Fact<'_>, present: &mut Vec<Stretch>) {
+    fn add_fact(&mut self, source: Source, fact: &Fact<'_>, present: &mut Vec<RecordRange>) {
         if matches!(source, Source::Writer { .. }) && !fact.is_loss() {
             let known = self.repeated.entry(fact.identity()).or_insert_with(|| fact.owned());
             if known.times.1 < fact.times.1 {
@@ -208,7 +208,7 @@ impl Overview {
         }
         match (fact.kind, source) {
             (Kind::Records, Source::Segment { number, is_sealed }) => {
-                present.push(Stretch { at: (number, 0), arrivals: fact.numbers, times: fact.times, is_sealed });
+                present.push(RecordRange { at: (number, 0), arrivals: fact.numbers, times: fact.times, is_sealed });
             }
             (Kind::Stored | Kind::Filled, Source::Segment { .. }) => self.claim(Cause::Complete, fact, ""),
             (Kind::Gap, _) => self.claim(Cause::LostOnAllSides, fact, ""),
@@ -249,21 +249,27 @@ impl Overview {
                 .into_iter()
                 .for_each(|stream| stream.run.groups.push((i64::MIN, groups.to_string())));
         }
-        let times = present.iter().map(|stretch| stretch.times).reduce(around);
-        self.recorded.extend(present.iter().map(|stretch| stretch.times));
+        let times = present.iter().map(|range| range.times).reduce(around);
+        self.recorded.extend(present.iter().map(|range| range.times));
         self.facts.kept_from =
             self.facts.kept_from.max(part.kept_from(present.first().map(|first| (first.arrivals.0, first.times.0))));
-        let lacks = part.lacks(present.clone(), &filling)?;
-        let told: BTreeSet<&String> =
-            lacks.iter().filter(|lack| lack.cause != Cause::Complete).map(|lack| &lack.detail).collect();
+        let all_missing = part.missing_records(present.clone(), &filling)?;
+        let told: BTreeSet<&String> = all_missing
+            .iter()
+            .filter(|missing| missing.cause != Cause::Complete)
+            .map(|missing| &missing.detail)
+            .collect();
         for (&number, damage) in faults.segments.iter().filter(|(_, damage)| !told.contains(damage)) {
-            let before = present[..present.partition_point(|stretch| stretch.at.0 < number)].last();
-            let after = present.get(present.partition_point(|stretch| stretch.at.0 <= number));
+            let before = present[..present.partition_point(|range| range.at.0 < number)].last();
+            let after = present.get(present.partition_point(|range| range.at.0 <= number));
             let from = before.filter(|_| number != u64::MAX).map_or(i64::MIN, |before| before.times.1);
             let to = after.map_or(i64::MAX, |after| after.times.0);
             self.facts.spans.push(Span::during(Cause::Damaged, (from.min(to), from.max(to)), damage.clone()));
         }
-        lacks.into_iter().filter(|lack| lack.cause != Cause::Complete).for_each(|lack| self.add_lack(lack));
+        all_missing
+            .into_iter()
+            .filter(|missing| missing.cause != Cause::Complete)
+            .for_each(|missing| self.add_missing(missing));
         let path = part.path.display();
         if faults.has_bad_spans {
             let command = part.repair_command();
@@ -282,16 +288,16 @@ impl Overview {
         Ok(())
     }
 
-    fn add_lack(&mut self, lack: Lack) {
-        for fact in lack.facts.iter().filter(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled)) {
-            self.claim(lack.cause, fact, &lack.detail);
+    fn add_missing(&mut self, missing: MissingRecords) {
+        for fact in missing.facts.iter().filter(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled)) {
+            self.claim(missing.cause, fact, &missing.detail);
         }
-        if lack.reach != Reach::Named || !lack.facts.iter().any(|fact| is_numbered(&fact.key)) {
-            self.facts.spans.push(Span::during(lack.cause, lack.times, lack.detail));
+        if missing.certainty != Certainty::Named || !missing.facts.iter().any(|fact| is_numbered(&fact.key)) {
+            self.facts.spans.push(Span::during(missing.cause, missing.times, missing.detail));
         }
     }
 
-    fn watched(&self) -> impl Iterator<Item = (i64, i64)> {
+    fn capture_periods(&self) -> impl Iterator<Item = (i64, i64)> {
         self.notes.iter().filter(|note| note.kind == Kind::Watched).map(|note| note.times)
     }
 
@@ -334,7 +340,7 @@ impl Overview {
         let kept_from = self.facts.kept_from.unwrap_or(i64::MIN);
         self.notes.retain(|note| note.kind == Kind::Unplaced || note.times.1 >= kept_from);
         self.notes.sort_by_key(|note| note.times);
-        let captured: Vec<_> = self.watched().chain(self.recorded.iter().copied()).collect();
+        let captured: Vec<_> = self.capture_periods().chain(self.recorded.iter().copied()).collect();
         let end = captured.iter().map(|times| times.1).max().unwrap_or(0);
         self.facts.runs = self.runs(&uncovered(ALL_TIMES, captured));
         self.add_notes(kept_from);
@@ -342,7 +348,7 @@ impl Overview {
         if first_named < kept_from {
             // Retention goes by the order of the imports, so an older day can still be there.
             // A live store has only repairs there, which say nothing of the other channels.
-            let keeps_days = !self.is_uneven && self.facts.watches.is_empty();
+            let keeps_days = !self.is_uneven && self.facts.capture_periods.is_empty();
             let spans = self.facts.runs.iter().flat_map(|run| &run.spans).map(Span::times);
             let kept = spans.filter(|times| keeps_days && times.to_ns < kept_from).map(Into::into).collect();
             let pruned = |times| Span::during(Cause::Pruned, times, pruned_text(kept_from));
@@ -365,8 +371,13 @@ impl Overview {
             let times = TimeRange::new(note.times.0.max(kept_from), note.times.1);
             match note.kind {
                 Kind::Watched if times.from_ns <= times.to_ns => {
-                    let terms = self.terms.get(&(groups.clone(), note.times.0)).copied();
-                    self.facts.watches.push(Watch { groups, times, last_packet_ns: note.numbers.1 as i64, terms });
+                    let config = self.configs.get(&(groups.clone(), note.times.0)).copied();
+                    self.facts.capture_periods.push(CapturePeriod {
+                        groups,
+                        times,
+                        last_packet_ns: note.numbers.1 as i64,
+                        config,
+                    });
                 }
                 Kind::Silent => {
                     self.facts.silences.push((groups, Span::during(Cause::Silent, times.into(), silent_text(note))))

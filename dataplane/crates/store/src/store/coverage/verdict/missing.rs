@@ -1,4 +1,4 @@
-//! The verdict: which records should a part have that it does not have, and why?
+//! Which records should a part have that it does not have, and why?
 //!
 //! Each record that a store receives gets the next arrival index. So a part is complete if it has each index from the end of
 //! retention to the manifest's durable one. The facts only name the messages and the cause of what is absent.
@@ -13,7 +13,7 @@ use crate::store::coverage::ranges::{around, count, meet};
 use crate::store::coverage::report::Cause;
 use crate::store::coverage::time_range::ALL_TIMES;
 use crate::store::parts::number_of;
-use crate::store::segments::holes::{Spot, times_between, whole_file};
+use crate::store::segments::holes::{Position, times_between, whole_file};
 use crate::store::segments::scan::{Damage, LostSequences};
 use crate::store::streams::number_set::NumberSet;
 use crate::store::{LostCause, SegmentSummary, StoreError};
@@ -22,20 +22,20 @@ use crate::wire::tri::RangeClass;
 
 /// Two captures of the same messages differ by less, also if one has TAI.
 const SAME_TIME_NS: i64 = 60_000_000_000;
-const END: Spot = (u64::MAX, 0);
+const END: Position = (u64::MAX, 0);
 
 /// Records of one segment whose arrival indexes follow each other.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stretch {
-    pub(crate) at: Spot,
+pub(crate) struct RecordRange {
+    pub(crate) at: Position,
     pub(crate) arrivals: (u64, u64),
     pub(crate) times: (i64, i64),
     pub(crate) is_sealed: bool,
 }
 
-/// How much is known of the messages of a lack.
+/// How much is known about the messages of missing records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Reach {
+pub(crate) enum Certainty {
     /// Its facts name all.
     Named,
     /// They are those that the streams skip there.
@@ -48,16 +48,16 @@ pub(crate) enum Reach {
 
 /// Records that a part should have. With [`Cause::Complete`], an import has stored their messages again.
 #[derive(Clone, Debug)]
-pub(crate) struct Lack {
+pub(crate) struct MissingRecords {
     pub(crate) cause: Cause,
     pub(crate) detail: String,
     /// It comes before the records at this place.
-    pub(crate) at: Spot,
+    pub(crate) at: Position,
     pub(crate) arrivals: (u64, u64),
     pub(crate) times: (i64, i64),
     /// The size of its jump; `None` if it is no jump of the arrival index.
     pub(crate) records: Option<u64>,
-    pub(crate) reach: Reach,
+    pub(crate) certainty: Certainty,
     pub(crate) facts: Vec<Fact<'static>>,
 }
 
@@ -67,7 +67,7 @@ struct Jump {
     arrivals: (u64, u64),
     /// The number and the latest time of the segment before it.
     before: (u64, i64),
-    after: Option<Stretch>,
+    after: Option<RecordRange>,
     /// Its blocks can still be on their way to the disk.
     is_pending: bool,
 }
@@ -88,7 +88,7 @@ pub(super) fn reason_text(reason: u8) -> &'static str {
     }
 }
 
-impl Lack {
+impl MissingRecords {
     /// Whether it is a jump that no record of a loss explains.
     pub(crate) fn is_of_files(&self) -> bool {
         self.records.is_some() && !self.facts.iter().any(Fact::is_loss)
@@ -99,7 +99,7 @@ impl Lack {
         let named = self.facts.iter().filter(|fact| is_numbered(&fact.key) || crate::store::is_unplaced(&fact.key));
         let sum = named.clone().map(|fact| count(fact.numbers)).reduce(u64::saturating_add);
         let lost = named.map(sequences);
-        let records = sum.filter(|_| self.reach == Reach::Named && !self.is_of_files()).or(self.records);
+        let records = sum.filter(|_| self.certainty == Certainty::Named && !self.is_of_files()).or(self.records);
         let since = (self.times.0 != i64::MIN).then(|| format!(" (from {})", instant(self.times.0)));
         let what = format!("{}: {}{}", self.cause.text(), self.detail, since.unwrap_or_default());
         Damage { records, lost: lost.collect(), ..whole_file(&part.path, 0, what) }
@@ -136,15 +136,27 @@ impl Part {
     }
 
     /// Holds the records that are there against the manifest. `filling` has the numbers of the segments with late fills.
-    pub(crate) fn lacks(&self, mut present: Vec<Stretch>, filling: &BTreeSet<u64>) -> Result<Vec<Lack>, StoreError> {
-        present.sort_unstable_by_key(|stretch| stretch.arrivals);
-        let end = present.iter().map(|stretch| stretch.arrivals.1.saturating_add(1)).max().unwrap_or(0);
+    pub(crate) fn missing_records(
+        &self,
+        mut present: Vec<RecordRange>,
+        filling: &BTreeSet<u64>,
+    ) -> Result<Vec<MissingRecords>, StoreError> {
+        present.sort_unstable_by_key(|range| range.arrivals);
+        let end = present.iter().map(|range| range.arrivals.1.saturating_add(1)).max().unwrap_or(0);
         // A reader that stops at the last record must meet it. One that follows a writer meets the jump later.
         let arrivals = (end.saturating_sub(u64::from(!self.is_live)), u64::MAX);
         let (cause, detail, facts) = (Cause::Damaged, String::new(), Vec::new());
-        let last =
-            Lack { cause, detail, at: END, arrivals, times: ALL_TIMES, records: None, reach: Reach::Unknown, facts };
-        let (jumps, manifest, mut lacks) = (self.jumps(&present), self.found.whole(), Vec::new());
+        let last = MissingRecords {
+            cause,
+            detail,
+            at: END,
+            arrivals,
+            times: ALL_TIMES,
+            records: None,
+            certainty: Certainty::Unknown,
+            facts,
+        };
+        let (jumps, manifest, mut all_missing) = (self.jumps(&present), self.found.whole(), Vec::new());
         let has_losses = manifest.is_some_and(|known| known.losses_to >= self.floor || known.losses().next().is_some());
         if has_losses || !jumps.is_empty() {
             let after = jumps.iter().filter_map(|jump| Some(jump.after?.at.0));
@@ -156,34 +168,44 @@ impl Part {
             for jump in jumps.iter().rev() {
                 // The record of a loss comes behind its jump.
                 let losses = absent.losses.split_off(&(jump.arrivals.0 + 1)).into_values().flatten().collect();
-                lacks.extend(self.explain(jump, losses, &absent, &faults, &last));
+                all_missing.extend(self.explain(jump, losses, &absent, &faults, &last));
             }
             absent.losses.append(&mut behind);
-            lacks.reverse();
+            all_missing.reverse();
             for (&arrival, losses) in &absent.losses {
                 let arrivals = if arrival < end { (arrival, arrival) } else { last.arrivals };
-                lacks.extend(absent.lost(losses.clone(), Lack { arrivals, ..last.clone() }));
+                all_missing.extend(absent.lost(losses.clone(), MissingRecords { arrivals, ..last.clone() }));
             }
         }
         for import in manifest.into_iter().flat_map(|manifest| &manifest.imports) {
             let is_running = self.is_live && import.arrivals.1 == u64::MAX;
-            let (reach, next) =
-                if is_running { (Reach::Coming, "wait for its end") } else { (Reach::Unknown, "start it again") };
+            let (certainty, next) = if is_running {
+                (Certainty::Coming, "wait for its end")
+            } else {
+                (Certainty::Unknown, "start it again")
+            };
             let detail = format!("the store has only a part of {}; {next}", import.name);
-            lacks.push(Lack { cause: Cause::ImportNotEnded, detail, reach, times: import.times, ..last.clone() });
+            all_missing.push(MissingRecords {
+                cause: Cause::ImportNotEnded,
+                detail,
+                certainty,
+                times: import.times,
+                ..last.clone()
+            });
         }
-        if let Some(excerpt) = &self.excerpt {
-            lacks.retain(|lack| lack.is_of_files() || excerpt.touches(lack.times.into()));
-            lacks.extend((!excerpt.is_ended).then(|| Lack { detail: excerpt.text(), ..last.clone() }));
+        if let Some(restored) = &self.restored {
+            all_missing.retain(|missing| missing.is_of_files() || restored.touches(missing.times.into()));
+            all_missing
+                .extend((!restored.is_ended).then(|| MissingRecords { detail: restored.text(), ..last.clone() }));
         }
         if let Found::Broken(why) = &self.found {
             let detail = format!("the manifest {why}, so nothing is proved; run `{}`", self.repair_command());
-            lacks.push(Lack { detail, ..last });
+            all_missing.push(MissingRecords { detail, ..last });
         }
-        Ok(lacks)
+        Ok(all_missing)
     }
 
-    fn jumps(&self, present: &[Stretch]) -> Vec<Jump> {
+    fn jumps(&self, present: &[RecordRange]) -> Vec<Jump> {
         let manifest = self.found.whole();
         let durable = manifest.map_or(0, |manifest| manifest.durable_next);
         let start = self.start().or_else(|| {
@@ -198,13 +220,13 @@ impl Part {
         let mut next = start.map(|edge| edge.arrival_next);
         let time = start.filter(|edge| edge.number > 0).map_or(i64::MIN, |edge| edge.to_ns);
         let (mut before, mut is_sealed, mut jumps) = ((self.floor.saturating_sub(1), time), false, Vec::new());
-        for stretch in present {
-            if let Some(next) = next.filter(|&next| next < stretch.arrivals.0) {
-                let is_pending = self.is_live && !(is_sealed && stretch.is_sealed) && next >= durable;
-                jumps.push(Jump { arrivals: (next, stretch.arrivals.0), before, after: Some(*stretch), is_pending });
+        for range in present {
+            if let Some(next) = next.filter(|&next| next < range.arrivals.0) {
+                let is_pending = self.is_live && !(is_sealed && range.is_sealed) && next >= durable;
+                jumps.push(Jump { arrivals: (next, range.arrivals.0), before, after: Some(*range), is_pending });
             }
-            next = next.max(Some(stretch.arrivals.1.saturating_add(1)));
-            (before, is_sealed) = ((stretch.at.0, stretch.times.1), stretch.is_sealed);
+            next = next.max(Some(range.arrivals.1.saturating_add(1)));
+            (before, is_sealed) = ((range.at.0, range.times.1), range.is_sealed);
         }
         let short = next.filter(|&next| next < durable);
         jumps.extend(short.map(|next| Jump { arrivals: (next, durable), before, after: None, is_pending: false }));
@@ -222,21 +244,21 @@ impl Part {
         losses: Vec<Fact<'static>>,
         absent: &Absent,
         faults: &Faults,
-        last: &Lack,
-    ) -> Vec<Lack> {
+        last: &MissingRecords,
+    ) -> Vec<MissingRecords> {
         let ((first, next), (before, from_ns)) = (jump.arrivals, jump.before);
-        let mut lack = Lack { records: Some(next - first), reach: Reach::Skipped, ..last.clone() };
-        lack.times = times_between(from_ns, jump.after.map_or(i64::MAX, |after| after.times.0));
+        let mut missing = MissingRecords { records: Some(next - first), certainty: Certainty::Skipped, ..last.clone() };
+        missing.times = times_between(from_ns, jump.after.map_or(i64::MAX, |after| after.times.0));
         if let Some(after) = jump.after {
-            (lack.at, lack.arrivals) = (after.at, (first, next - 1));
+            (missing.at, missing.arrivals) = (after.at, (first, next - 1));
         }
         let newest = self.found.whole().map_or(0, |manifest| manifest.newest.number);
         let after = jump.after.map_or(newest.saturating_add(1), |after| after.at.0).max(before);
-        let mut missing = (before.saturating_add(1)..after)
+        let mut numbers = (before.saturating_add(1)..after)
             .filter(|&number| !self.has_number(number) && !self.leaves_out((number, number)));
         let gone = absent.gone.range(..next).rev().map(|(_, facts)| facts);
         let gone: Vec<_> = gone.take_while(|facts| facts[0].numbers.1 >= first).collect();
-        let damage = match (missing.next(), missing.next_back(), faults.segments.range(before..=after).next()) {
+        let damage = match (numbers.next(), numbers.next_back(), faults.segments.range(before..=after).next()) {
             (Some(one), None, _) => Some(format!("segment {one} is missing")),
             (Some(one), Some(other), _) => Some(format!("segments {one} to {other} are missing")),
             (None, _, Some((_, damage))) => Some(damage.clone()),
@@ -244,30 +266,31 @@ impl Part {
             _ => jump.after.is_none().then(|| "the manifest names records behind the last one".into()),
         };
         let is_explained = !losses.is_empty() || jump.is_pending;
-        let lost = absent.lost(losses, lack.clone());
+        let lost = absent.lost(losses, missing.clone());
         match damage {
-            Some(damage) => lack.detail = damage,
+            Some(damage) => missing.detail = damage,
             None if is_explained => return Vec::from_iter(lost),
             None => {
-                (lack.cause, lack.detail) = (Cause::LostOnThisHost, "records were dropped, or lost in a crash".into())
+                (missing.cause, missing.detail) =
+                    (Cause::LostOnThisHost, "records were dropped, or lost in a crash".into())
             }
         }
         let known = gone.iter().map(|facts| count((facts[0].numbers.0.max(first), facts[0].numbers.1.min(next - 1))));
         if known.fold(0, u64::saturating_add) >= next - first {
-            lack.times = gone.iter().map(|facts| facts[0].times).reduce(around).unwrap_or(lack.times);
-            lack.reach = Reach::Named;
+            missing.times = gone.iter().map(|facts| facts[0].times).reduce(around).unwrap_or(missing.times);
+            missing.certainty = Certainty::Named;
         }
         let had: Vec<_> = gone.into_iter().flat_map(|facts| &facts[1..]).cloned().collect();
         let has_messages =
             |facts: &[Fact<'_>]| facts.iter().any(|fact| matches!(fact.kind, Kind::Stored | Kind::Filled));
-        let can_heal = lack.reach == Reach::Named && has_messages(&had);
-        lack.facts = absent.still(had);
-        if can_heal && !has_messages(&lack.facts) {
-            lack.cause = Cause::Complete;
-        } else if lack.facts.iter().any(|fact| absent.reused.contains(&*fact.key)) {
-            lack.reach = Reach::Skipped;
+        let can_heal = missing.certainty == Certainty::Named && has_messages(&had);
+        missing.facts = absent.still(had);
+        if can_heal && !has_messages(&missing.facts) {
+            missing.cause = Cause::Complete;
+        } else if missing.facts.iter().any(|fact| absent.reused.contains(&*fact.key)) {
+            missing.certainty = Certainty::Skipped;
         }
-        lost.into_iter().chain([lack]).collect()
+        lost.into_iter().chain([missing]).collect()
     }
 }
 
@@ -342,8 +365,8 @@ impl Absent {
         facts.into_iter().flat_map(rest).collect()
     }
 
-    /// The lack of these losses, at the place of `lack`.
-    fn lost(&self, mut losses: Vec<Fact<'static>>, lack: Lack) -> Option<Lack> {
+    /// The missing records of these losses, at the place of `missing`.
+    fn lost(&self, mut losses: Vec<Fact<'static>>, missing: MissingRecords) -> Option<MissingRecords> {
         // Headers go and come back with their messages.
         if losses.iter().any(|fact| is_numbered(&fact.key)) {
             losses.retain(|fact| !crate::store::is_header(&fact.key));
@@ -355,7 +378,8 @@ impl Absent {
             true => (Cause::Damaged, "records of an open segment were gone at the next start".into()),
             false => (Cause::LostOnThisHost, Vec::from_iter(reasons).join(", and ")),
         };
-        let reach = if facts.iter().any(|fact| fact.key.is_empty()) { Reach::Unknown } else { Reach::Named };
-        Some(Lack { cause, detail, times, reach, facts, ..lack })
+        let certainty =
+            if facts.iter().any(|fact| fact.key.is_empty()) { Certainty::Unknown } else { Certainty::Named };
+        Some(MissingRecords { cause, detail, times, certainty, facts, ..missing })
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::all_parts::{complete_from, losses, pruned_text, silences};
 use crate::store::StoreError;
 use crate::store::coverage::manifest::file_notes::FileNotes;
-use crate::store::coverage::manifest::restored_times::Excerpt;
+use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::report::{Cause, Span};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
 use crate::store::segments::holes::whole_file;
@@ -34,7 +34,7 @@ pub fn pruned_start(store: &Path, start_ns: i64) -> Option<Damage> {
 
 /// The damage of a selected time that a restored copy does not have.
 pub(crate) fn not_restored(store: &Path, times: (i64, i64)) -> Option<Damage> {
-    let absent = Excerpt::read(store)?.absent(times.into()).pop()?;
+    let absent = RestoredTimes::read(store)?.absent(times.into()).pop()?;
     Some(whole_file(store, 0, format!("{}: `sluice store restore` fetches the rest", absent.detail)))
 }
 
@@ -61,8 +61,8 @@ pub(crate) fn losses_among(
     is_selected: impl Fn(&Span) -> bool,
 ) -> Warnings {
     let is_open = TimeRange::from(times).is_open();
-    let excerpt = Excerpt::read(store).filter(|excerpt| is_open && excerpt.times != [ALL_TIMES]);
-    let mut lines = Vec::from_iter(excerpt.map(|excerpt| excerpt.text()));
+    let restored = RestoredTimes::read(store).filter(|restored| is_open && restored.times != [ALL_TIMES]);
+    let mut lines = Vec::from_iter(restored.map(|restored| restored.text()));
     let mut losses = match losses(store, notes, times, stream) {
         Ok(losses) => losses,
         // A reader can wait for its store.

@@ -9,7 +9,7 @@ use self::narrow::{candidates, chunks, next_segment};
 use crate::store::StoreError;
 use crate::store::is_header;
 use crate::store::read::reader::Reader;
-use crate::store::segments::holes::{Extent, Hole, Spot, whole_file};
+use crate::store::segments::holes::{Extent, Hole, Position, whole_file};
 use crate::store::segments::missing::MissingSegments;
 use crate::store::segments::scan::{Damage, LostSequences, block_damage, unpack};
 use crate::store::segments::segment::Segment;
@@ -110,7 +110,7 @@ pub(super) struct Search {
     block: Option<OpenBlock>,
     chunk: OpenChunk,
     /// The damage that the search has not reached yet.
-    ahead: VecDeque<(Spot, Damage)>,
+    ahead: VecDeque<(Position, Damage)>,
     bytes: Vec<u8>,
     stored: Vec<u8>,
     pub(super) cost: QueryCost,
@@ -255,7 +255,7 @@ impl Search {
         }
     }
 
-    fn with_damage(select: Select, ahead: VecDeque<(Spot, Damage)>) -> Search {
+    fn with_damage(select: Select, ahead: VecDeque<(Position, Damage)>) -> Search {
         Search {
             select,
             segment: 0,
@@ -336,8 +336,8 @@ impl Search {
             self.block = None;
         }
         if let Some(&block) = self.blocks.as_slice().first() {
-            let spot = (reader.segments()[self.segment].info.number, reader.entry(self.segment, block)?.offset);
-            return self.damage_before(spot).map_or_else(|| self.open_block(reader, block), Ok);
+            let position = (reader.segments()[self.segment].info.number, reader.entry(self.segment, block)?.offset);
+            return self.damage_before(position).map_or_else(|| self.open_block(reader, block), Ok);
         }
         let Some(place) = next_segment(reader, &self.select, self.next_segment) else {
             self.next_segment = reader.segments().len();
@@ -350,8 +350,8 @@ impl Search {
         }
     }
 
-    fn damage_before(&mut self, spot: Spot) -> Option<Advance> {
-        self.ahead.pop_front_if(|(at, _)| *at <= spot).map(|(_, damage)| Advance::Damage(Box::new(damage)))
+    fn damage_before(&mut self, position: Position) -> Option<Advance> {
+        self.ahead.pop_front_if(|(at, _)| *at <= position).map(|(_, damage)| Advance::Damage(Box::new(damage)))
     }
 
     fn open_segment(&mut self, reader: &mut Reader) -> Result<Advance, StoreError> {
@@ -517,11 +517,11 @@ fn is_wanted(
     let is_named = matches!(select, Select::Sequence { .. } | Select::Time { stream: Some(_), .. });
     let is_refill = || {
         record.kind == RecordKind::Message
-            && reader.refills.has(arrival, &reader.streams()[stream].key, record.sequence)
+            && reader.duplicates.has(arrival, &reader.streams()[stream].key, record.sequence)
     };
     selected(select, stream, arrival, record, body)
         && (is_named || reader.is_selected(stream))
-        && (reader.refills.is_empty() || !is_refill())
+        && (reader.duplicates.is_empty() || !is_refill())
 }
 
 #[inline(always)]

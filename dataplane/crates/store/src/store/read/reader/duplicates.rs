@@ -11,43 +11,43 @@ use crate::store::coverage::ranges::around;
 use crate::store::coverage::verdict::missing::is_other_run;
 use crate::store::streams::number_set::NumberSet;
 
-/// The second copies in one part, by the last arrival index of their stretch.
+/// The second copies in one part, by the last arrival index of their range of records.
 #[derive(Default)]
-pub(crate) struct Refills(BTreeMap<u64, Refill>);
+pub(crate) struct Duplicates(BTreeMap<u64, Duplicate>);
 
 #[derive(Default)]
-struct Refill {
+struct Duplicate {
     arrival_first: u64,
     /// By the key of their stream.
     numbers: HashMap<String, NumberSet>,
 }
 
 /// The messages of a stream in the facts so far.
-struct Earlier {
+struct SeenMessages {
     numbers: NumberSet,
     /// Around their numbers and their times.
     extent: Fact<'static>,
 }
 
-impl Refills {
+impl Duplicates {
     /// `imported` has the numbers of the segments from files.
-    pub(crate) fn of(part: &Part, imported: &BTreeSet<u64>) -> Result<Refills, StoreError> {
-        let mut refills = Refills::default();
+    pub(crate) fn of(part: &Part, imported: &BTreeSet<u64>) -> Result<Duplicates, StoreError> {
+        let mut duplicates = Duplicates::default();
         let mut streams = HashMap::new();
-        if part.excerpt.is_some() || part.found.whole().is_some_and(|manifest| manifest.archive.is_some()) {
+        if part.restored.is_some() || part.found.whole().is_some_and(|manifest| manifest.archive.is_some()) {
             let take = |source, facts: &[Fact<'_>]| {
                 if let Source::Segment { number, .. } = source
                     && part.has_number(number)
                 {
-                    refills.add_segment(facts, imported.contains(&number), &mut streams);
+                    duplicates.add_segment(facts, imported.contains(&number), &mut streams);
                 }
             };
             part.each(|_| false, take)?;
         }
-        Ok(refills)
+        Ok(duplicates)
     }
 
-    fn add_segment(&mut self, facts: &[Fact<'_>], is_imported: bool, streams: &mut HashMap<String, Earlier>) {
+    fn add_segment(&mut self, facts: &[Fact<'_>], is_imported: bool, streams: &mut HashMap<String, SeenMessages>) {
         let has_messages = |fact: &Fact<'_>| matches!(fact.kind, Kind::Stored | Kind::Filled);
         let mut arrivals = (0, 0);
         for fact in facts {
@@ -61,9 +61,9 @@ impl Refills {
             let is_repair = fact.kind == Kind::Filled || (is_imported && !is_other_run(&earlier.extent, fact));
             for numbers in new.absent(fact.numbers) {
                 if is_repair {
-                    let refill = self.0.entry(arrivals.1).or_default();
-                    refill.arrival_first = arrivals.0;
-                    refill.numbers.entry(fact.key.to_string()).or_default().add(numbers);
+                    let duplicate = self.0.entry(arrivals.1).or_default();
+                    duplicate.arrival_first = arrivals.0;
+                    duplicate.numbers.entry(fact.key.to_string()).or_default().add(numbers);
                 } else {
                     // A new run has taken the key of a lost one.
                     streams.remove(&*fact.key);
@@ -71,7 +71,7 @@ impl Refills {
             }
         }
         for fact in facts.iter().filter(|fact| has_messages(fact)) {
-            let first = || Earlier { numbers: NumberSet::default(), extent: fact.owned() };
+            let first = || SeenMessages { numbers: NumberSet::default(), extent: fact.owned() };
             let earlier = streams.entry(fact.key.to_string()).or_insert_with(first);
             earlier.numbers.add(fact.numbers);
             earlier.extent.numbers = around(earlier.extent.numbers, fact.numbers);
@@ -87,7 +87,7 @@ impl Refills {
     /// Whether an earlier segment has this message too.
     #[cold]
     pub(crate) fn has(&self, arrival: u64, key: &str, number: u64) -> bool {
-        let refill = self.0.range(arrival..).next().filter(|(_, refill)| refill.arrival_first <= arrival);
-        refill.and_then(|(_, refill)| refill.numbers.get(key)).is_some_and(|numbers| numbers.has(number))
+        let duplicate = self.0.range(arrival..).next().filter(|(_, duplicate)| duplicate.arrival_first <= arrival);
+        duplicate.and_then(|(_, duplicate)| duplicate.numbers.get(key)).is_some_and(|numbers| numbers.has(number))
     }
 }

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use super::missing::Present;
 use super::{INDEXES_MAX, Reader};
 use crate::store::StoreError;
-use crate::store::segments::copies::{Doubles, Originals};
+use crate::store::segments::copies::{Originals, Overlaps};
 use crate::store::segments::file_list::{SEALED_SUFFIX, SegmentFile, has_writer_name, remains, segment_name};
 use crate::store::segments::holes::{Extent, Hole, whole_file};
 use crate::store::segments::missing::MissingFinder;
 use crate::store::segments::recover::holds_nothing;
 use crate::store::segments::scan::{Damage, read_footer, read_info, scan};
-use crate::store::segments::segment::{Segment, missing_footer, open, patiently};
-use crate::store::segments::stream_totals::Passed;
+use crate::store::segments::segment::{Segment, missing_footer, open, retry_on_shortage};
+use crate::store::segments::stream_totals::SkippedTotals;
 use crate::store::segments::summary::SegmentSummary;
 use crate::wire::tri::{BlockError, HEADER_BYTES};
 
@@ -25,7 +25,7 @@ const ACCEPTED: &str = "give a store's directory or a .tri file; \
 #[derive(Default)]
 struct FilesRead {
     originals: Originals,
-    doubles: Doubles,
+    overlaps: Overlaps,
     missing: MissingFinder,
     present: Present,
     /// Holes that do not lie between two segments.
@@ -42,7 +42,7 @@ impl Reader {
         self.damage.clear();
         self.empty.clear();
         self.copies.clear();
-        self.passed = Passed::default();
+        self.passed = SkippedTotals::default();
         let mut seen = FilesRead::default();
         // A copy has another name than the writer's. The originals come first.
         let (originals, others): (Vec<_>, Vec<_>) = files.iter().partition(|listed| has_writer_name(&listed.path));
@@ -90,7 +90,7 @@ impl Reader {
     /// The segments of which only a name remains, with their numbers.
     fn remains(&self, files: &[SegmentFile]) -> Result<Vec<(u64, Damage)>, StoreError> {
         let oldest = files.iter().find_map(|file| file.number).unwrap_or(u64::MAX);
-        let names = if self.single { Vec::new() } else { patiently(|| remains(&self.path, oldest))? };
+        let names = if self.single { Vec::new() } else { retry_on_shortage(|| remains(&self.path, oldest))? };
         let damage = |(number, path): (u64, PathBuf)| {
             let what = match path.is_file() {
                 true => "the segment has lost all its records; restore it if you have a copy, and delete this file",
@@ -114,8 +114,8 @@ impl Reader {
         seen.holes.retain(|hole| hole.damage.iter().all(counts));
         (self.missing, self.holes) = seen.missing.finish(&self.path, counts);
         self.holes.extend(seen.holes);
-        self.add_lacks(files, seen.present)?;
-        self.holes.extend(seen.doubles.finish());
+        self.add_missing_records(files, seen.present)?;
+        self.holes.extend(seen.overlaps.finish());
         self.holes.sort_by_key(|hole| hole.at);
         Ok(())
     }
@@ -168,7 +168,7 @@ impl Reader {
                 self.segments.retain(|segment| segment.path != shorter.path);
                 self.copies.push(shorter);
             }
-            None => seen.doubles.add(info.number, path, summary),
+            None => seen.overlaps.add(info.number, path, summary),
         }
         let mut behind = Vec::new();
         for damage in segment.scan.iter().flat_map(|scan| &scan.damage).cloned() {

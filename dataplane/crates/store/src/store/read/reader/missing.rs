@@ -8,8 +8,8 @@ use crate::store::coverage::Cause;
 use crate::store::coverage::manifest::part::Part;
 use crate::store::coverage::manifest::segment_facts::{follows, pieces};
 use crate::store::coverage::ranges::meet;
-use crate::store::coverage::verdict::missing::{Reach, Stretch};
-use crate::store::read::reader::duplicates::Refills;
+use crate::store::coverage::verdict::missing::{Certainty, RecordRange};
+use crate::store::read::reader::duplicates::Duplicates;
 use crate::store::segments::file_list::SegmentFile;
 use crate::store::segments::holes::{Extent, Hole};
 use crate::store::segments::missing::MissingFinder;
@@ -20,7 +20,7 @@ use crate::wire::tri::{RangeClass, SegmentIndex, StampSource};
 /// The records of the segments that were read so far.
 #[derive(Default)]
 pub(super) struct Present {
-    stretches: Vec<Stretch>,
+    ranges: Vec<RecordRange>,
     filling: BTreeSet<u64>,
     imported: BTreeSet<u64>,
 }
@@ -34,9 +34,13 @@ impl Present {
         self.imported.extend((segment.info.stamp_source == StampSource::File).then_some(number));
         let mut add = |offset, piece: &SegmentSummary| {
             finder.add(number, piece);
-            let stretch =
-                |times| Stretch { at: (number, offset), arrivals: piece.arrivals, times, is_sealed: segment.sealed };
-            self.stretches.extend(piece.times().map(stretch));
+            let range = |times| RecordRange {
+                at: (number, offset),
+                arrivals: piece.arrivals,
+                times,
+                is_sealed: segment.sealed,
+            };
+            self.ranges.extend(piece.times().map(range));
         };
         if !has_jump(summary) {
             return add(0, summary);
@@ -61,43 +65,45 @@ pub(super) fn drops_in(segment: &Segment) -> usize {
 }
 
 impl Reader {
-    /// Adds the lacks to the holes. A lack that a damaged or missing file already shows only names its messages there.
-    pub(super) fn add_lacks(&mut self, files: &[SegmentFile], present: Present) -> Result<(), StoreError> {
+    /// Adds the missing records to the holes. If a damaged or missing file already shows some, its hole only gets the names of their messages.
+    pub(super) fn add_missing_records(&mut self, files: &[SegmentFile], present: Present) -> Result<(), StoreError> {
         let skipped = self.holes.extract_if(.., |hole| hole.damage.is_empty());
         let skipped: BTreeMap<u64, Extent> = skipped.map(|hole| (hole.extent.arrivals.1, hole.extent)).collect();
         let part = Part::new(&self.path, self.live, self.manifest.clone(), files);
         let has_repair = !present.filling.is_empty() || !present.imported.is_empty();
-        self.refills = if has_repair { Refills::of(&part, &present.imported)? } else { Refills::default() };
-        let (mut lacks, mut healed) = (part.lacks(present.stretches, &present.filling)?, BTreeSet::new());
-        healed.extend(lacks.extract_if(.., |lack| lack.cause == Cause::Complete).map(|lack| lack.at.0));
+        self.duplicates = if has_repair { Duplicates::of(&part, &present.imported)? } else { Duplicates::default() };
+        let (mut all_missing, mut healed) = (part.missing_records(present.ranges, &present.filling)?, BTreeSet::new());
+        healed
+            .extend(all_missing.extract_if(.., |missing| missing.cause == Cause::Complete).map(|missing| missing.at.0));
         let left_out = self.missing.iter().filter(|missing| part.leaves_out((missing.first, missing.last)));
         healed.extend(left_out.map(|missing| missing.last.saturating_add(1)));
         self.missing.retain(|missing| !healed.contains(&missing.last.saturating_add(1)));
         self.holes.retain(|hole| !healed.contains(&hole.at.0) || hole.damage.iter().any(|it| it.file != self.path));
-        let coming = lacks.extract_if(.., |lack| lack.reach == Reach::Coming).last();
-        self.coming = coming.map(|lack| (lack.times, lack.damage(&part)));
+        let coming = all_missing.extract_if(.., |missing| missing.certainty == Certainty::Coming).last();
+        self.coming = coming.map(|missing| (missing.times, missing.damage(&part)));
         let of_files = self.holes.len();
-        for lack in lacks {
-            let mut damage = lack.damage(&part);
+        for missing in all_missing {
+            let mut damage = missing.damage(&part);
             let shows = |hole: &&mut Hole| {
-                meet(hole.extent.arrivals, lack.arrivals) && hole.damage.iter().any(|damage| damage.records != Some(0))
+                meet(hole.extent.arrivals, missing.arrivals)
+                    && hole.damage.iter().any(|damage| damage.records != Some(0))
             };
-            if let Some(hole) = self.holes[..of_files].iter_mut().filter(|_| lack.is_of_files()).find(shows) {
+            if let Some(hole) = self.holes[..of_files].iter_mut().filter(|_| missing.is_of_files()).find(shows) {
                 hole.extent.sequences.extend(damage.lost.iter().cloned());
-                if lack.reach == Reach::Named {
+                if missing.certainty == Certainty::Named {
                     hole.damage[0].lost = damage.lost;
                 }
                 continue;
             }
             let mut extent = Extent {
-                arrivals: lack.arrivals,
-                times: lack.times,
+                arrivals: missing.arrivals,
+                times: missing.times,
                 sequences: damage.lost.clone(),
-                has_others: lack.reach != Reach::Named,
+                has_others: missing.certainty != Certainty::Named,
             };
-            match (lack.reach, skipped.get(&lack.arrivals.1)) {
-                (Reach::Named, _) => {}
-                (Reach::Skipped, Some(skipped)) => {
+            match (missing.certainty, skipped.get(&missing.arrivals.1)) {
+                (Certainty::Named, _) => {}
+                (Certainty::Skipped, Some(skipped)) => {
                     extent.sequences.extend(skipped.sequences.iter().cloned());
                     extent.has_others = false;
                     if damage.lost.is_empty() {
@@ -108,7 +114,7 @@ impl Reader {
                 _ => extent.sequences.clear(),
             }
             self.damage.push(damage.clone());
-            self.holes.push(Hole { at: lack.at, extent, damage: vec![damage] });
+            self.holes.push(Hole { at: missing.at, extent, damage: vec![damage] });
         }
         Ok(())
     }

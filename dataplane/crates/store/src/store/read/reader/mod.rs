@@ -7,7 +7,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use self::duplicates::Refills;
+use self::duplicates::Duplicates;
 use crate::store::coverage::manifest::file::Found;
 use crate::store::segments::copies::SegmentCopy;
 use crate::store::segments::file_list::{self, PARTIAL_SUFFIX, SEALED_SUFFIX, SegmentFile};
@@ -15,9 +15,9 @@ use crate::store::segments::holes::Hole;
 use crate::store::segments::index_file::IndexedSegments;
 use crate::store::segments::missing::MissingSegments;
 use crate::store::segments::scan::{Damage, ScanMode, read_block};
-use crate::store::segments::segment::{LoadedIndex, Segment, patiently};
+use crate::store::segments::segment::{LoadedIndex, Segment, retry_on_shortage};
 pub use crate::store::segments::stream_totals::StreamInfo;
-use crate::store::segments::stream_totals::{Passed, add_segment, count, discount, merge, span, stream_place};
+use crate::store::segments::stream_totals::{SkippedTotals, add_segment, count, discount, merge, span, stream_place};
 use crate::store::segments::summary::SegmentSummary;
 use crate::store::{StoreError, is_unplaced};
 use crate::sys::file;
@@ -84,14 +84,14 @@ pub struct Reader {
     pub(super) coming: Option<((i64, i64), Damage)>,
     /// In the order of the store.
     pub(crate) holes: Vec<Hole>,
-    pub(crate) refills: Refills,
+    pub(crate) duplicates: Duplicates,
     /// The number of segments at the beginning that are sealed, and whose arrival indexes rise.
     pub(crate) ordered: usize,
     wanted: Option<Wanted>,
     /// Queries of all streams return the unplaced packets and the other records together.
     #[doc(hidden)]
     pub selects_both: bool,
-    passed: Passed,
+    passed: SkippedTotals,
     /// Block indexes, by segment and place in the file. A complete block never changes.
     blocks: HashMap<([u8; 16], u64), CheckedBlock>,
     /// The segments whose index is in memory and can be freed, in the order of their reading.
@@ -166,11 +166,11 @@ impl Reader {
             missing: Vec::new(),
             coming: None,
             holes: Vec::new(),
-            refills: Refills::default(),
+            duplicates: Duplicates::default(),
             ordered: 0,
             wanted,
             selects_both: false,
-            passed: Passed::default(),
+            passed: SkippedTotals::default(),
             blocks: HashMap::new(),
             indexed: VecDeque::new(),
             open: None,
@@ -194,7 +194,9 @@ impl Reader {
         self.open = None;
         let (path, was_live) = (&self.path, self.live);
         self.live = self.is_of_live_store
-            || patiently(|| file::is_locked(path).map_err(|source| StoreError::io("check the lock of", path, source)))?;
+            || retry_on_shortage(|| {
+                file::is_locked(path).map_err(|source| StoreError::io("check the lock of", path, source))
+            })?;
         let before = std::mem::replace(&mut self.manifest, Found::read(&self.path)?);
         if was_live && self.live && before.agrees_with(&self.manifest) && self.grow()? {
             return Ok(());
@@ -211,7 +213,7 @@ impl Reader {
 
     fn list_and_load(&mut self) -> Result<(), StoreError> {
         for _ in 0..LIST_TRIES {
-            let files = patiently(|| self.list())?;
+            let files = retry_on_shortage(|| self.list())?;
             self.files.clear();
             self.paths.clear();
             if self.load(&files)? {
@@ -229,7 +231,7 @@ impl Reader {
         let unsealed = self.files.iter().filter(|file| !file.sealed).count();
         let read = self.segments.iter().filter(|segment| !segment.sealed).count();
         let plain = !self.files.is_empty() && self.copies.is_empty() && self.missing.is_empty() && unsealed == read;
-        if !plain || (!self.single && patiently(|| file_list::segment_paths(&self.path))? != self.paths) {
+        if !plain || (!self.single && retry_on_shortage(|| file_list::segment_paths(&self.path))? != self.paths) {
             return Ok(false);
         }
         for place in 0..self.segments.len() {

@@ -68,7 +68,7 @@ pub(crate) struct Page {
 
 /// All parts of a store, as they were when it was locked.
 #[derive(Default)]
-pub(crate) struct Earlier {
+pub(crate) struct Snapshot {
     /// If set, the import leaves out the time before it, which retention has deleted.
     pub(crate) kept_from_ns: Option<i64>,
     blocks: Blocks,
@@ -78,13 +78,13 @@ pub(crate) struct Earlier {
     by_time: [BTreeSet<(SessionKey, i64, u32)>; 2],
     seconds: HashMap<i64, Vec<TimedBlock>>,
     /// How often the import has brought each stored frame: the newest frames, and those before.
-    brought: [HashMap<FrameName, usize>; 2],
+    seen_frames: [HashMap<FrameName, usize>; 2],
     parts: Vec<PathBuf>,
     /// The lowest number of each stream in damaged or missing segments. It is read at the first need.
     lowest_lost: Option<HashMap<String, u64>>,
 }
 
-impl Earlier {
+impl Snapshot {
     /// Adds the segments of a part.
     pub fn add(&mut self, directory: &Path, files: &KnownFiles) {
         let imported = imported(files);
@@ -266,13 +266,13 @@ impl Earlier {
         if stored == 0 {
             return Ok(false);
         }
-        let [newest, before] = &mut self.brought;
+        let [newest, before] = &mut self.seen_frames;
         if newest.len() >= FRAMES_COUNTED {
             *before = std::mem::take(newest);
         }
-        let brought = newest.entry(name).or_insert_with(|| before.get(&name).copied().unwrap_or(0));
-        *brought += 1;
-        Ok(*brought <= stored)
+        let seen_frames = newest.entry(name).or_insert_with(|| before.get(&name).copied().unwrap_or(0));
+        *seen_frames += 1;
+        Ok(*seen_frames <= stored)
     }
 
     fn list_second(&mut self, from: i64) -> Result<(), StoreError> {

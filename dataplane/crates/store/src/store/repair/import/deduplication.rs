@@ -1,11 +1,11 @@
-//! Gives each record of an import its place: nowhere, in a gap, at the end of a stored run, or in a new run.
+//! Proves that a record of an import is new or a copy, and gives it its place: nowhere, in a gap, at the end of a stored run, or in a new run.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::{Held, Step, Summary};
 use crate::store::read::snapshot::blocks::is_far;
-use crate::store::read::snapshot::{Earlier, Extent, Page};
+use crate::store::read::snapshot::{Extent, Page, Snapshot};
 use crate::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, StoreError, stream_key};
 use crate::units::{NANOS_PER_SECOND, Side};
 use crate::wire::framing::marks::Marks;
@@ -79,7 +79,7 @@ pub(super) struct Incoming {
 
 /// All that the placing of one record works with.
 pub(super) struct Context<'a> {
-    pub earlier: &'a mut Earlier,
+    pub snapshot: &'a mut Snapshot,
     pub session: &'a mut Session,
     pub summary: &'a mut Summary,
     pub out: &'a mut dyn FnMut(Step<'_>),
@@ -167,7 +167,7 @@ impl Incoming {
         self.write_gap(cx);
         let mut is_known = false;
         for piece in self.pieces.iter_mut().filter(|piece| piece.stored.contains(&number)) {
-            let Some(stored) = cx.earlier.message((self.session, piece.run), &mut piece.page, number)? else {
+            let Some(stored) = cx.snapshot.message((self.session, piece.run), &mut piece.page, number)? else {
                 continue;
             };
             let is_equal = stored.hash == held.hash;
@@ -180,7 +180,7 @@ impl Incoming {
         }
         let next = self.next.max(number.saturating_add(1));
         let was_deleted =
-            !is_known && cx.earlier.was_deleted(self.session, number, cx.now_ns.saturating_sub(CLOCKS_APART_NS));
+            !is_known && cx.snapshot.was_deleted(self.session, number, cx.now_ns.saturating_sub(CLOCKS_APART_NS));
         if was_deleted {
             self.begin_behind(number);
         }
@@ -224,7 +224,7 @@ impl Incoming {
 
     /// Whether retention has deleted the place of a number. An archive can have its message, and must not get it again.
     fn is_pruned(&self, number: u64, cx: &Context<'_>) -> bool {
-        let Some(from_ns) = cx.earlier.kept_from_ns else { return false };
+        let Some(from_ns) = cx.snapshot.kept_from_ns else { return false };
         let margin_ns = if self.began_pruned { CLOCKS_APART_NS } else { 0 };
         cx.now_ns < from_ns.saturating_add(margin_ns) && self.pieces.iter().all(|piece| number < piece.kept)
     }
@@ -349,7 +349,7 @@ impl Incoming {
             self.create(self.begin.sequence, cx);
         }
         // Heartbeats show that the run has lasted until now. The next part of the capture needs this time.
-        let is_later = cx.earlier.latest_ns((self.session, self.pieces[0].run)) < Some(cx.now_ns);
+        let is_later = cx.snapshot.latest_ns((self.session, self.pieces[0].run)) < Some(cx.now_ns);
         if self.open.is_none() && is_later && (!self.has_messages || !self.session.protocol.names_session()) {
             self.extend(0, 0, self.event(RecordKind::Gap, cx.now_ns), cx);
         }

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use self::deduplication::{Context, Incoming, Session};
 use crate::store::coverage::{Import, Notes};
-use crate::store::read::snapshot::{Earlier, blocks};
+use crate::store::read::snapshot::{Snapshot, blocks};
 use crate::store::{RecordKind, RecordMeta, StoreError};
 use crate::units::{StreamId, counted};
 use crate::values::day::instant;
@@ -83,7 +83,7 @@ struct Summary {
 /// The comparison of one import with its store.
 #[derive(Default)]
 pub struct Importer {
-    earlier: Earlier,
+    snapshot: Snapshot,
     sessions: Vec<Session>,
     /// By feed and session.
     session_places: HashMap<(usize, SessionKey), usize>,
@@ -129,7 +129,7 @@ impl Importer {
             }
         }
         let further =
-            imports.extract_if(.., |import| !self.earlier.is_reached(part, import.arrivals, &reached, self.times));
+            imports.extract_if(.., |import| !self.snapshot.is_reached(part, import.arrivals, &reached, self.times));
         let line = |Import { name, .. }| {
             format!("an earlier import of {name} came further, and has not ended: repeat it with all its input")
         };
@@ -139,8 +139,8 @@ impl Importer {
     }
 
     /// `None` for an empty store: it needs no comparison.
-    pub(crate) fn new(earlier: Earlier) -> Option<Box<Importer>> {
-        (!earlier.is_empty()).then(|| Box::new(Importer { earlier, ..Importer::default() }))
+    pub(crate) fn new(snapshot: Snapshot) -> Option<Box<Importer>> {
+        (!snapshot.is_empty()).then(|| Box::new(Importer { snapshot, ..Importer::default() }))
     }
 
     /// Names the run that the record `begin` will open.
@@ -148,7 +148,7 @@ impl Importer {
         let of_session = *self.session_places.entry((feed, session)).or_insert(self.sessions.len());
         let is_first = of_session == self.sessions.len();
         if is_first {
-            self.sessions.push(Session { newest: self.earlier.runs_of(session).next(), ..Session::default() });
+            self.sessions.push(Session { newest: self.snapshot.runs_of(session).next(), ..Session::default() });
         }
         let place = *self.run_places.entry((feed, session, run)).or_insert(self.runs.len());
         if place == self.runs.len() {
@@ -227,20 +227,20 @@ impl Importer {
             }
             self.find_runs(if flush { self.held.len() } else { self.held.len().div_ceil(2) })?;
         }
-        let Importer { earlier, summary, placed: (records, bytes), .. } = self;
+        let Importer { snapshot, summary, placed: (records, bytes), .. } = self;
         let held = &self.held[*records];
         let (body, envelope) = self.bytes[*bytes..][..held.body_bytes + held.envelope_bytes].split_at(held.body_bytes);
         let placed = match held.run.map(|run| &mut self.runs[run]) {
             Some((run, session)) => {
                 let (session, now_ns) = (&mut self.sessions[*session], held.meta.capture_ns);
-                let placed = run.place(held, body, &mut Context { earlier, session, summary, out, now_ns })?;
+                let placed = run.place(held, body, &mut Context { snapshot, session, summary, out, now_ns })?;
                 run.invariants();
                 placed
             }
             None => {
                 let (key, known) = self.frames.get_mut(&held.meta.stream).expect("the stream has begun");
-                let is_known = earlier.take_frame(blocks::frame_name(key, held.meta.capture_ns, body))?;
-                let is_pruned = !is_known && Some(held.meta.capture_ns) < earlier.kept_from_ns;
+                let is_known = snapshot.take_frame(blocks::frame_name(key, held.meta.capture_ns, body))?;
+                let is_pruned = !is_known && Some(held.meta.capture_ns) < snapshot.kept_from_ns;
                 summary.frames_known += u64::from(is_known);
                 summary.pruned += u64::from(is_pruned);
                 if is_known || is_pruned {
@@ -296,7 +296,7 @@ impl Importer {
         for (run, records) in of_runs {
             let (run, session) = &mut self.runs[run];
             if self.sessions[*session].newest.is_some() {
-                run.find_pieces(&records, &mut self.sessions[*session], &mut self.earlier)?;
+                run.find_pieces(&records, &mut self.sessions[*session], &mut self.snapshot)?;
             }
         }
         self.due = due;
@@ -316,7 +316,7 @@ impl Importer {
             count("the store already had", *known, "message"),
             count("the store already had", *frames_known, "whole frame"),
             count("gaps of the store were filled with", *filled, "message"),
-            count("left out", *pruned, "record").zip(self.earlier.kept_from_ns).map(|(what, from_ns)| {
+            count("left out", *pruned, "record").zip(self.snapshot.kept_from_ns).map(|(what, from_ns)| {
                 format!("{what} of pruned time: retention has deleted the time before {}", instant(from_ns))
             }),
             below.line("\"sluice feed arbitrate STORE FILE --out NEW\" makes one run of both"),

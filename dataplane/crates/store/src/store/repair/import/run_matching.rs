@@ -6,7 +6,7 @@ use super::deduplication::{Incoming, Piece, Session};
 use super::{Held, RecordKind, RecordMeta, StoreError};
 use crate::store::NO_TIME;
 use crate::store::read::snapshot::blocks::{is_far, since};
-use crate::store::read::snapshot::{Earlier, Extent, NEAR_NS, Page};
+use crate::store::read::snapshot::{Extent, NEAR_NS, Page, Snapshot};
 
 /// The comparison with a run of another time ends when so many more messages differ than are equal.
 const DIFFERENCES_MAX: u64 = 64;
@@ -36,7 +36,7 @@ impl Incoming {
         &mut self,
         records: &[&Held],
         session: &mut Session,
-        earlier: &mut Earlier,
+        snapshot: &mut Snapshot,
     ) -> Result<(), StoreError> {
         let of_kind = |kind| records.iter().copied().filter(move |held| held.meta.kind == kind);
         let messages: Vec<&Held> = of_kind(RecordKind::Message).collect();
@@ -45,14 +45,14 @@ impl Incoming {
             (None, Some(end)) if self.pieces.is_empty() => (self.begin, end.meta),
             _ => return Ok(()),
         };
-        earlier.survey(first.capture_ns, last.capture_ns)?;
+        snapshot.survey(first.capture_ns, last.capture_ns)?;
         let times = [(first.capture_ns, last.capture_ns), (first.send_ns, last.send_ns)];
-        let mut runs = earlier.candidates(self.session, times);
+        let mut runs = snapshot.candidates(self.session, times);
         runs.extend(session.matched.last().map(|run| run.saturating_add(1)));
         runs.insert(self.run);
         let mut all = Vec::new();
         for run in runs.into_iter().filter(|run| self.pieces.iter().all(|piece| piece.run != *run)) {
-            all.extend(self.compare(run, &messages, times[0], earlier)?);
+            all.extend(self.compare(run, &messages, times[0], snapshot)?);
         }
         all.sort_by_key(|found| (found.shift_ns, session.matched.contains(&found.run)));
         for found in &all {
@@ -61,8 +61,8 @@ impl Incoming {
             }
         }
         if self.pieces.iter().all(|piece| piece.base > first.sequence) {
-            let last_sent = if self.is_joined() { earlier.last_sent(self.session)? } else { None };
-            self.find_room(&all, &first, last_sent, session, earlier);
+            let last_sent = if self.is_joined() { snapshot.last_sent(self.session)? } else { None };
+            self.find_room(&all, &first, last_sent, session, snapshot);
         }
         Ok(())
     }
@@ -78,14 +78,14 @@ impl Incoming {
         run: u32,
         messages: &[&Held],
         times: (i64, i64),
-        earlier: &mut Earlier,
+        snapshot: &mut Snapshot,
     ) -> Result<Option<Compared>, StoreError> {
-        let Some(mut extent) = earlier.extent((self.session, run))? else { return Ok(None) };
-        let is_near = earlier.is_near((self.session, run), times);
+        let Some(mut extent) = snapshot.extent((self.session, run))? else { return Ok(None) };
+        let is_near = snapshot.is_near((self.session, run), times);
         // A lost beginning returns to its run. In a new run, an archive would have its messages under two keys.
         if is_near
             && messages.first().is_some_and(|first| first.meta.sequence < extent.base)
-            && let Some(lowest) = earlier.lowest_lost((self.session, run))?
+            && let Some(lowest) = snapshot.lowest_lost((self.session, run))?
         {
             extent.base = extent.base.min(lowest);
             extent.kept = extent.kept.min(lowest);
@@ -93,7 +93,7 @@ impl Incoming {
         let mut found = Compared { run, extent, equal: 0, different: 0, shift_ns: u64::MAX, balance: [0; 2] };
         let mut page = Page::default();
         for held in messages.iter().filter(|held| (extent.base..extent.next).contains(&held.meta.sequence)) {
-            match earlier.message((self.session, run), &mut page, held.meta.sequence)? {
+            match snapshot.message((self.session, run), &mut page, held.meta.sequence)? {
                 Some(stored) if stored.hash == held.hash => {
                     // Some framings have a whole packet in its first message. The others are empty in each run.
                     let counts = held.body_bytes > 0 || since(&stored, &held.meta) == 0;
@@ -138,10 +138,10 @@ impl Incoming {
         first: &RecordMeta,
         last_sent: Option<u32>,
         session: &mut Session,
-        earlier: &Earlier,
+        snapshot: &Snapshot,
     ) {
         let (number, is_named) = (first.sequence, self.session.protocol.names_session());
-        let is_only = is_named && self.is_joined() && earlier.runs_of(self.session).nth(1).is_none();
+        let is_only = is_named && self.is_joined() && snapshot.runs_of(self.session).nth(1).is_none();
         let is_near = |pause_ns: i64| pause_ns >= 0 && (is_named || pause_ns <= NEAR_NS);
         // The run that was being sent at that time, and the one after it.
         let ages = || all.iter().map(|found| (since(&found.extent.first, first), found.run));

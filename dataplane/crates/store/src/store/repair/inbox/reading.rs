@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::format::{self, HEAD_BYTES, Head, NAME, PREFIX_BYTES, RECORDS_AT, Record, SERVED_NAME, Table};
 use super::stored_since::read_since;
 use crate::store::coverage::Notes;
-use crate::store::streams::seen_ranges::Brought;
+use crate::store::streams::seen_ranges::SeenRanges;
 use crate::store::write::segment_files::Notify;
 use crate::store::{RecordKind, StoreError, is_unplaced, known_runs};
 use crate::sys::{clock, file};
@@ -218,7 +218,7 @@ impl Reading {
 
     fn streams_of(&self, table: &Table) -> Result<Vec<Stream>, StoreError> {
         let keys = table.streams.iter().map(|(key, _)| key.as_str());
-        let mut stored = keys.clone().map(|key| (key, Brought::default())).collect();
+        let mut stored = keys.clone().map(|key| (key, SeenRanges::default())).collect();
         read_since(&self.part, table.first_segment, &mut stored)?;
         let known = keys.clone().any(is_unplaced).then(|| known_runs(&self.part)).transpose()?;
         let stream = |(key, below): &(String, u64)| Stream {
@@ -247,7 +247,7 @@ impl Reading {
 /// A stream of the file.
 struct Stream {
     /// What it has got since the comparison: from the capture, or from this file before a kill.
-    stored: Brought,
+    stored: SeenRanges,
     /// As in [`Table::streams`].
     below: u64,
     /// The part has its unplaced packets below this number.

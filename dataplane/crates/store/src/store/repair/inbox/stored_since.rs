@@ -6,11 +6,11 @@ use std::path::Path;
 use crate::store::StoreError;
 use crate::store::coverage::manifest::fact::Kind;
 use crate::store::coverage::manifest::part::Part;
-use crate::store::streams::seen_ranges::Brought;
+use crate::store::streams::seen_ranges::SeenRanges;
 use crate::sys::file;
 
 /// Adds what the segments of a part have of these streams, from the segment `first` on. All of it is durable afterwards.
-pub(super) fn read_since(part: &Path, first: u64, streams: &mut HashMap<&str, Brought>) -> Result<(), StoreError> {
+pub(super) fn read_since(part: &Path, first: u64, streams: &mut HashMap<&str, SeenRanges>) -> Result<(), StoreError> {
     let part = Part::open(part)?;
     if part.found.whole().is_some_and(|manifest| manifest.pruned.number >= first) {
         return Err(StoreError::Unsupported("retention has deleted all that the repair was compared with".into()));

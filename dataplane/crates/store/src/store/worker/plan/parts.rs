@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use super::{Earlier, Importer, Opened, StampSource, StoreParts, open, with_writer};
+use super::{Importer, Opened, Snapshot, StampSource, StoreParts, open, with_writer};
 use crate::config::Store;
 use crate::feed::arbiter::StoredRuns;
 use crate::store::archive::delivery::Destination;
@@ -63,14 +63,14 @@ pub fn open_store(
     let stored: Vec<StoredRuns> = writers.iter().flat_map(|(_, stored)| stored).flatten().cloned().collect();
     let (mut runs, parts) = (BTreeMap::new(), writers.len());
     let of_files = writers.iter().filter(|(parts, _)| parts.stamp_source == StampSource::File);
-    let mut earlier: Vec<Earlier> = of_files.map(|_| Earlier::default()).collect();
+    let mut snapshot: Vec<Snapshot> = of_files.map(|_| Snapshot::default()).collect();
     let mut open_part = |part: &Store, writer: Option<&StoreParts>| -> Result<Opened, StoreError> {
         let mut share = shares.next();
         if let Some(share) = &mut share {
             share.disk = Some(disks.join(&part.path, part.free_min.0 > 0)?);
         }
         let runs = (!stored.is_empty()).then_some(&mut runs);
-        open(part, writer, destinations(part)?, share, runs, &mut earlier)
+        open(part, writer, destinations(part)?, share, runs, &mut snapshot)
     };
     let (mut workers, mut views) = (Vec::new(), Vec::new());
     let own = resting.first().filter(|part| part.path == store.path).map(|part| open_part(part, None)).transpose()?;
@@ -86,7 +86,7 @@ pub fn open_store(
         let view = opened.view(part, &[], 0).0;
         views.push(StoreView { _resting: Some(Mutex::new(opened.files)), ..view });
     }
-    workers.iter_mut().zip(earlier).for_each(|(worker, earlier)| worker.compare_with(Importer::new(earlier)));
+    workers.iter_mut().zip(snapshot).for_each(|(worker, snapshot)| worker.compare_with(Importer::new(snapshot)));
     if parts > 1 {
         note_count(&store.path, parts)?;
     }

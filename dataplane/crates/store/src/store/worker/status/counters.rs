@@ -64,7 +64,7 @@ pub(super) const DELETED_SEGMENTS: Metric = Metric::counter(
 );
 
 type OfDisk = Field<Room>;
-type OfHandover = Field<HandedOver>;
+type OfDelivery = Field<HandedOver>;
 type OfFeed = Field<StoredCounts>;
 
 fn load(value: &AtomicU64) -> u64 {
@@ -115,23 +115,23 @@ pub(super) const COVERAGE: [Field<Coverage>; 2] = [
 ];
 
 /// Deliveries to the destinations.
-pub(super) const HANDOVER: [OfHandover; 4] = [
-    OfHandover::counter("handed_segments", |handed| load(&handed.segments)).metric(
+pub(super) const DELIVERY: [OfDelivery; 4] = [
+    OfDelivery::counter("handed_segments", |handed| load(&handed.segments)).metric(
         "sluice_store_handed_segments",
         STORE,
         "Sealed segments that every destination (upload, on_seal, tables) has received",
     ),
-    OfHandover::gauge("waiting_segments", |handed| load(&handed.waiting)).metric(
+    OfDelivery::gauge("waiting_segments", |handed| load(&handed.waiting)).metric(
         "sluice_store_waiting_segments",
         STORE,
         "Sealed segments that wait for upload, on_seal or tables",
     ),
-    OfHandover::counter("failed_handovers", |handed| load(&handed.failed)).metric(
+    OfDelivery::counter("failed_handovers", |handed| load(&handed.failed)).metric(
         "sluice_store_failed_handovers",
         STORE,
         "Failed tries of upload, on_seal or tables",
     ),
-    OfHandover::counter("missed_segments", |handed| load(&handed.missed)).metric(
+    OfDelivery::counter("missed_segments", |handed| load(&handed.missed)).metric(
         "sluice_store_missed_segments",
         STORE,
         "Segments that were damaged or deleted before upload, on_seal or tables received them",

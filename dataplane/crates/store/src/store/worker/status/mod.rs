@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use serde_json::{Value, json};
 
 use self::counters::{
-    COVERAGE, DELETED_SEGMENTS, DISK, FEED, HANDOVER, LOST, StoreCounter, StoreLog, StreamCounters, StreamNames,
+    COVERAGE, DELETED_SEGMENTS, DELIVERY, DISK, FEED, LOST, StoreCounter, StoreLog, StreamCounters, StreamNames,
 };
 use crate::metrics::counter::CounterReader;
 use crate::metrics::counter_table::{self, add_json, samples};
@@ -39,7 +39,7 @@ pub fn metrics() -> Vec<Metric> {
         vec![DELETED_SEGMENTS],
         counter_table::metrics(&FEED),
         counter_table::metrics(&COVERAGE),
-        counter_table::metrics(&HANDOVER),
+        counter_table::metrics(&DELIVERY),
         counter_table::metrics(&deliveries::DESTINATION),
     ]
     .concat()
@@ -62,7 +62,7 @@ pub struct StoreView {
     pub(crate) coverage: Arc<Coverage>,
     pub(crate) handed: Arc<HandedOver>,
     #[doc(hidden)]
-    pub handover: Option<Arc<Handover>>,
+    pub delivery: Option<Arc<Handover>>,
     #[doc(hidden)]
     pub notes: Arc<crate::store::coverage::Notes>,
     pub(crate) search: Option<String>,
@@ -156,7 +156,7 @@ impl StoreView {
             out.push(DELETED_SEGMENTS.sample(&[name, bound], count.load(Ordering::Relaxed) as f64));
         }
         samples(&COVERAGE, &*self.coverage, &[name], out);
-        samples(&HANDOVER, &*self.handed, &[name], out);
+        samples(&DELIVERY, &*self.handed, &[name], out);
         for destination in self.destinations() {
             samples(&deliveries::DESTINATION, &destination, &[name, &destination.label.kind], out);
         }
@@ -248,7 +248,7 @@ impl StoreView {
         add_json(StoreCounter::FIELDS, &self.counters, &mut status);
         add_json(&DISK, &*self.room, &mut status);
         add_json(&COVERAGE, &*self.coverage, &mut status);
-        add_json(&HANDOVER, &*self.handed, &mut status);
+        add_json(&DELIVERY, &*self.handed, &mut status);
         status
     }
 }

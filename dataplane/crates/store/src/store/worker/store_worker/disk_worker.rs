@@ -1,8 +1,8 @@
 //! A store on two cores. The store worker fills blocks beside its arbiters, so that these can use lanes. The *disk worker* on the
 //! store's own core compresses and writes them.
 //!
-//! For compression, the memory of a block moves into its *tray*, and a link names the tray. So only one core at a time wants its lock.
-//! Unlike a link, a tray lets the store worker take its blocks back at the end, even from a core that has ended.
+//! For compression, the memory of a block moves into its *mailbox*, and a link names the mailbox. So only one core at a time wants its lock.
+//! Unlike a link, a mailbox lets the store worker take its blocks back at the end, even from a core that has ended.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,7 +23,7 @@ const SYNCS_MAX: usize = 16;
 
 type Writer = StoreWriter<AlignedBuffer>;
 
-struct Tray {
+struct Mailbox {
     /// The block, or one page in its place.
     buffer: AlignedBuffer,
     /// The bytes of records that wait for compression.
@@ -32,8 +32,8 @@ struct Tray {
     packed: Option<usize>,
 }
 
-fn open(tray: &Mutex<Tray>) -> MutexGuard<'_, Tray> {
-    tray.lock().unwrap_or_else(PoisonError::into_inner)
+fn open(mailbox: &Mutex<Mailbox>) -> MutexGuard<'_, Mailbox> {
+    mailbox.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 enum Job {
@@ -48,8 +48,8 @@ enum Answer {
 }
 
 /// The store worker's end.
-pub(super) struct DiskCore {
-    trays: Arc<[Mutex<Tray>]>,
+pub(super) struct DiskWorkerLink {
+    mailboxes: Arc<[Mutex<Mailbox>]>,
     jobs: LinkSender<Job>,
     answers: LinkReceiver<Answer>,
     /// Jobs without an answer. Both links have a place for each.
@@ -63,7 +63,7 @@ pub(super) struct DiskCore {
 pub(super) struct DiskWorker {
     name: String,
     settings: Store,
-    trays: Arc<[Mutex<Tray>]>,
+    mailboxes: Arc<[Mutex<Mailbox>]>,
     jobs: LinkReceiver<Job>,
     answers: LinkSender<Answer>,
     /// The blocks that wait for compression, oldest first.
@@ -80,30 +80,40 @@ pub(super) fn pair(
     writer: &mut Writer,
     filling: &Arc<Doorbell>,
     writing: &Arc<Doorbell>,
-) -> io::Result<(DiskCore, DiskWorker)> {
+) -> io::Result<(DiskWorkerLink, DiskWorker)> {
     let blocks = writer.blocks();
     let scratch = Vec::with_capacity(if settings.zstd > 0 { writer.settings().block_bytes } else { 0 });
-    let tray = |(slot, mut buffer)| {
+    let mailbox = |(slot, mut buffer)| {
         writer.swap_buffer(slot, &mut buffer);
-        Mutex::new(Tray { buffer, plain: None, packed: None })
+        Mutex::new(Mailbox { buffer, plain: None, packed: None })
     };
-    let trays: Arc<[Mutex<Tray>]> = AlignedBuffer::pool(blocks, 1)?.into_iter().enumerate().map(tray).collect();
+    let mailboxes: Arc<[Mutex<Mailbox>]> =
+        AlignedBuffer::pool(blocks, 1)?.into_iter().enumerate().map(mailbox).collect();
     let (to_disk, jobs) = link(blocks + SYNCS_MAX, writing);
     let (answers, from_disk) = link(blocks + SYNCS_MAX, filling);
     let away = VecDeque::with_capacity(blocks);
-    let core =
-        DiskCore { trays: trays.clone(), jobs: to_disk, answers: from_disk, open_jobs: 0, away, is_starting: true };
+    let core = DiskWorkerLink {
+        mailboxes: mailboxes.clone(),
+        jobs: to_disk,
+        answers: from_disk,
+        open_jobs: 0,
+        away,
+        is_starting: true,
+    };
     let unpacked = VecDeque::with_capacity(blocks);
     let submitted = Vec::with_capacity(blocks + SYNCS_MAX);
-    Ok((core, DiskWorker { name, settings, trays, jobs, answers, unpacked, scratch, submitted }))
+    Ok((core, DiskWorker { name, settings, mailboxes, jobs, answers, unpacked, scratch, submitted }))
 }
 
-impl DiskCore {
+impl DiskWorkerLink {
     /// Gives the writer its blocks before their first use. All workers have started by then.
     #[inline]
     pub fn end_start(&mut self, writer: &mut Writer) {
         if std::mem::take(&mut self.is_starting) {
-            self.trays.iter().enumerate().for_each(|(slot, tray)| writer.swap_buffer(slot, &mut open(tray).buffer));
+            self.mailboxes
+                .iter()
+                .enumerate()
+                .for_each(|(slot, mailbox)| writer.swap_buffer(slot, &mut open(mailbox).buffer));
         }
     }
 
@@ -111,7 +121,7 @@ impl DiskCore {
         self.open_jobs < self.jobs.capacity()
     }
 
-    /// Only while it [has room](DiskCore::has_room).
+    /// Only while it [has room](DiskWorkerLink::has_room).
     pub fn submit(&mut self, request: Request) {
         self.send(Job::Submit(request));
     }
@@ -127,10 +137,10 @@ impl DiskCore {
     pub fn send_unpacked(&mut self, writer: &mut Writer) {
         while self.has_room() {
             let Some((slot, bytes)) = writer.unpacked_slots().nth(self.away.len()) else { return };
-            let mut tray = open(&self.trays[slot]);
-            writer.swap_buffer(slot, &mut tray.buffer);
-            tray.plain = Some(bytes);
-            drop(tray);
+            let mut mailbox = open(&self.mailboxes[slot]);
+            writer.swap_buffer(slot, &mut mailbox.buffer);
+            mailbox.plain = Some(bytes);
+            drop(mailbox);
             self.away.push_back(slot);
             self.send(Job::Pack { slot });
         }
@@ -151,10 +161,10 @@ impl DiskCore {
 
     fn take_back(&mut self, writer: &mut Writer, now: i64) {
         let slot = self.away.pop_front().expect("a block is away");
-        let mut tray = open(&self.trays[slot]);
-        writer.swap_buffer(slot, &mut tray.buffer);
-        tray.plain = None;
-        writer.set_packed_in_place(slot, tray.packed.take(), now);
+        let mut mailbox = open(&self.mailboxes[slot]);
+        writer.swap_buffer(slot, &mut mailbox.buffer);
+        mailbox.plain = None;
+        writer.set_packed_in_place(slot, mailbox.packed.take(), now);
     }
 
     /// Takes all blocks back, compressed or not. It waits for at most one compression.
@@ -167,11 +177,11 @@ impl DiskCore {
 
 impl DiskWorker {
     fn compress(&mut self, slot: usize) {
-        let tray = &mut *open(&self.trays[slot]);
-        let Some(bytes) = tray.plain.take() else { return };
-        let records = &mut tray.buffer[HEADER_BYTES..][..bytes];
-        tray.packed = pack(records, self.settings.zstd, &mut self.scratch);
-        if let Some(bytes) = tray.packed {
+        let mailbox = &mut *open(&self.mailboxes[slot]);
+        let Some(bytes) = mailbox.plain.take() else { return };
+        let records = &mut mailbox.buffer[HEADER_BYTES..][..bytes];
+        mailbox.packed = pack(records, self.settings.zstd, &mut self.scratch);
+        if let Some(bytes) = mailbox.packed {
             records[..bytes].copy_from_slice(&self.scratch[..bytes]);
         }
     }
@@ -192,8 +202,8 @@ impl Worker for DiskWorker {
     }
 
     fn start(&mut self, turn: &mut Turn<'_>) -> Result<Vec<RawFd>, String> {
-        let trays: Vec<_> = self.trays.iter().map(open).collect();
-        register_blocks(turn, &self.settings, trays.iter().map(|tray| &tray.buffer))?;
+        let mailboxes: Vec<_> = self.mailboxes.iter().map(open).collect();
+        register_blocks(turn, &self.settings, mailboxes.iter().map(|mailbox| &mailbox.buffer))?;
         Ok(Vec::new())
     }
 

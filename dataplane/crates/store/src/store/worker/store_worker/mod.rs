@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use self::disk_requests::{Request, SYNC_TAG, register_blocks};
-use self::disk_worker::DiskCore;
+use self::disk_worker::DiskWorkerLink;
 use self::full_disk::Shortage;
 use self::marks::RunMarks;
 use self::stream_begin::FeedStart;
@@ -110,7 +110,7 @@ pub struct StoreWorker {
     parts: StoreParts,
     writer: StoreWriter<AlignedBuffer>,
     /// The core that compresses and writes the blocks, if that is another one.
-    disk_core: Option<DiskCore>,
+    disk_core: Option<DiskWorkerLink>,
     marks: RunMarks,
     inbox: Option<Inbox>,
     files: Files,
@@ -119,7 +119,7 @@ pub struct StoreWorker {
     imports: (Vec<crate::store::coverage::Import>, Arc<FileProgress>),
     backlog: Option<Arc<Backlog>>,
     /// Deliveries that end with this worker.
-    handover: Option<Arc<Handover>>,
+    delivery: Option<Arc<Handover>>,
     segments: Vec<OpenSegment>,
     counters: CounterWriter<StoreCounter>,
     streams: Arc<[StreamCounters]>,
@@ -184,7 +184,7 @@ impl StoreWorker {
             comparison: None,
             imports: Default::default(),
             backlog: None,
-            handover: None,
+            delivery: None,
             segments: Vec::new(),
             counters,
             taken: vec![0; streams.len()],
@@ -250,8 +250,8 @@ impl StoreWorker {
     }
 
     /// Makes [`Worker::finish`] deliver the last segments.
-    pub(super) fn finishing(self, handover: Option<Arc<Handover>>) -> StoreWorker {
-        StoreWorker { handover, ..self }
+    pub(super) fn finishing(self, delivery: Option<Arc<Handover>>) -> StoreWorker {
+        StoreWorker { delivery, ..self }
     }
 
     /// Stores a batch from a feed's link, and returns its frames.
@@ -456,7 +456,7 @@ impl StoreWorker {
 
     /// Carries out the writer's operations.
     fn operations(&mut self, turn: &mut Turn<'_>) {
-        while self.disk_core.as_ref().is_none_or(DiskCore::has_room)
+        while self.disk_core.as_ref().is_none_or(DiskWorkerLink::has_room)
             && let Some(op) = self.writer.next_op()
         {
             match op {
@@ -634,7 +634,7 @@ impl Worker for StoreWorker {
         }
         self.end_import();
         self.marks.finish(self.files.notes());
-        self.files.notes().insist(|progress| self.writer.note_progress(progress));
+        self.files.notes().final_progress(|progress| self.writer.note_progress(progress));
         self.files.stop();
         // The last reports of the thread for files: in a short run, recovery ends only now.
         while let Some(report) = self.files.try_report() {
@@ -646,6 +646,6 @@ impl Worker for StoreWorker {
             }
         }
         // All segments have their final names now, so the last ones are uploaded too.
-        self.handover.take().iter().for_each(|handover| handover.finish());
+        self.delivery.take().iter().for_each(|delivery| delivery.finish());
     }
 }

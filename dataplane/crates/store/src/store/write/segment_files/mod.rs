@@ -18,7 +18,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 
 use crate::store::coverage::Notes;
-use crate::store::coverage::manifest::manifest_writer::{self, Keeper};
+use crate::store::coverage::manifest::manifest_writer::{self, ManifestWriter};
 use crate::store::read::stream_groups;
 pub use crate::store::retention::Room;
 use crate::store::retention::shared::Share;
@@ -178,7 +178,7 @@ impl Files {
         deliveries: impl FnOnce(Option<Arc<file::Lock>>) -> Result<Option<Arc<dyn Deliveries>>, StoreError>,
     ) -> Result<(Files, u64), StoreError> {
         let mut start_lines = Vec::new();
-        let mut keeper = None;
+        let mut manifest_writer = None;
         let (lock, next_number, known, files) = match &settings.single {
             Some(path) => {
                 refuse_existing(path)?;
@@ -193,8 +193,8 @@ impl Files {
                 let next = files.iter().filter_map(|file| file.number).max().unwrap_or(0).saturating_add(1);
                 let mut known = known_runs::of_files(&files, IndexedSegments::read(directory));
                 start_lines = set_aside(&mut files, &known.unreadable)?;
-                let keeper = keeper.insert(Keeper::open(directory, &files)?);
-                let (next, arrival_next) = keeper.continue_behind(next, known.runs.arrival_next);
+                let manifest_writer = manifest_writer.insert(ManifestWriter::open(directory, &files)?);
+                let (next, arrival_next) = manifest_writer.continue_behind(next, known.runs.arrival_next);
                 known.runs.arrival_next = arrival_next;
                 (Some(Arc::new(lock)), next, known, files)
             }
@@ -213,9 +213,9 @@ impl Files {
         let (outbox, reports) = unbounded();
         let retention = Latest::new(settings.retention);
         let room = Arc::new(Room::default());
-        let (keeper, notes) = keeper.map(Keeper::start).transpose()?.unzip();
+        let (manifest_writer, notes) = manifest_writer.map(ManifestWriter::start).transpose()?.unzip();
         let mut worker = Worker {
-            keeper,
+            manifest_writer,
             room: Arc::clone(&room),
             coverage: Arc::clone(&coverage),
             inventory: Inventory::new(&settings.directory, files, clock::monotonic_ns()),
@@ -335,7 +335,7 @@ impl OpenSegment {
 
 struct Worker {
     /// Dropped before the lock.
-    keeper: Option<manifest_writer::Running>,
+    manifest_writer: Option<manifest_writer::ManifestThread>,
     settings: FilesSettings,
     next_number: u64,
     open: Vec<OpenSegment>,
@@ -549,7 +549,7 @@ impl Worker {
 
     /// Adds a sealed segment to the files that describe the whole store.
     fn note_sealed(&mut self, path: &Path) {
-        self.keeper.iter().for_each(|keeper| keeper.sealed(path));
+        self.manifest_writer.iter().for_each(|manifest_writer| manifest_writer.sealed(path));
         self.index.add(path);
         if let Some(guard) = &mut self.sweeper.guard {
             guard.sealed(path);

@@ -19,15 +19,15 @@ struct Job {
 }
 
 /// The thread ends soon after this is dropped.
-pub(super) struct Packer {
+pub(super) struct Compressor {
     jobs: Sender<Job>,
     done: Receiver<Job>,
     free: Vec<Job>,
 }
 
-impl Packer {
+impl Compressor {
     /// `None` if the host refuses a thread.
-    pub fn start(level: i32) -> Option<Packer> {
+    pub fn start(level: i32) -> Option<Compressor> {
         let (jobs, given) = channel::<Job>();
         let (finished, done) = channel();
         let work = move || {
@@ -39,7 +39,7 @@ impl Packer {
             }
         };
         signal::shielded(|| std::thread::Builder::new().name("sluice-pack".into()).spawn(work)).ok()?;
-        Some(Packer { jobs, done, free: (0..JOBS_MAX).map(|_| Job::default()).collect() })
+        Some(Compressor { jobs, done, free: (0..JOBS_MAX).map(|_| Job::default()).collect() })
     }
 
     /// Takes the finished blocks from the thread, and gives it the next ones.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::compressor::Packer;
+use self::compressor::Compressor;
 use crate::store::coverage::Notes;
 use crate::store::retention::Retention;
 use crate::store::segments::file_list::SEALED_SUFFIX;
@@ -110,7 +110,7 @@ pub struct SyncStore {
     now: i64,
     until_tick: u32,
     patience_ns: i64,
-    packer: Option<Packer>,
+    compressor: Option<Compressor>,
     sealed: Vec<PathBuf>,
     damage: Vec<Damage>,
     trouble: Vec<String>,
@@ -167,7 +167,7 @@ impl SyncStore {
             now,
             until_tick: APPENDS_PER_TICK,
             patience_ns: settings.patience.as_nanos() as i64,
-            packer: None,
+            compressor: None,
             sealed: Vec::new(),
             damage: Vec::new(),
             trouble: Vec::new(),
@@ -208,8 +208,8 @@ impl SyncStore {
     #[doc(hidden)]
     pub fn pack_on_thread(&mut self) {
         let settings = self.writer.settings();
-        if settings.codec == Codec::Zstd && self.packer.is_none() {
-            self.packer = Packer::start(settings.zstd_level);
+        if settings.codec == Codec::Zstd && self.compressor.is_none() {
+            self.compressor = Compressor::start(settings.zstd_level);
         }
     }
 
@@ -365,7 +365,7 @@ impl SyncStore {
             self.trouble.push(error.to_string());
             self.wait_for(StoreWriter::is_closed)?;
         }
-        self.io.files().notes().insist(|progress| self.writer.note_progress(progress));
+        self.io.files().notes().final_progress(|progress| self.writer.note_progress(progress));
         self.io.files().stop();
         while let Some(report) = self.io.files().try_report() {
             self.note(&report);
@@ -402,7 +402,7 @@ impl SyncStore {
             if done(&self.writer) {
                 return Ok(());
             }
-            if self.packer.as_mut().is_some_and(|packer| packer.wait(&mut self.writer, self.now)) {
+            if self.compressor.as_mut().is_some_and(|compressor| compressor.wait(&mut self.writer, self.now)) {
                 since = clock::monotonic_ns();
                 continue;
             }
@@ -440,8 +440,8 @@ impl SyncStore {
     }
 
     fn drive(&mut self) -> Result<(), StoreError> {
-        match &mut self.packer {
-            Some(packer) => packer.exchange(&mut self.writer, self.now),
+        match &mut self.compressor {
+            Some(compressor) => compressor.exchange(&mut self.writer, self.now),
             None => while self.writer.compress_step(self.now) {},
         }
         loop {

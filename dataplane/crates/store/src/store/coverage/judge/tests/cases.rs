@@ -16,7 +16,7 @@ fn kept(rules: Rules, keeps_hour: impl Fn(i64) -> bool) -> Facts {
 /// A capture that has run on all days.
 fn live(facts: Facts, open: Option<&str>) -> Facts {
     let mut facts = with_hours(facts, open);
-    facts.watches.push(capture_period(0, (0, DAYS * DAY_NS - 1), open.is_some()));
+    facts.capture_periods.push(capture_period(0, (0, DAYS * DAY_NS - 1), open.is_some()));
     facts
 }
 
@@ -74,7 +74,7 @@ fn the_end_of_a_released_store_is_not_proved_and_not_incomplete() {
 fn a_running_store_ends_at_its_newest_packet_until_the_timeout() {
     let mut facts = Facts { is_running: true, ..live(kept(ALL_MARKS, |hour| hour <= 12), Some("Mon-Sun 07:00-17:00")) };
     for (hour, expected) in [(13, State::Complete), (14, State::NotProved), (18, State::Incomplete)] {
-        facts.watches[0].times.to_ns = hour * HOUR;
+        facts.capture_periods[0].times.to_ns = hour * HOUR;
         assert_eq!(state(&facts, None), expected, "at {hour}");
     }
 }
@@ -113,7 +113,7 @@ fn a_repaired_morning_or_evening_in_pruned_time_is_not_the_beginning_of_a_live_s
     for repaired in [8..11, 14..17] {
         let mut facts = live(kept(ALL_MARKS, |hour| repaired.contains(&hour) || hour >= 36), None);
         facts.kept_from = Some(35 * HOUR);
-        facts.watches[0].times.from_ns = 35 * HOUR;
+        facts.capture_periods[0].times.from_ns = 35 * HOUR;
         facts.runs[1].base = None;
         let report = judge(facts, &Question::default());
         assert!(report.complete && report.proved_ns.is_some_and(|times| times.0 == 35 * HOUR), "{report:?}");

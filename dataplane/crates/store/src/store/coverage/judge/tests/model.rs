@@ -1,6 +1,6 @@
 //! A model that knows each packet that a feed has sent, and the facts that a writer keeps of the packets that arrive.
 
-use crate::store::coverage::judge::{Facts, Question, Rules, Run, Terms, Watch};
+use crate::store::coverage::judge::{CapturePeriod, ChannelConfig, Facts, Question, Rules, Run};
 use crate::store::coverage::report::{Cause, Span};
 use crate::values::day::DAY_NS;
 use crate::wire::framing::marks::{Marks, Point};
@@ -97,9 +97,9 @@ pub(super) fn with_hours(mut facts: Facts, open: Option<&str>) -> Facts {
     facts
 }
 
-pub(super) fn capture_period(channel: usize, times: (i64, i64), has_hours: bool) -> Watch {
-    let terms = Some(Terms { hours_id: has_hours.into(), timeout_ns: TIMEOUT_NS, is_quiet: false });
-    Watch { groups: groups_of(channel), times: times.into(), last_packet_ns: 0, terms }
+pub(super) fn capture_period(channel: usize, times: (i64, i64), has_hours: bool) -> CapturePeriod {
+    let config = Some(ChannelConfig { hours_id: has_hours.into(), timeout_ns: TIMEOUT_NS, is_quiet: false });
+    CapturePeriod { groups: groups_of(channel), times: times.into(), last_packet_ns: 0, config }
 }
 
 /// No packet of some hours arrives.
@@ -190,7 +190,7 @@ impl Capture {
         for channel in 0..self.channels {
             let period = capture_period(channel, (live.kept_from_ns.unwrap_or(0), self.end_ns()), live.has_hours);
             let last_packet_ns = self.stored(channel).last().map_or(0, |packet| packet.at_ns);
-            facts.watches.push(Watch { last_packet_ns, ..period });
+            facts.capture_periods.push(CapturePeriod { last_packet_ns, ..period });
             let silence = |times| (groups_of(channel), Span::during(Cause::Silent, times, String::new()));
             facts.silences.extend(self.silences(channel).into_iter().map(silence));
         }

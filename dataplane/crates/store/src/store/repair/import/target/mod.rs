@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use self::routes::Routes;
 use self::running_store::Admission;
 use self::transfer::Transfer;
-use super::{Earlier, Importer};
+use super::{Importer, Snapshot};
 use crate::feed::arbiter::StoredRuns;
 use crate::store::coverage::manifest::file::Found;
 use crate::store::coverage::{self, FileNotes, Import};
@@ -90,8 +90,8 @@ impl Target {
             repair => Target::open_directly(path, settings, repair)?,
         };
         // Retention in a store of files goes by the order of the imports, so it says nothing about a time.
-        if let Some(importer) = opened.importer.as_mut().filter(|own| is_running || own.earlier.has_live_segment()) {
-            importer.earlier.kept_from_ns = coverage::kept_from(path)?;
+        if let Some(importer) = opened.importer.as_mut().filter(|own| is_running || own.snapshot.has_live_segment()) {
+            importer.snapshot.kept_from_ns = coverage::kept_from(path)?;
         }
         Ok(opened)
     }
@@ -99,12 +99,12 @@ impl Target {
     fn open_directly(store: &Path, settings: SyncSettings, repair: Option<Repair>) -> Result<Opened, StoreError> {
         let _owner = act_as_writer_of(store);
         let stored_runs = StoredRuns::default();
-        let mut earlier = Earlier::default();
+        let mut snapshot = Snapshot::default();
         let writer = SyncStore::create_after(store, settings, |files| {
             stored_runs.get_or_init(|| resume::read(store, files, true));
-            earlier.add(store, files);
+            snapshot.add(store, files);
         })?;
-        Ok(Opened { target: Target { waiting: None, repair }, writer, stored_runs, importer: Importer::new(earlier) })
+        Ok(Opened { target: Target { waiting: None, repair }, writer, stored_runs, importer: Importer::new(snapshot) })
     }
 
     fn open_waiting(store: &Path, settings: SyncSettings, repair: Repair) -> Result<Opened, StoreError> {
@@ -115,13 +115,13 @@ impl Target {
             return Err(StoreError::Unsupported(format!("{damage}: a repair could store its messages twice")));
         }
         let opened_ns = clock::utc_ns();
-        let mut earlier = Earlier::default();
+        let mut snapshot = Snapshot::default();
         let mut runs = BTreeMap::new();
         let mut routes = Routes::default();
         for part in paths {
             let files = files_without_lock(&part)?;
             resume::add_newest(&mut runs, resume::read(&part, &files, true));
-            earlier.add(&part, &files);
+            snapshot.add(&part, &files);
             let is_writable = match repair.served() {
                 [] => part != store || !files.others.is_empty(),
                 served => served.contains(&part),
@@ -136,7 +136,7 @@ impl Target {
             writer: SyncStore::create(&folder.join(FILE_NAME), temporary)?,
             target: Target { waiting: Some(waiting), repair: Some(repair) },
             stored_runs: StoredRuns::new(runs.into()),
-            importer: Some(Box::new(Importer { earlier, ..Importer::default() })),
+            importer: Some(Box::new(Importer { snapshot, ..Importer::default() })),
         })
     }
 

@@ -21,17 +21,17 @@ pub(super) struct Part {
 
 /// The part that has a run up to a number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Stretch {
+struct RouteRange {
     last: u64,
     part: usize,
 }
 
 /// The parts of one run. A start with other `cores` can move a channel, and a part's loss ends only with fills in that part.
-pub(super) struct Route(Vec<Stretch>);
+pub(super) struct Route(Vec<RouteRange>);
 
 impl Route {
     pub fn part_of(&self, number: u64) -> usize {
-        self.0[self.0.partition_point(|stretch| stretch.last < number).min(self.0.len() - 1)].part
+        self.0[self.0.partition_point(|range| range.last < number).min(self.0.len() - 1)].part
     }
 }
 
@@ -39,7 +39,7 @@ impl Route {
 #[derive(Default)]
 pub(super) struct Routes {
     pub parts: Vec<Part>,
-    by_key: HashMap<Arc<str>, Vec<Stretch>>,
+    by_key: HashMap<Arc<str>, Vec<RouteRange>>,
     /// By a key without its run: the time of its newest segment, and that segment's part.
     by_session: HashMap<String, (i64, usize)>,
     /// The same by group. Only a new session needs it.
@@ -56,7 +56,7 @@ impl Routes {
         for (_, summary) in files.others.iter().filter(|_| is_writable) {
             for totals in &summary.streams {
                 let last = totals.class(RangeClass::Data).max.max(totals.class(RangeClass::Mark).max);
-                self.by_key.entry(Arc::clone(&totals.key)).or_default().push(Stretch { last, part });
+                self.by_key.entry(Arc::clone(&totals.key)).or_default().push(RouteRange { last, part });
                 let newest = self.by_session.entry(session_of(&totals.key).into()).or_insert((i64::MIN, part));
                 *newest = (*newest).max((summary.time_span.1, part));
             }
@@ -75,14 +75,14 @@ impl Routes {
 
     /// `groups` is the body of the record that begins the stream.
     pub fn route(&mut self, key: &str, groups: &[u8]) -> Route {
-        if let Some(stretches) = self.by_key.get_mut(key) {
-            stretches.sort_unstable();
-            return Route(stretches.clone());
+        if let Some(ranges) = self.by_key.get_mut(key) {
+            ranges.sort_unstable();
+            return Route(ranges.clone());
         }
         let newest = self.by_session.get(session_of(key)).copied().or_else(|| self.newest_with(groups));
         let part = newest.map_or(self.first(), |(_, part)| part);
         self.by_session.entry(session_of(key).into()).or_insert((i64::MIN, part));
-        Route(vec![Stretch { last: u64::MAX, part }])
+        Route(vec![RouteRange { last: u64::MAX, part }])
     }
 
     fn newest_with(&mut self, groups: &[u8]) -> Option<(i64, usize)> {

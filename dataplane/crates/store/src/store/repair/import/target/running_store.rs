@@ -7,7 +7,7 @@ use std::path::Path;
 
 use crate::store::coverage::{self, Cause, Report, Span};
 use crate::store::read::snapshot::blocks::since;
-use crate::store::read::snapshot::{Earlier, Extent, NEAR_NS, RUNS_APART};
+use crate::store::read::snapshot::{Extent, NEAR_NS, RUNS_APART, Snapshot};
 use crate::store::repair::import::deduplication::{Incoming, Piece, Session};
 use crate::store::repair::import::{Importer, Warnings};
 use crate::store::{StoreError, stream_key};
@@ -73,7 +73,7 @@ pub(super) struct Admission {
 /// The store and the time at which the source was read to its end.
 struct Present<'a> {
     store: &'a Path,
-    earlier: &'a mut Earlier,
+    snapshot: &'a mut Snapshot,
     now_ns: i64,
     /// The comparison has seen all packets that the capture got before this time.
     written_ns: i64,
@@ -83,13 +83,13 @@ struct Present<'a> {
 
 impl Admission {
     pub fn decide(importer: &mut Importer, store: &Path, opened_ns: i64) -> Result<Admission, StoreError> {
-        let Importer { earlier, sessions, runs, summary, .. } = importer;
+        let Importer { snapshot, sessions, runs, summary, .. } = importer;
         // These warnings are about new runs.
         for warnings in [&mut summary.below, &mut summary.mixed, &mut summary.differing] {
             *warnings = Warnings::default();
         }
         let written_ns = opened_ns - WRITTEN_AFTER_NS;
-        let mut present = Present { store, earlier, now_ns: clock::utc_ns(), written_ns, verdict: None };
+        let mut present = Present { store, snapshot, now_ns: clock::utc_ns(), written_ns, verdict: None };
         let mut of_sessions: Vec<Vec<&mut Incoming>> = sessions.iter().map(|_| Vec::new()).collect();
         runs.iter_mut().for_each(|(run, session)| of_sessions[*session].push(run));
         let mut admission = Admission::default();
@@ -106,7 +106,7 @@ impl Admission {
         runs: Vec<&mut Incoming>,
         present: &mut Present<'_>,
     ) -> Result<(), StoreError> {
-        let live = present.earlier.last_sent(runs[0].session)?;
+        let live = present.snapshot.last_sent(runs[0].session)?;
         let live_at = runs.iter().position(|run| run.pieces.iter().any(|piece| Some(piece.run) == live));
         let count = runs.len();
         let mut free_runs = (session.newest.unwrap_or(0) / RUNS_APART + 1).saturating_mul(RUNS_APART)..RUNS_END;
@@ -178,13 +178,13 @@ impl Present<'_> {
     /// `is_followed`: the source has a later run of the session.
     fn of_stored_run(&mut self, run: &Incoming, piece: &Piece, is_followed: bool) -> Result<Share, StoreError> {
         let passed = Share::Below(piece.stored.end);
-        let extent = self.earlier.extent((run.session, piece.run))?;
+        let extent = self.snapshot.extent((run.session, piece.run))?;
         let Some(Extent { last, .. }) = extent.filter(|_| piece.next > piece.stored.end) else { return Ok(passed) };
         // A replay can still be sending the rest of a file. So the capture must have been silent for as long as that rest took.
         let rest_ns = piece.beyond_ns.map_or(0, |beyond_ns| run.last.capture_ns.saturating_sub(beyond_ns));
         let has_ended = (is_followed || run.has_end_mark()) && last.capture_ns.saturating_add(rest_ns) <= self.now_ns;
         let is_over = has_ended
-            || self.earlier.last_sent(run.session)? != Some(piece.run)
+            || self.snapshot.last_sent(run.session)? != Some(piece.run)
             || self.has_seen_end(&stream_key(&run.session, piece.run))?;
         Ok(if is_over { Share::All } else { passed })
     }
@@ -231,8 +231,8 @@ impl Present<'_> {
         // The source ends before the store begins. As after a restart, only the next run in time can continue it.
         let mut later = Vec::new();
         let times = [run.last.capture_ns, run.last.send_ns].map(|time_ns| (time_ns, time_ns));
-        for stored in self.earlier.candidates(run.session, times) {
-            let Some(extent) = self.earlier.extent((run.session, stored))? else { continue };
+        for stored in self.snapshot.candidates(run.session, times) {
+            let Some(extent) = self.snapshot.extent((run.session, stored))? else { continue };
             let pause_ns = since(&extent.first, &run.last).saturating_neg();
             if pause_ns >= 0 || extent.base == piece.next {
                 later.push((pause_ns.saturating_abs(), stored, extent.base));
@@ -249,8 +249,8 @@ impl Present<'_> {
     fn is_missed(&mut self, run: &Incoming, order: Order) -> Result<bool, StoreError> {
         let has_ended = order.is_followed || run.has_end_mark();
         let was_due = has_ended && run.last.capture_ns <= self.now_ns && run.begin.capture_ns <= self.written_ns;
-        let live = self.earlier.last_sent(run.session)?;
-        let Some(live) = live.map(|live| self.earlier.extent((run.session, live))).transpose()?.flatten() else {
+        let live = self.snapshot.last_sent(run.session)?;
+        let Some(live) = live.map(|live| self.snapshot.extent((run.session, live))).transpose()?.flatten() else {
             return Ok(was_due || self.is_replaced(run)?);
         };
         let is_older = order.is_before_live.unwrap_or(since(&live.last, &run.last) <= 0);
