@@ -1,7 +1,8 @@
 //! `cargo xtask tidy`: checks the rules that the compiler does not check.
 //!
 //! Each rule is a function from text to findings, and its test has a good and a bad sample. This file checks pure files, kernel
-//! calls, unfinished code, promised dependencies and generated pages. The files in tidy/ check sizes, circles of modules, links and places.
+//! calls, unfinished code, promised dependencies and generated pages. The files in tidy/ check sizes, circles of modules,
+//! the store's layers, links and places.
 
 use std::path::Path;
 
@@ -9,6 +10,7 @@ use crate::{docs, shell};
 use source::Token;
 
 mod circles;
+mod layers;
 mod links;
 mod places;
 mod size;
@@ -75,7 +77,8 @@ pub fn sources() -> Result<(), String> {
     let files: Vec<File> =
         names.iter().filter_map(|name| Some(File { name: name.clone(), text: text(name)? })).collect();
     let links = links::check(&files, &names);
-    let mut findings = [size::check(&files), circles::check(&files), links, places::top_level(&names)].concat();
+    let mut findings =
+        [size::check(&files), circles::check(&files), layers::check(&files), links, places::top_level(&names)].concat();
     let mut used = Vec::new();
     for File { name, text } in &files {
         findings.extend(places::paths_of_one_host(name, text));
@@ -355,7 +358,7 @@ mod tests {
 
     #[test]
     fn only_plans_and_workers_use_the_runtime() {
-        assert_eq!(check("store/store_worker.rs", "use crate::runtime::Worker;"), Findings::new());
+        assert_eq!(check("store/worker/store_worker/mod.rs", "use crate::runtime::Worker;"), Findings::new());
         assert_eq!(check("capture/plan.rs", "use crate::runtime::Worker;"), Findings::new());
         assert_eq!(check("ring/replication/step.rs", "use crate::runtime::Worker;"), Findings::new());
         assert_finds(&check("ring/raw.rs", "use crate::runtime::Worker;"), "only plan.rs and *_worker.rs");

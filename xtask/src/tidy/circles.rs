@@ -9,7 +9,7 @@ use super::source::{self, Token};
 use super::{File, Findings, in_crate};
 
 /// A module: the `src` folder of its crate, then the names that lead to it from there.
-type Module = Vec<String>;
+pub type Module = Vec<String>;
 
 /// For each module, the modules of its folder that it uses, with the place of one use.
 type Graph = BTreeMap<Module, BTreeMap<Module, String>>;
@@ -61,7 +61,7 @@ fn graph(files: &[File]) -> Graph {
 }
 
 /// The module of a source file of the library.
-fn module(name: &str) -> Option<Module> {
+pub fn module(name: &str) -> Option<Module> {
     let (sources, inside) = in_crate(name)?;
     let inside = inside.strip_suffix(".rs").filter(|inside| *inside != "main")?;
     let mut module: Module = [sources].into_iter().chain(inside.split('/')).map(String::from).collect();
@@ -103,7 +103,7 @@ pub fn without_old_paths(tokens: &[Token]) -> Vec<Token> {
 }
 
 /// Where a path leads that a file of the module `from` names; none when it leads out of the crate or stays inside the module.
-fn target(from: &Module, path: &[String]) -> Option<Module> {
+pub fn target(from: &Module, path: &[String]) -> Option<Module> {
     let ups = path.iter().take_while(|segment| *segment == "super").count();
     let start = match path[0].as_str() {
         "crate" => &from[..1],

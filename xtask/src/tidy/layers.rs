@@ -1,0 +1,122 @@
+//! The layers of the store: each of its folders uses only lower ones, so it can be read without those above it.
+//!
+//! The check of circles cannot see this alone. It allows each use of a parent, and `store/mod.rs` exports items of all layers.
+
+use std::collections::HashMap;
+
+use super::circles::{Module, module, target, without_old_paths};
+use super::{File, Findings, source};
+
+const SOURCES: &str = "dataplane/crates/store/src";
+
+/// The modules directly in `store`, from the top down. `store/mod.rs` and docs/architecture.md give their jobs.
+const LAYERS: &[&str] = &[
+    "old_paths",
+    "worker",
+    "repair",
+    "write",
+    "archive",
+    "read",
+    "prune",
+    "coverage",
+    "retention",
+    "block",
+    "parts",
+    "segments",
+    "headers",
+    "streams",
+    "error",
+];
+
+pub fn check(files: &[File]) -> Findings {
+    let sources = Vec::from_iter(files.iter().filter_map(|file| Some((file, module(&file.name)?))));
+    let root = sources.iter().find(|(_, module)| *module == [SOURCES, "store"]);
+    let exports = root.map(|(file, _)| exports(&file.text)).unwrap_or_default();
+    let mut findings = Vec::new();
+    for (file, from) in &sources {
+        let Some(own) = name_in_store(from) else { continue };
+        let Some(own_layer) = layer(own) else {
+            findings.push(format!("{}: \"{own}\" is no layer of the store: move the file into one", file.name));
+            continue;
+        };
+        let tokens = without_old_paths(&source::without_tests(&source::tokens(&file.text)));
+        for used in source::paths(&tokens) {
+            let Some(to) = target(from, &used.segments) else { continue };
+            let used_layer = name_in_store(&to).and_then(|name| layer(name).or(exports.get(name).copied()));
+            if let Some(higher) = used_layer.filter(|&used_layer| used_layer < own_layer) {
+                findings.push(format!(
+                    "{}:{}: \"{own}\" may not use \"{}\", which is above it: move what both need down",
+                    file.name, used.line, LAYERS[higher]
+                ));
+            }
+        }
+    }
+    findings
+}
+
+/// The name that follows `store` in a path.
+fn name_in_store(path: &Module) -> Option<&str> {
+    match &path[..] {
+        [sources, store, name, ..] if sources == SOURCES && store == "store" => Some(name),
+        _ => None,
+    }
+}
+
+fn layer(name: &str) -> Option<usize> {
+    LAYERS.iter().position(|layer| *layer == name)
+}
+
+/// The layer of each name that `store/mod.rs` imports, also under another name.
+fn exports(text: &str) -> HashMap<String, usize> {
+    let tokens = source::tokens(text);
+    let mut exports = HashMap::new();
+    for path in source::paths(&tokens) {
+        let inside = path.segments.iter().find(|segment| !matches!(segment.as_str(), "self" | "crate" | "store"));
+        if let Some((layer, name)) = inside.and_then(|name| layer(name)).zip(path.segments.last()) {
+            exports.insert(name.clone(), layer);
+        }
+    }
+    for renamed in tokens.windows(3).filter(|words| words[1].text == "as") {
+        if let Some(&layer) = exports.get(&renamed[0].text) {
+            exports.insert(renamed[2].text.clone(), layer);
+        }
+    }
+    exports
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn findings(name: &str, text: &str) -> Findings {
+        let root = "pub use read::reader::{Reader, list as readers}; pub use self::error::StoreError;";
+        let file = |name: &str, text: &str| File { name: format!("{SOURCES}/store/{name}"), text: text.into() };
+        check(&[file("mod.rs", root), file(name, text)])
+    }
+
+    #[test]
+    fn a_folder_may_use_itself_and_lower_ones() {
+        let text = "use super::Answer; use crate::store::{Reader, StoreError, coverage::Span}; use crate::sys::file;";
+        assert_eq!(findings("read/query.rs", text), Findings::new());
+    }
+
+    #[test]
+    fn a_higher_folder_is_found_by_each_path() {
+        let expected = format!(
+            "{SOURCES}/store/parts.rs:1: \"parts\" may not use \"read\", which is above it: move what both need down"
+        );
+        for text in [
+            "use crate::store::read::query::Query;",
+            "use super::read;",
+            "use crate::store::{StoreError, Reader};",
+            "fn f() { crate::store::readers() }",
+        ] {
+            assert_eq!(findings("parts.rs", text), [&expected[..]], "{text}");
+        }
+    }
+
+    #[test]
+    fn a_new_module_beside_the_layers_is_found() {
+        assert!(findings("extra.rs", "")[0].contains("\"extra\" is no layer of the store"));
+    }
+}
