@@ -62,9 +62,6 @@ pub use old_paths::*;
 pub use parts::has_parts;
 #[doc(hidden)]
 pub use parts::list as parts_of;
-#[cfg(all(feature = "capture", feature = "ring"))]
-#[doc(hidden)]
-pub use read::answer::all_parts::WholeStore;
 #[doc(inline)]
 pub use read::answer::{Answer, Selection};
 #[cfg(feature = "capture")]
@@ -79,6 +76,9 @@ pub use read::reader::without_parts;
 pub use read::reader::{Reader, StreamInfo, Wanted};
 #[doc(inline)]
 pub use read::verify::{Verified, verify, verify_while};
+#[cfg(all(feature = "capture", feature = "ring"))]
+#[doc(hidden)]
+pub use read::whole_store::WholeStore;
 pub use segments::copies::SegmentCopy;
 pub use segments::known_runs::{KnownRuns, known_runs};
 pub use segments::missing::MissingSegments;

@@ -8,7 +8,7 @@ use crate::store::StoreError;
 use crate::store::coverage::judge::Question;
 use crate::store::coverage::report::{Cause, Report, Span};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
-use crate::store::coverage::verdict::all_parts::answer_listed;
+use crate::store::coverage::verdict::store_facts::answer_listed;
 use crate::units::counted;
 
 /// Judges an archive by its facts and a listing.

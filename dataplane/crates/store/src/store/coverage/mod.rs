@@ -22,11 +22,11 @@ pub use manifest::maintenance::repair;
 pub use manifest::notes::{FileProgress, Notes};
 pub use report::{Cause, Channel, Report, Span, State};
 pub use time_range::ALL_TIMES;
-#[cfg(feature = "cli")]
-pub(super) use verdict::all_parts::kept_from;
-pub use verdict::all_parts::{answer, complete_from, marks, read};
 pub use verdict::query_warnings::{Warnings, pruned_start, warnings};
 pub(super) use verdict::query_warnings::{losses_among, not_restored};
+#[cfg(feature = "cli")]
+pub(super) use verdict::store_facts::kept_from;
+pub use verdict::store_facts::{answer, complete_from, marks, read};
 
 /// Parses bytes as each of the formats, with and without their checksums. Returns how many accept them. For the fuzzer.
 pub fn parse_any(bytes: &[u8]) -> usize {

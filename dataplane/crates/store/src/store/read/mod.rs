@@ -16,3 +16,5 @@ pub(super) mod reader;
 pub(super) mod snapshot;
 pub mod stream_groups;
 pub(super) mod verify;
+#[cfg(all(feature = "capture", feature = "ring"))]
+pub(crate) mod whole_store;

@@ -1,11 +1,11 @@
 //! What a reader concludes from the manifest and the segments. It prepares the facts of a store for the judge.
 //!
-//! Begin with [`all_parts`], which reads each part and calls the judge. [`missing`] finds the records that a part should have, and
+//! Begin with [`store_facts`], which reads each part and calls the judge. [`missing`] finds the records that a part should have, and
 //! [`stream_spans`] gives each sequence number one state. [`query_warnings`] turns the verdict into the warnings of a query.
 
-pub(crate) mod all_parts;
 #[cfg(feature = "capture")]
 pub(crate) mod lost_segments;
 pub(crate) mod missing;
 pub(super) mod query_warnings;
+pub(crate) mod store_facts;
 pub(crate) mod stream_spans;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::all_parts::{complete_from, losses, pruned_text, silences};
+use super::store_facts::{complete_from, losses, pruned_text, silences};
 use crate::store::StoreError;
 use crate::store::coverage::manifest::file_notes::FileNotes;
 use crate::store::coverage::manifest::restored_times::RestoredTimes;

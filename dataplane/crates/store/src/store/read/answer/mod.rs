@@ -15,8 +15,6 @@ use crate::store::{MissingSegments, QueryCost, Select};
 use crate::store::{QueryResult, Reader, StoreError, StreamInfo};
 use crate::store::{coverage, parts};
 
-#[cfg(all(feature = "capture", feature = "ring"))]
-pub(crate) mod all_parts;
 mod order;
 mod selection;
 mod warnings;
