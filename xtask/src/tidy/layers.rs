@@ -5,9 +5,12 @@
 use std::collections::HashMap;
 
 use super::circles::{Module, module, target, without_old_paths};
-use super::{File, Findings, source};
+use super::source::{self, Token};
+use super::{File, Findings};
 
 const SOURCES: &str = "dataplane/crates/store/src";
+/// Release 39fc011 has some items of `prune` in this module, so it still exports them.
+const KEEPS_OLD_PATHS: &str = "store/retention/mod.rs";
 
 /// The modules directly in `store`, from the top down. `store/mod.rs` and docs/architecture.md give their jobs.
 const LAYERS: &[&str] = &[
@@ -30,8 +33,9 @@ const LAYERS: &[&str] = &[
 
 pub fn check(files: &[File]) -> Findings {
     let sources = Vec::from_iter(files.iter().filter_map(|file| Some((file, module(&file.name)?))));
-    let root = sources.iter().find(|(_, module)| *module == [SOURCES, "store"]);
-    let exports = root.map(|(file, _)| exports(&file.text)).unwrap_or_default();
+    let text_of = |path: &[&str]| sources.iter().find(|(_, module)| module == path).map_or("", |(file, _)| &file.text);
+    let mut exports = exports(text_of(&[SOURCES, "store"]));
+    exports.extend(renamed(&source::tokens(text_of(&[SOURCES, "store", LAYERS[0]]))).map(|(_, old)| (old.into(), 0)));
     let mut findings = Vec::new();
     for (file, from) in &sources {
         let Some(own) = name_in_store(from) else { continue };
@@ -39,9 +43,15 @@ pub fn check(files: &[File]) -> Findings {
             findings.push(format!("{}: \"{own}\" is no layer of the store: move the file into one", file.name));
             continue;
         };
-        let tokens = without_old_paths(&source::without_tests(&source::tokens(&file.text)));
+        let mut tokens = without_visibility(&source::without_tests(&source::tokens(&file.text)));
+        if file.name.ends_with(KEEPS_OLD_PATHS) {
+            tokens = without_old_paths(&tokens);
+        }
         for used in source::paths(&tokens) {
             let Some(to) = target(from, &used.segments) else { continue };
+            if to == [SOURCES, "store"] || name_in_store(&to) == Some("self") {
+                findings.push(format!("{}:{}: import the items of \"store\" by their names", file.name, used.line));
+            }
             let used_layer = name_in_store(&to).and_then(|name| layer(name).or(exports.get(name).copied()));
             if let Some(higher) = used_layer.filter(|&used_layer| used_layer < own_layer) {
                 findings.push(format!(
@@ -52,6 +62,18 @@ pub fn check(files: &[File]) -> Findings {
         }
     }
     findings
+}
+
+/// `tokens` without the path in each `pub(in path)`, which uses nothing.
+fn without_visibility(tokens: &[Token]) -> Vec<Token> {
+    let mut is_inside = false;
+    let mut kept = Vec::new();
+    for pair in tokens.windows(2) {
+        is_inside = (pair[0].text == "(" && pair[1].text == "in") || (is_inside && pair[0].text != ")");
+        kept.extend((!is_inside).then(|| pair[0].clone()));
+    }
+    kept.extend(tokens.last().cloned());
+    kept
 }
 
 /// The name that follows `store` in a path.
@@ -76,12 +98,17 @@ fn exports(text: &str) -> HashMap<String, usize> {
             exports.insert(name.clone(), layer);
         }
     }
-    for renamed in tokens.windows(3).filter(|words| words[1].text == "as") {
-        if let Some(&layer) = exports.get(&renamed[0].text) {
-            exports.insert(renamed[2].text.clone(), layer);
+    for (name, other_name) in renamed(&tokens) {
+        if let Some(&layer) = exports.get(name) {
+            exports.insert(other_name.into(), layer);
         }
     }
     exports
+}
+
+/// The two names of each `name as other_name`.
+fn renamed(tokens: &[Token]) -> impl Iterator<Item = (&str, &str)> {
+    tokens.windows(3).filter(|words| words[1].text == "as").map(|words| (&words[0].text[..], &words[2].text[..]))
 }
 
 #[cfg(test)]
@@ -91,12 +118,13 @@ mod tests {
     fn findings(name: &str, text: &str) -> Findings {
         let root = "pub use read::reader::{Reader, list as readers}; pub use self::error::StoreError;";
         let file = |name: &str, text: &str| File { name: format!("{SOURCES}/store/{name}"), text: text.into() };
-        check(&[file("mod.rs", root), file(name, text)])
+        check(&[file("mod.rs", root), file("old_paths.rs", "pub use super::Reader as Old;"), file(name, text)])
     }
 
     #[test]
     fn a_folder_may_use_itself_and_lower_ones() {
         let text = "use super::Answer; use crate::store::{Reader, StoreError, coverage::Span}; use crate::sys::file;";
+        assert_eq!(findings("parts.rs", "pub(in crate::store) fn f() {}"), Findings::new());
         assert_eq!(findings("read/query.rs", text), Findings::new());
     }
 
@@ -108,10 +136,18 @@ mod tests {
         for text in [
             "use crate::store::read::query::Query;",
             "use super::read;",
+            "#[doc(hidden)] pub use crate::store::Reader;",
             "use crate::store::{StoreError, Reader};",
             "fn f() { crate::store::readers() }",
         ] {
             assert_eq!(findings("parts.rs", text), [&expected[..]], "{text}");
+        }
+    }
+
+    #[test]
+    fn a_path_that_hides_its_layer_is_found() {
+        for text in ["use crate::store;", "use crate::store::{self, StoreError};", "use crate::store::Old;"] {
+            assert_eq!(findings("parts.rs", text).len(), 1, "{text}");
         }
     }
 
