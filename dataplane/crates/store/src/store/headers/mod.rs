@@ -1,4 +1,5 @@
 //! The header record: the last record of a chunk, with the envelopes of the packets that brought the chunk's messages.
+//! `wire::tri::headers` has its bytes, and the block writer adds it. Begin with [`read`], which gives a query the envelopes.
 //!
 //! Never does: refer to another chunk. So no deleted segment, lost block or narrow query can make a header wrong.
 

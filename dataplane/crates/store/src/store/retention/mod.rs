@@ -1,6 +1,10 @@
 //! Retention: deletes the oldest sealed segments until every limit is kept. It works from the list of files in the directory, so it also
 //! counts and deletes files that no index has.
+//!
+//! Begin with [`RetentionTask`]. Its files add the limit on age, the segments that wait for a destination, and the limits that several
+//! parts or stores share.
 
+mod age_limit;
 pub(crate) mod delivered;
 pub(crate) mod disk;
 mod oldest;
@@ -14,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use self::disk::{Candidates, Shortage};
 use self::oldest::Oldest;
 use self::shared::{Others, Share};
-use self::waiting::{Guard, Need};
+use self::waiting::{Guard, Urgency};
 use crate::store::StoreError;
 // Paths of earlier releases.
 #[doc(hidden)]
@@ -26,9 +30,6 @@ use crate::store::segments::inventory::Inventory;
 pub use crate::store::segments::inventory::SWEEP_EVERY_NS;
 use crate::sys::{clock, file};
 use crate::units::NANOS_PER_SECOND;
-
-/// A wall clock that gained this much on the monotonic clock was set, not adjusted: NTP changes it by 0.5 ms in a second, or 43 s in a day.
-const STEP_NS: i64 = 60 * NANOS_PER_SECOND;
 
 /// How long deleted bytes count as free, because some file systems free space late.
 const FREED_AFTER_NS: i64 = NANOS_PER_SECOND;
@@ -204,7 +205,7 @@ impl RetentionTask {
             disk.freed(sweep.removed[before..].iter().map(|removed| removed.disk_bytes).sum(), clocks.1);
         }
         // The others must not wait for segments that cannot be deleted.
-        let is_blocked = self.guard.as_ref().and_then(|guard| guard.blocked).is_some_and(|need| need != Need::Limit);
+        let is_blocked = self.guard.as_ref().and_then(|guard| guard.blocked).is_some_and(|need| need != Urgency::Limit);
         disk.show(if is_blocked || more.is_err() { Candidates::default() } else { offer(inventory) });
         more
     }
@@ -255,7 +256,7 @@ impl RetentionTask {
             let older_on_disk = self.shortage.as_ref().map_or(0, |shortage| shortage.older(deleted));
             let total = inventory.disk_bytes_without(open) + self.others.bytes().saturating_sub(older);
             let bound = over_bytes(&self.retention, total)
-                .or_else(|| self.age(inventory, utc_ns, monotonic_ns, &mut sweep.doubt))
+                .or_else(|| self.over_age(inventory, utc_ns, monotonic_ns, &mut sweep.doubt))
                 .or_else(|| (missing > older_on_disk).then_some(BOUNDS[2]));
             let Some(bound) = bound else { return Ok(false) };
             if let Some(guard) = &mut self.guard
@@ -289,51 +290,13 @@ impl RetentionTask {
     }
 
     /// Publishes the time that the store covers.
-    pub(super) fn show(&self, inventory: &Inventory, coverage: &Coverage) {
+    pub(super) fn show(&self, inventory: &Inventory, coverage: &RetainedTime) {
         let now = clock::monotonic_ns();
         let oldest = inventory.oldest_age(clock::utc_ns(), now);
         let covered_ns = oldest.or(self.begins_ns.map(|begins| now.saturating_sub(begins))).unwrap_or(0);
         let is_emptied = oldest.is_none() && self.begins_ns.is_some() && self.lacks_free;
         coverage.covered_ns.store(covered_ns.max(0) as u64, Ordering::Relaxed);
         coverage.is_short.store(is_emptied || now < self.short_until, Ordering::Relaxed);
-    }
-
-    fn age(
-        &mut self,
-        inventory: &Inventory,
-        utc_ns: i64,
-        monotonic_ns: i64,
-        doubt: &mut Option<String>,
-    ) -> Option<&'static str> {
-        let most = self.retention.age_ns_max?;
-        let offset = utc_ns.saturating_sub(monotonic_ns);
-        let gained = offset.saturating_sub(*self.offset_ns.get_or_insert(offset));
-        if inventory.oldest_age(utc_ns, monotonic_ns)? <= most {
-            (self.doubtful, self.offset_ns) = (false, Some(offset));
-            return None;
-        }
-        // A part without a writer has only old segments, also with a right clock.
-        if self.others.has_young() && gained <= STEP_NS {
-            self.doubtful = false;
-        } else if !self.doubtful && (gained > STEP_NS || inventory.all_older(most, utc_ns, monotonic_ns)) {
-            self.doubtful = true;
-            let why = if gained > STEP_NS {
-                format!("the wall clock was set forward by {} s", gained / NANOS_PER_SECOND)
-            } else {
-                "even the newest sealed segment is older than retain_age".to_string()
-            };
-            *doubt = Some(format!(
-                "{why}: the newest segment stays, and the others are deleted one at a time, every {} s; check the clock",
-                SWEEP_EVERY_NS / NANOS_PER_SECOND
-            ));
-        }
-        if self.doubtful {
-            if inventory.is_last() || monotonic_ns < self.age_again {
-                return None;
-            }
-            self.age_again = monotonic_ns + SWEEP_EVERY_NS;
-        }
-        Some(BOUNDS[1])
     }
 }
 
@@ -376,7 +339,7 @@ pub fn reachable(directory: &Path, retention: &Retention) -> Result<(), StoreErr
 
 /// How far back a store reaches. Only the thread for files writes it.
 #[derive(Debug, Default)]
-pub(crate) struct Coverage {
+pub(crate) struct RetainedTime {
     /// Time since the oldest segment was sealed, ns. The store has all records since then.
     pub(crate) covered_ns: AtomicU64,
     /// The limit on free space deletes segments soon after their seal, or has deleted all.

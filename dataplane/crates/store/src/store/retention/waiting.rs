@@ -10,7 +10,7 @@ use crate::sys::file;
 
 /// Why retention wants to delete a segment, least urgent first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Need {
+pub(crate) enum Urgency {
     /// The store is larger or older than its limit. The disk has room.
     Limit,
     /// The file system has less free space than its limit.
@@ -24,11 +24,11 @@ pub(crate) trait Deliveries: Debug + Send + Sync + RefUnwindSafe {
     /// A segment has its final name.
     fn sealed(&self, path: &Path);
     /// Whether a segment must stay, because it waits.
-    fn keeps(&self, path: &Path, need: Need) -> bool;
+    fn keeps(&self, path: &Path, need: Urgency) -> bool;
     /// Retention has deleted a segment.
     fn deleted(&self, path: &Path);
     /// The result of a run of retention: the need that a waiting segment blocks, if there is one.
-    fn blocks(&self, need: Option<Need>);
+    fn blocks(&self, need: Option<Urgency>);
 }
 
 /// Asks the deliveries before each deletion.
@@ -42,7 +42,7 @@ pub(crate) struct Guard {
     /// After a deletion for room, the free space is read again at this time, or after the next seal.
     again_ns: i64,
     /// The need that a waiting segment blocked in the last run.
-    pub(crate) blocked: Option<Need>,
+    pub(crate) blocked: Option<Urgency>,
 }
 
 impl Guard {
@@ -57,12 +57,12 @@ impl Guard {
 
     /// Whether a segment may be deleted. `lacks_free`: the limit on free space is exceeded.
     pub(super) fn allows(&mut self, directory: &Path, segment: &Path, lacks_free: bool, now: i64) -> bool {
-        let need = if lacks_free { Need::FreeMin } else { Need::Limit };
+        let need = if lacks_free { Urgency::FreeMin } else { Urgency::Limit };
         if !self.deliveries.keeps(segment, need) {
             return true;
         }
         let is_short = || file::space(directory).is_ok_and(|space| space.available_bytes < self.reserve_bytes);
-        let need = if now >= self.again_ns && (self.is_starved || is_short()) { Need::Room } else { need };
+        let need = if now >= self.again_ns && (self.is_starved || is_short()) { Urgency::Room } else { need };
         if self.deliveries.keeps(segment, need) {
             self.blocked = Some(need);
             return false;

@@ -1,4 +1,7 @@
 //! The segment files of a store: their names and blocks, their index, their totals, and what is missing among them.
+//!
+//! Begin with `file_list`, which names the files, and [`scan`], which reads the structure of one. A writer ends a segment with `seal`,
+//! or with `recover` after a crash.
 
 #[doc(hidden)]
 pub mod copies;

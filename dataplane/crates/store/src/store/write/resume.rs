@@ -8,7 +8,7 @@ use std::path::Path;
 
 use crate::feed::arbiter::StoredRun;
 use crate::feed::fingerprint::fingerprint;
-use crate::store::coverage::manifest::file::Found;
+use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::coverage::verdict::lost_segments::each_absent;
 use crate::store::read::snapshot::{RUNS_APART, Snapshot, imported, in_order};
 use crate::store::segments::known_runs::KnownFiles;
@@ -89,7 +89,7 @@ pub(in crate::store) fn read(
     newest_first.sort_by_key(|session| Reverse(session.read_ns));
     let mut room = TAILS_MAX;
     newest_first.into_iter().for_each(|session| session.finish(&mut room));
-    let has_open_import = is_compared && Found::read(directory).is_ok_and(|found| found.has_imports());
+    let has_open_import = is_compared && ManifestState::read(directory).is_ok_and(|found| found.has_imports());
     end.sessions
         .into_iter()
         .map(|(key, session)| (key, StoredRun { is_compared, has_open_import, ..session.newest }))

@@ -7,7 +7,7 @@ use super::uploaded::Uploaded;
 use crate::store::coverage::manifest::dates::{Archive, dates_of, key_of};
 use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
-use crate::store::coverage::manifest::file::{Edge, Found, Manifest};
+use crate::store::coverage::manifest::file::{Manifest, ManifestState, SegmentEnd};
 use crate::store::coverage::manifest::spans;
 
 /// Dates with records on each side of a time. They have the packets that prove its edges. A session can pass midnight.
@@ -30,9 +30,9 @@ pub(crate) fn gather(get: GetAll<'_>, times: &[(i64, i64)]) -> Result<Option<Gat
     let mut get_one = |key: &str| get(&[key.into()]).map(|mut all| all.pop().flatten());
     let uploaded = Uploaded::fetch(&mut get_one)?;
     let mut manifest = match uploaded.found {
-        Found::Nothing => return Ok(None),
-        Found::Broken(why) => return Err(format!("the manifest {why}")),
-        Found::Whole(manifest) => *manifest,
+        ManifestState::Nothing => return Ok(None),
+        ManifestState::Broken(why) => return Err(format!("the manifest {why}")),
+        ManifestState::Whole(manifest) => *manifest,
     };
     let archive = manifest.archive.take().unwrap_or_default();
     let mut all = DayObject::default();
@@ -70,7 +70,7 @@ pub(crate) fn gather(get: GetAll<'_>, times: &[(i64, i64)]) -> Result<Option<Gat
 fn cut_at_unknown(all: &mut DayObject, until_ns: i64) {
     let mut segments = Vec::from_iter(all.entries.iter_mut().filter(|entry| entry.subject.is_segment()));
     segments.sort_by_key(|entry| entry.subject.edge.number);
-    let mut known: Option<Edge> = None;
+    let mut known: Option<SegmentEnd> = None;
     for entry in segments {
         let is_behind_unknown = known.zip(entry.facts.first()).is_some_and(|(known, records)| {
             let is_later = |fact: &Fact<'_>| fact.times.0 > until_ns.max(known.to_ns) && fact.kind != Kind::Filled;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::uploaded::Uploaded;
 use crate::store::StoreError;
-use crate::store::coverage::manifest::file::Found;
+use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::coverage::manifest::part::{Name, name_of};
 use crate::store::segments::file_list::{has_writer_name, segment_paths};
 
@@ -37,7 +37,7 @@ impl Identity {
             Err(error) if error.is_not_found() => return Ok(Identity::default()),
             paths => paths?,
         };
-        let found = Found::read(directory)?;
+        let found = ManifestState::read(directory)?;
         let edges = found.whole().into_iter().flat_map(|manifest| [manifest.pruned.name(), manifest.newest.name()]);
         let names = paths.iter().filter_map(|path| segment_name(path)).chain(edges.filter(|name| name.1 != 0));
         Ok(Identity { id: found.whole().map(|manifest| manifest.id), names: names.collect() })
@@ -51,9 +51,9 @@ impl Identity {
 
     pub(crate) fn owner_by_manifest(&self, uploaded: &Uploaded) -> Owner {
         let theirs = match &uploaded.found {
-            Found::Nothing => return Owner::Unused,
-            Found::Broken(_) => return Owner::Unknown,
-            Found::Whole(manifest) => manifest,
+            ManifestState::Nothing => return Owner::Unused,
+            ManifestState::Broken(_) => return Owner::Unknown,
+            ManifestState::Whole(manifest) => manifest,
         };
         // A disk from a backup has the same id. But it has not reached the upload's newest number, or has used it again.
         let next = self.names.range((theirs.newest.number, 0)..).next();

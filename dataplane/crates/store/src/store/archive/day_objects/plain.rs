@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::store::StoreError;
-use crate::store::coverage::manifest::file::{self, Edge, Found, Manifest};
+use crate::store::coverage::manifest::file::{self, Manifest, ManifestState, SegmentEnd};
 use crate::store::coverage::manifest::spans::{self, Spans, Subject};
 
 /// A name in the part's folder, and its content.
@@ -11,17 +11,17 @@ type Object = (&'static str, Vec<u8>);
 
 /// A manifest that has only the part's id.
 pub(crate) fn empty_manifest(directory: &Path) -> Result<Option<Object>, StoreError> {
-    let id = Found::read(directory)?.whole().map(|own| own.id);
+    let id = ManifestState::read(directory)?.whole().map(|own| own.id);
     Ok(id.map(|id| (file::NAME, Manifest { id, ..Manifest::default() }.file())))
 }
 
 /// The spans and the manifest, in the order of their upload. They end before the first segment that waits.
 pub(crate) fn plain_copy(directory: &Path, is_delivered: &dyn Fn(&str) -> bool) -> Result<Vec<Object>, StoreError> {
-    let Found::Whole(own) = Found::read(directory)? else { return Ok(Vec::new()) };
+    let ManifestState::Whole(own) = ManifestState::read(directory)? else { return Ok(Vec::new()) };
     let io = |source| StoreError::io("read", &directory.join(spans::NAME), source);
     let spans = Spans::open(directory).map_err(io)?;
     let segments = spans.heads.all.iter().filter(|head| head.subject.is_segment()).map(|head| head.subject.edge);
-    let (done, rest): (Vec<Edge>, Vec<Edge>) = segments.partition(|edge| is_delivered(&edge.file_name()));
+    let (done, rest): (Vec<SegmentEnd>, Vec<SegmentEnd>) = segments.partition(|edge| is_delivered(&edge.file_name()));
     let waiting = rest.iter().filter(|edge| directory.join(edge.file_name()).exists()).map(|edge| edge.number).min();
     let done = done.into_iter().filter(|edge| waiting.is_none_or(|waiting| edge.number < waiting));
     let of_empty_part = Some(own.newest).filter(|edge| edge.number == 0);
@@ -34,7 +34,8 @@ pub(crate) fn plain_copy(directory: &Path, is_delivered: &dyn Fn(&str) -> bool) 
     };
     spans.copy(&mut bytes, is_copied).map_err(io)?;
     let durable_next = newest.arrival_next;
-    let mut copy = Manifest { is_open: false, newest, pruned: Edge::default(), durable_next, archive: None, ..*own };
+    let mut copy =
+        Manifest { is_open: false, newest, pruned: SegmentEnd::default(), durable_next, archive: None, ..*own };
     if !has_all {
         copy.facts.retain(|fact| fact.times.0 <= newest.to_ns);
         copy.facts.iter_mut().for_each(|fact| fact.times.1 = fact.times.1.min(newest.to_ns));

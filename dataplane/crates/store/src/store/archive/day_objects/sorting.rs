@@ -41,7 +41,7 @@ fn limited_dates(times: (i64, i64)) -> Vec<i64> {
 pub(super) struct Sorting {
     days: BTreeMap<i64, DayObject>,
     undated: HashMap<Topic, Fact<'static>>,
-    /// Earlier dates have their watches and silences already.
+    /// Earlier dates have their capture periods and silences already.
     since_ns: i64,
 }
 

@@ -10,7 +10,7 @@ use super::uploaded::Uploaded;
 use crate::store::coverage::judge::ChannelConfig;
 use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
-use crate::store::coverage::manifest::file::{self, Edge, Manifest};
+use crate::store::coverage::manifest::file::{self, Manifest, SegmentEnd};
 use crate::store::coverage::manifest::spans::{self, Subject};
 use crate::values::day::DAY_NS;
 
@@ -60,7 +60,7 @@ fn the_work_for_one_day_does_not_grow_in_a_year() {
             vec![Fact::new(Kind::Watched, GROUPS, (0, 0), (at(0), own.written_ns)), config.clone(), hours.clone()];
         let mut entries = spans::start(own.id);
         for hour in 24 * day..24 * day + 24 {
-            own.newest = Edge { number: hour + 1, tag: 9, arrival_next: hour + 1, to_ns: at(hour + 1) - 1 };
+            own.newest = SegmentEnd { number: hour + 1, tag: 9, arrival_next: hour + 1, to_ns: at(hour + 1) - 1 };
             let records = Fact::new(Kind::Records, "", (hour, hour), (at(hour), own.newest.to_ns));
             entries.extend(Subject { edge: own.newest, file_bytes: 1, modified_ns: 0 }.entry(&[records]));
         }

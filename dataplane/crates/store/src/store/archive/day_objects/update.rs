@@ -12,7 +12,7 @@ use super::uploaded::Uploaded;
 use crate::store::coverage::manifest::dates::{self, Archive, MANIFEST_KEY, date_of, key_of};
 use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind};
-use crate::store::coverage::manifest::file::{self, Edge, Found, Manifest};
+use crate::store::coverage::manifest::file::{self, Manifest, ManifestState, SegmentEnd};
 use crate::store::coverage::manifest::segment_facts;
 use crate::store::coverage::manifest::spans::{self, Entry, Spans};
 use crate::store::retention::delivered::name;
@@ -38,7 +38,7 @@ pub(crate) trait Folder {
 pub(crate) fn is_unused(directory: &Path) -> bool {
     let is_empty = |own: &Manifest| own.newest.number == 0 && own.facts.is_empty() && !spans::has_entries(directory);
     let is_part = crate::store::parts::number_of(directory).is_some();
-    Found::read(directory).is_ok_and(|found| found.whole().is_none_or(|own| !is_part && is_empty(own)))
+    ManifestState::read(directory).is_ok_and(|found| found.whole().is_none_or(|own| !is_part && is_empty(own)))
 }
 
 /// Remembers what one process has sent to one folder.
@@ -56,7 +56,7 @@ struct Entries {
     segments: BTreeMap<u64, Entry>,
     of_writers: Vec<Entry>,
     /// The newest segment before the first one that waits.
-    newest: Edge,
+    newest: SegmentEnd,
     /// The lowest number of a local segment.
     oldest: Option<u64>,
 }
@@ -69,7 +69,7 @@ impl Updater {
         folder: &dyn Folder,
         is_delivered: &dyn Fn(&str) -> bool,
     ) -> Result<(), String> {
-        let Found::Whole(own) = Found::read(directory).map_err(|error| error.to_string())? else {
+        let ManifestState::Whole(own) = ManifestState::read(directory).map_err(|error| error.to_string())? else {
             return Err(format!("{} has no valid manifest", directory.display()));
         };
         let old = uploaded.found.whole().cloned().unwrap_or(Manifest { id: own.id, ..Manifest::default() });
@@ -205,7 +205,7 @@ fn plain_spans(id: u64, of_writers: &[Entry], reached: u64) -> Vec<u8> {
 
 impl Entries {
     /// Reads the writer's entries, and those of the segments from a number on.
-    fn read(directory: &Path, own: &Manifest, from: u64, newest: Edge) -> Result<Entries, String> {
+    fn read(directory: &Path, own: &Manifest, from: u64, newest: SegmentEnd) -> Result<Entries, String> {
         let spans = Spans::of(directory, own);
         let spans = spans.map_err(|error| format!("{}: {error}", directory.join(spans::NAME).display()))?;
         let mut entries = Entries { segments: BTreeMap::new(), of_writers: Vec::new(), newest, oldest: None };
@@ -257,16 +257,16 @@ impl Entries {
     }
 
     /// The end of the segments that a new upload will never get. `listed` has the names in its folder.
-    fn start(&self, own: &Manifest, listed: &[String]) -> Edge {
+    fn start(&self, own: &Manifest, listed: &[String]) -> SegmentEnd {
         let listed = listed.iter().filter(|name| has_writer_name(Path::new(name))).filter_map(|name| number_in(name));
         let before = |(&number, entry): (&u64, &Entry)| {
             let records = entry.facts.first()?;
             let to_ns = records.times.0.saturating_sub(1);
-            let edge = Edge { number: number - 1, tag: 0, arrival_next: records.numbers.0, to_ns };
-            Some(if edge.arrival_next == 0 { Edge::default() } else { edge })
+            let edge = SegmentEnd { number: number - 1, tag: 0, arrival_next: records.numbers.0, to_ns };
+            Some(if edge.arrival_next == 0 { SegmentEnd::default() } else { edge })
         };
         match listed.chain(self.oldest).min() {
-            Some(..=1) => Edge::default(),
+            Some(..=1) => SegmentEnd::default(),
             Some(first) if first - 1 != own.pruned.number => {
                 self.segments.range(first..).next().and_then(before).unwrap_or(own.pruned)
             }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{Destination, HandedOver, Patience, Settings, Stop};
 use crate::store::StoreError;
 use crate::store::retention::delivered::{Entry, Label, name};
-use crate::store::retention::waiting::{Deliveries, Need};
+use crate::store::retention::waiting::{Deliveries, Urgency};
 use crate::store::segments::file_list::{SEALED_SUFFIX, read_metadata, segment_paths};
 use crate::sys::clock;
 use crate::units::NANOS_PER_SECOND;
@@ -127,7 +127,7 @@ struct State {
     queues: Vec<DestinationQueue>,
     /// Segments that were added to `waiting`.
     added: u64,
-    blocked: Option<Need>,
+    blocked: Option<Urgency>,
     stop: Option<Stopping>,
     /// The input must not wait any more.
     is_released: bool,
@@ -237,7 +237,7 @@ impl Backlog {
         let mut state = self.state();
         let result = change(&mut state);
         self.counts.waiting.store(state.waiting.len() as u64, Relaxed);
-        let needs_space = self.settings.from_files && state.blocked.is_some_and(|need| need != Need::Limit);
+        let needs_space = self.settings.from_files && state.blocked.is_some_and(|need| need != Urgency::Limit);
         let pauses = needs_space && !state.is_released && state.queues.iter().all(|queue| queue.error().is_none());
         self.pauses_input.store(pauses, Relaxed);
         self.changed.notify_all();
@@ -453,18 +453,18 @@ impl Deliveries for Backlog {
 
     /// Files can be read again, so they never displace a waiting segment. Live data cannot. For `free_min` a late segment
     /// stays for as long again, so that the health shows it before the loss.
-    fn keeps(&self, path: &Path, need: Need) -> bool {
+    fn keeps(&self, path: &Path, need: Urgency) -> bool {
         self.change(|state| {
             state.add(path, |_| false);
             let Some(waiting) = state.waiting.get(name(path)) else { return false };
             match need {
                 _ if self.settings.from_files || state.stop.is_some() => true,
-                Need::Limit => true,
-                Need::FreeMin => {
+                Urgency::Limit => true,
+                Urgency::FreeMin => {
                     clock::monotonic_ns() - waiting.since_ns.max(self.started_ns)
                         <= self.settings.late_ns.saturating_mul(2)
                 }
-                Need::Room => false,
+                Urgency::Room => false,
             }
         })
     }
@@ -473,7 +473,7 @@ impl Deliveries for Backlog {
         self.change(|state| self.forget(state, name(path), true));
     }
 
-    fn blocks(&self, need: Option<Need>) {
+    fn blocks(&self, need: Option<Urgency>) {
         self.change(|state| state.blocked = need);
     }
 }

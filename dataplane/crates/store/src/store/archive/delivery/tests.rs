@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use super::*;
 use crate::store::retention::delivered::RECORD_NAME;
-use crate::store::retention::waiting::{Deliveries, Need};
+use crate::store::retention::waiting::{Deliveries, Urgency};
 use crate::store::segments::file_list::SEALED_SUFFIX;
 
 fn segment(directory: &Path, number: u64) -> PathBuf {
@@ -166,7 +166,10 @@ fn a_waiting_segment_stays_until_a_live_capture_needs_its_space() {
         let failing = vec![destination("upload", "/a", into(&Arc::default(), u32::MAX))];
         let settings = Settings { late_ns, from_files, is_watched: true };
         let delivery = Handover::start_all("s", folder.path(), failing, settings, None).expect("started");
-        assert_eq!([Need::Limit, Need::FreeMin, Need::Room].map(|need| delivery.backlog.keeps(&old, need)), expected);
+        assert_eq!(
+            [Urgency::Limit, Urgency::FreeMin, Urgency::Room].map(|need| delivery.backlog.keeps(&old, need)),
+            expected
+        );
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::remote::{Remote, side_by_side};
 use super::segment_choice::{Candidates, Choice, Object};
 use crate::store::archive::day_objects::{Gathered, gather};
-use crate::store::coverage::manifest::file::{Edge, Found, Manifest};
+use crate::store::coverage::manifest::file::{Manifest, ManifestState, SegmentEnd};
 use crate::store::coverage::manifest::part::Part;
 use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::manifest::spans::Spans;
@@ -74,7 +74,7 @@ fn part_count(remote: &Remote, top: &[String]) -> Result<usize, StoreError> {
 
 impl Object {
     pub(crate) fn file_name(&self) -> String {
-        Edge { number: self.name.0, tag: self.name.1, ..Edge::default() }.file_name()
+        SegmentEnd { number: self.name.0, tag: self.name.1, ..SegmentEnd::default() }.file_name()
     }
 }
 
@@ -144,7 +144,7 @@ impl ListedPart {
             path,
             is_live: false,
             floor: manifest.pruned.number.saturating_add(1),
-            found: Found::Whole(Box::new(manifest)),
+            found: ManifestState::Whole(Box::new(manifest)),
             files,
             restored: Some(restored),
             fetched_spans: Some(spans),

@@ -77,7 +77,7 @@ enum Progress {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Order {
+struct PendingWrite {
     arrival_first: u64,
     /// The index after its last record; 0 if its write has failed.
     arrival_end: u64,
@@ -93,8 +93,8 @@ pub struct StoreWriter<B> {
     headers: Headers,
     sealed: VecDeque<usize>,
     ops: VecDeque<Op>,
-    orders: VecDeque<Order>,
-    orders_begin: u64,
+    pending_writes: VecDeque<PendingWrite>,
+    pending_begin: u64,
     streams: Vec<Option<Stream>>,
     /// Numbers that have a stream, and registrations so far.
     registered: usize,
@@ -169,8 +169,8 @@ impl<B: BlockBuffer> StoreWriter<B> {
             headers: Headers::new(settings.block_bytes),
             sealed: VecDeque::with_capacity(slots.len()),
             ops: VecDeque::with_capacity(2 * slots.len() + 8),
-            orders: VecDeque::with_capacity(1024),
-            orders_begin: 0,
+            pending_writes: VecDeque::with_capacity(1024),
+            pending_begin: 0,
             streams: Vec::new(),
             registered: 0,
             stream_serial: 0,
@@ -513,9 +513,9 @@ impl<B: BlockBuffer> StoreWriter<B> {
         slot.written = 0;
         slot.reached = 0;
         slot.empty_writes = 0;
-        slot.order = self.orders_begin + self.orders.len() as u64;
+        slot.order = self.pending_begin + self.pending_writes.len() as u64;
         let arrival_end = self.arrival_next;
-        self.orders.push_back(Order {
+        self.pending_writes.push_back(PendingWrite {
             arrival_first: slot.fill.arrival_first,
             arrival_end,
             progress: Progress::Pending,
@@ -585,7 +585,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
             return stop;
         }
         let filling = self.filling.map(|slot| self.slots[slot].fill.arrival_first);
-        self.orders.front().map(|order| order.arrival_first).or(filling).unwrap_or(self.arrival_next)
+        self.pending_writes.front().map(|order| order.arrival_first).or(filling).unwrap_or(self.arrival_next)
     }
 
     /// Arrival index of the next record.

@@ -136,7 +136,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
 
     /// The number of blocks that have ended so far.
     pub(crate) fn ended_blocks(&self) -> u64 {
-        self.orders_begin + self.orders.len() as u64
+        self.pending_begin + self.pending_writes.len() as u64
     }
 
     /// Whether the first so many blocks are written, or have failed.

@@ -215,7 +215,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         self.free.push(at);
         self.unwritten.on_written(at);
         self.write_serial += 1;
-        self.orders[(order - self.orders_begin) as usize].progress =
+        self.pending_writes[(order - self.pending_begin) as usize].progress =
             Progress::Written { segment: place.segment, serial: self.write_serial };
         let segment = self.segment_mut(place.segment);
         segment.in_flight -= 1;
@@ -239,7 +239,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
         self.free.push(at);
         self.counters.failed_blocks += 1;
         self.lose_block(at, cause, now + self.settings.retry_ns);
-        let order = &mut self.orders[(order - self.orders_begin) as usize];
+        let order = &mut self.pending_writes[(order - self.pending_begin) as usize];
         (order.progress, order.arrival_end) = (Progress::Settled, 0);
         if placed {
             let segment = self.segment_mut(place.segment);
@@ -306,7 +306,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
 
     /// Marks every write of the segment up to `serial` as finished: it is durable, or its sync has failed.
     fn settle_orders(&mut self, number: u64, serial: u64) {
-        for order in &mut self.orders {
+        for order in &mut self.pending_writes {
             if matches!(order.progress, Progress::Written { segment, serial: s } if segment == number && s <= serial) {
                 order.progress = Progress::Settled;
             }
@@ -378,8 +378,8 @@ impl<B: BlockBuffer> StoreWriter<B> {
                 self.ops.push_back(Op::Seal { segment: segment.info.number, footer, end: segment.next_offset });
             }
         }
-        while let Some(order) = self.orders.pop_front_if(|order| order.progress == Progress::Settled) {
-            self.orders_begin += 1;
+        while let Some(order) = self.pending_writes.pop_front_if(|order| order.progress == Progress::Settled) {
+            self.pending_begin += 1;
             if self.durable_stop.is_none() {
                 self.synced_next = self.synced_next.max(order.arrival_end);
             }

@@ -175,7 +175,7 @@ impl Entry {
         }
         let mut channels = Vec::new();
         for ((protocol, _), sessions) in by_id {
-            let rows = one_after_another(sessions, heartbeat_ns(&protocol));
+            let rows = split_concurrent(sessions, heartbeat_ns(&protocol));
             channels.extend(rows.into_iter().map(|sessions| Channel {
                 protocol: protocol.clone(),
                 sessions,
@@ -199,7 +199,7 @@ impl Entry {
 }
 
 /// Sessions that send at the same time are different channels: one must not prove the time of the other.
-fn one_after_another(sessions: Vec<Session>, heartbeat_ns: i64) -> Vec<Vec<Session>> {
+fn split_concurrent(sessions: Vec<Session>, heartbeat_ns: i64) -> Vec<Vec<Session>> {
     let mut rows = Vec::<Vec<Session>>::new();
     let mut row_of_id = HashMap::<String, usize>::new();
     // The time of each row's last message, and the row's index.

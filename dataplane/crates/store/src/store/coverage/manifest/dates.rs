@@ -47,7 +47,7 @@ pub(crate) struct Archive {
     pub(crate) recorded: Dates,
     /// By groups: the first date of each imported channel. It is expected from then on.
     pub(crate) first_dates: BTreeMap<String, i64>,
-    /// The objects have the watches and silences up to about this time.
+    /// The objects have the capture periods and silences up to about this time.
     pub(crate) noted_ns: i64,
 }
 

@@ -23,7 +23,7 @@ pub(crate) enum Evidence {
     Rules(Rules),
     Heartbeat(Point),
     End(Point),
-    /// Of a channel's groups, for the watch that began at this time.
+    /// Of a channel's groups, for the capture period that began at this time.
     ChannelConfig(ChannelConfig, i64),
     /// The key has trading hours as JSON. This is their id.
     Hours(u64),

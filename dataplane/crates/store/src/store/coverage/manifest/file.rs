@@ -26,7 +26,7 @@ const SLOT_BYTES_MAX: usize = 16 << 20;
 
 /// The end of a sealed segment. The default is the beginning of a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Edge {
+pub(crate) struct SegmentEnd {
     pub(crate) number: u64,
     /// The first four bytes of its UUID, as in its name.
     pub(crate) tag: u32,
@@ -42,9 +42,9 @@ pub(crate) struct Manifest {
     pub(crate) written_ns: i64,
     /// A writer runs, or was killed.
     pub(crate) is_open: bool,
-    pub(crate) newest: Edge,
+    pub(crate) newest: SegmentEnd,
     /// The newest segment that retention has taken.
-    pub(crate) pruned: Edge,
+    pub(crate) pruned: SegmentEnd,
     /// The record before this arrival index was synced.
     pub(crate) durable_next: u64,
     /// No new record gets a lower arrival index. The losses in `facts` lie before it.
@@ -60,7 +60,7 @@ pub(crate) struct Manifest {
 
 /// What a directory has as its manifest.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Found {
+pub(crate) enum ManifestState {
     #[default]
     Nothing,
     /// With the rest of the sentence "the manifest …".
@@ -68,16 +68,16 @@ pub(crate) enum Found {
     Whole(Box<Manifest>),
 }
 
-impl Found {
+impl ManifestState {
     /// Read it before the segments: then they have all that it names. Fails only if the host lacks descriptors or memory.
-    pub(crate) fn read(directory: &Path) -> Result<Found, StoreError> {
-        let plain = Found::read_file(&directory.join(NAME))?;
+    pub(crate) fn read(directory: &Path) -> Result<ManifestState, StoreError> {
+        let plain = ManifestState::read_file(&directory.join(NAME))?;
         let days = directory.join(dates::FOLDER);
         if !days.is_dir() {
             return Ok(plain);
         }
-        let mut found = plain.join(Found::read_file(&directory.join(dates::MANIFEST_KEY))?);
-        if let Found::Whole(manifest) = &mut found
+        let mut found = plain.join(ManifestState::read_file(&directory.join(dates::MANIFEST_KEY))?);
+        if let ManifestState::Whole(manifest) = &mut found
             && manifest.archive.is_none()
         {
             let entries = std::fs::read_dir(days).into_iter().flatten().flatten();
@@ -87,52 +87,52 @@ impl Found {
         Ok(found)
     }
 
-    pub(crate) fn of_bytes(bytes: &[u8]) -> Found {
+    pub(crate) fn of_bytes(bytes: &[u8]) -> ManifestState {
         match Manifest::parse(bytes) {
-            Ok((_, manifest)) => Found::Whole(Box::new(manifest)),
-            Err(why) => Found::Broken(why.into()),
+            Ok((_, manifest)) => ManifestState::Whole(Box::new(manifest)),
+            Err(why) => ManifestState::Broken(why.into()),
         }
     }
 
     /// Whether `segments.manifest` of an upload is newer than the manifest beside the days, as after a rollback.
-    pub(crate) fn supersedes(&self, of_days: &Found) -> bool {
+    pub(crate) fn supersedes(&self, of_days: &ManifestState) -> bool {
         let age = |manifest: &Manifest| (manifest.newest.number, manifest.written_ns);
         of_days.whole().is_none_or(|other| self.whole().is_some_and(|own| own.id == other.id && age(own) > age(other)))
     }
 
     /// Makes one manifest of these two.
-    pub(crate) fn join(self, of_days: Found) -> Found {
+    pub(crate) fn join(self, of_days: ManifestState) -> ManifestState {
         if !self.supersedes(&of_days) {
             return of_days;
         }
         match (self, of_days) {
-            (Found::Whole(mut newer), Found::Whole(older)) => {
+            (ManifestState::Whole(mut newer), ManifestState::Whole(older)) => {
                 let known = BTreeSet::from_iter(newer.facts.iter().map(|fact| (fact.identity(), fact.times.1)));
                 let is_absent = |fact: &Fact<'_>| !fact.is_loss() && !known.contains(&(fact.identity(), fact.times.1));
                 newer.facts.extend(older.facts.into_iter().filter(is_absent));
                 newer.pruned = std::cmp::max_by_key(newer.pruned, older.pruned, |edge| edge.number);
                 newer.archive = older.archive;
-                Found::Whole(newer)
+                ManifestState::Whole(newer)
             }
-            (Found::Nothing, other) | (other, _) => other,
+            (ManifestState::Nothing, other) | (other, _) => other,
         }
     }
 
-    fn read_file(path: &Path) -> Result<Found, StoreError> {
+    fn read_file(path: &Path) -> Result<ManifestState, StoreError> {
         retry_on_shortage(|| match file::read_small(path, 2 * SLOT_BYTES_MAX as u64) {
-            Ok(bytes) => Ok(Found::of_bytes(&bytes)),
+            Ok(bytes) => Ok(ManifestState::of_bytes(&bytes)),
             Err(SmallFileError::Read(error)) if file::is_shortage(&error) => Err(StoreError::io("read", path, error)),
             Err(SmallFileError::Read(error))
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
             {
-                Ok(Found::Nothing)
+                Ok(ManifestState::Nothing)
             }
-            Err(error) => Ok(Found::Broken(format!("cannot be read ({error})"))),
+            Err(error) => Ok(ManifestState::Broken(format!("cannot be read ({error})"))),
         })
     }
 
     pub(crate) fn whole(&self) -> Option<&Manifest> {
-        if let Found::Whole(manifest) = self { Some(manifest) } else { None }
+        if let ManifestState::Whole(manifest) = self { Some(manifest) } else { None }
     }
 
     #[cfg(feature = "capture")]
@@ -146,9 +146,9 @@ impl Found {
     }
 
     /// Whether both name the same losses and imports.
-    pub(crate) fn agrees_with(&self, other: &Found) -> bool {
+    pub(crate) fn agrees_with(&self, other: &ManifestState) -> bool {
         match (self, other) {
-            (Found::Whole(a), Found::Whole(b)) => a.imports == b.imports && a.losses().eq(b.losses()),
+            (ManifestState::Whole(a), ManifestState::Whole(b)) => a.imports == b.imports && a.losses().eq(b.losses()),
             _ => std::mem::discriminant(self) == std::mem::discriminant(other),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::file::Found;
+use super::file::ManifestState;
 use super::manifest_writer::ManifestWriter;
 use crate::store::StoreError;
 use crate::store::parts;
@@ -17,7 +17,7 @@ pub fn repair(path: &Path, forget_imports: bool) -> Result<Vec<String>, StoreErr
     for part in parts::list(path)?.0 {
         let _lock = lock_directory(&part)?;
         let (files, name) = (list(&part)?, part.display());
-        let is_absent = matches!(Found::read(&part)?, Found::Nothing);
+        let is_absent = matches!(ManifestState::read(&part)?, ManifestState::Nothing);
         if files.is_empty() && is_absent && part == path {
             continue;
         }
@@ -43,7 +43,7 @@ pub fn repair(path: &Path, forget_imports: bool) -> Result<Vec<String>, StoreErr
 
 /// Notes that the segments up to this number were pruned. A running writer sees that by itself.
 pub(crate) fn note_pruned(part: &Path, number: u64) -> Result<(), StoreError> {
-    if Found::read(part)?.whole().is_none() || file::is_locked(part).unwrap_or(false) {
+    if ManifestState::read(part)?.whole().is_none() || file::is_locked(part).unwrap_or(false) {
         return Ok(());
     }
     let _lock = lock_directory(part)?;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use super::fact::{Fact, Kind};
-use super::file::{self, Edge, Found, Manifest, ManifestFile};
+use super::file::{self, Manifest, ManifestFile, ManifestState, SegmentEnd};
 use super::notes::{Notes, lock};
 use super::part::{Name, Part, name_of};
 use super::segment_facts;
@@ -40,7 +40,7 @@ pub(crate) struct ManifestWriter {
     /// Why the manifest was made again.
     pub(super) was_broken: Option<String>,
     /// The sealed segments that retention has not taken.
-    known: BTreeMap<Name, Edge>,
+    known: BTreeMap<Name, SegmentEnd>,
     /// Sealed segments that the spans do not have yet.
     unread: BTreeSet<PathBuf>,
     /// Entries of the spans that retention has outdated.
@@ -57,7 +57,7 @@ pub(crate) struct ManifestWriter {
 impl ManifestWriter {
     /// Takes over a locked directory with these files. Writes nothing yet.
     pub(crate) fn open(directory: &Path, files: &[SegmentFile]) -> Result<ManifestWriter, StoreError> {
-        let part = Part::new(directory, false, Found::read(directory)?, files);
+        let part = Part::new(directory, false, ManifestState::read(directory)?, files);
         let spans = part.spans();
         let id = spans.as_ref().map_or_else(|| uuid::Uuid::new_v4().as_u64_pair().1 >> 12, |spans| spans.heads.id);
         let state = part.found.whole().cloned().unwrap_or(Manifest { id, ..Manifest::default() });
@@ -66,7 +66,7 @@ impl ManifestWriter {
             directory: directory.into(),
             notes: Arc::new(Notes { file: Some(file.into()), ..Notes::default() }),
             state,
-            was_broken: if let Found::Broken(why) = &part.found { Some(why.clone()) } else { None },
+            was_broken: if let ManifestState::Broken(why) = &part.found { Some(why.clone()) } else { None },
             known: BTreeMap::new(),
             unread: BTreeSet::new(),
             outdated: 0,
@@ -114,10 +114,10 @@ impl ManifestWriter {
         (self.first_number, state.arrival_next)
     }
 
-    fn note(&mut self, mut edge: Edge) {
+    fn note(&mut self, mut edge: SegmentEnd) {
         if edge.arrival_next == 0 {
             // Each of its blocks is damaged.
-            edge = Edge { number: edge.number, tag: edge.tag, ..self.state.newest };
+            edge = SegmentEnd { number: edge.number, tag: edge.tag, ..self.state.newest };
         }
         self.known.insert(edge.name(), edge);
         if edge.number >= self.state.newest.number {
@@ -196,7 +196,7 @@ impl ManifestWriter {
             return self.rewrite_if_due();
         }
         let number = self.first_number.max(self.state.newest.number.saturating_add(1));
-        let edge = Edge { number, arrival_next: self.state.arrival_next, ..Edge::default() };
+        let edge = SegmentEnd { number, arrival_next: self.state.arrival_next, ..SegmentEnd::default() };
         self.append(&Subject { edge, file_bytes: 0, modified_ns: 0 }.entry(&self.state.facts))?;
         if self.state.losses().next().is_some() {
             self.state.losses_to = number;

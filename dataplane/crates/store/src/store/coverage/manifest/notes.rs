@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::capture_period::{Expected, OpenPeriod, Watched};
 use super::evidence::{Evidence, OpenMarks};
 use super::fact::{Fact, Kind};
-use super::file::{Edge, Import, ManifestFile};
+use super::file::{Import, ManifestFile, SegmentEnd};
 use crate::store::StoreError;
 use crate::store::block::progress::Progress;
 use crate::store::coverage::judge::ChannelConfig;
@@ -43,7 +43,7 @@ pub(super) struct PendingNotes {
     hours: BTreeMap<u64, String>,
     pub(crate) marks: OpenMarks,
     pub(crate) closed: Vec<Fact<'static>>,
-    pub(crate) sealed: Vec<(PathBuf, Option<Edge>)>,
+    pub(crate) sealed: Vec<(PathBuf, Option<SegmentEnd>)>,
     pub(crate) ended: Vec<Import>,
     /// They end before the store closes, once the records before this arrival index are synced.
     pub(super) ended_at: Option<u64>,

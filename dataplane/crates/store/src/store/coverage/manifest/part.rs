@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::fact::{Fact, Kind};
-use super::file::{Edge, Found, Manifest};
+use super::file::{Manifest, ManifestState, SegmentEnd};
 use super::restored_times::RestoredTimes;
 use super::segment_facts::{self, Content, tag_of};
 use super::spans::{self, Head, Spans};
@@ -20,7 +20,7 @@ use crate::wire::tri::SegmentInfo;
 /// The number and the tag of a segment.
 pub(crate) type Name = (u64, u32);
 
-impl Edge {
+impl SegmentEnd {
     pub(crate) fn name(&self) -> Name {
         (self.number, self.tag)
     }
@@ -56,7 +56,7 @@ pub(crate) struct Faults {
 pub(crate) struct Part {
     pub(crate) path: PathBuf,
     pub(crate) is_live: bool,
-    pub(crate) found: Found,
+    pub(crate) found: ManifestState,
     /// A file without a writer's name and without a readable header has the number `u64::MAX`.
     pub(crate) files: BTreeMap<Name, SegmentFile>,
     /// Retention has taken the segments below this number.
@@ -81,7 +81,7 @@ impl Part {
     pub(crate) fn open(path: &Path) -> Result<Part, StoreError> {
         let is_live =
             retry_on_shortage(|| file::is_locked(path).map_err(|source| StoreError::io("open", path, source)))?;
-        let found = Found::read(path)?;
+        let found = ManifestState::read(path)?;
         let sealed = !delivered::name(path).ends_with(PARTIAL_SUFFIX);
         let files = match file_list::read_metadata(path) {
             Some(file) => vec![SegmentFile { sealed, ..file }],
@@ -90,7 +90,7 @@ impl Part {
         Ok(Part::new(path, is_live, found, &files))
     }
 
-    pub(crate) fn new(path: &Path, is_live: bool, found: Found, listed: &[SegmentFile]) -> Part {
+    pub(crate) fn new(path: &Path, is_live: bool, found: ManifestState, listed: &[SegmentFile]) -> Part {
         let mut files = BTreeMap::<Name, SegmentFile>::new();
         for file in listed {
             let name = name_of(&file.path).filter(|_| has_writer_name(&file.path));
@@ -122,7 +122,7 @@ impl Part {
             !part.files.contains_key(&manifest.newest.name()) && (has_other_spans || part.contradicts(manifest))
         };
         if part.found.whole().is_some_and(is_foreign) {
-            part.found = Found::Broken("is of another store".into());
+            part.found = ManifestState::Broken("is of another store".into());
         }
         let pruned = part.found.whole().map_or(0, |manifest| manifest.pruned.number);
         let oldest = part.files.keys().next().map(|name| name.0).filter(|&number| number != u64::MAX);
@@ -160,7 +160,7 @@ impl Part {
                 }
             }
         };
-        let (Ok(_), Found::Whole(manifest)) = (self.each(|_| true, take), &mut self.found) else { return };
+        let (Ok(_), ManifestState::Whole(manifest)) = (self.each(|_| true, take), &mut self.found) else { return };
         for loss in manifest.facts.iter_mut().filter(|fact| fact.is_loss()) {
             if let Some(&(first, Some((top, time)))) = streams.get(&*loss.key)
                 && first == loss.numbers.0
@@ -199,9 +199,9 @@ impl Part {
     }
 
     /// The end of the last segment that retention has taken, if it is known.
-    pub(crate) fn start(&self) -> Option<Edge> {
+    pub(crate) fn start(&self) -> Option<SegmentEnd> {
         let known = self.found.whole().into_iter().flat_map(|manifest| [manifest.pruned, manifest.newest]);
-        known.chain([Edge::default()]).find(|edge| edge.number.checked_add(1) == Some(self.floor))
+        known.chain([SegmentEnd::default()]).find(|edge| edge.number.checked_add(1) == Some(self.floor))
     }
 
     /// The spans, unless they are of another store.

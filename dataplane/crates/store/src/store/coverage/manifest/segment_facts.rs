@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::fact::{DIFFERS, Fact, Kind, MISFIT};
-use super::file::Edge;
+use super::file::SegmentEnd;
 use super::spans::Subject;
 use crate::store::StoreError;
 use crate::store::coverage::ranges::{around, count};
@@ -104,14 +104,14 @@ fn misfits(index: &SegmentIndex, ranges: &[SegmentRange]) -> Option<Fact<'static
     Some(Fact { reason: MISFIT, ..Fact::new(Kind::Unplaced, "", (packets, 0), times) })
 }
 
-fn edge_of(info: &SegmentInfo, index: &SegmentIndex) -> Edge {
+fn edge_of(info: &SegmentInfo, index: &SegmentIndex) -> SegmentEnd {
     let summary = SegmentSummary::of(index);
     let arrival_next = if summary.blocks == 0 { 0 } else { summary.arrivals.1.saturating_add(1) };
-    Edge { number: info.number, tag: tag_of(&info.uuid), arrival_next, to_ns: summary.time_span.1 }
+    SegmentEnd { number: info.number, tag: tag_of(&info.uuid), arrival_next, to_ns: summary.time_span.1 }
 }
 
 /// The end of a sealed segment, from its footer.
-pub(super) fn read_edge(file: &File, path: &Path) -> Option<Edge> {
+pub(super) fn read_edge(file: &File, path: &Path) -> Option<SegmentEnd> {
     let info = read_info(file, path).ok()?;
     Some(edge_of(&info, &read_footer(file, path, &info).ok()??))
 }

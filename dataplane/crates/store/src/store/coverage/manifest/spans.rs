@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::dates::key_of;
 use super::evidence::Evidence;
 use super::fact::{Fact, put, words};
-use super::file::{Edge, Manifest};
+use super::file::{Manifest, SegmentEnd};
 use crate::sys::durable::{AtomicFile, Durability, with_suffix};
 use crate::sys::file;
 
@@ -27,7 +27,7 @@ const NOTES_TAG: u32 = 1;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Subject {
     /// For the writer's facts: the segment that came next, and the arrival index behind their losses.
-    pub(crate) edge: Edge,
+    pub(crate) edge: SegmentEnd,
     /// Of the segment's file; 0 for the writer's facts.
     pub(crate) file_bytes: u64,
     pub(crate) modified_ns: i64,
@@ -40,7 +40,7 @@ impl Subject {
 
     /// That of the writer's facts of a date, except its losses.
     pub(crate) fn of_notes(number: u64) -> Subject {
-        Subject { edge: Edge { number, tag: NOTES_TAG, ..Edge::default() }, file_bytes: 0, modified_ns: 0 }
+        Subject { edge: SegmentEnd { number, tag: NOTES_TAG, ..SegmentEnd::default() }, file_bytes: 0, modified_ns: 0 }
     }
 
     pub(crate) fn is_notes(&self) -> bool {
@@ -50,7 +50,7 @@ impl Subject {
     pub(crate) fn entry(&self, facts: &[Fact<'_>]) -> Vec<u8> {
         let (mut entry, mut body) = (Vec::new(), Vec::new());
         facts.iter().for_each(|fact| fact.encode(&mut body));
-        let Edge { number, tag, arrival_next, to_ns } = self.edge;
+        let SegmentEnd { number, tag, arrival_next, to_ns } = self.edge;
         put(&mut entry, &[number, tag.into(), arrival_next, to_ns as u64, self.file_bytes, self.modified_ns as u64]);
         put(&mut entry, &[body.len() as u64, xxh3_64(&body)]);
         entry.extend(xxh3_64(&entry).to_le_bytes());
@@ -143,7 +143,7 @@ pub(crate) fn read_heads(file: &mut (impl Read + Seek), bytes: u64) -> io::Resul
         if heads.is_damaged || body_bytes > room {
             break;
         }
-        let edge = Edge { number, tag: tag as u32, arrival_next, to_ns: to_ns as i64 };
+        let edge = SegmentEnd { number, tag: tag as u32, arrival_next, to_ns: to_ns as i64 };
         let subject = Subject { edge, file_bytes, modified_ns: modified_ns as i64 };
         heads.all.push(Head { subject, offset: heads.end, body_bytes, checksum, origin: Origin::File });
         heads.end += HEAD_BYTES as u64 + body_bytes;

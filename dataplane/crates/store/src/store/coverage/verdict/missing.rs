@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::store::coverage::manifest::fact::{Fact, Kind};
-use crate::store::coverage::manifest::file::Found;
+use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::coverage::manifest::part::{Faults, Part, Source};
 use crate::store::coverage::manifest::segment_facts::is_numbered;
 use crate::store::coverage::ranges::{around, count, meet};
@@ -198,7 +198,7 @@ impl Part {
             all_missing
                 .extend((!restored.is_ended).then(|| MissingRecords { detail: restored.text(), ..last.clone() }));
         }
-        if let Found::Broken(why) = &self.found {
+        if let ManifestState::Broken(why) = &self.found {
             let detail = format!("the manifest {why}, so nothing is proved; run `{}`", self.repair_command());
             all_missing.push(MissingRecords { detail, ..last });
         }

@@ -10,7 +10,7 @@ use crate::store::coverage::judge::{CapturePeriod, ChannelConfig, Facts, Questio
 use crate::store::coverage::manifest::dates::lost_span;
 use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind, MISFIT};
-use crate::store::coverage::manifest::file::Found;
+use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::coverage::manifest::file_notes::FileNotes;
 use crate::store::coverage::manifest::part::{Part, Source};
 use crate::store::coverage::manifest::restored_times::RestoredTimes;
@@ -127,7 +127,7 @@ pub fn marks(path: &Path) -> Result<HashMap<String, Marks>, StoreError> {
 
 /// Gives the readable facts of a part's writers, each with the time up to which retention has taken records.
 fn each_note(part: &Path, mut take: impl FnMut(i64, &Fact<'_>)) {
-    let Ok(Found::Whole(manifest)) = Found::read(part) else { return };
+    let Ok(ManifestState::Whole(manifest)) = ManifestState::read(part) else { return };
     let mut take_all = |facts: &[Fact<'_>]| facts.iter().for_each(|fact| take(manifest.pruned.to_ns, fact));
     take_all(&manifest.facts);
     let Ok(spans) = Spans::of(part, &manifest) else { return };
@@ -146,7 +146,7 @@ impl StoreFacts {
         let mut is_store = !all.facts.spans.is_empty();
         for path in &paths {
             let part = Part::open(path)?;
-            if !part.files.is_empty() || !matches!(part.found, Found::Nothing) {
+            if !part.files.is_empty() || !matches!(part.found, ManifestState::Nothing) {
                 is_store = true;
                 all.add_part(&part, notes, asked)?;
             }
@@ -278,10 +278,12 @@ impl StoreFacts {
         self.facts.is_running |= part.is_live;
         let doubt = match &part.found {
             _ if times.is_some_and(|times| asked.to_ns < times.1) => None,
-            Found::Nothing if part.path.is_file() && part.files.values().all(|file| file.sealed) => None,
-            Found::Nothing => Some("it has no manifest"),
-            Found::Broken(_) => Some("its manifest is broken"),
-            Found::Whole(manifest) => (manifest.is_open && !part.is_live).then_some("its last writer did not close it"),
+            ManifestState::Nothing if part.path.is_file() && part.files.values().all(|file| file.sealed) => None,
+            ManifestState::Nothing => Some("it has no manifest"),
+            ManifestState::Broken(_) => Some("its manifest is broken"),
+            ManifestState::Whole(manifest) => {
+                (manifest.is_open && !part.is_live).then_some("its last writer did not close it")
+            }
         };
         self.facts.has_open_end |= doubt.is_some();
         self.warnings.extend(doubt.map(|why| format!("the end of {path} is not proved: {why}")));

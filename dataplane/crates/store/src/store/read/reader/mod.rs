@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use self::duplicates::Duplicates;
-use crate::store::coverage::manifest::file::Found;
+use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::segments::copies::SegmentCopy;
 use crate::store::segments::file_list::{self, PARTIAL_SUFFIX, SEALED_SUFFIX, SegmentFile};
 use crate::store::segments::holes::Hole;
@@ -66,7 +66,7 @@ pub struct Reader {
     /// It is one segment of a directory that a writer has locked.
     is_of_live_store: bool,
     /// It was read before the files.
-    manifest: Found,
+    manifest: ManifestState,
     /// The files at the last refresh, and their paths in order.
     files: Vec<SegmentFile>,
     paths: Vec<PathBuf>,
@@ -152,7 +152,7 @@ impl Reader {
             depth,
             live: false,
             is_of_live_store,
-            manifest: Found::Nothing,
+            manifest: ManifestState::Nothing,
             files: Vec::new(),
             paths: Vec::new(),
             by_index: by_index && metadata.is_dir(),
@@ -197,7 +197,7 @@ impl Reader {
             || retry_on_shortage(|| {
                 file::is_locked(path).map_err(|source| StoreError::io("check the lock of", path, source))
             })?;
-        let before = std::mem::replace(&mut self.manifest, Found::read(&self.path)?);
+        let before = std::mem::replace(&mut self.manifest, ManifestState::read(&self.path)?);
         if was_live && self.live && before.agrees_with(&self.manifest) && self.grow()? {
             return Ok(());
         }

@@ -185,7 +185,7 @@ impl Snapshot {
     }
 
     /// Reads the extents of all runs near these capture times.
-    pub(crate) fn survey(&mut self, from: i64, to: i64) -> Result<(), StoreError> {
+    pub(crate) fn load_extents(&mut self, from: i64, to: i64) -> Result<(), StoreError> {
         let (from, to) = (from.saturating_sub(NEAR_NS), to.saturating_add(NEAR_NS));
         let near = self.segments.iter_mut().filter(|segment| segment.times.0 <= to && segment.times.1 >= from);
         let names: Vec<RunName> = near.flat_map(|segment| std::mem::take(&mut segment.unread)).collect();

@@ -50,7 +50,7 @@ pub(super) struct Piece {
 }
 
 /// A run as the arbiter gives it.
-pub(super) struct Incoming {
+pub(super) struct SourceRun {
     pub session: SessionKey,
     pub run: u32,
     /// It is the first run of its session in this import.
@@ -103,10 +103,10 @@ impl Piece {
     }
 }
 
-impl Incoming {
-    pub fn new(session: SessionKey, run: u32, is_first: bool, begin: RecordMeta) -> Incoming {
+impl SourceRun {
+    pub fn new(session: SessionKey, run: u32, is_first: bool, begin: RecordMeta) -> SourceRun {
         let (groups, pieces, above, apart, differs, open, has_messages, gap) = Default::default();
-        Incoming {
+        SourceRun {
             session,
             run,
             is_first,

@@ -1,4 +1,4 @@
-//! Adds capture files to a store that has records. Each message is stored once, and messages that the store lacks fill its gaps.
+//! Adds capture files or another store to a store that has records. Each message is stored once, and messages that the store lacks fill its gaps.
 //!
 //! It stands between an arbiter and the writer. Records wait in it until the messages after them show which stored run is theirs.
 //! Never does: change a segment; leave out a new message without naming it; work on live packets.
@@ -13,7 +13,7 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use self::deduplication::{Context, Incoming, Session};
+use self::deduplication::{Context, Session, SourceRun};
 use crate::store::coverage::{Import, Notes};
 use crate::store::read::snapshot::{Snapshot, blocks};
 use crate::store::{RecordKind, RecordMeta, StoreError};
@@ -88,7 +88,7 @@ pub struct Importer {
     /// By feed and session.
     session_places: HashMap<(usize, SessionKey), usize>,
     /// Each with the place of its session.
-    runs: Vec<(Incoming, usize)>,
+    runs: Vec<(SourceRun, usize)>,
     run_places: HashMap<(usize, SessionKey, u32), usize>,
     /// For each stream number, the place of its run.
     streams: Vec<usize>,
@@ -152,7 +152,7 @@ impl Importer {
         }
         let place = *self.run_places.entry((feed, session, run)).or_insert(self.runs.len());
         if place == self.runs.len() {
-            self.runs.push((Incoming::new(session, run, is_first, *begin), of_session));
+            self.runs.push((SourceRun::new(session, run, is_first, *begin), of_session));
         }
         let stream = begin.stream.0 as usize;
         self.streams.resize(self.streams.len().max(stream + 1), 0);

@@ -2,7 +2,7 @@
 //!
 //! Equal messages alone are no proof, because the loops of a snapshot channel can all be equal.
 
-use super::deduplication::{Incoming, Piece, Session};
+use super::deduplication::{Piece, Session, SourceRun};
 use super::{Held, RecordKind, RecordMeta, StoreError};
 use crate::store::NO_TIME;
 use crate::store::read::snapshot::blocks::{is_far, since};
@@ -30,7 +30,7 @@ impl Compared {
     }
 }
 
-impl Incoming {
+impl SourceRun {
     /// Adds the pieces that its waiting records prove.
     pub(super) fn find_pieces(
         &mut self,
@@ -45,7 +45,7 @@ impl Incoming {
             (None, Some(end)) if self.pieces.is_empty() => (self.begin, end.meta),
             _ => return Ok(()),
         };
-        snapshot.survey(first.capture_ns, last.capture_ns)?;
+        snapshot.load_extents(first.capture_ns, last.capture_ns)?;
         let times = [(first.capture_ns, last.capture_ns), (first.send_ns, last.send_ns)];
         let mut runs = snapshot.candidates(self.session, times);
         runs.extend(session.matched.last().map(|run| run.saturating_add(1)));

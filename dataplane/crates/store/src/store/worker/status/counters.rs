@@ -8,7 +8,7 @@ use crate::metrics::counter_table::{Field, counters};
 use crate::metrics::table::{Metric, StoredCounts};
 use crate::store::LostCause;
 use crate::store::archive::delivery::HandedOver;
-use crate::store::retention::Coverage;
+use crate::store::retention::RetainedTime;
 use crate::store::write::segment_files::Room;
 use crate::units::{SIDES_MAX, StreamId};
 
@@ -63,8 +63,8 @@ pub(super) const DELETED_SEGMENTS: Metric = Metric::counter(
     "Segments deleted by retention, by limit: \"bytes\" (retain), \"age\" (retain_age) or \"free\" (free_min)",
 );
 
-type OfDisk = Field<Room>;
-type OfDelivery = Field<HandedOver>;
+type DiskField = Field<Room>;
+type DeliveryField = Field<HandedOver>;
 type OfFeed = Field<StoredCounts>;
 
 fn load(value: &AtomicU64) -> u64 {
@@ -72,28 +72,28 @@ fn load(value: &AtomicU64) -> u64 {
 }
 
 /// The disk space that retention uses.
-pub(super) const DISK: [OfDisk; 5] = [
-    OfDisk::gauge("kept_bytes", |disk| load(&disk.kept_bytes)).metric(
+pub(super) const DISK: [DiskField; 5] = [
+    DiskField::gauge("kept_bytes", |disk| load(&disk.kept_bytes)).metric(
         "sluice_store_kept_bytes",
         STORE,
         "Disk space of the store's segments, with those that are being written or prepared; read every 5 s",
     ),
-    OfDisk::gauge("kept_segments", |disk| load(&disk.kept_segments)).metric(
+    DiskField::gauge("kept_segments", |disk| load(&disk.kept_segments)).metric(
         "sluice_store_kept_segments",
         STORE,
         "Number of these segments",
     ),
-    OfDisk::gauge("free_bytes", |disk| load(&disk.free_bytes)).metric(
+    DiskField::gauge("free_bytes", |disk| load(&disk.free_bytes)).metric(
         "sluice_store_free_bytes",
         STORE,
         "Free bytes of the store's file system for a normal user",
     ),
-    OfDisk::gauge("total_bytes", |disk| load(&disk.total_bytes)).metric(
+    DiskField::gauge("total_bytes", |disk| load(&disk.total_bytes)).metric(
         "sluice_store_total_bytes",
         STORE,
         "Size of the store's file system",
     ),
-    OfDisk::counter("deleted_bytes", |disk| load(&disk.deleted_bytes)).metric(
+    DiskField::counter("deleted_bytes", |disk| load(&disk.deleted_bytes)).metric(
         "sluice_store_deleted_bytes",
         STORE,
         "Disk space of the segments that retention has deleted",
@@ -101,13 +101,13 @@ pub(super) const DISK: [OfDisk; 5] = [
 ];
 
 /// How far back the store reaches.
-pub(super) const COVERAGE: [Field<Coverage>; 2] = [
-    Field::<Coverage>::gauge("", |coverage| load(&coverage.covered_ns)).metric(
+pub(super) const COVERAGE: [Field<RetainedTime>; 2] = [
+    Field::<RetainedTime>::gauge("", |coverage| load(&coverage.covered_ns)).metric(
         "sluice_store_covered_seconds",
         STORE,
         "Time since the oldest segment was sealed: the store reaches back at least this far",
     ),
-    Field::<Coverage>::flag("short", |coverage| coverage.is_short.load(Ordering::Relaxed).into()).metric(
+    Field::<RetainedTime>::flag("short", |coverage| coverage.is_short.load(Ordering::Relaxed).into()).metric(
         "sluice_store_short",
         STORE,
         "Whether free_min deletes segments within a minute of their seal, or has deleted all",
@@ -115,23 +115,23 @@ pub(super) const COVERAGE: [Field<Coverage>; 2] = [
 ];
 
 /// Deliveries to the destinations.
-pub(super) const DELIVERY: [OfDelivery; 4] = [
-    OfDelivery::counter("handed_segments", |handed| load(&handed.segments)).metric(
+pub(super) const DELIVERY: [DeliveryField; 4] = [
+    DeliveryField::counter("handed_segments", |handed| load(&handed.segments)).metric(
         "sluice_store_handed_segments",
         STORE,
         "Sealed segments that every destination (upload, on_seal, tables) has received",
     ),
-    OfDelivery::gauge("waiting_segments", |handed| load(&handed.waiting)).metric(
+    DeliveryField::gauge("waiting_segments", |handed| load(&handed.waiting)).metric(
         "sluice_store_waiting_segments",
         STORE,
         "Sealed segments that wait for upload, on_seal or tables",
     ),
-    OfDelivery::counter("failed_handovers", |handed| load(&handed.failed)).metric(
+    DeliveryField::counter("failed_handovers", |handed| load(&handed.failed)).metric(
         "sluice_store_failed_handovers",
         STORE,
         "Failed tries of upload, on_seal or tables",
     ),
-    OfDelivery::counter("missed_segments", |handed| load(&handed.missed)).metric(
+    DeliveryField::counter("missed_segments", |handed| load(&handed.missed)).metric(
         "sluice_store_missed_segments",
         STORE,
         "Segments that were damaged or deleted before upload, on_seal or tables received them",

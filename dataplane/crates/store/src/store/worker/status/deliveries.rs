@@ -11,46 +11,46 @@ use crate::units::{NANOS_PER_SECOND, counted};
 
 const LABELS: &[&str] = &["store", "destination"];
 
-type Of = Field<DestinationStatus>;
+type DestinationField = Field<DestinationStatus>;
 
 /// The numbers of one destination: `upload`, `on_seal` or `tables`.
-pub(super) const DESTINATION: [Of; 8] = [
-    Of::counter("delivered_segments", |of| of.delivered).metric(
+pub(super) const DESTINATION: [DestinationField; 8] = [
+    DestinationField::counter("delivered_segments", |of| of.delivered).metric(
         "sluice_store_destination_delivered_segments",
         LABELS,
         "Segments that this destination has received: \"upload\", \"on_seal\" or \"tables\"",
     ),
-    Of::gauge("waiting_segments", |of| of.waiting).metric(
+    DestinationField::gauge("waiting_segments", |of| of.waiting).metric(
         "sluice_store_destination_waiting_segments",
         LABELS,
         "Sealed segments that wait for this destination",
     ),
-    Of::gauge("waiting_bytes", |of| of.waiting_bytes).metric(
+    DestinationField::gauge("waiting_bytes", |of| of.waiting_bytes).metric(
         "sluice_store_destination_waiting_bytes",
         LABELS,
         "Size of these segments",
     ),
-    Of::gauge("", |of| of.oldest_ns as u64).metric(
+    DestinationField::gauge("", |of| of.oldest_ns as u64).metric(
         "sluice_store_destination_oldest_waiting_seconds",
         LABELS,
         "Time since the oldest of these segments was sealed; 0 if none waits",
     ),
-    Of::flag("late", |of| lateness(of).is_some().into()).metric(
+    DestinationField::flag("late", |of| lateness(of).is_some().into()).metric(
         "sluice_store_destination_late",
         LABELS,
         "Whether a segment has waited longer than deliver_within, retention waits for it, or its command falls behind",
     ),
-    Of::flag("failing", |of| of.error.is_some().into()).metric(
+    DestinationField::flag("failing", |of| of.error.is_some().into()).metric(
         "sluice_store_destination_failing",
         LABELS,
         "Whether the last try has failed, and the destination has accepted no data since",
     ),
-    Of::counter("failed_tries", |of| of.failed).metric(
+    DestinationField::counter("failed_tries", |of| of.failed).metric(
         "sluice_store_destination_failed_tries",
         LABELS,
         "Failed tries to deliver a segment",
     ),
-    Of::counter("missed_segments", |of| of.missed).metric(
+    DestinationField::counter("missed_segments", |of| of.missed).metric(
         "sluice_store_destination_missed_segments",
         LABELS,
         "Segments that were damaged or deleted before this destination received them",

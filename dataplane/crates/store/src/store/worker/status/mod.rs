@@ -16,7 +16,7 @@ use crate::metrics::number_text::lasting;
 use crate::metrics::table::{Metric, Sample, StoredCounts};
 use crate::store::archive::delivery::{HandedOver, Handover};
 use crate::store::retention::shared::Share;
-use crate::store::retention::{BOUNDS, Coverage, Retention};
+use crate::store::retention::{BOUNDS, RetainedTime, Retention};
 use crate::store::write::segment_files::{Files, Room};
 use crate::store::{KnownRuns, LostCause};
 use crate::sync::latest::Latest;
@@ -59,7 +59,7 @@ pub struct StoreView {
     pub(crate) retention: Latest<Retention>,
     pub(crate) room: Arc<Room>,
     pub(crate) known_runs: KnownRuns,
-    pub(crate) coverage: Arc<Coverage>,
+    pub(crate) coverage: Arc<RetainedTime>,
     pub(crate) handed: Arc<HandedOver>,
     #[doc(hidden)]
     pub delivery: Option<Arc<Handover>>,

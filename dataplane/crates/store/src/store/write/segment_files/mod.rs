@@ -23,7 +23,7 @@ use crate::store::read::stream_groups;
 pub use crate::store::retention::Room;
 use crate::store::retention::shared::Share;
 use crate::store::retention::waiting::{Deliveries, Guard};
-use crate::store::retention::{self, Coverage, Removed, Retention, RetentionTask};
+use crate::store::retention::{self, Removed, RetainedTime, Retention, RetentionTask};
 use crate::store::segments::file_list::{self, SegmentFile};
 use crate::store::segments::index_file::{IndexWriter, IndexedSegments};
 use crate::store::segments::inventory::Inventory;
@@ -149,7 +149,7 @@ pub struct Files {
     notes: Arc<Notes>,
     retention: Latest<Retention>,
     room: Arc<Room>,
-    pub(crate) coverage: Arc<Coverage>,
+    pub(crate) coverage: Arc<RetainedTime>,
 }
 
 impl Files {
@@ -200,14 +200,14 @@ impl Files {
             }
         };
         read(&known);
-        let mut sweeper = RetentionTask::new(settings.retention);
+        let mut retention_task = RetentionTask::new(settings.retention);
         let reserve_bytes =
             settings.preallocate_bytes * RESERVE_SEGMENTS * share.as_ref().map_or(1, |share| share.writers);
         // No part deletes before all have shown their segments.
         let retention_at = clock::monotonic_ns() + if share.is_some() { 0 } else { RETENTION_NS };
-        sweeper.share = share;
-        sweeper.guard = deliveries(lock.clone())?.map(|deliveries| Guard::new(deliveries, reserve_bytes));
-        let coverage = Arc::new(Coverage::default());
+        retention_task.share = share;
+        retention_task.guard = deliveries(lock.clone())?.map(|deliveries| Guard::new(deliveries, reserve_bytes));
+        let coverage = Arc::new(RetainedTime::default());
         let leftovers = files.iter().filter(|file| !file.sealed).cloned().collect();
         let (requests, inbox) = unbounded();
         let (outbox, reports) = unbounded();
@@ -225,7 +225,7 @@ impl Files {
                 None => IndexWriter::new(&settings.directory, known.indexed),
             },
             trouble: None,
-            sweeper,
+            retention_task,
             retention: retention.clone(),
             settings,
             next_number,
@@ -347,7 +347,7 @@ struct Worker {
     _lock: Option<Arc<file::Lock>>,
     inventory: Inventory,
     index: IndexWriter,
-    sweeper: RetentionTask,
+    retention_task: RetentionTask,
     retention: Latest<Retention>,
     /// When the limits are checked again.
     retention_at: i64,
@@ -358,7 +358,7 @@ struct Worker {
     /// Log lines from the start.
     start_lines: Vec<String>,
     room: Arc<Room>,
-    coverage: Arc<Coverage>,
+    coverage: Arc<RetainedTime>,
 }
 
 impl Worker {
@@ -439,7 +439,7 @@ impl Worker {
     fn make_wanted(&mut self) {
         let Some(source) = self.wanted else { return };
         let created = self.create(source);
-        if let Some(guard) = &mut self.sweeper.guard {
+        if let Some(guard) = &mut self.retention_task.guard {
             guard.is_starved =
                 matches!(&created, Err(StoreError::Io { source, .. }) if fault_of(source) == DiskError::NoSpace);
         }
@@ -551,7 +551,7 @@ impl Worker {
     fn note_sealed(&mut self, path: &Path) {
         self.manifest_writer.iter().for_each(|manifest_writer| manifest_writer.sealed(path));
         self.index.add(path);
-        if let Some(guard) = &mut self.sweeper.guard {
+        if let Some(guard) = &mut self.retention_task.guard {
             guard.sealed(path);
         }
         if self.settings.single.is_none()

@@ -19,15 +19,16 @@ impl Worker {
             return false;
         }
         self.check_open();
-        self.sweeper.set(**self.retention.look());
+        self.retention_task.set(**self.retention.look());
         let open: Vec<&Path> = self.open.iter().map(|segment| segment.path.as_path()).collect();
         // Open segments grow on file systems without preallocation.
         open.iter().for_each(|path| self.inventory.update_file(path, now, false));
         let mut sweep = RetentionRun::default();
         let (clocks, over) = ((clock::utc_ns(), now), || clock::monotonic_ns() - now >= TURN_NS);
-        let turn = self.sweeper.turn(&mut self.inventory, &self.settings.directory, &open, clocks, &mut sweep, over);
-        let is_shared = self.sweeper.share.is_some() && self.retention.look().is_bounded();
-        if is_shared || self.sweeper.guard.as_ref().is_some_and(|guard| guard.blocked.is_some()) {
+        let turn =
+            self.retention_task.turn(&mut self.inventory, &self.settings.directory, &open, clocks, &mut sweep, over);
+        let is_shared = self.retention_task.share.is_some() && self.retention.look().is_bounded();
+        if is_shared || self.retention_task.guard.as_ref().is_some_and(|guard| guard.blocked.is_some()) {
             self.retention_at = now + BLOCKED_NS;
         }
         let more = match turn {
@@ -64,7 +65,7 @@ impl Worker {
     pub(super) fn measure_room(&self) {
         if self.settings.single.is_none() {
             self.room.measure(&self.settings.directory, &self.inventory);
-            self.sweeper.show(&self.inventory, &self.coverage);
+            self.retention_task.show(&self.inventory, &self.coverage);
         }
     }
 }

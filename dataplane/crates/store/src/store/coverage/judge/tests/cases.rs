@@ -176,3 +176,40 @@ fn a_store_whose_end_is_in_doubt_proves_only_a_time_with_an_end() {
         [State::NotProved, State::NotProved, State::Complete, State::Complete]
     );
 }
+
+#[test]
+fn an_end_mark_counts_only_directly_behind_the_last_message() {
+    // The mark has reached the disk before the messages 5 to 7.
+    let mut ahead = kept(ALL_MARKS, |hour| hour <= 12);
+    ahead.runs[0].ends.push(Point { next: 8, at_ns: 16 * HOUR });
+    assert_eq!(state(&ahead, None), State::Incomplete);
+    // The session goes on in a second run, behind its mark.
+    let packets: Vec<Packet> = feed(0, ALL_MARKS).into_iter().filter(|packet| packet.at_ns <= 14 * HOUR).collect();
+    let mut continued = Facts::new(runs_of(0, &packets, ALL_MARKS, 13 * HOUR), Vec::new());
+    continued.runs[0].ends.push(Point { next: 5, at_ns: 12 * HOUR + 1 });
+    assert_eq!(state(&continued, None), State::Incomplete);
+}
+
+#[test]
+fn a_stop_outside_the_trading_hours_is_no_loss() {
+    let mut facts = live(kept(ALL_MARKS, |_| true), Some("Mon-Sun 07:00-17:00"));
+    let periods = [(0, 18 * HOUR), (30 * HOUR, 70 * HOUR)];
+    facts.capture_periods = periods.map(|times| capture_period(0, times, true)).into();
+    assert_eq!(state(&facts, Some((9 * HOUR, 39 * HOUR))), State::Complete);
+}
+
+#[test]
+fn a_live_capture_may_lack_nothing_at_its_start_or_its_stop() {
+    let mut facts = kept(ALL_MARKS, |hour| (10..=12).contains(&hour));
+    facts.capture_periods.push(capture_period(0, (10 * HOUR - 10, 12 * HOUR + 10), false));
+    assert_eq!(state(&facts, Some((10 * HOUR - 1_000, 12 * HOUR + 1_000))), State::Incomplete);
+}
+
+#[test]
+fn a_session_that_begins_long_before_the_end_of_another_one_is_another_channel() {
+    let mut facts = kept(ALL_MARKS, |hour| hour <= 15);
+    let day = feed(0, ALL_MARKS).into_iter().filter(|packet| packet.day() == 0);
+    let later = Vec::from_iter(day.map(|packet| Packet { at_ns: packet.at_ns + 4 * HOUR, ..packet }));
+    facts.runs.push(Run { key: "own/later/r0".into(), ..runs_of(0, &later, ALL_MARKS, 0).remove(0) });
+    assert_eq!(state(&facts, Some((17 * HOUR, 18 * HOUR))), State::NotProved);
+}

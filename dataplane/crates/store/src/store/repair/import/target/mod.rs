@@ -16,7 +16,7 @@ use self::running_store::Admission;
 use self::transfer::Transfer;
 use super::{Importer, Snapshot};
 use crate::feed::arbiter::StoredRuns;
-use crate::store::coverage::manifest::file::Found;
+use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::coverage::{self, FileNotes, Import};
 use crate::store::repair::inbox::{Repair, act_as_writer_of};
 use crate::store::segments::known_runs::KnownFiles;
@@ -158,7 +158,7 @@ impl Target {
         let mut lines = Vec::new();
         let mut ended = Vec::new();
         for (part, path) in waiting.routes.writable() {
-            let mut imports = Found::read(path)?.imports();
+            let mut imports = ManifestState::read(path)?.imports();
             imports.retain(is_covered);
             lines.extend(importer.keep_reached(&mut imports, path).into_iter().map(|line| (line, false)));
             ended.extend(imports.into_iter().map(|import| (part, import)));

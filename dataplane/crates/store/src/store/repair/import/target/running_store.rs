@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::store::coverage::{self, Cause, Report, Span};
 use crate::store::read::snapshot::blocks::since;
 use crate::store::read::snapshot::{Extent, NEAR_NS, RUNS_APART, Snapshot};
-use crate::store::repair::import::deduplication::{Incoming, Piece, Session};
+use crate::store::repair::import::deduplication::{Piece, Session, SourceRun};
 use crate::store::repair::import::{Importer, Warnings};
 use crate::store::{StoreError, stream_key};
 use crate::sys::clock;
@@ -21,7 +21,7 @@ const RUNS_END: u32 = 4_000_000_000;
 
 /// What a running store takes of one run in the temporary file.
 #[derive(Clone)]
-pub(super) enum Share {
+pub(super) enum Admitted {
     /// The run is over.
     All,
     /// The live run has passed the numbers below this one.
@@ -41,11 +41,11 @@ pub(super) enum Reason {
     Differs,
 }
 
-impl Share {
+impl Admitted {
     /// Moves a piece into the run `stored`.
-    fn fills(run: &mut Incoming, piece: usize, stored: u32, next: u64) -> Share {
+    fn fills(run: &mut SourceRun, piece: usize, stored: u32, next: u64) -> Admitted {
         run.pieces[piece].run = stored;
-        Share::Fills { key: stream_key(&run.session, stored), next }
+        Admitted::Fills { key: stream_key(&run.session, stored), next }
     }
 }
 
@@ -66,7 +66,7 @@ struct LeftOut {
 #[derive(Default)]
 pub(super) struct Admission {
     /// By the keys in the temporary file.
-    shares: HashMap<String, Share>,
+    shares: HashMap<String, Admitted>,
     left_out: BTreeMap<Reason, BTreeMap<String, LeftOut>>,
 }
 
@@ -90,7 +90,7 @@ impl Admission {
         }
         let written_ns = opened_ns - WRITTEN_AFTER_NS;
         let mut present = Present { store, snapshot, now_ns: clock::utc_ns(), written_ns, verdict: None };
-        let mut of_sessions: Vec<Vec<&mut Incoming>> = sessions.iter().map(|_| Vec::new()).collect();
+        let mut of_sessions: Vec<Vec<&mut SourceRun>> = sessions.iter().map(|_| Vec::new()).collect();
         runs.iter_mut().for_each(|(run, session)| of_sessions[*session].push(run));
         let mut admission = Admission::default();
         for (session, runs) in sessions.iter_mut().zip(of_sessions) {
@@ -103,7 +103,7 @@ impl Admission {
     fn add_session(
         &mut self,
         session: &mut Session,
-        runs: Vec<&mut Incoming>,
+        runs: Vec<&mut SourceRun>,
         present: &mut Present<'_>,
     ) -> Result<(), StoreError> {
         let live = present.snapshot.last_sent(runs[0].session)?;
@@ -116,24 +116,24 @@ impl Admission {
                 let piece = &run.pieces[index];
                 let key = stream_key(&run.session, piece.run);
                 let share = if run.apart == Some(index) {
-                    Share::Nothing(Reason::Differs)
+                    Admitted::Nothing(Reason::Differs)
                 } else if !session.created.contains(&piece.run) {
                     present.of_stored_run(run, piece, order.is_followed)?
                 } else if let Some((above, base)) = present.run_above(run, piece, session, order.is_followed)? {
                     session.matched.insert(above);
-                    Share::fills(run, index, above, base)
+                    Admitted::fills(run, index, above, base)
                 } else if piece.run == 0 && run.session.protocol.names_session() {
                     // The capture would use this key for the same messages.
                     let is_over = (run.has_end_mark() && run.last.capture_ns <= present.now_ns)
                         || present.is_missed(run, order)?;
-                    if is_over { Share::All } else { Share::Nothing(Reason::Ahead) }
+                    if is_over { Admitted::All } else { Admitted::Nothing(Reason::Ahead) }
                 } else if piece.base < piece.next && present.is_missed(run, order)? {
                     let next = piece.next;
                     free_runs
                         .next()
-                        .map_or(Share::Nothing(Reason::NeedsRun), |free| Share::fills(run, index, free, next))
+                        .map_or(Admitted::Nothing(Reason::NeedsRun), |free| Admitted::fills(run, index, free, next))
                 } else {
-                    Share::Nothing(Reason::Ahead)
+                    Admitted::Nothing(Reason::Ahead)
                 };
                 self.shares.entry(key).or_insert(share);
             }
@@ -141,8 +141,8 @@ impl Admission {
         Ok(())
     }
 
-    pub fn share(&self, key: &str) -> Share {
-        self.shares.get(key).cloned().unwrap_or(Share::All)
+    pub fn share(&self, key: &str) -> Admitted {
+        self.shares.get(key).cloned().unwrap_or(Admitted::All)
     }
 
     pub fn leave_out(&mut self, key: &str, number: u64, reason: Reason) {
@@ -176,8 +176,8 @@ impl Admission {
 
 impl Present<'_> {
     /// `is_followed`: the source has a later run of the session.
-    fn of_stored_run(&mut self, run: &Incoming, piece: &Piece, is_followed: bool) -> Result<Share, StoreError> {
-        let passed = Share::Below(piece.stored.end);
+    fn of_stored_run(&mut self, run: &SourceRun, piece: &Piece, is_followed: bool) -> Result<Admitted, StoreError> {
+        let passed = Admitted::Below(piece.stored.end);
         let extent = self.snapshot.extent((run.session, piece.run))?;
         let Some(Extent { last, .. }) = extent.filter(|_| piece.next > piece.stored.end) else { return Ok(passed) };
         // A replay can still be sending the rest of a file. So the capture must have been silent for as long as that rest took.
@@ -186,7 +186,7 @@ impl Present<'_> {
         let is_over = has_ended
             || self.snapshot.last_sent(run.session)? != Some(piece.run)
             || self.has_seen_end(&stream_key(&run.session, piece.run))?;
-        Ok(if is_over { Share::All } else { passed })
+        Ok(if is_over { Admitted::All } else { passed })
     }
 
     /// Whether the trading hours have ended, or the stream's channel has a later session.
@@ -215,7 +215,7 @@ impl Present<'_> {
     /// The number and the base of the stored run that continues a new piece.
     fn run_above(
         &mut self,
-        run: &Incoming,
+        run: &SourceRun,
         piece: &Piece,
         session: &Session,
         is_followed: bool,
@@ -246,7 +246,7 @@ impl Present<'_> {
     }
 
     /// Whether the capture can no longer get a run that the store lacks.
-    fn is_missed(&mut self, run: &Incoming, order: Order) -> Result<bool, StoreError> {
+    fn is_missed(&mut self, run: &SourceRun, order: Order) -> Result<bool, StoreError> {
         let has_ended = order.is_followed || run.has_end_mark();
         let was_due = has_ended && run.last.capture_ns <= self.now_ns && run.begin.capture_ns <= self.written_ns;
         let live = self.snapshot.last_sent(run.session)?;
@@ -258,7 +258,7 @@ impl Present<'_> {
     }
 
     /// Whether another session has begun in the groups of a run, after its last message.
-    fn is_replaced(&mut self, run: &Incoming) -> Result<bool, StoreError> {
+    fn is_replaced(&mut self, run: &SourceRun) -> Result<bool, StoreError> {
         let groups = String::from_utf8_lossy(&run.groups);
         let is_shared = |group: &str| coverage::addresses(&groups).any(|own| own == group);
         let channels = self.verdict()?.0.channels.iter();

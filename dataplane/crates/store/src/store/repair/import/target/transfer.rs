@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::Waiting;
 use super::routes::Route;
-use super::running_store::{Admission, Reason, Share};
+use super::running_store::{Admission, Admitted, Reason};
 use crate::store::coverage::{FileNotes, Import};
 use crate::store::repair::inbox::{InboxFile, Repair, act_as_writer_of};
 use crate::store::{
@@ -32,7 +32,7 @@ enum Writer {
 struct Stream {
     /// In the store.
     key: String,
-    share: Share,
+    share: Admitted,
     route: Route,
     id: StreamId,
     /// The parts whose writers know its id.
@@ -84,11 +84,11 @@ impl<'a> Transfer<'a> {
     }
 
     /// A key of the temporary file as the store has it, and the share of its records.
-    fn in_store(&self, key: &str) -> (String, Share) {
-        let Some(admission) = &self.admission else { return (key.into(), Share::All) };
+    fn in_store(&self, key: &str) -> (String, Admitted) {
+        let Some(admission) = &self.admission else { return (key.into(), Admitted::All) };
         let share = admission.share(key);
         let key = match (&share, key.strip_prefix(UNPLACED_PREFIX).and_then(|rest| rest.split_once('/'))) {
-            (Share::Fills { key, .. }, _) => key.clone(),
+            (Admitted::Fills { key, .. }, _) => key.clone(),
             (_, Some((_, side_and_reason))) => format!("{UNPLACED_PREFIX}{FEED_NAME}/{side_and_reason}"),
             _ => key.into(),
         };
@@ -97,7 +97,7 @@ impl<'a> Transfer<'a> {
 
     fn begin(&mut self, key: &str, first: &FoundRecord<'_>) -> Stream {
         let (key, share) = self.in_store(key);
-        let has_groups = first.header.kind == RecordKind::StreamBegin && !matches!(share, Share::Nothing(_));
+        let has_groups = first.header.kind == RecordKind::StreamBegin && !matches!(share, Admitted::Nothing(_));
         let route = self.target.routes.route(&key, if has_groups { first.body } else { &[] });
         let id = self.free_ids.pop().unwrap_or_else(|| {
             self.ids += 1;
@@ -114,17 +114,17 @@ impl<'a> Transfer<'a> {
     ) -> Result<(), StoreError> {
         let mut meta = meta_of(&found.header, stream.id);
         match (&stream.share, meta.kind) {
-            (Share::All, _) => {}
-            (&Share::Below(next), RecordKind::Message) if meta.sequence < next => {}
-            (Share::Fills { .. }, RecordKind::Message) => meta.flags |= FLAG_LATE_FILL,
+            (Admitted::All, _) => {}
+            (&Admitted::Below(next), RecordKind::Message) if meta.sequence < next => {}
+            (Admitted::Fills { .. }, RecordKind::Message) => meta.flags |= FLAG_LATE_FILL,
             // The gap comes first. So the store knows of each number that the source lacks, or that a kill has left out.
-            (&Share::Fills { next, .. }, RecordKind::StreamBegin) if meta.sequence < next => {
+            (&Admitted::Fills { next, .. }, RecordKind::StreamBegin) if meta.sequence < next => {
                 self.append(stream, meta, found.body, None)?;
                 let gap = RecordMeta { kind: RecordKind::Gap, ..meta };
                 return self.append(stream, gap, &(next - 1).to_le_bytes(), None);
             }
             (share, RecordKind::Message) => {
-                let reason = if let Share::Nothing(reason) = share { *reason } else { Reason::Ahead };
+                let reason = if let Admitted::Nothing(reason) = share { *reason } else { Reason::Ahead };
                 let admission = self.admission.as_mut().expect("a stopped store takes all");
                 admission.leave_out(&stream.key, meta.sequence, reason);
                 return Ok(());
@@ -194,9 +194,9 @@ impl<'a> Transfer<'a> {
         for (key, marks) in notes.marks() {
             let (key, share) = self.in_store(&key);
             let marks = match share {
-                Share::All | Share::Fills { .. } => marks,
-                Share::Below(next) => marks.filter_map(|point| (point.next <= next).then_some(point)),
-                Share::Nothing(_) => continue,
+                Admitted::All | Admitted::Fills { .. } => marks,
+                Admitted::Below(next) => marks.filter_map(|point| (point.next <= next).then_some(point)),
+                Admitted::Nothing(_) => continue,
             };
             let has_them = |stored: &Marks| {
                 let mut both = *stored;
