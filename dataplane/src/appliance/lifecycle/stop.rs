@@ -78,7 +78,7 @@ impl Appliance {
         self.read_missed();
         // Before the workers stop: they then empty the receive rings, and no socket closes while the program uses it.
         detach(&self.interfaces);
-        self.stores.iter().flat_map(|store| &store.delivery).for_each(|delivery| delivery.backlog().release_input());
+        self.stores.iter().flat_map(|store| &store.handover).for_each(|delivery| delivery.backlog().release_input());
         // The queues stop before the stores, so the manifests get the last packets.
         let drained = self.launched.stop_with(self.drain, || {
             self.channels.tell();
@@ -101,7 +101,7 @@ impl Appliance {
 
 /// Leaves the deliveries to the next start. The capture still runs, so a destination that ends slowly costs no message.
 fn cancel_deliveries(stores: &[Arc<StoreView>]) {
-    let deliveries = || stores.iter().flat_map(|store| &store.delivery);
+    let deliveries = || stores.iter().flat_map(|store| &store.handover);
     deliveries().for_each(|delivery| delivery.stop(Stop::Now));
     while !deliveries().all(|delivery| delivery.has_stopped()) {
         clock::sleep(LOOK);
@@ -110,7 +110,7 @@ fn cancel_deliveries(stores: &[Arc<StoreView>]) {
 
 /// Delivers the last segments of all stores at the same time. All data is on the disk by now.
 fn end_deliveries(stores: &[Arc<StoreView>], ending: &Ending, signals: Option<&Signals>) {
-    let deliveries = || stores.iter().flat_map(|store| &store.delivery);
+    let deliveries = || stores.iter().flat_map(|store| &store.handover);
     let (how, limit) = match ending {
         // The next start is more urgent: nothing is captured until then.
         Ending::Fault(_) => (Stop::Now, ""),

@@ -52,7 +52,7 @@ pub fn store_worker_with(
     let (mut worker, view) = with_writer(parts, opened)?;
     worker.compare_with(snapshot.pop().and_then(Importer::new));
     worker.open_inbox()?;
-    Ok((Box::new(worker.finishing(view.delivery.clone())), Arc::new(view)))
+    Ok((Box::new(worker.finishing(view.handover.clone())), Arc::new(view)))
 }
 
 /// A locked directory with its threads. The deliveries outlive the worker: the caller ends them through the view.
@@ -115,7 +115,7 @@ impl Opened {
             known_runs: self.files.known_runs().clone(),
             coverage: self.files.coverage.clone(),
             handed: self.delivery.as_ref().map(|delivery| delivery.counts()).unwrap_or_default(),
-            delivery: self.delivery.clone(),
+            handover: self.delivery.clone(),
             notes: self.files.notes().clone(),
             search: settings.search.clone(),
             share: self.share.clone(),

@@ -73,7 +73,7 @@ fn seconds(ns: i64) -> u64 {
 
 impl StoreView {
     pub(super) fn destinations(&self) -> Vec<DestinationStatus> {
-        self.delivery.iter().flat_map(|delivery| delivery.destinations()).collect()
+        self.handover.iter().flat_map(|delivery| delivery.destinations()).collect()
     }
 
     pub(super) fn delivery_status(&self) -> Vec<Value> {
@@ -91,7 +91,7 @@ impl StoreView {
     }
 
     pub(super) fn delivery_health(&self, out: &mut Vec<Sign>) {
-        let Some(delivery) = &self.delivery else { return };
+        let Some(delivery) = &self.handover else { return };
         let (store, late_ns) = (&self.name, delivery.backlog().settings.late_ns);
         for of in delivery.destinations() {
             let sign = |reason: HealthReason, why: &str| {
@@ -119,7 +119,7 @@ impl StoreView {
         use crate::store::segments::inventory::Inventory;
         use crate::sys::clock;
 
-        let Some(backlog) = self.delivery.as_ref().map(|delivery| delivery.backlog()) else { return 0 };
+        let Some(backlog) = self.handover.as_ref().map(|delivery| delivery.backlog()) else { return 0 };
         let Some(limits) = Some(**self.retention.clone().look()).filter(|limits| limits.is_bounded()) else { return 0 };
         let (directory, now) = (backlog.directory.clone(), clock::monotonic_ns());
         let mut task = RetentionTask::new(limits);

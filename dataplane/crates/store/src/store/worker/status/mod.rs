@@ -62,7 +62,7 @@ pub struct StoreView {
     pub(crate) coverage: Arc<RetainedTime>,
     pub(crate) handed: Arc<HandedOver>,
     #[doc(hidden)]
-    pub delivery: Option<Arc<Handover>>,
+    pub handover: Option<Arc<Handover>>,
     #[doc(hidden)]
     pub notes: Arc<crate::store::coverage::Notes>,
     pub(crate) search: Option<String>,
