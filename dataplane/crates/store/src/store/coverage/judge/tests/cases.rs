@@ -1,4 +1,4 @@
-//! Single cases of the judge, each with one channel.
+//! Single rules of docs/formats/proof.md, and the helpers of all such tests.
 
 use super::model::{ALL_MARKS, DAYS, HOUR, Packet, capture_period, feed, groups_of, runs_of, with_hours};
 use crate::store::coverage::judge::{Facts, Question, Rules, Run, judge};
@@ -8,23 +8,23 @@ use crate::values::day::DAY_NS;
 use crate::wire::framing::marks::Point;
 
 /// An import of the packets of some hours. The hours count from the first midnight.
-fn kept(rules: Rules, keeps_hour: impl Fn(i64) -> bool) -> Facts {
+pub(super) fn kept(rules: Rules, keeps_hour: impl Fn(i64) -> bool) -> Facts {
     let packets: Vec<Packet> = feed(0, rules).into_iter().filter(|packet| keeps_hour(packet.at_ns / HOUR)).collect();
     Facts::new(runs_of(0, &packets, rules, 0), Vec::new())
 }
 
 /// A capture that has run on all days.
-fn live(facts: Facts, open: Option<&str>) -> Facts {
+pub(super) fn live(facts: Facts, open: Option<&str>) -> Facts {
     let mut facts = with_hours(facts, open);
     facts.capture_periods.push(capture_period(0, (0, DAYS * DAY_NS - 1), open.is_some()));
     facts
 }
 
-fn state(facts: &Facts, times: Option<(i64, i64)>) -> State {
+pub(super) fn state(facts: &Facts, times: Option<(i64, i64)>) -> State {
     judge(facts.clone(), &Question { times, ..Question::default() }).state
 }
 
-fn date(day: i64) -> Option<(i64, i64)> {
+pub(super) fn date(day: i64) -> Option<(i64, i64)> {
     Some((day * DAY_NS, (day + 1) * DAY_NS - 1))
 }
 
