@@ -154,3 +154,27 @@ fn a_configuration_holds_until_the_next_start() {
     facts.capture_periods.push(capture_period(1, (DAY_NS, 3 * DAY_NS), false));
     assert_eq!(state(&facts, date(1)), State::NotProved);
 }
+
+#[test]
+fn a_question_with_one_open_end_must_touch_a_session() {
+    let facts = kept(ALL_MARKS, |hour| hour < 24);
+    let times = [(i64::MIN, 7 * HOUR), (17 * HOUR, i64::MAX), (HOUR, 7 * HOUR)];
+    assert_eq!(times.map(|times| state(&facts, Some(times))), [State::NotProved, State::NotProved, State::Complete]);
+}
+
+#[test]
+fn a_heartbeat_before_a_gap_shortens_its_time() {
+    let mut facts = kept(ALL_MARKS, |hour| hour != 12);
+    facts.runs[0].heartbeats.push(Point { next: 4, at_ns: 11 * HOUR + MINUTE });
+    assert_eq!(whole_doubts(&facts), [(Cause::LostOnAllSides, 11 * HOUR + MINUTE, 13 * HOUR)]);
+}
+
+#[test]
+fn without_a_session_id_no_message_continues_a_run_behind_its_end_mark() {
+    for (rules, expected) in [(ALL_MARKS, State::Complete), (NO_SESSION_ID, State::Incomplete)] {
+        let day = Vec::from_iter(feed(0, rules).into_iter().filter(|packet| packet.day() == 0));
+        let mut facts = Facts::new(runs_of(0, &day, rules, 13 * HOUR), Vec::new());
+        facts.runs[0].ends.push(Point { next: 5, at_ns: 12 * HOUR + 1 });
+        assert_eq!(state(&facts, None), expected, "{rules:?}");
+    }
+}
