@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
+use super::retry::Retry;
 use super::{Destination, HandedOver, Patience, Settings, Stop};
 use crate::store::StoreError;
 use crate::store::retention::delivered::{Entry, Label, name};
@@ -14,9 +15,6 @@ use crate::store::segments::file_list::{SEALED_SUFFIX, read_metadata, segment_pa
 use crate::sys::clock;
 use crate::units::NANOS_PER_SECOND;
 
-/// Wait after the first failure. It doubles up to the longest wait.
-const RETRY_NS: i64 = NANOS_PER_SECOND;
-const RETRY_NS_MAX: i64 = 60 * NANOS_PER_SECOND;
 /// How often the directory is read, because users copy and delete segments.
 const SCAN_NS: i64 = 60 * NANOS_PER_SECOND;
 /// The first scan of an upload with facts, and the next one after their failure.
@@ -90,8 +88,7 @@ struct DestinationQueue {
     error: Option<String>,
     /// Why the last upload of the facts failed.
     facts_error: Option<String>,
-    retry_at: i64,
-    retry_ns: i64,
+    retry: Retry,
     /// Failures in a row since the stop began.
     failures: u32,
     scan_at: i64,
@@ -202,8 +199,7 @@ impl Backlog {
             running: None,
             error: None,
             facts_error: None,
-            retry_at: 0,
-            retry_ns: RETRY_NS,
+            retry: Retry::AT_ONCE,
             failures: 0,
             scan_at: clock::monotonic_ns() + if destination.manifest.is_some() { FACTS_SCAN_NS } else { SCAN_NS },
             delivered: 0,
@@ -275,12 +271,12 @@ impl Backlog {
                 first if is_over || (first.is_none() && stop.is_some()) => {
                     return Next::End { waiting: queue.todo.len() };
                 }
-                Some(first) if now >= queue.retry_at => {
+                Some(first) if now >= queue.retry.at_ns => {
                     queue.running = Some((now, added));
                     queue.limit(stop, now);
                     return Next::Segment(first.clone());
                 }
-                Some(_) => queue.retry_at.min(queue.scan_at),
+                Some(_) => queue.retry.at_ns.min(queue.scan_at),
                 None => queue.scan_at,
             };
             let waited = self.changed.wait_timeout(state, Duration::from_nanos((until - now) as u64));
@@ -294,7 +290,7 @@ impl Backlog {
             let queue = &mut state.queues[index];
             queue.running = None;
             if queue.patience.has_progress.swap(false, Relaxed) {
-                queue.retry_ns = RETRY_NS;
+                queue.retry.has_worked();
             }
             match outcome {
                 Outcome::Delivered => self.delivered(state, index, name, true),
@@ -322,7 +318,9 @@ impl Backlog {
 
     fn delivered(&self, state: &mut State, index: usize, name: &str, is_whole: bool) {
         let queue = &mut state.queues[index];
-        (queue.error, queue.retry_ns, queue.failures) = (None, RETRY_NS, 0);
+        queue.error = None;
+        queue.failures = 0;
+        queue.retry.has_worked();
         *if is_whole { &mut queue.delivered } else { &mut queue.missed } += 1;
         self.counts.missed.fetch_add(u64::from(!is_whole), Relaxed);
         if state.take(index, name) && state.queues.iter().all(|queue| !queue.todo.contains(name)) {
@@ -342,8 +340,7 @@ impl Backlog {
         queue.error = Some(error);
         queue.failed += 1;
         self.counts.failed.fetch_add(1, Relaxed);
-        queue.retry_at = clock::monotonic_ns() + queue.retry_ns;
-        queue.retry_ns = (queue.retry_ns * 2).min(RETRY_NS_MAX);
+        queue.retry.failed(clock::monotonic_ns());
         if state.stop.is_some() {
             queue.failures = if queue.patience.is_over() { u32::MAX } else { queue.failures + 1 };
         }
@@ -415,7 +412,8 @@ impl Backlog {
             let before = state.stop.unwrap_or(Stopping { until_ns, tries });
             state.stop = Some(Stopping { until_ns: until_ns.min(before.until_ns), tries: tries.min(before.tries) });
             for queue in &mut state.queues {
-                (queue.retry_at, queue.retry_ns, queue.scan_at) = (0, RETRY_NS, 0);
+                queue.retry = Retry::AT_ONCE;
+                queue.scan_at = 0;
                 queue.limit(state.stop, now);
             }
         });

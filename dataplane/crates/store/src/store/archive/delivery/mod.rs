@@ -10,6 +10,7 @@ mod folder_record;
 mod journal;
 mod manifest_upload;
 mod remote;
+mod retry;
 #[cfg(test)]
 mod tests;
 

@@ -4,6 +4,7 @@
 //! Only the end of the source shows which run a lost morning belongs to, and whether a session is over.
 
 mod routes;
+mod run_numbers;
 mod running_store;
 mod transfer;
 

@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
+use super::run_numbers::free_runs;
 use crate::store::coverage::{self, Cause, Report, Span};
 use crate::store::read::snapshot::blocks::since;
-use crate::store::read::snapshot::{Extent, NEAR_NS, RUNS_APART, Snapshot};
+use crate::store::read::snapshot::{Extent, NEAR_NS, Snapshot};
 use crate::store::repair::import::deduplication::{Piece, Session, SourceRun};
 use crate::store::repair::import::{Importer, Warnings};
 use crate::store::{StoreError, stream_key};
@@ -16,8 +17,6 @@ use crate::units::{NANOS_PER_SECOND, counted};
 
 /// With the default `flush`, a running capture has written a packet after this time.
 const WRITTEN_AFTER_NS: i64 = 3 * NANOS_PER_SECOND;
-/// The numbers from here on stay for the capture's own runs.
-const RUNS_END: u32 = 4_000_000_000;
 
 /// What a running store takes of one run in the temporary file.
 #[derive(Clone)]
@@ -109,7 +108,7 @@ impl Admission {
         let live = present.snapshot.last_sent(runs[0].session)?;
         let live_at = runs.iter().position(|run| run.pieces.iter().any(|piece| Some(piece.run) == live));
         let count = runs.len();
-        let mut free_runs = (session.newest.unwrap_or(0) / RUNS_APART + 1).saturating_mul(RUNS_APART)..RUNS_END;
+        let mut free_runs = free_runs(session.newest);
         for (at, run) in runs.into_iter().enumerate() {
             let order = Order { is_followed: at + 1 < count, is_before_live: live_at.map(|live_at| at < live_at) };
             for index in 0..run.pieces.len() {
