@@ -222,7 +222,10 @@ pub(crate) fn store_capture(capture: &Path, out: &Path, protocol: Transport) -> 
     }
 }
 
-/// A command that goes on to read the stored file gets its notes in `for_reader`, and prints no report.
+/// Merges the inputs, and prints the report.
+///
+/// A command such as `store query` merges a capture only to read the result. It passes `for_reader`, which receives the notes of
+/// the stored file. No report is printed then.
 fn merge_and_report(args: Args, for_reader: Option<&mut FileNotes>) -> Outcome {
     let prints_report = for_reader.is_none();
     let truth = args.truth.as_deref().map(read_truth).transpose()?;

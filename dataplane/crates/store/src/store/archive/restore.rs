@@ -107,7 +107,9 @@ fn times_in(store: &Path) -> Result<Vec<(i64, i64)>, StoreError> {
     }
 }
 
-/// Adds a time to others that are in order and apart. Here a time includes its end, but not for [`hours::joined`].
+/// Adds a range to the restored ranges, and joins those that touch.
+///
+/// A restored range includes its last nanosecond. [`hours::joined`] expects the first nanosecond after a range, so the ends move by 1.
 fn with_time(times: &[(i64, i64)], new: (i64, i64)) -> Vec<(i64, i64)> {
     let all = times.iter().chain([&new]).map(|&(first_ns, last_ns)| (first_ns, last_ns.saturating_add(1)));
     let last_ns = |end_ns| if end_ns == ALL_TIMES.1 { end_ns } else { end_ns - 1 };

@@ -32,7 +32,7 @@ impl TimeRange {
         TimeRange { from_ns, ..TimeRange::ALWAYS }
     }
 
-    /// A range without the start or the end that is `None`.
+    /// A range that has no start if `from_ns` is `None`, and no end if `to_ns` is `None`.
     pub(crate) fn between(from_ns: Option<i64>, to_ns: Option<i64>) -> TimeRange {
         TimeRange::new(from_ns.unwrap_or(ALL_TIMES.0), to_ns.unwrap_or(ALL_TIMES.1))
     }
@@ -76,7 +76,7 @@ impl TimeRange {
         TimeRange::new(self.from_ns.min(other.from_ns), self.to_ns.max(other.to_ns))
     }
 
-    /// Takes a missing start or end from `extent`, but not beyond its own other edge.
+    /// Replaces a missing start or end by that of `extent`. The replaced edge never crosses the other edge.
     pub(crate) fn closed_by(self, extent: TimeRange) -> TimeRange {
         let from_ns = self.start().unwrap_or(extent.from_ns.min(self.to_ns));
         let to_ns = self.end().unwrap_or(extent.to_ns.max(self.from_ns));

@@ -65,7 +65,7 @@ struct Opened {
 
 /// Opens the directory of a store or of a part. Adds its sessions to `runs`, for the arbiters that continue them.
 ///
-/// Each writer of files has one of `snapshot`, which gets the segments.
+/// `snapshot` has one entry for each writer whose input is files. This function adds the part's segments to each entry.
 fn open(
     settings: &Store,
     writer: Option<&StoreParts>,

@@ -84,7 +84,8 @@ impl<'a> Boundaries<'a> {
         spans
     }
 
-    /// The rules for a reader's warnings. At the edges of a channel, only a known loss counts.
+    /// The rules for a reader's warnings. Before a channel's first packet, only missing numbers count.
+    /// After its last packet, only a silence counts during which other channels have packets.
     fn judge_between_packets(&self, boundary: Boundary<'_>) -> Vec<Span> {
         match (boundary.before, boundary.after) {
             (Some(before), Some(after)) => self.between_sessions(boundary, before, after),

@@ -23,7 +23,7 @@ pub(super) struct Context<'a> {
 pub(super) struct ChannelVerdict {
     /// Its entry in the report, with its spans of the judged time.
     pub listed: report::Channel,
-    /// All times in which the channel is expected, also those that nobody has asked for.
+    /// The times in which the channel should have packets. They are not limited to the time of the question.
     pub expected: TimeSet,
     /// `None` for a quiet channel and for raw frames, which prove nothing.
     pub proof: Option<Proof>,

@@ -365,7 +365,7 @@ impl Absent {
         facts.into_iter().flat_map(rest).collect()
     }
 
-    /// The missing records of these losses, at the place of `missing`.
+    /// Describes the records that these losses have dropped and no repair has restored. `missing` gives their position in the part.
     fn lost(&self, mut losses: Vec<Fact<'static>>, missing: MissingRecords) -> Option<MissingRecords> {
         // Headers go and come back with their messages.
         if losses.iter().any(|fact| is_numbered(&fact.key)) {

@@ -28,7 +28,7 @@ impl Answer {
         &self.judged().losses
     }
 
-    /// Gives it the notes of the writer of its single file. Such a file has no manifest that could keep them.
+    /// Adds the notes that the writer of a single file has left. The warnings need them, and such a file has no manifest to keep them.
     #[doc(hidden)]
     pub fn with_notes(self, notes: &FileNotes) -> Answer {
         assert!(self.warnings.get().is_none(), "no warning was given without the notes");

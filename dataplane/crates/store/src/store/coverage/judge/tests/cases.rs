@@ -183,7 +183,7 @@ fn an_end_mark_counts_only_directly_behind_the_last_message() {
     let mut ahead = kept(ALL_MARKS, |hour| hour <= 12);
     ahead.runs[0].ends.push(Point { next: 8, at_ns: 16 * HOUR });
     assert_eq!(state(&ahead, None), State::Incomplete);
-    // The session goes on in a second run, behind its mark.
+    // A second run has more messages of the session after its end mark, so that mark was not the end.
     let packets: Vec<Packet> = feed(0, ALL_MARKS).into_iter().filter(|packet| packet.at_ns <= 14 * HOUR).collect();
     let mut continued = Facts::new(runs_of(0, &packets, ALL_MARKS, 13 * HOUR), Vec::new());
     continued.runs[0].ends.push(Point { next: 5, at_ns: 12 * HOUR + 1 });

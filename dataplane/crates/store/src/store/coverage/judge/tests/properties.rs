@@ -33,7 +33,7 @@ fn captures() -> impl Strategy<Value = Capture> {
         })
 }
 
-/// The ends lie between two packets, on a packet, or one nanosecond beside it.
+/// Random ranges of time. A start or an end is the time of a packet, differs from it by 1 ns, or lies between two packets.
 fn times() -> impl Strategy<Value = (i64, i64)> {
     let offset = || prop::sample::select(vec![15 * MINUTE, 45 * MINUTE, 0, -1, 1, MINUTE]);
     (0..HOURS, offset(), prop_oneof![1..7_i64, 1..40_i64], offset())
@@ -187,7 +187,7 @@ proptest! {
                 packet.kind == Sent::Message && packet.at_ns > now_ns && contains(times, packet)
             });
             prop_assert!(!(has_future && report.complete), "{report:?}");
-            // Nothing is known to be lost there, because the capture goes on.
+            // A running capture can still get the messages of a future time, so that time must not be incomplete.
             let is_clean = capture.outages.is_empty() && times.0 > now_ns;
             prop_assert!(!is_clean || report.state != State::Incomplete, "{report:?}");
         }
