@@ -2,13 +2,13 @@
 //!
 //! Never does: decide what is complete. The command, the store's page and the daily report show these words.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Serialize;
 
 use crate::metrics::refused::Refused;
-use crate::store::coverage::{Cause, Report, Span, State};
+use crate::store::coverage::{Cause, HOW_TO_GIVE_HOURS, NEEDS_HOURS, NOT_OVER, Report, Span, State};
 use crate::units::counted;
 
 /// Most spans of one cause, and most warnings, in the text. With these, a bad day of 100 channels fits on a screen.
@@ -33,7 +33,7 @@ struct CauseTotal<'a> {
     cause: Cause,
     name: &'static str,
     total: String,
-    next_step: &'static str,
+    next_step: String,
     /// By time, each with its channel.
     #[serde(skip)]
     spans: Vec<(Option<&'a str>, &'a Span)>,
@@ -46,12 +46,13 @@ impl<'a> Summary<'a> {
         let all = report.spans.iter().map(|span| (None, span)).chain(of_channels);
         let judged = report.proved_ns.or(asked);
         let proved = judged.filter(|times| report.complete && is_known(times.0) && is_known(times.1));
-        let times_ns = proved.or_else(|| times_of(report.all_spans(), judged));
+        let of_spans = || proved.or_else(|| times_of(report.all_spans(), judged));
+        let times_ns = report.day.as_ref().map_or_else(of_spans, |day| day.times_ns);
         let mut by_cause: BTreeMap<Cause, Vec<_>> = BTreeMap::new();
         for (channel, span) in all.filter(|(_, span)| span.cause != Cause::Complete) {
             by_cause.entry(span.cause).or_default().push((channel, span));
         }
-        let causes = by_cause.into_iter().map(|(cause, spans)| CauseTotal::new(cause, spans)).collect();
+        let causes = by_cause.into_iter().map(|(cause, spans)| CauseTotal::new(cause, spans, report)).collect();
         let mut summary = Summary { report, verdict: String::new(), times_ns, causes };
         summary.verdict = summary.verdict();
         summary
@@ -65,11 +66,15 @@ impl<'a> Summary<'a> {
     fn verdict(&self) -> String {
         let Report { state, is_closed, spans, channels, .. } = self.report;
         let time = self.times_ns.map_or(String::new(), |times| format!(", {} UTC", range_text(times)));
+        let time = day_text(self.report).map_or(String::new(), |day| format!(", {day}")) + &time;
         let count = counted(channels.len() as u64, "channel");
         let has_state = |spans: &[Span]| spans.iter().any(|span| span.cause.state() == *state);
         let word = state_text(*state, has_state(spans));
         match (state, channels.iter().filter(|channel| has_state(&channel.spans)).count()) {
-            _ if *is_closed => "Closed: no message is expected outside the trading hours.".into(),
+            _ if *is_closed => match &self.report.day {
+                Some(day) => format!("Closed: {} is no trading day, so no message is expected.", day.date),
+                None => "Closed: no message is expected outside the trading hours.".into(),
+            },
             _ if self.is_empty() => "No data: there is no channel to judge.".into(),
             (State::Incomplete, _) if lacks(spans) => format!("{word}: messages can be missing in each channel{time}."),
             (State::Complete, _) | (_, 0) => format!("{word}: {count}{time}."),
@@ -128,7 +133,7 @@ impl<'a> Summary<'a> {
 
 impl<'a> CauseTotal<'a> {
     /// The spans of one channel are next to each other.
-    fn new(cause: Cause, mut spans: Vec<(Option<&'a str>, &'a Span)>) -> CauseTotal<'a> {
+    fn new(cause: Cause, mut spans: Vec<(Option<&'a str>, &'a Span)>, report: &Report) -> CauseTotal<'a> {
         let mut total = counted(spans.len() as u64, "span");
         if spans.iter().all(|(channel, _)| channel.is_some()) {
             total += &format!(" in {}", counted(spans.chunk_by(|a, b| a.0 == b.0).count() as u64, "channel"));
@@ -138,10 +143,23 @@ impl<'a> CauseTotal<'a> {
             total += &format!(", {bound}{}", counted(messages, "message"));
         }
         spans.sort_by_key(|(_, span)| span.from_ns);
-        let is_refusal = |span: &Span| Refused::ALL.iter().any(|refused| span.detail.ends_with(refused.text()));
-        let has_refusals = spans.iter().any(|(_, span)| is_refusal(span));
-        CauseTotal { cause, name: cause.text(), total, next_step: next_step(cause, has_refusals), spans }
+        let details = Vec::from_iter(spans.iter().map(|(_, span)| span.detail.as_str()));
+        let mut next_step = next_step(cause, &details, report.day.is_some());
+        if let Some(date) = report.cut_date.filter(|_| cause.state() != State::Complete) {
+            next_step = format!(
+                "this UTC date cuts through a session: judge the trading day with --day {date}. If that fails too: {next_step}"
+            );
+        }
+        CauseTotal { cause, name: cause.text(), total, next_step, spans }
     }
+}
+
+/// `trading day 2026-11-24`. With `--day last`, feeds in other zones can have another date.
+pub(crate) fn day_text(report: &Report) -> Option<String> {
+    let newest = report.day.as_ref()?.date;
+    let dates = report.channels.iter().filter_map(|channel| Some(channel.day.as_ref()?.date));
+    let dates = Vec::from_iter(BTreeSet::from_iter(dates.chain([newest])).iter().map(ToString::to_string));
+    Some(format!("trading day {}", dates.join(" and ")))
 }
 
 /// The beginning of a headline. `has_harm`: some packets are damaged or cut.
@@ -154,36 +172,43 @@ pub(crate) fn state_text(state: State, has_harm: bool) -> &'static str {
     }
 }
 
-fn next_step(cause: Cause, has_refusals: bool) -> &'static str {
+/// `details` are those of the cause's spans. `is_day`: the question is for a trading day.
+fn next_step(cause: Cause, details: &[&str], is_day: bool) -> String {
+    let repair = "\"sluice store repair STORE SOURCE\" adds the messages from another host or a capture";
+    let if_closed = match is_day {
+        true => "if the feed was closed then, add that time to closed in [feed.hours]",
+        false => "if the feed was closed then, judge a trading day with --day, or give its hours with --time",
+    };
+    let is_refusal = |detail: &&str| Refused::ALL.iter().any(|refused| detail.ends_with(refused.text()));
     match cause {
-        Cause::Complete => "",
+        Cause::Complete => String::new(),
         Cause::Damaged => {
-            "\"sluice store verify\" names the files. Restore lost segments from a copy, or import them again"
+            "\"sluice store verify\" names the files. Restore lost segments from a copy, or import them again".into()
         }
-        Cause::LostOnThisHost => {
-            "check the disk's space and speed, or a recorded ring's size. \"sluice feed arbitrate\" merges in another host's copy"
+        Cause::LostOnThisHost => format!("check the disk's space and speed, or a recorded ring's size. {repair}"),
+        Cause::NotRunning => format!("{if_closed}. Otherwise {repair}"),
+        Cause::LostOnAllSides => format!("check the network and the NIC's drops. {repair}"),
+        Cause::LateStart if is_day => repair.into(),
+        Cause::LateStart => format!("{repair}. To judge only the trading hours, give them with --time"),
+        Cause::EndMissing => format!(
+            "{repair}. If this venue never sends an end mark, as Cboe One, describe its protocol without end and end_message: \
+             see \"Describe your own feed\" in feeds.md"
+        ),
+        Cause::NotProved if details.contains(&NEEDS_HOURS) => HOW_TO_GIVE_HOURS.into(),
+        Cause::NotProved if details.iter().all(|detail| *detail == NOT_OVER) => {
+            "ask again after the day's end. \"--day last\" judges the newest day whose close has passed".into()
         }
-        Cause::NotRunning => {
-            "if the feed was closed then, give its trading hours with --time. Otherwise \"sluice feed arbitrate\" merges in another copy"
-        }
-        Cause::LostOnAllSides => {
-            "check the network and the NIC's drops. \"sluice feed arbitrate COPY --out STORE\" fills the gaps from another copy"
-        }
-        Cause::LateStart => {
-            "merge in a capture of the beginning. To judge only the trading hours, give them with --time"
-        }
-        Cause::EndMissing => "merge in a capture of the end. To judge only an earlier time, give it with --time",
-        Cause::NotProved => {
-            "if the feed was closed then, give only its trading hours with --time. Otherwise check the lines, and merge in another copy"
-        }
-        Cause::ImportNotEnded => "run the same import again. It adds only what is missing",
+        Cause::NotProved => format!("{if_closed}. Otherwise check the lines: {repair}"),
+        Cause::ImportNotEnded => "run the same import again. It adds only what is missing".into(),
         Cause::Pruned => {
             "\"sluice store restore\" fetches this time from the upload. To keep more, raise retain or retain_age"
+                .into()
         }
-        Cause::Silent if has_refusals => {
+        Cause::Silent if details.iter().any(is_refusal) => {
             "look at the refused packets with \"sluice store export --unplaced\". For other spans, check the joins"
+                .into()
         }
-        Cause::Silent => "the exchange may have sent nothing. If it has sent, check the groups and their joins",
+        Cause::Silent => "the exchange may have sent nothing. If it has sent, check the groups and their joins".into(),
     }
 }
 

@@ -1,16 +1,40 @@
 //! The flags that say what a verdict is about, and its exit code. Captures and stores share them.
 
 use std::net::SocketAddr;
+use std::path::Path;
 
 use super::Exit;
-use crate::store::coverage::{Question, State};
+use crate::config::capture::hours::SiteHours;
+use crate::store::coverage::{AskedDay, Question, State};
 use crate::values::{self, TimeRange, time_range};
+
+/// The flags that go with each `--time`.
+#[derive(clap::Args, Debug)]
+pub(crate) struct DayArgs {
+    /// A trading day in place of --time: a date, or `last` for the newest day whose close has passed.
+    ///
+    /// With trading hours, the day has the sessions that end on this date in their zone, and half of the closed time on both sides.
+    /// Without hours, it has the runs that begin on this date in UTC, and the protocol needs an end mark. `last` always needs hours.
+    #[arg(long, value_name = "DATE", conflicts_with = "time")]
+    pub day: Option<AskedDay>,
+    /// Take the trading hours from the [feed.hours] of this file, and not from the store.
+    ///
+    /// A channel gets the hours of the feed that has its group, or of the only feed. The file needs no other key.
+    #[arg(long, value_name = "SITE.toml", value_parser = site_hours)]
+    pub hours: Option<SiteHours>,
+}
+
+pub(crate) fn site_hours(path: &str) -> Result<SiteHours, String> {
+    SiteHours::load(Path::new(path))
+}
 
 #[derive(clap::Args, Debug)]
 pub(crate) struct QuestionArgs {
     /// Judge these capture times, as in `store query`. A date is the complete day in UTC. Without it, each session must be whole.
     #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
     time: Option<TimeRange>,
+    #[command(flatten)]
+    pub day: DayArgs,
     /// Leave a channel out of the verdict, such as a retired one. Give its name or one of its groups. You can repeat this flag.
     #[arg(long, value_name = "NAME")]
     without: Vec<String>,
@@ -23,6 +47,8 @@ impl QuestionArgs {
     pub(crate) fn question(&self) -> Question {
         Question {
             times: self.time.map(|time| (time.first, time.last)),
+            day: self.day.day,
+            hours: self.day.hours.clone(),
             without: self.without.clone(),
             quiet: self.quiet_group.iter().map(SocketAddr::to_string).collect(),
             is_between_packets: false,

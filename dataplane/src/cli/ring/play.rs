@@ -88,7 +88,7 @@ pub fn run(args: Args) -> Outcome {
         let what = format!("ring play: {ring} exists: choose another name, or give --force to replace it");
         return Err(Failure { message: what, exit: Exit::Host });
     }
-    let mut answer = args.records.open(&args.store).map_err(refused)?;
+    let mut answer = args.records.open(&args.store, &Default::default()).map_err(refused)?;
     if settings.readers > 0 {
         let (ring, readers) = (args.ring.display(), counted(settings.readers as u64, "reader"));
         eprintln!(
@@ -107,7 +107,7 @@ pub fn run(args: Args) -> Outcome {
         is_made.store(true, Ordering::Relaxed);
         !interrupt.came()
     };
-    let selection = (args.records.sequence, args.records.time.is_some());
+    let selection = (args.records.sequence, answer.selected_times().is_some());
     let result = play_answer(&mut answer, selection, &args.ring, &settings, &mut continues);
     is_made.store(false, Ordering::Relaxed);
     let (played, left_out) = result.map_err(failure)?;

@@ -65,7 +65,14 @@ pub(super) fn run(args: &Args) -> Outcome {
     if report.complete && !args.json {
         let name = quoted(&name);
         lines.push(match is_archive {
-            true => format!("next: sluice store restore {name}{} --out copy", time_flag(question.times)),
+            true => {
+                let day = report.day.as_ref().map(|day| format!(" --day {}", day.date));
+                let hours = if question.hours.is_some() && day.is_some() { " --hours SITE.toml" } else { "" };
+                format!(
+                    "next: sluice store restore {name}{}{hours} --out copy",
+                    day.unwrap_or(time_flag(question.times))
+                )
+            }
             false => format!("next: sluice store info {name}  # show the streams"),
         });
     }

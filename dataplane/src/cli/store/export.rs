@@ -224,8 +224,8 @@ impl Job<'_> {
 
     fn export_records(&self, schemas: &Schemas) -> Outcome {
         let (args, store) = (self.args, &self.source.path);
-        let mut answer = args.records.open(store).map_err(refused)?.with_notes(&self.source.notes);
-        let mut kept = args.messages.filter(store, &args.records, &answer, schemas).map_err(refused)?;
+        let mut answer = args.records.open(store, &self.source.notes).map_err(refused)?;
+        let mut kept = args.messages.filter(store, &answer, schemas).map_err(refused)?;
         let bar = self.begin(&mut answer, false)?;
         let output = Arc::new(Mutex::new(self.writer.open(&args.out)?));
         let (shared, mut has_others) = (Box::new(Shared(Arc::clone(&output))), false);

@@ -126,8 +126,8 @@ fn print_table(args: &Args, source: &Source, mut table: TableAnswer, opened_at: 
 }
 
 fn print_records(args: &Args, source: &Source, schemas: &Schemas, opened_at: i64) -> Outcome {
-    let mut answer = args.records.open(&source.path).map_err(refused)?.with_notes(&source.notes);
-    let mut kept = args.messages.filter(&source.path, &args.records, &answer, schemas).map_err(refused)?;
+    let mut answer = args.records.open(&source.path, &source.notes).map_err(refused)?;
+    let mut kept = args.messages.filter(&source.path, &answer, schemas).map_err(refused)?;
     let mut decoder = args.fields.then(|| StoreDecoder::new(&source.path, answer.streams(), schemas));
     let mut has_others = false;
     answer.readers().for_each(super::say_left_out);

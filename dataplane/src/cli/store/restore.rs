@@ -9,9 +9,10 @@ use indicatif::HumanBytes;
 use super::{failure, progress_bar, warn};
 use crate::appliance::coverage_summary::Summary;
 use crate::appliance::output;
+use crate::cli::question::DayArgs;
 use crate::cli::{Exit, Failure, Outcome};
 use crate::store::archive;
-use crate::store::coverage::{self, Cause};
+use crate::store::coverage::{self, Cause, Question};
 use crate::sys::clock;
 use crate::units::{NANOS_PER_SECOND, counted};
 use crate::values::{TimeRange, archive_argument, path_argument, time_range};
@@ -22,7 +23,7 @@ const LINE_EVERY_NS: i64 = 10 * NANOS_PER_SECOND;
 /// Arguments of `sluice store restore`.
 ///
 /// The command tests each checksum, and ends with the verdict of the copy. Repeat it after an interruption: it keeps the complete
-/// segments. Another --time adds that time to the copy.
+/// segments. Another --time or --day adds that time to the copy.
 #[derive(clap::Args, Debug)]
 pub struct Args {
     /// The `upload` of a store: a URL with s3://, gs:// or az://, or a directory.
@@ -34,11 +35,19 @@ pub struct Args {
     /// Restore these capture times, as in `store query`. A date is the complete day in UTC. Without it, restore all.
     #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
     time: Option<TimeRange>,
+    #[command(flatten)]
+    day: DayArgs,
 }
 
 pub(super) fn run(args: &Args) -> Outcome {
     let url = args.archive.to_string_lossy();
-    let times = args.time.map(|time| (time.first, time.last));
+    let mut times = args.time.map(|time| (time.first, time.last));
+    let question = Question { times, day: args.day.day, hours: args.day.hours.clone(), ..Question::default() };
+    if question.day.is_some() {
+        let closed =
+            || Failure { message: "the trading hours have no session on this day".into(), exit: Exit::NothingFound };
+        times = Some(archive::times_of_day(&url, &question).map_err(failure)?.ok_or_else(closed)?);
+    }
     let bar = progress_bar(true);
     let line_at_ns = AtomicI64::new(i64::MIN);
     let progress = |done: u64, total: u64| {
@@ -69,8 +78,8 @@ pub(super) fn run(args: &Args) -> Outcome {
         let message = "the archive has damage: \"sluice store verify\" names the messages that the copy lacks".into();
         return Err(Failure { message, exit: Exit::Damage });
     }
-    let report = coverage::read(&args.out, times).map_err(failure)?;
-    output::print(&(Summary::new(&report, times).lines().join("\n") + "\n"))?;
+    let report = coverage::answer(&args.out, &question).map_err(failure)?;
+    output::print(&(Summary::new(&report, question.times).lines().join("\n") + "\n"))?;
     let has_damage = report.all_spans().any(|span| span.cause == Cause::Damaged);
     Ok(if has_damage { Exit::Damage } else { Exit::Done })
 }

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
+use crate::cli::question::DayArgs;
 use crate::cli::{Exit, Failure};
+use crate::store::coverage::FileNotes;
 use crate::store::{Answer, Selection, StoreError, is_unplaced, some_keys};
 use crate::values::{TimeRange, range, time_range};
 
@@ -11,13 +13,14 @@ use super::{failure, time_text};
 /// Records by stream, sequence or time.
 #[derive(clap::Args, Debug)]
 pub struct Records {
-    /// The stream: its key, or a part that only this key contains.
+    /// The stream: its key, or a part that only this key contains. A multicast group, such as 239.1.1.1:30001, selects all runs of its
+    /// channel.
     #[arg(long)]
     pub stream: Option<String>,
     /// Sequences, inclusive.
     ///
     /// `A..B`, `A..` or one number. Needs --stream, unless the store has only one.
-    #[arg(long, value_name = "A..B", conflicts_with = "time", value_parser = range, allow_hyphen_values = true)]
+    #[arg(long, value_name = "A..B", conflicts_with_all = ["time", "day"], value_parser = range, allow_hyphen_values = true)]
     pub sequence: Option<(u64, u64)>,
     /// Capture times, inclusive.
     ///
@@ -25,10 +28,12 @@ pub struct Records {
     /// complete one), or seconds, ms, us or ns since 1970. An end without a date belongs to the day of the beginning.
     #[arg(long, value_name = "A..B", value_parser = time_range, allow_hyphen_values = true)]
     pub time: Option<TimeRange>,
+    #[command(flatten)]
+    pub(crate) day: DayArgs,
     /// Arrival indexes, inclusive: `A..B`, `A..` or one number.
     ///
     /// To continue an output that was cut off, begin with its last `arrival` plus one.
-    #[arg(long, value_name = "A..B", conflicts_with_all = ["stream", "sequence", "time"], value_parser = range)]
+    #[arg(long, value_name = "A..B", conflicts_with_all = ["stream", "sequence", "time", "day"], value_parser = range)]
     pub arrival: Option<(u64, u64)>,
     /// Select the unplaced (quarantined) packets instead of the messages.
     ///
@@ -43,24 +48,28 @@ impl Records {
         selection.stream = self.stream.clone();
         selection.sequence = self.sequence;
         selection.time = self.time.map(|time| (time.first, time.last));
+        selection.day = self.day.day;
+        selection.hours = self.day.hours.clone();
         selection.arrival = self.arrival;
         selection.unplaced = self.unplaced;
         selection
     }
 
     /// Opens the selected records of a store.
-    pub(crate) fn open(&self, store: &Path) -> Result<Answer, StoreError> {
-        Answer::open(store, &self.selection())
+    pub(crate) fn open(&self, store: &Path, notes: &FileNotes) -> Result<Answer, StoreError> {
+        Answer::open_with_notes(store, notes, &self.selection())
     }
 
     /// The failure if an answer has no record. It names the range that the store has.
     pub(crate) fn nothing_in(&self, answer: &Answer) -> Failure {
         let (streams, stream, times) = (answer.streams(), answer.stream(), answer.times());
         let unplaced = streams.iter().filter(|stream| is_unplaced(&stream.key)).count();
+        let name = stream.map(|stream| &streams[stream].key).or(self.stream.as_ref());
+        let whose = name.map_or(String::new(), |name| format!(" of {name}"));
         let message = match (self.time, stream.map(|stream| &streams[stream])) {
             _ if self.unplaced && unplaced == 0 => "the store has no unplaced packet".into(),
-            (Some(TimeRange { first, last }), stream) => {
-                let whose = stream.map_or(String::new(), |stream| format!(" of {}", stream.key));
+            _ if self.day.day.is_some() => format!("no record{whose} belongs to this trading day: {}", held(times)),
+            (Some(TimeRange { first, last }), _) => {
                 format!("no record{whose} was captured {}: {}", between(first, last), held(times))
             }
             (None, Some(stream)) => {

@@ -14,6 +14,7 @@ use crate::access::blocking::{BlockingConnection, Service, accept_clients};
 use crate::access::clients::{Connections, Permits};
 use crate::access::tls::TlsServer;
 use crate::cli::{Exit, Failure, Outcome, take_signals};
+use crate::config::capture::hours::SiteHours;
 use crate::config::{AccessFlags, Bytes, KeyNames, Listen};
 use crate::store::{Answer, Selection, StoreError};
 use crate::sys::net::tcp;
@@ -58,6 +59,9 @@ pub struct Args {
     /// Polars and DuckDB do this. The files are in the directory of TMPDIR.
     #[arg(long, value_name = "SIZE", default_value = "1GiB")]
     pub(crate) spool: Bytes,
+    /// Take the trading hours for the parameter `day` from the [feed.hours] of this file, and not from the store.
+    #[arg(long, value_name = "SITE.toml", value_parser = crate::cli::question::site_hours)]
+    pub(crate) hours: Option<SiteHours>,
 }
 
 /// Reads the certificate and the tokens, by the rules of `ledger serve`.
@@ -88,6 +92,7 @@ fn bind(listen: Listen) -> Result<TcpListener, Failure> {
 struct Served {
     store: PathBuf,
     schemas: Schemas,
+    hours: Option<SiteHours>,
     access: Access,
     own_names: Vec<String>,
     /// For answers that read the store. The search page takes no permit.
@@ -120,6 +125,7 @@ pub fn run(args: Args) -> Outcome {
     io::stdout().flush().map_err(|error| Failure::host(format!("stdout: {error}")))?;
     let served = Arc::new(Served {
         store: args.path.clone(),
+        hours: args.hours.clone(),
         schemas,
         access: access.clone(),
         own_names: vec![host::name()],

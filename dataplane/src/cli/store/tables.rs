@@ -152,8 +152,8 @@ mod converting {
             Ok(source) => source,
             Err(exit) => return Ok(exit),
         };
-        let answer = Answer::open(&source.path, &Selection::default()).map_err(|error| failure(error.into()))?;
-        let mut answer = answer.with_notes(&source.notes);
+        let answer = Answer::open_with_notes(&source.path, &source.notes, &Selection::default());
+        let mut answer = answer.map_err(|error| failure(error.into()))?;
         answer.readers().for_each(say_left_out);
         let bar = progress_bar(false);
         // One segment does not show where its streams begin and end.

@@ -83,18 +83,20 @@ const GROUP_OF_SIDE: StreamId = StreamId(u32::MAX);
 /// The same for a heartbeat and for the end mark of an open stream.
 const HEARTBEAT: StreamId = StreamId(u32::MAX - 1);
 const END_MARK: StreamId = StreamId(u32::MAX - 2);
+const GAP_EDGE: StreamId = StreamId(u32::MAX - 3);
 
-/// The most items of one [`StoreItem::marks`].
+/// The items of one [`StoreItem::marks`] for which a link keeps room: two heartbeats, the end mark, and both edges of one gap.
+/// A live feed sends one heartbeat a second, and its marks are passed on more often. The edges of further gaps wait like other events.
 #[doc(hidden)]
-pub const MARK_ITEMS_MAX: usize = 3;
+pub const MARK_ITEMS_MAX: usize = 5;
 
 impl<T> StoreItem<T> {
     /// The marks of a stream as events.
     #[doc(hidden)]
-    pub fn marks(stream: StreamId, key: SessionKey, marks: &Marks) -> impl Iterator<Item = StoreItem<T>> + use<T> {
-        let points: [_; MARK_ITEMS_MAX] =
-            [(HEARTBEAT, marks.first_heartbeat), (HEARTBEAT, marks.last_heartbeat), (END_MARK, marks.end)];
-        points.into_iter().filter_map(move |(kind, point)| {
+    pub fn marks(stream: StreamId, key: SessionKey, marks: &Marks) -> impl Iterator<Item = StoreItem<T>> {
+        let points = [(HEARTBEAT, marks.first_heartbeat), (HEARTBEAT, marks.last_heartbeat), (END_MARK, marks.end)];
+        let edges = marks.gap_edges.iter().map(|&point| (GAP_EDGE, Some(point)));
+        edges.chain(points).filter_map(move |(kind, point)| {
             let Point { next, at_ns } = point?;
             Some(StoreItem::StreamBegin { stream: kind, run: stream.0, base: next, capture_ns: at_ns, key })
         })
@@ -109,6 +111,7 @@ impl<T> StoreItem<T> {
         match kind {
             HEARTBEAT => marks.note_heartbeat(point),
             END_MARK => marks.note_end(point),
+            GAP_EDGE => marks.note_gap_edge(point),
             _ => return None,
         }
         Some((StreamId(run), marks))

@@ -106,7 +106,7 @@ impl TableAnswer {
     ) -> Result<TableAnswer, StoreError> {
         let mut selection = selection.clone();
         selection.unplaced |= table == "unplaced";
-        let answer = Answer::open(store, &selection)?.with_notes(notes);
+        let answer = Answer::open_with_notes(store, notes, &selection)?;
         let of_book = table.eq_ignore_ascii_case(BOOK).then(|| Arc::new(Layout::of_streams(schemas, answer.streams())));
         let (layout, content) = match of_book.filter(|layout| layout.find(table).is_err()) {
             Some(layout) => {
@@ -117,7 +117,7 @@ impl TableAnswer {
                 return Err(StoreError::Unsupported("only sluice's own table book has levels: leave them out".into()));
             }
             None => {
-                let filter = Filter::new((store, &selection, &answer), schemas, Some(table), symbols)?;
+                let filter = Filter::new((store, &answer), schemas, Some(table), symbols)?;
                 let table = filter.table().expect("a table is named");
                 (filter.layout().clone(), Content::Messages(Box::new(filter), table))
             }

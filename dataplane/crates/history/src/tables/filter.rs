@@ -12,7 +12,7 @@ use super::streams::Streams;
 use super::symbols::{Symbols, Verdict};
 use super::tally::Tally;
 use crate::store::scan::Damage;
-use crate::store::{Answer, FoundRecord, RecordKind, Selection, StoreError, StreamInfo, parse_key};
+use crate::store::{Answer, FoundRecord, RecordKind, StoreError, StreamInfo, parse_key};
 use crate::units::counted;
 use crate::wire::framing::iextp;
 
@@ -42,10 +42,10 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// A filter for the records of `answer`, which has this `selection` of `store`.
+    /// A filter for the records of `answer`, which reads `store`.
     #[doc(hidden)]
     pub fn new(
-        (store, selection, answer): (&Path, &Selection, &Answer),
+        (store, answer): (&Path, &Answer),
         schemas: &Schemas,
         table: Option<&str>,
         symbols: &[String],
@@ -65,8 +65,8 @@ impl Filter {
             }
             _ => {}
         }
-        let symbols =
-            (!symbols.is_empty()).then(|| Symbols::new(store, answer, selection.time, layout.clone(), symbols));
+        let symbols = (!symbols.is_empty())
+            .then(|| Symbols::new(store, answer, answer.selected_times(), layout.clone(), symbols));
         let infos = answer.streams().to_vec();
         let mut streams = Streams::new(store, layout.clone());
         let mut known = schemas.without_streams(&infos);

@@ -26,6 +26,8 @@ pub fn time_range(text: &str) -> Result<TimeRange, String> {
         let Written { first, covers, .. } = written(text)?;
         return Ok(TimeRange { first, last: first.saturating_add(covers - 1) });
     };
+    let first = first.map(|first| in_zone_of(first, last));
+    let first = first.as_deref();
     let last = last.map(|last| on_day_of(first, last).unwrap_or_else(|| last.into()));
     let last = last.as_deref().map(written).transpose()?.map_or(i64::MAX, |end| match end.is_date {
         true => end.first.saturating_add(end.covers - 1),
@@ -38,9 +40,21 @@ pub fn time_range(text: &str) -> Result<TimeRange, String> {
     Err(format!("{} ends before it begins; write the earlier time first", shown(text)))
 }
 
+/// The beginning of a range with the zone that follows a clock time as its end: `2026-11-24 04:00..20:00 America/New_York`.
+fn in_zone_of(first: &str, last: Option<&str>) -> String {
+    let has_zone = |clock: &str| !clock.trim_start().chars().all(is_clock);
+    let is_without_zone = first.split_once(['T', 't', ' ', '_']).is_some_and(|(_, clock)| !has_zone(clock));
+    let clock = last.filter(|last| is_without_zone && on_day_of(Some(first), last).is_some());
+    // After a space, an offset such as -05:00 cannot be read as the end of a range.
+    clock.map_or(first.into(), |clock| format!("{first} {}", clock.trim_start_matches(is_clock).trim()))
+}
+
+fn is_clock(c: char) -> bool {
+    c.is_ascii_digit() || ":.,".contains(c)
+}
+
 /// The end of a range with the day and the zone of its beginning: `13:31` in `2024-03-15 13:30..13:31`. `None` if it has its own day.
 fn on_day_of(first: Option<&str>, last: &str) -> Option<String> {
-    let is_clock = |c: char| c.is_ascii_digit() || ":.,".contains(c);
     let hour = last.split(':').next().filter(|hour| (1..=2).contains(&hour.len()) && hour.len() < last.len())?;
     hour.bytes().all(|byte| byte.is_ascii_digit()).then_some(())?;
     let (day, begin) = first?.split_once(['T', 't', ' ', '_'])?;

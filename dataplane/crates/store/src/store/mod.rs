@@ -50,7 +50,6 @@ pub use block::block_writer::settings::{
     BlockBuffer, Counters, DiskError, Op, SegmentGrant, SyncPolicy, WriterSettings,
 };
 pub use error::StoreError;
-#[cfg(feature = "ring")]
 #[doc(hidden)]
 pub use error::some_keys;
 #[doc(hidden)]

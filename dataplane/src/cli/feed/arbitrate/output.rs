@@ -369,7 +369,7 @@ impl Sink for Output {
         let (Some(store), None) = (&mut self.store, &self.error) else { return };
         match &mut self.importer {
             Some(importer) => importer.add_marks(stream, marks),
-            None => note_marks(store, &self.keys[&stream], *marks, self.has_unknown_ends),
+            None => note_marks(store, &self.keys[&stream], marks.clone(), self.has_unknown_ends),
         }
     }
 

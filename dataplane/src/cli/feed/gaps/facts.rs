@@ -3,10 +3,11 @@
 use crate::feed::gap::StreamGaps;
 use crate::feed::gap::edges::GapTimes;
 use crate::feed::intervals::{self, Range};
-use crate::store::coverage::{Cause, Span};
+use crate::store::coverage::{Cause, Question, Span};
 
 /// Beyond so many spans of one run, gaps that follow each other share one span.
 const SPANS_MAX: usize = 2_000;
+const MINUTE_NS: i64 = 60 * crate::units::NANOS_PER_SECOND;
 
 /// The number behind a row's last one.
 fn next_of(row: &StreamGaps) -> u64 {
@@ -42,6 +43,10 @@ impl Numbers {
         Some(Numbers { first, next, gaps: intervals::joined(Vec::from_iter(all)), unlisted: 0 })
     }
 
+    pub fn has_gap_at(&self, first: u64) -> bool {
+        self.gaps.binary_search_by_key(&first, |gap| gap.first).is_ok()
+    }
+
     pub fn lost(&self) -> u64 {
         intervals::count(&self.gaps).saturating_add(self.unlisted)
     }
@@ -49,7 +54,7 @@ impl Numbers {
     /// The messages and the gaps in turn. `run` has the beginnings of this run and of the next.
     ///
     /// The first of `times` has the messages. Further ones are from a merge, and also have heartbeats.
-    pub fn spans(&self, key: &str, times: &[GapTimes], run: (i64, i64), asked: Option<(i64, i64)>) -> Vec<Span> {
+    pub fn spans(&self, key: &str, times: &[GapTimes], run: (i64, i64), question: &Question) -> Vec<Span> {
         let (begin_ns, until_ns) = run;
         let earliest = |find: fn(&GapTimes, u64, i64) -> Option<i64>, number| {
             let all = times.iter().filter_map(|times| find(times, number, begin_ns));
@@ -59,7 +64,11 @@ impl Numbers {
         let span = |cause, (from, to): (i64, i64), numbers| {
             Span::during(cause, (from.min(to), from.max(to)), String::new()).with_numbers(key, numbers)
         };
-        let side_of = |span: &Span| asked.map(|asked| (span.to_ns < asked.0, span.from_ns > asked.1));
+        // No shared span may cross an edge of the asked time. The edges of a day are not known yet.
+        let side_of = |span: &Span| {
+            let minutes = question.day.map(|_| (span.from_ns / MINUTE_NS, span.to_ns / MINUTE_NS));
+            (question.times.map(|asked| (span.to_ns < asked.0, span.from_ns > asked.1)), minutes)
+        };
         let mut spans = Vec::<Span>::new();
         let mut first = self.first;
         // Beside a gap at an end of the run, a packet with the right number belongs to another run.

@@ -27,7 +27,7 @@ use super::sides::one_file::Sides;
 use super::sides::{self, NamedGroups};
 use crate::appliance::coverage_summary::Summary;
 use crate::cli::question::{QuestionArgs, exit_of};
-use crate::cli::{Exit, Outcome};
+use crate::cli::{Exit, Failure, Outcome};
 use crate::feed::bursts::Peak;
 use crate::feed::copies::Joined;
 use crate::feed::gap::GapScanner;
@@ -174,7 +174,7 @@ pub fn run(args: Args) -> Outcome {
     let mut totals = Vec::new();
     let mut all_runs = Vec::new();
     for session in sessions {
-        totals.extend(session.describe(ends.remove(&session.key()).unwrap_or_default(), asked, &mut all_runs));
+        totals.extend(session.describe(ends.remove(&session.key()).unwrap_or_default(), &question, &mut all_runs));
         session.report(&mut streams, &mut copies);
     }
     // The loss on all copies is counted from their lists.
@@ -202,7 +202,8 @@ pub fn run(args: Args) -> Outcome {
         harmed,
         other_groups: others.collect::<HashSet<_>>().len() as u64,
     };
-    let (verdict, coverage) = Verdict::new(totals, all_runs, &reading, question);
+    let (verdict, coverage) =
+        Verdict::new(totals, all_runs, &reading, question).map_err(|error| Failure::usage(error.to_string()))?;
     let report = Report {
         verdict,
         coverage: Summary::new(&coverage, asked),

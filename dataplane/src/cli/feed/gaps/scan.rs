@@ -148,7 +148,9 @@ impl<'a> Scan<'a> {
                 scanner.on_seated(seat, &segment, capture_ns);
                 note_mark(marks, &segment, capture_ns);
                 let is_damaged = summed.is_some_and(|at| checksums.is_damaged_at(at, lane as usize, &packet));
-                harmed.damaged += u64::from(is_damaged && segment.count > 0 && asked.contains(&capture_ns));
+                if is_damaged && segment.count > 0 && asked.contains(&capture_ns) {
+                    harmed.note(false, true, capture_ns);
+                }
                 Some(())
             },
         );
@@ -199,8 +201,10 @@ impl<'a> Scan<'a> {
         }
         let is_cut = || matches!(packet::udp(packet.data, packet.link), Err(PacketReason::Truncated));
         let counts = messages > 0 && self.asked.contains(&capture_ns);
-        self.harmed.cut += u64::from(counts && is_cut());
-        self.harmed.damaged += u64::from(counts && is_damaged);
+        let is_cut = counts && is_cut();
+        if is_cut || (counts && is_damaged) {
+            self.harmed.note(is_cut, is_damaged, capture_ns);
+        }
     }
 
     fn live(&mut self, data: &[u8], link: LinkType, capture_ns: i64, clock: CaptureClock) {

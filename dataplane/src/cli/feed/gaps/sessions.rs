@@ -19,7 +19,7 @@ use crate::feed::copies::{CopyGaps, Joined, Route, lost_on_all};
 use crate::feed::gap::StreamGaps;
 use crate::feed::gap::edges::{Edges, GapTimes, Trace};
 use crate::feed::intervals::{self, Range};
-use crate::store::coverage::{Rules, Run};
+use crate::store::coverage::{Question, Rules, Run};
 use crate::store::stream_key;
 use crate::units::{NANOS_PER_SECOND, Side};
 use crate::wire::framing::marks::Point;
@@ -239,7 +239,7 @@ impl Session<'_> {
     }
 
     /// Adds its runs for the judge. `ends` has its end marks. `None` without a row and without an end mark.
-    pub fn describe(&self, mut ends: Vec<Point>, asked: Option<(i64, i64)>, runs: &mut Vec<Run>) -> Option<Totals> {
+    pub fn describe(&self, mut ends: Vec<Point>, question: &Question, runs: &mut Vec<Run>) -> Option<Totals> {
         let Joined { key, groups, paths, .. } = &self.joined;
         let rules = Rules::of(key);
         let groups =
@@ -247,9 +247,7 @@ impl Session<'_> {
         let empty = Run { groups: vec![(0, groups.join(" "))], rules: Some(rules), ..Run::default() };
         let edges: Vec<Vec<&Edges>> = paths.iter().map(|(_, scanner)| scanner.edges()).collect();
         let traces: Vec<Vec<&Trace>> = paths.iter().map(|(_, scanner)| scanner.traces()).collect();
-        let marks = traces.iter().flatten().map(|trace| trace.marks);
-        let mut heartbeats =
-            Vec::from_iter(marks.flat_map(|marks| [marks.first_heartbeat, marks.last_heartbeat]).flatten());
+        let mut heartbeats = Vec::from_iter(traces.iter().flatten().flat_map(|trace| trace.marks.heartbeats()));
         heartbeats.sort_unstable_by_key(|point| point.at_ns);
         ends.sort_unstable_by_key(|point| point.at_ns);
         let messages = traces.iter().flatten().map(|trace| &trace.messages);
@@ -268,6 +266,8 @@ impl Session<'_> {
         let oldest = runs.len();
         let mut lost = 0_u64;
         let mut begin_ns = 0;
+        // The number behind the last run.
+        let mut next = None;
         for (&run, rows) in &rows {
             let numbers = Numbers::new(rows, self.lost.get(&run).map_or(&[], Vec::as_slice))?;
             begin_ns = begin_of(run).unwrap_or(begin_ns);
@@ -275,11 +275,16 @@ impl Session<'_> {
             let own_ends = between(&ends, begin_ns, until_ns.saturating_add(SIDE_LAG_NS));
             let name = stream_key(key, run as u32);
             lost = lost.saturating_add(numbers.lost());
+            next = Some(numbers.next);
             runs.push(Run {
                 base: Some(numbers.first),
-                spans: numbers.spans(&name, &gap_times, (begin_ns, until_ns), asked),
+                spans: numbers.spans(&name, &gap_times, (begin_ns, until_ns), question),
                 heartbeats: between(&heartbeats, begin_ns, until_ns).into(),
-                ends: own_ends.iter().copied().filter(|end| end.next == numbers.next).collect(),
+                ends: own_ends
+                    .iter()
+                    .copied()
+                    .filter(|end| end.next == numbers.next || numbers.has_gap_at(end.next))
+                    .collect(),
                 key: name,
                 ..empty.clone()
             });
@@ -297,10 +302,10 @@ impl Session<'_> {
             sides,
             runs: runs.len() - oldest,
             missing_before: runs[oldest].base?.saturating_sub(rules.first_number),
-            end: match runs.last()?.ends[..] {
-                [_, ..] => End::Seen,
-                [] if rules.has_end_mark => End::Missing,
-                [] => End::Unknown,
+            end: match runs.last()?.ends.iter().any(|end| next.is_none_or(|next| next == end.next)) {
+                true => End::Seen,
+                false if rules.has_end_mark => End::Missing,
+                false => End::Unknown,
             },
             lost,
             has_lossy_side: own_losses > lost.saturating_mul(sides as u64),

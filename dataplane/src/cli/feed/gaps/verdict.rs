@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::appliance::coverage_summary::{self, Summary, range_text};
-use crate::store::coverage::{self, Cause, Channel, Facts, Question, Report, Run, Span, State};
+use crate::store::StoreError;
+use crate::store::coverage::{self, ALL_TIMES, Cause, Channel, Facts, Question, Report, Run, Span, State};
+use crate::sys::clock;
 use crate::units::counted;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
@@ -46,6 +48,18 @@ pub struct Harmed {
     pub cut: u64,
     /// Their UDP checksum is wrong.
     pub damaged: u64,
+    /// Of the earliest and the latest one.
+    times: Option<(i64, i64)>,
+}
+
+impl Harmed {
+    #[cold]
+    pub fn note(&mut self, is_cut: bool, is_damaged: bool, capture_ns: i64) {
+        self.cut += u64::from(is_cut);
+        self.damaged += u64::from(is_damaged);
+        let (from_ns, to_ns) = self.times.unwrap_or((capture_ns, capture_ns));
+        self.times = Some((from_ns.min(capture_ns), to_ns.max(capture_ns)));
+    }
 }
 
 /// What the reading itself has shown.
@@ -71,12 +85,20 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    pub fn new(sessions: Vec<Totals>, runs: Vec<Run>, reading: &Reading, mut question: Question) -> (Verdict, Report) {
+    pub fn new(
+        sessions: Vec<Totals>,
+        runs: Vec<Run>,
+        reading: &Reading,
+        mut question: Question,
+    ) -> Result<(Verdict, Report), StoreError> {
         question.is_between_packets = reading.is_live;
-        let report = coverage::judge(Facts::new(runs, of_reading(reading, &sessions)), &question);
+        let spans = of_reading(reading, &sessions, &question);
+        let report = coverage::judge(Facts::new(runs, spans, clock::utc_ns()), &question)?;
         let summary = Summary::new(&report, question.times);
         let mut lines = vec![headline(&report, &sessions, reading.harmed, report.proved_ns.or(question.times))];
-        if question.times.is_some() {
+        if report.is_closed {
+            lines = summary.lines();
+        } else if question.times.is_some() || question.day.is_some() {
             lines.extend(summary.details());
         } else {
             if !reading.is_live && !report.channels.is_empty() {
@@ -88,11 +110,14 @@ impl Verdict {
             let has_edge =
                 |span: &Span| span.stream.is_some() && matches!(span.cause, Cause::LateStart | Cause::NotProved);
             if !reading.is_live && report.all_spans().any(has_edge) {
-                lines.push(line("proof", "to judge only the trading hours, give them with --time"));
+                lines.push(line(
+                    "proof",
+                    "to judge only the trading hours, give them with --time, or with --day and --hours",
+                ));
             }
             lines.extend(summary.warning_lines());
         }
-        (Verdict { state: report.state, lines, sessions }, report)
+        Ok((Verdict { state: report.state, lines, sessions }, report))
     }
 
     pub fn has_losses(&self) -> bool {
@@ -117,7 +142,14 @@ fn headline(report: &Report, sessions: &[Totals], harmed: Harmed, asked: Option<
         false => format!("{fewest} to {most} sides"),
     }));
     let times = sessions.iter().filter_map(|session| session.times).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
-    parts.extend(asked.or(times).map(|times| format!("{} UTC", range_text(times))));
+    parts.extend(coverage_summary::day_text(report));
+    parts.extend(
+        report
+            .day
+            .as_ref()
+            .map_or(asked.or(times), |day| day.times_ns)
+            .map(|times| format!("{} UTC", range_text(times))),
+    );
     format!("{word}: {}.", parts.join(", "))
 }
 
@@ -173,19 +205,21 @@ fn losses(report: &Report, sessions: &[Totals]) -> String {
     }
 }
 
-fn of_reading(reading: &Reading, sessions: &[Totals]) -> Vec<Span> {
-    let Harmed { cut, damaged } = reading.harmed;
+fn of_reading(reading: &Reading, sessions: &[Totals], question: &Question) -> Vec<Span> {
+    let Harmed { cut, damaged, times } = reading.harmed;
+    // The scan has counted only the packets of `--time`. It does not know the range of a day.
+    let harm_times = times.filter(|_| question.day.is_some()).unwrap_or(ALL_TIMES);
     let others = counted(reading.other_groups, "multicast group");
     // Another side can have a good copy. Only a merge shows that.
     let harm = if sessions.iter().any(|session| session.sides > 1) { Cause::NotProved } else { Cause::Damaged };
     let all = [
-        (reading.is_damaged, Cause::Damaged, "a file is damaged, cut off or unreadable".to_string()),
-        (cut > 0, harm, format!("the snap length has cut off messages in {}", counted(cut, "packet"))),
-        (damaged > 0, harm, format!("the UDP checksum shows damage in {}", counted(damaged, "packet"))),
-        (reading.is_limited, Cause::NotProved, "a part was not judged: see the messages below".into()),
-        (reading.other_groups > 0, Cause::NotProved, format!("not judged: {others} with other packets")),
-        (reading.is_live, Cause::NotProved, "a live interface shows no start and no end".into()),
+        (reading.is_damaged, Cause::Damaged, ALL_TIMES, "a file is damaged, cut off or unreadable".to_string()),
+        (cut > 0, harm, harm_times, format!("the snap length has cut off messages in {}", counted(cut, "packet"))),
+        (damaged > 0, harm, harm_times, format!("the UDP checksum shows damage in {}", counted(damaged, "packet"))),
+        (reading.is_limited, Cause::NotProved, ALL_TIMES, "a part was not judged: see the messages below".into()),
+        (reading.other_groups > 0, Cause::NotProved, ALL_TIMES, format!("not judged: {others} with other packets")),
+        (reading.is_live, Cause::NotProved, ALL_TIMES, "a live interface shows no start and no end".into()),
     ];
     let found = all.into_iter().filter(|(applies, ..)| *applies);
-    found.map(|(_, cause, text)| Span::during(cause, (i64::MIN, i64::MAX), text)).collect()
+    found.map(|(_, cause, times, text)| Span::during(cause, times, text)).collect()
 }

@@ -14,6 +14,7 @@ use crate::cli::store::select::refused;
 use crate::cli::store::{coverage, damage_json, time_text, totals};
 use crate::metrics::page::{self, PageFile};
 use crate::metrics::server::is_own;
+use crate::store::coverage::Question;
 use crate::store::{self, Answer, Selection, StoreError, is_unplaced};
 use crate::tables::filter::table_names;
 use crate::wire::http::{self, Refusal, Request};
@@ -71,8 +72,14 @@ impl Served {
             Err(refusal) => connection.refuse(&refusal),
             Ok(Wanted::Page(file)) => connection.send_page(file),
             Ok(Wanted::Streams) => self.send_json(connection, || Ok(self.streams()?.to_string())),
-            Ok(Wanted::Coverage(asked)) => self.send_json(connection, || self.coverage(&asked.question.question())),
-            Ok(Wanted::Records(asked)) => self.send_records(connection, &request, &asked),
+            Ok(Wanted::Coverage(asked)) => {
+                let question = Question { hours: self.hours.clone(), ..asked.question.question() };
+                self.send_json(connection, || self.coverage(&question))
+            }
+            Ok(Wanted::Records(mut asked)) => {
+                asked.records.day.hours.clone_from(&self.hours);
+                self.send_records(connection, &request, &asked)
+            }
         };
         if let Err(error) = sent {
             tracing::debug!("{}: {error}", request.path_and_query().0);
@@ -96,7 +103,7 @@ impl Served {
         }
     }
 
-    fn coverage(&self, question: &store::coverage::Question) -> Result<String, StoreError> {
+    fn coverage(&self, question: &Question) -> Result<String, StoreError> {
         Ok(coverage::json(&Summary::new(&store::coverage::answer(&self.store, question)?, question.times)))
     }
 

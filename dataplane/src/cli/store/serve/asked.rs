@@ -6,6 +6,7 @@ use crate::cli::question::QuestionArgs;
 use crate::cli::store::jsonl::Numbers;
 use crate::cli::store::messages::Messages;
 use crate::cli::store::select::Records;
+use crate::config::capture::hours::SiteHours;
 use crate::wire::http::Refusal;
 use crate::wire::query::decode;
 
@@ -39,7 +40,7 @@ impl Format {
 
 /// A request's parameters: the flags of `store query` and `store export`.
 #[derive(Parser, Debug)]
-#[command(no_binary_name = true, disable_help_flag = true)]
+#[command(no_binary_name = true, disable_help_flag = true, mut_arg("hours", without_files))]
 pub(super) struct Asked {
     #[command(flatten)]
     pub(super) records: Records,
@@ -82,10 +83,15 @@ impl Asked {
 
 /// The parameters of a request for the coverage.
 #[derive(Parser, Debug)]
-#[command(no_binary_name = true, disable_help_flag = true)]
+#[command(no_binary_name = true, disable_help_flag = true, mut_arg("hours", without_files))]
 pub(super) struct AskedCoverage {
     #[command(flatten)]
     pub(super) question: QuestionArgs,
+}
+
+/// A client must not name a file of this host.
+fn without_files(hours: clap::Arg) -> clap::Arg {
+    hours.value_parser(|_: &str| Err::<SiteHours, _>("a request cannot name a file: start the server with this flag"))
 }
 
 /// Reads the parameters as flags.

@@ -73,8 +73,8 @@ impl Selected {
             table.limit(asked.limit);
             return Ok(Selected::Table(Box::new(table), format));
         }
-        let answer = asked.records.open(store)?;
-        let kept = asked.messages.filter(store, &asked.records, &answer, schemas)?;
+        let answer = asked.records.open(store, &Default::default())?;
+        let kept = asked.messages.filter(store, &answer, schemas)?;
         Ok(Selected::Records(Box::new(answer), kept))
     }
 
@@ -201,8 +201,10 @@ impl Opened<'_> {
     fn version(&mut self) -> String {
         let mut hash = Xxh3::new();
         hash.update(format!("{:?}{}", self.asked, self.fields).as_bytes());
-        let time = self.asked.records.time.filter(|_| !self.selected.reads_earlier_records());
-        let time = time.map_or((i64::MIN, i64::MAX), |time| (time.first, time.last));
+        let time = self.selected.answer().selected_times().filter(|_| !self.selected.reads_earlier_records());
+        let time = time.unwrap_or((i64::MIN, i64::MAX));
+        // The times of a trading day can change.
+        hash.update(format!("{time:?}").as_bytes());
         let segments = self.selected.answer().readers().flat_map(|reader| reader.segments());
         for segment in segments.filter(|segment| segment.summary.meets_time(time.0, time.1)) {
             hash.update(&segment.info.uuid);

@@ -1,7 +1,10 @@
 //! The packets that prove a time of a run without bringing new messages: heartbeats, and the end mark.
 
+/// The most heartbeats beside gaps that one run keeps, with 16 bytes each. Further gaps reach to the messages around them.
+const GAP_EDGES_MAX: usize = 1 << 16;
+
 /// A packet that shows how far a run has come.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Point {
     /// The feed had sent all numbers below this one.
     pub next: u64,
@@ -10,25 +13,46 @@ pub struct Point {
 }
 
 /// The marks of one run, from all its sides.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Marks {
     /// Only a heartbeat that carries the run's number counts.
     pub first_heartbeat: Option<Point>,
     pub last_heartbeat: Option<Point>,
     /// Of the end marks with the highest number, the earliest.
     pub end: Option<Point>,
+    /// The heartbeats directly before and after gaps, in order. They show that a quiet time beside an outage has lost nothing.
+    pub gap_edges: Vec<Point>,
 }
 
 impl Marks {
     #[inline]
     pub fn note_heartbeat(&mut self, point: Point) {
-        let order = |point: Point| (point.next, point.at_ns);
-        if self.first_heartbeat.is_none_or(|first| order(point) < order(first)) {
+        if self.first_heartbeat.is_none_or(|first| point < first) {
             self.first_heartbeat = Some(point);
         }
-        if self.last_heartbeat.is_none_or(|last| order(point) > order(last)) {
+        if self.last_heartbeat.is_none_or(|last| point > last) {
             self.last_heartbeat = Some(point);
         }
+    }
+
+    /// Notes a packet that skips the numbers from `expected` on. `heartbeat` is that packet, if it has no message.
+    /// Call it before [`Marks::note_heartbeat`] gets the same packet.
+    #[cold]
+    pub fn note_jump(&mut self, expected: u64, heartbeat: Option<Point>) {
+        let before = self.last_heartbeat.filter(|last| last.next == expected);
+        before.into_iter().chain(heartbeat).for_each(|point| self.note_gap_edge(point));
+    }
+
+    pub fn note_gap_edge(&mut self, point: Point) {
+        if let Err(at) = self.gap_edges.binary_search(&point)
+            && self.gap_edges.len() < GAP_EDGES_MAX
+        {
+            self.gap_edges.insert(at, point);
+        }
+    }
+
+    pub fn heartbeats(&self) -> impl Iterator<Item = Point> {
+        self.first_heartbeat.into_iter().chain(self.gap_edges.iter().copied()).chain(self.last_heartbeat)
     }
 
     pub fn note_end(&mut self, point: Point) {
@@ -41,6 +65,7 @@ impl Marks {
     #[must_use]
     pub fn filter_map(&self, change: impl Fn(Point) -> Option<Point>) -> Marks {
         Marks {
+            gap_edges: self.gap_edges.iter().copied().filter_map(&change).collect(),
             first_heartbeat: self.first_heartbeat.and_then(&change),
             last_heartbeat: self.last_heartbeat.and_then(&change),
             end: self.end.and_then(&change),
@@ -55,5 +80,6 @@ impl Marks {
         if let Some(point) = other.end {
             self.note_end(point);
         }
+        other.gap_edges.iter().for_each(|&point| self.note_gap_edge(point));
     }
 }

@@ -47,7 +47,7 @@ impl Edges {
 pub struct Trace {
     /// Without the heartbeats.
     pub messages: Edges,
-    /// The first and the last heartbeat.
+    /// The first and the last heartbeat, and those beside gaps.
     pub marks: Marks,
 }
 

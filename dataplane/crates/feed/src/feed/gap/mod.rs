@@ -429,9 +429,13 @@ impl GapScanner {
         scanned.detector.observe(segment, claim);
         if claim.first >= expected || scanned.detector.counts().duplicates - duplicates < u64::from(segment.count) {
             scanned.edges.note(claim.first, claim.end, claim.capture_ns);
-            match segment.count {
-                0 => scanned.trace.marks.note_heartbeat(Point { next: claim.first, at_ns: claim.capture_ns }),
-                _ => scanned.trace.messages.note(claim.first, claim.end, claim.capture_ns),
+            let heartbeat = (segment.count == 0).then_some(Point { next: claim.first, at_ns: claim.capture_ns });
+            if claim.first > expected {
+                scanned.trace.marks.note_jump(expected, heartbeat);
+            }
+            match heartbeat {
+                Some(point) => scanned.trace.marks.note_heartbeat(point),
+                None => scanned.trace.messages.note(claim.first, claim.end, claim.capture_ns),
             }
         }
         scanned.unconfirmed += unconfirmed;

@@ -132,9 +132,8 @@ impl BookAnswer {
         if selection.arrival.is_some() || selection.unplaced {
             return refusal("select the rows of the table book by time or by sequence".into());
         }
-        let reader = Answer::open(store, &Selection::default())?.with_notes(asked.notes());
-        let only = asked.stream().map(|stream| asked.streams()[stream].key.as_str());
-        let sessions = sessions::selected(store, &reader, selection, only)?;
+        let reader = Answer::open_with_notes(store, asked.notes(), &Selection::default())?;
+        let sessions = sessions::selected(store, &reader, asked, selection.sequence)?;
         book.infos = reader.streams().to_vec();
         book.losses = reader.losses().to_vec();
         book.reader = Arc::new(Mutex::new(reader));

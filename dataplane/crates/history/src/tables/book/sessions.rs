@@ -63,14 +63,15 @@ pub(super) struct Window {
     pub times: Option<(i64, i64)>,
 }
 
-/// The sessions that meet a selection, the earliest first. `all` has the whole store, and `only` is the selected stream's key.
+/// The sessions that meet the selection of `asked`, the earliest first. `all` has the whole store.
 pub(super) fn selected(
     store: &Path,
     all: &Answer,
-    selection: &Selection,
-    only: Option<&str>,
+    asked: &Answer,
+    sequences: Option<(u64, u64)>,
 ) -> Result<Vec<Session>, StoreError> {
-    let (from_ns, to_ns) = selection.time.unwrap_or(ALL_TIMES);
+    let only = asked.stream().map(|stream| asked.streams()[stream].key.as_str());
+    let (from_ns, to_ns) = asked.selected_times().unwrap_or(ALL_TIMES);
     let lookup = &mut Lookup::new(store);
     let marks = all.marks()?;
     let stored = segment_times(all);
@@ -88,27 +89,29 @@ pub(super) fn selected(
         runs.truncate(last + 1);
         let begin = &runs[if only.is_some() { last } else { 0 }];
         let end = &runs[last];
+        let (from_ns, to_ns) = asked.selected_times_of(&end.key);
+        let window_times = asked.selected_times().map(|_| (from_ns, to_ns));
         let is_lost_end = |loss: &&Span| loss.stream.as_ref() == Some(&end.key) && loss.last > Some(end.sequences.1);
         let lost_end = all.losses().iter().rfind(is_lost_end);
         let times = (begin.times.0, lost_end.map_or(end.times.1, |loss| loss.to_ns));
         let highest = lost_end.and_then(|loss| loss.last).unwrap_or(end.sequences.1);
-        let (mut first, mut last) = selection.sequence.unwrap_or((0, u64::MAX));
-        let own_marks = marks.get(&end.key).copied().unwrap_or_default();
+        let (mut first, mut last) = sequences.unwrap_or((0, u64::MAX));
+        let own_marks = marks.get(&end.key).cloned().unwrap_or_default();
         let own_marks = own_marks.filter_map(|mark| (mark.next <= highest.saturating_add(1)).then_some(mark));
         let mut until_ns = last_packet_ns(&own_marks, lost_end.map_or(end.outer_times.1, |loss| loss.to_ns));
         if own_marks.end.is_none() && !end.is_before_restart && !is_continued {
             until_ns = all.times().map_or(until_ns, |store| store.1.clamp(until_ns, until_ns.saturating_add(QUIET_NS)));
         }
-        if to_ns < begin.outer_times.0 || until_ns < from_ns || highest < first {
+        if to_ns < from_ns.max(begin.outer_times.0) || until_ns < from_ns || highest < first {
             continue;
         }
         let is_instant = first == last || from_ns == to_ns;
-        if selection.time.is_some() {
+        if window_times.is_some() {
             first = highest_until(lookup, &runs, from_ns.saturating_sub(1))?.saturating_add(1);
             last = highest_until(lookup, &runs, to_ns)?;
         }
         let first = (!is_instant).then_some(first.max(begin.sequences.0));
-        sessions.push(Session { runs, times, window: Window { first, last, times: selection.time } });
+        sessions.push(Session { runs, times, window: Window { first, last, times: window_times } });
     }
     sessions.sort_by_key(|session| session.times);
     Ok(sessions)

@@ -2,6 +2,10 @@
 //!
 //! Never does: stop a capture, or read a clock. The zone's rules are read once, with the configuration.
 
+#[cfg(any(feature = "capture", feature = "store"))]
+mod days;
+mod site;
+
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -11,6 +15,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+pub use self::site::SiteHours;
 use crate::config::report::TimeOfDay;
 use crate::units::NANOS_PER_SECOND;
 
@@ -44,6 +49,8 @@ pub struct Hours {
     closed: Vec<Written<Holiday>>,
 }
 
+impl Eq for Hours {}
+
 impl Hours {
     /// The time of the last opening, UTC ns; `None` while the feed is closed.
     pub fn open_since(&self, utc_ns: i64) -> Option<i64> {
@@ -61,7 +68,7 @@ impl Hours {
         let all = std::iter::successors(Some(*dates.start()), |date| date.tomorrow().ok());
         for date in all.take_while(|date| dates.contains(date)) {
             for Session { weekdays, times } in self.open.iter().map(|session| &session.value) {
-                let ends = if times.to_s > DAY_S { date.tomorrow().unwrap_or(date) } else { date };
+                let ends = if times.ends_next_day() { date.tomorrow().unwrap_or(date) } else { date };
                 if weekdays.contains(&date.weekday()) && !holidays.contains(&&Holiday { date: ends, times: None }) {
                     let (from, to) = self.on(date, *times);
                     open.push((from.max(from_ns), to.min(to_ns)));
@@ -115,6 +122,12 @@ pub fn joined(ranges: impl IntoIterator<Item = (i64, i64)>) -> Vec<(i64, i64)> {
 struct Times {
     from_s: u32,
     to_s: u32,
+}
+
+impl Times {
+    fn ends_next_day(self) -> bool {
+        self.to_s > DAY_S
+    }
 }
 
 #[derive(Clone, PartialEq, Debug)]

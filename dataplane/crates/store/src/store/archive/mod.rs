@@ -16,7 +16,7 @@ mod verdict;
 #[cfg(feature = "cli")]
 pub use {
     restore::{Restored, restore},
-    verdict::answer,
+    verdict::{answer, times_of_day},
 };
 
 /// Parses bytes as the object of a date, for the store that they name. For the fuzzer.

@@ -11,21 +11,21 @@ pub(super) mod time_range;
 pub(super) mod verdict;
 
 pub use super::block::progress::Loss;
-#[cfg(feature = "cli")]
-pub(super) use judge::addresses;
-pub use judge::{Facts, Question, Rules, Run, judge};
+pub use judge::addresses;
+pub use judge::{AskedDay, Facts, HOW_TO_GIVE_HOURS, NEEDS_HOURS, NOT_OVER, Question, Rules, Run, judge};
 pub use manifest::capture_period::{Expected, Watched};
 pub use manifest::file::Import;
 pub use manifest::file_notes::FileNotes;
 pub(super) use manifest::maintenance::note_pruned;
 pub use manifest::maintenance::repair;
 pub use manifest::notes::{FileProgress, Notes};
-pub use report::{Cause, Channel, Report, Span, State};
+pub use report::{Cause, Channel, DayRange, Report, Span, State};
 pub use time_range::ALL_TIMES;
 pub use verdict::query_warnings::{Warnings, pruned_start, warnings};
-pub(super) use verdict::query_warnings::{losses_among, not_restored};
+pub(super) use verdict::query_warnings::{losses_among, not_restored, warnings_of};
 #[cfg(feature = "cli")]
 pub(super) use verdict::store_facts::kept_from;
+pub(super) use verdict::store_facts::scopes;
 pub use verdict::store_facts::{answer, complete_from, marks, read};
 
 /// Parses bytes as each of the formats, with and without their checksums. Returns how many accept them. For the fuzzer.

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use super::ranges::count;
 use super::time_range::TimeRange;
+use crate::values::day::Day;
 
 /// What a store has and what it lacks.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
@@ -17,6 +18,12 @@ pub struct Report {
     pub is_closed: bool,
     /// The part of the asked time that was judged, if a file was cut at its edge, or a store begins within a session.
     pub proved_ns: Option<(i64, i64)>,
+    /// If the question is for a trading day. Its times contain those of all channels, and its date is their newest one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub day: Option<DayRange>,
+    /// The question is for this UTC date, and the date cuts through a session.
+    #[serde(skip)]
+    pub cut_date: Option<Day>,
     /// False for [`State::NotProved`], and if records can be missing behind the last one.
     pub end_proved: bool,
     /// Lines for the user that do not change the verdict.
@@ -32,6 +39,23 @@ impl Report {
     pub fn all_spans(&self) -> impl Iterator<Item = &Span> {
         self.spans.iter().chain(self.channels.iter().flat_map(|channel| &channel.spans))
     }
+}
+
+/// A trading day as capture times, UTC ns. Both ends belong to it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+pub struct DayRange {
+    /// The date on which its sessions end.
+    #[serde(serialize_with = "as_text")]
+    pub date: Day,
+    /// `None` if the day has no session.
+    pub times_ns: Option<(i64, i64)>,
+    /// The most that the day can have if the runs of the days beside it are unknown. A restore fetches this time.
+    #[serde(skip)]
+    pub widest_ns: (i64, i64),
+}
+
+fn as_text<S: serde::Serializer>(date: &Day, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(date)
 }
 
 /// The best state first.
@@ -54,6 +78,9 @@ pub struct Channel {
     pub channel: String,
     /// `A=239.1.1.1:30001 B=239.1.1.2:30001`; empty if the store does not know them.
     pub groups: String,
+    /// If the question is for a trading day.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub day: Option<DayRange>,
     /// By time. A silent span can lie inside a complete one.
     pub spans: Vec<Span>,
 }

@@ -1,6 +1,6 @@
 //! A range of capture times, as the judge and its callers compute with it.
 
-use crate::values::day::DAY_NS;
+use crate::values::day::{DAY_NS, Day};
 
 /// All times, as the files and the released functions write it.
 pub const ALL_TIMES: (i64, i64) = (i64::MIN, i64::MAX);
@@ -25,6 +25,11 @@ impl TimeRange {
     /// A moment, such as the time of one packet.
     pub(crate) fn at(ns: i64) -> TimeRange {
         TimeRange::new(ns, ns)
+    }
+
+    /// A date in UTC.
+    pub(crate) fn of_date(date: Day) -> TimeRange {
+        TimeRange::at(date.0.saturating_mul(DAY_NS)).dates()
     }
 
     /// A range without an end.
@@ -69,6 +74,11 @@ impl TimeRange {
     /// Whether the ranges have a time in common, or share an edge.
     pub(crate) fn touches(self, other: TimeRange) -> bool {
         self.from_ns <= other.to_ns && other.from_ns <= self.to_ns
+    }
+
+    /// The same time as a question gives it, which names the last nanosecond and not the one after it.
+    pub(crate) fn inclusive(self) -> TimeRange {
+        TimeRange::new(self.from_ns, self.to_ns.saturating_sub(1).max(self.from_ns))
     }
 
     /// The smallest range that contains both.

@@ -136,7 +136,7 @@ impl Store {
             groups,
             last: stream.sequences.map(|(_, last)| last),
             is_restart: false,
-            marks: marks.get(&stream.key).copied(),
+            marks: marks.get(&stream.key).cloned(),
         });
         let contents = Contents {
             side,

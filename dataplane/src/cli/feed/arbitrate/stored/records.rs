@@ -140,7 +140,7 @@ impl<'a> Records<'a> {
         };
         let frame = Frame { bytes, cut: 0, to: stream.group, envelope };
         let is_last = stream.last.is_none_or(|last| header.sequence >= last);
-        let mut marks = is_last.then(|| stream.marks.unwrap_or_default());
+        let mut marks = is_last.then(|| stream.marks.clone().unwrap_or_default());
         if let Some(marks) = &mut marks
             && segment.session.is_end_event(segment.block)
         {
@@ -200,7 +200,7 @@ impl State<'_> {
             (&Content::Run(session), RecordKind::StreamBegin)
                 if last.is_none() && !self.contents.has_messages(session) =>
             {
-                if let Some(first) = self.contents.streams[at].marks.and_then(|marks| marks.first_heartbeat) {
+                if let Some(first) = self.contents.streams[at].marks.as_ref().and_then(|marks| marks.first_heartbeat) {
                     self.time_ns = header.capture_ns;
                     let header = RecordHeader { sequence: first.next, capture_ns: first.at_ns, ..header };
                     self.set(at, header, (body, None));

@@ -41,7 +41,12 @@ fn mold_day() -> (Day, HashMap<String, Marks>) {
     let twice = |next, count| [0; 2].map(|_| mold::header(mold::SESSION, next, count));
     let messages = [1, 3].map(|first| mold::packet(first, 2, mold::body));
     let day = day_of("moldudp64", [twice(1, 0), messages, twice(5, 0), twice(5, 0xffff)].concat());
-    let marks = Marks { first_heartbeat: point(&day, 0, 1), last_heartbeat: point(&day, 7, 5), end: point(&day, 6, 5) };
+    let marks = Marks {
+        first_heartbeat: point(&day, 0, 1),
+        last_heartbeat: point(&day, 7, 5),
+        end: point(&day, 6, 5),
+        ..Marks::default()
+    };
     (day, HashMap::from([(KEY.into(), marks)]))
 }
 
@@ -78,7 +83,7 @@ fn a_merge_of_stores_keeps_the_marks_and_a_session_without_messages() {
     let heartbeat = point(&day, 8, 1);
     marks.insert(
         "moldudp64/SESSION002/r0".into(),
-        Marks { first_heartbeat: heartbeat, last_heartbeat: heartbeat, end: None },
+        Marks { first_heartbeat: heartbeat, last_heartbeat: heartbeat, ..Marks::default() },
     );
     let folder = tempfile::tempdir().expect("room");
     day.write(&folder.path().join("a.pcap"), 0);

@@ -21,6 +21,14 @@ impl Stream {
         self.marks.seen.note_heartbeat(Point { next, at_ns });
     }
 
+    /// Notes a packet whose first number is higher than all so far.
+    #[cold]
+    pub(super) fn note_jump(&mut self, arrival: &Arrival<'_>) {
+        let point = Point { next: arrival.segment.first, at_ns: arrival.capture_ns };
+        let heartbeat = (arrival.segment.kind != SegmentKind::Data).then_some(point);
+        self.marks.seen.note_jump(self.counts.frontier, heartbeat);
+    }
+
     /// Notes a packet that the stream has taken. Returns whether it is the first copy of an end message.
     pub(in crate::feed::arbiter) fn note_marks(&mut self, arrival: &Arrival<'_>) -> bool {
         let segment = &arrival.segment;
@@ -71,8 +79,10 @@ impl Stream {
 
     pub(in crate::feed::arbiter) fn pass_marks<S: Sink>(&mut self, sink: &mut S) {
         assert!(self.begun && !self.closed, "marks come between the beginning and the end of their stream");
-        self.marks.passed = self.marks.seen;
         let side = self.entered.iter().max_by_key(|side| self.side_wins(*side)).unwrap_or(Side::A);
         sink.marks(self.id, side, &self.marks.seen);
+        // The sink collects the edges. So the list keeps its memory, and does not grow with the gaps.
+        self.marks.seen.gap_edges.clear();
+        self.marks.passed.clone_from(&self.marks.seen);
     }
 }

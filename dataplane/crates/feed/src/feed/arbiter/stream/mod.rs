@@ -363,6 +363,9 @@ impl Stream {
         let side = &mut self.sides[arrival.side.index()];
         side.detector.observe(segment, claim);
         side.note(claim);
+        if claim.first > self.counts.frontier {
+            self.note_jump(arrival);
+        }
         self.counts.frontier = self.counts.frontier.max(claim.end);
         if self.starting && claim.first < self.next {
             self.lower_base(cx, claim.first);

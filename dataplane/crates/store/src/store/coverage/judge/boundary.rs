@@ -2,6 +2,7 @@
 
 use super::calendar::Calendar;
 use super::channels::Channel;
+use super::day_end::{NO_MARKS, end_missing};
 use super::facts::heartbeat_ns;
 use super::session::Session;
 use super::time_set::TimeSet;
@@ -10,8 +11,6 @@ use crate::store::coverage::time_range::TimeRange;
 use crate::units::NANOS_PER_SECOND;
 
 pub(super) const NO_CAPTURE: &str = "no capture has this time";
-/// The timeout of a channel whose configuration the store does not have: the lowest default.
-const TIMEOUT_NS: i64 = 10 * NANOS_PER_SECOND;
 /// With the default `flush`, a running capture has written a packet and its marks after this time.
 const WRITTEN_AFTER_NS: i64 = 3 * NANOS_PER_SECOND;
 /// A boundary with more periods of the hours gets one span for all.
@@ -50,7 +49,7 @@ impl Boundary<'_> {
             (Some(before), _) if before.keeps_marks => {
                 "the packets stop, and sluice cannot judge the end: this protocol has no end mark"
             }
-            (Some(_), _) => "the store has no marks of this stream, so sluice cannot judge the end",
+            (Some(_), _) => NO_MARKS,
         }
     }
 
@@ -69,14 +68,15 @@ pub(super) struct Boundaries<'a> {
     pub asked: TimeRange,
     pub kept_from: Option<i64>,
     pub is_running: bool,
+    /// The times behind the last packets of days that lack their end. They have spans of their own.
+    pub open_ends: &'a TimeSet,
+    /// If the question is for a trading day: the times of the runs that lie wholly outside the hours, such as OPRA's test data.
+    pub test_runs: Option<&'a TimeSet>,
 }
 
 impl<'a> Boundaries<'a> {
-    /// The asked times that lack a proof. At the edges of a cut file, it shortens `asked`.
-    pub(super) fn judge(&mut self, is_between_packets: bool) -> Vec<Span> {
-        if !is_between_packets {
-            self.allow_cuts();
-        }
+    /// The asked times that lack a proof.
+    pub(super) fn judge(&self, is_between_packets: bool) -> Vec<Span> {
         let judge = if is_between_packets { Self::judge_between_packets } else { Self::judge_whole };
         let mut spans = Vec::from_iter(self.all().flat_map(|boundary| judge(self, boundary)));
         spans.retain(|span| span.times().touches(self.asked));
@@ -135,7 +135,8 @@ impl<'a> Boundaries<'a> {
     }
 
     /// A file that was cut at an edge of the asked time has no packet beyond it. It may lack one heartbeat interval there.
-    fn allow_cuts(&mut self) {
+    /// This function then shortens `asked`.
+    pub(super) fn allow_cuts(&mut self) {
         let asked = self.asked;
         for boundary in self.all() {
             let TimeRange { from_ns: last_ns, to_ns: first_ns } = boundary.times();
@@ -145,7 +146,8 @@ impl<'a> Boundaries<'a> {
                     && edge_ns.abs_diff(packet_ns) <= heartbeat_ns(&self.channel.protocol).unsigned_abs()
                     && !self.captured.overlaps(TimeRange::at(edge_ns))
                     && !self.channel.capture_times.overlaps(TimeRange::at(packet_ns))
-                    && !self.of_asked_time(boundary).is_empty()
+                    && (!self.of_asked_time(boundary).is_empty()
+                        || self.open_ends.within(boundary.times()).overlaps(asked))
             };
             if boundary.after.is_some() && is_cut(asked.from_ns, first_ns) {
                 self.asked.from_ns = first_ns;
@@ -163,19 +165,27 @@ impl<'a> Boundaries<'a> {
     fn missing(&self, boundary: Boundary<'_>) -> Option<Vec<Span>> {
         let after = boundary.after?;
         let same = boundary.before.filter(|before| before.id == after.id && before.end_ns.is_none());
+        let first_packet = TimeRange::at(after.times.from_ns);
+        let is_day = self.test_runs.is_some();
         let (span, possible) = match same {
             Some(before) if before.next == after.first => return None,
+            // A day can begin with its first stored packet, behind the pruned time.
+            _ if is_day && self.is_cut_by_retention(boundary) && after.is_late() && !self.is_test_data(after) => {
+                let detail = "retention has deleted the beginning of the session";
+                (boundary.span(Cause::Pruned, first_packet, detail), TimeSet::one(first_packet))
+            }
             _ if self.is_cut_by_retention(boundary) => return None,
-            Some(before) if before.next < after.first && before.busy.is_some() => {
+            Some(before) if before.is_resumed_by(after) => {
                 let span = Span::during(Cause::NotRunning, boundary.times().into(), NO_CAPTURE.into());
                 (span.with_numbers(&before.key, (before.next, after.first - 1)), TimeSet::one(boundary.times()))
             }
-            _ if !after.is_late() => return None,
+            _ if !after.is_late() || self.is_test_data(after) || self.ends_asked_day(boundary) => return None,
             _ => {
                 let mut possible = self.due.within(boundary.times());
-                if possible.hull().is_none() {
+                let begins_in_closed_time = !self.calendar.open.overlaps(first_packet);
+                if possible.is_empty() || (begins_in_closed_time && (is_day || boundary.before.is_some())) {
                     // Hours excuse silence, but no missing number.
-                    possible = TimeSet::one(TimeRange::at(after.times.from_ns));
+                    possible = TimeSet::of(possible.ranges().iter().copied().chain([first_packet]));
                 }
                 let mut times = possible.hull()?;
                 if boundary.before.is_none() {
@@ -184,7 +194,21 @@ impl<'a> Boundaries<'a> {
                 (late_start(after, times), possible)
             }
         };
-        Some(Vec::from_iter(possible.overlaps(self.asked).then_some(span)))
+        let is_asked = possible.overlaps(self.asked) || (is_day && self.asked.touches(first_packet));
+        // Before a pruned beginning, the rest of the boundary needs the usual proof.
+        (is_asked || span.cause != Cause::Pruned).then(|| Vec::from_iter(is_asked.then_some(span)))
+    }
+
+    fn is_test_data(&self, session: &Session) -> bool {
+        self.test_runs.is_some_and(|runs| runs.overlaps(TimeRange::at(session.times.from_ns)))
+    }
+
+    /// Whether the asked day has its end mark, and the next session belongs to a later day with all that it lacks.
+    fn ends_asked_day(&self, boundary: Boundary<'_>) -> bool {
+        let end = boundary.before.and_then(|before| before.end_ns).map(TimeRange::at);
+        self.test_runs.is_some()
+            && end.is_some_and(|end| self.asked.touches(end))
+            && boundary.times().to_ns > self.asked.to_ns
     }
 
     fn is_cut_by_retention(&self, boundary: Boundary<'_>) -> bool {
@@ -193,7 +217,7 @@ impl<'a> Boundaries<'a> {
 
     /// Imports are pruned in their own order, so their times do not show this.
     fn begins_in_pruned_time(&self, boundary: Boundary<'_>) -> bool {
-        let is_live = !self.channel.capture_periods.is_empty();
+        let is_live = self.channel.is_live();
         self.kept_from.is_some_and(|from| boundary.before.is_none_or(|before| is_live && before.times.to_ns < from))
     }
 
@@ -202,7 +226,7 @@ impl<'a> Boundaries<'a> {
         let mut proved = Vec::new();
         let end_ns = boundary.before.and_then(|before| before.end_ns);
         if let Some((before, end_ns)) = boundary.before.zip(end_ns) {
-            proved.extend(self.calendar.period_at(end_ns).or(before.whole_date()));
+            proved.extend(self.calendar.period_of(before, end_ns).or(before.whole_date()));
         }
         // Without a session id or an end mark, a first number can be a failover in the middle of a day.
         if let Some(after) = boundary.after.filter(|after| after.has_first_number())
@@ -210,7 +234,7 @@ impl<'a> Boundaries<'a> {
         {
             let first_ns = after.times.from_ns;
             let common_date = Some(TimeRange::at(first_ns).dates()).filter(|date| end_ns >= Some(date.from_ns));
-            let day = self.calendar.period_at(first_ns).or(common_date).or(after.whole_date());
+            let day = self.calendar.period_of(after, first_ns).or(common_date).or(after.whole_date());
             let has_open_run = |day: &TimeRange| {
                 end_ns.is_none() && boundary.before.is_some_and(|before| before.times.to_ns >= day.from_ns)
             };
@@ -229,22 +253,18 @@ impl<'a> Boundaries<'a> {
             .filter(|(session, _)| !session.keeps_marks);
         let unknown = TimeSet::of(ends.map(|(_, ns)| self.calendar.day_at(ns)));
         let absent = unproved.without(self.captured).without(&unknown);
-        let mut spans = spans_of(boundary, Cause::NotProved, &unproved.without(&absent), boundary.doubt());
+        let doubtful = unproved.without(&absent).without(self.open_ends);
+        let mut spans = spans_of(boundary, Cause::NotProved, &doubtful, boundary.doubt());
         spans.extend(spans_of(boundary, Cause::NotRunning, &absent, NO_CAPTURE));
         spans
-    }
-
-    fn timeout_ns(&self, at_ns: i64) -> i64 {
-        let default_ns = TIMEOUT_NS.max(3 * heartbeat_ns(&self.channel.protocol));
-        self.channel.config_at(at_ns).map_or(default_ns, |config| config.timeout_ns)
     }
 
     /// An imported channel has stopped while others went on. A live capture notes such a silence itself.
     fn early_end(&self, boundary: Boundary<'_>, last: &Session) -> Vec<Span> {
         let silence = self.unproved(boundary).and(self.captured);
-        let is_long = silence.length_ns() > self.timeout_ns(last.times.to_ns) && !self.is_running;
+        let is_long = silence.length_ns() > self.channel.timeout_ns(last.times.to_ns) && !self.is_running;
         let is_asked = !boundary.has_end_mark() || self.asked.has_end();
-        let counts = is_long && is_asked && last.keeps_marks && self.channel.capture_periods.is_empty();
+        let counts = is_long && is_asked && last.keeps_marks && !self.channel.is_live();
         if counts { self.name_causes(boundary, &silence) } else { Vec::new() }
     }
 
@@ -258,7 +278,7 @@ impl<'a> Boundaries<'a> {
     /// The question has no beginning. A live store then begins at its first start, or where retention ends.
     fn whole_start(&self, boundary: Boundary<'_>, first: &Session) -> Vec<Span> {
         let first_ns = first.times.from_ns;
-        let is_pruned = !self.channel.capture_periods.is_empty() && Some(first_ns) < self.kept_from;
+        let is_pruned = self.channel.is_live() && Some(first_ns) < self.kept_from;
         if is_pruned || self.is_cut_by_retention(boundary) {
             return Vec::new();
         }
@@ -273,7 +293,11 @@ impl<'a> Boundaries<'a> {
             let day = TimeSet::one(self.calendar.day_at(first_ns));
             silence = silence.without(&day).without(&self.calendar.without_hours);
         }
-        if silence.length_ns() > self.timeout_ns(first_ns) { self.name_causes(boundary, &silence) } else { Vec::new() }
+        if silence.length_ns() > self.channel.timeout_ns(first_ns) {
+            self.name_causes(boundary, &silence)
+        } else {
+            Vec::new()
+        }
     }
 
     /// The question has no times. Without hours, it does not ask for the time between two whole sessions.
@@ -295,7 +319,7 @@ impl<'a> Boundaries<'a> {
             }
             spans
         });
-        spans.extend(lacks_end.then(|| end_missing(boundary, before, rest_of_day)));
+        spans.extend(lacks_end.then(|| end_missing(before, rest_of_day)));
         spans
     }
 
@@ -308,17 +332,17 @@ impl<'a> Boundaries<'a> {
         if boundary.has_end_mark() {
             // Live channels beside a silent one show that the feed is open, also without hours.
             let noted = self.channel.silences.iter().map(Span::times);
-            let open = TimeSet::of(noted.filter(|times| times.length_ns() > self.timeout_ns(times.to_ns)));
+            let open = TimeSet::of(noted.filter(|times| times.length_ns() > self.channel.timeout_ns(times.to_ns)));
             silence = silence.without(&self.calendar.without_hours.without(&open));
         }
         let written_ns = last_ns.saturating_add(WRITTEN_AFTER_NS);
         let heard_ns = period.map_or(last_ns, |period| period.last_packet_ns.clamp(last_ns, written_ns));
-        let timeout_ns = self.timeout_ns(until_ns);
+        let timeout_ns = self.channel.timeout_ns(until_ns);
         let is_closed = self.calendar.period_at(last_ns).is_some_and(|period| period.to_ns < until_ns);
         let is_over = !self.is_running || (is_closed && until_ns.saturating_sub(heard_ns) > timeout_ns);
         if is_over && last.lacks_end_mark() {
             let end_ns = silence.hull().map_or(last_ns, |silence| silence.to_ns);
-            return vec![end_missing(boundary, last, TimeRange::new(last_ns, end_ns))];
+            return vec![end_missing(last, TimeRange::new(last_ns, end_ns))];
         }
         if !is_over && silence.within(TimeRange::since(heard_ns)).length_ns() <= timeout_ns {
             return Vec::new();
@@ -335,14 +359,6 @@ fn spans_of(boundary: Boundary<'_>, cause: Cause, times: &TimeSet, detail: &str)
     let hull = times.hull();
     let ranges = if times.ranges().len() > PERIODS_MAX { hull.as_slice() } else { times.ranges() };
     ranges.iter().map(|&times| boundary.span(cause, times, detail)).collect()
-}
-
-fn end_missing(boundary: Boundary<'_>, session: &Session, times: TimeRange) -> Span {
-    boundary.span(
-        Cause::EndMissing,
-        times,
-        &format!("the packets stop before number {}, without an end mark", session.next),
-    )
 }
 
 /// A gap at the beginning of a session has a span of its own, so this one leaves out its numbers.

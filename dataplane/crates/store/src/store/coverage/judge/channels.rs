@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::facts::{CapturePeriod, ChannelConfig, Run, heartbeat_ns, protocol_of};
-use super::session::{Session, name_of};
+use super::session::{Session, name_of, split_at_end_marks};
 use super::time_set::TimeSet;
 use crate::store::coverage::report::{self, Span};
 use crate::store::coverage::time_range::TimeRange;
@@ -12,8 +12,11 @@ use crate::store::{RAW_PREFIX, parse_key};
 /// A capture period begins at the first look at its channel. Packets can come so much earlier.
 const FIRST_LOOK_NS: i64 = 3 * crate::units::NANOS_PER_SECOND;
 
+/// The timeout of a channel whose configuration the store does not have: the lowest default.
+const TIMEOUT_NS: i64 = 10 * crate::units::NANOS_PER_SECOND;
+
 /// The addresses in `A=239.1.1.1:30001 B=239.1.1.2:30001`. An edit can give a group to another side.
-pub(crate) fn addresses(groups: &str) -> impl Iterator<Item = &str> {
+pub fn addresses(groups: &str) -> impl Iterator<Item = &str> {
     groups.split(' ').filter_map(|group| Some(group.split_once('=')?.1))
 }
 
@@ -21,7 +24,7 @@ pub(crate) fn addresses(groups: &str) -> impl Iterator<Item = &str> {
 #[derive(Default)]
 pub(super) struct Channel {
     pub protocol: String,
-    groups: String,
+    pub groups: String,
     /// By their first packets.
     pub sessions: Vec<Session>,
     /// In order.
@@ -34,11 +37,27 @@ pub(super) struct Channel {
 
 impl Channel {
     pub(super) fn is_called(&self, name: &str) -> bool {
-        let has_name = |session: &Session| {
-            let mut keys = session.spans.iter().filter_map(|span| span.stream.as_ref()).chain([&session.key]);
-            keys.any(|key| key == name || name_of(key) == name)
-        };
-        self.groups == name || addresses(&self.groups).any(|group| group == name) || self.sessions.iter().any(has_name)
+        let has_name = |key: &str| key == name || name_of(key) == name;
+        self.groups == name || addresses(&self.groups).any(|group| group == name) || self.keys().any(has_name)
+    }
+
+    pub(super) fn is_among(&self, names: &[String]) -> bool {
+        names.iter().any(|name| self.is_called(name))
+    }
+
+    /// Of all its runs.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+        self.sessions.iter().flat_map(|session| session.joined_keys.iter().chain([&session.key])).map(String::as_str)
+    }
+
+    pub(super) fn is_live(&self) -> bool {
+        !self.capture_periods.is_empty()
+    }
+
+    /// A longer time without a packet is a silence.
+    pub(super) fn timeout_ns(&self, at_ns: i64) -> i64 {
+        let default_ns = TIMEOUT_NS.max(3 * heartbeat_ns(&self.protocol));
+        self.config_at(at_ns).map_or(default_ns, |config| config.timeout_ns)
     }
 
     /// Whether it has packets from before a start of the capture.
@@ -70,15 +89,15 @@ impl Channel {
         !self.sessions.first().is_some_and(|session| session.key.starts_with(RAW_PREFIX))
     }
 
-    /// Adds its own spans of a time to those of its boundaries.
-    pub(super) fn into_report(self, asked: TimeRange, mut spans: Vec<Span>) -> report::Channel {
-        let newest =
-            self.sessions.iter().rfind(|session| session.times.from_ns <= asked.to_ns).or(self.sessions.first());
+    /// Adds its own spans of a time to those of its boundaries. Without a time it adds none.
+    pub(super) fn into_report(self, asked: Option<TimeRange>, mut spans: Vec<Span>) -> report::Channel {
+        let has_begun = |session: &&Session| asked.is_none_or(|asked| session.times.from_ns <= asked.to_ns);
+        let newest = self.sessions.iter().rfind(has_begun).or(self.sessions.first());
         let channel = newest.map_or(&self.groups[..], Session::name).to_owned();
         let own = self.sessions.into_iter().flat_map(|session| session.spans);
-        spans.extend(own.filter(|span| span.times().touches(asked)));
+        spans.extend(own.filter(|span| asked.is_some_and(|asked| span.times().touches(asked))));
         spans.sort_by(|a, b| (a.from_ns, &a.stream, a.first).cmp(&(b.from_ns, &b.stream, b.first)));
-        report::Channel { channel, groups: self.groups, spans }
+        report::Channel { channel, groups: self.groups, day: None, spans }
     }
 }
 
@@ -96,6 +115,7 @@ pub(super) fn collect(
     runs: Vec<Run>,
     capture_periods: Vec<CapturePeriod>,
     silences: Vec<(String, Span)>,
+    is_for_day: bool,
 ) -> Vec<Channel> {
     let mut entries = BTreeMap::<String, Entry>::new();
     for mut run in runs {
@@ -104,7 +124,9 @@ pub(super) fn collect(
         for (_, older) in run.groups.drain(..).filter(|groups| groups.1 != newest) {
             entries.entry(older).or_default().successor = Some(newest.clone());
         }
-        entries.entry(newest).or_default().sessions.extend(Session::all_of(run));
+        // Other questions need not know the day of a loss, so they report a gap as the store has it.
+        let runs = if is_for_day { split_at_end_marks(run) } else { vec![run] };
+        entries.entry(newest).or_default().sessions.extend(runs.into_iter().flat_map(Session::all_of));
     }
     for period in capture_periods {
         entries.entry(period.groups.clone()).or_default().capture_periods.push(period);

@@ -1,12 +1,15 @@
 //! What the judge gets: the facts of a capture or a store, and a question.
 
 use std::collections::HashMap;
+use std::fmt;
+use std::str::FromStr;
 
-use crate::config::capture::hours::Hours;
+use crate::config::capture::hours::{Hours, SiteHours};
 use crate::config::capture::protocols;
 use crate::store::coverage::report::Span;
 use crate::store::coverage::time_range::TimeRange;
 use crate::store::parse_key;
+use crate::values::{self, day::Day};
 use crate::wire::framing::marks::Point;
 use crate::wire::framing::segment::SessionKey;
 
@@ -14,6 +17,10 @@ use crate::wire::framing::segment::SessionKey;
 pub struct Question {
     /// Without them, the question is each session that the data touches, whole. An open end is `i64::MIN` or `i64::MAX`.
     pub times: Option<(i64, i64)>,
+    /// A trading day, in place of `times`. Each channel gets its own range for it.
+    pub day: Option<AskedDay>,
+    /// They win over the stored hours.
+    pub hours: Option<SiteHours>,
     /// Names or groups of the channels to leave out.
     pub without: Vec<String>,
     /// The same for channels that are quiet by design.
@@ -22,7 +29,40 @@ pub struct Question {
     pub is_between_packets: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AskedDay {
+    Date(Day),
+    /// The newest day whose close has passed.
+    Last,
+}
+
+impl FromStr for AskedDay {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<AskedDay, String> {
+        if text.trim().eq_ignore_ascii_case("last") {
+            return Ok(AskedDay::Last);
+        }
+        values::date(text).map(|days| AskedDay::Date(Day(days))).map_err(|error| format!("{error}, or last"))
+    }
+}
+
+impl fmt::Display for AskedDay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AskedDay::Date(date) => date.fmt(f),
+            AskedDay::Last => f.write_str("last"),
+        }
+    }
+}
+
 impl Question {
+    /// The question behind a reader's warnings.
+    pub(crate) fn of_reader(times: (i64, i64)) -> Question {
+        Question { times: Some(times), is_between_packets: true, ..Question::default() }
+    }
+
+    /// The range of `times`. Only the judge knows that of a day.
     pub(crate) fn asked(&self) -> TimeRange {
         self.times.map_or(TimeRange::ALWAYS, TimeRange::from)
     }
@@ -43,12 +83,14 @@ pub struct Facts {
     pub(crate) is_running: bool,
     /// Nothing shows that the last record is the last one that was written.
     pub(crate) has_open_end: bool,
+    /// The present time, UTC ns. It shows whether a day is over.
+    pub(crate) now_ns: i64,
 }
 
 impl Facts {
     /// The facts of a capture.
-    pub fn new(runs: Vec<Run>, spans: Vec<Span>) -> Facts {
-        Facts { runs, spans, ..Facts::default() }
+    pub fn new(runs: Vec<Run>, spans: Vec<Span>, now_ns: i64) -> Facts {
+        Facts { runs, spans, now_ns, ..Facts::default() }
     }
 }
 

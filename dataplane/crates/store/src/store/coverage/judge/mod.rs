@@ -3,12 +3,14 @@
 //! A channel's time is proved between two of its packets if no number is missing between them. That sluice was listening
 //! proves nothing. So the work is at the [boundaries](boundary): before, between and behind the sessions of a channel.
 //!
-//! [`judge`] sorts the facts into [`channels`], judges each one in [`channel_verdict`], and joins the results in [`overall_verdict`].
+//! A [`Judge`] sorts the facts into [`channels`], and gives each one its [`calendar`] and its [`trading_day`].
+//! It then judges each one in [`channel_verdict`], and joins the results in [`overall_verdict`].
 
 mod boundary;
 mod calendar;
 mod channel_verdict;
 mod channels;
+mod day_end;
 mod facts;
 mod overall_verdict;
 mod session;
@@ -16,48 +18,154 @@ mod session;
 mod tests;
 mod time_set;
 mod timeline;
+mod trading_day;
 
-use self::calendar::OpenTimes;
+use self::calendar::{Calendar, Calendars};
 use self::channel_verdict::{ChannelVerdict, Context, judge_channel};
 use self::channels::Channel;
-pub(crate) use self::channels::addresses;
+pub use self::channels::addresses;
+pub use self::day_end::NOT_OVER;
+pub use self::facts::{AskedDay, Facts, Question, Rules, Run};
 pub(crate) use self::facts::{CapturePeriod, ChannelConfig};
-pub use self::facts::{Facts, Question, Rules, Run};
 use self::time_set::TimeSet;
 use self::timeline::Timeline;
-use super::report::{Cause, Report, Span};
+use self::trading_day::ChannelDay;
+#[cfg(feature = "cli")]
+pub(crate) use self::trading_day::around as around_day;
+pub use self::trading_day::{HOW_TO_GIVE_HOURS, NEEDS_HOURS};
+use super::report::{Cause, DayRange, Report, Span};
 use super::time_range::TimeRange;
+use crate::store::StoreError;
 use crate::units::counted;
 use crate::values::day::{DAY_NS, Day};
 
 /// Answers a question about a capture or a store.
-pub fn judge(facts: Facts, question: &Question) -> Report {
-    let Facts { runs, capture_periods, silences, hours, mut spans, kept_from, is_running, has_open_end } = facts;
-    let asked = question.asked();
-    let mut channels = channels::collect(runs, capture_periods, silences);
-    let timeline = Timeline::of(&channels, is_running);
-    let mut warnings = unknown_names(&channels, question);
-    channels.retain(|channel| !question.without.iter().any(|name| channel.is_called(name)));
+///
+/// # Errors
+/// The question is for the last day, and a channel has no trading hours.
+pub fn judge(facts: Facts, question: &Question) -> Result<Report, StoreError> {
+    Judge::new(facts, question).map(Judge::report)
+}
 
-    spans.retain(|span| span.times().touches(asked));
-    let pruned = TimeSet::of(spans.iter().filter(|span| span.cause == Cause::Pruned).map(Span::times));
-    let open_times = OpenTimes::new(&hours, timeline.extent.hull(asked.closed_by(timeline.extent)));
-    let context = Context { question, timeline: &timeline, open_times, pruned: &pruned, kept_from, is_running };
-    let verdicts = Vec::from_iter(channels.into_iter().map(|channel| judge_channel(channel, &context)));
+/// A channel, with all that the question means for it.
+struct Case {
+    channel: Channel,
+    calendar: Calendar,
+    /// The times in which the channel should have packets, without regard to the trading hours.
+    expected: TimeSet,
+    /// Raw frames and quiet channels prove nothing, so only their gaps count.
+    needs_proof: bool,
+    /// `None` unless the question is for a day.
+    day: Option<ChannelDay>,
+}
 
-    if verdicts.is_empty() && !question.without.is_empty() {
-        warnings.push("--without leaves out all channels".into());
-    } else {
-        spans.extend(without_capture(&verdicts, &context));
+/// The records of one channel that a question selects.
+pub(crate) struct Scope {
+    pub groups: String,
+    /// Of all its runs, also those of other times.
+    pub keys: Vec<String>,
+    /// Both ends belong to it. `None` if the channel has nothing on the asked day.
+    pub times: Option<(i64, i64)>,
+    /// The channel has neither hours nor an end mark, so its day is unknown.
+    pub needs_hours: bool,
+}
+
+impl Scope {
+    /// A reader cannot select a day if that of one channel is unknown.
+    pub(crate) fn refuse_unknown_days(scopes: &[Scope]) -> Result<(), StoreError> {
+        let Some(scope) = scopes.iter().find(|scope| scope.needs_hours) else { return Ok(()) };
+        let name = scope.keys.last().unwrap_or(&scope.groups).escape_debug();
+        Err(StoreError::Unsupported(format!("{name}: {NEEDS_HOURS}: {HOW_TO_GIVE_HOURS}")))
     }
-    for span in &mut spans {
-        let closed = span.times().closed_by(timeline.extent);
-        span.from_ns = closed.from_ns;
-        span.to_ns = closed.to_ns;
+}
+
+/// A question whose time is known. The caller can add the spans that depend on this time, and then gets the report.
+pub(crate) struct Judge<'a> {
+    question: &'a Question,
+    /// Without the runs, which are in `cases`.
+    pub facts: Facts,
+    cases: Vec<Case>,
+    timeline: Timeline,
+    warnings: Vec<String>,
+    asked: TimeRange,
+    day: Option<DayRange>,
+}
+
+impl<'a> Judge<'a> {
+    pub(crate) fn new(mut facts: Facts, question: &'a Question) -> Result<Judge<'a>, StoreError> {
+        use std::mem::take;
+        let runs = take(&mut facts.runs);
+        let periods = take(&mut facts.capture_periods);
+        let channels = channels::collect(runs, periods, take(&mut facts.silences), question.day.is_some());
+        // No capture can have the future, so the rest of a day is no loss.
+        let timeline = Timeline::of(&channels, facts.is_running, question.day.map(|_| facts.now_ns));
+        let warnings = unknown_names(&channels, question);
+
+        let around = question.day.map_or(question.asked(), |day| trading_day::around(day, facts.now_ns));
+        let needed = timeline.extent.hull(around.closed_by(timeline.extent));
+        let mut calendars = Calendars::new(&facts.hours, question.hours.as_ref(), needed);
+        let case = |channel: Channel| {
+            let is_quiet = channel.is_quiet_at(around.to_ns) || channel.is_among(&question.quiet);
+            let needs_proof = !is_quiet && channel.can_prove();
+            Case {
+                calendar: calendars.of(&channel),
+                expected: timeline.expected(&channel),
+                needs_proof,
+                day: None,
+                channel,
+            }
+        };
+        let mut cases = Vec::from_iter(channels.into_iter().map(case));
+        // A channel that is left out can still show that the venue has traded on a holiday.
+        let left_out = Vec::from_iter(cases.extract_if(.., |case| case.channel.is_among(&question.without)));
+        let day = question.day.map(|day| trading_day::assign(&mut cases, &left_out, day, facts.now_ns));
+        let (day, asked) = day.transpose()?.unzip();
+        Ok(Judge { question, facts, cases, timeline, warnings, asked: asked.unwrap_or(around), day })
     }
-    spans.sort_by_key(Span::times);
-    warnings.extend(skipped_text(&verdicts));
-    overall_verdict::join(verdicts, Report { spans, warnings, ..Report::default() }, asked, has_open_end)
+
+    /// The asked time. For a day, it contains the ranges of all channels.
+    pub(crate) fn asked(&self) -> TimeRange {
+        self.asked
+    }
+
+    pub(crate) fn day(&self) -> Option<&DayRange> {
+        self.day.as_ref()
+    }
+
+    pub(crate) fn scopes(&self) -> Vec<Scope> {
+        let scope = |Case { channel, day, expected, .. }: &Case| Scope {
+            groups: channel.groups.clone(),
+            keys: channel.keys().map(String::from).collect(),
+            times: day.as_ref().map_or(Some(self.asked), ChannelDay::records).map(Into::into),
+            needs_hours: day.as_ref().is_some_and(|day| day.needs_hours() && expected.overlaps(day.times)),
+        };
+        self.cases.iter().map(scope).collect()
+    }
+
+    pub(crate) fn report(self) -> Report {
+        let Judge { question, facts, cases, timeline, mut warnings, asked, day } = self;
+        let Facts { mut spans, kept_from, is_running, has_open_end, now_ns, .. } = facts;
+        spans.retain(|span| span.times().touches(asked));
+        let pruned = TimeSet::of(spans.iter().filter(|span| span.cause == Cause::Pruned).map(Span::times));
+        let context = Context { question, timeline: &timeline, asked, pruned: &pruned, kept_from, is_running, now_ns };
+        let cut_date = cut_date(&cases, question);
+        let verdicts = Vec::from_iter(cases.into_iter().map(|case| judge_channel(case, &context)));
+
+        if verdicts.is_empty() && !question.without.is_empty() {
+            warnings.push("--without leaves out all channels".into());
+        } else {
+            spans.extend(without_capture(&verdicts, &context));
+        }
+        for span in &mut spans {
+            let closed = span.times().closed_by(timeline.extent);
+            span.from_ns = closed.from_ns;
+            span.to_ns = closed.to_ns;
+        }
+        spans.sort_by_key(Span::times);
+        warnings.extend(skipped_text(&verdicts));
+        let report = Report { spans, warnings, day, cut_date, ..Report::default() };
+        overall_verdict::join(verdicts, report, asked, has_open_end)
+    }
 }
 
 /// The warnings about the names in a question that no channel has.
@@ -67,11 +175,35 @@ fn unknown_names(channels: &[Channel], question: &Question) -> Vec<String> {
     unknown.map(|name| format!("no channel has the name or the group {name}")).collect()
 }
 
-/// The spans of the asked time in which no channel is expected, because nothing has captured it.
+/// The asked UTC date, if one of its midnights lies within a session or within the trading hours.
+fn cut_date(cases: &[Case], question: &Question) -> Option<Day> {
+    let asked = question.asked();
+    let date = TimeRange::at(asked.from_ns).dates();
+    let cuts = |midnight_ns: i64| {
+        let is_cut = |times: TimeRange| times.from_ns < midnight_ns && midnight_ns < times.to_ns;
+        cases.iter().any(|Case { channel, calendar, .. }| {
+            channel
+                .sessions
+                .iter()
+                .filter_map(|session| session.busy)
+                .chain(calendar.period_at(midnight_ns))
+                .any(is_cut)
+        })
+    };
+    let is_date = !asked.is_open() && asked == TimeRange::new(date.from_ns, date.to_ns - 1);
+    (is_date && (cuts(date.from_ns) || cuts(date.to_ns))).then(|| Day::at(date.from_ns, 0))
+}
+
+/// The spans of the asked time in which the feed was open and no channel is expected, because nothing has captured it.
 fn without_capture(verdicts: &[ChannelVerdict], context: &Context<'_>) -> Vec<Span> {
+    let Context { question, timeline, asked, pruned, now_ns, .. } = *context;
     let expected = verdicts.iter().flat_map(|verdict| verdict.expected.ranges());
-    let explained = TimeSet::of(expected.chain(context.pruned.ranges()).copied());
-    let unknown = context.timeline.needing_capture(context.question).without(&explained);
+    let future = question.day.map(|_| TimeRange::since(now_ns));
+    let explained = TimeSet::of(expected.chain(pruned.ranges()).copied().chain(future));
+    let mut unknown = timeline.needing_capture(question, asked).without(&explained);
+    if !verdicts.is_empty() {
+        unknown = unknown.and(&TimeSet::of(verdicts.iter().flat_map(|verdict| verdict.open.ranges()).copied()));
+    }
     let span = |&times: &TimeRange| Span::during(Cause::NotRunning, times.into(), boundary::NO_CAPTURE.into());
     unknown.ranges().iter().map(span).collect()
 }
@@ -89,5 +221,5 @@ fn skipped_text(verdicts: &[ChannelVerdict]) -> Option<String> {
         ..=1 => String::new(),
         count => format!(", and channels have none on {}", counted(count as u64 - 1, "later date")),
     };
-    Some(format!("channel {channel} has no session on {first}{more}: judge a trading day with --time DATE"))
+    Some(format!("channel {channel} has no session on {first}{more}: judge a trading day with --day DATE"))
 }

@@ -7,12 +7,12 @@ use crate::store::coverage::time_range::TimeRange;
 /// Adds the channels to a report that has the spans of no single channel, and gives it its state.
 pub(super) fn join(verdicts: Vec<ChannelVerdict>, mut report: Report, asked: TimeRange, has_open_end: bool) -> Report {
     let proofs = || verdicts.iter().filter_map(|verdict| verdict.proof.as_ref());
-    let has_proof = verdicts.iter().any(|verdict| verdict.proof.is_some() && verdict.expected.overlaps(asked));
+    let has_proof = verdicts.iter().any(|verdict| verdict.proof.is_some() && verdict.is_expected);
     let is_due = proofs().any(|proof| proof.is_due);
     let late_start_ns = proofs().filter_map(|proof| proof.late_start_ns).max();
     let mut proved = judged_by_all(proofs(), asked);
 
-    let is_listed = |verdict: &ChannelVerdict| verdict.expected.overlaps(asked) || !verdict.listed.spans.is_empty();
+    let is_listed = |verdict: &ChannelVerdict| verdict.is_expected || !verdict.listed.spans.is_empty();
     report.channels = verdicts.into_iter().filter(is_listed).map(|verdict| verdict.listed).collect();
     report.channels.sort_by(|a, b| order(a).cmp(&order(b)));
     if !has_proof && !report.channels.is_empty() {
@@ -42,8 +42,7 @@ pub(super) fn join(verdicts: Vec<ChannelVerdict>, mut report: Report, asked: Tim
 
 /// The time that all channels have judged; `None` if that is all of the asked time.
 fn judged_by_all<'a>(proofs: impl Iterator<Item = &'a Proof>, asked: TimeRange) -> Option<TimeRange> {
-    let shorter = proofs.map(|proof| proof.judged).filter(|&judged| judged != asked);
-    shorter.fold(None, |common, judged| {
+    proofs.filter_map(|proof| proof.cut).fold(None, |common, judged| {
         let common = common.unwrap_or(asked);
         let from_ns = common.from_ns.max(judged.from_ns);
         Some(TimeRange::new(from_ns, common.to_ns.min(judged.to_ns).max(from_ns)))

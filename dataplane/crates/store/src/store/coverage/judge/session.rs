@@ -15,6 +15,8 @@ const PAUSE_NS_MAX: i64 = DAY_NS / 24 * 20;
 pub(super) struct Session {
     /// That of its first run.
     pub key: String,
+    /// Those of its further runs.
+    pub joined_keys: Vec<String>,
     /// Its name without the number of its channel. An import can give the same groups another number.
     pub id: String,
     /// `None` for a ring, and for numbers of a user's program. They can begin anywhere.
@@ -46,6 +48,25 @@ fn is_gap(span: &Span) -> bool {
     matches!(span.cause, Cause::LostOnAllSides | Cause::NotRunning)
 }
 
+/// Without a session id, a new numbering that is first heard at a higher number looks like a gap in the old one.
+/// If that gap begins at an end mark, the numbers behind it belong to another day, or to test data.
+pub(super) fn split_at_end_marks(mut run: Run) -> Vec<Run> {
+    let mut runs = Vec::new();
+    let follows_end = |run: &Run, span: &Span| is_gap(span) && run.ends.iter().any(|end| Some(end.next) == span.first);
+    while run.rules.is_some_and(|rules| !rules.has_session_id)
+        && let Some(at) = run.spans.iter().rposition(|span| follows_end(&run, span)).filter(|&at| at > 0)
+    {
+        let spans = run.spans.split_off(at + 1);
+        let base = run.spans.pop().and_then(|gap| gap.last?.checked_add(1));
+        // A session keeps only the marks of its own numbers.
+        let Run { key, rules, heartbeats, ends, .. } = &run;
+        let (key, heartbeats, ends) = (key.clone(), heartbeats.clone(), ends.clone());
+        runs.push(Run { key, groups: Vec::new(), rules: *rules, base, spans, heartbeats, ends });
+    }
+    runs.push(run);
+    runs
+}
+
 impl Session {
     /// Without a session id, the heartbeats of each morning are equal. So those of an earlier day are a session of their own.
     pub(super) fn all_of(mut run: Run) -> impl Iterator<Item = Session> {
@@ -74,7 +95,7 @@ impl Session {
             heartbeats.retain(|point| point.at_ns.saturating_sub(reset.to_ns) <= PAUSE_NS_MAX);
         }
         heartbeats.extend(&ends);
-        heartbeats.sort_unstable_by_key(|point| (point.next, point.at_ns));
+        heartbeats.sort_unstable();
         let opening = heartbeats.first().filter(|point| point.next == first);
         let mut begins_with_gap = false;
         if let Some(gap) = spans.first_mut().filter(|span| is_gap(span)) {
@@ -92,6 +113,7 @@ impl Session {
             rules: rules.or_else(|| Rules::of_key(&key)),
             id: parse_key(&key).map_or_else(|| name_of(&key).into(), |(session, _)| session_key(&session.in_group(0))),
             key,
+            joined_keys: Vec::new(),
             first,
             next,
             times,
@@ -120,8 +142,13 @@ impl Session {
         self.rules.is_some() && !self.is_late()
     }
 
+    /// Whether its protocol has an end mark.
+    pub(super) fn has_marked_protocol(&self) -> bool {
+        self.rules.is_some_and(|rules| rules.has_end_mark)
+    }
+
     pub(super) fn lacks_end_mark(&self) -> bool {
-        self.end_ns.is_none() && self.keeps_marks && self.rules.is_some_and(|rules| rules.has_end_mark)
+        self.end_ns.is_none() && self.keeps_marks && self.has_marked_protocol()
     }
 
     /// The UTC date that has both its first number and its end mark.
@@ -135,6 +162,11 @@ impl Session {
         let is_near = self.has_session_id() || later.times.from_ns.saturating_sub(self.times.to_ns) <= PAUSE_NS_MAX;
         let is_after_end = self.end_ns.is_some() && !self.has_session_id() && later.busy.is_some();
         self.id == later.id && later.first == self.next && is_near && !is_after_end
+    }
+
+    /// Whether a later run has the same numbering, and numbers are missing between both.
+    pub(super) fn is_resumed_by(&self, later: &Session) -> bool {
+        self.id == later.id && self.end_ns.is_none() && self.busy.is_some() && self.next < later.first
     }
 
     pub(super) fn append(&mut self, mut later: Session) {
@@ -152,6 +184,7 @@ impl Session {
         self.times = self.times.hull(later.times);
         self.busy = self.busy.into_iter().chain(later.busy).reduce(TimeRange::hull);
         self.spans.append(&mut later.spans);
+        self.joined_keys.push(later.key);
     }
 }
 

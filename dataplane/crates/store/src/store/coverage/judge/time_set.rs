@@ -9,7 +9,7 @@ fn with_length(range: TimeRange) -> TimeRange {
 }
 
 /// Ranges that are in order and apart.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct TimeSet(Vec<TimeRange>);
 
 impl TimeSet {
@@ -24,6 +24,10 @@ impl TimeSet {
 
     pub(super) fn ranges(&self) -> &[TimeRange] {
         &self.0
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(super) fn hull(&self) -> Option<TimeRange> {

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use super::channels::Channel;
 use super::facts::Question;
+use super::session::Session;
 use super::time_set::TimeSet;
 use crate::store::coverage::time_range::TimeRange;
 use crate::units::NANOS_PER_SECOND;
@@ -20,10 +21,13 @@ pub(super) struct Timeline {
     processes: TimeSet,
     /// By protocol.
     dates_with_data: HashMap<String, TimeSet>,
+    /// No session shows that the feeds lack end marks. This decides for a channel that has no packet, and so no known protocol.
+    pub expects_end_marks: bool,
 }
 
 impl Timeline {
-    pub(super) fn of(channels: &[Channel], is_running: bool) -> Timeline {
+    /// The time from `future_ns` on counts as captured.
+    pub(super) fn of(channels: &[Channel], is_running: bool, future_ns: Option<i64>) -> Timeline {
         let processes = TimeSet::of(channels.iter().flat_map(|channel| channel.capture_times.ranges()).copied());
         let mut of_files = Vec::<TimeRange>::new();
         let mut dates = HashMap::<String, Vec<TimeRange>>::new();
@@ -32,19 +36,21 @@ impl Timeline {
             of_files.extend(channel.imported().ranges());
             dates.entry(channel.protocol.clone()).or_default().extend(sessions.map(TimeRange::dates));
         }
-        let sessions = channels.iter().flat_map(|channel| &channel.sessions).map(|session| session.times);
-        let extent = sessions.chain(processes.hull()).reduce(TimeRange::hull).unwrap_or_default();
+        let sessions = || channels.iter().flat_map(|channel| &channel.sessions);
+        let expects_end_marks = sessions().next().is_none() || sessions().any(Session::has_marked_protocol);
+        let extent =
+            sessions().map(|session| session.times).chain(processes.hull()).reduce(TimeRange::hull).unwrap_or_default();
         let of_files = TimeSet::of(of_files).bridged(FILE_PAUSE_NS);
         let future = is_running.then(|| TimeRange::since(processes.hull().unwrap_or(extent).to_ns));
+        let future = future.into_iter().chain(future_ns.map(TimeRange::since));
         let captured = TimeSet::of(of_files.ranges().iter().chain(processes.ranges()).copied().chain(future));
         let dates_with_data = dates.into_iter().map(|(protocol, dates)| (protocol, TimeSet::of(dates))).collect();
-        Timeline { extent, captured, processes, dates_with_data }
+        Timeline { extent, captured, processes, dates_with_data, expects_end_marks }
     }
 
     /// The asked time that is a loss if no channel is expected in it, such as a date between two imports.
-    pub(super) fn needing_capture(&self, question: &Question) -> TimeSet {
-        let asked = question.asked();
-        if question.times.is_some() && !question.is_between_packets {
+    pub(super) fn needing_capture(&self, question: &Question, asked: TimeRange) -> TimeSet {
+        if (question.times.is_some() || question.day.is_some()) && !question.is_between_packets {
             TimeSet::one(asked.closed_by(self.extent))
         } else if asked != TimeRange::ALWAYS && self.extent.has_length() {
             TimeSet::one(self.extent).within(asked)

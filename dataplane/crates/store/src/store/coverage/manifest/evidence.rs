@@ -23,6 +23,8 @@ pub(crate) enum Evidence {
     Rules(Rules),
     Heartbeat(Point),
     End(Point),
+    /// A heartbeat beside a gap. A later one does not replace it.
+    GapEdge(Point),
     /// Of a channel's groups, for the capture period that began at this time.
     ChannelConfig(ChannelConfig, i64),
     /// The key has trading hours as JSON. This is their id.
@@ -52,6 +54,7 @@ impl Evidence {
             Evidence::Damaged(packets, times) => (7, (packets, 0), times),
             Evidence::Groups => (8, (0, 0), (0, 0)),
             Evidence::Forgotten(date) => (9, (0, 0), times_of(date)),
+            Evidence::GapEdge(point) => (10, (point.next, 0), (point.at_ns, point.at_ns)),
         };
         Fact { reason, ..Fact::new(Kind::Filled, &format!("\t{key}"), numbers, times) }
     }
@@ -77,6 +80,7 @@ impl Evidence {
             7 => Evidence::Damaged(first, fact.times),
             8 => Evidence::Groups,
             9 => Evidence::Forgotten(date_of(fact.times.0)),
+            10 => Evidence::GapEdge(point),
             _ => return None,
         };
         Some((key, evidence))
@@ -89,6 +93,7 @@ pub(crate) fn add_mark(all: &mut HashMap<String, Marks>, fact: &Fact<'_>) {
         Some((key, Evidence::Rules(_))) => _ = all.entry(key.into()).or_default(),
         Some((key, Evidence::Heartbeat(point))) => all.entry(key.into()).or_default().note_heartbeat(point),
         Some((key, Evidence::End(point))) => all.entry(key.into()).or_default().note_end(point),
+        Some((key, Evidence::GapEdge(point))) => all.entry(key.into()).or_default().note_gap_edge(point),
         _ => {}
     }
 }
@@ -107,9 +112,10 @@ struct Marked {
 
 impl OpenMarks {
     pub(crate) fn add(&mut self, key: &str, marks: &Marks, now_ns: i64) {
-        let new = || Marked { rules: Rules::of_key(key), marks: *marks, changed_ns: Some(now_ns) };
+        assert!(marks.gap_edges.is_empty(), "the edges of gaps never change, so they go to the spans at once");
+        let new = || Marked { rules: Rules::of_key(key), marks: marks.clone(), changed_ns: Some(now_ns) };
         let run = self.0.entry(key.into()).or_insert_with(new);
-        let before = run.marks;
+        let before = run.marks.clone();
         run.marks.add(marks);
         if run.marks != before {
             run.changed_ns = Some(now_ns);
@@ -137,7 +143,7 @@ impl OpenMarks {
 
 impl Marked {
     fn facts(&self, key: &str) -> impl Iterator<Item = Fact<'static>> {
-        let Marks { first_heartbeat, last_heartbeat, end } = self.marks;
+        let Marks { first_heartbeat, last_heartbeat, end, .. } = self.marks;
         let all = [
             self.rules.map(Evidence::Rules),
             first_heartbeat.map(Evidence::Heartbeat),

@@ -114,8 +114,10 @@ impl Notes {
     }
 
     /// Adds marks of a stream. Without a call, the stream counts as one of a release that has kept no marks.
-    pub fn mark(&self, stream_key: &str, marks: Marks) {
-        lock(&self.pending).marks.add(stream_key, &marks, clock::monotonic_ns());
+    pub fn mark(&self, stream_key: &str, mut marks: Marks) {
+        let mut pending = lock(&self.pending);
+        pending.closed.extend(marks.gap_edges.drain(..).map(|point| Evidence::GapEdge(point).fact(stream_key)));
+        pending.marks.add(stream_key, &marks, clock::monotonic_ns());
     }
 
     /// As [`Notes::mark`], for a core: exchanges `marks` for an empty table. It never waits, so it can also change nothing.

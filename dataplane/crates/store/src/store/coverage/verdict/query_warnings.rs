@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::store_facts::{complete_from, losses, pruned_text, silences};
 use crate::store::StoreError;
+use crate::store::coverage::judge::Question;
 use crate::store::coverage::manifest::file_notes::FileNotes;
 use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::report::{Cause, Span};
@@ -46,7 +47,19 @@ pub fn warnings(
     stream: Option<&str>,
     is_selected: impl Fn(&Span) -> bool,
 ) -> Warnings {
-    let Warnings { lines, losses } = losses_among(store, notes, times, stream, is_selected);
+    warnings_of(store, notes, &Question::of_reader(times), stream, is_selected)
+}
+
+/// As [`warnings`]. A question for a trading day must also have the times of that day.
+pub(crate) fn warnings_of(
+    store: &Path,
+    notes: &FileNotes,
+    question: &Question,
+    stream: Option<&str>,
+    is_selected: impl Fn(&Span) -> bool,
+) -> Warnings {
+    let times: (i64, i64) = question.asked().into();
+    let Warnings { lines, losses } = losses_among(store, notes, question, stream, is_selected);
     let pruned = (!TimeRange::from(times).has_start()).then(|| pruned_after(store, times.0)).flatten();
     let lines = pruned.into_iter().chain(lines).chain(silences(store, times, stream));
     Warnings { lines: lines.chain(crate::store::parts::other_stores(store)).collect(), losses }
@@ -56,14 +69,14 @@ pub fn warnings(
 pub(crate) fn losses_among(
     store: &Path,
     notes: &FileNotes,
-    times: (i64, i64),
+    question: &Question,
     stream: Option<&str>,
     is_selected: impl Fn(&Span) -> bool,
 ) -> Warnings {
-    let is_open = TimeRange::from(times).is_open();
+    let is_open = question.asked().is_open();
     let restored = RestoredTimes::read(store).filter(|restored| is_open && restored.times != [ALL_TIMES]);
     let mut lines = Vec::from_iter(restored.map(|restored| restored.text()));
-    let mut losses = match losses(store, notes, times, stream) {
+    let mut losses = match losses(store, notes, question, stream) {
         Ok(losses) => losses,
         // A reader can wait for its store.
         Err(StoreError::NoStore(_)) => Vec::new(),

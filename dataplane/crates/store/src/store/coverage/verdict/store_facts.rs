@@ -6,7 +6,7 @@ use std::path::Path;
 use super::missing::{Certainty, MissingRecords, RecordRange, reason_text};
 use super::stream_spans::Stream;
 use crate::metrics::refused::Refused;
-use crate::store::coverage::judge::{CapturePeriod, ChannelConfig, Facts, Question, Run, addresses, judge};
+use crate::store::coverage::judge::{CapturePeriod, ChannelConfig, Facts, Judge, Question, Run, Scope, addresses};
 use crate::store::coverage::manifest::dates::lost_span;
 use crate::store::coverage::manifest::evidence::Evidence;
 use crate::store::coverage::manifest::fact::{Fact, Kind, MISFIT};
@@ -17,12 +17,13 @@ use crate::store::coverage::manifest::restored_times::RestoredTimes;
 use crate::store::coverage::manifest::segment_facts::is_numbered;
 use crate::store::coverage::manifest::spans::Spans;
 use crate::store::coverage::ranges::{around, has_pause, meet, uncovered};
-use crate::store::coverage::report::{Cause, Report, Span, State};
+use crate::store::coverage::report::{Cause, DayRange, Report, Span, State};
 use crate::store::coverage::time_range::{ALL_TIMES, TimeRange};
 use crate::store::parts;
 use crate::store::segments::segment::read_summary;
 use crate::store::streams::groups;
 use crate::store::{StoreError, parse_key};
+use crate::sys::clock;
 use crate::units::counted;
 use crate::values::day::instant;
 use crate::wire::framing::marks::Marks;
@@ -45,6 +46,10 @@ struct StoreFacts {
     recorded: Vec<(i64, i64)>,
     /// Another part still has older records than `kept_from`.
     is_uneven: bool,
+    /// For each part whose last record may not be the last one that was written: the time of that record, and a warning.
+    open_ends: Vec<(Option<i64>, String)>,
+    /// Retention goes by the order of the imports, so an older day can still be there. These are the times of such days.
+    kept_imports: Vec<(i64, i64)>,
 }
 
 /// What a store has and lacks, in all its sessions or between two capture times.
@@ -59,29 +64,46 @@ pub fn answer(path: &Path, question: &Question) -> Result<Report, StoreError> {
 
 /// As [`answer`], also for a single file whose writer has left its `notes`.
 fn answer_with_notes(path: &Path, notes: &FileNotes, question: &Question) -> Result<Report, StoreError> {
-    let Some(restored) = RestoredTimes::read(path) else { return answer_with(path, notes, question, Vec::new()) };
-    let asked = question.asked();
-    let judged = restored.closed(asked);
-    let narrowed = (judged != asked).then_some(judged.into());
+    let restored = RestoredTimes::read(path);
+    let closed = restored.as_ref().filter(|_| question.day.is_none()).map(|restored| restored.closed(question.asked()));
+    let narrowed = closed.filter(|&closed| closed != question.asked()).map(Into::into);
     let question = Question { times: narrowed.or(question.times), ..question.clone() };
-    let mut report = answer_with(path, notes, &question, restored.absent(asked))?;
-    restored.trim(&mut report);
-    report.proved_ns = report.proved_ns.or(narrowed);
+
+    let mut all = StoreFacts::read(path, notes)?;
+    let mut judge = all.judge(&question)?;
+    let asked = judge.asked();
+    judge.facts.spans.extend(restored.iter().flat_map(|restored| restored.absent(asked)));
+    let uneven = judge.facts.kept_from.and_then(|_| complete_from(path));
+    all.is_uneven = uneven.is_some();
+    all.warn_of_open_ends(&mut judge);
+    all.warnings.extend(uneven.filter(|_| !asked.has_start()).map(pruned_text));
+    let others = parts::other_stores(path);
+    judge.facts.has_open_end |= !others.is_empty() && !asked.has_end();
+    all.warnings.extend(others);
+
+    let mut report = all.into_report(judge);
+    if let Some(restored) = restored {
+        restored.trim(&mut report);
+        report.proved_ns = report.proved_ns.or(narrowed);
+    }
     Ok(report)
 }
 
-/// `spans` have what the caller knows in addition.
-fn answer_with(path: &Path, notes: &FileNotes, question: &Question, spans: Vec<Span>) -> Result<Report, StoreError> {
-    let asked = question.asked();
-    let mut all = StoreFacts::read(path, notes, asked)?;
-    all.facts.spans.extend(spans);
-    let uneven = all.facts.kept_from.and_then(|_| complete_from(path));
-    all.is_uneven = uneven.is_some();
-    all.warnings.extend(uneven.filter(|_| !asked.has_start()).map(pruned_text));
-    let others = parts::other_stores(path);
-    all.facts.has_open_end |= !others.is_empty() && !asked.has_end();
-    all.warnings.extend(others);
-    Ok(all.into_report(question))
+/// The streams and the asked time of each channel, and the asked day of all.
+pub(crate) fn scopes(
+    path: &Path,
+    notes: &FileNotes,
+    question: &Question,
+) -> Result<(Vec<Scope>, Option<DayRange>), StoreError> {
+    let judge = StoreFacts::read(path, notes)?.judge(question)?;
+    Ok((judge.scopes(), judge.day().cloned()))
+}
+
+/// As [`scopes`], for the parts of an archive.
+#[cfg(feature = "cli")]
+pub(crate) fn scopes_listed(parts: &[Part], question: &Question) -> Result<(Vec<Scope>, Option<DayRange>), StoreError> {
+    let judge = StoreFacts::listed(parts)?.judge(question)?;
+    Ok((judge.scopes(), judge.day().cloned()))
 }
 
 /// Judges the parts of an archive. `has_open_end`: another store can have the later sessions.
@@ -92,22 +114,22 @@ pub(crate) fn answer_listed(
     has_open_end: bool,
     question: &Question,
 ) -> Result<Report, StoreError> {
-    let mut all = StoreFacts::default();
-    all.facts.has_open_end = has_open_end;
-    all.facts.spans.extend(spans);
-    parts.iter().try_for_each(|part| all.add_part(part, &FileNotes::default(), question.asked()))?;
-    Ok(all.into_report(question))
+    let mut all = StoreFacts::listed(parts)?;
+    all.facts.spans.splice(0..0, spans);
+    let mut judge = all.judge(question)?;
+    judge.facts.has_open_end = has_open_end;
+    all.warn_of_open_ends(&mut judge);
+    Ok(all.into_report(judge))
 }
 
-/// The losses, and the unproved times between packets, that meet a time. With a stream's key, none of other streams.
+/// The losses and the unproved times of a question. With a stream's key, none of other streams.
 pub(crate) fn losses(
     path: &Path,
     notes: &FileNotes,
-    times: (i64, i64),
+    question: &Question,
     stream: Option<&str>,
 ) -> Result<Vec<Span>, StoreError> {
-    let question = Question { times: Some(times), is_between_packets: true, ..Question::default() };
-    let report = answer_with_notes(path, notes, &question)?;
+    let report = answer_with_notes(path, notes, question)?;
     let mut spans = report.spans;
     spans.extend(report.channels.into_iter().flat_map(|channel| channel.spans));
     spans.retain(|span| span.cause.state() != State::Complete && span.cause != Cause::Pruned);
@@ -138,7 +160,7 @@ fn each_note(part: &Path, mut take: impl FnMut(i64, &Fact<'_>)) {
 }
 
 impl StoreFacts {
-    fn read(path: &Path, notes: &FileNotes, asked: TimeRange) -> Result<StoreFacts, StoreError> {
+    fn read(path: &Path, notes: &FileNotes) -> Result<StoreFacts, StoreError> {
         let (paths, missing) = parts::list(path)?;
         let mut all = StoreFacts::default();
         let missing = missing.iter().map(|damage| Span::during(Cause::Damaged, ALL_TIMES, damage.to_string()));
@@ -148,15 +170,46 @@ impl StoreFacts {
             let part = Part::open(path)?;
             if !part.files.is_empty() || !matches!(part.found, ManifestState::Nothing) {
                 is_store = true;
-                all.add_part(&part, notes, asked)?;
+                all.add_part(&part, notes)?;
             }
         }
         if is_store { Ok(all) } else { Err(StoreError::NoStore(path.into())) }
     }
 
-    fn into_report(mut self, question: &Question) -> Report {
-        self.finish(question.asked());
-        let mut report = judge(self.facts, question);
+    #[cfg(feature = "cli")]
+    fn listed(parts: &[Part]) -> Result<StoreFacts, StoreError> {
+        let mut all = StoreFacts::default();
+        parts.iter().try_for_each(|part| all.add_part(part, &FileNotes::default()))?;
+        Ok(all)
+    }
+
+    /// Completes the facts, and gives them to a judge.
+    fn judge<'a>(&mut self, question: &'a Question) -> Result<Judge<'a>, StoreError> {
+        let kept_from = self.facts.kept_from.unwrap_or(i64::MIN);
+        self.notes.retain(|note| note.kind == Kind::Unplaced || note.times.1 >= kept_from);
+        self.notes.sort_by_key(|note| note.times);
+        self.facts.runs = self.runs(&uncovered(ALL_TIMES, self.captured().collect()));
+        self.add_notes(kept_from);
+        // A live store has only repairs in pruned time, which say nothing of the other channels.
+        if self.facts.capture_periods.is_empty() {
+            let spans = self.facts.runs.iter().flat_map(|run| &run.spans).map(Span::times);
+            self.kept_imports = spans.filter(|times| times.to_ns < kept_from).map(Into::into).collect();
+        }
+        self.facts.now_ns = clock::utc_ns();
+        Judge::new(std::mem::take(&mut self.facts), question)
+    }
+
+    fn warn_of_open_ends(&mut self, judge: &mut Judge<'_>) {
+        let asked = judge.asked();
+        for (_, warning) in self.open_ends.drain(..).filter(|(last_ns, _)| last_ns.is_none_or(|ns| ns <= asked.to_ns)) {
+            judge.facts.has_open_end = true;
+            self.warnings.push(warning);
+        }
+    }
+
+    fn into_report(mut self, mut judge: Judge<'_>) -> Report {
+        self.add_asked(judge.asked(), &mut judge.facts);
+        let mut report = judge.report();
         report.warnings.extend(self.warnings);
         report.warnings.extend(silence_warnings(&report, &self.notes));
         report
@@ -169,7 +222,7 @@ impl StoreFacts {
     fn add_evidence(&mut self, key: &str, evidence: Evidence) {
         match evidence {
             Evidence::Rules(rules) => self.run(key).rules = Some(rules),
-            Evidence::Heartbeat(point) => self.run(key).heartbeats.push(point),
+            Evidence::Heartbeat(point) | Evidence::GapEdge(point) => self.run(key).heartbeats.push(point),
             Evidence::End(point) => self.run(key).ends.push(point),
             Evidence::ChannelConfig(config, from_ns) => _ = self.configs.insert((key.into(), from_ns), config),
             Evidence::Hours(id) if self.facts.hours.contains_key(&id) => {}
@@ -227,7 +280,7 @@ impl StoreFacts {
         }
     }
 
-    fn add_part(&mut self, part: &Part, notes: &FileNotes, asked: TimeRange) -> Result<(), StoreError> {
+    fn add_part(&mut self, part: &Part, notes: &FileNotes) -> Result<(), StoreError> {
         let (mut present, mut filling) = (Vec::new(), BTreeSet::new());
         let mut take = |source, facts: &[Fact<'_>]| {
             facts.iter().for_each(|fact| self.add_fact(source, fact, &mut present));
@@ -277,7 +330,6 @@ impl StoreFacts {
         }
         self.facts.is_running |= part.is_live;
         let doubt = match &part.found {
-            _ if times.is_some_and(|times| asked.to_ns < times.1) => None,
             ManifestState::Nothing if part.path.is_file() && part.files.values().all(|file| file.sealed) => None,
             ManifestState::Nothing => Some("it has no manifest"),
             ManifestState::Broken(_) => Some("its manifest is broken"),
@@ -285,8 +337,8 @@ impl StoreFacts {
                 (manifest.is_open && !part.is_live).then_some("its last writer did not close it")
             }
         };
-        self.facts.has_open_end |= doubt.is_some();
-        self.warnings.extend(doubt.map(|why| format!("the end of {path} is not proved: {why}")));
+        let warning = doubt.map(|why| format!("the end of {path} is not proved: {why}"));
+        self.open_ends.extend(warning.map(|warning| (times.map(|times| times.1), warning)));
         Ok(())
     }
 
@@ -299,8 +351,10 @@ impl StoreFacts {
         }
     }
 
-    fn capture_periods(&self) -> impl Iterator<Item = (i64, i64)> {
-        self.notes.iter().filter(|note| note.kind == Kind::Watched).map(|note| note.times)
+    /// The times in which a capture was running, or that have records.
+    fn captured(&self) -> impl Iterator<Item = (i64, i64)> {
+        let periods = self.notes.iter().filter(|note| note.kind == Kind::Watched).map(|note| note.times);
+        periods.chain(self.recorded.iter().copied())
     }
 
     /// The cause of sequences that a stream skips without a fact. `next` is the cause behind them.
@@ -337,26 +391,17 @@ impl StoreFacts {
         streams.into_iter().map(run).collect()
     }
 
-    /// Completes the facts and the warnings.
-    fn finish(&mut self, asked: TimeRange) {
-        let kept_from = self.facts.kept_from.unwrap_or(i64::MIN);
-        self.notes.retain(|note| note.kind == Kind::Unplaced || note.times.1 >= kept_from);
-        self.notes.sort_by_key(|note| note.times);
-        let captured: Vec<_> = self.capture_periods().chain(self.recorded.iter().copied()).collect();
-        let end = captured.iter().map(|times| times.1).max().unwrap_or(0);
-        self.facts.runs = self.runs(&uncovered(ALL_TIMES, captured));
-        self.add_notes(kept_from);
+    /// Adds the spans and the warnings that depend on the asked time.
+    fn add_asked(&mut self, asked: TimeRange, facts: &mut Facts) {
+        let kept_from = facts.kept_from.unwrap_or(i64::MIN);
         let first_named = asked.start().unwrap_or(asked.to_ns);
         if first_named < kept_from {
-            // Retention goes by the order of the imports, so an older day can still be there.
-            // A live store has only repairs there, which say nothing of the other channels.
-            let keeps_days = !self.is_uneven && self.facts.capture_periods.is_empty();
-            let spans = self.facts.runs.iter().flat_map(|run| &run.spans).map(Span::times);
-            let kept = spans.filter(|times| keeps_days && times.to_ns < kept_from).map(Into::into).collect();
+            let kept = if self.is_uneven { Vec::new() } else { std::mem::take(&mut self.kept_imports) };
             let pruned = |times| Span::during(Cause::Pruned, times, pruned_text(kept_from));
-            self.facts.spans.extend(uncovered((first_named, kept_from.min(asked.to_ns)), kept).into_iter().map(pruned));
+            facts.spans.extend(uncovered((first_named, kept_from.min(asked.to_ns)), kept).into_iter().map(pruned));
         }
-        if self.facts.is_running && end < asked.to_ns && asked.has_end() {
+        let end = self.captured().map(|times| times.1).max().unwrap_or(0);
+        if facts.is_running && end < asked.to_ns && asked.has_end() {
             self.warnings.push(format!("the capture is running, and has reached {}", instant(end)));
         }
         self.notes.retain(|note| asked.touches(note.times.into()));

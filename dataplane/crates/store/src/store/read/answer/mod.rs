@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use self::channels::StreamTimes;
 pub use self::selection::Selection;
 use crate::store::read::moved_streams;
 use crate::store::read::query::envelopes::Enveloped;
@@ -15,6 +16,7 @@ use crate::store::{MissingSegments, QueryCost, Select};
 use crate::store::{QueryResult, Reader, StoreError, StreamInfo};
 use crate::store::{coverage, parts};
 
+mod channels;
 mod merge_parts;
 mod order;
 mod selection;
@@ -64,8 +66,9 @@ pub struct Answer {
     of_parts_given: Vec<Damage>,
     order: Option<Box<order::Order>>,
     harmless: Vec<Damage>,
-    /// `None` after an error.
+    /// With the times of its day, and without a group. `None` after an error.
     selection: Option<Selection>,
+    stream_times: Option<StreamTimes>,
     notes: coverage::FileNotes,
     warnings: OnceLock<coverage::Warnings>,
 }
@@ -97,7 +100,17 @@ impl Answer {
     /// # Errors
     /// There is no store, or the selection does not fit it: [`StoreError::Stream`], [`StoreError::Unsupported`].
     pub fn open(path: &Path, selection: &Selection) -> Result<Answer, StoreError> {
-        let mut answer = Answer::without_records(path);
+        Answer::open_with_notes(path, &coverage::FileNotes::default(), selection)
+    }
+
+    /// As [`Answer::open`], with the notes that the writer of a single file has left. Such a file has no manifest to keep them.
+    #[doc(hidden)]
+    pub fn open_with_notes(
+        path: &Path,
+        notes: &coverage::FileNotes,
+        selection: &Selection,
+    ) -> Result<Answer, StoreError> {
+        let mut answer = Answer { notes: notes.clone(), ..Answer::without_records(path) };
         answer.has_all = *selection == Selection::default();
         answer.select(selection)?;
         Ok(answer)
@@ -117,6 +130,7 @@ impl Answer {
             order: None,
             harmless: Vec::new(),
             selection: None,
+            stream_times: None,
             notes: coverage::FileNotes::default(),
             warnings: OnceLock::new(),
         }
@@ -134,6 +148,10 @@ impl Answer {
         self.of_parts_given.clear();
         self.order = None;
         self.has_all &= !selection.unplaced;
+        self.parts.iter_mut().for_each(|part| part.search = None);
+        let (selection, stream_times) = selection.resolved(&self.path, &self.notes)?;
+        let selection = &selection;
+        self.stream_times = stream_times;
         let (paths, of_parts) = self.open_parts(selection)?;
         let mut by_key = HashMap::new();
         self.streams.clear();
@@ -143,6 +161,9 @@ impl Answer {
                 merge(&mut self.streams[place], stream);
                 part.places.push(place);
             }
+            let keys = || part.reader.streams().iter().map(|stream| &stream.key);
+            part.reader.selected_times =
+                self.stream_times.iter().flat_map(|times| keys().map(|key| times.of(key))).collect();
         }
         self.stream = selection.stream_among(&self.streams).map_err(|error| self.unknown_stream(error, &of_parts))?;
         if selection.arrival.is_some() && paths > 1 {
@@ -266,6 +287,20 @@ impl Answer {
         self.stream
     }
 
+    /// The capture times that the selection has for a stream. The range ends before it begins if the stream is not selected.
+    #[doc(hidden)]
+    pub fn selected_times_of(&self, key: &str) -> (i64, i64) {
+        let all = self.selected_times().unwrap_or(coverage::ALL_TIMES);
+        let own = self.stream_times.as_ref().map_or(all, |times| times.of(key));
+        (own.0.max(all.0), own.1.min(all.1))
+    }
+
+    /// The times of the selection, if it has any. For a day, they contain the ranges of all channels.
+    #[doc(hidden)]
+    pub fn selected_times(&self) -> Option<(i64, i64)> {
+        self.selection.as_ref()?.time
+    }
+
     /// Earliest and latest capture time of the store's records.
     pub fn times(&self) -> Option<(i64, i64)> {
         span(self.readers().filter_map(Reader::times))
@@ -284,8 +319,7 @@ impl Answer {
     pub(crate) fn end_marks(&self) -> HashMap<String, crate::wire::framing::marks::Point> {
         let marks = self.marks().unwrap_or_default();
         let ends = marks.into_iter().filter_map(|(key, marks)| Some((key, marks.end?)));
-        let times = self.selection.as_ref().and_then(|selection| selection.time);
-        ends.filter(|(_, end)| times.is_none_or(|(from, to)| (from..=to).contains(&end.at_ns))).collect()
+        ends.filter(|(key, end)| coverage::ranges::meet(self.selected_times_of(key), (end.at_ns, end.at_ns))).collect()
     }
 
     /// Selects the unplaced packets together with the other records. Call it before the first step.

@@ -1,5 +1,7 @@
 //! The records that a user asks for. Commands, HTTP, C and Python give it the same meaning.
 
+use crate::config::capture::hours::SiteHours;
+use crate::store::coverage::AskedDay;
 use crate::store::read::reader::find_stream;
 use crate::store::{Reader, Select, StoreError, StreamInfo, UNPLACED_PREFIX, Wanted, is_unplaced};
 
@@ -30,7 +32,7 @@ use crate::store::{Reader, Select, StoreError, StreamInfo, UNPLACED_PREFIX, Want
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Selection {
-    /// One stream: its key, or a part that only this key contains.
+    /// One stream: its key, or a part that only this key contains. A multicast group with its port selects all runs of its channel.
     pub stream: Option<String>,
     /// Sequences. They need `stream`, unless the store has only one.
     pub sequence: Option<(u64, u64)>,
@@ -40,6 +42,12 @@ pub struct Selection {
     pub arrival: Option<(u64, u64)>,
     /// The unplaced packets instead of the messages.
     pub unplaced: bool,
+    /// A trading day, in place of `time`. Each channel gets its own range for it.
+    #[doc(hidden)]
+    pub day: Option<AskedDay>,
+    /// They win over the stored trading hours.
+    #[doc(hidden)]
+    pub hours: Option<SiteHours>,
 }
 
 impl Selection {

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 
+use super::channels::NO_TIMES;
 use super::{Answer, Selection};
 use crate::store::coverage::ranges::meet;
-use crate::store::coverage::{self, ALL_TIMES, FileNotes, Span, Warnings};
+use crate::store::coverage::{self, ALL_TIMES, FileNotes, Question, Span, Warnings};
 use crate::store::{QueryResult, StoreError, StreamInfo, is_unplaced};
 use crate::wire::framing::marks::Marks;
 
@@ -28,14 +29,7 @@ impl Answer {
         &self.judged().losses
     }
 
-    /// Adds the notes that the writer of a single file has left. The warnings need them, and such a file has no manifest to keep them.
-    #[doc(hidden)]
-    pub fn with_notes(self, notes: &FileNotes) -> Answer {
-        assert!(self.warnings.get().is_none(), "no warning was given without the notes");
-        Answer { notes: notes.clone(), ..self }
-    }
-
-    /// The notes from [`Answer::with_notes`], for another answer about the same store.
+    /// The notes from [`Answer::open_with_notes`], for another answer about the same store.
     #[doc(hidden)]
     pub fn notes(&self) -> &FileNotes {
         &self.notes
@@ -69,7 +63,16 @@ impl Answer {
             }
             None => selection.time.unwrap_or(ALL_TIMES),
         };
-        Some(coverage::warnings(&self.path, &self.notes, times, key, |_| has_messages))
+        let question = Question {
+            day: selection.day,
+            hours: selection.hours.clone(),
+            // A day is asked as a whole, so its readers also name a missing beginning or end.
+            is_between_packets: selection.day.is_none(),
+            ..Question::of_reader(times)
+        };
+        let is_selected = |key: &str| self.stream_times.as_ref().is_none_or(|times| times.of(key) != NO_TIMES);
+        let concerns = |loss: &Span| has_messages && loss.stream.as_deref().is_none_or(is_selected);
+        Some(coverage::warnings_of(&self.path, &self.notes, &question, key, concerns))
     }
 
     fn judge_sequences(&self, stream: &StreamInfo, (first, last): (u64, u64)) -> Option<Warnings> {
@@ -100,7 +103,7 @@ impl Answer {
         };
         // Only a time with a beginning asks for the numbers before a store's first packet.
         let times = if first < lowest && lowest > 1 { (self.times()?.0, i64::MAX) } else { ALL_TIMES };
-        Some(coverage::losses_among(&self.path, &self.notes, times, None, is_selected))
+        Some(coverage::losses_among(&self.path, &self.notes, &Question::of_reader(times), None, is_selected))
     }
 
     /// The capture time of the first record of another selection.

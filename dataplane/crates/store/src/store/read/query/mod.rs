@@ -521,6 +521,7 @@ fn is_wanted(
     };
     selected(select, stream, arrival, record, body)
         && (is_named || reader.is_selected(stream))
+        && reader.selected_times.get(stream).is_none_or(|(from, to)| (from..=to).contains(&&record.capture_ns))
         && (reader.duplicates.is_empty() || !is_refill())
 }
 

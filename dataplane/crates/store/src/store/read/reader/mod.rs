@@ -91,6 +91,8 @@ pub struct Reader {
     /// Queries of all streams return the unplaced packets and the other records together.
     #[doc(hidden)]
     pub selects_both: bool,
+    /// For each stream, the capture times that queries return. Empty if that is all times.
+    pub(crate) selected_times: Vec<(i64, i64)>,
     passed: SkippedTotals,
     /// Block indexes, by segment and place in the file. A complete block never changes.
     blocks: HashMap<([u8; 16], u64), CheckedBlock>,
@@ -170,6 +172,7 @@ impl Reader {
             ordered: 0,
             wanted,
             selects_both: false,
+            selected_times: Vec::new(),
             passed: SkippedTotals::default(),
             blocks: HashMap::new(),
             indexed: VecDeque::new(),

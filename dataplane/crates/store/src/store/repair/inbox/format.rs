@@ -62,6 +62,9 @@ pub(super) struct Table {
     /// Each key, with the number after its highest message or gap in the file.
     pub streams: Vec<(String, u64)>,
     pub marks: Vec<(String, Points)>,
+    /// The heartbeats beside gaps, each with the next number and its time. Version 0.4.0 ignores this key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gap_edges: Vec<(String, Vec<(u64, i64)>)>,
     /// Packets that were kept with a wrong checksum, with the times around them.
     pub damaged: Vec<(u64, (i64, i64))>,
     pub ended_imports: Vec<Import>,
@@ -86,7 +89,7 @@ impl Table {
 pub(super) struct Points([Option<(u64, i64)>; 3]);
 
 impl Points {
-    pub fn of(marks: Marks) -> Points {
+    pub fn of(marks: &Marks) -> Points {
         let points = [marks.first_heartbeat, marks.last_heartbeat, marks.end];
         Points(points.map(|point| point.map(|point| (point.next, point.at_ns))))
     }
@@ -94,7 +97,7 @@ impl Points {
     pub fn marks(self) -> Marks {
         let [first_heartbeat, last_heartbeat, end] =
             self.0.map(|point| point.map(|(next, at_ns)| Point { next, at_ns }));
-        Marks { first_heartbeat, last_heartbeat, end }
+        Marks { first_heartbeat, last_heartbeat, end, ..Marks::default() }
     }
 }
 

@@ -91,7 +91,11 @@ impl InboxFile {
 
     /// Adds the heartbeats and the end mark of a stream.
     pub fn mark(&mut self, key: &str, marks: Marks) {
-        self.table.marks.push((key.into(), Points::of(marks)));
+        self.table.marks.push((key.into(), Points::of(&marks)));
+        if !marks.gap_edges.is_empty() {
+            let edges = marks.gap_edges.iter().map(|point| (point.next, point.at_ns));
+            self.table.gap_edges.push((key.into(), edges.collect()));
+        }
     }
 
     /// Tells that packets with a wrong checksum were kept between two capture times.

@@ -18,6 +18,7 @@ use crate::store::write::segment_files::Notify;
 use crate::store::{RecordKind, StoreError, is_unplaced, known_runs};
 use crate::sys::{clock, file};
 use crate::units::NANOS_PER_SECOND;
+use crate::wire::framing::marks::{Marks, Point};
 
 /// Time between two looks for a file.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -152,6 +153,10 @@ impl Reading {
         let mut streams = self.streams_of(&table)?;
         // A doubt must be durable before its records are. And an upload needs the marks at the seal.
         table.marks.iter().for_each(|(key, points)| self.notes.mark(key, points.marks()));
+        for (key, edges) in &table.gap_edges {
+            let gap_edges = edges.iter().map(|&(next, at_ns)| Point { next, at_ns }).collect();
+            self.notes.mark(key, Marks { gap_edges, ..Marks::default() });
+        }
         table.damaged.iter().for_each(|&(packets, times)| self.notes.kept_damaged(packets, times));
         self.save_notes()?;
         let mut batch = Vec::new();

@@ -1,8 +1,8 @@
 //! The rules for the times before, between and behind the sessions of a channel.
 
 use super::cases::{date, kept, live, state};
-use super::model::{ALL_MARKS, HOUR, MINUTE, Packet, capture_period, feed, runs_of};
-use crate::store::coverage::judge::{Facts, Question, Rules, judge};
+use super::model::{ALL_MARKS, HOUR, LATER_NS, MINUTE, Packet, capture_period, feed, judge, runs_of};
+use crate::store::coverage::judge::{Facts, Question, Rules};
 use crate::store::coverage::report::{Cause, State};
 use crate::units::NANOS_PER_SECOND;
 use crate::values::day::DAY_NS;
@@ -104,7 +104,8 @@ fn numbers_that_begin_again_on_the_same_day_can_be_a_failover() {
     let day = Vec::from_iter(feed(0, NO_SESSION_ID).into_iter().filter(|packet| packet.day() == 0));
     let again = day.iter().map(|packet| Packet { at_ns: packet.at_ns + 5 * HOUR, ..*packet });
     let packets = Vec::from_iter(day.iter().copied().filter(|packet| packet.at_ns <= 12 * HOUR).chain(again));
-    let report = judge(Facts::new(runs_of(0, &packets, NO_SESSION_ID, 13 * HOUR), Vec::new()), &Question::default());
+    let report =
+        judge(Facts::new(runs_of(0, &packets, NO_SESSION_ID, 13 * HOUR), Vec::new(), LATER_NS), &Question::default());
     assert_eq!(report.state, State::NotProved);
     let doubt = report.all_spans().find(|span| span.cause == Cause::NotProved).unwrap();
     assert_eq!((doubt.from_ns, doubt.to_ns), (12 * HOUR, 13 * HOUR));
@@ -125,7 +126,7 @@ fn a_late_heartbeat_proves_nothing_of_a_run_that_has_only_its_reset() {
     let rules = Rules { first_number: 0, ..NO_SESSION_ID };
     let reset = Packet { number: 0, ..feed(0, rules)[1] };
     let with_heartbeat = |hours: i64| {
-        let mut facts = Facts::new(runs_of(0, &[reset], rules, 0), Vec::new());
+        let mut facts = Facts::new(runs_of(0, &[reset], rules, 0), Vec::new(), LATER_NS);
         facts.runs[0].heartbeats.push(Point { next: 1, at_ns: reset.at_ns + hours * HOUR });
         state(&facts, Some((10 * HOUR, 11 * HOUR)))
     };
@@ -173,7 +174,7 @@ fn a_heartbeat_before_a_gap_shortens_its_time() {
 fn without_a_session_id_no_message_continues_a_run_behind_its_end_mark() {
     for (rules, expected) in [(ALL_MARKS, State::Complete), (NO_SESSION_ID, State::Incomplete)] {
         let day = Vec::from_iter(feed(0, rules).into_iter().filter(|packet| packet.day() == 0));
-        let mut facts = Facts::new(runs_of(0, &day, rules, 13 * HOUR), Vec::new());
+        let mut facts = Facts::new(runs_of(0, &day, rules, 13 * HOUR), Vec::new(), LATER_NS);
         facts.runs[0].ends.push(Point { next: 5, at_ns: 12 * HOUR + 1 });
         assert_eq!(state(&facts, None), expected, "{rules:?}");
     }

@@ -1,7 +1,9 @@
 //! Single rules of docs/formats/proof.md, and the helpers of all such tests.
 
-use super::model::{ALL_MARKS, DAYS, HOUR, Packet, capture_period, feed, groups_of, runs_of, with_hours};
-use crate::store::coverage::judge::{Facts, Question, Rules, Run, judge};
+use super::model::{
+    ALL_MARKS, DAYS, HOUR, LATER_NS, Packet, capture_period, feed, groups_of, judge, runs_of, with_hours,
+};
+use crate::store::coverage::judge::{Facts, Question, Rules, Run};
 use crate::store::coverage::report::{Cause, Span, State};
 use crate::units::NANOS_PER_SECOND;
 use crate::values::day::DAY_NS;
@@ -10,7 +12,7 @@ use crate::wire::framing::marks::Point;
 /// An import of the packets of some hours. The hours count from the first midnight.
 pub(super) fn kept(rules: Rules, keeps_hour: impl Fn(i64) -> bool) -> Facts {
     let packets: Vec<Packet> = feed(0, rules).into_iter().filter(|packet| keeps_hour(packet.at_ns / HOUR)).collect();
-    Facts::new(runs_of(0, &packets, rules, 0), Vec::new())
+    Facts::new(runs_of(0, &packets, rules, 0), Vec::new(), LATER_NS)
 }
 
 /// A capture that has run on all days.
@@ -150,7 +152,7 @@ fn a_closed_feed_needs_no_proof_until_its_hours_begin() {
 #[test]
 fn one_missing_number_between_two_runs_is_named() {
     let packets: Vec<Packet> = feed(0, ALL_MARKS).into_iter().filter(|packet| packet.at_ns != 12 * HOUR).collect();
-    let facts = Facts::new(runs_of(0, &packets, ALL_MARKS, 12 * HOUR), Vec::new());
+    let facts = Facts::new(runs_of(0, &packets, ALL_MARKS, 12 * HOUR), Vec::new(), LATER_NS);
     let report = judge(facts, &Question::default());
     let losses = report.all_spans().filter(|span| span.cause.is_incomplete());
     let losses = Vec::from_iter(losses.map(|span| (span.cause, span.first, span.last, span.from_ns, span.to_ns)));
@@ -185,7 +187,7 @@ fn an_end_mark_counts_only_directly_behind_the_last_message() {
     assert_eq!(state(&ahead, None), State::Incomplete);
     // A second run has more messages of the session after its end mark, so that mark was not the end.
     let packets: Vec<Packet> = feed(0, ALL_MARKS).into_iter().filter(|packet| packet.at_ns <= 14 * HOUR).collect();
-    let mut continued = Facts::new(runs_of(0, &packets, ALL_MARKS, 13 * HOUR), Vec::new());
+    let mut continued = Facts::new(runs_of(0, &packets, ALL_MARKS, 13 * HOUR), Vec::new(), LATER_NS);
     continued.runs[0].ends.push(Point { next: 5, at_ns: 12 * HOUR + 1 });
     assert_eq!(state(&continued, None), State::Incomplete);
 }

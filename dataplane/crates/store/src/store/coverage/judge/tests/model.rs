@@ -1,10 +1,12 @@
 //! A model that knows each packet that a feed has sent, and the facts that a writer keeps of the packets that arrive.
 
 use crate::store::coverage::judge::{CapturePeriod, ChannelConfig, Facts, Question, Rules, Run};
-use crate::store::coverage::report::{Cause, Span};
+use crate::store::coverage::report::{Cause, Report, Span};
 use crate::values::day::DAY_NS;
 use crate::wire::framing::marks::{Marks, Point};
 
+/// A present time at which each day of these tests is over.
+pub(super) const LATER_NS: i64 = 30 * DAY_NS;
 pub(super) const HOUR: i64 = DAY_NS / 24;
 pub(super) const MINUTE: i64 = HOUR / 60;
 pub(super) const DAYS: i64 = 3;
@@ -182,7 +184,7 @@ impl Capture {
     /// What a reader of the store gives to the judge for this question.
     pub(super) fn facts(&self, question: &Question) -> Facts {
         let runs = (0..self.channels).flat_map(|channel| self.runs(channel)).collect();
-        let facts = Facts::new(runs, Vec::from_iter(self.pruned_span(question)));
+        let facts = Facts::new(runs, Vec::from_iter(self.pruned_span(question)), LATER_NS);
         let Some(live) = self.live else { return facts };
         let mut facts = with_hours(facts, live.has_hours.then_some(OPEN));
         facts.kept_from = live.kept_from_ns;
@@ -217,4 +219,8 @@ impl Capture {
         let kept_from_ns = self.kept_from_ns().filter(|&kept_from_ns| first_named_ns < kept_from_ns)?;
         Some(Span::during(Cause::Pruned, (first_named_ns, kept_from_ns.min(to_ns)), String::new()))
     }
+}
+
+pub(super) fn judge(facts: Facts, question: &Question) -> Report {
+    crate::store::coverage::judge(facts, question).expect("the question needs no hours")
 }

@@ -3,8 +3,10 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::model::{ALL_MARKS, CHANNELS_MAX, Capture, DAYS, HOUR, Live, MINUTE, Outage, Packet, Sent, feed, groups_of};
-use crate::store::coverage::judge::{Question, Rules, judge};
+use super::model::{
+    ALL_MARKS, CHANNELS_MAX, Capture, DAYS, HOUR, Live, MINUTE, Outage, Packet, Sent, feed, groups_of, judge,
+};
+use crate::store::coverage::judge::{Question, Rules};
 use crate::store::coverage::report::{Cause, Report, Span, State};
 use crate::values::day::DAY_NS;
 

@@ -1,8 +1,8 @@
 //! Which channels a report has, and what it says beside its state.
 
 use super::cases::{date, kept, live, state};
-use super::model::{ALL_MARKS, DAYS, HOUR, MINUTE, capture_period, feed, groups_of, runs_of};
-use crate::store::coverage::judge::{Facts, Question, judge};
+use super::model::{ALL_MARKS, DAYS, HOUR, MINUTE, capture_period, feed, groups_of, judge, runs_of};
+use crate::store::coverage::judge::{Facts, Question};
 use crate::store::coverage::report::{Cause, Report, Span, State};
 use crate::values::day::DAY_NS;
 

@@ -199,7 +199,7 @@ impl<'a> Transfer<'a> {
                 Admitted::Nothing(_) => continue,
             };
             let has_them = |stored: &Marks| {
-                let mut both = *stored;
+                let mut both = stored.clone();
                 both.add(&marks);
                 both == *stored
             };

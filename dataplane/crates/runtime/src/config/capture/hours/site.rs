@@ -1,0 +1,70 @@
+//! The trading hours of each feed in a configuration file, for `--hours`.
+//!
+//! All other keys are ignored. So the file can be that of another host, or can have nothing but a `[feed.hours]`.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use serde::Deserialize;
+
+use super::Hours;
+use crate::config::read::text::{self, Unread};
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SiteHours(Vec<Feed>);
+
+#[derive(Deserialize)]
+struct File<T> {
+    feed: T,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+struct Feed {
+    hours: Option<Hours>,
+    #[serde(default)]
+    side: Vec<Side>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+struct Side {
+    #[serde(default)]
+    groups: Vec<SocketAddr>,
+}
+
+impl SiteHours {
+    /// # Errors
+    /// The file cannot be read, or has no valid hours. The text is for the user, and does not name the file.
+    pub fn load(path: &Path) -> Result<SiteHours, String> {
+        let text = text::read(path).map_err(|unread| match unread {
+            Unread::Io(error) => error.to_string(),
+            Unread::Encoding(finding) => finding.to_string(),
+        })?;
+        SiteHours::parse(&text)
+    }
+
+    /// # Errors
+    /// As [`SiteHours::load`].
+    pub fn parse(text: &str) -> Result<SiteHours, String> {
+        let feeds = text.parse::<toml::Table>().and_then(|table| match table.get("feed") {
+            None => Ok(Vec::new()),
+            Some(toml::Value::Array(_)) => toml::from_str(text).map(|file: File<Vec<Feed>>| file.feed),
+            Some(_) => toml::from_str(text).map(|file: File<Feed>| vec![file.feed]),
+        });
+        let feeds = feeds.map_err(|error| error.to_string().trim_end().to_owned())?;
+        if feeds.iter().all(|feed| feed.hours.is_none()) {
+            return Err(concat!(
+                "the file has no [feed.hours]: write that line, and below it for example ",
+                r#"zone = "America/New_York" and open = ["Mon-Fri 04:00-20:00"]"#
+            )
+            .into());
+        }
+        Ok(SiteHours(feeds))
+    }
+
+    /// The hours of the feed that has one of these groups, or else of the only feed. The number is the feed's place in the file.
+    pub fn of_groups(&self, groups: &[SocketAddr]) -> Option<(usize, &Hours)> {
+        let has_group = |feed: &Feed| feed.side.iter().flat_map(|side| &side.groups).any(|own| groups.contains(own));
+        let place = self.0.iter().position(has_group).or((self.0.len() == 1).then_some(0))?;
+        Some((place, self.0[place].hours.as_ref()?))
+    }
+}

@@ -1,0 +1,139 @@
+//! Finds the days that lack their end mark.
+//!
+//! Messages can follow a channel's last packet until the end of its day, also outside the trading hours. So the hours do not excuse
+//! a missing end mark. Otherwise an outage of a whole evening would get a better verdict than one of 20 minutes.
+
+use super::calendar::{Calendar, DayHours};
+use super::channels::Channel;
+use super::session::Session;
+use super::time_set::TimeSet;
+use super::trading_day::{Basis, ChannelDay, NEEDS_HOURS, Numbering, range_of};
+use crate::store::coverage::report::{Cause, Span};
+use crate::store::coverage::time_range::TimeRange;
+use crate::values::day::{DAY_NS, Day};
+
+/// The detail of a span that can still get its proof.
+pub const NOT_OVER: &str = "the day is not over";
+pub(super) const NO_MARKS: &str = "the store has no marks of this stream, so sluice cannot judge the end";
+
+pub(super) struct DayEnds<'a> {
+    pub channel: &'a Channel,
+    pub numberings: &'a [Numbering<'a>],
+    pub calendar: &'a Calendar,
+    pub expected: &'a TimeSet,
+    /// For a channel without any packet.
+    pub expects_end_marks: bool,
+    pub now_ns: i64,
+}
+
+impl DayEnds<'_> {
+    /// The span of a trading day whose end is lost, or cannot be judged.
+    pub(super) fn of_day(&self, day: &ChannelDay) -> Option<Span> {
+        let is_expected = self.expected.overlaps(day.times);
+        match &day.basis {
+            Basis::Hours(hours) => self.in_hours(hours, day.times),
+            Basis::Runs => self.of_run(self.numberings.iter().rposition(|numbering| numbering.begins_on(day.date))?),
+            Basis::NoRun if is_expected => Some(self.without_run(day.times, self.now_ns > day.times.to_ns)),
+            Basis::Unknown if is_expected => Some(Span::during(Cause::NotProved, day.times.into(), NEEDS_HOURS.into())),
+            _ => None,
+        }
+    }
+
+    /// The lost ends of the days that meet a time. They count only if the channel has ever had an end mark:
+    /// some venues send none, although their protocol has one.
+    pub(super) fn of_time(&self, asked: TimeRange) -> Vec<Span> {
+        if self.channel.sessions.iter().all(|session| session.end_ns.is_none()) {
+            return Vec::new();
+        }
+        let first_ns = self.numberings[0].times.from_ns;
+        let last_ns = self.numberings[self.numberings.len() - 1].times.to_ns.max(self.now_ns);
+        // A day can reach over half of a week.
+        let date = |ns: i64, shift_days: i64| Day::at(ns.clamp(first_ns, last_ns), 0).0 + shift_days;
+        let days = (date(asked.from_ns, -5)..=date(asked.to_ns, 5)).filter_map(|date| self.calendar.day(Day(date)));
+        let days = days.filter(|day| day.open.hull().is_some_and(|hours| first_ns < hours.to_ns));
+        let with_hours = days
+            .filter_map(|day| self.in_hours(&day, range_of(&day, self.calendar, self.numberings)?.moved.inclusive()));
+        let is_last_of_day = |&nth: &usize| {
+            let Numbering { last, times, .. } = self.numberings[nth];
+            let restarts = |next: &Numbering<'_>| next.first.id == last.id && next.times.from_ns < times.dates().to_ns;
+            self.calendar.without_hours.overlaps(TimeRange::at(times.to_ns))
+                && !self.numberings.get(nth + 1).is_some_and(restarts)
+        };
+        let without_hours = (0..self.numberings.len()).filter(is_last_of_day).filter_map(|nth| self.of_run(nth));
+        with_hours.chain(without_hours).filter(|span| span.cause == Cause::EndMissing).collect()
+    }
+
+    /// Both ends of `range` belong to the day.
+    fn in_hours(&self, hours: &DayHours, range: TimeRange) -> Option<Span> {
+        let open = hours.open.hull()?;
+        // A live channel that was retired during the day needs no end.
+        let decisive = if self.channel.is_live() { TimeRange::at(open.to_ns - 1) } else { open };
+        // Test data lies wholly in closed time, so its end mark is not that of the day.
+        let own = self.numberings.iter().rfind(|numbering| hours.open.overlaps(numbering.times));
+        let has_end = own.is_some_and(|own| own.last.end_ns.is_some() || own.times.to_ns > range.to_ns);
+        if has_end || !self.expected.overlaps(decisive) {
+            return None;
+        }
+        let (begun, later) =
+            self.numberings.split_at(self.numberings.partition_point(|own| own.times.from_ns < open.to_ns));
+        let before = own.or(begun.last());
+        let from_ns = before.map_or(range.from_ns, |before| before.times.to_ns.clamp(range.from_ns, range.to_ns));
+        let to_ns = later.first().map_or(range.to_ns, |next| next.times.from_ns.clamp(from_ns, range.to_ns));
+        let rest = TimeRange::new(from_ns, to_ns);
+
+        let nearest = before.map(|before| before.last).or(later.first().map(|next| next.first));
+        if !nearest.map_or(self.expects_end_marks, Session::has_marked_protocol) {
+            let until_close = TimeRange::new(from_ns.min(open.to_ns), open.to_ns);
+            return (self.now_ns < open.to_ns).then(|| not_proved(own.map(|own| own.last), until_close, NOT_OVER));
+        }
+        let is_over = !later.is_empty() || self.has_passed(range.to_ns, from_ns);
+        Some(match own {
+            Some(own) => without_end_mark(own.last, rest, is_over),
+            None => self.without_run(rest, is_over),
+        })
+    }
+
+    /// Without hours, a run is over when the next one begins, or 24 hours after its own beginning.
+    fn of_run(&self, nth: usize) -> Option<Span> {
+        let numbering = &self.numberings[nth];
+        let Numbering { last, times, .. } = *numbering;
+        if last.end_ns.is_some() || !last.has_marked_protocol() {
+            return None;
+        }
+        let next_ns = self.numberings.get(nth + 1).map(|next| next.times.from_ns);
+        let midnight_ns = times.dates().to_ns - 1;
+        let rest = TimeRange::new(times.to_ns, next_ns.map_or(midnight_ns, |ns| ns.clamp(times.to_ns, midnight_ns)));
+        let is_over = next_ns.is_some() || self.has_passed(numbering.begin_ns()?.saturating_add(DAY_NS), times.to_ns);
+        Some(without_end_mark(last, rest, is_over))
+    }
+
+    /// Whether the end of a day has passed. The day goes on while packets still arrive.
+    fn has_passed(&self, end_ns: i64, last_packet_ns: i64) -> bool {
+        self.now_ns > end_ns.max(last_packet_ns.saturating_add(self.channel.timeout_ns(last_packet_ns)))
+    }
+
+    fn without_run(&self, times: TimeRange, is_over: bool) -> Span {
+        match is_over {
+            true => Span::during(Cause::EndMissing, times.into(), "the channel has no session of this day".into()),
+            false => not_proved(None, times, NOT_OVER),
+        }
+    }
+}
+
+fn without_end_mark(session: &Session, times: TimeRange, is_over: bool) -> Span {
+    match (session.keeps_marks, is_over) {
+        (false, _) => not_proved(Some(session), times, NO_MARKS),
+        (true, false) => not_proved(Some(session), times, NOT_OVER),
+        (true, true) => end_missing(session, times),
+    }
+}
+
+fn not_proved(session: Option<&Session>, times: TimeRange, detail: &str) -> Span {
+    let stream = session.map(|session| session.key.clone());
+    Span { stream, ..Span::during(Cause::NotProved, times.into(), detail.into()) }
+}
+
+pub(super) fn end_missing(session: &Session, times: TimeRange) -> Span {
+    let detail = format!("the packets stop before number {}, without an end mark", session.next);
+    Span { stream: Some(session.key.clone()), ..Span::during(Cause::EndMissing, times.into(), detail) }
+}

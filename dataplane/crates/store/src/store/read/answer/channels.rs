@@ -1,0 +1,97 @@
+//! Turns a trading day or a multicast group into the streams and the times that it selects. Only the store's coverage knows these.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use super::Selection;
+use crate::store::coverage::judge::Scope;
+use crate::store::coverage::{self, ALL_TIMES, FileNotes, Question, addresses};
+use crate::store::{StoreError, is_unplaced, some_keys};
+
+/// No record has a time in this range.
+pub(crate) const NO_TIMES: (i64, i64) = (i64::MAX, i64::MIN);
+
+/// The selected capture times of each stream, where they differ between the streams.
+pub(super) struct StreamTimes {
+    by_key: HashMap<String, (i64, i64)>,
+    /// For the streams of no channel, such as unplaced packets.
+    others: (i64, i64),
+}
+
+impl StreamTimes {
+    pub(super) fn of(&self, key: &str) -> (i64, i64) {
+        self.by_key.get(key).copied().unwrap_or(self.others)
+    }
+}
+
+impl Selection {
+    /// The same selection with a key or nothing in `stream`, and with the times of all channels in `time`.
+    pub(super) fn resolved(
+        &self,
+        store: &Path,
+        notes: &FileNotes,
+    ) -> Result<(Selection, Option<StreamTimes>), StoreError> {
+        let group = self.stream.as_deref().and_then(|text| text.parse::<SocketAddr>().ok());
+        if group.is_none() && self.day.is_none() {
+            return Ok((self.clone(), None));
+        }
+        if self.day.is_some() && (self.time.is_some() || self.sequence.is_some() || self.arrival.is_some()) {
+            return Err(StoreError::Unsupported("give a day without times, sequences or arrival indexes".into()));
+        }
+        if group.is_some() && (self.unplaced || self.arrival.is_some()) {
+            return Err(StoreError::Unsupported("give a group without unplaced packets or arrival indexes".into()));
+        }
+        let question = Question { day: self.day, hours: self.hours.clone(), ..Question::default() };
+        let (mut scopes, day) = coverage::scopes(store, notes, &question)?;
+        let mut resolved = self.clone();
+        if let Some(group) = group {
+            scopes = with_group(scopes, group)?;
+            resolved.stream = self.only_run(&scopes, group)?;
+        } else if let Some(wanted) = self.stream.as_deref().filter(|wanted| !is_unplaced(wanted)) {
+            // The hours of another feed do not matter then.
+            scopes.retain(|scope| scope.keys.iter().any(|key| key.contains(wanted)));
+        }
+        Scope::refuse_unknown_days(&scopes)?;
+
+        let of_all = day.as_ref().map_or(ALL_TIMES, |day| day.times_ns.unwrap_or(NO_TIMES));
+        if let Some(day) = day {
+            // A day without records still names the damage of its date.
+            resolved.time = Some(day.times_ns.unwrap_or(day.widest_ns));
+        }
+        let by_key = scopes
+            .into_iter()
+            .flat_map(|Scope { keys, times, .. }| keys.into_iter().map(move |key| (key, times.unwrap_or(NO_TIMES))));
+        let others = if group.is_some() { NO_TIMES } else { of_all };
+        Ok((resolved, Some(StreamTimes { by_key: by_key.collect(), others })))
+    }
+
+    /// The key of a group's only run. Sequences need one, because each run has its own.
+    fn only_run(&self, scopes: &[Scope], group: SocketAddr) -> Result<Option<String>, StoreError> {
+        let mut keys = Vec::from_iter(scopes.iter().flat_map(|scope| scope.keys.clone()));
+        keys.dedup();
+        match keys.len() {
+            1 => Ok(keys.pop()),
+            count @ 2.. if self.sequence.is_some() => Err(StoreError::Unsupported(format!(
+                "the group {group} has {count} runs, each with its own sequence numbers: give one of them as the stream: {}",
+                some_keys(&keys)
+            ))),
+            0 if self.sequence.is_some() => Err(StoreError::Unsupported(format!("the group {group} has no message"))),
+            _ => Ok(None),
+        }
+    }
+}
+
+fn with_group(scopes: Vec<Scope>, group: SocketAddr) -> Result<Vec<Scope>, StoreError> {
+    let text = group.to_string();
+    let (own, others): (Vec<_>, Vec<_>) =
+        scopes.into_iter().partition(|scope| addresses(&scope.groups).any(|own| own == text));
+    if !own.is_empty() {
+        return Ok(own);
+    }
+    let known = Vec::from_iter(others.iter().flat_map(|scope| addresses(&scope.groups)).map(String::from));
+    Err(StoreError::Unsupported(match known.is_empty() {
+        true => format!("the store does not know the groups of its streams: give a stream's key in place of {group}"),
+        false => format!("no channel has the group {group}: give one of: {}", some_keys(&known)),
+    }))
+}
