@@ -102,12 +102,14 @@ groups:
 
   - name: sluice-capture
     rules:
-      # 1 if a feed of this source has been open for 2 minutes. The label "queue" of a side is SOURCE:NUMBER.
+      # 1 if a feed of this source has been open for 2 minutes, and has not ended.
+      # The label "queue" of a side is SOURCE:NUMBER.
       - record: sluice:source_open
         expr: >-
           max by (instance, source) (label_replace(
             present_over_time(sluice_capture_side_messages_total[2m])
-            * on (instance, feed) group_left () min by (instance, feed) (min_over_time(sluice_capture_feed_open[2m])),
+            * on (instance, feed) group_left () min by (instance, feed) (min_over_time(sluice_capture_feed_open[2m]))
+            unless on (instance, feed, side) max_over_time(sluice_capture_side_ended[2m]) == 1,
             "source", "$1", "queue", "(.*):.*"
           ))
 
@@ -256,6 +258,7 @@ groups:
           and on (instance, feed)
           max by (instance, feed) (sluice_capture_side_live) == 1
           unless on (instance, feed) sluice_capture_feed_open == 0
+          unless on (instance, feed, side) sluice_capture_side_ended == 1
         for: 30s
         labels: {severity: critical}
         annotations:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Iterable, Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from sluice import _native, _values
 from sluice._native import Message
 from sluice._reports import DamageError, loss, new_losses
 from sluice._table import Prices, SchemaFiles, TableStream, Times, schemas_of
-from sluice._values import Numbers, Path, Time
+from sluice._values import Day, Numbers, Path, Time
 
 if TYPE_CHECKING:
     from typing_extensions import CapsuleType
@@ -68,6 +68,8 @@ class _Selection:
     time: tuple[int, int] | None = None
     arrival: tuple[int, int] | None = None
     unplaced: bool = False
+    day: str | None = None
+    hours: str | None = None
 
     def open(self, path: str) -> _native.Reading:
         return _native.Reading(path, asdict(self))
@@ -77,7 +79,8 @@ class _Selection:
         sequences = (lost.first, _values.LATEST if lost.last is None else lost.last)
         return (
             lost.stream.startswith(_UNPLACED) == (self.unplaced or (self.stream or "").startswith(_UNPLACED))
-            and (self.stream or "") in lost.stream
+            # A group has a port, and is no part of a key. Each stream can then be a selected one.
+            and ((self.stream or "") in lost.stream or ":" in (self.stream or ""))
             and _meets(self.sequence, sequences)
             and _meets(self.time, times)
         )
@@ -95,6 +98,7 @@ class Query:
         self._skip_damage, self._events, self._as_export = skip_damage, events, as_export
         reading = selection.open(path)
         self._losses = new_losses(reading.warnings, [])
+        self._selected_times = reading.selected_times
         # The store's content now. Records that are pruned before the program reads them are missing.
         self._times = reading.times
         self._sequences = {key: sequences for key, _, sequences in reading.streams if sequences is not None}
@@ -142,7 +146,8 @@ class Query:
         firsts = {key: sequences[0] for key, _, sequences in now.streams if sequences is not None}
         gone = (Lost(key, first, firsts.get(key, last + 1) - 1) for key, (first, last) in self._sequences.items())
         gone = (each for each in gone if each.last is not None and each.last >= each.first)
-        lost = tuple(each for each in gone if self._selection.can_hold(each, (self._times[0], oldest)))
+        selection = replace(self._selection, time=self._selected_times)
+        lost = tuple(each for each in gone if selection.can_hold(each, (self._times[0], oldest)))
         if not lost:
             return []
         listed = "; ".join(f"{each.stream} {each.first}..={each.last}" for each in lost[:10])
@@ -191,6 +196,8 @@ class Store:
         end: Time | None = None,
         *,
         time: Time | None = None,
+        day: Day | None = None,
+        hours: Path | None = None,
         sequence: Numbers | None = None,
         sequences: Numbers | None = None,
         arrival: Numbers | None = None,
@@ -201,11 +208,14 @@ class Store:
     ) -> Query:
         """Select records by stream, by capture time or by sequence.
 
-        stream: key of the stream, or a part that only one key contains. None: all streams.
+        stream: key of the stream, or a part that only one key contains. A multicast group, such as
+            "239.1.1.1:30001", selects all runs of its channel. None: all streams.
         time, sequence, arrival: as the flags of `sluice store query`, for example "1710509400..1710509460" or "100..".
             Sequences and arrival indexes can also be a number, a `range`, or a pair of the first and the last.
         start, end: first and last capture time; both belong to the result. A text or a float is one end of `time`. A
             date is the complete day. A datetime without a zone is UTC. A whole number is nanoseconds since 1970.
+        day: a trading day in place of a time, as `--day`: a date, or "last". Each channel gets its own range for it.
+        hours: a TOML file whose `[feed.hours]` replace the stored trading hours, as `--hours`.
         sequences: the same as `sequence`.
         skip_damage: give what there is, and list the rest in `Query.damage`. Without it, missing records are an error.
         unplaced: select the unplaced packets instead of the messages. Their body is the whole frame.
@@ -233,6 +243,8 @@ class Store:
             _values.times(start, end) if time is None else _values.time_range(time),
             None if arrival is None else _values.numbers("arrival", arrival),
             unplaced,
+            _values.day(day),
+            None if hours is None else os.path.abspath(hours),
         )
         return Query(self._path, selection, skip_damage, events, columns == "export")
 
@@ -249,6 +261,8 @@ class Store:
         end: Time | None = None,
         *,
         time: Time | None = None,
+        day: Day | None = None,
+        hours: Path | None = None,
         stream: str | None = None,
         skip_damage: bool = False,
         prices: Prices = "decimal",
@@ -262,13 +276,24 @@ class Store:
             A number of an instrument gets its symbol from the definitions.
         levels: for the name "book": the price levels of each side, from 1 (the default) to 50. This table is the order
             book of ITCH, IEX DEEP or CME. Stale rows give a `LossWarning`.
-        start, end, time, stream, skip_damage: as in `Store.query`.
+        start, end, time, day, hours, stream, skip_damage: as in `Store.query`.
         prices: "float" gives floats in place of exact decimals, also in groups.
         times: "timestamp" gives timestamps in UTC for the columns with nanoseconds since 1970, except in groups.
 
         Losses of the feed that meet the selection give a `LossWarning`. So do messages that no schema describes.
         """
-        rows = self.scan(name, symbol, start, end, time=time, stream=stream, skip_damage=skip_damage, levels=levels)
+        rows = self.scan(
+            name,
+            symbol,
+            start,
+            end,
+            time=time,
+            day=day,
+            hours=hours,
+            stream=stream,
+            skip_damage=skip_damage,
+            levels=levels,
+        )
         return rows.read_all(prices=prices, times=times)
 
     def scan(
@@ -279,6 +304,8 @@ class Store:
         end: Time | None = None,
         *,
         time: Time | None = None,
+        day: Day | None = None,
+        hours: Path | None = None,
         stream: str | None = None,
         skip_damage: bool = False,
         levels: int | None = None,
@@ -294,7 +321,12 @@ class Store:
             raise ValueError(f"symbol = {symbol!r} is empty: give None for all symbols")
         if levels is not None and not 1 <= levels <= 50:
             raise ValueError(f"levels = {levels!r}, but a book has 1 to 50 levels")
-        selection = _Selection(stream, time=_values.times(start, end) if time is None else _values.time_range(time))
+        selection = _Selection(
+            stream,
+            time=_values.times(start, end) if time is None else _values.time_range(time),
+            day=_values.day(day),
+            hours=None if hours is None else os.path.abspath(hours),
+        )
         return TableStream(self._path, asdict(selection), self._schemas, name, symbols, skip_damage, levels)
 
     def __repr__(self) -> str:

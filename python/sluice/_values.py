@@ -15,6 +15,7 @@ from sluice._reports import ambiguous
 Path: TypeAlias = str | os.PathLike[str]
 Start: TypeAlias = Literal["oldest", "latest", "new", "head"] | int
 Time: TypeAlias = str | int | float | date | np.datetime64
+Day: TypeAlias = str | date
 Begin: TypeAlias = str | int | date | np.datetime64
 Numbers: TypeAlias = str | int | range | tuple[int, int]
 
@@ -43,6 +44,15 @@ def time_range(time: Time) -> tuple[int, int]:
     if isinstance(time, datetime):
         return _exact(time), _exact(time)
     return _native.time_range(str(time))
+
+
+def day(value: Day | None) -> str | None:
+    """Return `day=` as the text of `--day`. A datetime must be a midnight, as pandas makes it from a date."""
+    if not isinstance(value, datetime):
+        return None if value is None else str(value)
+    if value.time() != datetime.min.time():
+        raise ValueError(f"day = {value!r} has a time of day, which could belong to another trading day: give a date")
+    return value.date().isoformat()
 
 
 def numbers(name: str, value: Numbers) -> tuple[int, int]:

@@ -13,6 +13,7 @@ use arrow_array::RecordBatchIterator;
 use arrow_array::ffi_stream::FFI_ArrowArrayStream;
 use pyo3::prelude::*;
 use pyo3::types::PyCapsule;
+use sluice::config::capture::hours::SiteHours;
 use sluice::store::scan::Damage;
 use sluice::store::{Answer, Selection, StoreError, StreamInfo};
 
@@ -39,14 +40,19 @@ pub struct Asked {
     time: Option<(i64, i64)>,
     arrival: Option<(u64, u64)>,
     unplaced: bool,
+    day: Option<String>,
+    hours: Option<PathBuf>,
 }
 
 impl Asked {
-    fn selection(&self) -> Selection {
+    fn selection(&self) -> PyResult<Selection> {
         let mut selection = Selection::default();
         (selection.stream, selection.sequence, selection.time) = (self.stream.clone(), self.sequence, self.time);
         (selection.arrival, selection.unplaced) = (self.arrival, self.unplaced);
-        selection
+        selection.day = self.day.as_deref().map(str::parse).transpose().map_err(|why| wrong(format!("day: {why}")))?;
+        let load = |path: &PathBuf| SiteHours::load(path).map_err(|why| wrong(format!("hours = {path:?}: {why}")));
+        selection.hours = self.hours.as_ref().map(load).transpose()?;
+        Ok(selection)
     }
 
     /// The exception for an answer that cannot be opened.
@@ -78,6 +84,9 @@ pub struct Reading {
     /// The first and the last capture time of the store.
     #[pyo3(get)]
     times: Option<(i64, i64)>,
+    /// The times of the selection, also if it names a trading day.
+    #[pyo3(get)]
+    selected_times: Option<(i64, i64)>,
     damage: DamageList,
 }
 
@@ -85,11 +94,12 @@ pub struct Reading {
 impl Reading {
     #[new]
     fn new(py: Python<'_>, path: PathBuf, asked: Asked) -> PyResult<Reading> {
-        let selection = asked.selection();
+        let selection = asked.selection()?;
         let answer = in_thread(py, move || Answer::open(&path, &selection))?.map_err(|error| asked.refused(error))?;
         let stream = |info: &StreamInfo| (info.key.clone(), info.data_records, info.sequences);
         let (streams, times) = (answer.streams().iter().map(stream).collect(), answer.times());
-        Ok(Reading { answer: Mutex::new(Some(answer)), streams, times, damage: DamageList::default() })
+        let selected_times = answer.selected_times();
+        Ok(Reading { answer: Mutex::new(Some(answer)), streams, times, selected_times, damage: DamageList::default() })
     }
 
     /// Losses, unproved times and silent channels. Empty once the reading has begun.

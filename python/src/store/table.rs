@@ -42,7 +42,7 @@ impl TableReading {
         symbols: Vec<String>,
         levels: Option<usize>,
     ) -> PyResult<TableReading> {
-        let (selection, schemas) = (asked.selection(), schemas.all.clone());
+        let (selection, schemas) = (asked.selection()?, schemas.all.clone());
         let notes = Default::default();
         let open = move || TableAnswer::open_with_levels(&path, &notes, &selection, &schemas, &table, &symbols, levels);
         let answer = in_thread(py, open)?;

@@ -95,7 +95,7 @@ impl Appliance {
                 *known = live;
                 match live {
                     true => tracing::info!(feed, side, "side is live"),
-                    false if !self.capture.expects_packets(feed) => {}
+                    false if self.capture.is_excused(feed, side) => {}
                     false => tracing::warn!(feed, side, "side is silent: the feed continues without it"),
                 }
             }

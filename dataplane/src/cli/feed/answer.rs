@@ -34,7 +34,7 @@ pub struct Args {
     /// The address for requests (UDP). Every host that reaches it gets an answer, so use an address of your own network.
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:17000", value_parser = values::listen)]
     pub listen: std::net::SocketAddr,
-    /// Answer only from streams whose key contains this text. Needed when several channels share a session.
+    /// Answer only from streams whose key contains this text, or of this multicast group. Needed when several channels share a session.
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub stream: String,
     /// End with exit code 0 although requests met damaged or missing parts of the store.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::capture::source::file::FileSource;
+use crate::cli::path_kind::Kind;
 use crate::cli::{Exit, Failure, Outcome, styled_bar};
 use crate::sys::clock;
 use crate::sys::net::interface::Interface;
@@ -92,7 +93,22 @@ impl LeftOut {
     }
 }
 
+/// A store has messages, and no frames to send.
+fn refuse_stores(files: &[String]) -> Result<(), Failure> {
+    let is_store = |file: &&String| {
+        let path = std::path::Path::new(file);
+        let may_be = path.is_dir() || crate::cli::path_kind::is_segment(path);
+        may_be && (crate::store::has_parts(path) || Kind::of(path) == Some(Kind::Store))
+    };
+    let Some(store) = files.iter().find(is_store) else { return Ok(()) };
+    let export = format!("sluice store export {} --out replay.pcap", super::nothing::quoted(store));
+    Err(Failure::usage(format!(
+        "{store} is a store, and feed play sends captures: run \"{export}\", then \"sluice feed play replay.pcap --interface NAME\""
+    )))
+}
+
 pub fn run(args: Args) -> Outcome {
+    refuse_stores(&args.files)?;
     let args = Args { files: crate::cli::path_kind::with_folders(&args.files)?, ..args };
     let pace = pace(&args)?;
     let interfaces = args.interface.iter().map(|name| interface(name, args.force)).collect::<Result<Vec<_>, _>>()?;

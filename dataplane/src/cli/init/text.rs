@@ -143,6 +143,7 @@ fn feed(text: &mut Text, plan: &Plan, host: &Host, feed: &Feed) {
         false => text.key("core", &string(&core_name(feed.store)), ""),
     }
     text.key("store", &string(&store_name(feed.store)), "");
+    text.key("# record", &string("both"), "also stores the original frames, which no export can rebuild later");
     let channels = counted(feed.channels() as u64, "channel");
     for (index, own) in feed.sides.iter().enumerate() {
         let why = match (index, feed.sides.len()) {
@@ -155,6 +156,20 @@ fn feed(text: &mut Text, plan: &Plan, host: &Host, feed: &Feed) {
         side(text, own, &host.interfaces[own.port.interface]);
         text.key("groups", &list(own.lines.iter().map(|line| line.group)), &why);
     }
+    hours(text);
+}
+
+/// A capture of one day cannot show the venue's calendar, so the user must fill it in.
+fn hours(text: &mut Text) {
+    text.0.push('\n');
+    text.comment(
+        "Fill in the venue's trading hours. Only they tell a night from an outage: with them, a morning without packets is a fault, \
+         and \"sluice STORE --day last --check\" judges the last trading day.",
+    );
+    text.0 += "# [feed.hours]\n";
+    text.key("# zone", &string("America/New_York"), "");
+    text.key("# open", &list(["Mon-Fri 04:00-20:00"]), "the weekdays are those on which a session begins");
+    text.key("# closed", &list(["2026-12-25", "2026-12-24 17:00-20:00"]), "holidays and half days");
 }
 
 fn side(text: &mut Text, side: &Side, nic: &Nic) {

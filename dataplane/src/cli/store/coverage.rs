@@ -1,4 +1,4 @@
-//! `sluice store coverage` shows which messages a store has, and which are missing. `sluice store repair` rebuilds its manifest.
+//! `sluice store coverage` shows which messages a store has, and which are missing.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use crate::cli::question::{QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
 use crate::store::{StoreError, archive, coverage};
 use crate::values::day::{DAY_NS, Day};
-use crate::values::{archive_argument, is_archive_url, path_argument};
+use crate::values::{archive_argument, is_archive_url};
 
 /// Arguments of `sluice store coverage`.
 ///
@@ -32,19 +32,6 @@ pub struct Args {
     check: bool,
 }
 
-/// Arguments of `sluice store repair`.
-///
-/// Stop the store's writer first. The command changes no record, and brings back no lost one.
-#[derive(clap::Args, Debug)]
-pub struct RepairArgs {
-    /// A store's directory.
-    #[arg(value_parser = path_argument())]
-    pub(super) path: PathBuf,
-    /// Accept the imports that have not ended as they are. Readers then no longer report them.
-    #[arg(long)]
-    forget_imports: bool,
-}
-
 pub(super) fn run(args: &Args) -> Outcome {
     // The reader refuses a file of another kind, which would count as a damaged segment.
     if args.path.is_file() && !crate::cli::path_kind::is_segment(&args.path) {
@@ -60,7 +47,11 @@ pub(super) fn run(args: &Args) -> Outcome {
         Failure { message: failure.message + advice, ..failure }
     })?;
     let summary = Summary::new(&report, question.times);
-    let mut lines = if args.json { vec![json(&summary)] } else { summary.lines() };
+    let mut lines = if args.json {
+        vec![serde_json::to_string(&summary).expect("a report is plain data")]
+    } else {
+        summary.lines()
+    };
     // Each cause of a loss has its own next step.
     if report.complete && !args.json {
         let name = quoted(&name);
@@ -94,14 +85,6 @@ fn time_flag(times: Option<(i64, i64)>) -> String {
     format!(" --time {}..{}", end(from), end(to))
 }
 
-pub(super) fn repair(args: &RepairArgs) -> Outcome {
-    print(&coverage::repair(&args.path, args.forget_imports).map_err(failure)?)
-}
-
-pub(super) fn json(summary: &Summary<'_>) -> String {
-    serde_json::to_string(summary).expect("a report is plain data")
-}
-
-fn print(lines: &[String]) -> Outcome {
+pub(super) fn print(lines: &[String]) -> Outcome {
     output::written(lines.iter().try_for_each(|line| writeln!(std::io::stdout(), "{line}"))).map(|_| Exit::Done)
 }

@@ -332,6 +332,10 @@ impl Job<'_> {
         for (count, cause) in rebuilt.into_iter().filter(|(count, _)| *count > 0 && !args.json) {
             message += &format!("\n  the headers of {} are rebuilt: {cause}", counted(count, "message"));
         }
+        if messages.is_some_and(|messages| messages.frames_rebuilt > 0) && !args.json {
+            message += "\n  the frames are rebuilt: each packet goes to the group of the side that brought it first, \
+                        the sender's address is invented, and heartbeats are left out";
+        }
         // The export itself may use standard output.
         if is_file {
             println!("{message}")

@@ -19,9 +19,11 @@ pub mod export;
 pub mod info;
 pub(super) mod interrupt;
 pub mod jsonl;
+mod marks;
 mod messages;
 pub mod prune;
 pub mod query;
+mod repair;
 mod restore;
 pub mod select;
 pub mod serve;
@@ -41,8 +43,8 @@ pub enum Command {
     Query(query::Args),
     /// Check every checksum of a store, and the order of its records.
     Verify(verify::Args),
-    /// Rebuild a broken manifest from the segments of a store.
-    Repair(coverage::RepairArgs),
+    /// Add the messages that a store lacks, from another host, a store or a capture. Or rebuild its manifest.
+    Repair(repair::Args),
     /// Copy a time range of an uploaded store into a local one.
     Restore(restore::Args),
     /// Write a store as pcapng, pcap, CSV, Parquet or Arrow.
@@ -79,7 +81,7 @@ pub fn run(command: Command) -> Outcome {
     match command {
         Command::Info(args) => info::run(args),
         Command::Coverage(args) => coverage::run(&args),
-        Command::Repair(args) => coverage::repair(&args),
+        Command::Repair(args) => repair::run(&args),
         Command::Restore(args) => restore::run(&args),
         Command::Query(args) => query::run(args),
         Command::Verify(args) => verify::run(args),

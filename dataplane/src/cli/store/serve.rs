@@ -35,7 +35,7 @@ mod spool;
 /// `GET /records` takes the arguments of `store query` and `store export` as its query, for example
 /// `/records?format=jsonl&time=2024-03-15`. An answer that was cut off is continued with `arrival=N..`, where N is one more than the last
 /// `arrival` received. With `gaps=1` it has only the records of gaps. `GET /streams` lists the streams, times and tables. `GET /coverage?time=A..B` answers as
-/// `store coverage --json`. `GET /` is a search page for a browser.
+/// `store coverage --json`, and adds the `marks` of its streams, which `store repair` on another host needs. `GET /` is a search page for a browser.
 ///
 /// An answer that lacks records gets status 500, or is cut off. With `partial=1` it has what there is.
 #[derive(clap::Args, Debug)]

@@ -9,17 +9,19 @@ use crate::metrics::refused::Refused;
 /// How often the message balance is checked. Each check asks every arbiter for a report.
 const REST_LOOK_NS: i64 = 5_000_000_000;
 
-/// The signs of silent sides. `live` has a bit for each live side, if silence is a fault now.
+/// The signs of silent sides. `live` has a bit for each live side, if silence is a fault now. `ended` has one for each side
+/// that has ended its session, and so may be silent.
 pub(super) fn feed(
     feed: &FeedView,
     live: Option<u64>,
+    ended: u64,
     losses: &[HostLoss],
     refused: &[Option<Refused>],
     out: &mut Vec<Sign>,
 ) {
     if let Some(live) = live {
         let heard = feed.counters.get(ArbiterCounter::Segments) > 0;
-        sides(&feed.name, &feed.sides, live, heard, losses, refused, out);
+        sides(&feed.name, &feed.sides, (live, ended), heard, losses, refused, out);
     }
 }
 
@@ -27,7 +29,7 @@ pub(super) fn feed(
 fn sides(
     feed: &str,
     names: &[String],
-    live: u64,
+    (live, ended): (u64, u64),
     heard: bool,
     losses: &[HostLoss],
     refused: &[Option<Refused>],
@@ -40,7 +42,7 @@ fn sides(
         })
     };
     let refusal = |cause: &Refused| format!("; {}", cause.text());
-    if live == 0 {
+    if live | ended == 0 {
         let (shape, since) = match heard {
             true => (SignRule::Holds, ""),
             false => (SignRule::NotBegun, "; nothing has arrived since the start"),
@@ -50,9 +52,10 @@ fn sides(
         out.push(Sign::new(HealthReason::SidesSilent, shape, feed, what));
         return;
     }
-    for (at, side) in names.iter().enumerate().filter(|(at, _)| live >> at & 1 == 0) {
+    let other = if live & !ended == 0 { "has delivered the session to its end" } else { "is live" };
+    for (at, side) in names.iter().enumerate().filter(|(at, _)| (live | ended) >> at & 1 == 0) {
         let refusal = refused.get(at).and_then(Option::as_ref).map_or(String::new(), refusal);
-        let what = format!("feed \"{feed}\" side \"{side}\": silent, but another side is live{refusal}{}", cause(side));
+        let what = format!("feed \"{feed}\" side \"{side}\": silent, but another side {other}{refusal}{}", cause(side));
         out.push(Sign::new(HealthReason::SideSilent, SignRule::Holds, format!("{feed} {at}"), what));
     }
 }
@@ -84,7 +87,7 @@ mod tests {
 
     fn of(live: u64, heard: bool) -> Vec<(HealthReason, String)> {
         let mut out = Vec::new();
-        sides("deep", &["A".into(), "B".into()], live, heard, &[], &[], &mut out);
+        sides("deep", &["A".into(), "B".into()], (live, 0), heard, &[], &[], &mut out);
         out.into_iter().map(|sign| (sign.reason, sign.what)).collect()
     }
 
@@ -95,6 +98,20 @@ mod tests {
         assert_eq!(of(0b01, true), [side]);
         assert_eq!(of(0, true), [(HealthReason::SidesSilent, "feed \"deep\": no side is live".into())]);
         assert!(of(0, false)[0].1.ends_with("nothing has arrived since the start"));
+    }
+
+    #[test]
+    fn a_side_that_has_ended_may_be_silent() {
+        let signs = |ended| {
+            let mut out = Vec::new();
+            sides("deep", &["A".into(), "B".into()], (0, ended), true, &[], &[], &mut out);
+            Vec::from_iter(out.into_iter().map(|sign| sign.what))
+        };
+        assert_eq!(signs(0b11), [""; 0]);
+        assert_eq!(
+            signs(0b01),
+            ["feed \"deep\" side \"B\": silent, but another side has delivered the session to its end"]
+        );
     }
 
     #[test]

@@ -78,6 +78,11 @@ pub(super) const RING_MISSED: Metric = Metric::counter(
 );
 pub(super) const FEED_OPEN: Metric =
     Metric::gauge("sluice_capture_feed_open", &["feed"], "Whether the feed is within its trading hours, or has none");
+pub(super) const SIDE_ENDED: Metric = Metric::gauge(
+    "sluice_capture_side_ended",
+    &["feed", "side"],
+    "Whether all groups of the side have their end mark, and its next session is not due yet",
+);
 pub(super) const SIDE_WEAK: Metric = Metric::gauge(
     "sluice_capture_side_weak",
     &["feed", "side"],
@@ -248,7 +253,7 @@ pub fn metrics() -> Vec<Metric> {
         counter_table::metrics(&STREAM_SIDES),
         counter_table::metrics(&BURSTS),
         vec![UNPLACED, NOT_STORED, FEED_UNIQUE, FEED_GAP, CORE_FRAMES, HANDED_OVER],
-        vec![FEED_LOST, FEED_FILLED, RING_MISSED, FEED_OPEN, SIDE_WEAK],
+        vec![FEED_LOST, FEED_FILLED, RING_MISSED, FEED_OPEN, SIDE_ENDED, SIDE_WEAK],
         vec![GROUP_SILENT, GROUP_PACKETS, GROUP_LOST, GROUP_AGE],
         vec![RESIDUE],
     ]

@@ -5,8 +5,8 @@ mod runs;
 
 use std::path::Path;
 
-use super::StreamName;
 use super::stored::is_unsealed;
+use super::stream_name::StreamName;
 use crate::store::scan::{Damage, ScanMode};
 use crate::store::{QueryResult, Select, StoreError, WholeStore, parse_key};
 use crate::sys::clock;
@@ -69,8 +69,9 @@ impl RequestServer {
     /// As [`Reader::open`](crate::store::Reader::open).
     pub fn open(store: &Path, stream: &str) -> Result<RequestServer, StoreError> {
         let parts = WholeStore::open(store, ScanMode::Index)?;
+        let stream = StreamName::new(store, stream)?;
         let (is_live, store) = (parts.is_live(), Source { parts, doubled: Vec::new(), damage: Vec::new() });
-        Ok(RequestServer { is_live, store, stream: StreamName::new(stream), refresh_ns: 0 })
+        Ok(RequestServer { is_live, store, stream, refresh_ns: 0 })
     }
 
     /// The damaged or missing parts of the store that the last request has met. They may have had requested messages.

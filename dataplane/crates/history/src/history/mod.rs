@@ -26,6 +26,7 @@ mod reader;
 mod record;
 mod ring_records;
 mod stored;
+mod stream_name;
 mod streams;
 mod whole;
 
@@ -125,24 +126,6 @@ pub fn ring_key(key: &str) -> Option<String> {
         has_run && !key.starts_with("raw/") && !key.starts_with(RING_PREFIX) && !is_unplaced(key)
     };
     parse_key(key).map(|(session, run)| format!("{session}/r{run}")).or_else(|| is_feed().then(|| key.into()))
-}
-
-/// A user's name for streams. A complete key means only its stream: `…/r1` is also a part of `…/r10`.
-#[derive(Debug)]
-struct StreamName {
-    text: String,
-    /// For a complete key: its form in a ring.
-    key: Option<String>,
-}
-
-impl StreamName {
-    fn new(text: &str) -> StreamName {
-        StreamName { text: text.into(), key: parse_key(text).and_then(|_| ring_key(text)) }
-    }
-
-    fn matches(&self, key: &str) -> bool {
-        self.key.as_ref().map_or_else(|| key.contains(&self.text), |known| key == known || key == self.text)
-    }
 }
 
 /// The last sequence of a stream in a segment, if it has data.

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::position::{ENDED_MAX, Move, Moved, STREAMS_MAX};
-use super::{Position, StreamName, StreamPosition};
+use super::stream_name::StreamName;
+use super::{Position, StreamPosition};
 use crate::wire::feed_record::{FeedMeta, FeedRecord};
 
 /// Streams that stay when a reader forgets old ones: all open ones of a ring, and as many ended ones.
@@ -92,8 +93,8 @@ pub(super) struct Streams {
 }
 
 impl Streams {
-    pub fn new(only: Option<&str>) -> Streams {
-        Streams { only: only.map(StreamName::new), confirmations: 1, ..Streams::default() }
+    pub fn new(only: Option<StreamName>) -> Streams {
+        Streams { only, confirmations: 1, ..Streams::default() }
     }
 
     /// Whether the stream with this key is selected.

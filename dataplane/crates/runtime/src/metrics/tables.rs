@@ -231,13 +231,15 @@ fn counts(by_reason: &Value) -> String {
 }
 
 fn feed(feed: &Value, text: &mut String) {
-    let live = |(side, live): (&Value, &Value)| match (*live == true, feed["from_files"] == true) {
+    let live = |(at, (side, live)): (usize, (&Value, &Value))| match (*live == true, feed["from_files"] == true) {
+        _ if feed["sides_ended"][at] == true => format!("{} ended", word(side)),
         (true, _) => format!("{} live", word(side)),
         (false, true) => format!("{} at its end", word(side)),
         (false, false) if feed["expects_packets"] == false => format!("{} closed", word(side)),
         (false, false) => format!("{} SILENT", word(side)),
     };
-    let sides: Vec<String> = items(&feed["sides"]).iter().zip(items(&feed["sides_live"])).map(live).collect();
+    let sides: Vec<String> =
+        items(&feed["sides"]).iter().zip(items(&feed["sides_live"])).enumerate().map(live).collect();
     let sides = if sides.is_empty() { String::new() } else { format!(": {}", sides.join(", ")) };
     let _ = writeln!(text, "feed {}{sides}", word(&feed["feed"]));
     for side in items(&feed["report"]["bursts"]) {

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use self::merge::{Input, Merge};
 use self::output::open_output;
-use self::report::{Report, print_missing, print_report};
+use self::report::{Report, print_missing, print_report, print_stored};
 use self::stored::Store;
 use super::capture_file::has_cpus;
 use super::gap_rows::RANGES_MAX;
@@ -40,10 +40,11 @@ use crate::feed::channels::{Channels, ClockOffset, Survey};
 use crate::feed::session_runs::JUMP_MAX_DEFAULT;
 use crate::feed::split::{ExpectedLoss, TRUTH_FORMAT};
 use crate::feed::truth::compare;
+use crate::store::archive;
 use crate::store::coverage::FileNotes;
 use crate::store::read::known_channels;
 use crate::store::repair::import::Importer;
-use crate::store::repair::import::target::store_around;
+use crate::store::repair::import::target::{self, store_around};
 use crate::sys::process::stop;
 use crate::units::Side;
 use crate::values;
@@ -197,24 +198,67 @@ impl Layout {
 }
 
 pub fn run(args: Args) -> Outcome {
-    if let Some(out) = &args.out
-        && let Some(store) = store_around(out)
-    {
-        let remedy = format!("give --out {}, and each channel goes to its part", store.display());
-        return Err(Failure::usage(format!("{} is only one part of a store: {remedy}", out.display())));
-    }
+    args.out.iter().try_for_each(|out| check_target(out, "--out"))?;
     if let Some((file, out)) = args.day_file().zip(args.out.as_deref()) {
         return crate::cli::day_file::import(&file, out, args.zstd, args.json);
     }
-    merge_and_report(args, None)
+    merge_and_report(args, Caller::Arbitrate)
+}
+
+/// Refuses a directory that looks like a store, but must get no records. `argument` is the name under which the user has given it.
+pub(crate) fn check_target(out: &Path, argument: &str) -> Result<(), Failure> {
+    let name = out.display();
+    if let Some(store) = store_around(out) {
+        let remedy = format!("give {argument} {}, and each channel goes to its part", store.display());
+        return Err(Failure::usage(format!("{name} is only one part of a store: {remedy}")));
+    }
+    if archive::is_upload(out) {
+        return Err(Failure::usage(format!(
+            "{name} is an upload, and its capture would no longer recognise it after a change: repair the capture's own store, \
+             which then uploads the added messages"
+        )));
+    }
+    Ok(())
+}
+
+/// The source of `store repair`.
+#[derive(Clone, Copy)]
+pub(crate) enum Origin<'a> {
+    /// As the user has named it.
+    User(&'a str),
+    /// A temporary store with messages that the verdict has named. The verdict also shows what a killed repair has not added.
+    /// So the manifest gets no import, which only the same input could end.
+    Staged(&'a Path),
+}
+
+/// Adds the messages of a source that the store `out` lacks. It prints only what has changed.
+pub(crate) fn repair(origin: Origin<'_>, out: &Path, protocol: Transport) -> Outcome {
+    let source = match origin {
+        Origin::User(source) => Path::new(source),
+        Origin::Staged(source) => source,
+    };
+    let args = Args { protocol, ..Args::of(["--out".as_ref(), out, "--".as_ref(), source])? };
+    match args.day_file() {
+        Some(file) => crate::cli::day_file::import(&file, out, 0, false),
+        None => merge_and_report(args, Caller::Repair { is_staged: matches!(origin, Origin::Staged(_)) }),
+    }
+}
+
+/// The command for which a merge runs.
+enum Caller<'a> {
+    Arbitrate,
+    Repair {
+        is_staged: bool,
+    },
+    /// A command such as `store query` merges a capture only to read the result. It receives the notes of the stored file.
+    Reader(&'a mut FileNotes),
 }
 
 /// Stores the messages of one capture in the file `out`, for another command. It reports only on standard error.
-///
 pub(crate) fn store_capture(capture: &Path, out: &Path, protocol: Transport) -> Result<(Exit, FileNotes), Failure> {
     let args = Args::of(["--out".as_ref(), out, "--".as_ref(), capture])?;
     let mut notes = FileNotes::default();
-    let outcome = merge_and_report(Args { protocol, ..args }, Some(&mut notes));
+    let outcome = merge_and_report(Args { protocol, ..args }, Caller::Reader(&mut notes));
     if stop::asked() {
         Err(Failure { message: "interrupted".into(), exit: Exit::Damage })
     } else {
@@ -222,12 +266,11 @@ pub(crate) fn store_capture(capture: &Path, out: &Path, protocol: Transport) -> 
     }
 }
 
-/// Merges the inputs, and prints the report.
-///
-/// A command such as `store query` merges a capture only to read the result. It passes `for_reader`, which receives the notes of
-/// the stored file. No report is printed then.
-fn merge_and_report(args: Args, for_reader: Option<&mut FileNotes>) -> Outcome {
-    let prints_report = for_reader.is_none();
+/// Merges the inputs, and prints the report that the caller needs.
+fn merge_and_report(args: Args, caller: Caller<'_>) -> Outcome {
+    let prints_report = matches!(caller, Caller::Arbitrate);
+    let is_repair = matches!(caller, Caller::Repair { .. });
+    let is_staged = matches!(caller, Caller::Repair { is_staged: true });
     let truth = args.truth.as_deref().map(read_truth).transpose()?;
     crate::cli::listen_for_stop()?;
     let [a, b] = args.paths();
@@ -261,7 +304,9 @@ fn merge_and_report(args: Args, for_reader: Option<&mut FileNotes>) -> Outcome {
             }
         }
     }
-    output.begin_import(&import)?;
+    if !is_staged {
+        output.begin_import(&import)?;
+    }
     let mut arbiter = args.arbiter(JUMP_MAX_DEFAULT);
     arbiter.continue_after(output.stored_runs.clone(), Feed::resume_max_default().nanos());
     let mut merge = Merge::new(&mut arbiter, &mut output, layout, &args);
@@ -278,14 +323,19 @@ fn merge_and_report(args: Args, for_reader: Option<&mut FileNotes>) -> Outcome {
     let has_feed = nothing.is_empty() && !is_misread;
     let finished = output.finish(is_read, has_feed);
     let is_refused = output.is_waiting() && !has_feed;
-    if let Some(notes) = for_reader {
+    if let Caller::Reader(notes) = caller {
         *notes = output.file_notes();
     }
-    let stored = match output.is_waiting() {
+    let is_waiting = output.is_waiting();
+    let stored = match is_waiting {
         false => finished.and(output.close(args.out.as_deref())),
         true if is_refused => finished.map(|()| Some(0)),
         true => finished.and_then(|()| output.deliver(is_read.then_some(&import))),
     };
+    // The importer has counted the records that it has passed on, and not those that the store has got.
+    if let Some(failure) = stored.as_ref().err().filter(|_| is_waiting || is_repair) {
+        return Err(unfinished_repair(failure));
+    }
     if !interrupted {
         if !nothing.is_empty() {
             stored?;
@@ -307,7 +357,7 @@ fn merge_and_report(args: Args, for_reader: Option<&mut FileNotes>) -> Outcome {
     lines.extend(stores.iter().flatten().flat_map(Store::lines));
     lines.extend(is_misread.then(|| ("no packet has a numbered message: check the protocol".into(), true)));
     if let Some(importer) = &output.importer {
-        lines.extend(importer.lines());
+        lines.extend(stored.iter().flat_map(|&stored| importer.lines_after(stored.unwrap_or(0))));
         // The list of gaps finds its times by the arbiter's names.
         streams.iter_mut().filter(|_| !args.csv).for_each(|stream| name_as_stored(stream, importer));
     }
@@ -333,7 +383,9 @@ fn merge_and_report(args: Args, for_reader: Option<&mut FileNotes>) -> Outcome {
     } else if args.csv {
         is_whole &= gap_list::print(&report.streams, &found)?;
     } else if prints_report {
-        print_report(&report, args.out.as_deref(), &stores);
+        print_report(&report, args.out.as_deref(), &stores, found.has_side_b(&paths));
+    } else if is_repair {
+        print_stored(&report, args.out.as_deref());
     }
     for (side, left_out) in ["side A: ", "side B: "].into_iter().zip(&report.left_out) {
         print_left_out(if paths[1].is_empty() { "" } else { side }, left_out);
@@ -352,6 +404,20 @@ fn merge_and_report(args: Args, for_reader: Option<&mut FileNotes>) -> Outcome {
         _ if !covered || !is_whole => Exit::Damage,
         _ => Exit::Done,
     })
+}
+
+/// The failure of a store that has not taken all missing records.
+fn unfinished_repair(failure: &Failure) -> Failure {
+    let message = &failure.message;
+    // The records first wait in files of their own. No writer sees one of them before all are written.
+    let result =
+        if target::is_about_waiting_file(message) { "Nothing was added" } else { "The repair is not finished" };
+    let remedy = if message.contains("os error 28") || message.contains("os error 122") {
+        "free some space and repeat"
+    } else {
+        "you can repeat"
+    };
+    Failure::host(format!("{message}. {result}: {remedy} the command"))
 }
 
 /// Gives a stream of the report the run that it has in the store.

@@ -116,7 +116,13 @@ pub fn print_missing(report: &Report, store_error: Option<&Failure>) -> bool {
     report.findings.iter().all(|finding| !finding.fault) && !report.interrupted && store_error.is_none()
 }
 
-pub fn print_report(report: &Report, out: Option<&Path>, stores: &[Option<Store>; 2]) {
+pub fn print_stored(report: &Report, out: Option<&Path>) {
+    if let (Some(stored), Some(out)) = (report.stored, out) {
+        println!("{} stored in {}", counted(stored, "message"), out.display());
+    }
+}
+
+pub fn print_report(report: &Report, out: Option<&Path>, stores: &[Option<Store>; 2], has_side_b: bool) {
     match &report.streams[..] {
         streams if streams.len() > STREAMS_SHOWN || report.ended_streams > 0 => {
             print_streams(streams, report.ended_streams)
@@ -128,12 +134,10 @@ pub fn print_report(report: &Report, out: Option<&Path>, stores: &[Option<Store>
     if none.offered + none.segments > 0 {
         println!("in no stream: {}, {}", counted(none.segments, "packet"), counted(none.offered, "message"));
     }
-    for ((side, frames), store) in ["A", "B"].iter().zip(&report.frames).zip(stores) {
+    for ((side, frames), store) in ["A", "B"].iter().zip(&report.frames).zip(stores).take(1 + usize::from(has_side_b)) {
         println!("side {side}: {}", store.as_ref().map_or_else(|| frames.told(), Store::told));
     }
-    if let (Some(stored), Some(out)) = (report.stored, out) {
-        println!("{} stored in {}", counted(stored, "message"), out.display());
-    }
+    print_stored(report, out);
     let Some(truth) = &report.truth else { return };
     let unseen = match truth.unseen {
         0 => String::new(),

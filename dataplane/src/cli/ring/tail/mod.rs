@@ -50,7 +50,7 @@ pub struct Args {
     /// ring nor the store has are printed as a gap, and the exit code is 3. Without the ring, the command prints what the store has.
     #[arg(long, value_name = "DIR", value_parser = values::path_argument(), conflicts_with = "hex")]
     pub store: Option<PathBuf>,
-    /// With --store: only streams whose key contains this text.
+    /// With --store: only streams whose key contains this text, or those of this multicast group.
     ///
     /// Without it: all streams of the ring's protocol. Needed if several feeds of one protocol write to the store.
     #[arg(long, value_name = "KEY", requires = "store")]

@@ -8,14 +8,14 @@ use super::asked::{self, Asked, AskedCoverage, TOKEN};
 use super::connection::Connection;
 use super::{Served, is_not_yet};
 use crate::access::clients::Permit;
-use crate::appliance::coverage_summary::Summary;
 use crate::cli::Exit;
+use crate::cli::store::marks::coverage_with_marks;
 use crate::cli::store::select::refused;
-use crate::cli::store::{coverage, damage_json, time_text, totals};
+use crate::cli::store::{damage_json, time_text, totals};
 use crate::metrics::page::{self, PageFile};
 use crate::metrics::server::is_own;
 use crate::store::coverage::Question;
-use crate::store::{self, Answer, Selection, StoreError, is_unplaced};
+use crate::store::{Answer, Selection, StoreError, is_unplaced};
 use crate::tables::filter::table_names;
 use crate::wire::http::{self, Refusal, Request};
 use crate::wire::query::first_value;
@@ -74,7 +74,7 @@ impl Served {
             Ok(Wanted::Streams) => self.send_json(connection, || Ok(self.streams()?.to_string())),
             Ok(Wanted::Coverage(asked)) => {
                 let question = Question { hours: self.hours.clone(), ..asked.question.question() };
-                self.send_json(connection, || self.coverage(&question))
+                self.send_json(connection, || coverage_with_marks(&self.store, &question))
             }
             Ok(Wanted::Records(mut asked)) => {
                 asked.records.day.hours.clone_from(&self.hours);
@@ -101,10 +101,6 @@ impl Served {
             Ok(text) => connection.send_text(200, "application/json", "", &(text + "\n")),
             Err(refusal) => connection.refuse(&logged(refusal)),
         }
-    }
-
-    fn coverage(&self, question: &Question) -> Result<String, StoreError> {
-        Ok(coverage::json(&Summary::new(&store::coverage::answer(&self.store, question)?, question.times)))
     }
 
     /// The streams and times of the store, with the names of `store info --json`.

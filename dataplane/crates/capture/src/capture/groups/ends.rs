@@ -1,5 +1,7 @@
 //! For how long an end mark excuses the silence of its group. No I/O.
 
+use crate::values::day::DAY_NS;
+
 /// The present session of one group. Times are those of checks, and monotonic.
 #[derive(Default)]
 pub(super) struct Session {
@@ -38,7 +40,37 @@ impl Session {
         self.is_old |= was_marked || (self.began_ns.is_some() && self.began_ns < day.after_ns);
     }
 
+    /// Without trading hours, the next session is due 24 hours after this one began. So a feed that stays dead is noticed.
+    /// With hours it is due at the next opening. Hours without a pause have none, so they allow 24 hours after the end mark.
+    pub fn expire(&mut self, now_ns: i64, has_hours: bool) {
+        let since_ns = if has_hours { self.marked_ns } else { self.marked_ns.and(self.began_ns) };
+        self.is_old |= since_ns.is_some_and(|since_ns| now_ns - since_ns >= DAY_NS);
+    }
+
     pub fn has_ended(&self) -> bool {
         self.marked_ns.is_some() && !self.is_old
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_NS: i64 = DAY_NS / 24;
+
+    /// The first hour at which a session from hour 1 to hour 9 no longer counts as ended.
+    fn due_at(has_hours: bool) -> Option<i64> {
+        let mut session = Session::default();
+        (1..100).find(|&hour| {
+            session.check(hour * HOUR_NS, 1, hour >= 9);
+            session.expire(hour * HOUR_NS, has_hours);
+            hour >= 9 && !session.has_ended()
+        })
+    }
+
+    #[test]
+    fn an_end_mark_excuses_a_feed_for_one_night() {
+        assert_eq!(due_at(false), Some(1 + 24));
+        assert_eq!(due_at(true), Some(9 + 24), "if the hours have no pause");
     }
 }

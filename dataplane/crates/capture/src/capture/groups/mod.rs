@@ -177,7 +177,7 @@ impl GroupWatch {
         let is_open = self.feed.hours.as_ref().is_none_or(|hours| hours.open_since(clock::utc_ns()).is_some());
         let now_ns = clock::monotonic_ns();
         watched.read_packets(now_ns);
-        watched.read_ends(now_ns, is_open);
+        watched.read_ends(now_ns, is_open, self.feed.hours.is_some());
         watched.day.check_hours(now_ns, is_open);
         let seen = |&ChannelState { has_sent, has_ended, is_quiet, streams, .. }: &ChannelState| Seen {
             has_sent,
@@ -234,6 +234,28 @@ impl GroupWatch {
         let watched = self.watched();
         let quiet = watched.sides.iter().map(|side| side.groups.iter().all(|group| group.is_quiet));
         quiet.enumerate().fold(0, |sides, (side, is_quiet)| sides | u64::from(is_quiet) << side)
+    }
+
+    /// The sides whose groups have all ended, with a bit for each. They owe no packet until the next trading day.
+    pub(crate) fn ended_sides(&self) -> u64 {
+        let watched = self.watched();
+        // A group that was live until the end of its channel has only lost the packet with the end mark.
+        let has_missed_end = |group: &Group| {
+            let channel = &watched.channels[group.channel];
+            let lag_ns =
+                channel.packets.zip(group.last).map(|((_, last_ns), (_, own_ns))| last_ns.saturating_sub(own_ns));
+            channel.has_ended && lag_ns.is_some_and(|lag_ns| lag_ns < self.feed.silent_after_ns())
+        };
+        let has_ended = |side: &WatchedSide| {
+            let mut due = side.groups.iter().filter(|group| !group.is_quiet).peekable();
+            due.peek().is_some() && due.all(|group| group.session.has_ended() || has_missed_end(group))
+        };
+        watched
+            .sides
+            .iter()
+            .map(has_ended)
+            .enumerate()
+            .fold(0, |sides, (at, has_ended)| sides | u64::from(has_ended) << at)
     }
 
     /// By side: the messages that its own groups have lost within the trading hours.
@@ -324,7 +346,7 @@ impl Watched {
     }
 
     /// An end mark counts until the next trading day. That begins at the opening, after a night, or with any group's next session.
-    fn read_ends(&mut self, now_ns: i64, is_open: bool) {
+    fn read_ends(&mut self, now_ns: i64, is_open: bool, has_hours: bool) {
         let ends_night = self.channels.iter().any(|channel| channel.has_sent) && self.pace.note(now_ns);
         let mut day = (ends_night || (is_open && !self.is_open)).then(NewDay::default);
         self.is_open = is_open;
@@ -346,6 +368,7 @@ impl Watched {
             if let Some(day) = day {
                 group.session.pass(now_ns, day);
             }
+            group.session.expire(now_ns, has_hours);
             self.channels[group.channel].has_ended |= group.session.has_ended();
         }
         let mut heard =

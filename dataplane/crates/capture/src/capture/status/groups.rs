@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::CaptureStatus;
 use crate::capture::groups::{GroupWatch, State};
-use crate::capture::metrics::{FEED_OPEN, GROUP_AGE, GROUP_LOST, GROUP_PACKETS, GROUP_SILENT, SIDE_WEAK};
+use crate::capture::metrics::{FEED_OPEN, GROUP_AGE, GROUP_LOST, GROUP_PACKETS, GROUP_SILENT, SIDE_ENDED, SIDE_WEAK};
 use crate::capture::plan::FeedView;
 use crate::capture::quality::groups::GroupDay;
 use crate::capture::stats::ArbiterCounter;
@@ -36,6 +36,21 @@ impl CaptureStatus {
         // A side of quiet groups owes no packet, but it must not hide the silence of all others.
         let quiet = watch.quiet_sides();
         if live != 0 || quiet.count_ones() as usize == feed.sides.len() { live | (quiet & linked) } else { live }
+    }
+
+    /// The sides that have ended their session, with a bit for each. A side of quiet groups ends with the others.
+    pub(super) fn ended_sides(&self, feed: &str) -> u64 {
+        let Some(watch) = self.watch(feed) else { return 0 };
+        let ended = watch.ended_sides();
+        let with_quiet = ended | watch.quiet_sides();
+        if ended != 0 && with_quiet.count_ones() as usize == watch.feed.sides.len() { with_quiet } else { ended }
+    }
+
+    /// Whether a silence of this side is no fault now.
+    #[doc(hidden)]
+    pub fn is_excused(&self, feed: &str, side: &str) -> bool {
+        let at = self.watch(feed).and_then(|watch| watch.feed.sides.iter().position(|own| own.name == side));
+        !self.expects_packets(feed) || at.is_some_and(|at| self.ended_sides(feed) >> at & 1 == 1)
     }
 
     /// The sides whose interface is missing, down or without a carrier, with a bit for each.
@@ -71,6 +86,8 @@ impl CaptureStatus {
         json["groups"] = json!(watch.map(GroupWatch::rows).unwrap_or_default());
         let down = watch.map_or(0, |watch| self.sides_without_link(watch));
         json["link_down"] = (0..feed.sides.len()).map(|at| down >> at & 1 == 1).collect();
+        let ended = self.ended_sides(&feed.name);
+        json["sides_ended"] = (0..feed.sides.len()).map(|at| ended >> at & 1 == 1).collect();
         json["lost_in_hours"] = json!(watch.map(GroupWatch::lost_in_hours).unwrap_or_default());
         json["refused"] = json!(watch.map(GroupWatch::doubts).unwrap_or_default());
         json["last_minute"] = json!(watch.map(GroupWatch::last_minute).unwrap_or_default());
@@ -85,6 +102,10 @@ impl CaptureStatus {
             out.push(GROUP_PACKETS.sample(&labels, row.packets as f64));
             out.push(GROUP_LOST.sample(&labels, row.lost as f64));
             out.extend(row.age_seconds.map(|seconds| GROUP_AGE.sample(&labels, seconds)));
+        }
+        let ended = self.ended_sides(&feed.name);
+        for (at, side) in feed.sides.iter().enumerate() {
+            out.push(SIDE_ENDED.sample(&[&feed.name, side], (ended >> at & 1 == 1).into()));
         }
         for (side, share) in feed.sides.iter().zip(watch.last_minute()) {
             out.push(SIDE_WEAK.sample(&[&feed.name, side], weak_percent(share.lost, share.messages).is_some().into()));

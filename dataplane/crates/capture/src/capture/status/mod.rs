@@ -301,6 +301,7 @@ impl Source for CaptureStatus {
             health::feed(
                 feed,
                 live,
+                self.ended_sides(&feed.name),
                 &[losses.clone(), self.moved_sides(feed)].concat(),
                 &self.refused_sides(feed),
                 out,

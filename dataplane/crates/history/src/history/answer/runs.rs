@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::Source;
 use super::packet::each_message;
-use crate::history::StreamName;
+use crate::history::stream_name::StreamName;
 use crate::store::{StoreError, StreamInfo, parse_key, session_key};
 use crate::wire::framing::segment::{Protocol, SessionId, SessionKey};
 

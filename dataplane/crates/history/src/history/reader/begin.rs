@@ -13,6 +13,7 @@ use super::{Begin, HistorySettings, Host, Reader, note_protocol};
 use crate::history::fills::is_late;
 use crate::history::identity::{listed, protocol_of};
 use crate::history::position::PartPosition;
+use crate::history::stream_name::StreamName;
 use crate::history::streams::Streams;
 use crate::history::{DISORDER_NS, HistoryError, Position};
 use crate::ring::feed::follow::Followed;
@@ -108,12 +109,13 @@ impl<H: Host> Reader<H> {
             absent => (None, Seen::default(), absent.and_then(Result::err).filter(|_| settings.ring.follow)),
         };
         let is_in_ring = follower.is_some() && exact.is_some();
+        let only = settings.stream.as_deref().map(|text| StreamName::new(store, text)).transpose()?;
         let mut reader = Reader {
             host,
             order: (!has_parts).then(|| Order { needs_store: !is_in_ring, ..Order::default() }),
             store: Store::new(store),
             live: Live::new(ring, follower, absent.is_some(), is_in_ring),
-            streams: Streams::new(settings.stream.as_deref()),
+            streams: Streams::new(only),
             settings,
             protocols: Vec::new(),
             check: Check::default(),

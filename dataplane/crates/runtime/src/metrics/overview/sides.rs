@@ -9,6 +9,7 @@ use crate::metrics::number_text::{bucketed, grouped};
 use crate::metrics::rates::emitted;
 
 const CLOSED: &str = "silent outside the trading hours";
+const ENDED: &str = "ended";
 
 pub(super) fn answer(status: &Value) -> Option<Answer> {
     let feeds = items(&status["capture"]["feeds"]);
@@ -19,6 +20,7 @@ pub(super) fn answer(status: &Value) -> Option<Answer> {
         0 => "The source is running.".to_string(),
         _ if feeds.iter().all(|feed| feed["from_files"] == true) => "The sides are files.".into(),
         _ if rows.iter().any(|row| row.state == CLOSED) => "No side is silent within its trading hours.".into(),
+        _ if rows.iter().any(|row| row.state == ENDED) => "No side is silent before the end of its session.".into(),
         1 => "The only side is live.".into(),
         2 => "Both sides are live.".into(),
         _ => format!("All {count} sides are live."),
@@ -59,6 +61,10 @@ fn sides(feed: &Value) -> impl Iterator<Item = Row> {
         });
         let is_live = feed["sides_live"][at] == true;
         let (level, mut state) = match (is_live, feed["from_files"] == true) {
+            _ if feed["sides_ended"][at] == true && feed["link_down"][at] == true => {
+                (Level::Warn, "its link is down".into())
+            }
+            _ if feed["sides_ended"][at] == true => (Level::Good, ENDED.into()),
             (true, false) => weak.map_or((Level::Good, "live".into()), |state| (Level::Warn, state)),
             (true, true) => (Level::Good, "live".to_string()),
             (false, true) => (Level::Good, "at its end".into()),
@@ -66,11 +72,15 @@ fn sides(feed: &Value) -> impl Iterator<Item = Row> {
                 true => (Level::Warn, "its link is down".into()),
                 false => (Level::Good, CLOSED.into()),
             },
-            (false, false) if items(&feed["sides_live"]).contains(&Value::Bool(true)) => (Level::Warn, "silent".into()),
+            (false, false)
+                if ["sides_live", "sides_ended"].iter().any(|key| items(&feed[key]).contains(&Value::Bool(true))) =>
+            {
+                (Level::Warn, "silent".into())
+            }
             (false, false) => (Level::Bad, "silent".into()),
         };
         if let Some((_, _, by_ns)) =
-            lead.filter(|(leader, ..)| *leader == at && level == Level::Good && state != CLOSED)
+            lead.filter(|(leader, ..)| *leader == at && level == Level::Good && ![CLOSED, ENDED].contains(&&*state))
         {
             state += &format!(", leads by {}", bucketed(by_ns));
         }

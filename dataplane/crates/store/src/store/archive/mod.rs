@@ -19,6 +19,14 @@ pub use {
     verdict::{answer, times_of_day},
 };
 
+/// Whether a directory is the destination of a store's `upload`.
+#[cfg(feature = "cli")]
+pub fn is_upload(directory: &std::path::Path) -> bool {
+    [delivery::folder_choice::CLAIM_NAME, super::coverage::manifest::dates::MANIFEST_KEY]
+        .iter()
+        .any(|name| directory.join(name).is_file())
+}
+
 /// Parses bytes as the object of a date, for the store that they name. For the fuzzer.
 pub fn parse_any(bytes: &[u8]) {
     let id = super::coverage::manifest::fact::words::<3>(bytes).map_or(0, |(start, _)| start[2]);

@@ -524,6 +524,11 @@ impl Found {
         paths.iter().zip(&self.frames).zip(stores).filter_map(explain).collect()
     }
 
+    /// Whether side B was given, or was found in the only input.
+    pub fn has_side_b(&self, paths: &[Vec<String>; 2]) -> bool {
+        !paths[1].is_empty() || self.sessions.values().any(|sources| sources.has_sent[1])
+    }
+
     /// Captures of different feeds cannot be merged.
     pub fn shared_session(&self, paths: &[Vec<String>; 2]) -> Result<(), Failure> {
         let is_full = self.sessions.len() >= 2 * STREAMS_MAX_FILES;

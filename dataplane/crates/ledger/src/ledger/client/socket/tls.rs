@@ -74,6 +74,22 @@ mod with {
                 let what = native.errors.first().map_or("none was found".into(), ToString::to_string);
                 return Err(TlsError::NoRoots { what });
             }
+            ClientTls::with_roots(roots)
+        }
+
+        /// Trusts no server. It is for an HTTP client that needs a configuration also for `http://`.
+        #[doc(hidden)]
+        pub fn without_authorities() -> Result<ClientTls, TlsError> {
+            ClientTls::with_roots(RootCertStore::empty())
+        }
+
+        /// For another HTTP client.
+        #[doc(hidden)]
+        pub fn config(&self) -> ClientConfig {
+            ClientConfig::clone(&self.0)
+        }
+
+        fn with_roots(roots: RootCertStore) -> Result<ClientTls, TlsError> {
             // Name the provider: another library of the program may set another default.
             let provider = Arc::new(rustls::crypto::ring::default_provider());
             let config = ClientConfig::builder_with_provider(provider)

@@ -13,7 +13,7 @@ use crate::store::streams::channels;
 use crate::sys::file::{self, SmallFileError};
 
 /// The store that creates this object gets an empty folder.
-const CLAIM_NAME: &str = "store.owner";
+pub(in crate::store::archive) const CLAIM_NAME: &str = "store.owner";
 /// Folders that one try claims. It needs a second one only if another store starts at the same moment.
 const CLAIMS_MAX: usize = 8;
 /// Folders that a store tries if it cannot list them.

@@ -5,7 +5,7 @@
 
 mod backlog;
 mod command;
-mod folder_choice;
+pub(super) mod folder_choice;
 mod folder_record;
 mod journal;
 mod manifest_upload;

@@ -60,12 +60,27 @@ pub(super) fn judge_channel(mut case: Case, context: &Context<'_>) -> ChannelVer
     }
     case.expected = case.expected.without(context.pruned);
 
+    if case.day.is_some() {
+        forget_beginnings_of_test_data(&mut case);
+    }
+
     let (proof, spans) = case.needs_proof.then(|| prove(&case, asked, context)).unzip();
     let Case { channel, expected, day, .. } = case;
     let judged = proof.as_ref().and_then(|proof| proof.cut).or(day.as_ref().map_or(Some(asked), ChannelDay::records));
     let listed = channel.into_report(judged, spans.unwrap_or_default());
     let listed = report::Channel { day: day.as_ref().map(ChannelDay::report), ..listed };
     ChannelVerdict { listed, is_expected: expected.overlaps(asked), expected, open, proof }
+}
+
+/// After a restart, the arbiter records the numbers before the first packet as a gap. But test data needs no first number.
+fn forget_beginnings_of_test_data(Case { channel, calendar, .. }: &mut Case) {
+    let numberings = Numbering::all_of(channel).into_iter().filter(|own| own.is_test_data(calendar));
+    let beginnings = Vec::from_iter(numberings.map(|own| own.times.from_ns));
+    for session in channel.sessions.iter_mut().filter(|session| session.begins_with_gap) {
+        if beginnings.binary_search(&session.times.from_ns).is_ok() {
+            session.spans.remove(0);
+        }
+    }
 }
 
 /// The proof of a channel, with the spans of the asked times that lack one.
@@ -75,7 +90,7 @@ fn prove(case: &Case, asked: TimeRange, context: &Context<'_>) -> (Proof, Vec<Sp
     let numberings = Numbering::all_of(channel);
     let ends = open_ends(case, &numberings, context);
     let due = calendar.open.and(expected);
-    let in_closed_time = numberings.iter().map(|own| own.times).filter(|&times| !calendar.open.overlaps(times));
+    let in_closed_time = numberings.iter().filter(|own| own.is_test_data(calendar)).map(|own| own.times);
     let test_runs = day.as_ref().map(|_| TimeSet::of(in_closed_time));
     let mut boundaries = Boundaries {
         channel,

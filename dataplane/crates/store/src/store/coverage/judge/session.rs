@@ -98,9 +98,14 @@ impl Session {
         heartbeats.sort_unstable();
         let opening = heartbeats.first().filter(|point| point.next == first);
         let mut begins_with_gap = false;
+        let first_message_ns = spans.iter().find(|span| !is_gap(span)).map(|span| span.from_ns);
         if let Some(gap) = spans.first_mut().filter(|span| is_gap(span)) {
             begins_with_gap = opening.is_none();
-            gap.from_ns = heartbeats.first().map_or(gap.from_ns, |point| point.at_ns.min(gap.from_ns));
+            // The record of an imported gap has the time of the message before it, which can be the end of the previous day.
+            // So a session begins with its own first packet, and the rule for a late start judges the time before that.
+            let first_ns = heartbeats.first().map(|point| point.at_ns).into_iter().chain(first_message_ns).min();
+            gap.from_ns = first_ns.unwrap_or(gap.from_ns);
+            gap.to_ns = gap.to_ns.max(gap.from_ns);
         }
         if let Some(gap) = spans.last_mut().filter(|span| is_gap(span)) {
             gap.to_ns = heartbeats.last().map_or(gap.to_ns, |point| point.at_ns.max(gap.to_ns));

@@ -46,6 +46,11 @@ impl Numbering<'_> {
         self.first.busy.map(|busy| busy.from_ns).or(self.first.is_late().then_some(self.times.from_ns))
     }
 
+    /// Whether it lies wholly in closed time, as the runs that OPRA sends in the evening.
+    pub(super) fn is_test_data(&self, calendar: &Calendar) -> bool {
+        !calendar.open.overlaps(self.times)
+    }
+
     pub(super) fn begins_on(&self, date: Day) -> bool {
         self.begin_ns().is_some_and(|begin_ns| Day::at(begin_ns, 0) == date)
     }

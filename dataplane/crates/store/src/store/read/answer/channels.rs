@@ -26,6 +26,13 @@ impl StreamTimes {
 }
 
 impl Selection {
+    /// The keys of the streams of a multicast group, and those of all other streams.
+    #[doc(hidden)]
+    pub fn keys_by_group(store: &Path, group: SocketAddr) -> Result<[Vec<String>; 2], StoreError> {
+        let scopes = coverage::scopes(store, &FileNotes::default(), &Question::default())?.0;
+        Ok(by_group(scopes, group)?.map(|scopes| scopes.into_iter().flat_map(|scope| scope.keys).collect()))
+    }
+
     /// The same selection with a key or nothing in `stream`, and with the times of all channels in `time`.
     pub(super) fn resolved(
         &self,
@@ -46,7 +53,7 @@ impl Selection {
         let (mut scopes, day) = coverage::scopes(store, notes, &question)?;
         let mut resolved = self.clone();
         if let Some(group) = group {
-            scopes = with_group(scopes, group)?;
+            [scopes, _] = by_group(scopes, group)?;
             resolved.stream = self.only_run(&scopes, group)?;
         } else if let Some(wanted) = self.stream.as_deref().filter(|wanted| !is_unplaced(wanted)) {
             // The hours of another feed do not matter then.
@@ -82,12 +89,13 @@ impl Selection {
     }
 }
 
-fn with_group(scopes: Vec<Scope>, group: SocketAddr) -> Result<Vec<Scope>, StoreError> {
+/// The channels that have a group, and the others.
+fn by_group(scopes: Vec<Scope>, group: SocketAddr) -> Result<[Vec<Scope>; 2], StoreError> {
     let text = group.to_string();
     let (own, others): (Vec<_>, Vec<_>) =
         scopes.into_iter().partition(|scope| addresses(&scope.groups).any(|own| own == text));
     if !own.is_empty() {
-        return Ok(own);
+        return Ok([own, others]);
     }
     let known = Vec::from_iter(others.iter().flat_map(|scope| addresses(&scope.groups)).map(String::from));
     Err(StoreError::Unsupported(match known.is_empty() {

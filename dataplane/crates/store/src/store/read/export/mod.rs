@@ -89,6 +89,8 @@ pub struct Exported {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[doc(hidden)]
 pub struct ExportedMessages {
+    /// Frames that were made from stored messages. The other frames were stored whole.
+    pub frames_rebuilt: u64,
     /// For each side, those in the frame of an earlier message.
     joined: [u64; SIDES_MAX],
     /// For each side, the end packets. They are frames, but no records.

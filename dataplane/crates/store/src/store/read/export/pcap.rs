@@ -223,6 +223,7 @@ impl<W: Write> Capture<W> {
         exported: &mut Exported,
     ) -> Result<(), StoreError> {
         self.frame.clear();
+        self.messages.frames_rebuilt += 1;
         // A side without a group, such as a request server, gets the group of another side.
         let groups = self.groups[stream];
         let stored = groups.0[header.side.index()].or_else(|| groups.sides().next().map(|(_, group)| group));

@@ -308,6 +308,19 @@ impl Importer {
         Some(self.runs[*self.run_places.get(&(0, session, run))?].0.pieces.first()?.run)
     }
 
+    /// As [`Importer::lines`], once the store has got this many messages. An input that has only pruned time is a fault.
+    pub fn lines_after(&self, stored: u64) -> Vec<(String, bool)> {
+        let Summary { known, frames_known, pruned, .. } = self.summary;
+        let mut lines = self.lines();
+        if pruned > 0 && [stored, known, frames_known] == [0; 3] {
+            lines.push((
+                "the input has only pruned time, so nothing was added: a repair must come before retention".into(),
+                true,
+            ));
+        }
+        lines
+    }
+
     /// Lines for the user, and whether each points to a fault.
     pub fn lines(&self) -> Vec<(String, bool)> {
         let Summary { known, filled, frames_known, pruned, below, mixed, differing } = &self.summary;

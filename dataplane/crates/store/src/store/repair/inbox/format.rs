@@ -13,7 +13,7 @@ use crate::wire::tri::{KEY_BYTES_MAX, RECORD_HEADER_BYTES, RecordHeader};
 
 pub(super) const NAME: &str = "segments.inbox";
 /// Its name while the command writes it.
-pub(super) const NEW_NAME: &str = "segments.inbox.new";
+pub(in crate::store::repair) const NEW_NAME: &str = "segments.inbox.new";
 /// A writer locks this file while it reads its inbox. Version 0.3.0 does not.
 pub(super) const SERVED_NAME: &str = ".sluice.inbox";
 

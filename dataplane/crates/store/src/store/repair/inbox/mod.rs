@@ -12,6 +12,8 @@ mod stored_since;
 
 pub use self::appending::Inbox;
 pub use self::command::Repair;
+#[cfg(feature = "cli")]
+pub(super) use self::format::NEW_NAME;
 pub use self::format::parse_any;
 pub use self::new_file::InboxFile;
 pub use crate::store::segments::owner::act_as_writer_of;

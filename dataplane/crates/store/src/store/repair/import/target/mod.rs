@@ -19,7 +19,7 @@ use super::{Importer, Snapshot};
 use crate::feed::arbiter::StoredRuns;
 use crate::store::coverage::manifest::file::ManifestState;
 use crate::store::coverage::{self, FileNotes, Import};
-use crate::store::repair::inbox::{Repair, act_as_writer_of};
+use crate::store::repair::inbox::{self, Repair, act_as_writer_of};
 use crate::store::segments::known_runs::KnownFiles;
 use crate::store::segments::lock::lock_directory;
 use crate::store::segments::scan::ScanMode;
@@ -70,6 +70,11 @@ impl Drop for Waiting {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(self.store.join(FOLDER_NAME));
     }
+}
+
+/// Whether an error names a file in which records wait before the store gets any of them.
+pub fn is_about_waiting_file(error: &str) -> bool {
+    error.contains(FOLDER_NAME) || error.contains(inbox::NEW_NAME)
 }
 
 /// The store of which a directory is one part.

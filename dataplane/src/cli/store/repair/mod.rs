@@ -1,0 +1,153 @@
+//! `sluice store repair` adds the messages that a store lacks, from a capture, another store, or the `store serve` of another host.
+//!
+//! For a server, [`plan`] compares both stores' coverage, and [`staging`] copies only the missing messages into a temporary store.
+//! From there on, each source takes the way of `feed arbitrate SOURCE --out STORE`.
+
+mod plan;
+#[cfg(feature = "object-store")]
+mod server;
+mod source;
+mod staging;
+
+use std::path::{Path, PathBuf};
+
+use indicatif::HumanBytes;
+
+use self::plan::Plan;
+use self::source::Source;
+use super::coverage::print;
+use super::failure;
+use crate::appliance::coverage_summary::Summary;
+use crate::cli::feed::arbitrate::{self, Origin};
+use crate::cli::feed::nothing::quoted;
+use crate::cli::feed::protocol::{self, Transport};
+use crate::cli::path_kind::Kind;
+use crate::cli::question::{QuestionArgs, exit_of};
+use crate::cli::{Exit, Failure, Outcome};
+use crate::store::coverage::{self, Cause, Question, Report};
+use crate::units::counted;
+use crate::values::path_argument;
+
+/// Arguments of `sluice store repair`.
+///
+/// With a SOURCE, the command adds the messages and marks that the store lacks, also while its capture runs. From a server it fetches
+/// only what the store's verdict names as missing. It stores no message twice, and you can repeat it after any failure.
+///
+/// Without a SOURCE, it rebuilds a broken manifest from the segments. Stop the store's writer first.
+///
+/// Both forms end with the verdict. The exit code is 4 if a transfer or the disk fails. Otherwise --check gives the verdict's code.
+/// Without --check, it is 3 if messages were left out.
+#[derive(clap::Args, Debug)]
+pub struct Args {
+    /// A store's directory.
+    #[arg(value_parser = path_argument())]
+    pub(super) path: PathBuf,
+    /// A capture, a folder of captures, another store, or the URL of another host's `sluice store serve`.
+    #[arg(value_parser = source_argument)]
+    source: Option<String>,
+    #[command(flatten)]
+    question: QuestionArgs,
+    /// Give the verdict as the exit code: 0 if the store is complete, 1 if it is incomplete, 3 if sluice cannot prove either.
+    #[arg(long)]
+    check: bool,
+    /// Send the token in FILE (its first line) as Authorization: Bearer.
+    #[arg(long, value_name = "FILE", value_parser = path_argument(), requires = "source")]
+    token_file: Option<PathBuf>,
+    /// Also trust the certificate authorities in this PEM file, for https://.
+    #[arg(long, value_name = "FILE", value_parser = path_argument(), requires = "source")]
+    ca: Option<PathBuf>,
+    /// How the feed numbers its packets, as in `feed arbitrate`. A protocol of your own needs its FILE.toml for each kind of source.
+    #[arg(long, value_name = "NAME", default_value = "auto", value_parser = protocol::argument)]
+    protocol: Transport,
+    /// Accept the imports that have not ended as they are. Readers then no longer report them.
+    #[arg(long, conflicts_with = "source")]
+    forget_imports: bool,
+}
+
+fn is_server(source: &str) -> bool {
+    let scheme = source.split_once("://").map_or("", |(scheme, _)| scheme);
+    ["http", "https"].iter().any(|known| known.eq_ignore_ascii_case(scheme))
+}
+
+fn source_argument(text: &str) -> Result<String, String> {
+    if is_server(text) { Ok(text.into()) } else { crate::cli::path_kind::local_text(text) }
+}
+
+pub(super) fn run(args: &Args) -> Outcome {
+    arbitrate::check_target(&args.path, "STORE")?;
+    let question = args.question.question();
+    let exit = match &args.source {
+        Some(source) => add_missing(args, source, &question)?,
+        None => print(&coverage::repair(&args.path, args.forget_imports).map_err(failure)?)?,
+    };
+    let report = coverage::answer(&args.path, &question).map_err(failure)?;
+    let mut lines = Summary::new(&report, question.times).lines();
+    if args.source.is_none() && report.all_spans().any(|span| plan::is_missing(span) && span.cause.is_incomplete()) {
+        let store = quoted(&args.path.to_string_lossy());
+        lines.push(format!("next: sluice store repair {store} SOURCE  # add the missing messages from another copy"));
+    }
+    print(&lines)?;
+    let leaves_pruned = args.source.is_some() && report.all_spans().any(|span| span.cause == Cause::Pruned);
+    if leaves_pruned {
+        eprintln!(
+            "sluice: left out the pruned time: a repair must come before retention, or an upload would get messages twice"
+        );
+    }
+    Ok(match () {
+        () if args.check => exit_of(report.state),
+        () if leaves_pruned => Exit::Damage,
+        () => exit,
+    })
+}
+
+fn add_missing(args: &Args, source: &str, question: &Question) -> Outcome {
+    crate::cli::listen_for_stop()?;
+    // It is opened first, so a wrong argument shows on a good day too.
+    let has_time = question.times.is_some() || question.day.is_some();
+    let opened = match Kind::of(Path::new(source)) {
+        _ if is_server(source) => Some(Source::server(source, args.token_file.as_deref(), args.ca.as_deref())?),
+        _ if args.token_file.is_some() || args.ca.is_some() => {
+            return Err(Failure::usage(format!(
+                "--token-file and --ca need a URL as the source, but {source} is a path"
+            )));
+        }
+        kind if has_time && (kind == Some(Kind::Store) || crate::store::has_parts(Path::new(source))) => {
+            Some(Source::Store(source.into()))
+        }
+        _ => None,
+    };
+    let before = coverage::answer(&args.path, question).map_err(failure)?;
+    match opened {
+        // A source without an index must be read whole. It can also have sessions that the store has never seen.
+        None => arbitrate::repair(Origin::User(source), &args.path, args.protocol),
+        Some(_) if !before.all_spans().any(plan::is_missing) => {
+            print(&["the store lacks nothing of this time, so nothing was fetched".into()])
+        }
+        Some(mut source) => fetch(args, &mut source, question, &before),
+    }
+}
+
+/// Adds only the messages that the verdict `before` names.
+fn fetch(args: &Args, source: &mut Source, question: &Question, before: &Report) -> Outcome {
+    let times = plan::times_to_compare(question, before);
+    let own = coverage::read(&args.path, times).map_err(failure)?;
+    let Plan { rounds, mut notes } = Plan::new(before, &own, &source.offer(times)?);
+    // All is fetched before anything is added, so a failed transfer leaves the store as it was.
+    let staged = staging::stage(&rounds, source, &args.path)?;
+    let runs = counted(rounds.iter().map(|round| round.len() as u64).sum(), "run");
+    let traffic = source
+        .traffic()
+        .map(|(requests, bytes)| format!(" in {} ({})", counted(requests, "request"), HumanBytes(bytes)));
+    print(&[format!("fetched {} of {runs}{}", counted(staged.messages, "message"), traffic.unwrap_or_default())])?;
+
+    let mut exit = if staged.faults.is_empty() { Exit::Done } else { Exit::Damage };
+    notes.extend_from_slice(&staged.faults);
+    // The names in these lines come from the other host.
+    notes.iter().for_each(|line| eprintln!("sluice: {}", line.replace(char::is_control, "?")));
+    for store in &staged.stores {
+        if arbitrate::repair(Origin::Staged(store), &args.path, args.protocol)? != Exit::Done {
+            exit = Exit::Damage;
+        }
+    }
+    Ok(exit)
+}
