@@ -14,7 +14,7 @@ use crate::feed::recognise::Sample;
 use crate::feed::seen::{Kind, Seen};
 use crate::metrics::fields::counted;
 use crate::wire::framing::cut;
-use crate::wire::framing::segment::{Protocol, Segment};
+use crate::wire::framing::segment::{Protocol, Segment, SegmentError};
 use crate::wire::packet::trailer::TrailerFaults;
 use crate::wire::packet::{self, LinkType, PacketReason, UdpView};
 
@@ -58,10 +58,15 @@ pub struct Frames {
     /// Some of its payloads, until a packet of a feed was found.
     #[serde(skip)]
     pub samples: Vec<Sample>,
+    /// By group: the skipped frames that are heartbeats without a number, as Cboe sends them outside its sessions.
+    #[serde(skip)]
+    pub idle: BTreeMap<SocketAddr, u64>,
 }
 
 /// Most payloads that are kept to detect a protocol.
 const SAMPLES_KEPT: usize = 200;
+/// With more groups, their heartbeats without a number are listed like other frames.
+const IDLE_GROUPS_MAX: usize = 4_096;
 
 impl Frames {
     /// Calls `take` with each packet of a feed in the frame. Counts the frame, or the reason why it has none. `take` can refuse a packet
@@ -81,7 +86,11 @@ impl Frames {
         self.read += 1;
         let mut rest = None;
         let found = match packet::udp(frame, link) {
-            Ok(view) => segments_of(&view, transport, &mut take, &mut rest),
+            Ok(view) => segments_of(&view, transport, &mut take, &mut rest).inspect_err(|&reason| {
+                if rest.is_none() && reason == SegmentError::Unnumbered.label() && self.idle.len() < IDLE_GROUPS_MAX {
+                    *self.idle.entry(view.to()).or_default() += 1;
+                }
+            }),
             Err(PacketReason::Truncated) if cut => {
                 cut_segment(frame, link, transport, &mut take).inspect_err(|_| rest = Some(Reason::Cut))
             }
@@ -127,6 +136,7 @@ impl Frames {
         self.read += other.read;
         self.matched += other.matched;
         self.seen.add(&other.seen);
+        other.idle.iter().for_each(|(group, count)| *self.idle.entry(*group).or_default() += count);
         for (reason, count) in &other.skipped {
             *self.skipped.entry(reason).or_default() += count;
         }
@@ -140,8 +150,8 @@ impl Frames {
         format!("{} of {} {verb} a packet of the feed{why}", self.matched, counted(self.read, "frame"))
     }
 
-    /// The frames without a packet of the feed, the most frequent kind first.
-    pub fn left_out(&self, transport: Transport) -> Vec<LeftOut> {
+    /// The frames without a packet of the feed, the most frequent kind first. The heartbeats of a group that `has_stream` are left out.
+    pub fn left_out(&self, transport: Transport, has_stream: impl Fn(SocketAddr) -> bool) -> Vec<LeftOut> {
         let protocol = transport.fixed().map_or("iex-tp or moldudp64", Protocol::name);
         let left_out = |(kind, frames): (Kind, u64)| {
             let Kind::Udp(group, looks) = kind else {
@@ -158,7 +168,16 @@ impl Frames {
             };
             LeftOut { group: Some(group), frames, why }
         };
-        self.seen.kinds().into_iter().map(left_out).collect()
+        let mut kinds = self.seen.kinds();
+        let mut others = BTreeMap::<SocketAddr, u64>::new();
+        for (kind, frames) in &kinds {
+            if let Kind::Udp(group, _) = kind {
+                *others.entry(*group).or_default() += frames;
+            }
+        }
+        let is_idle = |group: &SocketAddr| self.idle.get(group) == others.get(group) && has_stream(*group);
+        kinds.retain(|(kind, _)| !matches!(kind, Kind::Udp(group, _) if is_idle(group)));
+        kinds.into_iter().map(left_out).collect()
     }
 }
 

@@ -12,6 +12,7 @@ pub mod manifest;
 pub mod operation;
 pub mod past;
 pub mod reading;
+mod repair;
 pub mod restore;
 mod ring_records;
 pub mod segments;

@@ -42,11 +42,12 @@ pub fn time_range(text: &str) -> Result<TimeRange, String> {
 
 /// The beginning of a range with the zone that follows a clock time as its end: `2026-11-24 04:00..20:00 America/New_York`.
 fn in_zone_of(first: &str, last: Option<&str>) -> String {
-    let has_zone = |clock: &str| !clock.trim_start().chars().all(is_clock);
-    let is_without_zone = first.split_once(['T', 't', ' ', '_']).is_some_and(|(_, clock)| !has_zone(clock));
-    let clock = last.filter(|last| is_without_zone && on_day_of(Some(first), last).is_some());
-    // After a space, an offset such as -05:00 cannot be read as the end of a range.
-    clock.map_or(first.into(), |clock| format!("{first} {}", clock.trim_start_matches(is_clock).trim()))
+    let is_without_zone = |(_, clock): &(&str, &str)| clock.trim_start().chars().all(is_clock);
+    let zone = last.filter(|last| on_day_of(Some(first), last).is_some()).map(|last| last.trim_start_matches(is_clock));
+    match first.split_once(['T', 't', ' ', '_']).filter(is_without_zone).zip(zone) {
+        Some(((day, clock), zone)) if !zone.is_empty() => format!("{day}T{}{zone}", clock.trim_start()),
+        _ => first.into(),
+    }
 }
 
 fn is_clock(c: char) -> bool {
@@ -131,6 +132,10 @@ mod tests {
             assert_eq!(time_range(text), Ok(TimeRange { first, last }), "{text}");
         }
         assert!(time_range("2024-03-16..2024-03-15").expect_err("reversed").contains("ends before it begins"));
+        let in_new_york = time_range("2026-11-24T09:00Z..2026-11-25T01:00Z");
+        for end in ["20:00 America/New_York", "20:00-05:00", "20:00 -05:00"] {
+            assert_eq!(time_range(&format!("2026-11-24 04:00..{end}")), in_new_york, "{end}");
+        }
         assert!(time_range("yesterday..").is_err());
         assert!(time_range("2024-03-15..10:30").expect_err("no time of day").contains("the date is missing"));
         assert!(time_range("2024-03-15 9:30-10:30").expect_err("an offset or an end").contains("write A..B"));

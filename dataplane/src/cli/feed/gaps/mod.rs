@@ -191,8 +191,8 @@ pub fn run(args: Args) -> Outcome {
         .map(|(name, frames)| Nothing::explain(&frames.seen, &frames.samples, "gaps", name, protocol))
         .collect();
     let nothing_found = if total.matched == 0 { empty.clone() } else { Vec::new() };
-    let left_out = total.left_out(protocol);
     let known: HashSet<_> = streams.iter().flat_map(|stream| &stream.groups).collect();
+    let left_out = total.left_out(protocol, |group| known.contains(&group));
     let others = left_out.iter().filter_map(LeftOut::possible_feed).filter(|group| !known.contains(group));
     let is_damaged = !read.damage.is_empty() || !read.unread.is_empty();
     let reading = Reading {

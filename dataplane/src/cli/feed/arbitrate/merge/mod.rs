@@ -447,7 +447,9 @@ impl Found {
     }
 
     pub fn left_out(&self, input: usize) -> Vec<LeftOut> {
-        self.frames[input].left_out(self.layout.protocol)
+        let has_stream =
+            |group| self.sessions.values().any(|sources| sources.groups.iter().any(|own| own.contains(&group)));
+        self.frames[input].left_out(self.layout.protocol, has_stream)
     }
 
     /// Adds the groups to the report of a stream.

@@ -138,6 +138,10 @@ impl<'a> Boundaries<'a> {
     /// This function then shortens `asked`.
     pub(super) fn allow_cuts(&mut self) {
         let asked = self.asked;
+        // After a kill, the saved capture period ends shortly before the last packet.
+        let capture_times = &self.channel.capture_times;
+        let is_live =
+            |ns: i64| capture_times.overlaps(TimeRange::new(ns.saturating_sub(WRITTEN_AFTER_NS), ns.saturating_add(1)));
         for boundary in self.all() {
             let TimeRange { from_ns: last_ns, to_ns: first_ns } = boundary.times();
             let is_cut = |edge_ns: i64, packet_ns: i64| {
@@ -145,7 +149,7 @@ impl<'a> Boundaries<'a> {
                     && asked.touches(TimeRange::at(packet_ns))
                     && edge_ns.abs_diff(packet_ns) <= heartbeat_ns(&self.channel.protocol).unsigned_abs()
                     && !self.captured.overlaps(TimeRange::at(edge_ns))
-                    && !self.channel.capture_times.overlaps(TimeRange::at(packet_ns))
+                    && !is_live(packet_ns)
                     && (!self.of_asked_time(boundary).is_empty()
                         || self.open_ends.within(boundary.times()).overlaps(asked))
             };

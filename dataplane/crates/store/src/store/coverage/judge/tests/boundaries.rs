@@ -179,3 +179,11 @@ fn without_a_session_id_no_message_continues_a_run_behind_its_end_mark() {
         assert_eq!(state(&facts, None), expected, "{rules:?}");
     }
 }
+
+#[test]
+fn a_killed_capture_is_no_cut_file() {
+    let last_ns = 12 * HOUR;
+    let mut facts = live(kept(ALL_MARKS, |hour| hour <= 12), None);
+    facts.capture_periods[0].times.to_ns = last_ns - NANOS_PER_SECOND / 2;
+    assert_eq!(state(&facts, Some((10 * HOUR, last_ns + NANOS_PER_SECOND / 2))), State::Incomplete);
+}

@@ -4,6 +4,7 @@
 
 mod boundaries;
 mod cases;
+mod days;
 mod model;
 mod properties;
 mod reports;

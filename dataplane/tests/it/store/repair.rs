@@ -1,0 +1,264 @@
+//! A trading day as a user asks for it, and its repair from the `store serve` of another host.
+
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::serve::Server;
+use crate::support::command::{sluice_line, text};
+use crate::support::frames::Udp;
+use crate::support::mold;
+
+/// 2024-01-08T00:00:00Z, a Monday in winter. Nasdaq's day then ends at 01:05 UTC of the next date.
+const MONDAY_S: u32 = 1_704_672_000;
+const HOURS: &str = "[feed.hours]\nzone = 'America/New_York'\nopen = ['Mon-Fri 04:00-20:00']\n";
+const MESSAGES: u64 = 1_020;
+const GROUP: &str = "239.1.1.1:30001";
+
+#[derive(Clone, Copy)]
+struct Packet {
+    channel: u8,
+    day: u32,
+    /// The end of the session has the number behind the last message.
+    sequence: u64,
+}
+
+/// Two days of two MoldUDP64 channels, from 08:05 to 01:05 UTC. `salt` changes the bytes of all messages.
+fn import(folder: &Path, store: &str, (messages, salt): (u64, u8), arrives: impl Fn(Packet) -> bool) {
+    let mut file = [0xa1b2_3c4d_u32, 0x0004_0002, 0, 0, 65_535, 1].map(u32::to_le_bytes).concat();
+    let sequences = (0..2).flat_map(|day| (1..=messages + 1).map(move |sequence| (day, sequence)));
+    let packets = sequences.flat_map(|(day, sequence)| [1, 2].map(|channel| Packet { channel, day, sequence }));
+    for Packet { channel, day, sequence } in packets.filter(|&packet| arrives(packet)) {
+        let session = format!("DAY{day}-CH-0{channel}").into_bytes().try_into().unwrap();
+        let mut payload = mold::header(&session, sequence, if sequence > messages { 0xffff } else { 1 });
+        if sequence <= messages {
+            payload.extend([0, 11, salt, channel, day as u8].into_iter().chain(sequence.to_be_bytes()));
+        }
+        let frame = Udp::to(Ipv4Addr::new(239, 1, 1, channel), 30_001, &payload).frame();
+        let ms = (sequence - 1) * 17 * 3_600_000 / messages;
+        let seconds = MONDAY_S + day * 86_400 + 29_100 + (ms / 1_000) as u32;
+        let head = [seconds, (ms % 1_000) as u32 * 1_000_000, frame.len() as u32, frame.len() as u32];
+        file.extend(head.into_iter().flat_map(u32::to_le_bytes).chain(frame));
+    }
+    std::fs::write(folder.join(format!("{store}.pcap")), file).unwrap();
+    std::fs::write(folder.join("site.toml"), HOURS).unwrap();
+    expect(folder, &format!("feed arbitrate {store}.pcap --protocol moldudp64 --out {store}"), 0);
+}
+
+/// Runs a command, checks its exit code, and returns both of its outputs.
+#[track_caller]
+fn expect(folder: &Path, line: &str, code: i32) -> String {
+    let output = sluice_line(folder, line);
+    let printed = text(&output.stdout) + &text(&output.stderr);
+    assert_eq!(output.status.code(), Some(code), "sluice {line}: {printed}");
+    printed
+}
+
+/// The bodies of the selected messages, sorted.
+fn messages(folder: &Path, selection: &str) -> Vec<String> {
+    bodies(&sluice_line(folder, &format!("store query {selection} --format jsonl")).stdout)
+}
+
+fn bodies(lines: &[u8]) -> Vec<String> {
+    let records = Vec::from_iter(text(lines).lines().map(|line| serde_json::from_str::<Value>(line).unwrap()));
+    let messages = records.iter().filter(|record| record["kind"] == "message");
+    let mut bodies = Vec::from_iter(messages.map(|record| record["body"].as_str().unwrap().to_owned()));
+    bodies.sort();
+    bodies
+}
+
+/// The number before a word, as 4 in "4 requests".
+fn count_of(printed: &str, word: &str) -> u64 {
+    let before = printed.split_once(&format!(" {word}")).unwrap_or_else(|| panic!("no {word} in {printed}")).0;
+    before.rsplit(' ').next().unwrap().replace(',', "").parse().unwrap()
+}
+
+/// `own` lacks three messages of Monday, of which the last one lies after UTC midnight. `other` has all.
+fn two_hosts() -> tempfile::TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    let is_lost =
+        |packet: Packet| (packet.channel, packet.day) == (1, 0) && [100, 560, 1_015].contains(&packet.sequence);
+    import(folder.path(), "own", (MESSAGES, 0), |packet| !is_lost(packet));
+    import(folder.path(), "other", (MESSAGES, 0), |_| true);
+    folder
+}
+
+#[test]
+fn a_loss_after_utc_midnight_belongs_to_the_day_before() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    import(folder, "own", (MESSAGES, 0), |packet| (packet.day, packet.sequence) != (0, 1_015));
+    for subject in ["own", "own.pcap --protocol moldudp64"] {
+        for hours in ["", "--hours site.toml"] {
+            let monday = expect(folder, &format!("{subject} --check --day 2024-01-08 {hours}"), 1);
+            assert!(monday.contains("trading day 2024-01-08, 2024-01-0"), "{monday}");
+            expect(folder, &format!("{subject} --check --day 2024-01-09 {hours}"), 0);
+            expect(folder, &format!("{subject} --check --day 2024-01-10 {hours}"), 1);
+        }
+        assert!(
+            expect(folder, &format!("{subject} --check --day 2024-01-13 --hours site.toml"), 0).starts_with("Closed")
+        );
+        assert!(expect(folder, &format!("{subject} --check --time 2024-01-09"), 1).contains("--day 2024-01-09"));
+        assert!(expect(folder, &format!("{subject} --day last"), 2).contains("[feed.hours]"));
+        expect(folder, &format!("{subject} --check --day last --hours site.toml"), 1);
+    }
+}
+
+#[test]
+fn each_reader_selects_a_day_and_a_group() {
+    let folder = two_hosts();
+    let folder = folder.path();
+    let all = messages(folder, "other");
+    let such = |prefix: &[&str]| {
+        Vec::from_iter(all.iter().filter(|body| prefix.iter().any(|prefix| body.starts_with(prefix))).cloned())
+    };
+    let monday = such(&["000100", "000200"]);
+    assert_eq!(monday.len() as u64, 2 * MESSAGES);
+    for selection in ["other", "other --hours site.toml", "other.pcap --protocol moldudp64"] {
+        assert_eq!(messages(folder, &format!("{selection} --day 2024-01-08")), monday, "{selection}");
+        assert_eq!(messages(folder, &format!("{selection} --stream {GROUP}")), such(&["0001"]), "{selection}");
+        assert_eq!(messages(folder, &format!("{selection} --stream {GROUP} --day 2024-01-09")), such(&["000101"]));
+    }
+    assert!(expect(folder, &format!("store query other --stream {GROUP} --sequence 5"), 2).contains("has 2 runs"));
+    assert!(expect(folder, "store query other --stream 239.9.9.9:1", 2).contains(GROUP));
+    expect(folder, "store query other --day 2024-01-13 --hours site.toml", 6);
+    let of_other_channel = expect(folder, "store query own --stream 239.1.1.2:30001 --limit 1", 0);
+    assert!(!of_other_channel.contains("lost"), "{of_other_channel}");
+    let followed = expect(folder, &format!("ring tail no.ring --store other --from oldest --stream {GROUP}"), 0);
+    assert!(followed.contains("DAY1-CH-01") && !followed.contains("CH-02"), "{followed}");
+
+    let exported = expect(folder, &format!("store export other --day 2024-01-08 --stream {GROUP} --out day.pcap"), 0);
+    assert!(exported.contains("the frames are rebuilt"), "{exported}");
+    expect(folder, "day.pcap --protocol moldudp64 --check", 0);
+    assert!(expect(folder, "feed play other --interface lo", 2).contains("sluice store export other"));
+
+    let server = Server::start(&folder.join("other"), &[]);
+    assert_eq!(bodies(&server.curl("?format=jsonl&day=2024-01-08", &[]).2), monday);
+    for query in ["?hours=site.toml", "?hours%3Dsite.toml"] {
+        let (_, status, body) = server.curl(query, &[]);
+        assert!(status == 400 && text(&body).contains("cannot name a file"), "{status} {}", text(&body));
+    }
+}
+
+#[test]
+fn a_repair_without_a_source_names_the_form_with_one() {
+    let folder = two_hosts();
+    let folder = folder.path();
+    let printed = expect(folder, "store repair own", 0);
+    assert!(printed.contains("Incomplete") && printed.contains("next: sluice store repair own SOURCE"), "{printed}");
+    std::fs::write(folder.join("other/store.owner"), "").unwrap();
+    assert!(expect(folder, "store repair other own", 2).contains("is an upload"));
+    assert!(expect(folder, "feed arbitrate own --out other", 2).contains("is an upload"));
+    let printed = expect(folder, "store repair own other --day 2024-01-08 --check", 0);
+    assert!(printed.contains("3 messages stored") && !printed.contains("side B"), "{printed}");
+}
+
+#[cfg(feature = "object-store")]
+mod from_a_server {
+    use super::*;
+
+    #[test]
+    fn only_the_missing_messages_of_the_day_are_fetched() {
+        let folder = two_hosts();
+        let folder = folder.path();
+        let server = Server::start(&folder.join("other"), &[]);
+        let repair =
+            |day: &str| expect(folder, &format!("store repair own http://{} --day {day} --check", server.address()), 0);
+        assert!(repair("2024-01-09").contains("nothing was fetched"));
+        let printed = repair("2024-01-08");
+        assert_eq!(
+            [count_of(&printed, "messages of"), count_of(&printed, "requests")],
+            [129 + 129 + 70, 1 + 3],
+            "{printed}"
+        );
+        assert!(printed.contains("3 messages stored in own"), "{printed}");
+        assert_eq!(messages(folder, "own"), messages(folder, "other"));
+        assert!(repair("2024-01-08").contains("nothing was fetched"));
+    }
+
+    #[test]
+    fn a_lost_morning_an_evening_and_an_end_mark_come_back() {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = folder.path();
+        let kept = [[300..=MESSAGES + 1, 1..=700], [1..=MESSAGES, 0..=0]];
+        import(folder, "own", (MESSAGES, 0), |packet| {
+            kept[usize::from(packet.channel) - 1][packet.day as usize].contains(&packet.sequence)
+        });
+        import(folder, "other", (MESSAGES, 0), |_| true);
+        let server = Server::start(&folder.join("other"), &[]);
+        for day in ["2024-01-08", "2024-01-09"] {
+            expect(folder, &format!("own --day {day} --check"), 1);
+            expect(folder, &format!("store repair own http://{}/ --day {day} --check", server.address()), 0);
+        }
+        assert_eq!(messages(folder, "own"), messages(folder, "other"));
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn five_thousand_gaps_take_few_requests_and_no_message_twice() {
+        let folder = tempfile::tempdir().unwrap();
+        let folder = folder.path();
+        let messages = 1_500_000;
+        let is_sent = |packet: Packet| (packet.channel, packet.day) == (1, 0);
+        // The messages between the gaps are lost on both hosts in part, which keeps the test small.
+        let arrives = |packet: Packet| is_sent(packet) && (packet.sequence % 300 < 4 || packet.sequence > messages);
+        import(folder, "own", (messages, 0), |packet| arrives(packet) && packet.sequence % 300 != 2);
+        import(folder, "other", (messages, 0), arrives);
+        let server = Server::start(&folder.join("other"), &[]);
+        let printed = expect(folder, &format!("store repair own http://{} --day 2024-01-08", server.address()), 0);
+        assert!(count_of(&printed, "requests") <= 100 && count_of(&printed, "messages of") <= 20_000, "{printed}");
+        assert_eq!(count_of(&printed.replace('\n', " "), "messages stored"), 5_000, "{printed}");
+    }
+
+    #[test]
+    fn other_messages_under_the_same_numbers_are_left_out() {
+        let folder = two_hosts();
+        let folder = folder.path();
+        import(folder, "foreign", (MESSAGES, 1), |_| true);
+        let before = messages(folder, "own");
+        let server = Server::start(&folder.join("foreign"), &[]);
+        let printed = expect(folder, &format!("store repair own http://{}", server.address()), 3);
+        assert!(printed.contains("differ from the stored ones"), "{printed}");
+        assert_eq!(messages(folder, "own"), before);
+    }
+
+    /// Passes on the requests to a server, and cuts off the answer to the last one.
+    fn cut_off_last(listener: &TcpListener, server: &str, requests: usize) {
+        for nth in 1..=requests {
+            let mut client = listener.accept().unwrap().0;
+            let mut request = [0; 4_096];
+            let length = client.read(&mut request).unwrap();
+            let mut server = TcpStream::connect(server).unwrap();
+            server.write_all(&request[..length]).unwrap();
+            let mut answer = Vec::new();
+            server.read_to_end(&mut answer).unwrap();
+            client.write_all(&answer[..if nth == requests { answer.len() / 2 } else { answer.len() }]).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_failed_transfer_adds_nothing_and_can_be_repeated() {
+        let folder = two_hosts();
+        let folder = folder.path();
+        std::fs::write(folder.join("token"), "a-token-that-is-long-enough\n").unwrap();
+        std::fs::write(folder.join("wrong"), "another-token-that-is-long\n").unwrap();
+        let server = Server::start(&folder.join("other"), &["--tokens", folder.join("token").to_str().unwrap()]);
+        let before = messages(folder, "own");
+        let fails = |address: &str, token: &str, why: &str| {
+            let printed = expect(folder, &format!("store repair own http://{address} --token-file {token} --check"), 4);
+            assert!(printed.contains(why) && printed.contains("Nothing was added"), "{printed}");
+            assert!(!printed.contains("filled") && !printed.contains("-token-"), "{printed}");
+            assert_eq!(messages(folder, "own"), before);
+        };
+        fails(server.address(), "wrong", "--token-file");
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let proxy = listener.local_addr().unwrap().to_string();
+        let address = server.address().to_owned();
+        let passing = std::thread::spawn(move || cut_off_last(&listener, &address, 3));
+        fails(&proxy, "token", "body");
+        passing.join().unwrap();
+        expect(folder, &format!("store repair own http://{} --token-file token --check", server.address()), 0);
+    }
+}
