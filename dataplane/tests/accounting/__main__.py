@@ -21,6 +21,8 @@ REGRESSIONS = {
     1: "pause:1",
     5: "sender_clock:1 new_numbering:3",
     47: "stop_on_full_disk:903 stop:0",
+    154: "good_days:29 outage_at_open:565",
+    163: "outage_at_open:537 outage_overnight:943 late_file:353",
     165: "zeroed_segment:273",
     220: "deleted_last_segment:758",
 }

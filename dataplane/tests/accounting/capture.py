@@ -12,6 +12,7 @@ from typing import Any
 
 from exchange import FIRST_CHANNELS, SIDES, group
 from host import Host, cpus
+from hours import Hours
 from sandbox import WAIT_SECONDS_MAX, get, wait
 from wire import SENDER
 
@@ -40,8 +41,7 @@ class Settings:
     store: str = STORE
     # With this time of the day, the capture saves a daily report.
     day_begins: str | None = None
-    # The trading hours in UTC.
-    hours: str | None = None
+    hours: Hours | None = None
 
     def toml(self) -> str:
         """Write the configuration. Its memory is small, and its time limits suit a busy host."""
@@ -84,7 +84,7 @@ class Settings:
             groups = [group(channel, side) for channel in self.channels]
             text += section("[[feed.side]]", name=side, interface=f"rx{side}", groups=groups, join_from=[SENDER])
         if self.hours:
-            text += section("[feed.hours]", zone="UTC", open=[self.hours])
+            text += section("[feed.hours]", **self.hours._asdict())
         if self.day_begins:
             text += section("[report]", dir="reports", day_begins=self.day_begins)
         return text

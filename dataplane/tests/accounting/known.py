@@ -9,8 +9,6 @@ from outages import OUTAGES
 from trial import Event, Faults
 
 _GOOD_TIME = "week: a good time does not give 0"
-_FILES_DIFFER = "week: files and their store differ"
-_TUESDAY = "--time 1710250200000000000..1710273599999999999"
 _WEDNESDAY = "--time 1710336600000000000..1710359999999999999"
 
 
@@ -43,20 +41,6 @@ KNOWN_FAULTS = (
         "outage_all_day:6",
         {_GOOD_TIME: {"store", "files", "run over a file"}},
         f"{_WEDNESDAY} gives 3",
-    ),
-    KnownFault(
-        "the files of a good day are incomplete, but their store is complete",
-        154,
-        "good_days:29 outage_at_open:565",
-        {_GOOD_TIME: {"files"}, _FILES_DIFFER: {"files"}},
-        f"{_WEDNESDAY} gives 1",
-    ),
-    KnownFault(
-        "a good day beside an outage is incomplete",
-        163,
-        "outage_at_open:537 outage_overnight:943 late_file:353",
-        {_GOOD_TIME: {"store", "files"}},
-        f"{_TUESDAY} gives 1",
     ),
 )
 

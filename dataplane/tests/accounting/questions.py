@@ -12,12 +12,13 @@ from answer import Breach, Check
 from capture import Settings
 from exchange import SIDES
 from host import Host
+from hours import Hours
 from judgement import COMPLETE, INCOMPLETE, Judgement
 from ranges import Ranges
 from recording import capture_live_day, import_files, run_over_file, write_files
 from truth import Truth
 from venues import END, SECOND, START
-from week import FILE_NS, HOUR, MINUTE, NEAR_NS, Week, clock
+from week import FILE_NS, HOUR, MINUTE, NEAR_NS, TICKS, Week, clock, weekday
 
 STORE = "disk/week"
 MIDNIGHT_FAULT = "an end mark does not prove the hours after UTC midnight"
@@ -29,6 +30,13 @@ def _expect_midnight_fault(lines: list[str]) -> Iterator[Breach]:
         print(f"KNOWN FAULT: {MIDNIGHT_FAULT}", flush=True)
     else:
         yield f"the known fault has changed: {MIDNIGHT_FAULT}", str(lines)
+
+
+def _live_hours(week: Week, now_ns: int) -> Hours:
+    """Give the hours around the live day. They also hold for the imported days, so these get their own sessions."""
+    sessions = [range(date.start + TICKS[0], date.start + TICKS[-1]) for date in week.dates[:-1]]
+    sessions.append(range(now_ns - HOUR, now_ns + HOUR))
+    return Hours("UTC", tuple(f"{weekday(own.start)} {clock(own.start)}-{clock(own.stop)}" for own in sessions))
 
 
 class Questions:
@@ -181,7 +189,7 @@ class Questions:
         settings = replace(settings, day_begins=clock(now_ns - 2 * HOUR))
         # Without hours, the marks prove nothing across midnight.
         if self._random.random() < 0.7 or now_ns + HOUR not in self._week.dates[-1]:
-            settings = replace(settings, hours=f"Mon-Sun {clock(now_ns - HOUR)}-{clock(now_ns + HOUR)}")
+            settings = replace(settings, hours=_live_hours(self._week, now_ns))
         report = capture_live_day(self._host, self._week, settings)
         # The hours are longer than the live day. Only a session id and an end mark can prove the rest.
         has_marks = venue.names_sessions and END in venue.controls

@@ -32,6 +32,12 @@ def clock(ns: int) -> str:
     return f"{ns % DAY // HOUR:02}:{ns % HOUR // MINUTE:02}"
 
 
+def weekday(ns: int) -> str:
+    """Give the day of the week in UTC, as a configuration has it."""
+    # 1970-01-01 was a Thursday.
+    return ("Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed")[ns // DAY % 7]
+
+
 @dataclass(eq=False)
 class Sent:
     """A packet of the venue."""
