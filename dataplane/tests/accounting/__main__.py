@@ -5,16 +5,20 @@ It needs root. SLUICE_PROGRAM names the program. SLUICE_RELEASED_PROGRAM can nam
 
 import argparse
 import sys
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from concurrent.futures import Executor, ProcessPoolExecutor
+from fnmatch import fnmatch
 from functools import partial
 from pathlib import Path
 
 import seeded
 import table
+from day_questions import Score
 from known import KNOWN_FAULTS, known_fault
 from planted import PLANTS
 from trial import NAMES, THEMES, Event, Faults, choose, describe, play, shrink
+from venue_plays import PLAYS, Play, Result, play_venue
 
 # Seeds with events that have shown a fault. They run after one seed for each event.
 REGRESSIONS = {
@@ -35,12 +39,23 @@ def _event(text: str) -> Event:
     return Event(name, int(seed or 0))
 
 
+def _plays(pattern: str) -> list[Play]:
+    plays = [play for play in PLAYS if fnmatch(str(play), pattern)]
+    if not plays:
+        raise argparse.ArgumentTypeError(f"{pattern} matches none of {', '.join(map(str, PLAYS))}")
+    return plays
+
+
 def _play(keep: Path | None, seed: int, events: list[Event]) -> Faults:
     return play(seed, events, keep / str(seed) if keep else None)
 
 
 def _print(title: str, seed: int, events: list[Event], faults: Faults) -> None:
     print(f"{title} ({describe(seed, events)}): --seed {seed} --events", *events)
+    _print_faults(faults)
+
+
+def _print_faults(faults: Faults) -> None:
     for what, examples in faults.items():
         print(f"  {what} ({', '.join(examples)}): {next(iter(examples.values()))}", flush=True)
 
@@ -51,6 +66,25 @@ def _table(results: Iterable[table.Line], *, prints_all: bool) -> bool:
     if prints_all or failed:
         print(table.TITLE, *(lines if prints_all else failed), sep="\n")
     print(f"accounting: {len(lines) - len(failed)} of {len(lines)} protocols pass")
+    return not failed
+
+
+def _venues(plays: Sequence[Play], results: Iterable[Result], *, prints_all: bool) -> bool:
+    totals: dict[str, Score] = defaultdict(Score)
+    failed = 0
+    for play, result in zip(plays, results, strict=True):
+        for suffix, score in ("", result.afterwards), (", at night", result.nightly):
+            if score.faults:
+                print(f"FAILED{suffix}: --venues {play}")
+                _print_faults(score.faults)
+            if score.good:
+                totals[play.mode + suffix].add(score)
+            if score.good and prints_all:
+                print(f"{play}{suffix}: {score}", flush=True)
+        failed += any(score.faults for score in result)
+    for mode, total in totals.items() if prints_all else ():
+        print(f"all of {mode}: {total}")
+    print(f"accounting: {len(plays) - failed} of {len(plays)} weeks of the venues pass")
     return not failed
 
 
@@ -105,8 +139,18 @@ def _passes() -> bool:
     only.add_argument("--weeks", action="store_true", help="play only a week of trading days for each seed")
     only.add_argument("--table", action="store_true", help="only print the verdicts of two days of each protocol")
     only.add_argument("--planted", action="store_true", help="only show that the test catches altered answers")
+    only.add_argument(
+        "--venues",
+        type=_plays,
+        nargs="?",
+        const="*",
+        metavar="PATTERN",
+        help="only play the venues' own weeks, and count the wrong days: all, or those like 'cme:live:*'",
+    )
     arguments = seeded.parse(parser, _event)
     with ProcessPoolExecutor(arguments.jobs) as pool:
+        if plays := arguments.venues:
+            return _venues(plays, pool.map(partial(play_venue, arguments.keep), plays), prints_all=True)
         if arguments.table:
             return _table(pool.map(partial(table.line, arguments.keep), table.protocols()), prints_all=True)
         return _planted(pool) if arguments.planted else _seeds(pool, arguments)

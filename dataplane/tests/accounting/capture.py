@@ -42,6 +42,8 @@ class Settings:
     # With this time of the day, the capture saves a daily report.
     day_begins: str | None = None
     hours: Hours | None = None
+    retains_all: bool = False
+    nap: str = "5ms"
 
     def toml(self) -> str:
         """Write the configuration. Its memory is small, and its time limits suit a busy host."""
@@ -50,7 +52,7 @@ class Settings:
         text = section("[control]", listen=f"127.0.0.1:{PORT}", stall="1h", drain="1h")
         text += section("[process]", lock_memory=False)
         for name, cpu in cores.items():
-            text += section("[[core]]", name=name, cpu=cpu, idle="nap", nap="5ms")
+            text += section("[[core]]", name=name, cpu=cpu, idle="nap", nap=self.nap)
         for side in self.sides:
             text += section("[[interface]]", name=f"rx{side}", cores=list(cores), ring=RING_FRAMES)
         text += section(
@@ -62,8 +64,8 @@ class Settings:
             blocks_in_flight=8,
             flush="5ms",
             rotate="50ms" if self.rotates else "1h",
-            retain_age=f"{RETAIN_SECONDS}s",
             **one_core,
+            **({} if self.retains_all else {"retain_age": f"{RETAIN_SECONDS}s"}),
             **({"upload": UPLOAD, "upload_manifest": True} if self.uploads else {}),
         )
         text += section(
@@ -75,7 +77,7 @@ class Settings:
             link=1024,
             fingerprints=65536,
             copy_frames=64,
-            streams_max=16,
+            streams_max=max(16, 4 * len(self.channels)),
             side_timeout="10s",
             **({"group_timeout": self.group_timeout} if self.group_timeout else {}),
             **(one_core or {"cores": list(cores)}),

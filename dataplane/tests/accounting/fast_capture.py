@@ -1,0 +1,116 @@
+"""A live capture that gets days of packets within seconds, because its clock jumps from one packet to the next."""
+
+import re
+import signal
+from collections import deque
+from collections.abc import Iterable
+from pathlib import Path
+
+from capture import Capture, Settings
+from exchange import SIDES
+from host import Host
+from hours import Hours
+from moved_clock import MovedClock
+from sandbox import wait
+from traffic import DELAY_NS, Packet
+from venues import SECOND
+from week import MINUTE
+
+# A longer jump would come close to `stall` in the configuration, and the capture would take its core for stuck.
+JUMP_SECONDS_MAX = 50 * 60
+# One whole turn of the core lies between two naps. A frame passes the queue, the arbiter and the store.
+NAPS = 4
+NAP_SECONDS = 0.0003
+
+
+def fast_settings(protocol: str, channels: tuple[int, ...], hours: Hours | None) -> Settings:
+    """Give the configuration of a capture that keeps all days, and has one core."""
+    return Settings(
+        protocol,
+        cores=1,
+        rotates=False,
+        uploads=False,
+        channels=channels,
+        hours=hours,
+        retains_all=True,
+        nap=f"{round(NAP_SECONDS * 1e6)}us",
+    )
+
+
+class FastCapture:
+    """A host's capture, its clock, and the packets that are still to come."""
+
+    def __init__(self, host: Host, settings: Settings, packets: Iterable[Packet], begin_ns: int) -> None:
+        self._host = host
+        self._settings = settings
+        self._coming = deque(packets)
+        self._clock = MovedClock(host, begin_ns)
+        self._capture: Capture | None = None
+        self._core = Path()
+        self.start()
+
+    def start(self) -> None:
+        """Start the process."""
+        self._capture = Capture(self._host, self._settings)
+        threads = Path(f"/proc/{self._capture.process.pid}/task").iterdir()
+        self._core = next(thread for thread in threads if _name(thread) == "sluice-c0")
+
+    def stop(self) -> None:
+        """Stop the process. It misses all packets until its next start."""
+        assert self._capture
+        self._capture.end(signal.SIGTERM, (0,))
+        self._capture = None
+
+    def play_until(self, end_ns: int) -> None:
+        """Send each packet before this time in its own minute, and wait until the capture has written them."""
+        while self._coming and self._coming[0].minute_ns < end_ns:
+            minute_ns = self._coming[0].minute_ns
+            packets = []
+            while self._coming and self._coming[0].minute_ns == minute_ns:
+                packets.append(self._coming.popleft())
+            self._move_to(minute_ns + DELAY_NS)
+            self._deliver(packets)
+            assert self._clock.now_ns() < minute_ns + MINUTE, "this host is too busy to send a packet in its minute"
+        self._move_to(end_ns)
+        if self._capture:
+            wait("the capture has written all", self._capture.has_written_all)
+
+    def _move_to(self, ns: int) -> None:
+        """Jump, and let the core read the new offset of its stamps. It does that if a second has passed."""
+        while (seconds := (ns - self._clock.now_ns()) // SECOND) > 0:
+            self._clock.jump(min(seconds, JUMP_SECONDS_MAX))
+            self._let_core_turn()
+
+    def _deliver(self, packets: list[Packet]) -> None:
+        """Send both sides. The core must read them before the next jump, which would change their stamps."""
+        if not self._capture:
+            return
+        host = self._host
+        expected = {side: host.arrived(side) + len(packets) for side in SIDES}
+        for packet in packets:
+            for side in SIDES:
+                self._capture.send(side, packet.frame(side))
+        wait("the frames have arrived", lambda: all(host.arrived(side) >= expected[side] for side in SIDES), NAP_SECONDS)
+        self._let_core_turn()
+
+    def _let_core_turn(self) -> None:
+        """Wait for some turns of the core. The status would tell more, but it is too slow for each packet."""
+        if self._capture:
+            enough = self._naps() + NAPS
+            wait("the core turns", lambda: self._naps() >= enough, NAPS * NAP_SECONDS)
+
+    def _naps(self) -> int:
+        assert self._capture
+        try:
+            status = (self._core / "status").read_text()
+        except (FileNotFoundError, ProcessLookupError):
+            raise self._host.ended(self._capture.process) from None
+        return int(re.findall(r"\nvoluntary_ctxt_switches:\s+(\d+)", status)[0])
+
+
+def _name(thread: Path) -> str:
+    """Give the name of a thread. It is empty if the thread has ended meanwhile."""
+    try:
+        return (thread / "comm").read_text().strip()
+    except (FileNotFoundError, ProcessLookupError):
+        return ""

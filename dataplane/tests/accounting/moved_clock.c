@@ -1,0 +1,104 @@
+/* Shifts the clocks of a process by whole seconds, so that a test can play a week in seconds. It is loaded with LD_PRELOAD.
+ *
+ * The variable MOVED_CLOCK names a file with one `struct shifts`. The test changes that file while the process runs.
+ * The kernel knows nothing of the shifts. So this library also corrects each time that the kernel gives or takes. */
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <fcntl.h>
+#include <linux/futex.h>
+#include <stdarg.h>
+#include <stdatomic.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <sys/timex.h>
+#include <time.h>
+#include <unistd.h>
+
+/* One word has both shifts, so that no thread sees half of a jump. */
+struct shifts {
+    /* The wall clock is shifted by the sum of both fields. */
+    int32_t origin_s;
+    /* The monotonic clock is shifted only by the jumps, because it must not become negative. */
+    int32_t jumped_s;
+};
+
+static const _Atomic struct shifts *shared;
+static int (*real_clock_gettime)(clockid_t, struct timespec *);
+static int (*real_adjtimex)(struct timex *);
+static long (*real_syscall)(long, ...);
+
+/* A thread computes a deadline from its last reading, and a jump can come between that reading and its wait. */
+static _Thread_local int32_t last_read_jumped_s __attribute__((tls_model("initial-exec")));
+
+/* The constructor of another library can call a function of this file first, so each function calls this one. */
+__attribute__((constructor)) static void load(void) {
+    if (shared) {
+        return;
+    }
+    real_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
+    real_adjtimex = dlsym(RTLD_NEXT, "adjtimex");
+    real_syscall = dlsym(RTLD_NEXT, "syscall");
+    const char *path = getenv("MOVED_CLOCK");
+    int descriptor = path ? open(path, O_RDONLY) : -1;
+    void *page = mmap(NULL, sizeof *shared, PROT_READ, MAP_SHARED, descriptor, 0);
+    if (page == MAP_FAILED) {
+        abort();
+    }
+    close(descriptor);
+    shared = page;
+}
+
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    load();
+    if (real_clock_gettime(clock, time) != 0) {
+        return -1;
+    }
+    struct shifts now = atomic_load(shared);
+    switch (clock) {
+    case CLOCK_REALTIME:
+    case CLOCK_REALTIME_COARSE:
+    case CLOCK_TAI:
+        time->tv_sec += now.origin_s + now.jumped_s;
+        break;
+    case CLOCK_MONOTONIC:
+    case CLOCK_MONOTONIC_COARSE:
+    case CLOCK_BOOTTIME:
+        time->tv_sec += now.jumped_s;
+        last_read_jumped_s = now.jumped_s;
+        break;
+    }
+    return 0;
+}
+
+/* The kernel stamps each frame in TAI, and the capture subtracts this offset. So a smaller offset gives later stamps. */
+int adjtimex(struct timex *state) {
+    load();
+    int result = real_adjtimex(state);
+    struct shifts now = atomic_load(shared);
+    state->tai -= now.origin_s + now.jumped_s;
+    return result;
+}
+
+/* Rust's timed waits give FUTEX_WAIT_BITSET a deadline of the monotonic clock. Without a correction it is days away. */
+long syscall(long number, ...) {
+    enum { OPERATION = 1, DEADLINE = 3, ARGUMENTS_MAX = 6 };
+    load();
+    long arguments[ARGUMENTS_MAX];
+    va_list list;
+    va_start(list, number);
+    for (int index = 0; index < ARGUMENTS_MAX; index++) {
+        arguments[index] = va_arg(list, long);
+    }
+    va_end(list);
+
+    struct timespec deadline;
+    int operation = (int)arguments[OPERATION] & ~FUTEX_PRIVATE_FLAG;
+    if (number == SYS_futex && operation == FUTEX_WAIT_BITSET && arguments[DEADLINE]) {
+        deadline = *(const struct timespec *)arguments[DEADLINE];
+        deadline.tv_sec -= last_read_jumped_s;
+        arguments[DEADLINE] = (long)&deadline;
+    }
+    return real_syscall(number, arguments[0], arguments[1], arguments[2], arguments[3], arguments[4], arguments[5]);
+}
