@@ -1,6 +1,7 @@
 """The accounting test: sends a feed to the real program, lets events happen, and asks for the messages and the verdict.
 
-It needs root. SLUICE_PROGRAM names the program. SLUICE_RELEASED_PROGRAM can name an earlier release for rollbacks.
+It needs root and `cc`. SLUICE_PROGRAM names the program.
+SLUICE_RELEASED_PROGRAM can name an earlier release, for rollbacks and as the other host of a repair.
 """
 
 import argparse
@@ -18,7 +19,8 @@ from day_questions import Score
 from known import KNOWN_FAULTS, known_fault
 from planted import PLANTS
 from trial import NAMES, THEMES, Event, Faults, choose, describe, play, shrink
-from venue_plays import PLAYS, Play, Result, play_venue
+from two_hosts import Pair, pairs, play_pair
+from venue_plays import DEFAULT_PLAYS, PLAYS, Play, Result, play_venue
 
 # Seeds with events that have shown a fault. They run after one seed for each event.
 REGRESSIONS = {
@@ -40,7 +42,7 @@ def _event(text: str) -> Event:
 
 
 def _plays(pattern: str) -> list[Play]:
-    plays = [play for play in PLAYS if fnmatch(str(play), pattern)]
+    plays = [known for known in PLAYS if fnmatch(str(known), pattern)]
     if not plays:
         raise argparse.ArgumentTypeError(f"{pattern} matches none of {', '.join(map(str, PLAYS))}")
     return plays
@@ -72,19 +74,30 @@ def _table(results: Iterable[table.Line], *, prints_all: bool) -> bool:
 def _venues(plays: Sequence[Play], results: Iterable[Result], *, prints_all: bool) -> bool:
     totals: dict[str, Score] = defaultdict(Score)
     failed = 0
-    for play, result in zip(plays, results, strict=True):
+    for played, result in zip(plays, results, strict=True):
         for suffix, score in ("", result.afterwards), (", at night", result.nightly):
             if score.faults:
-                print(f"FAILED{suffix}: --venues {play}")
+                print(f"FAILED{suffix}: --venues {played}")
                 _print_faults(score.faults)
             if score.good:
-                totals[play.mode + suffix].add(score)
+                totals[played.mode + suffix].add(score)
             if score.good and prints_all:
-                print(f"{play}{suffix}: {score}", flush=True)
+                print(f"{played}{suffix}: {score}", flush=True)
         failed += any(score.faults for score in result)
     for mode, total in totals.items() if prints_all else ():
         print(f"all of {mode}: {total}")
     print(f"accounting: {len(plays) - failed} of {len(plays)} weeks of the venues pass")
+    return not failed
+
+
+def _hosts(played: Sequence[Pair], results: Iterable[Faults]) -> bool:
+    failed = 0
+    for pair, faults in zip(played, results, strict=True):
+        if faults:
+            print(f"FAILED ({pair}): --two-hosts")
+            _print_faults(faults)
+            failed += 1
+    print(f"accounting: {len(played) - failed} of {len(played)} pairs of hosts pass")
     return not failed
 
 
@@ -112,7 +125,10 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
         seeds += [seed for seed, _ in fixed]
         days += ([_event(text) for text in events.split()] for _, events in fixed)
     results = pool.map(partial(_play, arguments.keep), seeds, days)
-    # The table uses the CPUs while the last seeds wait.
+    # The other parts of the default run use the CPUs while the last seeds wait.
+    plays = DEFAULT_PLAYS if is_default else ()
+    of_venues = pool.map(partial(play_venue, arguments.keep), plays)
+    of_hosts = pool.map(partial(play_pair, arguments.keep), pairs() if is_default else ())
     lines = pool.map(partial(table.line, arguments.keep), table.protocols() if is_default else ())
     failed = []
     expected = 0
@@ -129,7 +145,10 @@ def _seeds(pool: Executor, arguments: argparse.Namespace) -> bool:
         _print("SHRUNK", seed, *shrunk.result())
     others = f", and {expected} show a known fault" if expected else ""
     print(f"accounting: {len(seeds) - len(failed) - expected} of {len(seeds)} seeds pass{others}")
-    return (not is_default or _table(lines, prints_all=False)) and not failed
+    if not is_default:
+        return not failed
+    parts = _venues(plays, of_venues, prints_all=False), _hosts(pairs(), of_hosts), _table(lines, prints_all=False)
+    return all(parts) and not failed
 
 
 def _passes() -> bool:
@@ -147,10 +166,13 @@ def _passes() -> bool:
         metavar="PATTERN",
         help="only play the venues' own weeks, and count the wrong days: all, or those like 'cme:live:*'",
     )
+    only.add_argument("--two-hosts", action="store_true", help="only let two live captures repair each other")
     arguments = seeded.parse(parser, _event)
     with ProcessPoolExecutor(arguments.jobs) as pool:
         if plays := arguments.venues:
             return _venues(plays, pool.map(partial(play_venue, arguments.keep), plays), prints_all=True)
+        if arguments.two_hosts:
+            return _hosts(pairs(), pool.map(partial(play_pair, arguments.keep), pairs()))
         if arguments.table:
             return _table(pool.map(partial(table.line, arguments.keep), table.protocols()), prints_all=True)
         return _planted(pool) if arguments.planted else _seeds(pool, arguments)

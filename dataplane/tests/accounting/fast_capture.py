@@ -21,6 +21,8 @@ JUMP_SECONDS_MAX = 50 * 60
 # One whole turn of the core lies between two naps. A frame passes the queue, the arbiter and the store.
 NAPS = 4
 NAP_SECONDS = 0.0003
+# One save can be under way. The second takes the marks that the core has offered, and the third those that waited.
+MANIFEST_SAVES = 3
 
 
 def fast_settings(protocol: str, channels: tuple[int, ...], hours: Hours | None) -> Settings:
@@ -74,6 +76,15 @@ class FastCapture:
         self._move_to(end_ns)
         if self._capture:
             wait("the capture has written all", self._capture.has_written_all)
+            for _ in range(MANIFEST_SAVES):
+                self._let_manifest_save()
+
+    def _let_manifest_save(self) -> None:
+        """Wait for the next save. A thread of its own does that once in a second, and it lags behind the jumps."""
+        manifest = self._host.folder / self._settings.store / "segments.manifest"
+        before_ns = manifest.stat().st_mtime_ns
+        self._clock.jump(2)
+        wait("the manifest is saved", lambda: manifest.stat().st_mtime_ns != before_ns)
 
     def _move_to(self, ns: int) -> None:
         """Jump, and let the core read the new offset of its stamps. It does that if a second has passed."""
@@ -90,7 +101,9 @@ class FastCapture:
         for packet in packets:
             for side in SIDES:
                 self._capture.send(side, packet.frame(side))
-        wait("the frames have arrived", lambda: all(host.arrived(side) >= expected[side] for side in SIDES), NAP_SECONDS)
+        wait(
+            "the frames have arrived", lambda: all(host.arrived(side) >= expected[side] for side in SIDES), NAP_SECONDS
+        )
         self._let_core_turn()
 
     def _let_core_turn(self) -> None:

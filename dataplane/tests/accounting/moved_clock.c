@@ -4,6 +4,7 @@
  * The kernel knows nothing of the shifts. So this library also corrects each time that the kernel gives or takes. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <linux/futex.h>
 #include <stdarg.h>
@@ -15,6 +16,10 @@
 #include <sys/timex.h>
 #include <time.h>
 #include <unistd.h>
+
+#define SECOND_NS INT64_C(1000000000)
+/* A waiting thread notices a jump after this time at most. A shorter time costs more CPU time in each idle thread. */
+#define SLICE_NS INT64_C(10000000)
 
 /* One word has both shifts, so that no thread sees half of a jump. */
 struct shifts {
@@ -28,9 +33,6 @@ static const _Atomic struct shifts *shared;
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
 static int (*real_adjtimex)(struct timex *);
 static long (*real_syscall)(long, ...);
-
-/* A thread computes a deadline from its last reading, and a jump can come between that reading and its wait. */
-static _Thread_local int32_t last_read_jumped_s __attribute__((tls_model("initial-exec")));
 
 /* The constructor of another library can call a function of this file first, so each function calls this one. */
 __attribute__((constructor)) static void load(void) {
@@ -66,7 +68,6 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     case CLOCK_MONOTONIC_COARSE:
     case CLOCK_BOOTTIME:
         time->tv_sec += now.jumped_s;
-        last_read_jumped_s = now.jumped_s;
         break;
     }
     return 0;
@@ -81,6 +82,27 @@ int adjtimex(struct timex *state) {
     return result;
 }
 
+static int64_t nanoseconds(struct timespec time) {
+    return time.tv_sec * SECOND_NS + time.tv_nsec;
+}
+
+/* Waits in slices until the shifted clock has passed the deadline, so that a jump also ends a wait. */
+static long wait_until(const long *arguments, struct timespec deadline) {
+    for (;;) {
+        struct timespec now;
+        real_clock_gettime(CLOCK_MONOTONIC, &now);
+        struct shifts shifts = atomic_load(shared);
+        int is_far = deadline.tv_sec - shifts.jumped_s > now.tv_sec + 1;
+        int64_t left_ns = is_far ? SECOND_NS : nanoseconds(deadline) - shifts.jumped_s * SECOND_NS - nanoseconds(now);
+        int64_t end_ns = nanoseconds(now) + (left_ns < 0 ? 0 : left_ns < SLICE_NS ? left_ns : SLICE_NS);
+        struct timespec end = {end_ns / SECOND_NS, end_ns % SECOND_NS};
+        long result = real_syscall(SYS_futex, arguments[0], arguments[1], arguments[2], &end, arguments[4], arguments[5]);
+        if (result != -1 || errno != ETIMEDOUT || left_ns <= SLICE_NS) {
+            return result;
+        }
+    }
+}
+
 /* Rust's timed waits give FUTEX_WAIT_BITSET a deadline of the monotonic clock. Without a correction it is days away. */
 long syscall(long number, ...) {
     enum { OPERATION = 1, DEADLINE = 3, ARGUMENTS_MAX = 6 };
@@ -93,12 +115,9 @@ long syscall(long number, ...) {
     }
     va_end(list);
 
-    struct timespec deadline;
     int operation = (int)arguments[OPERATION] & ~FUTEX_PRIVATE_FLAG;
     if (number == SYS_futex && operation == FUTEX_WAIT_BITSET && arguments[DEADLINE]) {
-        deadline = *(const struct timespec *)arguments[DEADLINE];
-        deadline.tv_sec -= last_read_jumped_s;
-        arguments[DEADLINE] = (long)&deadline;
+        return wait_until(arguments, *(const struct timespec *)arguments[DEADLINE]);
     }
     return real_syscall(number, arguments[0], arguments[1], arguments[2], arguments[3], arguments[4], arguments[5]);
 }

@@ -4,8 +4,8 @@ All have the same 13 days, from a Thursday to a Tuesday. Summer time begins on t
 The second Thursday is a holiday, and the Friday after it is a half day. The times of some feeds are approximate.
 """
 
-from dataclasses import dataclass, replace
 import datetime as dt
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 

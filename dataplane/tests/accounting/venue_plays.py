@@ -63,6 +63,16 @@ PLAYS = tuple(
     for variant in Variant
     for venue in _ONLY.get(variant, SCHEDULES)
 )
+# The default run has each feed as files, and each variant once. A live week takes about twice the time of its files.
+DEFAULT_PLAYS = (
+    *(Play(venue, is_live=True, variant=Variant.HOURS) for venue in ("nasdaq", "opra", "cme")),
+    Play("bzx", is_live=True, variant=Variant.NO_HOURS),
+    Play("nyse", is_live=False, variant=Variant.EACH_MINUTE),
+    *(Play(venue, is_live=False, variant=Variant.HOURS) for venue in SCHEDULES),
+    *(Play(venue, is_live=False, variant=Variant.NO_HOURS) for venue in ("nasdaq", "iex")),
+    Play("nasdaq", is_live=False, variant=Variant.CORE_HOURS),
+    Play("cfe", is_live=False, variant=Variant.WRONG_HOLIDAY),
+)
 
 
 def _hours(schedule: Schedule, variant: Variant) -> Hours | None:
