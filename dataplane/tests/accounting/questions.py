@@ -21,15 +21,6 @@ from venues import END, SECOND, START
 from week import FILE_NS, HOUR, MINUTE, NEAR_NS, TICKS, Week, clock, weekday
 
 STORE = "disk/week"
-MIDNIGHT_FAULT = "an end mark does not prove the hours after UTC midnight"
-
-
-def _expect_midnight_fault(lines: list[str]) -> Iterator[Breach]:
-    """Check the report of a good day for this known fault. It depends on the clock, so it has no seed in known.py."""
-    if lines[0].startswith("Incomplete:") and any("T00:00:00.000.." in line and "no capture" in line for line in lines):
-        print(f"KNOWN FAULT: {MIDNIGHT_FAULT}", flush=True)
-    else:
-        yield f"the known fault has changed: {MIDNIGHT_FAULT}", str(lines)
 
 
 def _live_hours(week: Week, now_ns: int) -> Hours:
@@ -195,8 +186,4 @@ class Questions:
         has_marks = venue.names_sessions and END in venue.controls
         has_all = all(packet.sides for packet in self._week.packets if packet.day == self._week.live_day)
         is_good = has_all and has_marks and bool(settings.hours)
-        # The hours end at a full minute. Only a run in the last hour of a date has hours beyond midnight.
-        if is_good and now_ns + HOUR >= self._week.dates[-1].stop + MINUTE:
-            yield from _expect_midnight_fault(report["coverage"][0]["lines"])
-            is_good = False
         yield from figures.of_report(self._truth, report, is_good=is_good)
