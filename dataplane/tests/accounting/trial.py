@@ -21,7 +21,7 @@ from day import Day
 from events import LIVE
 from exchange import SIDES, Cause, Exchange
 from host import Host
-from imports import IMPORTS
+from imports import IMPORTS, SIDE_NS
 from judgement import Judgement
 from outages import OUTAGES
 from questions import Questions
@@ -183,12 +183,22 @@ def _week(host: Host, seed: int, events: list[Event]) -> Iterator[tuple[str, Bre
         yield from ((name, (f"week: {what}", example)) for what, example in _guarded(check))
 
 
+def _has_repaired_edges(exchange: Exchange, judgement: Judgement) -> bool:
+    """Tell whether the answer shortens the asked time only at packets from a repair. A live packet allows no edge."""
+    if not (judgement.proved and judgement.times):
+        return False
+    edges_ns = (judgement.proved[at] for at in (0, -1) if judgement.proved[at] != judgement.times[at])
+    repaired_ns = [message.packet.time_ns for message in exchange.messages if message.repaired]
+    return all(any(0 <= edge_ns - ns <= SIDE_NS for ns in repaired_ns) for edge_ns in edges_ns)
+
+
 def _verdicts(host: Host, store: str, exchange: Exchange, readers: Readers) -> Iterator[Breach]:
     """Ask `--check` for the complete store, for some time, and for a good time if it has one."""
     account = Account(exchange, readers.query)
     for times in dict.fromkeys((None, readers.some_times(), account.longest_good())):
         judgement = Judgement(host, [store], times)
-        edge_ns = 0 if store == STORE else VENUES[exchange.protocol.name].beat_seconds * SECOND
+        is_from_file = store != STORE or _has_repaired_edges(exchange, judgement)
+        edge_ns = VENUES[exchange.protocol.name].beat_seconds * SECOND if is_from_file else 0
         yield from judgement.breaches(account.lost(times), is_good=account.is_good(times), edge_ns=edge_ns)
 
 
