@@ -1,4 +1,4 @@
-/* Shifts the clocks of a process by whole seconds, so that a test can play a week in seconds. It is loaded with LD_PRELOAD.
+/* Shifts the clocks of a process by whole seconds, so that a test can play a week in seconds. LD_PRELOAD loads it.
  *
  * The variable MOVED_CLOCK names a file with one `struct shifts`. The test changes that file while the process runs.
  * The kernel knows nothing of the shifts. So this library also corrects each time that the kernel gives or takes. */
@@ -73,7 +73,7 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
     return 0;
 }
 
-/* The kernel stamps each frame in TAI, and the capture subtracts this offset. So a smaller offset gives later stamps. */
+/* The kernel stamps each frame in TAI, and the capture subtracts this offset. A smaller one gives later stamps. */
 int adjtimex(struct timex *state) {
     load();
     int result = real_adjtimex(state);
@@ -96,7 +96,8 @@ static long wait_until(const long *arguments, struct timespec deadline) {
         int64_t left_ns = is_far ? SECOND_NS : nanoseconds(deadline) - shifts.jumped_s * SECOND_NS - nanoseconds(now);
         int64_t end_ns = nanoseconds(now) + (left_ns < 0 ? 0 : left_ns < SLICE_NS ? left_ns : SLICE_NS);
         struct timespec end = {end_ns / SECOND_NS, end_ns % SECOND_NS};
-        long result = real_syscall(SYS_futex, arguments[0], arguments[1], arguments[2], &end, arguments[4], arguments[5]);
+        long result =
+            real_syscall(SYS_futex, arguments[0], arguments[1], arguments[2], &end, arguments[4], arguments[5]);
         if (result != -1 || errno != ETIMEDOUT || left_ns <= SLICE_NS) {
             return result;
         }

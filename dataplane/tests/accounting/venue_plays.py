@@ -17,7 +17,7 @@ from sandbox import Sandbox
 from schedules import DAYS, HOLIDAY, MONDAY, SATURDAY, SCHEDULES, TUESDAY, WEDNESDAY, WEEKDAYS, Schedule
 from traffic import capture_file
 from trial import FAILURES
-from venue_week import VenueWeek
+from venue_week import VenueWeek, common_outages, separate_outages
 from week import DAY, HOUR, MINUTE
 
 # The nightly job runs at this time in the venue's zone. Each feed has closed then, and the futures trade again.
@@ -35,10 +35,13 @@ class Variant(Enum):
     WRONG_HOLIDAY = "wrong-holiday"
     # Each channel has a packet in each minute, from Monday to Wednesday.
     EACH_MINUTE = "each-minute"
+    # All channels have the same outages.
+    ALL_DOWN = "all-down"
+    ALL_DOWN_NO_HOURS = "all-down-no-hours"
 
 
-# A feed needs an end mark for both: only that mark shows a loss after the hours, or the end of a day without hours.
-_ONLY = {Variant.NO_HOURS: ("nasdaq", "bzx", "iex"), Variant.CORE_HOURS: ("nasdaq", "bzx", "iex")}
+# A feed needs an end mark for these: only that mark shows a loss after the hours, or the end of a day without hours.
+_ONLY = dict.fromkeys((Variant.NO_HOURS, Variant.ALL_DOWN_NO_HOURS, Variant.CORE_HOURS), ("nasdaq", "bzx", "iex"))
 
 
 class Play(NamedTuple):
@@ -67,17 +70,19 @@ PLAYS = tuple(
 DEFAULT_PLAYS = (
     *(Play(venue, is_live=True, variant=Variant.HOURS) for venue in ("nasdaq", "opra", "cme")),
     Play("bzx", is_live=True, variant=Variant.NO_HOURS),
-    Play("nyse", is_live=False, variant=Variant.EACH_MINUTE),
+    Play("opra", is_live=False, variant=Variant.EACH_MINUTE),
     *(Play(venue, is_live=False, variant=Variant.HOURS) for venue in SCHEDULES),
     *(Play(venue, is_live=False, variant=Variant.NO_HOURS) for venue in ("nasdaq", "iex")),
     Play("nasdaq", is_live=False, variant=Variant.CORE_HOURS),
     Play("cfe", is_live=False, variant=Variant.WRONG_HOLIDAY),
+    *(Play(venue, is_live=False, variant=Variant.ALL_DOWN) for venue in ("nasdaq", "nyse")),
+    Play("bzx", is_live=False, variant=Variant.ALL_DOWN_NO_HOURS),
 )
 
 
 def _hours(schedule: Schedule, variant: Variant) -> Hours | None:
     match variant:
-        case Variant.NO_HOURS:
+        case Variant.NO_HOURS | Variant.ALL_DOWN_NO_HOURS:
             return None
         case Variant.CORE_HOURS:
             return schedule.core_hours()
@@ -89,10 +94,11 @@ def _hours(schedule: Schedule, variant: Variant) -> Hours | None:
 
 def _week(schedule: Schedule, variant: Variant) -> VenueWeek:
     if variant is Variant.EACH_MINUTE:
-        return VenueWeek(schedule, (MONDAY, TUESDAY, WEDNESDAY), MINUTE)
+        return VenueWeek(schedule, (MONDAY, TUESDAY, WEDNESDAY), separate_outages(schedule), MINUTE)
     if variant is Variant.WRONG_HOLIDAY:
-        return VenueWeek(schedule, (MONDAY, TUESDAY, WEDNESDAY))
-    return VenueWeek(schedule, schedule.trading_days())
+        return VenueWeek(schedule, (MONDAY, TUESDAY, WEDNESDAY), separate_outages(schedule))
+    outages = common_outages if variant in (Variant.ALL_DOWN, Variant.ALL_DOWN_NO_HOURS) else separate_outages
+    return VenueWeek(schedule, schedule.trading_days(), outages(schedule))
 
 
 def _asked_days(week: VenueWeek, hours: Hours | None) -> list[int]:

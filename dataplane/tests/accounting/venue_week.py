@@ -1,10 +1,10 @@
-"""A feed's week in which each channel has another outage, and the truth about each of its days."""
+"""A feed's week with its outages, and the truth about each of its days."""
 
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from schedules import FRIDAY, MONDAY, NEW_YORK, TUESDAY, WEDNESDAY, Schedule
+from schedules import FRIDAY, HALF_DAY, MONDAY, NEW_YORK, TUESDAY, WEDNESDAY, Schedule
 from traffic import STEP_NS, Packet, traffic
 from venues import END
 from week import HOUR, MINUTE
@@ -23,7 +23,8 @@ class Outage(NamedTuple):
         return any(packet.minute_ns in times for times in self.times)
 
 
-def _outages(schedule: Schedule) -> list[Outage]:
+def separate_outages(schedule: Schedule) -> list[Outage]:
+    """Give each channel another outage. The first channel has none, so the feed is never silent."""
     friday = schedule.times(FRIDAY)
     monday = schedule.times(MONDAY)
     tuesday = schedule.times(TUESDAY)
@@ -57,13 +58,23 @@ def _outages(schedule: Schedule) -> list[Outage]:
     return outages
 
 
+def common_outages(schedule: Schedule) -> list[Outage]:
+    """Give three channels the same outages, as when the host's switch fails. A good day lies beside each."""
+    friday = schedule.times(FRIDAY)
+    half_day = schedule.times(HALF_DAY)
+    evening = range(friday.close_ns - HOUR, friday.last_ns + 6 * HOUR)
+    morning = range(schedule.times(MONDAY).last_ns + 2 * MINUTE, schedule.at(TUESDAY, "12:00"))
+    day = range(half_day.first_ns - MINUTE, half_day.last_ns + 2 * MINUTE)
+    return [Outage("all channels lose an evening, a morning and a day", (evening, morning, day))] * 3
+
+
 class VenueWeek:
     """What was sent on some days, and what arrived. The index of an outage is its channel."""
 
-    def __init__(self, schedule: Schedule, days: Sequence[int], step_ns: int = STEP_NS) -> None:
+    def __init__(self, schedule: Schedule, days: Sequence[int], outages: list[Outage], step_ns: int = STEP_NS) -> None:
         self.schedule = schedule
         self.days = days
-        self.outages = _outages(schedule)
+        self.outages = outages
         self.channels = tuple(range(len(self.outages)))
         self.arrived: list[Packet] = []
         self._sent: dict[tuple[int, int], list[Packet]] = defaultdict(list)
