@@ -188,7 +188,6 @@ fn next_step(cause: Cause, details: &[&str], is_day: bool) -> String {
         Cause::LostOnThisHost => format!("check the disk's space and speed, or a recorded ring's size. {repair}"),
         Cause::NotRunning => format!("{if_closed}. Otherwise {repair}"),
         Cause::LostOnAllSides => format!("check the network and the NIC's drops. {repair}"),
-        Cause::LateStart if is_day => repair.into(),
         Cause::LateStart => format!("{repair}. To judge only the trading hours, give them with --time"),
         Cause::EndMissing => format!(
             "{repair}. If this venue never sends an end mark, as Cboe One, describe its protocol without end and end_message: \

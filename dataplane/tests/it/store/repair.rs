@@ -50,7 +50,7 @@ fn import(folder: &Path, store: &str, (messages, salt): (u64, u8), arrives: impl
 /// Runs a command, checks its exit code, and returns both of its outputs.
 #[track_caller]
 fn expect(folder: &Path, line: &str, code: i32) -> String {
-    let output = sluice_line(folder, line);
+    let output = sluice_line(folder, line.trim_end());
     let printed = text(&output.stdout) + &text(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "sluice {line}: {printed}");
     printed
@@ -249,7 +249,7 @@ mod from_a_server {
         let fails = |address: &str, token: &str, why: &str| {
             let printed = expect(folder, &format!("store repair own http://{address} --token-file {token} --check"), 4);
             assert!(printed.contains(why) && printed.contains("Nothing was added"), "{printed}");
-            assert!(!printed.contains("filled") && !printed.contains("-token-"), "{printed}");
+            assert!(!printed.contains("filled") && !printed.contains("-is-long"), "{printed}");
             assert_eq!(messages(folder, "own"), before);
         };
         fails(server.address(), "wrong", "--token-file");

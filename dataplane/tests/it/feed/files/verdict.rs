@@ -50,11 +50,14 @@ fn nightly_job(store: &str, day: &str) -> String {
 #[test]
 fn a_day_of_cme_passes_the_nightly_job_when_its_last_file_has_come() {
     let folder = Folder::new();
+    let hours = "[feed.hours]\nzone = 'America/Chicago'\nopen = ['Sun-Thu 17:00-16:00']";
+    std::fs::write(folder.path("site.toml"), hours).unwrap();
+    // The files reach from Monday's session into Wednesday's.
     for (piece, code) in [(0, 1), (2, 1), (1, 0)] {
         let packet = |nth: u32| cme_packet(1, 9_000_000 + nth, 30_000_000 * i64::from(nth));
-        folder.capture("piece", (240 * piece..240 * (piece + 1)).map(packet));
+        folder.capture("piece", (1_400 * piece..1_400 * (piece + 1)).map(packet));
         folder.ends(0, "feed arbitrate piece --protocol cme-mdp3 --out cme");
-        folder.ends(code, &nightly_job("cme", "2026-09-21"));
+        folder.ends(code, &nightly_job("cme", "2026-09-22"));
     }
 }
 

@@ -95,6 +95,10 @@ impl CaptureStatus {
 
     pub(super) fn group_samples(&self, feed: &FeedView, out: &mut Vec<Sample>) {
         out.push(FEED_OPEN.sample(&[&feed.name], feed.open_since(clock::utc_ns()).is_some().into()));
+        let ended = self.ended_sides(&feed.name);
+        for (at, side) in feed.sides.iter().enumerate() {
+            out.push(SIDE_ENDED.sample(&[&feed.name, side], (ended >> at & 1 == 1).into()));
+        }
         let Some(watch) = self.watch(&feed.name) else { return };
         for row in watch.rows() {
             let labels = [&feed.name, row.side, &row.address.to_string()];
@@ -102,10 +106,6 @@ impl CaptureStatus {
             out.push(GROUP_PACKETS.sample(&labels, row.packets as f64));
             out.push(GROUP_LOST.sample(&labels, row.lost as f64));
             out.extend(row.age_seconds.map(|seconds| GROUP_AGE.sample(&labels, seconds)));
-        }
-        let ended = self.ended_sides(&feed.name);
-        for (at, side) in feed.sides.iter().enumerate() {
-            out.push(SIDE_ENDED.sample(&[&feed.name, side], (ended >> at & 1 == 1).into()));
         }
         for (side, share) in feed.sides.iter().zip(watch.last_minute()) {
             out.push(SIDE_WEAK.sample(&[&feed.name, side], weak_percent(share.lost, share.messages).is_some().into()));

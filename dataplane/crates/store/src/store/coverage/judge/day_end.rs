@@ -77,7 +77,8 @@ impl DayEnds<'_> {
         let (begun, later) =
             self.numberings.split_at(self.numberings.partition_point(|own| own.times.from_ns < open.to_ns));
         let before = own.or(begun.last());
-        let from_ns = before.map_or(range.from_ns, |before| before.times.to_ns.clamp(range.from_ns, range.to_ns));
+        let from_ns = before.map(|before| before.times.to_ns).filter(|&last_ns| last_ns >= range.from_ns);
+        let from_ns = from_ns.unwrap_or(open.from_ns).min(range.to_ns);
         let to_ns = later.first().map_or(range.to_ns, |next| next.times.from_ns.clamp(from_ns, range.to_ns));
         let rest = TimeRange::new(from_ns, to_ns);
 

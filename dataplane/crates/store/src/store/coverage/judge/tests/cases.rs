@@ -40,7 +40,7 @@ fn marks_prove_their_own_date_and_no_other() {
         let facts = live(facts.clone(), Some(open));
         assert_eq!(
             [date(0), date(1), None].map(|times| state(&facts, times)),
-            [State::Complete, State::NotProved, State::NotProved]
+            [State::Complete, State::Incomplete, State::NotProved]
         );
     }
     // 1970-01-02 was a Friday.
@@ -140,7 +140,9 @@ fn the_last_packet_of_a_live_store_proves_its_own_time_and_no_later_one() {
 
 #[test]
 fn a_closed_feed_needs_no_proof_until_its_hours_begin() {
-    let facts = live(kept(ALL_MARKS, |hour| hour < 24), Some("Mon-Sun 07:00-17:00"));
+    // A day without its end mark is a loss also after the close, so this protocol has none.
+    let rules = Rules { has_end_mark: false, ..ALL_MARKS };
+    let facts = live(kept(rules, |hour| hour < 24), Some("Mon-Sun 07:00-17:00"));
     let opening_ns = DAY_NS + 7 * HOUR;
     let ending = |to_ns| state(&facts, Some((20 * HOUR, to_ns)));
     assert_eq!([opening_ns, opening_ns + 1].map(ending), [State::Complete, State::NotProved]);

@@ -188,6 +188,7 @@ impl Capture {
         let Some(live) = self.live else { return facts };
         let mut facts = with_hours(facts, live.has_hours.then_some(OPEN));
         facts.kept_from = live.kept_from_ns;
+        facts.now_ns = live.now_ns.unwrap_or(LATER_NS);
         facts.is_running = live.now_ns.is_some();
         for channel in 0..self.channels {
             let period = capture_period(channel, (live.kept_from_ns.unwrap_or(0), self.end_ns()), live.has_hours);
