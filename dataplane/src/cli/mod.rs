@@ -20,6 +20,8 @@ pub mod feed;
 mod file;
 mod group_lines;
 mod help;
+#[cfg(feature = "object-store")]
+mod http_client;
 mod init;
 pub mod ledger;
 mod next_step;

@@ -3,6 +3,8 @@
 //! For a server, [`plan`] compares both stores' coverage, and [`staging`] copies only the missing messages into a temporary store.
 //! From there on, each source takes the way of `feed arbitrate SOURCE --out STORE`.
 
+mod folder;
+mod message;
 mod plan;
 #[cfg(feature = "object-store")]
 mod server;

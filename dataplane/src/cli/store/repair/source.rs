@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::message::Message;
 use super::plan::{Offer, Window};
 #[cfg(feature = "object-store")]
 use super::server::Server;
@@ -10,7 +11,6 @@ use crate::cli::store::failure;
 use crate::cli::store::marks::coverage_with_marks;
 use crate::store::coverage::Question;
 use crate::store::{Answer, QueryResult, RecordKind, Selection};
-use crate::wire::framing::envelope::Envelope;
 use crate::wire::framing::marks::Point;
 use crate::wire::framing::segment::SessionKey;
 
@@ -18,14 +18,6 @@ pub(super) enum Source {
     Store(PathBuf),
     #[cfg(feature = "object-store")]
     Server(Box<Server>),
-}
-
-pub(super) struct Message<'a> {
-    pub sequence: u64,
-    pub capture_ns: i64,
-    pub send_ns: i64,
-    pub body: &'a [u8],
-    pub envelope: Option<&'a Envelope<'a>>,
 }
 
 /// The messages of one window. They can be read several times.
@@ -83,7 +75,7 @@ impl Source {
         match self {
             Source::Store(_) => None,
             #[cfg(feature = "object-store")]
-            Source::Server(server) => Some((server.requests, server.bytes)),
+            Source::Server(server) => Some(server.traffic()),
         }
     }
 }

@@ -1,15 +1,14 @@
 //! Copies the planned messages of a source into temporary stores, from which the importer takes them.
-//!
-//! They lie in `TMPDIR`, so a large repair cannot fill the disk of a running capture with a third copy.
 
 use std::collections::HashMap;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::folder::{Folder, unwritten};
+use super::message::Message;
 use super::plan::{Fetch, Window};
-use super::source::{Fetched, Message, Source};
+use super::source::{Fetched, Source};
 use crate::cli::Failure;
 use crate::cli::store::failure;
 use crate::store::{
@@ -28,7 +27,7 @@ const FAULTS_MAX: usize = 10;
 
 /// The temporary stores. They are deleted with this value.
 pub(super) struct Staged {
-    folder: PathBuf,
+    folder: Folder,
     /// One for each round that has messages.
     pub stores: Vec<PathBuf>,
     pub messages: u64,
@@ -36,26 +35,12 @@ pub(super) struct Staged {
     pub faults: Vec<String>,
 }
 
-impl Drop for Staged {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.folder);
-    }
-}
-
-pub(super) fn unwritten(error: &dyn std::fmt::Display) -> Failure {
-    let folder = std::env::temp_dir();
-    let remedy = "Nothing was added: free some space or set TMPDIR, and repeat the command";
-    Failure::host(format!("cannot keep the fetched messages in {}: {error}. {remedy}", folder.display()))
-}
-
 /// `target` is the store to repair. It is only read.
 pub(super) fn stage(rounds: &[Vec<Fetch>], source: &mut Source, target: &Path) -> Result<Staged, Failure> {
-    let folder = std::env::temp_dir().join(format!("sluice-repair-{}", uuid::Uuid::new_v4().simple()));
-    std::fs::DirBuilder::new().mode(0o700).create(&folder).map_err(|error| unwritten(&error))?;
-    let mut staged = Staged { folder, stores: Vec::new(), messages: 0, faults: Vec::new() };
+    let mut staged = Staged { folder: Folder::new()?, stores: Vec::new(), messages: 0, faults: Vec::new() };
     let mut target = Answer::without_records(target);
     for (nth, round) in rounds.iter().enumerate() {
-        let path = staged.folder.join(format!("round-{nth}"));
+        let path = staged.folder.path().join(format!("round-{nth}"));
         let settings =
             SyncSettings { sync: SyncPolicy::Never, segment_bytes: SEGMENT_BYTES, ..SyncSettings::default() };
         let mut store = SyncStore::create(&path, settings).map_err(|error| unwritten(&error))?;
@@ -86,7 +71,7 @@ impl Staged {
         let mut run = RunWriter { store, key: &key, groups: &fetch.groups, next: None };
         let mut marks = fetch.marks.clone();
         for window in &fetch.windows {
-            let mut fetched = source.fetch(window, fetch.session, &self.folder)?;
+            let mut fetched = source.fetch(window, fetch.session, self.folder.path())?;
             let Window { key, numbers: (first, last), missing, .. } = window;
             if differs(window, &mut fetched, target)? {
                 let remedy = "check that both stores are of the same feed";

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::parse_errors::mistakes;
 use super::text::{self, Unread};
+use crate::config::capture::hours::SiteHours;
 use crate::config::finding::Finding;
 use crate::config::root::Config;
 
@@ -74,6 +75,18 @@ fn load_with(path: &Path, parse: fn(&str) -> Result<Config, toml::de::Error>) ->
         }
         ConfigError::Parse { path: path.to_path_buf(), mistakes }
     })
+}
+
+impl SiteHours {
+    /// # Errors
+    /// The file cannot be read, or has no valid hours. The error is for the user, and does not name the file.
+    pub fn load(path: &Path) -> Result<SiteHours, String> {
+        let text = text::read(path).map_err(|unread| match unread {
+            Unread::Io(error) => error.to_string(),
+            Unread::Encoding(finding) => finding.to_string(),
+        })?;
+        SiteHours::parse(&text)
+    }
 }
 
 /// Parses TOML text.

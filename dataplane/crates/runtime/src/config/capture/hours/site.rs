@@ -3,12 +3,10 @@
 //! All other keys are ignored. So the file can be that of another host, or can have nothing but a `[feed.hours]`.
 
 use std::net::SocketAddr;
-use std::path::Path;
 
 use serde::Deserialize;
 
 use super::Hours;
-use crate::config::read::text::{self, Unread};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SiteHours(Vec<Feed>);
@@ -33,17 +31,7 @@ struct Side {
 
 impl SiteHours {
     /// # Errors
-    /// The file cannot be read, or has no valid hours. The text is for the user, and does not name the file.
-    pub fn load(path: &Path) -> Result<SiteHours, String> {
-        let text = text::read(path).map_err(|unread| match unread {
-            Unread::Io(error) => error.to_string(),
-            Unread::Encoding(finding) => finding.to_string(),
-        })?;
-        SiteHours::parse(&text)
-    }
-
-    /// # Errors
-    /// As [`SiteHours::load`].
+    /// The text has no valid hours. The error is for the user.
     pub fn parse(text: &str) -> Result<SiteHours, String> {
         let feeds = text.parse::<toml::Table>().and_then(|table| match table.get("feed") {
             None => Ok(Vec::new()),
