@@ -107,9 +107,12 @@ groups:
       - record: sluice:source_open
         expr: >-
           max by (instance, source) (label_replace(
-            present_over_time(sluice_capture_side_messages_total[2m])
-            * on (instance, feed) group_left () min by (instance, feed) (min_over_time(sluice_capture_feed_open[2m]))
-            unless on (instance, feed, side) max_over_time(sluice_capture_side_ended[2m]) == 1,
+            (
+              0 * present_over_time(sluice_capture_side_messages_total[2m])
+              and on (instance, feed, side) max_over_time(sluice_capture_side_ended[2m]) == 1
+              or present_over_time(sluice_capture_side_messages_total[2m])
+            )
+            * on (instance, feed) group_left () min by (instance, feed) (min_over_time(sluice_capture_feed_open[2m])),
             "source", "$1", "queue", "(.*):.*"
           ))
 

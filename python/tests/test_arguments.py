@@ -36,6 +36,29 @@ class QueryTests(Case):
             with self.assertRaisesRegex(ValueError, "is a URL"):
                 call("s3://firm/day")
 
+    def test_a_trading_day_and_a_group_select_what_the_command_prints(self) -> None:
+        day = printed("--day", "2024-03-15")
+        self.assertGreaterEqual(len(day), MESSAGES)
+        for value in "2024-03-15", date(2024, 3, 15), pd.Timestamp("2024-03-15"):
+            self.assertEqual(selected(day=value), day)
+        self.assertEqual(selected(stream="239.192.0.1:10378"), printed())
+        # These hours end on Saturday, so the session of Friday belongs to that date.
+        hours = shared() / "hours.toml"
+        hours.write_text("[feed.hours]\nzone = 'UTC'\nopen = ['Mon-Fri 13:30-13:00']")
+        self.assertEqual(selected(day="2024-03-16", hours=hours), printed("--day", "2024-03-16", "--hours", str(hours)))
+        trades = sluice.store(whole()).table("trade", day=date(2024, 3, 15))
+        self.assertEqual(trades, sluice.store(whole()).table("trade"))
+        wrong: list[dict[str, Any]] = [
+            {"day": "last"},
+            {"day": "2024-03"},
+            {"day": datetime(2024, 3, 15, 1)},
+            {"day": "2024-03-15", "time": "2024-03-15"},
+            {"day": "2024-03-15", "hours": shared() / "absent.toml"},
+        ]
+        for arguments in wrong:
+            with self.assertRaises(ValueError):
+                selected(**arguments)
+
     def test_times_and_sequences_select_what_the_command_prints(self) -> None:
         table: dict[tuple[str, str], list[dict[str, Any]]] = {
             ("--time", "1710509398..1710509400"): [

@@ -189,13 +189,16 @@ fn next_step(cause: Cause, details: &[&str], is_day: bool) -> String {
         Cause::NotRunning => format!("{if_closed}. Otherwise {repair}"),
         Cause::LostOnAllSides => format!("check the network and the NIC's drops. {repair}"),
         Cause::LateStart => format!("{repair}. To judge only the trading hours, give them with --time"),
+        Cause::EndMissing if !details.iter().any(|detail| detail.ends_with("end mark")) => {
+            format!("{if_closed}. Otherwise {repair}")
+        }
         Cause::EndMissing => format!(
             "{repair}. If this venue never sends an end mark, as Cboe One, describe its protocol without end and end_message: \
              see \"Describe your own feed\" in feeds.md"
         ),
         Cause::NotProved if details.contains(&NEEDS_HOURS) => HOW_TO_GIVE_HOURS.into(),
         Cause::NotProved if details.iter().all(|detail| *detail == NOT_OVER) => {
-            "ask again after the day's end. \"--day last\" judges the newest day whose close has passed".into()
+            "ask again after the day's end. Messages can still come until the end of its range".into()
         }
         Cause::NotProved => format!("{if_closed}. Otherwise check the lines: {repair}"),
         Cause::ImportNotEnded => "run the same import again. It adds only what is missing".into(),

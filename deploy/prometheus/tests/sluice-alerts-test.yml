@@ -208,6 +208,10 @@ tests:
       - {series: 'sluice_ledger_lost_ledgers_total{instance="SluiceLedgerDiskLies at the start"}', values: '0x80'}
       - {series: 'sluice_process_start_time_seconds{instance="SluiceLedgerDiskLies at the start"}', values: '0x80'}
       # No alert
+      - {series: 'sluice_capture_feed_open{instance="ended",feed="f"}', values: '1x80'}
+      - {series: 'sluice_capture_side_ended{instance="ended",feed="f",side="A"}', values: '0x9 1x70'}
+      - {series: 'sluice_capture_side_messages_total{instance="ended",feed="f",side="A",queue="a:0"}', values: '0+9x9 81x70'}
+      - {series: 'sluice_capture_frames_total{instance="ended",source="a"}', values: '0+9x9 81x70'}
       - {series: 'sluice_capture_feed_lost_messages_total{instance="old loss and failed scrape"}', values: '500x29 stale 500x49'}
       - {series: 'sluice_capture_feed_late_fill_messages_total{instance="old loss and failed scrape"}', values: '0x29 stale 0x49'}
       - {series: 'sluice_store_lost_records_total{instance="old loss and failed scrape"}', values: '500x29 stale 500x49'}

@@ -14,6 +14,7 @@ use crate::support::mold;
 /// 2024-01-08T00:00:00Z, a Monday in winter. Nasdaq's day then ends at 01:05 UTC of the next date.
 const MONDAY_S: u32 = 1_704_672_000;
 const HOURS: &str = "[feed.hours]\nzone = 'America/New_York'\nopen = ['Mon-Fri 04:00-20:00']\n";
+const HOUR_MS: u64 = 3_600_000;
 const MESSAGES: u64 = 1_020;
 const GROUP: &str = "239.1.1.1:30001";
 
@@ -25,26 +26,50 @@ struct Packet {
     sequence: u64,
 }
 
+/// Writes a capture, and imports it. Each payload comes with its channel, and with its time in ms after Monday's midnight.
+fn import_payloads(folder: &Path, store: &str, protocol: &str, payloads: impl Iterator<Item = (u8, u64, Vec<u8>)>) {
+    let mut file = [0xa1b2_3c4d_u32, 0x0004_0002, 0, 0, 65_535, 1].map(u32::to_le_bytes).concat();
+    for (channel, ms, payload) in payloads {
+        let frame = Udp::to(Ipv4Addr::new(239, 1, 1, channel), 30_001, &payload).frame();
+        let head =
+            [MONDAY_S + (ms / 1_000) as u32, (ms % 1_000) as u32 * 1_000_000, frame.len() as u32, frame.len() as u32];
+        file.extend(head.into_iter().flat_map(u32::to_le_bytes).chain(frame));
+    }
+    std::fs::write(folder.join(format!("{store}.pcap")), file).unwrap();
+    expect(folder, &format!("feed arbitrate {store}.pcap --protocol {protocol} --out {store}"), 0);
+}
+
 /// Two days of two MoldUDP64 channels, from 08:05 to 01:05 UTC. `salt` changes the bytes of all messages.
 fn import(folder: &Path, store: &str, (messages, salt): (u64, u8), arrives: impl Fn(Packet) -> bool) {
-    let mut file = [0xa1b2_3c4d_u32, 0x0004_0002, 0, 0, 65_535, 1].map(u32::to_le_bytes).concat();
     let sequences = (0..2).flat_map(|day| (1..=messages + 1).map(move |sequence| (day, sequence)));
     let packets = sequences.flat_map(|(day, sequence)| [1, 2].map(|channel| Packet { channel, day, sequence }));
-    for Packet { channel, day, sequence } in packets.filter(|&packet| arrives(packet)) {
+    let payloads = packets.filter(|&packet| arrives(packet)).map(|Packet { channel, day, sequence }| {
         let session = format!("DAY{day}-CH-0{channel}").into_bytes().try_into().unwrap();
         let mut payload = mold::header(&session, sequence, if sequence > messages { 0xffff } else { 1 });
         if sequence <= messages {
             payload.extend([0, 11, salt, channel, day as u8].into_iter().chain(sequence.to_be_bytes()));
         }
-        let frame = Udp::to(Ipv4Addr::new(239, 1, 1, channel), 30_001, &payload).frame();
-        let ms = (sequence - 1) * 17 * 3_600_000 / messages;
-        let seconds = MONDAY_S + day * 86_400 + 29_100 + (ms / 1_000) as u32;
-        let head = [seconds, (ms % 1_000) as u32 * 1_000_000, frame.len() as u32, frame.len() as u32];
-        file.extend(head.into_iter().flat_map(u32::to_le_bytes).chain(frame));
-    }
-    std::fs::write(folder.join(format!("{store}.pcap")), file).unwrap();
+        (channel, (u64::from(day) * 24 + 8) * HOUR_MS + 300_000 + (sequence - 1) * 17 * HOUR_MS / messages, payload)
+    });
     std::fs::write(folder.join("site.toml"), HOURS).unwrap();
-    expect(folder, &format!("feed arbitrate {store}.pcap --protocol moldudp64 --out {store}"), 0);
+    import_payloads(folder, store, "moldudp64", payloads);
+}
+
+/// Two days of Cboe, which has no session id. As at CFE, a day ends minutes before the next one begins.
+/// Tuesday has twice as many messages as Monday. `lost_hours` count from Monday's midnight.
+fn import_cboe(folder: &Path, store: &str, lost_hours: &[(f64, f64)]) {
+    let packets = [(0, 1_000), (1, 2_000)].into_iter().flat_map(|(day, count): (u64, u64)| {
+        (1..=count).map(move |sequence| {
+            // Cboe Multicast PITCH, "Sequenced Unit Header"; then a Delete Order, or the End of Session.
+            let order = [14, 0x29, day as u8, 0, 0, 0].into_iter().chain(sequence.to_le_bytes()).collect();
+            let message = if sequence == count { vec![6, 0x2d, day as u8, 0, 0, 0] } else { order };
+            let head = [8 + message.len() as u8, 0, 1, 1].into_iter().chain((sequence as u32).to_le_bytes());
+            let payload = head.chain(message).collect();
+            (1, day * 24 * HOUR_MS + sequence * (24 * HOUR_MS - 360_000) / count, payload)
+        })
+    });
+    let arrives = |ms: u64| lost_hours.iter().all(|&(from, to)| !(from..to).contains(&(ms as f64 / HOUR_MS as f64)));
+    import_payloads(folder, store, "cboe-pitch", packets.filter(|packet| arrives(packet.1)));
 }
 
 /// Runs a command, checks its exit code, and returns both of its outputs.
@@ -153,6 +178,38 @@ fn a_repair_without_a_source_names_the_form_with_one() {
     assert!(expect(folder, "feed arbitrate own --out other", 2).contains("is an upload"));
     let printed = expect(folder, "store repair own other --day 2024-01-08 --check", 0);
     assert!(printed.contains("3 messages stored") && !printed.contains("side B"), "{printed}");
+}
+
+#[test]
+fn the_days_of_a_feed_without_a_session_id_stay_apart() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    import_cboe(folder, "all", &[]);
+    std::fs::write(folder.join("site.toml"), "[feed.hours]\nzone = 'UTC'\nopen = ['Mon-Fri 00:40-23:50']").unwrap();
+    let repair = |store: &str, source: &str, day: u8, code: i32| {
+        expect(folder, &format!("store repair {store} {source} --day 2024-01-0{day} --hours site.toml --check"), code)
+    };
+    // Gaps on both sides of the days' edge and 22 hours apart; an outage of 25 hours.
+    for (store, lost_hours) in [("gaps", &[(0.5, 0.6), (23.5, 23.6), (24.1, 24.2)][..]), ("outage", &[(11.0, 36.0)])] {
+        import_cboe(folder, store, lost_hours);
+        repair(store, "all", 8, 0);
+        repair(store, "all", 9, 0);
+        assert_eq!(messages(folder, store), messages(folder, "all"), "{store}");
+    }
+
+    import_cboe(folder, "morning", &[(24.0, 44.0)]);
+    import_cboe(folder, "lossy", &[(26.0, 48.0)]);
+    repair("morning", "lossy", 9, 1);
+    repair("morning", "all", 9, 0);
+    assert_eq!(messages(folder, "morning"), messages(folder, "all"));
+
+    // Tuesday's numbers are higher already after 17 hours, so the store has one run with a gap.
+    import_cboe(folder, "joined", &[(18.0, 35.0)]);
+    let before = messages(folder, "joined");
+    for day in [8, 9] {
+        assert!(repair("joined", "all", day, 1).contains("has two numberings"));
+    }
+    assert_eq!(messages(folder, "joined"), before);
 }
 
 #[cfg(feature = "object-store")]

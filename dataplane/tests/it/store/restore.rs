@@ -85,6 +85,25 @@ fn a_day_has_one_verdict_in_the_store_the_archive_and_the_copy() {
 }
 
 #[test]
+fn a_trading_day_is_judged_in_the_archive_and_restored() {
+    let site = Site::new();
+    [5, 6].into_iter().for_each(|day| import(site.0.path(), day));
+    site.upload(7, SHORT, WHOLE);
+    fs::write(site.at("site.toml"), "[feed.hours]\nzone = 'America/New_York'\nopen = ['Mon-Fri 09:00-16:00']")
+        .expect("written");
+    for (copy, day) in [("with", "--day 2024-03-06 --hours site.toml"), ("without", "--day 2024-03-06")] {
+        let verdict = |path: &str| site.run(0, &format!("{path} {day} --check --json"));
+        assert_eq!(verdict("URL"), verdict("./store"));
+        assert!(site.run(0, &format!("store restore URL {day} --out {copy}")).contains("Complete"));
+        assert_eq!(verdict(copy), verdict("./store"));
+        assert_eq!(site.run(0, &format!("store query {copy} {day}")).matches(",message,").count(), 200);
+    }
+    site.run(1, "URL --day 2024-03-08 --hours site.toml --check");
+    site.run(6, "store restore URL --day 2024-03-09 --hours site.toml --out saturday");
+    assert!(site.run(2, "store repair up store").contains("is an upload"));
+}
+
+#[test]
 fn the_middle_of_a_session_has_its_groups_and_damage_is_named() {
     let site = Site::new();
     site.upload(1, "--messages 20000 --rate 100 --idle-every 0", WHOLE);

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use self::merge::{Input, Merge};
 use self::output::open_output;
-use self::report::{Report, print_missing, print_report, print_stored};
+use self::report::{Report, print_missing, print_report};
 use self::stored::Store;
 use super::capture_file::has_cpus;
 use super::gap_rows::RANGES_MAX;
@@ -231,8 +231,8 @@ pub(crate) enum Origin<'a> {
     Staged(&'a Path),
 }
 
-/// Adds the messages of a source that the store `out` lacks. It prints only what has changed.
-pub(crate) fn repair(origin: Origin<'_>, out: &Path, protocol: Transport) -> Outcome {
+/// Adds the messages of a source that the store `out` lacks. It prints only its findings, and adds the number of new messages to `stored`.
+pub(crate) fn repair(origin: Origin<'_>, out: &Path, protocol: Transport, stored: &mut Option<u64>) -> Outcome {
     let source = match origin {
         Origin::User(source) => Path::new(source),
         Origin::Staged(source) => source,
@@ -240,7 +240,7 @@ pub(crate) fn repair(origin: Origin<'_>, out: &Path, protocol: Transport) -> Out
     let args = Args { protocol, ..Args::of(["--out".as_ref(), out, "--".as_ref(), source])? };
     match args.day_file() {
         Some(file) => crate::cli::day_file::import(&file, out, 0, false),
-        None => merge_and_report(args, Caller::Repair { is_staged: matches!(origin, Origin::Staged(_)) }),
+        None => merge_and_report(args, Caller::Repair { is_staged: matches!(origin, Origin::Staged(_)), stored }),
     }
 }
 
@@ -249,6 +249,7 @@ enum Caller<'a> {
     Arbitrate,
     Repair {
         is_staged: bool,
+        stored: &'a mut Option<u64>,
     },
     /// A command such as `store query` merges a capture only to read the result. It receives the notes of the stored file.
     Reader(&'a mut FileNotes),
@@ -267,10 +268,10 @@ pub(crate) fn store_capture(capture: &Path, out: &Path, protocol: Transport) -> 
 }
 
 /// Merges the inputs, and prints the report that the caller needs.
-fn merge_and_report(args: Args, caller: Caller<'_>) -> Outcome {
+fn merge_and_report(args: Args, mut caller: Caller<'_>) -> Outcome {
     let prints_report = matches!(caller, Caller::Arbitrate);
     let is_repair = matches!(caller, Caller::Repair { .. });
-    let is_staged = matches!(caller, Caller::Repair { is_staged: true });
+    let is_staged = matches!(caller, Caller::Repair { is_staged: true, .. });
     let truth = args.truth.as_deref().map(read_truth).transpose()?;
     crate::cli::listen_for_stop()?;
     let [a, b] = args.paths();
@@ -323,8 +324,8 @@ fn merge_and_report(args: Args, caller: Caller<'_>) -> Outcome {
     let has_feed = nothing.is_empty() && !is_misread;
     let finished = output.finish(is_read, has_feed);
     let is_refused = output.is_waiting() && !has_feed;
-    if let Caller::Reader(notes) = caller {
-        *notes = output.file_notes();
+    if let Caller::Reader(notes) = &mut caller {
+        **notes = output.file_notes();
     }
     let is_waiting = output.is_waiting();
     let stored = match is_waiting {
@@ -384,8 +385,8 @@ fn merge_and_report(args: Args, caller: Caller<'_>) -> Outcome {
         is_whole &= gap_list::print(&report.streams, &found)?;
     } else if prints_report {
         print_report(&report, args.out.as_deref(), &stores, found.has_side_b(&paths));
-    } else if is_repair {
-        print_stored(&report, args.out.as_deref());
+    } else if let Caller::Repair { stored, .. } = caller {
+        *stored.get_or_insert(0) += report.stored.unwrap_or(0);
     }
     for (side, left_out) in ["side A: ", "side B: "].into_iter().zip(&report.left_out) {
         print_left_out(if paths[1].is_empty() { "" } else { side }, left_out);

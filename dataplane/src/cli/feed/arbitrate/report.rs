@@ -116,28 +116,25 @@ pub fn print_missing(report: &Report, store_error: Option<&Failure>) -> bool {
     report.findings.iter().all(|finding| !finding.fault) && !report.interrupted && store_error.is_none()
 }
 
-pub fn print_stored(report: &Report, out: Option<&Path>) {
-    if let (Some(stored), Some(out)) = (report.stored, out) {
-        println!("{} stored in {}", counted(stored, "message"), out.display());
-    }
-}
-
 pub fn print_report(report: &Report, out: Option<&Path>, stores: &[Option<Store>; 2], has_side_b: bool) {
+    let sides = 1 + usize::from(has_side_b);
     match &report.streams[..] {
         streams if streams.len() > STREAMS_SHOWN || report.ended_streams > 0 => {
             print_streams(streams, report.ended_streams)
         }
-        streams => streams.iter().for_each(print_stream),
+        streams => streams.iter().for_each(|stream| print_stream(stream, sides)),
     }
     print_leads(&report.leads);
     let none = &report.unattributed;
     if none.offered + none.segments > 0 {
         println!("in no stream: {}, {}", counted(none.segments, "packet"), counted(none.offered, "message"));
     }
-    for ((side, frames), store) in ["A", "B"].iter().zip(&report.frames).zip(stores).take(1 + usize::from(has_side_b)) {
+    for ((side, frames), store) in ["A", "B"].iter().zip(&report.frames).zip(stores).take(sides) {
         println!("side {side}: {}", store.as_ref().map_or_else(|| frames.told(), Store::told));
     }
-    print_stored(report, out);
+    if let (Some(stored), Some(out)) = (report.stored, out) {
+        println!("{} stored in {}", counted(stored, "message"), out.display());
+    }
     let Some(truth) = &report.truth else { return };
     let unseen = match truth.unseen {
         0 => String::new(),
@@ -215,7 +212,8 @@ fn gaps(gaps: &[Range]) -> String {
     ranges(gaps, gaps.len() as u64, false).replace("--json", "--csv")
 }
 
-fn print_stream(NamedStream { stream, groups, has_first_copies }: &NamedStream) {
+fn print_stream(NamedStream { stream, groups, has_first_copies }: &NamedStream, given_sides: usize) {
+    let given = || stream.sides.iter().take(given_sides);
     let c = &stream.counts;
     println!("{} (run {}): {} to {}", stream.stream, stream.run, c.base, c.frontier.saturating_sub(1));
     let sides = ["A", "B"].iter().zip(groups).filter(|(_, groups)| !groups.is_empty());
@@ -234,7 +232,7 @@ fn print_stream(NamedStream { stream, groups, has_first_copies }: &NamedStream) 
     }
     let heads = ["", "packets", "heartbeats", "messages", "lost", "recovered", "wins", "duplicates", "reordered"];
     let mut rows = vec![heads.map(str::to_string).to_vec()];
-    for side in &stream.sides {
+    for side in given() {
         let counts = &side.counts;
         let numbers = [
             counts.segments,
@@ -250,7 +248,7 @@ fn print_stream(NamedStream { stream, groups, has_first_copies }: &NamedStream) 
         rows.push(std::iter::once(name).chain(numbers.iter().map(u64::to_string)).collect());
     }
     segments::print_rows(&rows);
-    let of_sides = stream.sides.iter().map(|side| (side.side.to_string(), &side.gaps));
+    let of_sides = given().map(|side| (side.side.to_string(), &side.gaps));
     for (side, list) in of_sides
         .filter(|_| !has_first_copies)
         .chain([("both".into(), &stream.gaps)])

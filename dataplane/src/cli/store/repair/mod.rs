@@ -11,6 +11,7 @@ mod server;
 mod source;
 mod staging;
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use indicatif::HumanBytes;
@@ -26,6 +27,7 @@ use crate::cli::feed::protocol::{self, Transport};
 use crate::cli::path_kind::Kind;
 use crate::cli::question::{QuestionArgs, exit_of};
 use crate::cli::{Exit, Failure, Outcome};
+use crate::store::StoreError;
 use crate::store::coverage::{self, Cause, Question, Report};
 use crate::units::counted;
 use crate::values::path_argument;
@@ -72,7 +74,14 @@ fn is_server(source: &str) -> bool {
 }
 
 fn source_argument(text: &str) -> Result<String, String> {
-    if is_server(text) { Ok(text.into()) } else { crate::cli::path_kind::local_text(text) }
+    let has_port = text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    match is_server(text) {
+        true => Ok(text.into()),
+        false if has_port && !text.contains('/') && !Path::new(text).exists() => {
+            Err(format!("write a server as https://{text}"))
+        }
+        false => crate::cli::path_kind::local_text(text),
+    }
 }
 
 pub(super) fn run(args: &Args) -> Outcome {
@@ -80,7 +89,7 @@ pub(super) fn run(args: &Args) -> Outcome {
     let question = args.question.question();
     let exit = match &args.source {
         Some(source) => add_missing(args, source, &question)?,
-        None => print(&coverage::repair(&args.path, args.forget_imports).map_err(failure)?)?,
+        None => rebuild_manifest(args)?,
     };
     let report = coverage::answer(&args.path, &question).map_err(failure)?;
     let mut lines = Summary::new(&report, question.times).lines();
@@ -102,10 +111,27 @@ pub(super) fn run(args: &Args) -> Outcome {
     })
 }
 
+fn rebuild_manifest(args: &Args) -> Outcome {
+    let lines = coverage::repair(&args.path, args.forget_imports).map_err(|error| {
+        let advice = match error {
+            StoreError::Locked(_) => ". To add missing messages, give a SOURCE: that works while the capture runs",
+            _ => "",
+        };
+        let failure = failure(error);
+        Failure { message: failure.message + advice, ..failure }
+    })?;
+    print(&lines)
+}
+
 fn add_missing(args: &Args, source: &str, question: &Question) -> Outcome {
     crate::cli::listen_for_stop()?;
-    // It is opened first, so a wrong argument shows on a good day too.
+    if Path::new(source).canonicalize().is_ok_and(|source| args.path.canonicalize().is_ok_and(|own| own == source)) {
+        return Err(Failure::usage(format!(
+            "{source} is the store itself: give another copy of the feed as the source"
+        )));
+    }
     let has_time = question.times.is_some() || question.day.is_some();
+    // The source is opened first, so a wrong argument shows on a good day too.
     let opened = match Kind::of(Path::new(source)) {
         _ if is_server(source) => Some(Source::server(source, args.token_file.as_deref(), args.ca.as_deref())?),
         _ if args.token_file.is_some() || args.ca.is_some() => {
@@ -121,9 +147,14 @@ fn add_missing(args: &Args, source: &str, question: &Question) -> Outcome {
     let before = coverage::answer(&args.path, question).map_err(failure)?;
     match opened {
         // A source without an index must be read whole. It can also have sessions that the store has never seen.
-        None => arbitrate::repair(Origin::User(source), &args.path, args.protocol),
+        None => merge(args, [Origin::User(source)]),
         Some(_) if !before.all_spans().any(plan::is_missing) => {
-            print(&["the store lacks nothing of this time, so nothing was fetched".into()])
+            let why = if before.complete {
+                "the store lacks nothing of this time"
+            } else {
+                "no other copy can change this verdict"
+            };
+            print(&[format!("{why}, so nothing was fetched")])
         }
         Some(mut source) => fetch(args, &mut source, question, &before),
     }
@@ -133,23 +164,34 @@ fn add_missing(args: &Args, source: &str, question: &Question) -> Outcome {
 fn fetch(args: &Args, source: &mut Source, question: &Question, before: &Report) -> Outcome {
     let times = plan::times_to_compare(question, before);
     let own = coverage::read(&args.path, times).map_err(failure)?;
-    let Plan { rounds, mut notes } = Plan::new(before, &own, &source.offer(times)?);
+    let Plan { rounds, notes, mut faults } = Plan::new(before, &own, &source.offer(times)?);
     // All is fetched before anything is added, so a failed transfer leaves the store as it was.
     let staged = staging::stage(&rounds, source, &args.path)?;
-    let runs = counted(rounds.iter().map(|round| round.len() as u64).sum(), "run");
+    let keys: HashSet<_> = rounds.iter().flatten().flat_map(|fetch| &fetch.windows).map(|window| &window.key).collect();
+    let runs = counted(keys.len() as u64, "run");
     let traffic = source
         .traffic()
         .map(|(requests, bytes)| format!(" in {} ({})", counted(requests, "request"), HumanBytes(bytes)));
     print(&[format!("fetched {} of {runs}{}", counted(staged.messages, "message"), traffic.unwrap_or_default())])?;
 
-    let mut exit = if staged.faults.is_empty() { Exit::Done } else { Exit::Damage };
-    notes.extend_from_slice(&staged.faults);
+    faults.extend_from_slice(&staged.faults);
     // The names in these lines come from the other host.
-    notes.iter().for_each(|line| eprintln!("sluice: {}", line.replace(char::is_control, "?")));
-    for store in &staged.stores {
-        if arbitrate::repair(Origin::Staged(store), &args.path, args.protocol)? != Exit::Done {
-            exit = Exit::Damage;
+    notes.iter().chain(&faults).for_each(|line| eprintln!("sluice: {}", line.replace(char::is_control, "?")));
+    let exit = merge(args, staged.stores.iter().map(|store| Origin::Staged(store)))?;
+    Ok(if faults.is_empty() { exit } else { Exit::Damage })
+}
+
+/// Adds the sources to the store, one after the other. Returns the last exit code that is not 0.
+fn merge<'a>(args: &Args, sources: impl IntoIterator<Item = Origin<'a>>) -> Outcome {
+    let mut stored = None;
+    let mut exit = Exit::Done;
+    for source in sources {
+        match arbitrate::repair(source, &args.path, args.protocol, &mut stored)? {
+            Exit::Done => {}
+            other => exit = other,
         }
     }
+    let line = stored.map(|stored| format!("{} stored in {}", counted(stored, "message"), args.path.display()));
+    print(line.as_slice())?;
     Ok(exit)
 }

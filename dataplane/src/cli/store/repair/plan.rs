@@ -24,7 +24,10 @@ const NEAR: u64 = 256;
 /// The most requests for one run. More losses share a request across the shortest stretches between them.
 const REQUESTS_MAX: usize = 96;
 /// The least and the most that the clocks of two hosts may differ. In between, it is a quarter of the shorter run.
-const CLOCKS_APART_NS: (i64, i64) = (NANOS_PER_SECOND, 3_600 * NANOS_PER_SECOND);
+/// The most covers the 37 s between TAI and UTC, and is less than CFE's pause between two runs. Beyond it, a repair fetches too much.
+const CLOCKS_APART_NS: (i64, i64) = (NANOS_PER_SECOND, 60 * NANOS_PER_SECOND);
+/// After a pause of 20 hours, the importer would take a higher number for that of the next day. So such windows go to two rounds.
+const ROUND_PAUSE_NS_MAX: i64 = 19 * 3_600 * NANOS_PER_SECOND;
 
 /// The first and the last number of some messages.
 pub(super) type Numbers = (u64, u64);
@@ -75,6 +78,8 @@ pub(super) struct Window {
     /// Of the source's stream.
     pub key: String,
     pub numbers: Numbers,
+    /// About the capture time of its first message.
+    at_ns: i64,
     /// The numbers in it that the source has and the store lacks, in order.
     pub missing: Vec<Numbers>,
     /// The numbers at its ends that the store has too, each with the key of the store's stream.
@@ -95,6 +100,8 @@ pub(super) struct Plan {
     pub rounds: Vec<Vec<Fetch>>,
     /// Lines for the user.
     pub notes: Vec<String>,
+    /// Lines about missing messages that the source has, and that the store cannot take.
+    pub faults: Vec<String>,
 }
 
 /// Whether another copy can mend a span. Pruned time stays deleted.
@@ -114,12 +121,12 @@ fn hull<T: Ord>(a: (T, T), b: (T, T)) -> (T, T) {
     (a.0.min(b.0), a.1.max(b.1))
 }
 
-/// The times of some spans, for a search.
+/// Ranges that include their ends, for a search.
 struct Times(Vec<(i64, i64)>);
 
 impl Times {
-    fn of<'a>(spans: impl Iterator<Item = &'a Span>) -> Times {
-        Times(joined(spans.map(|span| (span.from_ns, span.to_ns.saturating_add(1)))))
+    fn of(ranges: impl Iterator<Item = (i64, i64)>) -> Times {
+        Times(joined(ranges.map(|(from_ns, to_ns)| (from_ns, to_ns.saturating_add(1)))))
     }
 
     fn touches(&self, (from_ns, to_ns): (i64, i64)) -> bool {
@@ -137,6 +144,7 @@ impl Plan {
     pub fn new(before: &Report, own: &Report, offer: &Offer) -> Plan {
         let mut rounds = Vec::<Vec<Fetch>>::new();
         let mut unknown = BTreeSet::new();
+        let mut mixed = BTreeSet::new();
         let mut next_rounds = HashMap::<SessionKey, usize>::new();
         for offered in &offer.channels {
             let spans_in = |report| spans_of_channel(report, &offered.groups);
@@ -147,9 +155,13 @@ impl Plan {
             if !is_known || missing().next().is_none() {
                 continue;
             }
+            let times = |span: &Span| (span.from_ns, span.to_ns);
+            // The verdict cannot name all that a bad day lacks, such as a whole run before the open.
+            let own_days = before.channels.iter().filter(|own| is_same_channel(&own.groups, &offered.groups));
+            let day = own_days.filter_map(|own| own.day.as_ref()?.times_ns);
             let lacks = Lacks {
-                messages: Times::of(missing()),
-                marks: Times::of(missing().filter(|span| span.first.is_none())),
+                messages: Times::of(missing().map(times).chain(day)),
+                marks: Times::of(missing().filter(|span| span.first.is_none()).map(times)),
             };
             let stored = spans_in(own).filter(|span| span.cause == Cause::Complete);
             let stored =
@@ -177,14 +189,30 @@ impl Plan {
                 });
                 let windows = lacks.windows(pieces, &stored, marks.as_ref());
                 let Some(session) = pieces[0].session.filter(|_| !windows.is_empty()) else { continue };
-                let round = next_rounds.entry(session).or_default();
-                rounds.resize_with(rounds.len().max(*round + 1), Vec::new);
-                rounds[*round].push(Fetch { session, groups: offered.groups.clone(), windows, marks });
-                *round += 1;
+                if let Some(run) = stored.iter().find(|run| pieces.iter().any(|piece| piece.is_part_of_mixed(run))) {
+                    mixed.insert(run.key);
+                    continue;
+                }
+                for windows in windows.chunk_by(|a, b| b.at_ns.saturating_sub(a.at_ns) <= ROUND_PAUSE_NS_MAX) {
+                    let round = next_rounds.entry(session).or_default();
+                    rounds.resize_with(rounds.len().max(*round + 1), Vec::new);
+                    let groups = offered.groups.clone();
+                    rounds[*round].push(Fetch { session, groups, windows: windows.into(), marks: marks.clone() });
+                    *round += 1;
+                }
             }
         }
-        let notes = notes(before, offer, &rounds, unknown.first().copied());
-        Plan { rounds, notes }
+        let faults = Vec::from_iter(mixed.iter().map(|key| {
+            format!(
+                "left out the messages for {key}: an outage has hidden a restart of the numbers, so this run has two numberings. \
+                 Its gap cannot be filled: read these sessions from the source"
+            )
+        }));
+        let mut notes = notes(before, offer, &rounds, unknown.first().copied());
+        if notes.is_empty() && faults.is_empty() && rounds.is_empty() {
+            notes.push("the source has none of the missing messages".into());
+        }
+        Plan { rounds, notes, faults }
     }
 }
 
@@ -263,6 +291,19 @@ impl<'a> Held<'a> {
         is_same_session && self.times.0 <= near(stored.times.1) && stored.times.0 <= near(self.times.1)
     }
 
+    /// Whether a stored run has messages of this run, and goes on with those of another numbering, or begins with them.
+    fn is_part_of_mixed(&self, stored: &Held<'_>) -> bool {
+        let (from_ns, to_ns) =
+            (self.times.0.saturating_sub(CLOCKS_APART_NS.1), self.times.1.saturating_add(CLOCKS_APART_NS.1));
+        let (lowest, highest) = self.numbers();
+        // In one numbering, the numbers within this run's have times within its own.
+        let is_foreign = |own: &Stretch| {
+            (own.numbers.0 <= highest && own.times.0 > to_ns) || (own.numbers.1 >= lowest && own.times.1 < from_ns)
+        };
+        let has_copies = || self.stretches.iter().any(|&stretch| !self.copies_of(stretch, &[stored]).is_empty());
+        self.is_like(stored) && stored.stretches.iter().any(is_foreign) && has_copies()
+    }
+
     /// The store's stretches that have messages of one of its own, in the order of their numbers.
     fn copies_of<'b>(&self, stretch: Stretch, stored: &[&Held<'b>]) -> Vec<(&'b str, Stretch)> {
         let mut copies = Vec::new();
@@ -290,45 +331,50 @@ impl Lacks {
         let mut all = Vec::new();
         // The importer gives marks only to a run that it has recognised. So the last common messages come with them.
         let mut for_marks = None;
+        let times = pieces.iter().map(|piece| piece.times).reduce(hull).expect("a numbering has a run");
         for piece in pieces {
             let stored = Vec::from_iter(stored.iter().filter(|run| piece.is_like(run)));
+            let copies = Vec::from_iter(piece.stretches.iter().map(|&stretch| piece.copies_of(stretch, &stored)));
+            let mut common = Vec::from_iter(copies.iter().flatten().map(|(_, copy)| *copy));
+            common.sort_unstable_by_key(|copy| copy.numbers);
+            // The source can have gaps too. So only the stored messages around a loss show its time.
+            let is_asked = |(first, _): Numbers| {
+                let (before, after) = common.split_at(common.partition_point(|copy| copy.numbers.0 < first));
+                let from_ns = before.last().map_or(times.0, |copy| copy.times.1);
+                self.messages.touches((from_ns, after.first().map_or(times.1, |copy| copy.times.0)))
+            };
             let mut windows = Vec::new();
-            for &stretch in &piece.stretches {
-                let copies = piece.copies_of(stretch, &stored);
-                self.add_missing(piece.key, stretch, &copies, &mut windows);
-                for_marks =
-                    copies.last().map(|&copy| Window::of_overlap(piece.key, last_of(copy, stretch))).or(for_marks);
+            for (&stretch, copies) in piece.stretches.iter().zip(&copies) {
+                windows.extend(missing_in(piece.key, stretch, copies).filter(|window| is_asked(window.missing[0])));
+                let last_copy = copies.last().map(|&copy| Window::of_overlap(piece.key, last_of(copy, stretch)));
+                for_marks = last_copy.or(for_marks);
             }
             all.extend(join_near(windows));
         }
         let points = marks.into_iter().flat_map(|marks| marks.heartbeats().chain(marks.end));
-        let times =
-            points.map(|point| (point.at_ns, point.at_ns)).chain(pieces.iter().map(|piece| piece.times)).reduce(hull);
-        if all.is_empty() && times.is_some_and(|times| self.marks.touches(times)) {
+        if all.is_empty() && self.marks.touches(points.map(|point| (point.at_ns, point.at_ns)).fold(times, hull)) {
             all.extend(for_marks);
         }
         all
     }
+}
 
-    /// Adds a window for each part of a stretch that the store lacks, and that can lie in a time of the verdict.
-    fn add_missing(&self, key: &str, stretch: Stretch, copies: &[(&str, Stretch)], windows: &mut Vec<Window>) {
-        let mut before: Option<(&str, Stretch)> = None;
-        for after in copies.iter().copied().map(Some).chain([None]) {
-            let first = before.map_or(Some(stretch.numbers.0), |(_, copy)| copy.numbers.1.checked_add(1));
-            let last = after.map_or(Some(stretch.numbers.1), |(_, copy)| copy.numbers.0.checked_sub(1));
-            let from_ns = before.map_or(stretch.times.0, |(_, copy)| copy.times.1);
-            let to_ns = after.map_or(stretch.times.1, |(_, copy)| copy.times.0);
-            if let Some(missing) = first.zip(last).filter(|(first, last)| first <= last)
-                && self.messages.touches((from_ns, to_ns))
-            {
-                let overlaps = [before.map(|copy| last_of(copy, stretch)), after.map(|copy| first_of(copy, stretch))];
-                let overlaps = Vec::from_iter(overlaps.into_iter().flatten());
-                let numbers = overlaps.iter().map(|(_, numbers)| *numbers).fold(missing, hull);
-                windows.push(Window { key: key.into(), numbers, missing: vec![missing], overlaps });
-            }
-            before = before.into_iter().chain(after).max_by_key(|(_, copy)| copy.numbers.1);
-        }
-    }
+/// A window for each part of a stretch that its stored copies lack.
+fn missing_in(key: &str, stretch: Stretch, copies: &[(&str, Stretch)]) -> impl Iterator<Item = Window> {
+    let mut highest: Option<(&str, Stretch)> = None;
+    copies.iter().copied().map(Some).chain([None]).filter_map(move |after| {
+        let before = highest;
+        highest = before.into_iter().chain(after).max_by_key(|(_, copy)| copy.numbers.1);
+        let first = before.map_or(Some(stretch.numbers.0), |(_, copy)| copy.numbers.1.checked_add(1))?;
+        let last = after.map_or(Some(stretch.numbers.1), |(_, copy)| copy.numbers.0.checked_sub(1))?;
+        (first <= last).then(|| {
+            let overlaps = [before.map(|copy| last_of(copy, stretch)), after.map(|copy| first_of(copy, stretch))];
+            let overlaps = Vec::from_iter(overlaps.into_iter().flatten());
+            let numbers = overlaps.iter().map(|(_, numbers)| *numbers).fold((first, last), hull);
+            let at_ns = before.map_or(stretch.times.0, |(_, copy)| copy.times.1);
+            Window { key: key.into(), numbers, at_ns, missing: vec![(first, last)], overlaps }
+        })
+    })
 }
 
 /// The first numbers that a stored copy has in common with a stretch of the source.
@@ -345,7 +391,7 @@ fn last_of((key, copy): (&str, Stretch), stretch: Stretch) -> (String, Numbers) 
 
 impl Window {
     fn of_overlap(key: &str, overlap: (String, Numbers)) -> Window {
-        Window { key: key.into(), numbers: overlap.1, missing: Vec::new(), overlaps: vec![overlap] }
+        Window { key: key.into(), numbers: overlap.1, at_ns: 0, missing: Vec::new(), overlaps: vec![overlap] }
     }
 
     fn append(&mut self, later: Window) {

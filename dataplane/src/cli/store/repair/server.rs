@@ -28,7 +28,8 @@ pub(super) struct Server(HttpClient);
 
 impl Server {
     pub fn new(url: &str, token_file: Option<&Path>, authorities: Option<&Path>) -> Result<Server, Failure> {
-        HttpClient::new(url, token_file, authorities).map(Server)
+        // `store serve` prints its URL with this route.
+        HttpClient::new(url.strip_suffix("/records").unwrap_or(url), token_file, authorities).map(Server)
     }
 
     /// The requests so far, and the received bytes.

@@ -7,6 +7,9 @@ use super::side::{COPY_NS, Contents, NEAR, RESTART_NS_MIN, ROLLOVER_32, SideRun}
 use super::{JumpLimits, PACKET_MESSAGES, PacketRange, spans_fit};
 use crate::units::{SIDES_MAX, Side};
 
+/// No feed with a numbering for each day pauses so long within it. The judge of the stores has the same limit.
+const DAILY_PAUSE_NS_MAX: i64 = 20 * 3_600 * crate::units::NANOS_PER_SECOND;
+
 /// One run of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Run {
@@ -137,6 +140,8 @@ pub struct RunList {
     ahead_ns: i64,
     /// The newest run that a mark opened with a higher number.
     raised: Option<u32>,
+    /// The feed begins a new numbering on each day, and no session id shows that.
+    pub(super) is_daily: bool,
 }
 
 impl RunList {
@@ -147,6 +152,7 @@ impl RunList {
             created: 0,
             sides: Default::default(),
             forgotten: 0,
+            is_daily: false,
             accuracy_ns: RESTART_NS_MIN,
             ahead_ns: 0,
             raised: None,
@@ -246,6 +252,13 @@ impl RunList {
             }
             // The side was silent, and the publisher may have restarted meanwhile.
             let rank = now.map_or(own.rank, |rank| rank.max(own.rank));
+            if self.has_skipped_a_night(own, claim, send_ns) {
+                return if rank > own.rank {
+                    self.known(rank, claim, send_ns, offset)
+                } else {
+                    self.before(rank + 1, claim, offset)
+                };
+            }
             let next = claim.first == own.end && offset == own.end_offset;
             let still = next && (rank == own.rank || self.runs[rank].opening_ns > send_ns);
             // A side that lags gets the end of the old run after the others have begun the new one.
@@ -285,6 +298,13 @@ impl RunList {
             Some(rank) => RunMatch::In(rank.min(own.rank)),
             None => self.before(0, claim, offset),
         }
+    }
+
+    /// Whether all sides were down for about a day, and return at a higher number. That number is of the next day's run.
+    /// As a gap it would join two days, and a repair would then fill it with the messages of the wrong one.
+    fn has_skipped_a_night(&self, own: &SideRun, claim: &PacketRange, send_ns: i64) -> bool {
+        let run = &self.runs[own.rank];
+        self.is_daily && claim.first > run.end && send_ns.saturating_sub(run.last_ns) > DAILY_PAUSE_NS_MAX
     }
 
     /// Whether the side's numbers continue with a clock that was set back, and no older run explains the packet.

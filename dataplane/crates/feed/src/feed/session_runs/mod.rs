@@ -163,9 +163,12 @@ pub enum RunDecision {
 impl Session {
     /// A session without runs; room for `runs` runs and all unconfirmed packets of `sides` sides.
     pub fn new(key: SessionKey, runs: usize, sides: usize) -> Session {
+        let mut runs = RunList::with_capacity(runs);
+        // A numbering of a week, as CME's, has neither mark.
+        runs.is_daily = !key.protocol.names_session() && (key.has_end_mark() || key.protocol.has_reset_mark());
         Session {
             key,
-            runs: RunList::with_capacity(runs),
+            runs,
             suspects: Vec::with_capacity(sides.min(SIDES_MAX) * SUSPECTS_PER_SIDE_MAX),
             repeats: Box::default(),
         }

@@ -230,7 +230,7 @@ fn split_concurrent(sessions: Vec<Session>, heartbeat_ns: i64) -> Vec<Vec<Sessio
         |row: &[Session]| row.last().map_or(TimeRange::default(), |session| session.busy.unwrap_or(session.times));
     // A slow side can still bring the old session, so two sessions of one channel can overlap a little.
     let overlap_max = |busy: TimeRange| heartbeat_ns.min(busy.length_ns() / 2);
-    for session in sessions {
+    for mut session in sessions {
         let own = session.busy.unwrap_or(session.times);
         let newest = free.range(..=(own.from_ns.saturating_add(overlap_max(own)), usize::MAX)).next_back();
         let is_free =
@@ -242,6 +242,7 @@ fn split_concurrent(sessions: Vec<Session>, heartbeat_ns: i64) -> Vec<Vec<Sessio
         }
         let row = &mut rows[index];
         free.remove(&(busy(row).to_ns, index));
+        row.last().into_iter().for_each(|last| session.drop_gap_filled_by(last));
         match row.last_mut() {
             Some(last) if last.is_continued_by(&session) => last.append(session),
             _ => row.push(session),

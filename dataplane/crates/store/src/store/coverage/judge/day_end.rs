@@ -33,7 +33,9 @@ impl DayEnds<'_> {
         match &day.basis {
             Basis::Hours(hours) => self.in_hours(hours, day.times),
             Basis::Runs => self.of_run(self.numberings.iter().rposition(|numbering| numbering.begins_on(day.date))?),
-            Basis::NoRun if is_expected => Some(self.without_run(day.times, self.now_ns > day.times.to_ns)),
+            Basis::NoRun if is_expected => {
+                Some(without_run(day.times, self.now_ns > day.times.to_ns, "no session begins on this UTC date"))
+            }
             Basis::Unknown if is_expected => Some(Span::during(Cause::NotProved, day.times.into(), NEEDS_HOURS.into())),
             _ => None,
         }
@@ -90,7 +92,7 @@ impl DayEnds<'_> {
         let is_over = !later.is_empty() || self.has_passed(range.to_ns, from_ns);
         Some(match own {
             Some(own) => without_end_mark(own.last, rest, is_over),
-            None => self.without_run(rest, is_over),
+            None => without_run(rest, is_over, "the channel has no packet in this day's trading hours"),
         })
     }
 
@@ -112,12 +114,13 @@ impl DayEnds<'_> {
     fn has_passed(&self, end_ns: i64, last_packet_ns: i64) -> bool {
         self.now_ns > end_ns.max(last_packet_ns.saturating_add(self.channel.timeout_ns(last_packet_ns)))
     }
+}
 
-    fn without_run(&self, times: TimeRange, is_over: bool) -> Span {
-        match is_over {
-            true => Span::during(Cause::EndMissing, times.into(), "the channel has no session of this day".into()),
-            false => not_proved(None, times, NOT_OVER),
-        }
+fn without_run(times: TimeRange, is_over: bool, detail: &str) -> Span {
+    if is_over {
+        Span::during(Cause::EndMissing, times.into(), detail.into())
+    } else {
+        not_proved(None, times, NOT_OVER)
     }
 }
 

@@ -169,6 +169,23 @@ impl Session {
         self.id == later.id && later.first == self.next && is_near && !is_after_end
     }
 
+    /// A repair can store a lost morning as a run of its own, although the later run has a gap for these numbers.
+    /// If the earlier run ends exactly at the end of that gap, both continue each other, and nothing is missing.
+    pub(super) fn drop_gap_filled_by(&mut self, earlier: &Session) {
+        let after_gap = self.spans.first().filter(|_| self.begins_with_gap).and_then(|gap| gap.last?.checked_add(1));
+        if after_gap != Some(earlier.next) || earlier.first > self.first || self.spans.len() < 2 {
+            return;
+        }
+        let first = std::mem::replace(&mut self.first, earlier.next);
+        if earlier.is_continued_by(self) {
+            self.spans.remove(0);
+            self.begins_with_gap = is_gap(&self.spans[0]);
+            self.busy = self.spans.iter().map(Span::times).reduce(TimeRange::hull);
+        } else {
+            self.first = first;
+        }
+    }
+
     /// Whether a later run has the same numbering, and numbers are missing between both.
     pub(super) fn is_resumed_by(&self, later: &Session) -> bool {
         self.id == later.id && self.end_ns.is_none() && self.busy.is_some() && self.next < later.first

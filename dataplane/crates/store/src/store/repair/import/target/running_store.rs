@@ -2,11 +2,12 @@
 //!
 //! The live arbiter owns the next numbers of its runs, and the next run of each session. A repair takes neither.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
 use super::run_numbers::free_runs;
-use crate::store::coverage::{self, Cause, Report, Span};
+use crate::store::coverage::{self, AskedDay, Cause, FileNotes, Question, Report, Span};
 use crate::store::read::snapshot::blocks::since;
 use crate::store::read::snapshot::{Extent, NEAR_NS, Snapshot};
 use crate::store::repair::import::deduplication::{Piece, Session, SourceRun};
@@ -78,6 +79,8 @@ struct Present<'a> {
     written_ns: i64,
     /// The store's verdict, and whether its trading hours are over. Only a source that goes beyond the store needs them.
     verdict: Option<(Report, bool)>,
+    /// The end of the newest trading day whose close has passed, once it is needed.
+    last_day_end_ns: OnceCell<Option<i64>>,
 }
 
 impl Admission {
@@ -88,7 +91,14 @@ impl Admission {
             *warnings = Warnings::default();
         }
         let written_ns = opened_ns - WRITTEN_AFTER_NS;
-        let mut present = Present { store, snapshot, now_ns: clock::utc_ns(), written_ns, verdict: None };
+        let mut present = Present {
+            store,
+            snapshot,
+            now_ns: clock::utc_ns(),
+            written_ns,
+            verdict: None,
+            last_day_end_ns: OnceCell::new(),
+        };
         let mut of_sessions: Vec<Vec<&mut SourceRun>> = sessions.iter().map(|_| Vec::new()).collect();
         runs.iter_mut().for_each(|(run, session)| of_sessions[*session].push(run));
         let mut admission = Admission::default();
@@ -204,7 +214,8 @@ impl Present<'_> {
         let verdict = match self.verdict.take() {
             Some(verdict) => verdict,
             None => {
-                let is_closed = coverage::read(self.store, Some((self.now_ns, self.now_ns)))?.is_closed;
+                let is_closed =
+                    coverage::answer(self.store, &Question::of_reader((self.now_ns, self.now_ns)))?.is_closed;
                 (coverage::read(self.store, None)?, is_closed)
             }
         };
@@ -246,7 +257,7 @@ impl Present<'_> {
 
     /// Whether the capture can no longer get a run that the store lacks.
     fn is_missed(&mut self, run: &SourceRun, order: Order) -> Result<bool, StoreError> {
-        let has_ended = order.is_followed || run.has_end_mark();
+        let has_ended = order.is_followed || run.has_end_mark() || self.is_of_closed_day(run)?;
         let was_due = has_ended && run.last.capture_ns <= self.now_ns && run.begin.capture_ns <= self.written_ns;
         let live = self.snapshot.last_sent(run.session)?;
         let Some(live) = live.map(|live| self.snapshot.extent((run.session, live))).transpose()?.flatten() else {
@@ -254,6 +265,19 @@ impl Present<'_> {
         };
         let is_older = order.is_before_live.unwrap_or(since(&live.last, &run.last) <= 0);
         Ok(is_older || (was_due && live.last.capture_ns <= run.begin.capture_ns))
+    }
+
+    /// Whether the feed is closed now, and a run belongs to a day whose close has passed. Some protocols show their end in no other way.
+    fn is_of_closed_day(&mut self, run: &SourceRun) -> Result<bool, StoreError> {
+        if !self.verdict()?.1 {
+            return Ok(false);
+        }
+        let last_day = Question { day: Some(AskedDay::Last), ..Question::default() };
+        let end_ns = self.last_day_end_ns.get_or_init(|| {
+            let (_, day) = coverage::scopes(self.store, &FileNotes::default(), &last_day).ok()?;
+            Some(day?.times_ns?.1)
+        });
+        Ok(end_ns.is_some_and(|end_ns| run.last.capture_ns <= end_ns))
     }
 
     /// Whether another session has begun in the groups of a run, after its last message.
