@@ -96,9 +96,9 @@ fn the_examples_of_the_start_page_print_what_it_shows() {
 }
 
 #[test]
-fn three_commands_of_the_manual_make_an_incomplete_store_complete() {
+fn one_command_of_the_manual_makes_an_incomplete_store_complete() {
     let page = include_str!("../../../../docs/repair.md");
-    assert_eq!(examples(page).len(), 3);
+    assert_eq!(examples(page).len(), 2);
     let (start, _) = include_str!("../../../../docs/start.md").split_once("## Get trades").expect("a section");
     netns::run(move || run(&[start, page].concat(), workspace().path()));
 }
