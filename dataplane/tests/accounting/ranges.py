@@ -36,7 +36,10 @@ class Ranges:
         first_ns = {packet.channel: packet.ns for packet in reversed(stored)}
         last_ns = {packet.channel: packet.ns for packet in stored}
         lost = (packet for packet in truth.packets if packet.numbers and not packet.sides and packet.channel in last_ns)
-        self._lost = [packet for packet in lost if first_ns[packet.channel] < packet.ns < last_ns[packet.channel]]
+        between = (packet for packet in lost if first_ns[packet.channel] < packet.ns < last_ns[packet.channel])
+        # Outside the trading hours, only a later number can show a loss.
+        in_gaps = {packet for gap in self._gaps for packet in gap.lost}
+        self._lost = [packet for packet in between if packet in in_gaps or not truth.week.is_closed(packet.ns)]
 
     def checks(self, random: Random) -> Iterator[tuple[str, Check]]:
         """Give each check with its name."""

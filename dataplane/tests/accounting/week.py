@@ -73,6 +73,8 @@ class Week:
         # The day that a running capture gets, and the times of that day at which no packet was on its way.
         self.live_day: int | None = None
         self.rests_ns: list[int] = []
+        # The trading hours that the capture of the live day has stored. They hold for the imported days too.
+        self.stored_hours: list[range] | None = None
         # After all questions, a file with each packet repairs the store.
         self.has_late_file = False
         self._random = random
@@ -114,6 +116,10 @@ class Week:
         """Let these packets not arrive on these sides."""
         for packet in filter(is_lost, self.packets):
             packet.sides = "".join(side for side in packet.sides if side not in sides)
+
+    def is_closed(self, ns: int) -> bool:
+        """Tell whether the stored hours excuse a silence at this time."""
+        return self.stored_hours is not None and all(ns not in session for session in self.stored_hours)
 
     def frames(self, packet: Sent) -> dict[str, bytes]:
         """Give the frame of each side that has this packet."""
