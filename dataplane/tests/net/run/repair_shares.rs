@@ -28,9 +28,13 @@ impl Site {
     }
 
     fn start(&self) -> Run {
+        self.start_with("moldudp64")
+    }
+
+    fn start_with(&self, protocol: &str) -> Run {
         let store = "segment = \"8MiB\"\nflush = \"20ms\"";
         let config = Config { sides: vec![&self.veth.inside], store, ..Config::default() };
-        std::fs::write(self.path().join("config.toml"), config.text().replace("iex-tp", "moldudp64")).unwrap();
+        std::fs::write(self.path().join("config.toml"), config.text().replace("iex-tp", protocol)).unwrap();
         Run::spawn(self.path(), tied_in(self.path(), &["run", "config.toml", "--report", "report.json"]))
     }
 
@@ -145,5 +149,41 @@ fn pruned_time_is_left_out() {
         let said = site.repair(1..40);
         assert!(said.contains("left out 10 records of pruned time"), "{said}");
         site.assert_has((1..10).chain(20..40));
+    });
+}
+
+/// Cboe has no session id. An outage from Monday's number 61 to Tuesday's number 200 looks like a gap in one run.
+#[test]
+fn one_day_does_not_fill_the_gap_of_another() {
+    netns::run(|| {
+        let site = Site::new();
+        let monday_s = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() as u32 - 3 * 86_400;
+        let write = |name: &str, monday: Range<u32>, tuesday: Range<u32>| {
+            let mut file = [0xa1b2_3c4d, 0x0004_0002, 0, 0, 65_535, 1].map(u32::to_le_bytes).concat();
+            let packets = monday.map(|number| (0, number, 600)).chain(tuesday.map(|number| (1, number, 60)));
+            for (day, number, step_s) in packets {
+                // Cboe Multicast PITCH, "Sequenced Unit Header"; then a Delete Order.
+                let order = [&[14, 0x29, day, 0, 0, 0][..], &u64::from(number).to_le_bytes()].concat();
+                let payload = [&[22, 0, 1, 1][..], &number.to_le_bytes(), &order].concat();
+                let frame = Udp::to(GROUP, PORT, &payload).frame();
+                let time_s = monday_s + u32::from(day) * 86_400 + number * step_s;
+                file.extend([time_s, 0, frame.len() as u32, frame.len() as u32].map(u32::to_le_bytes).concat());
+                file.extend(frame);
+            }
+            std::fs::write(site.path().join(name), file).unwrap();
+        };
+        write("own.pcap", 1..61, 201..401);
+        write("vendor.pcap", 1..101, 1..401);
+        let import =
+            |name| sluice_line(site.path(), &format!("feed arbitrate {name} --protocol cboe-pitch --out store"));
+        import("own.pcap");
+        let run = site.start_with("cboe-pitch");
+        let repair = import("vendor.pcap");
+        let verdict = output(site.path(), &["store", "coverage", "store", "--check"]);
+        run.stop();
+        // Monday's evening, 61 to 100, belongs to the stored run. Tuesday's morning does not.
+        assert!(verdict.status.code() == Some(1) && text(&verdict.stdout).contains("/r0  101..200"), "{verdict:?}");
+        assert_eq!(repair.status.code(), Some(3), "{repair:?}");
+        assert!(text(&repair.stderr).contains("the numbers began again during an outage"), "{repair:?}");
     });
 }

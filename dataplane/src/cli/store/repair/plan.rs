@@ -291,7 +291,8 @@ impl<'a> Held<'a> {
         is_same_session && self.times.0 <= near(stored.times.1) && stored.times.0 <= near(self.times.1)
     }
 
-    /// Whether a stored run has messages of this run, and goes on with those of another numbering, or begins with them.
+    /// Whether the stored run mixes this run with the one before or after it.
+    /// That happens when the venue restarts its sequence numbers during an outage of the capture.
     fn is_part_of_mixed(&self, stored: &Held<'_>) -> bool {
         let (from_ns, to_ns) =
             (self.times.0.saturating_sub(CLOCKS_APART_NS.1), self.times.1.saturating_add(CLOCKS_APART_NS.1));

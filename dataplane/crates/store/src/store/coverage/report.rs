@@ -49,7 +49,8 @@ pub struct DayRange {
     pub date: Day,
     /// `None` if the day has no session.
     pub times_ns: Option<(i64, i64)>,
-    /// The most that the day can have if the runs of the days beside it are unknown. A restore fetches this time.
+    /// The earliest start and the latest end that this day can have. The exact times depend on the runs of the days
+    /// before and after it. A restore does not know those runs yet, so it fetches this whole range.
     #[serde(skip)]
     pub widest_ns: (i64, i64),
 }

@@ -110,7 +110,7 @@ impl DayEnds<'_> {
         Some(without_end_mark(last, rest, is_over))
     }
 
-    /// Whether the end of a day has passed. The day goes on while packets still arrive.
+    /// Whether the day is over: the clock is past its end, and no packet has arrived for the channel's timeout.
     fn has_passed(&self, end_ns: i64, last_packet_ns: i64) -> bool {
         self.now_ns > end_ns.max(last_packet_ns.saturating_add(self.channel.timeout_ns(last_packet_ns)))
     }

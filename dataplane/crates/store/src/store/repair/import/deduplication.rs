@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::{Held, Step, Summary};
-use crate::store::read::snapshot::blocks::is_far;
+use crate::store::read::snapshot::blocks::{is_far, since};
 use crate::store::read::snapshot::{Extent, Page, Snapshot};
 use crate::store::{FLAG_LATE_FILL, RecordKind, RecordMeta, StoreError, stream_key};
 use crate::units::{NANOS_PER_SECOND, Side};
@@ -67,6 +67,11 @@ pub(super) struct SourceRun {
     /// The piece for messages that differ from the stored ones, and whether the last stored message did.
     pub apart: Option<usize>,
     differs: bool,
+    /// The time from a stored message to the source's with the same number: for the last equal pair, and for the last pair that differs.
+    equal_shift_ns: Option<i64>,
+    differing_shift_ns: Option<i64>,
+    /// Its share of the summary's fills.
+    pub(super) filled: u64,
     /// The piece whose key its stream has in the writer.
     open: Option<usize>,
     has_messages: bool,
@@ -118,6 +123,9 @@ impl SourceRun {
             above,
             apart,
             differs,
+            equal_shift_ns: None,
+            differing_shift_ns: None,
+            filled: 0,
             open,
             has_messages,
             next: begin.sequence,
@@ -171,6 +179,8 @@ impl SourceRun {
                 continue;
             };
             let is_equal = stored.hash == held.hash;
+            let shift_ns = if is_equal { &mut self.equal_shift_ns } else { &mut self.differing_shift_ns };
+            *shift_ns = Some(since(&stored, &meta));
             piece.is_foreign =
                 piece.has_same_clock && is_far(&stored, &meta) && (!is_equal || piece.is_mixed || piece.is_foreign);
             if is_equal && !piece.is_foreign {
@@ -208,6 +218,7 @@ impl SourceRun {
         piece.next = piece.next.max(number.saturating_add(1));
         if piece.stored.contains(&number) {
             cx.summary.filled += 1;
+            self.filled += 1;
             piece.reached = piece.reached.max(Some(number));
         } else {
             piece.beyond_ns = piece.beyond_ns.or(Some(meta.capture_ns));
@@ -233,6 +244,15 @@ impl SourceRun {
     #[cfg(feature = "cli")]
     pub fn has_end_mark(&self) -> bool {
         self.marks.end.is_some_and(|end| end.next >= self.next)
+    }
+
+    /// Whether the stored run mixes this run with another: some of its messages equal ours, and others differ and
+    /// have a distant time. That happens when the venue restarts its sequence numbers during an outage of the capture.
+    #[cfg(feature = "cli")]
+    pub(super) fn meets_two_numberings(&self) -> bool {
+        let shifts = self.equal_shift_ns.zip(self.differing_shift_ns);
+        let near_ns = crate::store::read::snapshot::NEAR_NS.unsigned_abs();
+        !self.session.protocol.names_session() && shifts.is_some_and(|(equal, other)| equal.abs_diff(other) > near_ns)
     }
 
     /// Gives each mark to the stored run that has the message before it, or else to one that begins there.

@@ -39,6 +39,7 @@ pub(super) enum Reason {
     Ahead,
     NeedsRun,
     Differs,
+    TwoNumberings,
 }
 
 impl Admitted {
@@ -86,6 +87,8 @@ struct Present<'a> {
 impl Admission {
     pub fn decide(importer: &mut Importer, store: &Path, opened_ns: i64) -> Result<Admission, StoreError> {
         let Importer { snapshot, sessions, runs, summary, .. } = importer;
+        summary.filled -=
+            runs.iter().filter(|(run, _)| run.meets_two_numberings()).map(|(run, _)| run.filled).sum::<u64>();
         // These warnings are about new runs.
         for warnings in [&mut summary.below, &mut summary.mixed, &mut summary.differing] {
             *warnings = Warnings::default();
@@ -124,7 +127,10 @@ impl Admission {
             for index in 0..run.pieces.len() {
                 let piece = &run.pieces[index];
                 let key = stream_key(&run.session, piece.run);
-                let share = if run.apart == Some(index) {
+                let share = if run.meets_two_numberings() {
+                    // Fills would close the gap, and the store would then seem to have both days whole.
+                    Admitted::Nothing(Reason::TwoNumberings)
+                } else if run.apart == Some(index) {
                     Admitted::Nothing(Reason::Differs)
                 } else if !session.created.contains(&piece.run) {
                     present.of_stored_run(run, piece, order.is_followed)?
@@ -176,6 +182,9 @@ impl Admission {
             let line = warnings.line(match reason {
                 Reason::Ahead => "the running capture has not passed these numbers, and their session is not over",
                 Reason::NeedsRun => "the session has no free run number: stop the capture, and repeat the command",
+                Reason::TwoNumberings => {
+                    "the numbers began again during an outage, so the stored run mixes two runs: keep the input, or import it into a new store"
+                }
                 Reason::Differs => "they differ from the stored ones: check that store and input are of the same feed",
             });
             Some((line?, *reason != Reason::Ahead))
