@@ -311,9 +311,10 @@ fn merge(arbiter: &mut Arbiter, image: &Image, (packets, payloads): (&[Packet], 
     let (mut done, mut opened) = (0, None);
     loop {
         done += arbiter.pass(&mut frames[done..], &mut pass);
+        arbiter.emit_all(pass.now, sink);
         let Some(frame @ &LentFrame { capture_ns, input, .. }) = frames.get(done) else { break };
         let (side, is_new) = (Side(input as u8), opened.replace(done) != Some(done));
-        if !is_new || arbiter.open_lane(frame, protocol, Path { side, ..Path::default() }).is_none() {
+        if !is_new || arbiter.open_lane(frame, protocol, Path { side, ..Path::default() }, 0).is_none() {
             let segment = protocol.parse(payloads[done / 2]).expect("parsed at the load");
             arbiter.on_segment(&Arrival { side, capture_ns, segment }, capture_ns, sink);
             done += 1;

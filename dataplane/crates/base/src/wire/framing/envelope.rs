@@ -153,6 +153,19 @@ impl<'a> Envelope<'a> {
         }
     }
 
+    /// As [`Envelope::encode`], into the beginning of `out`. Returns the rest of it.
+    #[inline(always)]
+    pub fn encode_into<'o>(&self, sequence: u64, out: &'o mut [u8]) -> &'o mut [u8] {
+        let mut rest = out;
+        for part in [&self.fixed(sequence), self.lead, self.head, self.tail] {
+            let place = rest.split_off_mut(..part.len()).expect("room for the encoded bytes");
+            if !part.is_empty() {
+                place.copy_from_slice(part);
+            }
+        }
+        rest
+    }
+
     #[inline(always)]
     fn fixed(&self, sequence: u64) -> [u8; FIXED_BYTES] {
         let [lead, head, tail] = [self.lead, self.head, self.tail].map(|part| part.len() as u16);

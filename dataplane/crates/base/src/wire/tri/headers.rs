@@ -15,6 +15,16 @@ pub fn has_derived_headers(key: &str) -> bool {
     key.starts_with("iex-tp/") || key.starts_with("moldudp64/")
 }
 
+/// The payload length and the stream offset, if the rest of an envelope follows from its stream's key and records.
+#[inline(always)]
+pub(super) fn derived(envelope: &Envelope<'_>) -> Option<(u16, u64)> {
+    match (envelope.delimiter, envelope.tail, iextp::Header::read(envelope.head)) {
+        (Delimiter::IexTp, [], Some(header)) if header.reserved == 0 => Some((header.payload_length, header.offset)),
+        (Delimiter::MoldUdp64, [], _) => Some((0, 0)),
+        _ => None,
+    }
+}
+
 /// The kind of an entry is in so many low bits of its first number.
 pub const KIND_BITS: u32 = 2;
 /// The messages came without an envelope.
@@ -118,11 +128,7 @@ impl Headers {
     #[inline(always)]
     pub fn set(&mut self, envelope: Option<&Envelope<'_>>) {
         let Some(envelope) = envelope else { return self.forget() };
-        let (length, offset) = match (envelope.delimiter, envelope.tail, iextp::Header::read(envelope.head)) {
-            (Delimiter::IexTp, [], Some(header)) if header.reserved == 0 => (header.payload_length, header.offset),
-            (Delimiter::MoldUdp64, [], _) => (0, 0),
-            _ => return self.set_stored(*envelope),
-        };
+        let Some((length, offset)) = derived(envelope) else { return self.set_stored(*envelope) };
         self.packet = Packet { kind: Kind::Derived, count: envelope.count, first: envelope.first, length, offset };
         self.room = DERIVED_ROOM;
     }

@@ -1,6 +1,6 @@
 //! The lanes of a live feed, for its own links and for a queue worker on its core.
 
-use super::{ArbiterWorker, BATCH_ITEMS, CaptureTimes, TimeSource};
+use super::{ArbiterWorker, BATCH_ITEMS, CaptureTimes, Outlet, TimeSource};
 use crate::capture::received::RxItem;
 use crate::capture::reuse::emptied;
 use crate::capture::stats::ArbiterCounter;
@@ -94,6 +94,8 @@ pub(in crate::capture) struct Reached<'a> {
     worker: &'a mut ArbiterWorker,
     store: Option<(&'a mut dyn LendingStore, usize)>,
     now: i64,
+    /// Held messages have gone into the link since, and the store has not taken them all. Lanes must not pass them.
+    is_store_behind: bool,
 }
 
 fn as_arbiter(worker: &mut Box<dyn Worker>) -> Option<&mut ArbiterWorker> {
@@ -127,15 +129,23 @@ impl ArbiterWorker {
             Blocks::Nowhere => None,
             Blocks::Here { worker, feed } => {
                 let store = later[worker].as_store().expect("workers keep their places");
-                let link = self.outlet.store.as_ref()?;
-                if !link.is_empty() {
-                    store.catch_up(feed, now);
-                }
-                (link.is_empty() && self.outlet.unsent.is_empty()).then_some(())?;
+                self.outlet.lets_catch_up(store, feed, now).then_some(())?;
                 Some((store, feed))
             }
         };
-        Some(Reached { worker: self, store, now })
+        Some(Reached { worker: self, store, now, is_store_behind: false })
+    }
+}
+
+impl Outlet {
+    /// Lets the store take the items that wait for it. Returns whether none is left.
+    #[inline]
+    fn lets_catch_up(&self, store: &mut dyn LendingStore, feed: usize, now: i64) -> bool {
+        let Some(link) = &self.store else { return false };
+        if !link.is_empty() {
+            store.catch_up(feed, now);
+        }
+        link.is_empty() && self.unsent.is_empty()
     }
 }
 
@@ -173,14 +183,48 @@ impl Reached<'_> {
         frames: &mut impl Lender<'f>,
         clock: CaptureClock,
         checksums: &[Usual],
-        tally: Option<&mut Tally>,
+        mut tally: Option<&mut Tally>,
     ) -> usize {
+        let mut taken = 0;
+        while !self.is_store_behind {
+            let Some(count) = self.pass_with_block(frames, clock, checksums, tally.as_deref_mut()) else { break };
+            taken += count;
+            if !self.worker.arbiter.has_output() {
+                return taken;
+            }
+            self.worker.arbiter.emit_packet(self.now, &mut self.worker.outlet);
+            self.send_output();
+        }
+        if self.worker.arbiter.has_output() {
+            self.worker.arbiter.emit_all(self.now, &mut self.worker.outlet);
+            self.send_output();
+        }
+        taken
+    }
+
+    /// Sends what the arbiter has given to its sink, and lets the store take it.
+    #[inline(never)]
+    fn send_output(&mut self) {
+        let ArbiterWorker { outlet, areas, .. } = self.worker;
+        outlet.pass_on(areas);
+        if let Some((store, feed)) = &mut self.store {
+            self.is_store_behind = !outlet.lets_catch_up(*store, *feed, self.now);
+            outlet.take_returned();
+        }
+    }
+
+    /// One pass, with the open block if the feed stores messages. `None` if no block is open.
+    #[inline(always)]
+    fn pass_with_block<'f>(
+        &mut self,
+        frames: &mut impl Lender<'f>,
+        clock: CaptureClock,
+        checksums: &[Usual],
+        tally: Option<&mut Tally>,
+    ) -> Option<usize> {
         let ArbiterWorker { arbiter, outlet, protocol, lanes, .. } = self.worker;
         let block = match &mut self.store {
-            Some((store, feed)) if outlet.merged => match store.lend(*feed, clock) {
-                None => return 0,
-                block => block,
-            },
+            Some((store, feed)) if outlet.merged => Some(store.lend(*feed, clock)?),
             _ => None,
         };
         let of_new = ArbiterCounter::of_new(block.is_some());
@@ -204,13 +248,13 @@ impl Reached<'_> {
         }
         lanes.taken += taken as u64;
         lanes.earn(taken);
-        taken
+        Some(taken)
     }
 
     /// Opens the lane of a frame, if it is in order.
     pub fn open(&mut self, frame: &LentFrame<'_>, path: Path) -> Option<()> {
         let credit = self.worker.lanes.credit.checked_sub(FRAMES_PER_OPENING)?;
-        self.worker.arbiter.open_lane(frame, self.worker.protocol, path)?;
+        self.worker.arbiter.open_lane(frame, self.worker.protocol, path, 0)?;
         self.worker.lanes.credit = credit;
         Some(())
     }

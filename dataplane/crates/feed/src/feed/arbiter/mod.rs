@@ -397,8 +397,11 @@ impl Arbiter {
             return;
         }
         self.deadline = i64::MAX;
-        self.new_epoch();
+        // While a line is late and loses packets, a deadline comes once in each `hold`, and nothing is due. Lanes stay open then.
+        self.epoch += 1;
+        self.count_all_lanes();
         for at in 0..self.sessions.len() {
+            let before = self.progress(at);
             self.time_out(at, now, sink);
             self.close_left(at, now, LINGER_NS, sink);
             for rank in 0..self.sessions[at].session.runs.as_slice().len() {
@@ -407,7 +410,16 @@ impl Arbiter {
                     *cx.deadline = (*cx.deadline).min(due);
                 }
             }
+            if self.progress(at) != before {
+                self.close_lanes(at);
+            }
         }
+    }
+
+    /// All that a timer can change for the lanes of a session: its live sides, and the next sequence of its newest run.
+    fn progress(&self, at: usize) -> (SideSet, Option<u64>) {
+        let Live { session, live, .. } = &self.sessions[at];
+        (*live, session.runs.as_slice().last().map(|run| self.streams[run.handle as usize].next))
     }
 
     /// The end of one side's input: from now on it counts as down.

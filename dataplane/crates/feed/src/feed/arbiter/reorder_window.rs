@@ -3,8 +3,13 @@
 //! All streams of an arbiter share one pool of slots; each stream has its own index. All memory is reserved
 //! at the start. The window has copies, so a full window never keeps receive frames.
 
+pub(super) mod packets;
+
+use std::ops::Range;
+
 use crate::units::{CaptureClock, Side};
 use crate::wire::framing::envelope::Envelope;
+use crate::wire::framing::segment::Segment;
 
 /// Bytes of body in one slot. The longest IEX message is 80 bytes; a longer body takes several slots, chained.
 pub const SLOT_BYTES: usize = 128;
@@ -14,13 +19,18 @@ pub const BODY_BYTES_MAX: usize = 65_535;
 
 const NONE: u32 = u32::MAX;
 
+/// The body comes last, so a short message touches few cache lines.
 #[derive(Clone)]
+#[repr(C)]
 struct Slot {
     capture_ns: i64,
     send_ns: i64,
-    body_bytes: u32,
-    /// The next slot of the same body, or of the free list.
+    /// The next slot of the free list. A slot keeps this when it is taken, so it also leads through a body, and through a packet.
     next: u32,
+    /// For the first message of a packet that is held whole: the last slot of the packet, and the number of its slots. Else that is 0.
+    packet_last: u32,
+    packet_slots: u16,
+    body_bytes: u16,
     side: Side,
     /// The number of a [`CaptureClock`].
     clock: u8,
@@ -84,6 +94,8 @@ impl SlotPool {
             send_ns: 0,
             body_bytes: 0,
             next: NONE,
+            packet_last: NONE,
+            packet_slots: 0,
             side,
             clock,
             wrapping: Wrapping::Unknown,
@@ -94,7 +106,7 @@ impl SlotPool {
             free_head: 0,
             free_count: slots,
             scratch: vec![0; BODY_BYTES_MAX],
-            wrapped: Vec::with_capacity(BODY_BYTES_MAX),
+            wrapped: vec![0; BODY_BYTES_MAX],
         };
         for (index, slot) in pool.slots.iter_mut().enumerate() {
             slot.next = if index + 1 == slots as usize { NONE } else { index as u32 + 1 };
@@ -107,7 +119,14 @@ impl SlotPool {
         bytes.div_ceil(SLOT_BYTES).max(1) as u32
     }
 
+    /// The most slots that the messages of a packet need, with an envelope of so many bytes.
+    #[inline(always)]
+    pub(super) fn slots_max(segment: &Segment<'_>, envelope_bytes: usize) -> u32 {
+        segment.count + ((segment.block.len() + envelope_bytes) / SLOT_BYTES) as u32
+    }
+
     /// Free slots.
+    #[inline]
     pub fn free(&self) -> u32 {
         self.free_count
     }
@@ -124,27 +143,10 @@ impl SlotPool {
             return None;
         }
         let head = self.free_head;
-        let mut index = head;
-        let mut rest = stored.body;
-        for left in (0..needed).rev() {
-            let slot = &mut self.slots[index as usize];
-            let (part, after) = rest.split_at(rest.len().min(SLOT_BYTES));
-            slot.body[..part.len()].copy_from_slice(part);
-            rest = after;
-            if left == 0 {
-                self.free_head = std::mem::replace(&mut slot.next, NONE);
-            } else {
-                index = slot.next;
-            }
-        }
+        let last = spread(&mut self.slots, head, stored.body);
+        self.free_head = self.slots[last as usize].next;
         self.free_count -= needed;
-        let slot = &mut self.slots[head as usize];
-        slot.capture_ns = stored.capture_ns;
-        slot.send_ns = stored.send_ns;
-        slot.side = stored.side;
-        slot.wrapping = Wrapping::Unknown;
-        slot.clock = stored.clock as u8;
-        slot.body_bytes = stored.body.len() as u32;
+        self.slots[head as usize].describe(&stored, stored.body.len(), Wrapping::Unknown);
         Some(head)
     }
 
@@ -153,10 +155,7 @@ impl SlotPool {
         let (head, wrapping) = match wrapping {
             Wrapping::Own(envelope) if envelope.encoded_bytes() + stored.body.len() <= BODY_BYTES_MAX => {
                 let mut wrapped = std::mem::take(&mut self.wrapped);
-                wrapped.clear();
-                envelope.encode(sequence, &mut wrapped);
-                wrapped.extend_from_slice(stored.body);
-                let head = self.store(Stored { body: &wrapped, ..stored });
+                let head = self.store(Stored { body: wrap(envelope, sequence, stored.body, &mut wrapped), ..stored });
                 self.wrapped = wrapped;
                 (head?, Wrapping::Own(()))
             }
@@ -179,21 +178,15 @@ impl SlotPool {
         }
     }
 
+    /// Whether the message whose first slot is `head` came in one packet with the message before it.
+    pub(super) fn follows(&self, head: u32) -> bool {
+        matches!(self.slots[head as usize].wrapping, Wrapping::AsBefore)
+    }
+
     /// The body whose first slot is `head`, made contiguous.
     pub fn view(&mut self, head: u32) -> Stored<'_> {
         let slot = &self.slots[head as usize];
-        let bytes = slot.body_bytes as usize;
-        let body = if bytes <= SLOT_BYTES {
-            &slot.body[..bytes]
-        } else {
-            let mut index = head;
-            for part in self.scratch[..bytes].chunks_mut(SLOT_BYTES) {
-                let slot = &self.slots[index as usize];
-                part.copy_from_slice(&slot.body[..part.len()]);
-                index = slot.next;
-            }
-            &self.scratch[..bytes]
-        };
+        let (body, _) = joined(&self.slots, head, &mut self.scratch);
         let Slot { side, clock, capture_ns, send_ns, .. } = *slot;
         Stored { side, clock: CaptureClock::of(clock), capture_ns, send_ns, body }
     }
@@ -209,15 +202,79 @@ impl SlotPool {
 
     /// Gives the slots of the body whose first slot is `head` back.
     pub fn release(&mut self, head: u32) {
-        let slots = SlotPool::slots_for(self.slots[head as usize].body_bytes as usize);
-        let mut last = head;
-        for _ in 1..slots {
-            last = self.slots[last as usize].next;
-        }
+        let slots = SlotPool::slots_for(self.slots[head as usize].body_bytes.into());
+        self.release_chain(head, self.last_of(head, slots), slots);
+    }
+
+    /// The last one of so many slots that follow each other.
+    fn last_of(&self, head: u32, slots: u32) -> u32 {
+        (1..slots).fold(head, |slot, _| self.slots[slot as usize].next)
+    }
+
+    #[inline(always)]
+    fn release_chain(&mut self, head: u32, last: u32, slots: u32) {
         self.slots[last as usize].next = self.free_head;
         self.free_head = head;
         self.free_count += slots;
     }
+}
+
+impl Slot {
+    /// Makes it the first slot of a body with so many bytes, which has arrived as `stored` has.
+    #[inline(always)]
+    fn describe(&mut self, stored: &Stored<'_>, bytes: usize, wrapping: Wrapping<()>) {
+        self.capture_ns = stored.capture_ns;
+        self.send_ns = stored.send_ns;
+        self.packet_slots = 0;
+        self.body_bytes = bytes as u16;
+        self.side = stored.side;
+        self.clock = stored.clock as u8;
+        self.wrapping = wrapping;
+    }
+}
+
+/// Joins an envelope and the body of its message `sequence` in `out`.
+fn wrap<'a>(envelope: &Envelope<'_>, sequence: u64, body: &[u8], out: &'a mut [u8]) -> &'a [u8] {
+    let out = &mut out[..envelope.encoded_bytes() + body.len()];
+    envelope.encode_into(sequence, out).copy_from_slice(body);
+    out
+}
+
+/// Copies a body into the slots from `head` on. Returns its last slot.
+fn spread(slots: &mut [Slot], head: u32, body: &[u8]) -> u32 {
+    let mut last = head;
+    let mut index = head;
+    for part in body.chunks(SLOT_BYTES) {
+        let slot = &mut slots[index as usize];
+        slot.body[..part.len()].copy_from_slice(part);
+        last = std::mem::replace(&mut index, slot.next);
+    }
+    last
+}
+
+/// The body whose first slot is `head`, and the slot after its last one. A body of several slots is joined in `scratch`.
+#[inline(always)]
+fn joined<'a>(slots: &'a [Slot], head: u32, scratch: &'a mut [u8]) -> (&'a [u8], u32) {
+    let slot = &slots[head as usize];
+    match slot.body.get(..usize::from(slot.body_bytes)) {
+        Some(body) => (body, slot.next),
+        None => {
+            let body = &mut scratch[..usize::from(slot.body_bytes)];
+            let next = gather(slots, head, body);
+            (body, next)
+        }
+    }
+}
+
+/// Fills `body` from the slots from `index` on. Returns the slot after them.
+#[inline(never)]
+fn gather(slots: &[Slot], mut index: u32, body: &mut [u8]) -> u32 {
+    for part in body.chunks_mut(SLOT_BYTES) {
+        let slot = &slots[index as usize];
+        part.copy_from_slice(&slot.body[..part.len()]);
+        index = slot.next;
+    }
+    index
 }
 
 /// The held sequences of `[next, next + window)` and their slots. A ring by sequence with a two-level bitmap,
@@ -291,6 +348,42 @@ impl Index {
         self.held += 1;
     }
 
+    /// The slot of `sequence`, if it is held.
+    #[inline(always)]
+    pub(super) fn get(&self, sequence: u64) -> Option<u32> {
+        self.contains(sequence).then(|| self.slots[(sequence & self.mask) as usize])
+    }
+
+    /// Notes the slot of a sequence that is not held. It counts after [`Index::insert_all`].
+    #[inline(always)]
+    pub(super) fn prepare(&mut self, sequence: u64, slot: u32) {
+        self.slots[(sequence & self.mask) as usize] = slot;
+    }
+
+    /// Holds [prepared](Index::prepare) sequences.
+    #[inline(always)]
+    pub(super) fn insert_all(&mut self, sequences: Range<u64>) {
+        self.held += sequences.end - sequences.start;
+        each_word(sequences, self.mask, |word, bits| {
+            assert!(self.bits[word] & bits == 0, "a place of the window is taken");
+            self.bits[word] |= bits;
+            self.summary[word / 64] |= 1 << (word % 64);
+        });
+    }
+
+    /// Takes out sequences that are all held.
+    #[inline(always)]
+    pub(super) fn take_all(&mut self, sequences: Range<u64>) {
+        self.held -= sequences.end - sequences.start;
+        each_word(sequences, self.mask, |word, bits| {
+            assert!(self.bits[word] & bits == bits, "a message of a held packet has left the window");
+            self.bits[word] ^= bits;
+            if self.bits[word] == 0 {
+                self.summary[word / 64] &= !(1 << (word % 64));
+            }
+        });
+    }
+
     /// Takes `sequence` out, if it is held.
     #[inline]
     pub fn take(&mut self, sequence: u64) -> Option<u32> {
@@ -340,6 +433,21 @@ impl Index {
             (group, mask) = (group + 1, u64::MAX);
         }
         None
+    }
+}
+
+/// Shows each word of an index that has some of these sequences, with their bits. There is at least one sequence.
+#[inline(always)]
+fn each_word(Range { mut start, end }: Range<u64>, mask: u64, mut visit: impl FnMut(usize, u64)) {
+    loop {
+        let word = ((start & mask) / 64) as usize;
+        let word_end = (start | 63) + 1;
+        let from_start = u64::MAX << (start % 64);
+        if end <= word_end {
+            return visit(word, from_start & u64::MAX >> (word_end - end));
+        }
+        visit(word, from_start);
+        start = word_end;
     }
 }
 

@@ -113,6 +113,15 @@ impl GapDetector {
         (self.expected, self.expected_offset) = (claim.end, claim.offset_end);
     }
 
+    /// Counts the messages between the expected one and a later packet as lost. That packet is then the next one.
+    pub(in crate::feed) fn skip_to(&mut self, claim: &PacketRange) {
+        let offset = claim.offset.unwrap_or(0);
+        self.lose(Intervals::push_above, self.expected, claim.first - 1);
+        self.counts.bytes_lost += offset.saturating_sub(self.expected_offset);
+        self.expected = claim.first;
+        self.expected_offset = offset;
+    }
+
     /// Counts the packets of an arbiter's lane.
     pub(in crate::feed) fn take_stretch(&mut self, stretch: &Stretch) {
         self.counts.segments += stretch.packets;
@@ -177,8 +186,7 @@ impl GapDetector {
             (self.base, self.base_offset) = (claim.first, offset);
             (self.expected, self.expected_offset) = (claim.end, claim.offset_end);
         } else if claim.first > self.expected {
-            self.lose(Intervals::push_above, self.expected, claim.first - 1);
-            self.counts.bytes_lost += offset.saturating_sub(self.expected_offset);
+            self.skip_to(claim);
             (self.expected, self.expected_offset) = (claim.end, claim.offset_end);
         } else {
             self.went_back(segment, claim);

@@ -110,11 +110,13 @@ pub(in crate::feed) struct Stretch {
     pub end_offset: u64,
     pub last_ns: i64,
     pub packets: u64,
-    /// Messages of which these packets had the first copy.
+    /// Messages of which these packets had the first copy, and that were passed on at once.
     pub new: u64,
     /// The end offset and the time of the newest packet that came at the end of the run.
     pub front: (u64, i64),
     pub heartbeats: u64,
+    /// The other first copies. They went into the reorder window.
+    pub held: u64,
     /// The sequence at which it begins.
     pub first: u64,
 }
@@ -122,7 +124,7 @@ pub(in crate::feed) struct Stretch {
 impl Stretch {
     /// The empty stretch after this one.
     pub fn following(&self) -> Stretch {
-        Stretch { packets: 0, new: 0, front: (0, i64::MIN), heartbeats: 0, first: self.end, ..*self }
+        Stretch { packets: 0, new: 0, front: (0, i64::MIN), heartbeats: 0, held: 0, first: self.end, ..*self }
     }
 }
 
@@ -536,6 +538,20 @@ impl RunList {
         let own = &mut self.sides[side.index()];
         (own.end, own.end_offset, own.last_ns) = (claim.end, claim.offset_end, own.last_ns.max(claim.time_ns()));
         (own.below, own.repeats) = (0, false);
+    }
+
+    /// Moves a side in the newest run up to the beginning of a later packet of that run. `None`, and no change, if the packet's offset or
+    /// time goes back.
+    pub(in crate::feed) fn skip_to(&mut self, side: Side, claim: &PacketRange) -> Option<()> {
+        let own = &mut self.sides[side.index()];
+        let run = self.runs.last_mut()?;
+        assert!(claim.first > own.end, "the side has lost messages");
+        let is_later = claim.stamp().is_none_or(|(send_ns, offset)| offset >= own.end_offset && send_ns >= own.last_ns);
+        is_later.then(|| {
+            own.end = claim.first;
+            own.end_offset = claim.offset.unwrap_or(0);
+            run.end = run.end.max(claim.first);
+        })
     }
 
     /// The empty stretch that `claim` would continue. `None` unless more packets in order can only move the ends of side and run.

@@ -4,6 +4,7 @@ use super::{Feeder, Input, Known, Merge};
 use crate::capture::source::file::FilePacket;
 use crate::capture::source::file::cursor::Cursor;
 use crate::feed::arbiter::lanes::{Pass, Path};
+use crate::units::Side;
 use crate::wire::packet::checksum::Usual;
 use crate::wire::packet::lent::{LENT_MAX, LentFrame};
 
@@ -81,14 +82,24 @@ impl Merge<'_> {
     /// Lets the open lanes take the first frames. Returns their number.
     fn pass(&mut self, frames: &mut [LentFrame<'_>]) -> usize {
         let Feeder { arbiter, sink, now, .. } = &mut self.feeder;
-        let (Some(protocol), Some(block)) = (self.lane_protocol, sink.output.lend()) else { return 0 };
+        let Some(protocol) = self.lane_protocol else { return 0 };
         let checksums = self.checksums.as_ref().map_or(&[Usual::Any][..], |checksums| &checksums.usual);
-        let mut pass = Pass::of_files(protocol, *now, checksums, block);
-        let taken = arbiter.pass(frames, &mut pass);
-        let (new, latest_ns) = (pass.new, pass.latest_ns);
-        *now = pass.now;
-        drop(pass);
-        sink.output.count_lanes(new, latest_ns);
+        let shifts_ns = std::array::from_fn(|side| sink.shifts.own(Side(side as u8), 0));
+        let mut taken = 0;
+        loop {
+            let Some(block) = sink.output.lend() else { break };
+            let mut pass = Pass { shifts_ns, ..Pass::of_files(protocol, *now, checksums, block) };
+            taken += arbiter.pass(&mut frames[taken..], &mut pass);
+            let (new, latest_ns) = (pass.new, pass.latest_ns);
+            *now = pass.now;
+            drop(pass);
+            sink.output.count_lanes(new, latest_ns);
+            if !arbiter.has_output() {
+                break;
+            }
+            arbiter.emit_packet(*now, sink);
+        }
+        arbiter.emit_all(*now, sink);
         let of_b: u64 = frames[..taken].iter().map(|frame| u64::from(frame.side.0)).sum();
         for (side, count) in [taken as u64 - of_b, of_b].into_iter().enumerate() {
             self.of_side[side] += count;
@@ -103,8 +114,7 @@ impl Merge<'_> {
         let Feeder { arbiter, sink, .. } = &mut self.feeder;
         self.paths[at].take((packet, 0), self.layout.protocol, |Known { group, side }, segment, _| {
             let place = self.checksums.as_ref().map_or(Some(0), |checksums| checksums.steady_place(at, packet))?;
-            let path = Path { side, group, place, shift_ns: sink.shifts.own(side, 0) };
-            arbiter.open_lane(frame, segment.session.protocol, path)?;
+            arbiter.open_lane(frame, segment.session.protocol, Path { side, group, place }, sink.shifts.own(side, 0))?;
             self.lane_protocol = Some(segment.session.protocol);
             Some(())
         })

@@ -2,12 +2,16 @@
 //!
 //! A lane writes records behind the end of the block. They count only after the lane has checked the whole packet.
 
-use super::{Fill, LastTime, RESERVE_BYTES, Stream, StreamName};
+use super::{Fill, LastTime, RESERVE_BYTES, Stream, StreamName, copy_body};
+use crate::sync::prefetch::prefetch_after;
 use crate::units::{SIDES_MAX, Side, StreamId};
-use crate::wire::framing::envelope::Envelope;
-use crate::wire::framing::segment::{Framing, Messages};
-use crate::wire::tri::headers::{CHUNK_BYTES_MAX, DERIVED_ROOM, Headers};
+use crate::wire::framing::envelope::{Delimiter, Envelope};
+use crate::wire::framing::segment::Messages;
+use crate::wire::tri::headers::{CHUNK_BYTES_MAX, DERIVED_ROOM, Headers, derived};
 use crate::wire::tri::{CHUNK_BYTES, RECORD_HEADER_BYTES, RangeClass, RecordHeader, RecordKind, RecordMeta};
+
+/// Each record loads the line so far after it. A write that waits for memory stops all later ones.
+pub const AHEAD_BYTES: usize = 480;
 
 /// The open block of a writer.
 pub struct Block<'a> {
@@ -58,6 +62,19 @@ pub enum PacketHeader<'a> {
     Stored(&'a Envelope<'a>),
 }
 
+impl<'a> PacketHeader<'a> {
+    /// The header of a packet with this envelope. `None` for an unusual packet of IEX-TP or MoldUDP64, which only the writer can store.
+    #[inline(always)]
+    pub fn of(envelope: &'a Envelope<'a>) -> Option<PacketHeader<'a>> {
+        match envelope.delimiter {
+            Delimiter::IexTp | Delimiter::MoldUdp64 => {
+                derived(envelope).map(|(length, offset)| PacketHeader::Derived { offset, length })
+            }
+            _ => Some(PacketHeader::Stored(envelope)),
+        }
+    }
+}
+
 /// The free bytes of the open chunk, and the header of the next record.
 pub struct FreeSpace<'a> {
     free: &'a mut [u8],
@@ -73,6 +90,15 @@ impl<'a> FreeSpace<'a> {
         let (header, body) = record.split_first_chunk_mut()?;
         *header = RecordHeader::renumbered(&self.header, sequence, body_bytes as u16);
         Some(body)
+    }
+
+    /// Writes a whole record. `None` if it does not fit.
+    #[inline(always)]
+    pub fn copy(&mut self, sequence: u64, body: &[u8]) -> Option<()> {
+        let place = self.record(sequence, body.len())?;
+        prefetch_after(place, AHEAD_BYTES);
+        copy_body(place, body);
+        Some(())
     }
 }
 
@@ -97,11 +123,55 @@ impl<'a> Loan<'a> {
         messages: Messages<'_>,
         write: impl FnOnce(&mut FreeSpace<'_>) -> Option<()>,
     ) -> Option<()> {
+        let (block, framing, count) = (messages.rest(), messages.framing(), packet.count as usize);
+        let bytes = move || {
+            let mut messages = Messages::new(block, framing);
+            let is_whole = messages.by_ref().take(count).count() == count && messages.rest().is_empty();
+            is_whole.then_some(block.len())
+        };
+        self.append_checked(packet, self.watched, bytes, write)
+    }
+
+    /// As [`Loan::append`], for a packet that has waited in the reorder window. Its capture time is by the clock with these `flags`, and
+    /// shows no step of that clock: later packets may be in the store already.
+    #[inline(always)]
+    pub fn append_held(
+        &mut self,
+        packet: &NewPacket<'_>,
+        flags: u16,
+        bytes_max: usize,
+        write: impl FnOnce(&mut FreeSpace<'_>) -> Option<()>,
+    ) -> Option<()> {
+        let own = self.flags;
+        self.set_flags(flags);
+        let appended = self.append_checked(packet, None, || Some(bytes_max), write);
+        self.set_flags(own);
+        appended
+    }
+
+    #[inline(always)]
+    fn set_flags(&mut self, flags: u16) {
+        if flags != self.flags {
+            std::hint::cold_path();
+            self.count();
+            self.flags = flags;
+        }
+    }
+
+    /// `bytes` gives the most bytes of the messages; `None` if `write` would find the packet damaged.
+    #[inline(always)]
+    fn append_checked(
+        &mut self,
+        packet: &NewPacket<'_>,
+        watched: Option<(u16, u32)>,
+        bytes: impl FnOnce() -> Option<usize>,
+        write: impl FnOnce(&mut FreeSpace<'_>) -> Option<()>,
+    ) -> Option<()> {
         let NewPacket { side, first, count, capture_ns, send_ns, .. } = *packet;
         let (Block { fill, headers, buffer, serial, .. }, flags) = (&mut self.block, self.flags);
         let stream =
             self.streams.get_mut(packet.stream.0 as usize)?.as_mut().filter(|it| first >= it.repaired_below)?;
-        if let Some(clock) = self.watched {
+        if let Some(clock) = watched {
             let (time, last) = (LastTime { capture_ns, clock }, &mut stream.times[side.index() % SIDES_MAX]);
             *last = Some(time).filter(|time| !time.steps_back(*last))?;
         }
@@ -113,8 +183,8 @@ impl<'a> Loan<'a> {
         };
         let room = entry_room.unwrap_or(DERIVED_ROOM);
         if stream.block != *serial {
-            (stream.local, stream.block) =
-                (fill.add_stream_for(&stream.name, (messages.rest(), messages.framing()), count, room)?, *serial);
+            stream.local = fill.add_stream_for(&stream.name, bytes, count, room)?;
+            stream.block = *serial;
             self.end = fill.end_of_packet(DERIVED_ROOM);
         }
         let end = entry_room.map_or(self.end, |room| fill.end_of_packet(room));
@@ -164,6 +234,7 @@ impl<'a> Loan<'a> {
     #[inline]
     fn count(&mut self) {
         let records = self.block.fill.chunk_records - self.counted;
+        self.counted = self.block.fill.chunk_records;
         self.block.fill.count(RecordKind::Message, self.flags, records);
         self.block.totals.iter_mut().for_each(|total| **total += u64::from(records));
     }
@@ -188,14 +259,12 @@ impl Fill {
     fn add_stream_for(
         &mut self,
         name: &StreamName,
-        (block, framing): (&[u8], Framing),
+        bytes: impl FnOnce() -> Option<usize>,
         count: u32,
         room: usize,
     ) -> Option<u16> {
-        let mut messages = Messages::new(block, framing);
-        let is_whole = messages.by_ref().take(count as usize).count() == count as usize && messages.rest().is_empty();
-        let end = self.at + count as usize * RECORD_HEADER_BYTES + block.len() + RESERVE_BYTES;
-        (is_whole && end <= self.end_of_packet(room) && !self.has_all_streams()).then(|| self.add_stream(name))
+        let end = self.at + count as usize * RECORD_HEADER_BYTES + bytes()? + RESERVE_BYTES;
+        (end <= self.end_of_packet(room) && !self.has_all_streams()).then(|| self.add_stream(name))
     }
 
     /// The usual packet continues the range and the offsets of its stream in the chunk. Returns false, and changes nothing, for others.

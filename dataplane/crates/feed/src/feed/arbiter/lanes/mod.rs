@@ -1,21 +1,26 @@
 //! Lanes: the usual packet goes from its bytes to its records in one pass.
 //!
-//! A *lane* is one side of one session, while the session waits for nothing. It has all that the side's next frame must agree with.
+//! A *lane* is one side of one session, while the session has no doubt about its sides. It has all that the side's next frame must agree with.
 //! While it is open, it owns the side's position. Runs, detectors and counters get their values before other code reads them.
 //! So the arbiter closes the lanes of a session before any other path works on it, and all lanes at each new epoch.
+//!
+//! Lanes also work while a stream waits for a packet that one side has lost and a later side will bring. The leading side's packets then
+//! go into the reorder window (`hole.rs`), and from there into the store (`release.rs`).
 
+mod hole;
 mod packet;
 mod pass;
+mod release;
 mod table;
 
 pub use self::packet::segment;
 use self::table::{Table, Way};
-use super::Arbiter;
 use super::fingerprints::Cursor;
 use super::publish::Publisher;
 use super::short_path::Steady;
+use super::{Arbiter, Stream};
 use crate::feed::session_runs::{PacketRange, Stretch};
-use crate::units::{CaptureClock, Side};
+use crate::units::{CaptureClock, SIDES_MAX, Side};
 use crate::wire::framing::iextp;
 use crate::wire::framing::segment::{Protocol, SessionKey};
 use crate::wire::packet::checksum::Usual;
@@ -34,8 +39,6 @@ pub struct Path {
     pub group: u16,
     /// The caller's number for it: an index of [`Pass::checksums`].
     pub place: u16,
-    /// How far its capture clock is ahead of the arbiter's. Records keep the time of the frame.
-    pub shift_ns: i64,
 }
 
 /// One pass over some frames: what they share, and where their new messages go.
@@ -46,6 +49,8 @@ pub struct Pass<'a, 'b> {
     pub now: i64,
     /// The frames are of files, so their capture times move `now`.
     pub has_own_time: bool,
+    /// With files: how far the capture clock of each side is ahead of the arbiter's. Records keep the time of the frame.
+    pub shifts_ns: [i64; SIDES_MAX],
     /// For each place, the UDP checksums that need no other path.
     pub checksums: &'a [Usual],
     /// `None` if the messages are not stored.
@@ -59,8 +64,23 @@ pub struct Pass<'a, 'b> {
 impl<'a> Pass<'a, '_> {
     /// A pass over the frames of capture files.
     pub fn of_files(protocol: Protocol, now: i64, checksums: &'a [Usual], block: Option<Loan<'a>>) -> Self {
-        let (clock, has_own_time) = (CaptureClock::Recorder, true);
-        Pass { protocol, clock, now, has_own_time, checksums, block, publisher: None, new: 0, latest_ns: i64::MIN }
+        Pass {
+            protocol,
+            clock: CaptureClock::Recorder,
+            now,
+            has_own_time: true,
+            shifts_ns: [0; SIDES_MAX],
+            checksums,
+            block,
+            publisher: None,
+            new: 0,
+            latest_ns: i64::MIN,
+        }
+    }
+
+    #[inline(always)]
+    fn shift_ns(&self, side: Side) -> i64 {
+        self.shifts_ns[side.index() % SIDES_MAX]
     }
 }
 
@@ -82,23 +102,26 @@ struct Lane {
     stretch: Stretch,
     /// As its packets name it.
     session: SessionKey,
+    /// The position of that session in the arbiter.
+    at: u32,
     /// Its times show the runs of the session.
     is_timed: bool,
 }
 
 impl Lane {
-    /// Checks the counts before the session gets them, in debug builds. `stream_next` is the stream's next sequence.
-    fn invariants(&self, stream_next: u64) {
+    /// Checks the counts before the session gets them, in debug builds.
+    fn invariants(&self, stream: &Stream) {
         if !cfg!(debug_assertions) {
             return;
         }
-        let Stretch { first, end, packets, heartbeats, new, .. } = self.stretch;
+        let Stretch { first, end, packets, heartbeats, new, held, .. } = self.stretch;
         let messages = end.checked_sub(first).expect("a lane never goes back");
         let data_packets = packets.checked_sub(heartbeats).expect("a heartbeat counts as a packet");
         assert!(data_packets <= messages, "each data packet has a message");
         assert!(data_packets > 0 || messages == 0, "heartbeats do not move a lane");
-        assert!(new <= messages, "a message is new at most once");
-        assert!(messages == 0 || end <= stream_next, "the stream has each message that a lane took");
+        assert!(new + held <= messages, "a message is new at most once");
+        let known = if held > 0 { stream.counts.frontier } else { stream.next };
+        assert!(messages == 0 || end <= known, "the stream has each message that a lane took");
     }
 }
 
@@ -109,28 +132,39 @@ pub(super) struct Lanes {
     /// The sessions that have had an open lane in this epoch, and for each session whether it is among them.
     used: Vec<usize>,
     is_used: Vec<bool>,
+    /// The session whose hole a lane has filled, until its stream has passed on all that follows.
+    filled: Option<usize>,
 }
 
 impl Arbiter {
-    /// Opens the lane that a frame continues. `None` if its session waits for something, or if the frame needs the general path.
+    /// Opens the lane that a frame continues. `None` if the frame needs the general path.
+    ///
+    /// The capture clock of its side is `shift_ns` ahead of the arbiter's.
     #[inline(never)]
-    pub fn open_lane(&mut self, frame: &LentFrame<'_>, protocol: Protocol, path: Path) -> Option<()> {
+    pub fn open_lane(&mut self, frame: &LentFrame<'_>, protocol: Protocol, path: Path, shift_ns: i64) -> Option<()> {
         let (untagged, side) = (Untagged::of(frame.bytes)?, path.side);
         let segment = segment(protocol, untagged.payload())?;
         let at =
             self.index.find(&segment.session.in_group(path.group)).filter(|_| side.index() < self.settings.sides)?;
         self.count_lanes(at);
         let (limits, runs) = (self.limits(at, side)?, &self.sessions[at].session.runs);
-        let claim = PacketRange::of(&segment, frame.capture_ns.wrapping_sub(path.shift_ns))?;
-        let stream = &self.streams[limits.stream as usize];
+        let claim = PacketRange::of(&segment, frame.capture_ns.wrapping_sub(shift_ns))?;
+        let stream = &mut self.streams[limits.stream as usize];
         let is_in_order = runs.is_next(side, &claim, limits.ahead_ns)
             && claim.first >= limits.passed_from
-            && runs.as_slice().last()?.end == stream.next;
+            && runs.as_slice().last()?.end == stream.counts.frontier;
+        // A side that has passed the hole without the missing messages is in a lane only if it leads.
+        let is_outside_hole = claim.first <= stream.next || claim.first == stream.counts.frontier;
+        let may_wait = is_outside_hole && stream.expects_next_from(self.sessions[at].live) && !stream.has_output();
         // The store derives an IEX-TP header only if its reserved byte is 0.
         let is_derived = protocol != Protocol::IexTp || untagged.payload().starts_with(&[iextp::VERSION, 0]);
-        if !(is_in_order && is_derived && (stream.next | claim.offset_end) < NUMBERS_END) {
+        if !(is_in_order && is_derived && (stream.counts.frontier | claim.offset_end) < NUMBERS_END) {
             return None;
         }
+        if stream.waits() && !may_wait {
+            return None;
+        }
+        stream.find_hole_end();
         let lane = Lane {
             template: Template::of(frame.bytes, protocol)?,
             way: Way::of(untagged, frame.input, protocol),
@@ -142,6 +176,7 @@ impl Arbiter {
             path,
             stretch: runs.stretch(side, &claim)?,
             session: segment.session,
+            at: at as u32,
             is_timed: claim.send_ns.is_some() || claim.by_capture,
         };
         self.lanes.table.open(at * self.settings.sides + side.index(), lane, untagged)?;
@@ -157,7 +192,7 @@ impl Arbiter {
         for lane in self.lanes.table.open_ones(at * sides..(at + 1) * sides).filter(|lane| lane.stretch.packets > 0) {
             let (side, stream) = (lane.path.side, &mut self.streams[lane.stream as usize]);
             debug_assert!(self.lanes.is_used[at], "the next epoch closes each open lane");
-            lane.invariants(stream.next);
+            lane.invariants(stream);
             live.session.runs.accept_stretch(side, &lane.stretch, lane.is_timed);
             live.heard_ns[side.index()] = lane.heard_ns;
             stream.count_stretch(side, &lane.stretch);
@@ -173,6 +208,7 @@ impl Arbiter {
     /// Gives a session back to the other paths.
     #[inline]
     pub(super) fn close_lanes(&mut self, at: usize) {
+        assert!(self.lanes.filled.is_none(), "the caller of a pass releases what it has left");
         if self.lanes.is_used.get(at) == Some(&true) {
             self.count_lanes(at);
             (at * self.settings.sides..(at + 1) * self.settings.sides).for_each(|lane| self.lanes.table.close(lane));

@@ -2,6 +2,7 @@
 //!
 //! A step that fails returns `None`. Then nothing has changed, and the frame takes another path.
 
+use super::hole::{Step, Window};
 use super::packet::{has_derived_header, segment};
 use super::{Lane, Pass};
 use crate::feed::arbiter::fingerprints::{Fingerprints, PAGE};
@@ -14,26 +15,49 @@ use crate::wire::framing::segment::{Protocol, Segment};
 use crate::wire::packet::lent::{Lender, LentFrame};
 use crate::wire::template::Untagged;
 use crate::wire::tri::NO_TIME;
-use crate::wire::tri::fill::loan::{NewPacket, PacketHeader};
-
-/// Each record loads the line so far after it. A write that waits for memory stops all later ones.
-const BLOCK_AHEAD_BYTES: usize = 480;
+use crate::wire::tri::fill::loan::{AHEAD_BYTES, NewPacket, PacketHeader};
 
 impl Arbiter {
-    /// Takes frames while each continues an open lane, and is the next packet of its stream or a proved copy. Returns their number.
+    /// Takes frames while each is in an open lane, and is the first copy of its messages or a proved one. Returns their number.
     ///
+    /// If the arbiter then [has output](Arbiter::has_output), the caller must take that before any other call.
     /// Counters and reports include them after the next [`Arbiter::count_groups`] or [`Arbiter::finish`].
     pub fn pass(&mut self, frames: &mut [LentFrame<'_>], pass: &mut Pass<'_, '_>) -> usize {
         match pass.has_own_time {
-            false => self.take_kind::<false>(frames, pass),
-            true => self.take_kind::<true>(frames, pass),
+            false => self.take_and_release::<false>(frames, pass),
+            true => self.take_and_release::<true>(frames, pass),
         }
     }
 
     /// As [`Arbiter::pass`], for live frames that their lender describes one by one.
     #[doc(hidden)]
     pub fn pass_live<'a>(&mut self, frames: &mut impl Lender<'a>, pass: &mut Pass<'_, '_>) -> usize {
-        self.take_kind::<false>(frames, pass)
+        self.take_and_release::<false>(frames, pass)
+    }
+
+    /// The loop for the usual frames ends at each edge of a hole. So it has no test and no code for these.
+    #[inline(always)]
+    fn take_and_release<'a, const OWN_TIME: bool>(
+        &mut self,
+        frames: &mut (impl Lender<'a> + ?Sized),
+        pass: &mut Pass<'_, '_>,
+    ) -> usize {
+        let mut taken = 0;
+        loop {
+            if let Some(at) = self.lanes.filled {
+                self.release(at, pass);
+            }
+            // A timer that is due comes first.
+            if self.has_output() || pass.now >= self.deadline {
+                return taken;
+            }
+            taken += self.take_kind::<OWN_TIME>(frames, pass);
+            let mut step = None;
+            taken += frames.lend(|frame| step.is_none() && *step.insert(self.at_edge::<OWN_TIME>(frame, pass)) == Step::Filled);
+            if step.is_none_or(|step| step == Step::Refused) {
+                return taken;
+            }
+        }
     }
 
     /// Each kind of protocol and of time gets its own copy of the loop, without the branches of the others.
@@ -72,26 +96,24 @@ impl Arbiter {
         protocol: impl Fn() -> Protocol,
         read: impl Fn(Protocol, &[u8]) -> Option<Segment<'_>>,
     ) -> usize {
-        // A timer that is due comes first.
-        if pass.now >= self.deadline {
-            return 0;
-        }
         let keys = Keys::in_memory();
         frames.lend(
             #[inline(always)]
-            |frame| self.take::<OWN_TIME, MAY_END>(frame, pass, &keys, protocol(), &read).is_some(),
+            |frame| self.take::<OWN_TIME, MAY_END, false>(frame, pass, &keys, &protocol, &read).is_some(),
         )
     }
 
+    /// `FILLS`: the frame has the next messages of a stream that waits for them.
     #[inline(always)]
-    fn take<const OWN_TIME: bool, const MAY_END: bool>(
+    pub(super) fn take<const OWN_TIME: bool, const MAY_END: bool, const FILLS: bool>(
         &mut self,
         frame: &mut LentFrame<'_>,
         pass: &mut Pass<'_, '_>,
         keys: &Keys,
-        protocol: Protocol,
+        known_protocol: &impl Fn() -> Protocol,
         read: &impl Fn(Protocol, &[u8]) -> Option<Segment<'_>>,
     ) -> Option<()> {
+        let protocol = known_protocol();
         prefetch_frame_at(frame.upcoming);
 
         // One comparison shows sender, group and session.
@@ -99,8 +121,8 @@ impl Arbiter {
         let segment = &read(protocol, untagged.payload())?;
         let lane = self.lanes.table.find(frame, untagged, protocol, &segment.session)?;
 
-        // A gap or a restart needs the general path. So does a damaged datagram: the other side has a good copy.
-        let capture_ns = frame.capture_ns.wrapping_sub(if OWN_TIME { lane.path.shift_ns } else { 0 });
+        // A restart needs the general path. So does a damaged datagram: the other side has a good copy.
+        let capture_ns = frame.capture_ns.wrapping_sub(if OWN_TIME { pass.shift_ns(lane.path.side) } else { 0 });
         let time_ns =
             lane.time_if_next(protocol, segment, capture_ns).filter(|_| !OWN_TIME || capture_ns < self.deadline)?;
         pass.checksums.get(usize::from(lane.path.place))?.has_v4(untagged.summed()).then_some(())?;
@@ -112,30 +134,40 @@ impl Arbiter {
         if segment.count == 0 {
             // A heartbeat.
             (segment.block.is_empty() || !has_derived_header(protocol)).then_some(())?;
+            (!stream.reveals_hole(segment.first)).then_some(())?;
             lane.stretch.heartbeats += 1;
             stream.note_heartbeat(segment.first, capture_ns);
-            if segment.first == stream.next {
+            if segment.first == stream.next.max(stream.counts.frontier) {
                 lane.stretch.front = (end_offset, time_ns);
             }
         } else if segment.first == stream.next {
             // The first copy. Only the general path notes an end mark.
-            if MAY_END && segment.may_have_end_message() {
+            let fits = if FILLS { end <= stream.hole_end } else { stream.hole_end == 0 };
+            if !fits || (MAY_END && segment.may_have_end_message()) {
                 return None;
             }
             let packet = (segment, untagged.payload(), frame.capture_ns);
             lane.keep(protocol, packet, stream, (&mut self.prints, keys), pass)?;
-            (stream.next, lane.stretch.front) = (end, (end_offset, time_ns));
+            stream.next = end;
+            if !FILLS {
+                lane.stretch.front = (end_offset, time_ns);
+            }
             lane.stretch.new += u64::from(segment.count);
             pass.new += u64::from(segment.count);
             if OWN_TIME {
                 pass.latest_ns = pass.latest_ns.max(frame.capture_ns);
             }
             stream.note_times(side, capture_ns, end, true, segment);
-        } else {
+        } else if end <= stream.next {
             // The second copy is dropped only if each of its messages is equal to the first.
-            (end <= stream.next).then_some(())?;
             lane.prove(protocol, segment, stream.owner, (&self.prints, keys))?;
             stream.note_times(side, capture_ns, end, false, segment);
+        } else {
+            let Arbiter { pool, prints, settings, deadline, .. } = self;
+            let now = if OWN_TIME { pass.now.max(capture_ns) } else { pass.now };
+            let window = Window { pool, prints, keys, settings, deadline, now, clock: pass.clock };
+            lane.hold(untagged.payload(), capture_ns, stream, window, known_protocol, read)?;
+            lane.stretch.front = (end_offset, time_ns);
         }
 
         if let Some(send_ns) = segment.send_ns {
@@ -208,7 +240,7 @@ impl Lane {
                             #[inline(always)]
                             |sequence, body| {
                                 let place = space.record(sequence, body.len())?;
-                                prefetch_after(place, BLOCK_AHEAD_BYTES);
+                                prefetch_after(place, AHEAD_BYTES);
                                 Some(keys.copy_with_fingerprint(body, place))
                             },
                         )
@@ -237,7 +269,7 @@ impl Lane {
 
     /// Writes the fingerprint that `read` returns for each message into the table.
     #[inline(always)]
-    fn note_each(
+    pub(super) fn note_each(
         &mut self,
         (protocol, segment): (Protocol, &Segment<'_>),
         (prints, owner): (&mut Fingerprints, u64),

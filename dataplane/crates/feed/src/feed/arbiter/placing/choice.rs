@@ -26,7 +26,7 @@ impl Arbiter {
     }
 
     /// The run of a packet: by its numbers and times, and then by its contents.
-    pub(super) fn decide(&mut self, at: usize, packet: &Packet<'_>) -> RunDecision {
+    pub(in crate::feed::arbiter) fn decide(&mut self, at: usize, packet: &Packet<'_>) -> RunDecision {
         let (Arrival { side, segment, .. }, claim) = (packet.arrival, &packet.claim);
         let (side, runs) = (*side, &self.sessions[at].session.runs);
         let place = runs.place_on(side, claim);

@@ -79,13 +79,13 @@ impl Arbiter {
     #[inline(never)]
     fn note_steady(&mut self, at: usize, side: Side) -> Option<()> {
         self.close_lanes(at);
-        let limits = self.limits(at, side)?;
+        let limits = self.limits(at, side).filter(|limits| !self.streams[limits.stream as usize].waits())?;
         let steady = &mut self.sessions[at].steady;
         (steady.epochs[side.index()], steady.limits) = (self.epoch, limits);
         Some(())
     }
 
-    /// `None` unless the side is in the newest run, and neither it nor its session waits for anything.
+    /// `None` unless the side is in the newest run, and its session waits for no side and no confirmation. The stream may wait for messages.
     pub(super) fn limits(&self, at: usize, side: Side) -> Option<Limits> {
         let Live { session, live, returned, said_end, .. } = &self.sessions[at];
         if !(live.has(side) && returned.is_empty() && said_end.is_empty() && session.suspects().is_empty()) {

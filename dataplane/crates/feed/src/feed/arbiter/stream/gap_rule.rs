@@ -13,8 +13,7 @@ impl Delivery<'_> {
 
     /// The most slots that its messages and its envelope need.
     fn slots_max(&self) -> u32 {
-        let segment = &self.arrival.segment;
-        segment.count + ((segment.block.len() + self.envelope_bytes()) / SLOT_BYTES) as u32
+        SlotPool::slots_max(&self.arrival.segment, self.envelope_bytes())
     }
 }
 
@@ -31,6 +30,7 @@ impl Stream {
     pub(super) fn hold<S: Sink>(&mut self, cx: &mut Context<'_, S>, delivery: Delivery<'_>, at: u64) {
         let arrival = delivery.arrival;
         let (mut held, mut whole, mut follows) = (0, None, false);
+        let free = cx.pool.free();
         for (sequence, mut body) in (at..delivery.claim.end).zip(messages_from(&arrival.segment, at)) {
             if let Framing::Whole(_) = arrival.segment.framing {
                 // The first number that is new gets the block.
@@ -62,9 +62,14 @@ impl Stream {
         }
         self.counts.held += held;
         self.sides[arrival.side.index()].wins += held;
-        if held > 0 {
-            self.note_accepted(cx, delivery.claim.end);
+        if held == 0 {
+            return;
         }
+        if held == u64::from(arrival.segment.count) {
+            cx.pool.mark_packet(self.index.get(at).expect("held above"), free - cx.pool.free());
+        }
+        cx.due_in(cx.settings.hold_ns);
+        self.note_accepted(cx.now, delivery.claim.end);
     }
 
     /// Forces gaps until the arrival's messages from `at` on fit window and pool, or are the next ones.

@@ -18,30 +18,32 @@ pub enum InOrder {
 }
 
 impl Stream {
-    /// The sequence from which all messages below the next one were passed on. `None` if the stream waits for something, or if it does
-    /// not expect `end` from the side.
+    /// The sequence from which all messages below the next one were passed on. `None` if the stream has doubts about a side, or if
+    /// it does not expect `end` from this one.
     pub(in crate::feed::arbiter) fn passed_from(&self, side: Side, end: u64) -> Option<u64> {
-        let settled =
-            !self.closed && !self.starting && self.calm && self.behind.is_empty() && self.counts.frontier == self.next;
+        let settled = !self.closed && !self.starting && self.calm && self.behind.is_empty();
         let is_steady = settled && self.entered.has(side) && self.sides[side.index()].detector.is_at(end);
         is_steady.then(|| self.counts.base.max(self.gaps.outside_from()))
     }
 
-    /// Counts the packets of a lane, as [`Stream::in_order`] counts each. The lane has moved `next`, and has noted the times.
+    /// Counts the packets of a lane, as [`Stream::deliver`] counts each. The lane has moved `next`, and has noted the times.
     pub(in crate::feed::arbiter) fn count_stretch(&mut self, from: Side, stretch: &Stretch) {
         let (side, messages) = (&mut self.sides[from.index()], stretch.end - stretch.first);
         side.detector.take_stretch(stretch);
         side.frontier = side.frontier.max(stretch.end);
-        side.wins += stretch.new;
+        let copies = messages - stretch.new - stretch.held;
+        side.wins += stretch.new + stretch.held;
         self.counts.offered += messages;
         self.counts.unique += stretch.new;
-        self.counts.duplicate += messages - stretch.new;
-        self.agreed |= messages > stretch.new;
-        (self.counts.next, self.counts.frontier) = (self.next, self.next);
+        self.counts.held += stretch.held;
+        self.counts.duplicate += copies;
+        self.agreed |= copies > 0;
+        self.counts.next = self.next;
+        self.counts.frontier = self.counts.frontier.max(self.next);
     }
 
-    /// Counts the next data packet or heartbeat of a side as [`Stream::deliver`] does, while the stream has
-    /// [passed on all from a sequence](Stream::passed_from). `None`, and no change, if it needs more than counting.
+    /// Counts the next data packet or heartbeat of a side as [`Stream::deliver`] does, while the stream waits for nothing, and
+    /// has [passed on all from a sequence](Stream::passed_from). `None`, and no change, if it needs more than counting.
     #[inline(always)]
     pub(in crate::feed::arbiter) fn in_order(
         &mut self,

@@ -57,6 +57,11 @@ impl Stream {
         self.marks.seen.end.is_some_and(|end| end.next >= self.counts.frontier)
     }
 
+    /// The number after the end mark, if the sink does not know that mark yet.
+    pub(super) fn unannounced_end(&self) -> Option<u64> {
+        self.marks.seen.end.map(|end| end.next).filter(|next| self.marks.announced != Some(*next))
+    }
+
     /// Reports the end mark once, when all messages and gaps before it are passed on.
     #[inline]
     pub(in crate::feed::arbiter) fn announce_end<S: Sink>(&mut self, sink: &mut S) {

@@ -9,6 +9,7 @@ mod leads;
 mod marks;
 mod recovery;
 mod side_set;
+mod waiting;
 
 use core::net::SocketAddr;
 use std::collections::VecDeque;
@@ -128,6 +129,8 @@ pub struct Stream {
     /// First arrivals, up to [`RECENT_IDLE`].
     first_arrivals: u32,
     pub(super) next: u64,
+    /// While lanes are open: the end of the messages that it waits for first; 0 if it waits for none.
+    pub(super) hole_end: u64,
     /// Its name among the fingerprints.
     pub(super) owner: u64,
     pub(super) sides: Vec<SideState>,
@@ -229,6 +232,7 @@ impl Stream {
             started_ns: 0,
             begun: false,
             next: 0,
+            hole_end: 0,
             asked: 0,
             missed: None,
             counts: StreamCounts::default(),
@@ -426,19 +430,26 @@ impl Stream {
     }
 
     fn heartbeat<S: Sink>(&mut self, cx: &mut Context<'_, S>, first: u64) {
-        if first > self.next && self.accepted.back().is_none_or(|&(_, end)| end < first) {
-            self.note_accepted(cx, first);
+        if self.reveals_hole(first) {
+            cx.due_in(cx.settings.hold_ns);
+            self.note_accepted(cx.now, first);
         }
     }
 
-    /// Remembers when something beyond `next` was accepted: `hold` counts from the oldest such time.
-    fn note_accepted<S: Sink>(&mut self, cx: &mut Context<'_, S>, end: u64) {
-        cx.due_in(cx.settings.hold_ns);
+    /// Whether a heartbeat with this number is the first sign of some missing messages.
+    #[inline]
+    pub(super) fn reveals_hole(&self, first: u64) -> bool {
+        first > self.next && self.accepted.back().is_none_or(|&(_, end)| end < first)
+    }
+
+    /// Remembers when something beyond `next` was accepted: `hold` counts from the oldest such time. The caller sets the deadline.
+    #[inline(always)]
+    fn note_accepted(&mut self, now: i64, end: u64) {
         // A full list cannot happen while every entry holds a message of its own; the hold would err to the short side.
         let full = self.accepted.len() >= self.accepted_max;
         match self.accepted.back_mut() {
-            Some(back) if full || back.0 == cx.now => back.1 = back.1.max(end),
-            _ => self.accepted.push_back((cx.now, end)),
+            Some(back) if full || back.0 == now => back.1 = back.1.max(end),
+            _ => self.accepted.push_back((now, end)),
         }
     }
 

@@ -1,0 +1,99 @@
+//! Passes on the held packets that follow a filled hole: from the reorder window into the open block, and to the publisher.
+//!
+//! This comes before the next frame, so the messages keep their order. A packet that the block cannot take goes to the sink, and the
+//! next pass continues with the others.
+
+use super::Pass;
+use crate::feed::arbiter::publish::PublishedMessage;
+use crate::feed::arbiter::reorder_window::SlotPool;
+use crate::feed::arbiter::{Arbiter, Sink, Stream};
+use crate::wire::tri::clock_flag;
+use crate::wire::tri::fill::loan::{NewPacket, PacketHeader};
+
+impl Arbiter {
+    /// Whether the last pass has left something that only a sink can take: a held packet at the end of a block, or an end mark.
+    /// The caller must then call [`Arbiter::emit_packet`] and make another pass, or else call [`Arbiter::emit_all`].
+    #[inline]
+    pub fn has_output(&self) -> bool {
+        self.lanes.filled.is_some()
+    }
+
+    /// Gives the first packet of [that output](Arbiter::has_output) to the sink.
+    #[inline(never)]
+    pub fn emit_packet<S: Sink>(&mut self, now: i64, sink: &mut S) {
+        let Some(at) = self.lanes.filled else { return };
+        let newest = self.sessions[at].session.runs.as_slice().len() - 1;
+        let (stream, mut cx) = self.stream(at, newest, now, sink);
+        stream.emit_packet(&mut cx);
+        if !stream.has_output() {
+            stream.find_hole_end();
+            self.lanes.filled = None;
+        }
+    }
+
+    /// Gives all of [that output](Arbiter::has_output) to the sink.
+    pub fn emit_all<S: Sink>(&mut self, now: i64, sink: &mut S) {
+        while self.has_output() {
+            self.emit_packet(now, sink);
+        }
+    }
+
+    /// Passes on the held packets of the session `at`, up to the next hole or to one that needs the sink.
+    #[inline(never)]
+    pub(super) fn release(&mut self, at: usize, pass: &mut Pass<'_, '_>) {
+        self.count_lanes(at);
+        let run = self.sessions[at].session.runs.as_slice().last().expect("lanes serve the newest run");
+        let stream = &mut self.streams[run.handle as usize];
+        while release_packet(stream, &mut self.pool, pass).is_some() {}
+        if !stream.has_output() {
+            stream.find_hole_end();
+            self.lanes.filled = None;
+        }
+    }
+}
+
+/// Passes on the stream's next packet. `None`, and no change, if that is not held whole, or if the block refuses it.
+#[inline(always)]
+fn release_packet(stream: &mut Stream, pool: &mut SlotPool, pass: &mut Pass<'_, '_>) -> Option<()> {
+    let head = stream.index.get(stream.next)?;
+    let mut packet = pool.packet(stream.next, head)?;
+    let (first, envelope) = (packet.first, packet.envelope);
+    let (side, clock) = (first.side, first.clock);
+    let capture_ns = first.capture_ns.wrapping_add(pass.shift_ns(side));
+    if let Some(block) = &mut pass.block {
+        let new = NewPacket {
+            stream: stream.id,
+            side,
+            first: stream.next,
+            count: envelope.count.into(),
+            capture_ns,
+            send_ns: first.send_ns,
+            header: PacketHeader::of(&envelope)?,
+        };
+        block.append_held(
+            &new,
+            clock_flag(clock),
+            packet.bytes_max,
+            #[inline(always)]
+            |space| {
+                packet.each_message(
+                    #[inline(always)]
+                    |sequence, body| space.copy(sequence, body),
+                )
+            },
+        )?;
+    }
+    if let Some(publisher) = &mut pass.publisher {
+        let (stream, send_ns) = (stream.id, first.send_ns());
+        packet.each_message(|sequence, body| {
+            publisher.message(&PublishedMessage { stream, side, sequence, capture_ns, clock, send_ns, body });
+            Some(())
+        });
+    }
+    let messages = u64::from(envelope.count);
+    pool.release_packet(head);
+    stream.note_released(messages);
+    pass.new += messages;
+    pass.latest_ns = pass.latest_ns.max(capture_ns);
+    Some(())
+}
