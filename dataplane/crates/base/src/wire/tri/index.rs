@@ -1,6 +1,6 @@
 //! The index area of a block: its chunks, the sequence ranges in them, and the streams.
 
-use xxhash_rust::xxh3::xxh3_128;
+use twox_hash::XxHash3_128;
 
 use super::record::RangeClass;
 use super::{BlockError, BlockHeader, BlockKind, Get, KEY_BYTES_MAX, Put, STREAM_ENTRY_BYTES};
@@ -154,9 +154,9 @@ impl BlockIndex {
 }
 
 /// The checksum of a chunk's bytes: XXH3-128.
-#[inline]
+#[inline(never)]
 pub fn chunk_checksum(bytes: &[u8]) -> u128 {
-    xxh3_128(bytes)
+    XxHash3_128::oneshot(bytes)
 }
 
 pub(super) fn stream_entry(get: &mut Get<'_>) -> Result<(u32, String), BlockError> {
@@ -182,4 +182,19 @@ pub fn encode_stream(id: u32, key: &str, out: &mut [u8]) -> usize {
     put.u16(0);
     put.bytes(key.as_bytes());
     put.at
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The released versions check chunks with xxhash-rust. XXH3 has other code for each range of lengths, up to blocks of 1,024 bytes.
+    #[test]
+    fn the_checksum_is_that_of_the_released_library() {
+        let bytes: Vec<u8> = (0..40_000u32).map(|at| (at.wrapping_mul(0x9e37_79b9) >> 24) as u8).collect();
+        for length in (0..2_200).chain([16_384, 16_385, 32_768]) {
+            let chunk = &bytes[length % 64..][..length];
+            assert_eq!(chunk_checksum(chunk), xxhash_rust::xxh3::xxh3_128(chunk), "{length} bytes");
+        }
+    }
 }
