@@ -1,7 +1,5 @@
 //! A signed histogram of nanoseconds with logarithmic buckets, cheap enough for every packet.
 
-use crate::sync::prefetch::prefetch_after;
-
 /// log2 of the buckets per power of two. The middle of a bucket is at most 0.4 % off, and 0.9 % with three digits.
 const SUB_BITS: u32 = 7;
 /// Buckets per power of two: a *row*.
@@ -33,8 +31,6 @@ const NO_ROW: u8 = u8::MAX;
 pub struct Histogram {
     /// The rows that have a sample.
     counts: Vec<u64>,
-    /// The index in `counts` of the newest sample. The next sample counts it: until then the cache can load the line.
-    pending: usize,
     minimum: i64,
     maximum: i64,
     /// Sum of the samples in the rows: two million of the longest fit.
@@ -81,15 +77,14 @@ impl Histogram {
     /// An empty histogram. It allocates 6 KiB here, and a second time if its samples spread over more than six powers of two.
     pub fn new() -> Histogram {
         let counts = Vec::with_capacity(ROWS_IDLE * SUB);
-        let (minimum, maximum, pending) = (i64::MAX, i64::MIN, usize::MAX);
-        Histogram { counts, pending, minimum, maximum, sum: 0, longest: [0; 2], rows: [NO_ROW; ROWS] }
+        Histogram { counts, minimum: i64::MAX, maximum: i64::MIN, sum: 0, longest: [0; 2], rows: [NO_ROW; ROWS] }
     }
 
     /// Empties it.
     pub fn clear(&mut self) {
         self.counts.clear();
         (self.minimum, self.maximum, self.sum) = (i64::MAX, i64::MIN, 0);
-        (self.pending, self.longest, self.rows) = (usize::MAX, [0; 2], [NO_ROW; ROWS]);
+        (self.longest, self.rows) = ([0; 2], [NO_ROW; ROWS]);
     }
 
     /// Counts one sample.
@@ -103,28 +98,30 @@ impl Histogram {
             self.maximum = value_ns;
         }
         let place = bucket(value_ns);
-        let mut at = usize::from(self.rows[place / SUB]) * SUB + place % SUB;
-        match self.counts.get(at) {
-            Some(count) => prefetch_after(count, 0),
-            None if place % NEGATIVE >= bucket(LONGEST_NS) => return self.longest[place / NEGATIVE] += 1,
-            None => at = self.add_row(place),
-        }
-        if let Some(count) = self.counts.get_mut(std::mem::replace(&mut self.pending, at)) {
-            *count += 1;
+        match self.counts.get_mut(usize::from(self.rows[place / SUB]) * SUB + place % SUB) {
+            Some(count) => *count += 1,
+            None => return self.record_without_row(value_ns),
         }
         self.sum = self.sum.wrapping_add(value_ns);
     }
 
-    /// Returns the index of the bucket in `counts`.
+    /// Counts the first sample of a row, or one of the last bucket.
     #[cold]
-    fn add_row(&mut self, place: usize) -> usize {
+    #[inline(never)]
+    fn record_without_row(&mut self, value_ns: i64) {
+        let place = bucket(value_ns);
+        if place % NEGATIVE >= bucket(LONGEST_NS) {
+            self.longest[place / NEGATIVE] += 1;
+            return;
+        }
+        self.sum = self.sum.wrapping_add(value_ns);
         let begin = self.counts.len();
         if begin == self.counts.capacity() {
             self.counts.reserve_exact(ROWS_MAX * SUB - begin);
         }
         self.rows[place / SUB] = (begin / SUB) as u8;
         self.counts.resize(begin + SUB, 0);
-        begin + place % SUB
+        self.counts[begin + place % SUB] = 1;
     }
 
     /// The samples in `BUCKETS` buckets of one row, from `place` on.
@@ -135,8 +132,7 @@ impl Histogram {
             NO_ROW => 0,
             row => {
                 let at = usize::from(row) * SUB + place % SUB;
-                self.counts[at..at + BUCKETS].iter().sum::<u64>()
-                    + u64::from((at..at + BUCKETS).contains(&self.pending))
+                self.counts[at..at + BUCKETS].iter().sum()
             }
         }
     }
@@ -174,7 +170,7 @@ impl Histogram {
     }
 
     pub fn samples(&self) -> u64 {
-        self.counts.iter().chain(&self.longest).sum::<u64>() + u64::from(!self.counts.is_empty())
+        self.counts.iter().chain(&self.longest).sum()
     }
 
     /// The non-empty buckets in ascending order of value: (edge nearest zero in ns, count). Each is at most 12.5 % wide.

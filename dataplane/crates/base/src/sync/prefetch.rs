@@ -38,21 +38,6 @@ pub fn prefetch_from<T>(first: &T, count: usize) {
     (0..count * size_of::<T>()).step_by(LINE_BYTES).for_each(|bytes| prefetch_after(first, bytes));
 }
 
-/// Loads the first three lines of the frame at this address. Most frames have no more.
-#[cfg(feature = "capture")]
-#[inline(always)]
-#[doc(hidden)]
-pub fn prefetch_frame_at(address: usize) {
-    #[cfg(all(target_arch = "x86_64", not(miri)))]
-    for line in 0..3 {
-        let at = std::ptr::without_provenance(address.wrapping_add(line * LINE_BYTES));
-        // SAFETY: as in `prefetch`.
-        unsafe { std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T0 }>(at) };
-    }
-    #[cfg(not(all(target_arch = "x86_64", not(miri))))]
-    let _ = address;
-}
-
 /// As [`prefetch`], for a frame. Most frames have two to four lines, and no branch depends on that: a short one repeats its last line.
 #[cfg(feature = "capture")]
 #[inline(always)]

@@ -56,7 +56,7 @@ impl<'a> Untagged<'a> {
     pub fn of(frame: &'a [u8]) -> Option<Untagged<'a>> {
         // The first four bits of a tag's second half are its priority (IEEE 802.1Q).
         const TAG_BITS: u64 = u32::from_le_bytes([255, 255, 0x0f, 255]) as u64;
-        let word = u64::from_le_bytes(*frame.get(TYPE_AT..)?.first_chunk()?);
+        let word = u64::from_le_bytes(*frame.get(TYPE_AT..FAST_HEADER_BYTES)?.first_chunk()?);
         let is_ipv4 = |word: u64| word as u16 == tunnel::IPV4.swap_bytes();
         let (bytes, tags) = match word {
             _ if is_ipv4(word) => (frame, 0),

@@ -24,6 +24,7 @@ impl Taken {
 }
 
 /// The sums of the frames of one turn.
+#[derive(Default)]
 pub(crate) struct Tally {
     places: Vec<Taken>,
     /// A bit for the places with frames. Each 64th place has the same one.
@@ -35,14 +36,17 @@ impl Tally {
         Tally { places: vec![Taken::default(); places], used: 0 }
     }
 
+    /// Counts a frame, unless there is no such place.
     #[inline(always)]
     pub(crate) fn add(&mut self, place: u16, capture_ns: i64, messages: u16, bytes: u32) {
-        let taken = &mut self.places[usize::from(place)];
+        let Some(taken) = self.places.get_mut(usize::from(place)) else { return };
+        if taken.packets == 0 {
+            self.used |= 1 << (place % 64);
+        }
         taken.packets += 1;
         taken.heartbeats += u32::from(messages == 0);
         taken.amounts += u64::from(messages) << 32 | u64::from(bytes);
         taken.last_ns = capture_ns;
-        self.used |= 1 << (place % 64);
     }
 
     /// Shows each place that has got frames since the last call.

@@ -27,6 +27,22 @@ pub(super) fn earliest<T>(items: &[T], time_ns: impl Fn(&T) -> i64) -> usize {
     }
 }
 
+/// As [`earliest`], for the loop of the lanes. It gives the item, so the usual two ports need no multiplication and no test of an index.
+#[inline(always)]
+pub(super) fn earliest_mut<T>(items: &mut [T], time_ns: impl Fn(&T) -> i64) -> &mut T {
+    match items {
+        [a, b] => {
+            if time_ns(b) < time_ns(a) {
+                std::hint::black_box(());
+                b
+            } else {
+                a
+            }
+        }
+        _ => &mut items[earliest(items, time_ns)],
+    }
+}
+
 #[derive(Clone, Copy, Default)]
 struct Input {
     /// It has given a frame since the last check.

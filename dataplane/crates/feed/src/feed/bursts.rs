@@ -80,14 +80,24 @@ impl Window {
 
     /// That test for a whole batch, in vectors: a time that is too short, or an amount that is too large, sets a sign bit.
     #[inline(always)]
-    fn is_calm(&self, [times, left]: &Packets, first: u64) -> Option<bool> {
+    fn is_calm(&self, packets: &Packets, first: u64) -> Option<bool> {
         let signs = |values: &[u64; PACKETS_MAX], limit: u64| {
             let batch = |from: u64| values[from as usize % PACKETS_MAX..].first_chunk::<BATCH>();
             let pairs = batch(first)?.iter().zip(batch(first - self.peak.packets)?);
             Some(pairs.fold(0, |signs, (new, old)| signs | new.wrapping_sub(*old).wrapping_add(limit)))
         };
-        let of_times = signs(times, self.peak.window_ns.wrapping_neg() as u64)? & 1 << 63;
-        Some(of_times | signs(left, amounts(self.peak.messages, self.peak.bytes))? & amounts(1 << 31, 1 << 31) == 0)
+        // Well below the peaks, the shortest time and the largest amounts of all these windows decide it at once.
+        let last = first + BATCH as u64 - 1;
+        let (_, messages, bytes) = between(packets, first - self.peak.packets, last);
+        let is_small = messages <= self.peak.messages && bytes <= self.peak.bytes;
+        let youngest = last - self.peak.packets;
+        let is_slow = youngest < first && between(packets, youngest, first).0 >= self.peak.window_ns as u64;
+        let [times, left] = packets;
+        Some(
+            (is_slow || signs(times, self.peak.window_ns.wrapping_neg() as u64)? & 1 << 63 == 0)
+                && (is_small
+                    || signs(left, amounts(self.peak.messages, self.peak.bytes))? & amounts(1 << 31, 1 << 31) == 0),
+        )
     }
 
     /// Finds the start of the window, and notes new peaks.
@@ -144,6 +154,7 @@ impl Bursts {
         (times[next], left[next]) = (self.last_ns as u64, self.left);
         self.next += 1;
         if self.next.is_multiple_of(BATCH as u64) {
+            std::hint::cold_path();
             self.test_batch();
         }
     }

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const PIECE: usize = 16;
 const BYTES_MAX: usize = 3 * PIECE;
 /// Hexadecimal digits of π. Each piece has its own two, so that pieces cannot change places.
-const KEYS: Keys = Keys([
+pub(super) const KEYS: Keys = Keys([
     [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344],
     [0xa409_3822_299f_31d0, 0x082e_fa98_ec4e_6c89],
     [0x4528_21e6_38d0_1377, 0xbe54_66cf_34e9_0c6c],
@@ -25,15 +25,10 @@ pub fn fingerprint(body: &[u8]) -> u64 {
 }
 
 impl Keys {
-    /// For a loop. A key in memory takes one instruction, but a constant of 64 bits takes two.
-    #[inline(always)]
-    pub fn in_memory() -> Keys {
-        std::hint::black_box(KEYS)
-    }
-
     #[inline(always)]
     pub fn fingerprint(&self, body: &[u8]) -> u64 {
-        pieces(body).map_or_else(|| of_any_length(body), |pieces| self.of_pieces(pieces))
+        let Some(pieces) = pieces(body) else { return of_any_length(body) };
+        self.of_pieces(pieces)
     }
 
     /// Copies a message, and returns its fingerprint. One load serves both.
@@ -69,11 +64,13 @@ fn mixed(piece: &[u8; PIECE], [low, high]: [u64; 2]) -> u64 {
     product as u64 ^ (product >> 64) as u64
 }
 
+#[cold]
 #[inline(never)]
 fn of_any_length(body: &[u8]) -> u64 {
     xxh3_64(body) | 1
 }
 
+#[cold]
 #[inline(never)]
 fn copy_of_any_length(body: &[u8], to: &mut [u8]) -> u64 {
     to.copy_from_slice(body);

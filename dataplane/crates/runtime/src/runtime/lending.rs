@@ -2,7 +2,7 @@
 
 use super::link::LinkSender;
 use crate::sys::xdp::frame::FrameToken;
-use crate::units::CaptureClock;
+use crate::units::{CaptureClock, Side};
 use crate::wire::output::StoreItem;
 use crate::wire::packet::lent::LentFrame;
 use crate::wire::tri::fill::loan::Loan;
@@ -16,5 +16,5 @@ pub trait LendingStore {
     /// The open block, if there is one.
     fn lend(&mut self, feed: usize, clock: CaptureClock) -> Option<Loan<'_>>;
     /// Stores the frames that lanes have taken, as raw frames.
-    fn raw(&mut self, feed: usize, frames: &[LentFrame<'_>], clock: CaptureClock, now: i64);
+    fn raw(&mut self, feed: usize, frames: &[(LentFrame<'_>, Side)], clock: CaptureClock, now: i64);
 }

@@ -25,7 +25,7 @@ pub struct Marks {
 }
 
 impl Marks {
-    #[inline]
+    #[inline(always)]
     pub fn note_heartbeat(&mut self, point: Point) {
         if self.first_heartbeat.is_none_or(|first| point < first) {
             self.first_heartbeat = Some(point);

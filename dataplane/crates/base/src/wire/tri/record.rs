@@ -207,7 +207,7 @@ pub fn is_cut(kind: RecordKind, flags: u16) -> bool {
 
 impl RecordHeader {
     /// The header's bytes: length and kind u32, stream u16, side and flags u16, sequence u64, capture i64, send i64.
-    #[inline]
+    #[inline(always)]
     pub fn encode(&self) -> [u8; RECORD_HEADER_BYTES] {
         let first = u64::from(self.body_bytes)
             | (self.kind as u64) << 24

@@ -3,6 +3,7 @@
 use super::lanes::{Bypass, NO_PLACE, PASS_FRAMES};
 use super::{ArbiterWorker, BATCH_ITEMS};
 use crate::capture::received::{RxItem, offset_in};
+use crate::capture::tally::Tally;
 use crate::capture::time_order::{Fairness, Head, earliest};
 use crate::feed::arbiter::lanes::Path;
 use crate::runtime::link::LinkReceiver;
@@ -78,12 +79,11 @@ struct Items<'a> {
 
 impl<'a> Lender<'a> for Items<'a> {
     #[inline(always)]
-    fn lend(&mut self, mut take: impl FnMut(&mut LentFrame<'a>) -> bool) -> usize {
+    fn lend(&mut self, mut take: impl FnMut(&LentFrame<'a>) -> bool) -> usize {
         let Items { mut rest, areas, clock } = *self;
         while let [RxItem::Frame { token, segment: true, .. }, later @ ..] = rest {
             prefetch(areas, rest.get(AHEAD_FRAMES));
-            if token.clock() != clock || !take(&mut LentFrame::new(areas.packet(token), token.capture_ns, token.area.0))
-            {
+            if token.clock() != clock || !take(&LentFrame::new(areas.packet(token), token.capture_ns, token.area.0)) {
                 break;
             }
             rest = later;
@@ -146,7 +146,7 @@ impl ArbiterWorker {
                 }
             }
             items.clock = token.clock();
-            taken += reached.pass(&mut items, token.clock(), &TESTED, None);
+            taken += reached.pass(&mut items, token.clock(), &TESTED, &mut Tally::default());
             has_passed = true;
         }
         taken

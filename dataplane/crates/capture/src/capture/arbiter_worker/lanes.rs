@@ -1,23 +1,23 @@
 //! The lanes of a live feed, for its own links and for a queue worker on its core.
 
-use super::{ArbiterWorker, BATCH_ITEMS, CaptureTimes, Outlet, TimeSource};
+use super::{ArbiterWorker, BATCH_ITEMS, Outlet, TimeSource};
 use crate::capture::received::RxItem;
 use crate::capture::reuse::emptied;
 use crate::capture::stats::ArbiterCounter;
 use crate::capture::tally::Tally;
-use crate::feed::arbiter::lanes::{Pass, Path};
+use crate::feed::arbiter::lanes::{Pass, Path, Taken};
 use crate::feed::bursts::Bursts;
 use crate::runtime::lending::LendingStore;
 use crate::runtime::link::LinkSender;
 use crate::runtime::worker::Worker;
-use crate::units::CaptureClock;
+use crate::units::{CaptureClock, Side};
 use crate::wire::packet::checksum::Usual;
 use crate::wire::packet::lent::{Lender, LentFrame};
 
 /// The place of a lane that was opened behind a link. No queue worker has it, so one on this core opens the lane again.
 pub(in crate::capture) const NO_PLACE: u16 = u16::MAX;
 /// Most frames of one pass.
-pub(super) const PASS_FRAMES: usize = 4 * BATCH_ITEMS;
+pub(in crate::capture) const PASS_FRAMES: usize = 4 * BATCH_ITEMS;
 /// Lanes that take so many frames between two others are worth the change of the path.
 const WORTH_FRAMES: usize = 8;
 /// Opening a lane costs as much as some frames. If other paths close it again and again, only one of so many frames may open one.
@@ -66,7 +66,7 @@ pub(super) struct LaneState {
     /// Frames that lanes have taken.
     taken: u64,
     /// The frames of a pass, if the feed stores them.
-    raw: Vec<LentFrame<'static>>,
+    raw: Vec<(LentFrame<'static>, Side)>,
 }
 
 impl LaneState {
@@ -183,11 +183,11 @@ impl Reached<'_> {
         frames: &mut impl Lender<'f>,
         clock: CaptureClock,
         checksums: &[Usual],
-        mut tally: Option<&mut Tally>,
+        tally: &mut Tally,
     ) -> usize {
         let mut taken = 0;
         while !self.is_store_behind {
-            let Some(count) = self.pass_with_block(frames, clock, checksums, tally.as_deref_mut()) else { break };
+            let Some(count) = self.pass_with_block(frames, clock, checksums, tally) else { break };
             taken += count;
             if !self.worker.arbiter.has_output() {
                 return taken;
@@ -214,13 +214,15 @@ impl Reached<'_> {
     }
 
     /// One pass, with the open block if the feed stores messages. `None` if no block is open.
-    #[inline(always)]
+    ///
+    /// The lanes' loop is inlined here, and all that it counts is a local variable. So it needs no register to reach these.
+    #[inline(never)]
     fn pass_with_block<'f>(
         &mut self,
         frames: &mut impl Lender<'f>,
         clock: CaptureClock,
         checksums: &[Usual],
-        tally: Option<&mut Tally>,
+        tally: &mut Tally,
     ) -> Option<usize> {
         let ArbiterWorker { arbiter, outlet, protocol, lanes, .. } = self.worker;
         let block = match &mut self.store {
@@ -229,23 +231,32 @@ impl Reached<'_> {
         };
         let of_new = ArbiterCounter::of_new(block.is_some());
         let publisher = outlet.publisher.as_deref_mut();
-        let mut pass =
-            Pass { clock, has_own_time: false, publisher, ..Pass::of_files(*protocol, self.now, checksums, block) };
-        let raw = outlet.raw.then(|| std::mem::take(&mut lanes.raw));
-        let mut counted =
-            Counted { frames, bursts: &mut outlet.bursts, stamps: &mut outlet.stamps, tally, raw, messages: 0 };
-        let taken = arbiter.pass_live(&mut counted, &mut pass);
+        let mut pass = Pass { clock, publisher, ..Pass::of_files(*protocol, self.now, checksums, block) };
+        let mut counts = Counts {
+            bursts: &mut outlet.bursts,
+            tally: std::mem::take(tally),
+            messages: 0,
+            last_ns: outlet.stamps.last_ns,
+            keeps_raw: outlet.raw,
+            raw: std::mem::take(&mut lanes.raw),
+        };
+        let taken = arbiter.pass_live(
+            frames,
+            &mut pass,
+            #[inline(always)]
+            |frame, taken| counts.add(frame, taken),
+        );
+        *tally = counts.tally;
+        outlet.stamps.last_ns = counts.last_ns;
         outlet.counters.add(of_new, pass.new);
         outlet.counters.add(ArbiterCounter::Segments, taken as u64);
-        outlet.counters.add(ArbiterCounter::Messages, counted.messages);
+        outlet.counters.add(ArbiterCounter::Messages, counts.messages);
         drop(pass);
-        if let Some(raw) = counted.raw {
-            if let Some((store, feed)) = &mut self.store {
-                store.raw(*feed, &raw, clock, self.now);
-                outlet.counters.add(ArbiterCounter::HandedRaw, taken as u64);
-            }
-            lanes.raw = emptied(raw);
+        if let Some((store, feed)) = self.store.as_mut().filter(|_| outlet.raw) {
+            store.raw(*feed, &counts.raw, clock, self.now);
+            outlet.counters.add(ArbiterCounter::HandedRaw, taken as u64);
         }
+        lanes.raw = emptied(counts.raw);
         lanes.taken += taken as u64;
         lanes.earn(taken);
         Some(taken)
@@ -254,45 +265,39 @@ impl Reached<'_> {
     /// Opens the lane of a frame, if it is in order.
     pub fn open(&mut self, frame: &LentFrame<'_>, path: Path) -> Option<()> {
         let credit = self.worker.lanes.credit.checked_sub(FRAMES_PER_OPENING)?;
+        // Only the other paths note the time of the feed's first message.
+        (self.worker.outlet.stamps.first_ns != 0).then_some(())?;
         self.worker.arbiter.open_lane(frame, self.worker.protocol, path, 0)?;
         self.worker.lanes.credit = credit;
         Some(())
     }
 }
 
-/// Counts each frame that a lane takes, in the lane's loop.
-struct Counted<'a, 'f, L> {
-    frames: &'a mut L,
+/// Counts each frame that a lane takes, in the lanes' loop.
+struct Counts<'a, 'f> {
     bursts: &'a mut [Bursts],
-    stamps: &'a mut CaptureTimes,
-    tally: Option<&'a mut Tally>,
-    raw: Option<Vec<LentFrame<'f>>>,
+    tally: Tally,
     messages: u64,
+    /// The capture time of the last frame with messages.
+    last_ns: i64,
+    /// The frames themselves, if the feed stores them.
+    keeps_raw: bool,
+    raw: Vec<(LentFrame<'f>, Side)>,
 }
 
-impl<'f, L: Lender<'f>> Lender<'f> for Counted<'_, 'f, L> {
+impl<'f> Counts<'_, 'f> {
     #[inline(always)]
-    fn lend(&mut self, mut take: impl FnMut(&mut LentFrame<'f>) -> bool) -> usize {
-        self.frames.lend(
-            #[inline(always)]
-            |frame| {
-                if !take(frame) {
-                    return false;
-                }
-                let LentFrame { bytes, capture_ns, messages, side, place, .. } = *frame;
-                if let Some(tally) = &mut self.tally {
-                    tally.add(place, capture_ns, messages, bytes.len() as u32);
-                }
-                if messages > 0 {
-                    self.messages += u64::from(messages);
-                    self.stamps.add(capture_ns);
-                }
-                self.bursts[side.index()].packet(capture_ns, messages.into(), bytes.len() as u32);
-                if let Some(raw) = &mut self.raw {
-                    raw.push(*frame);
-                }
-                true
-            },
-        )
+    fn add(&mut self, frame: &LentFrame<'f>, Taken { messages, side, place }: Taken) {
+        let (capture_ns, bytes) = (frame.capture_ns, frame.bytes.len() as u32);
+        self.tally.add(place, capture_ns, messages, bytes);
+        if messages > 0 {
+            self.messages += u64::from(messages);
+            self.last_ns = capture_ns;
+        }
+        self.bursts[side.index()].packet(capture_ns, messages.into(), bytes);
+        if self.keeps_raw {
+            std::hint::cold_path();
+            self.raw.push((*frame, side));
+        }
     }
 }

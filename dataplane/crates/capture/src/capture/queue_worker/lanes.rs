@@ -6,7 +6,7 @@ use super::merge::{Cursor, Merge};
 use super::ports::Ports;
 use super::queue::Queue;
 use super::{BATCH_FRAMES, Intake};
-use crate::capture::arbiter_worker::lanes::{Bypass, NO_PLACE};
+use crate::capture::arbiter_worker::lanes::{Bypass, NO_PLACE, PASS_FRAMES, Reached};
 use crate::capture::reuse::emptied;
 use crate::capture::stats::{QueueCounter, SideCounter};
 use crate::capture::tally::Tally;
@@ -16,8 +16,8 @@ use crate::runtime::worker::Turn;
 use crate::wire::packet::checksum::Usual;
 use crate::wire::packet::{self, LinkType};
 
-/// Frames between two checks of the queues. A socket lends half as many more, so that the lanes can load later frames.
-const ROUND_FRAMES: usize = 2 * BATCH_FRAMES;
+/// Frames between two checks of the queues. A socket lends a batch more, so that the lanes can load later frames.
+const ROUND_FRAMES: usize = PASS_FRAMES;
 
 /// What the lanes have taken in one round.
 pub(super) struct Round {
@@ -95,14 +95,15 @@ impl LaneUse {
         let mut merge = Merge::new(cursors, ROUND_FRAMES);
         let taken = self.take(&mut merge, ports, turn);
         let has_stopped = !merge.is_done();
-        for cursor in merge.cursors.iter().filter(|cursor| cursor.taken > 0) {
+        let cursors = merge.into_cursors();
+        for cursor in cursors.iter().filter(|cursor| cursor.taken > 0) {
             self.shares.push(Share {
                 queue: cursor.queue,
                 frames: cursor.taken,
                 lacks_nic_time: cursor.lacks_nic_time(),
             });
         }
-        self.cursors = emptied(merge.cursors);
+        self.cursors = emptied(cursors);
         for Share { queue, frames, lacks_nic_time } in self.shares.drain(..) {
             fairness.add(queue, frames);
             let queue = &mut queues[queue];
@@ -121,10 +122,10 @@ impl LaneUse {
         let mut opened_at = None;
         while let Some(clock) = merge.first().map(|cursor| cursor.clock) {
             let mut reached = ports.list[self.feed].route.and_then(|route| route.reach(turn.later, turn.now));
+            let until_ns = reached.as_ref().map_or(i64::MIN, Reached::earliest_in_links);
             if let Some(reached) = &mut reached {
-                merge.clock = clock;
-                merge.until_ns = reached.earliest_in_links();
-                taken += reached.pass(merge, clock, &self.checksums, Some(&mut self.tally));
+                merge.limit(clock, until_ns);
+                taken += reached.pass(merge, clock, &self.checksums, &mut self.tally);
             }
             let Some(cursor) = merge.first() else { break };
             if cursor.clock != clock {
@@ -136,7 +137,7 @@ impl LaneUse {
             }
             let Some(mut reached) = reached else { break };
             let was_tried = opened_at.replace(taken) == Some(taken);
-            if was_tried || cursor.head.capture_ns >= merge.until_ns || reached.open(&cursor.head, path).is_none() {
+            if was_tried || cursor.head.capture_ns >= until_ns || reached.open(&cursor.head, path).is_none() {
                 break;
             }
         }

@@ -5,7 +5,8 @@
 use super::Intake;
 use super::destinations::Destinations;
 use super::queue::Queue;
-use crate::capture::time_order::earliest;
+use crate::capture::time_order::{earliest, earliest_mut};
+use crate::sync::prefetch::prefetch_frame;
 use crate::sys::xdp::frame::{FrameArea, FrameToken};
 use crate::sys::xdp::socket::SocketLoan;
 use crate::units::CaptureClock;
@@ -17,8 +18,11 @@ use crate::wire::packet::trailer::TrailerFormat;
 const ENDED_NS: i64 = i64::MAX;
 
 /// The frames after a cursor's head.
+#[repr(u8)]
 enum Rest<'a> {
-    Lent(SocketLoan<'a>, Option<TrailerFormat>),
+    Lent(SocketLoan<'a>),
+    /// A tap or a switch has written the capture time into each frame.
+    WithTrailers(SocketLoan<'a>, TrailerFormat),
     Held(&'a FrameArea, &'a [FrameToken]),
 }
 
@@ -26,6 +30,8 @@ enum Rest<'a> {
 pub(super) struct Cursor<'a> {
     pub head: LentFrame<'a>,
     pub clock: CaptureClock,
+    /// The head is lent only before this time. So one test serves for the time and for the clock.
+    until_ns: i64,
     rest: Rest<'a>,
     /// The queue's position in its worker.
     pub queue: usize,
@@ -42,71 +48,82 @@ impl<'a> Cursor<'a> {
     pub fn of(queue: &'a mut Queue, position: usize) -> Option<Cursor<'a>> {
         let waiting = Some(queue.waiting()).filter(|frames| *frames > 0)?;
         let Queue { held, source, area, destinations, intakes, .. } = queue;
-        let rest = match held.is_empty() {
-            true => Rest::Lent(source.lend(waiting)?, queue.trailer),
-            false => Rest::Held(area.as_ref()?, held.make_contiguous()),
+        let rest = match (held.is_empty(), queue.trailer) {
+            (true, None) => Rest::Lent(source.lend(waiting)?),
+            (true, Some(trailer)) => Rest::WithTrailers(source.lend(waiting)?, trailer),
+            (false, _) => Rest::Held(area.as_ref()?, held.make_contiguous()),
         };
-        let clock = if let Rest::Lent(loan, None) = &rest { loan.clock } else { CaptureClock::Device };
+        let clock = if let Rest::Lent(loan) = &rest { loan.clock } else { CaptureClock::Device };
         let head = LentFrame::new(&[], 0, queue.id.0);
-        let mut cursor = Cursor { head, clock, rest, queue: position, destinations, intakes, taken: 0, waiting };
+        let until_ns = i64::MIN;
+        let mut cursor =
+            Cursor { head, clock, until_ns, rest, queue: position, destinations, intakes, taken: 0, waiting };
         cursor.advance()?;
         Some(cursor)
     }
 
     /// Whether its frames are lent, and have no timestamp of the NIC.
     pub fn lacks_nic_time(&self) -> bool {
-        matches!(&self.rest, Rest::Lent(loan, _) if loan.clock != CaptureClock::Nic)
+        matches!(&self.rest, Rest::Lent(loan) | Rest::WithTrailers(loan, _) if loan.clock != CaptureClock::Nic)
     }
 
     #[inline(always)]
     fn advance(&mut self) -> Option<()> {
-        let head = &mut self.head;
         match &mut self.rest {
-            Rest::Lent(loan, trailer) => {
-                loan.next_into(head)?;
-                if let Some(trailer) = trailer {
-                    take_device_time(head, *trailer)?;
-                }
-                Some(())
-            }
-            Rest::Held(area, tokens) => next_held(area, tokens, head).map(|clock| self.clock = clock),
+            Rest::Lent(loan) => loan.next_into(&mut self.head),
+            _ => self.advance_any(),
         }
     }
-}
 
-#[inline(never)]
-fn take_device_time(frame: &mut LentFrame<'_>, trailer: TrailerFormat) -> Option<()> {
-    frame.capture_ns = trailer.time(frame.bytes, LinkType::Ethernet, frame.capture_ns).ok()?;
-    Some(())
-}
-
-#[inline(never)]
-fn next_held<'a>(
-    area: &'a FrameArea,
-    tokens: &mut &'a [FrameToken],
-    frame: &mut LentFrame<'a>,
-) -> Option<CaptureClock> {
-    let token = tokens.split_off_first()?;
-    frame.bytes = area.packet(token);
-    frame.capture_ns = token.capture_ns;
-    frame.upcoming = area.packet(tokens.get(AHEAD_FRAMES - 1).unwrap_or(token)).as_ptr().addr();
-    Some(token.clock())
+    #[cold]
+    #[inline(never)]
+    fn advance_any(&mut self) -> Option<()> {
+        let head = &mut self.head;
+        match &mut self.rest {
+            Rest::Lent(loan) => loan.next_into(head)?,
+            Rest::WithTrailers(loan, trailer) => {
+                loan.next_into(head)?;
+                head.capture_ns = trailer.time(head.bytes, LinkType::Ethernet, head.capture_ns).ok()?;
+            }
+            Rest::Held(area, tokens) => {
+                let token = tokens.split_off_first()?;
+                head.bytes = area.packet(token);
+                head.capture_ns = token.capture_ns;
+                if let Some(later) = tokens.get(AHEAD_FRAMES - 1) {
+                    prefetch_frame(area.packet(later));
+                }
+                if std::mem::replace(&mut self.clock, token.clock()) != self.clock {
+                    self.until_ns = i64::MIN;
+                }
+            }
+        }
+        Some(())
+    }
 }
 
 /// One round over the frames that had arrived at the last check.
 pub(super) struct Merge<'a> {
-    pub cursors: Vec<Cursor<'a>>,
+    cursors: Vec<Cursor<'a>>,
     /// The frames that the round may still take.
     left: usize,
-    /// Only frames of this clock and before this time are lent.
-    pub clock: CaptureClock,
-    pub until_ns: i64,
 }
 
 impl<'a> Merge<'a> {
     pub fn new(cursors: Vec<Cursor<'a>>, most: usize) -> Merge<'a> {
         let left = most.min(cursors.iter().map(|cursor| cursor.waiting).sum());
-        Merge { cursors, left, clock: CaptureClock::Recorder, until_ns: ENDED_NS }
+        Merge { cursors, left }
+    }
+
+    pub fn into_cursors(self) -> Vec<Cursor<'a>> {
+        self.cursors
+    }
+
+    /// Lends only frames of this clock and before this time.
+    #[inline]
+    pub fn limit(&mut self, clock: CaptureClock, until_ns: i64) {
+        for cursor in &mut self.cursors {
+            cursor.until_ns = if cursor.clock == clock { until_ns } else { i64::MIN };
+        }
     }
 
     /// Whether no frame has ended the round early.
@@ -124,12 +141,12 @@ impl<'a> Merge<'a> {
 
 impl<'a> Lender<'a> for Merge<'a> {
     #[inline(always)]
-    fn lend(&mut self, mut take: impl FnMut(&mut LentFrame<'a>) -> bool) -> usize {
-        let Merge { mut left, clock, until_ns, .. } = *self;
+    fn lend(&mut self, mut take: impl FnMut(&LentFrame<'a>) -> bool) -> usize {
+        let mut left = self.left;
         let cursors = &mut self.cursors[..];
         while left > 0 {
-            let cursor = &mut cursors[earliest(cursors, |cursor| cursor.head.capture_ns)];
-            if cursor.clock != clock || cursor.head.capture_ns >= until_ns || !take(&mut cursor.head) {
+            let cursor = earliest_mut(cursors, |cursor| cursor.head.capture_ns);
+            if cursor.head.capture_ns >= cursor.until_ns || !take(&cursor.head) {
                 break;
             }
             left -= 1;

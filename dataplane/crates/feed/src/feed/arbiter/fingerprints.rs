@@ -6,7 +6,7 @@
 use std::hint::black_box;
 use std::ops::Range;
 
-use crate::feed::fingerprint::fingerprint;
+use crate::feed::fingerprint::{KEYS, Keys, fingerprint};
 use crate::feed::session_runs::PacketRange;
 use crate::sync::prefetch::prefetch_from;
 use crate::wire::framing::segment::{Framing, Segment};
@@ -42,7 +42,7 @@ pub(super) struct Comparison {
 
 /// The table of one arbiter. An *owner* is a number that only one stream ever has.
 pub(super) struct Fingerprints {
-    prints: Vec<u64>,
+    prints: Vec<[u64; PAGE]>,
     labels: Vec<Label>,
     /// For each hash, the serial number of the newest page.
     newest: Vec<u64>,
@@ -52,6 +52,8 @@ pub(super) struct Fingerprints {
     young: u64,
     /// Pages − 1.
     mask: u64,
+    /// For the lanes. A key in memory takes one instruction, but a constant of 64 bits takes two.
+    pub keys: Keys,
 }
 
 impl Fingerprints {
@@ -72,18 +74,19 @@ impl Fingerprints {
     pub fn new(messages: usize) -> Fingerprints {
         let pages = Fingerprints::pages(messages);
         Fingerprints {
-            prints: vec![0; pages * PAGE],
+            prints: vec![[0; PAGE]; pages],
             labels: vec![Label::default(); pages],
             newest: vec![0; pages],
             made: 2 * pages as u64,
             young: (2 * pages - pages / 2) as u64,
             mask: pages as u64 - 1,
+            keys: KEYS,
         }
     }
 
     /// Makes the kernel give the memory now, and not when a packet needs it.
     pub fn touch(&mut self) {
-        for words in [&mut self.prints, &mut self.newest] {
+        for words in [self.prints.as_flattened_mut(), &mut self.newest] {
             words.iter_mut().step_by(TOUCH_EVERY).for_each(|word| *word = black_box(*word));
         }
     }
@@ -126,17 +129,17 @@ impl Fingerprints {
             return cursor;
         }
         let (number, serial) = (sequence / PAGE as u64, self.made);
-        let to = self.offset(serial, 0);
-        match found.map(|old| self.offset(old.serial, 0)) {
-            Some(from) => self.prints.copy_within(from..from + PAGE, to),
-            None => self.prints[to..to + PAGE].fill(0),
+        let to = (serial & self.mask) as usize;
+        match found.map(|old| (old.serial & self.mask) as usize) {
+            Some(from) => self.prints.copy_within(from..=from, to),
+            None => self.prints[to].fill(0),
         }
         let hash = self.hash(owner, number);
         let older = std::mem::replace(&mut self.newest[hash], serial);
         self.labels[(serial & self.mask) as usize] = Label { owner, number, older };
         (self.made, self.young) = (self.made + 1, self.young + 1);
         // The table is larger than the caches. So the next page is loaded before a stream clears it.
-        prefetch_from(&self.prints[self.offset(self.made, 0)], PAGE);
+        prefetch_from(&self.prints[(self.made & self.mask) as usize][0], PAGE);
         Cursor { number, serial }
     }
 
@@ -148,7 +151,7 @@ impl Fingerprints {
 
     #[inline(always)]
     pub fn set(&mut self, owner: u64, cursor: &mut Cursor, sequence: u64, print: u64) {
-        self.page_mut(owner, cursor, sequence)[sequence as usize % PAGE] = print;
+        self.page_and_keys(owner, cursor, sequence).0[sequence as usize % PAGE] = print;
     }
 
     /// The page of `sequence`; `None` if the table does not have it.
@@ -157,16 +160,16 @@ impl Fingerprints {
         if !self.is_at(cursor, sequence) {
             *cursor = self.find(owner, sequence)?;
         }
-        self.prints.as_chunks().0.get((cursor.serial & self.mask) as usize)
+        self.prints.get((cursor.serial & self.mask) as usize)
     }
 
-    /// The page of `sequence`, for writing.
+    /// The page of `sequence` for writing, and the keys that its fingerprints need.
     #[inline(always)]
-    pub fn page_mut(&mut self, owner: u64, cursor: &mut Cursor, sequence: u64) -> &mut [u64; PAGE] {
+    pub fn page_and_keys(&mut self, owner: u64, cursor: &mut Cursor, sequence: u64) -> (&mut [u64; PAGE], &Keys) {
         if !self.is_at(cursor, sequence) {
             *cursor = self.open(owner, sequence);
         }
-        &mut self.prints.as_chunks_mut().0[(cursor.serial & self.mask) as usize]
+        (&mut self.prints[(cursor.serial & self.mask) as usize], &self.keys)
     }
 
     /// Makes these messages unknown again.
@@ -200,7 +203,7 @@ impl Fingerprints {
         let Some(offsets) = self.offsets(cursor, claim) else {
             return self.note_each(owner, cursor, claim.first..claim.end, prints);
         };
-        for print in &mut self.prints[offsets] {
+        for print in &mut self.prints.as_flattened_mut()[offsets] {
             *print = prints.next().unwrap_or_default();
         }
     }
@@ -238,7 +241,7 @@ impl Fingerprints {
             return self.proves_each(owner, cursor, claim.first..claim.end, prints);
         };
         let mut is_equal = true;
-        for known in &self.prints[offsets] {
+        for known in &self.prints.as_flattened()[offsets] {
             is_equal &= Some(*known) == prints.next();
         }
         is_equal

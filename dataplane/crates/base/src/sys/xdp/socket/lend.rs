@@ -7,10 +7,10 @@ use crate::units::CaptureClock;
 use crate::wire::packet::lent::{AHEAD_FRAMES, LentFrame};
 
 /// Most frames of one loan.
-const LOAN_MAX: usize = 3 * BATCH;
+const LOAN_MAX: usize = 5 * BATCH;
 /// Places for staged descriptors. They move to the front only when the end is near.
-pub(super) const STAGED_MAX: usize = 8 * BATCH;
-/// The bytes of a later frame that a lane loads. Most frames have no more.
+pub(super) const STAGED_MAX: usize = 16 * BATCH;
+/// The bytes of a later frame that are always loaded. Most frames have no more.
 const LOADED_BYTES: usize = 3 * 64;
 
 /// The next frames of a socket, as far as each has one buffer and a timestamp of the same clock.
@@ -18,11 +18,13 @@ const LOADED_BYTES: usize = 3 * 64;
 pub struct SocketLoan<'a> {
     staged: &'a [FrameDesc],
     with_kernel: &'a [bool],
-    /// The frames that it has checked and shown.
+    /// Gets the number of frames that it has checked and shown. `staged` had so many at first.
     lent: &'a mut usize,
+    staged_count: usize,
     memory: Memory,
     frame_shift: u32,
-    frame_bytes: usize,
+    /// The bytes of a frame, minus 1.
+    frame_mask: usize,
     /// Queue, clock and magic number in the metadata of the first frame.
     usual: u64,
     /// How far the clock is ahead of UTC.
@@ -37,7 +39,7 @@ impl<'a> SocketLoan<'a> {
         let (descriptor, rest) = self.staged.split_first()?;
         let offset = descriptor.addr();
         let bytes = descriptor.lengths().data();
-        let is_inside = bytes > METADATA_BYTES && (offset & (self.frame_bytes - 1)) + bytes <= self.frame_bytes;
+        let is_inside = bytes > METADATA_BYTES && (offset & self.frame_mask) + bytes - 1 <= self.frame_mask;
         if !is_inside || self.with_kernel.get(offset >> self.frame_shift) != Some(&true) || descriptor.has_more_frames()
         {
             return None;
@@ -51,25 +53,32 @@ impl<'a> SocketLoan<'a> {
         if u64::from_ne_bytes(*metadata.last_chunk()?) != self.usual || time_ns >= TIME_NS_END {
             return None;
         }
-        let later = self.staged.get(AHEAD_FRAMES).unwrap_or(descriptor);
-        self.memory.prefetch_end(later);
-        frame.upcoming = self.memory.base.addr().wrapping_add(later.addr());
+        if let Some(later) = self.staged.get(AHEAD_FRAMES) {
+            self.memory.prefetch_all(later);
+        }
         frame.bytes = packet;
         frame.capture_ns = time_ns as i64 - self.ahead_ns;
         self.staged = rest;
-        *self.lent += 1;
         Some(())
     }
 }
 
+impl Drop for SocketLoan<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        *self.lent = self.staged_count - self.staged.len();
+    }
+}
+
 impl Memory {
-    /// Loads the lines of a frame that a lane does not load. One more line needs no branch.
+    /// Loads the lines of a frame. Up to four need no branch.
     #[inline(always)]
-    fn prefetch_end(self, frame: &FrameDesc) {
+    fn prefetch_all(self, frame: &FrameDesc) {
         /// The length is not checked yet, and no frame is longer.
         const BYTES_MAX: usize = 4096;
         let start = self.base.wrapping_add(frame.addr());
         let bytes = frame.lengths().data();
+        (0..LOADED_BYTES).step_by(64).for_each(|byte| prefetch(start.wrapping_add(byte)));
         prefetch(start.wrapping_add(bytes).wrapping_sub(1));
         if bytes > LOADED_BYTES + 64 {
             std::hint::cold_path();
@@ -115,9 +124,10 @@ impl XskQueue {
             staged,
             with_kernel,
             lent: &mut self.lent,
+            staged_count: staged.len(),
             memory,
             frame_shift,
-            frame_bytes: 1 << frame_shift,
+            frame_mask: (1 << frame_shift) - 1,
             usual,
             ahead_ns,
             clock,
@@ -130,7 +140,7 @@ impl XskQueue {
         if self.lends { self.fill.nb_free_exact().saturating_sub(self.available()) as usize } else { usize::MAX }
     }
 
-    /// Stages descriptors until there are `wanted`. Loads the first frames; the lanes load the others.
+    /// Stages descriptors until there are `wanted`. Loads the first frames; the loan loads the others.
     fn stage_ahead(&mut self, wanted: usize) {
         let before = self.staged_to - self.staged_from;
         if before == 0 || self.staged_from + wanted > STAGED_MAX {
@@ -142,11 +152,7 @@ impl XskQueue {
         // SAFETY: these are descriptors of this UMEM that were looked at already; the ring overwrites them.
         let count = unsafe { self.receive.consume(free) };
         let (first, later) = free[..count].split_at(AHEAD_FRAMES.saturating_sub(before).min(count));
-        for descriptor in first {
-            let start = self.memory.base.wrapping_add(descriptor.addr());
-            (0..LOADED_BYTES).step_by(64).for_each(|byte| prefetch(start.wrapping_add(byte)));
-            self.memory.prefetch_end(descriptor);
-        }
+        first.iter().for_each(|descriptor| self.memory.prefetch_all(descriptor));
         // One line of a page table serves eight pages: 16 frames of 2 KiB. The lanes would wait for each line in turn.
         for descriptor in later.iter().step_by(16) {
             self.memory.prefetch(descriptor);

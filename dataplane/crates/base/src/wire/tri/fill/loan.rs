@@ -199,6 +199,7 @@ impl<'a> Loan<'a> {
         match packet.header {
             PacketHeader::Derived { offset, length } => {
                 if !fill.continue_range(headers, local, (count, last), (offset, length), capture_ns) {
+                    std::hint::cold_path();
                     fill.begin_range(headers, local, (count, first), (offset, length), capture_ns);
                     self.end = fill.end_of_packet(DERIVED_ROOM);
                 }

@@ -11,6 +11,7 @@ mod hole;
 mod packet;
 mod pass;
 mod release;
+mod steps;
 mod table;
 
 pub use self::packet::segment;
@@ -45,10 +46,8 @@ pub struct Path {
 pub struct Pass<'a, 'b> {
     pub protocol: Protocol,
     pub clock: CaptureClock,
-    /// The arbiter's time.
+    /// The arbiter's time. The capture times of files move it.
     pub now: i64,
-    /// The frames are of files, so their capture times move `now`.
-    pub has_own_time: bool,
     /// With files: how far the capture clock of each side is ahead of the arbiter's. Records keep the time of the frame.
     pub shifts_ns: [i64; SIDES_MAX],
     /// For each place, the UDP checksums that need no other path.
@@ -59,6 +58,17 @@ pub struct Pass<'a, 'b> {
     /// The new messages so far. With files, also their latest capture time.
     pub new: u64,
     pub latest_ns: i64,
+    /// With files: the frames that each side has given.
+    pub frames_of_sides: [u64; SIDES_MAX],
+}
+
+/// What a lane knows about a frame that it has taken.
+#[derive(Clone, Copy)]
+pub struct Taken {
+    pub messages: u16,
+    pub side: Side,
+    /// As in its [`Path`].
+    pub place: u16,
 }
 
 impl<'a> Pass<'a, '_> {
@@ -68,13 +78,13 @@ impl<'a> Pass<'a, '_> {
             protocol,
             clock: CaptureClock::Recorder,
             now,
-            has_own_time: true,
             shifts_ns: [0; SIDES_MAX],
             checksums,
             block,
             publisher: None,
             new: 0,
             latest_ns: i64::MIN,
+            frames_of_sides: [0; SIDES_MAX],
         }
     }
 
@@ -82,6 +92,15 @@ impl<'a> Pass<'a, '_> {
     fn shift_ns(&self, side: Side) -> i64 {
         self.shifts_ns[side.index() % SIDES_MAX]
     }
+}
+
+/// Where the frames of a lane belong.
+#[derive(Clone, Copy)]
+struct Route {
+    stream: u32,
+    /// As in the lane's [`Path`].
+    place: u16,
+    side: Side,
 }
 
 /// The fields are in the order in which a frame needs them.
@@ -92,13 +111,12 @@ struct Lane {
     way: Way,
     /// The next lane with the same hash.
     chained: u32,
-    stream: u32,
+    route: Route,
     /// A send time may lie so far ahead of its capture time.
     ahead_ns: i64,
     /// The arbiter's time at the side's newest packet.
     heard_ns: i64,
     page: Cursor,
-    path: Path,
     stretch: Stretch,
     /// As its packets name it.
     session: SessionKey,
@@ -169,11 +187,10 @@ impl Arbiter {
             template: Template::of(frame.bytes, protocol)?,
             way: Way::of(untagged, frame.input, protocol),
             chained: 0,
-            stream: limits.stream,
+            route: Route { stream: limits.stream, place: path.place, side },
             ahead_ns: limits.ahead_ns,
             heard_ns: 0,
             page: stream.sides[side.index()].cursor,
-            path,
             stretch: runs.stretch(side, &claim)?,
             session: segment.session,
             at: at as u32,
@@ -190,7 +207,7 @@ impl Arbiter {
     pub(super) fn count_lanes(&mut self, at: usize) {
         let (live, sides) = (&mut self.sessions[at], self.settings.sides);
         for lane in self.lanes.table.open_ones(at * sides..(at + 1) * sides).filter(|lane| lane.stretch.packets > 0) {
-            let (side, stream) = (lane.path.side, &mut self.streams[lane.stream as usize]);
+            let (side, stream) = (lane.route.side, &mut self.streams[lane.route.stream as usize]);
             debug_assert!(self.lanes.is_used[at], "the next epoch closes each open lane");
             lane.invariants(stream);
             live.session.runs.accept_stretch(side, &lane.stretch, lane.is_timed);

@@ -65,7 +65,7 @@ impl Stream {
         if held == 0 {
             return;
         }
-        if held == u64::from(arrival.segment.count) {
+        if delivery.envelope.is_some_and(|envelope| (envelope.first, envelope.count.into()) == (at, held)) {
             cx.pool.mark_packet(self.index.get(at).expect("held above"), free - cx.pool.free());
         }
         cx.due_in(cx.settings.hold_ns);

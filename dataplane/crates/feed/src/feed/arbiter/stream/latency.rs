@@ -24,36 +24,45 @@ impl Stream {
 
     /// As [`Stream::stamps`], without an [`Arrival`].
     #[inline(always)]
-    pub(in crate::feed::arbiter) fn note_times(
-        &mut self,
-        side: Side,
-        capture_ns: i64,
-        end: u64,
-        won: bool,
-        segment: &Segment<'_>,
-    ) {
-        if won && (self.first_arrivals as usize) < RECENT_IDLE {
+    pub(super) fn note_times(&mut self, side: Side, capture_ns: i64, end: u64, won: bool, segment: &Segment<'_>) {
+        match won {
+            true => self.note_first(side, capture_ns, end, age_ns(segment)),
+            false => self.note_later(side, capture_ns, end),
+        }
+    }
+
+    /// Notes the first copy of a packet that ends at `end`.
+    #[inline(always)]
+    pub(in crate::feed::arbiter) fn note_first(&mut self, side: Side, capture_ns: i64, end: u64, age_ns: Option<i64>) {
+        if let Some(age_ns) = age_ns {
+            self.send_minus_message.record(age_ns);
+        }
+        if (self.first_arrivals as usize) < RECENT_IDLE {
+            std::hint::cold_path();
             self.first_arrivals += 1;
             if self.first_arrivals as usize == RECENT_IDLE {
                 self.remember_more();
             }
         }
-        let index = end as usize & (self.recent.len() - 1);
-        let recent = &mut self.recent[index];
-        // An end fits 63 bits: the top one is lost to the side, which no real feed will see.
-        let tag = end << 2 | u64::from(side.0);
-        if won {
-            *recent = (tag, capture_ns);
-            prefetch_after(recent, AHEAD_BYTES);
-            if let Some(age_ns) = age_ns(segment) {
-                self.send_minus_message.record(age_ns);
-            }
-        } else if recent.0 == tag ^ 1 && side.0 <= Side::B.0 {
-            // The other one of the first two sides was first.
+        let recent = self.recent_at(end);
+        *recent = (tag(side, end), capture_ns);
+        prefetch_after(recent, AHEAD_BYTES);
+    }
+
+    /// Notes another copy. It shows a lead if the other one of the first two sides was first.
+    #[inline(always)]
+    pub(in crate::feed::arbiter) fn note_later(&mut self, side: Side, capture_ns: i64, end: u64) {
+        let recent = self.recent_at(end);
+        if recent.0 == tag(side, end) ^ 1 && side.0 <= Side::B.0 {
             let lead_ns = capture_ns.wrapping_sub(recent.1);
-            self.lead.record(if side == Side::B { lead_ns } else { lead_ns.wrapping_neg() });
             recent.0 = u64::MAX;
+            self.lead.record(if side == Side::B { lead_ns } else { lead_ns.wrapping_neg() });
         }
+    }
+
+    #[inline(always)]
+    fn recent_at(&mut self, end: u64) -> &mut (u64, i64) {
+        &mut self.recent[end as usize & (self.recent.len() - 1)]
     }
 
     /// A busy stream remembers as many first arrivals as two sides ever lie apart.
@@ -64,6 +73,12 @@ impl Stream {
             self.recent[(tag >> 2) as usize % RECENT] = (tag, capture_ns);
         }
     }
+}
+
+/// An end fits 63 bits: the top one is lost to the side, which no real feed will see.
+#[inline(always)]
+fn tag(side: Side, end: u64) -> u64 {
+    end << 2 | u64::from(side.0)
 }
 
 const _: () = assert!(SIDES_MAX <= 4, "two bits of a recent entry name the side");

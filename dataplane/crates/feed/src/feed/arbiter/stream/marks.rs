@@ -15,8 +15,7 @@ pub(super) struct StreamMarks {
 }
 
 impl Stream {
-    #[cold]
-    #[inline(never)]
+    #[inline(always)]
     pub(in crate::feed::arbiter) fn note_heartbeat(&mut self, next: u64, at_ns: i64) {
         self.marks.seen.note_heartbeat(Point { next, at_ns });
     }

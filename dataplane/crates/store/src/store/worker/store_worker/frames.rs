@@ -143,9 +143,9 @@ impl LendingStore for StoreWorker {
         self.writer.lend(first..first + self.parts.streams_max as usize, clock)
     }
 
-    fn raw(&mut self, feed: usize, frames: &[LentFrame<'_>], clock: CaptureClock, now: i64) {
-        for frame in frames {
-            let meta = self.raw_record(feed, frame.side, (frame.capture_ns, clock), now);
+    fn raw(&mut self, feed: usize, frames: &[(LentFrame<'_>, Side)], clock: CaptureClock, now: i64) {
+        for (frame, side) in frames {
+            let meta = self.raw_record(feed, *side, (frame.capture_ns, clock), now);
             let _ = self.writer.append(&meta, frame.bytes, now);
         }
     }
