@@ -1,5 +1,7 @@
 //! The same frames through the whole capture, in each layout and without lanes. Stores, published messages, reports and counters must be equal.
 
+mod late_line;
+
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -14,7 +16,7 @@ use sluice::feed::arbiter::publish::{PublishCounts, PublishedMessage, Publisher}
 use sluice::metrics::table::Source as _;
 use sluice::store::{QueryResult, Reader, RecordKind, Select, verify};
 use sluice::sys::clock;
-use sluice::units::{NANOS_PER_MILLI, Side, StreamId};
+use sluice::units::{CaptureClock, NANOS_PER_MILLI, Side, StreamId};
 use sluice::wire::framing::segment::{Protocol, SessionKey};
 use sluice::wire::framing::{iextp, write};
 use sluice::wire::packet::{UdpHeader, VLAN_NONE};
@@ -31,6 +33,7 @@ const PACKETS: usize = 2_500;
 const SENDER: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
 
 /// One session of a group.
+#[derive(Clone)]
 struct Source {
     key: SessionKey,
     feed: u8,
@@ -40,8 +43,14 @@ struct Source {
 }
 
 impl Source {
-    /// The next packet. Some are heartbeats or end marks, and some have long or very many messages.
-    fn payload(&mut self, random: &mut Pcg64Mcg, send_ns: i64) -> Vec<u8> {
+    fn new(protocol: &str, feed: u8, group: u8, id: u32) -> Source {
+        let protocol = protocols::find(protocol).expect("known");
+        let key = if protocol == Protocol::IexTp { session(id) } else { write::key_of(protocol, id, id) };
+        Source { key, feed, group, next: protocol.first_number(), offset: 0 }
+    }
+
+    /// The messages of the next packet. Some packets are heartbeats or end marks, and some have long or very many messages.
+    fn bodies(&self, random: &mut Pcg64Mcg) -> Vec<Vec<u8>> {
         let protocol = self.key.protocol;
         let (count, longest) = match random.random_range(0..40) {
             0 if write::has_heartbeats(protocol) => (0, 0),
@@ -56,6 +65,12 @@ impl Source {
             (Protocol::MoldUdp64, Some(last)) => *last = b"S1234567890C".into(),
             _ => {}
         }
+        bodies
+    }
+
+    /// The next packet, with these messages.
+    fn payload(&mut self, bodies: &[Vec<u8>], send_ns: i64) -> Vec<u8> {
+        let (protocol, count) = (self.key.protocol, bodies.len() as u32);
         let (count, mut payload) = (if write::numbers_messages(protocol) { count } else { count.min(1) }, Vec::new());
         if protocol == Protocol::IexTp {
             bodies.iter().for_each(|body| iextp::write_message(body, &mut payload));
@@ -78,6 +93,11 @@ impl Source {
 struct World {
     protocols: [&'static str; 2],
     record: &'static str,
+    /// The keys `window` and `hold`.
+    window: u32,
+    hold: &'static str,
+    /// For each side.
+    clocks: [CaptureClock; 2],
     /// Each with its side.
     frames: Vec<(usize, Scripted)>,
 }
@@ -116,12 +136,11 @@ fn world(seed: u64) -> World {
     let (faults, lag_ns) = ([5, 20, 60][random.random_range(0..3)], [0, 30_000, 2_000_000][random.random_range(0..3)]);
     let mut sources: Vec<Source> = Vec::new();
     for (feed, name) in (0..).zip(names) {
-        let protocol = protocols::find(name).expect("known");
         // The last two sessions share a group.
         for (id, group) in (0..=GROUPS).map(|id| (u32::from(10 * feed + id), id.min(GROUPS - 1))) {
-            let key = if protocol == Protocol::IexTp { session(id) } else { write::key_of(protocol, id, id) };
-            if sources.last().is_none_or(|last| (last.key, last.group) != (key, group)) {
-                sources.push(Source { key, feed, group, next: protocol.first_number(), offset: 0 });
+            let source = Source::new(name, feed, group, id);
+            if sources.last().is_none_or(|last| (last.key, last.group) != (source.key, group)) {
+                sources.push(source);
             }
         }
     }
@@ -135,7 +154,7 @@ fn world(seed: u64) -> World {
         if is_silent && random.random() {
             (source.next, source.offset) = (source.key.protocol.first_number(), 0);
         }
-        let payload = source.payload(random, now_ns);
+        let payload = source.payload(&source.bodies(random), now_ns);
         for (side, (has_checksums, tags)) in (0..).zip(ways) {
             let (dst, vlan) = (group(source.feed, side, source.group), if tags > 0 { 7 } else { VLAN_NONE });
             let header =
@@ -154,7 +173,8 @@ fn world(seed: u64) -> World {
         }
     }
     frames.sort_by_key(|(side, frame)| (frame.capture_ns, *side));
-    World { protocols: names, record: ["merged", "merged", "both", "both", "raw"][random.random_range(0..5)], frames }
+    let record = ["merged", "merged", "both", "both", "raw"][random.random_range(0..5)];
+    World { protocols: names, record, window: 512, hold: "5ms", clocks: [CaptureClock::Recorder; 2], frames }
 }
 
 fn configuration(world: &World, store: &Path, ports: usize) -> Config {
@@ -169,8 +189,8 @@ fn configuration(world: &World, store: &Path, ports: usize) -> Config {
     for (feed, protocol) in (0..).zip(world.protocols) {
         text += &format!(
             "[[feed]]\nname = \"f{feed}\"\nprotocol = \"{protocol}\"\ncore = \"one\"\nstore = \"s\"\nrecord = \"{}\"\n\
-             window = 512\nfingerprints = 0\nhold = \"5ms\"\n",
-            world.record
+             window = {}\nfingerprints = 0\nhold = \"{}\"\n",
+            world.record, world.window, world.hold
         );
         for side in 0..2 {
             let port = usize::from(side) % ports;
@@ -243,8 +263,9 @@ fn capture(world: &World, seed: u64, layout: &str, has_lanes: bool) -> (Lines, u
     let (folder, published) = (tempfile::tempdir().expect("a directory"), Arc::<Mutex<Lines>>::default());
     let ports = layout.len() - 2;
     let queue = |port| {
-        let frames = world.frames.iter().filter(|(side, _)| side % ports == port).map(|(_, frame)| frame.clone());
-        MemoryQueue::new(frames.collect(), 1024, 256, Pace::Released, Faults::default())
+        let frames = world.frames.iter().filter(|(side, _)| side % ports == port);
+        let (frames, clocks) = frames.map(|(side, frame)| (frame.clone(), world.clocks[*side])).unzip();
+        MemoryQueue::new(frames, 1024, 256, Pace::Released, Faults::default()).with_clocks(clocks)
     };
     let queues: Vec<MemoryQueue> = (0..ports).map(queue).collect();
     let witness =

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use sluice::capture::queue_worker::FrameQueue;
 use sluice::sys::clock;
 use sluice::sys::xdp::frame::{FrameArea, FramePool, FrameToken};
-use sluice::units::{AreaId, NANOS_PER_SECOND};
+use sluice::units::{AreaId, CaptureClock, NANOS_PER_SECOND};
 
 /// Bytes of a frame, as of an AF_XDP chunk.
 const FRAME_BYTES: u32 = 2_048;
@@ -78,6 +78,8 @@ pub struct MemoryQueue {
     frames: u32,
     ring_capacity: usize,
     packets: Vec<Scripted>,
+    /// The clock of each packet. Without one, it is the host's.
+    clocks: Vec<CaptureClock>,
     pace: Pace,
     faults: Faults,
     at: usize,
@@ -100,6 +102,7 @@ impl MemoryQueue {
             frames,
             ring_capacity,
             packets,
+            clocks: Vec::new(),
             pace,
             faults,
             at: 0,
@@ -108,6 +111,10 @@ impl MemoryQueue {
             ring: VecDeque::with_capacity(ring_capacity),
             facts: Arc::new(facts),
         }
+    }
+
+    pub fn with_clocks(self, clocks: Vec<CaptureClock>) -> MemoryQueue {
+        MemoryQueue { clocks, ..self }
     }
 
     /// The area that the plan has chosen.
@@ -182,7 +189,9 @@ impl MemoryQueue {
         };
         let packet = &self.packets[self.at];
         filling.bytes()[..packet.frame.len()].copy_from_slice(&packet.frame);
-        self.ring.push_back(filling.into_token(packet.frame.len(), packet.capture_ns));
+        let mut token = filling.into_token(packet.frame.len(), packet.capture_ns);
+        token.set_clock(self.clocks.get(self.at).copied().unwrap_or(CaptureClock::Recorder));
+        self.ring.push_back(token);
         true
     }
 

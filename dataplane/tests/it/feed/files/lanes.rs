@@ -120,3 +120,15 @@ fn sides_with_two_clocks() {
         sent.at_us += 5_000_000;
     });
 }
+
+/// Side B is 35 packets late, so the packets after each loss of side A wait for it. Their records keep the times of their own clock.
+#[test]
+fn a_late_side_that_fills_the_losses_of_the_other() {
+    for (protocol, clock_us) in [("moldudp64", 0), ("cme-mdp3", 0), ("cme-mdp3", -5_000_000)] {
+        compare_both(protocol, |sent| {
+            to_own_group(sent);
+            sent.at_us += clock_us + if (150..550).contains(&sent.number) { 3_500 } else { 0 };
+            sent.at_us += if sent.number >= 550 { 3_500 - 70 * i64::from(sent.number - 550) } else { 0 };
+        });
+    }
+}
