@@ -1,5 +1,6 @@
-"""Compares live captures over two tap devices, in shuffled turns. Needs root, two CPUs, a C compiler and real data.
+"""Compares live captures in shuffled turns, over two tap devices or behind a stand-in card.
 
+It needs root, two CPUs, a C compiler and real data.
 Each trial prints a line `trial {...}`, and `cargo xtask bench peers` makes tables of them. bench/README.md has the method.
 """
 
@@ -19,7 +20,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from tap import capture, delay, tools, traffic
+from tap import capture, delay, sustained, tools, traffic
 from tap.capture import Case
 from tap.tools import Tool
 from tap.wire import MEMORY, PROGRAM_CPU, SENDER_CPU, Wire, enter_namespaces, run
@@ -113,6 +114,15 @@ def add_costs(trials: dict[str, Trial]) -> None:
                 trial[ratio] = trial[figure] / tcpdump[figure]
 
 
+def add_ratios_to_clean(trials: dict[str, Trial]) -> None:
+    """Compare the sustained trials of one round with that of sluice and clean lines."""
+    valid = {name: trial for name, trial in trials.items() if trial["valid"]}
+    if clean := valid.get("sluice"):
+        for trial in valid.values():
+            trial["rate_ratio"] = clean["frames_per_second"] / trial["frames_per_second"]
+            trial["cost_ratio"] = trial["core_ns"] / clean["core_ns"]
+
+
 @contextlib.contextmanager
 def compilers() -> Iterator[None]:
     """Run two C compilers on both CPUs. The sender stands for the exchange, so they must not slow it."""
@@ -159,7 +169,7 @@ class Session:
         names = [name for name in trials if not self.args.tools or name in self.args.tools]
         for number in range(self.args.rounds):
             found = {name: trials[name]() for name in random.sample(names, len(names))}
-            add_costs(found)
+            (add_ratios_to_clean if table == "sustained" else add_costs)(found)
             for name, trial in found.items():
                 labels = {"table": table, "case": self.args.case, "rate": rate, "round": number, "tool": name}
                 say("trial", labels | trial)
@@ -167,6 +177,27 @@ class Session:
     def _attempt(self, tool: Tool, rate: float, counts_calls: bool = False, needs_idle_host: bool = True) -> Trial:
         trial = undisturbed(self.wire, lambda: tools.measure(tool, self.wire, rate, counts_calls), needs_idle_host)
         return trial | {"command": " & ".join(" ".join(map(str, words)) for words in tool.commands())}
+
+    def sustained(self) -> None:
+        """Measure the highest rate behind the stand-in card. A rate counts only if each message was stored."""
+        rig = sustained.Sustained(self.wire, self.args.packets)
+        loads = {f"sluice, {name}": load for name, load in sustained.LOADS.items()}
+        loads |= dict.fromkeys(("sluice", "sluice again"), loads.pop("sluice, clean"))
+        measures: dict[str, Callable[[], dict[str, float]]] = {"floor": rig.floor}
+        measures |= {name: functools.partial(rig.sluice, self.args.sluice, load) for name, load in loads.items()}
+        if version := sustained.dpdk_version():
+            measures["DPDK"] = rig.dpdk
+            say("about", {"table": "sustained", "versions": {"DPDK": version}})
+        else:
+            why = f"version {sustained.DPDK_VERSION} is not installed: apt-get install {sustained.DPDK_PACKAGES}"
+            say("about", {"table": "sustained", "lacking": {"DPDK": why}})
+
+        def complete(name: str) -> Trial:
+            trial = undisturbed(self.wire, measures[name])
+            lost = trial.get("lost_messages")
+            return trial | {"valid": False, "why": f"it lost {lost} messages"} if lost else trial
+
+        self._rounds("sustained", None, {name: functools.partial(complete, name) for name in measures})
 
     def live(self) -> None:
         """Find the highest rate without loss, and the receive cost at that rate."""
@@ -227,7 +258,7 @@ def main() -> None:
     add("sluice", type=lambda text: Path(text).resolve(), help="the sluice to measure")
     add("parts", nargs="+", choices=[name for name in vars(Session) if not name.startswith("_")])
     add("--rounds", type=int, default=5, help="trials of each program")
-    add("--case", choices=capture.CASES, default="tops", help="the feed, except for the part delay")
+    add("--case", choices=capture.CASES, default="tops", help="the feed, except for sustained and delay")
     add("--also", action="append", default=[], metavar="NAME=COMMAND", help="one more program: see bench/README.md")
     add("--tool", action="append", dest="tools", metavar="NAME", help="measure only these programs")
     add("--packets", type=int, help="send only so many packets in a trial, as a test")

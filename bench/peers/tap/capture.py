@@ -123,13 +123,14 @@ class LossError(RuntimeError):
 class Process:
     """A running program. It ends with this script."""
 
-    def __init__(self, command: Sequence[str | Path], cpus: set[int]) -> None:
+    def __init__(self, command: Sequence[str | Path], cpus: set[int], variables: dict[str, str]) -> None:
         def prepare() -> None:
             os.sched_setaffinity(0, cpus)
             ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
 
         self.name = Path(command[0]).name
-        environment = {**os.environ, "SLUICE_LOG": "info"}
+        self.cpus = cpus
+        environment = {**os.environ, "SLUICE_LOG": "info", **variables}
         with tempfile.NamedTemporaryFile(prefix="log-", dir=FOLDER, delete=False) as file:
             self.log = Path(file.name)
             self.child = subprocess.Popen(
@@ -211,9 +212,11 @@ class Process:
 
 
 @contextlib.contextmanager
-def started(command: Sequence[str | Path], ready: str, on_both_cpus: bool = False) -> Iterator[Process]:
+def started(
+    command: Sequence[str | Path], ready: str, on_both_cpus: bool = False, variables: dict[str, str] | None = None
+) -> Iterator[Process]:
     """Start a program on the last CPU, and wait for the words `ready`."""
-    process = Process(command, {SENDER_CPU, PROGRAM_CPU} if on_both_cpus else {PROGRAM_CPU})
+    process = Process(command, {SENDER_CPU, PROGRAM_CPU} if on_both_cpus else {PROGRAM_CPU}, variables or {})
     try:
         process.await_words(ready)
         yield process

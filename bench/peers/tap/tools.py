@@ -107,11 +107,11 @@ def peers(sluice: Path, case: Case) -> dict[str, Tool]:
 
 
 @contextlib.contextmanager
-def huge_pages() -> Iterator[None]:
+def huge_pages(count: int = HUGE_PAGES_NEEDED) -> Iterator[None]:
     """Add huge pages to the host's pool for a time."""
     before = int(HUGE_PAGES.read_text())
     try:
-        HUGE_PAGES.write_text(str(before + HUGE_PAGES_NEEDED))
+        HUGE_PAGES.write_text(str(before + count))
         yield
     finally:
         HUGE_PAGES.write_text(str(before))

@@ -1,6 +1,4 @@
 // The work for each frame that Python is too slow for: numbering, sending and comparing. wire.py loads this file.
-// Frames are always pcap records, one behind the other, without the file's header.
-// A record for the sender has its side in place of the time.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <linux/io_uring.h>
@@ -11,20 +9,13 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "records.h"
+
 enum {
-    // A driver takes up to 64 frames in one poll (NAPI_POLL_WEIGHT).
-    BURST_MAX = 64,
     // A sender that was interrupted catches up by at most this many bursts. More would be a burst that nobody asked for.
     LATE_BURSTS_MAX = 8,
-    PORTS = 2,
     IP_BYTES = 20,
     UDP_BYTES = 8,
-};
-
-struct __attribute__((packed)) record {
-    uint64_t side;
-    uint32_t bytes, wire_bytes;
-    uint8_t frame[];
 };
 
 // A number in the UDP payload that rises from lap to lap. Lap n adds `first + n * step`.
@@ -36,14 +27,6 @@ struct field {
 struct progress {
     uint64_t offset, elapsed_ns, kernel_ns;
 };
-
-static uint64_t size_of(const struct record *record) { return sizeof *record + record->bytes; }
-
-static uint64_t monotonic_ns(void) {
-    struct timespec time;
-    clock_gettime(CLOCK_MONOTONIC, &time);
-    return (uint64_t)time.tv_sec * 1000000000 + (uint64_t)time.tv_nsec;
-}
 
 static void add_to_field(uint8_t *payload, const struct field *field, uint64_t amount) {
     for (uint64_t digit = 0; digit < field->bytes; digit++) {
@@ -135,22 +118,20 @@ static uint64_t queue_burst(const uint8_t *records, const uint8_t *port_of_side,
 int send_bursts(const uint8_t *records, const uint8_t *port_of_side, uint64_t frames, uint64_t burst,
                 uint64_t interval_ns, struct progress *progress) {
     if (burst == 0 || burst > BURST_MAX) return -EINVAL;
-    uint64_t began = monotonic_ns(), due = began;
+    uint64_t began = clock_ns(CLOCK_MONOTONIC), due = began;
     while (frames > 0) {
         uint32_t count = (uint32_t)(frames < burst ? frames : burst);
         progress->offset = queue_burst(records, port_of_side, progress->offset, count);
-        uint64_t now;
-        do now = monotonic_ns();
-        while (now < due);
+        uint64_t now = spin_until(due);
         long taken = syscall(SYS_io_uring_enter, uring.fd, count, 0, 0, NULL, 0);
         if (taken < 0) return -errno;
-        progress->kernel_ns += monotonic_ns() - now;
+        progress->kernel_ns += clock_ns(CLOCK_MONOTONIC) - now;
         if (taken != count || __atomic_load_n(uring.failures, __ATOMIC_ACQUIRE) != 0) return -EIO;
         uint64_t earliest = now - LATE_BURSTS_MAX * interval_ns;
         due = (due > earliest ? due : earliest) + interval_ns;
         frames -= count;
     }
-    progress->elapsed_ns += monotonic_ns() - began;
+    progress->elapsed_ns += clock_ns(CLOCK_MONOTONIC) - began;
     return 0;
 }
 

@@ -98,18 +98,22 @@ class Wire:
         self.taps = [open_tap(name) for name in INTERFACES]
         call(self.library, "open_sender", struct.pack("2i", *self.taps))
 
-    def load(self, lap: Lap, laps: int) -> None:
-        """Make all frames of so many laps, so that sending has no other work."""
+    def repeat(self, lap: Lap, laps: int, records: mmap.mmap) -> None:
+        """Write all frames of so many laps into `records`."""
         now_ns, groups = time.time_ns(), lap.packets.fields
         fields = b"".join(
             struct.pack("5Q", field.at, field.size, field.is_big_endian, now_ns * field.is_time, field.step)
             for group in groups
             for field in group
         )
+        sizes = map(ctypes.c_uint64, (len(lap.records), laps, lap.feed.ip_at))
+        self.library.repeat_lap(lap.records, *sizes, fields, ctypes.c_uint64(len(groups[0])), pointer(records))
+
+    def load(self, lap: Lap, laps: int) -> None:
+        """Make all frames of so many laps, so that sending has no other work."""
         self.records = mmap.mmap(-1, laps * len(lap.records), mmap.MAP_PRIVATE)
         self.records.madvise(mmap.MADV_HUGEPAGE)
-        sizes = map(ctypes.c_uint64, (len(lap.records), laps, lap.feed.ip_at))
-        self.library.repeat_lap(lap.records, *sizes, fields, ctypes.c_uint64(len(groups[0])), pointer(self.records))
+        self.repeat(lap, laps, self.records)
         self.lap, self.laps = lap, laps
         self.rewind()
 

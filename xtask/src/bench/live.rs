@@ -46,6 +46,10 @@ pub fn smoke() -> Result<(), String> {
     let program = std::env::var_os(super::build::PROGRAM).map_or_else(crate::docs::binary, |given| Ok(given.into()))?;
     let few = ["--packets", "500"];
     shell::output(script("programs/capture.py", &program).arg("mold,cme,xdp,burst,two_queue_cores").args(few))?;
+    let sustained = shell::output(script("programs/sustained.py", &program).arg("lossy,channels,dying").args(few))?;
+    if sustained.matches("\"messages\", \"samples\": [0]").count() != 4 {
+        return Err(format!("a trial behind the stand-in card has lost messages:\n{sustained}"));
+    }
     let inputs = shell::target_folder().join("bench-programs/files-small");
     shell::output(script("programs/files.py", &program).arg("--small").arg(inputs))?;
     let tools = ["sluice", "floor", "UDP socket, spin", "sluice, default keys"];

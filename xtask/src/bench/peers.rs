@@ -20,10 +20,12 @@ mod chart;
 mod costs;
 mod page;
 mod summary;
+mod sustained;
 
 #[derive(clap::Args)]
 pub struct Args {
-    /// Run only these parts, with commas between them: live (highest rate and receive cost of all capture programs), paced (the
+    /// Run only these parts, with commas between them: sustained (one core behind a stand-in card, beside DPDK),
+    /// live (highest rate and receive cost of all capture programs), paced (the
     /// same at a low rate), keys (sluice with other keys), compilers (loss on a busy host), delay (from the wire to a reader), rings,
     /// ledgers. The page keeps the other tables.
     #[arg(long, value_parser = parts(), value_delimiter = ',')]
@@ -55,7 +57,7 @@ pub struct Args {
     render: bool,
 }
 
-const PARTS: [&str; 7] = ["live", "paced", "keys", "compilers", "delay", "rings", "ledgers"];
+const PARTS: [&str; 8] = ["sustained", "live", "paced", "keys", "compilers", "delay", "rings", "ledgers"];
 /// Earlier names of parts, and the parts that they select.
 const OLD_PARTS: [(&str, &[&str]); 2] = [("raw", &["live", "paced", "compilers"]), ("stages", &["keys"])];
 /// The name of each record has this after its day and commit.
@@ -312,8 +314,11 @@ fn rendered() -> Result<Vec<(&'static str, String)>, String> {
     let mut files = vec![("bench/peers.md", page::page(&peers)), (costs::CONSTANTS, costs.constants())];
     files.extend(summary::chart(&peers).map(|chart| (summary::CHART, chart)));
     let pages = [
-        ("README.md", vec![summary::readme(&peers)]),
-        ("docs/benchmarks.md", vec![summary::costs(&peers), summary::delays(&peers), costs.page()]),
+        ("README.md", vec![sustained::readme(&peers) + &summary::readme(&peers)]),
+        (
+            "docs/benchmarks.md",
+            vec![sustained::cases(&peers), summary::costs(&peers), summary::delays(&peers), costs.page()],
+        ),
     ];
     for (name, parts) in pages {
         let text = summary::inserted(&shell::read(&shell::root().join(name))?, &parts);

@@ -8,11 +8,13 @@ use serde_json::Value;
 use crate::bench::stats::{self, Verdict};
 
 /// The figures of a trial that a record keeps.
-const FIGURES: [&str; 27] = [
+const FIGURES: [&str; 29] = [
     "frames_per_second",
     "kernel_ns",
     "process_ns",
     "core_ns",
+    "program_cpu_percent",
+    "card_cpu_percent",
     "receive_ns",
     "rate_ratio",
     "cost_ratio",
@@ -115,6 +117,7 @@ pub fn controls(trials: &[Value]) -> Vec<Control> {
     for figure in ["frames_per_second", "receive_ns"] {
         controls.extend(control(&live, figure, stats::ERROR_MAX / 2.0));
     }
+    controls.extend(control(&of("sustained"), "frames_per_second", stats::ERROR_MAX));
     for figure in ["p50_ns", "records_per_second"] {
         for case in &cases {
             let trials: Vec<&Value> = ring.iter().filter(|trial| trial["case"] == *case).copied().collect();

@@ -11,7 +11,7 @@ use crate::bench::figures::number;
 const WIDTH: usize = 130;
 
 /// The tables of a record, in the order of the page: first those with a tap device, then the others.
-pub const TAP_TABLES: [&str; 5] = ["live", "paced", "keys", "compilers", "delay"];
+pub const TAP_TABLES: [&str; 6] = ["sustained", "live", "paced", "keys", "compilers", "delay"];
 const OTHER_TABLES: [&str; 2] = ["ring", "ledger"];
 pub const DELAYS: [&str; 4] = ["p50_us", "p90_us", "p99_us", "p999_us"];
 
@@ -51,6 +51,7 @@ impl Record {
         let cells = self.table(name);
         let controls: Vec<&Control> = self.controls.iter().filter(|control| control.table == name).collect();
         let text = match name {
+            "sustained" => sustained(&cells, &controls),
             "live" => live(&cells, &controls),
             "paced" => paced(&cells),
             "keys" => keys(&cells),
@@ -76,6 +77,7 @@ impl Record {
             self.facts["steal_percent"].as_f64().unwrap_or(f64::NAN),
         );
         let ports = match (TAP_TABLES.contains(&name), self.facts["ports"] == 2) {
+            (true, true) if name == "sustained" => " Each side had its own port, except with the floor.",
             (true, true) => " Each side had its own port.",
             (true, false) => " Both sides shared one port.",
             (false, _) => "",
@@ -117,6 +119,22 @@ const PROCESS: (&str, &str) = ("process, ns", "process_ns");
 const CORE: (&str, &str) = ("of this, the core, ns", "core_ns");
 const COST: (&str, &str) = ("receive cost, ns", "receive_ns");
 const COST_RATIO: (&str, &str) = ("cost ÷ tcpdump's", "cost_ratio");
+
+fn sustained(cells: &[&Cell], controls: &[&Control]) -> String {
+    let text = "## Capture at a sustained rate\n\nA stand-in card gives each program real TOPS frames as fast as it takes them. \
+        [Benchmarks](../docs/benchmarks.md#the-sustained-rate-of-a-core) has the method, and [the list of cases](README.md#the-stand-in-card) \
+        explains their names. Times are for one frame. Ratios are those within a round. A trial that has lost a message is not valid.";
+    let columns = [
+        SENT,
+        ("rate of \"sluice\" ÷ this", "rate_ratio"),
+        PROCESS,
+        CORE,
+        ("core ÷ that of \"sluice\"", "cost_ratio"),
+        ("core's CPU, % busy", "program_cpu_percent"),
+        ("card's CPU, % busy", "card_cpu_percent"),
+    ];
+    by_tool(text, cells, &columns) + &control_lines(controls, |_| "rate".into())
+}
 
 fn live(cells: &[&Cell], controls: &[&Control]) -> String {
     let text = "## Capture at the highest rate\n\nEach program takes real TOPS frames at its highest rate without loss. Times are for \
@@ -212,9 +230,8 @@ fn commands(tables: &[(&str, &Record)]) -> String {
     {
         text += &item(&format!("Not measured: {tool} ({reason})"));
     }
-    if let Some(versions) =
-        about().filter(|about| about["table"] == "live").find_map(|about| about["versions"].as_object())
-    {
+    let with_versions = about().filter(|about| about["table"] == "live" || about["table"] == "sustained");
+    for versions in with_versions.filter_map(|about| about["versions"].as_object()) {
         let all = versions.iter().map(|(tool, version)| format!("{tool} ({})", version.as_str().unwrap_or_default()));
         text += &item(&format!("Versions: {}", all.collect::<Vec<_>>().join(", ")));
     }

@@ -10,7 +10,7 @@ const END: &str = "<!-- End of the generated part. -->";
 
 const OURS: [&str; 2] = ["sluice", "sluice, huge pages"];
 const OTHERS: [&str; 4] = ["tcpdump", "xdpdump", "netsniff-ng", "dumpcap"];
-const RATE: &str = "frames_per_second";
+pub const RATE: &str = "frames_per_second";
 const COST: &str = "receive_ns";
 const PROCESS: &str = "process_ns";
 
@@ -22,13 +22,13 @@ pub fn inserted(page: &str, parts: &[String]) -> Option<String> {
 }
 
 /// The cells of the newest record with a table.
-struct Table<'a> {
+pub struct Table<'a> {
     record: &'a Record,
     cells: Vec<&'a Cell>,
 }
 
 impl<'a> Table<'a> {
-    fn newest(records: &'a [Record], name: &str) -> Option<Table<'a>> {
+    pub fn newest(records: &'a [Record], name: &str) -> Option<Table<'a>> {
         page::newest(records, name).map(|record| Table { record, cells: record.table(name) })
     }
 
@@ -36,12 +36,12 @@ impl<'a> Table<'a> {
         self.cells.iter().find(|cell| cell.tool == tool)?.figures.get(figure).copied()
     }
 
-    fn median(&self, tool: &str, figure: &str) -> Option<f64> {
+    pub fn median(&self, tool: &str, figure: &str) -> Option<f64> {
         Some(self.values(tool, figure)?[0])
     }
 
     /// The program, the CPU and the link.
-    fn origin(&self) -> String {
+    pub fn origin(&self) -> String {
         let record = self.record;
         wrapped(&format!("Measured with {} on {}: {}.", record.word("program"), record.word("cpu"), record.link("..")))
     }
@@ -93,7 +93,7 @@ pub fn chart(records: &[Record]) -> Option<String> {
 
 pub fn readme(records: &[Record]) -> String {
     let Some(live) = Table::newest(records, "live") else { return String::new() };
-    let note = "Ratios compare with the last column. Real IEX frames of sides A and B arrive on two tap devices; files are in memory. \
+    let note = "Ratios compare with the last column. Here the same frames pass the kernel, from two tap devices. \
         **sluice stores one copy of each message, and the other programs store both.** With those, the IP stack also gets each frame. \
         One CPU sends, does the kernel's receive work, and limits sluice's rate.";
     format!(

@@ -1,0 +1,161 @@
+"""Trials that keep a core busy for millions of frames, behind the stand-in card: of sluice, of DPDK and of the floor."""
+
+import functools
+import subprocess
+import time
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from . import capture, card, tools, traffic
+from .capture import Case
+from .card import Card, Digest, Frames
+from .traffic import Feed
+from .wire import INTERFACES, ONE_PORT, PROGRAM_CPU, TWO_PORTS, Ports, Wire, build, run
+
+# 2.8 million frames of TOPS: 21 times what the rings of sluice hold, and 10 times what its blocks hold.
+LAPS = 24
+# One more lap comes first, and does not count. It is slow, because a new stream holds its messages for 20 ms.
+FIRST_LAP = range(1)
+FIRST_LAP_RATE = 500_000
+# Longer than the default of `side_timeout`.
+DOWN_SECONDS = 3.5
+# The exit code of sluice here: it has received frames that its XDP program never counted.
+UNBALANCED = 5
+SIDE_A = 0
+SIDE_B = 1
+# Later versions have changed the arguments of the pcapng library.
+DPDK_VERSION = "22.11"
+DPDK_HUGE_PAGES = 512
+DPDK_PACKAGES = "libdpdk-dev librte-net-af-xdp23"
+
+Figures = dict[str, float]
+
+
+@dataclass(frozen=True)
+class Load:
+    """What sluice gets in a trial."""
+
+    case: Case = field(default_factory=Case)
+    # Side B ends after the first lap. Side A then sends alone for so many seconds, before the trial begins.
+    silent_seconds: float | None = None
+    # Without this, the threads that write the files share the core's CPU.
+    on_both_cpus: bool = True
+
+
+LATE = Feed(lag=2000, lacks_one_of=1000)
+# The card waits for free buffers, so these run at the highest rate.
+LOADS = {
+    "clean": Load(),
+    "one_cpu": Load(on_both_cpus=False),
+    "late": Load(Case(LATE)),
+    "lossy": Load(Case(Feed(lag=200, lacks_one_of=50))),
+    "channels": Load(Case(replace(LATE, groups=48))),
+    "dying": Load(Case(LATE), silent_seconds=0),
+    "dead": Load(Case(LATE), silent_seconds=DOWN_SECONDS),
+    "publish": Load(Case(publishes=True)),
+    "late_publish": Load(Case(LATE, publishes=True)),
+}
+# These run at half of the clean rate, and the card drops a frame that finds no buffer.
+# 0e89cce2 compresses only on a store's own core.
+HALF_RATE_LOADS = {
+    "half_clean": Load(),
+    "half_late": Load(Case(LATE)),
+    **{f"half_zstd{level}": Load(Case(zstd=level, apart=("store",))) for level in (9, 15)},
+}
+
+
+def dpdk_version() -> str | None:
+    """Return the version of the installed DPDK, if dpdk.c can use it."""
+    found = subprocess.run(["pkg-config", "--modversion", "libdpdk"], capture_output=True, text=True, check=False)
+    return found.stdout.strip() if found.stdout.startswith(DPDK_VERSION) else None
+
+
+def lost_messages(sent: Digest, path: Path) -> int:
+    """Return how many sent messages a capture file lacks. 0 means that it has each sent packet, byte for byte."""
+    stored = card.digest_of(path)
+    if stored.messages >= sent.messages and bytes(stored) != bytes(sent):
+        raise RuntimeError(f"{path.name} has other packets than were sent: {stored.messages} of {sent.messages} messages")
+    return int(sent.messages - stored.messages)
+
+
+class Sustained:
+    """Each public method is a trial. Its times are for one frame."""
+
+    def __init__(self, wire: Wire, packets: int | None) -> None:
+        """With `packets`, a trial has only two laps of so many packets, as a test."""
+        self.laps = range(1, 3 if packets else 1 + LAPS)
+
+        @functools.cache
+        def frames_of(feed: Feed) -> Frames:
+            return Frames(wire, traffic.lap_of(replace(feed, packets_max=packets)), self.laps.stop)
+
+        self.frames_of = frames_of
+
+    def _measure(self, own: Card, laps: range, ports: Ports, rate: float) -> Figures:
+        """Measure the laps that count, and stop the program."""
+        process = own.process
+        core_before_ns = process.core_ns()
+        process_before_ns = process.cpu_ns()
+        reply = own.receive(laps, ports, rate)
+        process_ns = process.cpu_ns() - process_before_ns - reply.cpu_ns
+        core_ns = process.core_ns() - core_before_ns if own.is_sluice else process_ns
+        if (code := process.stop()) != (UNBALANCED if own.is_sluice else 0):
+            raise process.failure(f"ended with exit code {code}")
+        frames = reply.delivered + reply.dropped
+        program_cpu_ns = core_ns if len(process.cpus) > 1 else process_ns
+        return {
+            "frames_per_second": 1e9 * frames / reply.elapsed_ns,
+            "core_ns": core_ns / frames,
+            "process_ns": process_ns / frames,
+            "program_cpu_percent": 100 * program_cpu_ns / reply.elapsed_ns,
+            "card_cpu_percent": 100 * (reply.cpu_ns + process_ns - program_cpu_ns) / reply.elapsed_ns,
+        }
+
+    def sluice(self, program: Path, load: Load, rate: float = 0) -> Figures:
+        """Measure sluice. The packets that an export rebuilds from its store must be those that were on a line."""
+        frames = self.frames_of(load.case.feed)
+        has_both_sides = load.silent_seconds is None
+        ports = TWO_PORTS if has_both_sides else (0, card.SILENT)
+        laps = self.laps
+        with card.started(capture.sluice_command(program, load.case), frames, True, load.on_both_cpus) as own:
+            own.receive(FIRST_LAP, TWO_PORTS, FIRST_LAP_RATE)
+            time.sleep(capture.START_SECONDS)
+            if load.silent_seconds:
+                own.receive(laps[:1], ports, frames.lap_packets / load.silent_seconds)
+                laps = laps[1:]
+            found = self._measure(own, laps, ports, rate)
+        sent = Digest()
+        frames.add_to(sent, FIRST_LAP, SIDE_B)
+        frames.add_to(sent, self.laps, SIDE_B if has_both_sides else SIDE_A)
+        export = capture.FOLDER / "export.pcap"
+        run(program, "store", "export", capture.STORE, "--partial", "--out", export)
+        return found | {"lost_messages": lost_messages(sent, export)}
+
+    def _peer(self, command: list[str | Path], file: Path, ports: Ports) -> Figures:
+        frames = self.frames_of(Feed())
+        with card.started(command, frames, is_sluice=False, on_both_cpus=False) as own:
+            own.receive(FIRST_LAP, ports, 0)
+            found = self._measure(own, self.laps, ports, 0)
+        sent = Digest()
+        frames.add_to(sent, range(self.laps.stop), card.BOTH_SIDES)
+        return found | {"lost_messages": lost_messages(sent, file)}
+
+    def floor(self) -> Figures:
+        """Measure floor.c. It has one socket, so both sides come on one port."""
+        file = capture.FOLDER / "floor.pcap"
+        return self._peer([build("floor"), INTERFACES[0], file], file, ONE_PORT)
+
+    def dpdk(self) -> Figures:
+        """Measure dpdk.c."""
+        program = build("dpdk", "-O3", *run("pkg-config", "--cflags", "--libs", "libdpdk").split())
+        file = capture.FOLDER / "dpdk.pcapng"
+        # Busy polling would only add system calls, because no driver works here.
+        devices = [f"--vdev=net_af_xdp_{name},iface={name},busy_budget=0" for name in INTERFACES]
+        options = [f"--lcores={PROGRAM_CPU}", "--no-pci", "--in-memory", "--no-telemetry", *devices]
+        try:
+            with tools.huge_pages(DPDK_HUGE_PAGES):
+                return self._peer([program, file, *options], file, TWO_PORTS)
+        finally:
+            # The XDP programs of DPDK outlive its process.
+            for name in INTERFACES:
+                run("ip", "link", "set", name, "xdp", "off")

@@ -1,0 +1,97 @@
+//! The figures from behind the stand-in card: the README's first table, the cases of docs/benchmarks.md, and a constant of `--explain`.
+
+use super::page::{Record, rows, wrapped};
+use super::summary::{RATE, Table};
+
+pub const TABLE: &str = "sustained";
+const LATE: &str = "sluice, late";
+
+/// The tool of a cell, and its words in a table.
+type Row = (&'static str, &'static str);
+
+const README: &[Row] = &[
+    ("sluice", "**sluice**, default keys"),
+    (LATE, "**sluice**, if line A loses one packet in 1,000 and line B is 2,000 packets late"),
+    ("sluice, one_cpu", "**sluice**, if the core's CPU must also write the files"),
+    ("floor", "the floor: a loop that only copies frames from AF_XDP into a file"),
+    ("DPDK", "DPDK: its AF_XDP driver and its pcapng library"),
+];
+const CASES: &[Row] = &[
+    ("sluice", "clean lines"),
+    ("sluice, one_cpu", "clean lines, and the core's CPU also writes the files"),
+    (LATE, "*late line:* A lacks one packet in 1,000, and B is 2,000 packets late"),
+    ("sluice, lossy", "A lacks 2 %, and B is 200 packets late"),
+    ("sluice, channels", "late line, 48 channels"),
+    ("sluice, publish", "clean lines, with `publish`"),
+    ("sluice, late_publish", "late line, with `publish`"),
+    ("sluice, dead", "B is down, and A lacks one packet in 1,000"),
+    ("sluice, dying", "the same, while B is silent but does not count as down yet"),
+    ("floor", "the floor, clean lines"),
+    ("DPDK", "DPDK, clean lines"),
+];
+
+fn millions(table: &Table<'_>, tool: &str) -> Option<String> {
+    Some(format!("{:.1} million", table.median(tool, RATE)? / 1e6))
+}
+
+pub fn readme(records: &[Record]) -> String {
+    let Some(table) = Table::newest(records, TABLE) else { return String::new() };
+    let line = |&(tool, words): &Row| {
+        let rate = table.median(tool, RATE)?;
+        let ratio = table.median("DPDK", RATE).map_or("–".into(), |dpdk| format!("{:.1} ×", rate / dpdk));
+        Some(vec![words.into(), millions(&table, tool)?, ratio])
+    };
+    let heads = ["sustained rate of one core, without loss", "frames a second", "÷ DPDK"];
+    let note = "A stand-in for a zero-copy card writes real IEX frames of lines A and B into each program's AF_XDP rings, so no driver \
+        and no XDP program runs. Files are in memory. sluice merges the lines and stores one copy, and the kernel writes its files on \
+        the card's CPU. The other two store both copies, check nothing, and write on their own CPU.";
+    format!("\n{}{}\n", rows(&heads, README.iter().filter_map(line)), wrapped(note))
+}
+
+/// All cases, for docs/benchmarks.md.
+pub fn cases(records: &[Record]) -> String {
+    let Some(table) = Table::newest(records, TABLE) else { return String::new() };
+    let line = |&(tool, words): &Row| {
+        let median = |figure| table.median(tool, figure);
+        let time = format!("{:.0} ns ({:.2} ×)", median("core_ns")?, median("cost_ratio")?);
+        let limit = limit(median("program_cpu_percent")?, median("card_cpu_percent")?);
+        Some(vec![words.into(), millions(&table, tool)?, time, limit])
+    };
+    let heads = ["case", "frames a second", "the core's time for a frame", "the CPU that was the limit"];
+    format!("\n{}{}\n\n", rows(&heads, CASES.iter().filter_map(line)), table.origin())
+}
+
+/// Names the busier CPU.
+fn limit(program_percent: f64, card_percent: f64) -> String {
+    match program_percent >= card_percent {
+        true => format!("the core's: {program_percent:.0} % busy, the card's {card_percent:.0} %"),
+        false => format!("the card's: {card_percent:.0} % busy, the core's {program_percent:.0} %"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_rate_has_its_ratio_to_dpdk_and_the_cpu_that_limits_it() {
+        let cell = |tool: &str, rate: f64, card_percent: f64| {
+            let figures = json!({RATE: ([rate; 3]), "core_ns": ([100; 3]), "cost_ratio": ([1; 3]),
+                                 "program_cpu_percent": ([90; 3]), "card_cpu_percent": ([card_percent; 3])});
+            json!({"table": TABLE, "case": "tops", "tool": tool, "command": "", "trials": 1, "valid": 1, "figures": figures})
+        };
+        let facts = json!({"cells": [cell("sluice", 7e6, 99.0), cell("DPDK", 2e6, 20.0)], "controls": []});
+        let records = [Record::of(facts, "a.json".into()).expect("a record")];
+        let text = readme(&records) + &cases(&records);
+        for part in [
+            "default keys | 7.0 million | 3.5 × |",
+            "| clean lines | 7.0 million | 100 ns (1.00 ×) | the card's: 99 % busy, the core's 90 % |",
+            "| 2.0 million | 100 ns (1.00 ×) | the core's: 90 % busy, the card's 20 % |",
+        ] {
+            assert!(text.contains(part), "{part:?} is not in {text}");
+        }
+        assert!(!text.contains("the floor"), "{text}");
+    }
+}
