@@ -183,6 +183,7 @@ class Session:
         rig = sustained.Sustained(self.wire, self.args.packets)
         loads = {f"sluice, {name}": load for name, load in sustained.LOADS.items()}
         loads |= dict.fromkeys(("sluice", "sluice again"), loads.pop("sluice, clean"))
+        loads["sluice, zstd"] = sustained.Load(Case(zstd=1))
         measures: dict[str, Callable[[], dict[str, float]]] = {"floor": rig.floor}
         measures |= {name: functools.partial(rig.sluice, self.args.sluice, load) for name, load in loads.items()}
         if version := sustained.dpdk_version():

@@ -20,6 +20,8 @@ from tap.wire import ONE_PORT, Wire, enter_namespaces
 ATTEMPTS = 3
 # An arbiter does not wait for a store on another core. So their link must hold all that waits in the rings.
 STORE_APART = Case(apart=("store",), feed_keys="link = 32768", interface="ring = 16384", waiting_frames=16_384)
+# With these blocks, the compressor is never so far behind that one stays uncompressed.
+ZSTD_APART = replace(STORE_APART, zstd=1, store_keys="blocks_in_flight = 512")
 CASES = {
     **{name: (Trials.full_rings, capture.CASES[name]) for name in ("groups", "mold", "cme", "publish")},
     # `--explain` subtracts this case from its two neighbours, and the host's speed changes with time.
@@ -30,8 +32,8 @@ CASES = {
     "queues_apart": (Trials.full_rings, Case(apart=QUEUES)),
     "arbiter_apart": (Trials.full_rings, replace(STORE_APART, apart=("arbiter",))),
     "store_apart": (Trials.full_rings, STORE_APART),
-    "zstd_apart": (Trials.full_rings, replace(STORE_APART, zstd=1)),
-    "zstd_raw_apart": (Trials.full_rings, replace(STORE_APART, zstd=1, record="both")),
+    "zstd_apart": (Trials.full_rings, ZSTD_APART),
+    "zstd_raw_apart": (Trials.full_rings, replace(ZSTD_APART, record="both")),
     "burst": (Trials.burst, Case()),
     "xdp": (Trials.xdp, Case()),
     "later_copy": (Trials.later_copy, Case()),

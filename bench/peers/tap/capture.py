@@ -55,6 +55,7 @@ class Case:
     core: str = ""
     interface: str = ""
     feed_keys: str = ""
+    store_keys: str = ""
     # These workers are not on the main core, but on one that shares the sender's CPU.
     apart: tuple[str, ...] = ()
     # In a trial with full rings, so many frames of both sides wait at a time.
@@ -80,7 +81,7 @@ def configuration(case: Case) -> str:
     for port in sorted(set(case.ports)):
         lines += ["[[interface]]", f'name = "{INTERFACES[port]}"', f'cores = ["{core[QUEUES[port]]}"]', case.interface]
     lines += ["[[store]]", 'name = "main"', f'path = "{STORE}"', f'core = "{core["store"]}"']
-    lines += [f'segment = "{case.segment_mib}MiB"', f"zstd = {case.zstd}"]
+    lines += [f'segment = "{case.segment_mib}MiB"', f"zstd = {case.zstd}", case.store_keys]
     lines += ["[[feed]]", 'name = "bench"', f'protocol = "{case.feed.protocol}"', f'core = "{core["arbiter"]}"']
     lines += ['store = "main"', f'record = "{case.record}"']
     lines += [f'publish = "{RING}"' if case.publishes else "", case.feed_keys]
@@ -168,8 +169,12 @@ class Process:
         return Path(f"/proc/{self.child.pid}/status").read_text()
 
     def core_ns(self, core: str = "main") -> int:
-        """Return the CPU time of a core of sluice. Other threads write its files."""
-        return sum(int(text.split()[0]) for name, text in self.threads("schedstat") if name == f"sluice-{core}")
+        """Return the CPU time of a core of sluice. Other threads write its files.
+
+        The other core includes the compressor, which has the CPU of a store's own core.
+        """
+        names = {f"sluice-{core}"} | ({"store-zstd"} if core == "other" else set())
+        return sum(int(text.split()[0]) for name, text in self.threads("schedstat") if name in names)
 
     def _sleeps(self) -> dict[str, tuple[bool, int]]:
         """Return for each thread whether it wants a CPU, and how often it has slept (proc_pid_status(5))."""

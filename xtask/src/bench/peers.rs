@@ -311,7 +311,8 @@ fn rendered() -> Result<Vec<(&'static str, String)>, String> {
     let peers = records(RECORD_MARK, page::Record::of)?;
     let comparisons = records(costs::RECORD_MARK, costs::Record::of)?;
     let costs = costs::Costs::newest(&comparisons)?;
-    let mut files = vec![("bench/peers.md", page::page(&peers)), (costs::CONSTANTS, costs.constants())];
+    let constants = costs.constants() + &sustained::constant(&peers)?;
+    let mut files = vec![("bench/peers.md", page::page(&peers)), (costs::CONSTANTS, constants)];
     files.extend(summary::chart(&peers).map(|chart| (summary::CHART, chart)));
     let pages = [
         ("README.md", vec![sustained::readme(&peers) + &summary::readme(&peers)]),

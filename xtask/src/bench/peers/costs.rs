@@ -26,11 +26,11 @@ const LIVE: &[Row] = &[
     ("capture/queues_apart/other_core", Some("QUEUE"), "two cores: the one with the queues"),
     ("capture/queues_apart/main_core", Some("ARBITER"), "two cores: the one with arbiter and store"),
     ("capture/store_apart/other_core", Some("STORE"), "a store's own core"),
-    ("capture/zstd_apart/other_core", Some("ZSTD"), "a store's own core, with `zstd = 1`"),
+    ("capture/zstd_apart/other_core", Some("ZSTD"), "a store's own core and its compressor, with `zstd = 1`"),
     (
         "capture/zstd_raw_apart/other_core",
         Some("ZSTD_WITH_RAW"),
-        "a store's own core, with `zstd = 1` and `record = \"both\"`",
+        "a store's own core and its compressor, with `zstd = 1` and `record = \"both\"`",
     ),
 ];
 const PORTS: &[Row] = &[

@@ -19,6 +19,7 @@ const README: &[Row] = &[
 const CASES: &[Row] = &[
     ("sluice", "clean lines"),
     ("sluice, one_cpu", "clean lines, and the core's CPU also writes the files"),
+    ("sluice, zstd", "clean lines, with `zstd = 1` on the card's CPU"),
     (LATE, "*late line:* A lacks one packet in 1,000, and B is 2,000 packets late"),
     ("sluice, lossy", "A lacks 2 %, and B is 200 packets late"),
     ("sluice, channels", "late line, 48 channels"),
@@ -59,6 +60,16 @@ pub fn cases(records: &[Record]) -> String {
     };
     let heads = ["case", "frames a second", "the core's time for a frame", "the CPU that was the limit"];
     format!("\n{}{}\n\n", rows(&heads, CASES.iter().filter_map(line)), table.origin())
+}
+
+/// The end of the file with the costs of `--explain`.
+pub fn constant(records: &[Record]) -> Result<String, String> {
+    let factor = Table::newest(records, TABLE).and_then(|table| table.median(LATE, "cost_ratio"));
+    let factor = factor.ok_or("no record has a late line: run \"cargo xtask bench peers --only sustained\"")?;
+    Ok(format!(
+        "/// The core's time with a late, lossy line ÷ its time with clean lines, from the record of the sustained rate.\n\
+         pub const LATE_LINE_FACTOR: f64 = {factor:.2};\n"
+    ))
 }
 
 /// Names the busier CPU.
