@@ -5,6 +5,7 @@ The first run makes the inputs. They stay in target/bench-programs, and take 1.4
 """
 
 import argparse
+import functools
 import json
 import os
 import random
@@ -12,7 +13,7 @@ import resource
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import commands
@@ -23,6 +24,10 @@ from tap import traffic
 PASSES, SMALL_PASSES = 40, 5
 # Each side's copy of a packet is late by up to this time, so the sides take turns as the first.
 JITTER_NS = 20_000
+# A late line: side A lacks one of so many packets, and side B is so many packets late, at this pace.
+LACKS_ONE_OF = 1000
+LAG_PACKETS = 2000
+PACKET_NS = 1000
 
 
 def packets_of_side(protocol: str, side: int, is_small: bool) -> Iterator[tuple[int, bytes]]:
@@ -40,19 +45,29 @@ def packets_of_side(protocol: str, side: int, is_small: bool) -> Iterator[tuple[
         yield last_ns, traffic.headers(side, 0, 0, len(payload))[traffic.RECORD_HEAD.size :] + payload
 
 
-def side_file(folder: Path, protocol: str, side: int, is_small: bool) -> str:
+def with_late_line(packets: Iterator[tuple[int, bytes]], side: int) -> Iterator[tuple[int, bytes]]:
+    """Yield the packets of a side in one long burst, in which side B brings late what side A has lost."""
+    start_ns = 0
+    for number, (capture_ns, frame) in enumerate(packets):
+        start_ns = start_ns or capture_ns
+        if side or number % LACKS_ONE_OF != LACKS_ONE_OF // 2:
+            yield start_ns + (number + side * LAG_PACKETS) * PACKET_NS, frame
+
+
+def side_file(folder: Path, protocol: str, side: int, is_small: bool, is_late: bool = False) -> str:
     """Return the name of a side's file, which is then in the page cache."""
-    path = folder / f"{protocol}-{'ab'[side]}.pcap"
+    path = folder / f"{protocol}{'-late' if is_late else ''}-{'ab'[side]}.pcap"
     if not path.exists():
-        commands.write_pcap(folder / "partial", packets_of_side(protocol, side, is_small))
+        packets = packets_of_side(protocol, side, is_small)
+        commands.write_pcap(folder / "partial", with_late_line(packets, side) if is_late else packets)
         (folder / "partial").rename(path)
     commands.cache(path)
     return path.name
 
 
-def arbitrate_ns(program: Path, folder: Path, protocol: str, is_small: bool) -> float:
+def arbitrate_ns(program: Path, folder: Path, protocol: str, is_small: bool, is_late: bool = False) -> float:
     """Return the user time for a packet of any side."""
-    sides = " ".join(side_file(folder, protocol, side, is_small) for side in (0, 1))
+    sides = " ".join(side_file(folder, protocol, side, is_small, is_late) for side in (0, 1))
     shutil.rmtree(folder / "store", ignore_errors=True)
     before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_utime
     command = f"feed arbitrate {sides} --protocol {protocol} --out store --json"
@@ -70,9 +85,10 @@ def replay_ns(program: Path, folder: Path, protocol: str, is_small: bool) -> flo
     return float(sum(core["stage_ns_per_packet"][stage]["mean"] for stage in ("parse", "gap")))
 
 
-FIGURES = {
+FIGURES: dict[str, tuple[Callable[[Path, Path, str, bool], float], str]] = {
     "files/arbitrate/iex-tp": (arbitrate_ns, "iex-tp"),
     "files/arbitrate/moldudp64": (arbitrate_ns, "moldudp64"),
+    "files/arbitrate/moldudp64_late": (functools.partial(arbitrate_ns, is_late=True), "moldudp64"),
     "files/replay/parse_gap": (replay_ns, "iex-tp"),
 }
 
