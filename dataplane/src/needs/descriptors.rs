@@ -1,6 +1,6 @@
 //! Descriptors and threads.
 
-use super::Links;
+use super::{Links, compressor};
 use crate::config::{self, Config, LedgerSource};
 
 /// Descriptors of a process without a job: standard streams, signals, network links, the control server with a client, the log and
@@ -48,6 +48,7 @@ pub fn descriptors(config: &Config, links: &Links) -> Vec<(String, u64)> {
     for store in &config.stores {
         rows.push((format!("store {}", store.name), DESCRIPTORS_OF_A_STORE * config.writer_cores(store).len() as u64));
     }
+    rows.extend(compressors(config).map(|name| (name, 1)));
     rows.extend(destinations(&config.in_parts()).map(|name| (name, DESCRIPTORS_OF_A_DESTINATION)));
     rows.extend(config.ring.mirrors.iter().map(|mirror| (format!("mirror {}", mirror.name), DESCRIPTORS_OF_A_RING)));
     for serve in &config.ring.serves {
@@ -68,6 +69,11 @@ pub fn descriptors(config: &Config, links: &Links) -> Vec<(String, u64)> {
         rows.push((format!("JSON-RPC, clients_max {clients}"), DESCRIPTORS_OF_RPC + 2 * u64::from(clients)));
     }
     rows
+}
+
+/// The compressors of all stores. Each has a thread and a doorbell.
+fn compressors(config: &Config) -> impl Iterator<Item = String> {
+    compressor::stores(config).map(|store| format!("compressor of store {}", store.name))
 }
 
 /// The destinations of all stores. Each has a thread.
@@ -103,6 +109,7 @@ pub(crate) fn connections(config: &Config) -> u64 {
 /// The names of the process's own threads. A store's core adds at most four io workers. A mirror adds one when it has made its
 /// ring. Without io_uring each served ring adds one, and before Linux 6.1 each interface does.
 pub fn threads(config: &Config) -> Vec<String> {
+    let compressors = compressors(config);
     let config = &config.in_parts();
     let working = config.cores.iter().map(|core| core.name.as_str()).filter(|core| config::has_work(config, core));
     let mut threads: Vec<String> = ["main", "log", "control"].map(String::from).to_vec();
@@ -115,6 +122,7 @@ pub fn threads(config: &Config) -> Vec<String> {
         feeds.flat_map(|feed| &feed.sides).all(|side| side.source != config::SourceKind::File)
     };
     threads.extend(config.stores.iter().filter(is_live).map(|store| format!("inbox of store {}", store.name)));
+    threads.extend(compressors);
     threads.extend(destinations(config));
     let published = config.feeds.iter().filter(|feed| feed.publish.is_some());
     threads.extend(published.map(|feed| format!("ring file of feed {}", feed.name)));

@@ -1,6 +1,6 @@
 //! Memory by worker. Unknown sizes, such as that of a source's ring, count with their limit in the configuration.
 
-use super::{Links, arbiter};
+use super::{Links, arbiter, compressor};
 use crate::capture::file_worker::FileWorker;
 use crate::capture::received::RxItem;
 use crate::capture::recover_worker::RecoverWorker;
@@ -86,6 +86,11 @@ pub fn memory(config: &Config, links: &Links) -> Vec<Memory> {
     for store in &config.stores {
         let blocks = u64::from(store.blocks_in_flight) * store.block.0 * config.writer_cores(store).len() as u64;
         row(format!("store {}", store.name), "blocks", blocks, Kind::Locked);
+    }
+    for store in compressor::stores(config) {
+        let name = format!("store {}", store.name);
+        row(name.clone(), "copies for the compressor", compressor::copies_bytes(config, store), Kind::Reserved);
+        row(name, "zstd context", compressor::context_bytes(store.zstd, store.block.0), Kind::AtMost);
     }
     for mirror in &config.ring.mirrors {
         let name = format!("mirror {}", mirror.name);

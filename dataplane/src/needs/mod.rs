@@ -4,6 +4,7 @@
 //! Never does: change anything on the host.
 
 mod arbiter;
+pub(crate) mod compressor;
 mod descriptors;
 pub(crate) mod filters;
 mod frames;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use super::compressor;
 use super::memory::PROCESS_BYTES;
 use crate::config::{self, Config, Idle, Through};
 use crate::sys::process::privilege::Capability;
@@ -137,11 +138,13 @@ impl Quotas {
     /// The quota in percent that the configuration needs on so many CPUs, if it has less.
     ///
     /// A core that never sleeps uses a whole CPU, and the other threads get one more. A quota for all CPUs stops nothing.
+    /// A compressor uses its whole CPU in a burst, when the cores need theirs too. So with one, each core counts.
     pub fn wanted_cpu_percent(self, config: &Config, cpus: usize) -> Option<u64> {
-        let polling = config.cores.iter().filter(|core| matches!(core.idle, Idle::Spin | Idle::Backoff));
-        let polling = polling.filter(|core| config::has_work(config, &core.name)).count();
-        let wanted = 100 * cpus.min(polling + 1) as u64;
-        (polling > 0 && self.cpu_percent? < wanted).then_some(wanted)
+        let compresses = compressor::runs_beside_capture(config);
+        let busy = config.cores.iter().filter(|core| compresses || matches!(core.idle, Idle::Spin | Idle::Backoff));
+        let busy = busy.filter(|core| config::has_work(config, &core.name)).count();
+        let wanted = 100 * cpus.min(busy + 1) as u64;
+        (busy > 0 && self.cpu_percent? < wanted).then_some(wanted)
     }
 }
 

@@ -24,8 +24,9 @@ use crate::runtime::link::Doorbell;
 use crate::runtime::worker::Worker;
 use crate::store::coverage::FileProgress;
 use crate::store::plan::parts::{Disks, open_store};
-use crate::store::plan::{StoreParts, StoreView};
+use crate::store::plan::{StoreParts, StoreView, start_compressor};
 use crate::store::{KnownRuns, StampSource, StoreError};
+use crate::sys::process::cpu;
 use crate::sys::xdp::drivers::DriverFacts;
 use crate::wire::framing::segment::SessionKey;
 use crate::{ledger, needs, ring};
@@ -212,6 +213,8 @@ fn plan_stores(
             let begun = writer.begin_import(|notes| inputs.begin(notes), Arc::clone(files_read));
             begun.map_err(|error| Failure::host(error.to_string()))?;
         }
+        start_compressor(&mut writers, needs::compressor::cpus(config, store, &cpu::allowed()))
+            .map_err(|error| Failure::host(error.to_string()))?;
         if filling_core.is_some() {
             let disk = writers[0].split(&doorbells[&store.core]).map_err(|error| Failure::host(error.to_string()))?;
             workers.push((store.core.clone(), disk));

@@ -17,11 +17,11 @@ const FRAME_BYTES: usize = 6_000;
 const FRAMES_OF_A_BLOCK: u64 = 44;
 
 #[test]
-fn a_turn_fills_few_blocks_and_compresses_all_of_them() {
+fn a_turn_fills_few_blocks_and_writes_all_of_them() {
     let folder = tempfile::tempdir().expect("a folder");
     let text = format!(
         "[[core]]\nname = \"c\"\ncpu = 0\n[[store]]\nname = \"s\"\npath = {:?}\ncore = \"c\"\ndirect = false\n\
-         segment = \"32MiB\"\nblock = \"256KiB\"\nblocks_in_flight = 8\nzstd = 1\n",
+         segment = \"32MiB\"\nblock = \"256KiB\"\nblocks_in_flight = 8\n",
         folder.path()
     );
     let doorbell = Doorbell::new().expect("an eventfd");
@@ -67,7 +67,7 @@ fn a_turn_fills_few_blocks_and_compresses_all_of_them() {
         }
         // No further turn, as in a nap.
         while store.stored() + FRAMES_OF_A_BLOCK < taken {
-            pause("frames are lost, or wait for compression");
+            pause("frames are lost, or wait for another turn");
             turn.ring.submit().expect("submitted");
             while let Some(done) = turn.ring.next_completion() {
                 worker.complete(&mut turn, done.user_data, done.result);

@@ -2,6 +2,7 @@
 
 pub mod backlog;
 pub mod commands;
+mod compressor;
 pub mod files;
 pub mod handover;
 pub mod history;

@@ -97,7 +97,7 @@ fn streams_continue_and_stay_one_feed_when_the_cores_change() {
         let (directory, path) = (folder.path(), ring.to_str().expect("ASCII"));
         let feed = format!("publish = \"{path}\"\nrecord = \"both\"");
         for cores in [&[][..], &["rx", "work"], &["work", "rx"], &[]] {
-            let run = exchange.capture(directory, cores, &feed, "segment = \"8MiB\"");
+            let run = exchange.capture(directory, cores, &feed, "segment = \"8MiB\"\nzstd = 1");
             exchange.send(10, |channel| channel);
             let taken = |status: &Value| status["capture"]["feeds"][0]["segments"] == 80;
             run.until("all packets have come", |status| emitted(status) == 80 && taken(status));

@@ -45,7 +45,7 @@ fn repair_beside_live_packets(store_alone: bool) {
     let veth = Veth::new("v", 1, 1500);
     let ring = Shm::new(&format!("inbox-{store_alone}"));
     let ring = ring.to_str().expect("ASCII");
-    let zstd = u8::from(store_alone && sluice::sys::process::cpu::allowed().len() > 1);
+    let zstd = u8::from(store_alone);
     let config = Config {
         sides: vec![&veth.inside],
         feed: &format!("link = 1024\nhold = \"10ms\"\npublish = \"{ring}\""),

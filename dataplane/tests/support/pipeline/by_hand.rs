@@ -5,6 +5,7 @@ use sluice::config::Feed;
 use sluice::feed::arbiter::publish::Publisher;
 use sluice::runtime::worker::{TAG_BITS, Turn};
 use sluice::store::plan::parts::open_store;
+use sluice::store::plan::start_compressor;
 use sluice::sys::io_uring::CoreRing;
 
 use super::*;
@@ -56,6 +57,7 @@ impl ByHand {
         };
         let (mut writers, mut views) =
             open_store(settings, vec![(parts, Vec::new())], None, |_| Ok(Vec::new())).expect("a store");
+        start_compressor(&mut writers, sluice::sys::process::cpu::allowed()).expect("a thread");
         let disk_core = &config.stores[0].core;
         if *disk_core != settings.core {
             workers.push((disk_core.clone(), writers[0].split(&bells[disk_core]).expect("memory")));

@@ -199,7 +199,7 @@ pub const LIMITS: &[Limit] = &[
     at_least("store", "flush", NS, ""),
     at_least("store", "fsync_interval", NS, ""),
     // Above 19 a level of zstd takes hundreds of MiB.
-    count("store", "zstd", 0, 19, "0 on a core that an arbiter shares"),
+    count("store", "zstd", 0, 19, ""),
     rule("store", "retain", "0B, or at least two segments"),
     rule("store", "path", "a separate directory, not inside another one"),
     // A header with one record of 8 bytes; what UDP over IPv4 carries.

@@ -54,7 +54,7 @@ pub struct Store {
     /// The interval of `fsync = "interval"`.
     #[serde(default = "Store::fsync_interval_default")]
     pub fsync_interval: Span,
-    /// zstd level; 0: no compression.
+    /// zstd level; 0: no compression. A live store writes blocks uncompressed while its compressor is behind, or has no free CPU.
     #[serde(default)]
     pub zstd: i32,
     /// Bypass the page cache where the file system can.

@@ -388,7 +388,7 @@ fn check_store_sizes(store: &Store, findings: &mut Findings) {
     }
 }
 
-/// Checks a store together with its feeds, and with the arbiter on its core.
+/// Checks a store together with its feeds.
 fn check_store_feeds(config: &Config, store: &Store, findings: &mut Findings) {
     let key = |field: &str| format!("store \"{}\": {field}", store.name);
     let feeds = config.feeds.iter().filter(|feed| feed.store.as_deref() == Some(store.name.as_str()));
@@ -401,14 +401,6 @@ fn check_store_feeds(config: &Config, store: &Store, findings: &mut Findings) {
                 "feed \"{}\" reads files and feed \"{}\" is live: their timestamps are from different clocks; give each feed its own store",
                 file.name, live.name
             ),
-        );
-    }
-    let arbiter =
-        files.iter().chain(&live).find(|feed| feed.arbiter_cores().contains(&store.core) && !store.core.is_empty());
-    if let (true, Some(feed)) = (store.zstd > 0, arbiter) {
-        findings.add(
-            key("zstd"),
-            format!("is {}, but core \"{}\" also runs the arbiter of feed \"{}\", which compression would delay: give the store its own core, or set zstd = 0", store.zstd, store.core, feed.name),
         );
     }
 }
@@ -515,7 +507,7 @@ mod tests {
             ("store = \"main\"", "publish_arena = \"64KiB\"", "feed \"deep\": publish_arena"),
             ("store = \"main\"", "store = \"main\"\ncopy_frames = 100000", "feed \"deep\": copy_frames"),
             ("path = \"/tmp/x\"", "path = \"/tmp/x\"\nblock = \"32MiB\"", "store \"main\": block"),
-            ("core = \"disk\"", "core = \"rx\"\nzstd = 3", "store \"main\": zstd"),
+            ("core = \"disk\"", "core = \"rx\"\nzstd = 20", "store \"main\": zstd"),
             ("path = \"/tmp/x\"", "path = \"/tmp/x\"\nsegment = \"512KiB\"", "store \"main\": segment"),
             ("path = \"/tmp/x\"", "path = \"/tmp/x\"\nretain = \"1GiB\"", "store \"main\": retain"),
             ("cpu = 1", "cpu = 1024", "core \"disk\": cpu"),

@@ -65,10 +65,6 @@ pub(super) fn check_store_core(config: &Config, store: &Store, findings: &mut Fi
         let what = format!("feed \"{}\" also writes it, but {writers}: give each feed its own store", other.name);
         findings.add(key("name"), what);
     }
-    if store.zstd > 0 {
-        let what = format!("is {}, but {writers}, and compression would delay its arbiter: set zstd = 0", store.zstd);
-        findings.add(key("zstd"), what);
-    }
     let is_a_part = |other: &&Store| (0..feed.cores.len()).any(|part| store.part(part).name == other.name);
     if let Some(other) = config.stores.iter().find(is_a_part) {
         findings.add(format!("store \"{}\"", other.name), "this is the name of a part of another store: rename it");
@@ -125,7 +121,6 @@ mod tests {
             (cores, "\ncores = [\"a\", \"b\"]\ncore = \"a\"", "cores: is given together with core"),
             (", \"239.1.2.3:1\"", "", "side \"A\" has 3 groups and side \"B\" has 2"),
             ("upload =", "core = \"a\"\nupload =", "core: is \"a\", but each core of feed \"opra\" writes its own"),
-            ("upload =", "zstd = 1\nupload =", "compression would delay its arbiter"),
         ] {
             let found = check(&parse(&TWO.replacen(old, new, 1)).expect("parses"));
             assert!(matches!(&found[..], [one] if one.to_string().contains(finding)), "{new}: {found:?}");

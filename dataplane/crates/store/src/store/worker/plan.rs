@@ -10,6 +10,8 @@ use std::sync::Arc;
 use super::status::counters::{StoreCounter, StreamCounters, ids_per_feed};
 pub use super::store_worker::StoreParts;
 use super::store_worker::StoreWorker;
+#[doc(hidden)]
+pub use super::store_worker::compression::{start_compressor, waiting::WAITING_ONE_IN};
 use crate::config::{Fsync, Store};
 use crate::feed::arbiter::StoredRun;
 use crate::metrics::counter::{CounterWriter, counters};
@@ -28,9 +30,10 @@ pub use crate::store::worker::status::{StoreView, metrics, store_books};
 use crate::store::write::resume;
 use crate::store::write::segment_files::{Files, FilesSettings, Notify};
 use crate::store::{Codec, StampSource, StoreError, SyncPolicy, WriterSettings};
+use crate::sys::process::cpu;
 use crate::wire::framing::segment::SessionKey;
 
-/// Opens the directory, repairs it after a crash, and makes the worker.
+/// Opens the directory, repairs it after a crash, and makes the worker. With `zstd`, a thread compresses on the CPUs of the caller.
 ///
 /// # Errors
 /// When the directory cannot be made, locked or read.
@@ -52,6 +55,7 @@ pub fn store_worker_with(
     let (mut worker, view) = with_writer(parts, opened)?;
     worker.compare_with(snapshot.pop().and_then(Importer::new));
     worker.open_inbox()?;
+    start_compressor(std::slice::from_mut(&mut worker), cpu::allowed())?;
     Ok((Box::new(worker.finishing(view.handover.clone())), Arc::new(view)))
 }
 
@@ -107,6 +111,7 @@ impl Opened {
             path,
             feeds: feeds.to_vec(),
             counters: reader,
+            compression: counters().1,
             streams: (0..ids_per_feed(streams_max) as usize * feeds.len()).map(|_| StreamCounters::default()).collect(),
             names: Arc::default(),
             log: Arc::default(),
@@ -133,8 +138,12 @@ fn with_writer(parts: StoreParts, opened: Opened) -> Result<(StoreWorker, StoreV
     let settings = writer_settings(&parts.settings, opened.arrival_first);
     let (streams, names, log) = (view.streams.clone(), view.names.clone(), view.log.clone());
     let worker = StoreWorker::new(parts, settings, opened.files, counters, streams, names, log)?;
-    let view =
-        StoreView { awaits_disk: worker.awaits_disk.clone(), running_syncs: worker.running_syncs.clone(), ..view };
+    let view = StoreView {
+        compression: worker.compression_counters.clone(),
+        awaits_disk: worker.awaits_disk.clone(),
+        running_syncs: worker.running_syncs.clone(),
+        ..view
+    };
     Ok((worker.with_backlog(opened.delivery.map(|delivery| delivery.backlog())), view))
 }
 

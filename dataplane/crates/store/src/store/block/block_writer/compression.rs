@@ -26,18 +26,35 @@ impl<B: BlockBuffer> StoreWriter<B> {
 
     /// Whether a sealed block waits for [`StoreWriter::compress_step`].
     pub fn wants_compress(&self) -> bool {
-        self.sealed.iter().any(|&at| !self.slots[at].packed)
+        self.sealed.back().is_some_and(|&at| !self.slots[at].packed)
+    }
+
+    /// The place in `sealed` of the oldest block that waits for compression. All later ones wait too.
+    fn first_unpacked(&self) -> usize {
+        self.sealed.partition_point(|&at| self.slots[at].packed)
+    }
+
+    /// The number of blocks that wait for compression.
+    #[cfg(feature = "capture")]
+    pub(in crate::store) fn unpacked_blocks(&self) -> usize {
+        self.sealed.len() - self.first_unpacked()
+    }
+
+    /// The number of blocks that are being written, or wait for a segment or for space.
+    #[cfg(feature = "capture")]
+    pub(in crate::store) fn blocks_for_disk(&self) -> usize {
+        self.slots.len() - self.free.len() - usize::from(self.filling.is_some()) - self.unpacked_blocks()
     }
 
     /// The records of each block that waits for compression, oldest first.
     pub(in crate::store) fn unpacked(&self) -> impl Iterator<Item = &[u8]> {
-        let waiting = self.sealed.iter().map(|&at| &self.slots[at]).filter(|slot| !slot.packed);
+        let waiting = self.sealed.range(self.first_unpacked()..).map(|&at| &self.slots[at]);
         waiting.map(|slot| &slot.buffer[HEADER_BYTES..][..slot.stored_bytes])
     }
 
     /// Gives the oldest of these blocks its compressed records. With `None`, it stays as it is.
     pub(in crate::store) fn set_packed(&mut self, packed: Option<&[u8]>, now: i64) {
-        let at = *self.sealed.iter().find(|&&at| !self.slots[at].packed).expect("a block waits for compression");
+        let at = *self.sealed.get(self.first_unpacked()).expect("a block waits for compression");
         let slot = &mut self.slots[at];
         if let Some(packed) = packed {
             slot.buffer[HEADER_BYTES..][..packed.len()].copy_from_slice(packed);

@@ -1,12 +1,12 @@
-//! Lends the open block to the lanes of an arbiter, and sealed blocks to another core.
+//! Lends the open block to the lanes of an arbiter, and the memory of the blocks to another core.
 
 use std::ops::Range;
 
 use super::settings::BlockBuffer;
 use super::{Slot, StoreWriter};
 use crate::units::CaptureClock;
+use crate::wire::tri::clock_flag;
 use crate::wire::tri::fill::loan::{Block, Loan};
-use crate::wire::tri::{Codec, clock_flag};
 
 impl<B: BlockBuffer> StoreWriter<B> {
     /// The open block, for the streams with these numbers. `None` if no block is open: the next record that is appended opens one.
@@ -21,24 +21,9 @@ impl<B: BlockBuffer> StoreWriter<B> {
         Some(Loan::new(block, &mut self.streams[streams.start.min(known)..streams.end.min(known)], flags, watched))
     }
 
-    /// The slot and the bytes of records of each block that waits for compression, oldest first.
-    pub(in crate::store) fn unpacked_slots(&self) -> impl Iterator<Item = (usize, usize)> {
-        self.sealed.iter().filter(|&&at| !self.slots[at].packed).map(|&at| (at, self.slots[at].stored_bytes))
-    }
-
-    /// Exchanges the memory of a block. The caller brings it back before the block is opened, or counts as compressed.
+    /// Exchanges the memory of a block. The caller brings it back before the block is opened.
     pub(in crate::store) fn swap_buffer(&mut self, slot: usize, other: &mut B) {
         std::mem::swap(&mut self.slots[slot].buffer, other);
-    }
-
-    /// The oldest of these blocks was compressed in its own memory, to so many `bytes`. With `None`, it has stayed as it was.
-    pub(in crate::store) fn set_packed_in_place(&mut self, slot: usize, bytes: Option<usize>, now: i64) {
-        assert_eq!(self.unpacked_slots().next().map(|(oldest, _)| oldest), Some(slot), "blocks return in their order");
-        if let Some(bytes) = bytes {
-            self.slots[slot].stored_bytes = bytes;
-            self.slots[slot].codec = Codec::Zstd;
-        }
-        self.set_packed(None, now);
     }
 
     /// Adds the messages that lanes have appended since the last call to `counts`, which has a place for each stream's number.

@@ -437,8 +437,7 @@ impl<B: BlockBuffer> StoreWriter<B> {
     /// Whether the disk works, and has not finished a block or the segment for the next one.
     #[cfg(feature = "capture")]
     pub(crate) fn awaits_disk(&self) -> bool {
-        let has_blocks = self.free.len() + usize::from(self.filling.is_some()) < self.slots.len();
-        (has_blocks || self.asked) && !self.is_failing()
+        (self.blocks_for_disk() > 0 || self.asked) && !self.is_failing()
     }
 
     /// Why sealed blocks wait.

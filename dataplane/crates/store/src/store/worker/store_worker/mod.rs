@@ -1,6 +1,7 @@
 //! The store worker: takes frames and events from the arbiters, copies them into blocks, and writes the blocks with the core's io_uring. It
 //! returns each frame in the same turn.
 
+pub(super) mod compression;
 mod disk_requests;
 mod disk_worker;
 mod frames;
@@ -19,17 +20,19 @@ use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
+use self::compression::Compression;
 use self::disk_requests::{Request, SYNC_TAG, register_blocks};
-use self::disk_worker::DiskWorkerLink;
+use self::disk_worker::{Answer, DiskWorkerLink};
 use self::full_disk::Shortage;
 use self::marks::RunMarks;
 use self::stream_begin::FeedStart;
 use self::unplaced::UNPLACED_STREAMS;
+use super::status::compression::CompressionCounter;
 use super::status::counters::{StoreCounter, StoreLog, StreamCounters, StreamNames, ids_per_feed};
 use crate::config::Store;
 use crate::feed::arbiter::output::{Copied, CopiedRecords, StoreItem};
 use crate::feed::arbiter::unplaced::UNPLACED_PACKETS;
-use crate::metrics::counter::CounterWriter;
+use crate::metrics::counter::{self, CounterReader, CounterWriter};
 use crate::runtime::lending::LendingStore;
 use crate::runtime::link::{Doorbell, LinkReceiver, LinkSender};
 use crate::runtime::worker::{Turn, Worker};
@@ -109,7 +112,9 @@ pub struct StoreWorker {
     name: String,
     parts: StoreParts,
     writer: StoreWriter<AlignedBuffer>,
-    /// The core that compresses and writes the blocks, if that is another one.
+    compression: Compression,
+    pub(super) compression_counters: CounterReader<CompressionCounter>,
+    /// The core that writes the blocks, if that is another one.
     disk_core: Option<DiskWorkerLink>,
     marks: RunMarks,
     inbox: Option<Inbox>,
@@ -174,9 +179,12 @@ impl StoreWorker {
         let blocks = parts.settings.blocks_in_flight as usize;
         let pool = AlignedBuffer::pool(blocks, settings.block_bytes)
             .map_err(|source| StoreError::io("make the block pool for", &parts.settings.path, source))?;
+        let (counted, compression_counters) = counter::counters();
         Ok(StoreWorker {
             name: format!("store {}", parts.settings.name),
             writer: StoreWriter::new(settings, pool).with_loss_records(),
+            compression: Compression::new(counted),
+            compression_counters,
             marks: RunMarks::new(streams.len(), files.notes()),
             files,
             inbox: None,
@@ -217,7 +225,7 @@ impl StoreWorker {
         })
     }
 
-    /// Leaves compression and writes to the returned worker, on the core of `doorbell`. Only before the start.
+    /// Leaves the writes to the returned worker, on the core of `doorbell`. Only before the start.
     ///
     /// # Errors
     /// When there is no memory.
@@ -235,9 +243,7 @@ impl StoreWorker {
     fn take_answers(&mut self, turn: &mut Turn<'_>) -> usize {
         let mut count = 0;
         self.disk_core.iter_mut().for_each(|core| core.end_start(&mut self.writer));
-        while let Some((tag, result)) =
-            self.disk_core.as_mut().and_then(|core| core.next_completion(&mut self.writer, turn.now))
-        {
+        while let Some(Answer { tag, result }) = self.disk_core.as_mut().and_then(DiskWorkerLink::next_answer) {
             self.complete(turn, tag, result);
             count += 1;
         }
@@ -514,6 +520,7 @@ impl StoreWorker {
             lines.into_iter().flatten().for_each(|(line, _)| self.tell(line));
             self.closing = true;
             self.give_up_at = now + GIVE_UP_NS;
+            self.compression.on_stop(now);
             self.writer.close(now);
         }
         if self.closing && !self.closed && now >= self.give_up_at {
@@ -566,12 +573,8 @@ impl Worker for StoreWorker {
             self.writer.on_tick(turn.now);
         }
         self.serve_inbox(turn.now);
-        // All blocks: a turn can fill several, and a nap may follow.
-        while self.disk_core.is_none() && self.writer.compress_step(turn.now) {
-            work += 1;
-        }
         self.close_if_stopped(turn.now);
-        self.disk_core.iter_mut().for_each(|core| core.send_unpacked(&mut self.writer));
+        work += self.compression.step(&mut self.writer, turn.now);
         self.operations(turn);
         if work > 0 {
             for link in self.parts.returns.iter_mut().flatten() {
@@ -595,6 +598,8 @@ impl Worker for StoreWorker {
             self.writer.on_write(tag as usize, fault.map_or(Ok(result as usize), Err), turn.now);
             // At once: sources of files adjust their speed to this counter.
             self.counters.set(StoreCounter::Stored, self.writer.counters().stored_data);
+            // The disk may now have room for blocks that wait, and a nap may follow.
+            self.compression.step(&mut self.writer, turn.now);
         }
         self.operations(turn);
     }
@@ -602,7 +607,7 @@ impl Worker for StoreWorker {
     fn deadline(&self) -> Option<i64> {
         let give_up = (self.closing && !self.closed).then_some(self.give_up_at);
         let flush = self.comparison.as_ref().and_then(|comparison| comparison.flush_at);
-        self.writer.deadline().into_iter().chain(give_up).chain(flush).min()
+        self.writer.deadline().into_iter().chain(give_up).chain(flush).chain(self.compression.deadline()).min()
     }
 
     /// A store of files makes its feeds wait for the disk, and this needs the links.
@@ -624,11 +629,8 @@ impl Worker for StoreWorker {
         if !self.closed {
             // The time of `drain` is over.
             let now = clock::monotonic_ns();
-            if let Some(core) = self.disk_core.take() {
-                core.end(&mut self.writer, now);
-            }
             self.writer.close(now);
-            while self.writer.compress_step(now) {}
+            self.compression.end(&mut self.writer, now);
             self.writer.give_up(now);
             self.publish(now);
         }

@@ -1,0 +1,117 @@
+//! Passes the sealed blocks of a store worker through the compressor, or past it.
+//!
+//! Never does: compress on the core's thread, or wait for the compressor's thread.
+
+mod thread;
+pub(in crate::store) mod waiting;
+
+use self::thread::CompressorLink;
+use self::waiting::Waiting;
+use super::StoreWorker;
+use crate::metrics::counter::CounterWriter;
+use crate::runtime::worker::TURN_ITEMS;
+use crate::store::worker::status::compression::CompressionCounter;
+use crate::store::{Codec, StampSource, StoreError, StoreWriter};
+use crate::sys::file::AlignedBuffer;
+
+/// Most blocks that one step sends past the compressor. The core computes the checksum of each, and receives nothing meanwhile.
+/// A quarter of the largest pool would be 1,024.
+const STEP_BLOCKS_MAX: usize = 8;
+
+type Writer = StoreWriter<AlignedBuffer>;
+
+pub(super) struct Compression {
+    /// `None`: all blocks stay uncompressed. The thread's job is the oldest block that waits, unless it is cancelled.
+    compressor: Option<CompressorLink>,
+    /// `None` for an import, whose files wait instead.
+    waiting: Option<Waiting>,
+    /// So many of the oldest blocks are given up, and the writer does not know it yet.
+    given_up: usize,
+    counters: CounterWriter<CompressionCounter>,
+}
+
+/// Starts one compressor on `cpus` for the workers of a store's parts. Without `zstd` or without a CPU, it starts none.
+///
+/// # Errors
+/// When the host refuses the thread or its CPUs.
+#[doc(hidden)]
+pub fn start_compressor(workers: &mut [StoreWorker], cpus: Vec<usize>) -> Result<(), StoreError> {
+    let first = workers.first().expect("a store has a writer");
+    let settings = first.writer.settings();
+    if settings.codec == Codec::None || cpus.is_empty() {
+        return Ok(());
+    }
+    let cores = workers.iter().map(|worker| worker.parts.doorbell.clone());
+    let links = thread::start(settings.zstd_level, settings.block_bytes, cpus, cores)
+        .map_err(|source| StoreError::io("start the compressor for", &first.parts.settings.path, source))?;
+    for (worker, link) in workers.iter_mut().zip(links) {
+        let is_live = worker.parts.stamp_source != StampSource::File;
+        worker.compression.waiting = is_live.then(|| Waiting::new(worker.writer.blocks()));
+        worker.compression.compressor = Some(link);
+    }
+    Ok(())
+}
+
+impl Compression {
+    pub fn new(counters: CounterWriter<CompressionCounter>) -> Compression {
+        Compression { compressor: None, waiting: None, given_up: 0, counters }
+    }
+
+    /// Takes the compressor's result, gives up the blocks that cannot wait, and sends it the next one. Returns its work.
+    #[inline]
+    pub fn step(&mut self, writer: &mut Writer, now: i64) -> usize {
+        if writer.wants_compress() { self.exchange(writer, now) } else { 0 }
+    }
+
+    fn exchange(&mut self, writer: &mut Writer, now: i64) -> usize {
+        let Some(compressor) = &mut self.compressor else {
+            return self.write_plain(writer.unpacked_blocks(), writer, now);
+        };
+        let has_result = compressor.receive();
+        if has_result {
+            assert_eq!(self.given_up, 0, "the result is that of the oldest block");
+            writer.set_packed(compressor.result(), now);
+            self.waiting.iter_mut().for_each(Waiting::on_result);
+            self.counters.add(CompressionCounter::Compressed, 1);
+        }
+        if let Some(waiting) = &mut self.waiting {
+            waiting.update(writer.unpacked_blocks() - self.given_up, writer.blocks_for_disk() + self.given_up, now);
+            self.given_up += waiting.give_up(compressor.is_free(), now);
+        }
+        if self.given_up > 0 {
+            compressor.cancel();
+            self.given_up -= self.write_plain(self.given_up.min(STEP_BLOCKS_MAX), writer, now);
+            // The next step must follow without a nap.
+            return TURN_ITEMS;
+        }
+        if compressor.is_free()
+            && let Some(records) = writer.unpacked().next()
+        {
+            compressor.send(records);
+        }
+        has_result.into()
+    }
+
+    /// Lets the oldest waiting blocks go to the disk as they are. Returns their number.
+    fn write_plain(&mut self, blocks: usize, writer: &mut Writer, now: i64) -> usize {
+        (0..blocks).for_each(|_| writer.set_packed(None, now));
+        self.counters.add(CompressionCounter::Uncompressed, blocks as u64);
+        blocks
+    }
+
+    pub fn deadline(&self) -> Option<i64> {
+        self.waiting.as_ref()?.deadline()
+    }
+
+    pub fn on_stop(&mut self, now: i64) {
+        self.waiting.iter_mut().for_each(|waiting| waiting.on_stop(now));
+    }
+
+    /// Leaves the compressor, and gives up each block that waits for it.
+    pub fn end(&mut self, writer: &mut Writer, now: i64) {
+        self.compressor = None;
+        self.waiting = None;
+        self.given_up = 0;
+        self.step(writer, now);
+    }
+}
