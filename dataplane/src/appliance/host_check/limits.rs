@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use super::start::Start;
 use super::{Before, HostProblems, Writer, holder};
 use crate::appliance::exit::Exit;
-use crate::config::{AttachMode, Config, Finding, Stamp, Through, ZeroCopy};
+use crate::config::{AttachMode, Config, Finding, Stamp, Store, Through, ZeroCopy};
 use crate::doctor::host::ProgramTrial;
 use crate::doctor::syscalls::load_program;
 use crate::needs::verdict::{self, Descriptors, Locking, Memory};
-use crate::needs::{self, Kind, Links, shown, shown_free};
+use crate::needs::{self, Kind, Links, compressor, shown, shown_free};
 use crate::sys::clock;
 use crate::sys::io_uring::CoreRing;
 use crate::sys::net::interface::Interface;
@@ -28,6 +28,7 @@ pub(super) fn check(config: &Config, start: &Start, writer: &Writer, before: Bef
     }
     room(config, start, &links, before, problems);
     cpu_quota(config, start, problems);
+    compressor_cpus(config, start, problems);
     locked_memory(config, start, &links, problems);
     descriptors(config, start, &links, problems);
 }
@@ -171,11 +172,26 @@ pub(super) fn cpu_quota(config: &Config, start: &Start, problems: &mut HostProbl
     let quotas = start.quotas();
     let Some(quota) = quotas.cpu_percent else { return };
     let Some(wanted) = quotas.wanted_cpu_percent(config, start.cpuset().len()) else { return };
+    let (cause, remedy) = match compressor::runs_beside_capture(config) {
+        true => ("the compressor of a store can use a whole CPU", "set zstd = 0"),
+        false => ("a core always polls", "let the core sleep"),
+    };
     let what = format!(
-        "a core always polls, but {} may use only {quota} % of a CPU. The kernel then pauses all its threads: raise the quota to {wanted} %, or let the core sleep",
+        "{cause}, but {} may use only {quota} % of a CPU. The kernel then pauses all its threads: raise the quota to {wanted} %, or {remedy}",
         start.name()
     );
     problems.warnings.push(Finding { key: "CPU quota".into(), what });
+}
+
+fn compressor_cpus(config: &Config, start: &Start, problems: &mut HostProblems) {
+    let lacks_cpu = |store: &&Store| compressor::cpus(config, store, &start.used_cpus(config)).is_empty();
+    for Store { name, zstd, .. } in compressor::stores(config).filter(lacks_cpu) {
+        let what = format!(
+            "is {zstd}, but {} has no free CPU for the compressor, so all blocks stay uncompressed: leave one CPU without a core, or set zstd = 0",
+            start.name()
+        );
+        problems.warnings.push(Finding { key: format!("store \"{name}\": zstd"), what });
+    }
 }
 
 fn locked_memory(config: &Config, start: &Start, links: &Links, problems: &mut HostProblems) {

@@ -3,6 +3,7 @@
 use super::{Report, Rule};
 use crate::config::Idle;
 use crate::doctor::cpu_list;
+use crate::needs::compressor;
 
 const THERE: Rule = Rule {
     id: "cpu.allowed",
@@ -11,6 +12,10 @@ const THERE: Rule = Rule {
 const LEFT: Rule = Rule {
     id: "cpu.left_over",
     why: "the control thread, the kernel's io workers and interrupts need a CPU without a core, because a core that always polls never yields",
+};
+const COMPRESSOR: Rule = Rule {
+    id: "cpu.compressor",
+    why: "compression would delay a core that captures. So a store with zstd needs a core of its own, or a CPU that has no core and is not isolated",
 };
 const QUOTA: Rule = Rule {
     id: "cpu.quota",
@@ -37,7 +42,8 @@ const SIBLINGS: Rule = Rule {
     why: "two CPUs that are threads of one physical core share its speed: two polling cores run at about half speed",
 };
 
-pub(super) const RULES: &[&Rule] = &[&THERE, &LEFT, &QUOTA, &GOVERNOR, &IDLE_STATES, &ISOLATION, &TICK, &SIBLINGS];
+pub(super) const RULES: &[&Rule] =
+    &[&THERE, &LEFT, &COMPRESSOR, &QUOTA, &GOVERNOR, &IDLE_STATES, &ISOLATION, &TICK, &SIBLINGS];
 
 /// Idle states with a longer wake-up time are deep: those after C1 (1 to 2 µs) and C1E (about 10 µs), as in sluice-tune.
 const EXIT_US_MAX: u32 = 10;
@@ -47,6 +53,7 @@ const CPUS_TO_ISOLATE_MIN: usize = 4;
 pub(super) fn judge(report: &mut Report<'_>) {
     allowed(report);
     left_over(report);
+    compressors(report);
     quota(report);
     governor(report);
     idle_states(report);
@@ -114,12 +121,33 @@ fn left_over(report: &mut Report<'_>) {
     }
 }
 
+fn compressors(report: &mut Report<'_>) {
+    let host = report.host;
+    let (Ok(allowed), Some(config)) = (&host.process.cpus_allowed, report.config) else { return };
+    let mut shared = allowed.clone();
+    shared.retain(|cpu| !host.processors.isolated.as_ref().is_ok_and(|isolated| isolated.contains(cpu)));
+    for store in compressor::stores(config) {
+        let cpus = compressor::cpus(config, store, &shared);
+        let subject = format!("store \"{}\"", store.name);
+        if cpus.is_empty() {
+            let remedy = report.set("leave one CPU without a [[core]], or set zstd = 0");
+            report.warn(&COMPRESSOR, &subject, "no free CPU for the compressor: all blocks stay uncompressed", remedy);
+        } else {
+            report.ok(&COMPRESSOR, &subject, format!("the compressor can use CPUs {}", cpu_list::format(&cpus)));
+        }
+    }
+}
+
 fn quota(report: &mut Report<'_>) {
     let quotas = report.host.kernel.quotas;
     let Some(percent) = quotas.cpu_percent else { return report.ok(&QUOTA, "", "no CPU quota was found") };
     let cpus = report.host.process.cpus_allowed.as_ref().map_or(usize::MAX, Vec::len);
     let seen = format!("{} may use {percent} % of a CPU", report.process());
     match report.config.and_then(|config| quotas.wanted_cpu_percent(config, cpus)) {
+        Some(wanted) if report.config.is_some_and(compressor::runs_beside_capture) => {
+            let remedy = report.set(format_args!("set zstd = 0; or raise the quota to {wanted} %"));
+            report.warn(&QUOTA, "", format!("{seen}, but the compressor of a store can use a whole CPU"), remedy);
+        }
         Some(wanted) => {
             let remedy = report.set(format_args!("set idle = \"park\"; or raise the quota to {wanted} %"));
             report.warn(&QUOTA, "", format!("{seen}, but a core always polls"), remedy);

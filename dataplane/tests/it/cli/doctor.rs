@@ -101,7 +101,8 @@ fn every_rule_finds_something_somewhere() {
     // The first only informs; the others are tried below.
     let elsewhere =
         ["kernel.capabilities", "frame.gro", "kernel.af_xdp", "xdp.native", "run.start", "queue.cores", "cpu.quota"];
-    for rule in rules() {
+    // None of these hosts has a store with zstd.
+    for rule in rules().filter(|rule| rule.id != "cpu.compressor") {
         let mut own = all.iter().filter(|(id, _)| id == rule.id).map(|(_, level)| *level);
         assert!(own.clone().any(|level| level == Level::Ok), "{}: never ok", rule.id);
         let bad = own.any(|level| level != Level::Ok);
@@ -124,6 +125,28 @@ fn a_part_whose_core_serves_no_queue_is_a_warning() {
         [Level::Warn; 2],
         "each NIC has only one of the cores"
     );
+}
+
+#[test]
+fn a_compressor_needs_a_free_cpu_and_a_quota_for_it() {
+    // Three of the four cores have work, and none of them polls.
+    for (cpus, quota, expected) in
+        [("0-7", 400, [Level::Ok; 2]), ("0-7", 399, [Level::Ok, Level::Warn]), ("2-5", 400, [Level::Warn, Level::Ok])]
+    {
+        let mut files = files("ice");
+        for (file, from, to) in [
+            ("sluice.toml", "core = \"disk\"", "core = \"arbiter\"\nzstd = 1"),
+            ("sluice.toml", "\"spin\"", "\"park\""),
+            ("proc/self/status", "list:\t0-7", &format!("list:\t{cpus}")),
+            ("calls.json", "\"format\": 1,", &format!("\"format\": 1, \"quotas\": {{\"cpu_percent\": {quota}}},")),
+        ] {
+            let text = files.get_mut(file).expect("a file of the host");
+            *text = text.replace(from, to);
+        }
+        let found = levels(&files);
+        let level = |rule| found.iter().find(|(id, _)| id == rule).expect("a finding").1;
+        assert_eq!(["cpu.compressor", "cpu.quota"].map(level), expected, "CPUs {cpus}, {quota} %");
+    }
 }
 
 #[test]

@@ -73,6 +73,7 @@ fn every_example_passes_check() {
                 "cpu: is",
                 "cpu: are",
                 "always polls",
+                "the compressor",
                 "source_core: is core",
                 "interface",
                 "numa_node",

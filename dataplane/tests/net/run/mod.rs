@@ -3,6 +3,7 @@
 mod alerts;
 mod checks;
 pub mod clock_step;
+mod compressor;
 pub mod faults;
 mod groups;
 pub mod health;
